@@ -17,7 +17,7 @@ import (
 
 var idKey = bytes.Repeat([]byte{7}, affinity.KeySize)
 
-// newNamedServer returns a server with a key of stream IDs, so that backends have names.
+// newNamedServer returns a server with a stream ID key, which enables named backends.
 func newNamedServer(t testing.TB, h Host) *Server {
 	s := newTestServer(t, h)
 	s.cfg.Name = "f1"
@@ -27,7 +27,7 @@ func newNamedServer(t testing.TB, h Host) *Server {
 	return s
 }
 
-// A caller is a peer that begins streams.
+// A caller is a peer that opens streams.
 type caller struct{ *i2p.Keys }
 
 func newCaller(t testing.TB) caller {
@@ -48,7 +48,7 @@ func (c caller) signed(t testing.TB, p streaming.Packet) Packet {
 	return Packet{Protocol: ProtocolStreaming, Data: b}
 }
 
-// syn returns a SYN with that stream ID.
+// syn returns a SYN with the given stream ID.
 func (c caller) syn(t testing.TB, id uint32) Packet {
 	return c.signed(t, streaming.Packet{ReceiveID: id, Flags: streaming.FlagSync | streaming.FlagFrom})
 }
@@ -67,7 +67,7 @@ func data(sendID, receiveID uint32) Packet {
 	return Packet{Protocol: ProtocolStreaming, Data: p.AppendTo(nil)}
 }
 
-// delivered returns how many packets each backend got, by name.
+// delivered returns how many packets each backend has received, by name.
 func delivered(s *Server) map[string]int {
 	got := map[string]int{}
 	for _, info := range s.Sessions() {
@@ -78,7 +78,8 @@ func delivered(s *Server) map[string]int {
 	return got
 }
 
-// receiverOf returns the backend that gets p; empty if none does, "several" if more than one do.
+// receiverOf delivers p, and returns the backend that received it: "" if none did, and "several" if
+// more than one did.
 func receiverOf(s *Server, p Packet) string {
 	before, name := delivered(s), ""
 	s.Deliver(p)
@@ -114,7 +115,7 @@ func TestPacketsGoToTheirOwner(t *testing.T) {
 					"data": data(id, 6), "pong": {Protocol: ProtocolStreaming, Data: pong.AppendTo(nil)},
 				} {
 					if got := receiverOf(s, p); got != name {
-						t.Errorf("%s of %s went to %q", what, name, got)
+						t.Errorf("%s for backend %s went to %q", what, name, got)
 					}
 				}
 			}
@@ -122,19 +123,20 @@ func TestPacketsGoToTheirOwner(t *testing.T) {
 		a.nc.Close()
 		synctest.Wait()
 		if got := receiverOf(s, data(ids.Join(affinity.Tag("a"), 1), 6)); got != "" || s.Stats().Orphaned != 1 {
-			t.Errorf("a packet of a backend that is gone went to %q: %+v", got, s.Stats())
+			t.Errorf("a packet for a detached backend went to %q, stats %+v; want it counted as orphaned", got, s.Stats())
 		}
 		if s.Deliver(Packet{Protocol: ProtocolStreaming, Data: []byte("x")}) != 0 || s.Stats().Unmatched != 1 {
-			t.Errorf("no packet: %+v", s.Stats())
+			t.Errorf("after a malformed packet, Stats = %+v, want 1 unmatched and none delivered", s.Stats())
 		}
-		attachTalker(t, dial(s), "plain", "LISTEN_PROTOCOL=0") // gets what was lost as well
+		attachTalker(t, dial(s), "plain", "LISTEN_PROTOCOL=0") // a plain session also receives orphaned packets
 		if n := s.Deliver(data(ids.Join(affinity.Tag("a"), 1), 6)); n != 1 || s.Stats().Orphaned != 1 {
-			t.Errorf("with a plain session: %d, %+v", n, s.Stats())
+			t.Errorf("with a plain session: delivered to %d, stats %+v; want 1 and no new orphan", n, s.Stats())
 		}
 	})
 }
 
-// All streams and datagrams of a peer go to one backend, at any frontend.
+// TestRemoteKeepsToABackend checks that all streams and datagrams of a peer go to one backend, at
+// any frontend.
 func TestRemoteKeepsToABackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newNamedServer(t, newFakeHost(t)), newNamedServer(t, newFakeHost(t))
@@ -151,29 +153,29 @@ func TestRemoteKeepsToABackend(t *testing.T) {
 			name := receiverOf(one, c.syn(t, 2*id+1))
 			got[name]++
 			for what, other := range map[string]string{
-				"the SYN again": receiverOf(one, c.syn(t, 2*id+1)), "the SYN elsewhere": receiverOf(two, c.syn(t, 2*id+1)),
+				"a repeated SYN": receiverOf(one, c.syn(t, 2*id+1)), "the SYN at another frontend": receiverOf(two, c.syn(t, 2*id+1)),
 				"another SYN": receiverOf(two, c.syn(t, 2*id+2)), "a ping": receiverOf(one, ping), "a datagram": receiverOf(two, c.datagram(t)),
 				"early data": receiverOf(one, data(0, 2*id+1)),
 			} {
 				if other != name {
-					t.Errorf("%s of a remote of %s went to %q", what, name, other)
+					t.Errorf("%s from a peer of backend %s went to %q", what, name, other)
 				}
 			}
 		}
 		if len(got) != 3 || got["several"] > 0 {
-			t.Errorf("60 remotes went to %v", got)
+			t.Errorf("60 peers went to %v, want them spread over 3 backends", got)
 		}
 		raw := Packet{Protocol: ProtocolRaw, FromPort: 1, ToPort: 2, Data: []byte("x")}
 		if name := receiverOf(one, raw); name == "" || name != receiverOf(two, raw) {
-			t.Errorf("a raw packet went to %q", name)
+			t.Errorf("a raw packet went to %q, want the same backend at both frontends", name)
 		}
 		if n := one.Deliver(data(0, 12345)); n != 3 {
-			t.Errorf("data that overtook its SYN went to %d", n)
+			t.Errorf("data that overtook its SYN went to %d backends, want all 3", n)
 		}
 	})
 }
 
-// Dialogues of backends with names; see dialogues.
+// backendDialogues are scripts for named backends; see dialogues.
 var backendDialogues = map[string]string{
 	"a name":        "HELLO> SESSION CREATE STYLE=RAW ID=a DESTINATION={B32} BACKEND=web-1\n< SESSION STATUS RESULT=OK DESTINATION={PUB} FRONTEND=f1 ID_KEY={KEY}",
 	"bad name":      "HELLO> SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT BACKEND=Web\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"BACKEND=*",
@@ -184,8 +186,8 @@ var backendDialogues = map[string]string{
 	"weights":       "NAMED> SESSION WEIGHT VALUE=0\n< SESSION WEIGHT RESULT=OK VALUE=0\n> session weight VALUE=65535\n< SESSION WEIGHT RESULT=OK VALUE=65535",
 	"not a weight":  "NAMED> SESSION WEIGHT VALUE=-1\n< SESSION WEIGHT RESULT=I2P_ERROR MESSAGE=*\n> SESSION WEIGHT\n< SESSION WEIGHT RESULT=I2P_ERROR MESSAGE=\"SESSION WEIGHT needs*",
 	"bad facts":     "NAMED> SESSION HEARD\n> SESSION HEARD DESTINATION=x\n> SESSION BEGAN ID=x DESTINATION={B32}\n> SESSION BEGAN ID=1\n> PING\n< PONG",
-	"taken by one":  "NAMED> PING\n< PONG\n= SESSION CREATE STYLE=RAW ID=b DESTINATION=TRANSIENT BACKEND=web-1\n< SESSION STATUS RESULT=DUPLICATED_ID MESSAGE=\"BACKEND=web-1: a backend of that name*",
-	"looks like it": "NAMED> PING\n< PONG\n= SESSION CREATE STYLE=RAW ID=b DESTINATION=TRANSIENT BACKEND={TWIN}\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"BACKEND={TWIN}: its stream IDs would look like those of web-1*",
+	"name in use":   "NAMED> PING\n< PONG\n= SESSION CREATE STYLE=RAW ID=b DESTINATION=TRANSIENT BACKEND=web-1\n< SESSION STATUS RESULT=DUPLICATED_ID MESSAGE=\"BACKEND=web-1: a backend of that name*",
+	"tag collision": "NAMED> PING\n< PONG\n= SESSION CREATE STYLE=RAW ID=b DESTINATION=TRANSIENT BACKEND={TWIN}\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"BACKEND={TWIN}: its stream IDs would look like those of web-1*",
 }
 
 // twin returns another name with the same tag.
@@ -213,19 +215,20 @@ func TestBackendDialogues(t *testing.T) {
 						k.expect(want)
 						continue
 					}
-					if strings.HasPrefix(line, "= ") { // by another connection
+					if strings.HasPrefix(line, "= ") { // on another connection
 						k = newTalker(t, dial(s))
-						k.say("HELLO VERSION\n")
+						k.send("HELLO VERSION\n")
 						k.expect("HELLO REPLY*")
 					}
-					k.say(line[2:] + "\n")
+					k.send(line[2:] + "\n")
 				}
 			})
 		})
 	}
 }
 
-// Without a key all backends get all packets, as from a frontend of an earlier version.
+// TestNamesWithoutAKey checks that, without a key, all backends receive all packets, as with a
+// frontend of an earlier version.
 func TestNamesWithoutAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -233,10 +236,10 @@ func TestNamesWithoutAKey(t *testing.T) {
 		attachBackend(t, s, "a", "")
 		attachBackend(t, s, "b", "")
 		if n := s.Deliver(data(1, 2)); n != 2 {
-			t.Errorf("delivered to %d", n)
+			t.Errorf("delivered to %d backends, want 2", n)
 		}
 		if err := s.SetIDKey([]byte("short")); err == nil {
-			t.Error("a short key is taken")
+			t.Error("SetIDKey with a short key succeeded, want an error")
 		}
 	})
 }
@@ -259,18 +262,18 @@ func TestWeights(t *testing.T) {
 			return got
 		}
 		if got := share(); math.Abs(float64(got["a"]-3000)) > 150 || got["a"]+got["b"] != 4000 {
-			t.Errorf("3:1 is %v", got)
+			t.Errorf("shares with weights 3:1 = %v, want about 3000 and 1000", got)
 		}
-		b.say("SESSION WEIGHT VALUE=0\n")
+		b.send("SESSION WEIGHT VALUE=0\n")
 		synctest.Wait()
 		if got := share(); got["a"] != 4000 {
-			t.Errorf("with b drained: %v", got)
+			t.Errorf("shares with b drained = %v, want all 4000 for a", got)
 		}
 	})
 }
 
-// A standby backend gets streams while no other backend takes any. If none does, a SYN is
-// dropped and counted: the peer repeats it.
+// TestStandby checks that a standby backend gets streams while no other backend accepts any. If no
+// backend does, a SYN is dropped and counted, and the peer retransmits it.
 func TestStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newNamedServer(t, newFakeHost(t))
@@ -278,71 +281,72 @@ func TestStandby(t *testing.T) {
 		standby := attachBackend(t, s, "standby", "STANDBY=true")
 		c := newCaller(t)
 		if got := receiverOf(s, c.syn(t, 1)); got != "a" {
-			t.Errorf("went to %q", got)
+			t.Errorf("SYN went to %q, want a", got)
 		}
-		a.say("SESSION WEIGHT VALUE=0\n")
+		a.send("SESSION WEIGHT VALUE=0\n")
 		synctest.Wait()
 		if again, fresh := receiverOf(s, c.syn(t, 1)), receiverOf(s, c.syn(t, 2)); again != "a" || fresh != "standby" {
-			t.Errorf("while a backend drains, a repeated SYN went to %q, a new one to %q", again, fresh)
+			t.Errorf("while a drains, a repeated SYN went to %q and a new one to %q, want a and standby", again, fresh)
 		}
 		a.nc.Close()
 		synctest.Wait()
 		if got := receiverOf(s, c.syn(t, 1)); got != "standby" {
-			t.Errorf("the SYN again, of a backend that is gone, went to %q", got)
+			t.Errorf("a repeated SYN for a detached backend went to %q, want standby", got)
 		}
-		standby.say("SESSION WEIGHT VALUE=0\n")
+		standby.send("SESSION WEIGHT VALUE=0\n")
 		synctest.Wait()
 		if got := receiverOf(s, c.syn(t, 3)); got != "" || s.Stats().Unserved != 1 {
-			t.Errorf("went to %q: %+v", got, s.Stats())
+			t.Errorf("with all backends drained, SYN went to %q, stats %+v; want it counted as unserved", got, s.Stats())
 		}
 	})
 }
 
-// A backend that is silent for 2 s gets no new streams until it sends something, but still the
-// packets of its own. Another backend may then take its name.
+// TestSilentBackend checks that a backend that is silent for 2 s gets no new streams until it sends
+// something, but still receives the packets of its own streams. Another backend may then take over
+// its name.
 func TestSilentBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newNamedServer(t, newFakeHost(t))
-		silent, speaks := attachBackend(t, s, "silent", "WEIGHT=65535"), attachBackend(t, s, "speaks", "")
+		silent, active := attachBackend(t, s, "silent", "WEIGHT=65535"), attachBackend(t, s, "active", "")
 		c := newCaller(t)
-		speak := func(d time.Duration) {
+		keepActive := func(d time.Duration) {
 			for range int(d / time.Second) {
 				time.Sleep(time.Second)
-				speaks.say("PONG\n") // nobody answers, so that nothing has to be read
+				active.send("PONG\n") // PONG has no reply, so nothing has to be read
 			}
 			synctest.Wait()
 		}
 		if got := receiverOf(s, c.syn(t, 1)); got != "silent" {
-			t.Fatalf("went to %q", got)
+			t.Fatalf("SYN went to %q, want silent", got)
 		}
-		speak(3 * time.Second)
-		if again, fresh := receiverOf(s, c.syn(t, 1)), receiverOf(s, c.syn(t, 2)); again != "speaks" || fresh != "speaks" {
-			t.Errorf("of a silent one, the SYN again went to %q, a new one to %q", again, fresh)
+		keepActive(3 * time.Second)
+		if again, fresh := receiverOf(s, c.syn(t, 1)), receiverOf(s, c.syn(t, 2)); again != "active" || fresh != "active" {
+			t.Errorf("with a silent backend, a repeated SYN went to %q and a new one to %q, want active", again, fresh)
 		}
 		if got := receiverOf(s, data(s.ids.Load().Join(affinity.Tag("silent"), 1), 6)); got != "silent" {
-			t.Errorf("its own went to %q", got)
+			t.Errorf("a packet of the silent backend's stream went to %q, want silent", got)
 		}
-		silent.say("PONG\n")
+		silent.send("PONG\n")
 		synctest.Wait()
 		if got := receiverOf(s, c.syn(t, 3)); got != "silent" {
-			t.Errorf("when it speaks again, a SYN went to %q", got)
+			t.Errorf("after the silent backend sent a line, SYN went to %q, want silent", got)
 		}
-		speak(3 * time.Second)
+		keepActive(3 * time.Second)
 		next := attachTalker(t, dial(s), "next", "BACKEND=silent LISTEN_PROTOCOL=0 WEIGHT=65535")
-		next.say("PONG\n")
+		next.send("PONG\n")
 		synctest.Wait()
 		if got := len(s.Sessions()); got != 2 {
-			t.Errorf("%d sessions, want the new one in place of the silent", got)
+			t.Errorf("%d sessions, want 2, with the new one replacing the silent one", got)
 		}
 		time.Sleep(3 * time.Second)
 		if got := receiverOf(s, c.syn(t, 4)); got == "" {
-			t.Error("with all silent, a SYN went to nobody")
+			t.Error("with all backends silent, a SYN was not delivered")
 		}
 	})
 }
 
-// A SYN that is repeated after the backends have changed goes to its first backend, also at
-// other frontends.
+// TestSynAgainAfterAChange checks that a SYN that is repeated after the set of backends has changed
+// still goes to its first backend, even at other frontends.
 func TestSynAgainAfterAChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newNamedServer(t, newFakeHost(t)), newNamedServer(t, newFakeHost(t))
@@ -353,20 +357,20 @@ func TestSynAgainAfterAChange(t *testing.T) {
 			c := newCaller(t)
 			callers[id] = c
 			if got := receiverOf(one, c.syn(t, id)); got != "a" {
-				t.Fatalf("went to %q", got)
+				t.Fatalf("SYN went to %q, want a", got)
 			}
-			a.say(string(appendBegan(nil, c.Destination.Hash(), id)))
+			a.send(string(appendBegan(nil, c.Destination.Hash(), id)))
 		}
 		synctest.Wait()
 		attachBackend(t, one, "b", "WEIGHT=65535")
 		attachBackend(t, two, "b", "WEIGHT=65535")
 		forged := newCaller(t)
 		if got := receiverOf(two, forged.syn(t, 1)); got != "b" {
-			t.Errorf("another's SYN with a known ID went to %q", got)
+			t.Errorf("another peer's SYN with a known ID went to %q, want b", got)
 		}
 		for id, c := range callers {
 			if got := receiverOf(one, c.syn(t, id)) + " " + receiverOf(two, c.syn(t, id)) + " " + receiverOf(two, data(0, id)); id != 1 && got != "a a a" {
-				t.Errorf("SYN %d came again and went to %s", id, got)
+				t.Errorf("repeated packets of stream %d went to %s, want a a a", id, got)
 			}
 		}
 	})

@@ -37,7 +37,7 @@ func TestClient(t *testing.T) {
 			OnStatus: func(id uint32, err error) { states <- fmt.Sprint(id, errors.Is(err, ResultTimeout), err) },
 		})
 		if c.Destination() != h.dest {
-			t.Error("not attached to the hosted Destination")
+			t.Error("Destination differs from the hosted one")
 		}
 		want := Packet{Peer: h.peer, FromPort: 1, ToPort: 2, Protocol: 6, ID: 77, Data: []byte("out\n")}
 		if err := c.Send(want); err != nil {
@@ -46,36 +46,37 @@ func TestClient(t *testing.T) {
 		got := <-h.sent
 		s.Status(got.ID, nil)
 		if got.ID = want.ID; !samePacket(got, want) || string(got.Data) != "out\n" {
-			t.Errorf("%+v", got)
+			t.Errorf("host received %+v, want %+v", got, want)
 		}
 		if state := <-states; state != "77 false <nil>" {
-			t.Error(state)
+			t.Errorf("status = %q, want success for ID 77", state)
 		}
 		c.Send(want)
 		s.Status((<-h.sent).ID, ResultTimeout)
 		if state := <-states; state != "77 true RAW STATUS: TIMEOUT: TIMEOUT" {
-			t.Error(state)
+			t.Errorf("status = %q, want a timeout for ID 77", state)
 		}
 		in := Packet{FromPort: 3, ToPort: 4, Protocol: 17, Data: []byte("in")}
 		if n := s.Deliver(in); n != 1 {
-			t.Errorf("delivered to %d", n)
+			t.Errorf("delivered to %d sessions, want 1", n)
 		}
 		if got := <-packets; !samePacket(got, in) || string(got.Data) != "in" {
-			t.Errorf("%+v", got)
+			t.Errorf("client received %+v, want %+v", got, in)
 		}
 		for _, data := range [][]byte{nil, make([]byte, MaxPayload+1)} {
 			if err := c.Send(Packet{Peer: h.peer, Data: data}); !errors.Is(err, ErrSize) {
-				t.Errorf("%d bytes: %v", len(data), err)
+				t.Errorf("Send of %d bytes = %v, want ErrSize", len(data), err)
 			}
 		}
 	})
 }
 
-// Lookups of the same name are sent once, and all callers get the answer.
+// TestClientLookup checks that concurrent lookups of the same name are sent once, and that all
+// callers get the result.
 func TestClientLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.asked = make(chan struct{})
+		h.gate = make(chan struct{})
 		c := connect(t, newTestServer(t, h), ClientConfig{})
 		type result struct {
 			d   i2p.Destination
@@ -88,29 +89,29 @@ func TestClientLookup(t *testing.T) {
 				results <- result{d, err}
 			}()
 		}
-		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := c.Lookup(impatient, "peer.i2p"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("out of time: %v", err)
+		if _, err := c.Lookup(short, "peer.i2p"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Lookup with a short deadline = %v, want context.DeadlineExceeded", err)
 		}
-		h.asked <- struct{}{} // once
+		h.gate <- struct{}{} // release a single lookup
 		for range 2 {
 			if r := <-results; r.err != nil || r.d != h.peer {
-				t.Errorf("%+v", r)
+				t.Errorf("Lookup = %+v, want the peer", r)
 			}
 		}
-		close(h.asked)
+		close(h.gate)
 		for name, want := range map[string]error{"x.i2p": ResultKeyNotFound, "x": ResultInvalidKey, "a b": ResultInvalidKey, "": ResultInvalidKey} {
 			if _, err := c.Lookup(t.Context(), name); !errors.Is(err, want) {
-				t.Errorf("%q: %v, want %v", name, err, want)
+				t.Errorf("Lookup(%q) = %v, want %v", name, err, want)
 			}
 		}
 		if d, err := c.Lookup(t.Context(), "ME"); err != nil || d != h.dest {
-			t.Errorf("ME: %v, %v", d, err)
+			t.Errorf("Lookup(ME) = %v, %v; want the hosted Destination", d, err)
 		}
 		c.Close()
 		if _, err := c.Lookup(t.Context(), "peer.i2p"); !errors.Is(err, ErrClosed) {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("Lookup after Close = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -122,30 +123,30 @@ func TestClientRefused(t *testing.T) {
 		cfg := ClientConfig{ID: "a", Dial: func(context.Context) (net.Conn, error) { return dial(s), nil }}
 		connect(t, s, cfg)
 		if _, err := Dial(t.Context(), cfg); !errors.Is(err, ResultDuplicatedID) {
-			t.Errorf("same ID: %v", err)
+			t.Errorf("Dial with an ID in use = %v, want ResultDuplicatedID", err)
 		}
 		cfg.ID, cfg.Destination = "", newDestination(t).Base64()
 		if _, err := Dial(t.Context(), cfg); !errors.Is(err, ResultInvalidKey) {
-			t.Errorf("other Destination: %v", err)
+			t.Errorf("Dial with another Destination = %v, want ResultInvalidKey", err)
 		}
 		h.down.Store(true)
 		if _, err := Dial(t.Context(), cfg); !errors.Is(err, ResultI2PError) || !strings.Contains(err.Error(), "the router is down") {
-			t.Errorf("router down: %v", err)
+			t.Errorf("Dial while the router is down = %v, want ResultI2PError with the reason", err)
 		}
 		cfg.Dial = func(context.Context) (net.Conn, error) { return nil, io.ErrUnexpectedEOF }
 		if _, err := Dial(t.Context(), cfg); !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("dial: %v", err)
+			t.Errorf("Dial with a failing dialer = %v, want the dialer's error", err)
 		}
-		here, there := net.Pipe() // silent
-		defer there.Close()
-		cfg.Dial = func(context.Context) (net.Conn, error) { return here, nil }
+		clientConn, serverConn := net.Pipe() // a server that never replies
+		defer serverConn.Close()
+		cfg.Dial = func(context.Context) (net.Conn, error) { return clientConn, nil }
 		if _, err := Dial(t.Context(), cfg); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("silent: %v", err)
+			t.Errorf("Dial to a silent server = %v, want context.DeadlineExceeded", err)
 		}
 	})
 }
 
-// The client reports at once why the server has ended the session.
+// TestClientToldOfEnd checks that the client immediately reports why the server closed the session.
 func TestClientToldOfEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
@@ -157,47 +158,47 @@ func TestClientToldOfEnd(t *testing.T) {
 		s.CloseSessions("the router died")
 		<-c.Done()
 		if err := c.Err(); !errors.Is(err, ResultI2PError) || !strings.Contains(err.Error(), "the router died") || time.Since(started) > 0 {
-			t.Errorf("%v after %v", err, time.Since(started))
+			t.Errorf("Err = %v after %v, want ResultI2PError with the reason, immediately", err, time.Since(started))
 		}
 		synctest.Wait()
 		if err := c.Send(Packet{Peer: c.dest, Data: []byte("x")}); !errors.Is(err, ErrClosed) {
-			t.Errorf("send: %v", err)
+			t.Errorf("Send after the session closed = %v, want ErrClosed", err)
 		}
 	})
 }
 
-// Answers to PING keep an idle session alive.
+// TestIdle checks that replies to PING keep an idle session alive.
 func TestIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := connect(t, newTestServer(t, newFakeHost(t)), ClientConfig{})
-		time.Sleep(time.Hour) // the bubble's clock
+		time.Sleep(time.Hour) // virtual time
 		if c.Err() != nil {
 			t.Error(c.Err())
 		}
 	})
 }
 
-// The server hangs after the session has begun: the client must notice between PingTimeout and
-// PingTimeout + PingInterval, even when its writes block.
+// TestHangDetected makes the server hang after the session has started. The client must notice
+// between PingTimeout and PingTimeout + PingInterval, even when its writes block.
 func TestHangDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		here, there := net.Pipe()
-		defer there.Close()
+		clientConn, serverConn := net.Pipe()
+		defer serverConn.Close()
 		go func() {
-			r := NewReader(there)
+			r := NewReader(serverConn)
 			r.Line()
-			io.WriteString(there, "HELLO REPLY RESULT=OK VERSION=3.3\n")
+			io.WriteString(serverConn, "HELLO REPLY RESULT=OK VERSION=3.3\n")
 			r.Line()
-			io.WriteString(there, "SESSION STATUS RESULT=OK DESTINATION="+newDestination(t).Base64()+"\n")
+			io.WriteString(serverConn, "SESSION STATUS RESULT=OK DESTINATION="+newDestination(t).Base64()+"\n")
 		}()
-		c, err := Dial(t.Context(), ClientConfig{Dial: func(context.Context) (net.Conn, error) { return here, nil }})
+		c, err := Dial(t.Context(), ClientConfig{Dial: func(context.Context) (net.Conn, error) { return clientConn, nil }})
 		if err != nil {
 			t.Fatal(err)
 		}
 		started := time.Now()
 		<-c.Done()
 		if took := time.Since(started); !errors.Is(c.Err(), ErrHung) || took < 2*time.Second || took > 2100*time.Millisecond {
-			t.Errorf("%v after %v", c.Err(), took)
+			t.Errorf("Err = %v after %v, want ErrHung after 2s to 2.1s", c.Err(), took)
 		}
 		c.Close()
 	})
@@ -206,7 +207,7 @@ func TestHangDetected(t *testing.T) {
 func TestClientFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.sent = make(chan Packet) // blocks: the server reads no more
+		h.sent = make(chan Packet) // blocks, so that the server stops reading
 		s := newTestServer(t, h)
 		c := connect(t, s, ClientConfig{QueueLimit: 10000})
 		p := Packet{Peer: h.peer, Data: make([]byte, 1000)}
@@ -216,7 +217,7 @@ func TestClientFull(t *testing.T) {
 			err = c.Send(p)
 		}
 		if err != ErrFull || sent < 5 {
-			t.Errorf("%v after %d", err, sent)
+			t.Errorf("Send = %v after %d packets, want ErrFull after at least 5", err, sent)
 		}
 		go func() {
 			for range h.sent {
@@ -228,7 +229,7 @@ func TestClientFull(t *testing.T) {
 	})
 }
 
-// A slowHost is as slow as a busy machine.
+// A slowHost simulates a busy machine.
 type slowHost struct{ *fakeHost }
 
 func (h slowHost) Send(p Packet) error {
@@ -236,7 +237,8 @@ func (h slowHost) Send(p Packet) error {
 	return h.fakeHost.Send(p)
 }
 
-// When Close returns, the server has passed on all packets.
+// TestClientCloseFlushes checks that the server has passed on all packets by the time Close
+// returns.
 func TestClientCloseFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -246,7 +248,7 @@ func TestClientCloseFlushes(t *testing.T) {
 		}
 		c.Close()
 		if len(h.sent) != 50 || !errors.Is(c.Err(), ErrClosed) {
-			t.Errorf("%d arrived, %v", len(h.sent), c.Err())
+			t.Errorf("%d packets arrived, Err = %v; want 50 and ErrClosed", len(h.sent), c.Err())
 		}
 	})
 }
@@ -262,27 +264,28 @@ func FuzzClient(f *testing.F) {
 	})
 }
 
-// Invalid commands of a server end the session with an error that names them.
+// TestClientBadServer checks that invalid lines from a server close the session with a matching
+// error.
 func TestClientBadServer(t *testing.T) {
 	for name, test := range map[string]struct {
 		input string
 		want  error
 	}{
-		"no size":       {"RAW RECEIVED FROM_PORT=1\n", ErrSyntax},
-		"great size":    {"RAW RECEIVED SIZE=70000\n", ErrSyntax},
-		"bad port":      {"RAW RECEIVED SIZE=1 TO_PORT=x\nx", ErrSyntax},
-		"cut short":     {"RAW RECEIVED SIZE=2\nx", io.ErrUnexpectedEOF},
-		"bad ID":        {"RAW STATUS ID=x\n", ErrSyntax},
-		"not SAM":       {"\xff\n", ErrSyntax},
-		"long line":     {strings.Repeat("x", MaxLine) + "\n", ErrLineTooLong},
-		"later version": {"NEWS ITEM A=1\nSESSION STATUS RESULT=OK\nSESSION STATUS RESULT=TIMEOUT\n", ResultTimeout},
+		"no size":        {"RAW RECEIVED FROM_PORT=1\n", ErrSyntax},
+		"size too large": {"RAW RECEIVED SIZE=70000\n", ErrSyntax},
+		"bad port":       {"RAW RECEIVED SIZE=1 TO_PORT=x\nx", ErrSyntax},
+		"truncated":      {"RAW RECEIVED SIZE=2\nx", io.ErrUnexpectedEOF},
+		"bad ID":         {"RAW STATUS ID=x\n", ErrSyntax},
+		"not SAM":        {"\xff\n", ErrSyntax},
+		"long line":      {strings.Repeat("x", MaxLine) + "\n", ErrLineTooLong},
+		"later version":  {"NEWS ITEM A=1\nSESSION STATUS RESULT=OK\nSESSION STATUS RESULT=TIMEOUT\n", ResultTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := clientOf(t, newDestination(t).Base64(), []byte(test.input))
 				<-c.Done()
 				if !errors.Is(c.Err(), test.want) {
-					t.Errorf("%v, want %v", c.Err(), test.want)
+					t.Errorf("Err = %v, want %v", c.Err(), test.want)
 				}
 				c.Close()
 			})
@@ -293,18 +296,18 @@ func TestClientBadServer(t *testing.T) {
 // clientOf attaches a client to a server that then sends input and closes.
 func clientOf(t *testing.T, public string, input []byte) *PacketClient {
 	t.Helper()
-	here, there := net.Pipe()
+	clientConn, serverConn := net.Pipe()
 	go func() {
-		r := NewReader(there)
+		r := NewReader(serverConn)
 		r.Line()
-		io.WriteString(there, "HELLO REPLY RESULT=OK VERSION=3.3\n")
+		io.WriteString(serverConn, "HELLO REPLY RESULT=OK VERSION=3.3\n")
 		r.Line()
-		io.WriteString(there, "SESSION STATUS RESULT=OK DESTINATION="+public+"\n")
-		go io.Copy(io.Discard, there)
-		there.Write(input)
-		there.Close()
+		io.WriteString(serverConn, "SESSION STATUS RESULT=OK DESTINATION="+public+"\n")
+		go io.Copy(io.Discard, serverConn)
+		serverConn.Write(input)
+		serverConn.Close()
 	}()
-	c, err := Dial(t.Context(), ClientConfig{Dial: func(context.Context) (net.Conn, error) { return here, nil }})
+	c, err := Dial(t.Context(), ClientConfig{Dial: func(context.Context) (net.Conn, error) { return clientConn, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}

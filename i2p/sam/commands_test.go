@@ -10,22 +10,22 @@ import (
 	"testing"
 )
 
-// Every kind has a complete row.
+// TestTableIsWhole checks that every Kind has a complete row.
 func TestTableIsWhole(t *testing.T) {
 	for k := KindUnknown + 1; k < kindCount; k++ {
 		r := k.Row()
 		if r.Verb == "" || r.From == 0 || r.By == 0 || r.Since == "" || r.Meaning == "" {
-			t.Errorf("kind %d, %v: %+v", k, k, r)
+			t.Errorf("kind %d (%v) has an incomplete row: %+v", k, k, r)
 		}
 		seen := map[string]bool{}
 		for _, o := range r.Options {
 			if o.Key == "" || o.Value == "" || o.Meaning == "" || seen[o.Key] || !r.Serves(ByBridge, &o) && !r.Serves(ByFrontend, &o) {
-				t.Errorf("%v: option %+v", k, o)
+				t.Errorf("%v: option %+v is incomplete, duplicated or not served", k, o)
 			}
 			seen[o.Key] = true
 		}
-		if asks := r.From&FromClient != 0 && r.By&ByFrontend != 0; asks != (handlers[k] != nil) {
-			t.Errorf("%v: the table says that a frontend serves it: %v, and the server has a handler: %v", k, asks, !asks)
+		if served := r.From&FromClient != 0 && r.By&ByFrontend != 0; served != (handlers[k] != nil) {
+			t.Errorf("%v: served by a frontend according to the table: %v, but has a handler: %v", k, served, !served)
 		}
 	}
 }
@@ -42,7 +42,7 @@ func TestReplyKind(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := c.ReplyKind(); got != want {
-			t.Errorf("%s is answered by %v, want %v", line, got, want)
+			t.Errorf("ReplyKind of %s = %v, want %v", line, got, want)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestOwn(t *testing.T) {
 		"inbound.quantity": false, "i2cp.leaseSetEncType": false, "destination": false, "OPTIONS": false,
 	} {
 		if KindSessionCreate.Own(key) != want {
-			t.Errorf("%s is SAM's own: %v", key, !want)
+			t.Errorf("Own(%q) = %v, want %v", key, !want, want)
 		}
 	}
 }
@@ -65,28 +65,28 @@ func TestHelp(t *testing.T) {
 		"QUIT\n", "PING [text]\n", "AUTH ADD USER=<name> PASSWORD=<text>\n",
 	} {
 		if !strings.Contains(all, want) {
-			t.Errorf("HELP has no %q:\n%s", want, all)
+			t.Errorf("HELP lacks %q:\n%s", want, all)
 		}
 	}
 	for _, unwanted := range []string{"WEIGHT", "SEND_STATUS", "REPLY", "RECEIVED"} {
 		if strings.Contains(all, unwanted) {
-			t.Errorf("HELP has %s, which is not for a program to say", unwanted)
+			t.Errorf("HELP lists %s, which a bridge client cannot send", unwanted)
 		}
 	}
 	if strings.Contains(session, "STREAM CONNECT") || !strings.Contains(session, "\n    SIGNATURE_TYPE: with TRANSIENT;") {
-		t.Errorf("HELP SESSION:\n%s", session)
+		t.Errorf("HELP SESSION must describe only the SESSION commands, with their options:\n%s", session)
 	}
 	if got := string(AppendHelp(nil, ByBridge, "no such")); got != all {
-		t.Errorf("HELP of what there is not:\n%s", got)
+		t.Errorf("HELP for an unknown topic differs from the full list:\n%s", got)
 	}
 }
 
 var update = flag.Bool("update", false, "write the generated tables of docs/sam.md and docs/sam-extension.md")
 
-// A block is a generated part of a page that is otherwise written by hand.
+// block matches a generated part of a page that is otherwise written by hand.
 var block = regexp.MustCompile(`(?s)(<!-- generated: ([a-z]+); see make generate -->\n).*?(<!-- end -->)`)
 
-// blocks are the generated parts, by name.
+// blocks holds the generator of each block, by name.
 var blocks = map[string]func() string{
 	"commands": func() string { return docsLines(FromClient, ByBridge) },
 	"replies":  func() string { return docsLines(FromServer, ByBridge) },
@@ -103,21 +103,21 @@ func TestDocs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		made := block.ReplaceAllFunc(old, func(b []byte) []byte {
+		generated := block.ReplaceAllFunc(old, func(b []byte) []byte {
 			parts := block.FindSubmatch(b)
 			name := string(parts[2])
 			if blocks[name] == nil {
-				t.Fatalf("%s has a block %q, and nothing makes one", page, name)
+				t.Fatalf("%s has a block %q without a generator", page, name)
 			}
 			used[name] = true
 			return fmt.Appendf(nil, "%s\n%s\n%s", parts[1], blocks[name](), parts[3])
 		})
-		if bytes.Equal(old, made) {
+		if bytes.Equal(old, generated) {
 			continue
 		}
 		if !*update {
 			t.Errorf("%s is out of date: run make generate", page)
-		} else if err := os.WriteFile(page, made, 0o644); err != nil {
+		} else if err := os.WriteFile(page, generated, 0o644); err != nil {
 			t.Error(err)
 		}
 	}
@@ -163,7 +163,8 @@ func docsLines(from Side, by Service) string {
 	return b.String()
 }
 
-// docsOptions returns a table of each line's options, without those that an earlier line has too.
+// docsOptions returns a table of each line's options, omitting those already listed for an earlier
+// line.
 func docsOptions(from Side, by Service) string {
 	var parts []string
 	listed := map[Option]bool{}

@@ -17,15 +17,15 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A fakeHost keeps sent packets, and knows one name.
+// A fakeHost records sent packets, and resolves one name.
 type fakeHost struct {
-	dest  i2p.Destination
-	keys  string          // of dest, base64
-	peer  i2p.Destination // peer.i2p and its b32
-	down  atomic.Bool
-	sent  chan Packet
-	err   error         // of Send
-	asked chan struct{} // if set, Lookup waits for it
+	dest i2p.Destination
+	keys string          // private keys of dest, in base64
+	peer i2p.Destination // the result for peer.i2p and its b32 address
+	down atomic.Bool
+	sent chan Packet
+	err  error         // returned by Send
+	gate chan struct{} // if set, Lookup waits for it
 }
 
 func newFakeHost(t testing.TB) *fakeHost {
@@ -62,9 +62,9 @@ func (h *fakeHost) Send(p Packet) error {
 }
 
 func (h *fakeHost) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
-	if h.asked != nil {
+	if h.gate != nil {
 		select {
-		case <-h.asked:
+		case <-h.gate:
 		case <-ctx.Done():
 			return i2p.Destination{}, ctx.Err()
 		}
@@ -86,9 +86,9 @@ func newTestServer(t testing.TB, h Host) *Server {
 
 // dial returns an in-memory connection to s.
 func dial(s *Server) net.Conn {
-	here, there := net.Pipe()
-	go s.ServeConn(there)
-	return here
+	clientConn, serverConn := net.Pipe()
+	go s.ServeConn(serverConn)
+	return clientConn
 }
 
 // A talker is a SAM client that sends and reads lines.
@@ -107,18 +107,18 @@ func newTalker(t testing.TB, nc net.Conn) *talker {
 func attachTalker(t testing.TB, nc net.Conn, id, options string) *talker {
 	t.Helper()
 	k := newTalker(t, nc)
-	k.say("HELLO VERSION\n")
+	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK VERSION=3.3")
-	k.say("SESSION CREATE STYLE=RAW ID=" + id + " DESTINATION=TRANSIENT " + options + "\n")
+	k.send("SESSION CREATE STYLE=RAW ID=" + id + " DESTINATION=TRANSIENT " + options + "\n")
 	k.expect("SESSION STATUS RESULT=OK DESTINATION=*")
 	return k
 }
 
-func (k *talker) say(text string) {
+func (k *talker) send(text string) {
 	k.t.Helper()
 	k.nc.SetWriteDeadline(time.Now().Add(time.Minute))
 	if _, err := io.WriteString(k.nc, text); err != nil {
-		k.t.Fatalf("%.60q: %v", text, err)
+		k.t.Fatalf("write %.60q: %v", text, err)
 	}
 }
 
@@ -128,7 +128,7 @@ func (k *talker) expect(want string) string {
 	k.nc.SetReadDeadline(time.Now().Add(time.Minute))
 	line, err := k.r.Line()
 	if err != nil {
-		k.t.Fatalf("want %q: %v", want, err)
+		k.t.Fatalf("read error while expecting %q: %v", want, err)
 	}
 	got := string(line)
 	if start, open := strings.CutSuffix(want, "*"); got != want && !(open && strings.HasPrefix(got, start)) {
@@ -142,15 +142,15 @@ func (k *talker) expectPacket(header, data string) {
 	k.expect(header)
 	b, err := k.r.Payload(len(data))
 	if err != nil || string(b) != data {
-		k.t.Fatalf("got %q, %v, want %q", b, err, data)
+		k.t.Fatalf("payload = %q, %v; want %q", b, err, data)
 	}
 }
 
-func (k *talker) expectEnd() {
+func (k *talker) expectClosed() {
 	k.t.Helper()
 	k.nc.SetReadDeadline(time.Now().Add(time.Minute))
 	if line, err := k.r.Line(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		k.t.Fatalf("got %q, %v, want the end", line, err)
+		k.t.Fatalf("read %q, %v; want the connection closed", line, err)
 	}
 }
 

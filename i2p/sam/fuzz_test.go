@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// realLines are lines of real programs and libraries.
+// realLines are lines sent by real programs and libraries.
 var realLines = []string{
 	// sam3 and goSam (Go)
 	"HELLO VERSION MIN=3.0 MAX=3.1 ",
@@ -30,7 +30,7 @@ var realLines = []string{
 	"STREAM FORWARD ID=txi2p PORT=12345 SILENT=false",
 	// i2p-sam (Node)
 	"SESSION CREATE ID=abc DESTINATION=AAAA STYLE=RAW PORT=9001 HOST=127.0.0.1",
-	// people, and bridges
+	// typed by hand, and sent by bridges
 	"hello version", "quit", "help session", "PING 1234 \"x", "AUTH ADD USER=\"foo\" PASSWORD=\"b\\\"ar\"",
 	"NAMING REPLY RESULT=OK NAME=a.i2p VALUE=AAAA OPTION:_smtp._tcp=\"1 86400 0 0 25 x.b32.i2p\"",
 	"DATAGRAM RECEIVED DESTINATION=AAAA SIZE=12 FROM_PORT=0 TO_PORT=0",
@@ -38,12 +38,12 @@ var realLines = []string{
 	`SESSION CREATE STYLE=RAW ID="a \"b" X`,
 }
 
-// All of them are well-formed, and in the table.
+// TestRealLines checks that all realLines are well-formed and in the command table.
 func TestRealLines(t *testing.T) {
 	for _, line := range realLines {
 		var c Command
 		if err := c.Parse(bytes.TrimSuffix([]byte(line), []byte{'\r'})); err != nil || c.Kind == KindUnknown {
-			t.Errorf("%s: %v, %v", line, c.Kind, err)
+			t.Errorf("Parse(%s): kind %v, error %v; want a known kind", line, c.Kind, err)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func printAgain(c *Command) []byte {
 	return printed
 }
 
-// A parsed line is the same after it was printed and parsed again.
+// FuzzParse checks that a parsed line is unchanged by printing and parsing it again.
 func FuzzParse(f *testing.F) {
 	for _, seed := range realLines {
 		f.Add([]byte(seed))
@@ -72,13 +72,13 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if err := again.Parse(printAgain(&c)); err != nil || show(&again) != show(&c) {
-			t.Fatalf("%q: %v\n%s\n%s", line, err, show(&c), show(&again))
+			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", line, err, show(&c), show(&again))
 		}
 	})
 }
 
-// The parts of a datagram's header are parts of the input, and its options can be printed and
-// parsed again.
+// FuzzParseDatagram checks that the parts of a datagram's header come from the input, and that its
+// options survive printing and parsing again.
 func FuzzParseDatagram(f *testing.F) {
 	for _, seed := range []string{
 		"3.0 x AAAA\npayload", "3.3 x b.i2p FROM_PORT=1 TO_PORT=2 PROTOCOL=18 SEND_TAGS=3 SEND_LEASESET=false\r\n\n",
@@ -93,7 +93,7 @@ func FuzzParseDatagram(f *testing.F) {
 			return
 		}
 		if len(payload) == 0 || !bytes.HasSuffix(b, payload) || len(id)+len(destination)+len(payload) > len(b) {
-			t.Fatalf("%q: ID %q, destination %q, payload %q", b, id, destination, payload)
+			t.Fatalf("ParseDatagram(%q) = ID %q, destination %q, payload %q; want parts of the input", b, id, destination, payload)
 		}
 		if bytes.ContainsAny(b[:len(b)-len(payload)-1], "\r") || !utf8.Valid(b) {
 			return
@@ -103,12 +103,13 @@ func FuzzParseDatagram(f *testing.F) {
 			header = append(append(append(append(header, ' '), o.key...), '='), o.value...)
 		}
 		if _, _, _, err := again.ParseDatagram(append(header, "\np"...)); err != nil || show(&again) != show(&c) {
-			t.Fatalf("%q: %v\n%s\n%s", header, err, show(&c), show(&again))
+			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", header, err, show(&c), show(&again))
 		}
 	})
 }
 
-// A Reader returns the same lines and payloads however the bytes arrive, and none is missing.
+// FuzzReader checks that a Reader returns the same lines and payloads however the input is split,
+// and loses none.
 func FuzzReader(f *testing.F) {
 	f.Add([]byte("HELLO VERSION\r\nRAW SEND SIZE=4\n1234\nPING"), uint16(4))
 	f.Fuzz(func(t *testing.T, input []byte, size uint16) {
@@ -135,11 +136,11 @@ func FuzzReader(f *testing.F) {
 		for i := range whole {
 			total += len(whole[i])
 			if i >= len(pieces) || !bytes.Equal(whole[i], pieces[i]) {
-				t.Fatalf("line %d differs", i)
+				t.Fatalf("line %d differs between whole and bytewise reads", i)
 			}
 		}
 		if len(whole) != len(pieces) || !bytes.HasPrefix(rest, restOfPieces) || total > len(input) {
-			t.Fatalf("%d lines and %d, rests of %d and %d bytes, of %d", len(whole), len(pieces), len(rest), len(restOfPieces), len(input))
+			t.Fatalf("whole and bytewise reads differ: %d and %d lines, %d and %d bytes left, of %d bytes of input", len(whole), len(pieces), len(rest), len(restOfPieces), len(input))
 		}
 	})
 }

@@ -36,7 +36,7 @@ func TestNamingReplyWithOptions(t *testing.T) {
 			h.options[fmt.Sprintf("z%02d", i)] = strings.Repeat("z", 250)
 		}
 		k := attachTalker(t, dial(newTestServer(t, h)), "a", "")
-		k.say("NAMING LOOKUP NAME=peer.i2p OPTIONS=true\n")
+		k.send("NAMING LOOKUP NAME=peer.i2p OPTIONS=true\n")
 		got := k.expect("NAMING REPLY RESULT=OK NAME=peer.i2p OPTIONS=true VALUE=" + h.peer.Base64() + " OPTION:long=*")
 		if len(got) > MaxLine || !strings.Contains(got, ` OPTION:q="say \"x\""`) || !strings.Contains(got, " OPTION:z05=zz") || strings.Count(got, "OPTION:") < 10 {
 			t.Errorf("%d bytes: %.200s", len(got), got)
@@ -46,11 +46,11 @@ func TestNamingReplyWithOptions(t *testing.T) {
 				t.Errorf("%q is in the reply", bad)
 			}
 		}
-		k.say("NAMING LOOKUP NAME=lost.i2p OPTIONS=true\n")
+		k.send("NAMING LOOKUP NAME=lost.i2p OPTIONS=true\n")
 		k.expect("NAMING REPLY RESULT=LEASESET_NOT_FOUND NAME=lost.i2p OPTIONS=true MESSAGE=*")
-		k.say("NAMING LOOKUP NAME=" + h.peer.Base64() + " OPTIONS=true\n")
+		k.send("NAMING LOOKUP NAME=" + h.peer.Base64() + " OPTIONS=true\n")
 		k.expect("NAMING REPLY RESULT=OK NAME=" + h.peer.Base64() + " OPTIONS=true VALUE=*")
-		k.say("NAMING LOOKUP OPTIONS=true\n")
+		k.send("NAMING LOOKUP OPTIONS=true\n")
 		k.expect("NAMING REPLY RESULT=INVALID_KEY*")
 	})
 }

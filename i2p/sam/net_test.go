@@ -49,12 +49,12 @@ func TestUDP(t *testing.T) {
 	}
 	defer mine.Close()
 	k := newTalker(t, tcpDial(t, addr))
-	k.say("HELLO VERSION\n")
+	k.send("HELLO VERSION\n")
 	k.expect("HELLO*")
-	k.say("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT HOST=192.0.2.1 PORT=9\n")
+	k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT HOST=192.0.2.1 PORT=9\n")
 	k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"HOST=192.0.2.1 is not 127.0.0.1*")
 	myPort := strconv.Itoa(mine.LocalAddr().(*net.UDPAddr).Port)
-	k.say("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT LISTEN_PROTOCOL=0 TO_PORT=5 HEADER=true PORT=" + myPort + "\n")
+	k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT LISTEN_PROTOCOL=0 TO_PORT=5 HEADER=true PORT=" + myPort + "\n")
 	k.expect("SESSION STATUS RESULT=OK*")
 
 	if n := s.Deliver(Packet{FromPort: 1, ToPort: 2, Protocol: 6, Data: []byte("in")}); n != 1 {
@@ -123,9 +123,9 @@ func tcpDial(t testing.TB, addr string) net.Conn {
 func TestRefusalArrives(t *testing.T) {
 	addr, _ := listen(t, newTestServer(t, newFakeHost(t)))
 	k := newTalker(t, tcpDial(t, addr))
-	k.say("STREAM CONNECT\n" + strings.Repeat("more to come\n", 100000))
+	k.send("STREAM CONNECT\n" + strings.Repeat("more to come\n", 100000))
 	k.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=*")
-	k.expectEnd()
+	k.expectClosed()
 }
 
 // The usual Go library as a backend. It expects the DESTINATION that it has sent in the reply,

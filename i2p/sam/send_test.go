@@ -88,7 +88,7 @@ func TestPingsWaitNotForEver(t *testing.T) {
 		a := attachBackend(t, s, "a", "SEND_STATUS=true")
 		ping := streaming.Packet{SendID: 9, Flags: streaming.FlagEcho}
 		for id := range uint32(3) {
-			a.say(rawSend(Packet{Peer: h.peer, Protocol: ProtocolStreaming, ID: id + 1, Data: ping.AppendTo(nil)}))
+			a.send(rawSend(Packet{Peer: h.peer, Protocol: ProtocolStreaming, ID: id + 1, Data: ping.AppendTo(nil)}))
 			synctest.Wait()
 			time.Sleep(8 * time.Second)
 		}

@@ -23,7 +23,7 @@ func TestRawSend(t *testing.T) {
 			{"SIZE=3 DESTINATION=" + h.peer.Base32(), Packet{FromPort: 1, ToPort: 2, Protocol: 6}},
 			{"SIZE=3 DESTINATION=peer.i2p", Packet{FromPort: 1, ToPort: 2, Protocol: 6}},
 		} {
-			k.say("RAW SEND " + test.line + "\na\nb")
+			k.send("RAW SEND " + test.line + "\na\nb")
 			test.want.Peer = h.peer
 			if got := <-h.sent; string(got.Data) != "a\nb" || !samePacket(got, test.want) {
 				t.Errorf("%.60s: %+v", test.line, got)
@@ -42,7 +42,7 @@ func TestSendStatus(t *testing.T) {
 		s := newTestServer(t, h)
 		k := attachTalker(t, dial(s), "a", "SEND_STATUS=true")
 		for id := range uint32(3) {
-			k.say(rawSend(Packet{Peer: h.peer, ID: id, Data: []byte("x")})) // ID 0 asks for nothing
+			k.send(rawSend(Packet{Peer: h.peer, ID: id, Data: []byte("x")})) // ID 0 asks for nothing
 		}
 		first, second, third := <-h.sent, <-h.sent, <-h.sent
 		if first.ID != 0 || second.ID == 0 || third.ID == second.ID {
@@ -56,11 +56,11 @@ func TestSendStatus(t *testing.T) {
 		s.Status(second.ID, nil)
 		k.expect("RAW STATUS ID=1 RESULT=OK")
 		h.err = errors.New("queue is full")
-		k.say(rawSend(Packet{Peer: h.peer, ID: 7, Data: []byte("x")}))
+		k.send(rawSend(Packet{Peer: h.peer, ID: 7, Data: []byte("x")}))
 		k.expect(`RAW STATUS ID=7 RESULT=I2P_ERROR MESSAGE="queue is full"`)
-		k.say("RAW SEND ID=8 SIZE=1 DESTINATION=x.i2p\nx")
+		k.send("RAW SEND ID=8 SIZE=1 DESTINATION=x.i2p\nx")
 		k.expect("RAW STATUS ID=8 RESULT=KEY_NOT_FOUND MESSAGE=*")
-		k.say("RAW SEND ID=9 SIZE=1\nx")
+		k.send("RAW SEND ID=9 SIZE=1\nx")
 		k.expect("RAW STATUS ID=9 RESULT=INVALID_KEY MESSAGE=*")
 		if got := s.Sessions()[0]; got.Sent != 3 || got.Refused != 3 {
 			t.Errorf("%+v", got)
@@ -74,10 +74,10 @@ func TestStatusOverrun(t *testing.T) {
 		h := newFakeHost(t)
 		s := newTestServer(t, h)
 		k := attachTalker(t, dial(s), "a", "SEND_STATUS=true")
-		k.say(rawSend(Packet{Peer: h.peer, ID: 5, Data: []byte("x")}))
+		k.send(rawSend(Packet{Peer: h.peer, ID: 5, Data: []byte("x")}))
 		id := (<-h.sent).ID
 		s.pending.last = id + pendingSize - 1
-		k.say(rawSend(Packet{Peer: h.peer, ID: 6, Data: []byte("x")}))
+		k.send(rawSend(Packet{Peer: h.peer, ID: 6, Data: []byte("x")}))
 		k.expect("RAW STATUS ID=5 RESULT=TIMEOUT*")
 		s.Status(id, nil) // too late
 		s.Status((<-h.sent).ID, nil)
@@ -91,11 +91,11 @@ func TestDeliver(t *testing.T) {
 		all := attachTalker(t, dial(s), "all", "LISTEN_PROTOCOL=0")
 		streams := attachTalker(t, dial(s), "streams", "PROTOCOL=6 LISTEN_PORT=80")
 		taken := newTalker(t, dial(s))
-		taken.say("HELLO VERSION MAX=3.1\n")
+		taken.send("HELLO VERSION MAX=3.1\n")
 		taken.expect("HELLO*")
-		taken.say("SESSION CREATE STYLE=RAW ID=all DESTINATION=TRANSIENT\n")
+		taken.send("SESSION CREATE STYLE=RAW ID=all DESTINATION=TRANSIENT\n")
 		taken.expect("SESSION STATUS RESULT=DUPLICATED_ID*")
-		taken.say("SESSION CREATE STYLE=RAW ID=old DESTINATION=TRANSIENT\n")
+		taken.send("SESSION CREATE STYLE=RAW ID=old DESTINATION=TRANSIENT\n")
 		taken.expect("SESSION STATUS RESULT=OK*")
 		for i, test := range []struct {
 			p    Packet
@@ -234,11 +234,11 @@ func runDialogue(t *testing.T, script string) {
 	for line := range strings.SplitSeq(script, "\n") {
 		switch want, reply := strings.CutPrefix(line, "< "); {
 		case line == ".":
-			k.expectEnd()
+			k.expectClosed()
 		case reply:
 			k.expect(want)
 		default:
-			k.say(strings.TrimPrefix(line, "> ") + "\n")
+			k.send(strings.TrimPrefix(line, "> ") + "\n")
 		}
 	}
 }

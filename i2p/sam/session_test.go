@@ -20,16 +20,16 @@ func TestCloseSessions(t *testing.T) {
 		for _, k := range []*talker{a, b} {
 			k.expect(`SESSION STATUS RESULT=I2P_ERROR MESSAGE="the router died"`)
 		}
-		a.expectEnd() // though it does not close
+		a.expectClosed() // though it does not close
 		k := newTalker(t, dial(s))
-		k.say("HELLO VERSION\n")
+		k.send("HELLO VERSION\n")
 		k.expect("HELLO REPLY RESULT=OK*")
-		k.say("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n")
+		k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n")
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the router is down*")
-		k.say("NAMING LOOKUP NAME=ME\n")
+		k.send("NAMING LOOKUP NAME=ME\n")
 		k.expect("NAMING REPLY RESULT=I2P_ERROR NAME=ME MESSAGE=*")
 		h.down.Store(false)
-		k.say("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n")
+		k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n")
 		k.expect("SESSION STATUS RESULT=OK*")
 	})
 }
@@ -39,16 +39,16 @@ func TestTimeouts(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
 		silent := newTalker(t, dial(s))
 		short := newTalker(t, dial(s))
-		short.say("HELLO VERSION\n")
+		short.send("HELLO VERSION\n")
 		short.expect("HELLO REPLY RESULT=OK*")
 		idle := attachTalker(t, dial(s), "idle", "")
 		time.Sleep(time.Minute)
 		silent.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
 		short.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
-		silent.expectEnd()
-		short.expectEnd()
+		silent.expectClosed()
+		short.expectClosed()
 		time.Sleep(time.Hour)
-		idle.say("PING\n")
+		idle.send("PING\n")
 		idle.expect("PONG")
 	})
 }
@@ -72,7 +72,7 @@ func TestShutdown(t *testing.T) {
 		k := attachTalker(t, dial(s), "a", "")
 		go s.Close()
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
-		k.expectEnd()
+		k.expectClosed()
 		late := newTalker(t, dial(s))
 		late.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
 	})
@@ -82,17 +82,17 @@ func TestShutdown(t *testing.T) {
 func TestLookupsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		h.asked = make(chan struct{})
+		h.gate = make(chan struct{})
 		s := newTestServer(t, h)
 		k := attachTalker(t, dial(s), "a", "SEND_STATUS=true")
 		for range maxLookups {
-			k.say("NAMING LOOKUP NAME=peer.i2p\n")
+			k.send("NAMING LOOKUP NAME=peer.i2p\n")
 		}
-		k.say("NAMING LOOKUP NAME=peer.i2p\n")
+		k.send("NAMING LOOKUP NAME=peer.i2p\n")
 		k.expect("NAMING REPLY RESULT=I2P_ERROR NAME=peer.i2p MESSAGE=\"32 lookups*")
-		k.say("RAW SEND SIZE=1 ID=3 DESTINATION=peer.i2p\nx")
+		k.send("RAW SEND SIZE=1 ID=3 DESTINATION=peer.i2p\nx")
 		k.expect("RAW STATUS ID=3 RESULT=I2P_ERROR MESSAGE=\"32 lookups*")
-		h.asked <- struct{}{}
+		h.gate <- struct{}{}
 		k.expect("NAMING REPLY RESULT=OK NAME=peer.i2p VALUE=*")
 		time.Sleep(lookupTimeout)
 		k.expect("NAMING REPLY RESULT=TIMEOUT NAME=peer.i2p*")
@@ -104,7 +104,7 @@ func TestLookupsUnderWay(t *testing.T) {
 func TestLongLine(t *testing.T) {
 	s := newTestServer(t, newFakeHost(t))
 	k := newTalker(t, dial(s))
-	k.say("HELLO VERSION\n")
+	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK*")
 	chunk := bytes.Repeat([]byte{'x'}, 1<<20)
 	var before, after runtime.MemStats
@@ -172,7 +172,7 @@ func TestDrain(t *testing.T) {
 		}
 		after := attachTalker(t, dial(s), "after", "SEND_DRAIN=true")
 		for _, k := range []*talker{asked, deaf, late, after} {
-			k.say("PING\n")
+			k.send("PING\n")
 			k.expect("PONG") // and nothing before it
 		}
 	})
@@ -196,7 +196,7 @@ func TestDrainOfSlowBackend(t *testing.T) {
 		for range n {
 			k.expect("PONG")
 		}
-		k.say("PING\n")
+		k.send("PING\n")
 		k.expect("PONG")
 		k.expect("SESSION DRAIN ACTIVE=true")
 	})
@@ -255,7 +255,7 @@ func TestPublished(t *testing.T) {
 			k.expect("SESSION LEASESET PUBLISHED=4294967295")
 		}
 		for _, k := range []*talker{asked, deaf, late} {
-			k.say("PING\n")
+			k.send("PING\n")
 			k.expect("PONG") // and nothing before it
 		}
 	})
@@ -290,7 +290,7 @@ func serverWithoutRouter(t *testing.T) (*fakeHost, *Server) {
 // helloed returns a client after HELLO.
 func helloed(t *testing.T, s *Server) *talker {
 	k := newTalker(t, dial(s))
-	k.say("HELLO VERSION\n")
+	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK*")
 	return k
 }
@@ -300,11 +300,11 @@ func TestCreateWaitsForTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, s := serverWithoutRouter(t)
 		k := helloed(t, s)
-		k.say(createA)
+		k.send(createA)
 		time.Sleep(createTimeout - time.Second)
-		k.say("PING still here\n")
+		k.send("PING still here\n")
 		k.expect("PONG still here")
-		k.say(createA)
+		k.send(createA)
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"this connection has a session*")
 		up := time.Now()
 		h.down.Store(false)
@@ -314,7 +314,7 @@ func TestCreateWaitsForTheHost(t *testing.T) {
 			t.Errorf("%v after the router was up", waited)
 		}
 		time.Sleep(time.Hour)
-		k.say("PING and hears on\n")
+		k.send("PING and hears on\n")
 		k.expect("PONG and hears on")
 	})
 }
@@ -327,12 +327,12 @@ func TestCreateWaitsInVain(t *testing.T) {
 		k := helloed(t, s)
 		const create = "SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT BACKEND=web\n"
 		asked := time.Now()
-		k.say(create)
+		k.send(create)
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the router is down*")
 		if waited := time.Since(asked); waited != createTimeout {
 			t.Errorf("told after %v", waited)
 		}
-		k.say(create)
+		k.send(create)
 		time.Sleep(time.Second)
 		if err := s.SetIDKey(make([]byte, 32)); err != nil {
 			t.Fatal(err)
@@ -351,8 +351,8 @@ func TestLeavesWhileItWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, s := serverWithoutRouter(t)
 		gone, stays := helloed(t, s), helloed(t, s)
-		gone.say(createA)
-		stays.say(createA)
+		gone.send(createA)
+		stays.send(createA)
 		gone.nc.Close()
 		synctest.Wait()
 		if n := len(s.creates.conns); n != 1 {

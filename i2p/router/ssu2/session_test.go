@@ -31,20 +31,21 @@ func TestMessageSizes(t *testing.T) {
 			}
 		}
 		if err := a.SendConnected(b.hash, message(transport.MaxBody+1)); err != transport.ErrTooLong {
-			t.Errorf("%v, want ErrTooLong", err)
+			t.Errorf("SendConnected of MaxBody+1 bytes = %v, want ErrTooLong", err)
 		}
 		for _, p := range stop() {
 			if len(p.Data) < minPacket || len(p.Data) > maxPacket {
-				t.Errorf("a packet has %d bytes", len(p.Data))
+				t.Errorf("a packet has %d bytes, want %d to %d", len(p.Data), minPacket, maxPacket)
 			}
 		}
 		if a.Counters() != (Counters{}) || b.Counters() != (Counters{}) {
-			t.Errorf("on a perfect network: %+v, %+v", a.Counters(), b.Counters())
+			t.Errorf("counters on a perfect network = %+v and %+v, want all zero", a.Counters(), b.Counters())
 		}
 	})
 }
 
-// This covers the platform's batching. TestI2PD does so for IPv6, which a machine may lack.
+// TestRealSockets covers the platform's batched I/O over IPv4. TestI2PD covers IPv6, which a
+// machine may lack.
 func TestRealSockets(t *testing.T) {
 	const count = 300
 	w, loopback := &world{tb: t}, netip.MustParseAddrPort("127.0.0.1:0")
@@ -53,7 +54,7 @@ func TestRealSockets(t *testing.T) {
 		c.Receive = func(i2p.Hash, i2np.Message) { arrived <- struct{}{} }
 	}})
 	a.dial(b.info())
-	a.post(loopback, make([]byte, minPacket)) // the system refuses port 0, which must not affect the others
+	a.post(loopback, make([]byte, minPacket)) // the system refuses port 0, which must not affect the other packets
 	for range count {
 		m := message(1028)
 		m.Expires = time.Now().Add(time.Hour)
@@ -63,7 +64,7 @@ func TestRealSockets(t *testing.T) {
 		select {
 		case <-arrived:
 		case <-time.After(time.Minute):
-			t.Fatalf("%+v", b.Stats())
+			t.Fatalf("timed out waiting for messages; receiver's stats: %+v", b.Stats())
 		}
 	}
 	if a.Close(); a.Counters().Unsent == 0 {
@@ -71,7 +72,8 @@ func TestRealSockets(t *testing.T) {
 	}
 }
 
-// The RouterInfos are plain, compressed, and fragmented.
+// TestHandshakeSurvivesAnyLoss drops each handshake packet in turn, with RouterInfos that are
+// plain, compressed and fragmented.
 func TestHandshakeSurvivesAnyLoss(t *testing.T) {
 	for _, size := range []int{0, 600, 1400, 2200} {
 		for lost := range 9 {
@@ -87,7 +89,7 @@ func TestHandshakeSurvivesAnyLoss(t *testing.T) {
 				a.dial(b.info())
 				talk(a, b)
 				if !bytes.Equal(learned.Load().Bytes(), a.info().Bytes()) || b.Stats().Accepted != 1 {
-					t.Errorf("size %d, packet %d lost: %+v", size, lost, b.Stats())
+					t.Errorf("size %d, packet %d lost: Stats = %+v, want 1 accepted and the RouterInfo intact", size, lost, b.Stats())
 				}
 			})
 		}
@@ -111,8 +113,8 @@ func TestTokenSavesARoundTrip(t *testing.T) {
 	})
 }
 
-// Each message arrives exactly once and intact under loss, duplication and reordering, even if the
-// session is replaced meanwhile.
+// TestDeliveryProperty checks that each message arrives exactly once and intact under loss,
+// duplication and reordering, even if the session is replaced meanwhile.
 func TestDeliveryProperty(t *testing.T) {
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -146,7 +148,7 @@ func TestDeliveryProperty(t *testing.T) {
 						delete(want[i], m.ID)
 					}
 					if len(want[i]) > 0 || len(n.closed()) > 0 {
-						t.Errorf("%+v: %d messages missing, closed %v, %+v", link, len(want[i]), n.closed(), n.Counters())
+						t.Errorf("link %+v: %d messages missing, sessions closed with %v, want none of either; counters: %+v", link, len(want[i]), n.closed(), n.Counters())
 					}
 				}
 			})
@@ -172,10 +174,10 @@ func TestSimultaneousOpen(t *testing.T) {
 func TestPeerRestarts(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		a, b := w.pair()
-		again := w.start(spec{at: a.at, hidden: true, configure: func(c *Config) { c.Router, c.Keys = a.cfg.Router, a.cfg.Keys }})
+		restarted := w.start(spec{at: a.at, hidden: true, configure: func(c *Config) { c.Router, c.Keys = a.cfg.Router, a.cfg.Keys }})
 		b.send(a.hash, message(10))
-		again.dial(b.info())
-		if sleep(time.Second); len(again.take()) != 1 {
+		restarted.dial(b.info())
+		if sleep(time.Second); len(restarted.take()) != 1 {
 			t.Error("the unacknowledged message did not move to the new session")
 		}
 	})
@@ -183,9 +185,9 @@ func TestPeerRestarts(t *testing.T) {
 
 func TestClosing(t *testing.T) {
 	for name, test := range map[string]struct {
-		cause  func(w *world, a, b *node)
-		within time.Duration
-		want   []error
+		cause   func(w *world, a, b *node)
+		timeout time.Duration
+		want    []error
 	}{
 		"shutdown": {func(_ *world, _, b *node) { b.Close() }, 30 * ms, []error{terminatedError(reasonShutdown)}},
 		"idle":     {func(*world, *node, *node) {}, idleTimeout + idleJitter, []error{errIdle, terminatedError(reasonIdle)}},
@@ -209,7 +211,7 @@ func TestClosing(t *testing.T) {
 			simulate(t, func(t *testing.T, w *world) {
 				a, b := w.pair()
 				test.cause(w, a, b)
-				sleep(test.within)
+				sleep(test.timeout)
 				if got := a.closed(); len(got) != 1 || !slices.Contains(test.want, got[0]) {
 					t.Errorf("closed with %v, want one of %v", got, test.want)
 				}
@@ -217,7 +219,7 @@ func TestClosing(t *testing.T) {
 					t.Errorf("an undelivered message was not counted: %+v", s)
 				}
 				if sleep(5 * time.Minute); a.footprint()+b.footprint() != 0 {
-					t.Error("state is left behind")
+					t.Error("state is left behind 5 minutes after the session closed")
 				}
 			})
 		})
@@ -255,12 +257,13 @@ func TestUrgentMessagesOvertake(t *testing.T) {
 		a.send(b.hash, urgent)
 		sleep(time.Second)
 		if i := slices.IndexFunc(b.take(), func(m i2np.Message) bool { return m.ID == urgent.ID }); i < 0 || i > initialWindow {
-			t.Errorf("it arrived as number %d", i)
+			t.Errorf("the urgent message arrived at index %d, want it within the initial window", i)
 		}
 	})
 }
 
-// saturate keeps the senders' queues full, and returns the kB/s of each in the second half of the time.
+// saturate keeps the senders' queues full for d, and returns each sender's rate in kB/s during the
+// second half.
 func saturate(d time.Duration, to *node, senders ...*node) []int {
 	for _, from := range senders {
 		from.dial(to.info())
@@ -286,11 +289,11 @@ func saturate(d time.Duration, to *node, senders ...*node) []int {
 
 func TestCongestionControl(t *testing.T) {
 	for name, test := range map[string]struct {
-		link     udpsim.Link
-		duration time.Duration
-		senders  int
-		least    int     // kB/s for each
-		repeated float64 // largest share of retransmissions
+		link        udpsim.Link
+		duration    time.Duration
+		senders     int
+		minRate     int     // kB/s for each sender
+		maxRepeated float64 // maximum fraction of retransmissions
 	}{
 		"random loss":    {udpsim.Link{Delay: 50 * ms, Loss: 0.01}, 4 * time.Second, 1, 3000, 0.02},
 		"bottleneck":     {udpsim.Link{Delay: 50 * ms, Rate: 200_000, Buffer: 100 * ms}, 20 * time.Second, 1, 175, 0.03},
@@ -306,8 +309,8 @@ func TestCongestionControl(t *testing.T) {
 				}
 				for i, rate := range saturate(test.duration, w.start(spec{}), senders...) {
 					repeated := float64(senders[i].Counters().Retransmitted) / float64(senders[i].Stats().MessagesSent)
-					if t.Logf("%d kB/s, %.1f %% retransmitted", rate, 100*repeated); rate < test.least || repeated > test.repeated {
-						t.Errorf("want %d kB/s and at most %.0f %%", test.least, 100*test.repeated)
+					if t.Logf("%d kB/s, %.1f %% retransmitted", rate, 100*repeated); rate < test.minRate || repeated > test.maxRepeated {
+						t.Errorf("%d kB/s with %.1f %% retransmitted, want at least %d kB/s and at most %.0f %%", rate, 100*repeated, test.minRate, 100*test.maxRepeated)
 					}
 				}
 			})
@@ -315,7 +318,8 @@ func TestCongestionControl(t *testing.T) {
 	}
 }
 
-// A session gets about half of a limit that it shares with a busy NTCP2 session.
+// TestBandwidthLimit checks that a session gets about half of a limit that it shares with a busy
+// NTCP2 session.
 func TestBandwidthLimit(t *testing.T) {
 	for _, direction := range []string{"in", "out"} {
 		simulate(t, func(t *testing.T, w *world) {
@@ -329,7 +333,7 @@ func TestBandwidthLimit(t *testing.T) {
 			}()
 			shared := saturate(40*time.Second, b, a)[0]
 			if t.Log(direction, alone, shared); alone < 70 || alone > 100 || shared < 25 || shared > 85 {
-				t.Errorf("%s: %d kB/s alone and %d shared, of 100", direction, alone, shared)
+				t.Errorf("%s: %d kB/s alone and %d shared under a limit of 100, want 70 to 100 and 25 to 85", direction, alone, shared)
 			}
 		})
 	}

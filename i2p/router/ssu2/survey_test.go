@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
-// helpers starts routers that each keep a session with a tester of their own.
+// helpers starts routers that each keep a session with their own tester.
 func (w *world) helpers(n int) (nodes []*node, infos []*i2p.RouterInfo) {
 	for range n {
 		bob, charlie := w.start(spec{}), w.start(spec{})
@@ -31,7 +31,7 @@ func TestSurvey(t *testing.T) {
 			n := w.start(spec{hidden: true, firewall: firewall, helpers: helpers})
 			sleep(10 * time.Second)
 			if r := n.Reachability(w.family); r.State != want || r.External != n.at || r.Symmetric != (firewall == udpsim.Symmetric) || len(r.Introducers) != 3 || len(n.Peers()) != 3 {
-				t.Errorf("firewall %d: %+v", firewall, r)
+				t.Errorf("firewall %d: Reachability = %+v, want state %v, address %v and 3 introducers", firewall, r, want, n.at)
 			}
 		}
 	})
@@ -45,12 +45,13 @@ func TestKnownTesterProvesNothing(t *testing.T) {
 		alice.Reset() // the firewall stays open for Charlie
 		sleep(10 * time.Second)
 		if got := alice.test(alice.dial(bob.info()), alice.at); got != Untested || charlie.Counters().Tested != 1 {
-			t.Errorf("%v, Charlie: %+v", got, charlie.Counters())
+			t.Errorf("peer test = %v, Charlie's counters = %+v; want Untested and 1 test", got, charlie.Counters())
 		}
 	})
 }
 
-// Many routers in two networks see the node at a false address.
+// TestAddressNeedsIndependentPeers makes many routers in two networks see the node at a false
+// address. The node must accept an address only from enough independent peers.
 func TestAddressNeedsIndependentPeers(t *testing.T) {
 	for _, honest := range []int{0, 2, 3} {
 		simulate(t, func(t *testing.T, w *world) {
@@ -74,7 +75,7 @@ func TestAddressNeedsIndependentPeers(t *testing.T) {
 			n := w.start(spec{at: actual, hidden: true, helpers: helpers})
 			sleep(time.Minute)
 			if got := n.Reachability(IPv4).External; got == claimed || (got == actual) != (honest == 3) {
-				t.Errorf("with %d honest peers the address is %v", honest, got)
+				t.Errorf("with %d honest peers the external address is %v, want the real one only with 3, and never the false one", honest, got)
 			}
 		})
 	}
@@ -94,7 +95,7 @@ func TestIntroduction(t *testing.T) {
 			alice, charlie := w.start(pair[0]), w.start(pair[1])
 			sleep(4 * time.Minute) // longer than an idle session or a pinhole lasts
 			if err := alice.Connect(t.Context(), charlie.info()); err != nil || alice.Counters().Introduced != 1 {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: Connect = %v, want success through 1 introduction", name, err)
 			}
 			talk(alice, charlie)
 			alice.Close()
@@ -110,12 +111,12 @@ func TestIntroducersAreReplaced(t *testing.T) {
 		sleep(time.Minute)
 		old, lost := charlie.info(), charlie.Reachability(IPv4).Introducers[0].Router
 		nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.hash == lost })].conn.Move(w.newAddr().Addr(), udpsim.Stateful)
-		w.start(spec{}).dial(old) // through the others
+		w.start(spec{}).dial(old) // succeeds through the other introducers
 		for _, wait := range []time.Duration{20 * time.Minute, 65 * time.Minute} {
 			sleep(wait)
 			all := addressOf(charlie.info(), IPv4).introducers
 			if len(all) < 2 || slices.ContainsFunc(all, func(in Introducer) bool { return in.Router == lost }) {
-				t.Errorf("after %v more: %v", wait, all)
+				t.Errorf("introducers after another %v = %v, want at least 2 without the lost one", wait, all)
 			}
 			w.start(spec{}).dial(charlie.info())
 		}
@@ -134,14 +135,14 @@ func TestAddressChangeBehindNAT(t *testing.T) {
 		charlie.conn.Move(moved.Addr(), udpsim.Stateful)
 		sleep(45 * time.Second)
 		if r := charlie.Reachability(IPv4); r.External != moved {
-			t.Errorf("%+v, want %v", r, moved)
+			t.Errorf("Reachability = %+v, want external address %v", r, moved)
 		}
 		w.start(spec{}).dial(charlie.info())
 	})
 }
 
-// Neither a stranger who guesses the address nor a connected peer can make the node send to anybody
-// whom it has not dialed.
+// TestOutboundOnlyStaysSilent checks that neither a stranger that guesses the address nor a
+// connected peer can make the node send to an address that it has not dialed.
 func TestOutboundOnlyStaysSilent(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		_, helpers := w.helpers(3)
@@ -156,16 +157,17 @@ func TestOutboundOnlyStaysSilent(t *testing.T) {
 		sleep(2 * time.Hour)
 		for _, p := range stop() {
 			if p.From == n.at && p.To != bob.at {
-				t.Errorf("a packet went to %v", p.To)
+				t.Errorf("the node sent a packet to %v, which it has not dialed", p.To)
 			}
 		}
 		if c := n.Counters(); c.Declined != 2 || c.Invalid != 3 || len(n.Reachability(IPv4).Introducers) != 0 {
-			t.Errorf("%+v", c)
+			t.Errorf("Counters = %+v, want 2 declined, 3 invalid and no introducers", c)
 		}
 	})
 }
 
-// sendRequests has bob ask charlie, with valid signatures, to punch a hole to and to test an address.
+// sendRequests makes bob send charlie validly signed requests for a hole punch and a peer test,
+// both aimed at the address to.
 func sendRequests(alice, bob, charlie *node, to netip.AddrPort) {
 	p, _ := bob.partyOf(charlie.hash)
 	keys := alice.cfg.Router
@@ -180,7 +182,7 @@ func TestHelpersDoNotAmplify(t *testing.T) {
 		charlie.with(bob.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Hour) })
 		stop := w.capture()
 		if alice.test(alice.dial(bob.info()), victim); bytesTo(victim, stop()) != 0 {
-			t.Error("Bob arranged a test of another address than Alice's")
+			t.Error("Bob arranged a test of an address other than Alice's")
 		}
 		for to, allowed := range map[netip.AddrPort]bool{victim: true, netip.AddrPortFrom(victim.Addr(), 53): false, netip.MustParseAddrPort("10.0.0.1:9000"): false} {
 			stop := w.capture()
@@ -188,7 +190,7 @@ func TestHelpersDoNotAmplify(t *testing.T) {
 			sleep(30 * time.Second)
 			packets := stop()
 			if got, spent := bytesTo(to, packets), bytesTo(charlie.at, packets); got > spent || (got > 0) != allowed {
-				t.Errorf("%v received %d bytes for %d", to, got, spent)
+				t.Errorf("%v received %d bytes for requests of %d bytes; want no amplification, and any bytes: %v", to, got, spent, allowed)
 			}
 		}
 	})

@@ -60,7 +60,7 @@ func sleep(d time.Duration) {
 	synctest.Wait()
 }
 
-// newAddr returns an address in a network of its own.
+// newAddr returns an address in a new network.
 func (w *world) newAddr() netip.AddrPort {
 	if w.hosts++; w.family == IPv6 {
 		return netip.AddrPortFrom(netip.AddrFrom16([16]byte{0x2a, 0, 0, w.hosts, 15: 1}), 9000)
@@ -139,7 +139,7 @@ func (w *world) start(s spec) *node {
 	return n
 }
 
-// pair returns two nodes, of which the first has dialed the second.
+// pair returns two nodes, where a has dialed b.
 func (w *world) pair() (a, b *node) {
 	a, b = w.start(spec{hidden: true}), w.start(spec{})
 	a.dial(b.info())
@@ -190,7 +190,7 @@ func (n *node) send(to i2p.Hash, m i2np.Message) {
 	}
 }
 
-// take returns the messages since the last call.
+// take returns the messages received since the last call.
 func (n *node) take() (all []i2np.Message) {
 	n.log.Lock()
 	defer n.log.Unlock()
@@ -224,7 +224,7 @@ func talk(a, b *node) {
 	}
 }
 
-// capture records all packets until the result is called.
+// capture records all packets until stop is called.
 func (w *world) capture() (stop func() []udpsim.Packet) {
 	var all []udpsim.Packet
 	w.SetFilter(func(p udpsim.Packet) bool {

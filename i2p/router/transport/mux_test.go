@@ -67,7 +67,7 @@ func TestFallback(t *testing.T) {
 		"only the slow works": {[2]*fake{{delay: 5 * second}, {err: ErrRefused}}, 0, 5 * second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			x := NewMux(func(i2p.Hash, error) { t.Errorf("%s: failed", name) }, test.transports[0], test.transports[1])
+			x := NewMux(func(i2p.Hash, error) { t.Errorf("%s: unexpected failure callback", name) }, test.transports[0], test.transports[1])
 			defer x.Close()
 			peer, body, start := &i2p.RouterInfo{}, []byte{0}, time.Now()
 			send := func() error {
@@ -76,7 +76,7 @@ func TestFallback(t *testing.T) {
 			}
 			err := errors.Join(send(), send(), x.Connect(t.Context(), peer), send())
 			if got := test.transports[test.winner].sent; err != nil || !slices.Equal(got, []byte{1, 2, 3}) || time.Since(start) != test.took {
-				t.Errorf("%s: sent %v after %v: %v", name, got, time.Since(start), err)
+				t.Errorf("%s: sent %v after %v, error %v; want [1 2 3] after %v", name, got, time.Since(start), err, test.took)
 			}
 		})
 	}
@@ -90,7 +90,7 @@ func TestFailureIsReportedOnce(t *testing.T) {
 		for x.Send(&i2p.RouterInfo{}, i2np.Message{}) != ErrFull {
 		}
 		if time.Sleep(time.Minute); len(failures) != 1 || x.Stats().Dropped != maxWaiting {
-			t.Errorf("%d failures, %+v", len(failures), x.Stats())
+			t.Errorf("%d failures reported, Stats = %+v; want 1 failure and maxWaiting dropped", len(failures), x.Stats())
 		}
 	})
 }

@@ -22,16 +22,17 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// A subject is a router in a process of its own, that others have tunnels through.
+// A subject is a router in its own process, through which others build tunnels.
 type subject struct {
 	name    string
 	view    *view
 	command *exec.Cmd
-	info    func() *i2p.RouterInfo // nil until there is one
+	info    func() *i2p.RouterInfo // returns nil until the router has a RouterInfo
 }
 
-// Our router and the newest i2pd do the same work, one after the other among equal
-// routers: figures for a quiet machine, of which it says how quiet it was.
+// TestSoakBesideI2PD gives an Onelease router and the newest i2pd the same work, one after the
+// other, among identical peers. The figures are meaningful only on a quiet machine, so it logs the
+// load.
 func TestSoakBesideI2PD(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("measures for minutes: set ONELEASE_SOAK=1 to run it")
@@ -59,7 +60,7 @@ func stockProcess(t *testing.T, binary string) *subject {
 	}}
 }
 
-// The process of our router is this test's program, with these in its environment.
+// The Onelease router runs in a copy of the test binary, configured by these environment variables.
 const envDir, envAddress = "ONELEASE_CHILD_DIR", "ONELEASE_CHILD_ADDRESS"
 
 func processConfig(dir, address string) router.Config {
@@ -81,11 +82,11 @@ func ourProcess(t *testing.T) *subject {
 	return &subject{name: "ours", view: v, command: command, info: func() *i2p.RouterInfo { return info }}
 }
 
-// TestRouterProcess is no test: it is the process of a router, until it is killed.
+// TestRouterProcess is not a real test. It runs a router in a child process until it is killed.
 func TestRouterProcess(t *testing.T) {
 	dir := os.Getenv(envDir)
 	if dir == "" {
-		return // plays the router for TestSoakBesideI2PD only
+		return // runs only as a child of TestSoakBesideI2PD
 	}
 	r, err := router.Start(t.Context(), processConfig(dir, os.Getenv(envAddress)))
 	if err != nil {
@@ -95,7 +96,7 @@ func TestRouterProcess(t *testing.T) {
 	select {}
 }
 
-// usage is the processor time and the memory that the process took so far.
+// usage returns the process's CPU time so far, and its resident memory.
 func (s *subject) usage() (busy time.Duration, megabytes float64) {
 	memory, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", s.command.Process.Pid))
 	if fields := strings.Fields(string(memory)); len(fields) > 1 {
@@ -106,39 +107,39 @@ func (s *subject) usage() (busy time.Duration, megabytes float64) {
 }
 
 func (s *subject) measure(t *testing.T) {
-	s.view.runs = []*run{{lives: map[i2np.Type]time.Duration{}, sizes: map[i2np.Type]map[int]bool{}, requests: map[int]bool{}}}
+	s.view.runs = []*run{{lifetimes: map[i2np.Type]time.Duration{}, sizes: map[i2np.Type]map[int]bool{}, requests: map[int]bool{}}}
 	s.command.Stdout, s.command.Stderr = io.Discard, io.Discard
-	begun := time.Now()
+	start := time.Now()
 	if err := s.command.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.command.Process.Kill(); _ = s.command.Wait() }()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	for s.view.first(i2np.TypeTunnelData) == 0 {
+	for s.view.lifetime(i2np.TypeTunnelData) == 0 {
 		select {
-		case <-s.view.news:
+		case <-s.view.changed:
 		case <-ctx.Done():
-			t.Fatalf("%s: no message by a tunnel", s.name)
+			t.Fatalf("%s: timed out waiting for the first tunnel message", s.name)
 		}
 	}
-	ready := time.Since(begun)
+	ready := time.Since(start)
 
 	driver, end := s.view.all[0], s.view.all[1]
-	_ = driver.db.Add(s.info()) // if it is not known yet
+	_ = driver.db.Add(s.info()) // it may already be known
 	hop := func(ri *i2p.RouterInfo) tunnel.Hop {
 		key, _ := ri.Identity.EncryptionKey()
 		return tunnel.Hop{Router: ri.Hash(), Key: key}
 	}
 	near := []tunnel.Hop{hop(s.view.infos[2])}
-	by := []tunnel.Hop{hop(s.info()), hop(s.view.infos[1])}
+	hops := []tunnel.Hop{hop(s.info()), hop(s.view.infos[1])}
 	driver.tunnels.NewPool(tunnel.PoolConfig{Exploratory: true, Inbound: 1, Outbound: 1, InboundHops: near, OutboundHops: near})
-	pool := driver.tunnels.NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1, InboundHops: near, OutboundHops: by})
+	pool := driver.tunnels.NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1, InboundHops: near, OutboundHops: hops})
 	for pool.Outbound(0) == nil {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			t.Fatalf("%s takes no part in a tunnel", s.name)
+			t.Fatalf("timed out building a tunnel through %s", s.name)
 		}
 	}
 	rate, cost := s.load(t, pool.Outbound(0), end.Hash())
@@ -146,62 +147,63 @@ func (s *subject) measure(t *testing.T) {
 	memory := []string{fmt.Sprintf("%.0f", idle)}
 	built := 0
 	for _, want := range []int{100, 1000} {
-		built += buildMany(ctx, pool, by, want-built)
+		built += buildMany(ctx, pool, hops, want-built)
 		_, now := s.usage()
 		memory = append(memory, fmt.Sprintf("%.0f with %d", now, built))
 	}
-	t.Logf("%-5s first message by a tunnel %v after its start; %.1f MB/s by one tunnel, %v of processor time a MB; memory in MB: %s",
+	t.Logf("%-5s first tunnel message %v after start; %.1f MB/s through one tunnel, %v of CPU time per MB; memory in MB: %s",
 		s.name, ready.Round(10*time.Millisecond), rate, cost, strings.Join(memory, ", "))
 }
 
-// first is how long the messages of a type live, 0 if none was seen.
-func (v *view) first(kind i2np.Type) time.Duration {
+// lifetime returns the lifetime of messages of a type, or 0 if none was seen.
+func (v *view) lifetime(kind i2np.Type) time.Duration {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.runs[0].lives[kind]
+	return v.runs[0].lifetimes[kind]
 }
 
-// load sends as much by a tunnel as comes out at its end.
+// load sends through a tunnel as fast as messages arrive at its end, and returns the rate in MB/s
+// and the CPU time per MB.
 func (s *subject) load(t *testing.T, out *tunnel.Outbound, to i2p.Hash) (megabytes float64, cost time.Duration) {
 	const size, window, total = 10_000, 6, 2000
 	busy, _ := s.usage()
-	begun := time.Now()
-	waiting, came := 0, 0
-	for sent := 0; sent < total || waiting > 0; {
-		for ; waiting < window && sent < total; sent++ {
+	start := time.Now()
+	inFlight, received := 0, 0
+	for sent := 0; sent < total || inFlight > 0; {
+		for ; inFlight < window && sent < total; sent++ {
 			if out.SendToRouter(to, i2np.New(i2np.TypeData, make([]byte, size))) != nil {
-				waiting = window // the router does not keep up: wait
+				inFlight = window // the router is not keeping up, so wait
 				break
 			}
-			waiting++
+			inFlight++
 		}
 		select {
 		case <-s.view.data:
-			came++
-			waiting--
+			received++
+			inFlight--
 		case <-time.After(time.Second):
-			waiting = 0 // lost
+			inFlight = 0 // count them as lost
 		}
 	}
-	took := time.Since(begun)
+	took := time.Since(start)
 	after, _ := s.usage()
-	if came < total {
-		t.Logf("%s: %d of %d messages came", s.name, came, total)
+	if received < total {
+		t.Logf("%s: %d of %d messages arrived", s.name, received, total)
 	}
-	mb := float64(came*size) / 1e6
+	mb := float64(received*size) / 1e6
 	return mb / took.Seconds(), time.Duration(float64(after-busy) / mb).Round(10 * time.Microsecond)
 }
 
-// buildMany builds n tunnels more, and returns how many there are of them.
-func buildMany(ctx context.Context, pool *tunnel.Pool, by []tunnel.Hop, n int) (built int) {
+// buildMany tries to build n more tunnels, and returns how many succeeded.
+func buildMany(ctx context.Context, pool *tunnel.Pool, hops []tunnel.Hop, n int) (built int) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	places := make(chan struct{}, 10)
+	slots := make(chan struct{}, 10)
 	for range n {
-		places <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-places }()
-			if _, _, err := pool.Build(ctx, by, false); err == nil {
+			defer func() { <-slots }()
+			if _, _, err := pool.Build(ctx, hops, false); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				built++

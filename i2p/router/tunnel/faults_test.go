@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// startPool has the first node of a network build tunnels, and waits until all are there.
+// startPool creates a pool on the first node of a network, and waits until it has all its tunnels.
 func startPool(t testing.TB, net *network, cfg PoolConfig) *Pool {
 	t.Helper()
 	n := net.order[0]
@@ -36,8 +36,8 @@ func waitFull(t testing.TB, p *Pool, limit time.Duration) {
 	})
 }
 
-// A bad line loses messages, changes them and repeats them. Only losses are seen at the
-// end of the tunnel: no message comes changed or twice.
+// TestBadLine drops, delays and duplicates messages on the links. Only losses may be visible at the
+// end of the tunnel: no message may arrive modified or twice.
 func TestBadLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 20, nil)
@@ -48,10 +48,10 @@ func TestBadLine(t *testing.T) {
 			defer mu.Unlock()
 			got[m.ID]++
 			if want := bytes.Repeat([]byte{byte(m.ID)}, len(m.Body)); !bytes.Equal(m.Body, want) {
-				t.Errorf("message %d was changed", m.ID)
+				t.Errorf("message %d was modified", m.ID)
 			}
 		}})
-		net.meddle = func(_, _ *node, m i2np.Message) (copies int, delay time.Duration) {
+		net.intercept = func(_, _ *node, m i2np.Message) (copies int, delay time.Duration) {
 			if m.Type != i2np.TypeTunnelData {
 				return 1, 0
 			}
@@ -80,23 +80,23 @@ func TestBadLine(t *testing.T) {
 		defer mu.Unlock()
 		for id, n := range got {
 			if n != 1 {
-				t.Errorf("message %d came %d times", id, n)
+				t.Errorf("message %d arrived %d times, want once", id, n)
 			}
 		}
 		if len(got) < messages*3/4 {
-			t.Errorf("%d of %d messages came", len(got), messages)
+			t.Errorf("%d of %d messages arrived, want at least three quarters", len(got), messages)
 		}
 	})
 }
 
-// A neighbour that is gone takes its tunnels along at once; one farther away, that
-// just stops to pass messages on, is found by the tests.
+// TestDeadHops checks that the tunnels of a lost neighbour are removed immediately, and that tunnel
+// tests detect a more distant hop that silently stops forwarding.
 func TestDeadHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 40, unlimited)
-		gone := make(chan []i2p.Lease, 100)
-		p := startPool(t, net, PoolConfig{Changed: func(leases []i2p.Lease) { gone <- leases }})
-		passes := func(r i2p.Hash) bool {
+		changes := make(chan []i2p.Lease, 100)
+		p := startPool(t, net, PoolConfig{Changed: func(leases []i2p.Lease) { changes <- leases }})
+		uses := func(r i2p.Hash) bool {
 			in, out := p.Tunnels()
 			return slices.ContainsFunc(in, func(x *Inbound) bool { return slices.Contains(x.Hops(), r) }) ||
 				slices.ContainsFunc(out, func(x *Outbound) bool { return slices.Contains(x.Hops(), r) })
@@ -105,18 +105,18 @@ func TestDeadHops(t *testing.T) {
 		in, _ := p.Tunnels()
 		neighbour := in[0].Hops()[2]
 		net.nodes[neighbour].down.Store(true)
-		for len(gone) > 0 {
-			<-gone
+		for len(changes) > 0 {
+			<-changes
 		}
-		begun := time.Now()
+		start := time.Now()
 		net.order[0].tunnels.Lost(neighbour)
-		for _, lease := range <-gone {
+		for _, lease := range <-changes {
 			if lease.SameTunnel(in[0].Lease()) {
-				t.Error("the lease of a tunnel whose last hop is gone is still there")
+				t.Error("the lease of a tunnel whose last hop was lost is still listed")
 			}
 		}
-		if took := time.Since(begun); took > 0 {
-			t.Errorf("Changed was called after %v, want at once", took)
+		if took := time.Since(start); took > 0 {
+			t.Errorf("Changed was called after %v, want immediately", took)
 		}
 		// Hops are chosen at random here, so one that stayed dead could fail every replacement.
 		net.nodes[neighbour].down.Store(false)
@@ -125,10 +125,10 @@ func TestDeadHops(t *testing.T) {
 		in, out := p.Tunnels()
 		for _, far := range []i2p.Hash{in[0].Hops()[0], out[0].Hops()[1]} {
 			net.nodes[far].mute.Store(true)
-			begun = time.Now()
-			waitFor(t, "end of a dead tunnel", time.Minute, func() bool { return !passes(far) })
-			if took := time.Since(begun); took > 30*time.Second {
-				t.Errorf("a tunnel with a dead hop was used for %v", took)
+			start = time.Now()
+			waitFor(t, "removal of a dead tunnel", time.Minute, func() bool { return !uses(far) })
+			if took := time.Since(start); took > 30*time.Second {
+				t.Errorf("a tunnel with a dead hop was used for %v, want at most 30s", took)
 			}
 			net.nodes[far].mute.Store(false)
 			waitFull(t, p, time.Minute)
@@ -136,14 +136,14 @@ func TestDeadHops(t *testing.T) {
 	})
 }
 
-// Routers that refuse, say nothing or garble build messages delay a pool, no more.
+// TestBadHops checks that routers that refuse, ignore or garble build messages only delay a pool.
 func TestBadHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, func(i int, cfg *Config) { cfg.Transit.Off = i%8 == 1 })
 		for i, n := range net.order {
 			n.mute.Store(i%8 == 2)
 		}
-		net.meddle = func(from, _ *node, m i2np.Message) (int, time.Duration) {
+		net.intercept = func(from, _ *node, m i2np.Message) (int, time.Duration) {
 			if m.Type == i2np.TypeShortBuild && slices.Index(net.order, from)%8 == 3 {
 				m.Body[rand.IntN(len(m.Body))]++
 			}
@@ -152,17 +152,18 @@ func TestBadHops(t *testing.T) {
 		tunnels := net.order[0].tunnels
 		tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 		p := tunnels.NewPool(PoolConfig{Inbound: 10, Outbound: 10}) // enough builds to meet all of them
-		// With random hops about one build in five succeeds, and the last listed tunnel gets one try
-		// every 15 s. By chance that can take longer than the first tunnels live.
+		// With random hops about one build in five succeeds, and the last listed tunnel gets one
+		// attempt every 15 s. By chance that can take longer than the lifetime of the first
+		// tunnels.
 		waitFull(t, p, 6*tunnelLifetime)
 		results := net.order[0].built()
 		if results["refused"] == 0 || len(results) < 3 {
-			t.Errorf("results %v: want refused and garbled builds too", results)
+			t.Errorf("build results = %v, want refused and garbled builds too", results)
 		}
 	})
 }
 
-// A build through given peers tells how it went.
+// TestGivenHops checks that a build through given peers reports its result.
 func TestGivenHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 30, func(i int, cfg *Config) {
@@ -177,15 +178,15 @@ func TestGivenHops(t *testing.T) {
 		}
 		in, _, err := p.Build(t.Context(), hops(1, 2), true)
 		if err != nil || in.Lease().Gateway != net.order[1].Hash() || !slices.Contains(p.Leases(), in.Lease()) {
-			t.Errorf("%v, %v", in, err)
+			t.Errorf("Build = %v, %v; want a listed inbound tunnel with the given gateway", in, err)
 		}
 		var refusal *RefusedError
 		if _, _, err = p.Build(t.Context(), hops(1, 3, 2), false); !errors.As(err, &refusal) || refusal.Router != net.order[3].Hash() {
-			t.Errorf("by a hop that refuses: %v", err)
+			t.Errorf("Build through a refusing hop = %v, want a RefusedError for that hop", err)
 		}
 		net.order[4].mute.Store(true)
 		if _, _, err = p.Build(t.Context(), hops(1, 4), false); !errors.Is(err, ErrNoReply) {
-			t.Errorf("by a hop that says nothing: %v", err)
+			t.Errorf("Build through a silent hop = %v, want ErrNoReply", err)
 		}
 		net.order[4].mute.Store(false) // the router's own tunnels may go through it
 		p.Close()
@@ -194,21 +195,21 @@ func TestGivenHops(t *testing.T) {
 		ins, outs := p.Tunnels()
 		for _, in := range ins {
 			if !slices.Equal(in.Hops(), []i2p.Hash{net.order[1].Hash(), net.order[6].Hash()}) {
-				t.Errorf("inbound by %v", in.Hops())
+				t.Errorf("inbound hops = %v, want InboundHops", in.Hops())
 			}
 		}
 		if out := outs[0].Hops(); !slices.Equal(out, []i2p.Hash{net.order[7].Hash(), net.order[8].Hash(), net.order[9].Hash()}) {
-			t.Errorf("outbound by %v", out)
+			t.Errorf("outbound hops = %v, want OutboundHops", out)
 		}
 		net.order[5].down.Store(true)
 		if _, _, err = p.Build(t.Context(), hops(5, 1), false); !errors.Is(err, ErrNeighbour) {
-			t.Errorf("by a neighbour that is down: %v", err)
+			t.Errorf("Build through a neighbour that is down = %v, want ErrNeighbour", err)
 		}
 	})
 }
 
-// One neighbour that floods us with requests gets few answers, others as many as
-// before, and our own tunnels stay.
+// TestBuildFlood checks that a neighbour that floods the router with build requests gets few
+// tunnels, while other neighbours and the router's own tunnels are unaffected.
 func TestBuildFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 30, nil)
@@ -230,7 +231,7 @@ func TestBuildFlood(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if n := victim.tunnels.transits.count.Load() - before; n > defaultPerNeighbour {
-			t.Errorf("%d tunnels for one neighbour in 2 s", n)
+			t.Errorf("%d tunnels for one neighbour in 2 s, want at most defaultPerNeighbour", n)
 		}
 		before = victim.tunnels.transits.count.Load()
 		busy := victim.tunnels.neighbours.atLimit(1)
@@ -242,51 +243,51 @@ func TestBuildFlood(t *testing.T) {
 			t.Errorf("%d tunnels for another neighbour, want 1", n)
 		}
 		if in, out := p.Tunnels(); len(in) < defaultQuantity || len(out) < defaultQuantity {
-			t.Errorf("%d and %d tunnels of our own are left", len(in), len(out))
+			t.Errorf("%d inbound and %d outbound tunnels of the router's own are left, want a full pool", len(in), len(out))
 		}
 		time.Sleep(transitLifetime)
 		synctest.Wait()
 		if n := victim.tunnels.transits.count.Load(); n > 2 {
-			t.Errorf("%d tunnels of others after their end", n)
+			t.Errorf("%d transit tunnels are left after their lifetime, want at most 2", n)
 		}
 	})
 }
 
-// A router's messages do not tell where its tunnels end: a gateway never gets the
-// request for an inbound tunnel from us, and all requests live equally long, ours and
-// those that are passed on.
+// TestRequestsTellNothing checks that a router's messages do not reveal where its tunnels end. A
+// gateway never receives the request for an inbound tunnel directly from the router, and the
+// router's own requests have the same lifetime as those that it forwards.
 func TestRequestsTellNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, nil)
 		self := net.order[0]
 		var direct atomic.Int32
-		net.meddle = func(from, to *node, m i2np.Message) (int, time.Duration) {
-			// The end of a tunnel may itself be the gateway: nobody else sees that message,
-			// which is as old as its way through the tunnel.
+		net.intercept = func(from, to *node, m i2np.Message) (int, time.Duration) {
+			// A tunnel's endpoint may itself be the gateway. No other router sees that message,
+			// which has aged on its way through the tunnel.
 			if m.Type != i2np.TypeShortBuild || from == to {
 				return 1, 0
 			}
-			if life := time.Until(m.Expires); life != i2np.Lifetime {
-				t.Errorf("a request lives %v", life)
+			if lifetime := time.Until(m.Expires); lifetime != i2np.Lifetime {
+				t.Errorf("request lifetime = %v, want %v", lifetime, i2np.Lifetime)
 			}
 			r := records(bytes.Clone(m.Body))
 			if place := r.find(to.Hash()); from == self && place >= 0 {
 				direct.Add(1)
 				q, _, err := r.open(place, to.keys.Encryption)
-				if err != nil || q.gateway && q.nextRouter != self.Hash() { // a first tunnel has one hop
-					t.Errorf("%v was asked by us to be the gateway of a tunnel, %v", to.name, err)
+				if err != nil || q.gateway && q.nextRouter != self.Hash() { // a startup tunnel has one hop
+					t.Errorf("%v received a gateway request directly from the tunnel's creator (error: %v)", to.name, err)
 				}
 			}
 			return 1, 0
 		}
 		startPool(t, net, PoolConfig{})
 		if direct.Load() < defaultQuantity {
-			t.Errorf("%d requests were seen", direct.Load())
+			t.Errorf("saw %d requests, want at least %d", direct.Load(), defaultQuantity)
 		}
 	})
 }
 
-// Junk of every type does no harm, and takes no memory.
+// TestJunk checks that junk messages of every type do no harm.
 func TestJunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 20, nil)
@@ -311,12 +312,12 @@ func TestJunk(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if in, out := p.Tunnels(); len(in) < defaultQuantity || len(out) < defaultQuantity {
-			t.Errorf("%d and %d tunnels are left", len(in), len(out))
+			t.Errorf("%d inbound and %d outbound tunnels are left, want a full pool", len(in), len(out))
 		}
 	})
 }
 
-// discard is a router whose messages go nowhere.
+// A discard is a Router that drops all messages.
 type discard struct{ keys *i2p.RouterKeys }
 
 func (d discard) Hash() i2p.Hash                        { return d.keys.Identity.Hash() }
@@ -325,7 +326,7 @@ func (discard) Connect(context.Context, i2p.Hash) error { return nil }
 func (discard) Choose(Request) ([]Hop, error)           { return nil, ErrNoTunnel }
 func (discard) Built([]Hop, time.Duration, int, error)  {}
 
-// A neighbour may send anything, to tunnels that it really has, in any order.
+// FuzzHandle lets a neighbour send any messages, in any order, to tunnels that it really has.
 func FuzzHandle(f *testing.F) {
 	keys, err := i2p.GenerateRouterKeys()
 	if err != nil {
@@ -337,7 +338,7 @@ func FuzzHandle(f *testing.F) {
 	var k hopKeys
 	for number, q := range []request{{}, {receive: 1, gateway: true}, {receive: 2, endpoint: true}, {receive: 3}} {
 		if number > 0 && !tunnels.transits.join(neighbour, q, &k) {
-			f.Fatal("no tunnel")
+			f.Fatal("cannot join a transit tunnel")
 		}
 	}
 	path := &path{pool: &Pool{t: tunnels}, hops: []Hop{{Router: neighbour}}}
@@ -348,11 +349,11 @@ func FuzzHandle(f *testing.F) {
 	f.Add([]byte{19, 1, 0, 16, 20, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xe3})
 	f.Add([]byte{25, 0, 0, 1, 4, 11, 0, 0, 9, 0, 0, 0, 5, 1, 2, 3, 4, 5})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for len(b) >= 4 { // type, tunnel, size of the rest
+		for len(b) >= 4 { // type, tunnel, body size
 			size := min(int(b[2])<<8|int(b[3]), len(b)-4)
 			m := i2np.New(i2np.Type(b[0]), bytes.Clone(b[4:4+size]))
 			switch m.Type {
-			case i2np.TypeTunnelData: // well packed, since nobody guesses a checksum
+			case i2np.TypeTunnelData: // add a valid checksum, which the fuzzer could not guess
 				p := newPacker(func(data []byte) error {
 					n := min(size, payloadMax)
 					copy(data[messageSize-n:], m.Body)
@@ -376,8 +377,8 @@ func FuzzHandle(f *testing.F) {
 	})
 }
 
-// A reply or an answer for one Destination does not count if it comes by a tunnel of
-// another, or else its sender could find out that both are on one router.
+// TestNoLinkBetweenPools checks that a reply for one Destination is ignored if it arrives through
+// another's tunnel. Otherwise its sender could learn that both are on one router.
 func TestNoLinkBetweenPools(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 30, nil)
@@ -395,7 +396,7 @@ func TestNoLinkBetweenPools(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			if int(got.Load()) != i {
-				t.Errorf("after %d messages %d were taken", i+1, got.Load())
+				t.Errorf("after %d messages, %d were accepted, want %d", i+1, got.Load(), i)
 			}
 		}
 	})

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Over more than an hour no pool is ever without tunnels, no neighbour is asked
-// more often than it answers, and memory does not grow.
+// TestHour checks that, for more than an hour, no pool runs out of tunnels, no neighbour receives
+// more requests than it answers, and memory use does not grow.
 func TestHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, nil)
@@ -41,24 +41,24 @@ func TestHour(t *testing.T) {
 			return m.HeapAlloc
 		}
 		var early uint64
-		least := 100
+		fewest := 100
 		for i := range 62 * 60 {
 			time.Sleep(time.Second)
 			for _, p := range pools {
 				in, out := p.Tunnels()
-				least = min(least, len(in), len(out))
+				fewest = min(fewest, len(in), len(out))
 			}
 			if i == 15*60 {
 				early = memory()
 			}
 		}
 		late := memory()
-		t.Logf("least %d tunnels, %d changes of leases, memory %d KB, then %d KB", least, changes.Load(), early/1024, late/1024)
-		if least < defaultQuantity/2 {
-			t.Errorf("a pool had only %d tunnels in one direction", least)
+		t.Logf("at least %d tunnels, %d lease changes, memory %d KB, then %d KB", fewest, changes.Load(), early/1024, late/1024)
+		if fewest < defaultQuantity/2 {
+			t.Errorf("a pool had only %d tunnels in one direction, want at least %d", fewest, defaultQuantity/2)
 		}
 		if late > early*5/4 {
-			t.Errorf("memory grew from %d to %d KB", early/1024, late/1024)
+			t.Errorf("memory grew from %d to %d KB, want at most 25%% growth", early/1024, late/1024)
 		}
 	})
 }

@@ -22,10 +22,10 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
-// joinI2PD starts a router of ours in a network of stock ones, and of others whose
-// RouterInfos are in files.
+// joinI2PD starts an Onelease router in a network of i2pd routers. Each of others may start more
+// routers, and returns the path of their RouterInfos.
 func joinI2PD(t *testing.T, version string, others ...func(*i2pd.Network) string) (*i2pd.Network, *router.Router) {
-	const ours = 8 // the router whose address we take
+	const ours = 8 // index of the router whose address is taken over
 	network := i2pd.Start(t, i2pd.Config{Version: version, Routers: ours + 1, Floodfills: 6, Killable: []int{ours}})
 	place := network.Router(ours)
 	place.Kill()
@@ -47,24 +47,25 @@ func joinI2PD(t *testing.T, version string, others ...func(*i2pd.Network) string
 	return network, r
 }
 
-// Stock routers carry our messages through tunnels of one to three hops, and we
-// carry theirs.
+// TestI2PD checks that stock routers carry the router's messages through tunnels of one to three
+// hops, and that it carries theirs.
 func TestI2PD(t *testing.T) {
 	_, r := joinI2PD(t, "")
 	for length := 1; length <= 3; length++ {
 		exchange(t, r, router.PoolConfig{InboundLength: length, OutboundLength: length})
 	}
-	begun := time.Now()
+	start := time.Now()
 	for r.TunnelStats().Transit == 0 {
-		if time.Since(begun) > 2*time.Minute {
-			t.Fatal("no stock router has a tunnel through ours")
+		if time.Since(start) > 2*time.Minute {
+			t.Fatal("no stock router built a tunnel through the Onelease router")
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	t.Logf("%d tunnels of others after %v more", r.TunnelStats().Transit, time.Since(begun))
+	t.Logf("%d transit tunnels after another %v", r.TunnelStats().Transit, time.Since(start))
 }
 
-// So do routers of Java I2P, which refuse tunnels in their first minutes.
+// TestSoakJavaI2P is like TestI2PD for Java I2P routers, which refuse tunnels in their first
+// minutes.
 func TestSoakJavaI2P(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("takes minutes: set ONELEASE_SOAK=1 to run it")
@@ -93,7 +94,8 @@ func TestSoakJavaI2P(t *testing.T) {
 	exchange(t, r, router.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
 }
 
-// exchange sends messages out by a pool's tunnels and in again.
+// exchange sends messages out through a pool's outbound tunnels and back in through its inbound
+// ones.
 func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 	var mu sync.Mutex
 	missing := map[uint32]bool{}
@@ -101,7 +103,7 @@ func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 	cfg.Inbound, cfg.Outbound = 3, 3
 	cfg.Receive = func(_ *tunnel.Inbound, m i2np.Message) {
 		if !bytes.Equal(m.Body, bytes.Repeat([]byte{byte(m.ID)}, len(m.Body))) {
-			t.Errorf("message %d was changed", m.ID)
+			t.Errorf("message %d was modified", m.ID)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -119,7 +121,7 @@ func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 		t.Fatal(err)
 	}
 	const messages = 300
-	begun, size := time.Now(), 0
+	start, size := time.Now(), 0
 	for i := range messages {
 		leases := pool.Leases()
 		lease := leases[rand.IntN(len(leases))]
@@ -132,7 +134,7 @@ func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 		if err := pool.Outbound(uint64(i), lease.Gateway).SendToTunnel(lease.Gateway, lease.Tunnel, m); err != nil {
 			t.Fatal(err)
 		}
-		// i2pd 2.59 sometimes keeps the end of a message until another one comes.
+		// i2pd 2.59 sometimes holds back the end of a message until another one arrives.
 		select {
 		case <-back:
 		case <-time.After(200 * time.Millisecond):
@@ -142,21 +144,21 @@ func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 	defer mu.Unlock()
 	_, out := pool.Tunnels()
 	length := len(out[0].Hops())
-	t.Logf("%d hops: %d of %d messages are not back, %d MB in %v", length, len(missing), messages, size/1_000_000, time.Since(begun))
+	t.Logf("%d hops: %d of %d messages missing, %d MB in %v", length, len(missing), messages, size/1_000_000, time.Since(start))
 	if len(missing) > messages/50 {
-		t.Errorf("%d hops: %d of %d messages are lost", length, len(missing), messages)
+		t.Errorf("%d hops: %d of %d messages were lost, want at most 2%%", length, len(missing), messages)
 	}
 }
 
-// Over two renewals of all tunnels, with a stock router killed and started again now
-// and then, nearly all messages come back, and no pool is ever empty.
+// TestSoakI2PD runs for two renewals of all tunnels, and periodically kills and restarts a stock
+// router. Nearly all messages must come back, and no pool may ever be empty.
 func TestSoakI2PD(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("takes 15 minutes: set ONELEASE_SOAK=1 to run it")
 	}
 	const (
-		lasts = 15 * time.Minute
-		kills = 4 * time.Minute
+		duration     = 15 * time.Minute
+		killInterval = 4 * time.Minute
 	)
 	network, r := joinI2PD(t, "")
 	var mu sync.Mutex
@@ -172,15 +174,15 @@ func TestSoakI2PD(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, empty := 0, 0
-	begun := time.Now()
-	killed := begun
-	for time.Since(begun) < lasts {
+	start := time.Now()
+	killed := start
+	for time.Since(start) < duration {
 		time.Sleep(50 * time.Millisecond)
-		if time.Since(killed) > kills {
+		if time.Since(killed) > killInterval {
 			victim := network.Router(6 + n%2)
 			killed = time.Now()
 			victim.Kill()
-			t.Logf("%v: killed %v", time.Since(begun).Round(time.Second), victim)
+			t.Logf("%v: killed %v", time.Since(start).Round(time.Second), victim)
 			time.AfterFunc(time.Minute, func() {
 				if err := victim.Restart(t.Context()); err != nil {
 					t.Error(err)
@@ -203,19 +205,19 @@ func TestSoakI2PD(t *testing.T) {
 		sent[m.ID] = time.Now()
 		mu.Unlock()
 		if err := out.SendToTunnel(lease.Gateway, lease.Tunnel, m); err != nil {
-			t.Logf("%v: %v", time.Since(begun).Round(time.Second), err)
+			t.Logf("%v: %v", time.Since(start).Round(time.Second), err)
 		}
 		n++
 	}
 	time.Sleep(5 * time.Second)
 	mu.Lock()
 	defer mu.Unlock()
-	seconds := map[time.Duration]int{} // of losses
+	seconds := map[time.Duration]int{} // number of losses per second
 	for _, at := range sent {
-		seconds[at.Sub(begun).Truncate(time.Second)]++
+		seconds[at.Sub(start).Truncate(time.Second)]++
 	}
-	t.Logf("%d of %d messages are lost, %d times there was no tunnel; losses by second: %v", len(sent), n, empty, seconds)
+	t.Logf("%d of %d messages were lost, %d times there was no tunnel; losses by second: %v", len(sent), n, empty, seconds)
 	if len(sent) > n/200 || empty > 0 {
-		t.Errorf("%d of %d messages lost, %d times no tunnel", len(sent), n, empty)
+		t.Errorf("%d of %d messages lost, %d times no tunnel; want at most 0.5%% lost and a tunnel at all times", len(sent), n, empty)
 	}
 }

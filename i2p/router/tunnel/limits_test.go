@@ -13,20 +13,20 @@ import (
 	"github.com/onelease/onelease/i2p/router/peers"
 )
 
-// javaLimits are those of Java I2P's RequestThrottler and ParticipatingThrottler for a
-// router with few tunnels. Requests beyond them get no answer. Private networks of Java
-// routers have them turned off.
+// A javaLimits applies the limits of Java I2P's RequestThrottler and ParticipatingThrottler for a
+// router with few tunnels. Requests beyond them get no reply. Private networks of Java routers have
+// these limits turned off.
 type javaLimits struct {
-	about *node // the router that the others watch
+	subject *node // the router whose requests are counted
 
 	mu       sync.Mutex
-	requests map[i2p.Hash][]time.Time // that it sent to each of them
-	tunnels  map[i2p.Hash][]time.Time // in which it is next to each of them
-	beyond   map[string]int
+	requests map[i2p.Hash][]time.Time // times of its requests to each peer
+	tunnels  map[i2p.Hash][]time.Time // times of the tunnels in which it is each peer's neighbour
+	exceeded map[string]int
 }
 
-// within counts one more, unless there were limit in the window before.
-func within(times map[i2p.Hash][]time.Time, at i2p.Hash, limit int, window time.Duration) bool {
+// allow records an event and reports true, unless limit events have already occurred in the window.
+func allow(times map[i2p.Hash][]time.Time, at i2p.Hash, limit int, window time.Duration) bool {
 	list := times[at]
 	for len(list) > 0 && time.Since(list[0]) >= window {
 		list = list[1:]
@@ -39,9 +39,9 @@ func within(times map[i2p.Hash][]time.Time, at i2p.Hash, limit int, window time.
 	return true
 }
 
-// take is a network's meddle.
-func (j *javaLimits) take(from, to *node, m i2np.Message) (copies int, delay time.Duration) {
-	if m.Type != i2np.TypeShortBuild || to == j.about || from == to {
+// intercept is a network's intercept function.
+func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, delay time.Duration) {
+	if m.Type != i2np.TypeShortBuild || to == j.subject || from == to {
 		return 1, 0
 	}
 	r := records(bytes.Clone(m.Body))
@@ -51,25 +51,25 @@ func (j *javaLimits) take(from, to *node, m i2np.Message) (copies int, delay tim
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if from == j.about && !within(j.requests, to.Hash(), 7, 110*time.Second) {
-		j.beyond["requests"]++
+	if from == j.subject && !allow(j.requests, to.Hash(), 7, 110*time.Second) {
+		j.exceeded["requests"]++
 		return 0, 0
 	}
 	q, _, err := r.open(place, to.keys.Encryption)
-	beside := from == j.about && !q.gateway || q.nextRouter == j.about.Hash() && !q.endpoint
-	if err == nil && beside && !within(j.tunnels, to.Hash(), 4, 220*time.Second) {
-		if from == j.about { // else others asked for too many by way of it
-			j.beyond["tunnels"]++
+	adjacent := from == j.subject && !q.gateway || q.nextRouter == j.subject.Hash() && !q.endpoint
+	if err == nil && adjacent && !allow(j.tunnels, to.Hash(), 4, 220*time.Second) {
+		if from == j.subject { // otherwise other routers requested too many tunnels through it
+			j.exceeded["tunnels"]++
 		}
 		return 0, 0
 	}
 	return 1, 0
 }
 
-// A router with several Destinations on it, which carries tunnels for others besides,
-// asks no more of a neighbour than Java routers answer, and keeps all its tunnels. A build that
-// it refuses to others counts at the next hop nevertheless, so that rarely one of its own is
-// one too many.
+// TestJavaLimits checks that a router that hosts several Destinations and also carries transit
+// tunnels stays within the per-neighbour limits of Java routers, and keeps all its tunnels. A
+// transit build that it refuses still counts at the next hop, so one of its own builds occasionally
+// exceeds the limit.
 func TestJavaLimits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -77,12 +77,12 @@ func TestJavaLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 120, func(i int, cfg *Config) {
 			if i > 0 {
-				cfg.PerNeighbour = 1000 // the limits are the test's, not ours
+				cfg.PerNeighbour = 1000 // only the test's limits apply to these routers
 			}
 		})
 		self := net.order[0]
-		limits := &javaLimits{about: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, beyond: map[string]int{}}
-		net.meddle = limits.take
+		limits := &javaLimits{subject: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, exceeded: map[string]int{}}
+		net.intercept = limits.intercept
 		var infos []*i2p.RouterInfo
 		for i, n := range net.order[1:] {
 			ri, err := i2p.SignRouterInfo(i2p.RouterInfo{
@@ -101,36 +101,37 @@ func TestJavaLimits(t *testing.T) {
 			n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 3, Outbound: 3, InboundLength: 2, OutboundLength: 2})
 		}
 		for _, n := range net.order[1:4] {
-			n.tunnels.NewPool(PoolConfig{}) // some of their tunnels are by way of ours
+			n.tunnels.NewPool(PoolConfig{}) // some of their tunnels pass through the router under test
 		}
 		var pools []*Pool
 		for range 8 {
 			pools = append(pools, self.tunnels.NewPool(PoolConfig{}))
 		}
-		begun := time.Now()
+		start := time.Now()
 		for _, p := range pools {
 			waitFull(t, p, 2*time.Minute)
 		}
-		t.Logf("all tunnels after %v", time.Since(begun))
-		least := 100
+		t.Logf("all tunnels after %v", time.Since(start))
+		fewest := 100
 		for range 25 * 60 {
 			time.Sleep(time.Second)
 			for _, p := range pools {
 				in, out := p.Tunnels()
-				least = min(least, len(in), len(out))
+				fewest = min(fewest, len(in), len(out))
 			}
 		}
 		limits.mu.Lock()
 		defer limits.mu.Unlock()
 		builds := self.built()
-		t.Logf("least %d tunnels; builds %v; %d carried for others", least, builds, self.tunnels.Stats().Transit)
-		if least < defaultQuantity/2 || limits.beyond["requests"] > 0 || limits.beyond["tunnels"] > builds["ok"]/100 {
-			t.Errorf("a pool had only %d tunnels; beyond a neighbour's limits: %v", least, limits.beyond)
+		t.Logf("at least %d tunnels; builds %v; %d transit tunnels", fewest, builds, self.tunnels.Stats().Transit)
+		if fewest < defaultQuantity/2 || limits.exceeded["requests"] > 0 || limits.exceeded["tunnels"] > builds["ok"]/100 {
+			t.Errorf("smallest pool had %d tunnels, neighbours' limits exceeded: %v; want at least %d tunnels, no excess requests and at most 1%% excess tunnels", fewest, limits.exceeded, defaultQuantity/2)
 		}
 	})
 }
 
-// Failed connections during an outage do not count towards the neighbours' quotas.
+// TestQuotaAfterOutage checks that failed connections during an outage do not count towards the
+// neighbours' quotas.
 func TestQuotaAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 6, nil)

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
-// The leases of two routers are like those of one i2pd: tunnels end in step, each after ten minutes, and
-// the next one has the same gateway.
+// TestListedTunnels checks that the leases of two routers look like those of one i2pd: tunnels
+// expire in step, each after ten minutes, and a replacement has the same gateway.
 func TestListedTunnels(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -31,7 +31,7 @@ func TestListedTunnels(t *testing.T) {
 		leases := func() []i2p.Lease { return slices.Concat(pools[0].Leases(), pools[1].Leases()) }
 		waitFor(t, "all tunnels", time.Minute, func() bool { return len(leases()) == mimic.Tunnels })
 		first := time.Now()
-		kept, others, fewer := 0, 0, 0 // new leases, and seconds with fewer than all
+		kept, others, fewer := 0, 0, 0 // new leases with and without the previous gateway, and seconds with leases missing
 		before := leases()
 		for time.Since(first) < 70*time.Minute {
 			time.Sleep(time.Second)
@@ -41,10 +41,10 @@ func TestListedTunnels(t *testing.T) {
 					continue
 				}
 				if left := time.Until(l.End); left > tunnelLifetime || left < tunnelLifetime-minBuildTimeout {
-					t.Errorf("a new lease ends after %v", left)
+					t.Errorf("a new lease expires in %v, want nearly the full tunnel lifetime", left)
 				}
 				if step := l.End.Unix() % 15; time.Since(first) > tunnelLifetime && step != renewal && step != replacement {
-					t.Errorf("a lease ends at %v, out of step", l.End)
+					t.Errorf("a lease expires at %v, out of step", l.End)
 				}
 				if slices.ContainsFunc(before, func(old i2p.Lease) bool { return old.Gateway == l.Gateway }) {
 					kept++
@@ -54,7 +54,7 @@ func TestListedTunnels(t *testing.T) {
 			}
 			for _, old := range before {
 				if age := tunnelLifetime - time.Until(old.End); !slices.Contains(now, old) && age < 570*time.Second {
-					t.Errorf("a tunnel was replaced after %v", age)
+					t.Errorf("a tunnel was replaced after %v, want at least 570s", age)
 				}
 			}
 			if len(now) == 0 || len(now) > mimic.Tunnels {
@@ -66,20 +66,21 @@ func TestListedTunnels(t *testing.T) {
 			before = now
 		}
 		if fewer > 5*60 {
-			t.Errorf("for %d s there were fewer than %d leases", fewer, mimic.Tunnels)
+			t.Errorf("for %d s there were fewer than %d leases, want at most 300 s", fewer, mimic.Tunnels)
 		}
 		if kept < 5*others || kept < 25 {
-			t.Errorf("%d new leases had the gateway of one before, %d had not", kept, others)
+			t.Errorf("%d new leases kept a previous gateway and %d did not, want at least 25 and five times as many kept", kept, others)
 		}
 
 		pools[1].List(mimic.Tunnels) // the other router is lost
-		waitFor(t, "its share", time.Minute, func() bool { return len(pools[1].Leases()) == mimic.Tunnels })
+		waitFor(t, "larger share", time.Minute, func() bool { return len(pools[1].Leases()) == mimic.Tunnels })
 		pools[1].List(2)
-		waitFor(t, "its former share", 11*time.Minute, func() bool { return len(pools[1].Leases()) == 2 })
+		waitFor(t, "return to the former share", 11*time.Minute, func() bool { return len(pools[1].Leases()) == 2 })
 	})
 }
 
-// A Destination's only tunnel is replaced at once when it is lost, not when i2pd would do it.
+// TestOnlyTunnel checks that a Destination's only tunnel is replaced immediately when it is lost,
+// instead of on i2pd's schedule.
 func TestOnlyTunnel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 40, nil)
@@ -88,14 +89,14 @@ func TestOnlyTunnel(t *testing.T) {
 			in, _ := p.Tunnels()
 			hops := in[0].Hops()
 			net.order[0].tunnels.Lost(hops[len(hops)-1])
-			waitFor(t, "another tunnel", 5*time.Second, func() bool { return len(p.Leases()) == 1 })
+			waitFor(t, "replacement tunnel", 5*time.Second, func() bool { return len(p.Leases()) == 1 })
 			time.Sleep(time.Minute)
 		}
 	})
 }
 
-// A line that is gone for five seconds does not take the site out of the netDB, also when its tunnels
-// are renewed then. It rarely takes some seconds until there are others.
+// TestBlipAtRenewal checks that a five-second outage does not leave the site without leases, even
+// if its tunnels are being renewed at the time. In rare cases, new tunnels take a few seconds.
 func TestBlipAtRenewal(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -105,9 +106,9 @@ func TestBlipAtRenewal(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			net := newNetwork(t, 60, nil)
 			self := net.order[0]
-			var out atomic.Bool
-			net.meddle = func(from, to *node, _ i2np.Message) (int, time.Duration) {
-				if out.Load() && (from == self || to == self) {
+			var offline atomic.Bool
+			net.intercept = func(from, to *node, _ i2np.Message) (int, time.Duration) {
+				if offline.Load() && (from == self || to == self) {
 					return 0, 0
 				}
 				return 1, 0
@@ -117,9 +118,9 @@ func TestBlipAtRenewal(t *testing.T) {
 			renew := p.listed.paths[0].renew
 			p.mu.Unlock()
 			time.Sleep(time.Until(renew) - time.Second)
-			out.Store(true)
+			offline.Store(true)
 			time.Sleep(5 * time.Second)
-			out.Store(false)
+			offline.Store(false)
 			without := 0
 			for range 120 {
 				time.Sleep(time.Second)
@@ -133,31 +134,33 @@ func TestBlipAtRenewal(t *testing.T) {
 		})
 	}
 	if long > 1 {
-		t.Errorf("in %d of 15 cases the site had no lease for more than 5 s", long)
+		t.Errorf("in %d of 15 cases the site had no lease for more than 5 s, want at most 1", long)
 	}
 }
 
-// The LeaseSet lists no more tunnels than it should where builds take some seconds.
+// TestListedSlowStart checks that the LeaseSet does not list too many tunnels when builds take
+// several seconds.
 func TestListedSlowStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, nil)
-		net.latency = 700 * time.Millisecond // of each hop
+		net.latency = 700 * time.Millisecond // per hop
 		n := net.order[0]
 		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 		time.Sleep(time.Minute)
 		p := n.tunnels.NewPool(PoolConfig{})
-		most := 0
+		peak := 0
 		for range 120 {
 			time.Sleep(time.Second)
-			most = max(most, len(p.Leases()))
+			peak = max(peak, len(p.Leases()))
 		}
-		if most > defaultQuantity {
-			t.Errorf("%d tunnels are listed, want %d", most, defaultQuantity)
+		if peak > defaultQuantity {
+			t.Errorf("%d tunnels are listed, want at most %d", peak, defaultQuantity)
 		}
 	})
 }
 
-// Where all neighbours were asked for as many tunnels as they grant, pools wait, and get those that there are.
+// TestNeighboursExhausted checks that pools wait when all neighbours' quotas are used up, and then
+// build as many tunnels as the quotas allow.
 func TestNeighboursExhausted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -176,7 +179,8 @@ func TestNeighboursExhausted(t *testing.T) {
 	})
 }
 
-// A pool that lists fewer tunnels than before, since another router is back, keeps as many as it should.
+// TestListFewer checks that a pool whose share shrinks, because another router is back, still keeps
+// its full share of leases.
 func TestListFewer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const share = 2
@@ -189,13 +193,13 @@ func TestListFewer(t *testing.T) {
 		for range 900 {
 			time.Sleep(time.Second)
 			if l := len(p.Leases()); l < share {
-				t.Fatalf("%d leases, want %d", l, share)
+				t.Fatalf("%d leases, want at least %d", l, share)
 			}
 		}
 	})
 }
 
-// After SetRhythm, new leases expire in step with the new schedule.
+// TestSetRhythm checks that, after SetRhythm, new leases expire in step with the new schedule.
 func TestSetRhythm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPool(t, newNetwork(t, 10, unlimited), PoolConfig{Inbound: 2, Outbound: 2, Rhythm: 1})
@@ -218,7 +222,8 @@ func (r dialingRouter) Connect(ctx context.Context, to i2p.Hash) error {
 	return r.Router.Connect(ctx, to)
 }
 
-// The time that it takes to connect to a neighbour does not show in the age of a new lease.
+// TestRequestLeavesAtTick checks that the time to connect to a neighbour does not show in the age
+// of a new lease.
 func TestRequestLeavesAtTick(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rhythm = 1
@@ -241,7 +246,8 @@ func TestRequestLeavesAtTick(t *testing.T) {
 	})
 }
 
-// A tunnel that is requested as a spare may end up in the LeaseSet, so it expires in step too.
+// TestSpareInStep checks that a tunnel that is requested as a spare also expires in step, since it
+// may end up in the LeaseSet.
 func TestSpareInStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPool(t, newNetwork(t, 20, unlimited), PoolConfig{Listed: 1, Rhythm: 7*15 + 7})

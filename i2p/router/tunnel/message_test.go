@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// Messages that are packed together come out again, whatever way their fragments
-// take.
+// TestPackAndAssemble checks that packed messages are reassembled, in whatever order their
+// fragments arrive.
 func TestPackAndAssemble(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for round := range 200 {
@@ -42,8 +42,8 @@ func TestPackAndAssemble(t *testing.T) {
 		if err := p.flush(); err != nil {
 			t.Fatal(err)
 		}
-		if most := total/(payloadMax-followingSize) + 1 + len(want); len(parts) > most {
-			t.Errorf("%d tunnel messages for %d bytes", len(parts), total)
+		if limit := total/(payloadMax-followingSize) + 1 + len(want); len(parts) > limit {
+			t.Errorf("%d tunnel messages for %d bytes, want at most %d", len(parts), total, limit)
 		}
 		if round%2 == 1 {
 			random.Shuffle(len(parts), func(i, j int) { parts[i], parts[j] = parts[j], parts[i] })
@@ -51,10 +51,10 @@ func TestPackAndAssemble(t *testing.T) {
 		a := assembler{limit: ownFragments, deliver: func(to target, m i2np.Message) {
 			size, ok := want[m.ID]
 			if !ok || len(m.Body) != size {
-				t.Fatalf("message %d of %d bytes, want %d, %v", m.ID, len(m.Body), size, ok)
+				t.Fatalf("message %d has %d bytes, want %d (expected: %v)", m.ID, len(m.Body), size, ok)
 			}
 			if i := to.router[0]; to.router != (i2p.Hash{}) && size > 0 && i != m.Body[0] || to.tunnel != 0 && to.tunnel != uint32(i)+7 {
-				t.Fatalf("message for %v went to %v", m.Body[0], to)
+				t.Fatalf("message %v was delivered to the wrong target %v", m.Body[0], to)
 			}
 			delete(want, m.ID)
 		}}
@@ -64,12 +64,13 @@ func TestPackAndAssemble(t *testing.T) {
 			}
 		}
 		if len(want) > 0 || a.kept != 0 || len(a.partials) > 0 {
-			t.Fatalf("%d messages and %d fragments are left", len(want), a.kept)
+			t.Fatalf("%d messages are undelivered and %d fragments are left, want none", len(want), a.kept)
 		}
 	}
 }
 
-// The instructions before a fragment are those of the specification's tables.
+// TestInstructions checks the delivery instructions before a fragment against the specification's
+// tables.
 func TestInstructions(t *testing.T) {
 	router := i2p.Hash(bytes.Repeat([]byte{0xaa}, 32))
 	for _, c := range []struct {
@@ -89,7 +90,7 @@ func TestInstructions(t *testing.T) {
 			m := i2np.New(i2np.TypeData, make([]byte, size-16))
 			m.ID = 0x05060708
 			if p.add(c.to, m) != nil || p.flush() != nil {
-				t.Fatal("not packed")
+				t.Fatal("cannot pack the message")
 			}
 			want, n := bytes.Clone(c.want), size
 			if size > payloadMax {
@@ -98,7 +99,7 @@ func TestInstructions(t *testing.T) {
 				n = payloadMax - len(want) - 2
 				_, payload, _ := bytes.Cut(messages[1], []byte{0})
 				if rest := size - n; !bytes.HasPrefix(payload, []byte{0x83, 5, 6, 7, 8, byte(rest >> 8), byte(rest)}) {
-					t.Errorf("the second fragment begins with %x", payload[:7])
+					t.Errorf("the second fragment begins with %x, want a follow-on header", payload[:7])
 				}
 			}
 			want = append(want, byte(n>>8), byte(n), byte(i2np.TypeData))
@@ -109,8 +110,8 @@ func TestInstructions(t *testing.T) {
 	}
 }
 
-// A flood of fragments without an end takes no more memory than allowed, and a whole
-// message still passes.
+// TestFragmentFlood checks that a flood of incomplete messages stays within the memory limit, and
+// that a complete message is still delivered.
 func TestFragmentFlood(t *testing.T) {
 	delivered := 0
 	a := assembler{limit: 100, deliver: func(target, i2np.Message) { delivered++ }}
@@ -125,11 +126,12 @@ func TestFragmentFlood(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.flush(); err != nil || delivered != 1 {
-		t.Errorf("%d messages, %v", delivered, err)
+		t.Errorf("%d messages delivered, error %v; want 1", delivered, err)
 	}
 }
 
-// No message from the other side of a tunnel causes a panic, and memory is counted right.
+// FuzzMessage checks that no tunnel message causes a panic, and that the fragment count stays
+// correct.
 func FuzzMessage(f *testing.F) {
 	p := newPacker(func(b []byte) error {
 		f.Add(bytes.Clone(b[bytes.IndexByte(b[dataAt+checksumSize:], 0)+dataAt+checksumSize+1:]))
@@ -142,7 +144,7 @@ func FuzzMessage(f *testing.F) {
 	f.Fuzz(func(t *testing.T, payloads []byte) {
 		a := assembler{limit: 10, deliver: func(target, i2np.Message) {}}
 		for len(payloads) > 0 {
-			// Each payload in its place, behind padding.
+			// Place each payload at the end of a message, after the padding.
 			n := min(len(payloads), 1+int(payloads[0])*4, payloadMax)
 			b := bytes.Repeat([]byte{1}, messageSize)
 			copy(b[messageSize-n:], payloads[:n])
@@ -156,13 +158,13 @@ func FuzzMessage(f *testing.F) {
 				kept += p.received
 			}
 			if kept != a.kept || kept > a.limit {
-				t.Fatalf("%d fragments are kept, %d counted", kept, a.kept)
+				t.Fatalf("%d fragments are kept and %d counted, want equal numbers within the limit", kept, a.kept)
 			}
 		}
 	})
 }
 
-// One message of a full tunnel message each, from one end of a tunnel to the other.
+// BenchmarkTunnel passes messages from one end of a tunnel to the other.
 func BenchmarkTunnel(b *testing.B) {
 	for hops := 1; hops <= 3; hops++ {
 		b.Run(string(rune('0'+hops))+"hops", func(b *testing.B) { benchmarkTunnel(b, hops) })
@@ -180,7 +182,7 @@ func benchmarkTunnel(b *testing.B, hops int) {
 	received := 0
 	a := assembler{limit: ownFragments, deliver: func(_ target, m i2np.Message) { received += len(m.Body) }}
 	p := newPacker(func(m []byte) error {
-		ours.undo(m) // we send
+		ours.undo(m) // the sender
 		for i := range chain {
 			chain[i].encrypt(m) // the hops
 		}
@@ -192,7 +194,7 @@ func benchmarkTunnel(b *testing.B, hops int) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if p.add(target{delivery: toTunnel}, m) != nil || p.flush() != nil {
-			b.Fatal("not sent")
+			b.Fatal("cannot send the message")
 		}
 	}
 	if received == 0 {

@@ -21,7 +21,7 @@ func TestModifiedOwnRecordFailsBuild(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
 		us := net.order[0]
 		var modify atomic.Bool
-		net.meddle = func(_, to *node, m i2np.Message) (int, time.Duration) {
+		net.intercept = func(_, to *node, m i2np.Message) (int, time.Duration) {
 			if r := records(m.Body); modify.Load() && to == us && m.Type == i2np.TypeShortBuild {
 				r.at(r.find(us.Hash()))[100] ^= 1
 			}
@@ -35,7 +35,8 @@ func TestModifiedOwnRecordFailsBuild(t *testing.T) {
 	})
 }
 
-// Each drop is counted, and a replay is one whether it first came by an own or a transit tunnel.
+// TestDrops checks that each drop is counted, and that a replay is detected whether the original
+// arrived through one of the router's own tunnels or a transit tunnel.
 func TestDrops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, func(i int, c *Config) {
@@ -61,7 +62,7 @@ func TestDrops(t *testing.T) {
 		send(transit, other)
 		send(unknown)
 		us.Handle(neighbour, GatewayMessage(gateway, i2np.Message{Type: i2np.TypeData, ID: 1, Expires: time.Now().Add(-time.Hour)}))
-		for range 1 << 16 / messageSize { // one message of the burst is spent already
+		for range 1 << 16 / messageSize { // one message of the burst has already been used
 			send(transit)
 		}
 		_ = in.assembler.put(fragment{id: 1})
@@ -73,12 +74,13 @@ func TestDrops(t *testing.T) {
 	})
 }
 
-// While the router has only its one-hop startup tunnels, a Destination builds nothing.
+// TestNoClientBuildsThroughStartupTunnels checks that a Destination builds nothing while the router
+// has only its one-hop startup tunnels.
 func TestNoClientBuildsThroughStartupTunnels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 5, unlimited)
 		us := net.order[0].tunnels
-		own := us.NewPool(PoolConfig{Exploratory: true, InboundLength: 5, OutboundLength: 5}) // more than there are
+		own := us.NewPool(PoolConfig{Exploratory: true, InboundLength: 5, OutboundLength: 5}) // longer than the network allows
 		p := us.NewPool(PoolConfig{})
 		time.Sleep(time.Minute)
 		if in, out := own.Tunnels(); len(in)+len(out) == 0 {

@@ -19,14 +19,14 @@ import (
 	"github.com/onelease/onelease/i2p/router/peers"
 )
 
-// A network is many routers' tunnels, joined in memory. It runs in synctest's time.
+// A network connects the tunnel layers of many routers in memory. It runs on synctest's virtual
+// clock.
 type network struct {
 	latency time.Duration
 	nodes   map[i2p.Hash]*node
 	order   []*node
-	// meddle, if set, is asked for each message how many times it arrives, and how
-	// much later.
-	meddle func(from, to *node, m i2np.Message) (copies int, delay time.Duration)
+	// intercept, if set, returns how many copies of a message arrive, and with what extra delay.
+	intercept func(from, to *node, m i2np.Message) (copies int, delay time.Duration)
 }
 
 // A node is one router.
@@ -37,13 +37,13 @@ type node struct {
 	keys    *i2p.RouterKeys
 	tunnels *Tunnels
 	queue   chan arrival
-	down    atomic.Bool // answers nothing, and nobody can connect
-	mute    atomic.Bool // takes everything and does nothing
-	// table, if set, chooses the node's peers as a whole router does.
+	down    atomic.Bool // drops all messages and refuses connections
+	mute    atomic.Bool // accepts connections, but drops all messages
+	// table, if set, chooses the node's peers as a complete router does.
 	table *peers.Table
 
 	mu      sync.Mutex
-	got     []i2np.Message // that were not for tunnels
+	got     []i2np.Message // messages that were not for tunnels
 	results map[string]int
 }
 
@@ -97,7 +97,7 @@ func (n *node) run(ctx context.Context) {
 			if !n.down.Load() && !n.mute.Load() {
 				n.handle(a.from.hop.Router, a.m)
 			}
-			clear(a.m.Body) // nobody may keep it
+			clear(a.m.Body) // detects handlers that retain the body
 		}
 	}
 }
@@ -131,8 +131,8 @@ func (n *node) Send(to i2p.Hash, m i2np.Message) error {
 		return nil
 	}
 	copies, delay := 1, time.Duration(0)
-	if n.net.meddle != nil {
-		copies, delay = n.net.meddle(n, peer, m)
+	if n.net.intercept != nil {
+		copies, delay = n.net.intercept(n, peer, m)
 	}
 	for range copies {
 		a := arrival{n, time.Now().Add(n.net.latency), m}
@@ -162,7 +162,7 @@ func (n *node) Connect(ctx context.Context, to i2p.Hash) error {
 
 func (n *node) Choose(r Request) ([]Hop, error) {
 	if n.table != nil {
-		return n.chooseWell(r)
+		return n.chooseFromTable(r)
 	}
 	peers := slices.Clone(n.net.order)
 	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
@@ -182,8 +182,8 @@ func (n *node) Choose(r Request) ([]Hop, error) {
 	return hops, nil
 }
 
-// chooseWell chooses by what peers did so far, and by the rules for anonymity.
-func (n *node) chooseWell(r Request) ([]Hop, error) {
+// chooseFromTable chooses by the peers' history, and by the anonymity rules.
+func (n *node) chooseFromTable(r Request) ([]Hop, error) {
 	chosen, err := n.table.Choose(peers.Request{
 		Length: r.Length, Key: r.Key, Exploratory: r.Exploratory, Listed: r.Listed, Used: r.Used, Tunnels: r.Tunnels, Busy: r.Busy,
 	})
@@ -200,17 +200,17 @@ func (n *node) chooseWell(r Request) ([]Hop, error) {
 func (n *node) Built(hops []Hop, took time.Duration, failed int, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	what := "ok"
+	result := "ok"
 	if err != nil {
-		what = err.Error()
+		result = err.Error()
 		var refusal *RefusedError
 		if errors.As(err, &refusal) {
-			what = "refused"
+			result = "refused"
 		} else if errors.Is(err, ErrNeighbour) {
-			what = "neighbour"
+			result = "neighbour"
 		}
 	}
-	n.results[what]++
+	n.results[result]++
 	if n.table == nil {
 		return
 	}
@@ -232,16 +232,16 @@ func (n *node) built() map[string]int {
 
 var _ Router = (*node)(nil)
 
-// waitFor lets synthetic time pass until ready, or fails the test after a while.
-func waitFor(t testing.TB, what string, limit time.Duration, ready func() bool) {
+// waitFor advances virtual time until ready returns true, and fails the test after timeout.
+func waitFor(t testing.TB, what string, timeout time.Duration, ready func() bool) {
 	t.Helper()
-	for end := time.Now().Add(limit); ; {
+	for end := time.Now().Add(timeout); ; {
 		synctest.Wait()
 		if ready() {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("no %s after %v", what, limit)
+			t.Fatalf("no %s after %v", what, timeout)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -25,8 +25,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// Neighbours and floodfills see of a router of ours what they see of the newest i2pd, over
-// a restart too. The differences that are left are in docs/security.md.
+// TestSeenByOthers checks that an Onelease router looks the same as the newest i2pd to neighbours
+// and floodfills, even across a restart. docs/security.md lists the remaining differences.
 func TestSeenByOthers(t *testing.T) {
 	binary := i2pd.BinaryOf(t, i2pd.Newest)
 	ours, stock := surround(t), surround(t)
@@ -42,13 +42,13 @@ func TestSeenByOthers(t *testing.T) {
 	for _, what := range slices.Sorted(maps.Keys(b)) {
 		t.Logf("%-30s %-50s i2pd: %s", what, a[what], b[what])
 		if a[what] != b[what] {
-			t.Errorf("%s: %s, but of i2pd: %s", what, a[what], b[what])
+			t.Errorf("%s = %s, want i2pd's %s", what, a[what], b[what])
 		}
 	}
 }
 
-// startOurs returns a function that starts our router anew with the same files, and
-// returns how to stop it.
+// startOurs returns a function that starts the Onelease router, always with the same files, and
+// returns a function that stops it.
 func startOurs(t *testing.T, v *view) func() (stop func()) {
 	cfg := router.Config{
 		Dir: t.TempDir(), Addresses: []netip.AddrPort{netip.AddrPortFrom(i2pd.NewAddr(t), 20000)},
@@ -65,7 +65,8 @@ func startOurs(t *testing.T, v *view) func() (stop func()) {
 	}
 }
 
-// stockConf is i2pd's own, but for what a closed network needs. The proxy makes a Destination.
+// stockConf is i2pd's default configuration, plus what an isolated network needs. The proxy creates
+// a Destination.
 const stockConf = `
 netid = 99
 host = %[1]s
@@ -109,7 +110,7 @@ func stockCommand(binary, dir string) *exec.Cmd {
 	return exec.Command(binary, "--datadir="+dir, "--conf="+filepath.Join(dir, "i2pd.conf"))
 }
 
-// stockDir makes the directory of an i2pd that knows the routers around it.
+// stockDir creates the directory of an i2pd that knows the routers of v.
 func stockDir(t *testing.T, v *view, bandwidth int) string {
 	dir := t.TempDir()
 	files := map[string][]byte{"i2pd.conf": fmt.Appendf(nil, stockConf, i2pd.NewAddr(t), bandwidth)}
@@ -125,39 +126,41 @@ func stockDir(t *testing.T, v *view, bandwidth int) string {
 	return dir
 }
 
-// A view is what the routers around one other see of it. They are all that it knows.
+// A view is what the routers that surround an observed router see of it. The observed router knows
+// no others.
 type view struct {
-	infos []*i2p.RouterInfo // of those around it
-	all   []*witness        // they themselves
-	ring  map[i2p.Hash]bool
-	news  chan struct{}
-	data  chan int // sizes of Data messages that come out of tunnels, for the benchmark
-	// quick does not wait for requests in garlic: i2pd may take half a minute to send one.
+	infos   []*i2p.RouterInfo // RouterInfos of the surrounding routers
+	all     []*witness        // the surrounding routers
+	ring    map[i2p.Hash]bool
+	changed chan struct{}
+	data    chan int // sizes of Data messages that come out of tunnels, for the benchmark
+	// quick skips waiting for build requests in garlic, because i2pd may take half a minute to send
+	// one.
 	quick bool
 
 	mu   sync.Mutex
 	runs []*run
 }
 
-// A run is from a start of the router to its end.
+// A run holds the observations from one start of the router until it stops.
 type run struct {
-	info      *i2p.RouterInfo // that it published first
-	published time.Duration   // how old that was then
-	overhead  int             // of the message that had it
-	lives     map[i2np.Type]time.Duration
+	info      *i2p.RouterInfo // the first RouterInfo that it published
+	published time.Duration   // the age of info when it was published
+	overhead  int             // overhead of the message that carried info
+	lifetimes map[i2np.Type]time.Duration
 	sizes     map[i2np.Type]map[int]bool
-	requests  map[int]bool // sizes of the garlic with build requests that came by tunnels
+	requests  map[int]bool // sizes of the garlic messages with build requests that arrived through tunnels
 }
 
-// complete reports whether enough was seen.
+// complete reports whether the run has all the required observations.
 func (r *run) complete() bool {
-	return r.info != nil && r.lives[i2np.TypeShortBuild] > 0 && r.lives[i2np.TypeTunnelData] > 0
+	return r.info != nil && r.lifetimes[i2np.TypeShortBuild] > 0 && r.lifetimes[i2np.TypeTunnelData] > 0
 }
 
-// observe sees two runs of a router.
+// observe observes two runs of a router.
 func (v *view) observe(t *testing.T, start func() (stop func())) {
 	for range 2 {
-		r := &run{lives: map[i2np.Type]time.Duration{}, sizes: map[i2np.Type]map[int]bool{}, requests: map[int]bool{}}
+		r := &run{lifetimes: map[i2np.Type]time.Duration{}, sizes: map[i2np.Type]map[int]bool{}, requests: map[int]bool{}}
 		v.mu.Lock()
 		v.runs = append(v.runs, r)
 		v.mu.Unlock()
@@ -165,13 +168,13 @@ func (v *view) observe(t *testing.T, start func() (stop func())) {
 		timeout := time.After(time.Minute)
 		for seen := false; !seen && !t.Failed(); {
 			select {
-			case <-v.news:
+			case <-v.changed:
 				v.mu.Lock()
 				seen = r.complete() && (v.quick || len(r.requests) > 0)
 				v.mu.Unlock()
 			case <-timeout:
 				v.mu.Lock()
-				t.Errorf("after a minute only this was seen: %+v", r)
+				t.Errorf("observations are incomplete after a minute: %+v", r)
 				v.mu.Unlock()
 			}
 		}
@@ -183,7 +186,7 @@ func (v *view) note(m i2np.Message) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	r := v.runs[len(v.runs)-1]
-	r.lives[m.Type] = max(r.lives[m.Type], time.Until(m.Expires))
+	r.lifetimes[m.Type] = max(r.lifetimes[m.Type], time.Until(m.Expires))
 	if r.sizes[m.Type] == nil {
 		r.sizes[m.Type] = map[int]bool{}
 	}
@@ -193,25 +196,25 @@ func (v *view) note(m i2np.Message) {
 			r.info, r.published, r.overhead = ri, time.Since(ri.Published), len(m.Body)-len(ri.Bytes())
 		}
 	}
-	v.tell()
+	v.notify()
 }
 
-// noteRequest takes the garlic that a gateway gets out of the router's tunnels.
+// noteRequest records a garlic message that a gateway received through the router's tunnels.
 func (v *view) noteRequest(m i2np.Message) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.runs[len(v.runs)-1].requests[len(m.Body)] = true
-	v.tell()
+	v.notify()
 }
 
-func (v *view) tell() {
+func (v *view) notify() {
 	select {
-	case v.news <- struct{}{}:
+	case v.changed <- struct{}{}:
 	default:
 	}
 }
 
-// summary has what a stock router and one of ours should have in common.
+// summary returns the properties that a stock router and an Onelease router should have in common.
 func (v *view) summary() map[string]string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -219,32 +222,33 @@ func (v *view) summary() map[string]string {
 	for i, r := range v.runs {
 		set := func(what string, value any) { all[fmt.Sprintf("run %d: %s", i+1, what)] = fmt.Sprint(value) }
 		options := maps.Clone(r.info.Options)
-		options["caps"] = strings.TrimSuffix(options["caps"], "R") // i2pd has it once others have tested its port
+		options["caps"] = strings.TrimSuffix(options["caps"], "R") // i2pd adds R once others have tested its port
 		set("options", options)
 		for _, a := range r.info.Addresses {
 			if a.Style == ntcp2.Style {
 				set("address", fmt.Sprint("cost ", a.Cost, " ", slices.Sorted(maps.Keys(a.Options))))
 			}
 		}
-		set("RouterInfo is published after", r.published.Round(5*time.Second))
-		set("bytes around a RouterInfo", r.overhead)
+		set("age of the RouterInfo at publication", r.published.Round(5*time.Second))
+		set("overhead of a RouterInfo store", r.overhead)
 		for _, kind := range []i2np.Type{i2np.TypeDatabaseStore, i2np.TypeTunnelData, i2np.TypeShortBuild} {
-			// Coarse, since a busy machine takes a second or two to pass a message on.
-			set(fmt.Sprintf("life of type %d", kind), r.lives[kind].Round(4*time.Second))
+			// Round coarsely, since a busy machine takes a second or two to forward a message.
+			set(fmt.Sprintf("lifetime of type %d", kind), r.lifetimes[kind].Round(4*time.Second))
 		}
 		set("sizes of build requests", slices.Sorted(maps.Keys(r.sizes[i2np.TypeShortBuild])))
 		padded := true
 		for size := range r.requests {
 			padded = padded && size >= 948 && size <= 952
 		}
-		set("garlic with them is padded", padded)
+		set("garlic with build requests is padded", padded)
 		first := v.runs[0].info
 		set("same identity and addresses", first.Hash() == r.info.Hash() && fmt.Sprint(first.Addresses) == fmt.Sprint(r.info.Addresses))
 	}
 	return all
 }
 
-// A witness is one of the routers around another: neighbour, hop and floodfill at once.
+// A witness is one of the routers that surround the observed one. It acts as neighbour, hop and
+// floodfill.
 type witness struct {
 	view      *view
 	keys      *i2p.RouterKeys
@@ -254,10 +258,10 @@ type witness struct {
 	floodfill *netdb.Floodfill
 }
 
-// surround starts the routers around one that is yet to come.
+// surround starts the routers that will surround an observed router.
 func surround(t *testing.T) *view {
 	const size = 8
-	v := &view{ring: map[i2p.Hash]bool{}, news: make(chan struct{}, 1), data: make(chan int, 1000)}
+	v := &view{ring: map[i2p.Hash]bool{}, changed: make(chan struct{}, 1), data: make(chan int, 1000)}
 	ring, configs := make([]*witness, size), make([]ntcp2.Config, size)
 	check := func(err error) {
 		if err != nil {
@@ -283,7 +287,7 @@ func surround(t *testing.T) *view {
 		quiet := slog.New(slog.DiscardHandler)
 		w.db = netdb.New(netdb.Config{Network: 99, Self: w.Hash()})
 		for _, ri := range v.infos {
-			_ = w.db.Add(ri) // its own is not taken
+			_ = w.db.Add(ri) // fails for the witness's own RouterInfo
 		}
 		w.floodfill = netdb.NewFloodfill(w.db, func(to i2p.Hash, number uint32, m i2np.Message) {
 			if number != 0 {

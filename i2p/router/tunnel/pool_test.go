@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// Messages of all sizes go by tunnels of one to three hops from one Destination to
-// another and back.
+// TestThereAndBack sends messages of all sizes from one Destination to another and back, through
+// tunnels of one to three hops.
 func TestThereAndBack(t *testing.T) {
 	for length := 1; length <= 3; length++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -47,10 +47,10 @@ func TestThereAndBack(t *testing.T) {
 				select {
 				case m := <-back:
 					if !bytes.Equal(m.Body, body) {
-						t.Fatalf("%d bytes came back changed", size)
+						t.Fatalf("a message of %d bytes came back modified", size)
 					}
 				case <-time.After(5 * time.Second):
-					t.Fatalf("%d bytes did not come back by %d hops", size, length)
+					t.Fatalf("a message of %d bytes did not come back through %d hops", size, length)
 				}
 			}
 			for _, p := range []*Pool{pa, pb} {

@@ -10,13 +10,13 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// The keys of a hop, and what it does with them, are those of an independent
-// implementation: Python's hmac and cryptography.
+// TestKeyVectors compares a hop's keys and their use with an independent implementation: Python's
+// hmac and cryptography.
 func TestKeyVectors(t *testing.T) {
 	check := func(name string, got []byte, want string) {
 		t.Helper()
 		if hex.EncodeToString(got) != want {
-			t.Errorf("%s is %x, want %s", name, got, want)
+			t.Errorf("%s = %x, want %s", name, got, want)
 		}
 	}
 	var s noise.State
@@ -53,8 +53,8 @@ func TestKeyVectors(t *testing.T) {
 	check("masked record", sum[:], "749492e347f843cacc3c3c0501a70138775d1fa6fd33239f477f91ec59f304d1")
 }
 
-// Each hop finds its own record in a build message, and the last one of an inbound
-// tunnel one more behind it.
+// TestPlan checks that each hop finds its own record in a build message, and that the last hop of
+// an inbound tunnel sees one more record, for the next router.
 func TestPlan(t *testing.T) {
 	for hops := 1; hops < maxRecords; hops++ {
 		for _, inbound := range []bool{true, false} {
@@ -85,7 +85,7 @@ func TestPlan(t *testing.T) {
 					t.Fatal(err)
 				}
 				if q.receive != next || q.gateway != (inbound && i == 0) || q.endpoint != (!inbound && i == hops-1) {
-					t.Errorf("hop %d of %d, inbound %v: %+v", i, hops, inbound, q)
+					t.Errorf("hop %d of %d, inbound %v: request %+v has the wrong tunnel ID or role", i, hops, inbound, q)
 				}
 				next = q.next
 				code := byte(accepted)
@@ -95,11 +95,11 @@ func TestPlan(t *testing.T) {
 				r.answer(place, &k, code)
 			}
 			if next != 99 || inbound != (r.find(self) >= 0) {
-				t.Errorf("%d hops, inbound %v: the last one sends to tunnel %d, and finds our record: %v",
+				t.Errorf("%d hops, inbound %v: the last hop sends to tunnel %d, own record present: %v; want 99, and present only if inbound",
 					hops, inbound, next, r.find(self) >= 0)
 			}
 			if failed, err := p.check(r); failed != refuses || err == nil {
-				t.Errorf("hop %d refused, check says %d, %v", refuses, failed, err)
+				t.Errorf("hop %d refused, but check = %d, %v", refuses, failed, err)
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func FuzzBuild(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := parseRequest(b); err == nil {
 			if again, err := parseRequest(q.encode()); err != nil || again != q {
-				t.Errorf("%+v became %+v, %v", q, again, err)
+				t.Errorf("round trip of %+v = %+v, %v", q, again, err)
 			}
 		}
 		_, _ = p.check(bytes.Clone(b))

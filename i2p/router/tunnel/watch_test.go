@@ -9,13 +9,13 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// All tests are lost while data arrives on the inbound tunnel.
+// TestLostTests drops all tunnel tests while data keeps arriving on one inbound tunnel.
 func TestLostTests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
 		var lose atomic.Bool
 		var received atomic.Int32
-		net.meddle = func(from, _ *node, _ i2np.Message) (int, time.Duration) {
+		net.intercept = func(from, _ *node, _ i2np.Message) (int, time.Duration) {
 			if lose.Load() && from == net.order[0] {
 				return 0, 0
 			}
@@ -52,7 +52,8 @@ func TestLostTests(t *testing.T) {
 	})
 }
 
-// Builds and tests take 12 s, more than the initial timeouts.
+// TestSlowNetwork uses a network in which builds and tests take 12 s, which exceeds the initial
+// timeouts.
 func TestSlowNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 20, unlimited)
@@ -63,16 +64,17 @@ func TestSlowNetwork(t *testing.T) {
 		time.Sleep(2 * tunnelLifetime)
 		waitFull(t, p, time.Minute)
 		if results := net.order[0].built(); results[ErrDied.Error()] > 0 || results[ErrNoReply.Error()] > before {
-			t.Errorf("results %v; want no death, and only the %d timeouts of the start", results, before)
+			t.Errorf("results = %v, want no dead tunnel, and only the %d initial timeouts", results, before)
 		}
 	})
 }
 
-// Tunnels pass their tests and are renewed although the send queue lets only urgent messages out.
+// TestFullSendQueue checks that tunnels pass their tests and are renewed although the send queue
+// lets only urgent messages out.
 func TestFullSendQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
-		net.meddle = func(from, _ *node, m i2np.Message) (int, time.Duration) {
+		net.intercept = func(from, _ *node, m i2np.Message) (int, time.Duration) {
 			if from == net.order[0] && !m.Urgent {
 				return 0, 0
 			}
@@ -87,12 +89,13 @@ func TestFullSendQueue(t *testing.T) {
 	})
 }
 
-// Traffic leaves an outbound tunnel whose first hop is congested, and the others are kept.
+// TestCongestedOutbound checks that traffic leaves an outbound tunnel whose first hop is congested,
+// and that the other tunnels are kept.
 func TestCongestedOutbound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 40, unlimited)
 		var congested atomic.Uint32
-		net.meddle = func(_, _ *node, m i2np.Message) (int, time.Duration) {
+		net.intercept = func(_, _ *node, m i2np.Message) (int, time.Duration) {
 			if m.Type == i2np.TypeTunnelData && tunnelNumber(m.Body) == congested.Load() {
 				return 1, 1500 * time.Millisecond
 			}
