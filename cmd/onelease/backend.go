@@ -93,37 +93,37 @@ cut by the limit or a second signal; 2 invalid usage.`,
 
 // serve runs d until it has drained after the first signal, or until the second.
 func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Config) error {
-	cut, stop := onSecondSignal()
+	abort, stop := onSecondSignal()
 	defer stop()
 	reload := reloading(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	fmt.Fprintln(cmd.OutOrStdout(), d.Address())
-	return misuse(cmd, d.Run(cmd.Context(), cut), byPeople...)
+	return misuse(cmd, d.Run(cmd.Context(), abort), operatorErrors...)
 }
 
-// onSecondSignal returns a context that ends at the second SIGINT or SIGTERM.
-func onSecondSignal() (cut context.Context, stop func()) {
+// onSecondSignal returns a context that is canceled by the second SIGINT or SIGTERM.
+func onSecondSignal() (abort context.Context, stop func()) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	cut, cutNow := context.WithCancel(context.Background())
+	abort, cancel := context.WithCancel(context.Background())
 	go func() {
 		defer signal.Stop(signals)
 		for range 2 {
 			select {
 			case <-signals:
-			case <-cut.Done():
+			case <-abort.Done():
 				return
 			}
 		}
-		cutNow()
+		cancel()
 	}()
-	return cut, cutNow
+	return abort, cancel
 }
 
-// A backendFlags has the flags of the command.
+// backendFlags holds the flags of the backend command.
 type backendFlags struct {
 	file      configFile
-	with      daemon.Config
+	values    daemon.Config
 	frontends []string
 	routers   []string
 	services  serviceFlags
@@ -131,14 +131,14 @@ type backendFlags struct {
 }
 
 func (f *backendFlags) add(cmd *cobra.Command) {
-	f.file.add(cmd, &f.with)
+	f.file.add(cmd, &f.values)
 	cmd.Flags().StringArrayVar(&f.frontends, "frontend", nil, "`name=host:port` of a frontend's --sam; repeatable")
 	cmd.Flags().StringArrayVar(&f.routers, "router", nil, "`name=file`: the access file of an Onelease router, instead of frontends; repeatable")
 	f.services.add(cmd)
 	f.log.add(cmd)
 }
 
-// config is the file with the flags on top, checked.
+// config reads the configuration file, applies the flags, and validates the result.
 func (f *backendFlags) config(cmd *cobra.Command) (cfg daemon.Config, err error) {
 	if err = f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
@@ -187,7 +187,7 @@ func (f *backendFlags) addFrontends(cfg *daemon.Config) error {
 	return nil
 }
 
-// A serviceFlags has the flags that name services, and give them settings.
+// serviceFlags holds the flags that select services and their settings.
 type serviceFlags struct{ run, programs, builtin, settings, set []string }
 
 func (f *serviceFlags) add(cmd *cobra.Command) {
@@ -199,48 +199,50 @@ func (f *serviceFlags) add(cmd *cobra.Command) {
 	flags.StringArrayVar(&f.set, "set", nil, "`name.key=value`: one setting of a service, with a TOML value; repeatable")
 }
 
-// any reports whether a flag says something of services.
+// any reports whether any service flag is set.
 func (f *serviceFlags) any() bool {
 	return len(f.run)+len(f.programs)+len(f.builtin)+len(f.settings)+len(f.set) > 0
 }
 
-// applyTo adds the services that flags name, and gives all their settings.
+// applyTo appends the services named by flags, then applies --settings and --set to all services.
 func (f *serviceFlags) applyTo(services *[]daemon.Service) error {
 	for _, name := range f.run {
 		*services = append(*services, daemon.Service{Plugin: name})
 	}
 	for _, text := range f.programs {
-		*services = append(*services, programOf(text))
+		*services = append(*services, parseProgram(text))
 	}
 	for _, name := range f.builtin {
 		*services = append(*services, daemon.Service{Builtin: name})
 	}
 	for _, text := range f.settings {
 		name, file, found := strings.Cut(text, "=")
-		s := serviceOf(*services, name)
+		s := findService(*services, name)
 		if !found || s == nil {
-			return fmt.Errorf("--settings %q: want NAME=FILE, with the name of a service: %s", text, servicesOf(*services))
+			return fmt.Errorf("--settings %q: want NAME=FILE, with the name of a service: %s", text, serviceNames(*services))
 		}
 		s.SettingsFile = file
 	}
 	for _, text := range f.set {
-		if err := set(*services, text); err != nil {
+		if err := applySetting(*services, text); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// programOf reads PATH or NAME=PATH. Text before "=" that is no valid name is part of the path.
-func programOf(text string) daemon.Service {
+// parseProgram parses PATH or NAME=PATH. If the text before "=" is not a valid name, it is part of
+// the path.
+func parseProgram(text string) daemon.Service {
 	if name, path, found := strings.Cut(text, "="); found && catalog.CheckName(name) == nil {
 		return daemon.Service{Name: name, Path: path}
 	}
 	return daemon.Service{Name: filepath.Base(text), Path: text}
 }
 
-// set sets NAME.KEY=VALUE. A name may have dots, and so the longest that fits counts.
-func set(services []daemon.Service, text string) error {
+// applySetting applies NAME.KEY=VALUE to the named service. Names may contain dots, so the longest
+// matching name is used.
+func applySetting(services []daemon.Service, text string) error {
 	var best *daemon.Service
 	for i := range services {
 		s := &services[i]
@@ -249,17 +251,17 @@ func set(services []daemon.Service, text string) error {
 		}
 	}
 	if best == nil {
-		return fmt.Errorf("--set %q: want NAME.KEY=VALUE, with the name of a service: %s", text, servicesOf(services))
+		return fmt.Errorf("--set %q: want NAME.KEY=VALUE, with the name of a service: %s", text, serviceNames(services))
 	}
-	over, err := tomlconf.ParseAssignment(strings.TrimPrefix(text, best.Called()+"."))
+	override, err := tomlconf.ParseAssignment(strings.TrimPrefix(text, best.Called()+"."))
 	if err != nil {
 		return fmt.Errorf("--set of %s: %w", best.Called(), err)
 	}
-	best.Settings = tomlconf.Merge(best.Settings, over)
+	best.Settings = tomlconf.Merge(best.Settings, override)
 	return nil
 }
 
-func serviceOf(services []daemon.Service, name string) *daemon.Service {
+func findService(services []daemon.Service, name string) *daemon.Service {
 	for i := range services {
 		if services[i].Called() == name {
 			return &services[i]
@@ -268,7 +270,7 @@ func serviceOf(services []daemon.Service, name string) *daemon.Service {
 	return nil
 }
 
-func servicesOf(services []daemon.Service) string {
+func serviceNames(services []daemon.Service) string {
 	var names []string
 	for _, s := range services {
 		names = append(names, s.Called())
@@ -280,7 +282,7 @@ func servicesOf(services []daemon.Service) string {
 	return strings.Join(names, ", ")
 }
 
-// A controlFlags has the flags that name a running backend.
+// controlFlags holds the flags that identify a running backend.
 type controlFlags struct {
 	dir, control string
 	timeout      time.Duration
@@ -293,8 +295,8 @@ func (c *controlFlags) add(cmd *cobra.Command) {
 	flags.DurationVar(&c.timeout, "timeout", time.Minute, "how long to wait for the answer")
 }
 
-// withControl runs question with the path of the control socket.
-func (c *controlFlags) withControl(cmd *cobra.Command, question func(ctx context.Context, control string) error) error {
+// withControl calls query with the path of the control socket.
+func (c *controlFlags) withControl(cmd *cobra.Command, query func(ctx context.Context, control string) error) error {
 	switch {
 	case (c.dir == "") == (c.control == ""):
 		return wrongUse(cmd, fmt.Errorf("which backend? give its --dir, or --control if it was started with that"))
@@ -303,7 +305,7 @@ func (c *controlFlags) withControl(cmd *cobra.Command, question func(ctx context
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 	defer cancel()
-	return question(ctx, cmp.Or(c.control, daemon.ControlPath(c.dir)))
+	return query(ctx, cmp.Or(c.control, daemon.ControlPath(c.dir)))
 }
 
 func backendStatusCommand() *cobra.Command {
@@ -378,7 +380,7 @@ func (v backendView) text(w io.Writer) {
 	}
 }
 
-// part returns the backend's share of the visitors in words.
+// part describes the backend's role and its share of the visitors.
 func (v backendView) part() string {
 	switch {
 	case v.Owner == "":
@@ -391,7 +393,7 @@ func (v backendView) part() string {
 	return fmt.Sprintf("which stands by: %s owns the Destination; sessions copied: %d", v.Owner, v.Copies)
 }
 
-// lossText writes what a lost frontend has cost the remotes, if one was lost.
+// lossText writes how the loss of a frontend has affected visitors, if one was lost.
 func (v backendView) lossText(w io.Writer) {
 	if v.Lost == 0 {
 		return
@@ -405,7 +407,7 @@ func (v backendView) lossText(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// serviceRows returns a row for each process of the service, or one that says that there is none.
+// serviceRows returns a row for each process of the service, or a placeholder row if it has none.
 func serviceRows(s daemon.ServiceStatus) (rows [][]string) {
 	if s.Kind == "builtin" {
 		return [][]string{{s.Name, s.Kind, "runs", "-", "-", "-", "-", "-", "-"}}

@@ -45,7 +45,7 @@ const balancerExample = `  onelease balancer --dir /var/lib/onelease/b1
   onelease balancer --config /etc/onelease/balancer.toml`
 
 func balancerCommand() *cobra.Command {
-	f := balancerFlags{with: newBalancerFile()}
+	f := balancerFlags{values: newBalancerFile()}
 	cmd := &cobra.Command{
 		Use:     "balancer --dir DIR",
 		Short:   "Run a balancer, which plans and signs the LeaseSets of a cluster",
@@ -88,19 +88,18 @@ func balancerCommand() *cobra.Command {
 
 type balancerFlags struct {
 	file   configFile
-	with   *balancerFile
+	values *balancerFile
 	secret secretFlags
 	log    logFlag
 }
 
 func (f *balancerFlags) add(cmd *cobra.Command) {
-	f.file.add(cmd, f.with)
+	f.file.add(cmd, f.values)
 	f.secret.add(cmd)
 	f.log.add(cmd)
 }
 
-// config returns the settings of the balancer. It asks for the passphrase if there is one to ask
-// for.
+// config returns the balancer's configuration. It prompts for the passphrase if necessary.
 func (f *balancerFlags) config(cmd *cobra.Command, file *balancerFile) (cfg cluster.Config, err error) {
 	cfg.Dir, cfg.Listen, cfg.MaxVersion, cfg.LookEvery = file.Dir, file.Listen, file.MaxFormat, balancer.LookEvery
 	if cfg.Preset, err = presetOf(cmd, file.Preset); err != nil {
@@ -120,7 +119,8 @@ func presetOf(cmd *cobra.Command, name string) (raftstate.Preset, error) {
 	return raftstate.LAN(), oneOf(cmd, "preset", name, "lan", "wan")
 }
 
-// balancerSecret returns the secret that opens the balancer's keys, nil if it is to run locked.
+// balancerSecret returns the secret that decrypts the balancer's keys, or nil if the balancer is to
+// run locked.
 func balancerSecret(cmd *cobra.Command, file *balancerFile, flags secretFlags, log *slog.Logger) (*keystore.Secret, error) {
 	if _, err := nodedir.Read(file.Dir); err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func balancerSecret(cmd *cobra.Command, file *balancerFile, flags secretFlags, l
 	return nil, nil
 }
 
-// runBalancer runs node until ctx ends or it fails.
+// runBalancer runs node until ctx is done or the node fails.
 func runBalancer(ctx context.Context, node *cluster.Node, log *slog.Logger) error {
 	log.Info("balancer runs", "name", node.Name(), "address", node.Address())
 	select {
@@ -157,8 +157,8 @@ func runBalancer(ctx context.Context, node *cluster.Node, log *slog.Logger) erro
 	}
 }
 
-// A balancerFile has the settings of a balancer, from its file and flags. The flags for secrets
-// are a secretFlags, which other commands have too.
+// A balancerFile holds a balancer's settings from its file and flags. The flags for secrets are in
+// secretFlags, which other commands share.
 type balancerFile struct {
 	Dir            string `toml:"dir" value:"directory" example:"/var/lib/onelease/b1" shown:"yes" comment:"the balancer's directory, from onelease cluster init or join"`
 	Listen         string `toml:"listen" value:"host:port" example:"0.0.0.0:7660" comment:"host:port to listen on, if not the advertised address"`
@@ -169,10 +169,10 @@ type balancerFile struct {
 	admin.Address
 }
 
-// newBalancerFile has the defaults.
+// newBalancerFile returns the default settings.
 func newBalancerFile() *balancerFile { return &balancerFile{Preset: "lan"} }
 
-// check returns the first mistake that can be found without the network.
+// check returns the first configuration error that can be detected without the network.
 func (f *balancerFile) check() error {
 	switch {
 	case f.Dir == "":
@@ -187,7 +187,7 @@ func (f *balancerFile) check() error {
 	return cmp.Or(tomlconf.CheckAddresses(f), f.Address.Check())
 }
 
-// secret is the one that the file names, nil if it names none.
+// secret returns the secret that the file names, or nil if it names none.
 func (f *balancerFile) secret() (*keystore.Secret, error) {
 	switch {
 	case f.PassphraseFile != "":

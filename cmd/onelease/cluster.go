@@ -53,7 +53,8 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 	)
 }
 
-// An accessFlags names the certificate to ask with, the balancers to ask, and a time limit.
+// accessFlags holds the flags that select the client certificate, the balancers to contact, and the
+// timeout.
 type accessFlags struct {
 	dir       string
 	balancers []string
@@ -83,7 +84,7 @@ func (a *accessFlags) checkTimeout(cmd *cobra.Command) error {
 	return nil
 }
 
-// client reads --dir.
+// client returns a cluster client with the credentials in --dir.
 func (a *accessFlags) client(cmd *cobra.Command) (*cluster.Client, error) {
 	if err := a.check(cmd); err != nil {
 		return nil, err
@@ -91,27 +92,29 @@ func (a *accessFlags) client(cmd *cobra.Command) (*cluster.Client, error) {
 	return cluster.NewClient(a.dir, a.balancers...)
 }
 
-// queryLeader runs do with a connection to the leader, for requests that any node may make.
-func (a *accessFlags) queryLeader(cmd *cobra.Command, do func(context.Context, *cluster.Conn) error) error {
-	as := func(_ context.Context, own *cluster.Client) (*cluster.Client, error) { return own, nil }
-	return a.withLeader(cmd, as, do)
+// queryLeader calls fn with a connection to the leader, for requests that any node may make.
+func (a *accessFlags) queryLeader(cmd *cobra.Command, fn func(context.Context, *cluster.Conn) error) error {
+	identity := func(_ context.Context, own *cluster.Client) (*cluster.Client, error) { return own, nil }
+	return a.withLeader(cmd, identity, fn)
 }
 
-// commandLeader runs do with a connection to the leader, for requests that only operators may make.
-func (a *accessFlags) commandLeader(cmd *cobra.Command, do func(context.Context, *cluster.Conn) error) error {
-	as := func(ctx context.Context, own *cluster.Client) (*cluster.Client, error) { return own.Commander(ctx) }
-	return a.withLeader(cmd, as, do)
+// commandLeader calls fn with a connection to the leader, for requests that only operators may
+// make.
+func (a *accessFlags) commandLeader(cmd *cobra.Command, fn func(context.Context, *cluster.Conn) error) error {
+	identity := func(ctx context.Context, own *cluster.Client) (*cluster.Client, error) { return own.Commander(ctx) }
+	return a.withLeader(cmd, identity, fn)
 }
 
-// withLeader runs do with a connection to the leader; as chooses the certificate.
-func (a *accessFlags) withLeader(cmd *cobra.Command, as func(context.Context, *cluster.Client) (*cluster.Client, error), do func(context.Context, *cluster.Conn) error) error {
+// withLeader calls fn with a connection to the leader. The identity function chooses the
+// certificate.
+func (a *accessFlags) withLeader(cmd *cobra.Command, identity func(context.Context, *cluster.Client) (*cluster.Client, error), fn func(context.Context, *cluster.Conn) error) error {
 	client, err := a.client(cmd)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 	defer cancel()
-	commander, err := as(ctx, client)
+	commander, err := identity(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -123,22 +126,22 @@ func (a *accessFlags) withLeader(cmd *cobra.Command, as func(context.Context, *c
 	if err := a.checkDestination(ctx, leader); err != nil {
 		return cluster.Plain(err)
 	}
-	if err := do(ctx, leader); err != nil {
+	if err := fn(ctx, leader); err != nil {
 		return cluster.Plain(err)
 	}
 	upkeep(ctx, client)
 	return nil
 }
 
-// upkeep renews an operator's certificate and notes the present addresses of the balancers, as
-// other nodes do while they run. If it fails, the next command tries again.
+// upkeep renews an operator's certificate and stores the current addresses of the balancers, as
+// other nodes do while they run. If that fails, the next command retries.
 func upkeep(ctx context.Context, client *cluster.Client) {
 	if client.Credentials().Credentials().Identity().Role == pki.Operator {
 		_ = client.Upkeep(ctx)
 	}
 }
 
-// hint adds to err another thing to try.
+// hint adds a suggested fix to err.
 func (a *accessFlags) hint(err error) error {
 	if errors.Is(err, cluster.ErrNoLeader) {
 		return fmt.Errorf("%w; start more balancers, or see onelease cluster recover --help if they are lost", err)
@@ -222,7 +225,7 @@ func readKeys(path string) (*i2p.Keys, error) {
 	return keys, i2p.CheckKeyFile(path)
 }
 
-// newSecret is the secret to seal the keys with, nil if they are not to be stored.
+// newSecret returns the secret with which to encrypt the keys, or nil if they will not be stored.
 func newSecret(cmd *cobra.Command, flags secretFlags, unstored bool) (*keystore.Secret, error) {
 	secret, err := flags.read(cmd)
 	switch {
@@ -253,16 +256,16 @@ and invite more balancers, a frontend for each router, and backends:
   onelease cluster invite --dir %[5]s --role balancer --name NAME
   onelease cluster invite --dir %[5]s --role frontend --name NAME
   onelease cluster invite --dir %[5]s --role backend --name NAME
-`, cfg.ID, cfg.Dir, cfg.Keys.Destination.Base32(), stored, userfile.Quote(cfg.Dir), secret.again())
+`, cfg.ID, cfg.Dir, cfg.Keys.Destination.Base32(), stored, userfile.Quote(cfg.Dir), secret.args())
 }
 
 func inviteCommand() *cobra.Command {
 	var (
-		access  accessFlags
-		asJSON  jsonFlag
-		invite  invitation
-		request clusterpb.InviteRequest
-		life    time.Duration
+		access   accessFlags
+		asJSON   jsonFlag
+		invite   invitation
+		request  clusterpb.InviteRequest
+		lifetime time.Duration
 	)
 	cmd := &cobra.Command{
 		Use:   "invite --dir DIR --role ROLE --name NAME",
@@ -289,7 +292,7 @@ Roles:
 			if access.destination != "" && request.GetRole() != string(pki.Backend) {
 				return wrongUse(cmd, fmt.Errorf("--destination with --role %s: only a backend belongs to one Destination", request.GetRole()))
 			}
-			request.LifeMs, request.Destination = life.Milliseconds(), access.destination
+			request.LifeMs, request.Destination = lifetime.Milliseconds(), access.destination
 			invite.Role, invite.Name = request.GetRole(), request.GetName()
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 				reply, err := leader.Invite(ctx, &request)
@@ -306,7 +309,7 @@ Roles:
 	flags := cmd.Flags()
 	flags.StringVar(&request.Role, "role", "", "role of the node: balancer, frontend, backend, guest or operator")
 	flags.StringVar(&request.Name, "name", "", "name of the node: 1 to 64 of a-z 0-9 . - _")
-	flags.DurationVar(&life, "for", time.Hour, "how long the token is valid")
+	flags.DurationVar(&lifetime, "for", time.Hour, "how long the token is valid")
 	flags.BoolVar(&request.NonVoter, "non-voter", false, "a balancer that follows without a vote")
 	access.add(cmd)
 	access.addDestination(cmd, "that a backend may serve (default: the first)")
@@ -330,7 +333,7 @@ func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
 	return nil
 }
 
-// An invitation is a token with its role, name and end.
+// An invitation is a token with its role, name and expiry.
 type invitation struct {
 	Token   string    `json:"token"`
 	Role    string    `json:"role"`
@@ -352,7 +355,7 @@ func (i invitation) explain(cmd *cobra.Command) {
 
 var _ view = invitation{}
 
-// maxToken is more than any token has, in bytes.
+// maxToken is an upper bound on the size of a token, in bytes.
 const maxToken = 64 << 10
 
 func joinCommand() *cobra.Command {
@@ -402,7 +405,7 @@ first starts.`,
 	return cmd
 }
 
-// readToken reads the token from the file, or from stdin if that is "".
+// readToken reads the token from the file at path, or from stdin if path is empty.
 func readToken(cmd *cobra.Command, path string) (*pki.Token, error) {
 	text, err := tokenText(cmd, path)
 	if err != nil {
@@ -505,7 +508,8 @@ address would receive them.`,
 	return cmd
 }
 
-// unlockTargets returns the addresses of the balancers to unlock; none means the one of --dir.
+// unlockTargets returns the addresses of the balancers to unlock. An empty result means the
+// balancer in --dir.
 func unlockTargets(cmd *cobra.Command, access *accessFlags) ([]string, error) {
 	if len(access.balancers) > 0 {
 		return access.balancers, nil

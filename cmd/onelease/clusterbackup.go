@@ -49,7 +49,7 @@ from a balancer's directory: they are not in the backup.`,
 	return cmd
 }
 
-// writeNew writes a file that was not there, whole or not at all.
+// writeNew atomically creates a file that must not exist yet.
 func writeNew(path string, write func(io.Writer) error) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s is there already: give a new file", path)
@@ -66,7 +66,7 @@ func writeNew(path string, write func(io.Writer) error) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	return os.Link(f.Name(), path) // does not replace a file that another process has made meanwhile
+	return os.Link(f.Name(), path) // does not replace a file that another process has created in the meantime
 }
 
 func restoreCommand() *cobra.Command {
@@ -193,7 +193,8 @@ for some minutes.`,
 	return cmd
 }
 
-// printRecovered prints the next command, and the flag for nodes that know only the old address.
+// printRecovered prints the next command to run, and the flag needed by nodes that know only the
+// old address.
 func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raftstate.Member) error {
 	var names []string
 	for _, m := range members {

@@ -46,10 +46,10 @@ func (a *accessFlags) checkDestination(ctx context.Context, leader *cluster.Conn
 	if err != nil {
 		return err
 	}
-	hash, notAddress := i2p.ParseBase32(a.destination)
+	hash, parseErr := i2p.ParseBase32(a.destination)
 	var names []string
 	for _, d := range all {
-		if d.GetName() == a.destination || notAddress == nil && d.GetAddress() == hash.Base32() {
+		if d.GetName() == a.destination || parseErr == nil && d.GetAddress() == hash.Base32() {
 			return nil
 		}
 		names = append(names, d.GetName())
@@ -103,8 +103,8 @@ releases serve only the first Destination.`,
 	return cmd
 }
 
-// addDestination writes generated keys to newFile first, so that the operator has a copy whatever
-// happens to the request.
+// addDestination asks the leader to add a Destination. It writes generated keys to newFile first,
+// so that the operator has a copy even if the request fails.
 func addDestination(ctx context.Context, cmd *cobra.Command, leader *cluster.Conn, dir, name string, keys *i2p.Keys, newFile string) error {
 	address := keys.Destination.Base32()
 	all, err := leader.Destinations(ctx)
@@ -204,7 +204,7 @@ type destinationView struct {
 	Name        string `json:"name"`
 	Address     string `json:"address"` // b32
 	Leases      uint32 `json:"leases"`
-	Backends    int    `json:"backends"`    // that serve or stand by
+	Backends    int    `json:"backends"`    // serving or standing by
 	Unreachable string `json:"unreachable"` // why new visitors cannot be served; empty if they can
 }
 

@@ -20,9 +20,9 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// silentAfter is how long a balancer may be silent and count as up: with any
-// preset, the leader hears each several times a second.
-const silentAfter = 2 * time.Second
+// maxSilence is how long a balancer may be silent and still count as up. With any preset, the
+// leader receives a message from each balancer several times a second.
+const maxSilence = 2 * time.Second
 
 func membersCommand() *cobra.Command {
 	var (
@@ -62,7 +62,7 @@ version that the cluster writes.`,
 	return cmd
 }
 
-// A membersView is the members of the cluster as one balancer knows them.
+// A membersView lists the members of the cluster as one balancer sees them.
 type membersView struct {
 	Cluster       string       `json:"cluster"`
 	Destination   string       `json:"destination"` // b32
@@ -74,11 +74,11 @@ type membersView struct {
 	Members       []memberView `json:"members"`
 }
 
-// An askedView is the balancer that answered.
+// An askedView describes the balancer that responded.
 type askedView struct {
 	ID       string `json:"id"`
 	Unlocked bool   `json:"unlocked"`
-	Office   string `json:"office"` // its part in the leadership
+	Office   string `json:"office"` // its leadership state
 }
 
 type memberView struct {
@@ -86,9 +86,9 @@ type memberView struct {
 	Address  string `json:"address"`
 	Voter    bool   `json:"voter"`
 	Leader   bool   `json:"leader"`
-	State    string `json:"state"`     // for people
-	SilentMS int64  `json:"silent_ms"` // -1: not known
-	Format   uint32 `json:"format"`    // 0: not known
+	State    string `json:"state"`     // human-readable
+	SilentMS int64  `json:"silent_ms"` // -1 if unknown
+	Format   uint32 `json:"format"`    // 0 if unknown
 }
 
 func membersOf(r *clusterpb.MembersReply) membersView {
@@ -106,7 +106,7 @@ func membersOf(r *clusterpb.MembersReply) membersView {
 	return v
 }
 
-// memberState is a member's state as the balancer that answered knows it. Only the leader knows
+// memberState describes a member's state as the responding balancer sees it. Only the leader knows
 // which members are silent.
 func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
 	silent := time.Duration(m.GetSilentMs()) * time.Millisecond
@@ -117,7 +117,7 @@ func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
 		return "not known"
 	case silent < 0:
 		return fmt.Sprintf("not heard since %s leads", r.GetLeader())
-	case silent > silentAfter:
+	case silent > maxSilence:
 		return "silent for " + span(silent)
 	}
 	return "follows"
@@ -141,8 +141,8 @@ func (v membersView) text(w io.Writer) {
 
 var _ view = membersView{}
 
-// changeCommand completes a command that asks the leader for one change. Then it prints done,
-// which has a %s for the ID.
+// changeCommand completes a command that requests one membership change from the leader. On success
+// the command prints done, a format with a %s for the ID.
 func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, done string) *cobra.Command {
 	var access accessFlags
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -167,8 +167,8 @@ func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, done st
 	return cmd
 }
 
-// A removal has the request by which the leader removes a node of one role, and the text to print
-// when it has, with a %s for the node's name.
+// A removal describes how to remove a node of one role: the request to send to the leader, and the
+// message to print on success, with a %s for the node's name.
 type removal struct {
 	kind clusterpb.ChangeRequest_Kind
 	done string
@@ -216,20 +216,20 @@ expire.`,
 			if access.destination != "" && role != string(pki.Backend) {
 				return wrongUse(cmd, errors.New("--destination requires --role backend"))
 			}
-			of, name := pki.Role(role), args[0]
+			nodeRole, name := pki.Role(role), args[0]
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
-				if of == "" {
-					if of, err = findRole(ctx, leader, name); err != nil {
+				if nodeRole == "" {
+					if nodeRole, err = findRole(ctx, leader, name); err != nil {
 						return err
 					}
 				}
-				_, err = leader.Change(ctx, &clusterpb.ChangeRequest{Kind: removals[of].kind, Id: name, Force: force, Destination: access.destination})
+				_, err = leader.Change(ctx, &clusterpb.ChangeRequest{Kind: removals[nodeRole].kind, Id: name, Force: force, Destination: access.destination})
 				return err
 			})
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), removals[of].done+"\n", name)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), removals[nodeRole].done+"\n", name)
 			return err
 		},
 	}
@@ -240,9 +240,9 @@ expire.`,
 	return cmd
 }
 
-// findRole asks the leader for the role of a node. The leader has lists of balancers and frontends
-// only. Of two nodes with that name it returns the balancer, as before there was a command for
-// frontends.
+// findRole asks the leader for the role of a node. The leader lists only balancers and frontends.
+// If both have a node with that name, findRole returns the balancer, for compatibility with earlier
+// releases.
 func findRole(ctx context.Context, leader *cluster.Conn, name string) (pki.Role, error) {
 	members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
 	if err != nil {
@@ -295,7 +295,7 @@ milliseconds, and the frontends follow automatically. A leader also does this on
 	}, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}, "Balancer %s leads.")
 }
 
-// atMostOneArg takes an ID or none.
+// atMostOneArg accepts an optional ID.
 func atMostOneArg(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
 		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: want at most one ID", args[1]))
@@ -303,7 +303,8 @@ func atMostOneArg(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// removeRoleCommand is an older command for one role: "onelease cluster remove" is for all.
+// removeRoleCommand returns the legacy command that removes nodes of one role. "onelease cluster
+// remove" handles all roles.
 func removeRoleCommand(role pki.Role) *cobra.Command {
 	name := "remove-" + string(role)
 	request := &clusterpb.ChangeRequest{Kind: removals[role].kind}
@@ -318,7 +319,8 @@ func removeRoleCommand(role pki.Role) *cobra.Command {
 	return cmd
 }
 
-// drainCommand is the older form of "onelease drain", or with off of "onelease undrain".
+// drainCommand returns the legacy form of "onelease drain" or, if off is set, of "onelease
+// undrain".
 func drainCommand(off bool) *cobra.Command {
 	name, done := "drain", "Frontend %s drains."
 	if off {
@@ -343,7 +345,7 @@ func drainCommand(off bool) *cobra.Command {
 	return cmd
 }
 
-// drain asks the leader to drain the router of a frontend, or with off to put it back.
+// drain asks the leader to drain a frontend's router or, if off is set, to return it to service.
 func (a *accessFlags) drain(cmd *cobra.Command, frontend string, off bool) error {
 	return a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		defer noteStateVersion(ctx, cmd, leader)()
@@ -458,7 +460,8 @@ func anyChanged(cmd *cobra.Command, fields map[string]func(*policyView)) bool {
 	return false
 }
 
-// noteStateVersion returns a function that tells the operator if the state's version has risen since.
+// noteStateVersion records the version of the cluster's state, and returns a function that notifies
+// the operator if the version has increased since.
 func noteStateVersion(ctx context.Context, cmd *cobra.Command, leader *cluster.Conn) func() {
 	before, _ := leader.Members(ctx, &clusterpb.MembersRequest{})
 	return func() {
@@ -468,7 +471,7 @@ func noteStateVersion(ctx context.Context, cmd *cobra.Command, leader *cluster.C
 	}
 }
 
-// A policyView has the values of a policy; zero stands for the default.
+// A policyView holds the values of a policy. Zero means the default.
 type policyView struct {
 	Tunnels        uint32         `json:"tunnels"`
 	Hops           int32          `json:"hops"`
@@ -485,10 +488,10 @@ type policyView struct {
 	Gateways       uint32         `json:"gateways"`
 }
 
-// A policyDuration is a duration that is a text in JSON, such as 1m30s.
+// A policyDuration is a duration that is encoded in JSON as a string, such as "1m30s".
 type policyDuration time.Duration
 
-// MarshalText is for JSON.
+// MarshalText implements encoding.TextMarshaler.
 func (l policyDuration) MarshalText() ([]byte, error) { return []byte(time.Duration(l).String()), nil }
 
 func (l policyDuration) ms() int64 { return time.Duration(l).Milliseconds() }
@@ -497,8 +500,8 @@ func policyDurationOf(ms int64) policyDuration {
 	return policyDuration(time.Duration(ms) * time.Millisecond)
 }
 
-// flags adds a flag for each field of v. It returns functions that copy the field of a flag to
-// another policyView.
+// flags adds a flag for each field of v. It returns, by flag name, functions that copy the flag's
+// field to another policyView.
 func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	f := cmd.Flags()
 	duration := func(l *policyDuration, name, usage string) { f.DurationVar((*time.Duration)(l), name, 0, usage) }
@@ -559,20 +562,20 @@ func (v policyView) text(w io.Writer) {
 	row := func(name string, value any, unset bool) {
 		rows = append(rows, []string{name, either(unset, "default", fmt.Sprint(value))})
 	}
-	times := func(name string, l policyDuration) { row(name, time.Duration(l), l == 0) }
+	durationRow := func(name string, l policyDuration) { row(name, time.Duration(l), l == 0) }
 	row("tunnels", v.Tunnels, v.Tunnels == 0)
 	row("hops", v.Hops, v.Hops == 0)
 	row("leases", v.Leases, v.Leases == 0)
 	row("select-hops", v.SelectHops, !v.SelectHops)
 	row("gateways", v.Gateways, v.Gateways == 0)
-	times("merged-life", v.MergedLife)
-	times("merged-refresh", v.MergedRefresh)
-	times("own-life", v.OwnLife)
-	times("own-refresh", v.OwnRefresh)
+	durationRow("merged-life", v.MergedLife)
+	durationRow("merged-refresh", v.MergedRefresh)
+	durationRow("own-life", v.OwnLife)
+	durationRow("own-refresh", v.OwnRefresh)
 	row("rotation", v.Rotation, v.Rotation == "")
-	times("drain-limit", v.DrainLimit)
+	durationRow("drain-limit", v.DrainLimit)
 	row("hand-over-keys", v.HandOverKeys, !v.HandOverKeys)
-	times("delegation-life", v.DelegationLife)
+	durationRow("delegation-life", v.DelegationLife)
 	table(w, rows)
 }
 

@@ -24,7 +24,7 @@ import (
 // errDegraded makes the command fail after it has shown the problems.
 var errDegraded = errors.New("something is wrong")
 
-// A clusterStatus asks the leader.
+// A clusterStatus is the command that queries the leader for its status.
 type clusterStatus struct {
 	access accessFlags
 	watch  watchFlags
@@ -32,7 +32,7 @@ type clusterStatus struct {
 	check  bool
 }
 
-// statusCommand is the older form of "onelease status" with the directory of a node.
+// statusCommand returns the legacy form of "onelease status" for a node's directory.
 func statusCommand() *cobra.Command {
 	var f clusterStatus
 	cmd := &cobra.Command{
@@ -56,7 +56,7 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 		return errCheckOnce(cmd)
 	}
 	if _, err := f.access.client(cmd); err != nil {
-		return err // to ask again would not help
+		return err // retrying would not help
 	}
 	return f.watch.run(cmd, f.json, func() error {
 		status, err := f.ask(cmd)
@@ -91,12 +91,12 @@ func (f *clusterStatus) ask(cmd *cobra.Command) (status statusView, err error) {
 	return status, err
 }
 
-// failedReload returns a failed check if a node runs in dir, and has refused its last SIGHUP.
+// failedReload returns a failed check if a node runs in dir and its last reload (SIGHUP) failed.
 func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second) // a hung node must not delay the leader's answer for long
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a hung node must not delay the leader's status for long
 	defer cancel()
 	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(dir)}
-	report, _ := client.Report(ctx) // no node need be running there
+	report, _ := client.Report(ctx) // there may be no node running in dir
 	for _, c := range report.Checks {
 		if c.Name == admin.ReloadCheck {
 			checks = append(checks, watch.CheckResult{Name: c.Name, OK: c.OK, Text: c.Text})
@@ -105,12 +105,12 @@ func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) 
 	return checks
 }
 
-// balancerProblems returns a failed check if the leader does not hear from every balancer. Visitors
-// do not notice such a loss, but the next one may cost the majority.
+// balancerProblems returns a failed check if the leader has lost contact with any balancer.
+// Visitors do not notice such a loss, but the next one may cost the majority.
 func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
 	var down []string
 	for _, m := range r.GetMembers() {
-		if silent := time.Duration(m.GetSilentMs()) * time.Millisecond; !m.GetLeader() && (silent < 0 || silent > silentAfter) {
+		if silent := time.Duration(m.GetSilentMs()) * time.Millisecond; !m.GetLeader() && (silent < 0 || silent > maxSilence) {
 			down = append(down, m.GetId())
 		}
 	}
@@ -132,7 +132,7 @@ func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainPr
 		for _, s := range all.All() {
 			one, uses := drainProgressIn(s, name)
 			if done, _ := d.done(); uses && (!known || d.draining && (done || !one.draining)) {
-				d, known = one, true // the one that is furthest behind
+				d, known = one, true // keep the Destination that is furthest behind
 			}
 		}
 		return err
@@ -140,7 +140,8 @@ func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainPr
 	return d, err
 }
 
-// drainProgressIn returns the progress of a drain for one Destination, if that uses the router.
+// drainProgressIn returns the progress of a drain for one Destination, and whether that Destination
+// uses the router.
 func drainProgressIn(s watch.DestinationSummary, name string) (d drainProgress, uses bool) {
 	published := s.LeaseSet != nil && slices.ContainsFunc(s.Frontends, func(f watch.ClusterFrontend) bool {
 		return f.InstalledSeq > 0 && f.InstalledSeq == s.LeaseSet.Seq
@@ -154,7 +155,7 @@ func drainProgressIn(s watch.DestinationSummary, name string) (d drainProgress, 
 	return d, false
 }
 
-// healthy reports whether all checks are passed.
+// healthy reports whether all checks passed.
 func (v statusView) healthy() bool {
 	for _, c := range v.Checks {
 		if !c.OK {
@@ -172,7 +173,7 @@ func (v statusView) text(w io.Writer) {
 // writeSummary writes everything but the problems.
 func (v statusView) writeSummary(w io.Writer) {
 	fmt.Fprintf(w, "Destination  %s\n", v.Destination)
-	if v.LeaderAddress != "" { // else it is the process itself
+	if v.LeaderAddress != "" { // otherwise the process is its own leader
 		fmt.Fprintf(w, "Leader       %s %s\n", v.Leader, v.LeaderAddress)
 	}
 	for _, c := range v.Checks {
@@ -228,7 +229,7 @@ func (v statusView) writeBackends(w io.Writer) {
 func (v statusView) writeTables(w io.Writer) {
 	rows := [][]string{{"FRONTEND", "ROLES", "STATE", "TUNNELS", "LISTED", "SEQ", "OWN", "CLOCK"}}
 	for _, f := range v.Frontends {
-		if p := f.Pools; p != nil { // all are of one kind
+		if p := f.Pools; p != nil { // all routers are of the same kind
 			rows[0] = []string{"FRONTEND", "STATE", "LISTED", "INBOUND", "OUTBOUND", "FAST PEERS", "CLOCK"}
 			rows = append(rows, []string{f.Name, stateText(f), fmt.Sprint(f.Listed), fmt.Sprint(max(int(p.Inbound), f.Leases)), fmt.Sprint(p.Outbound), fmt.Sprint(p.FastPeers), clockText(f)})
 			continue
@@ -278,8 +279,8 @@ func leaseSetText(l *watch.LeaseSet) string {
 	return fmt.Sprintf("%s of %s, %s old, seq %d of term %d", counted(l.Leases, "lease"), counted(l.Routers, "router"), ageText(l), l.Seq, l.Term)
 }
 
-// ageText returns the age of a LeaseSet. Each needs a date of its own, in whole seconds, so that
-// some are dated a moment ahead.
+// ageText returns the age of a LeaseSet. Each LeaseSet needs a unique date in whole seconds, so
+// some are dated slightly in the future.
 func ageText(l *watch.LeaseSet) string {
 	if l == nil {
 		return "-"
@@ -317,5 +318,5 @@ func clockText(f watch.ClusterFrontend) string {
 	if f.ClockOffMS == nil {
 		return "-"
 	}
-	return fmt.Sprintf("%+.1f s", math.Round(float64(*f.ClockOffMS)/100)/10+0) // +0: no "-0.0"
+	return fmt.Sprintf("%+.1f s", math.Round(float64(*f.ClockOffMS)/100)/10+0) // adding 0 avoids "-0.0"
 }

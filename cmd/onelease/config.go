@@ -55,7 +55,7 @@ func (r *role) example() string {
 }
 
 func configCheckCommand() *cobra.Command {
-	var asked string
+	var roleName string
 	var out jsonFlag
 	cmd := &cobra.Command{
 		Use:   "check FILE...",
@@ -75,12 +75,12 @@ Exit codes: 0 all files are valid; 2 a file is invalid, or wrong use.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&asked, "role", "", "`role` of the files, if their names do not begin with it")
+	cmd.Flags().StringVar(&roleName, "role", "", "`role` of the files, if their names do not begin with it")
 	out.add(cmd)
 	cmd.RunE = func(cmd *cobra.Command, files []string) error {
 		view := configView{}
 		for _, path := range files {
-			checked, err := checkFile(path, asked)
+			checked, err := checkFile(path, roleName)
 			if err != nil {
 				return wrongUse(cmd, err)
 			}
@@ -94,7 +94,7 @@ Exit codes: 0 all files are valid; 2 a file is invalid, or wrong use.`,
 	return cmd
 }
 
-// A configView is the result of a check of files.
+// A configView is the result of checking configuration files.
 type configView []fileView
 
 type fileView struct {
@@ -140,13 +140,13 @@ func (v configView) verdict() error {
 }
 
 // checkFile validates a file. It returns an error only if the role is unknown.
-func checkFile(path, asked string) (fileView, error) {
+func checkFile(path, roleName string) (fileView, error) {
 	r, err := roleOf(path)
-	if asked != "" {
-		r, err = roleCalled(asked)
+	if roleName != "" {
+		r, err = roleCalled(roleName)
 	}
-	if _, missing := os.Stat(path); err != nil && missing != nil {
-		err = missing
+	if _, statErr := os.Stat(path); err != nil && statErr != nil {
+		err = statErr
 	}
 	if err != nil {
 		return fileView{}, err

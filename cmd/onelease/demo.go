@@ -61,7 +61,7 @@ const demoExample = `  onelease demo
   onelease demo --sam 127.0.0.1:7656 --kill-every 1m`
 
 func demoCommand() *cobra.Command {
-	cfg, sam, at := demo.Config{}, demoSAM{}, admin.Address{}
+	cfg, sam, adminAddr := demo.Config{}, demoSAM{}, admin.Address{}
 	cmd := &cobra.Command{
 		Use:     "demo",
 		Short:   "Demonstrate failover in a private network inside this process",
@@ -73,16 +73,16 @@ func demoCommand() *cobra.Command {
 				return demo.RunOwn(cmd.Context(), demo.OwnConfig{JSON: cfg.JSON, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()})
 			}
 			if cmd.Flags().Changed("sam") {
-				return sam.run(cmd, cfg, at.Admin)
+				return sam.run(cmd, cfg, adminAddr.Admin)
 			}
-			if err := sam.unused(cmd); err != nil {
+			if err := sam.checkUnused(cmd); err != nil {
 				return err
 			}
 			if err := cfg.Check(); err != nil {
 				return wrongUse(cmd, err)
 			}
 			var err error
-			if cfg.Admin, err = openAdmin(cmd, at, slog.New(slog.DiscardHandler)); err != nil {
+			if cfg.Admin, err = openAdmin(cmd, adminAddr, slog.New(slog.DiscardHandler)); err != nil {
 				return err
 			}
 			cfg.Out, cfg.Progress = cmd.OutOrStdout(), cmd.ErrOrStderr()
@@ -90,13 +90,13 @@ func demoCommand() *cobra.Command {
 		},
 	}
 	addDemoFlags(cmd, &cfg)
-	cmd.Flags().StringVar(&at.Admin, "admin", "", "`host:port` on loopback, or unix:PATH, for the status page")
+	cmd.Flags().StringVar(&adminAddr.Admin, "admin", "", "`host:port` on loopback, or unix:PATH, for the status page")
 	sam.add(cmd)
 	return cmd
 }
 
-// wantsStockRouters reports whether there is a flag that only the network of stock routers
-// knows: all but --json.
+// wantsStockRouters reports whether any flag is set that applies only to the network of stock
+// routers. That is every flag except --json.
 func wantsStockRouters(cmd *cobra.Command) (wants bool) {
 	cmd.Flags().Visit(func(f *pflag.Flag) { wants = wants || f.Name != "json" })
 	return wants
@@ -120,7 +120,7 @@ func addDemoFlags(cmd *cobra.Command, cfg *demo.Config) {
 	flags.BoolVar(&cfg.JSON, "json", false, "print one JSON object at the end instead of a table")
 }
 
-// A demoSAM has the flags of the demo for a SAM bridge.
+// demoSAM holds the demo's flags for a SAM bridge.
 type demoSAM struct {
 	listen, udp string
 	killEvery   time.Duration
@@ -133,11 +133,11 @@ func (d *demoSAM) add(cmd *cobra.Command) {
 	flags.DurationVar(&d.killEvery, "kill-every", 0, "with --sam, interval at which the routers are killed in turn (default never)")
 }
 
-// withoutSAM are the demo's flags that have no meaning with --sam.
-var withoutSAM = []string{"balancers", "backends", "plugin", "settings", "plugin-port", "tunnels", "for", "kill", "age", "unpublished", "policy"}
+// nonSAMFlags are the demo's flags that have no meaning with --sam.
+var nonSAMFlags = []string{"balancers", "backends", "plugin", "settings", "plugin-port", "tunnels", "for", "kill", "age", "unpublished", "policy"}
 
-// unused refuses flags that are for --sam only.
-func (d *demoSAM) unused(cmd *cobra.Command) error {
+// checkUnused returns an error if a flag that requires --sam is set.
+func (d *demoSAM) checkUnused(cmd *cobra.Command) error {
 	for _, flag := range []string{"sam-udp", "kill-every"} {
 		if cmd.Flags().Changed(flag) {
 			return wrongUse(cmd, fmt.Errorf("--%s is for --sam: give that as well", flag))
@@ -146,8 +146,8 @@ func (d *demoSAM) unused(cmd *cobra.Command) error {
 	return nil
 }
 
-func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, at string) error {
-	for _, flag := range withoutSAM {
+func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, adminAddr string) error {
+	for _, flag := range nonSAMFlags {
 		if cmd.Flags().Changed(flag) {
 			return wrongUse(cmd, fmt.Errorf("--%s has no effect on a SAM bridge: leave it out, or --sam", flag))
 		}
@@ -157,7 +157,7 @@ func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, at string) error {
 	}
 	show := jsonFlag{cfg.JSON}
 	sam := demo.SAMConfig{
-		Routers: cfg.Routers, Listen: d.listen, UDP: d.udp, Seed: cfg.Seed, KillEvery: d.killEvery, Admin: at,
+		Routers: cfg.Routers, Listen: d.listen, UDP: d.udp, Seed: cfg.Seed, KillEvery: d.killEvery, Admin: adminAddr,
 		Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelError})),
 		Ready: func(sam []string, udp string, names map[string]string) error {
 			return show.show(cmd, samView{sam, udp, names})
@@ -170,8 +170,8 @@ func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, at string) error {
 	return misuse(cmd, demo.RunSAM(cmd.Context(), sam), samd.ErrConfig, admin.ErrConfig)
 }
 
-// portBelow is addr with the port before its own, as 7655 is before 7656: where SAM clients
-// send datagrams. Any port stays any.
+// portBelow returns addr with its port decremented, which is where SAM clients send datagrams (7655
+// for 7656). Port 0 stays 0.
 func portBelow(addr string) string {
 	host, text, _ := net.SplitHostPort(addr)
 	port, err := strconv.ParseUint(text, 10, 16)

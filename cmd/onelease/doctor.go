@@ -85,10 +85,10 @@ func doctorCommand() *cobra.Command {
 	return cmd
 }
 
-// A doctorFlags has the flags of the command.
+// doctorFlags holds the flags of the doctor command.
 type doctorFlags struct {
 	dir, file, proxy, site             string
-	control                            string // of onelease up, as its file has it
+	control                            string // control socket of onelease up, from its configuration file
 	balancers, keys, routers, consoles []string
 	running, stopped, quick            bool
 	json                               jsonFlag
@@ -121,7 +121,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 		return cfg, wrongUse(cmd, errors.New("nothing to check: give --dir, --keys, --router, --config, --proxy or --site"))
 	}
 	if f.dir != "" {
-		if err := needThere(cmd, f.dir); err != nil {
+		if err := needExistingDir(cmd, f.dir); err != nil {
 			return cfg, err
 		}
 	}
@@ -158,7 +158,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	case cfg.Site != "" && userfile.Exists(cfg.Site):
 		addSite(cmd.Context(), &cfg, cmp.Or(f.control, daemon.ControlPath(cfg.Site)))
 	default:
-		cfg.Site = "" // it has not been put up yet
+		cfg.Site = "" // the site has never been started
 	}
 	if cfg.RouterDir != "" {
 		cfg.Status = checksAt(daemon.ControlPath(cfg.RouterDir))
@@ -167,7 +167,8 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	return cfg, nil
 }
 
-// addRouters adds the routers of --config, and each --router. Flags go before the file.
+// addRouters adds the routers from --config and from each --router. Flags take precedence over the
+// file.
 func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 	var bridge samd.Config
 	if f.file != "" {
@@ -181,7 +182,7 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 		case *upd.Config:
 			bridge.Routers, f.control = of.Written(), of.Control
 			for _, r := range of.OwnRouters {
-				cfg.Access = appendSet(cfg.Access, r.Access)
+				cfg.Access = appendNonEmpty(cfg.Access, r.Access)
 			}
 		case *daemon.Config:
 			bridge.OwnRouters = of.OwnRouters
@@ -208,60 +209,61 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 	}
 	for _, r := range written {
 		cfg.Routers = append(cfg.Routers, checkedRouter(r))
-		cfg.Secrets = appendSet(cfg.Secrets, r.PasswordFile)
+		cfg.Secrets = appendNonEmpty(cfg.Secrets, r.PasswordFile)
 	}
 	return nil
 }
 
-// readRole reads the file of the role that its name begins with, or else a bridge's.
+// readRole reads a configuration file for the role that its name begins with, or else for a SAM
+// bridge.
 func readRole(path string) (config any, err error) {
-	r, unnamed := roleOf(path)
-	if unnamed != nil {
+	r, roleErr := roleOf(path)
+	if roleErr != nil {
 		if r, err = roleCalled("sam"); err != nil {
 			return nil, err
 		}
 	}
 	config = r.empty()
 	_, err = tomlconf.ReadFile(path, config)
-	if err != nil && unnamed != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && roleErr != nil && !errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w; it was read as a file for onelease sam: for another role, begin its name with the role, as in up-%s", err, filepath.Base(path))
 	}
 	return config, err
 }
 
-// addRole adds the settings of a role's file, but for a bridge's routers.
+// addRole adds the settings from a role's file, except a SAM bridge's routers.
 func addRole(cfg *doctor.Config, config any) {
 	dir, balancers := "", []string(nil)
 	switch c := config.(type) {
 	case *samd.Config:
 		dir, balancers = c.Dir, c.Balancers
-		cfg.Secrets = appendSet(cfg.Secrets, c.TLSKey, c.Users)
-		cfg.Certificates = appendSet(cfg.Certificates, c.TLSCert)
+		cfg.Secrets = appendNonEmpty(cfg.Secrets, c.TLSKey, c.Users)
+		cfg.Certificates = appendNonEmpty(cfg.Certificates, c.TLSCert)
 		for _, addr := range c.Listen {
 			cfg.Listeners = append(cfg.Listeners, doctor.Listener{Addr: addr, TLS: c.TLSCert != ""})
 		}
 	case *frontendFile:
 		dir, balancers = c.Dir, c.Balancers
 		if r, own := c.ownRouter(); own {
-			cfg.Access = appendSet(cfg.Access, r.Access)
+			cfg.Access = appendNonEmpty(cfg.Access, r.Access)
 			break
 		}
 		cfg.Routers = append(cfg.Routers, c.checked())
-		cfg.Secrets = appendSet(cfg.Secrets, c.RouterPasswordFile)
+		cfg.Secrets = appendNonEmpty(cfg.Secrets, c.RouterPasswordFile)
 	case *balancerFile:
 		dir = c.Dir
-		cfg.Secrets = appendSet(cfg.Secrets, c.PassphraseFile, c.IdentityFile)
+		cfg.Secrets = appendNonEmpty(cfg.Secrets, c.PassphraseFile, c.IdentityFile)
 	case *daemon.Config:
 		dir, balancers = c.Dir, c.Balancers
-		cfg.Keys = appendSet(cfg.Keys, c.Keys)
+		cfg.Keys = appendNonEmpty(cfg.Keys, c.Keys)
 		addConfigured(cfg, "", c.Services)
 	case *upd.Config:
 		cfg.Site = c.Dir
-		cfg.Keys = appendSet(cfg.Keys, c.Keys)
+		cfg.Keys = appendNonEmpty(cfg.Keys, c.Keys)
 		addConfigured(cfg, "", c.Services)
 		for _, s := range c.Sites {
 			addConfigured(cfg, s.Name+"/", s.Services)
-			cfg.Keys = appendSet(cfg.Keys, s.Keys)
+			cfg.Keys = appendNonEmpty(cfg.Keys, s.Keys)
 		}
 	case *routerd.Config:
 		cfg.RouterDir = c.Dir
@@ -272,7 +274,7 @@ func addRole(cfg *doctor.Config, config any) {
 	}
 }
 
-// checked returns the frontend's router as the doctor takes it.
+// checked returns the frontend's router as a doctor.Router.
 func (f *frontendFile) checked() doctor.Router {
 	return doctor.Router{
 		Name: filepath.Base(f.Dir), Addr: f.Router, Publisher: f.Publisher, Refuge: f.Refuge,
@@ -281,18 +283,18 @@ func (f *frontendFile) checked() doctor.Router {
 	}
 }
 
-// passwordIn reads a password, "" if it cannot: the check of files reports that.
+// readPassword returns the password in a file, or "" on error. The file checks report that error.
 func passwordIn(path string) string {
 	text, _ := userfile.ReadSecret(path, "password")
 	return text
 }
 
-// appendSet appends the paths that are not empty.
-func appendSet(to []string, paths ...string) []string {
+// appendNonEmpty appends the paths that are not empty.
+func appendNonEmpty(to []string, paths ...string) []string {
 	return append(to, slices.DeleteFunc(paths, func(p string) bool { return p == "" })...)
 }
 
-// checkedRouter returns r as the doctor takes it.
+// checkedRouter converts r to a doctor.Router.
 func checkedRouter(r routers.Router) doctor.Router {
 	return doctor.Router{
 		Name: r.Name, Addr: r.Address, Member: r.Has(routers.Member), Publisher: r.Has(routers.Publisher), Refuge: r.Has(routers.Refuge),
@@ -300,50 +302,51 @@ func checkedRouter(r routers.Router) doctor.Router {
 	}
 }
 
-// askLeader asks the leader of a node's cluster for its status. All nodes but guests may ask.
-func askLeader(ctx context.Context, dir string, balancers []string) (none watch.ClusterStatus, err error) {
+// askLeader queries the leader of a node's cluster for its status. All nodes except guests may do
+// so.
+func askLeader(ctx context.Context, dir string, balancers []string) (zero watch.ClusterStatus, err error) {
 	client, err := cluster.NewClient(dir, balancers...)
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	leader, err := client.AwaitLeader(ctx)
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	defer leader.Close()
 	if client.Credentials().Credentials().Identity().Role == pki.Guest {
-		return none, doctor.ErrNotTold
+		return zero, doctor.ErrNotTold
 	}
 	status, err := watch.AskCluster(ctx, leader)
 	if err != nil {
-		return none, cluster.Plain(err)
+		return zero, cluster.Plain(err)
 	}
 	members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
 	if err != nil {
-		return none, cluster.Plain(err)
+		return zero, cluster.Plain(err)
 	}
 	status.Checks = append(status.Checks, balancerProblems(members)...)
 	return status, nil
 }
 
-// isSite reports whether a directory belongs to onelease up: it is not a cluster node's, and has
-// keys that onelease up has made, or its control socket.
+// isSite reports whether a directory belongs to onelease up: it is not a cluster node's, and it
+// contains the control socket or keys that onelease up generated.
 func isSite(dir string) bool {
 	_, err := nodedir.Read(dir)
 	return errors.Is(err, fs.ErrNotExist) && (userfile.Exists(daemon.ControlPath(dir)) || userfile.Exists(filepath.Join(dir, onelease.KeysFile)))
 }
 
-// addSite has the Site checked. It asks the process at its control socket now, for the
+// addSite adds the checks of a Site to cfg. It queries the control socket immediately, to learn the
 // Destination.
 func addSite(ctx context.Context, cfg *doctor.Config, control string) {
-	if kept := filepath.Join(cfg.Site, onelease.KeysFile); userfile.Exists(kept) && !slices.Contains(cfg.Keys, kept) {
-		cfg.Keys = append(cfg.Keys, kept)
+	if keyFile := filepath.Join(cfg.Site, onelease.KeysFile); userfile.Exists(keyFile) && !slices.Contains(cfg.Keys, keyFile) {
+		cfg.Keys = append(cfg.Keys, keyFile)
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	cfg.Status = checksAt(control)
 	site, err := upd.Ask(ctx, control)
-	if hash, parsed := i2p.ParseBase32(site.Destination); err == nil && parsed == nil {
+	if hash, parseErr := i2p.ParseBase32(site.Destination); err == nil && parseErr == nil {
 		cfg.Destinations = append(cfg.Destinations, hash)
 	}
 	for _, other := range site.Sites[min(1, len(site.Sites)):] {
@@ -367,8 +370,8 @@ func checksAt(control string) func(context.Context) ([]admin.Check, error) {
 	}
 }
 
-// frontendsOf returns the frontends of a site. They know better than the balancer why a router is
-// down.
+// frontendsOf returns the frontends of a site. It takes the reason why a router is down from the
+// frontend, which knows more than the balancer.
 func frontendsOf(site upd.Status) []watch.ClusterFrontend {
 	all := site.Balancer.Frontends
 	for i := range all {
@@ -381,19 +384,19 @@ func frontendsOf(site upd.Status) []watch.ClusterFrontend {
 	return all
 }
 
-// A doctorView is the report; as JSON it is that of package doctor.
+// A doctorView presents a doctor.Report. Its JSON encoding is the report's.
 type doctorView struct{ doctor.Report }
 
-// stateMarks begin the lines of checks.
+// stateMarks holds the prefix of a check's line for each state.
 var stateMarks = map[doctor.State]string{doctor.OK: "ok", doctor.Warn: "warn", doctor.Fail: "fail", doctor.Unknown: "?"}
 
 func (v doctorView) text(w io.Writer) {
 	for _, r := range v.Results {
-		what := r.Check
+		label := r.Check
 		if r.On != "" {
-			what += " " + r.On
+			label += " " + r.On
 		}
-		fmt.Fprintf(w, "%-4s  %s: %s\n", stateMarks[r.State], what, r.Found)
+		fmt.Fprintf(w, "%-4s  %s: %s\n", stateMarks[r.State], label, r.Found)
 		if r.Cure != "" {
 			fmt.Fprintf(w, "      -> %s\n", r.Cure)
 		}
@@ -401,13 +404,13 @@ func (v doctorView) text(w io.Writer) {
 	fmt.Fprintf(w, "%s: %d failed, %d to look at, %d not checked\n", counted(uint32(len(v.Results)), "check"), v.Failed, v.Warned, v.Unknown)
 }
 
-// printPending prints the checks that take long.
+// printPending prints the slow checks that are still running.
 func printPending(w io.Writer, all []doctor.Pending) {
 	for _, p := range all {
-		what := p.Check
+		label := p.Check
 		if p.On != "" {
-			what += " " + p.On
+			label += " " + p.On
 		}
-		fmt.Fprintf(w, "... %s: %s of at most %s\n", what, span(p.Since), span(p.Limit))
+		fmt.Fprintf(w, "... %s: %s of at most %s\n", label, span(p.Since), span(p.Limit))
 	}
 }

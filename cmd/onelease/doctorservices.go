@@ -26,8 +26,8 @@ func addDescribed(cfg *doctor.Config, d daemon.Description, err error) {
 	cfg.Services = append(cfg.Services, s)
 }
 
-// addServices adds the services of --proxy and --site. If neither they nor a file name any, it asks
-// the process that runs in the directory.
+// addServices adds the services given by --proxy and --site. If neither these flags nor a file name
+// a service, it queries the process that runs in the directory.
 func (f *doctorFlags) addServices(ctx context.Context, cfg *doctor.Config) {
 	if f.proxy != "" {
 		addConfigured(cfg, "", []daemon.Service{{Builtin: "proxy", Settings: tomlconf.Table{"target": f.proxy}}})

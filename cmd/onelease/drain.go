@@ -51,13 +51,13 @@ Exit codes: 0 done; 1 failed; 2 wrong use.`,
 	})
 }
 
-// A siteDrain is the drain command, or with off the undrain command.
+// A siteDrain is the drain command or, if off is set, the undrain command.
 type siteDrain struct {
 	access  accessFlags
 	control string // the socket of onelease up, if it is not in --dir
 	off     bool
 	wait    bool
-	done    string // with a %s for the name
+	done    string // success message, with a %s for the name
 }
 
 func (f *siteDrain) complete(cmd *cobra.Command) *cobra.Command {
@@ -69,8 +69,8 @@ func (f *siteDrain) complete(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// run asks the process that runs with --dir or, if that is the directory of a cluster's node, the
-// leader.
+// run sends the request to the process that runs with --dir or, if the directory belongs to a
+// cluster node, to the leader.
 func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 	if err := f.check(cmd); err != nil {
 		return err
@@ -104,7 +104,7 @@ func (f *siteDrain) check(cmd *cobra.Command) error {
 	}
 	return cmp.Or(
 		need(cmd, "dir", "name the one that onelease up runs with, or that of a cluster's operator or balancer"),
-		f.access.check(cmd), needThere(cmd, f.access.dir),
+		f.access.check(cmd), needExistingDir(cmd, f.access.dir),
 	)
 }
 
@@ -131,12 +131,12 @@ type drainProgress struct {
 	draining bool
 	until    *time.Time // when the session will be closed
 	closed   bool
-	unlisted bool // in the netDB, and its visitors were moved: only on Onelease routers
-	visitors int  // that use the router, -1 if that is not known
+	unlisted bool // removed from the published LeaseSet, with its visitors moved; only on Onelease routers
+	visitors int  // visitors that use the router, or -1 if unknown
 }
 
 // done reports whether the router can be stopped, and why.
-func (d drainProgress) done() (over bool, why string) {
+func (d drainProgress) done() (ok bool, reason string) {
 	switch {
 	case d.closed:
 		return true, "its session is closed"
@@ -162,7 +162,8 @@ func (d drainProgress) String() string {
 var errUndrained = errors.New("the drain was undone meanwhile")
 
 const (
-	// drainPollInterval separates requests for progress, and drainReportInterval the lines about it.
+	// drainPollInterval is the time between progress requests, and drainReportInterval the time
+	// between progress lines.
 	drainPollInterval   = time.Second
 	drainReportInterval = 30 * time.Second
 	// propagationTimeout is how long the frontend may take to learn of the drain.
@@ -172,18 +173,18 @@ const (
 // awaitDrained waits until a router can be stopped, and prints the progress meanwhile.
 func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (drainProgress, error)) error {
 	var reported time.Time
-	seen, began := false, time.Now()
+	seen, start := false, time.Now()
 	for {
 		d, err := poll(cmd.Context())
 		seen = seen || d.draining
-		switch over, why := d.done(); {
+		switch ok, reason := d.done(); {
 		case err != nil:
 			return err
-		case !seen && time.Since(began) < propagationTimeout:
+		case !seen && time.Since(start) < propagationTimeout:
 		case !d.draining:
 			return fmt.Errorf("router %s: %w", name, errUndrained)
-		case over:
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Router %s can be stopped: %s.\n", name, why)
+		case ok:
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Router %s can be stopped: %s.\n", name, reason)
 			return err
 		case time.Since(reported) >= drainReportInterval:
 			reported = time.Now()

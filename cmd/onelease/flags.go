@@ -31,41 +31,41 @@ import (
 )
 
 // need returns an error if the flag is not given.
-func need(cmd *cobra.Command, flag, what string) error {
+func need(cmd *cobra.Command, flag, hint string) error {
 	if f := cmd.Flags().Lookup(flag); f == nil || f.Value.String() == "" {
-		return wrongUse(cmd, fmt.Errorf("--%s is not set: %s", flag, what))
+		return wrongUse(cmd, fmt.Errorf("--%s is not set: %s", flag, hint))
 	}
 	return nil
 }
 
-// noDir is the advice for a missing --dir.
-const noDir = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has made`
+// noDirHint is the suggested fix for a missing --dir.
+const noDirHint = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has made`
 
-// errNoDir is needDir's error for a key of a file.
-var errNoDir = errors.New("--dir is not set: " + noDir)
+// errNoDir is the equivalent of needDir's error for the dir key of a configuration file.
+var errNoDir = errors.New("--dir is not set: " + noDirHint)
 
 // needDir returns an error if --dir is not given.
-func needDir(cmd *cobra.Command) error { return need(cmd, "dir", noDir) }
+func needDir(cmd *cobra.Command) error { return need(cmd, "dir", noDirHint) }
 
-// needThere returns an error if --dir does not exist, for commands that ask the process that runs
-// with it.
-func needThere(cmd *cobra.Command, dir string) error {
+// needExistingDir returns an error if --dir does not exist. It is for commands that query the
+// process running in that directory.
+func needExistingDir(cmd *cobra.Command, dir string) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return wrongUse(cmd, fmt.Errorf("there is no directory %s: is the path right? Give the --dir that the running process has", dir))
 	}
 	return nil
 }
 
-// oneOf refuses a flag's value that is not in all.
-func oneOf(cmd *cobra.Command, flag, value string, all ...string) error {
-	if slices.Contains(all, value) {
+// oneOf returns a usage error if a flag's value is not in allowed.
+func oneOf(cmd *cobra.Command, flag, value string, allowed ...string) error {
+	if slices.Contains(allowed, value) {
 		return nil
 	}
-	last := len(all) - 1
-	return wrongUse(cmd, fmt.Errorf("--%s %q: want %s or %s", flag, value, strings.Join(all[:last], ", "), all[last]))
+	last := len(allowed) - 1
+	return wrongUse(cmd, fmt.Errorf("--%s %q: want %s or %s", flag, value, strings.Join(allowed[:last], ", "), allowed[last]))
 }
 
-// atMostOne refuses flags that exclude each other.
+// atMostOne returns a usage error if more than one of the mutually exclusive flags is set.
 func atMostOne(cmd *cobra.Command, flags ...string) error {
 	var set []string
 	for _, flag := range flags {
@@ -86,7 +86,7 @@ func (l *logFlag) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.level, "log-level", "info", "`level` of the log on stderr: debug, info, warn or error; only debug names visitors")
 }
 
-// logger writes text to stderr.
+// logger returns a logger that writes text to stderr.
 func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
@@ -95,9 +95,9 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})), nil
 }
 
-// byPeople are errors of services and routers that an operator must fix. Exit code 2 keeps a service
-// manager from restarting the process.
-var byPeople = []error{
+// operatorErrors are the errors of services and routers that an operator must fix. They cause exit
+// code 2, which keeps a service manager from restarting the process.
+var operatorErrors = []error{
 	daemon.ErrConfig, admin.ErrConfig, onelease.ErrConfig, plugin.ErrSettings, plugin.ErrVersion,
 	catalog.ErrNotFound, catalog.ErrUnsafe, catalog.ErrChecksum, catalog.ErrInvalid,
 }
@@ -112,29 +112,31 @@ func misuse(cmd *cobra.Command, err error, kinds ...error) error {
 	return err
 }
 
-// badFiles are errors of files that a configuration names, and of their names.
-var badFiles = []error{
+// fileErrors are the errors caused by an invalid path in a configuration, or by an invalid file at
+// that path.
+var fileErrors = []error{
 	userfile.ErrMistake, userfile.ErrPermissions, fs.ErrNotExist, fs.ErrPermission, syscall.EISDIR, syscall.ENOTDIR, syscall.EBADF,
 	i2p.ErrInvalid, i2p.ErrTruncated, i2p.ErrUnsupported,
 	keystore.ErrInvalid, keystore.ErrWrongSecret, keystore.ErrDamaged, keystore.ErrDestination,
 	cluster.ErrInvalid, pki.ErrInvalid, pki.ErrNoIdentity, pki.ErrCluster, pki.ErrUntrusted,
 }
 
-// startError classifies an error of a role's start. Exit code 2 means that an operator must fix it,
-// and stops a service manager's restarts. Temporary errors, such as an address in use, give 1.
+// startError classifies an error that occurred while a role was starting. Exit code 2 means that an
+// operator must fix it, and stops a service manager's restarts. Temporary errors, such as an
+// address in use, give 1.
 func startError(cmd *cobra.Command, err error) error {
 	if errors.As(err, new(usageError)) {
 		return err
 	}
-	for _, kind := range badFiles {
+	for _, kind := range fileErrors {
 		if errors.Is(err, kind) {
 			return usageError{err}
 		}
 	}
-	return misuse(cmd, err, append(byPeople, samd.ErrConfig, upd.ErrConfig, routerd.ErrConfig)...)
+	return misuse(cmd, err, append(operatorErrors, samd.ErrConfig, upd.ErrConfig, routerd.ErrConfig)...)
 }
 
-// checkAddresses refuses flags with an invalid host:port.
+// checkAddresses returns a usage error if a flag has an invalid host:port.
 func checkAddresses(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
@@ -142,7 +144,7 @@ func checkAddresses(cmd *cobra.Command) (err error) {
 			return
 		}
 		all := []string{f.Value.String()}
-		if list, is := f.Value.(pflag.SliceValue); is {
+		if list, ok := f.Value.(pflag.SliceValue); ok {
 			all = list.GetSlice()
 		}
 		for _, addr := range all {
@@ -150,7 +152,7 @@ func checkAddresses(cmd *cobra.Command) (err error) {
 				_, addr, _ = strings.Cut(addr, "=")
 				addr, _, _ = strings.Cut(addr, ",")
 				if !strings.Contains(addr, ":") {
-					continue // the command has its own error for that
+					continue // the command reports this error itself
 				}
 			}
 			if addr == "" || addr == samd.NoUDP || strings.HasPrefix(addr, admin.Unix) {
@@ -165,18 +167,19 @@ func checkAddresses(cmd *cobra.Command) (err error) {
 	return err
 }
 
-// pathValues are the help's names for values that are a path, or end in one after "=".
+// pathValues are the placeholders in flag usages for values that are a path, or that end in a path
+// after "=".
 var pathValues = []string{"file", "directory", "path", "name=file", "name=path"}
 
-// expandPaths puts the home directory into flags that begin with ~/: a shell does so for
-// --dir ~/site-1, and not for --dir=~/site-1.
+// expandPaths expands a leading ~/ in flag values to the home directory. A shell does so for --dir
+// ~/site-1, but not for --dir=~/site-1.
 func expandPaths(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
 		if err != nil || !slices.Contains(pathValues, value) && !strings.HasPrefix(f.Value.String(), admin.Unix+"~") {
 			return
 		}
-		if list, is := f.Value.(pflag.SliceValue); is {
+		if list, ok := f.Value.(pflag.SliceValue); ok {
 			all := list.GetSlice()
 			for i := range all {
 				if all[i], err = expandFlag(cmd, f, all[i]); err != nil {
@@ -195,7 +198,7 @@ func expandPaths(cmd *cobra.Command) (err error) {
 }
 
 func expandFlag(cmd *cobra.Command, f *pflag.Flag, text string) (string, error) {
-	at := strings.Index(text, "~") // after "name=" or "unix:", if it begins a path
+	at := strings.Index(text, "~") // may follow "name=" or "unix:"
 	if at < 0 || at > 0 && !strings.ContainsAny(text[at-1:at], "=:") {
 		return text, nil
 	}
@@ -210,7 +213,7 @@ func expandFlag(cmd *cobra.Command, f *pflag.Flag, text string) (string, error) 
 	return before + expanded, nil
 }
 
-// secretHelp is in the help of the commands that have a secretFlags.
+// secretHelp is part of the help of each command that uses secretFlags.
 const secretHelp = `The keys are encrypted with a passphrase or an age identity. It is read from a file with
 mode 0600, from an open descriptor, or at a prompt; never from the command line or the
 environment, which other users can read.`
@@ -229,7 +232,7 @@ func (s *secretFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&s.identityFile, "identity-file", "", "`file` with an age identity, as age-keygen writes it, instead of a passphrase")
 }
 
-// read returns nil if no flag is set.
+// read returns the secret that the flags name, or nil if no flag is set.
 func (s *secretFlags) read(cmd *cobra.Command) (*keystore.Secret, error) {
 	if err := atMostOne(cmd, "passphrase-file", "passphrase-fd", "identity-file"); err != nil {
 		return nil, err
@@ -246,8 +249,9 @@ func (s *secretFlags) read(cmd *cobra.Command) (*keystore.Secret, error) {
 	return nil, nil
 }
 
-// again returns the flags by which another command reads the same secret; "" if it was typed.
-func (s *secretFlags) again() string {
+// args returns the flags with which another command reads the same secret, or "" if the secret was
+// typed.
+func (s *secretFlags) args() string {
 	switch {
 	case s.passphraseFile != "":
 		return " --passphrase-file " + userfile.Quote(s.passphraseFile)
@@ -257,7 +261,7 @@ func (s *secretFlags) again() string {
 	return ""
 }
 
-// atTerminal reports whether stdin is a terminal, where a question can be answered.
+// atTerminal reports whether stdin is a terminal, so that the user can be prompted.
 func atTerminal() bool { return term.IsTerminal(int(os.Stdin.Fd())) }
 
 // askPassphrase prompts for the passphrase of an existing file.
@@ -277,12 +281,12 @@ func askNewPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 		return nil, err
 	}
 	defer clear(text)
-	again, err := prompt(cmd, "The same again: ")
+	repeated, err := prompt(cmd, "The same again: ")
 	if err != nil {
 		return nil, err
 	}
-	defer clear(again)
-	if string(text) != string(again) {
+	defer clear(repeated)
+	if string(text) != string(repeated) {
 		return nil, errors.New("the two passphrases differ: nothing was made, try again")
 	}
 	return keystore.Passphrase(text)

@@ -84,7 +84,7 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 		return wrongUse(cmd, errors.New("which node? give the --dir that it runs with, or its --admin"))
 	}
 	if dir != "" {
-		if err := needThere(cmd, dir); err != nil {
+		if err := needExistingDir(cmd, dir); err != nil {
 			return err
 		}
 		node, err := nodedir.Read(dir)

@@ -124,7 +124,7 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	defer stop()
 	reload := reloading(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), process.Watch, &process.LastReload, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
-	return misuse(cmd, process.Run(cmd.Context(), cut), byPeople...)
+	return misuse(cmd, process.Run(cmd.Context(), cut), operatorErrors...)
 }
 
 // config returns the validated configuration: the file, overridden by flags.
