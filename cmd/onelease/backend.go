@@ -66,7 +66,7 @@ and the certificate, and applies changes to services without interruption. "onel
 plugin reload" reloads one plugin and reports the result.
 
 Exit codes: 0 stopped by a signal after all streams had closed; 1 failure, or streams were
-cut by the limit or a second signal; 2 invalid usage.`,
+reset by the limit or a second signal; 2 invalid usage.`,
 		Example: `  onelease backend --dir /var/lib/onelease/backend-1 --frontend router-1=10.0.0.5:7670 --frontend router-2=10.0.0.6:7670 --run site
   onelease backend --dir backend-1 --frontend router-1=127.0.0.1:7670 --plugin ./site --set 'site.root="/srv/www"'
   onelease backend --dir backend-1 --router a=a.access --router b=b.access --run site
@@ -192,7 +192,7 @@ type serviceFlags struct{ run, programs, builtin, settings, set []string }
 
 func (f *serviceFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringSliceVar(&f.run, "run", nil, "`names` of registered plugins to run, with commas; repeatable")
+	flags.StringSliceVar(&f.run, "run", nil, "`names` of registered plugins to run, separated by commas; repeatable")
 	flags.StringArrayVar(&f.programs, "plugin", nil, "`path` of a plugin to run, or name=path; repeatable")
 	flags.StringSliceVar(&f.builtin, "builtin", nil, "`names` of built-in services to run; repeatable")
 	flags.StringArrayVar(&f.settings, "settings", nil, "`name=file`: a file that replaces a service's settings; repeatable")
@@ -255,7 +255,7 @@ func applySetting(services []daemon.Service, text string) error {
 	}
 	override, err := tomlconf.ParseAssignment(strings.TrimPrefix(text, best.Called()+"."))
 	if err != nil {
-		return fmt.Errorf("--set of %s: %w", best.Called(), err)
+		return fmt.Errorf("--set for service %s: %w", best.Called(), err)
 	}
 	best.Settings = tomlconf.Merge(best.Settings, override)
 	return nil
@@ -276,7 +276,7 @@ func serviceNames(services []daemon.Service) string {
 		names = append(names, s.Called())
 	}
 	if len(names) == 0 {
-		return "there is none, give --run, --plugin or --builtin"
+		return "none is configured; give --run, --plugin or --builtin"
 	}
 	slices.Sort(names)
 	return strings.Join(names, ", ")
@@ -292,14 +292,14 @@ func (c *controlFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&c.dir, "dir", "", "the running backend's `directory`")
 	flags.StringVar(&c.control, "control", "", "`path` of its control socket, if that is not in --dir")
-	flags.DurationVar(&c.timeout, "timeout", time.Minute, "how long to wait for the answer")
+	flags.DurationVar(&c.timeout, "timeout", time.Minute, "how long to wait for the response")
 }
 
 // withControl calls query with the path of the control socket.
 func (c *controlFlags) withControl(cmd *cobra.Command, query func(ctx context.Context, control string) error) error {
 	switch {
 	case (c.dir == "") == (c.control == ""):
-		return wrongUse(cmd, fmt.Errorf("which backend? give its --dir, or --control if it was started with that"))
+		return wrongUse(cmd, fmt.Errorf("no backend specified: give its --dir, or --control if it was started with that flag"))
 	case c.timeout <= 0:
 		return wrongUse(cmd, fmt.Errorf("--timeout %v: want more than 0s", c.timeout))
 	}
@@ -348,7 +348,7 @@ stalled after a frontend was lost, and each service's processes, restarts and tr
 type backendView daemon.Status
 
 func (v backendView) text(w io.Writer) {
-	fmt.Fprintf(w, "%s, process %d for %s, %s\n", v.Destination, v.PID, span(time.Since(v.Since)), either(v.Draining, "DRAINS", "runs"))
+	fmt.Fprintf(w, "%s, process %d for %s, %s\n", v.Destination, v.PID, span(time.Since(v.Since)), either(v.Draining, "DRAINING", "running"))
 	if v.Name != "" {
 		fmt.Fprintf(w, "backend %s, %s%s\n", v.Name, v.part(), either(v.Standby, ", on standby", ""))
 	}
@@ -359,7 +359,7 @@ func (v backendView) text(w io.Writer) {
 	for _, f := range v.Frontends {
 		note := f.Error
 		if f.State == "up" {
-			note = either(f.Draining, "drains", "")
+			note = either(f.Draining, "draining", "")
 		}
 		rows = append(rows, []string{
 			f.Name, f.State, either(f.Since.IsZero(), "-", span(time.Since(f.Since))), strconv.Itoa(f.Remotes), strconv.Itoa(f.Stranded),
@@ -386,11 +386,11 @@ func (v backendView) part() string {
 	case v.Owner == "":
 		return fmt.Sprintf("weight %d", v.Weight)
 	case v.Owner == v.Name:
-		return "which owns the Destination" + either(v.Weight > 0, fmt.Sprintf(", weight %d", v.Weight), "")
+		return "owner of the Destination" + either(v.Weight > 0, fmt.Sprintf(", weight %d", v.Weight), "")
 	case v.Weight > 0:
 		return fmt.Sprintf("weight %d: %s owns the Destination; sessions copied: %d", v.Weight, v.Owner, v.Copies)
 	}
-	return fmt.Sprintf("which stands by: %s owns the Destination; sessions copied: %d", v.Owner, v.Copies)
+	return fmt.Sprintf("standing by: %s owns the Destination; sessions copied: %d", v.Owner, v.Copies)
 }
 
 // lossText writes how the loss of a frontend has affected visitors, if one was lost.
@@ -398,7 +398,7 @@ func (v backendView) lossText(w io.Writer) {
 	if v.Lost == 0 {
 		return
 	}
-	fmt.Fprintf(w, "%d lost their frontend so far, %d of them have not reached another yet\n", v.Lost, v.Stranded)
+	fmt.Fprintf(w, "%d visitors lost their frontend so far, %d of them have not reached another yet\n", v.Lost, v.Stranded)
 	s := v.Stalls
 	fmt.Fprintf(w, "visitors with streams: %d resumed, %d did not return, %d lost a stream", s.Resumed, s.Unreachable, s.Broken)
 	if s.Resumed > 0 {
@@ -410,11 +410,11 @@ func (v backendView) lossText(w io.Writer) {
 // serviceRows returns a row for each process of the service, or a placeholder row if it has none.
 func serviceRows(s daemon.ServiceStatus) (rows [][]string) {
 	if s.Kind == "builtin" {
-		return [][]string{{s.Name, s.Kind, "runs", "-", "-", "-", "-", "-", "-"}}
+		return [][]string{{s.Name, s.Kind, "running", "-", "-", "-", "-", "-", "-"}}
 	}
 	counts := []string{strconv.FormatUint(s.Restarts, 10), strconv.FormatUint(s.Reloads, 10)}
 	for _, i := range s.Instances {
-		state := i.State + either(i.Unhealthy > 0, ", does not answer", "")
+		state := i.State + either(i.Unhealthy > 0, ", not responding", "")
 		row := []string{s.Name, s.Kind, state, cmp.Or(i.Version, "-"), strconv.Itoa(i.PID), span(time.Since(i.Since)), strconv.Itoa(i.Traffic.StreamsOpen)}
 		rows = append(rows, append(row, counts...))
 	}

@@ -136,19 +136,19 @@ func balancerSecret(cmd *cobra.Command, file *balancerFile, flags secretFlags, l
 	case stored && atTerminal():
 		return askPassphrase(cmd)
 	case stored:
-		log.Warn("locked: start it with --passphrase-file, --passphrase-fd or --identity-file, or unlock it with \"onelease cluster unlock\"")
+		log.Warn("balancer is locked", "hint", "start it with --passphrase-file, --passphrase-fd or --identity-file, or unlock it with \"onelease cluster unlock\"")
 	default:
-		log.Warn("locked: no keys are stored here; unlock it with \"onelease cluster unlock\"")
+		log.Warn("balancer is locked: no stored keys", "hint", "unlock it with \"onelease cluster unlock\"")
 	}
 	return nil, nil
 }
 
 // runBalancer runs node until ctx is done or the node fails.
 func runBalancer(ctx context.Context, node *cluster.Node, log *slog.Logger) error {
-	log.Info("balancer runs", "name", node.Name(), "address", node.Address())
+	log.Info("balancer started", "name", node.Name(), "addr", node.Address())
 	select {
 	case <-ctx.Done():
-		log.Info("balancer ends")
+		log.Info("balancer stopping")
 		return node.Close()
 	case <-node.Failed():
 		err := node.Err()
@@ -180,7 +180,7 @@ func (f *balancerFile) check() error {
 	case f.Preset != "lan" && f.Preset != "wan":
 		return tomlconf.At(fmt.Errorf("--preset %q: want lan or wan", f.Preset), "preset")
 	case f.MaxFormat > ledger.Version:
-		return tomlconf.At(fmt.Errorf("--max-format %d: this program knows formats up to %d; omit it for the newest", f.MaxFormat, ledger.Version), "max-format")
+		return tomlconf.At(fmt.Errorf("--max-format %d: this program supports formats up to %d; omit it for the newest", f.MaxFormat, ledger.Version), "max-format")
 	case f.PassphraseFile != "" && f.IdentityFile != "":
 		return tomlconf.At(errors.New("passphrase-file and identity-file: give one of them"), "identity-file")
 	}

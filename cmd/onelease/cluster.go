@@ -146,7 +146,7 @@ func (a *accessFlags) hint(err error) error {
 	if errors.Is(err, cluster.ErrNoLeader) {
 		return fmt.Errorf("%w; start more balancers, or see onelease cluster recover --help if they are lost", err)
 	}
-	return fmt.Errorf("%w; start one of them, or name another by --balancer", err)
+	return fmt.Errorf("%w; start one of them, or name another with --balancer", err)
 }
 
 func initCommand() *cobra.Command {
@@ -246,9 +246,9 @@ func printInit(cmd *cobra.Command, cfg cluster.InitConfig, secret secretFlags) {
 	if cfg.Secret == nil {
 		stored = "not stored: unlock the balancer after each start with onelease cluster unlock"
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), `Made balancer %s in %s.
+	fmt.Fprintf(cmd.OutOrStdout(), `Created balancer %s in %s.
 Destination: %s
-Its keys:    %s
+Keys:        %s
 
 Next, start it:
   onelease balancer --dir %[5]s%[6]s
@@ -310,7 +310,7 @@ Roles:
 	flags.StringVar(&request.Role, "role", "", "role of the node: balancer, frontend, backend, guest or operator")
 	flags.StringVar(&request.Name, "name", "", "name of the node: 1 to 64 of a-z 0-9 . - _")
 	flags.DurationVar(&lifetime, "for", time.Hour, "how long the token is valid")
-	flags.BoolVar(&request.NonVoter, "non-voter", false, "a balancer that follows without a vote")
+	flags.BoolVar(&request.NonVoter, "non-voter", false, "invite a balancer that replicates the state but does not vote")
 	access.add(cmd)
 	access.addDestination(cmd, "that a backend may serve (default: the first)")
 	asJSON.add(cmd)
@@ -416,7 +416,7 @@ func readToken(cmd *cobra.Command, path string) (*pki.Token, error) {
 	case path != "":
 		return nil, fmt.Errorf("token: %s is empty: create a token with \"onelease cluster invite\"", path)
 	default:
-		return nil, errors.New("token: there is none on stdin: pipe it in, or give --token-file")
+		return nil, errors.New("token: stdin is empty: pipe the token in, or give --token-file")
 	}
 	token, err := pki.ParseToken(text)
 	if err != nil && path != "" {
@@ -519,7 +519,7 @@ func unlockTargets(cmd *cobra.Command, access *accessFlags) ([]string, error) {
 		return nil, err
 	}
 	if info.Address == "" {
-		return nil, wrongUse(cmd, fmt.Errorf("%s is the directory of %s %q: name the balancers to unlock by --balancer", access.dir, info.Role, info.Name))
+		return nil, wrongUse(cmd, fmt.Errorf("%s is the directory of %s %q: name the balancers to unlock with --balancer", access.dir, info.Role, info.Name))
 	}
 	return nil, nil
 }
@@ -534,7 +534,7 @@ func unlock(cmd *cobra.Command, access *accessFlags, targets []string, keys *i2p
 		if err := cluster.UnlockHere(cmd.Context(), access.dir, keys); err != nil {
 			return fmt.Errorf("unlock: %w", err)
 		}
-		_, err := fmt.Fprintf(out, "The balancer of %s holds the keys until it exits.\n", access.dir)
+		_, err := fmt.Fprintf(out, "The balancer in %s holds the keys until it exits.\n", access.dir)
 		return err
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), access.timeout)

@@ -52,7 +52,7 @@ from a balancer's directory: they are not in the backup.`,
 // writeNew atomically creates a file that must not exist yet.
 func writeNew(path string, write func(io.Writer) error) error {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s is there already: give a new file", path)
+		return fmt.Errorf("%s already exists: give a new file", path)
 	}
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {

@@ -112,15 +112,15 @@ func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
 	silent := time.Duration(m.GetSilentMs()) * time.Millisecond
 	switch {
 	case m.GetLeader():
-		return "leads"
+		return "leader"
 	case r.GetSelf() != r.GetLeader():
-		return "not known"
+		return "unknown"
 	case silent < 0:
-		return fmt.Sprintf("not heard since %s leads", r.GetLeader())
+		return fmt.Sprintf("no contact since %s became leader", r.GetLeader())
 	case silent > maxSilence:
 		return "silent for " + span(silent)
 	}
-	return "follows"
+	return "follower"
 }
 
 func (v membersView) text(w io.Writer) {
@@ -233,8 +233,8 @@ expire.`,
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&role, "role", "", "its role, if it is neither balancer nor frontend: backend, guest or operator")
-	cmd.Flags().BoolVar(&force, "force", false, "even if no reachable majority remains, or the node has never connected")
+	cmd.Flags().StringVar(&role, "role", "", "the node's role, if it is neither balancer nor frontend: backend, guest or operator")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no reachable majority remains, or it has never connected")
 	access.add(cmd)
 	access.addDestination(cmd, "of the backend (default: the first)")
 	return cmd
@@ -292,7 +292,7 @@ milliseconds, and the frontends follow automatically. A leader also does this on
 		Example: `  onelease cluster transfer --dir b1
   onelease cluster transfer b2 --dir b1`,
 		Args: atMostOneArg,
-	}, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}, "Balancer %s leads.")
+	}, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}, "Balancer %s is the leader.")
 }
 
 // atMostOneArg accepts an optional ID.
@@ -315,14 +315,14 @@ func removeRoleCommand(role pki.Role) *cobra.Command {
 		Example: "  onelease cluster " + name + " NAME --dir b1",
 		Args:    oneArg(string(role) + "'s name"),
 	}, request, removals[role].done)
-	cmd.Flags().BoolVar(&request.Force, "force", false, "even if the node has never connected")
+	cmd.Flags().BoolVar(&request.Force, "force", false, "remove the node even if it has never connected")
 	return cmd
 }
 
 // drainCommand returns the legacy form of "onelease drain" or, if off is set, of "onelease
 // undrain".
 func drainCommand(off bool) *cobra.Command {
-	name, done := "drain", "Frontend %s drains."
+	name, done := "drain", "Frontend %s is draining."
 	if off {
 		name, done = "undrain", "Frontend %s is in service."
 	}
@@ -409,7 +409,7 @@ leader applies the change immediately: frontends reattach, without loss of traff
 of the balancers.`,
 		Example: `  onelease cluster policy set --dir b1 --own-life 90s --own-refresh 10s
   onelease cluster policy set --dir b1 --rotation never
-  onelease cluster policy set --dir b1 --drain-limit 0s      # the default again`,
+  onelease cluster policy set --dir b1 --drain-limit 0s      # restores the default`,
 		Args: noArgs,
 	}
 	fields := wanted.flags(cmd)
@@ -516,8 +516,8 @@ func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	duration(&v.OwnRefresh, "own-refresh", "how often unchanged per-router LeaseSets are renewed")
 	f.StringVar(&v.Rotation, "rotation", "", "`when` to rotate the encryption key after losing a router: never, after-hello or at-once")
 	duration(&v.DrainLimit, "drain-limit", "how long a drained router keeps serving")
-	f.BoolVar(&v.HandOverKeys, "hand-over-keys", false, "give backends the Destination's own signing key, at their next start or renewal")
-	duration(&v.DelegationLife, "delegation-life", "longest lifetime of a backend's delegation")
+	f.BoolVar(&v.HandOverKeys, "hand-over-keys", false, "give backends the Destination's master key, at their next start or renewal")
+	duration(&v.DelegationLife, "delegation-life", "maximum lifetime of a backend's delegation")
 	return map[string]func(*policyView){
 		"tunnels":         func(p *policyView) { p.Tunnels = v.Tunnels },
 		"hops":            func(p *policyView) { p.Hops = v.Hops },

@@ -22,7 +22,7 @@ import (
 )
 
 // errDegraded makes the command fail after it has shown the problems.
-var errDegraded = errors.New("something is wrong")
+var errDegraded = errors.New("health check failed")
 
 // A clusterStatus is the command that queries the leader for its status.
 type clusterStatus struct {
@@ -240,7 +240,7 @@ func (v statusView) writeTables(w io.Writer) {
 		})
 	}
 	table(w, rows)
-	rows = [][]string{{"TUNNEL OF", "GATEWAY", "ENDS IN", "LISTED"}}
+	rows = [][]string{{"FRONTEND", "GATEWAY", "EXPIRES IN", "LISTED"}}
 	for _, f := range v.Frontends {
 		for _, t := range f.Tunnels {
 			rows = append(rows, []string{f.Name, t.Gateway, span(max(0, time.Until(t.Ends))), either(t.Listed, "yes", "no")})
@@ -303,15 +303,15 @@ func rolesText(f watch.ClusterFrontend) string {
 func stateText(f watch.ClusterFrontend) string {
 	switch {
 	case !f.Attached:
-		return "away"
+		return "disconnected"
 	case !f.RouterUp:
 		return "router down"
 	case f.OwnRouter && f.Error != "":
 		return "unusable"
 	case f.Draining && f.DrainUntil != nil:
-		return "drains for " + span(time.Until(*f.DrainUntil))
+		return "draining for " + span(time.Until(*f.DrainUntil))
 	}
-	return either(f.Draining, "drains", "up")
+	return either(f.Draining, "draining", "up")
 }
 
 func clockText(f watch.ClusterFrontend) string {

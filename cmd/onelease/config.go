@@ -65,7 +65,7 @@ and a fix. It starts nothing, and connects to nothing.
 
 The role is the beginning of the file's name, as in sam.toml or backend-2.toml, or --role.
 
-Exit codes: 0 all files are valid; 2 a file is invalid, or wrong use.`,
+Exit codes: 0 all files are valid; 2 a file is invalid, or invalid usage.`,
 		Example: `  onelease config check /etc/onelease/sam.toml /etc/onelease/backend.toml
   onelease config check --role sam bridge.toml --json`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -136,7 +136,7 @@ func (v configView) verdict() error {
 	if bad == 0 {
 		return nil
 	}
-	return usageError{fmt.Errorf("%s of %d cannot be used as it is", counted(uint32(bad), "file"), len(v))}
+	return usageError{fmt.Errorf("%s of %d failed validation", counted(uint32(bad), "file"), len(v))}
 }
 
 // checkFile validates a file. It returns an error only if the role is unknown.

@@ -32,7 +32,7 @@ configuration refers to them where they are, unless --copy-keys is given. Withou
 uses the source router, by I2CP. --router own embeds an Onelease router, and --router NAME=FILE
 takes the access file of a running one.
 
-Exit codes: 0 imported; 2 not imported, or wrong use.`,
+Exit codes: 0 imported; 2 not imported, or invalid usage.`,
 		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --copy-keys keys > up.toml
   onelease config import ~/.i2p/i2ptunnel.config.d --router own --include 'I2P webserver' > up.toml`,
 		Args: func(cmd *cobra.Command, args []string) error {

@@ -37,13 +37,13 @@ on another router counts as broken.
   --backends 2 --kill backend The busiest backend's streams fail; new ones go to the other.
   --plugin PATH --kill plugin Visitors fetch "/" from the plugin. A kill cuts the requests in
                               progress; new ones wait for the next process.
-  --policy merged             Routers hand out only the merged LeaseSet. Visitors stray to
+  --policy merged             Routers hand out only the published LeaseSet. Visitors stray to
                               routers that cannot decrypt their requests.
   --sam HOST:PORT             Runs a SAM bridge with some small sites instead, until SIGINT or
                               SIGTERM. --kill-every kills and restarts a router periodically.
   --admin HOST:PORT           Serves the status page, as "onelease up" does.
 
-Exit codes: 0 nothing was lost or broken; 1 something was, or the demo failed; 2 wrong use.`
+Exit codes: 0 nothing was lost or broken; 1 something was, or the demo failed; 2 invalid usage.`
 
 const demoExample = `  onelease demo
   onelease demo --for 30s
@@ -140,7 +140,7 @@ var nonSAMFlags = []string{"balancers", "backends", "plugin", "settings", "plugi
 func (d *demoSAM) checkUnused(cmd *cobra.Command) error {
 	for _, flag := range []string{"sam-udp", "kill-every"} {
 		if cmd.Flags().Changed(flag) {
-			return wrongUse(cmd, fmt.Errorf("--%s is for --sam: give that as well", flag))
+			return wrongUse(cmd, fmt.Errorf("--%s requires --sam", flag))
 		}
 	}
 	return nil
@@ -149,7 +149,7 @@ func (d *demoSAM) checkUnused(cmd *cobra.Command) error {
 func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, adminAddr string) error {
 	for _, flag := range nonSAMFlags {
 		if cmd.Flags().Changed(flag) {
-			return wrongUse(cmd, fmt.Errorf("--%s has no effect on a SAM bridge: leave it out, or --sam", flag))
+			return wrongUse(cmd, fmt.Errorf("--%s has no effect on a SAM bridge: omit either it or --sam", flag))
 		}
 	}
 	if d.udp == "" {

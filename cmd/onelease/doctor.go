@@ -51,7 +51,7 @@ Doctor changes nothing. It opens throwaway Destinations on the routers for up to
 --quick skips the slow checks. A check that cannot be made starts with "?" and gives the
 reason. docs/troubleshooting.md lists all faults.
 
-Exit codes: 0 no check failed, though some may warn; 1 a check failed; 2 wrong use.`
+Exit codes: 0 no check failed, though some may warn; 1 a check failed; 2 invalid usage.`
 
 func doctorCommand() *cobra.Command {
 	var f doctorFlags
@@ -401,7 +401,7 @@ func (v doctorView) text(w io.Writer) {
 			fmt.Fprintf(w, "      -> %s\n", r.Cure)
 		}
 	}
-	fmt.Fprintf(w, "%s: %d failed, %d to look at, %d not checked\n", counted(uint32(len(v.Results)), "check"), v.Failed, v.Warned, v.Unknown)
+	fmt.Fprintf(w, "%s: %d failed, %d with warnings, %d not checked\n", counted(uint32(len(v.Results)), "check"), v.Failed, v.Warned, v.Unknown)
 }
 
 // printPending prints the slow checks that are still running.

@@ -15,21 +15,21 @@ import (
 )
 
 func siteDrainCommand() *cobra.Command {
-	f := siteDrain{done: "Router %s drains."}
+	f := siteDrain{done: "Router %s is draining."}
 	cmd := &cobra.Command{
 		Use:   "drain NAME --dir DIR",
 		Short: "Take a router out of service before maintenance",
 		Long: `Drain takes a router out of service for all sites. New visitors use the other routers. On a
-stock router the present visitors are moved or served until they leave, and after ten minutes
+stock router the current visitors are moved or served until they leave, and after ten minutes
 its session is closed. On Onelease routers they move immediately. A drain survives restarts,
 until "onelease undrain". In a cluster on Onelease routers it needs state version 3, which
 rules out a downgrade of the balancers.
 
---dir is that of "onelease up" on this machine, or of a cluster's operator or balancer; in a
+--dir belongs to "onelease up" on this machine, or to a cluster's operator or balancer; in a
 cluster NAME is the router's frontend. --wait returns when the router can be stopped: it has no
 known visitors, or its session is closed. "onelease status" shows the progress too.
 
-Exit codes: 0 done; 1 failed; 2 wrong use.`,
+Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease drain a --dir /var/lib/onelease/site-1
   onelease drain a --dir /var/lib/onelease/site-1 --wait && systemctl stop i2pd
   onelease drain router-2 --dir b1`,
@@ -46,7 +46,7 @@ func siteUndrainCommand() *cobra.Command {
 		Long: `Undrain returns a router to service: the LeaseSet lists its tunnels again. --dir is as for
 "onelease drain".
 
-Exit codes: 0 done; 1 failed; 2 wrong use.`,
+Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease undrain a --dir /var/lib/onelease/site-1`,
 	})
 }
@@ -103,7 +103,7 @@ func (f *siteDrain) check(cmd *cobra.Command) error {
 		return atMostOne(cmd, "dir", "control")
 	}
 	return cmp.Or(
-		need(cmd, "dir", "name the one that onelease up runs with, or that of a cluster's operator or balancer"),
+		need(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
 		f.access.check(cmd), needExistingDir(cmd, f.access.dir),
 	)
 }
@@ -121,7 +121,7 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 	defer cancel()
 	_, err := upd.Drain(ctx, f.socket(), name, f.off)
 	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
-		return fmt.Errorf("no onelease up runs with --dir %s: start it, or give the --dir that it has: %w", f.access.dir, err)
+		return fmt.Errorf("onelease up is not running with --dir %s: start it, or give the --dir that it uses: %w", f.access.dir, err)
 	}
 	return err
 }
@@ -143,7 +143,7 @@ func (d drainProgress) done() (ok bool, reason string) {
 	case d.unlisted:
 		return true, "the published LeaseSet no longer lists it"
 	case d.visitors == 0:
-		return true, "nobody is on it"
+		return true, "it has no visitors"
 	}
 	return false, ""
 }
@@ -154,12 +154,12 @@ func (d drainProgress) String() string {
 		text = counted(uint32(d.visitors), "visitor") + " left"
 	}
 	if d.until != nil {
-		text += ", it is closed in " + span(max(0, time.Until(*d.until)))
+		text += ", closing in " + span(max(0, time.Until(*d.until)))
 	}
 	return text
 }
 
-var errUndrained = errors.New("the drain was undone meanwhile")
+var errUndrained = errors.New("the drain was canceled while waiting")
 
 const (
 	// drainPollInterval is the time between progress requests, and drainReportInterval the time
@@ -188,7 +188,7 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 			return err
 		case time.Since(reported) >= drainReportInterval:
 			reported = time.Now()
-			fmt.Fprintf(cmd.ErrOrStderr(), "%s drains: %v\n", name, d)
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s is draining: %v\n", name, d)
 		}
 		select {
 		case <-time.After(drainPollInterval):

@@ -39,7 +39,7 @@ func need(cmd *cobra.Command, flag, hint string) error {
 }
 
 // noDirHint is the suggested fix for a missing --dir.
-const noDirHint = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has made`
+const noDirHint = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has created`
 
 // errNoDir is the equivalent of needDir's error for the dir key of a configuration file.
 var errNoDir = errors.New("--dir is not set: " + noDirHint)
@@ -51,7 +51,7 @@ func needDir(cmd *cobra.Command) error { return need(cmd, "dir", noDirHint) }
 // process running in that directory.
 func needExistingDir(cmd *cobra.Command, dir string) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return wrongUse(cmd, fmt.Errorf("there is no directory %s: is the path right? Give the --dir that the running process has", dir))
+		return wrongUse(cmd, fmt.Errorf("directory %s does not exist: give the --dir that the running process uses", dir))
 	}
 	return nil
 }
@@ -281,13 +281,13 @@ func askNewPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 		return nil, err
 	}
 	defer clear(text)
-	repeated, err := prompt(cmd, "The same again: ")
+	repeated, err := prompt(cmd, "Repeat the passphrase: ")
 	if err != nil {
 		return nil, err
 	}
 	defer clear(repeated)
 	if string(text) != string(repeated) {
-		return nil, errors.New("the two passphrases differ: nothing was made, try again")
+		return nil, errors.New("the two passphrases differ: nothing was created, try again")
 	}
 	return keystore.Passphrase(text)
 }
@@ -300,7 +300,7 @@ func prompt(cmd *cobra.Command, question string) ([]byte, error) {
 	fd := int(os.Stdin.Fd())
 	before, err := term.GetState(fd)
 	if err != nil {
-		return nil, fmt.Errorf("ask at the terminal: %w", err)
+		return nil, fmt.Errorf("prompt at the terminal: %w", err)
 	}
 	fmt.Fprint(cmd.ErrOrStderr(), question)
 	defer fmt.Fprintln(cmd.ErrOrStderr())
