@@ -279,12 +279,12 @@ func (f *frontendFile) checked() doctor.Router {
 	return doctor.Router{
 		Name: filepath.Base(f.Dir), Addr: f.Router, Publisher: f.Publisher, Refuge: f.Refuge,
 		Member: f.Member || !f.Publisher && !f.Refuge, DontPublish: frontend.Quirk(f.DontPublish),
-		User: f.RouterUser, Password: passwordIn(f.RouterPasswordFile),
+		User: f.RouterUser, Password: passwordFromFile(f.RouterPasswordFile),
 	}
 }
 
 // readPassword returns the password in a file, or "" on error. The file checks report that error.
-func passwordIn(path string) string {
+func passwordFromFile(path string) string {
 	text, _ := userfile.ReadSecret(path, "password")
 	return text
 }
@@ -298,7 +298,7 @@ func appendNonEmpty(to []string, paths ...string) []string {
 func checkedRouter(r routers.Router) doctor.Router {
 	return doctor.Router{
 		Name: r.Name, Addr: r.Address, Member: r.Has(routers.Member), Publisher: r.Has(routers.Publisher), Refuge: r.Has(routers.Refuge),
-		DontPublish: frontend.Quirk(r.DontPublish), User: r.User, Password: passwordIn(r.PasswordFile),
+		DontPublish: frontend.Quirk(r.DontPublish), User: r.User, Password: passwordFromFile(r.PasswordFile),
 	}
 }
 
