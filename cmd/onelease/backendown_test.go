@@ -53,10 +53,10 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	s.join("backend", "one")
 	s.join("backend", "two")
 	one := worker("one")
-	says("one", "backend one, which owns the Destination")
+	says("one", "backend one, owner of the Destination")
 	ready("one")
 	two := worker("two")
-	says("two", "backend two, which stands by: one owns the Destination")
+	says("two", "backend two, standing by: one owns the Destination")
 	ready("two")
 	testkit.Until(t, "the leader reports no problem", func() bool { // it learns of health with the next heartbeat
 		text := s.cluster("status")
@@ -94,7 +94,7 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	says("two", "sessions copied: 1")
 	one.kill()
 	wantPage("two")
-	says("two", "backend two, which owns the Destination")
+	says("two", "backend two, owner of the Destination")
 
 	one = worker("one")
 	says("one", "two owns the Destination; sessions copied: 1")

@@ -29,18 +29,18 @@ func TestSession(t *testing.T) {
 	s.add("b2")
 	s.add("b3")
 	text := s.cluster("members")
-	if strings.Count(text, " yes ") != 3 || !strings.Contains(text, "follows") {
+	if strings.Count(text, " yes ") != 3 || !strings.Contains(text, "follower") {
 		t.Errorf("wants three with a vote, got\n%s", text)
 	}
 
-	if got := s.cluster("transfer", "b2"); !strings.Contains(got, "b2 leads") {
+	if got := s.cluster("transfer", "b2"); !strings.Contains(got, "b2 is the leader") {
 		t.Errorf("transfer: %s", got)
 	}
 	s.kill("b2")
 	s.await("another leads", func(m membersView) bool { return m.Leader == "b1" || m.Leader == "b3" })
 	s.await("the lost one is missed", func(m membersView) bool {
 		state := m.member("b2").State // whether the new leader has led before
-		return strings.HasPrefix(state, "silent for ") || strings.HasPrefix(state, "not heard since ")
+		return strings.HasPrefix(state, "silent for ") || strings.HasPrefix(state, "no contact since ")
 	})
 	s.cluster("transfer", "b1")
 
@@ -82,7 +82,7 @@ func TestFollowerIsMissed(t *testing.T) {
 		t.Fatal(r.said)
 	}
 	s.start("b2")
-	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follows" })
+	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follower" })
 	if s.members().member("b2").Voter {
 		t.Error("it has a vote")
 	}
@@ -129,7 +129,7 @@ func TestOperator(t *testing.T) {
 	if after := s.members().Generation; after <= before {
 		t.Errorf("generation %d, and %d before", after, before)
 	}
-	fails(t, exitFailed, []string{"is there already"}, "", "cluster", "backup", file, "--dir", s.of("alice"))
+	fails(t, exitFailed, []string{"already exists"}, "", "cluster", "backup", file, "--dir", s.of("alice"))
 	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "cluster", "restore", s.keys, "--dir", s.of("alice"))
 	s.cluster("remove-operator", "alice")
 	fails(t, exitFailed, []string{"removed"}, "", "cluster", "status", "--dir", s.of("alice"))
@@ -143,7 +143,7 @@ func TestUnlock(t *testing.T) {
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keys, "--no-stored-keys")
 	b := start(t, "balancer", "--dir", dir)
 	b.says("onelease cluster unlock")
-	b.says("balancer runs")
+	b.says("balancer started")
 	fails(t, exitFailed, []string{"b1 is locked", "onelease cluster unlock"}, "", "cluster", "invite", "--dir", dir, "--role", "operator", "--name", "op")
 	testkit.Until(t, "it is locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
 	fails(t, exitFailed, []string{"another Destination"}, "", "cluster", "unlock", "--dir", dir, "--keys", keyFile(t))
@@ -290,7 +290,7 @@ func TestClusterStatusText(t *testing.T) {
 	for _, want := range []string{
 		"Leader       balancer-1 10.0.0.1:7660\n", "LeaseSet     9 leases of 3 routers, 5 s old, seq 123456 of term 12\n",
 		"Published    5s ago, given to the routers of router-falkenstein-4\n", "netDB        found by router-falkenstein-2, 20s ago\n",
-		"drains for 9m", "router-falkenstein-3: the last LeaseSet was refused\n", "+0.0 s", "  no\n",
+		"draining, 9m", "router-falkenstein-3: the last LeaseSet was refused\n", "+0.0 s", "  no\n",
 		"\n[!] frontends: 3 of 4 are attached and have their router; router-falkenstein-3 is away\n",
 	} {
 		if !strings.Contains(text.String(), want) {

@@ -309,7 +309,7 @@ func stateText(f watch.ClusterFrontend) string {
 	case f.OwnRouter && f.Error != "":
 		return "unusable"
 	case f.Draining && f.DrainUntil != nil:
-		return "draining for " + span(time.Until(*f.DrainUntil))
+		return "draining, " + span(time.Until(*f.DrainUntil)) + " left"
 	}
 	return either(f.Draining, "draining", "up")
 }

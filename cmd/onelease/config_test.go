@@ -90,7 +90,7 @@ var broken = []struct {
 	{"balancer", "dir = \"d\"\nadmin-token = \"hunter2\"\n", 2, "admin-token", `"admin-token-file"`},
 	{"balancer", "dir = \"d\"\npreset = \"man\"\n", 2, "preset", "want lan or wan"},
 	{"balancer", "dir = \"d\"\nmax-format = -1\n", 2, "max-format", "0 or more"},
-	{"balancer", "dir = \"d\"\nmax-format = 99\n", 2, "max-format", "knows formats up to"},
+	{"balancer", "dir = \"d\"\nmax-format = 99\n", 2, "max-format", "supports formats up to"},
 	{"balancer", "dir = \"d\"\nlisten = \"7660\"\n", 2, "listen", "want host:port"},
 	{"balancer", "dir = \"d\"\nidentity-file = \"i\"\npassphrase-file = \"p\"\n", 2, "identity-file", "give one of them"},
 	{"up", goodRouter + goodService, 0, "dir", "which is made"},

@@ -283,7 +283,7 @@ func (f *frontendFile) checked() doctor.Router {
 	}
 }
 
-// readPassword returns the password in a file, or "" on error. The file checks report that error.
+// passwordFromFile returns the password in a file, or "" on error. The file checks report that error.
 func passwordFromFile(path string) string {
 	text, _ := userfile.ReadSecret(path, "password")
 	return text

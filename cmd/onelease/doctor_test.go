@@ -213,7 +213,7 @@ func TestDoctorMissesBalancer(t *testing.T) {
 		t.Fatal(r.said)
 	}
 	s.start("b2")
-	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follows" })
+	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follower" })
 	s.kill("b2")
 	s.await("it is missed", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
 	if r := try(t, "", "doctor", "--quick", "--running", "--dir", s.of("b1")); !strings.Contains(r.out, "no response from b2") {

@@ -22,9 +22,9 @@ func TestDrainedOver(t *testing.T) {
 		drainProgress
 		why, says string
 	}{
-		{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, it is closed in 90 s"},
-		{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, it is closed in 90 s"},
-		{drainProgress{draining: true}, "nobody is on it", ""},
+		{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, closing in 90 s"},
+		{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, closing in 90 s"},
+		{drainProgress{draining: true}, "it has no visitors", ""},
 		{drainProgress{draining: true, closed: true, visitors: 2}, "its session is closed", ""},
 	} {
 		over, why := c.done()
@@ -68,7 +68,7 @@ func TestDrainWaitsForNoHungProcess(t *testing.T) {
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
 	r := try(t, "", "drain", "a", "--control", socket, "--wait", "--timeout", "3s")
-	if r.code != exitFailed || r.out != "Router a drains.\n" || !strings.Contains(r.said, "deadline exceeded") {
+	if r.code != exitFailed || r.out != "Router a is draining.\n" || !strings.Contains(r.said, "deadline exceeded") {
 		t.Errorf("exit code %d, it printed %q and said %q", r.code, r.out, r.said)
 	}
 }
@@ -98,7 +98,7 @@ func TestDrainCluster(t *testing.T) {
 		})
 	})
 	p := start(t, "drain", "member-1", "--dir", d.of("b1"), "--wait")
-	p.says("member-1 drains: its session is still open, it is closed in ")
+	p.says("member-1 is draining: its session is still open, closing in ")
 	if got := do(t, "undrain", "member-1", "--dir", d.of("b1")); got != "Router member-1 is in service.\n" {
 		t.Errorf("undrain: %s", got)
 	}

@@ -368,7 +368,7 @@ func (s *site) admin(name string) string { return "unix:" + filepath.Join(s.of(n
 func (s *site) start(name string) {
 	s.t.Helper()
 	s.running[name] = start(s.t, "balancer", "--dir", s.of(name), "--identity-file", s.identity, "--admin", s.admin(name))
-	s.running[name].says("balancer runs")
+	s.running[name].says("balancer started")
 }
 
 func (s *site) kill(name string) {

@@ -17,14 +17,14 @@ func TestMistakes(t *testing.T) {
 	}{
 		{exitFailed, []string{"PEM files hold TLS or SSH keys", "of i2pd or Java I2P"}, []string{"key", "show", pem}},
 		{exitUsage, []string{"PEM files hold TLS or SSH keys"}, []string{"up", "--dir", nowhere, "--router", "a=127.0.0.1:1", "--echo", "--keys", pem}},
-		{exitUsage, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"status", "--dir", nowhere}},
-		{exitUsage, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"drain", "a", "--dir", nowhere}},
-		{exitUsage, []string{"there is no directory " + nowhere}, []string{"doctor", "--dir", nowhere}},
+		{exitUsage, []string{"directory " + nowhere + " does not exist", "give the --dir"}, []string{"status", "--dir", nowhere}},
+		{exitUsage, []string{"directory " + nowhere + " does not exist", "give the --dir"}, []string{"drain", "a", "--dir", nowhere}},
+		{exitUsage, []string{"directory " + nowhere + " does not exist"}, []string{"doctor", "--dir", nowhere}},
 		{exitUsage, []string{`did you mean --dir site-1?`}, []string{"status", "site-1"}},
 		{exitUsage, []string{`did you mean status?`}, []string{"statsu"}},
 		{exitFailed, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"plugin", "reload", "site", "--dir", nowhere}},
 		{exitFailed, []string{"no node answers in " + empty, "start it"}, []string{"status", "--dir", empty}},
-		{exitFailed, []string{"no onelease up runs with --dir " + empty, "start it"}, []string{"drain", "a", "--dir", empty}},
+		{exitFailed, []string{"onelease up is not running with --dir " + empty, "start it"}, []string{"drain", "a", "--dir", empty}},
 		{exitUsage, []string{"give its --i2cp"}, []string{"simnet", "kill", "a"}},
 		{exitFailed, []string{"no onelease simnet runs"}, []string{"simnet", "kill", freeAddr(t)}},
 	} {

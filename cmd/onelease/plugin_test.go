@@ -109,7 +109,7 @@ func TestPluginBadInput(t *testing.T) {
 		{"add GOOD --settings BROKEN", exitFailed, []string{"line 1"}},
 		{"list", exitFailed, []string{"no such file", "onelease plugin add"}},
 		{"info site", exitFailed, []string{"no such file"}},
-		{"reload site", exitUsage, []string{"which backend", "--dir"}},
+		{"reload site", exitUsage, []string{"no backend specified", "--dir"}},
 		{"reload site --dir NOWHERE", exitFailed, []string{"no backend runs there"}},
 	} {
 		args := strings.Fields(strings.NewReplacer(

@@ -67,9 +67,9 @@ func TestPrompt(t *testing.T) {
 	d := atPrompt(t, terminal, initArgs...)
 	d.says("New passphrase for the Destination's keys: ")
 	enter(t, person, terminal, "correct horse")
-	d.says("The same again: ")
+	d.says("Repeat the passphrase: ")
 	enter(t, person, terminal, "battery staple")
-	d.failed("differ: nothing was made")
+	d.failed("differ: nothing was created")
 
 	d = atPrompt(t, terminal, initArgs...)
 	d.says("New passphrase")

@@ -136,10 +136,10 @@ func TestUp(t *testing.T) {
 	fails(t, exitFailed, []string{"stop the program that has it open"}, "", append(second, "--control", filepath.Join(t.TempDir(), "c"))...)
 
 	// A drain, and back.
-	if got := do(t, "drain", "a", "--dir", w.dir); got != "Router a drains.\n" {
+	if got := do(t, "drain", "a", "--dir", w.dir); got != "Router a is draining.\n" {
 		t.Errorf("drain: %s", got)
 	}
-	if text := try(t, "", "status", "--dir", w.dir).out; !strings.Contains(text, "[!] drain a: taken out of service") || !strings.Contains(text, "drains for") {
+	if text := try(t, "", "status", "--dir", w.dir).out; !strings.Contains(text, "[!] drain a: taken out of service") || !strings.Contains(text, "draining, ") {
 		t.Errorf("while a drains:\n%s", text)
 	}
 	fails(t, exitFailed, []string{"no other member"}, "", "drain", "b", "--dir", w.dir)
@@ -201,13 +201,13 @@ func (w *upWorld) wantDrained(names ...string) {
 			}
 		}
 		if served[name] == 0 {
-			if got := do(w.t, "drain", name, "--dir", w.dir, "--wait"); !strings.Contains(got, "can be stopped: nobody is on it.") {
+			if got := do(w.t, "drain", name, "--dir", w.dir, "--wait"); !strings.Contains(got, "can be stopped: it has no visitors.") {
 				w.t.Errorf("it waits for nobody: %s", got)
 			}
 			continue
 		}
 		p := start(w.t, "drain", name, "--dir", w.dir, "--wait")
-		p.says(name + " drains: 1 visitor left, it is closed in ")
+		p.says(name + " is draining: 1 visitor left, closing in ")
 		do(w.t, "undrain", name, "--dir", w.dir)
 		if got := code(w.t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
 			w.t.Errorf("exit code %d when it was undone: %s", got, p.log())
@@ -380,7 +380,7 @@ func TestUpRefused(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "d")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a directory was left behind: %v", err)
 	}
-	fails(t, exitFailed, []string{"no onelease up runs with --dir"}, "", "drain", "a", "--dir", dir)
+	fails(t, exitFailed, []string{"onelease up is not running with --dir"}, "", "drain", "a", "--dir", dir)
 	fails(t, exitFailed, []string{"no such file"}, "", "drain", "a", "--control", filepath.Join(dir, "c"))
 	fails(t, exitUsage, []string{"--dir and --control"}, "", "drain", "a", "--control", "c", "--dir", "d")
 	fails(t, exitUsage, []string{"--dir is not set"}, "", "drain", "a")
