@@ -34,7 +34,7 @@ func TestConfigSaysWhatIsWrong(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change func(*Config)
-		want   string // in the message; empty: no error
+		want   string // substring of the error; empty for none
 	}{
 		{"zero values", func(*Config) {}, ""},
 		{"no name", func(c *Config) { c.Name = "" }, "Name"},
@@ -43,16 +43,16 @@ func TestConfigSaysWhatIsWrong(t *testing.T) {
 		{"refuge", func(c *Config) { c.Refuge = true }, ""},
 		{"refuge that publishes", func(c *Config) { c.Refuge, c.Publisher = true, true }, "two routers"},
 		{"no balancer", func(c *Config) { c.Control.Balancers = nil }, "at least one balancer"},
-		{"balancer in the clear", func(c *Config) { c.Control.Balancers = []string{"192.0.2.1:1"} }, "Control.TLS"},
-		{"balancer by name in the clear", func(c *Config) { c.Control.Balancers = []string{"balancer:1"} }, "Control.TLS"},
+		{"balancer without TLS", func(c *Config) { c.Control.Balancers = []string{"192.0.2.1:1"} }, "Control.TLS"},
+		{"balancer by name without TLS", func(c *Config) { c.Control.Balancers = []string{"balancer:1"} }, "Control.TLS"},
 		{"no client certificate", func(c *Config) { c.Control.TLS = &tls.Config{} }, "client certificate"},
 		{"public SAM", func(c *Config) { c.SAM = []net.Listener{public} }, "bind 127.0.0.1, or set SAMTLS"},
 		{"SAM on all addresses", func(c *Config) { c.SAM = []net.Listener{anywhere} }, "loopback"},
 		{"public SAM with TLS", func(c *Config) { c.SAM, c.SAMTLS = []net.Listener{public}, mutual }, ""},
-		{"SAM for everybody", func(c *Config) { c.SAM, c.SAMTLS = []net.Listener{public}, &tls.Config{} }, "RequireAndVerifyClientCert"},
+		{"SAM without client authentication", func(c *Config) { c.SAM, c.SAMTLS = []net.Listener{public}, &tls.Config{} }, "RequireAndVerifyClientCert"},
 		{"SAM in memory", func(c *Config) { c.SAM = []net.Listener{memconn.Listen("x")} }, ""},
 		{"upstream", upstream(UpstreamConfig{Addr: "127.0.0.1:7656", Keys: keys}), ""},
-		{"upstream elsewhere", upstream(UpstreamConfig{Addr: "192.0.2.1:7656", Keys: keys}), "loopback"},
+		{"remote upstream", upstream(UpstreamConfig{Addr: "192.0.2.1:7656", Keys: keys}), "loopback"},
 		{"upstream without keys", upstream(UpstreamConfig{Addr: "127.0.0.1:7656"}), "Keys"},
 		{"upstream and balancers", func(c *Config) {
 			c.Router.SAM = &UpstreamConfig{Addr: "127.0.0.1:7656", Keys: keys}
@@ -76,7 +76,7 @@ func checkConfig(t *testing.T, change func(*Config), want string) {
 	case want == "" && err != nil:
 		t.Error(err)
 	case want != "" && (!errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want)):
-		t.Errorf("error %v, want one that says %q", err, want)
+		t.Errorf("New = %v, want ErrConfig containing %q", err, want)
 	}
 }
 
@@ -87,20 +87,20 @@ func TestWarningsAreNotRepeated(t *testing.T) {
 		log.Warn("failed", "err", &net.OpError{Op: "dial", Err: errors.New("refused"), Addr: &net.TCPAddr{Port: port}})
 	}
 	if n := out.count("failed"); n != 1 {
-		t.Errorf("the same warning %d times", n)
+		t.Errorf("the same warning was logged %d times, want 1", n)
 	}
 	log.Warn("failed", "err", errors.New("another reason"))
 	if n := out.count("failed"); n != 2 {
-		t.Error("a warning with another reason is missing")
+		t.Error("warning with a different error was suppressed")
 	}
 	log.Info("works")
 	log.Warn("failed", "err", errors.New("another reason"))
 	if n := out.count("failed"); n != 3 {
-		t.Error("the first warning after news is missing")
+		t.Error("first warning after an info message was suppressed")
 	}
 	log.Error("broken")
 	log.Error("broken")
 	if n := out.count("broken"); n != 2 {
-		t.Errorf("%d errors, want both", n)
+		t.Errorf("%d errors logged, want 2", n)
 	}
 }

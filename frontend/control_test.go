@@ -23,8 +23,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// The leader crashes. Another balancer redirects the frontend to the new leader, which is
-// not in the frontend's list.
+// TestBalancerGoneAndBackWithRedirect checks that after the leader crashes, the frontend follows
+// another balancer's redirect to a new leader that is not in its list.
 func TestBalancerGoneAndBackWithRedirect(t *testing.T) {
 	two := func(cfg *Config) { cfg.Control.Balancers = []string{"b1", "b2"} }
 	inWorld(t, simnet.I2PD258, two, func(w *world) {
@@ -38,20 +38,21 @@ func TestBalancerGoneAndBackWithRedirect(t *testing.T) {
 		w.control.add("b2", follower)
 		w.control.add("b3", leader)
 		w.leader.stop()
-		w.until("nobody leads", func() bool { return w.log.count("no balancer leads now") > 0 })
-		w.outlives(10 * time.Second)
+		w.until("nobody leads", func() bool { return w.log.count("there is no leader") > 0 })
+		w.checkSessionSurvives(10 * time.Second)
 		follower.set(func() { follower.redirect = "b3" })
-		w.until("it is attached to the new leader", func() bool { return w.frontend.Status().Balancer == "b3" })
-		w.until("its LeaseSet is installed", func() bool { return w.frontend.Status().Term == 2 })
+		w.until("the frontend is attached to the new leader", func() bool { return w.frontend.Status().Balancer == "b3" })
+		w.until("the new leader's LeaseSet is installed", func() bool { return w.frontend.Status().Term == 2 })
 		var p *controlpb.Pool
 		leader.set(func() { p = leader.pools[0] })
 		if !p.GetUp() || len(p.GetLeases()) != 3 {
-			t.Errorf("the first pool reported to the new leader is %v", p)
+			t.Errorf("first pool reported to the new leader = %v, want up with 3 leases", p)
 		}
 	})
 }
 
-// Two balancers that redirect to each other must not cause endless attempts.
+// TestRedirectsInACircle checks that the frontend backs off if two balancers redirect to each
+// other.
 func TestRedirectsInACircle(t *testing.T) {
 	two := func(cfg *Config) { cfg.Control.Balancers = []string{"b1", "b2"} }
 	inWorld(t, simnet.I2PD258, two, func(w *world) {
@@ -62,16 +63,17 @@ func TestRedirectsInACircle(t *testing.T) {
 		other.set(func() { other.leads, other.redirect = false, "b1" })
 		time.Sleep(time.Minute)
 		n := w.leader.count(func() int { return w.leader.attaches }) + other.count(func() int { return other.attaches })
-		if n < 10 || n > 200 { // four, and then a pause of 1 to 2 s
-			t.Errorf("%d attempts in a minute", n)
+		if n < 10 || n > 200 { // four attempts, and then a pause of 1 to 2 s
+			t.Errorf("%d attempts in a minute, want 10 to 200", n)
 		}
 		w.leader.set(func() { w.leader.leads = true })
 		w.untilServing()
 	})
 }
 
-// A leader that hangs keeps its connections, and a deposed one keeps the stream. Only the
-// missing heartbeats show it.
+// TestLeavesALeaderThatHangsOrWasDeposed checks that the frontend detects missing heartbeats. They
+// are the only sign of a hung leader, which keeps its connections, or of a deposed one, which keeps
+// the stream.
 func TestLeavesALeaderThatHangsOrWasDeposed(t *testing.T) {
 	change := map[string]func(*fakeBalancer){
 		"hangs":   func(b *fakeBalancer) { b.mute = true },
@@ -81,19 +83,18 @@ func TestLeavesALeaderThatHangsOrWasDeposed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			two := func(cfg *Config) { cfg.Control.Balancers = []string{"b1", "b2"} }
 			inWorld(t, simnet.I2PD258, two, func(w *world) {
-				w.until("it is attached", func() bool { return w.frontend.Status().Balancer == "b1" })
+				w.until("the frontend is attached", func() bool { return w.frontend.Status().Balancer == "b1" })
 				next := startBalancer(t, w.keys)
 				defer next.stop()
 				w.control.add("b2", next)
 				w.leader.set(func() { change(w.leader) })
-				w.within(10*time.Second, "it is attached to the other", func() bool { return w.frontend.Status().Balancer == "b2" })
+				w.within(10*time.Second, "the frontend is attached to the other balancer", func() bool { return w.frontend.Status().Balancer == "b2" })
 			})
 		})
 	}
 }
 
-// mutualTLS is a configuration for both sides, which share a certificate for
-// the host "node".
+// mutualTLS returns a configuration for both sides, which share a certificate for the host "node".
 func mutualTLS(t *testing.T) *tls.Config {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -137,7 +138,7 @@ func TestControlOverMutualTLS(t *testing.T) {
 		defer w.stop()
 		w.untilServing()
 		if got := w.frontend.Status().Balancer; got != "node:1" {
-			t.Errorf("attached to %s, whose certificate is for node", got)
+			t.Errorf("attached to %s, want node:1, which matches the certificate", got)
 		}
 	})
 }
@@ -165,7 +166,7 @@ func TestSAMOverMutualTLS(t *testing.T) {
 			}})
 			if err == nil && name != "" {
 				if s := w.frontend.Status(); len(s.Named) != 1 || s.Named[0].Name != name || s.Named[0].Weight != 3 {
-					t.Errorf("status %+v", s)
+					t.Errorf("status = %+v, want one named backend with weight 3", s)
 				}
 			}
 			if err == nil {
@@ -176,17 +177,17 @@ func TestSAMOverMutualTLS(t *testing.T) {
 		known := &tls.Config{RootCAs: mutual.RootCAs, Certificates: mutual.Certificates, ServerName: "node"}
 		for _, name := range []string{"", "of-node"} {
 			if err := dial(known, name); err != nil {
-				t.Errorf("with a certificate, as %q: %v", name, err)
+				t.Errorf("Dial with a certificate as %q = %v, want nil", name, err)
 			}
 		}
 		if err := dial(known, "other"); err == nil || !strings.Contains(err.Error(), "of backend of-node") {
-			t.Errorf("as another backend: %v", err)
+			t.Errorf("Dial under another backend's name = %v, want an error naming the certificate's backend", err)
 		}
 		if dial(&tls.Config{RootCAs: mutual.RootCAs, ServerName: "node"}, "") == nil {
-			t.Error("attached without a certificate")
+			t.Error("Dial without a certificate succeeded, want an error")
 		}
 		if dial(nil, "") == nil {
-			t.Error("attached in the clear")
+			t.Error("Dial without TLS succeeded, want an error")
 		}
 	})
 }

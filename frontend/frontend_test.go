@@ -22,41 +22,41 @@ func TestReportsPoolAndInstallsLeaseSet(t *testing.T) {
 		})
 		s := w.frontend.Status()
 		if !s.RouterUp || !s.Serving || s.Balancer != "b1" || s.Destination != w.keys.Destination.Base32() || len(s.Pool) != 3 {
-			t.Errorf("status %+v", s)
+			t.Errorf("status = %+v, want serving through b1 with 3 tunnels", s)
 		}
 		if e := w.leader.lastInstalled().GetError(); e != "" {
-			t.Errorf("Installed says %q", e)
+			t.Errorf("Installed.Error = %q, want none", e)
 		}
 		var h *controlpb.Hello
 		w.leader.set(func() { h = w.leader.hellos[0] })
 		if h.GetName() != "f1" || h.GetVersion() != 1 || !h.GetMember() || h.GetPublisher() {
-			t.Errorf("hello %v", h)
+			t.Errorf("Hello = %v, want version 1 from serving frontend f1", h)
 		}
 		count := func() int { return w.leader.count(func() int { return w.leader.beats }) }
 		beats := count()
 		time.Sleep(10 * time.Second)
 		if got := count() - beats; got < 19 || got > 21 {
-			t.Errorf("%d heartbeats in 10 s", got)
+			t.Errorf("%d heartbeats in 10 s, want 19 to 21", got)
 		}
 	})
 }
 
-// No balancer answers, and the router asks for a LeaseSet because it has new tunnels. It gets
-// the last one at once.
+// TestAnswersAtOnceWhileTheLastLeaseSetIsValid checks that if no balancer responds, a router that
+// requests a LeaseSet for new tunnels immediately gets the last one.
 func TestAnswersAtOnceWhileTheLastLeaseSetIsValid(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.untilServing()
 		w.leader.stop()
 		w.until("all tunnels are known", func() bool { return len(w.frontend.Status().Pool) == 3 })
-		if w.frontend.leases.waits() {
-			t.Error("the router still waits for its answer")
+		if w.frontend.leases.requestPending() {
+			t.Error("router's LeaseSet request is still pending")
 		}
-		w.outlives(20 * time.Second)
+		w.checkSessionSurvives(20 * time.Second)
 	})
 }
 
-// A tunnel has ended and no balancer signs a LeaseSet without it. The router gets the old one
-// again just before it would close the session.
+// TestAnswersBeforeTheLimitWithoutBalancer checks that if a tunnel has failed and no balancer signs
+// a LeaseSet without it, the router gets the old one again just before it would close the session.
 func TestAnswersBeforeTheLimitWithoutBalancer(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.until("all tunnels are listed", func() bool { return w.frontend.Status().Seq >= 1 && len(w.leader.lastPool().GetLeases()) == 3 })
@@ -65,19 +65,21 @@ func TestAnswersBeforeTheLimitWithoutBalancer(t *testing.T) {
 		if !w.router.FailTunnel(w.keys.Destination.Hash(), 0) {
 			w.t.Fatal("no tunnel to fail")
 		}
-		w.until("the router asks", func() bool { return w.frontend.leases.waits() })
-		w.outlives(20 * time.Second)
+		w.until("the router requests a LeaseSet", func() bool { return w.frontend.leases.requestPending() })
+		w.checkSessionSurvives(20 * time.Second)
 		if w.log.count("reinstalling the last LeaseSet") == 0 {
 			t.Error("the router was not given its last LeaseSet")
 		}
 	})
 }
 
-// asked counts the requests to sign a session.
-func (w *world) asked() int { return w.leader.count(func() int { return len(w.leader.asked) }) }
+// sessionRequests returns the number of requests to sign a session.
+func (w *world) sessionRequests() int {
+	return w.leader.count(func() int { return len(w.leader.asked) })
+}
 
-// outlives checks that the session is still there after d.
-func (w *world) outlives(d time.Duration) {
+// checkSessionSurvives checks that the session still exists after d.
+func (w *world) checkSessionSurvives(d time.Duration) {
 	w.t.Helper()
 	time.Sleep(d)
 	if w.log.count("no session with the router") > 0 || !w.frontend.Status().Serving {
@@ -85,8 +87,8 @@ func (w *world) outlives(d time.Duration) {
 	}
 }
 
-// waits reports whether the router waits for an answer.
-func (k *leaseSets) waits() bool {
+// requestPending reports whether the router is waiting for a LeaseSet.
+func (k *leaseSets) requestPending() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.requested
@@ -109,10 +111,10 @@ func TestRefusesOlderTerm(t *testing.T) {
 		w.leader.send(old)
 		w.until("the older term is refused", func() bool { return w.leader.lastInstalled().GetError() != "" })
 		if got := w.leader.lastInstalled(); got.GetTerm() != 6 || got.GetSeq() != 1000 {
-			t.Errorf("refused %v", got)
+			t.Errorf("refused %v, want term 6, seq 1000", got)
 		}
 		if after := w.frontend.Status(); after.Term != 7 || after.Seq != before.Seq {
-			t.Errorf("now term %d, seq %d is held", after.Term, after.Seq)
+			t.Errorf("frontend holds term %d, seq %d; want term 7 unchanged", after.Term, after.Seq)
 		}
 	})
 }
@@ -122,15 +124,15 @@ func TestBadLeaseSetsChangeNothing(t *testing.T) {
 		w.until("all tunnels are listed", func() bool { return len(w.frontend.Status().Pool) == 3 })
 		w.leader.set(func() { w.leader.noInstall = true })
 		before := w.frontend.Status()
-		spoil := map[string]func(*controlpb.Install){
-			"signature": func(m *controlpb.Install) { m.LeaseSet[len(m.LeaseSet)-1] ^= 1 },
-			"length":    func(m *controlpb.Install) { m.LeaseSet = m.LeaseSet[:100] },
-			"rest":      func(m *controlpb.Install) { m.LeaseSet = append(m.LeaseSet, 0) },
-			"empty":     func(m *controlpb.Install) { m.LeaseSet = nil },
-			"key":       func(m *controlpb.Install) { m.Keys[0].Key[3] ^= 1 },
-			"no key":    func(m *controlpb.Install) { m.Keys = nil },
+		corruptions := map[string]func(*controlpb.Install){
+			"signature":     func(m *controlpb.Install) { m.LeaseSet[len(m.LeaseSet)-1] ^= 1 },
+			"length":        func(m *controlpb.Install) { m.LeaseSet = m.LeaseSet[:100] },
+			"trailing data": func(m *controlpb.Install) { m.LeaseSet = append(m.LeaseSet, 0) },
+			"empty":         func(m *controlpb.Install) { m.LeaseSet = nil },
+			"key":           func(m *controlpb.Install) { m.Keys[0].Key[3] ^= 1 },
+			"no key":        func(m *controlpb.Install) { m.Keys = nil },
 		}
-		for name, change := range spoil {
+		for name, change := range corruptions {
 			var bad *controlpb.BalancerMessage
 			w.leader.set(func() { bad = w.leader.signLocked(w.leader.pools[len(w.leader.pools)-1].GetLeases(), time.Minute) })
 			change(bad.GetInstall())
@@ -141,13 +143,13 @@ func TestBadLeaseSetsChangeNothing(t *testing.T) {
 			})
 		}
 		if after := w.frontend.Status(); after.Seq != before.Seq || !after.Serving {
-			t.Errorf("status %+v, before %+v", after, before)
+			t.Errorf("status = %+v, want it serving and unchanged from %+v", after, before)
 		}
 	})
 }
 
-// A backend that attaches before the router has tunnels is served as soon as the router has a
-// LeaseSet, before a visitor can find that.
+// TestEarlyBackendIsServedAtOnce checks that a backend that attaches before the router has tunnels
+// is served as soon as the router has a LeaseSet, before any visitor can find it.
 func TestEarlyBackendIsServedAtOnce(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		attached := make(chan time.Time, 1)
@@ -166,7 +168,7 @@ func TestEarlyBackendIsServedAtOnce(t *testing.T) {
 		}
 		serving := time.Now()
 		if late := (<-attached).Sub(serving); late > 0 {
-			t.Errorf("attached %v after the router had a LeaseSet", late)
+			t.Errorf("backend attached %v after the router had a LeaseSet, want no delay", late)
 		}
 	})
 }
@@ -180,21 +182,21 @@ func TestRouterRestart(t *testing.T) {
 		w.router.Kill()
 		<-backend.Done()
 		if d := time.Since(killed); d > 10*time.Millisecond {
-			t.Errorf("the backend was told after %v", d)
+			t.Errorf("backend was notified after %v, want at most 10ms", d)
 		}
 		t.Log(backend.Err())
-		w.until("the pool is gone", func() bool { p := w.leader.lastPool(); return !p.GetUp() && len(p.GetLeases()) == 0 })
+		w.until("the pool is reported down", func() bool { p := w.leader.lastPool(); return !p.GetUp() && len(p.GetLeases()) == 0 })
 		if _, err := w.tryAttach(); err == nil {
 			t.Error("a backend could attach while the router is down")
 		}
-		asked := w.asked()
+		requests := w.sessionRequests()
 		time.Sleep(time.Minute)
 		if n := w.log.count("level=WARN msg=\"no session with the router\""); n < 1 || n > 2 {
 			t.Errorf("%d warnings in a minute without the router, want one per change:\n%s", n, w.log)
 		}
 		w.router.Restart()
 		w.untilServing()
-		if w.asked() == asked {
+		if w.sessionRequests() == requests {
 			t.Error("no new session configuration was requested")
 		}
 		again, err := w.tryAttach()
@@ -213,10 +215,10 @@ func TestRouterRestartWithoutBalancer(t *testing.T) {
 		w.router.Restart()
 		w.until("there is a session with the last configuration", func() bool { return w.frontend.Status().RouterUp })
 		if w.log.count("reusing the last session configuration") == 0 {
-			t.Error("the log does not say so")
+			t.Error("log does not mention reusing the session configuration")
 		}
 		if w.frontend.Status().Serving {
-			t.Error("it serves with a LeaseSet whose tunnels are gone")
+			t.Error("frontend is serving with a LeaseSet whose tunnels no longer exist")
 		}
 		w.leader.start()
 		w.untilServing()
@@ -230,21 +232,22 @@ func TestLeaderLearnsOfTheEnd(t *testing.T) {
 		w.stop()
 		synctest.Wait()
 		if p := w.leader.lastPool(); p.GetUp() || len(p.GetLeases()) > 0 {
-			t.Errorf("the last pool reported is %v, want that the router is down", p)
+			t.Errorf("last reported pool = %v, want down and empty", p)
 		}
 		if d := time.Since(start); d > 2*time.Second {
-			t.Errorf("stopping took %v", d)
+			t.Errorf("stop took %v, want at most 2s", d)
 		}
 		if _, err := w.frontend.DialSAM(t.Context()); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("DialSAM after Run: %v", err)
+			t.Errorf("DialSAM after Run = %v, want ErrClosed", err)
 		}
 		if err := w.frontend.Run(t.Context()); !errors.Is(err, errAlreadyRan) {
-			t.Errorf("second Run: %v", err)
+			t.Errorf("second Run = %v, want errAlreadyRan", err)
 		}
 	})
 }
 
-// Another client has the Destination open on the router.
+// TestRefusedSessionIsTriedAgainSlowly checks the backoff while another client has the Destination
+// open on the router.
 func TestRefusedSessionIsTriedAgainSlowly(t *testing.T) {
 	inWorld(t, simnet.I2PD258, func(cfg *Config) {
 		cfg.Control.Balancers = []string{"later"}
@@ -261,12 +264,12 @@ func TestRefusedSessionIsTriedAgainSlowly(t *testing.T) {
 		w.control.add("later", w.leader)
 		w.until("the refusal is reported", func() bool { return w.log.count("router refused the session") == 1 })
 		if e := w.frontend.Status().RouterError; e == "" {
-			t.Error("the status does not say why")
+			t.Error("RouterError is empty, want the refusal")
 		}
-		asked := w.asked()
+		requests := w.sessionRequests()
 		time.Sleep(time.Minute)
-		if n := w.asked() - asked; n < 1 || n > 5 {
-			t.Errorf("tried %d times in a minute", n)
+		if n := w.sessionRequests() - requests; n < 1 || n > 5 {
+			t.Errorf("%d attempts in a minute, want 1 to 5", n)
 		}
 		stop()
 		group.Wait()
@@ -274,8 +277,8 @@ func TestRefusedSessionIsTriedAgainSlowly(t *testing.T) {
 	})
 }
 
-// A router that hangs keeps its connections open. Backends must learn of it in time, since
-// their streams may pause for 3 s at most.
+// TestRouterHangs checks that backends are notified in time when a router hangs with its
+// connections open, since their streams may stall for at most 3 s.
 func TestRouterHangs(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.until("all tunnels are listed", func() bool { return len(w.leader.lastPool().GetLeases()) == 3 })
@@ -286,10 +289,10 @@ func TestRouterHangs(t *testing.T) {
 		<-backend.Done()
 		synctest.Wait()
 		if d := time.Since(hung); d > 2*time.Second {
-			t.Errorf("the backend was told after %v", d)
+			t.Errorf("backend was notified after %v, want at most 2s", d)
 		}
 		if p := w.leader.lastPool(); p.GetUp() || len(p.GetLeases()) > 0 {
-			t.Errorf("the last pool reported is %v", p)
+			t.Errorf("last reported pool = %v, want down and empty", p)
 		}
 		time.Sleep(30 * time.Second)
 		w.router.Thaw()
@@ -297,7 +300,8 @@ func TestRouterHangs(t *testing.T) {
 	})
 }
 
-// A router that is silent for a second is only busy.
+// TestBusyRouterIsKept checks that a router that is silent for about a second is not considered
+// lost.
 func TestBusyRouterIsKept(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.untilServing()
@@ -307,6 +311,6 @@ func TestBusyRouterIsKept(t *testing.T) {
 			w.router.Thaw()
 			time.Sleep(time.Second)
 		}
-		w.outlives(0)
+		w.checkSessionSurvives(0)
 	})
 }

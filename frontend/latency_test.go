@@ -10,9 +10,10 @@ import (
 	"github.com/onelease/onelease/internal/testkit/tcptest"
 )
 
-// Retransmissions do not cost a distant router or leader its connection. A long silence does.
+// TestRetransmissionsAreNoFailure checks that the connection to a distant router or leader survives
+// retransmissions, but not a long silence.
 func TestRetransmissionsAreNoFailure(t *testing.T) {
-	for name, lengthen := range map[string]func(*Config, *tcptest.Path){
+	for name, addLatency := range map[string]func(*Config, *tcptest.Path){
 		"router": func(cfg *Config, path *tcptest.Path) {
 			dial := cfg.Router.Dial
 			cfg.Router.Dial = func(ctx context.Context) (net.Conn, error) { return path.Connect(dial(ctx)) }
@@ -24,18 +25,18 @@ func TestRetransmissionsAreNoFailure(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := &tcptest.Path{RoundTrip: 300 * time.Millisecond}
-			inWorld(t, simnet.I2PD258, func(cfg *Config) { lengthen(cfg, path) }, func(w *world) {
+			inWorld(t, simnet.I2PD258, func(cfg *Config) { addLatency(cfg, path) }, func(w *world) {
 				time.Sleep(time.Minute)
 				before := path.Connections()
 				path.Lose(3)
 				time.Sleep(10 * time.Second)
 				if path.Connections() != before {
-					w.t.Error("reconnected because of three retransmissions")
+					w.t.Error("frontend reconnected after three retransmissions, want the connection kept")
 				}
 				path.Lose(4)
 				time.Sleep(time.Minute)
 				if path.Connections() == before {
-					w.t.Error("7.5 s of silence went unnoticed")
+					w.t.Error("frontend did not reconnect after 7.5 s of silence")
 				}
 			})
 		})

@@ -19,34 +19,35 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// sign has the leader sign one LeaseSet with that fencing token, with a fallback that is valid
-// for reserve, if that is set.
-func (w *world) sign(generation, term, seq uint64, life, reserve time.Duration) {
+// sign makes the leader send one LeaseSet with the given fencing token. If fallback is positive, it
+// includes a fallback LeaseSet with that lifetime.
+func (w *world) sign(generation, term, seq uint64, lifetime, fallback time.Duration) {
 	w.t.Helper()
 	w.leader.set(func() {
 		leases := w.leader.pools[len(w.leader.pools)-1].GetLeases()
-		m := w.leader.signLocked(leases, life)
+		m := w.leader.signLocked(leases, lifetime)
 		install := m.GetInstall()
 		install.Generation, install.Term, install.Seq = generation, term, seq
-		if reserve > 0 {
-			later := w.leader.signLocked(leases, reserve).GetInstall()
+		if fallback > 0 {
+			later := w.leader.signLocked(leases, fallback).GetInstall()
 			install.Reserve = &controlpb.Reserve{Seq: seq + 1, LeaseSet: later.GetLeaseSet()}
 		}
 		w.leader.stream.Send(m)
 	})
 }
 
-// untilAnswered waits for the frontend's answer about a LeaseSet.
+// untilAnswered waits for the frontend's reply to a LeaseSet and returns its error text.
 func (w *world) untilAnswered(term, seq uint64) string {
 	w.t.Helper()
-	w.until("the LeaseSet is answered", func() bool {
+	w.until("the frontend replies to the LeaseSet", func() bool {
 		i := w.leader.lastInstalled()
 		return i.GetTerm() == term && i.GetSeq() == seq
 	})
 	return w.leader.lastInstalled().GetError()
 }
 
-// A restarted frontend still refuses LeaseSets that are older than the last accepted one.
+// TestFencingTokenOutlivesTheFrontend checks that a restarted frontend still refuses LeaseSets
+// older than the last one it accepted.
 func TestFencingTokenOutlivesTheFrontend(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "frontend")
 	inWorld(t, simnet.I2PD258, func(c *Config) { c.Dir = dir }, func(w *world) {
@@ -61,18 +62,18 @@ func TestFencingTokenOutlivesTheFrontend(t *testing.T) {
 		cfg.Dir = dir
 		w.run(cfg)
 		defer w.stop()
-		w.until("it is attached and has tunnels again", func() bool {
+		w.until("the frontend is attached and has tunnels again", func() bool {
 			return w.frontend.Status().Balancer != "" && len(w.frontend.Status().Pool) > 0
 		})
 		for _, old := range []fencingToken{{5, 7, 99}, {5, 6, 1000}, {4, 9, 1000}} {
 			w.sign(old.Generation, old.Term, old.Seq, time.Minute, 0)
 			if e := w.untilAnswered(old.Term, old.Seq); !strings.Contains(e, ErrOlder.Error()) {
-				t.Errorf("%v: answer %q", old, e)
+				t.Errorf("reply to token %v = %q, want ErrOlder", old, e)
 			}
 		}
-		w.sign(6, 1, 1, time.Minute, 0) // a cluster that was restored from a backup
+		w.sign(6, 1, 1, time.Minute, 0) // as from a cluster restored from a backup
 		if e := w.untilAnswered(1, 1); e != "" {
-			t.Error(e)
+			t.Errorf("LeaseSet of a new generation was refused: %s", e)
 		}
 	})
 }
@@ -84,7 +85,7 @@ func TestDamagedTokenFileIsRefused(t *testing.T) {
 	}
 	_, err := New(Config{Name: "f", Dir: dir, Control: ControlConfig{Balancers: []string{"127.0.0.1:1"}}})
 	if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), tokenFileName) || !strings.Contains(err.Error(), "remove it") {
-		t.Errorf("error %v, want one that names the file and what to do", err)
+		t.Errorf("New = %v, want ErrConfig with the file name and a hint", err)
 	}
 }
 
@@ -97,15 +98,16 @@ func TestStatusShowsAnUnsavedToken(t *testing.T) {
 		}
 		w.sign(0, 9, 9, time.Minute, 0)
 		if e := w.untilAnswered(9, 9); e != "" {
-			t.Errorf("refused: %s", e)
+			t.Errorf("LeaseSet was refused: %s", e)
 		}
 		if s := w.frontend.Status(); s.Term != 9 || s.FenceError == "" {
-			t.Errorf("status %+v", s)
+			t.Errorf("status = %+v, want term 9 and a FenceError", s)
 		}
 	})
 }
 
-// While no balancer answers the router uses the fallback LeaseSet.
+// TestFallbackBridgesAnOutage checks that the router gets the fallback LeaseSet while no balancer
+// responds.
 func TestFallbackBridgesAnOutage(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.until("all tunnels are listed", func() bool { return len(w.frontend.Status().Pool) == 3 })
@@ -115,17 +117,18 @@ func TestFallbackBridgesAnOutage(t *testing.T) {
 		w.leader.stop()
 		time.Sleep(90*time.Second - fallbackMargin - 2*time.Second)
 		if s := w.frontend.Status(); s.OnReserve || s.Seq != 100 {
-			t.Errorf("too early: %+v", s)
+			t.Errorf("status before the fallback is due = %+v, want the regular LeaseSet", s)
 		}
 		time.Sleep(3 * time.Second)
 		if s := w.frontend.Status(); !s.OnReserve || s.Seq != 101 || time.Until(s.Expires) < 5*time.Minute {
-			t.Errorf("no fallback: %+v", s)
+			t.Errorf("status after the fallback is due = %+v, want the fallback LeaseSet", s)
 		}
-		w.outlives(2 * time.Minute)
+		w.checkSessionSurvives(2 * time.Minute)
 	})
 }
 
-// While a leader renews the LeaseSet the fallback is not used.
+// TestFallbackIsNotUsedWithALeader checks that the fallback is not used while a leader renews the
+// LeaseSet.
 func TestFallbackIsNotUsedWithALeader(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.until("all tunnels are listed", func() bool { return len(w.frontend.Status().Pool) == 3 })
@@ -134,14 +137,14 @@ func TestFallbackIsNotUsedWithALeader(t *testing.T) {
 			w.sign(0, 2, 100+2*seq, 90*time.Second, 8*time.Minute)
 			time.Sleep(20 * time.Second)
 			if s := w.frontend.Status(); s.OnReserve || s.Seq != 100+2*seq {
-				t.Errorf("status %+v", s)
+				t.Errorf("status = %+v, want the newest regular LeaseSet", s)
 			}
 		}
 	})
 }
 
-// A new visitor gets the LeaseSet of its router with the first reply, and many together cause
-// few resends.
+// TestNewVisitorsGetTheLeaseSet checks that a new visitor gets its per-router LeaseSet with the
+// first reply, and that a burst of visitors causes few resends.
 func TestNewVisitorsGetTheLeaseSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, err := New(Config{Name: "f", Control: ControlConfig{Balancers: []string{"127.0.0.1:1"}}, Logger: slog.New(slog.DiscardHandler)})
@@ -159,14 +162,14 @@ func TestNewVisitorsGetTheLeaseSet(t *testing.T) {
 		}
 		k.resend()
 		if n := n.Load(); n != 2 {
-			t.Errorf("%d LeaseSets given after the first visitor, want it again", n)
+			t.Errorf("LeaseSet was installed %d times after the first visitor, want 2", n)
 		}
 		for range 100 {
 			k.resend()
 		}
 		time.Sleep(time.Second)
 		if n := n.Load(); n != 3 {
-			t.Errorf("%d LeaseSets given after a hundred more, want one more", n)
+			t.Errorf("LeaseSet was installed %d times after a hundred more visitors, want 3", n)
 		}
 		if err := k.install(&leaseSet{merged: true, token: fencingToken{Seq: 1}, parsed: own.parsed}); err != nil {
 			t.Fatal(err)
@@ -174,7 +177,7 @@ func TestNewVisitorsGetTheLeaseSet(t *testing.T) {
 		k.resend()
 		time.Sleep(time.Second)
 		if n := n.Load(); n != 4 {
-			t.Error("a publisher was given its LeaseSet again, which delays publishing")
+			t.Error("published LeaseSet was installed again, which delays publishing")
 		}
 	})
 }
@@ -190,7 +193,7 @@ func TestOpensStream(t *testing.T) {
 	first, reply, second, datagram := packet(0, 0, 6), packet(5, 0, 6), packet(0, 1, 6), packet(0, 0, 17)
 	short := sam.Packet{Protocol: 6, Data: make([]byte, 11)}
 	if !opensStream(&first) || opensStream(&reply) || opensStream(&second) || opensStream(&datagram) || opensStream(&short) {
-		t.Error("a first packet is not recognized")
+		t.Error("opensStream must be true only for the first packet of a stream")
 	}
 }
 
@@ -205,7 +208,7 @@ func TestFirstPacketsOfSenders(t *testing.T) {
 		for _, protocol := range []uint8{datagram.Protocol1, datagram.Protocol2, datagram.Protocol3} {
 			first, again := n.isFirst(from(int(protocol), protocol)), n.isFirst(from(int(protocol), protocol))
 			if !first || again {
-				t.Errorf("protocol %d: first packet %v, second %v", protocol, first, again)
+				t.Errorf("protocol %d: isFirst = %v, then %v; want true, then false", protocol, first, again)
 			}
 		}
 		if n.isFirst(from(1, datagram.ProtocolRaw)) || n.isFirst(&sam.Packet{Protocol: datagram.Protocol1, Data: []byte("x")}) {
@@ -214,24 +217,24 @@ func TestFirstPacketsOfSenders(t *testing.T) {
 		known := from(2, datagram.Protocol1)
 		n.isFirst(known)
 		if allocs := testing.AllocsPerRun(100, func() { n.isFirst(known) }); allocs > 0 {
-			t.Errorf("%v allocations for a packet of a known sender", allocs)
+			t.Errorf("%v allocations per packet of a known sender, want 0", allocs)
 		}
 		for i := range 10 * maxSenders {
 			n.isFirst(from(1000+i, datagram.Protocol1))
 		}
 		if n.senders.Len() > 2*maxSenders {
-			t.Errorf("%d senders remembered", n.senders.Len())
+			t.Errorf("%d senders remembered, want at most %d", n.senders.Len(), 2*maxSenders)
 		}
 		n.isFirst(known)
 		time.Sleep(senderLifetime + time.Second)
 		if n.isFirst(known) {
-			t.Error("forgotten too early")
+			t.Error("known sender was forgotten too early")
 		}
 	})
 }
 
-// A backend learns the date of the router's LeaseSet: a session ping has no effect if the
-// visitor holds a newer one.
+// TestBackendsKnowTheLeaseSetsDate checks that backends are notified of the date of the router's
+// LeaseSet. They need it because a session ping has no effect if the visitor holds a newer one.
 func TestBackendsKnowTheLeaseSetsDate(t *testing.T) {
 	inWorld(t, simnet.I2PD245, nil, func(w *world) {
 		w.untilServing()
@@ -246,7 +249,7 @@ func TestBackendsKnowTheLeaseSetsDate(t *testing.T) {
 			case published := <-reported:
 				return published
 			case <-time.After(time.Minute):
-				t.Fatal("the backend is not told")
+				t.Fatal("timed out waiting for the LeaseSet notification")
 				return 0
 			}
 		}
@@ -258,7 +261,7 @@ func TestBackendsKnowTheLeaseSetsDate(t *testing.T) {
 		held := uint32(w.frontend.leases.held.parsed.Published.Unix())
 		for second := first; second != held; {
 			if second = next(); second <= first {
-				t.Fatalf("dated %d after %d", second, first)
+				t.Fatalf("notified of date %d after %d, want increasing dates", second, first)
 			}
 			first = second
 		}

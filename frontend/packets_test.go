@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// An inbox keeps the packets and statuses of a backend or a visitor.
+// An inbox records the packets and send statuses of a backend or a visitor.
 type inbox struct {
 	mu       sync.Mutex
 	packets  []string
@@ -64,7 +64,7 @@ func (b *inbox) reported(id uint32) (error, bool) {
 	return err, ok
 }
 
-// inTraffic is inWorld with a visitor that can send and be reached.
+// inTraffic is like inWorld, with a published visitor that is ready to send.
 func inTraffic(t *testing.T, test func(w *world, remote *simnet.Remote, mail *inbox)) {
 	t.Helper()
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
@@ -91,7 +91,7 @@ func TestTwoBackends(t *testing.T) {
 		defer a.Close()
 		defer b.Close()
 		if a.Destination() != w.keys.Destination {
-			t.Error("the backend sees another Destination")
+			t.Error("backend has the wrong Destination")
 		}
 		if err := remote.Send(w.keys.Destination.Hash(), 7, 8, 6, []byte("in")); err != nil {
 			w.t.Fatal(err)
@@ -105,7 +105,7 @@ func TestTwoBackends(t *testing.T) {
 		}
 		w.until("the visitor has both", func() bool { return mail.has("1>2/18 out 0") && mail.has("1>2/18 out 1") })
 		if s := w.frontend.Status(); s.Backends != 2 || s.PacketsIn != 1 || s.PacketsOut != 2 || s.Dropped != 0 {
-			t.Errorf("status %+v", s)
+			t.Errorf("status = %+v, want 2 backends, 1 packet in, 2 out and none dropped", s)
 		}
 	})
 }
@@ -122,16 +122,16 @@ func TestSendStatus(t *testing.T) {
 		}
 		a.Send(sam.Packet{Peer: remote.Destination(), Protocol: 18, ID: 5, Data: []byte("x")})
 		b.Send(sam.Packet{Peer: unknown.Destination, Protocol: 18, ID: 5, Data: []byte("x")})
-		w.until("both are told", func() bool {
+		w.until("both backends have a status", func() bool {
 			_, ok1 := one.reported(5)
 			_, ok2 := two.reported(5)
 			return ok1 && ok2
 		})
 		if err, _ := one.reported(5); err != nil {
-			t.Errorf("to a visitor that is up: %v", err)
+			t.Errorf("status for a reachable visitor = %v, want nil", err)
 		}
 		if err, _ := two.reported(5); !errors.Is(err, sam.ResultCantReachPeer) {
-			t.Errorf("to one that is down: %v, want CANT_REACH_PEER", err)
+			t.Errorf("status for an unknown visitor = %v, want CANT_REACH_PEER", err)
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestSendStatus(t *testing.T) {
 func TestPacketsWithoutABackendAreCounted(t *testing.T) {
 	inTraffic(t, func(w *world, remote *simnet.Remote, _ *inbox) {
 		remote.Send(w.keys.Destination.Hash(), 0, 0, 18, []byte("x"))
-		w.until("it is counted", func() bool { s := w.frontend.Status(); return s.PacketsIn == 1 && s.Dropped == 1 })
+		w.until("the drop is counted", func() bool { s := w.frontend.Status(); return s.PacketsIn == 1 && s.Dropped == 1 })
 	})
 }
 
@@ -163,7 +163,7 @@ func TestBadBackendLeavesOthersAlone(t *testing.T) {
 			bad.Close()
 		}
 		remote.Send(w.keys.Destination.Hash(), 7, 8, 6, []byte("in"))
-		w.until("the good one has the packet", func() bool { return good.has("7>8/6 in") })
+		w.until("the good backend has the packet", func() bool { return good.has("7>8/6 in") })
 		select {
 		case <-backend.Done():
 			t.Errorf("the good backend lost its session: %v", backend.Err())
@@ -178,25 +178,25 @@ func TestSendResults(t *testing.T) {
 		switch s {
 		case i2cp.StatusAvailable, i2cp.StatusAccepted:
 			if done {
-				t.Errorf("status %d: taken for the final one", s)
+				t.Errorf("status %d: done = true, want false", s)
 			}
 		case i2cp.StatusBestEffortSuccess, i2cp.StatusHandedOn, i2cp.StatusLocalSuccess:
 			if !done || err != nil {
-				t.Errorf("status %d: %v, %v", s, done, err)
+				t.Errorf("status %d: sendResult = %v, %v; want true, nil", s, done, err)
 			}
 		default:
 			var result sam.Result
 			if !done || !errors.As(err, &result) || result == sam.ResultOK || err.Error() == "" {
-				t.Errorf("status %d: %v, %v", s, done, err)
+				t.Errorf("status %d: sendResult = %v, %v; want true and a SAM error", s, done, err)
 			}
 		}
 	}
 	if _, err := sendResult(i2cp.StatusNoLeaseSet); !errors.Is(err, sam.ResultCantReachPeer) {
-		t.Errorf("status 21: %v", err)
+		t.Errorf("sendResult(StatusNoLeaseSet) = %v, want ResultCantReachPeer", err)
 	}
 }
 
-// publisherOnly is a Config change.
+// publisherOnly configures a frontend that only publishes.
 func publisherOnly(cfg *Config) { cfg.Publisher = true }
 
 func TestPublisherWaitsForItsFirstSession(t *testing.T) {
@@ -205,22 +205,22 @@ func TestPublisherWaitsForItsFirstSession(t *testing.T) {
 		w.leader.noSession, w.leader.noInstall = true, true
 	}, func(w *world) {
 		time.Sleep(30 * time.Second)
-		if s := w.frontend.Status(); s.RouterUp || s.RouterError == "" || w.asked() != 1 {
-			w.t.Fatalf("status %+v, asked %d times", s, w.asked())
+		if s := w.frontend.Status(); s.RouterUp || s.RouterError == "" || w.sessionRequests() != 1 {
+			w.t.Fatalf("status = %+v after %d session requests, want no session and 1 request", s, w.sessionRequests())
 		}
 		w.leader.send(w.leader.session())
 		w.until("the router asks for a LeaseSet", func() bool { return w.leader.lastPool().GetRequested() })
 		time.Sleep(7 * time.Second)
 		w.leader.set(func() { w.leader.stream.Send(w.leader.signLocked(otherLeases(), 2*time.Minute)) })
-		w.until("it has it", func() bool { return w.leader.lastInstalled() != nil })
+		w.until("the LeaseSet is installed", func() bool { return w.leader.lastInstalled() != nil })
 		if e := w.leader.lastInstalled().GetError(); e != "" {
-			t.Errorf("not installed: %s", e)
+			t.Errorf("LeaseSet was not installed: %s", e)
 		}
-		w.until("it is published", func() bool { _, ok := w.network.Lookup(w.keys.Destination.Hash()); return ok })
+		w.until("the LeaseSet is published", func() bool { _, ok := w.network.Lookup(w.keys.Destination.Hash()); return ok })
 		w.router.Kill()
 		w.leader.stop()
 		w.router.Restart()
-		w.until("it answers the router with what it has", func() bool { s := w.frontend.Status(); return s.RouterUp && s.Serving })
+		w.until("the frontend reinstalls its last LeaseSet", func() bool { s := w.frontend.Status(); return s.RouterUp && s.Serving })
 	})
 }
 
@@ -229,20 +229,20 @@ func TestPublisherRefusesBackends(t *testing.T) {
 		cfg.Publisher = true
 	}, func(w *world) {
 		if _, err := w.frontend.DialSAM(t.Context()); !errors.Is(err, ErrPublisherOnly) {
-			t.Errorf("DialSAM: %v", err)
+			t.Errorf("DialSAM = %v, want ErrPublisherOnly", err)
 		}
 	})
 	inListener(t, publisherOnly, func(ln memoryListener) {
 		_, err := sam.Dial(context.Background(), sam.ClientConfig{Dial: ln.Dial})
 		if err == nil || !strings.Contains(err.Error(), "only publishes") || !errors.Is(err, sam.ResultI2PError) {
-			t.Errorf("attach: %v, want that this frontend only publishes", err)
+			t.Errorf("Dial = %v, want an error that this frontend only publishes", err)
 		}
-		hung, err := ln.Dial(context.Background())
+		idle, err := ln.Dial(context.Background())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := bufio.NewReader(hung).ReadString('\n'); !errors.Is(err, io.EOF) {
-			t.Errorf("a silent client: %v, want that its connection is closed", err)
+		if _, err := bufio.NewReader(idle).ReadString('\n'); !errors.Is(err, io.EOF) {
+			t.Errorf("read by an idle client = %v, want EOF", err)
 		}
 	})
 }
@@ -260,7 +260,7 @@ func TestSendOptionsInI2CPTerms(t *testing.T) {
 		} {
 			c.want.Nonce = 9
 			if got := sendOptions(&sam.Packet{ID: 9, Options: c.give}); got != c.want {
-				t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+				t.Errorf("%s: sendOptions = %+v, want %+v", name, got, c.want)
 			}
 		}
 	})

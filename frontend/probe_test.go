@@ -18,15 +18,16 @@ import (
 
 func auto(cfg *Config) { cfg.DontPublish = Auto }
 
-// unknownRouter is neither i2pd nor Java I2P, and has the version of i2pd 2.58.
+// unknownRouter returns a profile that is neither i2pd nor Java I2P, but has the version of i2pd
+// 2.58.
 func unknownRouter(inverted bool) simnet.Profile {
 	p := simnet.I2PD258
 	p.I2CP.Limits, p.I2CP.DontPublishInverted = i2cp.BandwidthLimits{}, inverted
 	return p
 }
 
-// The router's version tells how it reads the option, whatever the setting is. A router that is
-// neither i2pd nor Java I2P is tested.
+// TestHowTheRouterReadsDontPublish checks that the router's version determines how it reads the
+// option, regardless of the setting, and that an unknown router is probed.
 func TestHowTheRouterReadsDontPublish(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -41,22 +42,22 @@ func TestHowTheRouterReadsDontPublish(t *testing.T) {
 		{"i2pd 2.60", simnet.I2PD260, Inverted, Normal, true},
 		{"Java I2P 2.3", simnet.JavaI2P23, Auto, Normal, true},
 		{"Java I2P", simnet.JavaI2P, Inverted, Normal, true},
-		{"a stranger that is tested", unknownRouter(true), Auto, Inverted, true},
-		{"another", unknownRouter(false), Auto, Normal, true},
-		{"a stranger as set", unknownRouter(true), Inverted, Inverted, false},
+		{"unknown router, probed as inverted", unknownRouter(true), Auto, Inverted, true},
+		{"unknown router, probed as normal", unknownRouter(false), Auto, Normal, true},
+		{"unknown router, as configured", unknownRouter(true), Inverted, Inverted, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inWorld(t, test.profile, func(cfg *Config) { cfg.DontPublish = test.set }, func(w *world) {
 				start := time.Now()
-				w.within(2*time.Minute, "a session is asked for", func() bool { return w.asked() > 0 })
+				w.within(2*time.Minute, "a session is requested", func() bool { return w.sessionRequests() > 0 })
 				t.Logf("known after %v", time.Since(start))
 				if s := w.frontend.Status(); s.Quirk != test.want || s.QuirkProbed != test.probed {
-					t.Errorf("quirk %s, probed %v", s.Quirk, s.QuirkProbed)
+					t.Errorf("quirk = %s, probed = %v; want %s, %v", s.Quirk, s.QuirkProbed, test.want, test.probed)
 				}
 				var asked *controlpb.SessionRequest
 				w.leader.set(func() { asked = w.leader.asked[0] })
 				if asked.GetDontPublishInverted() != (test.want == Inverted) {
-					t.Errorf("the session was asked for as %v", asked)
+					t.Errorf("session request = %v, want one for quirk %s", asked, test.want)
 				}
 				w.untilServing()
 			})
@@ -64,18 +65,19 @@ func TestHowTheRouterReadsDontPublish(t *testing.T) {
 	}
 }
 
-// An upgrade of the router while the frontend runs changes how it reads the option.
+// TestUpgradeOfTheRouter checks that the frontend adapts when a router upgrade changes how the
+// router reads the option.
 func TestUpgradeOfTheRouter(t *testing.T) {
 	for _, set := range []Quirk{Auto, Inverted} {
 		inWorld(t, simnet.I2PD259, func(cfg *Config) { cfg.DontPublish = set }, func(w *world) {
 			w.untilServing()
-			asked := w.asked()
+			requests := w.sessionRequests()
 			w.router.Upgrade(simnet.I2PD260)
-			w.until("another session is asked for", func() bool { return w.asked() > asked })
+			w.until("another session is requested", func() bool { return w.sessionRequests() > requests })
 			var last *controlpb.SessionRequest
-			w.leader.set(func() { last = w.leader.asked[asked] })
+			w.leader.set(func() { last = w.leader.asked[requests] })
 			if s := w.frontend.Status(); last.GetDontPublishInverted() || s.Quirk != Normal {
-				t.Errorf("set to %s: asked for as %v, status %q", set, last, s.Quirk)
+				t.Errorf("configured as %s: session request = %v, quirk = %q; want normal", set, last, s.Quirk)
 			}
 			w.untilServing()
 		})
@@ -87,10 +89,10 @@ func TestAutoWaitsForTheRouter(t *testing.T) {
 		w.router.Kill()
 		time.Sleep(5 * time.Minute)
 		if s := w.frontend.Status(); s.Quirk != Auto || s.RouterError == "" {
-			t.Errorf("status %+v", s)
+			t.Errorf("status = %+v, want quirk Auto and a router error", s)
 		}
 		w.router.Restart()
-		w.within(3*time.Minute, "it knows", func() bool { return w.frontend.Status().Quirk == Inverted })
+		w.within(3*time.Minute, "the quirk is detected", func() bool { return w.frontend.Status().Quirk == Inverted })
 	})
 }
 
@@ -99,12 +101,12 @@ func TestAutoTakesNormalIfTheTestTellsNothing(t *testing.T) {
 		for _, f := range w.network.Floodfills() {
 			f.SetDown(true)
 		}
-		w.within(3*time.Minute, "it gives up", func() bool { return w.frontend.Status().Quirk == Normal })
+		w.within(3*time.Minute, "the probe gives up", func() bool { return w.frontend.Status().Quirk == Normal })
 		if s := w.frontend.Status(); s.QuirkProbed {
-			t.Error("the status claims that the quirk is known")
+			t.Error("QuirkProbed = true after an inconclusive probe")
 		}
 		if w.log.count("set DontPublish to") != 1 {
-			t.Errorf("no advice in the log:\n%s", w.log)
+			t.Errorf("log lacks a hint to set DontPublish:\n%s", w.log)
 		}
 		w.untilServing()
 	})
@@ -120,21 +122,21 @@ func TestProbeForABalancer(t *testing.T) {
 			}, func(w *world) {
 				w.untilPublished(published)
 				w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Probe{Probe: &controlpb.Probe{Id: 3}}})
-				w.within(2*time.Minute, "it replies", func() bool { return w.leader.count(func() int { return len(w.leader.probes) }) == 1 })
+				w.within(2*time.Minute, "the frontend replies", func() bool { return w.leader.count(func() int { return len(w.leader.probes) }) == 1 })
 				var got *controlpb.ProbeReply
 				w.leader.set(func() { got = w.leader.probes[0] })
 				if got.GetId() != 3 || got.GetError() != "" || got.GetDontPublishInverted() || got.GetDestinationFound() != published {
-					t.Errorf("reply %v", got)
+					t.Errorf("reply = %v, want ID 3, no error, not inverted, found = %v", got, published)
 				}
 				if n := open.Load(); n != 1 {
-					t.Errorf("%d connections to the router are open, want that of the session only", n)
+					t.Errorf("%d connections to the router are open, want only the session's", n)
 				}
 			})
 		})
 	}
 }
 
-// publishes makes a serving router a publisher too, or not.
+// publishes configures a serving router, which also publishes if published is set.
 func (w *world) publishes(cfg *Config, published bool) {
 	cfg.Member, cfg.Publisher = true, published
 	w.leader.set(func() {
@@ -142,17 +144,17 @@ func (w *world) publishes(cfg *Config, published bool) {
 	})
 }
 
-// untilPublished waits until the frontend serves, and the netDB has its Destination or not.
+// untilPublished waits until the frontend serves and its presence in the netDB matches published.
 func (w *world) untilPublished(published bool) {
 	w.t.Helper()
 	w.untilServing()
-	w.until("the netDB is as it should be", func() bool {
+	w.until("the netDB is in the expected state", func() bool {
 		_, found := w.network.Lookup(w.keys.Destination.Hash())
 		return found == published
 	})
 }
 
-// counted returns dial with a count of the open connections.
+// counted wraps dial to count its open connections in open.
 func counted(dial func(context.Context) (net.Conn, error), open *atomic.Int64) func(context.Context) (net.Conn, error) {
 	return func(ctx context.Context) (net.Conn, error) {
 		conn, err := dial(ctx)
@@ -177,7 +179,8 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Whether a router reads post-quantum encryption depends on its build, so it is tested.
+// TestReadsHybrid checks the probe for post-quantum encryption, which is needed because support
+// depends on how the router was built.
 func TestReadsHybrid(t *testing.T) {
 	without := simnet.I2PD260
 	without.Ratchet.Hybrid = false
@@ -197,7 +200,7 @@ func TestReadsHybrid(t *testing.T) {
 				began := time.Now()
 				err := ReadsHybrid(w.t.Context(), RouterConfig{Dial: w.router.DialI2CP}, nil, w.frontend.log)
 				if !errors.Is(err, test.want) {
-					t.Errorf("said %v, want %v", err, test.want)
+					t.Errorf("ReadsHybrid = %v, want %v", err, test.want)
 				}
 				t.Logf("after %v: %v", time.Since(began), err)
 			})
@@ -205,43 +208,44 @@ func TestReadsHybrid(t *testing.T) {
 	}
 }
 
-// A frontend tests it for each session, and reports the result to the balancers.
+// TestHybridIsReported checks that a frontend probes for post-quantum support with each session and
+// reports the result to the balancers.
 func TestHybridIsReported(t *testing.T) {
-	var asked atomic.Int64
+	var probes atomic.Int64
 	inWorld(t, simnet.I2PD260, func(cfg *Config) {
-		cfg.Hybrid = func(context.Context) bool { return asked.Add(1) == 1 }
+		cfg.Hybrid = func(context.Context) bool { return probes.Add(1) == 1 }
 	}, func(w *world) {
 		reported := func() (hybrid bool) {
 			w.leader.set(func() { hybrid = len(w.leader.pools) > 0 && w.leader.pools[len(w.leader.pools)-1].GetHybrid() })
 			return hybrid
 		}
-		w.until("it is told", reported)
+		w.until("hybrid support is reported", reported)
 		w.router.Kill()
 		w.router.Restart()
-		w.until("it asks again", func() bool { return asked.Load() == 2 })
+		w.until("the probe runs again", func() bool { return probes.Load() == 2 })
 		w.untilServing()
 		if reported() || w.frontend.Status().Hybrid {
-			t.Error("the result from before the restart still counts")
+			t.Error("hybrid support from before the restart is still reported")
 		}
 	})
 }
 
-// look returns the answer to a balancer's request for a lookup.
+// look sends a balancer's lookup request and returns the reply.
 func (w *world) look(id uint64) *controlpb.LookReply {
 	w.t.Helper()
 	before := w.leader.count(func() int { return len(w.leader.looks) })
 	w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: id}}})
-	w.within(lookupTimeout+time.Second, "it answers", func() bool { return w.leader.count(func() int { return len(w.leader.looks) }) > before })
+	w.within(lookupTimeout+time.Second, "the frontend replies", func() bool { return w.leader.count(func() int { return len(w.leader.looks) }) > before })
 	var got *controlpb.LookReply
 	w.leader.set(func() { got = w.leader.looks[before] })
 	if got.GetId() != id {
-		w.t.Errorf("the answer is to question %d, want %d", got.GetId(), id)
+		w.t.Errorf("reply ID = %d, want %d", got.GetId(), id)
 	}
 	return got
 }
 
-// The lookup is in the netDB and not in the router's own store: an unpublished LeaseSet is not
-// found, also by Java I2P.
+// TestLookupInTheNetDB checks that the lookup queries the netDB and not the router's own store, so
+// that an unpublished LeaseSet is not found, even by Java I2P.
 func TestLookupInTheNetDB(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.JavaI2P} {
 		for _, published := range []bool{true, false} {
@@ -250,33 +254,34 @@ func TestLookupInTheNetDB(t *testing.T) {
 			}, func(w *world) {
 				w.untilPublished(published)
 				if got := w.look(3); got.GetFound() != published || got.GetError() != "" {
-					t.Errorf("%s, published %v: %v", profile.Name, published, got)
+					t.Errorf("%s, published %v: reply = %v, want found only if published", profile.Name, published, got)
 				}
 			})
 		}
 	}
 }
 
-// Java I2P up to 2.3 also finds the LeaseSets of its own clients, so its lookups prove nothing.
+// TestLookupByARouterThatSharesItsStore checks that lookups report an error on Java I2P up to 2.3,
+// which also finds its own clients' LeaseSets, so that its results prove nothing.
 func TestLookupByARouterThatSharesItsStore(t *testing.T) {
 	inPreparedWorld(t, simnet.JavaI2P23, func(w *world, cfg *Config) {
 		w.publishes(cfg, false)
 	}, func(w *world) {
 		w.untilServing()
 		if got := w.look(3); got.GetFound() || got.GetError() == "" {
-			t.Errorf("it looked: %v", got)
+			t.Errorf("lookup reply = %v, want an error", got)
 		}
 		w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Probe{Probe: &controlpb.Probe{Id: 4}}})
-		w.within(2*time.Minute, "it replies", func() bool { return w.leader.count(func() int { return len(w.leader.probes) }) == 1 })
+		w.within(2*time.Minute, "the frontend replies", func() bool { return w.leader.count(func() int { return len(w.leader.probes) }) == 1 })
 		w.leader.set(func() {
 			if got := w.leader.probes[0]; got.GetDontPublishInverted() || got.GetError() == "" {
-				t.Errorf("the probe says %v", got)
+				t.Errorf("probe reply = %v, want an error and not inverted", got)
 			}
 		})
 	})
 }
 
-// A lookup that was not possible does not count as a failed one.
+// TestLookupWithoutARouter checks that a lookup that cannot run reports an error instead of a miss.
 func TestLookupWithoutARouter(t *testing.T) {
 	var hangs atomic.Bool
 	inPreparedWorld(t, simnet.I2PD245, func(w *world, cfg *Config) {
@@ -292,13 +297,13 @@ func TestLookupWithoutARouter(t *testing.T) {
 		w.untilServing()
 		w.router.Kill()
 		if got := w.look(4); got.GetFound() || got.GetError() == "" {
-			t.Errorf("without a router: %v", got)
+			t.Errorf("reply without a router = %v, want an error", got)
 		}
 		w.router.Restart()
 		w.untilServing()
 		hangs.Store(true)
 		if got := w.look(5); got.GetFound() || got.GetError() == "" || strings.Contains(got.GetError(), w.keys.Destination.Base32()) {
-			t.Errorf("of a router that hangs: %v", got)
+			t.Errorf("reply with a hung router = %v, want an error that does not name the Destination", got)
 		}
 	})
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// drain has the leader begin a drain of that length; zero undoes it.
-func (w *world) drain(length time.Duration) (until time.Time) {
+// drain makes the leader start a drain of the given length. Zero cancels it.
+func (w *world) drain(length time.Duration) (deadline time.Time) {
 	m := &controlpb.Drain{}
 	if length != 0 {
-		until = time.Now().Add(length).Truncate(time.Millisecond)
-		m.Draining, m.UntilMs = true, until.UnixMilli()
+		deadline = time.Now().Add(length).Truncate(time.Millisecond)
+		m.Draining, m.UntilMs = true, deadline.UnixMilli()
 	}
 	w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Drain{Drain: m}})
 	synctest.Wait()
-	return until
+	return deadline
 }
 
 // attachForDrains attaches a backend that is notified of drains.
@@ -42,43 +42,43 @@ func (w *world) attachForDrains() (*sam.PacketClient, chan bool) {
 	return c, reported
 }
 
-// A drain cuts no stream before its time limit. Then the session is closed until the drain is
-// undone.
+// TestDrain checks that a drain interrupts no stream before its deadline, and that the session then
+// stays closed until the drain is canceled.
 func TestDrain(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.untilServing()
 		c, reported := w.attachForDrains()
 		defer c.Close()
-		until := w.drain(time.Minute)
+		deadline := w.drain(time.Minute)
 		if !<-reported {
-			t.Error("the backend was told that nothing is drained")
+			t.Error("backend was notified with draining = false, want true")
 		}
-		if s := w.frontend.Status(); !s.Draining || !s.DrainUntil.Equal(until) {
-			t.Errorf("status %+v", s)
+		if s := w.frontend.Status(); !s.Draining || !s.DrainUntil.Equal(deadline) {
+			t.Errorf("status = %+v, want draining with the leader's deadline", s)
 		}
-		late, toldLate := w.attachForDrains()
+		late, lateReported := w.attachForDrains()
 		defer late.Close()
-		if !<-toldLate {
-			t.Error("a backend that came during the drain was not told")
+		if !<-lateReported {
+			t.Error("backend that attached during the drain was not notified")
 		}
 		time.Sleep(59 * time.Second)
 		if c.Err() != nil || !w.frontend.Status().Serving {
-			t.Fatalf("cut before the limit: %v", c.Err())
+			t.Fatalf("backend was disconnected before the deadline: %v", c.Err())
 		}
 		<-c.Done()
-		if over := time.Since(until); over > 1500*time.Millisecond || !strings.Contains(c.Err().Error(), "drained") {
-			t.Errorf("the backend was cut %v after the limit: %v", over, c.Err())
+		if over := time.Since(deadline); over > 1500*time.Millisecond || !strings.Contains(c.Err().Error(), "drained") {
+			t.Errorf("backend was disconnected %v after the deadline with %v, want a drain error within 1.5s", over, c.Err())
 		}
-		w.until("the pool is gone", func() bool { return !w.leader.lastPool().GetUp() })
-		asked := w.asked()
+		w.until("the pool is reported down", func() bool { return !w.leader.lastPool().GetUp() })
+		requests := w.sessionRequests()
 		time.Sleep(5 * time.Minute)
-		if s := w.frontend.Status(); s.RouterUp || s.RouterError != errDrained.Error() || w.asked() != asked {
-			t.Errorf("after the limit: %+v", s)
+		if s := w.frontend.Status(); s.RouterUp || s.RouterError != errDrained.Error() || w.sessionRequests() != requests {
+			t.Errorf("status after the deadline = %+v, want errDrained and no new session", s)
 		}
 		w.drain(0)
 		w.untilServing()
 		if s := w.frontend.Status(); s.Draining {
-			t.Errorf("status %+v", s)
+			t.Errorf("status = %+v, want not draining", s)
 		}
 	})
 }
@@ -91,31 +91,32 @@ func TestDrainUndoneInTime(t *testing.T) {
 		w.drain(time.Minute)
 		w.drain(0)
 		if !<-reported || <-reported {
-			t.Error("the backend was not told of begin and end")
+			t.Error("backend was not notified of the drain's start and cancellation")
 		}
 		time.Sleep(2 * time.Minute)
 		if c.Err() != nil {
-			t.Errorf("the backend was cut: %v", c.Err())
+			t.Errorf("backend was disconnected after the drain was canceled: %v", c.Err())
 		}
 	})
 }
 
-// The limit holds while no balancer answers, and a new leader learns of the drain.
+// TestDrainOutlivesTheLeader checks that the deadline holds while no balancer responds, and that
+// the frontend reports the drain to a new leader.
 func TestDrainOutlivesTheLeader(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.untilServing()
-		until := w.drain(time.Minute)
+		deadline := w.drain(time.Minute)
 		w.leader.stop()
 		time.Sleep(59 * time.Second)
 		if !w.frontend.Status().RouterUp {
-			t.Error("closed before the limit")
+			t.Error("session was closed before the deadline")
 		}
 		w.until("the session is closed", func() bool { return !w.frontend.Status().RouterUp })
 		w.leader.start()
-		w.until("it is attached again", func() bool { return w.frontend.Status().Balancer != "" })
+		w.until("the frontend is attached again", func() bool { return w.frontend.Status().Balancer != "" })
 		w.leader.set(func() {
-			if got := w.leader.hellos[len(w.leader.hellos)-1].GetDrainUntilMs(); got != until.UnixMilli() {
-				t.Errorf("hello says that it drains until %d, want %d", got, until.UnixMilli())
+			if got := w.leader.hellos[len(w.leader.hellos)-1].GetDrainUntilMs(); got != deadline.UnixMilli() {
+				t.Errorf("Hello.DrainUntilMs = %d, want %d", got, deadline.UnixMilli())
 			}
 		})
 		w.drain(0)
@@ -123,7 +124,7 @@ func TestDrainOutlivesTheLeader(t *testing.T) {
 	})
 }
 
-// A frontend that waits for the end of a drain can still be stopped.
+// TestDrainedFrontendStops checks that a drained frontend can still be stopped.
 func TestDrainedFrontendStops(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.untilServing()
@@ -167,13 +168,13 @@ func TestWrongPassword(t *testing.T) {
 	inWorld(t, simnet.JavaI2P, func(cfg *Config) {
 		cfg.Router = RouterConfig{Dial: dialWantsPassword("me", "right"), User: "me", Password: "wrong-secret"}
 	}, func(w *world) {
-		w.until("it is reported", func() bool { return w.log.count("set Router.User and Router.Password") == 1 })
+		w.until("it is reported", func() bool { return w.log.count("the error is logged") == 1 })
 		time.Sleep(5 * time.Minute)
 		if n := w.log.count("set Router.User and Router.Password"); n != 1 {
-			t.Errorf("reported %d times", n)
+			t.Errorf("error was logged %d times, want 1", n)
 		}
 		if w.frontend.Status().RouterError == "" {
-			t.Error("the status does not say why")
+			t.Error("RouterError is empty, want the authorization failure")
 		}
 		if w.log.count("wrong-secret") > 0 {
 			t.Error("the password is in the log")
@@ -182,7 +183,7 @@ func TestWrongPassword(t *testing.T) {
 	inWorld(t, simnet.JavaI2P, func(cfg *Config) {
 		cfg.Router = RouterConfig{Dial: dialWantsPassword("me", "right"), User: "me", Password: "right"}
 	}, func(w *world) {
-		w.until("the session is asked for", func() bool { return w.asked() == 1 })
+		w.until("a session is requested", func() bool { return w.sessionRequests() == 1 })
 	})
 }
 
@@ -204,7 +205,8 @@ func dialSink(context.Context) (net.Conn, error) {
 	return client, nil
 }
 
-// Packets between a backend and a router allocate nothing.
+// TestPacketsAllocateNothing checks that forwarding packets between a backend and a router does not
+// allocate.
 func TestPacketsAllocateNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, simnet.I2PD258)
@@ -216,7 +218,7 @@ func TestPacketsAllocateNothing(t *testing.T) {
 		defer w.stop()
 		w.until("the session is up", func() bool { return w.frontend.Status().RouterUp })
 		w.frontend.leases.mu.Lock()
-		w.frontend.leases.served = true // as if the router had asked
+		w.frontend.leases.served = true // as if the router had requested a LeaseSet
 		w.frontend.leases.mu.Unlock()
 		backend := w.attach("backend", func(sam.Packet) {}, nil)
 		defer backend.Close()
@@ -244,10 +246,10 @@ func checkNoAllocs(t *testing.T, f *Frontend) {
 	for name, path := range paths {
 		both := func() { path(); synctest.Wait() }
 		for range 100 {
-			both() // buffers grow
+			both() // let buffers grow
 		}
 		if n := testing.AllocsPerRun(200, both); n > 0 {
-			t.Errorf("%s: %v allocations per packet", name, n)
+			t.Errorf("%s: %v allocations per packet, want 0", name, n)
 		}
 	}
 }

@@ -27,7 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// unlock unlocks a balancer with the first balancer's certificate.
+// unlock unlocks n, using the first balancer's certificate.
 func (r *rig) unlock(n *Node, keys []byte) error {
 	r.t.Helper()
 	conn, err := r.client().To(n.Address())
@@ -46,8 +46,8 @@ func (r *rig) lockAll() {
 	}
 }
 
-// Locked balancers vote and say why they do not serve. Once one of them is unlocked, it leads and
-// serves.
+// TestLocked checks that locked balancers vote and report why they do not serve, and that one leads
+// and serves once it is unlocked.
 func TestLocked(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -56,7 +56,7 @@ func TestLocked(t *testing.T) {
 	frontend := r.join("frontend", "f1")
 	r.lockAll()
 	var leader *Node
-	r.until("a locked node leads, and says what is wrong", func() bool {
+	r.until("a locked node is the leader", func() bool {
 		for _, n := range r.nodes {
 			if n.store.Leader().Self && n.Balancer() == nil {
 				leader = n
@@ -74,7 +74,7 @@ func TestLocked(t *testing.T) {
 	wantCode(t, "attach while all are locked", err, codes.Unavailable, leader.Name(), "onelease cluster unlock")
 	_, err = conn.Members(t.Context(), &clusterpb.MembersRequest{})
 	if err != nil {
-		t.Errorf("Members while all are locked: %v", err)
+		t.Errorf("Members while all are locked = %v, want nil", err)
 	}
 
 	follower := r.nodes[0]
@@ -82,35 +82,35 @@ func TestLocked(t *testing.T) {
 		follower = r.nodes[1]
 	}
 	for _, wrong := range []struct {
-		what string
-		keys []byte
-		says string
+		what    string
+		keys    []byte
+		wantErr string
 	}{
-		{"nothing", nil, ""},
+		{"no keys", nil, ""},
 		{"noise", bytes.Repeat([]byte{0xa5}, 700), ""},
-		{"another Destination's", testkit.Keys(t).Bytes(), "this cluster serves " + r.keys.Destination.Base32()},
-		{"transient ones", transient(t, r.keys).Bytes(), "use the Destination's master key"},
+		{"another Destination's keys", testkit.Keys(t).Bytes(), "this cluster serves " + r.keys.Destination.Base32()},
+		{"transient keys", transient(t, r.keys).Bytes(), "use the Destination's master key"},
 	} {
-		wantCode(t, wrong.what, r.unlock(follower, wrong.keys), codes.InvalidArgument, wrong.says)
+		wantCode(t, wrong.what, r.unlock(follower, wrong.keys), codes.InvalidArgument, wrong.wantErr)
 	}
 	if _, ok := follower.memory.Keys(); ok {
-		t.Fatal("unlocked by wrong keys")
+		t.Fatal("balancer was unlocked by the wrong keys")
 	}
 	if err := r.unlock(follower, r.keys.Bytes()); err != nil {
 		t.Fatal(err)
 	}
 	if got := r.awaitLeader(); got != follower {
-		t.Errorf("%s leads, want the one with keys, %s", got.Name(), follower.Name())
+		t.Errorf("leader = %s, want the unlocked %s", got.Name(), follower.Name())
 	}
 	if _, first, err := attach(t.Context(), r.leaderFor(frontend).Control, "f1"); err != nil || first.GetWelcome() == nil {
-		t.Errorf("attach after Unlock: %v, %v", first, err)
+		t.Errorf("attach after Unlock = %v, %v; want Welcome", first, err)
 	}
 	if reply, err := r.client().Members(t.Context()); err != nil || !reply.GetUnlocked() || reply.GetOffice() != "leads" {
-		t.Errorf("the leader says it is unlocked %v and %q, %v", reply.GetUnlocked(), reply.GetOffice(), err)
+		t.Errorf("Members: unlocked = %v, office = %q, error %v; want an unlocked leader", reply.GetUnlocked(), reply.GetOffice(), err)
 	}
 }
 
-// Two locked nodes do not hand the leadership back and forth.
+// TestLockedLeaderStays checks that two locked nodes do not transfer leadership back and forth.
 func TestLockedLeaderStays(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -120,11 +120,11 @@ func TestLockedLeaderStays(t *testing.T) {
 	term := func() uint64 {
 		result, err := r.lockedLeader().store.Apply(t.Context(), touch(r))
 		if err != nil {
-			t.Logf("an election: %v", err) // as on a busy machine
+			t.Logf("Apply failed, probably during an election: %v", err) // happens on a busy machine
 		}
 		return result.Term
 	}
-	r.until("the lead stays for two rounds", func() bool {
+	r.until("leadership is stable for two check intervals", func() bool {
 		before := term()
 		timer := time.NewTimer(2*checkInterval + checkInterval/2)
 		defer timer.Stop()
@@ -157,13 +157,13 @@ func TestKeysAtRest(t *testing.T) {
 		return err
 	}
 	if err := start(otherSecret(t)); !errors.Is(err, keystore.ErrWrongSecret) || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), "battery") {
-		t.Errorf("wrong secret: %v", err)
+		t.Errorf("Start with the wrong secret = %v, want ErrWrongSecret naming the file but not the secret", err)
 	}
 	tampered := bytes.Clone(sealed)
 	tampered[len(tampered)-1] ^= 1
 	put(tampered)
 	if err := start(r.secret); !errors.Is(err, keystore.ErrDamaged) || !strings.Contains(err.Error(), "another balancer's") {
-		t.Errorf("tampered: %v", err)
+		t.Errorf("Start with a modified key file = %v, want ErrDamaged with a hint", err)
 	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
@@ -172,15 +172,15 @@ func TestKeysAtRest(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := start(r.secret); !errors.Is(err, keystore.ErrDestination) || !strings.Contains(err.Error(), path) {
-		t.Errorf("another Destination's: %v", err)
+		t.Errorf("Start with another Destination's keys = %v, want ErrDestination naming the file", err)
 	}
 	put(sealed)
 	if err := start(r.secret); err != nil {
-		t.Errorf("the right one again: %v", err)
+		t.Errorf("Start with the original key file = %v, want nil", err)
 	}
 }
 
-// A bufferLog is a log at debug level.
+// A bufferLog is a concurrency-safe buffer for log output.
 type bufferLog struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -198,7 +198,7 @@ func (l *bufferLog) String() string {
 	return l.b.String()
 }
 
-// forms returns the usual text forms of bytes.
+// forms returns the common text encodings of secret.
 func forms(secret []byte) []string {
 	return []string{
 		string(secret), hex.EncodeToString(secret), strings.ToUpper(hex.EncodeToString(secret)),
@@ -207,8 +207,8 @@ func forms(secret []byte) []string {
 	}
 }
 
-// No key or token appears in logs, errors, or answers of Members and GetStatus, while a cluster
-// is formed, unlocked, and changes its leader.
+// TestSecretsStaySecret checks that no key or token appears in logs, errors, or the replies of
+// Members and GetStatus, while a cluster is formed, unlocked, and changes its leader.
 func TestSecretsStaySecret(t *testing.T) {
 	t.Parallel()
 	var log bufferLog
@@ -218,12 +218,12 @@ func TestSecretsStaySecret(t *testing.T) {
 	r.form(3)
 	token := r.invite("frontend", "f1")
 	seen := []string{fmt.Sprintf("%v %+v %#v", token, token, token)}
-	tell := func(m proto.Message, err error) { seen = append(seen, prototext.Format(m), fmt.Sprint(err)) }
-	spoilt := r.keys.Bytes()
-	spoilt[len(spoilt)-1] ^= 1
-	seen = append(seen, fmt.Sprint(r.unlock(r.nodes[1], spoilt)), fmt.Sprint(r.unlock(r.nodes[1], r.keys.Bytes())), fmt.Sprint(r.unlock(r.nodes[2], r.keys.Bytes())))
+	record := func(m proto.Message, err error) { seen = append(seen, prototext.Format(m), fmt.Sprint(err)) }
+	corrupt := r.keys.Bytes()
+	corrupt[len(corrupt)-1] ^= 1
+	seen = append(seen, fmt.Sprint(r.unlock(r.nodes[1], corrupt)), fmt.Sprint(r.unlock(r.nodes[1], r.keys.Bytes())), fmt.Sprint(r.unlock(r.nodes[2], r.keys.Bytes())))
 	dir := filepath.Join(t.TempDir(), "f1")
-	for range 2 { // the second time it was used already
+	for range 2 { // the second attempt reuses the token
 		seen = append(seen, fmt.Sprint(Join(t.Context(), JoinConfig{Dir: dir, Token: token})))
 		_, err := r.sendJoin(token, nil)
 		seen = append(seen, fmt.Sprint(err))
@@ -233,14 +233,14 @@ func TestSecretsStaySecret(t *testing.T) {
 	}
 	r.awaitLeader().Kill()
 	next := r.leaderFor(dir)
-	tell(next.Members(t.Context(), &clusterpb.MembersRequest{}))
-	tell(next.Control.GetStatus(t.Context(), &controlpb.StatusRequest{}))
+	record(next.Members(t.Context(), &clusterpb.MembersRequest{}))
+	record(next.Control.GetStatus(t.Context(), &controlpb.StatusRequest{}))
 	for _, n := range r.nodes {
 		n.Kill()
 	}
 	all := log.String() + strings.Join(seen, "\n")
 	if !strings.Contains(all, "unlocked") || !strings.Contains(all, "this balancer leads") {
-		t.Fatal("the log has not what happened")
+		t.Fatal("log lacks the expected events, so the test checks nothing")
 	}
 	epoch, err := r.keys.EpochKey(0)
 	if err != nil {
@@ -257,14 +257,14 @@ func TestSecretsStaySecret(t *testing.T) {
 	for name, secret := range secrets {
 		for _, form := range forms(secret) {
 			if strings.Contains(all, form) {
-				t.Errorf("%s is told", name)
+				t.Errorf("%s was leaked", name)
 			}
 		}
 	}
 }
 
-// backend runs a backend's client of the balancers until stop is called or the test ends.
-func (r *rig) backend(dir string, handOver bool, part func(c *delegate.Client)) {
+// backend runs a backend's delegation client for the duration of body.
+func (r *rig) backend(dir string, handOver bool, body func(c *delegate.Client)) {
 	r.t.Helper()
 	c, err := delegate.New(delegate.Config{
 		Name: "w1", Balancers: r.addrs(), TLS: r.tlsOf(dir), HandOver: handOver, Logger: r.logger,
@@ -281,40 +281,40 @@ func (r *rig) backend(dir string, handOver bool, part func(c *delegate.Client)) 
 	})
 	defer running.Wait()
 	defer cancel()
-	part(c)
+	body(c)
 }
 
-// permitted waits for a valid permission, and returns its key.
-func (r *rig) permitted(c *delegate.Client) string {
+// awaitDelegation waits for a valid delegation and returns its key.
+func (r *rig) awaitDelegation(c *delegate.Client) string {
 	r.t.Helper()
-	r.until("it may sign", func() bool { return c.Origin() != nil })
+	r.until("the backend has a delegation", func() bool { return c.Origin() != nil })
 	origin := c.Origin()
 	if origin.Destination != r.keys.Destination || origin.Offline == nil {
-		r.t.Fatalf("got %+v", origin)
+		r.t.Fatalf("Origin = %+v, want a delegation for the cluster's Destination", origin)
 	}
 	if err := origin.Offline.Verify(r.keys.Destination); err != nil {
 		r.t.Error(err)
 	}
 	known := r.awaitLeader().store.State().Destination(r.keys.Destination.Hash()).Delegations["w1"]
 	if string(known.Key) != string(origin.Offline.Key.Key) || int64(known.Expires) != origin.Offline.Expires.Unix() {
-		r.t.Errorf("the state has %x until %d, the backend %x until %d", known.Key, known.Expires, origin.Offline.Key.Key, origin.Offline.Expires.Unix())
+		r.t.Errorf("state has key %x until %d, backend has %x until %d; want them equal", known.Key, known.Expires, origin.Offline.Key.Key, origin.Offline.Expires.Unix())
 	}
 	return string(origin.Offline.Key.Key)
 }
 
-// A backend gets its permission, and the next one from the next leader, even if it asks during
-// the election.
+// TestDelegateOverLeaders checks that a backend gets a delegation, and another from the next
+// leader, even if it asks during the election.
 func TestDelegateOverLeaders(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
 	dir := r.join("backend", "w1")
 	var first, second string
-	r.backend(dir, false, func(c *delegate.Client) { first = r.permitted(c) })
+	r.backend(dir, false, func(c *delegate.Client) { first = r.awaitDelegation(c) })
 	r.awaitLeader().Kill()
-	r.backend(dir, false, func(c *delegate.Client) { second = r.permitted(c) })
+	r.backend(dir, false, func(c *delegate.Client) { second = r.awaitDelegation(c) })
 	if first == second {
-		t.Error("the same transient key twice")
+		t.Error("both delegations have the same transient key")
 	}
 }
 
@@ -324,9 +324,9 @@ func TestHandOver(t *testing.T) {
 	r.form(1)
 	dir := r.join("backend", "w1")
 	r.backend(dir, true, func(c *delegate.Client) {
-		r.until("it is refused", func() bool { return strings.Contains(c.Status().Error, "hand_over_keys") })
+		r.until("it is refused", func() bool { return strings.Contains(c.Status().Error, "the handover is refused") })
 		if c.Origin() != nil {
-			t.Error("it has the key all the same")
+			t.Error("backend has the key although the handover was refused")
 		}
 	})
 	policy := &clusterpb.Policy{HandOverKeys: true}
@@ -336,7 +336,7 @@ func TestHandOver(t *testing.T) {
 	r.until("the policy is in force", func() bool {
 		var handed bool
 		r.backend(dir, true, func(c *delegate.Client) {
-			r.until("an answer", func() bool { return c.Origin() != nil || c.Status().Error != "" })
+			r.until("the balancer replies", func() bool { return c.Origin() != nil || c.Status().Error != "" })
 			handed = c.Status().HandedOver
 		})
 		return handed

@@ -22,7 +22,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// leavesNothing runs a test and waits until its goroutines are gone.
+// leavesNothing runs test and checks that all its goroutines exit.
 func leavesNothing(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
 	before := runtime.NumGoroutine()
@@ -38,13 +38,13 @@ func leavesNothing(t *testing.T, test func(t *testing.T)) {
 		case <-limit:
 			var stacks strings.Builder
 			_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
-			t.Fatalf("%d goroutines, there were %d:\n%s", runtime.NumGoroutine(), before, stacks.String())
+			t.Fatalf("%d goroutines, want at most %d:\n%s", runtime.NumGoroutine(), before, stacks.String())
 		}
 	}
 }
 
-// free fails the test unless addr is free to listen on.
-func free(t *testing.T, addr string) {
+// checkFree fails the test unless addr is free to listen on.
+func checkFree(t *testing.T, addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -68,7 +68,7 @@ func TestKillLeavesNothing(t *testing.T) {
 		defer silent.Close()
 		for _, n := range r.nodes {
 			n.Kill()
-			free(t, n.Address())
+			checkFree(t, n.Address())
 		}
 		for _, n := range r.nodes {
 			n.Kill() // a second call does nothing
@@ -79,7 +79,8 @@ func TestKillLeavesNothing(t *testing.T) {
 	})
 }
 
-// When Close returns, another balancer leads already, without an election.
+// TestCloseHandsOver checks that another balancer is already the leader when Close returns, without
+// an election.
 func TestCloseHandsOver(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -93,10 +94,11 @@ func TestCloseHandsOver(t *testing.T) {
 			return
 		}
 	}
-	t.Error("nobody leads when Close returns")
+	t.Error("no balancer is the leader when Close returns")
 }
 
-// Start refuses a directory that is in use or belongs to another node, and leaves nothing behind.
+// TestStartRefuses checks that Start refuses a directory that is in use or belongs to another node,
+// and leaks nothing.
 func TestStartRefuses(t *testing.T) {
 	r := newRig(t)
 	r.form(2)
@@ -124,15 +126,15 @@ func TestStartRefuses(t *testing.T) {
 	for _, wrong := range []struct {
 		what, dir string
 		err       error
-		says      string
+		wantErr   string
 	}{
-		{"one that is open", r.nodeDir(0), ledger.ErrLocked, "stop the program"},
+		{"a directory in use", r.nodeDir(0), ledger.ErrLocked, "stop the program"},
 		{"the state of another node", mixed(r.nodeDir(0), r.nodeDir(1)), raftstate.ErrNotMember, `"b2", not "b1"`},
 		{"the state of another cluster", mixed(r.nodeDir(0), other.nodeDir(0)), raftstate.ErrNotMember, "state of cluster"},
-		{"a frontend's", frontend, ErrInvalid, "directory of a frontend"},
-		{"one without the CA's key", keyless, fs.ErrNotExist, "no ca.key.sealed"},
-		{"none", "", ErrInvalid, "Dir"},
-		{"an empty one", t.TempDir(), nil, "onelease cluster init"},
+		{"a frontend's directory", frontend, ErrInvalid, "directory of a frontend"},
+		{"a directory without the CA's key", keyless, fs.ErrNotExist, "no ca.key.sealed"},
+		{"no directory", "", ErrInvalid, "Dir"},
+		{"an empty directory", t.TempDir(), nil, "onelease cluster init"},
 	} {
 		leavesNothing(t, func(t *testing.T) {
 			ln := listen(t)
@@ -141,18 +143,18 @@ func TestStartRefuses(t *testing.T) {
 			if err == nil {
 				node.Kill()
 			}
-			if err == nil || wrong.err != nil && !errors.Is(err, wrong.err) || !strings.Contains(err.Error(), wrong.says) {
-				t.Errorf("Start on %s: %v, want %v that says %s", wrong.what, err, wrong.err, wrong.says)
+			if err == nil || wrong.err != nil && !errors.Is(err, wrong.err) || !strings.Contains(err.Error(), wrong.wantErr) {
+				t.Errorf("Start on %s = %v, want %v containing %s", wrong.what, err, wrong.err, wrong.wantErr)
 			}
 		})
 	}
 	if got := r.awaitTerm(); got == 0 {
-		t.Error("the open one does not work any more")
+		t.Error("the running balancer can no longer commit")
 	}
 }
 
-// awaitTerm starts the second node of two again, so that they can commit, and
-// returns the term in which they do.
+// awaitTerm restarts the second of two nodes, so that they can commit, and returns the term of a
+// commit.
 func (r *rig) awaitTerm() uint64 {
 	r.t.Helper()
 	ln, err := net.Listen("tcp", r.nodes[1].Address())
@@ -167,7 +169,7 @@ func (r *rig) awaitTerm() uint64 {
 	return result.Term
 }
 
-// Silent connections do not block other clients.
+// TestFlood checks that idle connections do not block other clients.
 func TestFlood(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
@@ -190,15 +192,16 @@ func TestFlood(t *testing.T) {
 	}
 	took := time.Since(began)
 	t.Logf("attached in %v behind 1,000 silent connections", took)
-	if took > handshakeTimeout { // for which each silent one could hold it up
-		t.Errorf("attached after %v", took)
+	if took > handshakeTimeout { // the time for which each idle connection could block it
+		t.Errorf("attach took %v, want at most %v", took, handshakeTimeout)
 	}
 	if n := r.nodes[0].port.unauthenticated.Len(); n > accept.MaxUnauthenticated {
-		t.Errorf("%d strangers are let wait, want up to %d", n, accept.MaxUnauthenticated)
+		t.Errorf("%d unauthenticated connections are open, want at most %d", n, accept.MaxUnauthenticated)
 	}
 }
 
-// A cluster that has worked once goes on with fewer voters than expected.
+// TestExpect checks that a cluster waits for the expected number of voters only until it has worked
+// once.
 func TestExpect(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -208,7 +211,7 @@ func TestExpect(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := r.start(0, ln)
-	r.until("it waits", func() bool { return strings.Contains(first.activity(), "waiting for 2") })
+	r.until("it waits", func() bool { return strings.Contains(first.activity(), "the balancer waits for a second voter") })
 	r.lockedLeader()
 	operator, err := r.client().Commander(t.Context())
 	if err != nil {
@@ -247,14 +250,14 @@ func TestExpect(t *testing.T) {
 	r.awaitLeader()
 }
 
-// A follower that was away while the members changed joins them again, though it does not know
-// the leader.
+// TestBackAfterTheMembersChanged checks that a follower that was down during a membership change
+// rejoins, although it does not know the new leader.
 func TestBackAfterTheMembersChanged(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
 	r.follow(r.nodes[2])
-	away := r.nodes[2].Address()
+	addr := r.nodes[2].Address()
 	r.nodes[2].Kill()
 	r.add(3)
 	transfer := &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER, Id: "b4"}
@@ -262,19 +265,21 @@ func TestBackAfterTheMembersChanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.until("b4 leads", func() bool { return r.awaitLeader() == r.nodes[3] })
-	ln, err := net.Listen("tcp", away)
+	ln, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	back := r.start(2, ln)
-	r.until("b3 knows b4", func() bool { return back.isMember("b4") && back.store.Leader().ID == "b4" })
+	restarted := r.start(2, ln)
+	r.until("b3 knows b4", func() bool { return restarted.isMember("b4") && restarted.store.Leader().ID == "b4" })
 }
 
-// patience is how long a change of the leader may take on a busy machine. It is a second otherwise.
-const patience = 10 * time.Second
+// failoverTimeout is how long a leader change may take on a busy machine. It normally takes a
+// second.
+const failoverTimeout = 10 * time.Second
 
-// The leadership is handed over, and then the new leader dies. The frontends go on with the next
-// leader, no router loses its session, and the LeaseSets stay in order.
+// TestLeaderChanges transfers leadership and then kills the new leader. It checks that the
+// frontends continue with each new leader, that no router loses its session, and that LeaseSets
+// stay in order.
 func TestLeaderChanges(t *testing.T) {
 	s := newSite(t)
 	before := max(s.term("a"), s.term("b"))
@@ -286,27 +291,28 @@ func TestLeaderChanges(t *testing.T) {
 	}
 	handed := time.Since(began)
 	first, both := s.awaitLater(began, before)
-	t.Logf("handed over to %s: known after %v, first LeaseSet after %v, both members' after %v", reply.GetLeader(), handed, first, both)
-	if both > patience {
-		t.Errorf("a planned change took %v", both)
+	t.Logf("transferred to %s after %v; first LeaseSet after %v, both routers' after %v", reply.GetLeader(), handed, first, both)
+	if both > failoverTimeout {
+		t.Errorf("leadership transfer took %v, want at most %v", both, failoverTimeout)
 	}
 
 	before = max(s.term("a"), s.term("b"))
-	s.until("the tap has come over", func() bool { return s.tap.last().term >= before })
+	s.until("the tap is attached to the new leader", func() bool { return s.tap.last().term >= before })
 	old := s.awaitLeader()
 	began = time.Now()
 	old.Kill()
 	first, both = s.awaitLater(began, before)
-	t.Logf("leader killed: first LeaseSet of the next after %v, both members' after %v", first, both)
-	if first > patience {
-		t.Errorf("no LeaseSet for %v after the leader's death", first)
+	t.Logf("leader killed: next leader's first LeaseSet after %v, both routers' after %v", first, both)
+	if first > failoverTimeout {
+		t.Errorf("first LeaseSet came %v after the leader was killed, want at most %v", first, failoverTimeout)
 	}
-	s.until("the tap has come over", func() bool { return s.tap.last().term > before })
+	s.until("the tap is attached to the new leader", func() bool { return s.tap.last().term > before })
 	s.checkSessions()
 	s.checkOrder(3)
 }
 
-// Close of the leader is like a transfer for the frontends.
+// TestFrontendsOutliveClose checks that closing the leader affects the frontends like a leadership
+// transfer.
 func TestFrontendsOutliveClose(t *testing.T) {
 	s := newSite(t)
 	before := max(s.term("a"), s.term("b"))
@@ -316,23 +322,24 @@ func TestFrontendsOutliveClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	first, both := s.awaitLater(began, before)
-	t.Logf("leader closed: first LeaseSet of the next after %v, both members' after %v", first, both)
+	t.Logf("leader closed: next leader's first LeaseSet after %v, both routers' after %v", first, both)
 	s.checkSessions()
 }
 
-// The policy and drains stay in force under the next leader.
+// TestPolicyAndDrainOutliveTheLeader checks that the policy and drains stay in force under the next
+// leader.
 func TestPolicyAndDrainOutliveTheLeader(t *testing.T) {
 	s := newSite(t)
 	policy := &clusterpb.Policy{OwnLifeMs: 200_000}
 	if _, err := s.rig.leader().SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{Policy: policy}); err != nil {
 		t.Fatal(err)
 	}
-	longer := func() bool { l := s.tap.last().life; return l > 150*time.Second && l < 210*time.Second }
-	s.until("LeaseSets live longer", longer)
+	longer := func() bool { l := s.tap.last().lifetime; return l > 150*time.Second && l < 210*time.Second }
+	s.until("LeaseSets have the longer lifetime", longer)
 	_, err := s.rig.leader().SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{Rotation: "daily"}})
-	wantCode(t, "a policy that cannot be", err, codes.InvalidArgument, "Rotation", "after-hello")
+	wantCode(t, "an invalid policy", err, codes.InvalidArgument, "Rotation", "after-hello")
 	_, err = s.rig.leader().SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{OwnLifeMs: -1}})
-	wantCode(t, "a time below 0", err, codes.InvalidArgument)
+	wantCode(t, "a negative duration", err, codes.InvalidArgument)
 
 	for _, wrong := range []struct {
 		frontend string
@@ -341,26 +348,26 @@ func TestPolicyAndDrainOutliveTheLeader(t *testing.T) {
 		_, err := s.rig.leader().Drain(t.Context(), &clusterpb.DrainRequest{Frontend: wrong.frontend})
 		wantCode(t, "drain "+wrong.frontend, err, wrong.code)
 	}
-	s.until("it can be drained", func() bool {
+	s.until("frontend a can be drained", func() bool {
 		_, err := s.rig.leader().Drain(t.Context(), &clusterpb.DrainRequest{Frontend: "a"})
 		return err == nil
 	})
-	s.until("a drains", func() bool { return s.routers["a"].Status().Draining })
+	s.until("frontend a is draining", func() bool { return s.routers["a"].Status().Draining })
 
 	before, count := max(s.term("a"), s.term("b")), len(s.tap.all())
 	s.awaitLeader().Kill()
 	s.awaitLater(time.Now(), before)
-	s.until("the tap has come over", func() bool { return len(s.tap.all()) > count && s.tap.last().term > before })
+	s.until("the tap is attached to the new leader", func() bool { return len(s.tap.all()) > count && s.tap.last().term > before })
 	if !longer() {
-		t.Errorf("under the next leader a LeaseSet lives %v", s.tap.last().life)
+		t.Errorf("LeaseSet lifetime under the next leader = %v, want about 200s", s.tap.last().lifetime)
 	}
 	if !s.drains("a") || s.drains("b") || !s.routers["a"].Status().Draining {
-		t.Errorf("under the next leader a drains %v, b %v; a's frontend %v", s.drains("a"), s.drains("b"), s.routers["a"].Status().Draining)
+		t.Errorf("draining under the next leader: a = %v, b = %v, a's frontend = %v; want true, false, true", s.drains("a"), s.drains("b"), s.routers["a"].Status().Draining)
 	}
 	if _, err := s.rig.leader().Drain(t.Context(), &clusterpb.DrainRequest{Frontend: "a", Off: true}); err != nil {
 		t.Fatal(err)
 	}
-	s.until("a drains no more", func() bool { return !s.routers["a"].Status().Draining })
+	s.until("frontend a has stopped draining", func() bool { return !s.routers["a"].Status().Draining })
 	s.checkSessions()
 }
 
@@ -380,12 +387,12 @@ func (s *site) drains(name string) bool {
 	return false
 }
 
-// A leader hands over if all its frontends are away for too long, and waits longer each time. It
-// stays if one is attached or none is known.
+// TestIsolatedLeaderHandsOver checks that a leader transfers leadership, with backoff, if all its
+// frontends stay detached for too long, but not if one is attached or none is known.
 func TestIsolatedLeaderHandsOver(t *testing.T) {
 	began := time.Now()
 	l := newIsolation()
-	left := func(from, to time.Duration, known, attached int) (at []time.Duration) {
+	transfers := func(from, to time.Duration, known, attached int) (at []time.Duration) {
 		for d := from; d < to; d += time.Second {
 			if l.exceeded(known, attached, began.Add(d)) {
 				at = append(at, d)
@@ -393,19 +400,19 @@ func TestIsolatedLeaderHandsOver(t *testing.T) {
 		}
 		return at
 	}
-	if at := left(0, time.Hour, 0, 0); at != nil {
-		t.Errorf("none is known: it hands over after %v", at)
+	if at := transfers(0, time.Hour, 0, 0); at != nil {
+		t.Errorf("no frontends known: transfers at %v, want none", at)
 	}
-	if at := left(0, time.Hour, 2, 1); at != nil {
-		t.Errorf("one is there: it hands over after %v", at)
+	if at := transfers(0, time.Hour, 2, 1); at != nil {
+		t.Errorf("one frontend attached: transfers at %v, want none", at)
 	}
-	at := left(0, time.Hour, 2, 0)
+	at := transfers(0, time.Hour, 2, 0)
 	if len(at) < 5 || len(at) > 20 || at[0] < isolationTimeout || at[0] > 2*isolationTimeout {
-		t.Errorf("all are away: it hands over after %v", at)
+		t.Errorf("all frontends detached: transfers at %v, want 5 to 20, starting after isolationTimeout", at)
 	}
-	left(0, time.Second, 2, 2)
-	if at := left(0, 2*isolationTimeout, 2, 0); len(at) != 1 {
-		t.Errorf("away again: it hands over after %v", at)
+	transfers(0, time.Second, 2, 2)
+	if at := transfers(0, 2*isolationTimeout, 2, 0); len(at) != 1 {
+		t.Errorf("detached again after an attach: transfers at %v, want one", at)
 	}
 }
 
@@ -420,7 +427,7 @@ func TestNoRotationWithAStandbyRouter(t *testing.T) {
 		ok       bool
 	}{{refuge, "", true}, {refuge, "never", true}, {refuge, "at-once", false}, {member, "at-once", true}} {
 		if err := checkFrontends(c.state, ledger.Policy{Rotation: c.rotation}); (err == nil) != c.ok {
-			t.Errorf("refuge %v, rotation %q: %v", c.state == refuge, c.rotation, err)
+			t.Errorf("checkFrontends with standby router %v and rotation %q = %v, want valid = %v", c.state == refuge, c.rotation, err, c.ok)
 		}
 	}
 }

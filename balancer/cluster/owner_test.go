@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// sessionsStream is the line of an owner that sends its sessions once.
+// sessionsStream is the stream of an owner that sends its sessions once.
 type sessionsStream struct {
 	clusterpb.Cluster_ServeServer
 	sent bool
@@ -24,8 +24,9 @@ func (s *sessionsStream) Recv() (*clusterpb.FromBackend, error) {
 	return &clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Sessions{Sessions: &clusterpb.Sessions{}}}, nil
 }
 
-// Sessions that come while those before are still being passed on are passed on too. The owner waits
-// for that: otherwise there would be no more copies of its sessions.
+// TestSessionsAtOnce checks that sessions that arrive while earlier ones are still being forwarded
+// are forwarded too. The owner waits for that confirmation, so without it no further copies would
+// be sent.
 func TestSessionsAtOnce(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
@@ -38,14 +39,15 @@ func TestSessionsAtOnce(t *testing.T) {
 	select {
 	case m := <-l.out:
 		if m.GetPassed() == nil {
-			t.Errorf("the owner is told %v, want that its sessions were passed on", m)
+			t.Errorf("message to the owner = %v, want Passed", m)
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("the owner is not told that its sessions were passed on")
+		t.Error("timed out waiting for Passed")
 	}
 }
 
-// A date in the future that is already committed does not stop the leader from signing.
+// TestSignsAfterAFutureDate checks that a committed date in the future does not stop the leader
+// from signing.
 func TestSignsAfterAFutureDate(t *testing.T) {
 	r := newRig(t)
 	r.form(1)

@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// remove removes a node.
+// remove removes a node from the cluster.
 func (r *rig) remove(kind clusterpb.ChangeRequest_Kind, id string, force bool) {
 	r.t.Helper()
 	if _, err := r.leader().Change(r.t.Context(), &clusterpb.ChangeRequest{Kind: kind, Id: id, Force: force}); err != nil {
@@ -42,43 +42,44 @@ func (r *rig) renew(dir string) error {
 	return err
 }
 
-// The certificate of a removed balancer is refused, though it is valid.
+// TestRemovedBalancer checks that the certificate of a removed balancer is refused although it is
+// still valid.
 func TestRemovedBalancer(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
 	r.follow(r.nodes[2])
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE, "b3", false)
-	r.checkRights("the removed one", r.leaderFor(r.nodeDir(2)), "")
+	r.checkRights("removed balancer", r.leaderFor(r.nodeDir(2)), "")
 	_, err := r.leaderFor(r.nodeDir(2)).Members(t.Context(), &clusterpb.MembersRequest{})
-	wantCode(t, "it asks", err, codes.PermissionDenied, `balancer "b3" was removed`, "new invitation")
+	wantCode(t, "Members", err, codes.PermissionDenied, `balancer "b3" was removed`, "new invitation")
 	if err := r.raftTo(r.nodeDir(2), "b3"); err == nil {
-		t.Error("it speaks raft")
+		t.Error("removed balancer can use raft, want it refused")
 	}
 	if r.nodes[2].isMember("b3") && r.nodes[2].Balancer().Status().GetLeader() {
-		t.Error("it leads")
+		t.Error("removed balancer is the leader")
 	}
 	r.nodes[2].Kill()
 	again := r.start(2, listen(t)) // with its old state
 	r.until("the others have a leader", func() bool { return r.awaitLeader() != again })
-	r.checkRights("the removed one, started again", r.leaderFor(r.nodeDir(2)), "")
+	r.checkRights("removed balancer after a restart", r.leaderFor(r.nodeDir(2)), "")
 	again.Kill()
 
 	dir := r.join("balancer", "b3")
-	r.checkRights("one that joined under its name", r.leaderFor(dir), "Members Enter")
+	r.checkRights("new balancer with the same name", r.leaderFor(dir), "Members Enter")
 	if err := r.raftTo(r.nodeDir(2), "b3"); err == nil {
-		t.Error("the old one speaks raft since another joined under its name")
+		t.Error("removed balancer can use raft after its name was reused, want it refused")
 	}
 }
 
-// A leader that removes itself is refused by the others.
+// TestRemovedLeader checks that a leader that removes itself is refused by the others.
 func TestRemovedLeader(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
 	old := r.awaitLeader()
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE, old.Name(), false)
-	r.until("another leads", func() bool {
+	r.until("another balancer is the leader", func() bool {
 		for _, n := range r.nodes {
 			if b := n.Balancer(); n != old && b != nil && b.Status().GetLeader() {
 				conn, err := r.clientOf(old.cfg.Dir).To(n.Address())
@@ -87,7 +88,7 @@ func TestRemovedLeader(t *testing.T) {
 				}
 				defer conn.Close()
 				_, err = conn.Members(t.Context(), &clusterpb.MembersRequest{})
-				wantCode(t, "the old leader asks the new", err, codes.PermissionDenied, "was removed")
+				wantCode(t, "Members by the old leader", err, codes.PermissionDenied, "was removed")
 				return true
 			}
 		}
@@ -95,45 +96,46 @@ func TestRemovedLeader(t *testing.T) {
 	})
 }
 
-// A removed frontend is disconnected and refused, also by later leaders, until it joins again.
+// TestRemovedFrontend checks that a removed frontend is disconnected and refused, even by later
+// leaders, until it joins again.
 func TestRemovedFrontend(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
 	dir, other := r.join("frontend", "f1"), r.join("frontend", "f2")
-	line, _, err := attach(t.Context(), r.leaderFor(dir).Control, "f1")
+	stream, _, err := attach(t.Context(), r.leaderFor(dir).Control, "f1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = r.leader().Change(t.Context(), &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, Id: "f3"})
-	wantCode(t, "remove one that nobody knows", err, codes.NotFound, "force it")
+	wantCode(t, "remove an unknown frontend", err, codes.NotFound, "force it")
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "f1", false)
-	for err == nil { // the heartbeats that are under way
-		_, err = line.Recv()
+	for err == nil { // skip heartbeats that are in flight
+		_, err = stream.Recv()
 	}
 	if r.awaitLeader().store.State().Frontends["f1"].Roles.Member {
-		t.Error("it is in the state still")
+		t.Error("removed frontend is still in the state")
 	}
-	r.shutOutFrontend(dir)
+	r.checkFrontendRefused(dir)
 	r.awaitLeader().Kill()
-	r.shutOutFrontend(dir)
+	r.checkFrontendRefused(dir)
 	if _, first, err := attach(t.Context(), r.leaderFor(other).Control, "f2"); err != nil || first.GetWelcome() == nil {
-		t.Errorf("another frontend: %v, %v", first, err)
+		t.Errorf("attach by another frontend = %v, %v; want Welcome", first, err)
 	}
 	dir = r.join("frontend", "f1")
 	if _, first, err := attach(t.Context(), r.leaderFor(dir).Control, "f1"); err != nil || first.GetWelcome() == nil {
-		t.Errorf("after it joined again: %v, %v", first, err)
+		t.Errorf("attach after joining again = %v, %v; want Welcome", first, err)
 	}
 	if err := r.renew(dir); err != nil {
-		t.Errorf("after it joined again: %v", err)
+		t.Errorf("renew after joining again = %v, want nil", err)
 	}
 }
 
-func (r *rig) shutOutFrontend(dir string) {
+func (r *rig) checkFrontendRefused(dir string) {
 	r.t.Helper()
 	_, _, err := attach(r.t.Context(), r.leaderFor(dir).Control, "f1")
-	wantCode(r.t, "it attaches", err, codes.PermissionDenied, `frontend "f1" was removed`)
-	wantCode(r.t, "it renews", r.renew(dir), codes.PermissionDenied, "was removed")
+	wantCode(r.t, "attach", err, codes.PermissionDenied, `frontend "f1" was removed`)
+	wantCode(r.t, "renew", r.renew(dir), codes.PermissionDenied, "was removed")
 }
 
 func TestRemovedBackendAndOperator(t *testing.T) {
@@ -142,7 +144,7 @@ func TestRemovedBackendAndOperator(t *testing.T) {
 	r.form(1)
 	backend, operator := r.join("backend", "w1"), r.join("operator", "op")
 	_, err := r.leader().Change(t.Context(), &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, Id: "w1"})
-	wantCode(t, "remove one that has asked for nothing", err, codes.InvalidArgument, "force it")
+	wantCode(t, "remove a backend that has made no request", err, codes.InvalidArgument, "force it")
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1", true)
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE_OPERATOR, "op", false)
 	r.checkRights("the backend", r.leaderFor(backend), "")
@@ -151,34 +153,34 @@ func TestRemovedBackendAndOperator(t *testing.T) {
 	wantCode(t, "the backend", err, codes.PermissionDenied, `backend "w1" was removed`)
 }
 
-// A connection is closed when its certificate expires.
+// TestExpiredWhileConnected checks that a connection is closed when its certificate expires.
 func TestExpiredWhileConnected(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
 	leader := r.awaitLeader()
-	for life := 2 * time.Second; ; life *= 2 { // on a busy machine it may expire before it is used
+	for lifetime := 2 * time.Second; ; lifetime *= 2 { // on a busy machine the certificate may expire before it is used
 		conn, err := connect(leader.Address(), dialTCP, &tls.Config{
-			InsecureSkipVerify: true, Certificates: []tls.Certificate{issue(t, leader.ca.Load(), life, time.Now())},
+			InsecureSkipVerify: true, Certificates: []tls.Certificate{issue(t, leader.ca.Load(), lifetime, time.Now())},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
 		_, err = conn.Members(t.Context(), &clusterpb.MembersRequest{})
-		n := r.openOf("op")
+		n := r.numConns("op")
 		if err == nil && n == 1 {
 			break
 		}
-		if life > time.Minute {
+		if lifetime > time.Minute {
 			t.Fatalf("%d connections, want 1; %v", n, err)
 		}
 	}
-	r.until("it is closed", func() bool { return r.openOf("op") == 0 })
+	r.until("the connection is closed", func() bool { return r.numConns("op") == 0 })
 }
 
-// openOf counts the connections of a node to the first balancer.
-func (r *rig) openOf(name string) int {
+// numConns returns the number of the named node's connections to the first balancer.
+func (r *rig) numConns(name string) int {
 	count := 0
 	for _, client := range r.nodes[0].port.authenticatedClients() {
 		if id, err := pki.IdentityOf(client.cert); err == nil && id.Name == name {
@@ -188,7 +190,8 @@ func (r *rig) openOf(name string) int {
 	return count
 }
 
-// A refused client keeps a new connection for a moment, in which it can read the reason.
+// TestNewConnectionsOfRefusedClients checks that a refused client's new connection stays open
+// briefly, so that the client can read the reason.
 func TestNewConnectionsOfRefusedClients(t *testing.T) {
 	older, _ := net.Pipe()
 	newer, _ := net.Pipe()
@@ -199,14 +202,14 @@ func TestNewConnectionsOfRefusedClients(t *testing.T) {
 	}}
 	p.closeRefused(func(*x509.Certificate) error { return errRemoved }, now.Add(-time.Second))
 	if older.SetDeadline(now) == nil {
-		t.Error("the older connection is still open")
+		t.Error("older connection is still open, want it closed")
 	}
 	if newer.SetDeadline(now) != nil {
-		t.Error("the newer connection is closed")
+		t.Error("newer connection is closed, want it open")
 	}
 }
 
-// Upkeep renews a frontend's certificate in time, and notes new balancers.
+// TestUpkeep checks that Upkeep renews a frontend's certificate in time and records new balancers.
 func TestUpkeep(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
@@ -225,19 +228,20 @@ func TestUpkeep(t *testing.T) {
 	}
 	c := client.Credentials().Credentials()
 	if left := time.Until(c.Expires()); left < pki.DefaultLife-time.Hour || c.Identity() != old.Identity() {
-		t.Errorf("%v is good for %v", c.Identity(), left)
+		t.Errorf("certificate of %v is valid for %v, want the same identity and a full lifetime", c.Identity(), left)
 	}
 	info, err := nodedir.Read(dir)
 	if want := []string{r.nodes[0].Address(), r.nodes[1].Address()}; err != nil || !slices.Equal(info.Balancers, want) {
-		t.Errorf("balancers %v, error %v, want %v", info.Balancers, err, want)
+		t.Errorf("balancers = %v, %v; want %v", info.Balancers, err, want)
 	}
 	before := c
 	if err := client.Upkeep(t.Context()); err != nil || client.Credentials().Credentials() != before {
-		t.Errorf("renewed though it is new, error %v", err)
+		t.Errorf("second Upkeep = %v, want nil and no renewal", err)
 	}
 }
 
-// A balancer renews its own certificate once it is unlocked. No other balancer does.
+// TestBalancerRenewsItself checks that a balancer renews its own certificate once it is unlocked,
+// without help from another balancer.
 func TestBalancerRenewsItself(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -250,11 +254,11 @@ func TestBalancerRenewsItself(t *testing.T) {
 		t.Fatal(err)
 	}
 	again := r.start(0, ln)
-	r.until("a new certificate", func() bool {
+	r.until("the certificate is renewed", func() bool {
 		return time.Until(again.creds.Credentials().Expires()) > pki.DefaultLife-time.Hour
 	})
 	if c, err := pki.Load(r.nodeDir(0)); err != nil || time.Until(c.Expires()) < pki.DefaultLife-time.Hour {
-		t.Errorf("on the disk: %v", err)
+		t.Errorf("certificate on disk was not renewed (err %v)", err)
 	}
 }
 

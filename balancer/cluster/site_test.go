@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// A site is a cluster with real frontends: serving routers "a" and "b" and a publisher, each on a
-// simulated network, and a tap.
+// A site is a cluster with real frontends on a simulated network: serving routers "a" and "b", a
+// publisher, and a tap.
 type site struct {
 	*rig
 	network *simnet.Network
@@ -29,13 +29,13 @@ type site struct {
 // A siteRouter is a frontend and its router.
 type siteRouter struct {
 	*frontend.Frontend
-	sessions atomic.Int32 // sessions that its frontend has begun
+	sessions atomic.Int32 // number of sessions that the frontend has started
 }
 
 func newSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{rig: newRig(t), routers: map[string]*siteRouter{}}
-	s.policy.Tunnels = 1 // so that the first request of a router is enough
+	s.policy.Tunnels = 1 // so that a router's first request is enough
 	s.form(3)
 	s.network = simnet.New(simnet.Config{
 		Seed: 1, Logger: slog.New(slog.DiscardHandler),
@@ -46,7 +46,7 @@ func newSite(t *testing.T) *site {
 		s.serve(name)
 	}
 	s.startTap()
-	s.until("all serve", func() bool {
+	s.until("all frontends are serving", func() bool {
 		for _, r := range s.routers {
 			if !r.Status().Serving {
 				return false
@@ -57,7 +57,7 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// serve runs a frontend until the test ends.
+// serve runs a frontend until the test finishes.
 func (s *site) serve(name string) {
 	s.t.Helper()
 	r := &siteRouter{}
@@ -65,7 +65,7 @@ func (s *site) serve(name string) {
 	f, err := frontend.New(frontend.Config{
 		Name: name, Member: name != "publisher", Publisher: name == "publisher",
 		Router: frontend.RouterConfig{Dial: func(ctx context.Context) (net.Conn, error) {
-			if !strings.Contains(r.Status().RouterError, "does not answer") { // as on a busy machine
+			if !strings.Contains(r.Status().RouterError, "does not answer") { // ignore timeouts caused by a busy machine
 				r.sessions.Add(1)
 			}
 			return router.DialI2CP(ctx)
@@ -85,7 +85,7 @@ func (s *site) serve(name string) {
 	})
 }
 
-// background runs f until the test ends, and waits for it then.
+// background runs f until the test finishes, and then waits for it.
 func (s *site) background(f func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -96,15 +96,15 @@ func (s *site) background(f func(ctx context.Context)) {
 	})
 }
 
-// A place has the numbers that order all LeaseSets.
-type place struct {
+// An issued holds the fencing token, date and lifetime of a LeaseSet.
+type issued struct {
 	generation, term, seq uint64
 	published             int64
-	life                  time.Duration
+	lifetime              time.Duration
 }
 
 // before reports whether p comes before o by term and sequence number, and by date.
-func (p place) before(o place) bool {
+func (p issued) before(o issued) bool {
 	if p.published >= o.published || p.generation > o.generation {
 		return false
 	}
@@ -116,8 +116,8 @@ type tap struct {
 	site *site
 	tls  *tls.Config
 
-	mu     sync.Mutex
-	places []place
+	mu        sync.Mutex
+	leaseSets []issued
 }
 
 func (s *site) startTap() {
@@ -125,7 +125,7 @@ func (s *site) startTap() {
 	s.background(s.tap.run)
 }
 
-// run tries the balancers one after the other without pauses.
+// run tries each balancer in turn, without backoff.
 func (p *tap) run(ctx context.Context) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -140,7 +140,7 @@ func (p *tap) run(ctx context.Context) {
 	}
 }
 
-// visit stays attached while that balancer leads.
+// visit stays attached for as long as the balancer at addr is the leader.
 func (p *tap) visit(ctx context.Context, addr string) {
 	conn, err := connect(addr, dialTCP, p.tls)
 	if err != nil {
@@ -149,30 +149,30 @@ func (p *tap) visit(ctx context.Context, addr string) {
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	line, first, err := attach(ctx, conn.Control, "tap")
+	stream, first, err := attach(ctx, conn.Control, "tap")
 	if err != nil || first.GetWelcome() == nil {
 		return
 	}
 	beating := make(chan struct{})
 	go func() {
 		defer close(beating)
-		beat(ctx, line)
+		beat(ctx, stream)
 	}()
 	defer func() { <-beating }()
 	defer cancel()
 	for {
-		m, err := line.Recv()
+		m, err := stream.Recv()
 		if err != nil {
 			return
 		}
 		if install := m.GetInstall(); install != nil {
-			p.note(install)
+			p.record(install)
 		}
 	}
 }
 
 // beat reports a pool and sends heartbeats.
-func beat(ctx context.Context, line controlpb.Control_AttachClient) {
+func beat(ctx context.Context, stream controlpb.Control_AttachClient) {
 	pool := &controlpb.Pool{Up: true, Requested: true}
 	for i := range byte(3) {
 		gateway := i2p.Hash{9, i}
@@ -180,7 +180,7 @@ func beat(ctx context.Context, line controlpb.Control_AttachClient) {
 			Gateway: gateway[:], TunnelId: uint32(i) + 1, EndMs: time.Now().Add(10 * time.Minute).UnixMilli(),
 		})
 	}
-	_ = line.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Pool{Pool: pool}})
+	_ = stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Pool{Pool: pool}})
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -188,47 +188,47 @@ func beat(ctx context.Context, line controlpb.Control_AttachClient) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			_ = line.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{}}})
+			_ = stream.Send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{}}})
 		}
 	}
 }
 
-func (p *tap) note(m *controlpb.Install) {
+func (p *tap) record(m *controlpb.Install) {
 	ls, _, err := i2p.ParseLeaseSet2(m.GetLeaseSet())
 	if err == nil {
 		err = ls.Verify()
 	}
 	if err != nil {
-		p.site.t.Errorf("the tap got a LeaseSet that is none: %v", err)
+		p.site.t.Errorf("tap received an invalid LeaseSet: %v", err)
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.places = append(p.places, place{m.GetGeneration(), m.GetTerm(), m.GetSeq(), ls.Published.Unix(), ls.Expires.Sub(ls.Published)})
+	p.leaseSets = append(p.leaseSets, issued{m.GetGeneration(), m.GetTerm(), m.GetSeq(), ls.Published.Unix(), ls.Expires.Sub(ls.Published)})
 }
 
-func (p *tap) all() []place {
+func (p *tap) all() []issued {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append([]place(nil), p.places...)
+	return append([]issued(nil), p.leaseSets...)
 }
 
-func (p *tap) last() place {
+func (p *tap) last() issued {
 	if all := p.all(); len(all) > 0 {
 		return all[len(all)-1]
 	}
-	return place{}
+	return issued{}
 }
 
 // term returns the term of the newest LeaseSet of a serving router.
 func (s *site) term(name string) uint64 { return s.routers[name].Status().Term }
 
-// awaitLater returns how long it takes until one serving router has a LeaseSet of a later term,
-// and until both have.
-func (s *site) awaitLater(began time.Time, than uint64) (first, both time.Duration) {
+// awaitLater returns the time until one serving router has a LeaseSet from a later term, and until
+// both do.
+func (s *site) awaitLater(began time.Time, term uint64) (first, both time.Duration) {
 	s.t.Helper()
-	s.until("the members have LeaseSets of the next leader", func() bool {
-		a, b := s.term("a") > than, s.term("b") > than
+	s.until("both serving routers have LeaseSets from the next leader", func() bool {
+		a, b := s.term("a") > term, s.term("b") > term
 		if (a || b) && first == 0 {
 			first = time.Since(began)
 		}
@@ -242,23 +242,23 @@ func (s *site) checkSessions() {
 	s.t.Helper()
 	for name, r := range s.routers {
 		if n := r.sessions.Load(); n != 1 || !r.Status().RouterUp {
-			s.t.Errorf("router %s: %d sessions, up %v; want the one that it began with", name, n, r.Status().RouterUp)
+			s.t.Errorf("router %s: %d sessions, up %v; want its original session", name, n, r.Status().RouterUp)
 		}
 	}
 }
 
-// checkOrder fails the test unless the tap's LeaseSets rise strictly, over at least that many
-// terms.
+// checkOrder fails the test unless the tap's LeaseSets are strictly increasing and span at least
+// the given number of terms.
 func (s *site) checkOrder(terms int) {
 	s.t.Helper()
 	seen, all := map[uint64]bool{}, s.tap.all()
 	for i, p := range all {
 		seen[p.term] = true
 		if i > 0 && !all[i-1].before(p) {
-			s.t.Errorf("%+v, then %+v", all[i-1], p)
+			s.t.Errorf("LeaseSet %+v was followed by %+v, want a later one", all[i-1], p)
 		}
 	}
 	if len(seen) < terms {
-		s.t.Errorf("LeaseSets of %d terms, want %d: %+v", len(seen), terms, all)
+		s.t.Errorf("LeaseSets span %d terms, want at least %d: %+v", len(seen), terms, all)
 	}
 }

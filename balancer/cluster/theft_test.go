@@ -38,7 +38,7 @@ func copyDir(t *testing.T, from string) (dir string) {
 		case entry.IsDir():
 			return os.Mkdir(to, 0o700)
 		case !entry.Type().IsRegular():
-			return nil // the socket
+			return nil // skip the socket
 		}
 		content, err := os.ReadFile(path)
 		return errors.Join(err, os.WriteFile(to, content, 0o600))
@@ -49,8 +49,8 @@ func copyDir(t *testing.T, from string) (dir string) {
 	return dir
 }
 
-// A copy of a balancer's directory is not enough to connect to the cluster, to issue
-// certificates, to give commands or to get anything signed.
+// TestStolenDirectory checks that a copy of a balancer's directory is not enough to connect to the
+// cluster, issue certificates, run commands or get anything signed.
 func TestStolenDirectory(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -61,35 +61,35 @@ func TestStolenDirectory(t *testing.T) {
 	}
 	r.nodes[follower].Kill() // so that its files are complete
 	dir := copyDir(t, r.nodeDir(follower))
-	r.findsNoKey(dir)
+	r.checkNoKeys(dir)
 	leader := r.leaderFor(dir)
 	for what, err := range map[string]error{
 		"a token": errorOf(leader.Invite(t.Context(), &clusterpb.InviteRequest{Role: "operator", Name: "eve"})),
 		"a policy that hands over keys": errorOf(leader.SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{
 			Policy: &clusterpb.Policy{HandOverKeys: true}})),
-		"a permission to sign": errorOf(leader.Control.Delegate(t.Context(), &controlpb.DelegateRequest{Version: 1, Name: r.nodes[follower].Name(), SigType: 7})),
-		"a certificate":        r.renew(dir),
-		"a removal":            errorOf(leader.Change(t.Context(), &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE, Id: "b1"})),
+		"a delegation":  errorOf(leader.Control.Delegate(t.Context(), &controlpb.DelegateRequest{Version: 1, Name: r.nodes[follower].Name(), SigType: 7})),
+		"a certificate": r.renew(dir),
+		"a removal":     errorOf(leader.Change(t.Context(), &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE, Id: "b1"})),
 	} {
 		wantCode(t, what, err, codes.PermissionDenied)
 	}
-	r.commandsNothing(dir)
+	r.checkNoCommands(dir)
 }
 
-// findsNoKey looks for keys in all files of the directory.
-func (r *rig) findsNoKey(dir string) {
+// checkNoKeys checks that no file in dir reveals a key.
+func (r *rig) checkNoKeys(dir string) {
 	t := r.t
 	t.Helper()
 	if _, err := pki.LoadOpen(dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the CA's key is open: %v", err)
+		t.Errorf("LoadOpen = %v, want ErrNotExist", err)
 	}
 	if _, err := pki.LoadSealed(dir, pki.Seal{}); !errors.Is(err, pki.ErrSealed) {
-		t.Errorf("the CA's key opens with a guess: %v", err)
+		t.Errorf("LoadSealed with a guessed seal = %v, want ErrSealed", err)
 	}
 	if _, err := keystore.Open(filepath.Join(dir, keysName), otherSecret(t)); !errors.Is(err, keystore.ErrWrongSecret) {
-		t.Errorf("the Destination's keys open with a guess: %v", err)
+		t.Errorf("keystore.Open with a guessed secret = %v, want ErrWrongSecret", err)
 	}
-	looked := 0
+	numFiles := 0
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
@@ -100,22 +100,22 @@ func (r *rig) findsNoKey(dir string) {
 				t.Errorf("the signing key is in %s", path)
 			}
 		}
-		looked++
+		numFiles++
 		return err
 	})
-	if err != nil || looked < 5 {
-		t.Fatalf("looked at %d files: %v", looked, err)
+	if err != nil || numFiles < 5 {
+		t.Fatalf("checked %d files, want at least 5 (err %v)", numFiles, err)
 	}
 }
 
-// commandsNothing checks that commands fail, with the directory's balancer running locked and not
-// running.
-func (r *rig) commandsNothing(dir string) {
+// checkNoCommands checks that commands fail, both while the directory's balancer is not running and
+// while it runs locked.
+func (r *rig) checkNoCommands(dir string) {
 	t := r.t
 	t.Helper()
 	client := r.clientOf(dir)
 	if _, err := client.Commander(t.Context()); !errors.Is(err, ErrNotRunning) {
-		t.Errorf("with no balancer running: %v", err)
+		t.Errorf("Commander without a running balancer = %v, want ErrNotRunning", err)
 	}
 	stolen, err := Start(Config{Dir: dir, Listener: listen(t), Preset: r.preset, Logger: r.logger})
 	if err != nil {
@@ -123,12 +123,12 @@ func (r *rig) commandsNothing(dir string) {
 	}
 	defer stolen.Kill()
 	if _, err := client.Commander(t.Context()); !errors.Is(err, ErrRefused) || errors.Is(err, ErrNotRunning) {
-		t.Errorf("with a locked balancer running: %v", err)
+		t.Errorf("Commander with a locked balancer = %v, want ErrRefused", err)
 	}
 }
 
-// With a stolen key, an attacker can become raft's leader and write to the state. An invitation
-// that was written this way is refused.
+// TestWrittenInvitation checks that an invitation written directly to the state is refused. An
+// attacker with a stolen key could become raft's leader and write one.
 func TestWrittenInvitation(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -148,33 +148,34 @@ func TestWrittenInvitation(t *testing.T) {
 			mac.Write(j.GetRequest())
 			j.Invite, j.Secret = invite.ID, mac.Sum(nil)
 		})
-		wantCode(t, role+" by a proof", err, codes.PermissionDenied, "not known")
+		wantCode(t, role+" with a proof", err, codes.PermissionDenied, "not known")
 	}
 }
 
-// A guest's invitation is only for a guest, though the state keeps it as a backend's.
+// TestGuestInvitation checks that a tenant's invitation yields only a tenant's certificate,
+// although the state stores it as a backend's.
 func TestGuestInvitation(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
 	token := r.invite("guest", "sam-1")
 	if got := r.awaitLeader().store.State().Invites[token.Invite].Role; got != ledger.RoleBackend {
-		t.Errorf("the state has an invitation for %q", got)
+		t.Errorf("stored invitation role = %q, want backend", got)
 	}
-	token.Node.Role = pki.Backend // as a dishonest guest would
+	token.Node.Role = pki.Backend // as a dishonest tenant would
 	if reply, err := r.sendJoin(token, nil); err != nil || !bytes.Contains(reply.GetCertificates(), []byte("CERTIFICATE")) {
 		t.Fatal(err)
 	} else if got := identityIn(t, reply.GetCertificates()); got.Role != pki.Guest || got.Name != "sam-1" {
-		t.Errorf("the certificate is of %v", got)
+		t.Errorf("certificate identity = %v, want guest sam-1", got)
 	}
 	dir := r.join("guest", "sam-2")
 	if err := r.renew(dir); err != nil {
-		t.Errorf("it renews: %v", err)
+		t.Errorf("renew = %v, want nil", err)
 	}
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE_GUEST, "sam-2", false)
-	wantCode(t, "it renews when it was removed", r.renew(dir), codes.PermissionDenied, `guest "sam-2" was removed`)
+	wantCode(t, "renew after removal", r.renew(dir), codes.PermissionDenied, `guest "sam-2" was removed`)
 	if err := r.renew(r.join("backend", "sam-2")); err != nil {
-		t.Errorf("a backend of that name: %v", err)
+		t.Errorf("renew by a backend with the same name = %v, want nil", err)
 	}
 }
 
@@ -207,7 +208,8 @@ func (r *rig) restartLocked() *Node {
 	return again
 }
 
-// A locked balancer issues no certificates, says what to do, and uses no token up.
+// TestLockedIssuesNoCertificates checks that a locked balancer issues no certificates, suggests
+// unlocking it, and does not consume tokens.
 func TestLockedIssuesNoCertificates(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -227,19 +229,20 @@ func TestLockedIssuesNoCertificates(t *testing.T) {
 	wantCode(t, "a renewal", err, codes.FailedPrecondition, "locked")
 	join := JoinConfig{Dir: filepath.Join(t.TempDir(), "f1"), Token: token}
 	if err := Join(t.Context(), join); err == nil {
-		t.Error("it lets in")
+		t.Error("Join at a locked balancer succeeded, want an error")
 	}
 	if err := r.unlock(again, r.keys.Bytes()); err != nil {
 		t.Fatal(err)
 	}
 	r.awaitLeader()
 	if err := Join(t.Context(), join); err != nil {
-		t.Errorf("the same token after Unlock: %v", err)
+		t.Errorf("Join with the same token after Unlock = %v, want nil", err)
 	}
 }
 
-// openKey changes a directory to the form of an earlier version, with an unsealed CA key.
-func (r *rig) openKey(dir string) {
+// unsealCAKey converts a directory to the layout of an earlier version, which has an unsealed CA
+// key.
+func (r *rig) unsealCAKey(dir string) {
 	r.t.Helper()
 	path := filepath.Join(dir, "ca.key.sealed")
 	sealed, _ := os.ReadFile(path)
@@ -265,14 +268,15 @@ func (r *rig) openKey(dir string) {
 	}
 }
 
-// The directory of an earlier version works, also for commands while that version runs. The CA's
-// key is sealed as soon as the balancer has the Destination's keys.
+// TestOpenKeyIsSealed checks that a directory of an earlier version works, including for commands
+// while that version runs, and that the CA key is sealed as soon as the balancer has the
+// Destination's keys.
 func TestOpenKeyIsSealed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
 	earlier := copyDir(t, r.nodeDir(0))
-	r.openKey(earlier)
+	r.unsealCAKey(earlier)
 	commander, err := r.clientOf(earlier).Commander(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -283,16 +287,16 @@ func TestOpenKeyIsSealed(t *testing.T) {
 	}
 	defer leader.Close()
 	if _, err := leader.Invite(t.Context(), &clusterpb.InviteRequest{Role: "frontend", Name: "f1"}); err != nil {
-		t.Errorf("a command: %v", err)
+		t.Errorf("Invite = %v, want nil", err)
 	}
 	r.nodes[0].Kill()
-	r.openKey(r.nodeDir(0))
+	r.unsealCAKey(r.nodeDir(0))
 	locked, err := Start(Config{Dir: r.nodeDir(0), Listen: r.nodes[0].Address(), Logger: r.logger})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := locked.unlockedCA(); err != nil || !pki.HasOpen(r.nodeDir(0)) {
-		t.Errorf("locked: %v, ca.key is there: %v", err, pki.HasOpen(r.nodeDir(0)))
+		t.Errorf("locked balancer: unlockedCA = %v, ca.key exists = %v; want nil and true", err, pki.HasOpen(r.nodeDir(0)))
 	}
 	locked.Kill()
 	ln, err := net.Listen("tcp", r.nodes[0].Address())
@@ -302,18 +306,19 @@ func TestOpenKeyIsSealed(t *testing.T) {
 	r.start(0, ln)
 	r.join("frontend", "f2")
 	if pki.HasOpen(r.nodeDir(0)) || !pki.HasSealed(r.nodeDir(0)) {
-		t.Error("the key is not sealed, or the open one is there")
+		t.Error("after unlocking, want only the sealed CA key on disk")
 	}
 }
 
-// Unlock also seals an unsealed key that was put back after the start.
+// TestOpenKeyThatIsPutBack checks that Unlock also seals an unsealed key that was restored after
+// startup.
 func TestOpenKeyThatIsPutBack(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.secret = nil
 	r.form(1)
 	earlier := copyDir(t, r.nodeDir(0))
-	r.openKey(earlier)
+	r.unsealCAKey(earlier)
 	again := r.restartLocked()
 	key, err := os.ReadFile(filepath.Join(earlier, "ca.key"))
 	if err != nil {
@@ -326,6 +331,6 @@ func TestOpenKeyThatIsPutBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := again.unlockedCA(); err != nil || pki.HasOpen(r.nodeDir(0)) {
-		t.Errorf("unlocked: %v, ca.key is there: %v", err, pki.HasOpen(r.nodeDir(0)))
+		t.Errorf("after Unlock: unlockedCA = %v, ca.key exists = %v; want nil and false", err, pki.HasOpen(r.nodeDir(0)))
 	}
 }

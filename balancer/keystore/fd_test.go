@@ -36,7 +36,7 @@ func TestPassphraseFD(t *testing.T) {
 	w.Close()
 	s, err := PassphraseFD(dup(t, r))
 	if err != nil || !opens(t, s, "secret") {
-		t.Errorf("from a pipe: %v, %v", s, err)
+		t.Errorf("PassphraseFD of a pipe = %v, %v; want the passphrase", s, err)
 	}
 	path := testkit.TempFile(t, "secret", "secret\n", 0o600)
 	os.Chmod(path, 0o644)
@@ -45,13 +45,13 @@ func TestPassphraseFD(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, err := PassphraseFD(dup(t, f)); !errors.Is(err, ErrPermissions) || s != nil {
-		t.Errorf("from a file for all to read: %v, %v", s, err)
+		t.Errorf("PassphraseFD of a world-readable file = %v, %v; want ErrPermissions", s, err)
 	}
 	if s, err := PassphraseFD(-1); !errors.Is(err, ErrInvalid) || s != nil {
-		t.Errorf("from -1: %v, %v", s, err)
+		t.Errorf("PassphraseFD(-1) = %v, %v; want ErrInvalid", s, err)
 	}
 	const closed = 1 << 19
 	if s, err := PassphraseFD(closed); err == nil || s != nil || !strings.Contains(err.Error(), fmt.Sprintf("%d< FILE", closed)) {
-		t.Errorf("from a closed descriptor: %v, %v", s, err)
+		t.Errorf("PassphraseFD of a closed descriptor = %v, %v; want an error with a hint", s, err)
 	}
 }

@@ -20,35 +20,35 @@ func newTestMemory(t *testing.T) (*Memory, *i2p.Keys) {
 func TestMemory(t *testing.T) {
 	m, keys := newTestMemory(t)
 	if got, ok := m.Keys(); ok || got != nil {
-		t.Fatalf("new, it has %v", got)
+		t.Fatalf("Keys of a new Memory = %v, want nil", got)
 	}
 	changed := m.Changed()
 	if err := m.Set(keys); err != nil {
 		t.Fatal(err)
 	}
 	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) {
-		t.Errorf("set, it has %v, %v", got, ok)
+		t.Errorf("Keys after Set = %v, %v; want the keys", got, ok)
 	}
 	if !syncutil.IsClosed(changed) {
-		t.Error("Set told nobody")
+		t.Error("Set did not signal Changed")
 	}
 	changed = m.Changed()
 	if err := m.Set(keys); err != nil || syncutil.IsClosed(changed) {
-		t.Errorf("the same keys again: %v, a change %v", err, syncutil.IsClosed(changed))
+		t.Errorf("Set of the same keys = %v, changed = %v; want nil and false", err, syncutil.IsClosed(changed))
 	}
 	m.Lock()
 	if got, ok := m.Keys(); ok || got != nil {
-		t.Errorf("locked, it has %v", got)
+		t.Errorf("Keys after Lock = %v, want nil", got)
 	}
 	if !syncutil.IsClosed(changed) {
-		t.Error("Lock told nobody")
+		t.Error("Lock did not signal Changed")
 	}
 	changed = m.Changed()
 	if m.Lock(); syncutil.IsClosed(changed) {
-		t.Error("the second Lock is a change")
+		t.Error("second Lock signalled Changed")
 	}
 	if err := m.Set(keys); err != nil || !syncutil.IsClosed(changed) {
-		t.Errorf("unlocked: %v, a change %v", err, syncutil.IsClosed(changed))
+		t.Errorf("Set after Lock = %v, changed = %v; want nil and true", err, syncutil.IsClosed(changed))
 	}
 }
 
@@ -64,17 +64,17 @@ func TestMemoryRefuses(t *testing.T) {
 		want error
 	}{
 		"another Destination": {other, ErrDestination},
-		"another's key":       {mixed, ErrInvalid},
+		"mismatched key":      {mixed, ErrInvalid},
 		"no keys":             {&i2p.Keys{}, ErrDestination},
 		"no private key":      {&i2p.Keys{Destination: keys.Destination}, ErrInvalid},
 	} {
 		err := m.Set(c.keys)
 		if !errors.Is(err, c.want) || !strings.Contains(err.Error(), keys.Destination.Base32()) {
-			t.Errorf("%s: %v, want %v and the Destination", name, err, c.want)
+			t.Errorf("%s: Set = %v, want %v naming the Destination", name, err, c.want)
 		}
 	}
 	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) || syncutil.IsClosed(changed) {
-		t.Errorf("afterwards: %v, %v, a change %v", got, ok, syncutil.IsClosed(changed))
+		t.Errorf("after refused Sets: Keys = %v, %v, changed = %v; want the original keys and no change", got, ok, syncutil.IsClosed(changed))
 	}
 }
 
@@ -87,16 +87,16 @@ func TestLockOverwritesTheKeysAndNoCopies(t *testing.T) {
 	got, _ := m.Keys()
 	m.Lock()
 	if !bytes.Equal(held, make([]byte, len(held))) {
-		t.Error("the keys are still in memory")
+		t.Error("Lock did not zero the keys")
 	}
-	for who, k := range map[string]*i2p.Keys{"Set's caller": keys, "Keys' caller": got} {
+	for owner, k := range map[string]*i2p.Keys{"Set's caller": keys, "Keys' caller": got} {
 		if _, err := i2p.ParseKeys(k.Bytes()); err != nil {
-			t.Errorf("%s lost its own: %v", who, err)
+			t.Errorf("Lock damaged the copy of %s: %v", owner, err)
 		}
 	}
 }
 
-// For the race detector.
+// TestMemoryIsForManyGoroutines uses a Memory concurrently, for the race detector.
 func TestMemoryIsForManyGoroutines(t *testing.T) {
 	m, keys := newTestMemory(t)
 	var all sync.WaitGroup
@@ -106,7 +106,7 @@ func TestMemoryIsForManyGoroutines(t *testing.T) {
 		all.Go(func() {
 			m.Changed()
 			if got, ok := m.Keys(); ok && !bytes.Equal(got.Bytes(), keys.Bytes()) {
-				t.Error("half of the keys")
+				t.Error("Keys returned partially overwritten keys")
 			}
 		})
 	}

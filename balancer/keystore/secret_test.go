@@ -37,9 +37,9 @@ func TestPassphraseLosesOneNewline(t *testing.T) {
 	} {
 		s, err := PassphraseFile(testkit.TempFile(t, "secret", content, 0o600))
 		if err != nil {
-			t.Errorf("%.20q: %v", content, err)
+			t.Errorf("PassphraseFile with %.20q: %v", content, err)
 		} else if !opens(t, s, want) {
-			t.Errorf("%.20q is not read as %.20q", content, want)
+			t.Errorf("passphrase file %.20q was not read as %.20q", content, want)
 		}
 	}
 }
@@ -51,11 +51,11 @@ func TestPassphraseRefuses(t *testing.T) {
 	} {
 		path := testkit.TempFile(t, "secret", content, 0o600)
 		if s, err := PassphraseFile(path); !errors.Is(err, ErrInvalid) || s != nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: %v, %v", name, s, err)
+			t.Errorf("%s: PassphraseFile = %v, %v; want ErrInvalid naming the file", name, s, err)
 		}
 	}
 	if s, err := Passphrase(nil); !errors.Is(err, ErrInvalid) || s != nil {
-		t.Errorf("nothing typed: %v, %v", s, err)
+		t.Errorf("Passphrase(nil) = %v, %v; want ErrInvalid", s, err)
 	}
 }
 
@@ -66,15 +66,15 @@ func TestSecretFilesAreTheOwnersOnly(t *testing.T) {
 			os.Chmod(path, mode)
 			s, err := read(path)
 			if good && err != nil {
-				t.Errorf("%s with mode %o: %v", name, mode, err)
+				t.Errorf("%s with mode %o: error = %v, want nil", name, mode, err)
 			}
 			if !good && (!errors.Is(err, ErrPermissions) || s != nil || !strings.Contains(err.Error(), "chmod 600 "+path)) {
-				t.Errorf("%s with mode %o: %v, %v", name, mode, s, err)
+				t.Errorf("%s with mode %o = %v, %v; want ErrPermissions with a hint", name, mode, s, err)
 			}
 		}
 		missing := filepath.Join(t.TempDir(), "missing")
 		if _, err := read(missing); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), missing) {
-			t.Errorf("%s that is not there: %v", name, err)
+			t.Errorf("missing %s file: error = %v, want ErrNotExist with the path", name, err)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestIdentityFileRefuses(t *testing.T) {
 		path := testkit.TempFile(t, "secret", content, 0o600)
 		s, err := IdentityFile(path)
 		if !errors.Is(err, ErrInvalid) || s != nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: %v, %v", name, s, err)
+			t.Errorf("%s: IdentityFile = %v, %v; want ErrInvalid naming the file", name, s, err)
 		} else if strings.Contains(err.Error(), one[20:40]) || strings.Contains(err.Error(), "my passphrase") {
 			t.Errorf("%s: the error quotes the file: %v", name, err)
 		}
@@ -121,7 +121,7 @@ func TestIdentitiesOfBothKinds(t *testing.T) {
 			t.Error(err)
 		}
 		if got, err := Open(path, s); err != nil || !bytes.Equal(got.Bytes(), keys.Bytes()) {
-			t.Errorf("%v: %v", got, err)
+			t.Errorf("Open = %v, %v; want the original keys", got, err)
 		}
 	}
 }
@@ -152,10 +152,10 @@ func TestNothingPrintsASecret(t *testing.T) {
 	for name, v := range map[string]any{
 		"passphrase": pass, "identity": id, "value": *pass, "memory": m, "struct": inside{pass, id, *pass, m},
 	} {
-		for way, text := range printed(t, v) {
+		for format, text := range printed(t, v) {
 			for _, s := range secrets {
 				if strings.Contains(text, s) {
-					t.Errorf("%s by %s reveals a secret: %s", name, way, text)
+					t.Errorf("%s printed as %s reveals a secret: %s", name, format, text)
 				}
 			}
 		}

@@ -13,7 +13,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
 
-// crashDir is where a child process of this test commits records until it is killed.
+// crashDir is the environment variable that names the directory in which a child process commits
+// records until it is killed.
 const crashDir = "ONELEASE_CHILD_DIR"
 
 func TestMain(m *testing.M) {
@@ -40,8 +41,8 @@ func issueForever(dir string) error {
 	}
 }
 
-// The process is killed with SIGKILL during commits, again and again. No acknowledged record is
-// issued twice, and each start has a later term.
+// TestKilled repeatedly kills a process with SIGKILL during commits. It checks that no acknowledged
+// record is issued twice, and that each start has a later term.
 func TestKilled(t *testing.T) {
 	dir := t.TempDir()
 	var term, seq uint64
@@ -50,24 +51,25 @@ func TestKilled(t *testing.T) {
 		for _, line := range killedAfter(t, dir, 5) {
 			var nextTerm, next uint64
 			if _, err := fmt.Sscan(line, &nextTerm, &next); err != nil {
-				t.Fatalf("it ended with %q", line)
+				t.Fatalf("child printed %q, want a term and a seq", line)
 			}
 			if next <= seq || (nextTerm > term) != first {
-				t.Fatalf("seq %d of term %d was followed by %d of %d", seq, term, next, nextTerm)
+				t.Fatalf("seq %d of term %d was followed by seq %d of term %d, want a higher seq and a new term only after a restart", seq, term, next, nextTerm)
 			}
 			term, seq, first = nextTerm, next, false
 		}
 	}
 	s := open(t, dir)
 	if d := s.State().Destination(ledgertest.Hash(1)); d.LastSeq < seq {
-		t.Errorf("the state has seq %d, and %d was acknowledged", d.LastSeq, seq)
+		t.Errorf("state has seq %d, want at least the acknowledged %d", d.LastSeq, seq)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, ".new-*")); len(left) > 0 {
-		t.Errorf("crashes have left %v", left)
+		t.Errorf("temporary files left after crashes: %v", left)
 	}
 }
 
-// killedAfter returns the output of a child process that is killed after some lines.
+// killedAfter runs a child process, kills it after the given number of lines, and returns its
+// output.
 func killedAfter(t *testing.T, dir string, lines int) (all []string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -86,7 +88,7 @@ func killedAfter(t *testing.T, dir string, lines int) (all []string) {
 	}
 	cmd.Wait()
 	if len(all) < lines {
-		t.Fatalf("it ended by itself, after %v", all)
+		t.Fatalf("child exited before it was killed; output: %v", all)
 	}
 	return all
 }

@@ -29,12 +29,12 @@ func open(t *testing.T, dir string) *Store {
 	return s
 }
 
-// issue commits a record with that seq, and returns its term.
+// issue commits a record with the given seq and returns its term.
 func issue(t *testing.T, s *Store, seq uint64) uint64 {
 	t.Helper()
 	r, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(seq, "")))
 	if err != nil || r.Seq != seq || r.Published != ledgertest.Record(seq, "").Published {
-		t.Fatalf("issue %d: %+v, %v", seq, r, err)
+		t.Fatalf("Apply of seq %d = %+v, %v; want that record committed", seq, r, err)
 	}
 	return r.Term
 }
@@ -43,7 +43,7 @@ func TestRestartHasAllAndANewTerm(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "made")
 	s := open(t, dir)
 	if leader := s.Leader(); !leader.Self || !<-s.LeaderCh() {
-		t.Errorf("leader %+v", leader)
+		t.Errorf("Leader = %+v, want this store", leader)
 	}
 	for _, cmd := range ledgertest.Commands2() {
 		if _, err := s.Apply(t.Context(), cmd); err != nil {
@@ -58,15 +58,15 @@ func TestRestartHasAllAndANewTerm(t *testing.T) {
 		seq := s.State().Destination(ledgertest.Hash(1)).LastSeq
 		later := issue(t, s, seq+1)
 		if seq < 4 || later <= term {
-			t.Errorf("after a restart seq %d of term %d, before of term %d", seq, later, term)
+			t.Errorf("after a restart: seq = %d, term = %d; want seq 4 or more and a term above %d", seq, later, term)
 		}
 		term = later
 	}
 	if bytes.Equal(ledgertest.Encode(t, s.State()), want) {
-		t.Error("a later LeaseSet is not in the state")
+		t.Error("state did not change after more LeaseSets were issued")
 	}
 	if s.State().Generation != 1_700_000_000_123 || len(s.State().Invites) != 1 {
-		t.Errorf("after restarts the state is %+v", s.State())
+		t.Errorf("state after restarts = %+v, want the original generation and invitation", s.State())
 	}
 }
 
@@ -76,42 +76,42 @@ func TestRefusedCommandChangesNothing(t *testing.T) {
 	issue(t, s, 1)
 	before, _ := os.ReadFile(filepath.Join(dir, ledger.SoloFile))
 	if _, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""))); !errors.Is(err, ledger.ErrStale) {
-		t.Errorf("a seq twice: %v", err)
+		t.Errorf("Apply of a repeated seq = %v, want ErrStale", err)
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := s.Apply(ended, ledger.RemoveInvite("a")); !errors.Is(err, context.Canceled) || errors.Is(err, ledger.ErrUncertain) {
-		t.Errorf("with a context that has ended: %v", err)
+	if _, err := s.Apply(canceled, ledger.RemoveInvite("a")); !errors.Is(err, context.Canceled) || errors.Is(err, ledger.ErrUncertain) {
+		t.Errorf("Apply with a canceled context = %v, want Canceled and not ErrUncertain", err)
 	}
 	if after, _ := os.ReadFile(filepath.Join(dir, ledger.SoloFile)); !bytes.Equal(before, after) {
-		t.Error("the file has changed")
+		t.Error("a refused command changed the file")
 	}
 }
 
-// A command that cannot be written is not committed, and the next one follows the last committed
-// one.
+// TestDiskFails checks that a command that cannot be written is not committed, and that the next
+// command follows the last committed one.
 func TestDiskFails(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	issue(t, s, 1)
-	away := dir + "-away"
-	if err := os.Rename(dir, away); err != nil {
+	moved := dir + "-away"
+	if err := os.Rename(dir, moved); err != nil {
 		t.Fatal(err)
 	}
 	_, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, "")))
 	if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("error %v, want ErrUncertain and the disk's", err)
+		t.Errorf("Apply = %v, want ErrUncertain wrapping the disk error", err)
 	}
 	if seq := s.State().Destination(ledgertest.Hash(1)).LastSeq; seq != 1 {
-		t.Errorf("the state has seq %d, which is not on the disk", seq)
+		t.Errorf("seq after a failed write = %d, want 1", seq)
 	}
-	if err := os.Rename(away, dir); err != nil {
+	if err := os.Rename(moved, dir); err != nil {
 		t.Fatal(err)
 	}
 	issue(t, s, 2)
 	s.Close()
 	if seq := open(t, dir).State().Destination(ledgertest.Hash(1)).LastSeq; seq != 2 {
-		t.Errorf("read back seq %d, want 2", seq)
+		t.Errorf("seq after reopening = %d, want 2", seq)
 	}
 }
 
@@ -119,11 +119,11 @@ func TestClosed(t *testing.T) {
 	s := open(t, t.TempDir())
 	s.Close()
 	if err := s.Close(); err != nil {
-		t.Errorf("again: %v", err)
+		t.Errorf("second Close = %v, want nil", err)
 	}
 	_, err := s.Apply(t.Context(), ledger.RemoveInvite("a"))
 	if !errors.Is(err, ledger.ErrClosed) || !errors.Is(s.Barrier(t.Context()), ledger.ErrClosed) || s.Leader().Self {
-		t.Errorf("it goes on: %v, leader %+v", err, s.Leader())
+		t.Errorf("after Close: Apply = %v, Leader = %+v; want ErrClosed and no leadership", err, s.Leader())
 	}
 }
 
@@ -137,7 +137,7 @@ func TestEnsureGeneration(t *testing.T) {
 		now = now.Add(time.Hour)
 	}
 	if gen := s.State().Generation; gen != 1_800_000_000_000 {
-		t.Errorf("generation %d", gen)
+		t.Errorf("generation = %d, want the time of the first call", gen)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestOneProgramOnly(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	if _, err := Open(dir); !errors.Is(err, ledger.ErrLocked) || !strings.Contains(err.Error(), dir) {
-		t.Errorf("second: %v", err)
+		t.Errorf("second Open = %v, want ErrLocked naming the directory", err)
 	}
 	s.Close()
 	open(t, dir)
@@ -165,10 +165,10 @@ func TestDamagedFileIsRefused(t *testing.T) {
 		bad := bytes.Clone(good)
 		bad[i] ^= 1
 		if _, _, err := decode(bad); !errors.Is(err, ledger.ErrCorrupt) && !errors.Is(err, ledger.ErrVersion) {
-			t.Fatalf("byte %d changed: %v", i, err)
+			t.Fatalf("decode with byte %d changed = %v, want ErrCorrupt or ErrVersion", i, err)
 		}
 		if _, _, err := decode(good[:i]); !errors.Is(err, ledger.ErrCorrupt) {
-			t.Fatalf("cut to %d bytes: %v", i, err)
+			t.Fatalf("decode of the first %d bytes = %v, want ErrCorrupt", i, err)
 		}
 	}
 	if err := os.WriteFile(path, good[:len(good)-1], 0o600); err != nil {
@@ -176,38 +176,40 @@ func TestDamagedFileIsRefused(t *testing.T) {
 	}
 	_, err = Open(dir)
 	if !errors.Is(err, ledger.ErrCorrupt) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "remove only this file") {
-		t.Errorf("error %v, want one that names the file and what to do", err)
+		t.Errorf("Open = %v, want ErrCorrupt with the path and a hint", err)
 	}
 	if err := os.WriteFile(path, good, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if seq := open(t, dir).State().Destination(ledgertest.Hash(1)).LastSeq; seq != 1 {
-		t.Errorf("a refusal has changed the directory: seq %d", seq)
+		t.Errorf("seq after restoring the file = %d, want 1", seq)
 	}
 }
 
-// Neither kind of balancer accepts a directory with the state of the other.
+// TestRaftsDirectoryIsRefused checks that neither kind of store accepts a directory with the
+// other's state.
 func TestRaftsDirectoryIsRefused(t *testing.T) {
-	quiet := slog.New(slog.DiscardHandler)
+	logger := slog.New(slog.DiscardHandler)
 	for _, sub := range []string{"", "raft", "b1/raft"} {
 		dir := t.TempDir()
-		r, err := raftstate.Open(raftstate.Config{ID: "local", Dir: filepath.Join(dir, sub), Logger: quiet})
+		r, err := raftstate.Open(raftstate.Config{ID: "local", Dir: filepath.Join(dir, sub), Logger: logger})
 		if err != nil {
 			t.Fatal(err)
 		}
 		r.Close()
 		if _, err := Open(dir); !errors.Is(err, ledger.ErrInvalid) || !strings.Contains(err.Error(), "two minutes") {
-			t.Errorf("raft's in %q: %v", sub, err)
+			t.Errorf("Open with raft's state in %q = %v, want ErrInvalid with a hint", sub, err)
 		}
 	}
 	dir := t.TempDir()
 	open(t, dir)
-	if _, err := raftstate.Open(raftstate.Config{ID: "local", Dir: dir, Logger: quiet}); !errors.Is(err, raftstate.ErrNotMember) {
-		t.Errorf("raft on a directory of solo: %v", err)
+	if _, err := raftstate.Open(raftstate.Config{ID: "local", Dir: dir, Logger: logger}); !errors.Is(err, raftstate.ErrNotMember) {
+		t.Errorf("raftstate.Open of a solo directory = %v, want ErrNotMember", err)
 	}
 }
 
-// The date of the last LeaseSet counts, and the state is kept until Close.
+// TestMemory checks that an in-memory store respects the date of the last LeaseSet and keeps its
+// state until Close.
 func TestMemory(t *testing.T) {
 	hash := ledgertest.Hash(1)
 	now := time.Unix(1_800_000_000, 0)
@@ -217,30 +219,31 @@ func TestMemory(t *testing.T) {
 	}
 	d := s.State().Destination(hash)
 	if seq, published := d.Next(now); seq != 1 || int64(published) != now.Unix()+21 || d.Epoch != 7 {
-		t.Errorf("the first LeaseSet has seq %d, published %d, epoch %d", seq, published, d.Epoch)
+		t.Errorf("first LeaseSet has seq %d, date %d, epoch %d; want seq 1, the next second, epoch 7", seq, published, d.Epoch)
 	}
 	record := ledgertest.Record(1, "")
 	record.Published = uint32(now.Unix()) + 20
 	record.Expires = record.Published + 60
 	if _, err := s.Apply(t.Context(), ledger.Issue(hash, record)); !errors.Is(err, ledger.ErrStale) {
-		t.Errorf("as old as what was published before: %v, want ErrStale", err)
+		t.Errorf("Apply with the previous date = %v, want ErrStale", err)
 	}
 	record.Published++
 	if r, err := s.Apply(t.Context(), ledger.Issue(hash, record)); err != nil || r.Term != 1 || r.Published != record.Published {
-		t.Errorf("issued %+v, error %v", r, err)
+		t.Errorf("Apply = %+v, %v; want the record in term 1", r, err)
 	}
 	if !s.Leader().Self || !<-s.LeaderCh() {
-		t.Error("it does not lead")
+		t.Error("store is not the leader")
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
 	if _, err := s.Apply(context.Background(), ledger.Issue(hash)); !errors.Is(err, ledger.ErrClosed) {
-		t.Errorf("after Close: %v, want ErrClosed", err)
+		t.Errorf("Apply after Close = %v, want ErrClosed", err)
 	}
 }
 
-// A balancer takes the leadership over once when it starts, and says so once.
+// TestOneTakeover checks that a balancer takes over leadership, and logs it, exactly once at
+// startup.
 func TestOneTakeover(t *testing.T) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -258,7 +261,7 @@ func TestOneTakeover(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			if err := b.Run(ctx); err != nil || strings.Count(log.String(), "this balancer leads") != 1 {
-				t.Fatalf("Run: %v, want one takeover:\n%s", err, &log)
+				t.Fatalf("Run = %v, want nil and one takeover in the log:\n%s", err, &log)
 			}
 		})
 	}
