@@ -95,7 +95,7 @@ reset by the limit or a second signal; 2 invalid usage.`,
 func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Config) error {
 	abort, stop := onSecondSignal()
 	defer stop()
-	reload := reloading(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	fmt.Fprintln(cmd.OutOrStdout(), d.Address())
 	return misuse(cmd, d.Run(cmd.Context(), abort), operatorErrors...)

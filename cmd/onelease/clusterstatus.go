@@ -53,7 +53,7 @@ func statusCommand() *cobra.Command {
 
 func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 	if f.check && f.watch.on {
-		return errCheckOnce(cmd)
+		return errCheckWithWatch(cmd)
 	}
 	if _, err := f.access.client(cmd); err != nil {
 		return err // retrying would not help

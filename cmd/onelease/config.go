@@ -34,7 +34,7 @@ are in it. Optional ones are commented out, with their default or an example.`,
   onelease config example sam | less`,
 		Args: oneArg("role"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := roleCalled(args[0])
+			r, err := roleByName(args[0])
 			if err != nil {
 				return wrongUse(cmd, err)
 			}
@@ -143,7 +143,7 @@ func (v configView) verdict() error {
 func checkFile(path, roleName string) (fileView, error) {
 	r, err := roleOf(path)
 	if roleName != "" {
-		r, err = roleCalled(roleName)
+		r, err = roleByName(roleName)
 	}
 	if _, statErr := os.Stat(path); err != nil && statErr != nil {
 		err = statErr

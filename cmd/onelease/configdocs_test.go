@@ -52,7 +52,7 @@ func docsTables(t *testing.T) string {
 	var rows []string
 	roles := map[string][]string{} // by row
 	for _, name := range roleNames() {
-		r, err := roleCalled(name)
+		r, err := roleByName(name)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -219,7 +219,7 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 func readRole(path string) (config any, err error) {
 	r, roleErr := roleOf(path)
 	if roleErr != nil {
-		if r, err = roleCalled("sam"); err != nil {
+		if r, err = roleByName("sam"); err != nil {
 			return nil, err
 		}
 	}
@@ -342,7 +342,7 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 	if keyFile := filepath.Join(cfg.Site, onelease.KeysFile); userfile.Exists(keyFile) && !slices.Contains(cfg.Keys, keyFile) {
 		cfg.Keys = append(cfg.Keys, keyFile)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	cfg.Status = checksAt(control)
 	site, err := upd.Ask(ctx, control)

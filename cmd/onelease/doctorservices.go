@@ -39,7 +39,7 @@ func (f *doctorFlags) addServices(ctx context.Context, cfg *doctor.Config) {
 	if len(cfg.Services) > 0 || dir == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	// Other roles have no services, and other checks report a process that does not respond.
 	running, _ := daemon.AskServices(ctx, cmp.Or(f.control, daemon.ControlPath(dir)))

@@ -31,15 +31,15 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// A frontendFlags has the flags of the command.
+// frontendFlags holds the flags of the frontend command.
 type frontendFlags struct {
-	file configFile
-	with *frontendFile
-	log  logFlag
+	file   configFile
+	values *frontendFile
+	log    logFlag
 }
 
 func frontendCommand() *cobra.Command {
-	f := frontendFlags{with: newFrontendFile()}
+	f := frontendFlags{values: newFrontendFile()}
 	cmd := &cobra.Command{
 		Use:   "frontend --dir DIR",
 		Short: "Run a frontend, which connects one router to a cluster",
@@ -79,7 +79,7 @@ frontend keeps serving with its last LeaseSet for about ten minutes.`,
 		Args: noArgs,
 		RunE: f.run,
 	}
-	f.file.add(cmd, f.with)
+	f.file.add(cmd, f.values)
 	f.log.add(cmd)
 	return cmd
 }
@@ -93,11 +93,11 @@ func (f *frontendFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return startError(cmd, err)
 	}
-	// Two of one name would take the balancers' attention from each other.
+	// Two frontends with the same name would keep displacing each other at the balancers.
 	lock, err := dirlock.Lock(file.Dir)
 	if errors.Is(err, dirlock.ErrLocked) {
 		return startError(cmd, err)
-	} else if err == nil { // a directory that is only read has no lock
+	} else if err == nil { // a read-only directory cannot be locked
 		defer lock.Close()
 	}
 	if _, own := file.ownRouter(); own {
@@ -165,7 +165,7 @@ func listenSAM(addrs []string) (listeners []net.Listener, err error) {
 	return listeners, nil
 }
 
-// runFrontend serves until ctx ends. The certificate is renewed meanwhile.
+// runFrontend serves until ctx is done, and renews the certificate in the background.
 func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Client, guests *guestServer, endpoint *admin.Endpoint, reload func() error) error {
 	f, err := frontend.New(cfg)
 	if err != nil {
@@ -177,12 +177,12 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	}
 	var last admin.LastReload
 	source := func() *admin.Snapshot {
-		shown := watchFrontend(f, host)
-		watch.AddFrontendDestinations(shown, f.Status(), f.Added(), time.Now())
+		snapshot := watchFrontend(f, host)
+		watch.AddFrontendDestinations(snapshot, f.Status(), f.Added(), time.Now())
 		if own := cfg.Router.Own; own != nil {
-			routerd.AddEmbedded(shown, cfg.Name, own.Embedded)
+			routerd.AddEmbedded(snapshot, cfg.Name, own.Embedded)
 		}
-		return last.AddTo(shown)
+		return last.AddTo(snapshot)
 	}
 	defer endpoint.Serve(source)()
 	defer serveOwnStatus(cfg.Dir, source, cfg.Logger)()
@@ -194,9 +194,9 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	renewing.Go(func() { client.KeepRenewed(ctx, cfg.Logger) })
 	cfg.Logger.Info("frontend runs", "name", cfg.Name, "router", guests.Router, "sam", addresses(cfg.SAM))
 	defer cfg.Logger.Info("frontend ends")
-	group, both := errgroup.WithContext(ctx)
-	group.Go(func() error { return f.Run(both) })
-	group.Go(func() error { return serveGuests(both) })
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.Go(func() error { return f.Run(groupCtx) })
+	group.Go(func() error { return serveGuests(groupCtx) })
 	return group.Wait()
 }
 
@@ -208,7 +208,7 @@ func addresses(listeners []net.Listener) slog.Value {
 	return slog.AnyValue(all)
 }
 
-// A frontendFile has the settings of a frontend, from its file and flags.
+// A frontendFile holds a frontend's settings from its file and flags.
 type frontendFile struct {
 	Dir                string   `toml:"dir" value:"directory" example:"/var/lib/onelease/router-1" shown:"yes" comment:"the frontend's directory, from onelease cluster join"`
 	Balancers          []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
@@ -234,12 +234,12 @@ type frontendFile struct {
 	admin.Address
 }
 
-// newFrontendFile has the defaults.
+// newFrontendFile returns the default settings.
 func newFrontendFile() *frontendFile {
 	return &frontendFile{Router: "127.0.0.1:7654", DontPublish: string(frontend.Normal), GuestsMax: 1000}
 }
 
-// check returns the first mistake that can be found without the network.
+// check returns the first configuration error that can be detected without the network.
 func (f *frontendFile) check() error {
 	if f.Dir == "" {
 		return tomlconf.At(errNoDir, "dir")
@@ -247,7 +247,8 @@ func (f *frontendFile) check() error {
 	return cmp.Or(f.checkKind(), f.checkRoles(), f.checkGuests(), f.Address.Check(), tomlconf.CheckAddresses(f))
 }
 
-// checkRouter keeps secrets from crossing a network in the clear.
+// checkRouter validates the settings of a stock router. It keeps secrets from crossing a network
+// unencrypted.
 func (f *frontendFile) checkRouter() error {
 	_, _, err := net.SplitHostPort(f.Router)
 	switch {
@@ -288,14 +289,14 @@ func (f *frontendFile) checkRoles() error {
 }
 
 func (f *frontendFile) checkGuests() error {
-	const alone = "--guests-of, --guests-max and --guests-per-backend go with --guests: give its host:port"
+	const needsGuests = "--guests-of, --guests-max and --guests-per-backend go with --guests: give its host:port"
 	switch {
 	case f.Guests == "" && len(f.GuestsOf) > 0:
-		return tomlconf.At(errors.New(alone), "guests-of")
+		return tomlconf.At(errors.New(needsGuests), "guests-of")
 	case f.Guests == "" && f.GuestsMax != newFrontendFile().GuestsMax:
-		return tomlconf.At(errors.New(alone), "guests-max")
+		return tomlconf.At(errors.New(needsGuests), "guests-max")
 	case f.Guests == "" && f.GuestsPerBackend != 0:
-		return tomlconf.At(errors.New(alone), "guests-per-backend")
+		return tomlconf.At(errors.New(needsGuests), "guests-per-backend")
 	case slices.ContainsFunc(f.GuestsOf, func(name string) bool { return !frontend.ValidName(name) }):
 		return tomlconf.At(fmt.Errorf("--guests-of %s: %w", strings.Join(f.GuestsOf, ","), routers.ErrName), "guests-of")
 	case f.GuestsMax < 1:
@@ -306,12 +307,12 @@ func (f *frontendFile) checkGuests() error {
 	return nil
 }
 
-// A guestServer lets guests have Destinations of their own on a frontend's router, by the keys of
-// its file.
+// A guestServer lets guests open their own Destinations on a frontend's router, as configured in
+// the frontend's file.
 type guestServer struct{ *frontendFile }
 
-// server listens for guests of f's router. serve serves them; without --guests the server
-// is nil, and serve returns at once.
+// server listens for guests of f's router, and returns a function that serves them. Without
+// --guests the server is nil, and serve returns immediately.
 func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *pki.Reloader) (server *guest.Server, serve func(context.Context) error, err error) {
 	if g.Guests == "" {
 		return nil, func(context.Context) error { return nil }, nil
@@ -339,7 +340,8 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 	}, nil
 }
 
-// guestName refuses the backends of added Destinations, whose names need not be unique in the cluster.
+// guestName returns the name in a guest's certificate. It rejects the backends of added
+// Destinations, whose names need not be unique in the cluster.
 func guestName(cert *x509.Certificate) (string, error) {
 	id, err := pki.IdentityOf(cert)
 	if err == nil && id.Destination != "" {
@@ -348,8 +350,8 @@ func guestName(cert *x509.Certificate) (string, error) {
 	return id.Name, err
 }
 
-// guestTemplate returns the configuration for the frontends of guests. They take over the kind of
-// router that the frontend itself has found.
+// guestTemplate returns the configuration for the frontends of guests. They inherit the router
+// compatibility settings that this frontend has detected.
 func guestTemplate(own frontend.Status, cfg frontend.Config) (frontend.Config, error) {
 	if own.Quirk == frontend.Auto {
 		return frontend.Config{}, errors.New("the frontend is still testing how its router reads i2cp.dontPublishLeaseSet")

@@ -24,7 +24,7 @@ func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
 	return r, own
 }
 
-// checkKind refuses the settings that the kind of router does not have.
+// checkKind rejects settings that do not apply to the configured kind of router.
 func (f *frontendFile) checkKind() error {
 	r, own := f.ownRouter()
 	embedded := own && r.Access == ""

@@ -61,7 +61,8 @@ func (f *typeFlag) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.name, "type", i2p.SigEd25519.Code(), "signature `type` of the new key, as an I2P name or number, such as ECDSA_SHA256_P256")
 }
 
-// get returns the type, which must be one of Destinations: Ed25519ph is for signing files.
+// get returns the type, which must be valid for a Destination. Ed25519ph is not: it is for signing
+// files.
 func (f *typeFlag) get(cmd *cobra.Command) (i2p.SigType, error) {
 	t, err := i2p.ParseSigType(f.name)
 	if err != nil || t == i2p.SigEd25519ph {
@@ -70,7 +71,7 @@ func (f *typeFlag) get(cmd *cobra.Command) (i2p.SigType, error) {
 	return t, nil
 }
 
-// twoArgs wants exactly two arguments, a first and a second.
+// twoArgs requires exactly two arguments. Errors refer to them as first and second.
 func twoArgs(first, second string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch len(args) {
@@ -85,8 +86,8 @@ func twoArgs(first, second string) cobra.PositionalArgs {
 	}
 }
 
-// ownKeys reads keys that can permit transient ones.
-func ownKeys(path string) (*i2p.Keys, error) {
+// readMasterKeys reads a key file that holds a master key, which can sign transient keys.
+func readMasterKeys(path string) (*i2p.Keys, error) {
 	keys, err := readKeys(path)
 	if err == nil && keys.Offline != nil {
 		err = fmt.Errorf("key file %s has a transient key, which cannot sign another: give the file with the master key", path)
@@ -94,9 +95,9 @@ func ownKeys(path string) (*i2p.Keys, error) {
 	return keys, err
 }
 
-// checkVacant refuses a path that exists, and a directory that cannot be written to, before work
-// is done that would be lost.
-func checkVacant(path string) error {
+// checkCreatable returns an error if path exists or its directory is not writable. It is called
+// before work whose result would otherwise be lost.
+func checkCreatable(path string) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s already exists: choose another name, or move that file first", path)
 	}
@@ -107,7 +108,7 @@ func checkVacant(path string) error {
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
 
-// readAnyKeys reads a key file of any mode, or stdin for "-".
+// readAnyKeys reads a key file regardless of its mode, or stdin if path is "-".
 func readAnyKeys(cmd *cobra.Command, path string) (*i2p.Keys, i2p.KeyFormat, error) {
 	var in io.Reader
 	if path == "-" {
@@ -127,33 +128,33 @@ func readAnyKeys(cmd *cobra.Command, path string) (*i2p.Keys, i2p.KeyFormat, err
 	return keys, format, nil
 }
 
-// sameDestination reports whether both are keys of one Destination.
+// sameDestination reports whether a and b belong to the same Destination.
 func sameDestination(a, b *i2p.Keys) bool {
 	return bytes.Equal(a.Destination.Bytes(), b.Destination.Bytes())
 }
 
-// A keyView has the public facts of a key file.
+// A keyView holds the public properties of a key file.
 type keyView struct {
 	File          string       `json:"file"`
 	Format        string       `json:"format"`      // dat or base64
-	Mode          string       `json:"mode"`        // such as 0600; empty: from stdin
+	Mode          string       `json:"mode"`        // such as 0600; empty for stdin
 	Permissions   string       `json:"permissions"` // the problem with the mode, if there is one
 	Address       string       `json:"address"`     // b32
 	Destination   string       `json:"destination"` // base64
 	SignatureType string       `json:"signature_type"`
-	Offline       *offlineView `json:"offline"` // null: the Destination's own key is in the file
-	// NotInCluster is why a cluster of balancers cannot serve it; empty: it can.
+	Offline       *offlineView `json:"offline"` // null if the file holds the master key
+	// NotInCluster is the reason why a cluster cannot serve the Destination, or empty if it can.
 	NotInCluster string `json:"not_in_cluster"`
 }
 
-// An offlineView is about a transient key.
+// An offlineView describes a transient key.
 type offlineView struct {
 	SignatureType string    `json:"signature_type"`
 	Expires       time.Time `json:"expires"`
 	Expired       bool      `json:"expired"`
 }
 
-// keyViewOf shows keys as they were read from path, or written there.
+// keyViewOf returns the view of keys that were read from or written to path.
 func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 	dest := keys.Destination
 	v := keyView{File: path, Format: format.String(), Address: dest.Base32(), Destination: dest.Base64(), SignatureType: dest.SigType().Code()}
@@ -190,7 +191,7 @@ func (v keyView) text(w io.Writer) {
 	table(w, rows)
 }
 
-// describe returns the time until which the key may sign, in words.
+// describe returns a description of the key's expiry.
 func (o *offlineView) describe(now time.Time) string {
 	until := o.Expires.Format("2006-01-02 15:04 MST")
 	if o.Expired {
@@ -199,7 +200,7 @@ func (o *offlineView) describe(now time.Time) string {
 	return "valid until " + until + " (" + days(o.Expires.Sub(now)) + ")"
 }
 
-// days returns a duration in words, in days from two on.
+// days formats a duration, in days if it is at least two days long.
 func days(d time.Duration) string {
 	if d < 48*time.Hour {
 		return span(d.Truncate(time.Minute))
@@ -236,7 +237,7 @@ serve it, and the file mode. "-" reads stdin.
 	return cmd
 }
 
-// A generateFlags has the flags of the command.
+// generateFlags holds the flags of the generate command.
 type generateFlags struct {
 	kind   typeFlag
 	format formatFlag
@@ -280,7 +281,7 @@ func (f *generateFlags) run(cmd *cobra.Command, path string) error {
 	if cmd.Flags().Changed("vanity") {
 		search, searchErr = vanity.New(f.vanity)
 	}
-	err := cmp.Or(kindErr, formatErr, misuse(cmd, searchErr, vanity.ErrPrefix), checkVacant(path))
+	err := cmp.Or(kindErr, formatErr, misuse(cmd, searchErr, vanity.ErrPrefix), checkCreatable(path))
 	if err != nil {
 		return err
 	}
@@ -301,24 +302,24 @@ func (f *generateFlags) run(cmd *cobra.Command, path string) error {
 	return err
 }
 
-// How often progress is shown: at a terminal in one line that changes, elsewhere in
-// lines of a log.
+// Progress is shown every terminalInterval in a line that is overwritten, or every logInterval in a
+// new line if stderr is not a terminal.
 const (
-	lineEvery = time.Second
-	logEvery  = 10 * time.Second
+	terminalInterval = time.Second
+	logInterval      = 10 * time.Second
 )
 
-// findVanity searches with all cores, shows how it goes on stderr, and refuses a search
-// that would take years.
+// findVanity searches on all cores and reports progress on stderr. It refuses a search that would
+// take years.
 func findVanity(cmd *cobra.Command, search *vanity.Search, keys *i2p.Keys) (*i2p.Keys, error) {
 	cores := runtime.GOMAXPROCS(0)
 	rate := vanity.Rate(keys.Destination) * float64(cores)
-	if takes := search.Takes(rate); takes > vanity.LongestSearch {
-		return nil, wrongUse(cmd, fmt.Errorf("--vanity: %s on average on this machine, at %s addresses/s: give fewer characters", longDuration(takes), roughCount(rate)))
+	if estimate := search.Takes(rate); estimate > vanity.LongestSearch {
+		return nil, wrongUse(cmd, fmt.Errorf("--vanity: %s on average on this machine, at %s addresses/s: give fewer characters", longDuration(estimate), roughCount(rate)))
 	}
-	p := progress{out: cmd.ErrOrStderr(), search: search, began: time.Now(), every: logEvery}
+	p := progress{out: cmd.ErrOrStderr(), search: search, started: time.Now(), interval: logInterval}
 	if f, ok := p.out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		p.every, p.inPlace = lineEvery, true
+		p.interval, p.inPlace = terminalInterval, true
 	}
 	fmt.Fprintf(p.out, "Searching about %s addresses on %s: %s on average.\n",
 		roughCount(search.Expected()), counted(uint32(cores), "core"), longDuration(search.Takes(rate)))
@@ -331,21 +332,21 @@ func findVanity(cmd *cobra.Command, search *vanity.Search, keys *i2p.Keys) (*i2p
 	return found, err
 }
 
-// A progress shows how far a search has got.
+// A progress reports the progress of a search.
 type progress struct {
-	out     io.Writer
-	search  *vanity.Search
-	began   time.Time
-	every   time.Duration
-	inPlace bool
+	out      io.Writer
+	search   *vanity.Search
+	started  time.Time
+	interval time.Duration
+	inPlace  bool
 }
 
-// start shows it until stop is called.
+// start reports progress until stop is called.
 func (p *progress) start() (stop func()) {
-	end, ended := make(chan struct{}), make(chan struct{})
+	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(ended)
-		ticker := time.NewTicker(p.every)
+		defer close(done)
+		ticker := time.NewTicker(p.interval)
 		defer ticker.Stop()
 		shown := false
 		for {
@@ -353,7 +354,7 @@ func (p *progress) start() (stop func()) {
 			case now := <-ticker.C:
 				p.show(now)
 				shown = true
-			case <-end:
+			case <-quit:
 				if shown && p.inPlace {
 					fmt.Fprintln(p.out)
 				}
@@ -361,11 +362,11 @@ func (p *progress) start() (stop func()) {
 			}
 		}
 	}()
-	return func() { close(end); <-ended }
+	return func() { close(quit); <-done }
 }
 
 func (p *progress) show(now time.Time) {
-	line := describeSearch(float64(p.search.Tried()), p.search.Expected(), now.Sub(p.began))
+	line := describeSearch(float64(p.search.Tried()), p.search.Expected(), now.Sub(p.started))
 	if p.inPlace {
 		fmt.Fprint(p.out, "\r"+line+"\x1b[K")
 	} else {
@@ -373,16 +374,16 @@ func (p *progress) show(now time.Time) {
 	}
 }
 
-// describeSearch describes a search in a line of a terminal. A search has no memory: however long
-// it took so far, on the average it takes as long again as at the start.
-func describeSearch(tried, expected float64, passed time.Duration) string {
-	rate := tried / passed.Seconds()
-	lucky := 100 * (1 - math.Exp(-tried/expected))
+// describeSearch returns a one-line summary of a search. The search is memoryless: however long it
+// has run, the expected remaining time is the same as at the start.
+func describeSearch(tried, expected float64, elapsed time.Duration) string {
+	rate := tried / elapsed.Seconds()
+	chance := 100 * (1 - math.Exp(-tried/expected))
 	left := time.Duration(min(expected/max(rate, 1)*float64(time.Second), math.MaxInt64/2))
-	return fmt.Sprintf("%s tried, %s/s; chance so far %.0f %%; about %s more", roughCount(tried), roughCount(rate), lucky, longDuration(left))
+	return fmt.Sprintf("%s tried, %s/s; chance so far %.0f %%; about %s more", roughCount(tried), roughCount(rate), chance, longDuration(left))
 }
 
-// roughCount returns a large number in words.
+// roughCount formats a large number approximately, such as "1.5 million".
 func roughCount(n float64) string {
 	for _, unit := range []struct {
 		size float64
@@ -395,7 +396,7 @@ func roughCount(n float64) string {
 	return fmt.Sprintf("%.0f", n)
 }
 
-// longDuration returns a duration of any size in words.
+// longDuration formats a duration of any length in a suitable unit.
 func longDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
@@ -442,7 +443,7 @@ the two would overwrite each other's LeaseSets.`,
 			if err := i2p.WriteKeyFile(args[1], keys, form); err != nil {
 				return err
 			}
-			if err := openToOthers(args[0]); err != nil {
+			if err := checkExposed(args[0]); err != nil {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v\n", err)
 			}
 			return asJSON.show(cmd, keyViewOf(args[1], keys, form))
@@ -453,8 +454,9 @@ the two would overwrite each other's LeaseSets.`,
 	return cmd
 }
 
-// openToOthers is i2p.CheckKeyFile for a file that exists.
-func openToOthers(path string) error {
+// checkExposed returns the error of i2p.CheckKeyFile if other users can access the file, and
+// otherwise nil.
+func checkExposed(path string) error {
 	if err := i2p.CheckKeyFile(path); errors.Is(err, i2p.ErrPermissions) {
 		return err
 	}
@@ -515,14 +517,14 @@ func printKeys(cmd *cobra.Command, keys *i2p.Keys, format i2p.KeyFormat) error {
 	return err
 }
 
-// The shortest and the longest life of a transient key. Less than an hour leaves no time to bring
-// it to where it is used; ten years is for good.
+// Bounds on the lifetime of a transient key. Less than an hour leaves no time to deploy it, and ten
+// years is effectively permanent.
 const (
-	leastTransient = time.Hour
-	mostTransient  = 10 * 365 * 24 * time.Hour
+	minTransientLifetime = time.Hour
+	maxTransientLifetime = 10 * 365 * 24 * time.Hour
 )
 
-// A transientFlags has the type and the life of a new transient key.
+// transientFlags holds the type and the lifetime of a new transient key.
 type transientFlags struct {
 	kind     typeFlag
 	duration string
@@ -535,7 +537,7 @@ func (f *transientFlags) add(cmd *cobra.Command) {
 	f.json.add(cmd)
 }
 
-// check returns the type of the key and the end of its life.
+// check returns the key's type and expiry.
 func (f *transientFlags) check(cmd *cobra.Command) (i2p.SigType, time.Time, error) {
 	kind, kindErr := f.kind.get(cmd)
 	err := cmp.Or(kindErr, need(cmd, "for", "give the validity of the transient key, such as 90d"))
@@ -543,7 +545,7 @@ func (f *transientFlags) check(cmd *cobra.Command) (i2p.SigType, time.Time, erro
 		return 0, time.Time{}, err
 	}
 	d, err := parseLong(f.duration)
-	if err == nil && (d < leastTransient || d > mostTransient) {
+	if err == nil && (d < minTransientLifetime || d > maxTransientLifetime) {
 		err = errors.New("want 1h to 3650d")
 	}
 	if err != nil {
@@ -552,7 +554,7 @@ func (f *transientFlags) check(cmd *cobra.Command) (i2p.SigType, time.Time, erro
 	return kind, time.Now().Add(d), nil
 }
 
-// parseLong reads Go's durations, and whole days and weeks.
+// parseLong parses a Go duration, or a whole number of days or weeks.
 func parseLong(s string) (time.Duration, error) {
 	for unit, size := range map[string]time.Duration{"d": 24 * time.Hour, "w": 7 * 24 * time.Hour} {
 		if number, ok := strings.CutSuffix(s, unit); ok {
@@ -568,17 +570,17 @@ func parseLong(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// transientKeys makes transient keys that own permits.
-func transientKeys(own *i2p.Keys, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
+// transientKeys generates transient keys and signs them with master.
+func transientKeys(master *i2p.Keys, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
 	fresh, err := i2p.GenerateKeysOf(kind)
 	if err != nil {
 		return nil, err
 	}
-	offline, err := i2p.SignOffline(own, fresh.Destination.SigningKey(), expires)
+	offline, err := i2p.SignOffline(master, fresh.Destination.SigningKey(), expires)
 	if err != nil {
 		return nil, err
 	}
-	return &i2p.Keys{Destination: own.Destination, Encryption: own.Encryption, Signing: fresh.Signing, Offline: offline}, nil
+	return &i2p.Keys{Destination: master.Destination, Encryption: master.Encryption, Signing: fresh.Signing, Offline: offline}, nil
 }
 
 func keyOfflineCommand() *cobra.Command {
@@ -607,11 +609,11 @@ automatically.`,
 			if err := cmp.Or(err, formatErr); err != nil {
 				return err
 			}
-			own, err := ownKeys(args[0])
+			master, err := readMasterKeys(args[0])
 			if err != nil {
 				return err
 			}
-			keys, err := transientKeys(own, kind, expires)
+			keys, err := transientKeys(master, kind, expires)
 			if err != nil {
 				return err
 			}
@@ -628,8 +630,8 @@ automatically.`,
 
 func keyRotateCommand() *cobra.Command {
 	var (
-		f   transientFlags
-		own string
+		f          transientFlags
+		masterFile string
 	)
 	cmd := &cobra.Command{
 		Use:   "rotate FILE --own OWN --for TIME",
@@ -652,7 +654,7 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 			if err != nil {
 				return err
 			}
-			keys, err := rotated(args[0], old, own, kind, expires)
+			keys, err := rotated(args[0], old, masterFile, kind, expires)
 			if err != nil {
 				return err
 			}
@@ -663,21 +665,21 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&own, "own", "", "`file` with the master key")
+	cmd.Flags().StringVar(&masterFile, "own", "", "`file` with the master key")
 	return cmd
 }
 
-// rotated makes the keys that replace the old ones in path.
-func rotated(path string, old *i2p.Keys, own string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
+// rotated generates the keys that replace the old ones in path.
+func rotated(path string, old *i2p.Keys, masterFile string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
 	if old.Offline == nil {
 		return nil, fmt.Errorf("%s has a master key, which defines the address and cannot be replaced; make a transient key with onelease key offline", path)
 	}
-	master, err := ownKeys(own)
+	master, err := readMasterKeys(masterFile)
 	if err != nil {
 		return nil, err
 	}
 	if !sameDestination(master, old) {
-		return nil, fmt.Errorf("%s belongs to %s, and %s to %s: give the master key of the same Destination", path, old, own, master)
+		return nil, fmt.Errorf("%s belongs to %s, and %s to %s: give the master key of the same Destination", path, old, masterFile, master)
 	}
 	return transientKeys(master, kind, expires)
 }

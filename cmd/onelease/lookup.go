@@ -41,7 +41,7 @@ LeaseSets that the router stores as a floodfill.
 With --dir of an operator or balancer, each lease is matched to its router in the cluster.
 An unmatched lease has just expired, or another machine publishes with the same keys.`
 
-// A lookupFlags has the flags of the command.
+// lookupFlags holds the flags of the lookup command.
 type lookupFlags struct {
 	routers, consoles []string
 	access            accessFlags
@@ -77,11 +77,11 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	if err := f.check(cmd); err != nil {
 		return err
 	}
-	v := lookupView{Name: nameIn(name)}
+	v := lookupView{Name: extractName(name)}
 	if err := v.parse(cmd); err != nil {
 		return err
 	}
-	var ours *ourTunnels
+	var ours *clusterTunnels
 	if f.access.dir != "" {
 		var err error
 		if ours, err = f.ourTunnels(cmd); err != nil {
@@ -99,7 +99,7 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	return v.outcome(cmd.Context())
 }
 
-// check refuses addresses that would show a network the names that are looked up.
+// check rejects addresses that would expose the looked-up names to a network.
 func (f *lookupFlags) check(cmd *cobra.Command) error {
 	for flag, addrs := range map[string][]string{"router": f.routers, "console": f.consoles} {
 		for _, addr := range addrs {
@@ -120,8 +120,8 @@ func (f *lookupFlags) check(cmd *cobra.Command) error {
 	return nil
 }
 
-// nameIn finds the name in pasted text: a browser's URL, or a name with spaces around it.
-func nameIn(text string) string {
+// extractName returns the name in pasted text, which may be a URL or have surrounding spaces.
+func extractName(text string) string {
 	text = strings.TrimSpace(text)
 	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
 		return u.Hostname()
@@ -129,7 +129,8 @@ func nameIn(text string) string {
 	return text
 }
 
-// parse tells a name from a Destination, which is longer.
+// parse determines whether v.Name is a host name, a b32 address or a full Destination, which is
+// much longer.
 func (v *lookupView) parse(cmd *cobra.Command) error {
 	switch {
 	case len(v.Name) > 300:
@@ -152,15 +153,15 @@ func (v *lookupView) parse(cmd *cobra.Command) error {
 	return nil
 }
 
-// askRouters looks the name up by all routers, side by side.
+// askRouters looks up the name on all routers concurrently.
 func (v *lookupView) askRouters(ctx context.Context, addrs []string) {
 	v.Routers = make([]routerFound, len(addrs))
 	dests := make([]i2p.Destination, len(addrs))
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		asking.Go(func() { v.Routers[i], dests[i] = askRouter(ctx, addr, v.Name) })
+		wg.Go(func() { v.Routers[i], dests[i] = askRouter(ctx, addr, v.Name) })
 	}
-	asking.Wait()
+	wg.Wait()
 	for _, dest := range dests {
 		if !dest.IsZero() && v.Destination == "" {
 			v.setDestination(dest)
@@ -168,9 +169,9 @@ func (v *lookupView) askRouters(ctx context.Context, addrs []string) {
 	}
 }
 
-// askRouter looks the name up by one router.
+// askRouter looks up the name on one router.
 func askRouter(ctx context.Context, addr, name string) (r routerFound, dest i2p.Destination) {
-	began := time.Now()
+	start := time.Now()
 	var err error
 	if isAccessFile(addr) {
 		dest, err = r.askOwn(ctx, addr, name)
@@ -182,7 +183,7 @@ func askRouter(ctx context.Context, addr, name string) (r routerFound, dest i2p.
 			})
 		})
 	}
-	r.Router, r.TookMS = addr, time.Since(began).Milliseconds()
+	r.Router, r.TookMS = addr, time.Since(start).Milliseconds()
 	if !dest.IsZero() {
 		r.Address = dest.Base32()
 	}
@@ -200,35 +201,35 @@ func askRouter(ctx context.Context, addr, name string) (r routerFound, dest i2p.
 }
 
 const (
-	// maxLooks is how often a router is asked that says at once that there is nothing: i2pd
-	// says so while it has no tunnels of its own. lookPause is the time between.
-	maxLooks  = 3
-	lookPause = 2 * time.Second
+	// maxLookups is the number of attempts on a router that immediately reports "not found", as
+	// i2pd does while it has no tunnels of its own. lookupRetryDelay is the time between attempts.
+	maxLookups       = 3
+	lookupRetryDelay = 2 * time.Second
 )
 
-// retryLookup calls look up to maxLooks times, while the router answers at once that there is
-// nothing.
-func retryLookup(ctx context.Context, look func() error) error {
+// retryLookup calls lookup up to maxLookups times, as long as the router immediately reports "not
+// found".
+func retryLookup(ctx context.Context, lookup func() error) error {
 	for n := 1; ; n++ {
-		began := time.Now()
-		err := look()
-		if !errors.Is(err, i2cp.ErrNotFound) || n == maxLooks || time.Since(began) > lookPause {
+		start := time.Now()
+		err := lookup()
+		if !errors.Is(err, i2cp.ErrNotFound) || n == maxLookups || time.Since(start) > lookupRetryDelay {
 			return err
 		}
 		select {
-		case <-time.After(lookPause):
+		case <-time.After(lookupRetryDelay):
 		case <-ctx.Done():
 			return err
 		}
 	}
 }
 
-// askConsoles looks for the LeaseSet in all webconsoles, side by side. The routers must have told
-// the Destination's hash before.
+// askConsoles looks for the LeaseSet in all web consoles concurrently. It needs the Destination's
+// hash, so askRouters must run first.
 func (v *lookupView) askConsoles(ctx context.Context, addrs []string) {
 	hash, err := i2p.ParseBase32(v.Address)
 	v.Floodfills = make([]floodfillFound, len(addrs))
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		f := &v.Floodfills[i]
 		f.Console = addr
@@ -236,9 +237,9 @@ func (v *lookupView) askConsoles(ctx context.Context, addrs []string) {
 			f.Error = "not asked: no router knows which Destination " + v.Name + " is"
 			continue
 		}
-		asking.Go(func() { f.ask(ctx, hash) })
+		wg.Go(func() { f.ask(ctx, hash) })
 	}
-	asking.Wait()
+	wg.Wait()
 }
 
 // ask looks for the LeaseSet in the webconsole.
@@ -267,15 +268,15 @@ type tunnel struct {
 	id      uint32
 }
 
-// An ourTunnels has the tunnels of a cluster's frontends, as the leader knows them.
-type ourTunnels struct {
-	address string
-	of      map[tunnel]string // name of the frontend
+// clusterTunnels holds the tunnels of a cluster's frontends, as the leader knows them.
+type clusterTunnels struct {
+	address   string
+	frontends map[tunnel]string // frontend name by tunnel
 }
 
-// ourTunnels asks the leader for the tunnels of the cluster.
-func (f *lookupFlags) ourTunnels(cmd *cobra.Command) (*ourTunnels, error) {
-	ours := &ourTunnels{of: map[tunnel]string{}}
+// queryTunnels asks the leader for the cluster's tunnels.
+func (f *lookupFlags) ourTunnels(cmd *cobra.Command) (*clusterTunnels, error) {
+	ours := &clusterTunnels{frontends: map[tunnel]string{}}
 	err := f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		status, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
 		ours.address = status.GetDestination()
@@ -283,7 +284,7 @@ func (f *lookupFlags) ourTunnels(cmd *cobra.Command) (*ourTunnels, error) {
 			for _, lease := range frontend.GetLeases() {
 				t := tunnel{id: lease.GetTunnelId()}
 				copy(t.gateway[:], lease.GetGateway())
-				ours.of[t] = frontend.GetName()
+				ours.frontends[t] = frontend.GetName()
 			}
 		}
 		return err
@@ -291,8 +292,8 @@ func (f *lookupFlags) ourTunnels(cmd *cobra.Command) (*ourTunnels, error) {
 	return ours, err
 }
 
-// matchTunnels notes the frontend that each lease belongs to.
-func (v *lookupView) matchTunnels(ours *ourTunnels) {
+// matchTunnels records the frontend that each lease belongs to.
+func (v *lookupView) matchTunnels(ours *clusterTunnels) {
 	if ours == nil {
 		return
 	}
@@ -310,7 +311,7 @@ func (v *lookupView) matchTunnels(ours *ourTunnels) {
 		}
 		for i := range ls.Leases {
 			l := &ls.Leases[i]
-			l.Frontend = ours.of[l.tunnel]
+			l.Frontend = ours.frontends[l.tunnel]
 			if l.Frontend == "" {
 				v.Cluster.Strange++
 			}
@@ -321,38 +322,38 @@ func (v *lookupView) matchTunnels(ours *ourTunnels) {
 // The results of a router's lookup.
 const (
 	resultFound      = "found"
-	resultNoLeaseSet = "no_leaseset" // it knows the Destination, and the netDB has no LeaseSet
+	resultNoLeaseSet = "no_leaseset" // the router knows the Destination, but the netDB has no LeaseSet
 	resultNotFound   = "not_found"
-	resultFailed     = "failed" // it could not be asked
+	resultFailed     = "failed" // the router could not be queried
 )
 
 // A lookupView is the result of a lookup.
 type lookupView struct {
-	Name          string           `json:"name"`        // as asked for; b32 in place of a Destination
-	Address       string           `json:"address"`     // b32; empty: no router knows the name
-	Destination   string           `json:"destination"` // base64; empty: nobody has it
+	Name          string           `json:"name"`        // as given, but a full Destination is replaced by its b32 address
+	Address       string           `json:"address"`     // b32; empty if no router knows the name
+	Destination   string           `json:"destination"` // base64; empty if not found
 	SignatureType string           `json:"signature_type"`
 	Routers       []routerFound    `json:"routers"`
 	Floodfills    []floodfillFound `json:"floodfills"`
-	Cluster       *clusterFound    `json:"cluster"` // null: none was asked
+	Cluster       *clusterFound    `json:"cluster"` // null if no cluster was queried
 }
 
-// A routerFound is the answer of a router.
+// A routerFound is one router's result.
 type routerFound struct {
 	Router   string      `json:"router"`
 	Result   string      `json:"result"`             // found, no_leaseset, not_found or failed
 	Address  string      `json:"address"`            // b32: address books may differ
-	Options  i2p.Mapping `json:"options"`            // of the LeaseSet; null: the router does not tell
+	Options  i2p.Mapping `json:"options"`            // of the LeaseSet; null if the router does not report them
 	LeaseSet *storedView `json:"leaseset,omitempty"` // from an Onelease router
 	TookMS   int64       `json:"took_ms"`
 	Error    string      `json:"error"`
 }
 
-// A floodfillFound is the answer of a webconsole.
+// A floodfillFound is one web console's result.
 type floodfillFound struct {
 	Console   string      `json:"console"`
 	Floodfill bool        `json:"floodfill"`
-	LeaseSet  *storedView `json:"leaseset"` // null: it holds none
+	LeaseSet  *storedView `json:"leaseset"` // null if the router does not store it
 	Error     string      `json:"error"`
 }
 
@@ -360,7 +361,7 @@ type floodfillFound struct {
 type storedView struct {
 	Type    string        `json:"type"`
 	Expires time.Time     `json:"expires"`
-	Valid   bool          `json:"valid"` // the router finds its signature good
+	Valid   bool          `json:"valid"` // the router has verified its signature
 	Leases  []storedLease `json:"leases"`
 }
 
@@ -368,7 +369,7 @@ type storedLease struct {
 	Gateway  string    `json:"gateway"` // hash of the router, base64
 	Tunnel   uint32    `json:"tunnel"`
 	End      time.Time `json:"end"`
-	Frontend string    `json:"frontend"` // the frontend whose tunnel it is; empty if none, or if no cluster was asked
+	Frontend string    `json:"frontend"` // the frontend that owns the tunnel; empty if none does, or if no cluster was queried
 
 	tunnel tunnel
 }
@@ -377,7 +378,7 @@ type storedLease struct {
 type clusterFound struct {
 	Destination string `json:"destination"` // b32
 	Ours        bool   `json:"ours"`
-	Strange     int    `json:"strange"` // leases that are no frontend's
+	Strange     int    `json:"strange"` // leases that belong to no frontend
 }
 
 func (v *lookupView) setDestination(dest i2p.Destination) {
@@ -454,7 +455,7 @@ func describeOptions(r routerFound) string {
 	}
 	var all []string
 	for _, key := range slices.Sorted(maps.Keys(r.Options)) {
-		all = append(all, strconv.Quote(key+"="+r.Options[key])) // a stranger's words
+		all = append(all, strconv.Quote(key+"="+r.Options[key])) // quoted because it is untrusted
 	}
 	return either(len(all) == 0, "none", strings.Join(all, " "))
 }
@@ -465,7 +466,7 @@ func (f floodfillFound) describe(now time.Time) string {
 		return f.Error
 	case f.LeaseSet != nil:
 		ls := f.LeaseSet
-		return fmt.Sprintf("%s of %s, %s%s", ls.Type, counted(uint32(len(ls.Leases)), "lease"), ends(ls.Expires, now), either(ls.Valid, "", ", and its signature is BAD"))
+		return fmt.Sprintf("%s of %s, %s%s", ls.Type, counted(uint32(len(ls.Leases)), "lease"), expiryText(ls.Expires, now), either(ls.Valid, "", ", and its signature is BAD"))
 	case !f.Floodfill:
 		return "not a floodfill, so it stores no LeaseSets of others"
 	}
@@ -475,14 +476,14 @@ func (f floodfillFound) describe(now time.Time) string {
 func (ls *storedView) leases(w io.Writer, compared bool, now time.Time) {
 	rows := [][]string{{"GATEWAY", "TUNNEL", "END", "FRONTEND"}}
 	for _, l := range ls.Leases {
-		whose := either(compared, "nobody's", "")
-		rows = append(rows, []string{l.Gateway, strconv.FormatUint(uint64(l.Tunnel), 10), ends(l.End, now), either(l.Frontend == "", whose, l.Frontend)})
+		unmatched := either(compared, "nobody's", "")
+		rows = append(rows, []string{l.Gateway, strconv.FormatUint(uint64(l.Tunnel), 10), expiryText(l.End, now), either(l.Frontend == "", unmatched, l.Frontend)})
 	}
 	table(w, rows)
 }
 
-// ends returns in words how long something is still valid.
-func ends(at, now time.Time) string {
+// expiryText describes an expiry time relative to now.
+func expiryText(at, now time.Time) string {
 	if left := at.Sub(now); left > 0 {
 		return "expires in " + span(left)
 	}

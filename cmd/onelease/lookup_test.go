@@ -128,8 +128,8 @@ func TestLookupInConsole(t *testing.T) {
 	if ls := v.Floodfills[0].LeaseSet; ls == nil || !ls.Valid || len(ls.Leases) != 1 || ls.Leases[0].Tunnel != 421657795 || v.Cluster != nil {
 		t.Fatalf("%+v", v)
 	}
-	ours := &ourTunnels{address: b32, of: map[tunnel]string{v.tunnels(t)[0]: "router-1"}}
-	check := func(of *ourTunnels, frontend, want string) {
+	ours := &clusterTunnels{address: b32, frontends: map[tunnel]string{v.tunnels(t)[0]: "router-1"}}
+	check := func(of *clusterTunnels, frontend, want string) {
 		t.Helper()
 		v := v
 		v.Floodfills = slices.Clone(v.Floodfills)
@@ -141,8 +141,8 @@ func TestLookupInConsole(t *testing.T) {
 		}
 	}
 	check(ours, "router-1", "this is its Destination")
-	check(&ourTunnels{address: b32}, "", "1 lease in the netDB of none of its frontends")
-	check(&ourTunnels{address: goldenB32}, "", "another Destination, "+goldenB32)
+	check(&clusterTunnels{address: b32}, "", "1 lease in the netDB of none of its frontends")
+	check(&clusterTunnels{address: goldenB32}, "", "another Destination, "+goldenB32)
 }
 
 // tunnels are those of the first floodfill's LeaseSet.
@@ -211,7 +211,7 @@ func TestLookupOutcome(t *testing.T) {
 	if got := describeOptions(routerFound{Result: resultFound, Options: options}); got != `"a=1" "b=\x1b[2J"` {
 		t.Error(got)
 	}
-	if got := ends(time.Unix(0, 0), time.Unix(60, 0)); got != "ended 60 s ago" {
+	if got := expiryText(time.Unix(0, 0), time.Unix(60, 0)); got != "ended 60 s ago" {
 		t.Error(got)
 	}
 }
@@ -252,8 +252,8 @@ func TestLookAgain(t *testing.T) {
 		before  time.Duration
 	}{
 		"found":           {0, []error{nil}, nil, 1, 0},
-		"found later":     {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, nil}, nil, 3, 2 * lookPause},
-		"not there":       {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, i2cp.ErrNotFound}, i2cp.ErrNotFound, 3, 2 * lookPause},
+		"found later":     {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, nil}, nil, 3, 2 * lookupRetryDelay},
+		"not there":       {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, i2cp.ErrNotFound}, i2cp.ErrNotFound, 3, 2 * lookupRetryDelay},
 		"looked for long": {12 * time.Second, []error{i2cp.ErrNotFound}, i2cp.ErrNotFound, 1, 12 * time.Second},
 		"another error":   {0, []error{broken}, broken, 1, 0},
 	} {

@@ -36,15 +36,15 @@ func (r *routerFound) askOwn(ctx context.Context, accessFile, name string) (dest
 	}
 	conn := link.NewConn(raw)
 	defer conn.Close()
-	var receives atomic.Bool
-	config := link.Config{Inbound: 2, Outbound: 2, Receive: func([]byte) {}, Changed: func(l []i2p.Lease) { receives.Store(len(l) > 0) }}
+	var hasLeases atomic.Bool
+	config := link.Config{Inbound: 2, Outbound: 2, Receive: func([]byte) {}, Changed: func(l []i2p.Lease) { hasLeases.Store(len(l) > 0) }}
 	rand.Read(config.Key[:])
 	session, err := conn.Open(ctx, config)
 	if err != nil {
 		return dest, err
 	}
 	defer session.Close()
-	for !receives.Load() || !session.CanSend() {
+	for !hasLeases.Load() || !session.CanSend() {
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-session.Done():

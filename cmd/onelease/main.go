@@ -16,14 +16,14 @@ import (
 
 // Exit codes.
 const (
-	exitFailed = 1 // it was tried and did not work
-	exitUsage  = 2 // it was not tried: a flag, an argument or a file that it names is wrong
+	exitFailed = 1 // the operation was attempted and failed
+	exitUsage  = 2 // nothing was attempted: a flag, an argument or a file that it names is invalid
 )
 
-// A usageError is a mistake in flags or arguments.
+// A usageError is an error in flags or arguments.
 type usageError struct{ error }
 
-// wrongUse makes a usageError that ends in where to read more.
+// wrongUse returns a usageError that refers to the command's help.
 func wrongUse(cmd *cobra.Command, err error) error {
 	return usageError{fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath())}
 }
@@ -42,7 +42,7 @@ func main() {
 	os.Exit(exitFailed)
 }
 
-// rootHelp is all that "onelease" and "onelease --help" print: a screen of 24 lines.
+// rootHelp is the whole output of "onelease" and "onelease --help". It fits a screen of 24 lines.
 const rootHelp = `Onelease serves an I2P site through several routers at once, so that it stays up
 when one fails. Start with the demo.
 
@@ -64,9 +64,9 @@ when one fails. Start with the demo.
 Exit codes: 0 success; 1 failure; 2 wrong use.
 `
 
-// older are commands that newer ones have replaced. Scripts use them, and --help does not list
-// them.
-var older = []string{
+// legacyCommands have been replaced by newer commands. They remain for scripts, but --help does not
+// list them.
+var legacyCommands = []string{
 	"backend status", "cluster status", "cluster drain", "cluster undrain",
 	"cluster remove-frontend", "cluster remove-backend", "cluster remove-guest", "cluster remove-operator",
 }
@@ -86,7 +86,7 @@ func root() *cobra.Command {
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
 	group(cmd, demoCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
 		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), simnetCommand(), versionCommand(), manCommand())
-	for _, path := range older {
+	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {
 			old.Hidden = true
 		}
@@ -104,8 +104,8 @@ func root() *cobra.Command {
 }
 
 // group makes cmd a command that only has subcommands.
-func group(cmd *cobra.Command, others ...*cobra.Command) *cobra.Command {
-	cmd.Args, cmd.SuggestionsMinimumDistance = cobra.ArbitraryArgs, 2 // letters
+func group(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
+	cmd.Args, cmd.SuggestionsMinimumDistance = cobra.ArbitraryArgs, 2 // edit distance
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			err := fmt.Errorf("unknown command %q", args[0])
@@ -116,24 +116,24 @@ func group(cmd *cobra.Command, others ...*cobra.Command) *cobra.Command {
 		}
 		return cmd.Help()
 	}
-	cmd.AddCommand(others...)
+	cmd.AddCommand(subcommands...)
 	return cmd
 }
 
-// oneArg wants exactly one argument. Errors call it what.
-func oneArg(what string) cobra.PositionalArgs {
+// oneArg requires exactly one argument. Errors refer to it as name.
+func oneArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch len(args) {
 		case 0:
-			return wrongUse(cmd, fmt.Errorf("no %s given", what))
+			return wrongUse(cmd, fmt.Errorf("no %s given", name))
 		case 1:
 			return nil
 		}
-		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: one %s is wanted", args[1], what))
+		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: one %s is wanted", args[1], name))
 	}
 }
 
-// noArgs refuses arguments as wrong use: most often a directory without its flag.
+// noArgs rejects any argument, which is most often a directory given without its flag.
 func noArgs(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil

@@ -16,7 +16,7 @@ import (
 // https://reproducible-builds.org/specs/source-date-epoch/.
 const envEpoch = "SOURCE_DATE_EPOCH"
 
-// manCommand is for the build of packages, and not in the help.
+// manCommand returns a hidden command that is used to build packages.
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "man DIR",
@@ -38,10 +38,10 @@ in seconds since 1970, if that is set.`,
 	}
 }
 
-// sourceDate returns the date in envEpoch, or now.
+// sourceDate returns the date in envEpoch, or the current time if it is not set.
 func sourceDate() (time.Time, error) {
-	text, is := os.LookupEnv(envEpoch)
-	if !is {
+	text, ok := os.LookupEnv(envEpoch)
+	if !ok {
 		return time.Now().UTC(), nil
 	}
 	seconds, err := strconv.ParseInt(text, 10, 64)

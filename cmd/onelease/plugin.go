@@ -51,7 +51,7 @@ const systemPlugins = "/var/lib/onelease/plugins"
 
 const pluginsUsage = "`directory` of the plugin catalog: for root " + systemPlugins + ", else onelease/plugins in $XDG_DATA_HOME"
 
-// defaultPlugins returns the path of the user's catalog, "" for a user without a home directory.
+// defaultPlugins returns the path of the user's catalog, or "" if the user has no home directory.
 func defaultPlugins() string {
 	if os.Geteuid() == 0 {
 		return systemPlugins
@@ -66,7 +66,7 @@ func defaultPlugins() string {
 	return filepath.Join(data, "onelease", "plugins")
 }
 
-// A catalogFlag has the path of the catalog.
+// A catalogFlag holds the path of the catalog.
 type catalogFlag struct{ dir string }
 
 func (c *catalogFlag) add(cmd *cobra.Command) {
@@ -84,7 +84,7 @@ func (c *catalogFlag) path(cmd *cobra.Command) (dir string, byDefault bool, err 
 	return dir, true, nil
 }
 
-// open opens the catalog, which must be there.
+// open opens an existing catalog.
 func (c *catalogFlag) open(cmd *cobra.Command) (*catalog.Catalog, error) {
 	dir, _, err := c.path(cmd)
 	if err != nil {
@@ -93,7 +93,8 @@ func (c *catalogFlag) open(cmd *cobra.Command) (*catalog.Catalog, error) {
 	return catalog.Open(dir)
 }
 
-// create opens the catalog, or makes it; the default one with its parent directories.
+// create opens the catalog, creating it if necessary. For the default catalog it also creates the
+// parent directories.
 func (c *catalogFlag) create(cmd *cobra.Command) (*catalog.Catalog, error) {
 	dir, byDefault, err := c.path(cmd)
 	if err != nil {
@@ -109,9 +110,9 @@ func (c *catalogFlag) create(cmd *cobra.Command) (*catalog.Catalog, error) {
 
 func pluginAddCommand() *cobra.Command {
 	var (
-		where  catalogFlag
-		asJSON jsonFlag
-		entry  catalog.Entry
+		catalogDir catalogFlag
+		asJSON     jsonFlag
+		entry      catalog.Entry
 	)
 	cmd := &cobra.Command{
 		Use:   "add PATH",
@@ -139,7 +140,7 @@ plugins without TLS support; other users cannot reach a plugin either way.`,
 			if err != nil {
 				return err
 			}
-			c, err := where.create(cmd)
+			c, err := catalogDir.create(cmd)
 			if err != nil {
 				return err
 			}
@@ -147,7 +148,7 @@ plugins without TLS support; other users cannot reach a plugin either way.`,
 			if err != nil {
 				return err
 			}
-			added.Example, added.plugins = example, where.dir
+			added.Example, added.plugins = example, catalogDir.dir
 			return asJSON.show(cmd, added)
 		},
 	}
@@ -160,12 +161,12 @@ plugins without TLS support; other users cannot reach a plugin either way.`,
 	flags.IntVar(&entry.Limits.OpenFiles, "open-files", 0, "limit on open files and connections")
 	flags.IntVar(&entry.Limits.Processes, "processes", 0, "limit on its user's processes and threads")
 	flags.IntVar(&entry.Limits.Streams, "streams", 0, "limit on open streams; 0 means 4,096")
-	where.add(cmd)
+	catalogDir.add(cmd)
 	asJSON.add(cmd)
 	return cmd
 }
 
-// checkAdd checks the flags, and completes the path of the settings.
+// checkAdd validates the flags, and makes the path of the settings absolute.
 func checkAdd(cmd *cobra.Command, e *catalog.Entry) error {
 	if e.Name != "" {
 		if err := catalog.CheckName(e.Name); err != nil {
@@ -192,8 +193,9 @@ func checkAdd(cmd *cobra.Command, e *catalog.Entry) error {
 	return err
 }
 
-// describe asks the program for its description, completes e, and returns the example of its
-// settings. It notes the checksum, so that a file that changes meanwhile is not registered.
+// describe asks the program for its description, completes e, and returns the program's example
+// settings. It records the checksum first, so that a file that changes in the meantime is not
+// registered.
 func describe(ctx context.Context, e *catalog.Entry, path string) (example string, err error) {
 	if e.SHA256 == "" {
 		if e.SHA256, err = catalog.Sum(path); err != nil {
@@ -239,12 +241,12 @@ func (v addedView) text(w io.Writer) {
 		fmt.Fprintf(w, "\nRunning backends keep the old version until:\n  onelease plugin reload %s --dir DIR\n", v.Name)
 		return
 	}
-	where := ""
+	catalogArg := ""
 	if v.plugins != "" {
-		where = " --plugins " + userfile.Quote(v.plugins)
+		catalogArg = " --plugins " + userfile.Quote(v.plugins)
 	}
 	fmt.Fprintf(w, "\nNext, run it:\n  onelease up --dir site-1 --router own%s --run %s\n"+
-		"That embeds an Onelease router, which has had no independent review. --router a=127.0.0.1:7654 uses your i2pd or Java I2P.\n", where, v.Name)
+		"That embeds an Onelease router, which has had no independent review. --router a=127.0.0.1:7654 uses your i2pd or Java I2P.\n", catalogArg, v.Name)
 	if v.Settings == "" && v.Example != "" {
 		fmt.Fprintf(w, "--set %s.KEY=VALUE gives it a setting.\n", v.Name)
 	}
@@ -262,8 +264,8 @@ var _ view = addedView{}
 
 func pluginListCommand() *cobra.Command {
 	var (
-		where  catalogFlag
-		asJSON jsonFlag
+		catalogDir catalogFlag
+		asJSON     jsonFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -274,9 +276,9 @@ are older until a replaced plugin is reloaded.`,
   onelease plugin list --plugins ./plugins --json`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := where.open(cmd)
-			if errors.Is(err, fs.ErrNotExist) && where.dir == "" {
-				return asJSON.show(cmd, pluginsView{}) // nothing was registered so far
+			c, err := catalogDir.open(cmd)
+			if errors.Is(err, fs.ErrNotExist) && catalogDir.dir == "" {
+				return asJSON.show(cmd, pluginsView{}) // nothing has been registered yet
 			}
 			if err != nil {
 				return err
@@ -292,24 +294,24 @@ are older until a replaced plugin is reloaded.`,
 			return asJSON.show(cmd, views)
 		},
 	}
-	where.add(cmd)
+	catalogDir.add(cmd)
 	asJSON.add(cmd)
 	return cmd
 }
 
-// A pluginView is a plugin of the catalog.
+// A pluginView describes a plugin in the catalog.
 type pluginView struct {
 	Name     string     `json:"name"`
 	Version  string     `json:"version"`
 	SHA256   string     `json:"sha256"`
 	Path     string     `json:"path"`
 	Added    time.Time  `json:"added"`
-	Settings string     `json:"settings"` // path; empty: none
+	Settings string     `json:"settings"` // path, or empty
 	NoTLS    bool       `json:"no_tls"`
 	Limits   limitsView `json:"limits"`
 }
 
-// A limitsView has the limits of a plugin; 0 is none.
+// A limitsView holds the limits of a plugin. Zero means no limit.
 type limitsView struct {
 	MemoryMiB int `json:"memory_mib"`
 	OpenFiles int `json:"open_files"`
@@ -342,8 +344,8 @@ func (v pluginsView) text(w io.Writer) {
 
 func pluginInfoCommand() *cobra.Command {
 	var (
-		where  catalogFlag
-		asJSON jsonFlag
+		catalogDir catalogFlag
+		asJSON     jsonFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "info NAME",
@@ -354,7 +356,7 @@ commented TOML that you can use as a --settings file.`,
   onelease plugin info site --json | jq -r .settings_example > /etc/onelease/site.toml`,
 		Args: oneArg("plugin's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := where.open(cmd)
+			c, err := catalogDir.open(cmd)
 			if err != nil {
 				return err
 			}
@@ -369,7 +371,7 @@ commented TOML that you can use as a --settings file.`,
 			return asJSON.show(cmd, infoView{viewOf(c, entry), d.GetSettings()})
 		},
 	}
-	where.add(cmd)
+	catalogDir.add(cmd)
 	asJSON.add(cmd)
 	return cmd
 }
@@ -381,7 +383,7 @@ type infoView struct {
 }
 
 func (v infoView) text(w io.Writer) {
-	number := func(n int, none string) string { return either(n == 0, none, fmt.Sprint(n)) }
+	number := func(n int, ifZero string) string { return either(n == 0, ifZero, fmt.Sprint(n)) }
 	table(w, [][]string{
 		{"name", v.Name},
 		{"version", cmp.Or(v.Version, "-")},
@@ -415,8 +417,8 @@ var (
 
 func pluginVerifyCommand() *cobra.Command {
 	var (
-		where  catalogFlag
-		asJSON jsonFlag
+		catalogDir catalogFlag
+		asJSON     jsonFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "verify [NAME ...]",
@@ -428,7 +430,7 @@ Exit codes: 0 all pass; 1 at least one fails; 2 wrong use.`,
 		Example: `  onelease plugin verify
   onelease plugin verify site proxy --json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := where.open(cmd)
+			c, err := catalogDir.open(cmd)
 			if err != nil {
 				return err
 			}
@@ -436,19 +438,19 @@ Exit codes: 0 all pass; 1 at least one fails; 2 wrong use.`,
 			if err != nil {
 				return err
 			}
-			verdicts, wrong := verify(c, names)
-			if err := asJSON.show(cmd, verdicts); err != nil || len(wrong) == 0 {
+			verdicts, failed := verify(c, names)
+			if err := asJSON.show(cmd, verdicts); err != nil || len(failed) == 0 {
 				return err
 			}
-			return fmt.Errorf("%d of %d plugins cannot be started: %s", len(wrong), len(names), strings.Join(wrong, ", "))
+			return fmt.Errorf("%d of %d plugins cannot be started: %s", len(failed), len(names), strings.Join(failed, ", "))
 		},
 	}
-	where.add(cmd)
+	catalogDir.add(cmd)
 	asJSON.add(cmd)
 	return cmd
 }
 
-// namesOf returns the given names, or those of all plugins.
+// namesOf returns the given names, or the names of all plugins if none are given.
 func namesOf(c *catalog.Catalog, given []string) ([]string, error) {
 	if len(given) > 0 {
 		return given, nil
@@ -461,26 +463,26 @@ func namesOf(c *catalog.Catalog, given []string) ([]string, error) {
 	return names, err
 }
 
-// A verdict says whether a plugin could be started.
+// A verdict reports whether a plugin could be started.
 type verdict struct {
 	Name  string `json:"name"`
 	OK    bool   `json:"ok"`
-	Error string `json:"error"` // the difference
+	Error string `json:"error"` // why verification failed
 }
 
 type verdictsView []verdict
 
-func verify(c *catalog.Catalog, names []string) (all verdictsView, wrong []string) {
+func verify(c *catalog.Catalog, names []string) (all verdictsView, failed []string) {
 	all = verdictsView{}
 	for _, name := range names {
 		v := verdict{Name: name, OK: true}
 		if err := c.Verify(name); err != nil {
 			v.OK, v.Error = false, err.Error()
-			wrong = append(wrong, name)
+			failed = append(failed, name)
 		}
 		all = append(all, v)
 	}
-	return all, wrong
+	return all, failed
 }
 
 func (v verdictsView) text(w io.Writer) {
@@ -490,7 +492,7 @@ func (v verdictsView) text(w io.Writer) {
 }
 
 func pluginRemoveCommand() *cobra.Command {
-	var where catalogFlag
+	var catalogDir catalogFlag
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a plugin from the catalog",
@@ -499,7 +501,7 @@ continues, restarts included, and its copy of the program is deleted when it sto
 		Example: `  onelease plugin remove site`,
 		Args:    oneArg("plugin's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := where.open(cmd)
+			c, err := catalogDir.open(cmd)
 			if err != nil {
 				return err
 			}
@@ -510,7 +512,7 @@ continues, restarts included, and its copy of the program is deleted when it sto
 			return err
 		},
 	}
-	where.add(cmd)
+	catalogDir.add(cmd)
 	return cmd
 }
 
@@ -556,8 +558,8 @@ func (v reloadedView) text(w io.Writer) {
 		fmt.Fprintf(w, "Reloaded %s.\n", v.Name)
 		return
 	}
-	now := v.Instances[0]
-	fmt.Fprintf(w, "Reloaded %s: version %s, process %d, has taken over.\n", v.Name, cmp.Or(now.Version, "unknown"), now.PID)
+	current := v.Instances[0]
+	fmt.Fprintf(w, "Reloaded %s: version %s, process %d, has taken over.\n", v.Name, cmp.Or(current.Version, "unknown"), current.PID)
 	for _, old := range v.Instances[1:] {
 		fmt.Fprintf(w, "Process %d finishes %s and exits.\n", old.PID, counted(uint32(old.Traffic.StreamsOpen), "stream"))
 	}

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// A view is the output of a command: its fields as JSON, or text for people.
+// A view is the output of a command, either its fields as JSON or human-readable text.
 type view interface{ text(w io.Writer) }
 
-// A jsonFlag chooses between the two.
+// A jsonFlag selects JSON output instead of text.
 type jsonFlag struct{ on bool }
 
 func (j *jsonFlag) add(cmd *cobra.Command) {
@@ -32,7 +32,7 @@ func (j *jsonFlag) show(cmd *cobra.Command, v view) error {
 	return encoder.Encode(v)
 }
 
-// table writes rows, the first of which has the headings, in columns.
+// table writes rows in aligned columns. The first row holds the headings.
 func table(w io.Writer, rows [][]string) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
@@ -41,7 +41,7 @@ func table(w io.Writer, rows [][]string) {
 	t.Flush()
 }
 
-// span returns a duration in words, in seconds up to two minutes.
+// span formats a duration, in seconds if it is under two minutes.
 func span(d time.Duration) string {
 	if d < 2*time.Minute {
 		return fmt.Sprintf("%.0f s", d.Round(time.Second).Seconds())
@@ -49,15 +49,15 @@ func span(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// either returns yes or no, which are words for the two cases.
-func either(is bool, yes, no string) string {
-	if is {
+// either returns yes if cond is true, and no otherwise.
+func either(cond bool, yes, no string) string {
+	if cond {
 		return yes
 	}
 	return no
 }
 
-// counted returns a number with the name of the thing, such as "2 routers".
-func counted(n uint32, thing string) string {
-	return fmt.Sprintf("%d %s", n, either(n == 1, thing, thing+"s"))
+// counted returns n followed by the singular or plural of noun, such as "2 routers".
+func counted(n uint32, noun string) string {
+	return fmt.Sprintf("%d %s", n, either(n == 1, noun, noun+"s"))
 }

@@ -39,7 +39,7 @@ type role struct {
 	check func(config any) error
 }
 
-// roles has all roles, in the order of the reference.
+// roles lists all roles, in the order of the configuration reference.
 var roles = []role{
 	{
 		"balancer", "a cluster member that plans and signs LeaseSets",
@@ -92,19 +92,19 @@ func roleNames() (names []string) {
 	return names
 }
 
-// roleCalled finds a role by its name. The error lists all names.
-func roleCalled(name string) (*role, error) {
+// roleByName returns the named role. The error lists all role names.
+func roleByName(name string) (*role, error) {
 	if i := slices.IndexFunc(roles, func(r role) bool { return r.name == name }); i >= 0 {
 		return &roles[i], nil
 	}
 	return nil, fmt.Errorf("no role %q has a file: the roles are %s", name, strings.Join(roleNames(), ", "))
 }
 
-// roleOf finds the role with which the name of a file begins: sam.toml, backend-2.toml.
+// roleOf returns the role that a file's name begins with, as in sam.toml or backend-2.toml.
 func roleOf(path string) (*role, error) {
 	name := filepath.Base(path)
 	for i, r := range roles {
-		if rest, is := strings.CutPrefix(name, r.name); is && (rest == "" || strings.ContainsAny(rest[:1], "-_.0123456789")) {
+		if rest, ok := strings.CutPrefix(name, r.name); ok && (rest == "" || strings.ContainsAny(rest[:1], "-_.0123456789")) {
 			return &roles[i], nil
 		}
 	}
@@ -118,10 +118,11 @@ type configFile struct {
 	doc  *tomlconf.Document // nil without a file
 }
 
-// add takes a pointer to the struct of the file, as keyFlags.add.
-func (c *configFile) add(cmd *cobra.Command, with any) {
+// add adds --config and a flag for each key. As in keyFlags.add, values points to the file's
+// struct.
+func (c *configFile) add(cmd *cobra.Command, values any) {
 	cmd.Flags().StringVar(&c.path, "config", "", "TOML `file` with the same settings as the flags, which override it; see onelease config example "+cmd.Name())
-	c.keyFlags.add(cmd, with)
+	c.keyFlags.add(cmd, values)
 }
 
 // read fills in a struct from the file, if there is one, and from the flags.
@@ -141,10 +142,10 @@ func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 	return nil
 }
 
-// A checkedFile is a pointer to the struct of a file that can check itself.
+// A checkedFile is a pointer to a file's struct that can validate itself.
 type checkedFile interface{ check() error }
 
-// readChecked is read, and checks the result.
+// readChecked is like read, but also validates the result.
 func (c *configFile) readChecked(cmd *cobra.Command, into checkedFile) error {
 	if err := c.read(cmd, into); err != nil {
 		return err
@@ -155,33 +156,34 @@ func (c *configFile) readChecked(cmd *cobra.Command, into checkedFile) error {
 	return nil
 }
 
-// reload reads the file into is, and calls certificates unless a changed key needs a restart.
-func (c *configFile) reload(cmd *cobra.Command, was, is checkedFile, certificates func() error) error {
-	if err := c.readChecked(cmd, is); err != nil {
+// reload reads the file into next, and calls reloadCerts unless a changed key needs a restart.
+func (c *configFile) reload(cmd *cobra.Command, prev, next checkedFile, reloadCerts func() error) error {
+	if err := c.readChecked(cmd, next); err != nil {
 		return err
 	}
-	if err := c.changed(was, is); err != nil {
+	if err := c.changed(prev, next); err != nil {
 		return err
 	}
-	return certificates()
+	return reloadCerts()
 }
 
-// reloading returns the reload function of a process that started with the configuration was. It reads
-// the file and flags again, and passes the result to take unless a changed key needs a restart.
-func reloading[C any](cmd *cobra.Command, file *configFile, was *C, read func(*cobra.Command) (C, error), take func(C) error) func() error {
+// reloadFunc returns the reload function of a process that started with the configuration prev. The
+// function reads the file and flags again, and passes the result to apply unless a changed key
+// needs a restart.
+func reloadFunc[C any](cmd *cobra.Command, file *configFile, prev *C, read func(*cobra.Command) (C, error), apply func(C) error) func() error {
 	return func() error {
 		next, err := read(cmd)
 		if err == nil {
-			err = file.changed(was, &next)
+			err = file.changed(prev, &next)
 		}
 		if err != nil {
 			return err
 		}
-		return take(next)
+		return apply(next)
 	}
 }
 
-// inFile names the file in an error that does not.
+// inFile prefixes err with path, unless err already mentions it.
 func inFile(path string, err error) error {
 	if strings.Contains(err.Error(), path) {
 		return err
@@ -189,7 +191,7 @@ func inFile(path string, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// locate adds the line in the file to an error of a key, unless the key was set by a flag.
+// locate adds the file's line number to an error about a key, unless the key was set by a flag.
 func (c *configFile) locate(cmd *cobra.Command, err error) error {
 	key := tomlconf.TopKey(err)
 	if c.doc == nil || key == "" || cmd.Flags().Changed(c.flagOf(key)) {
@@ -198,10 +200,10 @@ func (c *configFile) locate(cmd *cobra.Command, err error) error {
 	return inFile(c.path, c.doc.Locate(err))
 }
 
-// changed returns an error that names the changed keys that need a restart. was and is point to the
-// file's structs.
-func (c *configFile) changed(was, is any) error {
-	keys := tomlconf.Changed(c.keys, reflect.ValueOf(was).Elem(), reflect.ValueOf(is).Elem())
+// changed returns an error that names the changed keys that need a restart. Both prev and next
+// point to the file's struct.
+func (c *configFile) changed(prev, next any) error {
+	keys := tomlconf.Changed(c.keys, reflect.ValueOf(prev).Elem(), reflect.ValueOf(next).Elem())
 	if len(keys) == 0 {
 		return nil
 	}
@@ -211,17 +213,17 @@ func (c *configFile) changed(was, is any) error {
 // keyFlags has a flag for each key of a role's file that is not a table, with the same name,
 // description and default.
 type keyFlags struct {
-	keys []tomlconf.Key
-	with reflect.Value // of a struct with the values of the flags
+	keys   []tomlconf.Key
+	values reflect.Value // the struct that receives the flags' values
 }
 
-// add adds the flags; with is a pointer to the struct of the file, whose fields have the defaults
-// for --help.
-func (k *keyFlags) add(cmd *cobra.Command, with any) {
-	k.keys, k.with = tomlconf.Keys(with), reflect.ValueOf(with).Elem()
+// add adds the flags. The values argument points to the file's struct, whose fields hold the
+// defaults that --help shows.
+func (k *keyFlags) add(cmd *cobra.Command, values any) {
+	k.keys, k.values = tomlconf.Keys(values), reflect.ValueOf(values).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil {
-			addKeyFlag(cmd, &key, tomlconf.Field(k.with, key.Name))
+			addKeyFlag(cmd, &key, tomlconf.Field(k.values, key.Name))
 		}
 	}
 }
@@ -267,7 +269,7 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	v := reflect.ValueOf(config).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil && cmd.Flags().Changed(key.Flag) {
-			tomlconf.Field(v, key.Name).Set(tomlconf.Field(k.with, key.Name))
+			tomlconf.Field(v, key.Name).Set(tomlconf.Field(k.values, key.Name))
 			if key.Empty != "" && tomlconf.Field(v, key.Name).IsZero() {
 				fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: --%s is empty, so %s\n", key.Flag, key.Empty)
 			}
@@ -285,18 +287,18 @@ func (k *keyFlags) flagOf(name string) string {
 	return name
 }
 
-// serveManager runs until stop is called. It calls reload on each SIGHUP and records the result in last,
-// and reports the status and the shutdown to the service manager, if there is one. The log calls the
-// reloaded things what.
-func serveManager(ctx context.Context, source admin.Source, last *admin.LastReload, what string, reload func() error, log *slog.Logger) (stop func()) {
-	return serveManagerDraining(ctx, source, last, what, reload, log, 0)
+// serveManager runs until stop is called. It calls reload on each SIGHUP and records the result in
+// last, and reports the status and the shutdown to the service manager, if there is one. The log
+// refers to the reloaded items as subject.
+func serveManager(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger) (stop func()) {
+	return serveManagerDraining(ctx, source, last, subject, reload, log, 0)
 }
 
 // drainSlack is how much longer than the drain limit a shutdown may take.
 const drainSlack = time.Minute
 
 // serveManagerDraining is serveManager for a role that may drain for up to limit when ctx is canceled.
-func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.LastReload, what string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
+func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
 	manager, err := sdnotify.FromEnv(log)
 	if err != nil {
 		log.Error("cannot report to the service manager", "err", err)
@@ -305,17 +307,17 @@ func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.
 	if limit > 0 {
 		timeout = time.Duration(limit) + drainSlack
 	}
-	stopReloads := reloadOnHangup(what, func() error {
+	stopReloads := reloadOnHangup(subject, func() error {
 		err := manager.Reload(reload)
 		last.Set(err)
 		return err
 	}, log)
 	unwatch := manager.Watch(admin.Lines(source))
 	notified := make(chan struct{})
-	alive := context.AfterFunc(ctx, func() { manager.Ending(timeout); close(notified) })
+	stopAfter := context.AfterFunc(ctx, func() { manager.Ending(timeout); close(notified) })
 	return func() {
-		if !alive() {
-			<-notified // or the process could exit before the manager is notified
+		if !stopAfter() {
+			<-notified // otherwise the process could exit before the manager is notified
 		}
 		unwatch()
 		stopReloads()
@@ -326,7 +328,7 @@ func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.
 var earlyHangups = make(chan os.Signal, 1)
 
 // reloadOnHangup calls reload on each SIGHUP, until stop is called.
-func reloadOnHangup(what string, reload func() error, log *slog.Logger) (stop func()) {
+func reloadOnHangup(subject string, reload func() error, log *slog.Logger) (stop func()) {
 	hangups := make(chan os.Signal, 1)
 	done := make(chan struct{})
 	signal.Notify(hangups, syscall.SIGHUP)
@@ -335,7 +337,7 @@ func reloadOnHangup(what string, reload func() error, log *slog.Logger) (stop fu
 	case <-earlyHangups:
 		select {
 		case hangups <- syscall.SIGHUP:
-		default: // there was another since
+		default: // another SIGHUP is already pending
 		}
 	default:
 	}
@@ -347,18 +349,18 @@ func reloadOnHangup(what string, reload func() error, log *slog.Logger) (stop fu
 				return
 			}
 			if err := reload(); err != nil {
-				log.Error(what+" not read again", "err", err)
+				log.Error(subject+" not read again", "err", err)
 				continue
 			}
-			log.Info(what + " read again")
+			log.Info(subject + " read again")
 		}
 	}()
 	return func() { signal.Stop(hangups); close(done) }
 }
 
-// serveOwnStatus serves a balancer's or frontend's checks on the control socket in dir, until stop is
-// called. "onelease status --dir" reads there what the leader does not know. The node runs without the
-// socket if that cannot be opened.
+// serveOwnStatus serves a balancer's or frontend's checks on the control socket in dir, until stop
+// is called. "onelease status --dir" uses the socket for information that the leader lacks. If the
+// socket cannot be opened, the node runs without it.
 func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop func()) {
 	if dir == "" {
 		return func() {}
@@ -370,9 +372,9 @@ func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop fun
 	return control.Serve(admin.StatusHandler(source), log)
 }
 
-// openAdmin listens on the address for monitoring; the endpoint is nil if there is none.
-func openAdmin(cmd *cobra.Command, at admin.Address, log *slog.Logger) (*admin.Endpoint, error) {
-	endpoint, err := admin.Open(at.Config(log))
+// openAdmin listens on the admin address. The endpoint is nil if no address is configured.
+func openAdmin(cmd *cobra.Command, addr admin.Address, log *slog.Logger) (*admin.Endpoint, error) {
+	endpoint, err := admin.Open(addr.Config(log))
 	return endpoint, startError(cmd, err)
 }
 

@@ -35,7 +35,7 @@ not yet hide an operator. See docs/security.md.
 Exit codes: 0 stopped by a signal; 1 failure; 2 wrong use.`
 
 func routerCommand() *cobra.Command {
-	f := routerFlags{with: routerd.Default()}
+	f := routerFlags{values: routerd.Default()}
 	cmd := &cobra.Command{
 		Use:   "router --dir DIR",
 		Short: "Run an Onelease router for local and remote sites",
@@ -48,15 +48,15 @@ func routerCommand() *cobra.Command {
 		Args: noArgs,
 		RunE: f.run,
 	}
-	f.file.add(cmd, &f.with)
+	f.file.add(cmd, &f.values)
 	f.log.add(cmd)
 	return cmd
 }
 
 type routerFlags struct {
-	file configFile
-	with routerd.Config
-	log  logFlag
+	file   configFile
+	values routerd.Config
+	log    logFlag
 }
 
 func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
@@ -68,15 +68,15 @@ func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return startError(cmd, err)
 	}
-	// Nothing of the file is read again: the router takes all of it from its start on.
-	reload := reloading(cmd, &f.file, &cfg, f.config, func(routerd.Config) error { return nil })
+	// No setting can be reloaded: the router reads all of them at startup.
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(routerd.Config) error { return nil })
 	defer serveManager(cmd.Context(), p.Watch, &p.LastReload, "settings", reload, cfg.Logger)()
 	cfg.Logger.Info("the router runs", "access", p.Access())
 	defer cfg.Logger.Info("the router ends")
 	return p.Run(cmd.Context())
 }
 
-// config is the file with the flags on top.
+// config reads the configuration file, applies the flags, and validates the result.
 func (f *routerFlags) config(cmd *cobra.Command) (routerd.Config, error) {
 	cfg := routerd.Default()
 	if err := f.file.read(cmd, &cfg); err != nil {
@@ -93,7 +93,7 @@ func (f *routerFlags) config(cmd *cobra.Command) (routerd.Config, error) {
 func routerText(s routerd.Status, w io.Writer) {
 	fmt.Fprintf(w, "Router       %s\n", s.Router)
 	switch s.Network {
-	case 0: // a router of an earlier version does not say
+	case 0: // not reported by routers of earlier versions
 	case 2:
 		fmt.Fprintln(w, "Network      public")
 	default:
@@ -105,7 +105,7 @@ func routerText(s routerd.Status, w io.Writer) {
 	fmt.Fprintf(w, "Tunnels      %d inbound, %d outbound; %d in transit, which use %.0f %% of their share\n",
 		s.Inbound, s.Outbound, s.Carried, 100*s.Load)
 	fmt.Fprintf(w, "Traffic      %d MB received, %d MB sent\n", s.BytesReceived/1e6, s.BytesSent/1e6)
-	if s.Exposure != "" { // a router of an earlier version does not say
+	if s.Exposure != "" { // not reported by routers of earlier versions
 		fmt.Fprintf(w, "Exposure     %s; flags %s\n", s.Exposure, s.Flags)
 	}
 }

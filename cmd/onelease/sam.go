@@ -80,21 +80,21 @@ func samCommand() *cobra.Command {
 	return cmd
 }
 
-// A samFlags has the flags of the command.
+// samFlags holds the flags of the sam command.
 type samFlags struct {
-	file    configFile
-	with    samd.Config
-	routers []string
-	remote  []string
-	log     logFlag
-	json    jsonFlag
+	file      configFile
+	values    samd.Config
+	routers   []string
+	frontends []string
+	log       logFlag
+	json      jsonFlag
 }
 
 func (f *samFlags) add(cmd *cobra.Command) {
-	f.file.add(cmd, &f.with)
+	f.file.add(cmd, &f.values)
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; repeatable")
-	flags.StringArrayVar(&f.remote, "frontend", nil, "`name=host:port,role`: a frontend's --guests, and member or publisher; repeatable")
+	flags.StringArrayVar(&f.frontends, "frontend", nil, "`name=host:port,role`: a frontend's --guests, and member or publisher; repeatable")
 	f.log.add(cmd)
 	f.json.add(cmd)
 }
@@ -111,14 +111,14 @@ func (f *samFlags) run(cmd *cobra.Command, _ []string) error {
 	if err := f.json.show(cmd, samView{b.Addrs(), b.UDPAddr(), nil}); err != nil {
 		return errors.Join(err, b.Close())
 	}
-	reload := reloading(cmd, &f.file, &cfg, f.config, b.Reload)
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, b.Reload)
 	defer serveManager(cmd.Context(), b.Watch, &b.LastReload, "certificates and users", reload, cfg.Logger)()
 	cfg.Logger.Info("SAM bridge runs", "sam", b.Addrs(), "udp", b.UDPAddr(), "routers", len(cfg.Routers)+len(cfg.OwnRouters)+len(cfg.Frontends))
 	defer cfg.Logger.Info("SAM bridge ends")
 	return b.Run(cmd.Context())
 }
 
-// config is the file with the flags on top.
+// config reads the configuration file, applies the flags, and validates the result.
 func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 	if err = f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
@@ -134,7 +134,7 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 		}
 		cfg.Routers = append(cfg.Routers, r)
 	}
-	for _, text := range f.remote {
+	for _, text := range f.frontends {
 		r, err := samd.ParseFrontend(text)
 		if err != nil {
 			return cfg, wrongUse(cmd, err)
@@ -148,7 +148,7 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 	return cfg, err
 }
 
-// A samView has the addresses of a bridge, and the names that lead to sites.
+// A samView holds the addresses of a bridge, and the host names of known sites.
 type samView struct {
 	SAM []string `json:"sam"`
 	UDP string   `json:"udp,omitempty"`
@@ -171,23 +171,24 @@ func (v samView) text(w io.Writer) {
 	}
 }
 
-// backendTLS accepts backends of the cluster.
+// backendTLS returns a TLS configuration that accepts the cluster's backends.
 func backendTLS(creds *pki.Reloader, alpn ...string) *tls.Config {
 	return pki.DemandTLS(creds, []pki.Role{pki.Backend}, alpn...)
 }
 
-// guestTLS accepts guests of the cluster, and backends, since earlier versions had no guests.
+// guestTLS returns a TLS configuration that accepts the cluster's guests. It also accepts backends,
+// because earlier versions had no guest role.
 func guestTLS(creds *pki.Reloader, alpn ...string) *tls.Config {
 	return pki.DemandTLS(creds, []pki.Role{pki.Guest, pki.Backend}, alpn...)
 }
 
-// backendName is the name in a backend's certificate.
+// backendName returns the name in a backend's certificate.
 func backendName(cert *x509.Certificate) (string, error) {
 	id, err := pki.IdentityOf(cert)
 	return id.Name, err
 }
 
-// maxPassword is the longest password, in bytes.
+// maxPassword is the maximum length of a password, in bytes.
 const maxPassword = 4096
 
 func samUserCommand() *cobra.Command {
@@ -244,7 +245,7 @@ see.`,
 	return cmd
 }
 
-// readPassword reads one from the file, or from stdin, or asks for it twice.
+// readPassword reads a password from the file at path or from stdin, or prompts for it twice.
 func readPassword(cmd *cobra.Command, path string) ([]byte, error) {
 	switch {
 	case path != "":
@@ -268,12 +269,12 @@ func askTwice(cmd *cobra.Command) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	again, err := prompt(cmd, "The same again: ")
+	repeated, err := prompt(cmd, "The same again: ")
 	if err != nil {
 		return nil, err
 	}
-	defer clear(again)
-	if !bytes.Equal(text, again) {
+	defer clear(repeated)
+	if !bytes.Equal(text, repeated) {
 		return nil, errors.New("the two passwords differ: nothing was changed, try again")
 	}
 	return text, nil

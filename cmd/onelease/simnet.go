@@ -25,10 +25,10 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// maxLatency is twice that of a slow path on the public network.
+// maxLatency is twice the latency of a slow path on the public network.
 const maxLatency = 3 * time.Second
 
-// A simnetFlags has the flags of the command.
+// simnetFlags holds the flags of the simnet command.
 type simnetFlags struct {
 	i2cp    []string
 	proxy   []string
@@ -105,7 +105,7 @@ func (f *simnetFlags) check(cmd *cobra.Command) error {
 	return nil
 }
 
-// run serves until the command is told to end.
+// run serves simulated stock routers until the command's context is canceled.
 func (f *simnetFlags) run(cmd *cobra.Command) error {
 	network := embedded.Start(embedded.Config{
 		Members: len(f.i2cp), Profile: simnet.I2PD245, Link: simnet.Link{Latency: f.latency}, Slow: f.slow, Seed: f.seed, Names: demo.Names,
@@ -118,7 +118,7 @@ func (f *simnetFlags) run(cmd *cobra.Command) error {
 			return err
 		}
 		router := network.Router(fmt.Sprintf("member-%d", i+1))
-		group.Go(func() error { return unlessEnded(ctx, serveEmbedded(ctx, router, ln)) })
+		group.Go(func() error { return ignoreIfDone(ctx, serveEmbedded(ctx, router, ln)) })
 	}
 	for _, addr := range f.proxy {
 		if err := serveProxy(ctx, group, addr, network.Remote().DialContext); err != nil {
@@ -136,11 +136,11 @@ func serveProxy(ctx context.Context, group *errgroup.Group, addr string, dial fu
 		return err
 	}
 	server := &http.Server{Handler: simproxy.New(dial), ReadHeaderTimeout: time.Minute}
-	group.Go(func() error { return unlessEnded(ctx, server.Serve(ln)) })
+	group.Go(func() error { return ignoreIfDone(ctx, server.Serve(ln)) })
 	return nil
 }
 
-// listen listens until ctx ends.
+// listen returns a listener that is closed when ctx is done.
 func listen(ctx context.Context, addr string) (net.Listener, error) {
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -150,8 +150,9 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 	return ln, nil
 }
 
-// unlessEnded drops the error of a listener that was closed since ctx has ended.
-func unlessEnded(ctx context.Context, err error) error {
+// ignoreIfDone returns nil if ctx is done, because err then comes from closing the listener.
+// Otherwise it returns err.
+func ignoreIfDone(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -161,7 +162,7 @@ func unlessEnded(ctx context.Context, err error) error {
 // A networkCommand is a command for one router of a running network.
 type networkCommand struct {
 	name, short, long string
-	done              string // with a %s for the router's address
+	done              string // success message, with a %s for the router's address
 	act               func(*simnet.Router)
 }
 
@@ -203,12 +204,13 @@ func newNetworkCommand(f networkCommand) *cobra.Command {
 	}
 }
 
-// commandDone is the answer to the name of a networkCommand.
+// commandDone is the reply to a networkCommand.
 const commandDone = "done\n"
 
-// sendCommand sends a networkCommand to the I2CP port of the router: no I2CP client begins with a letter.
+// sendCommand sends a networkCommand to the router's I2CP port. This is unambiguous because no I2CP
+// client's first byte is a letter.
 func sendCommand(ctx context.Context, addr, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -216,7 +218,7 @@ func sendCommand(ctx context.Context, addr, name string) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	io.WriteString(conn, name+"\n") // if that fails there is no answer
+	io.WriteString(conn, name+"\n") // a failed write surfaces as a missing reply
 	if answer, err := bufio.NewReader(conn).ReadString('\n'); answer != commandDone {
 		return fmt.Errorf("%s is no router of onelease simnet: %w", addr, cmp.Or(err, i2cp.ErrProtocol))
 	}
@@ -249,7 +251,7 @@ func serveEmbedded(ctx context.Context, router *simnet.Router, ln net.Listener) 
 // serveCommand reads and runs a networkCommand.
 func serveCommand(router *simnet.Router, conn net.Conn, in *bufio.Reader) {
 	defer conn.Close()
-	line, _ := in.ReadSlice('\n') // too long a line is no command
+	line, _ := in.ReadSlice('\n') // an overlong line matches no command
 	for _, f := range networkCommands {
 		if strings.TrimSuffix(string(line), "\n") == f.name {
 			f.act(router)
@@ -258,7 +260,7 @@ func serveCommand(router *simnet.Router, conn net.Conn, in *bufio.Reader) {
 	}
 }
 
-// A peekedConn is a connection of which a Reader has read the first bytes.
+// A peekedConn is a connection whose first bytes have been read into a bufio.Reader.
 type peekedConn struct {
 	net.Conn
 	in *bufio.Reader

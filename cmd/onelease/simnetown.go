@@ -20,7 +20,7 @@ import (
 // linksPerPath is the number of connections that a packet crosses in two tunnels of three hops.
 const linksPerPath = 7
 
-// runOwn serves a private network of Onelease routers until the command is told to stop.
+// runOwn serves a private network of Onelease routers until the command's context is canceled.
 func (f *simnetFlags) runOwn(cmd *cobra.Command) error {
 	dir, err := os.MkdirTemp("", "onelease-simnet-")
 	if err != nil {

@@ -28,7 +28,7 @@ var errNotReady = errors.New("it is not ready")
 // statusFlags select the node to ask.
 type statusFlags struct {
 	client admin.Client
-	access accessFlags // its dir is any node's, not only one of a cluster
+	access accessFlags // its dir may belong to any node, not only a cluster's
 	site   string
 	check  bool
 	watch  watchFlags
@@ -104,7 +104,7 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 		return wrongUse(cmd, errors.New("--destination requires the --dir of a balancer, frontend or operator"))
 	}
 	if f.check && f.watch.on {
-		return errCheckOnce(cmd)
+		return errCheckWithWatch(cmd)
 	}
 	if err := f.access.checkTimeout(cmd); err != nil {
 		return err
@@ -112,18 +112,18 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 	return f.watch.run(cmd, f.json, func() error { return f.show(cmd) })
 }
 
-// errCheckOnce refuses --check with --watch.
-func errCheckOnce(cmd *cobra.Command) error {
+// errCheckWithWatch returns the error for --check combined with --watch.
+func errCheckWithWatch(cmd *cobra.Command) error {
 	return wrongUse(cmd, errors.New("--check is for one look: give it without --watch"))
 }
 
-// askTime is the timeout of one request.
-const askTime = 10 * time.Second
+// requestTimeout is the timeout of one request.
+const requestTimeout = 10 * time.Second
 
-// show shows one answer of a node. The error is errNotReady if it is not ready, and with --check
-// errDegraded if there is another problem.
+// show queries a node once and prints its status. It returns errNotReady if the node is not ready
+// and, with --check, errDegraded if there is any other problem.
 func (f *statusFlags) show(cmd *cobra.Command) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), min(f.access.timeout, askTime))
+	ctx, cancel := context.WithTimeout(cmd.Context(), min(f.access.timeout, requestTimeout))
 	defer cancel()
 	report, err := f.client.Report(ctx)
 	if errors.Is(err, admin.ErrNotRunning) && f.access.dir != "" {
@@ -187,11 +187,11 @@ func reportOfSite(report admin.Report, name string) (_ admin.Report, err error) 
 type nodeView admin.Report
 
 func (v nodeView) text(w io.Writer) {
-	how := either(v.Ready, "ready", "NOT READY")
+	state := either(v.Ready, "ready", "NOT READY")
 	if v.NotReadySince != nil {
-		how += " " + admin.Since(*v.NotReadySince, v.At)
+		state += " " + admin.Since(*v.NotReadySince, v.At)
 	}
-	fmt.Fprintf(w, "%s is %s\n", strings.TrimSpace(v.Role+" "+v.Name), how)
+	fmt.Fprintf(w, "%s is %s\n", strings.TrimSpace(v.Role+" "+v.Name), state)
 	several := len(sitesOf(admin.Report(v))) > 1
 	for _, c := range v.Checks {
 		if !several || !c.OK {
@@ -297,21 +297,21 @@ var _ view = nodeView{}
 
 // watchFlags control whether and how often a command repeats.
 type watchFlags struct {
-	on    bool
-	every time.Duration
+	on       bool
+	interval time.Duration
 }
 
 func (f *watchFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.on, "watch", false, "repeat until SIGINT")
-	flags.DurationVar(&f.every, "every", 2*time.Second, "interval of --watch")
+	flags.DurationVar(&f.interval, "every", 2*time.Second, "interval of --watch")
 }
 
 // run calls show once, or repeatedly with --watch, even while the node does not answer.
 func (f *watchFlags) run(cmd *cobra.Command, json jsonFlag, show func() error) error {
 	switch {
-	case f.every <= 0:
-		return wrongUse(cmd, fmt.Errorf("--every %v: want more than 0s", f.every))
+	case f.interval <= 0:
+		return wrongUse(cmd, fmt.Errorf("--every %v: want more than 0s", f.interval))
 	case !f.on:
 		return show()
 	}
@@ -331,7 +331,7 @@ func (f *watchFlags) run(cmd *cobra.Command, json jsonFlag, show func() error) e
 		select {
 		case <-cmd.Context().Done():
 			return nil
-		case <-time.After(f.every):
+		case <-time.After(f.interval):
 		}
 	}
 }

@@ -64,7 +64,7 @@ After the first SIGINT or SIGTERM no new streams are accepted, and open ones may
 Exit codes: 0 stopped, and all streams had finished; 1 failed, or streams were cut; 2 wrong use.`
 
 func upCommand() *cobra.Command {
-	f := upFlags{with: upd.Default()}
+	f := upFlags{values: upd.Default()}
 	cmd := &cobra.Command{
 		Use:   "up --dir DIR --router NAME=HOST:PORT,ROLE --proxy URL",
 		Short: "Serve sites on routers of this machine, in one process",
@@ -82,10 +82,10 @@ func upCommand() *cobra.Command {
 	return cmd
 }
 
-// upFlags has the flags of the command.
+// upFlags holds the flags of the up command.
 type upFlags struct {
 	file        configFile
-	with        upd.Config
+	values      upd.Config
 	routers     []string
 	network     string
 	proxy, site string
@@ -96,7 +96,7 @@ type upFlags struct {
 }
 
 func (f *upFlags) add(cmd *cobra.Command) {
-	f.file.add(cmd, &f.with)
+	f.file.add(cmd, &f.values)
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role` of a stock router, name=file of an Onelease router, or own to embed one; repeatable")
 	flags.StringVar(&f.network, "network", "", "`file` that describes a private network for --router own, as onelease simnet writes it")
@@ -120,11 +120,11 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	if err := f.json.show(cmd, upViewOf(process, &cfg)); err != nil {
 		return errors.Join(err, process.Close())
 	}
-	cut, stop := onSecondSignal()
+	abort, stop := onSecondSignal()
 	defer stop()
-	reload := reloading(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), process.Watch, &process.LastReload, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
-	return misuse(cmd, process.Run(cmd.Context(), cut), operatorErrors...)
+	return misuse(cmd, process.Run(cmd.Context(), abort), operatorErrors...)
 }
 
 // config returns the validated configuration: the file, overridden by flags.
@@ -154,7 +154,7 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 	return cfg, err
 }
 
-// parseUpRouters reads the values of --router.
+// parseUpRouters parses the values of --router.
 func parseUpRouters(values []string) (stock []upd.Router, own []upd.OwnRouter, err error) {
 	for _, text := range values {
 		if r, ok := upd.ParseOwnRouter(text); ok {
@@ -205,7 +205,8 @@ func (f *upFlags) namesServices() bool {
 	return f.proxy != "" || f.site != "" || f.echo || f.services.any()
 }
 
-// An upView describes what was started. With several sites its first fields describe the first.
+// An upView describes what was started. With several sites, the embedded fields describe the first
+// site.
 type upView struct {
 	upSiteView
 	Control string         `json:"control"`
