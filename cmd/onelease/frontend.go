@@ -192,8 +192,8 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	renewing.Go(func() { client.KeepRenewed(ctx, cfg.Logger) })
-	cfg.Logger.Info("frontend runs", "name", cfg.Name, "router", guests.Router, "sam", addresses(cfg.SAM))
-	defer cfg.Logger.Info("frontend ends")
+	cfg.Logger.Info("frontend started", "name", cfg.Name, "router", guests.Router, "sam", addresses(cfg.SAM))
+	defer cfg.Logger.Info("frontend stopped")
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return f.Run(groupCtx) })
 	group.Go(func() error { return serveGuests(groupCtx) })
@@ -214,7 +214,7 @@ type frontendFile struct {
 	Balancers          []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
 	Router             string   `toml:"router" value:"router" default:"127.0.0.1:7654" comment:"a stock router's local I2CP host:port, an Onelease router's access file, or own to embed one"`
 	RouterUser         string   `toml:"router-user" value:"user" example:"onelease" comment:"user for Java I2P with i2cp.auth"`
-	RouterPasswordFile string   `toml:"router-password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with its password; mode 0600"`
+	RouterPasswordFile string   `toml:"router-password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with that user's password; mode 0600"`
 	Member             bool     `toml:"member" default:"false" comment:"the router serves visitors (the default role)"`
 	Publisher          bool     `toml:"publisher" default:"false" comment:"the router publishes the LeaseSet"`
 	Refuge             bool     `toml:"refuge" default:"false" comment:"standby router, which takes stranded visitors after a loss"`
@@ -257,13 +257,13 @@ func (f *frontendFile) checkRouter() error {
 	case hostport.Check(f.Router) != nil:
 		return tomlconf.At(fmt.Errorf("--router %q: %w", f.Router, hostport.Check(f.Router)), "router")
 	case !dialer.Loopback(f.Router):
-		return tomlconf.At(fmt.Errorf("--router %s is not on this machine: LeaseSets' keys would cross the network in the clear; run the frontend beside its router", f.Router), "router")
+		return tomlconf.At(fmt.Errorf("--router %s is not on this machine, so LeaseSet keys would cross the network unencrypted: run the frontend on the router's machine", f.Router), "router")
 	case (f.RouterUser == "") != (f.RouterPasswordFile == ""):
 		key := "router-user"
 		if f.RouterUser == "" {
 			key = "router-password-file"
 		}
-		return tomlconf.At(errors.New("--router-user and --router-password-file: give both, or none"), key)
+		return tomlconf.At(errors.New("--router-user and --router-password-file: give both, or neither"), key)
 	}
 	return nil
 }
@@ -275,10 +275,10 @@ func (f *frontendFile) checkRoles() error {
 		return tomlconf.At(fmt.Errorf("--dont-publish %q: want normal, inverted or auto", f.DontPublish), "dont-publish")
 	}
 	if f.Refuge && (f.Member || f.Publisher) {
-		return tomlconf.At(errors.New("--refuge with --member or --publisher: a refuge has another key than those; use a router of its own"), "refuge")
+		return tomlconf.At(errors.New("--refuge conflicts with --member and --publisher: a standby router uses a different key; give it a router of its own"), "refuge")
 	}
 	if !f.Member && f.Publisher && len(f.SAM) > 0 {
-		return tomlconf.At(errors.New("--sam with a router that only publishes: it serves no backends; leave it out, or add --member"), "sam")
+		return tomlconf.At(errors.New("--sam with a router that only publishes, and so serves no backends: omit --sam, or add --member"), "sam")
 	}
 	for _, addr := range f.SAM {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
@@ -289,7 +289,7 @@ func (f *frontendFile) checkRoles() error {
 }
 
 func (f *frontendFile) checkGuests() error {
-	const needsGuests = "--guests-of, --guests-max and --guests-per-backend go with --guests: give its host:port"
+	const needsGuests = "--guests-of, --guests-max and --guests-per-backend require --guests: give its host:port"
 	switch {
 	case f.Guests == "" && len(f.GuestsOf) > 0:
 		return tomlconf.At(errors.New(needsGuests), "guests-of")
@@ -333,7 +333,7 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 		ln.Close()
 		return nil, nil, err
 	}
-	cfg.Logger.Info("guests are served", "guests", ln.Addr().String(), "of", g.GuestsOf)
+	cfg.Logger.Info("listening for guests", "addr", ln.Addr().String(), "allowed", g.GuestsOf)
 	return server, func(ctx context.Context) error {
 		defer server.Close()
 		return server.Serve(ctx, ln)

@@ -47,7 +47,7 @@ var formats = map[string]i2p.KeyFormat{i2p.KeyBinary.String(): i2p.KeyBinary, i2
 type formatFlag struct{ name string }
 
 func (f *formatFlag) add(cmd *cobra.Command, preset i2p.KeyFormat) {
-	cmd.Flags().StringVar(&f.name, "format", preset.String(), "`form` of the new file: dat, of i2pd and Java I2P, or base64, of SAM")
+	cmd.Flags().StringVar(&f.name, "format", preset.String(), "`form` of the new file: dat (i2pd and Java I2P) or base64 (SAM)")
 }
 
 func (f *formatFlag) get(cmd *cobra.Command) (i2p.KeyFormat, error) {
@@ -179,7 +179,7 @@ func (v keyView) text(w io.Writer) {
 	if v.Offline == nil {
 		rows = append(rows, []string{"Key", "master key"})
 	} else {
-		rows = append(rows, []string{"Key", "a transient one, " + v.Offline.SignatureType + ", " + v.Offline.describe(time.Now())})
+		rows = append(rows, []string{"Key", "transient key, " + v.Offline.SignatureType + ", " + v.Offline.describe(time.Now())})
 	}
 	rows = append(rows, []string{"Cluster", either(v.NotInCluster == "", "can serve it", "cannot serve it: "+v.NotInCluster)})
 	if v.Mode != "" {
@@ -195,7 +195,7 @@ func (v keyView) text(w io.Writer) {
 func (o *offlineView) describe(now time.Time) string {
 	until := o.Expires.Format("2006-01-02 15:04 MST")
 	if o.Expired {
-		return "expired on " + until + ": make another with onelease key rotate"
+		return "expired on " + until + ": replace it with onelease key rotate"
 	}
 	return "valid until " + until + " (" + days(o.Expires.Sub(now)) + ")"
 }
@@ -217,7 +217,7 @@ func keyShowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show FILE",
 		Short: "Show the address and key types of a key file",
-		Long: `Show prints the public facts of a key file: the b32 address, the signature type, whether
+		Long: `Show prints the public properties of a key file: the b32 address, the signature type, whether
 it holds the master key or a transient key and when that expires, whether a cluster can
 serve it, and the file mode. "-" reads stdin.
 
@@ -590,7 +590,7 @@ func keyOfflineCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "offline OWN NEW --for TIME",
-		Short: "Make a transient key, so that the master key can stay offline",
+		Short: "Create a transient key, so that the master key can stay offline",
 		Long: `Offline generates a transient key, signs it for a limited time with the master key in
 OWN, and writes the transient key and its signature to NEW. A server needs only NEW, so
 OWN can stay on an offline machine. A stolen NEW is valid until it expires and cannot be
@@ -672,7 +672,7 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 // rotated generates the keys that replace the old ones in path.
 func rotated(path string, old *i2p.Keys, masterFile string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
 	if old.Offline == nil {
-		return nil, fmt.Errorf("%s has a master key, which defines the address and cannot be replaced; make a transient key with onelease key offline", path)
+		return nil, fmt.Errorf("%s has a master key, which defines the address and cannot be replaced; create a transient key with onelease key offline", path)
 	}
 	master, err := readMasterKeys(masterFile)
 	if err != nil {

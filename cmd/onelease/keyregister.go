@@ -14,7 +14,7 @@ func keyRegisterCommand() *cobra.Command {
 		Short: "Print the signed line that registers a host name",
 		Long: `Register prints NAME=DESTINATION#!sig=SIGNATURE. A name service such as reg.i2p or
 stats.i2p asks for this line as proof that you hold the key. It is also a valid line
-of a hosts.txt file. It has nothing private, and the command sends it nowhere.`,
+of a hosts.txt file. It contains nothing private, and the command sends it nowhere.`,
 		Example: "  onelease key register site.dat example.i2p",
 		Args:    twoArgs("file", "name"),
 		RunE: func(cmd *cobra.Command, args []string) error {

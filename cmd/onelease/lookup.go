@@ -33,7 +33,7 @@ whole LeaseSet. It resolves no host names.
 
 A stock router, given by its local I2CP port, reports only whether it finds the Destination.
 i2pd does while an unexpired LeaseSet exists. Java I2P also knows Destinations without a
-LeaseSet, says so, and reports the LeaseSet's options.
+LeaseSet, and reports that. It also shows a LeaseSet's options.
 
 To see leases on stock routers, pass i2pd's web console as --console. It shows only the few
 LeaseSets that the router stores as a floodfill.
@@ -55,7 +55,7 @@ func lookupCommand() *cobra.Command {
 		Short: "Look up a Destination in routers and the netDB",
 		Long: lookupLong + `
 
-Exit codes: 0 found; 1 not found; 2 wrong use.`,
+Exit codes: 0 found; 1 not found; 2 invalid usage.`,
 		Example: `  onelease lookup y6p4mvs63d2rkpprfln3rpqi77a6wa2mr536x6sd4p5obdkgj2iq.b32.i2p
   onelease lookup zzz.i2p --router 127.0.0.1:7654 --router 127.0.0.1:7664 --json
   onelease lookup zzz.i2p --console 127.0.0.1:7070 --console 127.0.0.1:7071 --dir b1`,
@@ -234,7 +234,7 @@ func (v *lookupView) askConsoles(ctx context.Context, addrs []string) {
 		f := &v.Floodfills[i]
 		f.Console = addr
 		if v.Address == "" || err != nil {
-			f.Error = "not asked: no router knows which Destination " + v.Name + " is"
+			f.Error = "not queried: no router can resolve " + v.Name
 			continue
 		}
 		wg.Go(func() { f.ask(ctx, hash) })
@@ -446,12 +446,12 @@ func (r routerFound) describe(address string) string {
 		return "not found"
 	}
 	words := either(r.Result == resultFound, "found", "known, but the netDB has no LeaseSet")
-	return words + either(r.Address == address, "", ", as another: "+r.Address)
+	return words + either(r.Address == address, "", ", with a different address: "+r.Address)
 }
 
 func describeOptions(r routerFound) string {
 	if r.Options == nil {
-		return either(r.Result == resultFound, "not told", "")
+		return either(r.Result == resultFound, "not reported", "")
 	}
 	var all []string
 	for _, key := range slices.Sorted(maps.Keys(r.Options)) {
@@ -470,13 +470,13 @@ func (f floodfillFound) describe(now time.Time) string {
 	case !f.Floodfill:
 		return "not a floodfill, so it stores no LeaseSets of others"
 	}
-	return "it holds none: the LeaseSet is on other floodfills, or not published"
+	return "not stored here: the LeaseSet is on other floodfills, or not published"
 }
 
 func (ls *storedView) leases(w io.Writer, compared bool, now time.Time) {
 	rows := [][]string{{"GATEWAY", "TUNNEL", "END", "FRONTEND"}}
 	for _, l := range ls.Leases {
-		unmatched := either(compared, "nobody's", "")
+		unmatched := either(compared, "none", "")
 		rows = append(rows, []string{l.Gateway, strconv.FormatUint(uint64(l.Tunnel), 10), expiryText(l.End, now), either(l.Frontend == "", unmatched, l.Frontend)})
 	}
 	table(w, rows)
@@ -487,17 +487,17 @@ func expiryText(at, now time.Time) string {
 	if left := at.Sub(now); left > 0 {
 		return "expires in " + span(left)
 	}
-	return "ended " + span(now.Sub(at)) + " ago"
+	return "expired " + span(now.Sub(at)) + " ago"
 }
 
 func (c *clusterFound) describe() string {
 	switch {
 	case !c.Ours:
-		return "of another Destination, " + c.Destination
+		return "serves a different Destination, " + c.Destination
 	case c.Strange > 0:
-		return fmt.Sprintf("this is its Destination, and %s in the netDB of none of its frontends: just expired, or another machine publishes with the same keys", counted(uint32(c.Strange), "lease"))
+		return fmt.Sprintf("serves this Destination, but the netDB has %s matching none of its frontends: just expired, or another machine publishes with the same keys", counted(uint32(c.Strange), "lease"))
 	}
-	return "this is its Destination"
+	return "serves this Destination"
 }
 
 var _ view = lookupView{}

@@ -61,7 +61,7 @@ when one fails. Start with the demo.
   onelease config, completion, version
 
 "onelease COMMAND --help" shows its flags and examples.
-Exit codes: 0 success; 1 failure; 2 wrong use.
+Exit codes: 0 success; 1 failure; 2 invalid usage.
 `
 
 // legacyCommands have been replaced by newer commands. They remain for scripts, but --help does not
@@ -129,7 +129,7 @@ func oneArg(name string) cobra.PositionalArgs {
 		case 1:
 			return nil
 		}
-		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: one %s is wanted", args[1], name))
+		return wrongUse(cmd, fmt.Errorf("unexpected argument %q: want one %s", args[1], name))
 	}
 }
 

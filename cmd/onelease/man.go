@@ -21,8 +21,8 @@ func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "man DIR",
 		Short: "Write man pages of all commands into a directory",
-		Long: `Man writes a page for each command into a directory that is there: onelease.1,
-onelease-sam.1 and so on, with the texts of --help. Their date is that of ` + envEpoch + `,
+		Long: `Man writes a page for each command into an existing directory: onelease.1,
+onelease-sam.1 and so on, with the texts of --help. Their date is taken from ` + envEpoch + `,
 in seconds since 1970, if that is set.`,
 		Example: `  onelease man /usr/local/share/man/man1`,
 		Hidden:  true,

@@ -35,7 +35,7 @@ The catalog is --plugins. The default is ` + systemPlugins + ` for root,
 and otherwise onelease/plugins in $XDG_DATA_HOME or ~/.local/share. Only you or root may
 have write access to it.
 
-Exit codes: 0 success; 1 failure; 2 wrong use.`,
+Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease plugin add ./site --settings /etc/onelease/site.toml
   onelease plugin list
   onelease plugin verify
@@ -210,7 +210,7 @@ func describe(ctx context.Context, e *catalog.Entry, path string) (example strin
 	}
 	e.Name, e.Version = cmp.Or(e.Name, d.GetName()), d.GetVersion()
 	if err := catalog.CheckName(e.Name); err != nil {
-		return "", fmt.Errorf("the plugin calls itself %.80q: give another --name: %w", e.Name, err)
+		return "", fmt.Errorf("the plugin reports the name %.80q: give another --name: %w", e.Name, err)
 	}
 	return d.GetSettings(), nil
 }
@@ -248,16 +248,16 @@ func (v addedView) text(w io.Writer) {
 	fmt.Fprintf(w, "\nNext, run it:\n  onelease up --dir site-1 --router own%s --run %s\n"+
 		"That embeds an Onelease router, which has had no independent review. --router a=127.0.0.1:7654 uses your i2pd or Java I2P.\n", catalogArg, v.Name)
 	if v.Settings == "" && v.Example != "" {
-		fmt.Fprintf(w, "--set %s.KEY=VALUE gives it a setting.\n", v.Name)
+		fmt.Fprintf(w, "--set %s.KEY=VALUE changes a setting.\n", v.Name)
 	}
 }
 
 func showExample(w io.Writer, example string) {
 	if example == "" {
-		fmt.Fprintln(w, "It has no settings.")
+		fmt.Fprintln(w, "The plugin has no settings.")
 		return
 	}
-	fmt.Fprintf(w, "Its default settings:\n\n%s", indent(example))
+	fmt.Fprintf(w, "Default settings:\n\n%s", indent(example))
 }
 
 var _ view = addedView{}
@@ -426,7 +426,7 @@ func pluginVerifyCommand() *cobra.Command {
 		Long: `Verify checks the named plugins, or all: the program has its registered checksum, its
 settings are readable, and other users cannot write to either. It runs nothing.
 
-Exit codes: 0 all pass; 1 at least one fails; 2 wrong use.`,
+Exit codes: 0 all pass; 1 at least one fails; 2 invalid usage.`,
 		Example: `  onelease plugin verify
   onelease plugin verify site proxy --json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -532,7 +532,7 @@ the command reports why.
 NAME is the service's name in "onelease status". SIGHUP does the same for all changed
 plugins, and reports to the log.
 
-Exit codes: 0 the new process took over; 1 it did not; 2 wrong use.`,
+Exit codes: 0 the new process took over; 1 it did not; 2 invalid usage.`,
 		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1`,
 		Args:    oneArg("service's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -258,7 +258,7 @@ func addKeyFlag(cmd *cobra.Command, key *tomlconf.Key, field reflect.Value) {
 // addListFlag adds a repeatable flag. Lists of names may also be separated by commas.
 func addListFlag(cmd *cobra.Command, key *tomlconf.Key, into *[]string, usage string) {
 	if key.Value == "names" {
-		cmd.Flags().StringSliceVar(into, key.Flag, nil, usage+", with commas; repeatable")
+		cmd.Flags().StringSliceVar(into, key.Flag, nil, usage+", separated by commas; repeatable")
 		return
 	}
 	cmd.Flags().StringArrayVar(into, key.Flag, nil, usage+"; repeatable")
@@ -349,10 +349,10 @@ func reloadOnHangup(subject string, reload func() error, log *slog.Logger) (stop
 				return
 			}
 			if err := reload(); err != nil {
-				log.Error(subject+" not read again", "err", err)
+				log.Error("cannot reload "+subject, "err", err)
 				continue
 			}
-			log.Info(subject + " read again")
+			log.Info(subject + " reloaded")
 		}
 	}()
 	return func() { signal.Stop(hangups); close(done) }
@@ -367,7 +367,7 @@ func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop fun
 	}
 	control, err := daemon.OpenControl(daemon.ControlPath(dir))
 	if err != nil {
-		log.Warn("no control socket: only status --admin will show a failed reload", "err", err)
+		log.Warn("cannot open control socket; only status --admin will show a failed reload", "err", err)
 	}
 	return control.Serve(admin.StatusHandler(source), log)
 }

@@ -27,12 +27,12 @@ Run one router per machine. --sibling HASH keeps another of your routers out of 
 tunnels; "onelease status" shows the hash.
 
 For sites on other machines, set --clients HOST:PORT and copy router.access there securely:
-anybody with a copy can use the router.
+anyone with a copy can use the router.
 
 This router has never run on the public network, has had no independent review, and does
 not yet hide an operator. See docs/security.md.
 
-Exit codes: 0 stopped by a signal; 1 failure; 2 wrong use.`
+Exit codes: 0 stopped by a signal; 1 failure; 2 invalid usage.`
 
 func routerCommand() *cobra.Command {
 	f := routerFlags{values: routerd.Default()}
@@ -71,8 +71,8 @@ func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
 	// No setting can be reloaded: the router reads all of them at startup.
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(routerd.Config) error { return nil })
 	defer serveManager(cmd.Context(), p.Watch, &p.LastReload, "settings", reload, cfg.Logger)()
-	cfg.Logger.Info("the router runs", "access", p.Access())
-	defer cfg.Logger.Info("the router ends")
+	cfg.Logger.Info("router started", "access", p.Access())
+	defer cfg.Logger.Info("router stopped")
 	return p.Run(cmd.Context())
 }
 

@@ -58,7 +58,7 @@ certificates and the users: either all changes apply, or none.
 docs/sam.md describes the features for clients and the effects of multihoming. To try
 the bridge on an embedded network, run "onelease demo --sam 127.0.0.1:7656".
 
-Exit codes: 0 stopped by a signal; 1 failure; 2 wrong use.`
+Exit codes: 0 stopped by a signal; 1 failure; 2 invalid usage.`
 
 func samCommand() *cobra.Command {
 	var f samFlags
@@ -113,8 +113,8 @@ func (f *samFlags) run(cmd *cobra.Command, _ []string) error {
 	}
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, b.Reload)
 	defer serveManager(cmd.Context(), b.Watch, &b.LastReload, "certificates and users", reload, cfg.Logger)()
-	cfg.Logger.Info("SAM bridge runs", "sam", b.Addrs(), "udp", b.UDPAddr(), "routers", len(cfg.Routers)+len(cfg.OwnRouters)+len(cfg.Frontends))
-	defer cfg.Logger.Info("SAM bridge ends")
+	cfg.Logger.Info("SAM bridge started", "sam", b.Addrs(), "udp", b.UDPAddr(), "routers", len(cfg.Routers)+len(cfg.OwnRouters)+len(cfg.Frontends))
+	defer cfg.Logger.Info("SAM bridge stopped")
 	return b.Run(cmd.Context())
 }
 
@@ -269,7 +269,7 @@ func askTwice(cmd *cobra.Command) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	repeated, err := prompt(cmd, "The same again: ")
+	repeated, err := prompt(cmd, "Repeat the password: ")
 	if err != nil {
 		return nil, err
 	}

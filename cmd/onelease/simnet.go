@@ -125,7 +125,7 @@ func (f *simnetFlags) run(cmd *cobra.Command) error {
 			return err
 		}
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "An embedded network with %s of your own runs.\n", counted(uint32(len(f.i2cp)), "router"))
+	fmt.Fprintf(cmd.OutOrStdout(), "An embedded network runs, with %s for your sites.\n", counted(uint32(len(f.i2cp)), "router"))
 	return group.Wait()
 }
 
@@ -144,7 +144,7 @@ func serveProxy(ctx context.Context, group *errgroup.Group, addr string, dial fu
 func listen(ctx context.Context, addr string) (net.Listener, error) {
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("%w: does a router run there? Give another port, or end it", err)
+		return nil, fmt.Errorf("%w: if a router uses that port, stop it or give another port", err)
 	}
 	context.AfterFunc(ctx, func() { ln.Close() })
 	return ln, nil
@@ -171,19 +171,19 @@ var networkCommands = []networkCommand{
 		"kill", "Kill a simulated stock router",
 		`Kill stops a router of a running "onelease simnet" as kill -9 does. Name it by its --i2cp
 address. "onelease simnet start" restarts it.`,
-		"Router %s is killed.", (*simnet.Router).Kill,
+		"Killed router %s.", (*simnet.Router).Kill,
 	},
 	{
 		"hang", "Freeze a simulated stock router",
 		`Hang freezes a router of a running "onelease simnet": its connections stay open, but it
 sends nothing. Name it by its --i2cp address. "onelease simnet start" resumes it.`,
-		"Router %s hangs.", (*simnet.Router).Freeze,
+		"Froze router %s.", (*simnet.Router).Freeze,
 	},
 	{
 		"start", "Restart a killed or frozen simulated router",
 		`Start restarts a killed or frozen router of "onelease simnet" with the same identity. Name
 it by its --i2cp address. It builds tunnels as slowly as a real one.`,
-		"Router %s runs.", func(r *simnet.Router) { r.Thaw(); r.Restart() },
+		"Started router %s.", func(r *simnet.Router) { r.Thaw(); r.Restart() },
 	},
 }
 
@@ -193,7 +193,7 @@ func newNetworkCommand(f networkCommand) *cobra.Command {
 		Args: oneArg("router's address"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !dialer.Loopback(args[0]) {
-				return wrongUse(cmd, fmt.Errorf("%q is no router of an embedded network: give its --i2cp, such as 127.0.0.1:7654", args[0]))
+				return wrongUse(cmd, fmt.Errorf("%q is not a simulated router: give its --i2cp, such as 127.0.0.1:7654", args[0]))
 			}
 			if err := sendCommand(cmd.Context(), args[0], f.name); err != nil {
 				return err
@@ -214,13 +214,13 @@ func sendCommand(ctx context.Context, addr, name string) error {
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return fmt.Errorf("no onelease simnet runs with --i2cp %s: %w", addr, err)
+		return fmt.Errorf("onelease simnet is not running with --i2cp %s: %w", addr, err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	io.WriteString(conn, name+"\n") // a failed write surfaces as a missing reply
 	if answer, err := bufio.NewReader(conn).ReadString('\n'); answer != commandDone {
-		return fmt.Errorf("%s is no router of onelease simnet: %w", addr, cmp.Or(err, i2cp.ErrProtocol))
+		return fmt.Errorf("%s is not a router of onelease simnet: %w", addr, cmp.Or(err, i2cp.ErrProtocol))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ import (
 )
 
 // errNotReady makes the command fail after it has shown why.
-var errNotReady = errors.New("it is not ready")
+var errNotReady = errors.New("node is not ready")
 
 // statusFlags select the node to ask.
 type statusFlags struct {
@@ -54,7 +54,7 @@ how far its clock is ahead of the leader's.
 needs --token-file, and --ca if the system does not trust the node's certificate.
 
 Exit codes: 0 the node is ready, or the leader answered; 1 it is not ready, does not answer, or
-with --check has any problem; 2 wrong use.`,
+with --check has any problem; 2 invalid usage.`,
 		Example: `  onelease status --dir /var/lib/onelease/site-1
   onelease status --dir /var/lib/onelease/b1 --watch
   onelease status --dir /var/lib/onelease/backend-1 --json
@@ -81,7 +81,7 @@ with --check has any problem; 2 wrong use.`,
 func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 	dir := f.access.dir
 	if (dir == "") == (f.client.Addr == "") {
-		return wrongUse(cmd, errors.New("which node? give the --dir that it runs with, or its --admin"))
+		return wrongUse(cmd, errors.New("no node specified: give the --dir that it runs with, or its --admin"))
 	}
 	if dir != "" {
 		if err := needExistingDir(cmd, dir); err != nil {
@@ -114,7 +114,7 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 
 // errCheckWithWatch returns the error for --check combined with --watch.
 func errCheckWithWatch(cmd *cobra.Command) error {
-	return wrongUse(cmd, errors.New("--check is for one look: give it without --watch"))
+	return wrongUse(cmd, errors.New("--check cannot be combined with --watch"))
 }
 
 // requestTimeout is the timeout of one request.
@@ -127,7 +127,7 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 	defer cancel()
 	report, err := f.client.Report(ctx)
 	if errors.Is(err, admin.ErrNotRunning) && f.access.dir != "" {
-		return fmt.Errorf("no node answers in %s: start it, or give the --dir that it has; a Go program does not answer there, but onelease cluster status --dir lists a cluster's backends", f.access.dir)
+		return fmt.Errorf("no node responds in %s: start it, or give the --dir that it uses; a Go program does not respond there, but onelease cluster status --dir lists a cluster's backends", f.access.dir)
 	}
 	if err != nil {
 		return misuse(cmd, err, admin.ErrConfig)
@@ -200,7 +200,7 @@ func (v nodeView) text(w io.Writer) {
 	}
 	fmt.Fprintln(w)
 	if err := v.writeDetails(w); err != nil {
-		fmt.Fprintf(w, "its status is from another version of onelease: %v\n", err)
+		fmt.Fprintf(w, "cannot decode the status, which is from another version of onelease: %v\n", err)
 	}
 }
 
@@ -250,7 +250,7 @@ func backendsText(named []watch.Backend, w io.Writer) {
 	if len(named) == 0 {
 		return
 	}
-	rows := [][]string{{"BACKEND", "WEIGHT", "STREAMS SO FAR", ""}}
+	rows := [][]string{{"BACKEND", "WEIGHT", "TOTAL STREAMS", ""}}
 	for _, b := range named {
 		note := strings.TrimSpace(either(b.Standby, "on standby ", "") + either(b.Quiet, "silent", ""))
 		rows = append(rows, []string{b.Name, strconv.Itoa(b.Weight), strconv.FormatUint(b.Begun, 10), note})
@@ -260,7 +260,7 @@ func backendsText(named []watch.Backend, w io.Writer) {
 }
 
 func balancerText(s watch.BalancerStatus, w io.Writer) {
-	fmt.Fprintf(w, "Office       %s\n", s.Office)
+	fmt.Fprintf(w, "Leadership   %s\n", s.Office)
 	fmt.Fprintf(w, "Issued       seq %d of term %d\n", s.IssuedSeq, s.IssuedTerm)
 	if s.Cluster == nil {
 		fmt.Fprintf(w, "The leader, %s, has the cluster's status: ask it, or give this balancer's --dir.\n", either(s.Leader == "", "none at present", s.Leader))

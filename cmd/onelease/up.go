@@ -61,7 +61,7 @@ routers of either kind. The old process serves its remaining visitors, and then 
 After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
 --drain-limit. A second signal exits immediately.
 
-Exit codes: 0 stopped, and all streams had finished; 1 failed, or streams were cut; 2 wrong use.`
+Exit codes: 0 stopped, and all streams had finished; 1 failure, or streams reset; 2 invalid usage.`
 
 func upCommand() *cobra.Command {
 	f := upFlags{values: upd.Default()}
