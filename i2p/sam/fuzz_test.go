@@ -71,8 +71,8 @@ func FuzzParse(f *testing.F) {
 		if c.Parse(bytes.Clone(line)) != nil || bytes.ContainsAny(line, "\n\r") {
 			return
 		}
-		if err := again.Parse(printAgain(&c)); err != nil || show(&again) != show(&c) {
-			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", line, err, show(&c), show(&again))
+		if err := again.Parse(printAgain(&c)); err != nil || formatCommand(&again) != formatCommand(&c) {
+			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", line, err, formatCommand(&c), formatCommand(&again))
 		}
 	})
 }
@@ -102,8 +102,8 @@ func FuzzParseDatagram(f *testing.F) {
 		for _, o := range c.options {
 			header = append(append(append(append(header, ' '), o.key...), '='), o.value...)
 		}
-		if _, _, _, err := again.ParseDatagram(append(header, "\np"...)); err != nil || show(&again) != show(&c) {
-			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", header, err, show(&c), show(&again))
+		if _, _, _, err := again.ParseDatagram(append(header, "\np"...)); err != nil || formatCommand(&again) != formatCommand(&c) {
+			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", header, err, formatCommand(&c), formatCommand(&again))
 		}
 	})
 }

@@ -18,39 +18,40 @@ import (
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
-// An endless connection reads as one frame, repeated, and discards writes.
-type endless struct {
+// An endlessConn is a connection whose reads return the same frame repeatedly and whose writes are
+// discarded.
+type endlessConn struct {
 	net.Conn
-	frame []byte
-	at    int
+	frame  []byte
+	offset int
 }
 
-func (e *endless) Read(b []byte) (int, error) {
-	n := copy(b, e.frame[e.at:])
-	e.at = (e.at + n) % len(e.frame)
+func (e *endlessConn) Read(b []byte) (int, error) {
+	n := copy(b, e.frame[e.offset:])
+	e.offset = (e.offset + n) % len(e.frame)
 	return n, nil
 }
 
-func (e *endless) Write(b []byte) (int, error)      { return len(b), nil }
-func (e *endless) Close() error                     { return nil }
-func (e *endless) SetReadDeadline(time.Time) error  { return nil }
-func (e *endless) SetWriteDeadline(time.Time) error { return nil }
+func (e *endlessConn) Write(b []byte) (int, error)      { return len(b), nil }
+func (e *endlessConn) Close() error                     { return nil }
+func (e *endlessConn) SetReadDeadline(time.Time) error  { return nil }
+func (e *endlessConn) SetWriteDeadline(time.Time) error { return nil }
 
-// A swallower is a Host that accepts all packets and reports them sent.
-type swallower struct {
+// A discardHost is a Host that discards every packet and reports it as sent.
+type discardHost struct {
 	*fakeHost
 	s *Server
 }
 
-func (h *swallower) Send(p Packet) error {
+func (h *discardHost) Send(p Packet) error {
 	h.s.Status(p.ID, nil)
 	return nil
 }
 
-// hotConn returns a connection of s with a session, without a goroutine that reads it.
+// hotConn returns a connection of s that has a session but no reader goroutine.
 func hotConn(t testing.TB, s *Server, frame []byte) *conn {
 	t.Helper()
-	c := newConn(s, &endless{frame: frame})
+	c := newConn(s, &endlessConn{frame: frame})
 	c.ctx, c.cancel = context.WithCancel(t.Context())
 	for _, line := range []string{"HELLO VERSION", "SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT LISTEN_PROTOCOL=0 SEND_STATUS=true"} {
 		if err := c.HandleLine([]byte(line), c); err != nil {
@@ -70,17 +71,17 @@ func (c *conn) step() error {
 }
 
 func hotServer(t testing.TB) (*Server, *conn) {
-	h := &swallower{fakeHost: newFakeHost(t)}
+	h := &discardHost{fakeHost: newFakeHost(t)}
 	s := newTestServer(t, h)
 	h.s = s
 	p := Packet{Peer: h.peer, FromPort: 1, ToPort: 2, Protocol: 6, ID: 7, Data: make([]byte, 1400)}
 	return s, hotConn(t, s, []byte(rawSend(p)))
 }
 
-// hotClient returns a client with an endless stream of packets.
+// hotClient returns a client that reads an endless stream of packets.
 func hotClient(t testing.TB) *PacketClient {
 	p := Packet{FromPort: 1, ToPort: 2, Protocol: 6, Data: make([]byte, 1400)}
-	c := &PacketClient{cfg: ClientConfig{}.withDefaults(), nc: &endless{frame: AppendRawReceived(nil, p, true)}, start: time.Now()}
+	c := &PacketClient{cfg: ClientConfig{}.withDefaults(), nc: &endlessConn{frame: AppendRawReceived(nil, p, true)}, start: time.Now()}
 	c.r = NewReader(clientReader{c})
 	c.w = coalesce.New(io.Discard, c.cfg.QueueLimit)
 	t.Cleanup(func() { c.w.Close() })
@@ -106,10 +107,10 @@ func TestPacketPathAllocatesNothing(t *testing.T) {
 	out.Peer, out.ID = newDestination(t), 9
 	var cmd Command
 	for name, step := range map[string]func() error{
-		"server takes RAW SEND, tells RAW STATUS": conn.step,
-		"server delivers":                         func() error { s.Deliver(in); return nil },
-		"client sends":                            func() error { return client.Send(out) },
-		"client receives":                         func() error { return client.step(&cmd) },
+		"server reads RAW SEND, writes RAW STATUS": conn.step,
+		"server delivers":                          func() error { s.Deliver(in); return nil },
+		"client sends":                             func() error { return client.Send(out) },
+		"client receives":                          func() error { return client.step(&cmd) },
 	} {
 		var err error
 		run := func() { err = step() }
@@ -117,7 +118,7 @@ func TestPacketPathAllocatesNothing(t *testing.T) {
 			run() // grow the buffers first
 		}
 		if n := testing.AllocsPerRun(2000, run); n != 0 || err != nil && err != ErrFull {
-			t.Errorf("%s: %v allocations, %v", name, n, err)
+			t.Errorf("%s: %v allocations, error %v; want 0 allocations and nil or ErrFull", name, n, err)
 		}
 	}
 }
@@ -155,7 +156,7 @@ func BenchmarkClientReceive(b *testing.B) {
 	}
 }
 
-// An echoHost delivers the packets that it is to send.
+// An echoHost delivers every packet that it is asked to send back to the server.
 type echoHost struct {
 	dest i2p.Destination
 	s    *Server
@@ -167,9 +168,8 @@ func (h *echoHost) Lookup(context.Context, string) (i2p.Destination, error) {
 	return h.dest, nil
 }
 
-// BenchmarkEcho sends packets of 1,400 bytes through client and server and
-// back, a window of 64 at a time; "bare" is the same over the connection
-// alone, without SAM.
+// BenchmarkEcho sends 1,400-byte packets from the client to the server and back, with a window of
+// 64 packets. The "bare" variant does the same over the plain connection, without SAM.
 func BenchmarkEcho(b *testing.B) {
 	tcp := func(b *testing.B) (net.Conn, net.Conn) {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -177,12 +177,12 @@ func BenchmarkEcho(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer ln.Close()
-		here := tcpDial(b, ln.Addr().String())
-		there, err := ln.Accept()
+		clientConn := tcpDial(b, ln.Addr().String())
+		serverConn, err := ln.Accept()
 		if err != nil {
 			b.Fatal(err)
 		}
-		return here, there
+		return clientConn, serverConn
 	}
 	pipe := func(*testing.B) (net.Conn, net.Conn) { return net.Pipe() }
 	for name, link := range map[string]func(*testing.B) (net.Conn, net.Conn){"tcp": tcp, "pipe": pipe} {
@@ -196,12 +196,12 @@ const window = 64
 func benchmarkSAM(b *testing.B, link func(*testing.B) (net.Conn, net.Conn)) {
 	h := &echoHost{dest: newDestination(b)}
 	h.s = newTestServer(b, h)
-	back := make(chan struct{}, window)
-	here, there := link(b)
-	go h.s.ServeConn(there)
+	credits := make(chan struct{}, window)
+	clientConn, serverConn := link(b)
+	go h.s.ServeConn(serverConn)
 	c, err := Dial(b.Context(), ClientConfig{
-		Dial:     func(context.Context) (net.Conn, error) { return here, nil },
-		OnPacket: func(Packet) { back <- struct{}{} },
+		Dial:     func(context.Context) (net.Conn, error) { return clientConn, nil },
+		OnPacket: func(Packet) { credits <- struct{}{} },
 	})
 	if err != nil {
 		b.Fatal(err)
@@ -211,10 +211,10 @@ func benchmarkSAM(b *testing.B, link func(*testing.B) (net.Conn, net.Conn)) {
 	b.SetBytes(1400)
 	b.ReportAllocs()
 	for range window {
-		back <- struct{}{}
+		credits <- struct{}{}
 	}
 	for b.Loop() {
-		<-back
+		<-credits
 		if err := c.Send(p); err != nil {
 			b.Fatal(err)
 		}
@@ -222,31 +222,31 @@ func benchmarkSAM(b *testing.B, link func(*testing.B) (net.Conn, net.Conn)) {
 }
 
 func benchmarkBare(b *testing.B, link func(*testing.B) (net.Conn, net.Conn)) {
-	here, there := link(b)
-	go io.Copy(struct{ io.Writer }{there}, struct{ io.Reader }{there})
-	back := make(chan struct{}, window)
+	clientConn, serverConn := link(b)
+	go io.Copy(struct{ io.Writer }{serverConn}, struct{ io.Reader }{serverConn})
+	credits := make(chan struct{}, window)
 	packet := bytes.Repeat([]byte{'x'}, 1400)
 	go func() {
-		r, in := bufio.NewReaderSize(here, 1<<16), make([]byte, len(packet))
+		r, in := bufio.NewReaderSize(clientConn, 1<<16), make([]byte, len(packet))
 		for {
 			if _, err := io.ReadFull(r, in); err != nil {
 				return
 			}
-			back <- struct{}{}
+			credits <- struct{}{}
 		}
 	}()
 	b.SetBytes(1400)
 	for range window {
-		back <- struct{}{}
+		credits <- struct{}{}
 	}
-	w := coalesce.New(here, 4<<20)
+	w := coalesce.New(clientConn, 4<<20)
 	for b.Loop() {
-		<-back
+		<-credits
 		w.Append(func(b []byte) []byte { return append(b, packet...) })
 	}
 	w.Close()
-	here.Close()
-	there.Close()
+	clientConn.Close()
+	serverConn.Close()
 }
 
 func TestNamedDeliverAllocatesNothing(t *testing.T) {
@@ -258,14 +258,14 @@ func TestNamedDeliverAllocatesNothing(t *testing.T) {
 				run()
 			}
 			if n := testing.AllocsPerRun(2000, run); n != 0 {
-				t.Errorf("%s to one of %d: %v allocations", kind, backends, n)
+				t.Errorf("delivering a %s packet to one of %d backends: %v allocations, want 0", kind, backends, n)
 			}
 		}
 	}
 }
 
-// hotNamed returns a server with backends, or with one session without a name if there are 0,
-// whose connections discard all packets.
+// hotNamed returns a server with the given number of named backends, or with one unnamed session if
+// backends is 0, and a sample packet of each kind. The server's connections discard all packets.
 func hotNamed(t testing.TB, backends int) (*Server, map[string]Packet) {
 	t.Helper()
 	s := newNamedServer(t, newFakeHost(t))
@@ -277,7 +277,7 @@ func hotNamed(t testing.TB, backends int) (*Server, map[string]Packet) {
 		names = append(names, fmt.Sprintf("ID=%d LISTEN_PROTOCOL=0 BACKEND=web-%d", i, i))
 	}
 	for _, name := range names {
-		c := newConn(s, &endless{frame: []byte("PONG\n")})
+		c := newConn(s, &endlessConn{frame: []byte("PONG\n")})
 		c.ctx, c.cancel = t.Context(), func() {}
 		for _, line := range []string{"HELLO VERSION", "SESSION CREATE STYLE=RAW DESTINATION=TRANSIENT " + name} {
 			if err := c.HandleLine([]byte(line), c); err != nil {
@@ -286,20 +286,20 @@ func hotNamed(t testing.TB, backends int) (*Server, map[string]Packet) {
 		}
 		t.Cleanup(func() { c.shutdown(false) })
 	}
-	three, _ := datagrams.AppendDatagram3(nil, i2p.Hash{1}, nil, make([]byte, 1400))
+	datagram3, _ := datagrams.AppendDatagram3(nil, i2p.Hash{1}, nil, make([]byte, 1400))
 	stream := streaming.Packet{SendID: s.ids.Load().Join(affinity.Tag("web-0"), 5), ReceiveID: 6, Seq: 1, Payload: make([]byte, 1378)}
-	one := newCaller(t).datagram(t)
-	one.Data = append(one.Data, make([]byte, 950)...)
+	datagram1 := newCaller(t).datagram(t)
+	datagram1.Data = append(datagram1.Data, make([]byte, 950)...)
 	return s, map[string]Packet{
 		"stream":    {Protocol: ProtocolStreaming, Data: stream.AppendTo(nil)},
-		"datagram":  one,
-		"datagram3": {Protocol: datagrams.Protocol3, Data: three},
+		"datagram":  datagram1,
+		"datagram3": {Protocol: datagrams.Protocol3, Data: datagram3},
 		"raw":       {Protocol: ProtocolRaw, Data: make([]byte, 1400)},
 	}
 }
 
-// BenchmarkDeliver is the frontend's work for a packet from the router, with one
-// session without a name, with one backend and with two.
+// BenchmarkDeliver measures the frontend's work for a packet from the router, with one unnamed
+// session, with one backend and with two backends.
 func BenchmarkDeliver(b *testing.B) {
 	for _, kind := range []string{"stream", "datagram", "datagram3", "raw"} {
 		for i, name := range []string{"plain", "one", "two"} {
@@ -314,7 +314,8 @@ func BenchmarkDeliver(b *testing.B) {
 	}
 }
 
-// After any input of a backend and of the router, the server still answers a PING.
+// FuzzBackendLines checks that the server survives any input from a backend and from the router,
+// and that backend weights stay in range.
 func FuzzBackendLines(f *testing.F) {
 	f.Add("SESSION WEIGHT VALUE=0", []byte("x"))
 	f.Add("SESSION HEARD DESTINATION="+i2p.Hash{}.Base32(), []byte{})
@@ -325,18 +326,18 @@ func FuzzBackendLines(f *testing.F) {
 		}
 		s := newNamedServer(t, newFakeHost(t))
 		for _, name := range []string{"a", "b"} {
-			c := newConn(s, &endless{frame: []byte("PONG\n")})
+			c := newConn(s, &endlessConn{frame: []byte("PONG\n")})
 			c.ctx, c.cancel = t.Context(), func() {}
 			c.HandleLine([]byte("HELLO VERSION"), c)
 			c.HandleLine([]byte("SESSION CREATE STYLE=RAW DESTINATION=TRANSIENT LISTEN_PROTOCOL=0 ID="+name+" BACKEND="+name), c)
-			c.HandleLine([]byte(line), c) // an error ends the connection, as it may
+			c.HandleLine([]byte(line), c) // an error may close the connection
 			defer c.shutdown(false)
 		}
 		s.Deliver(Packet{Protocol: ProtocolStreaming, Data: packet})
 		s.Deliver(Packet{Protocol: datagrams.Protocol2, Data: packet})
 		for _, info := range s.Sessions() {
 			if w := info.Backend.Weight; w < 0 || w > affinity.MaxWeight {
-				t.Errorf("weight %d", w)
+				t.Errorf("weight = %d, want 0 to %d", w, affinity.MaxWeight)
 			}
 		}
 	})

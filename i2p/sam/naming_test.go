@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// An optionsHost also knows the options of its peer's LeaseSet.
+// An optionsHost is a fakeHost that also returns the options of its peer's LeaseSet.
 type optionsHost struct {
 	*fakeHost
 	options i2p.Mapping
@@ -28,7 +28,8 @@ func (h optionsHost) LookupOptions(ctx context.Context, name string) (i2p.Destin
 
 var service = i2p.Mapping{"_smtp._tcp": "1 86400 0 0 25 bbbb.b32.i2p", "a": "b"}
 
-// Options that do not fit into a line, or would change its meaning, are left out.
+// TestNamingReplyWithOptions checks that the reply omits options that do not fit into a line or
+// that would change its meaning.
 func TestNamingReplyWithOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := optionsHost{newFakeHost(t), i2p.Mapping{"k=v": "x", "n": "a\nb", "": "x", "s p": "x", "q": `say "x"`, "\xff": "x", "long": strings.Repeat("x", 250)}}
@@ -39,11 +40,11 @@ func TestNamingReplyWithOptions(t *testing.T) {
 		k.send("NAMING LOOKUP NAME=peer.i2p OPTIONS=true\n")
 		got := k.expect("NAMING REPLY RESULT=OK NAME=peer.i2p OPTIONS=true VALUE=" + h.peer.Base64() + " OPTION:long=*")
 		if len(got) > MaxLine || !strings.Contains(got, ` OPTION:q="say \"x\""`) || !strings.Contains(got, " OPTION:z05=zz") || strings.Count(got, "OPTION:") < 10 {
-			t.Errorf("%d bytes: %.200s", len(got), got)
+			t.Errorf("reply has %d bytes, want at most MaxLine with options q, z05 and at least 10 in total: %.200s", len(got), got)
 		}
 		for _, bad := range []string{"k=v", "OPTION:n", "OPTION:=", "OPTION:s", "\xff"} {
 			if strings.Contains(got, bad) {
-				t.Errorf("%q is in the reply", bad)
+				t.Errorf("reply contains %q, want it omitted", bad)
 			}
 		}
 		k.send("NAMING LOOKUP NAME=lost.i2p OPTIONS=true\n")
@@ -59,7 +60,7 @@ func TestClientLookupOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := optionsHost{newFakeHost(t), service}
 		c := connect(t, newTestServer(t, h), ClientConfig{})
-		for range 2 { // a plain one under way at the same time takes nothing away
+		for range 2 { // a concurrent plain lookup must not cause the options to be lost
 			plain := make(chan error, 1)
 			go func() {
 				_, err := c.Lookup(t.Context(), "peer.i2p")
@@ -67,25 +68,26 @@ func TestClientLookupOptions(t *testing.T) {
 			}()
 			d, options, err := c.LookupOptions(t.Context(), "peer.i2p")
 			if err != nil || d != h.peer || !maps.Equal(options, service) {
-				t.Errorf("got %v, %v", options, err)
+				t.Errorf("LookupOptions = %v, %v; want the peer with options %v", options, err, service)
 			}
 			if err := <-plain; err != nil {
-				t.Errorf("without options: %v", err)
+				t.Errorf("Lookup without options: %v", err)
 			}
 		}
 		if _, _, err := c.LookupOptions(t.Context(), "lost.i2p"); !errors.Is(err, ResultLeaseSetNotFound) {
-			t.Errorf("lost: %v", err)
+			t.Errorf("LookupOptions(lost.i2p) error = %v, want ResultLeaseSetNotFound", err)
 		}
 	})
 }
 
-// An old server answers a lookup with options as one without.
+// TestClientLookupOptionsOfOldServer checks that LookupOptions works with an old server, which
+// answers it like a lookup without options.
 func TestClientLookupOptionsOfOldServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		c := connect(t, newTestServer(t, h), ClientConfig{})
 		if d, options, err := c.LookupOptions(t.Context(), "peer.i2p"); err != nil || d != h.peer || options != nil {
-			t.Errorf("got %v, %v", options, err)
+			t.Errorf("LookupOptions = %v, %v; want the peer with nil options", options, err)
 		}
 	})
 }

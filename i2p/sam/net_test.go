@@ -13,7 +13,7 @@ import (
 	"github.com/eyedeekay/sam3"
 )
 
-// listen serves s on TCP and UDP of the loopback until the test ends.
+// listen serves s on loopback TCP and UDP ports until the test ends.
 func listen(t testing.TB, s *Server) (tcp string, udpPort int) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -28,11 +28,11 @@ func listen(t testing.TB, s *Server) (tcp string, udpPort int) {
 	if err := s.StartUDP(udp); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- s.Serve(ctx, ln) }()
+	served := make(chan error, 1)
+	go func() { served <- s.Serve(ctx, ln) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-served; err != nil {
 			t.Error(err)
 		}
 	})
@@ -43,57 +43,57 @@ func TestUDP(t *testing.T) {
 	h := newFakeHost(t)
 	s := newTestServer(t, h)
 	addr, port := listen(t, s)
-	mine, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	clientUDP, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer mine.Close()
+	defer clientUDP.Close()
 	k := newTalker(t, tcpDial(t, addr))
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO*")
 	k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT HOST=192.0.2.1 PORT=9\n")
 	k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"HOST=192.0.2.1 is not 127.0.0.1*")
-	myPort := strconv.Itoa(mine.LocalAddr().(*net.UDPAddr).Port)
-	k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT LISTEN_PROTOCOL=0 TO_PORT=5 HEADER=true PORT=" + myPort + "\n")
+	clientPort := strconv.Itoa(clientUDP.LocalAddr().(*net.UDPAddr).Port)
+	k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT LISTEN_PROTOCOL=0 TO_PORT=5 HEADER=true PORT=" + clientPort + "\n")
 	k.expect("SESSION STATUS RESULT=OK*")
 
 	if n := s.Deliver(Packet{FromPort: 1, ToPort: 2, Protocol: 6, Data: []byte("in")}); n != 1 {
-		t.Errorf("delivered to %d", n)
+		t.Errorf("Deliver reached %d sessions, want 1", n)
 	}
 	b := make([]byte, 1000)
-	mine.SetReadDeadline(time.Now().Add(time.Minute))
-	n, _, err := mine.ReadFromUDP(b)
+	clientUDP.SetReadDeadline(time.Now().Add(time.Minute))
+	n, _, err := clientUDP.ReadFromUDP(b)
 	if want := "FROM_PORT=1 TO_PORT=2 PROTOCOL=6\nin"; err != nil || string(b[:n]) != want {
-		t.Errorf("got %q, %v", b[:n], err)
+		t.Errorf("received datagram %q, %v; want %q", b[:n], err, want)
 	}
 
 	bad := []string{"", "x", "3.0 a\n", "3.0 a " + h.peer.Base64() + "\n", "2.0 a " + h.peer.Base64() + "\nx", "3.0 b " + h.peer.Base64() + "\nx",
 		"3.3 a " + h.peer.Base64() + " TO_PORT=x\nx", "3.3 a " + strings.Repeat("A", 300) + "\nx"}
 	good := []string{"3.0 a " + h.peer.Base64() + "\nout", "3.3 a " + h.peer.Base32() + " TO_PORT=9 PROTOCOL=6 SEND_LEASESET=false\r\nout"}
 	for _, datagram := range append(bad, good...) {
-		if _, err := mine.WriteTo([]byte(datagram), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}); err != nil {
+		if _, err := clientUDP.WriteTo([]byte(datagram), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, want := range []Packet{{Peer: h.peer, ToPort: 5, Protocol: 18}, {Peer: h.peer, ToPort: 9, Protocol: 6}} {
 		if got := <-h.sent; !samePacket(got, want) || string(got.Data) != "out" {
-			t.Errorf("%+v", got)
+			t.Errorf("sent packet = %+v, want %+v with data \"out\"", got, want)
 		}
 	}
 	if got := s.Stats().BadDatagrams; got != uint64(len(bad)) {
-		t.Errorf("%d bad datagrams, want %d", got, len(bad))
+		t.Errorf("BadDatagrams = %d, want %d", got, len(bad))
 	}
 }
 
 func TestUDPRefusals(t *testing.T) {
 	s := newTestServer(t, newFakeHost(t))
-	open, err := net.ListenUDP("udp", nil)
+	wildcard, err := net.ListenUDP("udp", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer open.Close()
-	if err := s.StartUDP(open); err == nil || !strings.Contains(err.Error(), "not a loopback address") {
-		t.Error(err)
+	defer wildcard.Close()
+	if err := s.StartUDP(wildcard); err == nil || !strings.Contains(err.Error(), "not a loopback address") {
+		t.Errorf("StartUDP on a wildcard address = %v, want a \"not a loopback address\" error", err)
 	}
 	listen(t, s)
 	second, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -102,11 +102,11 @@ func TestUDPRefusals(t *testing.T) {
 	}
 	defer second.Close()
 	if err := s.StartUDP(second); err == nil || !strings.Contains(err.Error(), "has a UDP socket already") {
-		t.Error(err)
+		t.Errorf("second StartUDP = %v, want a \"has a UDP socket already\" error", err)
 	}
 	s.Close()
 	if err := s.StartUDP(second); !errors.Is(err, ErrClosed) {
-		t.Error(err)
+		t.Errorf("StartUDP after Close = %v, want ErrClosed", err)
 	}
 }
 
@@ -119,7 +119,8 @@ func tcpDial(t testing.TB, addr string) net.Conn {
 	return nc
 }
 
-// An error message survives the close of a TCP connection with unread input.
+// TestRefusalArrives checks that the client receives the error message even if the server closes
+// the TCP connection with unread input.
 func TestRefusalArrives(t *testing.T) {
 	addr, _ := listen(t, newTestServer(t, newFakeHost(t)))
 	k := newTalker(t, tcpDial(t, addr))
@@ -128,10 +129,10 @@ func TestRefusalArrives(t *testing.T) {
 	k.expectClosed()
 }
 
-// The usual Go library as a backend. It expects the DESTINATION that it has sent in the reply,
-// so its keys are the hosted public base64. It appends PORT to the last option without a space,
-// so there must be an empty last option, and i2cp.leaseSetEncType, which it would otherwise add
-// at the end itself.
+// TestSam3 uses sam3, the common Go library, as a backend. The library expects the reply to contain
+// the DESTINATION that it sent, so its keys are the hosted public Destination in base64. It appends
+// PORT to the last option without a space, so the last option must be empty. The options must also
+// include i2cp.leaseSetEncType, which the library would otherwise append itself.
 func TestSam3(t *testing.T) {
 	h := newFakeHost(t)
 	s := newTestServer(t, h)
@@ -142,13 +143,13 @@ func TestSam3(t *testing.T) {
 	}
 	defer library.Close()
 	if got, err := library.Lookup("peer.i2p"); err != nil || got.Base64() != h.peer.Base64() {
-		t.Errorf("lookup: %v, %v", got, err)
+		t.Errorf("Lookup(peer.i2p) = %v, %v; want the peer", got, err)
 	}
 	if _, err := library.Lookup("x.i2p"); err == nil {
-		t.Error("lookup of nothing succeeded")
+		t.Error("Lookup of an unknown name succeeded, want an error")
 	}
 	if keys, err := library.NewKeys(); err != nil || len(keys.String()) < 884 {
-		t.Errorf("keys of %d characters, %v", len(keys.String()), err)
+		t.Errorf("NewKeys returned %d characters, %v; want at least 884", len(keys.String()), err)
 	}
 	public := i2pkeys.I2PAddr(h.dest.Base64())
 	session, err := library.NewRawSession("stock", i2pkeys.NewKeys(public, h.dest.Base64()), []string{"i2cp.leaseSetEncType=4", ""}, port)
@@ -156,28 +157,29 @@ func TestSam3(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer session.Close()
-	for range 2 { // by b32, which it spells addresses as: looked up, then cached
+	for range 2 { // the library addresses by b32: the first send looks it up, the second uses the cache
 		if _, err := session.WriteTo([]byte("out"), i2pkeys.I2PAddr(h.peer.Base64())); err != nil {
 			t.Fatal(err)
 		}
 		if got := <-h.sent; got.Peer != h.peer || string(got.Data) != "out" {
-			t.Errorf("%+v", got)
+			t.Errorf("sent packet = %+v, want data \"out\" to the peer", got)
 		}
 	}
 	if n := s.Deliver(Packet{Protocol: ProtocolRaw, Data: []byte("in")}); n != 1 {
-		t.Fatalf("delivered to %d", n)
+		t.Fatalf("Deliver reached %d sessions, want 1", n)
 	}
 	b := make([]byte, 100)
 	session.SetReadDeadline(time.Now().Add(time.Minute))
 	if n, err := session.Read(b); err != nil || string(b[:n]) != "in" {
-		t.Errorf("read %q, %v", b[:n], err)
+		t.Errorf("Read = %q, %v; want \"in\"", b[:n], err)
 	}
 }
 
-// A backend that never stops sending still reads why its session has ended.
+// TestToldWhileSending checks that a backend that never stops sending still receives the reason why
+// its session ended.
 func TestToldWhileSending(t *testing.T) {
 	h := newFakeHost(t)
-	s := newTestServer(t, &swallower{fakeHost: h, s: NewServer(ServerConfig{Host: h})})
+	s := newTestServer(t, &discardHost{fakeHost: h, s: NewServer(ServerConfig{Host: h})})
 	addr, _ := listen(t, s)
 	c, err := Dial(t.Context(), ClientConfig{Addr: addr})
 	if err != nil {
@@ -192,18 +194,18 @@ func TestToldWhileSending(t *testing.T) {
 		}
 	}
 	if !strings.Contains(c.Err().Error(), "the router died") {
-		t.Error(c.Err())
+		t.Errorf("client error = %v, want it to contain \"the router died\"", c.Err())
 	}
 }
 
-// A failing listener's Accept fails a number of times.
-type failing struct {
+// A failingListener is a listener whose Accept fails a given number of times before it works.
+type failingListener struct {
 	net.Listener
-	left int
+	failures int
 }
 
-func (f *failing) Accept() (net.Conn, error) {
-	if f.left--; f.left >= 0 {
+func (f *failingListener) Accept() (net.Conn, error) {
+	if f.failures--; f.failures >= 0 {
 		return nil, errors.New("too many open files")
 	}
 	return f.Listener.Accept()
@@ -215,18 +217,18 @@ func TestServeRidesOutErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error)
-	go func() { ended <- s.Serve(t.Context(), &failing{ln, 2}) }()
+	served := make(chan error)
+	go func() { served <- s.Serve(t.Context(), &failingListener{ln, 2}) }()
 	attachTalker(t, tcpDial(t, ln.Addr().String()), "a", "").nc.Close()
 	s.Close()
-	if err := <-ended; err != nil {
+	if err := <-served; err != nil {
 		t.Error(err)
 	}
-	if err := s.Serve(t.Context(), &failing{ln, 100}); err != nil {
-		t.Errorf("after Close: %v", err)
+	if err := s.Serve(t.Context(), &failingListener{ln, 100}); err != nil {
+		t.Errorf("Serve after Close = %v, want nil", err)
 	}
 	ln, _ = net.Listen("tcp", "127.0.0.1:0")
-	if err := newTestServer(t, newFakeHost(t)).Serve(t.Context(), &failing{ln, 100}); err == nil {
-		t.Error("no error from a listener that is broken for good")
+	if err := newTestServer(t, newFakeHost(t)).Serve(t.Context(), &failingListener{ln, 100}); err == nil {
+		t.Error("Serve on a permanently failing listener returned nil, want an error")
 	}
 }

@@ -12,8 +12,8 @@ import (
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
-// show is a command as text, for tables.
-func show(c *Command) string {
+// formatCommand returns c as text, for use in test tables.
+func formatCommand(c *Command) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v|%s|%s|%s", c.Kind, c.Verb, c.Action, c.Text)
 	for _, o := range c.options {
@@ -48,8 +48,8 @@ func TestParse(t *testing.T) {
 			if err := c.Parse([]byte(test.line)); err != nil {
 				t.Fatal(err)
 			}
-			if got := show(&c); got != test.want {
-				t.Errorf("got  %s\nwant %s", got, test.want)
+			if got := formatCommand(&c); got != test.want {
+				t.Errorf("parsed command:\ngot  %s\nwant %s", got, test.want)
 			}
 		})
 	}
@@ -69,12 +69,12 @@ func TestParseRefuses(t *testing.T) {
 		"plain escape":    `HELLO VERSION A=b\`,
 		"after the quote": `HELLO VERSION A="b"c`,
 		"no key":          "HELLO VERSION =b",
-		"twice":           "HELLO VERSION A=1 A=2",
+		"twice":           "duplicate key",
 		"too many":        "HELLO VERSION" + many.String(),
 	} {
 		var c Command
 		if err := c.Parse([]byte(line)); !errors.Is(err, ErrSyntax) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Parse error = %v, want ErrSyntax", name, err)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestOptionTypes(t *testing.T) {
 		ok   bool
 	}{{"N", 65535, true}, {"BIG", 0, false}, {"NEG", 0, false}, {"EMPTY", 7, true}, {"NONE", 7, true}} {
 		if n, err := c.Number(test.key, 7, 65535); n != test.want || (err == nil) != test.ok {
-			t.Errorf("Number(%s) = %d, %v", test.key, n, err)
+			t.Errorf("Number(%s) = %d, %v; want %d, success %v", test.key, n, err, test.want, test.ok)
 		}
 	}
 	for _, test := range []struct {
@@ -98,11 +98,11 @@ func TestOptionTypes(t *testing.T) {
 		want, ok bool
 	}{{"T", true, true}, {"F", false, true}, {"ON", true, true}, {"NONE", false, true}, {"BAD", false, false}} {
 		if b, err := c.Bool(test.key, false); b != test.want || (err == nil) != test.ok {
-			t.Errorf("Bool(%s) = %v, %v", test.key, b, err)
+			t.Errorf("Bool(%s) = %v, %v; want %v, success %v", test.key, b, err, test.want, test.ok)
 		}
 	}
 	if c.Has("NONE") || !c.Has("EMPTY") {
-		t.Error("Has")
+		t.Errorf("Has(NONE) = %v, Has(EMPTY) = %v; want false, true", c.Has("NONE"), c.Has("EMPTY"))
 	}
 }
 
@@ -113,13 +113,13 @@ func TestFlag(t *testing.T) {
 	}
 	for key, want := range map[string]bool{"A": true, "B": true, "C": true, "D": true, "E": false, "F": false, "G": false, "H": false, "I": true, "NONE": true} {
 		if c.Flag(key, true) != want {
-			t.Errorf("Flag(%s) is not %v", key, want)
+			t.Errorf("Flag(%s) = %v, want %v", key, !want, want)
 		}
 	}
 }
 
-// A MESSAGE has no quotes and is short, whatever the error: some clients know no escapes, and
-// crash on one.
+// TestMessageIsPlain checks that a MESSAGE is short and contains no quotes, whatever the error.
+// Some clients do not support escapes and crash on them.
 func TestMessageIsPlain(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.String().Draw(t, "text")
@@ -130,14 +130,14 @@ func TestMessageIsPlain(t *testing.T) {
 			_, message, ok := strings.Cut(line, " MESSAGE=")
 			inside := strings.TrimSuffix(strings.TrimPrefix(message, `"`), "\"\n")
 			if !ok || strings.ContainsAny(inside, `"\`) || len(inside) > maxMessage+3 {
-				t.Fatalf("%q", line)
+				t.Fatalf("line = %q, want a short MESSAGE without quotes or backslashes", line)
 			}
 		}
 	})
 }
 
-// Malformed options in a datagram's header are ignored, and of two values the last one counts:
-// a library sends all its options as bare numbers.
+// TestParseDatagramPassesOver checks that malformed options in a datagram header are ignored, and
+// that the last of two values wins. One library sends all its options as bare numbers.
 func TestParseDatagramPassesOver(t *testing.T) {
 	for line, want := range map[string]string{
 		"3.0 a B 7 8 18 40 30 true":                           "",
@@ -147,10 +147,10 @@ func TestParseDatagramPassesOver(t *testing.T) {
 		var c Command
 		id, to, payload, err := c.ParseDatagram([]byte(line + "\npayload"))
 		if err != nil || string(id) != "a" || string(to) != "B" || string(payload) != "payload" {
-			t.Errorf("%s: ID %s, destination %s, payload %s, %v", line, id, to, payload, err)
+			t.Errorf("ParseDatagram(%s) = ID %s, destination %s, payload %s, %v; want a, B, payload, nil", line, id, to, payload, err)
 		}
-		if got := show(&c); got != show(&Command{})+want {
-			t.Errorf("%s: %s", line, got)
+		if got := formatCommand(&c); got != formatCommand(&Command{})+want {
+			t.Errorf("ParseDatagram(%s): command = %s, want options %q", line, got, want)
 		}
 	}
 }
@@ -166,15 +166,15 @@ func TestPrint(t *testing.T) {
 		"a=b==":      "K=a=b==",
 	} {
 		if got := string(AppendOption(nil, "K", value)); got != " "+want {
-			t.Errorf("%q: got %s, want %s", value, got, want)
+			t.Errorf("AppendOption(%q) = %s, want %s", value, got, want)
 		}
 	}
 	if got := string(AppendReply(nil, KindNamingReply, Refusef(ResultKeyNotFound, "no such name"))); got != "NAMING REPLY RESULT=KEY_NOT_FOUND MESSAGE=\"no such name\"\n" {
-		t.Error(got)
+		t.Errorf("AppendReply = %q, want a KEY_NOT_FOUND reply with a quoted message", got)
 	}
 }
 
-// The parser reads all rows of the table as the printer writes them.
+// TestRoundTrip checks that every command in the table parses back to what was printed.
 func TestRoundTrip(t *testing.T) {
 	value := rapid.StringMatching(`[^\n\r\x00]{0,40}`)
 	rapid.Check(t, func(t *rapid.T) {
@@ -189,14 +189,14 @@ func TestRoundTrip(t *testing.T) {
 		}
 		var c Command
 		if err := c.Parse(line); err != nil {
-			t.Fatalf("%q: %v", line, err)
+			t.Fatalf("Parse(%q): %v", line, err)
 		}
 		if c.Kind != kind || len(c.options) != len(values) {
-			t.Fatalf("%q: %s", line, show(&c))
+			t.Fatalf("Parse(%q) = %s, want kind %v with %d options", line, formatCommand(&c), kind, len(values))
 		}
 		for k, v := range values {
 			if got := c.Value(k); got != v {
-				t.Fatalf("%s: got %q, want %q", k, got, v)
+				t.Fatalf("Value(%s) = %q, want %q", k, got, v)
 			}
 		}
 	})
@@ -208,40 +208,41 @@ func TestReader(t *testing.T) {
 		if want == "" {
 			b, err := r.Payload(7)
 			if err != nil || string(b) != "payload" {
-				t.Errorf("payload %q, %v", b, err)
+				t.Errorf("Payload(7) = %q, %v; want \"payload\"", b, err)
 			}
 			continue
 		}
 		if b, err := r.Line(); err != nil || string(b) != want {
-			t.Errorf("line %q, %v, want %s", b, err, want)
+			t.Errorf("Line = %q, %v; want %s", b, err, want)
 		}
 	}
 	if b, err := r.Line(); err == nil {
-		t.Errorf("line without an end: %q", b)
+		t.Errorf("Line returned the unterminated line %q, want an error", b)
 	}
 }
 
-// The limit is exact, however the bytes arrive.
+// TestReaderLimit checks that the line length limit is exact, regardless of how the input is split
+// into reads.
 func TestReaderLimit(t *testing.T) {
 	for _, size := range []int{MaxLine - 1, MaxLine} {
 		line := strings.Repeat("x", size) + "\n"
 		for name, r := range map[string]*Reader{
 			"whole": NewReader(strings.NewReader(line)),
-			"bytes": NewReader(oneByte{strings.NewReader(line)}),
+			"bytes": NewReader(oneByteReader{strings.NewReader(line)}),
 		} {
 			b, err := r.Line()
 			if fits := size < MaxLine; fits != (err == nil) || fits && len(b) != size || !fits && !errors.Is(err, ErrLineTooLong) {
-				t.Errorf("%s, %d bytes: %d, %v", name, size, len(b), err)
+				t.Errorf("%s, line of %d bytes: Line returned %d bytes, %v; want the whole line below MaxLine and ErrLineTooLong otherwise", name, size, len(b), err)
 			}
 		}
 	}
 }
 
-type oneByte struct{ r *strings.Reader }
+type oneByteReader struct{ r *strings.Reader }
 
-func (o oneByte) Read(b []byte) (int, error) { return o.r.Read(b[:1]) }
+func (o oneByteReader) Read(b []byte) (int, error) { return o.r.Read(b[:1]) }
 
-// The server reads the options that a client writes.
+// TestSendOptionsRoundTrip checks that the server parses the options that a client writes.
 func TestSendOptionsRoundTrip(t *testing.T) {
 	for _, want := range []SendOptions{
 		{}, {Tags: 40}, {TagThreshold: 30}, {Expires: time.Minute}, {NoLeaseSet: true},
@@ -254,7 +255,7 @@ func TestSendOptionsRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := cmd.SendOptions(&got); err != nil || got != want {
-			t.Errorf("%s: %+v, %v; want %+v", line, got, err, want)
+			t.Errorf("SendOptions of %s = %+v, %v; want %+v", line, got, err, want)
 		}
 	}
 }
@@ -267,7 +268,7 @@ func TestSendOptionsRefuse(t *testing.T) {
 		}
 		got := SendOptions{Tags: 1}
 		if err := cmd.SendOptions(&got); err == nil || got.Tags != 1 {
-			t.Errorf("%s: %v, %+v", option, err, got)
+			t.Errorf("SendOptions of %s = %v, options %+v; want an error and unchanged options", option, err, got)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"testing/iotest"
 )
 
-// The buffer of a connection grows with its data.
+// TestReaderGrows checks that a connection's buffer grows only with the data that it receives.
 func TestReaderGrows(t *testing.T) {
 	packet := "RAW SEND SIZE=1000\n" + strings.Repeat("p", 1000)
 	for _, test := range []struct {
@@ -21,8 +21,8 @@ func TestReaderGrows(t *testing.T) {
 	}{
 		{"short lines", strings.Repeat("PING\n", 5000), 0, minBuffer},
 		{"a long line", strings.Repeat("x", MaxLine-2) + "\n", 0, MaxLine},
-		{"a long line is read no further", strings.Repeat("x", 1<<20), 0, MaxLine},
-		{"a payload that does not come", "RAW SEND SIZE=65536\n1234", MaxPayload, minBuffer},
+		{"an overlong line", strings.Repeat("x", 1<<20), 0, MaxLine},
+		{"a truncated payload", "RAW SEND SIZE=65536\n1234", MaxPayload, minBuffer},
 		{"packets", strings.Repeat(packet, 2000), 1000, maxBuffer},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -34,13 +34,14 @@ func TestReaderGrows(t *testing.T) {
 				}
 			}
 			if len(r.buf) != test.want {
-				t.Errorf("buffer of %d bytes, want %d (%v)", len(r.buf), test.want, err)
+				t.Errorf("buffer size = %d, want %d (last error: %v)", len(r.buf), test.want, err)
 			}
 		})
 	}
 }
 
-// Lines and payloads are complete, however the bytes arrive.
+// TestReaderPieces checks that lines and payloads are complete, regardless of how the input is
+// split into reads.
 func TestReaderPieces(t *testing.T) {
 	var input bytes.Buffer
 	for size := 1; size <= MaxPayload; size = size*3 + 1 {
@@ -54,14 +55,14 @@ func TestReaderPieces(t *testing.T) {
 		for size := 1; size <= MaxPayload; size = size*3 + 1 {
 			line, err := r.Line()
 			if err != nil || string(line) != fmt.Sprintf("SIZE=%d", size) {
-				t.Fatalf("%s: %q, %v", name, line, err)
+				t.Fatalf("%s: Line = %q, %v; want SIZE=%d", name, line, err, size)
 			}
 			if b, err := r.Payload(size); err != nil || len(b) != size || bytes.Trim(b, "p") != nil {
-				t.Fatalf("%s: payload of %d: %v", name, len(b), err)
+				t.Fatalf("%s: Payload returned %d bytes, %v; want %d bytes of 'p'", name, len(b), err, size)
 			}
 		}
 		if _, err := r.Line(); err != io.EOF {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Line at end of input: %v, want EOF", name, err)
 		}
 	}
 }
@@ -74,28 +75,28 @@ func TestReaderDetach(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rest := r.Detach(); string(rest) != "GET / HTTP/1.0\r\n\r\n" || string(line) != "STREAM CONNECT ID=a" {
-		t.Errorf("%q after %q", rest, line)
+		t.Errorf("Detach = %q after line %q; want the HTTP request after the STREAM CONNECT line", rest, line)
 	}
 	if rest := r.Detach(); rest != nil || r.buf != nil {
-		t.Errorf("again %q, buffer of %d", rest, len(r.buf))
+		t.Errorf("second Detach = %q, buffer size %d; want nil and no buffer", rest, len(r.buf))
 	}
 }
 
-// A line that a deadline has interrupted is read to its end later.
+// TestReaderDeadline checks that a line interrupted by a deadline is completed by the next call.
 func TestReaderDeadline(t *testing.T) {
-	r := NewReader(io.MultiReader(strings.NewReader("PI"), &once{err: os.ErrDeadlineExceeded}, strings.NewReader("NG\n")))
+	r := NewReader(io.MultiReader(strings.NewReader("PI"), &failOnceReader{err: os.ErrDeadlineExceeded}, strings.NewReader("NG\n")))
 	if _, err := r.Line(); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal(err)
 	}
 	if line, err := r.Line(); string(line) != "PING" {
-		t.Errorf("%q, %v", line, err)
+		t.Errorf("Line after the deadline = %q, %v; want PING", line, err)
 	}
 }
 
-// A once fails once, then returns io.EOF.
-type once struct{ err error }
+// A failOnceReader returns its error once and io.EOF afterwards.
+type failOnceReader struct{ err error }
 
-func (o *once) Read([]byte) (int, error) {
+func (o *failOnceReader) Read([]byte) (int, error) {
 	err := o.err
 	o.err = io.EOF
 	return 0, err

@@ -16,38 +16,39 @@ func TestHeardIsToldToOthers(t *testing.T) {
 		h := newFakeHost(t)
 		s := newNamedServer(t, h)
 		heard := make(chan i2p.Hash, 1)
-		a := connect(t, s, ClientConfig{Backend: "a", OnHeard: func(i2p.Hash) { t.Error("told its own") }})
+		a := connect(t, s, ClientConfig{Backend: "a", OnHeard: func(i2p.Hash) { t.Error("OnHeard called on the backend that sent the report") }})
 		b := connect(t, s, ClientConfig{Backend: "b", Weight: 5, Standby: true, OnHeard: func(r i2p.Hash) { heard <- r }})
-		connect(t, s, ClientConfig{OnHeard: func(i2p.Hash) { t.Error("told one without a name") }})
+		connect(t, s, ClientConfig{OnHeard: func(i2p.Hash) { t.Error("OnHeard called on an unnamed session") }})
 		if a.Frontend() != "f1" || string(a.IDKey()) != string(idKey) || b.Weight() != 5 {
-			t.Errorf("%q, key %x, weight %d", a.Frontend(), a.IDKey(), b.Weight())
+			t.Errorf("frontend = %q, ID key = %x, weight = %d; want f1, %x, 5", a.Frontend(), a.IDKey(), b.Weight(), idKey)
 		}
 		a.Heard(h.peer.Hash())
 		if got := <-heard; got != h.peer.Hash() {
-			t.Errorf("heard %v", got)
+			t.Errorf("OnHeard got %v, want %v", got, h.peer.Hash())
 		}
 		b.SetWeight(9)
 		b.Began(h.peer.Hash(), 77)
 		synctest.Wait()
 		if got, ok := s.syns.get(77); !ok || got != (synOwner{affinity.SenderKey(h.peer.Hash()), affinity.Tag("b")}) || b.Weight() != 9 {
-			t.Errorf("began %v %v, weight %d", got, ok, b.Weight())
+			t.Errorf("owner of stream 77 = %v, %v, weight = %d; want backend b and weight 9", got, ok, b.Weight())
 		}
 	})
 }
 
-// While one backend's ping to a peer is under way, another's waits for the same status.
+// TestPingsAreShared checks that while one backend's ping to a peer is in flight, another backend's
+// ping waits for the same status instead of being sent.
 func TestPingsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		s := newNamedServer(t, h)
-		told := make(chan string, 3)
+		statuses := make(chan string, 3)
 		status := func(name string) func(uint32, error) {
-			return func(id uint32, err error) { told <- fmt.Sprintf("%s%d%v", name, id, err == nil) }
+			return func(id uint32, err error) { statuses <- fmt.Sprintf("%s%d%v", name, id, err == nil) }
 		}
 		a := connect(t, s, ClientConfig{Backend: "a", SendStatus: true, OnStatus: status("a")})
 		b := connect(t, s, ClientConfig{Backend: "b", SendStatus: true, OnStatus: status("b")})
 		ping := streaming.Packet{SendID: 9, Flags: streaming.FlagEcho, Payload: []byte("x")}
-		send := func(c *PacketClient, id uint32) { // one after the other
+		send := func(c *PacketClient, id uint32) { // sends sequentially
 			c.Send(Packet{Peer: h.peer, Protocol: ProtocolStreaming, ID: id, Data: ping.AppendTo(nil)})
 			synctest.Wait()
 		}
@@ -55,31 +56,31 @@ func TestPingsAreShared(t *testing.T) {
 		send(b, 2)
 		first := <-h.sent
 		if len(h.sent) != 0 {
-			t.Fatal("both pings were sent")
+			t.Fatal("both pings were sent, want only the first")
 		}
 		s.Status(first.ID, nil)
-		if got := []string{<-told, <-told}; !(got[0] == "a1true" && got[1] == "b2true" || got[0] == "b2true" && got[1] == "a1true") {
-			t.Errorf("told %v", got)
+		if got := []string{<-statuses, <-statuses}; !(got[0] == "a1true" && got[1] == "b2true" || got[0] == "b2true" && got[1] == "a1true") {
+			t.Errorf("statuses = %v, want a1true and b2true in any order", got)
 		}
 		send(b, 3)
 		send(a, 4)
 		second := <-h.sent
-		b.Close() // the ping was b's
+		b.Close() // b sent the ping in flight
 		synctest.Wait()
 		s.Status(second.ID, ResultCantReachPeer)
-		if got := <-told; got != "a4false" {
-			t.Errorf("told %v", got)
+		if got := <-statuses; got != "a4false" {
+			t.Errorf("status = %v, want a4false", got)
 		}
 		if n := len(s.pings.byID) + len(s.pings.byPeer); n != 0 {
-			t.Errorf("%d pings are left", n)
+			t.Errorf("%d ping entries remain, want 0", n)
 		}
-		send(a, 5) // alone now, and no one's to wait for
+		send(a, 5) // a is the only backend, and no ping is in flight
 		s.Status((<-h.sent).ID, nil)
-		<-told
+		<-statuses
 	})
 }
 
-// A ping without a status delays others for 15 s at most.
+// TestPingsWaitNotForEver checks that a ping without a status delays other pings by at most 15 s.
 func TestPingsWaitNotForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -93,7 +94,7 @@ func TestPingsWaitNotForEver(t *testing.T) {
 			time.Sleep(8 * time.Second)
 		}
 		if n := len(h.sent); n != 2 { // the second waits, the third does not
-			t.Errorf("%d were sent", n)
+			t.Errorf("%d pings were sent, want 2", n)
 		}
 	})
 }

@@ -20,7 +20,7 @@ func TestCloseSessions(t *testing.T) {
 		for _, k := range []*talker{a, b} {
 			k.expect(`SESSION STATUS RESULT=I2P_ERROR MESSAGE="the router died"`)
 		}
-		a.expectClosed() // though it does not close
+		a.expectClosed() // although the client keeps its end open
 		k := newTalker(t, dial(s))
 		k.send("HELLO VERSION\n")
 		k.expect("HELLO REPLY RESULT=OK*")
@@ -38,15 +38,15 @@ func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
 		silent := newTalker(t, dial(s))
-		short := newTalker(t, dial(s))
-		short.send("HELLO VERSION\n")
-		short.expect("HELLO REPLY RESULT=OK*")
+		helloOnly := newTalker(t, dial(s))
+		helloOnly.send("HELLO VERSION\n")
+		helloOnly.expect("HELLO REPLY RESULT=OK*")
 		idle := attachTalker(t, dial(s), "idle", "")
 		time.Sleep(time.Minute)
 		silent.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
-		short.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
+		helloOnly.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
 		silent.expectClosed()
-		short.expectClosed()
+		helloOnly.expectClosed()
 		time.Sleep(time.Hour)
 		idle.send("PING\n")
 		idle.expect("PONG")
@@ -78,7 +78,8 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-// Lookups do not block the connection, are limited, and end with it.
+// TestLookupsUnderWay checks that lookups do not block the connection, are limited in number, and
+// end when the connection closes.
 func TestLookupsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -100,7 +101,7 @@ func TestLookupsUnderWay(t *testing.T) {
 	})
 }
 
-// A line of 10 MB is refused with a message, and costs no memory.
+// TestLongLine checks that a 10 MB line is refused with a message and is not buffered.
 func TestLongLine(t *testing.T) {
 	s := newTestServer(t, newFakeHost(t))
 	k := newTalker(t, dial(s))
@@ -109,27 +110,28 @@ func TestLongLine(t *testing.T) {
 	chunk := bytes.Repeat([]byte{'x'}, 1<<20)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	said := make(chan error, 1)
+	written := make(chan error, 1)
 	go func() {
 		for range 10 {
 			if _, err := k.nc.Write(chunk); err != nil {
-				said <- err
+				written <- err
 				return
 			}
 		}
-		said <- nil
+		written <- nil
 	}()
 	k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no newline in 8192 bytes: line too long\"")
-	if err := <-said; err != nil {
-		t.Error("was not read to its end:", err)
+	if err := <-written; err != nil {
+		t.Error("server did not read the whole line:", err)
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 256<<10 {
-		t.Errorf("allocated %d bytes", grown)
+		t.Errorf("allocated %d bytes, want at most 256 KiB", grown)
 	}
 }
 
-// After any input of a client the server answers or closes the connection, and goes on.
+// FuzzServer checks that after any client input the server replies or closes the connection, and
+// keeps running.
 func FuzzServer(f *testing.F) {
 	h := newFakeHost(f)
 	hello := "HELLO VERSION\nSESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT SEND_STATUS\n"
@@ -150,35 +152,37 @@ func FuzzServer(f *testing.F) {
 		io.Copy(io.Discard, nc)
 		s.Close()
 		if left := s.Sessions(); len(left) != 0 {
-			t.Errorf("sessions %+v", left)
+			t.Errorf("sessions after Close = %+v, want none", left)
 		}
 	})
 }
 
-// A session with SEND_DRAIN is told when a drain begins and ends, also if it begins during one.
+// TestDrain checks that a session with SEND_DRAIN is notified when a drain begins and ends, even if
+// the session is created during the drain.
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		asked := attachTalker(t, dial(s), "asked", "SEND_DRAIN=true")
-		deaf := attachTalker(t, dial(s), "deaf", "")
+		subscribed := attachTalker(t, dial(s), "asked", "SEND_DRAIN=true")
+		unsubscribed := attachTalker(t, dial(s), "deaf", "")
 		s.SetDraining(true)
-		asked.expect("SESSION DRAIN ACTIVE=true")
-		s.SetDraining(true) // is not said again
+		subscribed.expect("SESSION DRAIN ACTIVE=true")
+		s.SetDraining(true) // not reported again
 		late := attachTalker(t, dial(s), "late", "SEND_DRAIN=true")
 		late.expect("SESSION DRAIN ACTIVE=true")
 		s.SetDraining(false)
-		for _, k := range []*talker{asked, late} {
+		for _, k := range []*talker{subscribed, late} {
 			k.expect("SESSION DRAIN ACTIVE=false")
 		}
 		after := attachTalker(t, dial(s), "after", "SEND_DRAIN=true")
-		for _, k := range []*talker{asked, deaf, late, after} {
+		for _, k := range []*talker{subscribed, unsubscribed, late, after} {
 			k.send("PING\n")
-			k.expect("PONG") // and nothing before it
+			k.expect("PONG") // no other line precedes it
 		}
 	})
 }
 
-// A backend whose queue was full during SESSION DRAIN gets it after its next PING.
+// TestDrainOfSlowBackend checks that a backend whose queue was too full for SESSION DRAIN receives
+// it after its next PING.
 func TestDrainOfSlowBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(ServerConfig{Host: newFakeHost(t), QueueLimit: 4096})
@@ -187,7 +191,7 @@ func TestDrainOfSlowBackend(t *testing.T) {
 		queue := s.sessions["a"].conn.w
 		pong := func(b []byte) []byte { return append(b, "PONG\n"...) }
 		queue.Append(pong)
-		synctest.Wait() // the first is being written
+		synctest.Wait() // the first PONG is being written
 		n := 1
 		for queue.Append(pong) == nil {
 			n++
@@ -202,17 +206,18 @@ func TestDrainOfSlowBackend(t *testing.T) {
 	})
 }
 
-// Only sessions with SEND_DRAIN get REFUGE; others might not know it.
+// TestRefuge checks that only sessions with SEND_DRAIN receive the REFUGE option, which other
+// clients might not understand.
 func TestRefuge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, refuge := range []bool{false, true} {
 			s := newTestServer(t, newFakeHost(t))
 			s.cfg.Refuge = refuge
 			if c := connect(t, s, ClientConfig{OnDrain: func(bool) {}}); c.Refuge() != refuge {
-				t.Errorf("the client has refuge %v, want %v", c.Refuge(), refuge)
+				t.Errorf("Refuge() = %v, want %v", c.Refuge(), refuge)
 			}
 			if c := connect(t, s, ClientConfig{}); c.Refuge() {
-				t.Error("a client was told that did not ask")
+				t.Error("Refuge() = true for a client without OnDrain, want false")
 			}
 		}
 	})
@@ -222,41 +227,41 @@ func TestClientDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
 		s.SetDraining(true)
-		told := make(chan bool, 2)
-		c := connect(t, s, ClientConfig{OnDrain: func(draining bool) { told <- draining }})
+		drains := make(chan bool, 2)
+		c := connect(t, s, ClientConfig{OnDrain: func(draining bool) { drains <- draining }})
 		plain := connect(t, s, ClientConfig{})
-		if !<-told {
-			t.Error("not told at the start")
+		if !<-drains {
+			t.Error("first OnDrain call got false, want true")
 		}
 		s.SetDraining(false)
-		if <-told {
-			t.Error("not told of the end")
+		if <-drains {
+			t.Error("OnDrain call after the drain ended got true, want false")
 		}
 		if c.Err() != nil || plain.Err() != nil {
-			t.Errorf("%v, %v", c.Err(), plain.Err())
+			t.Errorf("client errors = %v, %v; want nil", c.Err(), plain.Err())
 		}
 	})
 }
 
-// A session with SEND_LEASESETS is told the date of each LeaseSet, and of the present one at
-// its start.
+// TestPublished checks that a session with SEND_LEASESETS receives the publication date of each
+// LeaseSet, and that of the current one when it is created.
 func TestPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		asked := attachTalker(t, dial(s), "asked", "SEND_LEASESETS=true")
-		deaf := attachTalker(t, dial(s), "deaf", "")
+		subscribed := attachTalker(t, dial(s), "asked", "SEND_LEASESETS=true")
+		unsubscribed := attachTalker(t, dial(s), "deaf", "")
 		s.SetPublished(7)
-		asked.expect("SESSION LEASESET PUBLISHED=7")
-		s.SetPublished(7) // is not said again
+		subscribed.expect("SESSION LEASESET PUBLISHED=7")
+		s.SetPublished(7) // not reported again
 		late := attachTalker(t, dial(s), "late", "SEND_LEASESETS=true")
 		late.expect("SESSION LEASESET PUBLISHED=7")
 		s.SetPublished(4294967295)
-		for _, k := range []*talker{asked, late} {
+		for _, k := range []*talker{subscribed, late} {
 			k.expect("SESSION LEASESET PUBLISHED=4294967295")
 		}
-		for _, k := range []*talker{asked, deaf, late} {
+		for _, k := range []*talker{subscribed, unsubscribed, late} {
 			k.send("PING\n")
-			k.expect("PONG") // and nothing before it
+			k.expect("PONG") // no other line precedes it
 		}
 	})
 }
@@ -265,15 +270,15 @@ func TestClientPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
 		s.SetPublished(7)
-		told := make(chan uint32, 2)
-		c := connect(t, s, ClientConfig{OnLeaseSet: func(published uint32) { told <- published }})
+		dates := make(chan uint32, 2)
+		c := connect(t, s, ClientConfig{OnLeaseSet: func(published uint32) { dates <- published }})
 		plain := connect(t, s, ClientConfig{})
 		s.SetPublished(9)
-		if first, second := <-told, <-told; first != 7 || second != 9 {
-			t.Errorf("told %d and %d", first, second)
+		if first, second := <-dates, <-dates; first != 7 || second != 9 {
+			t.Errorf("OnLeaseSet got %d and %d, want 7 and 9", first, second)
 		}
 		if c.Err() != nil || plain.Err() != nil {
-			t.Errorf("%v, %v", c.Err(), plain.Err())
+			t.Errorf("client errors = %v, %v; want nil", c.Err(), plain.Err())
 		}
 	})
 }
@@ -287,19 +292,20 @@ func serverWithoutRouter(t *testing.T) (*fakeHost, *Server) {
 	return h, newTestServer(t, h)
 }
 
-// helloed returns a client after HELLO.
-func helloed(t *testing.T, s *Server) *talker {
+// dialAndHello returns a client that has completed the HELLO exchange.
+func dialAndHello(t *testing.T, s *Server) *talker {
 	k := newTalker(t, dial(s))
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK*")
 	return k
 }
 
-// A SESSION CREATE waits for the router, and succeeds as soon as that is there.
+// TestCreateWaitsForTheHost checks that SESSION CREATE waits for the router and succeeds as soon as
+// the router is up.
 func TestCreateWaitsForTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, s := serverWithoutRouter(t)
-		k := helloed(t, s)
+		k := dialAndHello(t, s)
 		k.send(createA)
 		time.Sleep(createTimeout - time.Second)
 		k.send("PING still here\n")
@@ -311,26 +317,26 @@ func TestCreateWaitsForTheHost(t *testing.T) {
 		s.HostUp()
 		k.expect("SESSION STATUS RESULT=OK*")
 		if waited := time.Since(up); waited != 0 {
-			t.Errorf("%v after the router was up", waited)
+			t.Errorf("session was created %v after the router came up, want immediately", waited)
 		}
 		time.Sleep(time.Hour)
-		k.send("PING and hears on\n")
-		k.expect("PONG and hears on")
+		k.send("PING still open\n")
+		k.expect("PONG still open")
 	})
 }
 
-// A SESSION CREATE without a router fails after a while, and may be repeated. The key of stream
-// IDs may have come meanwhile.
+// TestCreateWaitsInVain checks that SESSION CREATE times out without a router and can be retried.
+// The stream ID key may be set while the retry waits.
 func TestCreateWaitsInVain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, s := serverWithoutRouter(t)
-		k := helloed(t, s)
+		k := dialAndHello(t, s)
 		const create = "SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT BACKEND=web\n"
-		asked := time.Now()
+		start := time.Now()
 		k.send(create)
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the router is down*")
-		if waited := time.Since(asked); waited != createTimeout {
-			t.Errorf("told after %v", waited)
+		if waited := time.Since(start); waited != createTimeout {
+			t.Errorf("SESSION CREATE failed after %v, want %v", waited, createTimeout)
 		}
 		k.send(create)
 		time.Sleep(time.Second)
@@ -340,35 +346,35 @@ func TestCreateWaitsInVain(t *testing.T) {
 		h.down.Store(false)
 		s.HostUp()
 		if answer := k.expect("SESSION STATUS RESULT=OK*"); !strings.Contains(answer, " ID_KEY=") {
-			t.Errorf("%q is not for a backend with a name", answer)
+			t.Errorf("reply = %q, want an ID_KEY for the named backend", answer)
 		}
 	})
 }
 
-// A client that leaves while it waits has no session afterwards, and does not delay the end of
-// the server.
+// TestLeavesWhileItWaits checks that a client that disconnects while its SESSION CREATE waits gets
+// no session, and that waiting clients do not delay the server's shutdown.
 func TestLeavesWhileItWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, s := serverWithoutRouter(t)
-		gone, stays := helloed(t, s), helloed(t, s)
-		gone.send(createA)
-		stays.send(createA)
-		gone.nc.Close()
+		leaving, staying := dialAndHello(t, s), dialAndHello(t, s)
+		leaving.send(createA)
+		staying.send(createA)
+		leaving.nc.Close()
 		synctest.Wait()
 		if n := len(s.creates.conns); n != 1 {
-			t.Errorf("%d connections wait, want one", n)
+			t.Errorf("%d connections are waiting, want 1", n)
 		}
-		ended := time.Now()
+		closedAt := time.Now()
 		go s.Close()
-		stays.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
-		if waited := time.Since(ended); waited != 0 {
-			t.Errorf("told of the end after %v", waited)
+		staying.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
+		if waited := time.Since(closedAt); waited != 0 {
+			t.Errorf("shutdown was reported after %v, want immediately", waited)
 		}
 		h.down.Store(false)
 		s.HostUp()
 		synctest.Wait()
 		if n := len(s.Sessions()); n != 0 {
-			t.Errorf("%d sessions of who has left", n)
+			t.Errorf("%d sessions exist after their clients disconnected, want 0", n)
 		}
 	})
 }

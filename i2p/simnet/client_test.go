@@ -15,8 +15,8 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// A testClient is an I2CP session that uses only the wire format. Its callbacks run on its
-// reader's goroutine.
+// A testClient is an I2CP client that depends only on the wire format. Its callbacks run on its
+// reader goroutine.
 type testClient struct {
 	t    *testing.T
 	conn net.Conn
@@ -37,7 +37,7 @@ type testClient struct {
 	endedAt  time.Time
 }
 
-// dial connects to the router and starts reading.
+// dial connects to the router and sends the protocol byte. Call start to begin reading.
 func dial(t *testing.T, r *simnet.Router, keys *i2p.Keys) *testClient {
 	t.Helper()
 	conn, err := r.DialI2CP(context.Background())
@@ -51,7 +51,7 @@ func dial(t *testing.T, r *simnet.Router, keys *i2p.Keys) *testClient {
 	return c
 }
 
-// open dials and creates a session with these options.
+// open dials and creates a session with the given options.
 func open(t *testing.T, r *simnet.Router, keys *i2p.Keys, options i2p.Mapping) *testClient {
 	t.Helper()
 	c := dial(t, r, keys)
@@ -60,7 +60,7 @@ func open(t *testing.T, r *simnet.Router, keys *i2p.Keys, options i2p.Mapping) *
 	return c
 }
 
-// start reads until the connection ends.
+// start starts a goroutine that reads until the connection closes.
 func (c *testClient) start() { go c.read() }
 
 func (c *testClient) create(options i2p.Mapping) {
@@ -116,7 +116,7 @@ func (c *testClient) handle(kind i2cp.MessageType, body []byte, inflater *i2cp.I
 	}
 }
 
-// note keeps the messages that tests check.
+// note records the messages that tests check.
 func (c *testClient) note(kind i2cp.MessageType, body []byte) {
 	switch kind {
 	case i2cp.TypeSessionStatus:
@@ -172,7 +172,7 @@ func (c *testClient) send(to i2p.Destination, data []byte, nonce uint32) {
 	c.write(b, err)
 }
 
-// newX25519 makes an encryption key.
+// newX25519 generates an encryption key.
 func newX25519() *ecdh.PrivateKey {
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -203,7 +203,8 @@ func signLeases(t *testing.T, keys *i2p.Keys, key *ecdh.PrivateKey, published ti
 	return raw
 }
 
-// answerAlone answers every request at once with a LeaseSet of its leases.
+// answerAlone makes c answer every lease request immediately with a LeaseSet of exactly the
+// requested leases.
 func (c *testClient) answerAlone(key *ecdh.PrivateKey) {
 	var last time.Time
 	c.onLeases = func(leases []i2p.Lease) {
@@ -216,8 +217,8 @@ func (c *testClient) answerAlone(key *ecdh.PrivateKey) {
 	}
 }
 
-// is reports whether err is, or wraps, want; nil is only nil.
-func is(err, want error) bool {
+// matchesError reports whether err is or wraps want. A nil want matches only a nil err.
+func matchesError(err, want error) bool {
 	if want == nil {
 		return err == nil
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// newPair returns a client and a remote that have each other's LeaseSets.
+// newPair returns a client and a remote that know each other's LeaseSets, and a counter of the
+// messages that the remote has received.
 func newPair(t *testing.T, n *simnet.Network, r *simnet.Router) (*testClient, *simnet.Remote, *int) {
 	t.Helper()
 	got := new(int)
@@ -31,7 +32,7 @@ func newPair(t *testing.T, n *simnet.Network, r *simnet.Router) (*testClient, *s
 	time.Sleep(time.Second)
 	synctest.Wait()
 	if *got != 1 {
-		t.Fatalf("%d echoes of the first message", *got)
+		t.Fatalf("got %d echoes of the first message, want 1", *got)
 	}
 	return c, remote, got
 }
@@ -40,20 +41,20 @@ func TestKillAndRestart(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		c, remote, got := newPair(t, n, r)
 		r.Kill()
-		remote.Send(c.keys.Destination.Hash(), 0, 0, i2cp.ProtocolRaw, []byte("into nothing"))
+		remote.Send(c.keys.Destination.Hash(), 0, 0, i2cp.ProtocolRaw, []byte("undeliverable"))
 		time.Sleep(time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if !errors.Is(c.ended, syscall.ECONNRESET) {
-				t.Errorf("killed: connection ended with %v, want a reset", c.ended)
+				t.Errorf("after Kill, connection ended with %v, want a reset", c.ended)
 			}
 		})
 		if s := n.Stats(); s.Lost[simnet.LostNoTunnel] != 1 || *got != 1 {
-			t.Errorf("lost %v, %d echoes: want the message to vanish", s.Lost, *got)
+			t.Errorf("losses = %v, echoes = %d; want one LostNoTunnel and no further echo", s.Lost, *got)
 		}
 		hash := r.Hash()
 		r.Restart()
 		if r.Hash() != hash {
-			t.Error("a restarted router has another identity")
+			t.Error("router hash changed after Restart, want it unchanged")
 		}
 		again := open(t, r, c.keys, nil)
 		again.waitRequest(1)
@@ -64,31 +65,31 @@ func TestFreezeAndThaw(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		c, remote, got := newPair(t, n, r)
 		r.Freeze()
-		late := dial(t, r, testkit.Keys(t)) // connects, and nobody answers
+		late := dial(t, r, testkit.Keys(t)) // the connection succeeds, but the router does not answer
 		late.start()
 		late.create(nil)
 		remote.Send(c.keys.Destination.Hash(), 0, 0, i2cp.ProtocolRaw, []byte("lost"))
 		c.send(remote.Destination(), []byte("kept by the socket"), 0)
 		time.Sleep(30 * time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if c.ended != nil || *got != 1 {
-				t.Errorf("frozen: ended %v, %d echoes", c.ended, *got)
+				t.Errorf("while frozen: connection error = %v, echoes = %d; want nil and 1", c.ended, *got)
 			}
 		})
-		late.seen(func() {
+		late.inspect(func() {
 			if len(late.states) != 0 {
-				t.Errorf("a frozen router answered: %v", late.states)
+				t.Errorf("frozen router sent session states %v, want none", late.states)
 			}
 		})
 		r.Thaw()
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if s := n.Stats(); *got != 2 || s.Lost[simnet.LostFrozen] != 1 {
-			t.Errorf("thawed: %d messages, lost %v", *got, s.Lost)
+			t.Errorf("after Thaw: messages = %d, losses = %v; want 2 and one LostFrozen", *got, s.Lost)
 		}
-		late.seen(func() {
+		late.inspect(func() {
 			if len(late.states) != 1 {
-				t.Errorf("thawed: session states %v", late.states)
+				t.Errorf("after Thaw: session states = %v, want one", late.states)
 			}
 		})
 	})
@@ -99,12 +100,12 @@ func TestFailTunnel(t *testing.T) {
 		c, _, _ := newPair(t, n, r)
 		before := len(c.requests)
 		if r.FailTunnel(c.keys.Destination.Hash(), 3) || !r.FailTunnel(c.keys.Destination.Hash(), 0) {
-			t.Error("FailTunnel: want the fourth of three to be none, the first to fail")
+			t.Error("FailTunnel with three tunnels: want false for index 3 and true for index 0")
 		}
 		time.Sleep(30 * time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.requests) != before+2 || len(c.requests[before]) != 2 || len(c.requests[before+1]) != 3 {
-				t.Errorf("%d requests, want one of 2 leases and one of 3", len(c.requests)-before)
+				t.Errorf("got %d new lease requests, want one with 2 leases and then one with 3", len(c.requests)-before)
 			}
 		})
 	})
@@ -123,14 +124,14 @@ func TestChurn(t *testing.T) {
 		time.Sleep(time.Hour)
 		s := r.Stats()
 		if s.TunnelsLost < 5 || s.TunnelsBuilt < s.TunnelsLost+3 {
-			t.Errorf("in an hour %d tunnels built and %d lost", s.TunnelsBuilt, s.TunnelsLost)
+			t.Errorf("in an hour, %d tunnels were built and %d lost; want at least 5 lost and 3 more built than lost", s.TunnelsBuilt, s.TunnelsLost)
 		}
 		if now := r.FastTier(); len(now) != len(tier) || now[0] == tier[0] && now[1] == tier[1] && now[2] == tier[2] {
-			t.Errorf("the fast tier did not change")
+			t.Errorf("fast tier is unchanged or has a different size after an hour, want new peers and the same size")
 		}
-		c.seen(func() {
+		c.inspect(func() {
 			if last := c.requests[len(c.requests)-1]; c.ended != nil || len(last) < 2 {
-				t.Errorf("ended %v, %d leases", c.ended, len(last))
+				t.Errorf("connection error = %v, leases = %d; want nil and at least 2", c.ended, len(last))
 			}
 		})
 	})
@@ -156,27 +157,28 @@ func TestLink(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if s := n.Stats(); s.Lost[simnet.LostOnLink] < 5 || s.Lost[simnet.LostOnLink] > 40 {
-			t.Errorf("lost %d of 200 on the link, want about 20", s.Lost[simnet.LostOnLink])
+			t.Errorf("link lost %d of 200 messages, want about 20", s.Lost[simnet.LostOnLink])
 		}
-		twice, late := 0, 0
+		duplicates, reordered := 0, 0
 		for i := 1; i < len(order); i++ {
 			if order[i] == order[i-1] {
-				twice++
+				duplicates++
 			} else if order[i] < order[i-1] {
-				late++
+				reordered++
 			}
 		}
-		if late == 0 {
-			t.Errorf("nothing came out of order (%d of %d twice)", twice, len(order))
+		if reordered == 0 {
+			t.Errorf("no message was reordered, want some (%d of %d were duplicates)", duplicates, len(order))
 		}
 	})
 }
 
-// TestSeed runs the same events twice.
+// TestSeed checks that runs with the same seed have identical statistics, and runs with different
+// seeds do not.
 func TestSeed(t *testing.T) {
 	play := func(seed uint64) (s simnet.Stats) {
 		synctest.Test(t, func(t *testing.T) {
-			r := startRun(t, plan{seed: seed, profile: simnet.I2PD245, remotes: 3, life: 5 * time.Minute})
+			r := startRun(t, plan{seed: seed, profile: simnet.I2PD245, remotes: 3, duration: 5 * time.Minute})
 			r.finish()
 			s = r.n.Stats()
 		})
@@ -184,14 +186,14 @@ func TestSeed(t *testing.T) {
 	}
 	one, two, other := play(7), play(7), play(8)
 	if one != two {
-		t.Errorf("one seed, two runs:\n%+v\n%+v", one, two)
+		t.Errorf("runs with the same seed differ:\n%+v\n%+v", one, two)
 	}
 	if one == other {
-		t.Error("two seeds, one run")
+		t.Error("runs with different seeds have identical statistics")
 	}
 }
 
-// TestTCP uses real sockets, in real time.
+// TestTCP checks ServeI2CP over real sockets, in real time.
 func TestTCP(t *testing.T) {
 	n := simnet.New(simnet.Config{Link: simnet.Link{Instant: true},
 		Tunnels: simnet.TunnelTimes{First: time.Millisecond, Rest: 5 * time.Millisecond}})
@@ -220,13 +222,13 @@ func TestTCP(t *testing.T) {
 	<-installed
 	r.Kill()
 	<-ended
-	// The kernel returns EOF if everything was sent, as for a real process.
+	// As with a real process, the kernel reports EOF instead of a reset if all data was sent.
 	if !errors.Is(c.ended, syscall.ECONNRESET) && !errors.Is(c.ended, io.EOF) {
-		t.Errorf("killed: connection ended with %v, want a reset or EOF", c.ended)
+		t.Errorf("after Kill, connection ended with %v, want a reset or EOF", c.ended)
 	}
 	n.Close()
 	l.Close()
 	if err := <-served; !errors.Is(err, net.ErrClosed) {
-		t.Errorf("ServeI2CP: %v", err)
+		t.Errorf("ServeI2CP = %v, want net.ErrClosed", err)
 	}
 }

@@ -12,7 +12,7 @@ func FuzzPing(f *testing.F) {
 		plain, ok := parsePing(b, false)
 		signed, okSigned := parsePing(b, true)
 		if ok != okSigned || plain.from != signed.from || len(plain.payload) != len(signed.payload) || plain.verified {
-			t.Fatalf("%+v, but to be verified %+v", plain, signed)
+			t.Fatalf("parsePing = %+v without verification and %+v with it; want the same ping, unverified in the first case", plain, signed)
 		}
 	})
 }

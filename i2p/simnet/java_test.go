@@ -15,7 +15,7 @@ import (
 
 func TestJavaPublish(t *testing.T) {
 	inNetwork(t, simnet.JavaI2P, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		p := &pushing{holder: newHolder(t, r, i2p.Mapping{}), n: n, begin: time.Now()}
+		p := &publisher{holder: newHolder(t, r, i2p.Mapping{}), n: n, begin: time.Now()}
 		p.pushAt(time.Second)
 		p.publishedAt(4 * time.Second)
 		p.pushAt(10 * time.Second)
@@ -25,18 +25,19 @@ func TestJavaPublish(t *testing.T) {
 		n.SetLink(simnet.Link{Loss: 1})
 		p.sleepTo(134 * time.Second)
 		n.SetLink(simnet.Link{})
-		p.publishedAt(148 * time.Second) // by the next floodfill
+		p.publishedAt(148 * time.Second) // through the next floodfill
 	})
 }
 
-// A lost store is repeated, unless the client has installed a newer LeaseSet meanwhile: that
-// waits for its own turn.
+// TestJavaDoesNotRepeatWhatWasOvertaken checks that a lost store is not retried if the client has
+// installed a newer LeaseSet in the meantime. The newer LeaseSet waits for its own publication
+// time.
 func TestJavaDoesNotRepeatWhatWasOvertaken(t *testing.T) {
 	inNetwork(t, simnet.JavaI2P, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		p := &pushing{holder: newHolder(t, r, i2p.Mapping{}), n: n, begin: time.Now()}
+		p := &publisher{holder: newHolder(t, r, i2p.Mapping{}), n: n, begin: time.Now()}
 		p.pushAt(time.Second)
 		p.publishedAt(4 * time.Second)
-		p.pushAt(10 * time.Second) // to go out at 64 s
+		p.pushAt(10 * time.Second) // due to be published at 64 s
 		p.sleepTo(63 * time.Second)
 		n.SetLink(simnet.Link{Loss: 1})
 		p.sleepTo(65 * time.Second)
@@ -46,7 +47,8 @@ func TestJavaDoesNotRepeatWhatWasOvertaken(t *testing.T) {
 	})
 }
 
-// Up to 2.3 a lookup finds the LeaseSets of all clients of the router, published or not.
+// TestSharedStore checks that up to Java I2P 2.3 a lookup finds the LeaseSets of all the router's
+// clients, whether published or not.
 func TestSharedStore(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile
@@ -61,13 +63,13 @@ func TestSharedStore(t *testing.T) {
 				return err
 			})
 			if !errors.Is(err, c.want) {
-				t.Errorf("%s: a lookup of what is not published ends with %v, want %v", c.profile.Name, err, c.want)
+				t.Errorf("%s: lookup of an unpublished LeaseSet returned %v, want %v", c.profile.Name, err, c.want)
 			}
 		})
 	}
 }
 
-// Java delivers messages between its clients without a tunnel.
+// TestLoopback checks that Java I2P delivers messages between its own clients without a tunnel.
 func TestLoopback(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile
@@ -79,16 +81,17 @@ func TestLoopback(t *testing.T) {
 			from := n.NewRemote(simnet.RemoteConfig{Router: r})
 			to := n.NewRemote(simnet.RemoteConfig{Router: r, OnMessage: func(i2cp.Payload) { got.Add(1) }})
 			time.Sleep(30 * time.Second)
-			say(t, from, to) // nobody has published anything
+			sendOne(t, from, to) // neither client has published a LeaseSet
 			time.Sleep(time.Minute)
 			if got.Load() != c.want {
-				t.Errorf("%s, disableLoopback %v: %d messages came, want %d", c.profile.Name, c.off, got.Load(), c.want)
+				t.Errorf("%s, disableLoopback %v: received %d messages, want %d", c.profile.Name, c.off, got.Load(), c.want)
 			}
 		})
 	}
 }
 
-// The first message with a new LeaseSet is lost, the second arrives.
+// TestBundledUntilAcknowledged loses the first message that carries a new LeaseSet, and checks
+// whether the second message carries it again.
 func TestBundledUntilAcknowledged(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile
@@ -96,32 +99,32 @@ func TestBundledUntilAcknowledged(t *testing.T) {
 	}{{simnet.I2PD258, false}, {simnet.JavaI2P, true}} {
 		t.Run(c.profile.Name, func(t *testing.T) {
 			inNetwork(t, c.profile, func(t *testing.T, n *simnet.Network, _ *simnet.Router) {
-				remotes, _ := ready(n, c.profile, 2)
+				remotes, _ := readyRemotes(n, c.profile, 2)
 				from, to := remotes[0], remotes[1]
 				for range 3 {
-					say(t, from, to)
+					sendOne(t, from, to)
 					time.Sleep(time.Second)
-					say(t, to, from)
+					sendOne(t, to, from)
 					time.Sleep(time.Second)
 				}
 				before, _ := to.LeaseSet(from.Destination().Hash())
 				from.Router().FailTunnel(from.Destination().Hash(), 0)
 				n.SetLink(simnet.Link{Loss: 1})
-				say(t, from, to)
+				sendOne(t, from, to)
 				n.SetLink(simnet.Link{})
-				say(t, from, to)
+				sendOne(t, from, to)
 				time.Sleep(time.Second)
 				after, _ := to.LeaseSet(from.Destination().Hash())
 				if got := !bytes.Equal(before, after); got != c.want {
-					t.Errorf("the second message brought the LeaseSet: %v, want %v", got, c.want)
+					t.Errorf("second message carried the LeaseSet = %v, want %v", got, c.want)
 				}
 			})
 		})
 	}
 }
 
-// Java still uses a lease that has ended, i2pd does not. Tunnels outlive their leases, so both
-// messages arrive.
+// TestEndedLease checks that Java I2P still uses an expired lease and i2pd does not. Tunnels
+// outlive their leases, so both messages arrive.
 func TestEndedLease(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile
@@ -147,7 +150,7 @@ func TestEndedLease(t *testing.T) {
 				time.Sleep(time.Until(end.Add(5 * time.Second)))
 				send()
 				if got := remote.Router().Stats().Lookups - before; got != c.lookups {
-					t.Errorf("%d lookups for a LeaseSet 5 s after its end, want %d", got, c.lookups)
+					t.Errorf("%d lookups 5 s after the LeaseSet expired, want %d", got, c.lookups)
 				}
 			})
 		})

@@ -11,14 +11,14 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A holder is a client whose LeaseSets the test installs, without a request.
+// A holder is a client whose LeaseSets the test installs without waiting for a request.
 type holder struct {
 	*testClient
 	leases []i2p.Lease
-	key    *ecdh.PrivateKey // of the last push
+	key    *ecdh.PrivateKey // key of the last push
 }
 
-// newHolder returns a holder after its first request for a LeaseSet.
+// newHolder returns a holder that has received its first LeaseSet request.
 func newHolder(t *testing.T, r *simnet.Router, options i2p.Mapping) *holder {
 	h := &holder{testClient: dial(t, r, testkit.Keys(t))}
 	options["inbound.quantity"] = "1"
@@ -28,7 +28,7 @@ func newHolder(t *testing.T, r *simnet.Router, options i2p.Mapping) *holder {
 	return h
 }
 
-// push installs a LeaseSet with that date, or a later one if necessary.
+// push installs a LeaseSet with a new key and the given publication date, and returns it.
 func (h *holder) push(at time.Time) []byte {
 	h.key = newX25519()
 	raw := signLeases(h.t, h.keys, h.key, at, h.leases)
@@ -38,8 +38,8 @@ func (h *holder) push(at time.Time) []byte {
 
 func (h *holder) hash() i2p.Hash { return h.keys.Destination.Hash() }
 
-// held reports whether the netDB has exactly raw.
-func held(n *simnet.Network, h i2p.Hash, raw []byte) bool {
+// netDBHas reports whether the netDB entry for h is exactly raw.
+func netDBHas(n *simnet.Network, h i2p.Hash, raw []byte) bool {
 	got, ok := n.Lookup(h)
 	return ok && bytes.Equal(got, raw)
 }
@@ -47,7 +47,7 @@ func held(n *simnet.Network, h i2p.Hash, raw []byte) bool {
 func TestVerifyByBytesRepublishes(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		h := newHolder(t, r, i2p.Mapping{})
-		mine := h.push(time.Now())
+		newer := h.push(time.Now())
 		time.Sleep(30 * time.Second)
 		// Another publisher of the same Destination has an older LeaseSet.
 		other := &holder{testClient: dial(t, n.NewRouter(simnet.RouterConfig{}), h.keys)}
@@ -58,10 +58,10 @@ func TestVerifyByBytesRepublishes(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		s := n.Stats()
 		if s.Refused < 2 || s.Publishes != 1 {
-			t.Errorf("%d published and %d refused in 5 minutes, want the other to try again and again", s.Publishes, s.Refused)
+			t.Errorf("%d stores accepted and %d refused in 5 minutes, want 1 accepted and repeated attempts by the other publisher", s.Publishes, s.Refused)
 		}
-		if !held(n, h.hash(), mine) {
-			t.Error("an older LeaseSet took the place of the newer")
+		if !netDBHas(n, h.hash(), newer) {
+			t.Error("an older LeaseSet replaced the newer one")
 		}
 	})
 }
@@ -74,24 +74,24 @@ func TestNetDBTakesOnlyNewer(t *testing.T) {
 		time.Sleep(25 * time.Second)
 		h.push(time.Now().Add(2*time.Minute + 10*time.Second))
 		time.Sleep(time.Second)
-		if !held(n, h.hash(), first) {
-			t.Error("one from more than 2 minutes ahead was taken")
+		if !netDBHas(n, h.hash(), first) {
+			t.Error("netDB accepted a LeaseSet dated more than 2 minutes ahead")
 		}
 		time.Sleep(25 * time.Second)
 		newer := h.push(time.Now())
-		time.Sleep(22 * time.Second) // the refused one may be waiting to be tried again
-		if !held(n, h.hash(), newer) {
-			t.Error("a newer one was not taken")
+		time.Sleep(22 * time.Second) // the refused LeaseSet may be awaiting a retry
+		if !netDBHas(n, h.hash(), newer) {
+			t.Error("netDB did not accept a newer LeaseSet")
 		}
 		for _, f := range n.Floodfills()[:2] {
 			f.SetDown(true)
 		}
-		if !held(n, h.hash(), newer) {
-			t.Error("not flooded: gone with two floodfills")
+		if !netDBHas(n, h.hash(), newer) {
+			t.Error("LeaseSet is missing with two floodfills down, want it flooded to others")
 		}
 		time.Sleep(11 * time.Minute)
 		if _, ok := n.Lookup(h.hash()); ok {
-			t.Error("still there after it expired")
+			t.Error("LeaseSet is still in the netDB after it expired")
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestDontPublish(t *testing.T) {
 				h.push(time.Now())
 				time.Sleep(10 * time.Second)
 				if _, ok := n.Lookup(h.hash()); ok != c.want {
-					t.Errorf("published: %v, want %v", ok, c.want)
+					t.Errorf("published = %v, want %v", ok, c.want)
 				}
 			})
 		})
@@ -135,23 +135,23 @@ func TestUnpublishedFlagErases(t *testing.T) {
 		time.Sleep(time.Second)
 		if f := closest(n, h.hash()); f != nil {
 			if _, ok := f.Lookup(h.hash()); ok {
-				t.Error("the flag did not erase the entry")
+				t.Error("netDB entry exists after an unpublished LeaseSet was stored, want it erased")
 			}
 		}
 	})
 }
 
-// closest returns the floodfill that is asked first.
+// closest returns the floodfill that is queried first for key.
 func closest(n *simnet.Network, key i2p.Hash) *simnet.Floodfill {
 	var best *simnet.Floodfill
-	var least i2p.Hash
+	var minDistance i2p.Hash
 	for _, f := range n.Floodfills() {
 		d := f.Hash()
 		for i := range d {
 			d[i] ^= key[i]
 		}
-		if best == nil || bytes.Compare(d[:], least[:]) < 0 {
-			best, least = f, d
+		if best == nil || bytes.Compare(d[:], minDistance[:]) < 0 {
+			best, minDistance = f, d
 		}
 	}
 	return best
@@ -166,12 +166,12 @@ func TestFailedFirstPublish(t *testing.T) {
 			inNetwork(t, c.profile, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 				h := newHolder(t, r, i2p.Mapping{})
 				if !r.FailNextPublish(h.hash()) {
-					t.Fatal("no such Destination")
+					t.Fatal("FailNextPublish did not find the Destination")
 				}
 				h.push(time.Now())
 				time.Sleep(time.Minute)
 				if _, ok := n.Lookup(h.hash()); ok != c.retried {
-					t.Errorf("published within a minute: %v, want %v", ok, c.retried)
+					t.Errorf("published within a minute = %v, want %v", ok, c.retried)
 				}
 			})
 		})
@@ -188,29 +188,29 @@ func TestLookupOnlyOfPublished(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if _, ok := n.Lookup(private.Destination().Hash()); ok {
-			t.Error("the netDB has a LeaseSet that nobody published")
+			t.Error("netDB has a LeaseSet that was never published")
 		}
 		if _, ok := public.LeaseSet(private.Destination().Hash()); !ok {
-			t.Error("the bundled LeaseSet did not reach whom it was bundled to")
+			t.Error("recipient did not get the bundled LeaseSet")
 		}
 	})
 }
 
-// A pushing is a publisher that installs LeaseSets at given times.
-type pushing struct {
+// A publisher is a holder that installs LeaseSets at given times.
+type publisher struct {
 	*holder
 	n     *simnet.Network
 	begin time.Time
 	last  []byte
 }
 
-// pushingIn runs f for the versions of i2pd, with a publisher that has just installed its first
+// withPublisher runs f for each i2pd version, with a publisher that has just installed its first
 // LeaseSet.
-func pushingIn(t *testing.T, f func(p *pushing)) {
+func withPublisher(t *testing.T, f func(p *publisher)) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		t.Run(profile.Name, func(t *testing.T) {
 			inNetwork(t, profile, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-				p := &pushing{holder: newHolder(t, r, i2p.Mapping{}), n: n}
+				p := &publisher{holder: newHolder(t, r, i2p.Mapping{}), n: n}
 				time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
 				p.begin = time.Now()
 				p.pushAt(0)
@@ -220,36 +220,37 @@ func pushingIn(t *testing.T, f func(p *pushing)) {
 	}
 }
 
-func (p *pushing) sleepTo(at time.Duration) { time.Sleep(time.Until(p.begin.Add(at))) }
+func (p *publisher) sleepTo(at time.Duration) { time.Sleep(time.Until(p.begin.Add(at))) }
 
-func (p *pushing) pushAt(at time.Duration) {
+func (p *publisher) pushAt(at time.Duration) {
 	p.sleepTo(at)
 	p.last = p.push(time.Now())
 }
 
-// publishedAt checks that the last LeaseSet reached the netDB at that time.
-func (p *pushing) publishedAt(at time.Duration) {
+// publishedAt checks that the last LeaseSet reaches the netDB at the given time.
+func (p *publisher) publishedAt(at time.Duration) {
 	p.t.Helper()
 	p.sleepTo(at - 10*time.Millisecond)
-	early := held(p.n, p.hash(), p.last)
+	early := netDBHas(p.n, p.hash(), p.last)
 	p.sleepTo(at + 500*time.Millisecond)
-	if early || !held(p.n, p.hash(), p.last) {
-		p.t.Errorf("not published at %v (but before: %v)", at, early)
+	if early || !netDBHas(p.n, p.hash(), p.last) {
+		p.t.Errorf("LeaseSet was not published at %v (published earlier: %v)", at, early)
 	}
 }
 
 func TestPublishAtOnce(t *testing.T) {
-	pushingIn(t, func(p *pushing) {
+	withPublisher(t, func(p *publisher) {
 		p.publishedAt(0)
 		p.pushAt(20 * time.Second)
 		p.publishedAt(20 * time.Second)
 	})
 }
 
-// A LeaseSet that comes too soon waits for a whole interval, which the next one restarts. But
-// one that comes an interval after the last store is sent at once, even if another waits.
+// TestPublishTooSoon checks that a LeaseSet that is installed too soon waits for a full interval,
+// and that the next one restarts the interval. A LeaseSet that is installed a full interval after
+// the last store is sent immediately, even if another is waiting.
 func TestPublishTooSoon(t *testing.T) {
-	pushingIn(t, func(p *pushing) {
+	withPublisher(t, func(p *publisher) {
 		p.pushAt(5 * time.Second)
 		p.pushAt(15 * time.Second)
 		p.publishedAt(35 * time.Second)
@@ -259,16 +260,16 @@ func TestPublishTooSoon(t *testing.T) {
 	})
 }
 
-// A timer that was left running publishes the same LeaseSet again later, and that delays a
-// LeaseSet 21 s after the one before.
+// TestPublishedAgainByTimer checks that a timer left running republishes the same LeaseSet later,
+// which delays a LeaseSet installed 21 s after the previous one.
 func TestPublishedAgainByTimer(t *testing.T) {
-	pushingIn(t, func(p *pushing) {
-		p.pushAt(5 * time.Second)  // has a timer run to 25 s, 45 s
-		p.pushAt(21 * time.Second) // at once
+	withPublisher(t, func(p *publisher) {
+		p.pushAt(5 * time.Second)  // starts a timer that fires at 25 s and 45 s
+		p.pushAt(21 * time.Second) // published immediately
 		p.publishedAt(21 * time.Second)
 		p.sleepTo(46 * time.Second)
 		if s := p.n.Stats(); s.Publishes != 2 || s.Refused != 1 {
-			p.t.Errorf("%d stores taken and %d refused, want 2 and the second again", s.Publishes, s.Refused)
+			p.t.Errorf("%d stores accepted and %d refused, want 2 accepted and the repeat of the second refused", s.Publishes, s.Refused)
 		}
 		p.pushAt(47 * time.Second)
 		p.publishedAt(67 * time.Second)
@@ -281,26 +282,27 @@ func TestPublishedAgainByTimer(t *testing.T) {
 	})
 }
 
-// A LeaseSet during an unconfirmed store is ignored. The verification finds it, and then it is
-// too soon.
+// TestPublishWhileUnconfirmed checks that a LeaseSet installed during an unconfirmed store is
+// ignored at first. Verification detects it, and it then has to wait for the publication interval.
 func TestPublishWhileUnconfirmed(t *testing.T) {
-	pushingIn(t, func(p *pushing) {
+	withPublisher(t, func(p *publisher) {
 		p.sleepTo(20 * time.Millisecond)
 		p.last = p.push(p.begin.Add(time.Second))
 		p.sleepTo(25 * time.Second)
-		if held(p.n, p.hash(), p.last) {
-			p.t.Fatal("published before it was verified")
+		if netDBHas(p.n, p.hash(), p.last) {
+			p.t.Fatal("LeaseSet was published before verification")
 		}
 		p.sleepTo(32 * time.Second)
-		if !held(p.n, p.hash(), p.last) {
-			p.t.Error("not published after verification and the interval")
+		if !netDBHas(p.n, p.hash(), p.last) {
+			p.t.Error("LeaseSet was not published after verification and the interval")
 		}
 	})
 }
 
-// The answer to a request for leases is published too, even if it is unchanged.
+// TestPublishOfAnswerCounts checks that the answer to a lease request is published too, even if it
+// is unchanged.
 func TestPublishOfAnswerCounts(t *testing.T) {
-	pushingIn(t, func(p *pushing) {
+	withPublisher(t, func(p *publisher) {
 		p.sleepTo(25 * time.Second)
 		p.install(p.last, p.key)
 		p.pushAt(40 * time.Second)

@@ -13,32 +13,32 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// Times of the sticky scheme under test.
+// Timing of the sticky scheme under test.
 const (
-	ownEvery   = 10 * time.Second
-	mergedLife = 150 * time.Second
-	mergedEach = 25 * time.Second
+	ownInterval    = 10 * time.Second
+	mergedLifetime = 150 * time.Second
+	mergedInterval = 25 * time.Second
 )
 
-// A service is one Destination on several routers, with the minimum that a multihomed client
-// needs. It returns each message by the router by which it came.
+// A service is a minimal multihomed client: one Destination on several routers. It echoes each
+// message through the router on which it arrived.
 type service struct {
-	t       *testing.T
-	keys    *i2p.Keys
-	sticky  bool
-	ownLife time.Duration // of a member's own LeaseSet
-	members []*member
-	// publishers have the merged LeaseSet; with a plain one they are the members.
+	t           *testing.T
+	keys        *i2p.Keys
+	sticky      bool
+	ownLifetime time.Duration // lifetime of a member's own LeaseSet
+	members     []*member
+	// publishers hold the merged LeaseSet. Unless the service is sticky, they are the members.
 	publishers []*member
 	remotes    []*testRemote
-	survivor   *member // says hello after a kill
+	survivor   *member // sends the hellos after a kill
 
-	mu        sync.Mutex
-	take      func(m *member, p i2cp.Payload) // in place of the echo
-	key       *ecdh.PrivateKey
-	published time.Time
-	merged    time.Time        // last push of the merged LeaseSet
-	at        map[byte]*member // where each remote's packets last came in
+	mu         sync.Mutex
+	handler    func(m *member, p i2cp.Payload) // if set, replaces the echo
+	key        *ecdh.PrivateKey
+	published  time.Time
+	merged     time.Time        // time of the last push of the merged LeaseSet
+	lastMember map[byte]*member // member on which each remote's latest packet arrived
 }
 
 // A member is one session of the service.
@@ -50,7 +50,7 @@ type member struct {
 	dead   bool
 }
 
-// A testRemote counts its round trips by the second in which they began.
+// A testRemote records when each of its round trips started and whether it was answered.
 type testRemote struct {
 	*simnet.Remote
 	mu       sync.Mutex
@@ -58,8 +58,8 @@ type testRemote struct {
 	answered map[int]bool
 }
 
-func newService(t *testing.T, n *simnet.Network, sticky bool, ownLife time.Duration, profile simnet.Profile) *service {
-	s := &service{t: t, keys: testkit.Keys(t), sticky: sticky, ownLife: ownLife, key: newX25519(), at: map[byte]*member{}}
+func newService(t *testing.T, n *simnet.Network, sticky bool, ownLifetime time.Duration, profile simnet.Profile) *service {
+	s := &service{t: t, keys: testkit.Keys(t), sticky: sticky, ownLifetime: ownLifetime, key: newX25519(), lastMember: map[byte]*member{}}
 	for range 3 {
 		s.members = append(s.members, s.join(n, profile, !sticky))
 	}
@@ -75,7 +75,7 @@ func newService(t *testing.T, n *simnet.Network, sticky bool, ownLife time.Durat
 func (s *service) join(n *simnet.Network, profile simnet.Profile, publishes bool) *member {
 	m := &member{s: s, router: n.NewRouter(simnet.RouterConfig{Profile: profile})}
 	m.testClient = dial(s.t, m.router, s.keys)
-	m.onLeases = func(leases []i2p.Lease) { s.leasesCame(m, leases) }
+	m.onLeases = func(leases []i2p.Lease) { s.handleLeases(m, leases) }
 	m.onMessage = func(p i2cp.Payload) { s.echo(m, p) }
 	dontPublish := "false"
 	if publishes == profile.I2CP.DontPublishInverted {
@@ -86,7 +86,7 @@ func (s *service) join(n *simnet.Network, profile simnet.Profile, publishes bool
 	return m
 }
 
-// next returns a date later than all before.
+// next returns a publication date later than all previous ones.
 func (s *service) next() time.Time {
 	now := time.Now().Truncate(time.Second)
 	if !now.After(s.published) {
@@ -97,21 +97,21 @@ func (s *service) next() time.Time {
 }
 
 // signMerged returns a LeaseSet with the leases of all live members.
-func (s *service) signMerged(life time.Duration) []byte {
+func (s *service) signMerged(lifetime time.Duration) []byte {
 	var leases []i2p.Lease
 	for _, m := range s.members {
 		if !m.dead {
-			leases = append(leases, capped(m.leases, life)...)
+			leases = append(leases, capped(m.leases, lifetime)...)
 		}
 	}
 	return signLeases(s.t, s.keys, s.key, s.next(), leases)
 }
 
-// capped limits the ends of leases to life from now.
-func capped(leases []i2p.Lease, life time.Duration) []i2p.Lease {
+// capped returns a copy of leases in which no lease ends later than lifetime from now.
+func capped(leases []i2p.Lease, lifetime time.Duration) []i2p.Lease {
 	var short []i2p.Lease
 	for _, lease := range leases {
-		if end := time.Now().Add(life); lease.End.After(end) {
+		if end := time.Now().Add(lifetime); lease.End.After(end) {
 			lease.End = end
 		}
 		short = append(short, lease)
@@ -119,7 +119,7 @@ func capped(leases []i2p.Lease, life time.Duration) []i2p.Lease {
 	return short
 }
 
-func (s *service) leasesCame(m *member, leases []i2p.Lease) {
+func (s *service) handleLeases(m *member, leases []i2p.Lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m.leases = leases
@@ -127,15 +127,15 @@ func (s *service) leasesCame(m *member, leases []i2p.Lease) {
 	case !s.sticky:
 		s.pushMerged(time.Hour)
 	case m == s.publishers[0]:
-		s.pushMerged(mergedLife)
+		s.pushMerged(mergedLifetime)
 	default:
 		s.pushOwn(m)
 	}
 }
 
-// pushMerged installs identical bytes at all publishers.
-func (s *service) pushMerged(life time.Duration) {
-	raw := s.signMerged(life)
+// pushMerged installs the same merged LeaseSet on all publishers.
+func (s *service) pushMerged(lifetime time.Duration) {
+	raw := s.signMerged(lifetime)
 	s.merged = time.Now()
 	for _, p := range s.publishers {
 		if !p.dead && p.session() != 0 {
@@ -146,50 +146,51 @@ func (s *service) pushMerged(life time.Duration) {
 
 func (s *service) pushOwn(m *member) {
 	if len(m.leases) > 0 {
-		m.install(signLeases(s.t, s.keys, s.key, s.next(), capped(m.leases, s.ownLife)), s.key)
+		m.install(signLeases(s.t, s.keys, s.key, s.next(), capped(m.leases, s.ownLifetime)), s.key)
 	}
 }
 
-// refresh keeps the LeaseSets of the sticky scheme alive until the test ends.
+// refresh renews the LeaseSets of the sticky scheme until the given time.
 func (s *service) refresh(until time.Time) {
 	for time.Now().Before(until) {
-		time.Sleep(ownEvery)
+		time.Sleep(ownInterval)
 		s.mu.Lock()
 		for _, m := range s.members {
 			if !m.dead {
 				s.pushOwn(m)
 			}
 		}
-		if time.Since(s.merged) >= mergedEach {
-			s.pushMerged(mergedLife)
+		if time.Since(s.merged) >= mergedInterval {
+			s.pushMerged(mergedLifetime)
 		}
 		s.mu.Unlock()
 	}
 }
 
-// echo answers by the router by which the packet came.
+// echo replies through the router on which the packet arrived.
 func (s *service) echo(m *member, p i2cp.Payload) {
 	s.mu.Lock()
-	if take := s.take; take != nil {
+	if handler := s.handler; handler != nil {
 		s.mu.Unlock()
-		take(m, p)
+		handler(m, p)
 		return
 	}
 	remote := p.Data[0]
-	s.at[remote] = m
+	s.lastMember[remote] = m
 	s.mu.Unlock()
 	m.send(s.remotes[remote].Destination(), p.Data, 0)
 }
 
-// kill kills a member's router, which the service notices at once: the merged LeaseSet loses
-// its leases, and the key is rotated if wanted. It returns the remotes that the member served.
+// kill kills a member's router. The service notices immediately: it removes the member's leases
+// from the merged LeaseSet and, if rotate is set, rotates the key. kill returns the remotes that
+// the member served.
 func (s *service) kill(victim *member, rotate bool) []byte {
 	victim.router.Kill()
 	s.mu.Lock()
-	s.buryLocked(victim)
+	s.markDeadLocked(victim)
 	var stranded []byte
 	for i := range s.remotes {
-		if s.at[byte(i)] == victim {
+		if s.lastMember[byte(i)] == victim {
 			stranded = append(stranded, byte(i))
 		}
 	}
@@ -198,8 +199,8 @@ func (s *service) kill(victim *member, rotate bool) []byte {
 	return stranded
 }
 
-// buryLocked notes that a member is dead, and which one replaces it.
-func (s *service) buryLocked(victim *member) {
+// markDeadLocked marks victim as dead and chooses the member that replaces it.
+func (s *service) markDeadLocked(victim *member) {
 	victim.dead = true
 	s.survivor = s.members[0]
 	if s.survivor == victim {
@@ -207,7 +208,7 @@ func (s *service) buryLocked(victim *member) {
 	}
 }
 
-// push installs LeaseSets at all live members, with another key if wanted.
+// push installs LeaseSets on all live members, with a new key if rotate is set.
 func (s *service) push(rotate bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,20 +220,20 @@ func (s *service) push(rotate bool) {
 			s.pushOwn(m)
 		}
 	}
-	s.pushMerged(mergedLife)
+	s.pushMerged(mergedLifetime)
 }
 
-// hello sends each of the remotes a message by the survivor.
+// hello sends a message to each of the remotes through the survivor.
 func (s *service) hello(remotes []byte) {
 	for _, i := range remotes {
 		s.survivor.send(s.remotes[i].Destination(), []byte{i}, 0)
 	}
 }
 
-// newTestRemote adds a remote client that talks to the service.
-func (s *service) newTestRemote(n *simnet.Network, profile simnet.Profile, keeps bool) *testRemote {
+// newTestRemote adds a remote client of the service.
+func (s *service) newTestRemote(n *simnet.Network, profile simnet.Profile, keepsSession bool) *testRemote {
 	r := &testRemote{answered: map[int]bool{}}
-	r.Remote = n.NewRemote(simnet.RemoteConfig{Profile: profile, Published: true, KeepsSession: keeps, OnMessage: r.onMessage})
+	r.Remote = n.NewRemote(simnet.RemoteConfig{Profile: profile, Published: true, KeepsSession: keepsSession, OnMessage: r.onMessage})
 	s.remotes = append(s.remotes, r)
 	return r
 }
@@ -246,8 +247,8 @@ func (r *testRemote) onMessage(p i2cp.Payload) {
 	r.answered[int(binary.BigEndian.Uint32(p.Data[1:]))] = true
 }
 
-// talk sends five messages a second.
-func (r *testRemote) talk(index byte, to i2p.Hash, until time.Time) {
+// sendLoop sends five messages per second until the given time.
+func (r *testRemote) sendLoop(index byte, to i2p.Hash, until time.Time) {
 	for time.Now().Before(until) {
 		r.mu.Lock()
 		data := binary.BigEndian.AppendUint32([]byte{index}, uint32(len(r.sentAt)))
@@ -258,8 +259,8 @@ func (r *testRemote) talk(index byte, to i2p.Hash, until time.Time) {
 	}
 }
 
-// lost returns how many of the round trips begun in [from, to) failed, and the time from `from`
-// to the first success.
+// lost returns how many of the round trips started in [from, to) failed, how many were started, and
+// the time from the start of that range to the first success.
 func (r *testRemote) lost(from, to time.Time) (lost, sent int, first time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

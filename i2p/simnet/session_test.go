@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// inNetwork runs f with one router of that make, in virtual time.
+// inNetwork runs f in virtual time, in a network with one router of the given profile.
 func inNetwork(t *testing.T, profile simnet.Profile, f func(t *testing.T, n *simnet.Network, r *simnet.Router)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := simnet.New(simnet.Config{Seed: 1})
@@ -26,13 +26,14 @@ func inNetwork(t *testing.T, profile simnet.Profile, f func(t *testing.T, n *sim
 	})
 }
 
-// seen runs f with the messages that the client has received, locked.
-func (c *testClient) seen(f func()) {
+// inspect waits until the client is idle and then runs f with the client locked, so that f can
+// examine the received messages.
+func (c *testClient) inspect(f func()) {
 	synctest.Wait()
 	c.record(f)
 }
 
-// waitRequest waits for the n-th lease request and returns it and its time.
+// waitRequest waits for the n-th lease request and returns its leases.
 func (c *testClient) waitRequest(n int) []i2p.Lease {
 	c.t.Helper()
 	for range 60 * 1000 {
@@ -55,16 +56,16 @@ func TestUnansweredRequestEndsSession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		c := open(t, r, testkit.Keys(t), nil)
 		c.waitRequest(1)
-		asked := time.Now()
+		requestedAt := time.Now()
 		time.Sleep(time.Minute)
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.requests) != 1 {
 				t.Errorf("%d requests while the first was pending, want 1", len(c.requests))
 			}
 			if !errors.Is(c.ended, io.EOF) {
 				t.Errorf("connection ended with %v, want EOF", c.ended)
 			}
-			if d := c.endedAt.Sub(asked); d < 9990*time.Millisecond || d > 10*time.Second {
+			if d := c.endedAt.Sub(requestedAt); d < 9990*time.Millisecond || d > 10*time.Second {
 				t.Errorf("connection ended after %v, want 10 s", d)
 			}
 		})
@@ -78,45 +79,44 @@ func TestRequests(t *testing.T) {
 		c.start()
 		c.create(i2p.Mapping{"inbound.quantity": "3", "inbound.length": "0"})
 		time.Sleep(20 * time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.requests) != 3 || len(c.requests[0]) != 1 || len(c.requests[2]) != 3 {
 				t.Errorf("%d requests in 20 s, want 3, of 1, 2 and 3 leases", len(c.requests))
 			}
 		})
 		time.Sleep(30 * time.Minute)
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.requests) < 9 || len(c.requests) > 16 {
-				t.Errorf("%d requests in half an hour, want one per tunnel and 8.5 minutes", len(c.requests))
+				t.Errorf("%d requests in half an hour, want one per tunnel every 8.5 minutes", len(c.requests))
 			}
 			for _, leases := range c.requests {
 				checkLeases(t, leases, 5)
 			}
 			if c.ended != nil {
-				t.Errorf("ended: %v", c.ended)
+				t.Errorf("connection ended with %v, want it open", c.ended)
 			}
 		})
 	})
 }
 
-// checkLeases checks that gateways differ, ends are in the future, and there are at most that
-// many.
-func checkLeases(t *testing.T, leases []i2p.Lease, most int) {
+// checkLeases checks that there are at most maxLeases leases and that their gateways differ.
+func checkLeases(t *testing.T, leases []i2p.Lease, maxLeases int) {
 	t.Helper()
-	if len(leases) > most {
+	if len(leases) > maxLeases {
 		t.Errorf("%d leases, want at most quantity + 2", len(leases))
 	}
 	gateways := map[i2p.Hash]bool{}
 	for _, lease := range leases {
 		if gateways[lease.Gateway] {
-			t.Errorf("two leases at one gateway")
+			t.Errorf("two leases have the same gateway")
 		}
 		gateways[lease.Gateway] = true
 	}
 }
 
-// invalid are LeaseSets that i2pd silently drops.
+// invalid holds functions that produce LeaseSets that i2pd silently drops.
 var invalid = map[string]func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey){
-	"another's signature": func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey) {
+	"wrong signer": func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey) {
 		other, _ := i2p.GenerateKeys()
 		return other, key
 	},
@@ -134,23 +134,23 @@ var invalid = map[string]func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.Leas
 		ls.Expires = ls.Published.Add(660 * time.Second)
 		return keys, key
 	},
-	"another private key": func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey) {
+	"wrong private key": func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey) {
 		return keys, newX25519()
 	},
-	"of another Destination": func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey) {
+	"wrong Destination": func(keys *i2p.Keys, key *ecdh.PrivateKey, ls *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey) {
 		other, _ := i2p.GenerateKeys()
 		ls.Destination = other.Destination
 		return other, key
 	},
 }
 
-// installBroken installs a LeaseSet that spoil has made invalid.
-func (c *testClient) installBroken(leases []i2p.Lease, spoil func(*i2p.Keys, *ecdh.PrivateKey, *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey)) {
+// installBroken installs a LeaseSet that corrupt has made invalid.
+func (c *testClient) installBroken(leases []i2p.Lease, corrupt func(*i2p.Keys, *ecdh.PrivateKey, *i2p.LeaseSet2) (*i2p.Keys, *ecdh.PrivateKey)) {
 	key := newX25519()
 	now := time.Now().Truncate(time.Second)
 	ls := &i2p.LeaseSet2{Destination: c.keys.Destination, Published: now, Expires: now.Add(10 * time.Minute),
 		Keys: []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: key.PublicKey().Bytes()}}, Leases: leases}
-	signer, private := spoil(c.keys, key, ls)
+	signer, private := corrupt(c.keys, key, ls)
 	raw, err := ls.Sign(signer)
 	if err != nil {
 		c.t.Fatal(err)
@@ -159,22 +159,22 @@ func (c *testClient) installBroken(leases []i2p.Lease, spoil func(*i2p.Keys, *ec
 }
 
 func TestInvalidLeaseSetIsNoAnswer(t *testing.T) {
-	for name, spoil := range invalid {
+	for name, corrupt := range invalid {
 		t.Run(name, func(t *testing.T) {
 			inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 				c := open(t, r, testkit.Keys(t), nil)
 				leases := c.waitRequest(1)
-				asked := time.Now()
+				requestedAt := time.Now()
 				time.Sleep(4 * time.Second)
-				c.installBroken(leases, spoil)
+				c.installBroken(leases, corrupt)
 				time.Sleep(time.Minute)
-				c.seen(func() {
-					if d := c.endedAt.Sub(asked); d < 9990*time.Millisecond || d > 10*time.Second {
+				c.inspect(func() {
+					if d := c.endedAt.Sub(requestedAt); d < 9990*time.Millisecond || d > 10*time.Second {
 						t.Errorf("connection ended after %v (%v), want 10 s after the request", d, c.ended)
 					}
 				})
 				if s := r.Stats(); s.Invalid != 1 {
-					t.Errorf("%d invalid LeaseSets counted, want 1", s.Invalid)
+					t.Errorf("Stats().Invalid = %d, want 1", s.Invalid)
 				}
 			})
 		})
@@ -186,13 +186,13 @@ func TestUnaskedLeaseSetAnswers(t *testing.T) {
 		c := open(t, r, testkit.Keys(t), i2p.Mapping{"inbound.quantity": "1"})
 		leases := c.waitRequest(1)
 		key := newX25519()
-		for i := range 5 { // one asked for, four not
+		for i := range 5 { // one requested, four unsolicited
 			c.install(signLeases(t, c.keys, key, time.Now().Add(time.Duration(i)*time.Second), leases), key)
 		}
 		time.Sleep(time.Minute)
-		c.seen(func() {
+		c.inspect(func() {
 			if c.ended != nil {
-				t.Errorf("ended: %v", c.ended)
+				t.Errorf("connection ended with %v, want it open", c.ended)
 			}
 		})
 	})
@@ -202,19 +202,19 @@ func TestJavaPatienceAndDisconnect(t *testing.T) {
 	inNetwork(t, simnet.JavaI2P, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		c := open(t, r, testkit.Keys(t), nil)
 		c.waitRequest(1)
-		asked := time.Now()
+		requestedAt := time.Now()
 		time.Sleep(10 * time.Minute)
-		c.seen(func() {
-			if d := c.endedAt.Sub(asked).Round(time.Second); d != 6*time.Minute || len(c.reasons) != 1 {
-				t.Errorf("ended after %v, %q; want 6 min and a Disconnect", d, c.reasons)
+		c.inspect(func() {
+			if d := c.endedAt.Sub(requestedAt).Round(time.Second); d != 6*time.Minute || len(c.reasons) != 1 {
+				t.Errorf("connection ended after %v with reasons %q; want 6 min and one Disconnect", d, c.reasons)
 			}
 		})
 		c = open(t, r, testkit.Keys(t), nil)
-		c.installBroken(c.waitRequest(1), invalid["another private key"])
+		c.installBroken(c.waitRequest(1), invalid["wrong private key"])
 		time.Sleep(time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if c.ended == nil || len(c.reasons) != 1 {
-				t.Errorf("an invalid LeaseSet: ended %v, %q; want a Disconnect", c.ended, c.reasons)
+				t.Errorf("after an invalid LeaseSet: connection error = %v, reasons = %q; want a Disconnect", c.ended, c.reasons)
 			}
 		})
 	})
@@ -240,9 +240,9 @@ func TestCreateSession(t *testing.T) {
 			{second, []i2cp.SessionState{i2cp.SessionInvalid}},
 			{forged, []i2cp.SessionState{i2cp.SessionInvalid}},
 		} {
-			want.c.seen(func() {
+			want.c.inspect(func() {
 				if len(want.c.states) != len(want.states) || want.c.states[len(want.states)-1] != want.states[len(want.states)-1] {
-					t.Errorf("session states %v, want %v", want.c.states, want.states)
+					t.Errorf("session states = %v, want %v", want.c.states, want.states)
 				}
 			})
 		}
@@ -251,14 +251,14 @@ func TestCreateSession(t *testing.T) {
 
 func TestJavaChecksDate(t *testing.T) {
 	inNetwork(t, simnet.JavaI2P, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
-		for off, want := range map[time.Duration]i2cp.SessionState{2 * time.Minute: i2cp.SessionCreated, 4 * time.Minute: i2cp.SessionInvalid} {
+		for skew, want := range map[time.Duration]i2cp.SessionState{2 * time.Minute: i2cp.SessionCreated, 4 * time.Minute: i2cp.SessionInvalid} {
 			c := dial(t, r, testkit.Keys(t))
 			c.start()
-			config, _ := i2cp.BuildSessionConfig(c.keys, c.keys.Destination, nil, time.Now().Add(off))
+			config, _ := i2cp.BuildSessionConfig(c.keys, c.keys.Destination, nil, time.Now().Add(skew))
 			c.write(i2cp.AppendCreateSession(nil, config))
-			c.seen(func() {
+			c.inspect(func() {
 				if len(c.states) != 1 || c.states[0] != want {
-					t.Errorf("date off by %v: %v, want %v", off, c.states, want)
+					t.Errorf("date off by %v: session states = %v, want %v", skew, c.states, want)
 				}
 			})
 		}
@@ -280,16 +280,16 @@ func TestMalformedEndsOnlyItsSession(t *testing.T) {
 			c := dial(t, r, testkit.Keys(t))
 			c.start()
 			c.write(bad, nil)
-			c.seen(func() {
+			c.inspect(func() {
 				if !errors.Is(c.ended, io.EOF) {
 					t.Errorf("%s: connection ended with %v, want EOF", name, c.ended)
 				}
 			})
 		}
 		time.Sleep(time.Minute)
-		good.seen(func() {
+		good.inspect(func() {
 			if good.ended != nil {
-				t.Errorf("the good session ended: %v", good.ended)
+				t.Errorf("well-behaved session ended with %v, want it open", good.ended)
 			}
 		})
 	})
@@ -299,17 +299,17 @@ func TestDestroySession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		keys := testkit.Keys(t)
 		c := open(t, r, keys, nil)
-		c.seen(func() {})
+		c.inspect(func() {})
 		c.write(i2cp.DestroySession{Session: c.session()}.AppendFrame(nil))
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.states) != 2 || c.states[1] != i2cp.SessionDestroyed || !errors.Is(c.ended, io.EOF) {
-				t.Errorf("states %v, ended %v", c.states, c.ended)
+				t.Errorf("after DestroySession: states = %v, connection error = %v; want SessionDestroyed and EOF", c.states, c.ended)
 			}
 		})
 		again := open(t, r, keys, nil)
-		again.seen(func() {
+		again.inspect(func() {
 			if len(again.states) != 1 || again.states[0] != i2cp.SessionCreated {
-				t.Errorf("the same Destination again: %v", again.states)
+				t.Errorf("new session for the same Destination: states = %v, want SessionCreated", again.states)
 			}
 		})
 	})
@@ -319,12 +319,12 @@ func TestDialFails(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		r.Kill()
 		if _, err := r.DialI2CP(context.Background()); !errors.Is(err, simnet.ErrRouterDown) || !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("dial a killed router: %v", err)
+			t.Errorf("DialI2CP on a killed router = %v, want ErrRouterDown and ECONNREFUSED", err)
 		}
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		if _, err := r.DialI2CP(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("dial with an ended context: %v", err)
+			t.Errorf("DialI2CP with a canceled context = %v, want context.Canceled", err)
 		}
 	})
 }
@@ -349,27 +349,27 @@ func TestDateLookupAndNames(t *testing.T) {
 			c.write(m.AppendFrame(nil))
 		}
 		time.Sleep(time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.dates) != 1 || !c.dates[0].Date.Equal(time.Now().Add(-time.Second)) {
-				t.Errorf("dates %v", c.dates)
+				t.Errorf("SetDate messages = %v, want one with the time of the request", c.dates)
 			}
 			if len(c.replies) != 5 {
 				t.Fatalf("%d replies, want 5", len(c.replies))
 			}
 			for _, m := range c.replies {
 				if found := m.Result == i2cp.HostFound && m.Destination == remote.Destination(); found != (m.Request < 3) {
-					t.Errorf("lookup %d: %v", m.Request, m.Result)
+					t.Errorf("lookup %d: result = %v, want found = %v", m.Request, m.Result, m.Request < 3)
 				}
 			}
 		})
 	})
 }
 
-// Java supports lookups with options, i2pd does not.
+// TestLookupWithOptions checks that Java I2P supports lookups with options and i2pd does not.
 func TestLookupWithOptions(t *testing.T) {
 	for _, c := range []struct {
-		profile                 simnet.Profile
-		found, lost, neverHeard i2cp.HostResult
+		profile                        simnet.Profile
+		found, noLeaseSet, unknownName i2cp.HostResult
 	}{
 		{simnet.I2PD258, i2cp.HostFailure, i2cp.HostFailure, i2cp.HostFailure},
 		{simnet.JavaI2P, i2cp.HostFound, i2cp.HostNoLeaseSet, i2cp.HostFailure},
@@ -390,11 +390,11 @@ func TestLookupWithOptions(t *testing.T) {
 					client.write(m.AppendFrame(nil))
 				}
 				time.Sleep(time.Second)
-				client.seen(func() {
-					want := []i2cp.HostResult{c.found, c.lost, c.neverHeard}
+				client.inspect(func() {
+					want := []i2cp.HostResult{c.found, c.noLeaseSet, c.unknownName}
 					for _, m := range client.replies {
 						if m.Result != want[m.Request] || (m.Options != nil) != (m.Result == i2cp.HostFound) {
-							t.Errorf("lookup %d: %v, options %v", m.Request, m.Result, m.Options)
+							t.Errorf("lookup %d: result = %v, options = %v; want %v, with options only if found", m.Request, m.Result, m.Options, want[m.Request])
 						}
 					}
 					if len(client.replies) != 3 {
@@ -413,7 +413,7 @@ func TestStatuses(t *testing.T) {
 		c.answerAlone(newX25519())
 		c.start()
 		c.create(nil)
-		c.seen(func() {})
+		c.inspect(func() {})
 		c.send(remote.Destination(), []byte("early"), 1)
 		time.Sleep(30 * time.Second)
 		c.send(testkit.Keys(t).Destination, []byte("to nobody"), 2)
@@ -425,13 +425,13 @@ func TestStatuses(t *testing.T) {
 		c.send(remote.Destination(), []byte("no status"), 0)
 		want := []i2cp.Status{i2cp.StatusNoLocalTunnels, i2cp.StatusAccepted, i2cp.StatusNoLeaseSet,
 			i2cp.StatusAccepted, i2cp.StatusHandedOn, i2cp.StatusAccepted, i2cp.StatusHandedOn}
-		c.seen(func() {
+		c.inspect(func() {
 			if !slices.Equal(c.statuses, want) {
-				t.Errorf("statuses %v, want %v", c.statuses, want)
+				t.Errorf("statuses = %v, want %v", c.statuses, want)
 			}
 		})
 		if s := r.Stats(); s.Lost[simnet.LostAwaitingReply] != 2 {
-			t.Errorf("%d dropped while awaiting the reply, want 2", s.Lost[simnet.LostAwaitingReply])
+			t.Errorf("%d messages dropped while awaiting the reply, want 2", s.Lost[simnet.LostAwaitingReply])
 		}
 	})
 }
@@ -444,15 +444,15 @@ func TestReconfigure(t *testing.T) {
 		c.start()
 		c.create(i2p.Mapping{"explicitPeers": i2p.Base64.EncodeToString(gateway[:]), "inbound.quantity": "4"})
 		time.Sleep(time.Minute)
-		c.seen(func() {
+		c.inspect(func() {
 			if len(c.requests) != 1 || c.requests[0][0].Gateway != gateway {
-				t.Errorf("explicit peer: requests %v", c.requests)
+				t.Errorf("requests = %v, want one with the explicit peer as gateway", c.requests)
 			}
 		})
 		config, _ := i2cp.BuildSessionConfig(c.keys, c.keys.Destination, i2p.Mapping{"inbound.quantity": "4"}, time.Now())
 		c.write(i2cp.ReconfigureSession{Session: c.session(), Config: config}.AppendFrame(nil))
 		time.Sleep(16 * time.Second)
-		c.seen(func() {
+		c.inspect(func() {
 			if last := c.requests[len(c.requests)-1]; len(last) != 4 || last[0].Gateway != gateway {
 				t.Errorf("%d leases after Reconfigure, want 4 at the same gateway", len(last))
 			}

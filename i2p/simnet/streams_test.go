@@ -15,49 +15,50 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// A streamCase is a stream of a stock client whose member dies, and when it must resume.
+// A streamCase describes a stock client's stream whose serving member is killed, and when the
+// stream must resume.
 type streamCase struct {
-	name        string
-	profile     simnet.Profile
-	unpublished bool
-	upload      bool
-	rotate      bool
-	rotateAfter time.Duration // from the kill
-	after       time.Duration // from the begin of the stream to the kill
-	least, most time.Duration
-	seen        string // with stock routers
+	name                 string
+	profile              simnet.Profile
+	unpublished          bool
+	upload               bool
+	rotate               bool
+	rotateDelay          time.Duration // delay between the kill and the rotation
+	after                time.Duration // time from the start of the stream to the kill
+	minOutage, maxOutage time.Duration
+	measured             string // result measured with stock routers
 }
 
 // tooYoung is an age at which a session cannot be replaced for another 75 s.
 const tooYoung = 45 * time.Second
 
 var streamCases = []streamCase{
-	{name: "published, old", profile: simnet.I2PD245, after: old, most: 2 * time.Second, seen: "0.09-1.6 s"},
-	{name: "published, old", profile: simnet.I2PD258, after: old, most: 2 * time.Second, seen: "0.09-1.6 s"},
-	{name: "upload, published, old", profile: simnet.I2PD245, upload: true, after: old, most: 2 * time.Second, seen: "0.09-1.6 s"},
-	{name: "upload, published, old", profile: simnet.I2PD258, upload: true, after: old, most: 2 * time.Second, seen: "0.09-1.6 s"},
+	{name: "published, old", profile: simnet.I2PD245, after: old, maxOutage: 2 * time.Second, measured: "0.09-1.6 s"},
+	{name: "published, old", profile: simnet.I2PD258, after: old, maxOutage: 2 * time.Second, measured: "0.09-1.6 s"},
+	{name: "upload, published, old", profile: simnet.I2PD245, upload: true, after: old, maxOutage: 2 * time.Second, measured: "0.09-1.6 s"},
+	{name: "upload, published, old", profile: simnet.I2PD258, upload: true, after: old, maxOutage: 2 * time.Second, measured: "0.09-1.6 s"},
 	{name: "published, young", profile: simnet.I2PD245, after: tooYoung,
-		least: 74 * time.Second, most: 90 * time.Second, seen: "when 120 s old"},
-	// The survivor's i2pd 2.58 drops all pings after the first until its path ends.
+		minOutage: 74 * time.Second, maxOutage: 90 * time.Second, measured: "when 120 s old"},
+	// The survivor's i2pd 2.58 drops all pings after the first until its path expires.
 	{name: "published, young", profile: simnet.I2PD258, after: tooYoung,
-		least: 74 * time.Second, most: 130 * time.Second, seen: "when 120 s old"},
+		minOutage: 74 * time.Second, maxOutage: 130 * time.Second, measured: "when 120 s old"},
 	{name: "upload, published, young", profile: simnet.I2PD245, upload: true, after: tooYoung,
-		least: 74 * time.Second, most: 95 * time.Second, seen: "some not"},
+		minOutage: 74 * time.Second, maxOutage: 95 * time.Second, measured: "some lost"},
 	// i2pd 2.58 gives up after 82 s, before the session is old enough.
 	{name: "upload, published, too young", profile: simnet.I2PD258, upload: true, after: 20 * time.Second,
-		least: never, most: never, seen: "some not"},
-	{name: "unpublished, old", profile: simnet.I2PD245, unpublished: true, after: old, least: never, most: never, seen: "lost"},
-	{name: "unpublished, old", profile: simnet.I2PD258, unpublished: true, after: old, least: never, most: never, seen: "lost"},
-	{name: "rotation at once, old", profile: simnet.I2PD245, rotate: true, after: old, least: never, most: never, seen: "none of 17"},
-	{name: "rotation at once, old", profile: simnet.I2PD258, rotate: true, after: old, least: never, most: never, seen: "none of 17"},
-	{name: "rotation 2 s later, old", profile: simnet.I2PD245, rotateAfter: 2 * time.Second, after: old,
-		most: 2 * time.Second, seen: "resume"},
-	{name: "rotation 2 s later, young", profile: simnet.I2PD245, rotateAfter: 2 * time.Second, after: tooYoung,
-		least: never, most: never, seen: "lost"},
+		minOutage: never, maxOutage: never, measured: "some lost"},
+	{name: "unpublished, old", profile: simnet.I2PD245, unpublished: true, after: old, minOutage: never, maxOutage: never, measured: "lost"},
+	{name: "unpublished, old", profile: simnet.I2PD258, unpublished: true, after: old, minOutage: never, maxOutage: never, measured: "lost"},
+	{name: "immediate rotation, old", profile: simnet.I2PD245, rotate: true, after: old, minOutage: never, maxOutage: never, measured: "none of 17"},
+	{name: "immediate rotation, old", profile: simnet.I2PD258, rotate: true, after: old, minOutage: never, maxOutage: never, measured: "none of 17"},
+	{name: "rotation 2 s later, old", profile: simnet.I2PD245, rotateDelay: 2 * time.Second, after: old,
+		maxOutage: 2 * time.Second, measured: "resumed"},
+	{name: "rotation 2 s later, young", profile: simnet.I2PD245, rotateDelay: 2 * time.Second, after: tooYoung,
+		minOutage: never, maxOutage: never, measured: "lost"},
 }
 
-// TestStreamSurvives kills a stream's member and measures when data comes again: simnet must
-// not be better than measured stock routers.
+// TestStreamSurvives kills the member that serves a stream and measures when data flows again. The
+// simulation must not recover faster than stock routers were measured to.
 func TestStreamSurvives(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -88,8 +89,8 @@ func (c streamCase) test(t *testing.T) {
 	}
 	time.Sleep(c.after)
 	killed := time.Now()
-	if c.rotateAfter > 0 {
-		time.AfterFunc(c.rotateAfter, func() { s.push(true) })
+	if c.rotateDelay > 0 {
+		time.AfterFunc(c.rotateDelay, func() { s.push(true) })
 	}
 	s.killServing(remote.Destination().Hash(), c.rotate, end)
 	time.Sleep(10 * time.Second)
@@ -116,21 +117,21 @@ func (s *streamService) accept(ln net.Listener, upload bool, x *transfer, end ti
 func (c streamCase) check(t *testing.T, x *transfer, killed, end time.Time) {
 	t.Helper()
 	first := x.resumed(killed, end)
-	back := fmt.Sprintf("went on after %.1f s", first.Seconds())
+	result := fmt.Sprintf("resumed after %.1f s", first.Seconds())
 	if first == never {
-		back = "did not go on"
+		result = "did not resume"
 	}
-	t.Logf("%-28s %-12s %s (seen: %s)", c.name, c.profile.Name, back, c.seen)
-	if first < c.least || first > c.most {
-		t.Errorf("want %v to %v", c.least, c.most)
+	t.Logf("%-28s %-12s %s (measured: %s)", c.name, c.profile.Name, result, c.measured)
+	if first < c.minOutage || first > c.maxOutage {
+		t.Errorf("stream resumed after %v, want %v to %v", first, c.minOutage, c.maxOutage)
 	}
-	if x.wrong {
-		t.Error("wrong bytes came")
+	if x.corrupt {
+		t.Error("received corrupt or reordered data")
 	}
 }
 
-// TestStreamsEndWithRouter checks that a client's streams end with its router, and that there
-// are none after its restart.
+// TestStreamsEndWithRouter checks that a client's streams end when its router is killed, and that
+// the client has a new, working stack after the router restarts.
 func TestStreamsEndWithRouter(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, _ *simnet.Router) {
 		server := n.NewRemote(simnet.RemoteConfig{Published: true, Streams: true})
@@ -153,27 +154,27 @@ func TestStreamsEndWithRouter(t *testing.T) {
 		client.Router().Kill()
 		time.Sleep(time.Second)
 		x.mu.Lock()
-		if len(x.came) == 0 || x.err == nil {
-			t.Errorf("%d messages came, then %v: want some, and an end with the router", len(x.came), x.err)
+		if len(x.readTimes) == 0 || x.err == nil {
+			t.Errorf("received %d messages, then error %v; want some messages and an error after the kill", len(x.readTimes), x.err)
 		}
 		x.mu.Unlock()
-		n.AgeSessions(simnet.TakeoverAge) // so that the server takes another
+		n.AgeSessions(simnet.TakeoverAge) // so that the server accepts a new session
 		client.Router().Restart()
 		time.Sleep(30 * time.Second)
 		after := client.Stack()
 		if after == before || after == nil {
-			t.Fatal("the restarted client has no streams of its own")
+			t.Fatal("restarted client has no new streaming stack")
 		}
 		if _, err := after.Dial(t.Context(), streaming.NewRemote(server.Destination()), 0, testPort); err != nil {
 			t.Errorf("dial after the restart: %v", err)
 		}
 		n.Close()
-		time.Sleep(time.Second) // until the sender has noticed
+		time.Sleep(time.Second) // wait for the sender to notice
 	})
 }
 
-// newPing returns a packet of the streaming protocol with the flags for an echo, a signature
-// and a sender. The payload is longer than Java returns.
+// newPing returns a streaming packet with the echo, signature and sender flags set. Its payload is
+// longer than the part that Java I2P echoes.
 func newPing(t *testing.T, keys *i2p.Keys) []byte {
 	b := binary.BigEndian.AppendUint32(nil, 0x01020304)
 	b = append(b, make([]byte, 14)...)
@@ -193,30 +194,30 @@ func newPing(t *testing.T, keys *i2p.Keys) []byte {
 
 var pingPayload = []byte("0123456789abcdef0123456789abcdef and more")
 
-// A pinging is two remotes, one of which was sent a ping.
-type pinging struct {
-	asker, asked simnet.RemoteConfig
-	change       func(ping []byte) // alters the ping before it is sent
-	got          []i2cp.Payload    // messages that the asker received
+// A pingTest sends a ping from one remote to another.
+type pingTest struct {
+	sender, target simnet.RemoteConfig
+	change         func(ping []byte) // alters the ping before it is sent
+	got            []i2cp.Payload    // messages that the sender received
 }
 
-func (p *pinging) run(t *testing.T) {
+func (p *pingTest) run(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := simnet.New(simnet.Config{Seed: 1})
 		defer n.Close()
-		p.asker.Published, p.asked.Published = true, true
-		p.asker.NoPongs = true
-		p.asker.OnMessage = func(m i2cp.Payload) {
+		p.sender.Published, p.target.Published = true, true
+		p.sender.NoPongs = true
+		p.sender.OnMessage = func(m i2cp.Payload) {
 			m.Data = bytes.Clone(m.Data)
 			p.got = append(p.got, m)
 		}
-		asker, asked := n.NewRemote(p.asker), n.NewRemote(p.asked)
+		sender, target := n.NewRemote(p.sender), n.NewRemote(p.target)
 		time.Sleep(30 * time.Second)
-		ping := newPing(t, asker.Keys())
+		ping := newPing(t, sender.Keys())
 		if p.change != nil {
 			p.change(ping)
 		}
-		if err := asker.Send(asked.Destination().Hash(), 1, 2, i2cp.ProtocolStreaming, ping); err != nil {
+		if err := sender.Send(target.Destination().Hash(), 1, 2, i2cp.ProtocolStreaming, ping); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
@@ -230,7 +231,7 @@ func TestPong(t *testing.T) {
 	pong := func(ping []byte) { clear(ping[:4]) }
 	for _, c := range []struct {
 		name   string
-		asked  simnet.RemoteConfig
+		target simnet.RemoteConfig
 		change func(ping []byte)
 		want   bool
 	}{
@@ -247,13 +248,13 @@ func TestPong(t *testing.T) {
 		{"2.58 pong", simnet.RemoteConfig{Profile: simnet.I2PD258}, pong, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := pinging{asked: c.asked, change: c.change}
+			p := pingTest{target: c.target, change: c.change}
 			p.run(t)
 			if (len(p.got) == 1) != c.want || len(p.got) > 1 {
-				t.Fatalf("got %d messages back, want a pong: %v", len(p.got), c.want)
+				t.Fatalf("received %d messages, want pong = %v", len(p.got), c.want)
 			}
 			if c.want {
-				checkPong(t, p.got[0], c.asked.Streams)
+				checkPong(t, p.got[0], c.target.Streams)
 			}
 		})
 	}
@@ -267,11 +268,12 @@ func checkPong(t *testing.T, m i2cp.Payload, java bool) {
 		want, from, to = want[:22+32], 2, 1
 	}
 	if !bytes.Equal(m.Data, want) || m.Protocol != i2cp.ProtocolStreaming || m.FromPort != from || m.ToPort != to {
-		t.Errorf("pong %+v, want payload %x from port %d to %d", m, want, from, to)
+		t.Errorf("pong = %+v, want payload %x from port %d to %d", m, want, from, to)
 	}
 }
 
-// A ping with another sender than the session's: 2.45.1 answers to that sender.
+// TestPingForAnother sends a ping whose sender field differs from the session's sender. i2pd 2.45.1
+// replies to the Destination in the sender field.
 func TestPingForAnother(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile
@@ -279,20 +281,20 @@ func TestPingForAnother(t *testing.T) {
 	}{{simnet.I2PD245, 1}, {simnet.I2PD258, 0}} {
 		t.Run(c.profile.Name, func(t *testing.T) {
 			inNetwork(t, c.profile, func(t *testing.T, n *simnet.Network, _ *simnet.Router) {
-				remotes, got := ready(n, c.profile, 3)
-				asked, asker, other := remotes[0], remotes[1], remotes[2]
-				say(t, asked, other) // now it has its LeaseSet
+				remotes, got := readyRemotes(n, c.profile, 3)
+				target, sender, other := remotes[0], remotes[1], remotes[2]
+				sendOne(t, target, other) // so that target knows the LeaseSet of other
 				time.Sleep(time.Second)
 				synctest.Wait()
 				before := got[2]
 				ping := newPing(t, other.Keys())
-				if err := asker.Send(asked.Destination().Hash(), 0, 0, i2cp.ProtocolStreaming, ping); err != nil {
+				if err := sender.Send(target.Destination().Hash(), 0, 0, i2cp.ProtocolStreaming, ping); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Second)
 				synctest.Wait()
 				if got[1] != 0 || got[2]-before != c.want {
-					t.Errorf("%d pongs to the asker and %d to the other, want 0 and %d", got[1], got[2]-before, c.want)
+					t.Errorf("%d pongs reached the sender and %d the other remote, want 0 and %d", got[1], got[2]-before, c.want)
 				}
 			})
 		})

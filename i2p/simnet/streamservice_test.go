@@ -18,19 +18,19 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// A streamService has streams over all members of a service, with the minimum that a multihomed
-// one needs. It answers a remote by the member by which its last packets came.
+// A streamService is a minimal multihomed service that runs streams over all its members. It
+// replies to a remote through the member on which that remote's latest packets arrived.
 type streamService struct {
 	*service
-	stack *streaming.Stack
-	by    map[i2p.Hash]*member // guarded by service.mu
+	stack   *streaming.Stack
+	serving map[i2p.Hash]*member // guarded by service.mu
 }
 
 // testPort is the service's port.
 const testPort = 80
 
 func newStreamService(t *testing.T, n *simnet.Network, profile simnet.Profile) *streamService {
-	s := &streamService{service: newService(t, n, true, 90*time.Second, profile), by: map[i2p.Hash]*member{}}
+	s := &streamService{service: newService(t, n, true, 90*time.Second, profile), serving: map[i2p.Hash]*member{}}
 	stack, err := streaming.New(streaming.Config{
 		Origin: datagram.Origin{Destination: s.keys.Destination, Signer: s.keys},
 		Link:   s,
@@ -42,7 +42,7 @@ func newStreamService(t *testing.T, n *simnet.Network, profile simnet.Profile) *
 	s.stack = stack
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.take = func(m *member, p i2cp.Payload) {
+	s.handler = func(m *member, p i2cp.Payload) {
 		if p.Protocol == i2cp.ProtocolStreaming {
 			stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: m})
 		}
@@ -53,7 +53,7 @@ func newStreamService(t *testing.T, n *simnet.Network, profile simnet.Profile) *
 // Send implements streaming.Link.
 func (s *streamService) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	s.mu.Lock()
-	m := s.by[to.Hash]
+	m := s.serving[to.Hash]
 	s.mu.Unlock()
 	payload := i2cp.AppendPayload(nil, fromPort, toPort, i2cp.ProtocolStreaming, packet)
 	frame, err := i2cp.SendMessage{Session: m.session(), To: to.Destination, Payload: payload}.AppendFrame(nil)
@@ -68,19 +68,19 @@ func (s *streamService) Heard(from *streaming.Remote, via any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m := via.(*member); !m.dead {
-		s.by[from.Hash] = m
+		s.serving[from.Hash] = m
 	}
 }
 
-// killServing kills the member that serves a remote, installs LeaseSets without it and sends
-// pings at once and then every few seconds: a real service would first wait for the LeaseSets.
+// killServing kills the member that serves a remote, installs LeaseSets without it, and sends pings
+// immediately and then every few seconds. A real service would wait for the LeaseSets first.
 func (s *streamService) killServing(remote i2p.Hash, rotate bool, until time.Time) {
 	s.mu.Lock()
-	victim := s.by[remote]
-	s.buryLocked(victim)
-	for hash, m := range s.by {
+	victim := s.serving[remote]
+	s.markDeadLocked(victim)
+	for hash, m := range s.serving {
 		if m == victim {
-			s.by[hash] = s.survivor
+			s.serving[hash] = s.survivor
 		}
 	}
 	s.mu.Unlock()
@@ -92,24 +92,24 @@ func (s *streamService) killServing(remote i2p.Hash, rotate bool, until time.Tim
 	}
 }
 
-// A transfer sends numbers, 128 in a message, and notes when they were received. They must come
-// in order.
+// A transfer sends consecutive numbers, 128 per message, and records when they are received. They
+// must arrive in order.
 type transfer struct {
-	mu    sync.Mutex
-	came  []time.Time // one for each read
-	next  uint64
-	wrong bool
-	err   error
+	mu        sync.Mutex
+	readTimes []time.Time // one entry per read
+	next      uint64
+	corrupt   bool
+	err       error
 }
 
 const (
-	transferEvery = 200 * time.Millisecond
-	transferCount = 128
+	transferInterval = 200 * time.Millisecond
+	transferCount    = 128
 )
 
-// send writes until the stream or the time ends.
+// send writes until the stream fails or the given time is reached.
 func (x *transfer) send(conn net.Conn, until time.Time) {
-	for next := uint64(0); time.Now().Before(until); time.Sleep(transferEvery) {
+	for next := uint64(0); time.Now().Before(until); time.Sleep(transferInterval) {
 		var b []byte
 		for range transferCount {
 			b = binary.BigEndian.AppendUint64(b, next)
@@ -133,39 +133,39 @@ func (x *transfer) receive(conn net.Conn) {
 			x.mu.Unlock()
 			return
 		}
-		x.came = append(x.came, time.Now())
+		x.readTimes = append(x.readTimes, time.Now())
 		for rest := bytes.Clone(b); len(rest) > 0; rest = rest[8:] {
-			x.wrong = x.wrong || binary.BigEndian.Uint64(rest) != x.next
+			x.corrupt = x.corrupt || binary.BigEndian.Uint64(rest) != x.next
 			x.next++
 		}
 		x.mu.Unlock()
 	}
 }
 
-// resumed returns how long after a time the last stall of more than some seconds ended, or
-// never if it lasts until the end. Data that comes by a session that cannot be answered stops
-// when the sender's window is full.
+// resumed returns how long after the kill the last stall ended, or never if the stall lasts until
+// end. Data that arrives over a session that cannot be answered stops once the sender's window is
+// full.
 func (x *transfer) resumed(killed, end time.Time) time.Duration {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	last, back := killed, killed
-	for _, at := range x.came {
+	last, resumedAt := killed, killed
+	for _, at := range x.readTimes {
 		if at.Before(killed) {
 			continue
 		}
-		if back == killed || at.Sub(last) > stall {
-			back = at
+		if resumedAt == killed || at.Sub(last) > maxPause {
+			resumedAt = at
 		}
 		last = at
 	}
-	if end.Sub(last) > 2*stall {
+	if end.Sub(last) > 2*maxPause {
 		return never
 	}
-	return back.Sub(killed)
+	return resumedAt.Sub(killed)
 }
 
-// stall is how long a stream may pause without counting as stopped.
-const stall = 5 * time.Second
+// maxPause is the longest pause of a stream that does not count as a stall.
+const maxPause = 5 * time.Second
 
 // dialStream opens a stream from a remote to the service.
 func dialStream(t *testing.T, remote *simnet.Remote, to i2p.Destination) net.Conn {
