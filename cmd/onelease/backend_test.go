@@ -47,7 +47,7 @@ func TestBackend(t *testing.T) {
 	d.wantPage("one")
 	testkit.WriteFile(t, settings, `root = "`+page(t, "two")+`"`, 0o644)
 	b.cmd.Process.Signal(syscall.SIGHUP)
-	b.says("read again")
+	b.says("reloaded")
 	d.wantPage("two")
 
 	pid, _ := d.plugin(worker)
@@ -270,12 +270,12 @@ func TestBackendReloadsItsFile(t *testing.T) {
 	// The second is refused by the plugin, after the first was replaced.
 	reload(text(two, "/nowhere", ""), "/nowhere")
 	d.wantPage("one")
-	if strings.Contains(b.log(), "plugins read again") {
+	if strings.Contains(b.log(), "plugins reloaded") {
 		t.Errorf("a reload counts as done: %s", b.log())
 	}
-	reload(text(two, two, ""), "plugins read again")
+	reload(text(two, two, ""), "plugins reloaded")
 	d.wantPage("two")
-	reload(strings.Replace(text(two, two, ""), `"other"`, `"another"`, 1), "plugins read again")
+	reload(strings.Replace(text(two, two, ""), `"other"`, `"another"`, 1), "plugins reloaded")
 	d.wantPage("two")
 	b.end()
 }

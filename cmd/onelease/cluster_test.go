@@ -150,7 +150,7 @@ func TestUnlock(t *testing.T) {
 	do(t, "cluster", "unlock", "--dir", dir, "--keys", keys)
 	testkit.Until(t, "it leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
 	b.cmd.Process.Signal(syscall.SIGHUP)
-	b.says("certificates read again")
+	b.says("certificates reloaded")
 	b.end()
 }
 
@@ -331,7 +331,7 @@ func TestClusterStatusJSON(t *testing.T) {
 // watches has the status of the cluster printed again and again, until it is told to end.
 func (s *site) watches() {
 	s.t.Helper()
-	fails(s.t, exitUsage, []string{"--check is for one look"}, "", append([]string{"cluster", "status", "--watch", "--check"}, s.access("b1")...)...)
+	fails(s.t, exitUsage, []string{"--check cannot be combined with --watch"}, "", append([]string{"cluster", "status", "--watch", "--check"}, s.access("b1")...)...)
 	fails(s.t, exitUsage, []string{"--every 0s"}, "", append([]string{"cluster", "status", "--every", "0s"}, s.access("b1")...)...)
 	watch := program(s.t, append([]string{"cluster", "status", "--watch", "--every", "10ms"}, s.access("b1")...)...)
 	out, err := watch.StdoutPipe()

@@ -76,7 +76,7 @@ var broken = []struct {
 	{"backend", goodBackend + "settings-file = \"nowhere.toml\"\n", 7, "service.settings-file", "nowhere.toml"},
 	{"backend", "keys = \"k\"\n[[frontend]]\nname = \"a\"\naddress = \"192.0.2.1:1\"\n" + goodService, 4, "frontend.address", "join a cluster"},
 	{"frontend", "router = \"127.0.0.1:7654\"\n", 0, "dir", "onelease cluster join"},
-	{"frontend", "dir = \"d\"\nrouter = \"192.0.2.1:7654\"\n", 2, "router", "beside its router"},
+	{"frontend", "dir = \"d\"\nrouter = \"192.0.2.1:7654\"\n", 2, "router", "on the router's machine"},
 	{"frontend", "dir = \"d\"\nrouter-user = \"u\"\n", 2, "router-user", "give both"},
 	{"frontend", "dir = \"d\"\nrouter-password = \"hunter2\"\n", 2, "router-password", `"router-password-file"`},
 	{"frontend", "dir = \"d\"\ndont-publish = \"no\"\n", 2, "dont-publish", "want normal, inverted or auto"},

@@ -120,7 +120,7 @@ func TestFrontendWithoutRouter(t *testing.T) {
 	s.refuses("drain", "router-1", "no other member")
 	s.refuses("drain", "router-9", "router-1")
 	f.cmd.Process.Signal(syscall.SIGHUP)
-	f.says("certificates read again")
+	f.says("certificates reloaded")
 	f.end()
 	s.cluster("remove-frontend", "router-1")
 	fails(t, exitUsage, []string{"directory of a frontend"}, "", "balancer", "--dir", s.of("router-1"))

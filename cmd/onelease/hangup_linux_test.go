@@ -28,8 +28,8 @@ func TestEarlyHangup(t *testing.T) {
 		}
 	}
 	write(func() { p.cmd.Process.Signal(syscall.SIGHUP) })
-	p.says("SAM bridge runs")
+	p.says("SAM bridge started")
 	write(func() {})
-	p.says("read again")
+	p.says("reloaded")
 	p.end()
 }

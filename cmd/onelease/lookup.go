@@ -84,7 +84,7 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	var ours *clusterTunnels
 	if f.access.dir != "" {
 		var err error
-		if ours, err = f.ourTunnels(cmd); err != nil {
+		if ours, err = f.queryTunnels(cmd); err != nil {
 			return err
 		}
 	}
@@ -275,7 +275,7 @@ type clusterTunnels struct {
 }
 
 // queryTunnels asks the leader for the cluster's tunnels.
-func (f *lookupFlags) ourTunnels(cmd *cobra.Command) (*clusterTunnels, error) {
+func (f *lookupFlags) queryTunnels(cmd *cobra.Command) (*clusterTunnels, error) {
 	ours := &clusterTunnels{frontends: map[tunnel]string{}}
 	err := f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		status, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})

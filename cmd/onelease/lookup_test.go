@@ -72,7 +72,7 @@ func TestLookup(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 	r := inside(t.Context(), "", "lookup", "zzz.i2p", "--router", i2pd, "--router", gone)
-	for _, want := range []string{hash.Base32() + ", EdDSA", i2pd, "not told", gone + ": router cannot be reached"} {
+	for _, want := range []string{hash.Base32() + ", EdDSA", i2pd, "not reported", gone + ": router cannot be reached"} {
 		if !strings.Contains(r.out, want) {
 			t.Errorf("%q is not in %s", want, r.out)
 		}
@@ -119,7 +119,7 @@ func TestLookupInConsole(t *testing.T) {
 		args = append(args, "--console", addr)
 	}
 	r := inside(t.Context(), "", args...)
-	for _, want := range []string{"LeaseSet2 of 1 lease, ended", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "it holds none", "not a floodfill", "strictheaders"} {
+	for _, want := range []string{"LeaseSet2 of 1 lease, ended", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "not stored here", "not a floodfill", "strictheaders"} {
 		if r.code != 0 || !strings.Contains(r.out, want) {
 			t.Errorf("%q is not in %+v", want, r)
 		}
@@ -140,9 +140,9 @@ func TestLookupInConsole(t *testing.T) {
 			t.Errorf("%s: %s", lease.Frontend, got)
 		}
 	}
-	check(ours, "router-1", "this is its Destination")
-	check(&clusterTunnels{address: b32}, "", "1 lease in the netDB of none of its frontends")
-	check(&clusterTunnels{address: goldenB32}, "", "another Destination, "+goldenB32)
+	check(ours, "router-1", "serves this Destination")
+	check(&clusterTunnels{address: b32}, "", "the netDB has 1 lease matching none of its frontends")
+	check(&clusterTunnels{address: goldenB32}, "", "a different Destination, "+goldenB32)
 }
 
 // tunnels are those of the first floodfill's LeaseSet.
@@ -204,7 +204,7 @@ func TestLookupOutcome(t *testing.T) {
 	if err := v.outcome(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := (routerFound{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, as another: b" {
+	if got := (routerFound{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
 		t.Error(got)
 	}
 	options := i2p.Mapping{"b": "\x1b[2J", "a": "1"}
@@ -226,7 +226,7 @@ func TestLookupBadInput(t *testing.T) {
 		"zzz.i2p --router 192.0.2.1:7654":    {"--router 192.0.2.1:7654", "unencrypted", "ssh -L"},
 		"zzz.i2p --console router:7070":      {"--console router:7070", "unencrypted"},
 		"zzz.i2p --timeout 0s":               {"--timeout 0s", "more than 0s"},
-		"zzz.i2p zzz.i2p":                    {"one Destination is wanted"},
+		"zzz.i2p zzz.i2p":                    {"want one Destination"},
 	} {
 		r := inside(t.Context(), "", append([]string{"lookup"}, strings.Fields(args)...)...)
 		for _, w := range want {

@@ -88,7 +88,7 @@ func TestUsage(t *testing.T) {
 		{"balancer --dir x --log-level loud", []string{`--log-level "loud"`, "debug, info, warn or error"}},
 		{"balancer x", []string{`"x"`, "onelease balancer --help"}},
 		{"frontend", []string{"--dir is not set", "onelease frontend --help"}},
-		{"frontend --dir x --router 192.0.2.1:7654", []string{"--router 192.0.2.1:7654", "in the clear"}},
+		{"frontend --dir x --router 192.0.2.1:7654", []string{"--router 192.0.2.1:7654", "unencrypted"}},
 		{"frontend --dir x --router here", []string{`--router "here"`, "host:port"}},
 		{"frontend --dir x --dont-publish maybe", []string{`--dont-publish "maybe"`, "normal, inverted or auto"}},
 		{"frontend --dir x --router-user u", []string{"--router-password-file", "give both"}},

@@ -23,10 +23,10 @@ func TestMistakes(t *testing.T) {
 		{exitUsage, []string{`did you mean --dir site-1?`}, []string{"status", "site-1"}},
 		{exitUsage, []string{`did you mean status?`}, []string{"statsu"}},
 		{exitFailed, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"plugin", "reload", "site", "--dir", nowhere}},
-		{exitFailed, []string{"no node answers in " + empty, "start it"}, []string{"status", "--dir", empty}},
+		{exitFailed, []string{"no node responds in " + empty, "start it"}, []string{"status", "--dir", empty}},
 		{exitFailed, []string{"onelease up is not running with --dir " + empty, "start it"}, []string{"drain", "a", "--dir", empty}},
 		{exitUsage, []string{"give its --i2cp"}, []string{"simnet", "kill", "a"}},
-		{exitFailed, []string{"no onelease simnet runs"}, []string{"simnet", "kill", freeAddr(t)}},
+		{exitFailed, []string{"onelease simnet is not running"}, []string{"simnet", "kill", freeAddr(t)}},
 	} {
 		fails(t, c.code, c.says, "", c.args...)
 	}

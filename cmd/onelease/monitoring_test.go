@@ -66,7 +66,7 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	}
 	awaitCommand(t, 0, []string{"owns the Destination", "of 2 routers", "standby", "yes"}, status...)
 	awaitCommand(t, 0, []string{"accepts the connection"}, append(doctor, "--router", "a="+access["a"])...)
-	awaitCommand(t, 0, []string{"this is its Destination", " a\n", " b\n"}, "lookup", s.members().Destination, "--router", access["a"], "--dir", s.of("b1"))
+	awaitCommand(t, 0, []string{"serves this Destination", " a\n", " b\n"}, "lookup", s.members().Destination, "--router", access["a"], "--dir", s.of("b1"))
 	wantMetrics("reachable 1", `backend_up{backend="two"} 1`, `frontend_usable{frontend="a"} 1`, "leaseset_routers 2")
 
 	all["a"].Kill()

@@ -349,7 +349,7 @@ func reloadOnHangup(subject string, reload func() error, log *slog.Logger) (stop
 				return
 			}
 			if err := reload(); err != nil {
-				log.Error("cannot reload "+subject, "err", err)
+				log.Error(subject+" not reloaded", "err", err)
 				continue
 			}
 			log.Info(subject + " reloaded")

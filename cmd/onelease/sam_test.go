@@ -149,7 +149,7 @@ func TestSAM(t *testing.T) {
 	reload("max-streems = 3\n"+text, `line 1: unknown key \"max-streems\"`)
 	reload("max-streams = 3\n"+text, "max-streams: nothing was changed")
 	dialSAM(t, view.SAM[0]).ask("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=I2P_ERROR")
-	reload(text, "certificates and users read again")
+	reload(text, "certificates and users reloaded")
 	dialSAM(t, view.SAM[0]).ask("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=OK")
 	control.ask("PING still", "PONG still")
 	p.end()
@@ -186,7 +186,7 @@ func TestSAMOnFrontends(t *testing.T) {
 		flags = append(flags, "--frontend", name+"="+guests+","+role)
 	}
 	for _, p := range processes {
-		p.says("guests are served")
+		p.says("listening for guests")
 	}
 	s.join("guest", "sam-1")
 	if r := inside(t.Context(), "", "doctor", "--running", "--quick", "--dir", s.of("sam-1")); !strings.Contains(r.out, "a guest is not told how the cluster is") || strings.Contains(r.out, "fail  cluster") {
@@ -238,7 +238,7 @@ func TestGuestFlags(t *testing.T) {
 		want string
 		args []string
 	}{
-		{exitUsage, "go with --guests", []string{"frontend", "--dir", s.of("router-1"), "--guests-of", "x"}},
+		{exitUsage, "require --guests", []string{"frontend", "--dir", s.of("router-1"), "--guests-of", "x"}},
 		{exitUsage, "want 1 or more", []string{"frontend", "--dir", s.of("router-1"), "--guests", "127.0.0.1:0", "--guests-max", "0"}},
 		{exitFailed, "listen for guests", []string{"frontend", "--dir", s.of("router-1"), "--guests", "192.0.2.1:1"}},
 		{exitUsage, "give --dir", []string{"sam", "--frontend", "router-1=127.0.0.1:1,member,publisher"}},

@@ -44,5 +44,5 @@ func TestSimnetFates(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	fails(t, exitFailed, []string{"is no router of onelease simnet"}, "", "simnet", "kill", ln.Addr().String())
+	fails(t, exitFailed, []string{"is not a router of onelease simnet"}, "", "simnet", "kill", ln.Addr().String())
 }

@@ -262,7 +262,7 @@ func TestUpProxy(t *testing.T) {
 	reload(strings.Replace(text(two, ""), "{ target", "{ port = 81, target", 1), "port is in use")
 	w.wantPage(v.Destination, "behind")
 	w.wantPage(v.Destination+":81", "one")
-	reload(text(two, ""), "changed plugins read again")
+	reload(text(two, ""), "changed plugins reloaded")
 	w.wantPage(v.Destination+":81", "two")
 	if got := do(t, "plugin", "reload", "files", "--dir", w.dir); !strings.Contains(got, "files") {
 		t.Errorf("plugin reload: %s", got)

@@ -72,7 +72,7 @@ func sitesOnOneleaseRouters(t *testing.T) *sitesWorld {
 // reload replaces the file, and returns the log's verdict.
 func (w *sitesWorld) reload(text string) string {
 	w.t.Helper()
-	const verdict = "read again"
+	const verdict = "reloaded"
 	before := strings.Count(w.process.log(), verdict)
 	testkit.WriteFile(w.t, w.file, text, 0o644)
 	w.process.cmd.Process.Signal(syscall.SIGHUP)
@@ -85,7 +85,7 @@ func (w *sitesWorld) reload(text string) string {
 
 func (w *sitesWorld) mustReload(text string) {
 	w.t.Helper()
-	if line := w.reload(text); strings.Contains(line, "not read again") {
+	if line := w.reload(text); strings.Contains(line, "not reloaded") {
 		w.t.Fatal(line)
 	}
 }
@@ -180,7 +180,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		strings.Replace(edited, "name = \"blog\"\n", "name = \"blog\"\nhops = 1\n", 1):                           "site blog: hops: nothing was changed",
 		edited + "[[site]]\nname = \"x\"\ninbound-length = 9\n" + files("site.service", "x", ""):                 "inbound-length = 9",
 	} {
-		if line := w.reload(text); !strings.Contains(line, "not read again") || !strings.Contains(line, want) {
+		if line := w.reload(text); !strings.Contains(line, "not reloaded") || !strings.Contains(line, want) {
 			t.Errorf("want a refusal with %q: %s", want, line)
 		}
 	}
