@@ -128,7 +128,7 @@ func (c killCase) test(t *testing.T) {
 		if first < 0 {
 			first, result = never, fmt.Sprintf("not recovered in %.0f s", r.end.Sub(killed).Seconds())
 		}
-		t.Logf("%-36s %-14s %-19s, %4d lost (seen: %s)", c.name, c.profile.Name, result, lost, c.measured)
+		t.Logf("%-36s %-14s %-24s, %4d lost (measured: %s)", c.name, c.profile.Name, result, lost, c.measured)
 		if first < c.minOutage || first > c.maxOutage {
 			t.Errorf("remote %d recovered after %v, want %v to %v", i, first, c.minOutage, c.maxOutage)
 		}
