@@ -14,7 +14,8 @@ import (
 type Cluster struct {
 	// Dir is the backend's directory, created by "onelease cluster join".
 	Dir string
-	// Balancers are their addresses. If empty, those in the directories are used.
+	// Balancers are the balancers' addresses. If empty, the addresses stored in the directories are
+	// used.
 	Balancers []string
 	// Standby means that this backend gets new visitors, and on Onelease routers owns the Destination,
 	// only while no other can.
@@ -37,32 +38,32 @@ type Cluster struct {
 // Balancers are several balancers in this process, which outlive the Node. The interface keeps Raft
 // and its database out of programs that do not use them.
 type Balancers interface {
-	// Control returns how a router's frontend reaches them.
+	// Control returns the configuration with which a router's frontend reaches the balancers.
 	Control(ctx context.Context, router string) (frontend.ControlConfig, error)
 	// Balancer returns the working leader, or nil.
 	Balancer() *balancer.Balancer
 }
 
-// A Backend is one of several that serve the Destination concurrently. Each new visitor goes to one of
-// them, and the loss of one affects only its own streams. Within one process this only demonstrates
-// failover.
+// A Backend is one of several that serve the Destination concurrently. Each new visitor goes to one
+// of them, and the loss of one affects only its own streams. Within one process this is useful only
+// to demonstrate failover.
 type Backend struct {
-	// Name, Weight and Standby are those of backend.Config.
+	// Name, Weight and Standby are as in backend.Config.
 	Name    string
 	Weight  int
 	Standby bool
-	// Service runs on it.
+	// Service is the service that the backend runs.
 	Service backend.Service
 }
 
-// A Predecessor is a program that publishes a Destination until another Replaces it. It may be another
-// process. A *Node is one.
+// A Predecessor is a program that publishes a Destination until another one replaces it; see
+// Config.Replaces. It may be another process. *Node implements Predecessor.
 type Predecessor interface {
-	// Publishes reports whether it publishes the Destination's LeaseSets. One that has exited does
-	// not.
+	// Publishes reports whether the program publishes the Destination's LeaseSets. It returns false
+	// if the program has exited.
 	Publishes(ctx context.Context) (bool, error)
-	// Retire stops it from publishing. published is the date of the successor's next LeaseSet. Retire
-	// returns that date or a later one, which the LeaseSet must then have. It is called before each
-	// LeaseSet.
+	// Retire stops the program from publishing. The argument is the date of the successor's next
+	// LeaseSet. Retire returns that date or a later one, which the LeaseSet must then have. It is
+	// called before each LeaseSet.
 	Retire(ctx context.Context, published time.Time) (time.Time, error)
 }

@@ -18,19 +18,19 @@ import (
 
 // Config describes a Node.
 type Config struct {
-	// Keys are the Destination's keys. If nil, those in Dir are used, which the first start generates.
-	// Not with a Cluster, which has the keys.
+	// Keys are the Destination's keys. If nil, the keys in Dir are used, which the first start
+	// generates. Keys must be nil with a Cluster, which holds the keys.
 	Keys *i2p.Keys
 	// Dir stores the balancer's state, and generated keys. It is created if necessary, and only one
-	// program can use it at a time. Not with Balancers or a Cluster. It may be empty if all Routers
-	// are Embedded; nothing is stored then.
+	// program can use it at a time. It must be empty with Balancers or a Cluster. It may be empty
+	// if all Routers are Embedded; nothing is stored then.
 	Dir string
-	// Balancers, if set, replace the Node's balancer by several in this process: a *cluster.Local.
-	// They demonstrate the loss of a leader, and add no availability. They must have the Node's Keys,
-	// and they have the Policy.
+	// Balancers, if set, replace the Node's balancer with several in this process, such as a
+	// *cluster.Local. They demonstrate the loss of a leader, and add no availability. They must
+	// have the Node's Keys, and the Policy is set on them.
 	Balancers Balancers
-	// Cluster, if set, has balancers that run elsewhere. Without Routers and Frontends the Node is a
-	// backend on Onelease routers, whose frontends the leader names.
+	// Cluster, if set, selects balancers that run elsewhere. Without Routers and Frontends the Node
+	// is a backend on Onelease routers, whose frontends the leader names.
 	Cluster *Cluster
 	// Frontends are the SAM addresses, host:port, of a Cluster's frontends on stock routers. With
 	// them, instead of Routers, the Node is only a backend. It uses TLS, except on loopback.
@@ -44,14 +44,16 @@ type Config struct {
 	// Network, with OwnRouter, is the file of a private network to join, such as the one that
 	// "onelease simnet --network" creates. If it is empty, the router joins the public I2P network.
 	Network string
-	// Replaces, if set, is another program that now serves the Destination on other routers. It
-	// retires once this Node has tunnels. Not with Balancers or a Cluster.
+	// Replaces, if set, is another program that currently serves the Destination on other routers.
+	// That program retires once this Node has tunnels. Replaces cannot be combined with Balancers
+	// or a Cluster.
 	Replaces Predecessor
-	// Policy has the balancer's timeouts and sizes. Its zero value means the defaults.
+	// Policy holds the balancer's timeouts and sizes. Its zero value means the defaults.
 	Policy balancer.Policy
-	// Tunnels, if set, has the length, variance and quantity for each direction. It overrides Policy.Hops,
-	// Policy.Tunnels and the fields of OwnRouter, except that a Quantity of 0 is left to them. Quantities
-	// are per router, but Onelease routers share the inbound tunnels. Not with Balancers or a Cluster.
+	// Tunnels, if set, gives the length, variance and quantity for each direction. It overrides
+	// Policy.Hops, Policy.Tunnels and the fields of OwnRouter, except where Quantity is 0.
+	// Quantities are per router, but Onelease routers share the inbound tunnels. Tunnels cannot be
+	// combined with Balancers or a Cluster.
 	Tunnels *i2p.TunnelSpec
 	// AllowShorterTunnels confirms a policy, this one or the Cluster's, of fewer than 3 hops on Onelease
 	// routers. Earlier releases ignored it there, so without confirmation it only causes a warning.
@@ -63,12 +65,12 @@ type Config struct {
 	// Service runs on the Destination until the Node is closed. It is optional with Start, since the
 	// program can listen and dial by itself.
 	Service backend.Service
-	// Backends, instead of Service, serve the Destination concurrently. Not with a Cluster, where each
-	// backend is a Node.
+	// Backends, instead of Service, serve the Destination concurrently. They cannot be combined
+	// with a Cluster, where each backend is a Node.
 	Backends []Backend
-	// Patience is the timeout for the Service to stop, 45 s if 0: backend.HTTP takes up to 30 s, and
-	// its last data up to 5 s to arrive. Above 45 s, both may take all but 15 s: see
-	// backend.TimeToEnd.
+	// Patience is the timeout for the Service to stop. Zero means 45 s, because backend.HTTP takes
+	// up to 30 s to stop, and its last data up to 5 s to arrive. If Patience exceeds 45 s, these
+	// two steps may use all of it but 15 s: see backend.TimeToEnd.
 	Patience time.Duration
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.
@@ -81,7 +83,7 @@ type Config struct {
 // reads it.
 const KeysFile = site.KeysFile
 
-// Visitors has the settings for serving many visitors. Zero means the default. All but MaxStreams
+// Visitors holds the settings for serving many visitors. Zero means the default. All but MaxStreams
 // need Onelease routers. See docs/performance.md.
 type Visitors struct {
 	// MaxStreams bounds the open streams of each backend: 20,000 by default.
@@ -116,7 +118,7 @@ func (n Names) Empty() bool { return site.Names(n).Empty() }
 // Validate returns an error for the first invalid setting. It reads no file.
 func (n Names) Validate() error { return site.Names(n).Validate() }
 
-// spec translates c for the assembly.
+// spec converts c to a site.Spec.
 func (c *Config) spec() site.Spec {
 	spec := site.Spec{
 		Keys: c.Keys, Dir: c.Dir, Replaces: c.Replaces, Balancers: c.Balancers, Cluster: (*site.Cluster)(c.Cluster),
@@ -199,8 +201,8 @@ func (c Config) checkOwnRouter(r Router) error {
 }
 
 var (
-	errClusterHas = fmt.Errorf("%w: a Cluster, and Keys, Dir or Balancers: the Cluster has these", ErrConfig)
-	errClusterDir = fmt.Errorf("%w: Cluster.Dir is not set: name the backend's directory, which \"onelease cluster join\" makes", ErrConfig)
+	errClusterConflict = fmt.Errorf("%w: a Cluster, and Keys, Dir or Balancers: the Cluster has these", ErrConfig)
+	errClusterDir      = fmt.Errorf("%w: Cluster.Dir is not set: name the backend's directory, which \"onelease cluster join\" makes", ErrConfig)
 )
 
 func (c Config) check() error {
@@ -265,7 +267,7 @@ func (c Config) checkCluster() error {
 		return fmt.Errorf("%w: Frontends that run elsewhere, and Routers, whose frontends run here: choose one", ErrConfig)
 	}
 	if c.Keys != nil || c.Dir != "" || c.Balancers != nil {
-		return errClusterHas
+		return errClusterConflict
 	}
 	if p := c.Policy; p.Leases != 0 || p.SelectHops || p.Gateways != 0 {
 		return fmt.Errorf("%w: a Cluster, and Policy.Leases, SelectHops or Gateways: set them with \"onelease cluster policy set\"", ErrConfig)

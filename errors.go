@@ -17,7 +17,7 @@ var (
 var (
 	// ErrHosted means that the Destination is already open.
 	ErrHosted = site.ErrHosted
-	// ErrQuota means that an owner, or the Hosting, has as many Destinations as it may.
+	// ErrQuota means that an owner, or the Hosting, has reached its limit of Destinations.
 	ErrQuota = site.ErrQuota
 	// ErrOption means that an I2CP option is invalid. The message names it.
 	ErrOption = site.ErrOption

@@ -95,7 +95,7 @@ type Opening struct {
 	Backend backend.Config
 }
 
-// Open opens a Destination and waits until one router is ready for it. The error is that of ctx,
+// Open opens a Destination and waits until one router is ready for it. The error is ctx's error,
 // ErrHosted, ErrQuota, ErrOption, ErrRefused, ErrConfig for an invalid Opening.Backend,
 // i2p.ErrUnsupported for keys that cannot sign, or net.ErrClosed.
 func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
@@ -106,16 +106,16 @@ func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
 	return &Hosted{d}, nil
 }
 
-// Lookup resolves a b32 address or a host name, for callers without a Destination. It consults Names,
-// and then the routers in random order, moving on after a negative reply or three seconds. The error
-// is i2cp.ErrNotFound if a router reports that and none succeeds. Otherwise it is the routers' errors,
-// that of ctx, or net.ErrClosed.
+// Lookup resolves a b32 address or a host name, for callers without a Destination. It consults
+// Names, and then the routers in random order, moving on after a negative reply or three seconds.
+// The error is i2cp.ErrNotFound if a router reports that and none succeeds. Otherwise it is the
+// routers' errors, ctx's error, or net.ErrClosed.
 func (h *Hosting) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
 	return h.hosting.Lookup(ctx, name)
 }
 
-// LookupOptions is like Lookup, and also returns the LeaseSet's options. They are nil, rather than
-// empty, if the router does not report them, as i2pd does not. The error may also be
+// LookupOptions is like Lookup, but also returns the LeaseSet's options. They are nil, rather than
+// empty, if the router does not report them, as is the case with i2pd. The error may also be
 // i2cp.ErrNoLeaseSet, together with the Destination if a router knows it.
 func (h *Hosting) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	return h.hosting.LookupOptions(ctx, name)
@@ -170,6 +170,7 @@ func (d *Hosted) AwaitPublished(ctx context.Context) error { return d.hosted.Awa
 // one of its parts has failed and the caller should Close it.
 func (d *Hosted) Done() <-chan struct{} { return d.hosted.Done() }
 
-// Close closes the Destination's streams, removes it from the routers, and waits for that, for a
-// second if a router does not respond. It returns the error of any part that failed earlier.
+// Close closes the Destination's streams, removes it from the routers, and waits for the removal.
+// It waits at most a second for a router that does not respond. It returns the error of any part
+// that failed earlier.
 func (d *Hosted) Close() error { return d.hosted.Close() }

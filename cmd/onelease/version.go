@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// version and commit of a package, which its build sets (-X main.version=...). Without them the
-// notes of go build on the module and the checkout count.
+// version and commit are set by package builds (-X main.version=...). If they are empty, the module
+// and VCS information that go build embeds is used.
 var version, commit string
 
 func versionCommand() *cobra.Command {
@@ -34,7 +34,7 @@ The version is "devel" except in packages and released modules.`,
 	return cmd
 }
 
-// addVersionFlag gives the root --version, which prints the same.
+// addVersionFlag adds --version to the root command. It prints the same text as "onelease version".
 func addVersionFlag(root *cobra.Command) {
 	info, _ := debug.ReadBuildInfo()
 	v := versionOf(info)
@@ -47,13 +47,13 @@ func addVersionFlag(root *cobra.Command) {
 // A versionView identifies the program.
 type versionView struct {
 	Version string `json:"version"` // "devel" if it has none
-	Commit  string `json:"commit"`  // "" if it is not known; ends in "-dirty" if there was more than the commit
+	Commit  string `json:"commit"`  // "" if unknown; ends in "-dirty" if the working tree was modified
 	Go      string `json:"go"`
 	System  string `json:"system"` // GOOS/GOARCH
 }
 
-// versionOf takes the values that the build set, and the others from the notes of go build, which
-// may be nil.
+// versionOf returns the version set at link time, and takes missing values from info, which may be
+// nil.
 func versionOf(info *debug.BuildInfo) versionView {
 	v := versionView{version, commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {

@@ -15,10 +15,11 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
-// errRemoteBackend means that each backend of a Cluster needs its own certificate.
+// errRemoteBackend is returned by AddBackend in a Cluster, where each backend needs its own
+// certificate.
 var errRemoteBackend = fmt.Errorf("%w: one more backend in the Node of a Cluster: invite it, and Start another Node with its directory", ErrConfig)
 
-// A worker is a running backend. kill closes its connections.
+// A worker is a running backend. It tracks its connections so that kill can close them.
 type worker struct {
 	host   *backend.Host
 	port   *dispatch.Port // see dataPath.newPort
@@ -54,8 +55,8 @@ func (s *Site) startBackends() error {
 	return nil
 }
 
-// startBackend runs a backend until it is killed or the Site stops, and then calls returned.
-func (s *Site) startBackend(b Backend, returned func()) error {
+// startBackend runs a backend until it is killed or the Site stops, and then calls onExit.
+func (s *Site) startBackend(b Backend, onExit func()) error {
 	old := s.worker(b.Name)
 	if old != nil && old.isKilled() {
 		<-old.served
@@ -82,7 +83,7 @@ func (s *Site) startBackend(b Backend, returned func()) error {
 	}
 	go func() {
 		defer close(w.served)
-		defer returned()
+		defer onExit()
 		if b.Service == nil {
 			s.note("backend", w.host.Run(w.ctx))
 		} else {

@@ -49,7 +49,7 @@ func (s *Site) startBalancer() error {
 	}
 	if config.OwnRouters = spec.OwnRouters(); config.OwnRouters && spec.Dir != "" {
 		config.Policy.Leases = cmp.Or(config.Policy.Leases, defaultLeases(spec.Dir))
-		s.forgetLastDrains()
+		s.clearStaleDrains()
 	}
 	b, err := balancer.New(config)
 	if err == nil {
@@ -91,7 +91,7 @@ func (s *Site) Balancer() *balancer.Balancer {
 // connection. The gRPC server is created on first use.
 type lead struct {
 	balancer *balancer.Balancer
-	near     *localrpc.Conn
+	local    *localrpc.Conn
 	note     func(part string, err error)
 	part
 
@@ -100,9 +100,9 @@ type lead struct {
 	server  *grpc.Server
 }
 
-// startLead runs b. note is called for parts that stop on their own.
+// startLead runs b. It calls note with the result of each part that exits.
 func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
-	l := &lead{balancer: b, note: note, near: localrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
+	l := &lead{balancer: b, note: note, local: localrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
 	l.init()
 	l.Go(func() { note("balancer", b.Run(l.ctx)) })
 	return l
@@ -110,7 +110,7 @@ func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
 
 // config returns how frontends reach l: through Conn in this process, and through Dial from others.
 func (l *lead) config() frontend.ControlConfig {
-	return frontend.ControlConfig{Balancers: []string{"local"}, Conn: l.near, Dial: l.dial}
+	return frontend.ControlConfig{Balancers: []string{"local"}, Conn: l.local, Dial: l.dial}
 }
 
 // dial connects to the control service.
@@ -122,8 +122,8 @@ func (l *lead) dial(ctx context.Context, _ string) (net.Conn, error) {
 	return control.Dial(ctx)
 }
 
-// take passes conn to the control service, which closes it when done.
-func (l *lead) take(ctx context.Context, conn net.Conn) error {
+// serveConn passes conn to the control service, which closes it when done.
+func (l *lead) serveConn(ctx context.Context, conn net.Conn) error {
 	control, err := l.listener()
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (l *lead) listener() (*memconn.Listener, error) {
 }
 
 func (l *lead) end() {
-	l.near.Close()
+	l.local.Close()
 	l.mu.Lock()
 	l.stop() // prevents a new server
 	server := l.server

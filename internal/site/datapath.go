@@ -40,8 +40,8 @@ type dataPath interface {
 	awaitReady(context.Context) error
 	// atPublisher reports whether a publishing router has the LeaseSet.
 	atPublisher() bool
-	// status returns Status.Own, and dropCounts the messages that were dropped by reason. Both are nil
-	// on stock routers.
+	// status returns Status.Own, and dropCounts the number of dropped messages by reason. Both are
+	// nil on stock routers.
 	status() *OwnStatus
 	dropCounts() map[string]uint64
 }

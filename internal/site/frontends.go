@@ -17,6 +17,7 @@ type routerFrontend interface {
 	Status() frontend.Status
 }
 
+// running is a frontend with the goroutine that runs it.
 type running struct {
 	routerFrontend
 	part

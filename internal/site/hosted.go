@@ -34,9 +34,9 @@ type Hosted struct {
 	supplied    bool // the caller supplied the keys, which may have been used before
 
 	// Set by Hosting.claim.
-	published  uint32   // the first LeaseSet must be dated later than this
-	members    []*place // some may also publish
-	publishers []*place
+	published  uint32        // the first LeaseSet must be dated later than this
+	members    []*assignment // some may also publish
+	publishers []*assignment
 
 	site    *Site
 	refused chan error  // buffered: one per member
@@ -159,7 +159,7 @@ var errExpired = errors.New("the permission of the transient key has ended: open
 func (d *Hosted) spec(o Opening) (Spec, error) {
 	h, now, published := d.hosting, time.Now(), d.published
 	if d.supplied {
-		published = max(published, publishedBefore(h.began, now))
+		published = max(published, publishedBefore(h.started, now))
 	}
 	spec := Spec{
 		Keys: d.keys, Unpublished: true, AllowShorterTunnels: h.cfg.AllowShorterTunnels, Logger: quietlog.New(h.cfg.Logger),
@@ -184,7 +184,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	}
 	// The first release listed a lease of each router. That still applies to supplied keys, and to
 	// clients that request fewer tunnels than there are routers.
-	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // it was checked
+	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // validated by parseOptions
 	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.supplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
 	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
 	for _, r := range spec.Routers {
@@ -200,7 +200,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 }
 
 // roles returns the router with the roles that it has for this Destination.
-func (p *place) roles() Router {
+func (p *assignment) roles() Router {
 	r := p.router.Router
 	r.Member, r.Publisher = p.member, p.publisher
 	return r
@@ -257,7 +257,7 @@ func (d *Hosted) refusal(refusals []error) error {
 
 // AwaitPublished implements onelease.Hosted.AwaitPublished.
 func (d *Hosted) AwaitPublished(ctx context.Context) error {
-	tick := time.NewTicker(publishedPoll)
+	tick := time.NewTicker(publishedPollInterval)
 	defer tick.Stop()
 	for !d.unpublished && !d.site.path.atPublisher() {
 		select {
@@ -271,25 +271,25 @@ func (d *Hosted) AwaitPublished(ctx context.Context) error {
 	return nil
 }
 
-// publishedPoll is how often the frontends are polled, since they send no notification.
-const publishedPoll = 50 * time.Millisecond
+// publishedPollInterval is how often the frontends are polled, since they send no notification.
+const publishedPollInterval = 50 * time.Millisecond
 
-// past holds the last `published` date of closed Destinations, in Unix seconds, for as long as
-// anyone may hold their LeaseSets. The date must keep increasing when a Destination is opened again
-// (balancer/DESIGN.md, "Dates rise over all LeaseSets").
-type past map[i2p.Hash]uint32
+// lastPublished holds the last `published` date of closed Destinations, in Unix seconds, for as
+// long as anyone may hold their LeaseSets. The date must keep increasing when a Destination is
+// opened again (balancer/DESIGN.md, "Dates rise over all LeaseSets").
+type lastPublished map[i2p.Hash]uint32
 
-// Expired entries are pruned whenever the number of entries is a multiple of pruneOver.
-const pruneOver = 1024
+// Expired entries are pruned whenever the number of entries is a multiple of pruneBatch.
+const pruneBatch = 1024
 
-func (p past) last(hash i2p.Hash) uint32 { return p[hash] }
+func (p lastPublished) last(hash i2p.Hash) uint32 { return p[hash] }
 
-// note records a Destination's last date, and occasionally prunes expired entries.
-func (p past) note(hash i2p.Hash, published uint32, now time.Time) {
+// record stores a Destination's last date, and occasionally prunes expired entries.
+func (p lastPublished) record(hash i2p.Hash, published uint32, now time.Time) {
 	if published > p[hash] {
 		p[hash] = published
 	}
-	if len(p)%pruneOver != 0 {
+	if len(p)%pruneBatch != 0 {
 		return
 	}
 	for hash, published := range p {
@@ -299,15 +299,15 @@ func (p past) note(hash i2p.Hash, published uint32, now time.Time) {
 	}
 }
 
-// lastRun is how far `published` may be ahead of the clock when a program exits: at most
+// maxExitLead is how far `published` may be ahead of the clock when a program exits: at most
 // balancer.MaxAhead for an ordinary LeaseSet, and a few seconds more for an urgent one.
-const lastRun = balancer.MaxAhead + 10*time.Second
+const maxExitLead = balancer.MaxAhead + 10*time.Second
 
 // publishedBefore returns the date that the first LeaseSet of supplied keys must be later than. An
 // earlier run of this program may have used the same keys and exited just before this Hosting
-// began, with `published` ahead of the clock.
-func publishedBefore(began, now time.Time) uint32 {
-	if until := began.Add(lastRun); now.Before(until) {
+// started, with `published` ahead of the clock.
+func publishedBefore(started, now time.Time) uint32 {
+	if until := started.Add(maxExitLead); now.Before(until) {
 		return uint32(until.Unix())
 	}
 	return 0

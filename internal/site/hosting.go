@@ -51,24 +51,24 @@ type HostingConfig struct {
 type Hosting struct {
 	warnShorter sync.Once
 
-	cfg   HostingConfig
-	log   *slog.Logger
-	began time.Time
-	ctx   context.Context // ends with Close
-	stop  context.CancelFunc
+	cfg     HostingConfig
+	log     *slog.Logger
+	started time.Time
+	ctx     context.Context // canceled by Close
+	stop    context.CancelFunc
 
 	mu      sync.Mutex
 	routers []*sharedRouter
-	hosted  map[i2p.Hash]*Hosted // those that open or close too
-	owners  map[string]int       // of hosted
-	past    past
+	hosted  map[i2p.Hash]*Hosted // includes those that are opening or closing
+	owners  map[string]int       // number of Destinations by owner
+	past    lastPublished
 
 	names     *addressbook.Book
 	neighbors backend.Neighbors
-	visitor   *Hosted                 // looks up others on Onelease routers, else nil
+	visitor   *Hosted                 // performs lookups on Onelease routers; otherwise nil
 	drops     dropTotals              // on Onelease routers
 	links     map[string]*link.Shared // to Onelease routers
-	conns     part                    // to routers and Frontends; they end last
+	conns     part                    // connections to routers and Frontends; closed last
 }
 
 // Opening mirrors onelease.Opening.
@@ -89,9 +89,9 @@ func NewHosting(cfg HostingConfig) (*Hosting, error) {
 	cfg.Logger, cfg.Max = newLog(cfg.Logger, new(atomic.Bool)), cmp.Or(cfg.Max, 1000)
 	cfg.MaxPerOwner, cfg.Members = cmp.Or(cfg.MaxPerOwner, cfg.Max), cmp.Or(cfg.Members, 2)
 	h := &Hosting{
-		cfg: cfg, log: cfg.Logger.With("part", "hosting"), began: time.Now(),
+		cfg: cfg, log: cfg.Logger.With("part", "hosting"), started: time.Now(),
 		neighbors: backend.Neighbors{Apart: !cfg.Near},
-		hosted:    map[i2p.Hash]*Hosted{}, owners: map[string]int{}, past: past{},
+		hosted:    map[i2p.Hash]*Hosted{}, owners: map[string]int{}, past: lastPublished{},
 	}
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	if err := h.connect(); err != nil {
@@ -182,14 +182,14 @@ func (h *Hosting) claim(d *Hosted) error {
 func (h *Hosting) forget(d *Hosted, published uint32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.hosted[d.hash] != d { // the visitor's
+	if h.hosted[d.hash] != d { // d is h.visitor, which is never claimed
 		return
 	}
 	delete(h.hosted, d.hash)
 	if h.owners[d.owner]--; h.owners[d.owner] == 0 {
 		delete(h.owners, d.owner)
 	}
-	h.past.note(d.hash, published, time.Now())
+	h.past.record(d.hash, published, time.Now())
 	for _, p := range slices.Concat(d.members, d.publishers) {
 		p.router.load--
 	}

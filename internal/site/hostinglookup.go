@@ -13,11 +13,11 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 )
 
-// nextLookup is the delay before a lookup also goes to the next router.
-const nextLookup = 3 * time.Second
+// lookupFallbackDelay is the delay before a lookup is also sent to the next router.
+const lookupFallbackDelay = 3 * time.Second
 
-// lookupTime bounds a lookup. i2pd gives up after 12 s.
-const lookupTime = 20 * time.Second
+// lookupTimeout bounds a lookup. i2pd gives up after 12 s.
+const lookupTimeout = 20 * time.Second
 
 // Lookup implements onelease.Hosting.Lookup.
 func (h *Hosting) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
@@ -44,7 +44,7 @@ type question struct {
 	options bool
 }
 
-// ask asks the router that c is connected to.
+// ask sends the lookup to the router that c is connected to.
 func (q question) ask(ctx context.Context, c *i2cp.Client) (a answer) {
 	if q.options {
 		a.dest, a.options, a.err = c.LookupOptions(ctx, q.name)
@@ -54,9 +54,9 @@ func (q question) ask(ctx context.Context, c *i2cp.Client) (a answer) {
 	return a
 }
 
-// lookup asks the routers.
+// lookup consults the address book, and then the routers.
 func (h *Hosting) lookup(ctx context.Context, q question) answer {
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	if dest, ok := h.names.Lookup(ctx, q.name); ok && !q.options {
 		return answer{dest: dest}
@@ -78,7 +78,7 @@ func (h *Hosting) lookup(ctx context.Context, q question) answer {
 				s := h.routers[order[0]]
 				order = order[1:]
 				go func() { answers <- s.lookup(ctx, q) }()
-				next.Reset(nextLookup)
+				next.Reset(lookupFallbackDelay)
 			}
 		case a := <-answers:
 			if a.err == nil {
@@ -99,7 +99,7 @@ func (h *Hosting) lookup(ctx context.Context, q question) answer {
 	return last
 }
 
-// lookup asks one router.
+// lookup queries one router.
 func (s *sharedRouter) lookup(ctx context.Context, q question) (a answer) {
 	if s.guests != nil {
 		found, err := s.guests.Lookup(ctx, q.name, q.options)
@@ -121,7 +121,7 @@ func (s *sharedRouter) lookup(ctx context.Context, q question) (a answer) {
 	return a
 }
 
-// openVisitor opens the Destination through which a Hosting on Onelease routers looks others up. It is
+// openVisitor opens the Destination that a Hosting on Onelease routers uses for lookups. It is
 // never published. All Destinations share one connection to each router.
 func (h *Hosting) openVisitor() (err error) {
 	h.links = map[string]*link.Shared{}
@@ -137,7 +137,7 @@ func (h *Hosting) openVisitor() (err error) {
 	return h.visitor.start(o)
 }
 
-// lookupOwn asks the netDB through the visitor's tunnels.
+// lookupOwn queries the netDB through the visitor's tunnels.
 func (h *Hosting) lookupOwn(ctx context.Context, q question) (a answer) {
 	if a.err = h.visitor.awaitReady(ctx); a.err != nil {
 		return a

@@ -16,8 +16,8 @@ import (
 type rule int
 
 const (
-	drop   rule = iota // it is for a client library, or the scheme's
-	refuse             // without it the Destination would be less private than was asked for
+	drop   rule = iota // the option is for a client library, or Onelease sets it itself
+	refuse             // ignoring the option would make the Destination less private than requested
 )
 
 // optionRules lists the options that are not passed to the routers unchanged.
@@ -43,10 +43,10 @@ var harmless = map[string][]string{
 	"i2cp.leaseSetType":     {"1", "3"},
 }
 
-// A span is the range that routers accept for an option of either direction.
-type span struct{ least, most int }
+// An optionRange is the range that routers accept for an inbound or outbound option.
+type optionRange struct{ min, max int }
 
-var spans = map[string]span{
+var optionRanges = map[string]optionRange{
 	"quantity": {1, i2p.MaxLeases}, "backupQuantity": {0, i2p.MaxLeases}, "length": {0, 7}, "lengthVariance": {-7, 7},
 	"priority": {-25, 25}, "IPRestriction": {0, 4},
 }
@@ -59,16 +59,16 @@ type sessionOptions struct {
 	unpublished bool
 }
 
-// leaseSetOption begins the names of options whose values are those of the
-// LeaseSet: "i2cp.leaseSetOption.0" is "_smtp._tcp=..." (I2CP options, 0.9.66).
+// leaseSetOption is the prefix of options whose values go into the LeaseSet. For example,
+// "i2cp.leaseSetOption.0" may be "_smtp._tcp=..." (I2CP options, 0.9.66).
 const leaseSetOption = "i2cp.leaseSetOption."
 
-// parseOptions checks options in the order of their names.
+// parseOptions validates and classifies options, in sorted order.
 func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 	s = sessionOptions{session: i2p.Mapping{}, leaseSet: i2p.Mapping{}}
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		value := options[name]
-		what, known := optionRules[name]
+		action, known := optionRules[name]
 		switch {
 		case name == "i2cp.dontPublishLeaseSet":
 			s.unpublished = value == "true"
@@ -80,7 +80,7 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 				err = fmt.Errorf("%w %s is %.40q, want a record's key, \"=\" and its value", ErrOption, name, value)
 			}
 			s.leaseSet[key] = record
-		case strings.HasPrefix(name, "i2p.streaming."), known && what == drop, known && slices.Contains(harmless[name], value):
+		case strings.HasPrefix(name, "i2p.streaming."), known && action == drop, known && slices.Contains(harmless[name], value):
 		case known || strings.HasPrefix(name, "i2cp.leaseSetClient."):
 			return s, fmt.Errorf("%w %s: encrypted LeaseSets are not supported; without this option, anyone who knows the address can find the Destination", ErrOption, name)
 		default:
@@ -117,19 +117,19 @@ func hybridTypes(value string) []i2p.CryptoType {
 
 // checkOption returns an error for an option that a router would reject.
 func checkOption(name, value string) error {
-	direction, what, _ := strings.Cut(name, ".")
+	direction, setting, _ := strings.Cut(name, ".")
 	if direction != "inbound" && direction != "outbound" {
 		return nil
 	}
-	if what == "allowZeroHop" && value != "true" && value != "false" {
+	if setting == "allowZeroHop" && value != "true" && value != "false" {
 		return fmt.Errorf("%w %s is %.20q, want true or false", ErrOption, name, value)
 	}
-	want, ok := spans[what]
+	want, ok := optionRanges[setting]
 	if !ok {
 		return nil
 	}
-	if n, err := strconv.Atoi(value); err != nil || n < want.least || n > want.most {
-		return fmt.Errorf("%w %s is %.20q, want %d to %d", ErrOption, name, value, want.least, want.most)
+	if n, err := strconv.Atoi(value); err != nil || n < want.min || n > want.max {
+		return fmt.Errorf("%w %s is %.20q, want %d to %d", ErrOption, name, value, want.min, want.max)
 	}
 	return nil
 }
@@ -140,9 +140,9 @@ func checkOption(name, value string) error {
 func (s sessionOptions) divide(policy *balancer.Policy, members int) i2p.Mapping {
 	session := maps.Clone(s.session)
 	for _, direction := range []string{"inbound", "outbound"} {
-		for what, least := range map[string]int{".quantity": hostedTunnels, ".backupQuantity": 0} {
-			if n, err := strconv.Atoi(session[direction+what]); err == nil {
-				session[direction+what] = strconv.Itoa(max((n+members-1)/members, min(n, least)))
+		for suffix, floor := range map[string]int{".quantity": hostedTunnels, ".backupQuantity": 0} {
+			if n, err := strconv.Atoi(session[direction+suffix]); err == nil {
+				session[direction+suffix] = strconv.Itoa(max((n+members-1)/members, min(n, floor)))
 			}
 		}
 	}

@@ -28,15 +28,15 @@ const hostedTunnels = 2
 type sharedRouter struct {
 	Router
 
-	guests *guest.Client // where its frontends run in another process; else nil
+	guests *guest.Client // nil unless its frontends run in another process
 
 	// For a router of this process; see run.
 	log    *slog.Logger
-	client atomic.Pointer[i2cp.Client] // nil while the router is away
+	client atomic.Pointer[i2cp.Client] // nil while the router is disconnected
 	tested quirkTest
 	hybrid atomic.Pointer[hybridTest]
 
-	load int // places of Destinations; guarded by Hosting.mu
+	load int // number of Destinations assigned; guarded by Hosting.mu
 }
 
 // open returns a Destination's frontend, not yet running. cfg has its roles, and lead is its balancer.
@@ -46,20 +46,20 @@ func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, er
 		return frontend.New(cfg)
 	}
 	return s.guests.NewGuest(guest.Config{
-		Member: cfg.Member, Publisher: cfg.Publisher, Refused: cfg.Refused, Control: lead.take,
+		Member: cfg.Member, Publisher: cfg.Publisher, Refused: cfg.Refused, Control: lead.serveConn,
 	}), nil
 }
 
-// away returns 1 if the router is known to be unreachable, and otherwise 0.
-func (s *sharedRouter) away() int {
+// down returns 1 if the router is known to be unreachable, and otherwise 0.
+func (s *sharedRouter) down() int {
 	if s.guests != nil {
 		return count(!s.guests.Connected())
 	}
 	return count(s.client.Load() == nil)
 }
 
-// A place is a Destination's use of a sharedRouter.
-type place struct {
+// An assignment holds the roles that a sharedRouter has for one Destination.
+type assignment struct {
 	router            *sharedRouter
 	member, publisher bool
 }
@@ -71,18 +71,18 @@ const maxPublishers = 2
 // publishers are routers that do not serve it, and open no session until it is published. Members
 // publish only if there is no other router, because that makes visitors switch routers; they then
 // publish from the start.
-func choose(sites []*sharedRouter, members int, unpublished bool) (serve, publish []*place) {
-	sites = slices.Clone(sites)
-	rand.Shuffle(len(sites), func(i, j int) { sites[i], sites[j] = sites[j], sites[i] })
-	slices.SortStableFunc(sites, func(a, b *sharedRouter) int {
-		return cmp.Or(a.away()-b.away(), count(a.Member && a.Publisher)-count(b.Member && b.Publisher), a.load-b.load)
+func choose(routers []*sharedRouter, members int, unpublished bool) (serve, publish []*assignment) {
+	routers = slices.Clone(routers)
+	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })
+	slices.SortStableFunc(routers, func(a, b *sharedRouter) int {
+		return cmp.Or(a.down()-b.down(), count(a.Member && a.Publisher)-count(b.Member && b.Publisher), a.load-b.load)
 	})
-	for _, s := range sites {
+	for _, s := range routers {
 		switch {
 		case s.Member && len(serve) < members:
-			serve = append(serve, &place{router: s, member: true})
+			serve = append(serve, &assignment{router: s, member: true})
 		case s.Publisher && !unpublished && len(publish) < maxPublishers:
-			publish = append(publish, &place{router: s, publisher: true})
+			publish = append(publish, &assignment{router: s, publisher: true})
 		default:
 			continue
 		}
@@ -102,17 +102,17 @@ var (
 )
 
 const (
-	// leastRest and longestRest bound the delay before reconnecting to a router.
-	leastRest   = 500 * time.Millisecond
-	longestRest = 5 * time.Second
+	// minReconnectDelay and maxReconnectDelay bound the delay before reconnecting to a router.
+	minReconnectDelay = 500 * time.Millisecond
+	maxReconnectDelay = 5 * time.Second
 )
 
 // run keeps a connection without a session to a local router until ctx is canceled. It tracks whether
 // the router is up for all Destinations, and carries lookups.
 func (s *sharedRouter) run(ctx context.Context) {
-	for rest := leastRest; ctx.Err() == nil; rest = min(2*rest, longestRest) {
+	for delay := minReconnectDelay; ctx.Err() == nil; delay = min(2*delay, maxReconnectDelay) {
 		err := i2cp.Visit(ctx, s.i2cp(), func(ctx context.Context, c *i2cp.Client) error {
-			rest = leastRest
+			delay = minReconnectDelay
 			s.log.Info("the router is there")
 			defer s.startHybrid(ctx)()
 			s.client.Store(c)
@@ -123,28 +123,28 @@ func (s *sharedRouter) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if rest == leastRest {
+		if delay == minReconnectDelay {
 			s.log.Warn("the router is lost: Destinations go on with their others", "err", err)
 		}
-		retry.Sleep(ctx, rest/2+rand.N(rest))
+		retry.Sleep(ctx, delay/2+rand.N(delay))
 	}
 }
 
 // A quirkTest caches, for all Destinations, how a router of unknown version reads
 // i2cp.dontPublishLeaseSet.
 type quirkTest struct {
-	one    chan struct{} // has a place for the one that tests
+	sem    chan struct{} // held by the goroutine that runs the test
 	router i2cp.Router
 	quirk  frontend.Quirk // empty before the first test
 }
 
-func newQuirkTest() quirkTest { return quirkTest{one: make(chan struct{}, 1)} }
+func newQuirkTest() quirkTest { return quirkTest{sem: make(chan struct{}, 1)} }
 
 // testQuirk returns the cached result, and repeats the test when the router's version changes.
 func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 	select {
-	case s.tested.one <- struct{}{}:
-		defer func() { <-s.tested.one }()
+	case s.tested.sem <- struct{}{}:
+		defer func() { <-s.tested.sem }()
 	case <-ctx.Done():
 		return frontend.Auto
 	}
@@ -155,7 +155,7 @@ func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 	if s.tested.quirk == "" || s.tested.router != router {
 		quirk := frontend.FindQuirk(ctx, s.Router.frontend().Router, nil, s.log)
 		if quirk == frontend.Auto {
-			return quirk // ctx ended
+			return quirk // ctx is done
 		}
 		s.tested.quirk, s.tested.router = quirk, router
 	}
@@ -165,19 +165,19 @@ func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 // A hybridTest caches, for all Destinations, whether a router supports encryption types 5 to 7. It is
 // repeated after a reconnect.
 type hybridTest struct {
-	done  chan struct{}
-	reads bool // once done is closed
+	done      chan struct{}
+	supported bool // valid once done is closed
 }
 
 func newHybridTest() *hybridTest { return &hybridTest{done: make(chan struct{})} }
 
 // startHybrid starts the test and returns a function that waits for it. Canceling ctx stops it.
-func (s *sharedRouter) startHybrid(ctx context.Context) (end func()) {
+func (s *sharedRouter) startHybrid(ctx context.Context) (wait func()) {
 	t := s.hybrid.Load()
 	go func() {
 		defer close(t.done)
 		if !s.Embedded {
-			t.reads = s.Router.frontend().Router.HybridTest(s.log)(ctx)
+			t.supported = s.Router.frontend().Router.HybridTest(s.log)(ctx)
 		}
 	}()
 	return func() {
@@ -191,7 +191,7 @@ func (s *sharedRouter) testHybrid(ctx context.Context) bool {
 	t := s.hybrid.Load()
 	select {
 	case <-t.done:
-		return t.reads
+		return t.supported
 	case <-ctx.Done():
 		return false
 	}
@@ -261,7 +261,7 @@ func (h *Hosting) connect() error {
 	return nil
 }
 
-// credentials returns those in Dir, or nil if it is not set.
+// credentials returns the credentials in Dir, or nil if Dir is not set.
 func (c HostingConfig) credentials() (*pki.Reloader, error) {
 	if c.Dir == "" {
 		return nil, nil

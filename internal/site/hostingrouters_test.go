@@ -53,7 +53,7 @@ func sitesOf(routers string) (sites []*sharedRouter) {
 	return sites
 }
 
-func describe(serve, publish []*place) string {
+func describe(serve, publish []*assignment) string {
 	var roles []string
 	for _, p := range serve {
 		role := "M"
@@ -76,20 +76,20 @@ func TestPast(t *testing.T) {
 		h[0], h[1] = byte(i), byte(i>>8)
 		return h
 	}
-	p := past{}
-	p.note(hash(0), uint32(now.Unix())+20, now)
-	p.note(hash(0), uint32(now.Unix())+10, now) // an older one does not count
+	p := lastPublished{}
+	p.record(hash(0), uint32(now.Unix())+20, now)
+	p.record(hash(0), uint32(now.Unix())+10, now) // an older one does not count
 	if got := p.last(hash(0)); int64(got) != now.Unix()+20 {
 		t.Errorf("published %d", got)
 	}
 	later := now.Add(i2p.MaxLeaseSetLife + 15*time.Second)
-	for i := 1; i < pruneOver; i++ {
-		p.note(hash(i), uint32(now.Unix()), later)
+	for i := 1; i < pruneBatch; i++ {
+		p.record(hash(i), uint32(now.Unix()), later)
 	}
 	if len(p) != 1 || p.last(hash(0)) == 0 {
 		t.Errorf("%d are left, want that of 20 s later alone", len(p))
 	}
-	if got := publishedBefore(now, now.Add(lastRun)); got != 0 {
+	if got := publishedBefore(now, now.Add(maxExitLead)); got != 0 {
 		t.Errorf("after the time of a last run: %d", got)
 	}
 }

@@ -11,8 +11,8 @@ import (
 // their connections to each other, so warnings are logged at info level.
 type logHandler struct {
 	slog.Handler
-	least   slog.Level
-	closing *atomic.Bool
+	minLevel slog.Level
+	closing  *atomic.Bool
 }
 
 // newLog returns a logger that forwards everything to log. If log is nil it forwards warnings and
@@ -34,7 +34,7 @@ func (h logHandler) level(l slog.Level) slog.Level {
 // Enabled implements slog.Handler.
 func (h logHandler) Enabled(ctx context.Context, l slog.Level) bool {
 	l = h.level(l)
-	return l >= h.least && h.Handler.Enabled(ctx, l)
+	return l >= h.minLevel && h.Handler.Enabled(ctx, l)
 }
 
 // Handle implements slog.Handler.

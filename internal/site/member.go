@@ -21,8 +21,8 @@ type member struct {
 	delegate *delegate.Client // of a backend
 }
 
-// openMember reads the directory of a node in that role, of that name or any, and keeps its certificate
-// renewed.
+// openMember reads the directory of a node, and keeps its certificate renewed. The node must have
+// the given role and, unless name is empty, the given name.
 func (s *Site) openMember(dir string, role pki.Role, name string) (*member, error) {
 	info, err := nodedir.Read(dir)
 	if err != nil {

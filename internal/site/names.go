@@ -15,9 +15,12 @@ import (
 // Names lists the hosts.txt files and subscriptions that resolve host names.
 type Names = addressbook.Names
 
-// openNames opens an address book. on returns the routers and policy for fetching a subscription.
-func openNames(names Names, log *slog.Logger, on func() HostingConfig) (*addressbook.Book, error) {
-	connect := func(ctx context.Context) (addressbook.Dialer, func(), error) { return openTransient(ctx, on()) }
+// openNames opens an address book. The hostingConfig function returns the routers and policy for
+// fetching a subscription.
+func openNames(names Names, log *slog.Logger, hostingConfig func() HostingConfig) (*addressbook.Book, error) {
+	connect := func(ctx context.Context) (addressbook.Dialer, func(), error) {
+		return openTransient(ctx, hostingConfig())
+	}
 	book, err := addressbook.Open(names, connect, log)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)

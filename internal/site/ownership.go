@@ -24,7 +24,7 @@ type candidate struct {
 	sharing *sharing // nil without Cluster.SAM
 	running part
 	left    chan struct{} // closed by leave
-	owning  *part         // of the current ownership; only the client's callbacks use it
+	owning  *part         // the goroutines of the current ownership; only the client's callbacks use it
 
 	fallback atomic.Pointer[fleet.Fleet] // see planLocally
 	probed   atomic.Pointer[error]       // see keepProbing
@@ -132,7 +132,7 @@ func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own 
 			return leaseplan.Parse(signed)
 		},
 		Key: func(router string) [32]byte {
-			key, _ := o.Secret(ctlwire.PoolPurpose + router) // it fails only for another length
+			key, _ := o.Secret(ctlwire.PoolPurpose + router) // fails only if the secret has the wrong length
 			return key
 		},
 		Wake: func() {
@@ -157,17 +157,17 @@ func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own 
 const (
 	// idleTimeout is how long the owner waits for a moment without streams before it hands the
 	// Destination over, and resignTimeout how long the handover may take.
-	idleTimeout   = 5 * time.Second
-	resignTimeout = time.Second
-	idlePoll      = 20 * time.Millisecond
+	idleTimeout      = 5 * time.Second
+	resignTimeout    = time.Second
+	idlePollInterval = 20 * time.Millisecond
 )
 
 // leave sends new visitors and the ownership elsewhere.
 func (c *candidate) leave() {
 	if host := c.site.Host(); c.sharing != nil {
-		_ = host.SetWeight(0) // it has a name
+		_ = host.SetWeight(0) // fails only for a backend without a name
 		for deadline := time.Now().Add(resignTimeout); c.sharing.port.Weight() != 0 && time.Now().Before(deadline); {
-			time.Sleep(idlePoll)
+			time.Sleep(idlePollInterval)
 		}
 	}
 	c.handOver()
@@ -189,7 +189,7 @@ func (c *candidate) resign(ctx context.Context) {
 
 // dropDeadStreams keeps a stopping backend from waiting for streams that another owner has reset.
 func (c *candidate) dropDeadStreams(ctx context.Context) {
-	for connected := time.Now(); retry.Sleep(ctx, ownerPoll); {
+	for connected := time.Now(); retry.Sleep(ctx, ownerPollInterval); {
 		if own, _ := c.current(); own != nil || c.sharing != nil && c.sharing.port.Attached() {
 			connected = time.Now()
 		} else if c.sharing == nil || time.Since(connected) > 3*orphanTimeout {
@@ -206,7 +206,7 @@ func (c *candidate) handOver() {
 		return
 	}
 	for deadline := time.Now().Add(idleTimeout); !c.site.Host().Idle() && !c.streamsSurvive() && time.Now().Before(deadline); {
-		time.Sleep(idlePoll)
+		time.Sleep(idlePollInterval)
 	}
 	c.resign(context.Background())
 }

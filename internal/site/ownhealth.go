@@ -80,8 +80,8 @@ func (c *candidate) keepProbing(ctx context.Context) {
 	}
 }
 
-// probeAny returns a router that responds. The preferred one has a head start, so that a large site
-// normally sends only one probe.
+// probeAny returns the name of a router that responds. The preferred one has a head start, so that
+// a large site normally sends only one probe.
 func (c *candidate) probeAny(ctx context.Context, preferred string) (string, error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()

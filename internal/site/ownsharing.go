@@ -26,12 +26,12 @@ import (
 // sharing is the state of a candidate with Cluster.SAM. As the owner it serves the other backends,
 // and otherwise it attaches to the owner.
 type sharing struct {
-	listener net.Listener
-	address  string // as announced
-	port     *dispatch.Port
-	revoked  revoke.List
-	informed atomic.Bool           // a leader has sent revoked
-	failure  atomic.Pointer[error] // of the last connection to an owner
+	listener       net.Listener
+	address        string // as announced
+	port           *dispatch.Port
+	revoked        revoke.List
+	hasRevocations atomic.Bool           // a leader has sent the revocation list
+	failure        atomic.Pointer[error] // why the last connection to an owner failed
 }
 
 const (
@@ -39,10 +39,10 @@ const (
 	// resets their streams. Visitors of a dead backend wait that long.
 	orphanTimeout    = 5 * time.Second
 	handshakeTimeout = 10 * time.Second
-	// ownerPoll is how often a backend checks who the owner is, and maxRedialDelay limits the delay
-	// between its attempts to attach.
-	ownerPoll      = 50 * time.Millisecond
-	maxRedialDelay = time.Second
+	// ownerPollInterval is how often a backend checks for a new owner, and maxRedialDelay limits
+	// the delay between its attempts to attach.
+	ownerPollInterval = 50 * time.Millisecond
+	maxRedialDelay    = time.Second
 )
 
 // CheckAdvertised returns an error unless other machines could connect to the address.
@@ -72,7 +72,8 @@ func listenForBackends(c *Cluster) (s *sharing, err error) {
 	return s, nil
 }
 
-// Close is for a Site that failed to start. Otherwise serveBackends has closed the listener.
+// Close closes the listener. This matters only if the Site failed to start; otherwise serveBackends
+// has closed it.
 func (s *sharing) Close() error {
 	s.listener.Close()
 	return nil
@@ -80,7 +81,7 @@ func (s *sharing) Close() error {
 
 func (s *sharing) setRevocations(r *controlpb.Revocations) {
 	s.revoked.Set(r.GetNodes())
-	s.informed.Store(true)
+	s.hasRevocations.Store(true)
 }
 
 // beginSharing starts the Hub of a new owner.
@@ -102,7 +103,8 @@ func backendName(conn net.Conn) (string, error) {
 	return id.Name, err
 }
 
-// serveBackends requires TLS even on the loopback, since the packets are decrypted.
+// serveBackends accepts connections from other backends. It requires TLS even on the loopback,
+// because the packets are decrypted.
 func (c *candidate) serveBackends(ctx context.Context) error {
 	ln, config := c.sharing.revoked.Guard(c.sharing.listener, pki.DemandTLS(c.site.member.Credentials, []pki.Role{pki.Backend}))
 	return accept.Each(ctx, accept.Patient(ln, c.site.log), "accept backends", func(ctx context.Context, raw net.Conn) {
@@ -112,7 +114,7 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		if err := conn.Handshake(); err != nil {
 			c.site.log.Debug("a backend's connection was refused", "err", err)
-		} else if hub := c.hub.Load(); hub != nil && c.sharing.informed.Load() {
+		} else if hub := c.hub.Load(); hub != nil && c.sharing.hasRevocations.Load() {
 			conn.SetDeadline(time.Time{})
 			hub.ServeConn(conn)
 		} else if _, err := sam.NewReader(conn).Line(); err == nil {
@@ -131,7 +133,7 @@ func (c *candidate) followOwners(ctx context.Context) {
 		if name != "" && name != c.site.member.info.Name {
 			connections.Go(func() { c.stayAttached(current, name) })
 		}
-		for c.client.Status().Owner == name && retry.Sleep(ctx, ownerPoll) {
+		for c.client.Status().Owner == name && retry.Sleep(ctx, ownerPollInterval) {
 		}
 		cancel()
 	}
@@ -139,8 +141,8 @@ func (c *candidate) followOwners(ctx context.Context) {
 
 func (c *candidate) stayAttached(ctx context.Context, owner string) {
 	m, address := c.site.member, ""
-	for delay := ownerPoll; ctx.Err() == nil; retry.Sleep(ctx, delay) {
-		began, err := time.Now(), errors.New("the leader knows no SAM address of it")
+	for delay := ownerPollInterval; ctx.Err() == nil; retry.Sleep(ctx, delay) {
+		start, err := time.Now(), errors.New("the leader knows no SAM address of it")
 		// A new leader may not know the owner yet.
 		if address = cmp.Or(c.addressOf(owner), address); address != "" {
 			err = c.sharing.port.Connect(ctx, func(ctx context.Context) (net.Conn, error) {
@@ -153,9 +155,9 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 		err = fmt.Errorf("attach to the owner, backend %s: %w", owner, err)
 		c.sharing.failure.Store(&err)
 		switch {
-		case time.Since(began) > maxRedialDelay:
+		case time.Since(start) > maxRedialDelay:
 			c.site.log.Warn("lost the owner: trying again", "err", err)
-			delay = ownerPoll
+			delay = ownerPollInterval
 		case delay < maxRedialDelay:
 			if delay = min(2*delay, maxRedialDelay); delay == maxRedialDelay {
 				c.site.log.Warn("this backend gets no visitors: trying again", "err", err)

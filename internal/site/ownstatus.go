@@ -95,7 +95,7 @@ func (o *ownPath) routerStatus(routes []owner.RouteStatus, leader *controlpb.Sta
 		}
 		for _, f := range leader.GetFrontends() {
 			if f.GetName() == r.Name {
-				r.Leases, _ = ctlwire.ParseLeases(f.GetLeases()) // the leader has checked them
+				r.Leases, _ = ctlwire.ParseLeases(f.GetLeases()) // the leader has validated them
 				r.Serving, r.Draining, r.Tunnels = r.Up && f.GetServing(), r.Draining || f.GetDraining(), ctlwire.ParseSpec(f.GetSpec())
 			}
 		}
@@ -112,9 +112,9 @@ func (o *ownPath) routerStatus(routes []owner.RouteStatus, leader *controlpb.Sta
 		all = append(all, r)
 	}
 	configured := o.site.Routers()
-	place := func(r OwnRouterStatus) uint { // last if it is not configured
+	rank := func(r OwnRouterStatus) uint { // routers that are not configured sort last
 		return uint(slices.IndexFunc(configured, func(c Router) bool { return c.Name == r.Name }))
 	}
-	slices.SortStableFunc(all, func(a, b OwnRouterStatus) int { return cmp.Compare(place(a), place(b)) })
+	slices.SortStableFunc(all, func(a, b OwnRouterStatus) int { return cmp.Compare(rank(a), rank(b)) })
 	return all
 }

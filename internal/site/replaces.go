@@ -25,7 +25,7 @@ type Predecessor interface {
 // Publishes reports whether no other program has replaced the Site.
 func (s *Site) Publishes() bool { return s.lead == nil || !s.lead.balancer.Retired() }
 
-// Retire is Predecessor.Retire.
+// Retire implements Predecessor.Retire.
 func (s *Site) Retire(published time.Time) (time.Time, error) {
 	if s.lead == nil {
 		return time.Time{}, fmt.Errorf("%w: the balancers of this Node are elsewhere, and serve others too: they cannot retire", ErrConfig)

@@ -149,7 +149,7 @@ func (s *Site) start(spec Spec) error {
 	return nil
 }
 
-// note records the first error of a part that stopped by itself.
+// note logs the error of a part that stopped unexpectedly, and records it if it is the first.
 func (s *Site) note(part string, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		s.log.Error("part ended", "what", part, "err", err)
@@ -173,10 +173,10 @@ func (s *Site) Err() error {
 	return s.failed
 }
 
-// Done is closed when a part has failed.
+// Done returns a channel that is closed when a part has failed.
 func (s *Site) Done() <-chan struct{} { return s.done }
 
-// Served is closed when all services have returned.
+// Served returns a channel that is closed when all services have returned.
 func (s *Site) Served() <-chan struct{} { return s.served }
 
 // Logger returns the logger of all parts.
@@ -185,7 +185,7 @@ func (s *Site) Logger() *slog.Logger { return s.log }
 // Publish starts publishing a Site that was started with Spec.Unpublished.
 func (s *Site) Publish() { s.path.publish() }
 
-// HandOver lets another backend take over. If that would cut streams, it first waits for a moment
+// HandOver lets another backend take over. If that would reset streams, it first waits for a moment
 // without any.
 func (s *Site) HandOver() { s.path.handOver() }
 
@@ -203,9 +203,9 @@ func (s *Site) Drain(name string, on bool) error {
 // Close is Stop with the time limit that Spec.Patience allows the services.
 func (s *Site) Close() error { return s.Stop(s.stopCause()) }
 
-// Stop stops all parts, and returns Err. cause is the cancellation cause of the services' contexts:
-// nil or a *backend.Ending. Backends stop first, so that their last packets can still be sent, then
-// the frontends, then the balancer that those report to.
+// Stop stops all parts, and returns Err. The cause, nil or a *backend.Ending, becomes the
+// cancellation cause of the services' contexts. Backends stop first, so that their last packets can
+// still be sent, then the frontends, then the balancer that those report to.
 func (s *Site) Stop(cause error) error {
 	s.once.Do(func() {
 		s.Leave()

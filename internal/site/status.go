@@ -103,7 +103,7 @@ func (s *Site) Leader() *controlpb.Status {
 // OwnRouters returns Status.Own.
 func (s *Site) OwnRouters() *OwnStatus { return s.path.status() }
 
-const readyPoll = 100 * time.Millisecond
+const readyPollInterval = 100 * time.Millisecond
 
 // Ready waits until visitors can find the Destination, as far as this process can know.
 func (s *Site) Ready(ctx context.Context) error { return s.path.awaitReady(ctx) }
@@ -112,7 +112,7 @@ func (s *Site) Ready(ctx context.Context) error { return s.path.awaitReady(ctx) 
 func (s *Site) pollReady(ctx context.Context, ready func() bool) error {
 	for !ready() {
 		select {
-		case <-time.After(readyPoll):
+		case <-time.After(readyPollInterval):
 		case <-s.done:
 			return s.Err()
 		case <-s.served:

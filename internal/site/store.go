@@ -34,7 +34,7 @@ func (s *Site) openStore() (err error) {
 	}
 	fresh := len(s.store.State().Destinations) == 0
 	if spec.Keys == nil {
-		spec.Keys, err = keptKeys(spec.Dir, fresh)
+		spec.Keys, err = storedKeys(spec.Dir, fresh)
 	}
 	if err == nil && fresh && spec.OwnRouters() {
 		err = os.WriteFile(filepath.Join(spec.Dir, fiveLeasesFile), nil, 0o600)
@@ -55,8 +55,8 @@ func defaultLeases(dir string) int {
 	return mimic.Tunnels
 }
 
-// forgetLastDrains returns the routers to service if all that are still configured were drained.
-func (s *Site) forgetLastDrains() {
+// clearStaleDrains returns the routers to service if all that are still configured were drained.
+func (s *Site) clearStaleDrains() {
 	for _, r := range s.spec.Routers {
 		if f, known := s.store.State().Frontends[r.Name]; !known || f.Roles != (ledger.Roles{}) {
 			return
@@ -77,9 +77,9 @@ const KeysFile = "destination.dat"
 // were given.
 var ErrKeysLost = fmt.Errorf("%w: the state of a Destination is there, and not its keys", ErrConfig)
 
-// keptKeys returns the keys in dir, and generates them if dir is fresh. If dir has the state of a
+// storedKeys returns the keys in dir, and generates them if dir is fresh. If dir has the state of a
 // Destination, new keys would silently change the address, so that is an error.
-func keptKeys(dir string, fresh bool) (*i2p.Keys, error) {
+func storedKeys(dir string, fresh bool) (*i2p.Keys, error) {
 	path := filepath.Join(dir, KeysFile)
 	keys, err := i2p.ReadKeyFile(path)
 	switch {
