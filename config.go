@@ -164,11 +164,11 @@ func (c *Config) checkTunnels(ownRouters bool) error {
 		return nil
 	}
 	if c.Cluster != nil || c.Balancers != nil {
-		return fmt.Errorf("%w: Tunnels with a Cluster or Balancers: their policy decides", ErrConfig)
+		return fmt.Errorf("%w: Tunnels cannot be combined with a Cluster or Balancers, whose policy sets the tunnels", ErrConfig)
 	}
 	spec, check := *c.Tunnels, i2p.TunnelSpec.Check
 	if leases, inbound := c.Policy.Leases, spec.Inbound.Quantity; ownRouters && leases != 0 && inbound != 0 && leases != inbound {
-		return fmt.Errorf("%w: Tunnels.Inbound.Quantity differs from Policy.Leases: on Onelease routers they are the same", ErrConfig)
+		return fmt.Errorf("%w: Tunnels.Inbound.Quantity differs from Policy.Leases: on Onelease routers they must be equal", ErrConfig)
 	}
 	if ownRouters {
 		check = tunnel.CheckSpec
@@ -193,7 +193,7 @@ func (c Config) checkOwnRouter(r Router) error {
 	case err != nil:
 		return fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
 	case c.Balancers != nil || len(c.Frontends) > 0:
-		return fmt.Errorf("%w: Onelease routers, and Balancers or Frontends: these need stock routers", ErrConfig)
+		return fmt.Errorf("%w: Onelease routers cannot be combined with Balancers or Frontends, which need stock routers", ErrConfig)
 	case c.Cluster != nil && r.Own.Dial == nil:
 		return fmt.Errorf("%w: Router %q is embedded, so no other backend of the Cluster can use it: run \"onelease frontend --router own\", and leave Routers out", ErrConfig, r.Name)
 	}
@@ -201,19 +201,19 @@ func (c Config) checkOwnRouter(r Router) error {
 }
 
 var (
-	errClusterConflict = fmt.Errorf("%w: a Cluster, and Keys, Dir or Balancers: the Cluster has these", ErrConfig)
-	errClusterDir      = fmt.Errorf("%w: Cluster.Dir is not set: name the backend's directory, which \"onelease cluster join\" makes", ErrConfig)
+	errClusterConflict = fmt.Errorf("%w: Keys, Dir and Balancers cannot be combined with a Cluster, which provides them", ErrConfig)
+	errClusterDir      = fmt.Errorf("%w: Cluster.Dir is not set: name the backend's directory, which \"onelease cluster join\" creates", ErrConfig)
 )
 
 func (c Config) check() error {
 	if c.OwnRouter && len(c.Routers) > 0 {
-		return fmt.Errorf("%w: OwnRouter, and Routers: choose one", ErrConfig)
+		return fmt.Errorf("%w: OwnRouter cannot be combined with Routers: choose one", ErrConfig)
 	}
 	if c.Network != "" {
-		return fmt.Errorf("%w: Network without OwnRouter: for Routers, set Own.Config.Network", ErrConfig)
+		return fmt.Errorf("%w: Network requires OwnRouter: for Routers, set Own.Config.Network", ErrConfig)
 	}
 	if c.Replaces != nil && (c.Cluster != nil || c.Balancers != nil) {
-		return fmt.Errorf("%w: Replaces, and a Cluster or Balancers: these keep their own state; leave Replaces out", ErrConfig)
+		return fmt.Errorf("%w: Replaces cannot be combined with a Cluster or Balancers, which keep their own state", ErrConfig)
 	}
 	spec := c.spec()
 	if err := c.Visitors.Validate(c.OwnRouter || spec.OwnRouters()); err != nil {
@@ -237,11 +237,11 @@ func (c Config) check() error {
 			return err
 		}
 	case c.Balancers != nil && c.Keys == nil:
-		return fmt.Errorf("%w: Balancers without Keys: give those that they have", ErrConfig)
+		return fmt.Errorf("%w: Balancers require Keys: give the keys that the balancers hold", ErrConfig)
 	case c.Balancers != nil && (c.Dir != "" || c.Policy != balancer.Policy{}):
-		return fmt.Errorf("%w: Balancers, and Dir or Policy: give these to them", ErrConfig)
+		return fmt.Errorf("%w: Dir and Policy cannot be combined with Balancers: set them on the balancers", ErrConfig)
 	case c.Balancers == nil && c.Dir == "" && !c.embedded():
-		return fmt.Errorf("%w: Dir is not set: name a directory that is kept, for the balancer's state and the Destination's keys", ErrConfig)
+		return fmt.Errorf("%w: Dir is not set: name a persistent directory for the balancer's state and the Destination's keys", ErrConfig)
 	}
 	for i, b := range c.Backends {
 		if b.Name == "" || b.Service == nil {
@@ -251,26 +251,26 @@ func (c Config) check() error {
 	elsewhere := c.Cluster != nil && len(c.Routers) == 0
 	switch {
 	case len(c.Backends) > 0 && (c.Service != nil || c.Cluster != nil):
-		return fmt.Errorf("%w: Backends with a Service or a Cluster: choose one", ErrConfig)
+		return fmt.Errorf("%w: Backends cannot be combined with a Service or a Cluster: choose one", ErrConfig)
 	case len(c.Frontends) > 0 && c.Cluster == nil:
-		return fmt.Errorf("%w: Frontends without a Cluster: give a backend.Config its own", ErrConfig)
+		return fmt.Errorf("%w: Frontends require a Cluster: without one, set backend.Config.Frontends instead", ErrConfig)
 	case members == 0 && !elsewhere:
-		return fmt.Errorf("%w: no Router is a Member: nothing would serve", ErrConfig)
+		return fmt.Errorf("%w: no Router is a Member, so no router would serve visitors", ErrConfig)
 	case publishers == 0 && c.Cluster == nil:
-		return fmt.Errorf("%w: no Router is a Publisher: nobody would find the Destination", ErrConfig)
+		return fmt.Errorf("%w: no Router is a Publisher, so visitors could not find the Destination", ErrConfig)
 	}
 	return nil
 }
 
 func (c Config) checkCluster() error {
 	if len(c.Frontends) > 0 && len(c.Routers) > 0 {
-		return fmt.Errorf("%w: Frontends that run elsewhere, and Routers, whose frontends run here: choose one", ErrConfig)
+		return fmt.Errorf("%w: Frontends, which run elsewhere, cannot be combined with Routers, whose frontends run here: choose one", ErrConfig)
 	}
 	if c.Keys != nil || c.Dir != "" || c.Balancers != nil {
 		return errClusterConflict
 	}
 	if p := c.Policy; p.Leases != 0 || p.SelectHops || p.Gateways != 0 {
-		return fmt.Errorf("%w: a Cluster, and Policy.Leases, SelectHops or Gateways: set them with \"onelease cluster policy set\"", ErrConfig)
+		return fmt.Errorf("%w: Policy.Leases, SelectHops and Gateways cannot be combined with a Cluster: set them with \"onelease cluster policy set\"", ErrConfig)
 	}
 	if c.Cluster.Dir == "" {
 		return errClusterDir
@@ -280,7 +280,7 @@ func (c Config) checkCluster() error {
 	}
 	for _, r := range c.Routers {
 		if r.Dir == "" && r.Own == nil {
-			return fmt.Errorf("%w: Router %q has no Dir: with a Cluster each frontend needs its own, which \"onelease cluster join\" makes", ErrConfig, r.Name)
+			return fmt.Errorf("%w: Router %q has no Dir: with a Cluster each frontend needs its own, which \"onelease cluster join\" creates", ErrConfig, r.Name)
 		}
 	}
 	return nil
@@ -289,12 +289,12 @@ func (c Config) checkCluster() error {
 func (c Config) checkSharing() error {
 	switch spec, cluster := c.spec(), c.Cluster; {
 	case cluster.SAM == "" && (cluster.Advertise != "" || cluster.Listen != nil):
-		return fmt.Errorf("%w: Cluster.Advertise or Listen without Cluster.SAM: set that too", ErrConfig)
+		return fmt.Errorf("%w: Cluster.Advertise and Listen require Cluster.SAM", ErrConfig)
 	case cluster.SAM == "" && cluster.Weight != 0 && spec.OwnRouters():
-		return fmt.Errorf("%w: Cluster.Weight without Cluster.SAM: on Onelease routers only the owner serves then", ErrConfig)
+		return fmt.Errorf("%w: Cluster.Weight requires Cluster.SAM on Onelease routers: without it only the owner serves", ErrConfig)
 	case cluster.SAM == "":
 	case !spec.OwnRouters():
-		return fmt.Errorf("%w: Cluster.SAM on stock routers, where backends attach to the frontends: leave it out", ErrConfig)
+		return fmt.Errorf("%w: Cluster.SAM does not apply to stock routers, where backends attach to the frontends: leave it unset", ErrConfig)
 	default:
 		if err := site.CheckAdvertised(cmp.Or(cluster.Advertise, cluster.SAM)); err != nil {
 			return fmt.Errorf("%w: Cluster.SAM or Advertise: %w", ErrConfig, err)

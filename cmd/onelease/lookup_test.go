@@ -211,7 +211,7 @@ func TestLookupOutcome(t *testing.T) {
 	if got := describeOptions(routerFound{Result: resultFound, Options: options}); got != `"a=1" "b=\x1b[2J"` {
 		t.Error(got)
 	}
-	if got := expiryText(time.Unix(0, 0), time.Unix(60, 0)); got != "ended 60 s ago" {
+	if got := expiryText(time.Unix(0, 0), time.Unix(60, 0)); got != "expired 60 s ago" {
 		t.Error(got)
 	}
 }

@@ -78,7 +78,7 @@ func versionOf(info *debug.BuildInfo) versionView {
 }
 
 func (v versionView) text(w io.Writer) {
-	fmt.Fprintf(w, "onelease %s\ncommit %s\n%s %s\n", v.Version, cmp.Or(v.Commit, "not known"), v.Go, v.System)
+	fmt.Fprintf(w, "onelease %s\ncommit %s\n%s %s\n", v.Version, cmp.Or(v.Commit, "unknown"), v.Go, v.System)
 }
 
 var _ view = versionView{}

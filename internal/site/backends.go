@@ -17,7 +17,7 @@ import (
 
 // errRemoteBackend is returned by AddBackend in a Cluster, where each backend needs its own
 // certificate.
-var errRemoteBackend = fmt.Errorf("%w: one more backend in the Node of a Cluster: invite it, and Start another Node with its directory", ErrConfig)
+var errRemoteBackend = fmt.Errorf("%w: cannot add a backend to a Cluster's Node: invite it, and Start another Node with its directory", ErrConfig)
 
 // A worker is a running backend. It tracks its connections so that kill can close them.
 type worker struct {
@@ -70,7 +70,7 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.workers[b.Name] != old || old != nil && !old.isKilled() {
-		return fmt.Errorf("%w: a backend of the name %q runs", ErrConfig, b.Name)
+		return fmt.Errorf("%w: a backend named %q is already running", ErrConfig, b.Name)
 	}
 	if w.port != nil {
 		if err := s.path.attachPort(w.port); err != nil {
@@ -116,7 +116,7 @@ func (s *Site) AddBackend(b Backend) error {
 		return errRemoteBackend
 	}
 	if b.Name == "" || b.Service == nil {
-		return fmt.Errorf("%w: a Backend without a Name or a Service", ErrConfig)
+		return fmt.Errorf("%w: Backend has no Name or no Service", ErrConfig)
 	}
 	return s.startBackend(b, func() {})
 }
@@ -181,7 +181,7 @@ func (w *worker) isKilled() bool {
 
 // ErrPatience means that the service did not return within the shutdown timeout. Its streams are
 // closed, and it is left running.
-var ErrPatience = errors.New("it still ran when Config.Patience was over")
+var ErrPatience = errors.New("service did not stop within Config.Patience")
 
 const (
 	// defaultShutdownTimeout applies if Spec.Patience is 0.

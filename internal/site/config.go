@@ -91,17 +91,17 @@ func CheckRouters(routers []Router, policy balancer.Policy) (members, publishers
 		}
 		switch {
 		case (r.Own == nil) != (routers[0].Own == nil):
-			err = fmt.Errorf("%w: of Routers %q and %q one is a stock router: a LeaseSet lists one kind only", ErrConfig, routers[0].Name, r.Name)
+			err = fmt.Errorf("%w: Routers %q and %q mix stock and Onelease routers: a LeaseSet can list only one kind", ErrConfig, routers[0].Name, r.Name)
 		case r.Own == nil && policy.SelectHops:
 			err = fmt.Errorf("%w: %w", ErrConfig, balancer.ErrSelectHops)
 		case !frontend.ValidName(r.Name):
-			err = fmt.Errorf("%w: a Router's Name is %.80q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\"", ErrConfig, r.Name)
+			err = fmt.Errorf("%w: invalid Router Name %.80q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\"", ErrConfig, r.Name)
 		case r.Refuge && (r.Member || r.Publisher):
-			err = fmt.Errorf("%w: Router %q is a Refuge, and a Member or Publisher: a Refuge has another key than those; use a router of its own", ErrConfig, r.Name)
+			err = fmt.Errorf("%w: Router %q combines Refuge with Member or Publisher: a standby router uses a different key; give it a router of its own", ErrConfig, r.Name)
 		case !r.Member && !r.Publisher && !r.Refuge:
 			err = fmt.Errorf("%w: Router %q is neither Member nor Publisher: set one, or both", ErrConfig, r.Name)
 		case r.Refuge && policy.Rotation != "" && policy.Rotation != balancer.RotateNever:
-			err = fmt.Errorf("%w: Router %q is a Refuge, and Policy.Rotation is %q: a Refuge has the key that the others would get; leave Rotation out", ErrConfig, r.Name, policy.Rotation)
+			err = fmt.Errorf("%w: Router %q is a Refuge, which conflicts with Policy.Rotation %q: a Refuge holds the key that the others would rotate to; leave Rotation unset", ErrConfig, r.Name, policy.Rotation)
 		}
 		if err != nil {
 			return 0, 0, err

@@ -27,7 +27,7 @@ func (s *Site) startControl() (err error) {
 		err = s.startBalancer()
 	}
 	if err == nil {
-		s.log.Info("the Destination is", "b32", spec.Keys.Destination.Base32())
+		s.log.Info("Destination loaded", "destination", spec.Keys.Destination.Base32())
 	}
 	return err
 }

@@ -60,7 +60,7 @@ func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
 		}
 	}
 	if offline := d.keys.Offline; offline != nil && !time.Now().Before(offline.Expires) {
-		return nil, fmt.Errorf("%w: the permission of the transient key ended at %s: make a new one", ErrConfig, offline.Expires.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("%w: the transient key's delegation expired at %s: create a new transient key", ErrConfig, offline.Expires.UTC().Format(time.RFC3339))
 	}
 	if _, err := d.keys.Sign(nil); err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func (d *Hosted) start(o Opening) error {
 }
 
 // errExpired stops a Destination whose delegation has expired.
-var errExpired = errors.New("the permission of the transient key has ended: open the Destination with a newer one")
+var errExpired = errors.New("the transient key's delegation has expired: open the Destination with a newer key")
 
 // spec returns the Site's Spec, with a new key epoch. Otherwise peers that already know the
 // Destination would continue sessions that its routers do not have.
@@ -250,7 +250,7 @@ func (d *Hosted) awaitReady(ctx context.Context) error {
 func (d *Hosted) refusal(refusals []error) error {
 	err := fmt.Errorf("%w: %w", ErrRefused, errors.Join(refusals...))
 	if d.keys.Offline != nil {
-		err = fmt.Errorf("%w; its keys are offline-signed, which i2pd does not take by I2CP: use the Destination's own keys, or routers of Java I2P", err)
+		err = fmt.Errorf("%w; the Destination's keys are offline-signed, which i2pd does not accept over I2CP: use the master key, or Java I2P routers", err)
 	}
 	return err
 }

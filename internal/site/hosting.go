@@ -125,15 +125,15 @@ func (c HostingConfig) check() error {
 	case err != nil:
 		return err
 	case slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Refuge }):
-		return fmt.Errorf("%w: a Router is a Refuge: a Hosting has no use for one", ErrConfig)
+		return fmt.Errorf("%w: a Hosting does not support Refuge routers", ErrConfig)
 	case slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Own != nil && r.Own.Dial == nil && r.Own.Running == nil }):
 		return fmt.Errorf("%w: a Router has no Own.Dial or Own.Running: a Hosting does not start routers", ErrConfig)
 	case members == 0:
-		return fmt.Errorf("%w: no Router is a Member: nothing would serve", ErrConfig)
+		return fmt.Errorf("%w: no Router is a Member, so no router would serve visitors", ErrConfig)
 	case publishers == 0:
-		return fmt.Errorf("%w: no Router is a Publisher: nobody would find the Destinations", ErrConfig)
+		return fmt.Errorf("%w: no Router is a Publisher, so visitors could not find the Destinations", ErrConfig)
 	case c.Max < 0 || c.MaxPerOwner < 0 || c.Members < 0:
-		return fmt.Errorf("%w: Max, MaxPerOwner or Members is negative: leave it 0 for its default", ErrConfig)
+		return fmt.Errorf("%w: Max, MaxPerOwner or Members is negative: use 0 for the default", ErrConfig)
 	}
 	return nil
 }

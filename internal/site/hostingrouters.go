@@ -113,7 +113,7 @@ func (s *sharedRouter) run(ctx context.Context) {
 	for delay := minReconnectDelay; ctx.Err() == nil; delay = min(2*delay, maxReconnectDelay) {
 		err := i2cp.Visit(ctx, s.i2cp(), func(ctx context.Context, c *i2cp.Client) error {
 			delay = minReconnectDelay
-			s.log.Info("the router is there")
+			s.log.Info("router connected")
 			defer s.startHybrid(ctx)()
 			s.client.Store(c)
 			defer s.client.Store(nil)
@@ -124,7 +124,7 @@ func (s *sharedRouter) run(ctx context.Context) {
 			return
 		}
 		if delay == minReconnectDelay {
-			s.log.Warn("the router is lost: Destinations go on with their others", "err", err)
+			s.log.Warn("router connection lost; Destinations continue on their other routers", "err", err)
 		}
 		retry.Sleep(ctx, delay/2+rand.N(delay))
 	}
@@ -221,7 +221,7 @@ func routersOf(frontends []RemoteFrontend) (routers []Router) {
 
 func (c HostingConfig) checkFrontends() error {
 	if c.Dir != "" && len(c.Frontends) == 0 {
-		return fmt.Errorf("%w: Dir without Frontends: it is for connecting to them; nothing else is kept", ErrConfig)
+		return fmt.Errorf("%w: Dir requires Frontends: it only holds the certificate for connecting to them", ErrConfig)
 	}
 	for _, f := range c.Frontends {
 		switch {
@@ -271,7 +271,7 @@ func (c HostingConfig) credentials() (*pki.Reloader, error) {
 		return nil, fmt.Errorf("%w: Dir: %w", ErrConfig, err)
 	}
 	if info.Role != string(pki.Guest) && info.Role != string(pki.Backend) { // earlier versions had no guests
-		return nil, fmt.Errorf("%w: Dir %s is the directory of a %s: make a guest's with onelease cluster invite --role guest", ErrConfig, c.Dir, info.Role)
+		return nil, fmt.Errorf("%w: Dir %s is the directory of a %s: create a guest's with onelease cluster invite --role guest", ErrConfig, c.Dir, info.Role)
 	}
 	creds, err := pki.NewReloader(c.Dir)
 	if err != nil {

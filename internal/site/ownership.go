@@ -84,12 +84,12 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 		own, err = c.begin(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
 	}
 	if err != nil {
-		c.site.note("take the Destination over", err)
+		c.site.note("take over the Destination", err)
 		return
 	}
 	owning.Go(func() {
 		defer store.Close()
-		c.site.note("copies of sessions", c.client.Copy(owning.ctx, o, store))
+		c.site.note("session replication", c.client.Copy(owning.ctx, o, store))
 	})
 	owning.Go(func() { c.followLeaders(owning.ctx, o, own) })
 }
@@ -194,7 +194,7 @@ func (c *candidate) dropDeadStreams(ctx context.Context) {
 			connected = time.Now()
 		} else if c.sharing == nil || time.Since(connected) > 3*orphanTimeout {
 			if n := c.site.Host().ResetStreams(); n > 0 {
-				c.site.log.Warn("streams were cut: they outlive a hand-over only between backends with --sam", "streams", n)
+				c.site.log.Warn("streams reset: they survive a handover only between backends with --sam", "streams", n)
 			}
 		}
 	}

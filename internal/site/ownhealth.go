@@ -20,8 +20,8 @@ import (
 // A standby must know whether it could take over, so it keeps checking that it reaches a router.
 
 var (
-	errNotProbed = errors.New("no router has answered yet")
-	errNoRouters = errors.New("the leader knows no frontend whose router is up")
+	errNotProbed = errors.New("no router has responded yet")
+	errNoRouters = errors.New("the leader reports no frontend whose router is up")
 )
 
 const (

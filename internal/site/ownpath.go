@@ -130,7 +130,7 @@ func (o *ownPath) resume() error {
 	}
 	o.closers = append(o.closers, store)
 	if err = o.take(ratchet.Config{Key: key, Store: store}); err == nil && store.Discarded() != nil {
-		o.site.log.Warn("stored sessions are not resumed: recent visitors must start new ones", "reason", store.Discarded())
+		o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", store.Discarded())
 	}
 	return err
 }
@@ -303,7 +303,7 @@ func (o *ownPath) publish() {
 func (o *ownPath) drain(name string, on bool) error {
 	own, _ := o.current()
 	if own == nil {
-		return fmt.Errorf("%w: ask there", errStandsBy)
+		return fmt.Errorf("%w: send the request to the owner", errStandsBy)
 	}
 	err := fleet.CheckDrain(o.site.Leader(), name, on)
 	if err == nil {

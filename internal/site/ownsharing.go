@@ -113,7 +113,7 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 		conn := tls.Server(raw, config)
 		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		if err := conn.Handshake(); err != nil {
-			c.site.log.Debug("a backend's connection was refused", "err", err)
+			c.site.log.Debug("backend connection rejected", "err", err)
 		} else if hub := c.hub.Load(); hub != nil && c.sharing.hasRevocations.Load() {
 			conn.SetDeadline(time.Time{})
 			hub.ServeConn(conn)
@@ -142,7 +142,7 @@ func (c *candidate) followOwners(ctx context.Context) {
 func (c *candidate) stayAttached(ctx context.Context, owner string) {
 	m, address := c.site.member, ""
 	for delay := ownerPollInterval; ctx.Err() == nil; retry.Sleep(ctx, delay) {
-		start, err := time.Now(), errors.New("the leader knows no SAM address of it")
+		start, err := time.Now(), errors.New("the leader has no SAM address for that backend")
 		// A new leader may not know the owner yet.
 		if address = cmp.Or(c.addressOf(owner), address); address != "" {
 			err = c.sharing.port.Connect(ctx, func(ctx context.Context) (net.Conn, error) {
@@ -156,11 +156,11 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 		c.sharing.failure.Store(&err)
 		switch {
 		case time.Since(start) > maxRedialDelay:
-			c.site.log.Warn("lost the owner: trying again", "err", err)
+			c.site.log.Warn("lost connection to the owner; retrying", "err", err)
 			delay = ownerPollInterval
 		case delay < maxRedialDelay:
 			if delay = min(2*delay, maxRedialDelay); delay == maxRedialDelay {
-				c.site.log.Warn("this backend gets no visitors: trying again", "err", err)
+				c.site.log.Warn("cannot attach to the owner, so this backend gets no visitors; retrying", "err", err)
 			}
 		}
 	}

@@ -28,7 +28,7 @@ func (s *Site) Publishes() bool { return s.lead == nil || !s.lead.balancer.Retir
 // Retire implements Predecessor.Retire.
 func (s *Site) Retire(published time.Time) (time.Time, error) {
 	if s.lead == nil {
-		return time.Time{}, fmt.Errorf("%w: the balancers of this Node are elsewhere, and serve others too: they cannot retire", ErrConfig)
+		return time.Time{}, fmt.Errorf("%w: this Node's balancers run elsewhere and also serve other nodes, so they cannot retire", ErrConfig)
 	}
 	date := s.lead.balancer.Retire(published)
 	for _, f := range s.running() {

@@ -152,7 +152,7 @@ func (s *Site) start(spec Spec) error {
 // note logs the error of a part that stopped unexpectedly, and records it if it is the first.
 func (s *Site) note(part string, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
-		s.log.Error("part ended", "what", part, "err", err)
+		s.log.Error("component failed", "component", part, "err", err)
 		s.fail(fmt.Errorf("%s: %w", part, err))
 	}
 }

@@ -65,7 +65,7 @@ func (p *stockPath) removeRouter(name string) error {
 }
 
 func (p *stockPath) drain(string, bool) error {
-	return fmt.Errorf("%w: ask the cluster, with \"onelease cluster drain\"", ledger.ErrNotLeader)
+	return fmt.Errorf("%w: use \"onelease cluster drain\"", ledger.ErrNotLeader)
 }
 
 func (p *stockPath) awaitRouter(ctx context.Context) error { return p.site.host.WaitReady(ctx) }

@@ -64,7 +64,7 @@ func (s *Site) clearStaleDrains() {
 	}
 	for _, r := range s.spec.Routers {
 		if _, err := s.store.Apply(context.Background(), ledger.RemoveFrontend(r.Name)); err != nil {
-			s.log.Warn("an old drain is not forgotten", "router", r.Name, "err", err)
+			s.log.Warn("cannot clear stale drain", "router", r.Name, "err", err)
 		}
 	}
 }
@@ -75,7 +75,7 @@ const KeysFile = "destination.dat"
 
 // ErrKeysLost is an ErrConfig: Config.Dir has the state of a Destination but not its keys, and none
 // were given.
-var ErrKeysLost = fmt.Errorf("%w: the state of a Destination is there, and not its keys", ErrConfig)
+var ErrKeysLost = fmt.Errorf("%w: the directory has a Destination's state but not its keys", ErrConfig)
 
 // storedKeys returns the keys in dir, and generates them if dir is fresh. If dir has the state of a
 // Destination, new keys would silently change the address, so that is an error.
