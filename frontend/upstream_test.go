@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// runUpstream runs a frontend on a fake bridge. sam3 needs real sockets, so there is no
-// synctest bubble, and the tests wait for events.
+// runUpstream runs a frontend on a fake bridge. Because sam3 needs real sockets, these tests do not
+// use a synctest bubble and wait for events instead.
 func runUpstream(t *testing.T) (*fakeBridge, *Frontend, *logBuffer) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -47,16 +47,16 @@ func runUpstream(t *testing.T) (*fakeBridge, *Frontend, *logBuffer) {
 			t.Errorf("Run: %v", err)
 		}
 		if out.count(keys.Base64()[600:640]) > 0 {
-			t.Error("private keys are in the log")
+			t.Error("the log contains the private keys")
 		}
 	})
 	return bridge, f, out
 }
 
-// opened is in the log once for each session with the bridge.
+// opened is the log line that the frontend writes for each session with the bridge.
 const opened = "level=INFO msg=\"SAM bridge session opened\""
 
-// attachBackend attaches when the n-th session is open.
+// attachBackend waits until the nth bridge session is open and then attaches a backend.
 func attachBackend(t *testing.T, f *Frontend, out *logBuffer, n int, cfg sam.ClientConfig) *sam.PacketClient {
 	t.Helper()
 	out.await(t, opened, n)
@@ -78,10 +78,10 @@ func TestUpstreamCarriesRawDatagrams(t *testing.T) {
 	})
 	defer client.Close()
 	if s := f.Status(); s.Mode != ModeUpstreamSAM || !s.RouterUp || s.Destination != bridge.keys.Destination.Base32() {
-		t.Errorf("status %+v", s)
+		t.Errorf("Status() = %+v, want upstream SAM mode, router up and the bridge's Destination", s)
 	}
 	if out.count("upstream SAM is a fallback") != 1 {
-		t.Error("the log does not say that this is the fallback")
+		t.Error("the log does not contain exactly one notice that upstream SAM is a fallback")
 	}
 	if q, _ := bridge.option("inbound.quantity"); q != "2" {
 		t.Errorf("inbound.quantity=%q, want 2", q)
@@ -91,7 +91,7 @@ func TestUpstreamCarriesRawDatagrams(t *testing.T) {
 	}
 	bridge.deliver("in\n\x00")
 	if got := <-received; got != "in\n\x00" {
-		t.Errorf("received %q", got)
+		t.Errorf("received %q, want %q", got, "in\n\x00")
 	}
 	peer, err := i2p.GenerateKeys()
 	if err != nil {
@@ -100,18 +100,19 @@ func TestUpstreamCarriesRawDatagrams(t *testing.T) {
 	p := sam.Packet{Peer: peer.Destination, Protocol: 18, ID: 1, Data: []byte("out")}
 	client.Send(p)
 	if got := <-bridge.sent; !strings.HasSuffix(got, " "+peer.Destination.Base64()+" out") {
-		t.Errorf("the bridge got %q", got)
+		t.Errorf("the bridge received %q, want the peer's Destination and the payload \"out\"", got)
 	}
 	if err := <-status; err != nil {
-		t.Errorf("status %v", err)
+		t.Errorf("send status = %v, want nil", err)
 	}
 	checkRefused(t, client, p, status)
 	if s := f.Status(); s.PacketsIn != 1 || s.PacketsOut != 1 || s.Dropped != 3 {
-		t.Errorf("status %+v", s)
+		t.Errorf("Status() = %+v, want 1 packet in, 1 out and 3 dropped", s)
 	}
 }
 
-// checkRefused sends three variants of p that stock SAM does not carry.
+// checkRefused sends three variants of p that stock SAM cannot carry and checks that each is
+// refused.
 func checkRefused(t *testing.T, client *sam.PacketClient, p sam.Packet, status <-chan error) {
 	t.Helper()
 	for _, change := range []func(*sam.Packet){
@@ -123,7 +124,7 @@ func checkRefused(t *testing.T, client *sam.PacketClient, p sam.Packet, status <
 		change(&refused)
 		client.Send(refused)
 		if err := <-status; !errors.Is(err, sam.ResultI2PError) {
-			t.Errorf("protocol %d, port %d, %d bytes: status %v", refused.Protocol, refused.ToPort, len(refused.Data), err)
+			t.Errorf("protocol %d, port %d, %d bytes: send status = %v, want I2P_ERROR", refused.Protocol, refused.ToPort, len(refused.Data), err)
 		}
 	}
 }
@@ -133,10 +134,10 @@ func TestUpstreamLookup(t *testing.T) {
 	client := attachBackend(t, f, out, 1, sam.ClientConfig{})
 	defer client.Close()
 	if got, err := f.upstream.Lookup(t.Context(), "ME"); err != nil || got != bridge.keys.Destination {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("Lookup(ME) = %v, %v; want the bridge's Destination", got, err)
 	}
 	if _, err := f.upstream.Lookup(t.Context(), "unknown.i2p"); !errors.Is(err, sam.ResultKeyNotFound) {
-		t.Errorf("unknown name: %v", err)
+		t.Errorf("Lookup(unknown.i2p) = %v, want KEY_NOT_FOUND", err)
 	}
 }
 
@@ -151,7 +152,7 @@ func TestUpstreamReconnects(t *testing.T) {
 	defer again.Close()
 	bridge.deliver("after")
 	if got := <-received; got != "after" {
-		t.Errorf("received %q", got)
+		t.Errorf("received %q after reconnecting, want \"after\"", got)
 	}
 }
 
@@ -166,7 +167,7 @@ func TestUpstreamRefused(t *testing.T) {
 	client.Close()
 	out.await(t, "Duplicate destination", 1)
 	if f.Status().RouterError == "" {
-		t.Error("the status does not say why")
+		t.Error("RouterError is empty, want the reason for the refusal")
 	}
 	bridge.mu.Lock()
 	bridge.refuse = ""
@@ -181,27 +182,26 @@ func TestUpstreamErrorsHoldNoKeys(t *testing.T) {
 	}
 	err = withoutKeys(errors.New("Unable to parse SAMv3 reply: SESSION STATUS DESTINATION=" + keys.Base64()))
 	if strings.Contains(err.Error(), keys.Base64()[600:640]) {
-		t.Error("the keys are in the error")
+		t.Error("the error contains the private keys")
 	}
 	if short := errors.New("Duplicate destination"); withoutKeys(short) != short {
-		t.Error("a harmless error was replaced")
+		t.Error("withoutKeys replaced an error that contains no keys")
 	}
 }
 
-// A fakeBridge behaves like the SAM bridge of i2pd 2.45.1: it splits options
-// at spaces, forwards over UDP only if HOST and PORT are given, and takes raw
-// datagrams on its UDP port.
+// A fakeBridge behaves like the SAM bridge of i2pd 2.45.1: it splits options at spaces, forwards
+// over UDP only if HOST and PORT are given, and accepts raw datagrams on its UDP port.
 type fakeBridge struct {
 	t    *testing.T
 	keys *i2p.Keys
 	tcp  net.Listener
 	udp  *net.UDPConn
-	sent chan string // "ID DESTINATION payload" of what was sent
+	sent chan string // "ID DESTINATION payload" for each datagram that the session sent
 	wg   sync.WaitGroup
 
 	mu      sync.Mutex
-	refuse  string // answer to SESSION CREATE in place of OK
-	mute    bool   // no answers any more
+	refuse  string // if set, the reply to SESSION CREATE instead of OK
+	mute    bool   // if set, the bridge does not reply
 	conns   map[net.Conn]bool
 	forward *net.UDPAddr
 	options map[string]string
@@ -228,7 +228,7 @@ func startBridge(t *testing.T, keys *i2p.Keys) *fakeBridge {
 	return b
 }
 
-// drop closes all control connections, as the restart of a router does.
+// drop closes all control connections, as a router restart does.
 func (b *fakeBridge) drop() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -304,7 +304,7 @@ func (b *fakeBridge) receive() {
 	}
 }
 
-// option returns an option of the session, and whether there is a session.
+// option returns the named session option and reports whether a session exists.
 func (b *fakeBridge) option(name string) (string, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -316,7 +316,7 @@ func (b *fakeBridge) deliver(data string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.forward == nil {
-		b.t.Error("the session gave no HOST and PORT: i2pd would not forward to it")
+		b.t.Error("the session has no HOST and PORT, so i2pd would not forward to it")
 		return
 	}
 	b.udp.WriteToUDP([]byte(data), b.forward)

@@ -22,8 +22,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// A world is a network with one router, a balancer at "b1" that leads, and a
-// frontend between them, all in one synctest bubble.
+// A world is a simulated network with one router, a leading balancer at address "b1" and a frontend
+// between them, all in one synctest bubble.
 type world struct {
 	t        *testing.T
 	network  *simnet.Network
@@ -33,12 +33,12 @@ type world struct {
 	leader   *fakeBalancer
 	frontend *Frontend
 	log      *logBuffer
-	stop     func() // ends Run and checks what it returns
+	stop     func() // stops Run and checks its result
 }
 
-// inWorld runs test in a bubble with a world whose frontend runs. change may
-// alter the Config. When test ends all is stopped, and the bubble fails the
-// test if a goroutine is left.
+// inWorld runs test in a bubble, with a world whose frontend is running. If change is not nil, it
+// may modify the Config. Everything is stopped when test returns, and the bubble fails the test if
+// a goroutine leaks.
 func inWorld(t *testing.T, profile simnet.Profile, change func(*Config), test func(w *world)) {
 	t.Helper()
 	inPreparedWorld(t, profile, func(_ *world, cfg *Config) {
@@ -48,7 +48,7 @@ func inWorld(t *testing.T, profile simnet.Profile, change func(*Config), test fu
 	}, test)
 }
 
-// inPreparedWorld is inWorld with a change to more than the Config.
+// inPreparedWorld is like inWorld, but prepare may modify the world as well as the Config.
 func inPreparedWorld(t *testing.T, profile simnet.Profile, prepare func(*world, *Config), test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,7 +103,7 @@ func (w *world) run(cfg Config) {
 	})
 }
 
-// until waits in virtual time until ok, for a minute at most.
+// until waits up to a minute of virtual time for ok to return true.
 func (w *world) until(what string, ok func() bool) {
 	w.t.Helper()
 	w.within(time.Minute, what, ok)
@@ -117,7 +117,7 @@ func (w *world) within(limit time.Duration, what string, ok func() bool) {
 			return
 		}
 		if time.Now().After(end) {
-			w.t.Fatalf("not within %v: %s\nstatus %+v\nlog:\n%s", limit, what, w.frontend.Status(), w.log)
+			w.t.Fatalf("timed out after %v waiting for: %s\nstatus %+v\nlog:\n%s", limit, what, w.frontend.Status(), w.log)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -132,7 +132,7 @@ func (w *world) tryAttach() (*sam.PacketClient, error) {
 	return sam.Dial(context.Background(), sam.ClientConfig{Dial: w.frontend.DialSAM})
 }
 
-// attach attaches a backend, whose packets go to received.
+// attach attaches a backend that passes incoming packets to received.
 func (w *world) attach(id string, received func(sam.Packet), status func(uint32, error)) *sam.PacketClient {
 	w.t.Helper()
 	client, err := sam.Dial(context.Background(), sam.ClientConfig{
@@ -144,11 +144,11 @@ func (w *world) attach(id string, received func(sam.Packet), status func(uint32,
 	return client
 }
 
-// logBuffer is a log that tests can read and wait for while it grows.
+// A logBuffer is a log that tests can read and wait on while it is being written.
 type logBuffer struct {
 	logtest.Buffer
 	mu    sync.Mutex
-	wrote chan struct{} // closed by the next Write, if somebody waits
+	wrote chan struct{} // closed by the next Write; nil if there is no waiter
 }
 
 func (l *logBuffer) Write(b []byte) (int, error) {
@@ -161,10 +161,10 @@ func (l *logBuffer) Write(b []byte) (int, error) {
 	return l.Buffer.Write(b)
 }
 
-// count is how often text is in the log.
+// count returns the number of occurrences of text in the log.
 func (l *logBuffer) count(text string) int { return strings.Count(l.String(), text) }
 
-// await waits until text is there n times. It is for tests in real time.
+// await waits until the log contains text n times. It is meant for tests that run in real time.
 func (l *logBuffer) await(t *testing.T, text string, n int) {
 	t.Helper()
 	limit := time.After(time.Minute)
@@ -182,17 +182,17 @@ func (l *logBuffer) await(t *testing.T, text string, n int) {
 		select {
 		case <-wrote:
 		case <-limit:
-			t.Fatalf("%q is not %d times in the log:\n%s", text, n, l)
+			t.Fatalf("timed out waiting for %q to be logged %d times:\n%s", text, n, l)
 		}
 	}
 }
 
-// A memoryListener is a SAM port in memory.
+// A memoryListener is an in-memory SAM port.
 type memoryListener interface {
 	Dial(ctx context.Context) (net.Conn, error)
 }
 
-// inListener is inWorld with a SAM listener.
+// inListener is like inWorld, but the frontend has a SAM listener.
 func inListener(t *testing.T, change func(*Config), test func(ln memoryListener)) {
 	t.Helper()
 	var ln *memconn.Listener
@@ -203,7 +203,7 @@ func inListener(t *testing.T, change func(*Config), test func(ln memoryListener)
 	}, func(*world) { test(ln) })
 }
 
-// otherLeases are of routers that no test has.
+// otherLeases returns leases of routers that exist in no test.
 func otherLeases() []*controlpb.Lease {
 	var leases []*controlpb.Lease
 	for i := range byte(12) {
@@ -213,7 +213,7 @@ func otherLeases() []*controlpb.Lease {
 	return leases
 }
 
-// balancers has the fakes by address. Its Dial is for a ControlConfig.
+// balancers holds the fake balancers by address. Its Dial method is suitable for a ControlConfig.
 type balancers struct {
 	mu     sync.Mutex
 	byAddr map[string]*fakeBalancer
@@ -242,7 +242,7 @@ func (b *balancers) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return ln.Dial(ctx)
 }
 
-// A fakeBalancer serves the real control protocol. The fields under mu decide its answers.
+// A fakeBalancer serves the real control protocol. The fields guarded by mu determine its replies.
 type fakeBalancer struct {
 	controlpb.UnimplementedControlServer
 	keys          *i2p.Keys
@@ -253,13 +253,13 @@ type fakeBalancer struct {
 	listener  *memconn.Listener // nil while the balancer is down
 	server    *grpc.Server
 	leads     bool
-	redirect  string // the leader that it names while it does not lead
-	mute      bool   // it sends nothing any more
-	noSession bool   // it signs no session configurations
-	noInstall bool   // it signs no LeaseSets
+	redirect  string // the leader that it redirects to while it is not the leader
+	mute      bool   // if set, it sends no heartbeats
+	noSession bool   // if set, it signs no session configurations
+	noInstall bool   // if set, it signs no LeaseSets
 	term, seq uint64
 	published time.Time
-	stream    controlpb.Control_AttachServer // of the frontend that attached last
+	stream    controlpb.Control_AttachServer // the stream of the frontend that attached last
 	hellos    []*controlpb.Hello
 	pools     []*controlpb.Pool
 	asked     []*controlpb.SessionRequest
@@ -270,7 +270,7 @@ type fakeBalancer struct {
 	attaches  int
 }
 
-// startBalancer starts a fake balancer that leads.
+// startBalancer starts a fake balancer that is the leader.
 func startBalancer(t *testing.T, keys *i2p.Keys) *fakeBalancer {
 	b := &fakeBalancer{keys: keys, leads: true, term: 1}
 	b.options = i2p.Mapping{"inbound.quantity": "3", "i2cp.dontPublishLeaseSet": "true"}
@@ -288,7 +288,7 @@ func (b *fakeBalancer) start() {
 	go server.Serve(ln)
 }
 
-// stop ends it as a crash does.
+// stop stops the balancer abruptly, as if it had crashed.
 func (b *fakeBalancer) stop() {
 	b.mu.Lock()
 	server := b.server
@@ -299,7 +299,7 @@ func (b *fakeBalancer) stop() {
 	}
 }
 
-// count reads a number that is under mu.
+// count calls read with mu held and returns the result.
 func (b *fakeBalancer) count(read func() int) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -312,7 +312,7 @@ func (b *fakeBalancer) lastSeq() uint64 {
 	return b.seq
 }
 
-// set changes the script.
+// set calls change with mu held.
 func (b *fakeBalancer) set(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -351,7 +351,7 @@ func (b *fakeBalancer) Attach(stream controlpb.Control_AttachServer) error {
 	}
 }
 
-// sendHeartbeats sends heartbeats while the balancer leads.
+// sendHeartbeats sends heartbeats while the balancer is the leader.
 func (b *fakeBalancer) sendHeartbeats(stream controlpb.Control_AttachServer) {
 	ticker := time.NewTicker(500 * time.Millisecond)
 	defer ticker.Stop()
@@ -403,7 +403,7 @@ func (b *fakeBalancer) session() *controlpb.BalancerMessage {
 }
 
 // signLocked signs the next LeaseSet.
-func (b *fakeBalancer) signLocked(leases []*controlpb.Lease, life time.Duration) *controlpb.BalancerMessage {
+func (b *fakeBalancer) signLocked(leases []*controlpb.Lease, lifetime time.Duration) *controlpb.BalancerMessage {
 	now := time.Now().Truncate(time.Second)
 	if !now.After(b.published) {
 		now = b.published.Add(time.Second)
@@ -414,7 +414,7 @@ func (b *fakeBalancer) signLocked(leases []*controlpb.Lease, life time.Duration)
 		panic(err)
 	}
 	ls := &i2p.LeaseSet2{
-		Destination: b.keys.Destination, Published: now, Expires: now.Add(life),
+		Destination: b.keys.Destination, Published: now, Expires: now.Add(lifetime),
 		Keys: []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: key.PublicKey().Bytes()}},
 	}
 	for _, l := range leases {
@@ -437,7 +437,7 @@ func (b *fakeBalancer) send(m *controlpb.BalancerMessage) {
 	b.stream.Send(m)
 }
 
-// lastPool returns the last reported pool, nil if there is none.
+// lastPool returns the last reported pool, or nil if there is none.
 func (b *fakeBalancer) lastPool() *controlpb.Pool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -447,7 +447,7 @@ func (b *fakeBalancer) lastPool() *controlpb.Pool {
 	return b.pools[len(b.pools)-1]
 }
 
-// lastInstalled returns the last answer to an Install.
+// lastInstalled returns the last reply to an Install, or nil if there is none.
 func (b *fakeBalancer) lastInstalled() *controlpb.Installed {
 	b.mu.Lock()
 	defer b.mu.Unlock()

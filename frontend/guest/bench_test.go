@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// BenchmarkStream sends a packet in SAM's form there and back through TLS on the loopback, with
-// and without yamux.
+// BenchmarkStream measures echoing packet-sized writes over TLS on the loopback interface, with and
+// without yamux.
 func BenchmarkStream(b *testing.B) {
 	for _, mux := range []bool{false, true} {
 		name := map[bool]string{false: "bare", true: "stream"}[mux]
@@ -54,18 +54,18 @@ func tlsPair(b *testing.B) (near, far net.Conn) {
 		b.Fatal(err)
 	}
 	defer ln.Close()
-	acceptStream := make(chan net.Conn, 1)
+	accepted := make(chan net.Conn, 1)
 	go func() {
 		conn, _ := ln.Accept()
-		acceptStream <- conn
+		accepted <- conn
 	}()
 	raw, err := new(net.Dialer).DialContext(b.Context(), "tcp", ln.Addr().String())
 	if err != nil {
 		b.Fatal(err)
 	}
-	server := tls.Server(<-acceptStream, pki.DemandTLS(node(b, ca, pki.Frontend, "router-1"), []pki.Role{pki.Backend}, ALPN))
+	server := tls.Server(<-accepted, pki.DemandTLS(node(b, ca, pki.Frontend, "router-1"), []pki.Role{pki.Backend}, ALPN))
 	client := tls.Client(raw, pki.ClientTLS(node(b, ca, pki.Backend, "sam-1"), pki.Frontend, "", ALPN))
-	go func() { _ = server.HandshakeContext(context.Background()) }() // the client's handshake returns the error
+	go func() { _ = server.HandshakeContext(context.Background()) }() // any error is also returned by the client's handshake
 	if err := client.HandshakeContext(b.Context()); err != nil {
 		b.Fatal(err)
 	}
@@ -87,10 +87,10 @@ func muxPair(b *testing.B, a, z net.Conn) (near, far net.Conn) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	acceptStream, err := server.AcceptStream()
+	accepted, err := server.AcceptStream()
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { client.Close(); server.Close() })
-	return stream{opened}, stream{acceptStream}
+	return stream{opened}, stream{accepted}
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// A site has a Server and its clients. It uses the real clock: yamux shares timers between its
-// sessions, which synctest does not allow.
+// A site is a Server and its clients. It uses the real clock, because yamux shares timers between
+// its sessions, which synctest does not allow.
 type site struct {
 	t      *testing.T
 	server *Server
@@ -30,13 +30,13 @@ type site struct {
 	stop   context.CancelFunc
 	group  sync.WaitGroup
 
-	mu    sync.Mutex
-	conns map[string][]*memconn.Conn // by backend
-	shut  bool                       // all connections are refused
+	mu       sync.Mutex
+	conns    map[string][]*memconn.Conn // by backend
+	refusing bool                       // if set, new connections are refused
 }
 
-// newSite returns a site whose router does not answer. The end of the test checks that nothing
-// is left running.
+// newSite returns a site whose router refuses connections. When the test ends, it checks that no
+// goroutine has leaked.
 func newSite(t *testing.T, change func(*ServerConfig)) *site {
 	t.Helper()
 	before := runtime.NumGoroutine()
@@ -59,7 +59,7 @@ func newSite(t *testing.T, change func(*ServerConfig)) *site {
 		s.stop()
 		s.server.Close()
 		s.group.Wait()
-		testkit.Until(t, "all goroutines have ended", func() bool { return runtime.NumGoroutine() <= before })
+		testkit.Until(t, "all goroutines have exited", func() bool { return runtime.NumGoroutine() <= before })
 		if t.Failed() {
 			t.Log(s.log.String())
 		}
@@ -71,11 +71,11 @@ func (s *site) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// dial connects a client that the server takes for that backend.
+// dial opens a connection that the server attributes to the given backend.
 func (s *site) dial(backend string) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.shut {
+	if s.refusing {
 		return nil, syscall.ECONNREFUSED
 	}
 	client, server := memconn.Pair("guests")
@@ -84,18 +84,19 @@ func (s *site) dial(backend string) (net.Conn, error) {
 	return client, nil
 }
 
-// cut resets a backend's connections; shut says whether new ones are refused.
-func (s *site) cut(backend string, shut bool) {
+// cut resets the connections of a backend. If refuse is true, new connections are refused from then
+// on.
+func (s *site) cut(backend string, refuse bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.shut = shut
+	s.refusing = refuse
 	for _, c := range s.conns[backend] {
 		c.Reset()
 	}
 	s.conns[backend] = nil
 }
 
-// client runs a Client of that backend until stop is called.
+// client runs a Client for the given backend until stop is called.
 func (s *site) client(backend string) (c *Client, stop func()) {
 	s.t.Helper()
 	c, err := NewClient(ClientConfig{
@@ -104,11 +105,11 @@ func (s *site) client(backend string) (c *Client, stop func()) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return c, s.running(func(ctx context.Context) { c.Run(ctx) })
+	return c, s.start(func(ctx context.Context) { c.Run(ctx) })
 }
 
-// running runs f until stop is called, and stop waits for its end.
-func (s *site) running(f func(context.Context)) (stop func()) {
+// start runs f in a goroutine. The returned function cancels f and waits for it to return.
+func (s *site) start(f func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	done := make(chan struct{})
 	go func() {
@@ -121,15 +122,16 @@ func (s *site) running(f func(context.Context)) (stop func()) {
 	}
 }
 
-// A visit is a running Guest, and the calls of its frontend to a balancer.
-type visit struct {
+// A testGuest is a running Guest, together with the connections that its frontend opens to a
+// balancer.
+type testGuest struct {
 	*Guest
 	stop  func()
 	calls chan net.Conn
 }
 
-func (s *site) visit(c *Client, cfg Config) *visit {
-	v := &visit{calls: make(chan net.Conn, 16)}
+func (s *site) startGuest(c *Client, cfg Config) *testGuest {
+	v := &testGuest{calls: make(chan net.Conn, 16)}
 	if cfg.Control == nil {
 		cfg.Control = func(ctx context.Context, conn net.Conn) error {
 			select {
@@ -141,24 +143,24 @@ func (s *site) visit(c *Client, cfg Config) *visit {
 		}
 	}
 	v.Guest = c.NewGuest(cfg)
-	v.stop = s.running(func(ctx context.Context) { _ = v.Run(ctx) })
+	v.stop = s.start(func(ctx context.Context) { _ = v.Run(ctx) })
 	return v
 }
 
-func (v *visit) isOpen() bool {
+func (v *testGuest) isOpen() bool {
 	open, _ := v.Open()
 	return open
 }
 
-// greets reports whether the guest's SAM server answers HELLO.
-func (v *visit) greets(t *testing.T) {
+// checkHello checks that the guest's SAM server replies to HELLO.
+func (v *testGuest) checkHello(t *testing.T) {
 	t.Helper()
 	if err := v.hello(); err != nil {
 		t.Error(err)
 	}
 }
 
-func (v *visit) hello() error {
+func (v *testGuest) hello() error {
 	conn, err := v.DialSAM(context.Background())
 	if err != nil {
 		return err
@@ -166,9 +168,9 @@ func (v *visit) hello() error {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(time.Minute))
 	fmt.Fprintln(conn, "HELLO VERSION MIN=3.3 MAX=3.3")
-	backendConn, err := bufio.NewReader(conn).ReadString('\n')
-	if err == nil && !strings.Contains(backendConn, "RESULT=OK") {
-		err = errors.New(backendConn)
+	reply, err := bufio.NewReader(conn).ReadString('\n')
+	if err == nil && !strings.Contains(reply, "RESULT=OK") {
+		err = errors.New(reply)
 	}
 	return err
 }

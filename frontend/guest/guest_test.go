@@ -21,37 +21,39 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A guest's frontend calls its own balancer, serves SAM, and ends with Guest.Run.
+// TestGuest checks that a guest's frontend connects to its own balancer, serves SAM and stops when
+// Guest.Run returns.
 func TestGuest(t *testing.T) {
 	s := newSite(t, nil)
 	c, stop := s.client("sam-1")
 	defer stop()
-	first, second := s.visit(c, Config{Member: true}), s.visit(c, Config{Member: true, Publisher: true})
-	for _, v := range []*visit{first, second} {
-		v.greets(t)
+	first, second := s.startGuest(c, Config{Member: true}), s.startGuest(c, Config{Member: true, Publisher: true})
+	for _, v := range []*testGuest{first, second} {
+		v.checkHello(t)
 		preface := make([]byte, 3)
 		if _, err := (<-v.calls).Read(preface); err != nil || string(preface) != "PRI" {
-			t.Errorf("the balancer hears %q, %v: want HTTP/2", preface, err)
+			t.Errorf("the balancer read %q, %v; want the HTTP/2 preface", preface, err)
 		}
 	}
 	if status := s.server.Status(); status.Guests != 2 || status.Backends["sam-1"] != 2 || status.Lingering != 0 {
-		t.Errorf("status %+v", status)
+		t.Errorf("server status = %+v, want 2 guests of sam-1 and none lingering", status)
 	}
 	if status := c.Status(); !status.Connected || status.Guests != 2 || status.Open != 2 {
-		t.Errorf("client's status %+v", status)
+		t.Errorf("client status = %+v, want connected with 2 open guests", status)
 	}
 	first.stop()
 	if n := s.server.Status().Guests; n != 1 {
-		t.Errorf("%d guests right after one of two has ended", n)
+		t.Errorf("got %d guests immediately after stopping one of two, want 1", n)
 	}
 	if _, err := first.DialSAM(t.Context()); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("SAM of one that has ended: %v", err)
+		t.Errorf("DialSAM on a stopped guest = %v, want net.ErrClosed", err)
 	}
-	second.greets(t)
+	second.checkHello(t)
 	second.stop()
 }
 
-// Guests that the settings do not allow are refused with a reason, and tried again rarely.
+// TestRefusals checks that guests that the settings do not allow are refused with a reason, and are
+// retried only rarely.
 func TestRefusals(t *testing.T) {
 	s := newSite(t, func(c *ServerConfig) {
 		c.Publisher, c.MaxGuests, c.MaxPerBackend = false, 3, 2
@@ -59,23 +61,23 @@ func TestRefusals(t *testing.T) {
 	})
 	c, stop := s.client("sam-1")
 	defer stop()
-	reason := func(v *visit, want error, text string) {
+	checkRefused := func(v *testGuest, want error, text string) {
 		t.Helper()
-		testkit.Until(t, "it is refused", func() bool {
+		testkit.Until(t, "the guest is refused", func() bool {
 			_, err := v.Open()
 			return errors.Is(err, want) && strings.Contains(err.Error(), text)
 		})
 		v.stop()
 	}
-	reason(s.visit(c, Config{Publisher: true}), ErrRefused, "router is a member, and accepts no guest that is a publisher")
-	one, two := s.visit(c, Config{Member: true}), s.visit(c, Config{Member: true})
-	testkit.Until(t, "both are open", func() bool { return one.isOpen() && two.isOpen() })
-	reason(s.visit(c, Config{Member: true}), ErrQuota, "--guests-per-backend")
+	checkRefused(s.startGuest(c, Config{Publisher: true}), ErrRefused, "router is a member, and accepts no guest that is a publisher")
+	one, two := s.startGuest(c, Config{Member: true}), s.startGuest(c, Config{Member: true})
+	testkit.Until(t, "both guests are open", func() bool { return one.isOpen() && two.isOpen() })
+	checkRefused(s.startGuest(c, Config{Member: true}), ErrQuota, "--guests-per-backend")
 	other, stopOther := s.client("sam-2")
 	defer stopOther()
-	three := s.visit(other, Config{Member: true})
-	three.greets(t)
-	reason(s.visit(other, Config{Member: true}), ErrQuota, "--guests-max")
+	three := s.startGuest(other, Config{Member: true})
+	three.checkHello(t)
+	checkRefused(s.startGuest(other, Config{Member: true}), ErrQuota, "--guests-max")
 	stranger, stopStranger := s.client("sam-3")
 	defer stopStranger()
 	testkit.Until(t, "a backend that is not on the list is refused", func() bool {
@@ -83,42 +85,43 @@ func TestRefusals(t *testing.T) {
 		return !status.Connected && strings.Contains(status.Error.Error(), "refused this backend")
 	})
 	if status := s.server.Status(); status.Guests != 3 || status.Refused < 3 {
-		t.Errorf("status %+v", status)
+		t.Errorf("server status = %+v, want 3 guests and at least 3 refusals", status)
 	}
-	for _, v := range []*visit{one, two, three} {
+	for _, v := range []*testGuest{one, two, three} {
 		v.stop()
 	}
 	if n := s.server.Status().Guests; n != 0 {
-		t.Errorf("%d guests at the end", n)
+		t.Errorf("got %d guests after stopping all, want 0", n)
 	}
 }
 
-// A guest stays while its backend is away for a moment, and its frontend does not restart.
+// TestReconnect checks that a guest survives a brief disconnection of its backend, and that its
+// frontend does not restart.
 func TestReconnect(t *testing.T) {
 	s := newSite(t, nil)
 	c, stop := s.client("sam-1")
 	defer stop()
-	v := s.visit(c, Config{Member: true})
-	v.greets(t)
+	v := s.startGuest(c, Config{Member: true})
+	v.checkHello(t)
 	<-v.calls
-	before := s.only()
+	before := s.onlyGuest()
 	s.cut("sam-1", false)
-	testkit.Until(t, "it is open again", func() bool { return v.isOpen() && s.server.Status().Lingering == 0 })
-	<-v.calls // its frontend calls again
-	v.greets(t)
-	if after := s.only(); after != before {
-		t.Error("the frontend is another one")
+	testkit.Until(t, "the guest is open again", func() bool { return v.isOpen() && s.server.Status().Lingering == 0 })
+	<-v.calls // the frontend reconnects to the balancer
+	v.checkHello(t)
+	if after := s.onlyGuest(); after != before {
+		t.Error("the guest was replaced after reconnecting, want the same one")
 	}
 	v.stop()
 }
 
-// only is the only guest.
-func (s *site) only() *guest {
+// onlyGuest returns the server's guest. It fails the test unless there is exactly one.
+func (s *site) onlyGuest() *guest {
 	s.t.Helper()
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()
 	if len(s.server.guests) != 1 {
-		s.t.Fatalf("%d guests, want one", len(s.server.guests))
+		s.t.Fatalf("got %d guests, want 1", len(s.server.guests))
 	}
 	for _, g := range s.server.guests {
 		return g
@@ -126,16 +129,17 @@ func (s *site) only() *guest {
 	return nil
 }
 
-// A guest ends if its backend stays away.
+// TestGrace checks that a guest is removed if its backend does not reconnect within the grace
+// period.
 func TestGrace(t *testing.T) {
 	s := newSite(t, func(c *ServerConfig) { c.Grace = 50 * time.Millisecond })
 	c, stop := s.client("sam-1")
-	v := s.visit(c, Config{Member: true})
-	v.greets(t)
+	v := s.startGuest(c, Config{Member: true})
+	v.checkHello(t)
 	s.cut("sam-1", true)
-	testkit.Until(t, "the guest has ended", func() bool { return s.server.Status().Guests == 0 })
+	testkit.Until(t, "the guest is removed", func() bool { return s.server.Status().Guests == 0 })
 	if _, err := v.DialSAM(timeout(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("SAM without a connection: %v", err)
+		t.Errorf("DialSAM without a connection = %v, want context.DeadlineExceeded", err)
 	}
 	v.stop()
 	stop()
@@ -147,70 +151,71 @@ func timeout(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// A restarted backend does not wait until the guests of its last run end by themselves, since
-// these could have the session of the same Destination.
+// TestRestartedBackend checks that a restarted backend does not have to wait for the guests of its
+// previous run to expire. Those guests could hold the session of the same Destination.
 func TestRestartedBackend(t *testing.T) {
 	s := newSite(t, func(c *ServerConfig) { c.Grace, c.MaxPerBackend = time.Hour, 1 })
 	first, stopFirst := s.client("sam-1")
-	v := s.visit(first, Config{Member: true})
-	v.greets(t)
+	v := s.startGuest(first, Config{Member: true})
+	v.checkHello(t)
 	s.cut("sam-1", true)
-	testkit.Until(t, "it lingers", func() bool { return s.server.Status().Lingering == 1 })
+	testkit.Until(t, "the guest is lingering", func() bool { return s.server.Status().Lingering == 1 })
 	v.stop()
 	stopFirst()
 	s.cut("sam-1", false)
 	second, stopSecond := s.client("sam-1")
 	defer stopSecond()
-	w := s.visit(second, Config{Member: true})
-	w.greets(t)
+	w := s.startGuest(second, Config{Member: true})
+	w.checkHello(t)
 	if n := s.server.Status().Guests; n != 1 {
-		t.Errorf("%d guests, want the new one", n)
+		t.Errorf("got %d guests, want only the new one", n)
 	}
 	w.stop()
 }
 
-// No backend reaches a guest of another backend, of another process with the same name, or by a
-// guessed ID.
+// TestBackendsAreSeparate checks that a backend cannot reach a guest of another backend or of
+// another process with the same name, nor reach a guest by guessing its ID.
 func TestBackendsAreSeparate(t *testing.T) {
 	s := newSite(t, nil)
 	owner, stop := s.client("sam-1")
 	defer stop()
-	v := s.visit(owner, Config{Member: true})
-	v.greets(t)
+	v := s.startGuest(owner, Config{Member: true})
+	v.checkHello(t)
 	for _, backend := range []string{"sam-1", "sam-2"} {
-		thief, stopThief := s.client(backend)
-		testkit.Until(t, "it is connected", func() bool { return thief.Status().Connected })
-		session, _, _ := thief.state()
-		if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
-			t.Errorf("SAM of another's guest, as %s: %v", backend, err)
+		other, stopOther := s.client(backend)
+		testkit.Until(t, "the second client is connected", func() bool { return other.Status().Connected })
+		session, _, _ := other.state()
+		if _, _, err := other.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
+			t.Errorf("SAM request by %s for another client's guest = %v, want ErrUnknown", backend, err)
 		}
-		stopThief()
+		stopOther()
 	}
 	session, _, _ := owner.state()
 	for _, h := range []header{{kind: kindSAM, id: v.id + 1}, {kind: kindControl, id: v.id}} {
 		if _, _, err := owner.request(t.Context(), session, h, nil, handshakeTimeout); err == nil {
-			t.Errorf("%+v is taken", h)
+			t.Errorf("request %+v succeeded, want an error", h)
 		}
 	}
-	thief, stopThief := s.client("sam-2")
-	thief.instance = owner.instance // stolen, but the name differs
-	testkit.Until(t, "it is connected", func() bool { return thief.Status().Connected })
-	session, _, _ = thief.state()
-	if _, _, err := thief.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
-		t.Errorf("with its secret: %v", err)
+	other, stopOther := s.client("sam-2")
+	other.instance = owner.instance // the owner's secret, but a different backend name
+	testkit.Until(t, "the second client is connected", func() bool { return other.Status().Connected })
+	session, _, _ = other.state()
+	if _, _, err := other.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrUnknown) {
+		t.Errorf("SAM request by another backend with the owner's secret = %v, want ErrUnknown", err)
 	}
-	stopThief()
-	v.greets(t)
+	stopOther()
+	v.checkHello(t)
 	v.stop()
 }
 
-// A client that sends nothing, or garbage, costs little and does no harm.
+// TestGarbage checks that a client that sends nothing, or sends garbage, does not disturb the
+// server.
 func TestGarbage(t *testing.T) {
 	s := newSite(t, nil)
 	c, stop := s.client("sam-1")
 	defer stop()
-	v := s.visit(c, Config{Member: true})
-	v.greets(t)
+	v := s.startGuest(c, Config{Member: true})
+	v.checkHello(t)
 	for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n", strings.Repeat("\x00", 100)} {
 		conn, err := s.dial("sam-1")
 		if err != nil {
@@ -227,18 +232,18 @@ func TestGarbage(t *testing.T) {
 		}
 		_, _ = st.Write([]byte(strings.Repeat("\xff", headerSize)))
 		if _, err := readReply(stream{st}); !strings.Contains(err.Error(), errHeader.Error()) {
-			t.Errorf("garbage: %v", err)
+			t.Errorf("reply to a garbage header = %v, want errHeader", err)
 		}
 		st.Close()
 	}
-	v.greets(t)
+	v.checkHello(t)
 	v.stop()
 }
 
-// A lookup uses a separate connection to the router.
+// TestLookup checks lookups, which use a separate connection to the router.
 func TestLookup(t *testing.T) {
 	network := simnet.New(simnet.Config{Tunnels: simnet.TunnelTimes{First: time.Millisecond, Rest: time.Millisecond}, Logger: slog.New(slog.DiscardHandler)})
-	remote := network.NewRemote(simnet.RemoteConfig{Profile: simnet.JavaI2P, Published: true})
+	peer := network.NewRemote(simnet.RemoteConfig{Profile: simnet.JavaI2P, Published: true})
 	router := network.NewRouter(simnet.RouterConfig{Name: "router-1", Profile: simnet.JavaI2P})
 	t.Cleanup(network.Close)
 	s := newSite(t, func(c *ServerConfig) {
@@ -248,13 +253,13 @@ func TestLookup(t *testing.T) {
 	})
 	c, stop := s.client("sam-1")
 	defer stop()
-	name := remote.Destination().Base32()
-	testkit.Until(t, "it is found", func() bool {
+	name := peer.Destination().Base32()
+	testkit.Until(t, "the lookup succeeds", func() bool {
 		found, err := c.Lookup(t.Context(), name, false)
 		return err == nil && found.Destination.Base32() == name && found.Options == nil
 	})
 	if found, err := c.Lookup(t.Context(), name, true); err != nil || found.Destination.Base32() != name {
-		t.Errorf("with its options: %+v, %v", found, err)
+		t.Errorf("Lookup with options = %+v, %v; want the peer's Destination", found, err)
 	}
 	for _, name := range []string{"nobody.i2p", strings.Repeat("x", 300)} {
 		if _, err := c.Lookup(t.Context(), name, false); !errors.Is(err, i2cp.ErrNotFound) {
@@ -264,49 +269,50 @@ func TestLookup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.Lookup(ctx, name, false); err == nil {
-		t.Error("a lookup that was given up succeeds")
+		t.Error("Lookup with a canceled context succeeded, want an error")
 	}
 	router.Kill()
 	if _, err := c.Lookup(t.Context(), name, false); err == nil || errors.Is(err, i2cp.ErrNotFound) {
-		t.Errorf("a router that is down: %v", err)
+		t.Errorf("Lookup with the router down = %v, want an error other than ErrNotFound", err)
 	}
 }
 
-// Both ends refuse SAM for a guest that only publishes.
+// TestPublisherServesNoSAM checks that both client and server refuse SAM for a guest that is only a
+// publisher.
 func TestPublisherServesNoSAM(t *testing.T) {
 	s := newSite(t, nil)
 	c, stop := s.client("sam-1")
 	defer stop()
-	v := s.visit(c, Config{Publisher: true})
-	testkit.Until(t, "it is open", v.isOpen)
+	v := s.startGuest(c, Config{Publisher: true})
+	testkit.Until(t, "the guest is open", v.isOpen)
 	if err := v.hello(); !errors.Is(err, frontend.ErrPublisherOnly) {
-		t.Error(err)
+		t.Errorf("HELLO = %v, want ErrPublisherOnly", err)
 	}
 	session, _, _ := c.state()
 	if _, _, err := c.request(t.Context(), session, header{kind: kindSAM, id: v.id}, nil, handshakeTimeout); !errors.Is(err, ErrRefused) {
-		t.Error(err)
+		t.Errorf("SAM request = %v, want ErrRefused", err)
 	}
 	v.stop()
 }
 
-// Invalid settings are refused at the start.
+// TestConfigs checks that invalid settings are rejected at startup.
 func TestConfigs(t *testing.T) {
 	template := func() (frontend.Config, error) { return frontend.Config{}, nil }
 	for _, cfg := range []ServerConfig{{}, {Frontend: template}, {Member: true}, {Frontend: template, Member: true, MaxGuests: -1}} {
 		if _, err := NewServer(cfg); !errors.Is(err, ErrConfig) {
-			t.Errorf("%+v: %v", cfg, err)
+			t.Errorf("NewServer(%+v) = %v, want ErrConfig", cfg, err)
 		}
 	}
 	if _, err := NewClient(ClientConfig{}); !errors.Is(err, ErrConfig) {
-		t.Error(err)
+		t.Errorf("NewClient with an empty config = %v, want ErrConfig", err)
 	}
 	s := newSite(t, nil)
 	if err := s.server.Serve(t.Context(), memconn.Listen("guests")); !errors.Is(err, ErrConfig) {
-		t.Errorf("Serve without TLS: %v", err)
+		t.Errorf("Serve without TLS = %v, want ErrConfig", err)
 	}
 }
 
-// A guest that comes before the frontend is ready is tried again.
+// TestTooEarly checks that a guest that is requested before the frontend is ready is retried.
 func TestTooEarly(t *testing.T) {
 	var ready atomic.Bool
 	s := newSite(t, func(c *ServerConfig) {
@@ -320,30 +326,31 @@ func TestTooEarly(t *testing.T) {
 	})
 	c, stop := s.client("sam-1")
 	defer stop()
-	v := s.visit(c, Config{Member: true})
-	testkit.Until(t, "it is told so", func() bool {
+	v := s.startGuest(c, Config{Member: true})
+	testkit.Until(t, "the guest reports that the router is not ready", func() bool {
 		_, err := v.Open()
 		return err != nil && strings.Contains(err.Error(), "is being tested")
 	})
 	ready.Store(true)
-	testkit.Until(t, "it is open", v.isOpen)
+	testkit.Until(t, "the guest is open", v.isOpen)
 	v.stop()
 }
 
-// A stream returns the usual error after its deadline.
+// TestStreamDeadline checks that a stream returns os.ErrDeadlineExceeded after its deadline, and
+// that Close interrupts a read.
 func TestStreamDeadline(t *testing.T) {
 	s := newSite(t, nil)
 	c, stop := s.client("sam-1")
 	defer stop()
-	v := s.visit(c, Config{Member: true})
-	testkit.Until(t, "it is open", v.isOpen)
+	v := s.startGuest(c, Config{Member: true})
+	testkit.Until(t, "the guest is open", v.isOpen)
 	conn, err := v.DialSAM(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	conn.SetReadDeadline(time.Now().Add(time.Millisecond))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error(err)
+		t.Errorf("Read after the deadline = %v, want os.ErrDeadlineExceeded", err)
 	}
 	conn.SetReadDeadline(time.Time{})
 	read := make(chan error)
@@ -353,12 +360,12 @@ func TestStreamDeadline(t *testing.T) {
 	}()
 	conn.Close()
 	if err := <-read; err == nil {
-		t.Error("a read went on after Close")
+		t.Error("Read succeeded after Close, want an error")
 	}
 	v.stop()
 }
 
-// Only backends of the cluster are accepted.
+// TestTLS checks that only backends of the same cluster are accepted.
 func TestTLS(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	creds := node(t, ca, pki.Frontend, "router-1")
@@ -370,7 +377,7 @@ func TestTLS(t *testing.T) {
 		}
 	})
 	ln := memconn.Listen("guests")
-	defer s.running(func(ctx context.Context) {
+	defer s.start(func(ctx context.Context) {
 		if err := s.server.Serve(ctx, ln); err != nil {
 			t.Error(err)
 		}
@@ -381,48 +388,50 @@ func TestTLS(t *testing.T) {
 		ok   bool
 	}{
 		{"backend", pki.ClientTLS(node(t, ca, pki.Backend, "sam-1"), pki.Frontend, "router-1"), true},
-		{"backend that wants another frontend", pki.ClientTLS(node(t, ca, pki.Backend, "sam-1"), pki.Frontend, "router-2"), false},
+		{"backend that expects another frontend", pki.ClientTLS(node(t, ca, pki.Backend, "sam-1"), pki.Frontend, "router-2"), false},
 		{"frontend", pki.ClientTLS(node(t, ca, pki.Frontend, "router-2"), pki.Frontend, ""), false},
 		{"operator", pki.ClientTLS(node(t, ca, pki.Operator, "anna"), pki.Frontend, ""), false},
-		{"backend of another cluster", blunt(pki.ClientTLS(node(t, foreign, pki.Backend, "sam-1"), pki.Frontend, "")), false},
-		{"nobody", &tls.Config{InsecureSkipVerify: true}, false},
+		{"backend of another cluster", skipVerify(pki.ClientTLS(node(t, foreign, pki.Backend, "sam-1"), pki.Frontend, "")), false},
+		{"no certificate", &tls.Config{InsecureSkipVerify: true}, false},
 	} {
-		t.Run(test.name, func(t *testing.T) { s.tries(t, ln, test.tls, test.ok) })
+		t.Run(test.name, func(t *testing.T) { s.checkAccepted(t, ln, test.tls, test.ok) })
 	}
-	// The server counts a refusal after it has told the client.
+	// The server counts a refusal only after it has notified the client.
 	testkit.Until(t, "all refusals are counted", func() bool { return s.server.Status().Refused >= 5 })
 	if status := s.server.Status(); status.Guests != 0 {
-		t.Errorf("status %+v", status)
+		t.Errorf("server status = %+v, want no guests", status)
 	}
 }
 
-// tries reports whether a connection with that certificate is accepted.
-func (s *site) tries(t *testing.T, ln *memconn.Listener, secure *tls.Config, ok bool) {
+// checkAccepted checks that a client with the given TLS configuration is accepted if ok is true,
+// and refused otherwise.
+func (s *site) checkAccepted(t *testing.T, ln *memconn.Listener, tlsConfig *tls.Config, ok bool) {
 	t.Helper()
-	c, err := NewClient(ClientConfig{Name: "router-1", Dial: ln.Dial, TLS: secure, Logger: s.logger()})
+	c, err := NewClient(ClientConfig{Name: "router-1", Dial: ln.Dial, TLS: tlsConfig, Logger: s.logger()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.running(c.Run)()
+	defer s.start(c.Run)()
 	if !ok {
-		testkit.Until(t, "it is refused", func() bool { return c.Status().Error != nil && c.Status().Error != errNotConnected })
+		testkit.Until(t, "the client is refused", func() bool { return c.Status().Error != nil && c.Status().Error != errNotConnected })
 		if c.Status().Connected {
-			t.Error("it is connected")
+			t.Error("the client is connected, want it refused")
 		}
 		return
 	}
-	v := s.visit(c, Config{Member: true})
-	v.greets(t)
+	v := s.startGuest(c, Config{Member: true})
+	v.checkHello(t)
 	v.stop()
 }
 
-// Both ends refuse TLS with another protocol.
+// TestOtherPort checks that the client rejects a TLS server that does not negotiate the guest
+// protocol.
 func TestOtherPort(t *testing.T) {
 	ca := newCA(t)
 	s := newSite(t, nil)
 	ln := memconn.Listen("SAM")
 	secured := tls.NewListener(ln, pki.DemandTLS(node(t, ca, pki.Frontend, "router-1"), []pki.Role{pki.Backend}))
-	stop := s.running(func(ctx context.Context) {
+	stop := s.start(func(ctx context.Context) {
 		defer context.AfterFunc(ctx, func() { secured.Close() })()
 		for {
 			conn, err := secured.Accept()
@@ -440,17 +449,17 @@ func TestOtherPort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.running(c.Run)()
-	testkit.Until(t, "it says so", func() bool { return errors.Is(c.Status().Error, errOtherPort) })
+	defer s.start(c.Run)()
+	testkit.Until(t, "the client reports errOtherPort", func() bool { return errors.Is(c.Status().Error, errOtherPort) })
 }
 
-// blunt accepts any server, so that the server has to refuse.
-func blunt(c *tls.Config) *tls.Config {
+// skipVerify makes c accept any server, so that a refusal can only come from the server.
+func skipVerify(c *tls.Config) *tls.Config {
 	c.VerifyConnection = nil
 	return c
 }
 
-// Clients that never finish their handshake do not block others.
+// TestSilence checks that clients that never finish their handshake do not block others.
 func TestSilence(t *testing.T) {
 	creds := node(t, newCA(t), pki.Frontend, "router-1")
 	s := newSite(t, func(c *ServerConfig) {
@@ -458,7 +467,7 @@ func TestSilence(t *testing.T) {
 		c.BackendName = func(*x509.Certificate) (string, error) { return "sam-1", nil }
 	})
 	ln := memconn.Listen("guests")
-	stop := s.running(func(ctx context.Context) { _ = s.server.Serve(ctx, ln) })
+	stop := s.start(func(ctx context.Context) { _ = s.server.Serve(ctx, ln) })
 	var first net.Conn
 	for range 600 {
 		conn, err := ln.Dial(t.Context())
@@ -472,7 +481,7 @@ func TestSilence(t *testing.T) {
 	}
 	first.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := first.Read(make([]byte, 1)); err == nil || strings.Contains(err.Error(), "timeout") {
-		t.Errorf("the first of 600 silent ones: %v", err)
+		t.Errorf("Read on the first of 600 idle connections = %v, want it closed by the server", err)
 	}
 	stop()
 }

@@ -15,7 +15,7 @@ import (
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
 )
 
-// golden has headers that must not change on the wire.
+// golden lists headers whose wire encoding must not change.
 var golden = []struct {
 	header header
 	bytes  string
@@ -30,11 +30,11 @@ var golden = []struct {
 func TestHeaderGolden(t *testing.T) {
 	for _, test := range golden {
 		if got := hex.EncodeToString(test.header.append(nil)); got != test.bytes {
-			t.Errorf("%+v: %s, want %s", test.header, got, test.bytes)
+			t.Errorf("%+v encodes as %s, want %s", test.header, got, test.bytes)
 		}
 		b, _ := hex.DecodeString(test.bytes)
 		if got, err := readHeader(bytes.NewReader(b)); err != nil || got != test.header {
-			t.Errorf("%s: %+v, %v", test.bytes, got, err)
+			t.Errorf("readHeader(%s) = %+v, %v; want %+v", test.bytes, got, err, test.header)
 		}
 	}
 }
@@ -44,7 +44,7 @@ func TestHeaderRefused(t *testing.T) {
 		"", "01010300",
 		"02010300" + "00000001" + "000000000000000000000000000000ff", // another version
 		"01000000" + "00000001" + "000000000000000000000000000000ff", // no kind
-		"01050000" + "00000001" + "000000000000000000000000000000ff", // an unknown one
+		"01050000" + "00000001" + "000000000000000000000000000000ff", // an unknown kind
 		"01010000" + "00000001" + "000000000000000000000000000000ff", // a guest without a role
 		"01010800" + "00000001" + "000000000000000000000000000000ff", // an unknown role
 		"01010301" + "00000001" + "000000000000000000000000000000ff",
@@ -58,7 +58,7 @@ func TestHeaderRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if h, err := parseHeader(b); !errors.Is(err, errHeader) {
-			t.Errorf("%s: %+v, %v", text, h, err)
+			t.Errorf("parseHeader(%s) = %+v, %v; want errHeader", text, h, err)
 		}
 	}
 }
@@ -71,20 +71,20 @@ func TestReplyRoundTrip(t *testing.T) {
 		refusal, refused := errors.AsType[*Refusal](err)
 		switch {
 		case code == resultOK && (err != nil || string(got) != text):
-			t.Errorf("OK %q: %q, %v", text, got, err)
+			t.Errorf("OK reply with text %q: readReply = %q, %v; want the same text", text, got, err)
 		case code != resultOK && (!refused || refusal.code != code || refusal.text != text):
-			t.Errorf("%d %q: %v", code, text, err)
+			t.Errorf("reply with code %d and text %q: readReply = %v, want a matching Refusal", code, text, err)
 		}
 	})
 }
 
 func TestReplyIsBounded(t *testing.T) {
 	if b := appendReply(nil, resultFailed, strings.Repeat("x", 70_000)); len(b) != 3+maxText {
-		t.Errorf("%d bytes", len(b))
+		t.Errorf("reply has %d bytes, want %d", len(b), 3+maxText)
 	}
 	for _, b := range [][]byte{{0, 0xff, 0xff}, {byte(results), 0, 0}, {1, 0, 1, 0xff}} {
 		if text, err := readReply(bytes.NewReader(b)); !errors.Is(err, errReply) {
-			t.Errorf("%x: %q, %v", b, text, err)
+			t.Errorf("readReply(%x) = %q, %v; want errReply", b, text, err)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func FuzzHeader(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := parseHeader(b); err == nil && !bytes.Equal(h.append(nil), b) {
-			t.Errorf("%x is read as %+v", b, h)
+			t.Errorf("%x parses as %+v, which encodes differently", b, h)
 		}
 	})
 }
@@ -109,15 +109,15 @@ func FuzzReply(f *testing.F) {
 		refusal, refused := errors.AsType[*Refusal](err)
 		switch {
 		case err == nil && !bytes.HasPrefix(b, appendReply(nil, resultOK, string(text))):
-			t.Errorf("%x is read as %q", b, text)
+			t.Errorf("%x parses as %q, which encodes differently", b, text)
 		case refused && !bytes.HasPrefix(b, appendReply(nil, refusal.code, refusal.text)):
-			t.Errorf("%x is read as %v", b, refusal)
+			t.Errorf("%x parses as %v, which encodes differently", b, refusal)
 		}
 	})
 }
 
-// founds has results of lookups.
-func founds(t testing.TB) map[string]Found {
+// lookupResults returns sample lookup results by name.
+func lookupResults(t testing.TB) map[string]Found {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
@@ -130,34 +130,34 @@ func founds(t testing.TB) map[string]Found {
 }
 
 func TestFoundRoundTrip(t *testing.T) {
-	for name, want := range founds(t) {
+	for name, want := range lookupResults(t) {
 		b, err := appendFound(nil, want, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		got, err := parseFound(b)
 		if err != nil || got.Destination.Hash() != want.Destination.Hash() || !maps.Equal(got.Options, want.Options) || (got.Options == nil) != (want.Options == nil) {
-			t.Errorf("%s: %+v, %v", name, got, err)
+			t.Errorf("%s: parseFound = %+v, %v; want %+v", name, got, err, want)
 		}
 		if _, err := parseFound(b[:len(b)-1]); !errors.Is(err, errReply) {
-			t.Errorf("%s, cut: %v", name, err)
+			t.Errorf("%s: parseFound of truncated input = %v, want errReply", name, err)
 		}
 		b, err = appendFound(nil, Found{Destination: want.Destination}, i2cp.ErrNoLeaseSet)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got, err := parseFound(b); !errors.Is(err, i2cp.ErrNoLeaseSet) || got.Destination.Hash() != want.Destination.Hash() {
-			t.Errorf("%s without a LeaseSet: %+v, %v", name, got, err)
+			t.Errorf("%s without a LeaseSet: parseFound = %+v, %v; want the Destination and ErrNoLeaseSet", name, got, err)
 		}
 	}
 	b, _ := appendFound(nil, Found{}, i2cp.ErrNoLeaseSet)
 	if got, err := parseFound(b); !errors.Is(err, i2cp.ErrNoLeaseSet) || !got.Destination.IsZero() {
-		t.Errorf("neither: %+v, %v", got, err)
+		t.Errorf("no Destination and no LeaseSet: parseFound = %+v, %v; want a zero Destination and ErrNoLeaseSet", got, err)
 	}
 }
 
 func FuzzFound(f *testing.F) {
-	for _, found := range founds(f) {
+	for _, found := range lookupResults(f) {
 		b, _ := appendFound(nil, found, nil)
 		f.Add(b)
 	}
@@ -166,9 +166,9 @@ func FuzzFound(f *testing.F) {
 		if err != nil && !errors.Is(err, i2cp.ErrNoLeaseSet) {
 			return
 		}
-		again, bad := appendFound(nil, found, err)
-		if bad == nil && len(again) != len(b) {
-			t.Errorf("%x is read as %+v, %v", b, found, err)
+		encoded, encodeErr := appendFound(nil, found, err)
+		if encodeErr == nil && len(encoded) != len(b) {
+			t.Errorf("%x parses as %+v, %v, which encodes to a different length", b, found, err)
 		}
 	})
 }

@@ -53,22 +53,22 @@ func startEchoAs(t *testing.T, keys *i2p.Keys, s backend.Service) (*backendtest.
 func TestEcho(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, keys, stop := startEcho(t, Service{})
-		remote := backendtest.NewRemote(t, keys.Destination)
-		for _, p := range []sam.Packet{remote.Datagram(7, "one"), remote.Datagram2(8, "two")} {
+		peer := backendtest.NewRemote(t, keys.Destination)
+		for _, p := range []sam.Packet{peer.Datagram(7, "one"), peer.Datagram2(8, "two")} {
 			f.Deliver(p)
 			synctest.Wait()
 			sent := f.Sent()
-			if len(sent) != 1 || sent[0].Protocol != p.Protocol || sent[0].ToPort != remote.Port {
-				t.Fatalf("sent %+v", sent)
+			if len(sent) != 1 || sent[0].Protocol != p.Protocol || sent[0].ToPort != peer.Port {
+				t.Fatalf("sent %+v, want one reply with the same protocol to the peer's port", sent)
 			}
-			if want := map[uint8]string{17: "one", 19: "two"}[p.Protocol]; remote.Open(sent[0]) != want {
-				t.Errorf("answer %q, want %q", remote.Open(sent[0]), want)
+			if want := map[uint8]string{17: "one", 19: "two"}[p.Protocol]; peer.Open(sent[0]) != want {
+				t.Errorf("reply = %q, want %q", peer.Open(sent[0]), want)
 			}
 		}
-		f.Deliver(remote.Datagram3(7, "three"))
+		f.Deliver(peer.Datagram3(7, "three"))
 		synctest.Wait()
 		if sent := f.Sent(); len(sent) != 0 {
-			t.Errorf("an unsigned datagram is answered: %+v", sent)
+			t.Errorf("sent %+v in reply to an unsigned datagram, want nothing", sent)
 		}
 		if err := stop(); err != nil {
 			t.Error(err)
@@ -81,9 +81,9 @@ func TestStreams(t *testing.T) {
 		f, keys, stop := startEcho(t, Service{MaxStreams: 2})
 		network := backendtest.NewNet(t, []*backendtest.Frontend{f})
 		defer network.Close()
-		remote := network.NewRemote(0, false)
+		peer := network.NewRemote(0, false)
 		dial := func() *streaming.Stream {
-			conn, err := remote.Stack.Dial(t.Context(), streaming.NewRemote(keys.Destination), 0, 7)
+			conn, err := peer.Stack.Dial(t.Context(), streaming.NewRemote(keys.Destination), 0, 7)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,21 +96,21 @@ func TestStreams(t *testing.T) {
 			one.CloseWrite()
 		}()
 		if got, err := io.ReadAll(one); string(got) != want || err != nil {
-			t.Errorf("%d bytes, %v; want %d", len(got), err, len(want))
+			t.Errorf("read %d bytes, %v; want %d bytes echoed", len(got), err, len(want))
 		}
-		three, four := dial(), dial() // one has ended, so there is a place
+		three, four := dial(), dial() // the first stream has closed, so there is room for one more
 		io.WriteString(three, "x")
 		if _, err := io.ReadFull(three, make([]byte, 1)); err != nil {
 			t.Error(err)
 		}
 		if _, err := four.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
-			t.Errorf("a stream too many: %v", err)
+			t.Errorf("Read on a stream over the limit = %v, want ErrReset", err)
 		}
 		io.WriteString(two, "x")
-		began := time.Now()
+		start := time.Now()
 		io.ReadFull(two, make([]byte, 1))
-		if _, err := two.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(began) < idleTimeout {
-			t.Errorf("an idle stream after %v: %v", time.Since(began), err)
+		if _, err := two.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(start) < idleTimeout {
+			t.Errorf("Read on an idle stream returned after %v with %v, want ErrReset after the idle timeout", time.Since(start), err)
 		}
 		five := dial()
 		synctest.Wait()
@@ -118,12 +118,13 @@ func TestStreams(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := five.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
-			t.Errorf("after the end: %v", err)
+			t.Errorf("Read after the service stopped = %v, want ErrReset", err)
 		}
 	})
 }
 
-// A backend in a cluster has a transient key, which can sign one kind of datagram only.
+// TestTransientKey checks that the service works with a transient key, as a backend in a cluster
+// has. Such a key can sign only one kind of datagram.
 func TestTransientKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		own, err := i2p.GenerateKeys()
@@ -142,7 +143,7 @@ func TestTransientKey(t *testing.T) {
 		f.Deliver(backendtest.NewRemote(t, own.Destination).Datagram2(7, "one"))
 		synctest.Wait()
 		if sent := f.Sent(); len(sent) != 1 {
-			t.Errorf("%d answers, want one", len(sent))
+			t.Errorf("got %d replies, want 1", len(sent))
 		}
 		if err := stop(); err != nil {
 			t.Error(err)
@@ -150,7 +151,7 @@ func TestTransientKey(t *testing.T) {
 	})
 }
 
-// Without streams the port is free for those of another service.
+// TestNoStreams checks that the port is free for another service's streams if streams are disabled.
 func TestNoStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := backend.Listener(0, func(ctx context.Context, _ net.Listener) error {
@@ -160,19 +161,19 @@ func TestNoStreams(t *testing.T) {
 		for streams, want := range map[int]error{-1: nil, 0: streaming.ErrPortInUse} {
 			_, _, stop := startEcho(t, backend.Services(Service{MaxStreams: streams}, other))
 			if err := stop(); !errors.Is(err, want) {
-				t.Errorf("%d streams: %v, want %v", streams, err, want)
+				t.Errorf("MaxStreams %d: Run = %v, want %v", streams, err, want)
 			}
 		}
 	})
 }
 
 func TestBadInput(t *testing.T) {
-	for says, s := range map[string]Service{
+	for wantErr, s := range map[string]Service{
 		"setting kinds: raw is listed twice": {Kinds: []backend.Kind{backend.Raw, backend.Raw}},
 		"setting kinds: no such kind":        {Kinds: []backend.Kind{3}},
 	} {
-		if err := s.Serve(t.Context(), nil); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%v, want %q", err, says)
+		if err := s.Serve(t.Context(), nil); err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("Serve = %v, want an error containing %q", err, wantErr)
 		}
 	}
 }

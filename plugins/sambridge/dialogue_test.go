@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// dialogues are lines from a client, "> ", and the replies, "< "; "<*" ends a reply with any
-// rest. "." is the end of the connection. They need no router.
+// dialogues are scripted exchanges that need no router. A line starting with "> " is sent by the
+// client, and one starting with "< " is the expected reply, in which a trailing "*" matches any
+// text. A "." means that the bridge closes the connection.
 var dialogues = []struct{ name, text string }{
 	{"the newest version", "> HELLO VERSION\n< HELLO REPLY RESULT=OK VERSION=3.3"},
 	{"a version of one digit", "> HELLO VERSION MIN=3 MAX=3\n< HELLO REPLY RESULT=OK VERSION=3.0"},
@@ -24,7 +25,7 @@ var dialogues = []struct{ name, text string }{
 	{"unknown session", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> STREAM CONNECT ID=no DESTINATION=x.i2p\n< STREAM STATUS RESULT=INVALID_ID MESSAGE=*\n."},
 	{"unknown session, silently", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> STREAM CONNECT ID=no DESTINATION=x.i2p SILENT=true\n."},
 	{"FORWARD is never silent", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> STREAM FORWARD ID=no PORT=1 SILENT=true\n< STREAM STATUS RESULT=INVALID_ID MESSAGE=*\n."},
-	{"SILENT is no word", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> STREAM ACCEPT ID=no SILENT=maybe\n< STREAM STATUS RESULT=INVALID_ID MESSAGE=*\n."},
+	{"invalid SILENT value", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> STREAM ACCEPT ID=no SILENT=maybe\n< STREAM STATUS RESULT=INVALID_ID MESSAGE=*\n."},
 	{"no ID", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n> STREAM ACCEPT\n< STREAM STATUS RESULT=I2P_ERROR MESSAGE=\"ID not specified\"\n."},
 	{"bad sessions", `> HELLO VERSION
 < HELLO REPLY RESULT=OK*
@@ -85,9 +86,9 @@ func TestDialogues(t *testing.T) {
 			for _, line := range strings.Split(d.text, "\n") {
 				switch {
 				case line == ".":
-					c.ends()
+					c.expectEOF()
 				case line[0] == '>':
-					c.say(strings.TrimPrefix(line[1:], " "))
+					c.send(strings.TrimPrefix(line[1:], " "))
 				default:
 					want := strings.TrimPrefix(line[1:], " ")
 					if got := c.line(); !matches(got, want) {
@@ -98,33 +99,34 @@ func TestDialogues(t *testing.T) {
 		})
 	}
 	if n := len(w.bridge.sessions.all()); n != 0 {
-		t.Errorf("there are %d sessions", n)
+		t.Errorf("got %d sessions, want 0", n)
 	}
 }
 
-// Commands in one packet are run in their order, and a line may come in several.
+// TestPieces checks that commands that arrive in one packet run in order, and that a line may be
+// split across packets.
 func TestPieces(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.connect()
 	for _, b := range []byte("HELLO VERSION\r\nPING 1\n") {
 		c.Write([]byte{b})
 	}
-	c.hears("HELLO REPLY RESULT=OK VERSION=3.3\nPONG 1\n")
-	c.say("PING 2\nPING 3\nQUIT")
-	c.hears("PONG 2\nPONG 3\nQUIT STATUS RESULT=OK MESSAGE=bye\n")
-	c.ends()
+	c.expect("HELLO REPLY RESULT=OK VERSION=3.3\nPONG 1\n")
+	c.send("PING 2\nPING 3\nQUIT")
+	c.expect("PONG 2\nPONG 3\nQUIT STATUS RESULT=OK MESSAGE=bye\n")
+	c.expectEOF()
 }
 
 func TestHelp(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.hello()
-	c.say("HELP STREAM")
+	c.send("HELP STREAM")
 	for found := false; ; {
 		line := c.line()
 		found = found || strings.HasPrefix(line, "STREAM CONNECT ID=")
 		if strings.HasPrefix(line, "HELP STATUS RESULT=OK") {
 			if !found {
-				t.Error("it says nothing of STREAM CONNECT")
+				t.Error("HELP STREAM does not mention STREAM CONNECT")
 			}
 			return
 		}

@@ -22,21 +22,21 @@ import (
 
 // A world is a bridge on an embedded network.
 type world struct {
-	profile simnet.Profile // of all routers
-	most    int            // Destinations that there may be
-	t       testing.TB
-	network *embedded.Network
-	hosting *onelease.Hosting
-	bridge  *Bridge
-	dial    func() (net.Conn, error)
-	ended   chan error // Run has returned
+	profile  simnet.Profile // of all routers
+	maxDests int            // limit on the number of Destinations
+	t        testing.TB
+	network  *embedded.Network
+	hosting  *onelease.Hosting
+	bridge   *Bridge
+	dial     func() (net.Conn, error)
+	done     chan error // receives the result of Run
 
-	log  logtest.Buffer // which names nobody
-	mu   sync.Mutex
-	made []i2p.Destination // by session
+	log   logtest.Buffer // must not contain any Destination
+	mu    sync.Mutex
+	dests []i2p.Destination // the Destination of each session created
 }
 
-// newWorld connects clients by TCP, for tests that need it.
+// newWorld returns a world whose clients connect over TCP, for tests that need real sockets.
 func newWorld(t testing.TB, change func(*Config)) *world {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -49,14 +49,14 @@ func newWorld(t testing.TB, change func(*Config)) *world {
 	return w
 }
 
-// inWorld runs test in a bubble: clients connect through memory, and a minute takes no time. No
-// goroutine may be left at its end.
+// inWorld runs test in a synctest bubble, with in-memory connections and virtual time. The test
+// fails if a goroutine leaks.
 func inWorld(t *testing.T, change func(*Config), test func(w *world)) {
 	t.Helper()
 	inWorldOf(t, simnet.Profile{}, change, test)
 }
 
-// inWorldOf is inWorld with other routers.
+// inWorldOf is like inWorld, but the routers have the given profile.
 func inWorldOf(t *testing.T, profile simnet.Profile, change func(*Config), test func(w *world)) {
 	t.Helper()
 	(&world{profile: profile}).inBubble(t, change, test)
@@ -74,13 +74,14 @@ func (w *world) inBubble(t *testing.T, change func(*Config), test func(w *world)
 	})
 }
 
-// start makes the network and the bridge; change may change its Config.
+// start creates the network and the bridge. If change is not nil, it may modify the bridge's
+// Config.
 func (w *world) start(ln net.Listener, change func(*Config)) {
 	w.t.Helper()
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
 	w.network = embedded.Start(embedded.Config{Profile: w.profile})
 	var err error
-	if w.hosting, err = onelease.NewHosting(onelease.HostingConfig{Routers: w.network.Routers(), Max: w.most, Logger: log}); err != nil {
+	if w.hosting, err = onelease.NewHosting(onelease.HostingConfig{Routers: w.network.Routers(), Max: w.maxDests, Logger: log}); err != nil {
 		w.t.Fatal(err)
 	}
 	cfg := Config{Hosting: w.hosting, Listeners: []net.Listener{ln}, Logger: log}
@@ -92,19 +93,19 @@ func (w *world) start(ln net.Listener, change func(*Config)) {
 	}
 }
 
-// run runs the bridge until it is stopped.
+// run runs the bridge until stop is called.
 func (w *world) run() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	w.ended = make(chan error, 1)
-	go func() { w.ended <- w.bridge.Run(ctx) }()
+	w.done = make(chan error, 1)
+	go func() { w.done <- w.bridge.Run(ctx) }()
 	return func() {
 		cancel()
-		if err := <-w.ended; err != nil {
+		if err := <-w.done; err != nil {
 			w.t.Error(err)
 		}
 		w.hosting.Close()
 		w.network.Close()
-		w.log.KeepsQuiet(w.t, w.made...)
+		w.log.KeepsQuiet(w.t, w.dests...)
 	}
 }
 
@@ -119,7 +120,7 @@ func newClient(t testing.TB, nc net.Conn) *client {
 	return &client{t: t, Conn: nc, r: bufio.NewReader(nc)}
 }
 
-// connect connects without a HELLO.
+// connect connects without sending HELLO.
 func (w *world) connect() *client {
 	w.t.Helper()
 	nc, err := w.dial()
@@ -132,15 +133,15 @@ func (w *world) connect() *client {
 	return c
 }
 
-// hello connects as a client of SAM 3.3.
+// hello connects and negotiates SAM 3.3.
 func (w *world) hello() *client {
 	w.t.Helper()
 	c := w.connect()
-	c.talk("HELLO VERSION MIN=3.0 MAX=3.3", "HELLO REPLY RESULT=OK VERSION=3.3")
+	c.roundTrip("HELLO VERSION MIN=3.0 MAX=3.3", "HELLO REPLY RESULT=OK VERSION=3.3")
 	return c
 }
 
-// session creates a session with those options, such as "STYLE=STREAM ID=a".
+// session creates a session with the given options, such as "STYLE=STREAM ID=a".
 func (w *world) session(words string) *client {
 	w.t.Helper()
 	c := w.hello()
@@ -150,30 +151,30 @@ func (w *world) session(words string) *client {
 		if d, _, err = i2p.ParseDestination(keys); err == nil {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.made = append(w.made, d)
+			w.dests = append(w.dests, d)
 		}
 	}
 	if err != nil {
-		w.t.Fatalf("keys of a session: %v", err)
+		w.t.Fatalf("cannot parse the session's keys: %v", err)
 	}
 	return c
 }
 
-// session returns the private key.
+// session creates a session on c and returns its private key.
 func (c *client) session(words string) string {
 	c.t.Helper()
 	if !strings.Contains(words, "DESTINATION=") {
 		words += " DESTINATION=TRANSIENT"
 	}
 	const ok = "SESSION STATUS RESULT=OK DESTINATION="
-	return strings.TrimPrefix(c.talk("SESSION CREATE "+words, ok+"*"), ok)
+	return strings.TrimPrefix(c.roundTrip("SESSION CREATE "+words, ok+"*"), ok)
 }
 
-// accept waits for a stream of session id, on a new connection.
+// accept sends STREAM ACCEPT for session id on a new connection.
 func (w *world) accept(id string) *client {
 	w.t.Helper()
 	c := w.hello()
-	c.talk("STREAM ACCEPT ID="+id, "STREAM STATUS RESULT=OK")
+	c.roundTrip("STREAM ACCEPT ID="+id, "STREAM STATUS RESULT=OK")
 	return c
 }
 
@@ -181,14 +182,14 @@ func (w *world) accept(id string) *client {
 func (w *world) stream(id, to string) *client {
 	w.t.Helper()
 	c := w.hello()
-	c.talk("STREAM CONNECT ID="+id+" DESTINATION="+to, "STREAM STATUS RESULT=OK")
+	c.roundTrip("STREAM CONNECT ID="+id+" DESTINATION="+to, "STREAM STATUS RESULT=OK")
 	return c
 }
 
-func (c *client) say(line string) {
+func (c *client) send(line string) {
 	c.t.Helper()
 	if _, err := io.WriteString(c, line+"\n"); err != nil {
-		c.t.Fatalf("say %.60q: %v", line, err)
+		c.t.Fatalf("sending %.60q: %v", line, err)
 	}
 }
 
@@ -196,18 +197,19 @@ func (c *client) line() string {
 	c.t.Helper()
 	line, err := c.r.ReadString('\n')
 	if err != nil {
-		c.t.Fatalf("got %q, %v", line, err)
+		c.t.Fatalf("reading a line: got %q, %v", line, err)
 	}
 	return strings.TrimSuffix(line, "\n")
 }
 
-// talk sends a line and checks the reply, in which a "*" at the end of want matches any text.
-func (c *client) talk(say, want string) string {
+// roundTrip sends a line, checks the reply and returns it. A "*" at the end of want matches any
+// text.
+func (c *client) roundTrip(request, want string) string {
 	c.t.Helper()
-	c.say(say)
+	c.send(request)
 	got := c.line()
 	if !matches(got, want) {
-		c.t.Fatalf("said %.100q\ngot  %.200q\nwant %q", say, got, want)
+		c.t.Fatalf("sent %.100q\ngot  %.200q\nwant %q", request, got, want)
 	}
 	return got
 }
@@ -219,8 +221,8 @@ func matches(got, want string) bool {
 	return got == want
 }
 
-// hears checks that the next bytes are these.
-func (c *client) hears(want string) {
+// expect checks that the next bytes received are want.
+func (c *client) expect(want string) {
 	c.t.Helper()
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(c.r, got); err != nil || string(got) != want {
@@ -228,68 +230,68 @@ func (c *client) hears(want string) {
 	}
 }
 
-// ends checks that the bridge ends its side.
-func (c *client) ends() {
+// expectEOF checks that the bridge closes its side without sending more data.
+func (c *client) expectEOF() {
 	c.t.Helper()
 	if rest, err := io.ReadAll(c.r); err != nil || len(rest) > 0 {
-		c.t.Fatalf("want the end, got %.100q, %v", rest, err)
+		c.t.Fatalf("read %.100q, %v; want EOF", rest, err)
 	}
 }
 
-// breaks checks that the connection ends with an error.
-func (c *client) breaks() {
+// expectReset checks that the connection fails with an error.
+func (c *client) expectReset() {
 	c.t.Helper()
 	if rest, err := io.ReadAll(c.r); err == nil {
-		c.t.Fatalf("want a reset, got %.100q and an end", rest)
+		c.t.Fatalf("read %.100q and EOF, want a reset", rest)
 	}
 }
 
-// CloseWrite ends the client's side.
+// CloseWrite closes the client's side of the connection for writing.
 func (c *client) CloseWrite() { c.Conn.(interface{ CloseWrite() error }).CloseWrite() }
 
-// reaches sends text on c and checks that other receives it.
-func (c *client) reaches(other *client, text string) {
+// transfer sends text on c and checks that other receives it.
+func (c *client) transfer(other *client, text string) {
 	c.t.Helper()
 	if _, err := io.WriteString(c, text); err != nil {
 		c.t.Fatal(err)
 	}
-	other.hears(text)
+	other.expect(text)
 }
 
-// of returns a session's Destination in base64.
-func (w *world) of(id string) string {
+// destOf returns a session's Destination in base64.
+func (w *world) destOf(id string) string {
 	w.t.Helper()
 	s := w.bridge.sessions.find("", id)
 	if s == nil {
-		w.t.Fatalf("there is no session %s", id)
+		w.t.Fatalf("session %s does not exist", id)
 	}
 	return s.Hosted.Keys().Destination.Base64()
 }
 
-type doorState struct {
-	shut  bool
-	waits int // pending ACCEPTs
+type backlogState struct {
+	closed  bool
+	accepts int // pending ACCEPTs
 }
 
-func (w *world) doorOf(id string) doorState {
+func (w *world) backlogOf(id string) backlogState {
 	w.t.Helper()
 	s := w.bridge.sessions.find("", id)
 	if s == nil {
-		w.t.Fatalf("there is no session %s", id)
+		w.t.Fatalf("session %s does not exist", id)
 	}
 	s.backlog.mu.Lock()
 	defer s.backlog.mu.Unlock()
-	return doorState{shut: s.backlog.ln == nil, waits: len(s.backlog.accepts)}
+	return backlogState{closed: s.backlog.ln == nil, accepts: len(s.backlog.accepts)}
 }
 
-// until polls a condition that no event announces.
-func (w *world) until(what string, is func() bool) {
+// until polls cond for up to a minute. It is for conditions that no event signals.
+func (w *world) until(what string, cond func() bool) {
 	w.t.Helper()
 	for range 6000 {
-		if is() {
+		if cond() {
 			return
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	w.t.Fatalf("not %s within a minute", what)
+	w.t.Fatalf("timed out after a minute waiting for: %s", what)
 }

@@ -23,7 +23,7 @@ func TestStreamForward(t *testing.T) {
 		defer server.Close()
 		w.bridge.dialServer = func(ctx context.Context, _, addr string) (net.Conn, error) {
 			if addr != "127.0.0.1:80" {
-				t.Errorf("dials %s", addr)
+				t.Errorf("dialed %s, want 127.0.0.1:80", addr)
 			}
 			return server.Dial(ctx)
 		}
@@ -31,34 +31,34 @@ func TestStreamForward(t *testing.T) {
 		w.session("STYLE=STREAM ID=a")
 		for _, silent := range []string{"false", "true"} {
 			forward := w.hello()
-			forward.talk("STREAM FORWARD ID=b PORT=80 SILENT="+silent, "STREAM STATUS RESULT=OK")
-			out := w.stream("a", w.of("b"))
+			forward.roundTrip("STREAM FORWARD ID=b PORT=80 SILENT="+silent, "STREAM STATUS RESULT=OK")
+			out := w.stream("a", w.destOf("b"))
 			nc, err := server.Accept()
 			if err != nil {
 				t.Fatal(err)
 			}
 			in := newClient(t, nc)
 			if silent == "false" {
-				in.hears(w.of("a") + " FROM_PORT=0 TO_PORT=0\n")
+				in.expect(w.destOf("a") + " FROM_PORT=0 TO_PORT=0\n")
 			}
-			out.reaches(in, "question")
-			in.reaches(out, "answer")
+			out.transfer(in, "question")
+			in.transfer(out, "answer")
 			in.CloseWrite()
-			out.ends()
+			out.expectEOF()
 			out.Close()
-			in.ends()
+			in.expectEOF()
 			in.Close()
 			forward.Close()
-			w.until("shut", func() bool { return w.doorOf("b").shut })
+			w.until("the backlog is closed", func() bool { return w.backlogOf("b").closed })
 		}
 		server.Close()
 		forward := w.hello()
-		forward.talk("STREAM FORWARD ID=b PORT=80", "STREAM STATUS RESULT=OK")
+		forward.roundTrip("STREAM FORWARD ID=b PORT=80", "STREAM STATUS RESULT=OK")
 		refused := w.hello()
-		refused.say("STREAM CONNECT ID=a DESTINATION=" + w.of("b"))
-		refused.breaks()
+		refused.send("STREAM CONNECT ID=a DESTINATION=" + w.destOf("b"))
+		refused.expectReset()
 		if n := w.bridge.Status().ForwardsFailed; n != 1 {
-			t.Errorf("%d forwards failed", n)
+			t.Errorf("ForwardsFailed = %d, want 1", n)
 		}
 	})
 }
@@ -82,12 +82,13 @@ func TestForwardHosts(t *testing.T) {
 	} {
 		c := &conn{b: &Bridge{cfg: Config{ForwardAnywhere: tt.anywhere}}, source: tt.source, local: tt.local}
 		if got, err := c.forwardHost(tt.host); got != tt.want || (err != nil) != (tt.want == "") {
-			t.Errorf("%+v: %q, %v", tt, got, err)
+			t.Errorf("%+v: forwardHost = %q, %v; want %q", tt, got, err, tt.want)
 		}
 	}
 }
 
-// With SSL=true the server's certificate is checked.
+// TestStreamForwardTLS checks that with SSL=true the bridge connects over TLS and verifies the
+// server's certificate.
 func TestStreamForwardTLS(t *testing.T) {
 	certificate, pool := certificateFor(t, "127.0.0.1")
 	server, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{certificate}})
@@ -99,7 +100,7 @@ func TestStreamForwardTLS(t *testing.T) {
 	w.session("STYLE=STREAM ID=b")
 	w.session("STYLE=STREAM ID=a")
 	forward := w.hello()
-	forward.talk(fmt.Sprint("STREAM FORWARD ID=b SSL=true SILENT=true PORT=", server.Addr().(*net.TCPAddr).Port), "STREAM STATUS RESULT=OK")
+	forward.roundTrip(fmt.Sprint("STREAM FORWARD ID=b SSL=true SILENT=true PORT=", server.Addr().(*net.TCPAddr).Port), "STREAM STATUS RESULT=OK")
 	go func() {
 		nc, err := server.Accept()
 		if err == nil {
@@ -107,13 +108,13 @@ func TestStreamForwardTLS(t *testing.T) {
 			nc.Close()
 		}
 	}()
-	out := w.stream("a", w.of("b"))
-	out.reaches(out, "there and back")
+	out := w.stream("a", w.destOf("b"))
+	out.transfer(out, "there and back")
 	out.CloseWrite()
-	out.ends()
+	out.expectEOF()
 }
 
-// certificateFor makes a certificate for an address, and a configuration that trusts it.
+// certificateFor returns a self-signed certificate for ip and a pool that trusts it.
 func certificateFor(t *testing.T, ip string) (tls.Certificate, *x509.CertPool) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -45,8 +45,8 @@ func TestNaming(t *testing.T) {
 		{"NAME=site.i2p.alt", ok("site.i2p.alt"), ok("site.i2p.alt")},
 		{"NAME=" + dest.Base32() + ".alt", ok(dest.Base32() + ".alt"), ok(dest.Base32() + ".alt")},
 	} {
-		c.talk("NAMING LOOKUP "+q.ask, "NAMING REPLY "+q.session)
-		none.talk("NAMING LOOKUP "+q.ask, "NAMING REPLY "+q.without)
+		c.roundTrip("NAMING LOOKUP "+q.ask, "NAMING REPLY "+q.session)
+		none.roundTrip("NAMING LOOKUP "+q.ask, "NAMING REPLY "+q.without)
 	}
 }
 
@@ -63,11 +63,11 @@ func TestNamingOptions(t *testing.T) {
 		})
 		want := " VALUE=" + dest.Base64() + ` OPTION:_web._tcp="0 7 80 site"`
 		for _, name := range []string{"ME", "site.i2p", dest.Base32()} {
-			c.talk("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
+			c.roundTrip("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
 			if name != "ME" {
-				none.talk("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
+				none.roundTrip("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
 			}
-			c.talk("NAMING LOOKUP NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+" VALUE="+dest.Base64())
+			c.roundTrip("NAMING LOOKUP NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+" VALUE="+dest.Base64())
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestNamingOfSessions(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=a")
 		dest := w.bridge.sessions.find("", "a").Hosted.Keys().Destination
-		w.hello().talk("NAMING LOOKUP NAME="+dest.Base32(), "NAMING REPLY RESULT=OK NAME="+dest.Base32()+" VALUE="+dest.Base64())
+		w.hello().roundTrip("NAMING LOOKUP NAME="+dest.Base32(), "NAMING REPLY RESULT=OK NAME="+dest.Base32()+" VALUE="+dest.Base64())
 	})
 }
 
@@ -85,10 +85,10 @@ func TestNamingOfSessions(t *testing.T) {
 func TestNamingDoesNotBlock(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.session("STYLE=RAW ID=a")
-	c.say("NAMING LOOKUP NAME=" + i2p.Hash{2}.Base32())
-	c.talk("PING", "PONG")
+	c.send("NAMING LOOKUP NAME=" + i2p.Hash{2}.Base32())
+	c.roundTrip("PING", "PONG")
 	for range maxLookups + 5 {
-		c.say("NAMING LOOKUP NAME=" + i2p.Hash{2}.Base32())
+		c.send("NAMING LOOKUP NAME=" + i2p.Hash{2}.Base32())
 	}
 	many, missed := 0, 0
 	for range maxLookups + 6 {
@@ -114,13 +114,13 @@ func TestDestGenerate(t *testing.T) {
 		" SIGNATURE_TYPE=DSA_SHA1": i2p.SigDSASHA1, " SIGNATURE_TYPE=1": i2p.SigECDSAP256, " SIGNATURE_TYPE=RSA_SHA256_2048": i2p.SigRSA2048,
 		" SIGNATURE_TYPE=11": i2p.SigRedDSAEd25519,
 	} {
-		fields := strings.Fields(c.talk("DEST GENERATE"+name, "DEST REPLY PUB=*"))
+		fields := strings.Fields(c.roundTrip("DEST GENERATE"+name, "DEST REPLY PUB=*"))
 		keys, err := i2p.ParseKeysBase64(strings.TrimPrefix(fields[3], "PRIV="))
 		if err != nil || keys.Destination.SigType() != want || "PUB="+keys.Destination.Base64() != fields[2] {
 			t.Errorf("%q: %v, %v", name, keys, err)
 		}
 	}
 	for _, name := range []string{"99", "x", "65536"} {
-		c.talk("DEST GENERATE SIGNATURE_TYPE="+name, "DEST REPLY RESULT=I2P_ERROR MESSAGE=*")
+		c.roundTrip("DEST GENERATE SIGNATURE_TYPE="+name, "DEST REPLY RESULT=I2P_ERROR MESSAGE=*")
 	}
 }

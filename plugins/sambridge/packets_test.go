@@ -71,7 +71,7 @@ func (w *world) sessions(words ...string) map[string]*client {
 		if !strings.Contains(word, "DESTINATION=") {
 			word += " DESTINATION=TRANSIENT"
 		}
-		clients[id].say("SESSION CREATE " + word)
+		clients[id].send("SESSION CREATE " + word)
 	}
 	for id, c := range clients {
 		if got := c.line(); !matches(got, "SESSION STATUS RESULT=OK DESTINATION=*") {
@@ -87,7 +87,7 @@ func (c *client) received(line, data string) {
 	if got := c.line(); got != line {
 		c.t.Fatalf("got  %.900q\nwant %.900q", got, line)
 	}
-	c.hears(data)
+	c.expect(data)
 }
 
 // acquaint lets the Destinations of sessions begin ratchet sessions with each other, pair by
@@ -151,7 +151,7 @@ func TestDatagramsOnTheControlConnection(t *testing.T) {
 		t.Run(style, func(t *testing.T) {
 			id := fmt.Sprint(n)
 			a, b := all["a"+id], all["b"+id]
-			verb, from := "DATAGRAM", " DESTINATION="+w.of("a"+id)
+			verb, from := "DATAGRAM", " DESTINATION="+w.destOf("a"+id)
 			switch style {
 			case "RAW":
 				verb, from = "RAW", ""
@@ -160,16 +160,16 @@ func TestDatagramsOnTheControlConnection(t *testing.T) {
 				from = " DESTINATION=" + base64Of(hash[:])
 			}
 			protocol := map[bool]string{true: " PROTOCOL=200"}[style == "RAW"]
-			to := w.of("b" + id)
-			a.say(verb + " SEND SIZE=6 DESTINATION=" + to + "\nfirst\n")
+			to := w.destOf("b" + id)
+			a.send(verb + " SEND SIZE=6 DESTINATION=" + to + "\nfirst\n")
 			b.received(verb+" RECEIVED"+from+" SIZE=6 FROM_PORT=3 TO_PORT=4"+protocol, "first\n")
 			override := ""
 			if style == "RAW" {
 				override, protocol = " PROTOCOL=0", " PROTOCOL=0"
 			}
-			a.say(verb + " SEND DESTINATION=" + to + " FROM_PORT=65535 TO_PORT=0 SIZE=6 SEND_TAGS=4 TAG_THRESHOLD=2 EXPIRES=30 SEND_LEASESET=false" + override + "\nsecond")
+			a.send(verb + " SEND DESTINATION=" + to + " FROM_PORT=65535 TO_PORT=0 SIZE=6 SEND_TAGS=4 TAG_THRESHOLD=2 EXPIRES=30 SEND_LEASESET=false" + override + "\nsecond")
 			b.received(verb+" RECEIVED"+from+" SIZE=6 FROM_PORT=65535 TO_PORT=0"+protocol, "second")
-			a.talk("PING x", "PONG x") // nothing was answered
+			a.roundTrip("PING x", "PONG x") // nothing was answered
 		})
 	}
 }
@@ -179,18 +179,18 @@ func TestDatagramsOfOldVersions(t *testing.T) {
 	w := newWorld(t, withPackets)
 	old := func(words string) *client {
 		c := w.connect()
-		c.talk("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
-		c.talk("SESSION CREATE DESTINATION=TRANSIENT "+words, "SESSION STATUS RESULT=OK*")
+		c.roundTrip("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
+		c.roundTrip("SESSION CREATE DESTINATION=TRANSIENT "+words, "SESSION STATUS RESULT=OK*")
 		return c
 	}
 	box := w.mailbox()
 	a, b := old("STYLE=DATAGRAM ID=a"), old("STYLE=DATAGRAM ID=b")
 	old(fmt.Sprint("STYLE=DATAGRAM ID=c PORT=", box.port()))
-	from := w.of("a")
+	from := w.destOf("a")
 	w.acquaint([2]string{"a", "b"}, [2]string{"a", "c"})
-	a.say("DATAGRAM SEND SIZE=1 DESTINATION=" + w.of("b") + "\nx")
+	a.send("DATAGRAM SEND SIZE=1 DESTINATION=" + w.destOf("b") + "\nx")
 	b.received("DATAGRAM RECEIVED DESTINATION="+from+" SIZE=1", "x")
-	box.send("3.0 a " + w.of("c") + "\nby UDP\n")
+	box.send("3.0 a " + w.destOf("c") + "\nby UDP\n")
 	if got := box.receive(); got != from+"\nby UDP\n" {
 		t.Errorf("forwarded %.700q", got)
 	}
@@ -207,7 +207,7 @@ func TestDatagramsByUDP(t *testing.T) {
 		"STYLE=DATAGRAM3 ID=a3", "STYLE=DATAGRAM3 HOST=localhost"+forward("b3"),
 		"STYLE=RAW ID=a4 PROTOCOL=77", "STYLE=RAW"+forward("b4"), "STYLE=RAW HEADER=true"+forward("b5"),
 	)
-	name := func(id string) string { return w.of(id) }
+	name := func(id string) string { return w.destOf(id) }
 	hash := w.bridge.sessions.find("", "a3").Hosted.Keys().Destination.Hash()
 	sender := w.mailbox()
 	w.acquaint([2]string{"a1", "b1"}, [2]string{"a2", "b2"}, [2]string{"a3", "b3"}, [2]string{"a4", "b4"}, [2]string{"a4", "b5"})
@@ -246,22 +246,22 @@ func TestSubsessionsOfDatagrams(t *testing.T) {
 	clients := w.sessions("STYLE=PRIMARY ID=p", "STYLE=DATAGRAM ID=d", "STYLE=RAW ID=r")
 	p := clients["p"]
 	add := func(words string, box *mailbox) {
-		p.talk(fmt.Sprint("SESSION ADD ", words, " PORT=", box.port()), "SESSION STATUS RESULT=OK*")
+		p.roundTrip(fmt.Sprint("SESSION ADD ", words, " PORT=", box.port()), "SESSION STATUS RESULT=OK*")
 	}
 	add("STYLE=RAW ID=all LISTEN_PROTOCOL=0 HEADER=true", all)
 	add("STYLE=RAW ID=exact FROM_PORT=7 PROTOCOL=50 LISTEN_PORT=8 LISTEN_PROTOCOL=51 HEADER=true", exact)
 	add("STYLE=DATAGRAM ID=datagram FROM_PORT=5", datagram)
-	p.talk("SESSION ADD STYLE=RAW ID=x LISTEN_PORT=8 LISTEN_PROTOCOL=51 PORT=9", "SESSION STATUS RESULT=I2P_ERROR*")
-	p.talk("SESSION ADD STYLE=RAW ID=x PROTOCOL=19 PORT=9", "SESSION STATUS RESULT=I2P_ERROR*")
-	p.talk("SESSION ADD STYLE=DATAGRAM3 ID=x", "SESSION STATUS RESULT=I2P_ERROR ID=x MESSAGE=\"DATAGRAM3 subsession must specify PORT*")
-	p.say("RAW SEND SIZE=1 DESTINATION=" + w.of("p"))
-	p.talk("x", "RAW STATUS RESULT=I2P_ERROR MESSAGE=\"this is a PRIMARY session*")
+	p.roundTrip("SESSION ADD STYLE=RAW ID=x LISTEN_PORT=8 LISTEN_PROTOCOL=51 PORT=9", "SESSION STATUS RESULT=I2P_ERROR*")
+	p.roundTrip("SESSION ADD STYLE=RAW ID=x PROTOCOL=19 PORT=9", "SESSION STATUS RESULT=I2P_ERROR*")
+	p.roundTrip("SESSION ADD STYLE=DATAGRAM3 ID=x", "SESSION STATUS RESULT=I2P_ERROR ID=x MESSAGE=\"DATAGRAM3 subsession must specify PORT*")
+	p.send("RAW SEND SIZE=1 DESTINATION=" + w.destOf("p"))
+	p.roundTrip("x", "RAW STATUS RESULT=I2P_ERROR MESSAGE=\"this is a PRIMARY session*")
 
-	to := w.of("p")
+	to := w.destOf("p")
 	w.acquaint([2]string{"r", "p"}, [2]string{"d", "p"})
 	raw := func(ports string, box *mailbox) {
 		t.Helper()
-		clients["r"].say("RAW SEND SIZE=1 DESTINATION=" + to + " " + ports + "\nx")
+		clients["r"].send("RAW SEND SIZE=1 DESTINATION=" + to + " " + ports + "\nx")
 		if got := box.receive(); got != ports+"\nx" {
 			t.Errorf("%s: got %q", ports, got)
 		}
@@ -272,14 +272,14 @@ func TestSubsessionsOfDatagrams(t *testing.T) {
 	} {
 		raw(ports, box)
 	}
-	from := w.of("d")
-	clients["d"].say("DATAGRAM SEND SIZE=1 TO_PORT=5 DESTINATION=" + to + "\ny")
+	from := w.destOf("d")
+	clients["d"].send("DATAGRAM SEND SIZE=1 TO_PORT=5 DESTINATION=" + to + "\ny")
 	if got := datagram.receive(); got != from+" FROM_PORT=0 TO_PORT=5\ny" {
 		t.Errorf("datagram %.700q", got)
 	}
-	exact.send("3.3 exact " + w.of("r") + " TO_PORT=2\nz")
+	exact.send("3.3 exact " + w.destOf("r") + " TO_PORT=2\nz")
 	clients["r"].received("RAW RECEIVED SIZE=1 FROM_PORT=7 TO_PORT=2 PROTOCOL=50", "z")
-	p.talk("SESSION REMOVE ID=exact", "SESSION STATUS RESULT=OK*")
+	p.roundTrip("SESSION REMOVE ID=exact", "SESSION STATUS RESULT=OK*")
 	raw("FROM_PORT=1 TO_PORT=8 PROTOCOL=51", all)
 }
 
@@ -297,13 +297,13 @@ func TestDatagramsToNames(t *testing.T) {
 			b.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", payload)
 		}
 	})
-	a.say("RAW SEND SIZE=1 DESTINATION=B.i2p\n1RAW SEND SIZE=1 DESTINATION=b.i2p\n2")
+	a.send("RAW SEND SIZE=1 DESTINATION=B.i2p\n1RAW SEND SIZE=1 DESTINATION=b.i2p\n2")
 	w.until("two are sent", func() bool { return w.bridge.Status().SentDatagrams == 2 })
 	w.mailbox().send("3.3 a " + dest.Base32() + "\n3")
 	w.until("three are sent", func() bool { return w.bridge.Status().SentDatagrams == 3 })
-	a.say("RAW SEND SIZE=1 DESTINATION=" + dest.Base32() + "\n4")
+	a.send("RAW SEND SIZE=1 DESTINATION=" + dest.Base32() + "\n4")
 	group.Wait()
-	a.say("RAW SEND SIZE=1 DESTINATION=nobody.i2p\n5")
+	a.send("RAW SEND SIZE=1 DESTINATION=nobody.i2p\n5")
 	if got := a.line(); !matches(got, "RAW STATUS RESULT=KEY_NOT_FOUND MESSAGE=*") {
 		t.Errorf("to nobody: %s", got)
 	}
@@ -319,7 +319,7 @@ func TestDatagramsRefused(t *testing.T) {
 	w := newWorld(t, nil)
 	clients := w.sessions("STYLE=DATAGRAM ID=d", "STYLE=RAW ID=r")
 	none := w.hello()
-	to := " DESTINATION=" + w.of("d")
+	to := " DESTINATION=" + w.destOf("d")
 	for name, c := range map[string]struct {
 		client     *client
 		line, want string
@@ -341,19 +341,19 @@ func TestDatagramsRefused(t *testing.T) {
 	} {
 		var size int
 		fmt.Sscanf(c.line[strings.Index(c.line, "SIZE="):], "SIZE=%d", &size)
-		c.client.say(c.line)
+		c.client.send(c.line)
 		if _, err := c.client.Write(make([]byte, size)); err != nil {
 			t.Fatal(err)
 		}
 		if got := c.client.line(); !matches(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
-		c.client.talk("PING", "PONG")
+		c.client.roundTrip("PING", "PONG")
 	}
 	for _, size := range []string{"", " SIZE=0", " SIZE=65537", " SIZE=x", " SIZE=99999999999999999999"} {
 		c := w.hello()
-		c.talk("RAW SEND"+size+to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="RAW SEND needs SIZE=n*`)
-		c.ends()
+		c.roundTrip("RAW SEND"+size+to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="RAW SEND needs SIZE=n*`)
+		c.expectEOF()
 	}
 }
 
@@ -365,9 +365,9 @@ func TestDatagramSessionsRefused(t *testing.T) {
 		"STYLE=RAW PROTOCOL=6", "STYLE=RAW PROTOCOL=17", "STYLE=RAW PROTOCOL=19", "STYLE=RAW PROTOCOL=20",
 		"STYLE=DATAGRAM PORT=9 HOST=10.0.0.1", "STYLE=DATAGRAM PORT=9 HOST=example.com", "STYLE=RAW PORT=65536",
 	} {
-		c.talk("SESSION CREATE ID=x DESTINATION=TRANSIENT "+words, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=*")
+		c.roundTrip("SESSION CREATE ID=x DESTINATION=TRANSIENT "+words, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=*")
 	}
-	c.talk("SESSION CREATE ID=x DESTINATION=TRANSIENT STYLE=RAW PORT=9 HOST=::1", "SESSION STATUS RESULT=OK*")
+	c.roundTrip("SESSION CREATE ID=x DESTINATION=TRANSIENT STYLE=RAW PORT=9 HOST=::1", "SESSION STATUS RESULT=OK*")
 }
 
 // A session of a user with a password accepts datagrams by UDP only from the address to which
@@ -380,8 +380,8 @@ func TestUDPOfUsers(t *testing.T) {
 	w := newWorld(t, func(c *Config) { withPackets(c); c.Users = users })
 	own, other := w.mailbox(), w.mailbox()
 	c := w.connect()
-	c.talk("HELLO VERSION USER=alice PASSWORD=secret", "HELLO REPLY RESULT=OK*")
-	c.talk(fmt.Sprint("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT PORT=", own.port()), "SESSION STATUS RESULT=OK*")
+	c.roundTrip("HELLO VERSION USER=alice PASSWORD=secret", "HELLO REPLY RESULT=OK*")
+	c.roundTrip(fmt.Sprint("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT PORT=", own.port()), "SESSION STATUS RESULT=OK*")
 	to := w.bridge.sessions.find("alice", "a").Hosted.Keys().Destination.Base64()
 	other.send("3.3 a " + to + "\nstolen")
 	w.until("another's is refused", func() bool { return w.bridge.Status().BadDatagrams == 1 })
@@ -413,15 +413,15 @@ func TestRawBetweenStrangers(t *testing.T) {
 		}
 		for i := range pairs {
 			a, b := clients[fmt.Sprint("a", i)], clients[fmt.Sprint("b", i)]
-			toA, toB := w.of(fmt.Sprint("a", i)), w.of(fmt.Sprint("b", i))
+			toA, toB := w.destOf(fmt.Sprint("a", i)), w.destOf(fmt.Sprint("b", i))
 			for n := range 5 {
-				a.say(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toB, "\n", n))
+				a.send(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toB, "\n", n))
 				b.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
 			}
 			for n := range 5 {
-				b.say(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toA, "\n", n))
+				b.send(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toA, "\n", n))
 				a.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
-				a.say(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toB, "\n", n))
+				a.send(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toB, "\n", n))
 				b.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
 			}
 		}

@@ -27,13 +27,13 @@ func benchDatagrams(b *testing.B, style string, byUDP bool) {
 	clients := w.sessions("STYLE="+style+" ID=a", fmt.Sprint("STYLE=", style, " ID=b PORT=", box.port()))
 	w.acquaint([2]string{"a", "b"})
 	payload := strings.Repeat("x", 1024)
-	line := fmt.Sprintf("%.3s SEND SIZE=%d DESTINATION=%s\n%s", style, len(payload), w.of("b"), payload)
+	line := fmt.Sprintf("%.3s SEND SIZE=%d DESTINATION=%s\n%s", style, len(payload), w.destOf("b"), payload)
 	if style != "RAW" {
-		line = fmt.Sprintf("DATAGRAM SEND SIZE=%d DESTINATION=%s\n%s", len(payload), w.of("b"), payload)
+		line = fmt.Sprintf("DATAGRAM SEND SIZE=%d DESTINATION=%s\n%s", len(payload), w.destOf("b"), payload)
 	}
 	send := func() error { _, err := clients["a"].Write([]byte(line)); return err }
 	if byUDP {
-		datagram := []byte("3.3 a " + w.of("b") + "\n" + payload)
+		datagram := []byte("3.3 a " + w.destOf("b") + "\n" + payload)
 		send = func() error { _, err := sender.WriteTo(datagram, sender.bridge); return err }
 	}
 	b.SetBytes(int64(len(payload)))

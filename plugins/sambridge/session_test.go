@@ -22,16 +22,16 @@ func TestSessionNames(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		first := w.hello()
 		keys := first.session("STYLE=STREAM ID=a")
-		first.talk("SESSION CREATE STYLE=STREAM ID=b DESTINATION=TRANSIENT", "SESSION STATUS RESULT=I2P_ERROR MESSAGE=*")
+		first.roundTrip("SESSION CREATE STYLE=STREAM ID=b DESTINATION=TRANSIENT", "SESSION STATUS RESULT=I2P_ERROR MESSAGE=*")
 		second := w.hello()
-		second.talk("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT", "SESSION STATUS RESULT=DUPLICATED_ID MESSAGE=*")
-		second.talk("SESSION CREATE STYLE=STREAM ID=b DESTINATION="+keys, "SESSION STATUS RESULT=DUPLICATED_DEST MESSAGE=*")
-		first.talk("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
+		second.roundTrip("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT", "SESSION STATUS RESULT=DUPLICATED_ID MESSAGE=*")
+		second.roundTrip("SESSION CREATE STYLE=STREAM ID=b DESTINATION="+keys, "SESSION STATUS RESULT=DUPLICATED_DEST MESSAGE=*")
+		first.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 		if got := second.session("STYLE=STREAM ID=a DESTINATION=" + keys); got != keys {
 			t.Error("the answer has another private key")
 		}
-		second.talk("STREAM CONNECT ID=a DESTINATION=x.i2p", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
-		second.ends()
+		second.roundTrip("STREAM CONNECT ID=a DESTINATION=x.i2p", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
+		second.expectEOF()
 		w.until("gone", func() bool { return w.hosting.Destinations() == 0 })
 	})
 }
@@ -61,19 +61,19 @@ func TestSessionEnds(t *testing.T) {
 		waiting := w.accept("b")
 		in := w.accept("b")
 		w.session("STYLE=STREAM ID=a")
-		one, two := w.stream("a", w.of("b")), w.stream("a", w.of("b"))
+		one, two := w.stream("a", w.destOf("b")), w.stream("a", w.destOf("b"))
 		waiting.line()
 		in.line()
 		pending, forwarding := w.accept("b"), w.hello()
-		forwarding.talk("STREAM FORWARD ID=b PORT=5", "STREAM STATUS RESULT=I2P_ERROR*")
-		waiting.say(strings.Repeat("the rest ", 1000))
+		forwarding.roundTrip("STREAM FORWARD ID=b PORT=5", "STREAM STATUS RESULT=I2P_ERROR*")
+		waiting.send(strings.Repeat("the rest ", 1000))
 		waiting.Close()
 		b.Close()
-		one.hears(strings.Repeat("the rest ", 1000))
-		pending.ends()
-		two.breaks()
-		in.breaks()
-		w.hello().talk("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=INVALID_ID*")
+		one.expect(strings.Repeat("the rest ", 1000))
+		pending.expectEOF()
+		two.expectReset()
+		in.expectReset()
+		w.hello().roundTrip("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=INVALID_ID*")
 	})
 }
 
@@ -81,7 +81,7 @@ func TestSessionEnds(t *testing.T) {
 func TestSessionAbandoned(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		c := w.hello()
-		c.say("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT")
+		c.send("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT")
 		w.until("begun", func() bool { return w.hosting.Destinations() == 1 })
 		c.Close()
 		w.until("gone", func() bool { return w.hosting.Destinations() == 0 })
@@ -97,11 +97,11 @@ func TestSessionWithoutRouters(t *testing.T) {
 		}
 		c := w.hello()
 		began := time.Now()
-		c.talk("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT", "SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no router was ready*")
+		c.roundTrip("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT", "SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no router was ready*")
 		if took := time.Since(began); took > 4*time.Minute {
 			t.Errorf("it took %v", took)
 		}
-		c.talk("PING", "PONG")
+		c.roundTrip("PING", "PONG")
 	})
 }
 
@@ -113,7 +113,7 @@ func TestSessionLost(t *testing.T) {
 		if line := c.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=") {
 			t.Errorf("got %q", line)
 		}
-		c.ends()
+		c.expectEOF()
 	})
 }
 
@@ -123,15 +123,15 @@ func TestQuotas(t *testing.T) {
 		w.session("STYLE=STREAM ID=a")
 		for range 2 {
 			in := w.accept("b")
-			w.stream("a", w.of("b"))
+			w.stream("a", w.destOf("b"))
 			in.line()
 		}
 		c := w.hello()
-		c.talk("STREAM CONNECT ID=a DESTINATION="+w.of("b"), "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
+		c.roundTrip("STREAM CONNECT ID=a DESTINATION="+w.destOf("b"), "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
 		p := w.session("STYLE=PRIMARY ID=p")
-		p.talk("SESSION ADD STYLE=STREAM ID=1 FROM_PORT=1", "SESSION STATUS RESULT=OK ID=1 MESSAGE=\"ADD 1\"")
-		p.talk("SESSION ADD STYLE=STREAM ID=2 FROM_PORT=2", "SESSION STATUS RESULT=OK*")
-		p.talk("SESSION ADD STYLE=STREAM ID=3 FROM_PORT=3", "SESSION STATUS RESULT=I2P_ERROR*")
+		p.roundTrip("SESSION ADD STYLE=STREAM ID=1 FROM_PORT=1", "SESSION STATUS RESULT=OK ID=1 MESSAGE=\"ADD 1\"")
+		p.roundTrip("SESSION ADD STYLE=STREAM ID=2 FROM_PORT=2", "SESSION STATUS RESULT=OK*")
+		p.roundTrip("SESSION ADD STYLE=STREAM ID=3 FROM_PORT=3", "SESSION STATUS RESULT=I2P_ERROR*")
 		s := w.bridge.Status()
 		if s.Sessions["STREAM"] != 4 || s.Sessions["PRIMARY"] != 1 || s.Streams != 4 || s.Created != 3 {
 			t.Errorf("%+v", s)
@@ -144,13 +144,13 @@ func TestQuotas(t *testing.T) {
 func TestPings(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		idle, answers := w.hello(), w.hello()
-		idle.talk("PING", "PONG")
-		answers.talk("PING", "PONG")
+		idle.roundTrip("PING", "PONG")
+		answers.roundTrip("PING", "PONG")
 		session, knows := w.session("STYLE=STREAM ID=a"), w.session("STYLE=STREAM ID=b")
-		knows.talk("PING", "PONG")
+		knows.roundTrip("PING", "PONG")
 		old := w.connect()
-		old.talk("HELLO VERSION MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
-		old.talk("PING", "PONG")
+		old.roundTrip("HELLO VERSION MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
+		old.roundTrip("PING", "PONG")
 		began := time.Now()
 		for _, c := range []*client{answers, session, knows, idle} {
 			if line := c.line(); !strings.HasPrefix(line, "PING ") {
@@ -160,20 +160,20 @@ func TestPings(t *testing.T) {
 		if took := time.Since(began).Round(time.Second); took != 3*time.Minute {
 			t.Errorf("asked after %v", took)
 		}
-		answers.say("PONG")
+		answers.send("PONG")
 		for _, c := range []*client{idle, knows} {
 			if line := c.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no PONG") {
 				t.Errorf("got %q", line)
 			}
-			c.ends()
+			c.expectEOF()
 		}
 		time.Sleep(time.Second)
 		if line := answers.line(); !strings.HasPrefix(line, "PING ") {
 			t.Errorf("got %q", line)
 		}
-		answers.talk("PING a", "PONG a")
-		session.talk("PING b", "PONG b")
-		old.talk("PING c", "PONG c")
+		answers.roundTrip("PING a", "PONG a")
+		session.roundTrip("PING b", "PONG b")
+		old.roundTrip("PING c", "PONG c")
 	})
 }
 
@@ -186,12 +186,12 @@ func TestHelloTime(t *testing.T) {
 			if line := c.line(); line != `HELLO REPLY RESULT=I2P_ERROR MESSAGE="no command in 1m0s"` {
 				t.Errorf("got %q", line)
 			}
-			c.ends()
+			c.expectEOF()
 		}
 		if line := one.line(); line != `SESSION STATUS RESULT=I2P_ERROR MESSAGE="no command in 1m0s"` {
 			t.Errorf("got %q", line)
 		}
-		one.ends()
+		one.expectEOF()
 	})
 }
 
@@ -205,10 +205,10 @@ func TestConnLimiter(t *testing.T) {
 			synctest.Wait()
 		}
 		c := w.hello()
-		c.talk("PING", "PONG")
+		c.roundTrip("PING", "PONG")
 		crowd[0].line()
-		crowd[0].ends()
-		greeted.talk("PING", "PONG")
+		crowd[0].expectEOF()
+		greeted.roundTrip("PING", "PONG")
 		if s := w.bridge.Status(); s.Evicted < 20 || s.Conns > 20 {
 			t.Errorf("%+v", s)
 		}
@@ -219,16 +219,16 @@ func TestConnLimiter(t *testing.T) {
 		if line := long.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=") {
 			t.Errorf("got %.100q", line)
 		}
-		long.ends()
+		long.expectEOF()
 		for _, rubbish := range []string{"\x00\x01\x02\n", "\n\n\n\xff\n", "=\n", "GET / HTTP/1.1\r\n\r\n"} {
 			c := w.connect()
 			c.Write([]byte(rubbish))
 			if line := c.line(); !strings.HasPrefix(line, "HELLO REPLY RESULT=I2P_ERROR MESSAGE=") {
 				t.Errorf("%q: got %.100q", rubbish, line)
 			}
-			c.ends()
+			c.expectEOF()
 		}
-		c.talk("PING", "PONG")
+		c.roundTrip("PING", "PONG")
 	})
 }
 
@@ -236,16 +236,16 @@ func TestConnLimiter(t *testing.T) {
 func TestConnsTaken(t *testing.T) {
 	inWorld(t, func(c *Config) { c.Limits.Conns = 2 }, func(w *world) {
 		first, second := w.hello(), w.hello()
-		first.talk("PING", "PONG")
-		second.talk("PING", "PONG")
+		first.roundTrip("PING", "PONG")
+		second.roundTrip("PING", "PONG")
 		c := w.connect()
 		if line := c.line(); line != `HELLO REPLY RESULT=I2P_ERROR MESSAGE="all 2 connections are in use; close some"` {
 			t.Errorf("got %q", line)
 		}
-		c.ends()
+		c.expectEOF()
 		first.Close()
 		synctest.Wait()
-		w.hello().talk("PING", "PONG")
+		w.hello().roundTrip("PING", "PONG")
 		if n := w.bridge.Status().RefusedConns; n != 1 {
 			t.Errorf("%d refused", n)
 		}
@@ -266,7 +266,7 @@ func TestQuitFreesTheID(t *testing.T) {
 	inWorld(t, overhear, func(w *world) {
 		bridge = w.bridge
 		c := w.session("STYLE=STREAM ID=a")
-		c.talk("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
+		c.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 		if !slices.Equal(free, []bool{true}) {
 			t.Errorf("free when it is answered: %v", free)
 		}
@@ -321,17 +321,17 @@ func TestSessionReturns(t *testing.T) {
 		server, letters := w.hello(), w.hello()
 		keys := server.session("STYLE=STREAM ID=a inbound.nickname=a")
 		letterKeys := letters.session("STYLE=DATAGRAM ID=d")
-		dest, letterDest := w.of("a"), w.of("d")
+		dest, letterDest := w.destOf("a"), w.destOf("d")
 		meet := func(id string) {
 			t.Helper()
 			began := time.Now()
 			in := w.accept(id)
 			out := w.stream("friend", dest)
 			in.line()
-			out.reaches(in, "hello")
-			friend.say("DATAGRAM SEND SIZE=5 DESTINATION=" + letterDest + "\nhello")
+			out.transfer(in, "hello")
+			friend.send("DATAGRAM SEND SIZE=5 DESTINATION=" + letterDest + "\nhello")
 			letters.line()
-			letters.hears("hello")
+			letters.expect("hello")
 			if took := time.Since(began); id != "a" && took > 2*time.Second {
 				t.Errorf("to %s it took %v", id, took)
 			}
@@ -342,7 +342,7 @@ func TestSessionReturns(t *testing.T) {
 		for n := range 3 {
 			time.Sleep(time.Duration(n) * 40 * time.Second)
 			server.Close()
-			letters.talk("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
+			letters.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 			id := fmt.Sprint("a", n)
 			server, letters = w.hello(), w.hello()
 			server.session("STYLE=STREAM ID=" + id + " inbound.nickname=" + id + " DESTINATION=" + keys)
@@ -355,7 +355,7 @@ func TestSessionReturns(t *testing.T) {
 // A Destination without a session refuses streams, is closed if others need its place, and ends
 // after a while.
 func TestDestinationIsKept(t *testing.T) {
-	(&world{most: 2}).inBubble(t, nil, func(w *world) {
+	(&world{maxDests: 2}).inBubble(t, nil, func(w *world) {
 		kept := func() bool {
 			w.bridge.sessions.mu.Lock()
 			defer w.bridge.sessions.mu.Unlock()
@@ -366,19 +366,19 @@ func TestDestinationIsKept(t *testing.T) {
 			c := w.hello()
 			keys = c.session("STYLE=STREAM ID=b")
 			w.accept("b")
-			defer c.talk("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
-			return keys + " " + w.of("b")
+			defer c.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
+			return keys + " " + w.destOf("b")
 		}
 		var keys, dest string
 		fmt.Sscan(begin(), &keys, &dest)
 		w.until("kept", kept)
-		w.hello().talk("STREAM CONNECT ID=a DESTINATION="+dest, "STREAM STATUS RESULT=CANT_REACH_PEER*")
+		w.hello().roundTrip("STREAM CONNECT ID=a DESTINATION="+dest, "STREAM STATUS RESULT=CANT_REACH_PEER*")
 		other := w.hello()
 		other.session("STYLE=STREAM ID=b inbound.length=1 DESTINATION=" + keys) // not as it was
-		other.talk("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
+		other.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 		begin()
 		w.until("kept again", kept)
-		w.session("STYLE=STREAM ID=c").talk("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye") // takes its place
+		w.session("STYLE=STREAM ID=c").roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye") // takes its place
 		begin()
 		time.Sleep(130 * time.Second)
 		if n := w.hosting.Destinations(); n != 1 {
@@ -475,41 +475,41 @@ func TestPrimary(t *testing.T) {
 			{"STYLE=RAW ID=again PORT=5 LISTEN_PROTOCOL=6", "I2P_ERROR ID=again MESSAGE=*"},
 			{"STYLE=RAW ID=again PORT=5 HOST=127.0.0.1 LISTEN_PORT=70000", "I2P_ERROR ID=again MESSAGE=*"},
 		} {
-			p.talk("SESSION ADD "+d.say, "SESSION STATUS RESULT="+d.want)
+			p.roundTrip("SESSION ADD "+d.say, "SESSION STATUS RESULT="+d.want)
 		}
 		w.session("STYLE=STREAM ID=a")
-		to := w.of("web")
+		to := w.destOf("web")
 		web, all := w.accept("web"), w.accept("all")
 		out := w.hello()
-		out.talk("STREAM CONNECT ID=a TO_PORT=9 DESTINATION="+to, "STREAM STATUS RESULT=OK")
+		out.roundTrip("STREAM CONNECT ID=a TO_PORT=9 DESTINATION="+to, "STREAM STATUS RESULT=OK")
 		if line := all.line(); !strings.HasSuffix(line, " FROM_PORT=0 TO_PORT=9") {
 			t.Errorf("got %q", line)
 		}
 		out2 := w.hello()
-		out2.talk("STREAM CONNECT ID=a TO_PORT=80 DESTINATION="+to, "STREAM STATUS RESULT=OK")
+		out2.roundTrip("STREAM CONNECT ID=a TO_PORT=80 DESTINATION="+to, "STREAM STATUS RESULT=OK")
 		if line := web.line(); !strings.HasSuffix(line, " FROM_PORT=0 TO_PORT=80") {
 			t.Errorf("got %q", line)
 		}
-		out.reaches(all, "nine")
-		out2.reaches(web, "eighty")
+		out.transfer(all, "nine")
+		out2.transfer(web, "eighty")
 
 		pending := w.accept("web")
 		w.session("STYLE=STREAM ID=c")
 		other := w.accept("c")
-		w.stream("all", w.of("c"))
+		w.stream("all", w.destOf("c"))
 		if line := other.line(); !strings.HasSuffix(line, " FROM_PORT=7 TO_PORT=0") {
 			t.Errorf("got %q", line)
 		}
-		p.talk("SESSION REMOVE ID=web", "SESSION STATUS RESULT=OK ID=web MESSAGE=\"REMOVE web\"")
-		p.talk("SESSION REMOVE ID=web", "SESSION STATUS RESULT=INVALID_ID ID=web MESSAGE=*")
-		pending.ends()
-		web.breaks()
-		out.reaches(all, "still nine")
-		p.talk("SESSION ADD STYLE=STREAM ID=web FROM_PORT=80", "SESSION STATUS RESULT=OK*")
+		p.roundTrip("SESSION REMOVE ID=web", "SESSION STATUS RESULT=OK ID=web MESSAGE=\"REMOVE web\"")
+		p.roundTrip("SESSION REMOVE ID=web", "SESSION STATUS RESULT=INVALID_ID ID=web MESSAGE=*")
+		pending.expectEOF()
+		web.expectReset()
+		out.transfer(all, "still nine")
+		p.roundTrip("SESSION ADD STYLE=STREAM ID=web FROM_PORT=80", "SESSION STATUS RESULT=OK*")
 		p.Close()
-		all.breaks()
+		all.expectReset()
 		w.until("gone", func() bool { return w.bridge.sessions.find("", "web") == nil })
-		w.hello().talk("STREAM ACCEPT ID=web", "STREAM STATUS RESULT=INVALID_ID*")
+		w.hello().roundTrip("STREAM ACCEPT ID=web", "STREAM STATUS RESULT=INVALID_ID*")
 	})
 }
 
@@ -519,8 +519,8 @@ func TestPrimaryOnly(t *testing.T) {
 		w.session("STYLE=PRIMARY ID=p")
 		s := w.session("STYLE=STREAM ID=s")
 		for _, c := range []*client{s, w.hello()} {
-			c.talk("SESSION ADD STYLE=STREAM ID=x", "SESSION STATUS RESULT=I2P_ERROR ID=x MESSAGE=\"Not a PRIMARY*")
-			c.talk("SESSION REMOVE ID=x", "SESSION STATUS RESULT=I2P_ERROR ID=x MESSAGE=\"Not a PRIMARY*")
+			c.roundTrip("SESSION ADD STYLE=STREAM ID=x", "SESSION STATUS RESULT=I2P_ERROR ID=x MESSAGE=\"Not a PRIMARY*")
+			c.roundTrip("SESSION REMOVE ID=x", "SESSION STATUS RESULT=I2P_ERROR ID=x MESSAGE=\"Not a PRIMARY*")
 		}
 	})
 }

@@ -16,17 +16,17 @@ func TestStream(t *testing.T) {
 	w.session("STYLE=STREAM ID=b")
 	w.session("STYLE=STREAM ID=a")
 	in, out := w.accept("b"), w.hello()
-	out.talk("STREAM CONNECT ID=a DESTINATION="+w.of("b")+" FROM_PORT=5 TO_PORT=6", "STREAM STATUS RESULT=OK")
-	if line := in.line(); line != w.of("a")+" FROM_PORT=5 TO_PORT=6" {
+	out.roundTrip("STREAM CONNECT ID=a DESTINATION="+w.destOf("b")+" FROM_PORT=5 TO_PORT=6", "STREAM STATUS RESULT=OK")
+	if line := in.line(); line != w.destOf("a")+" FROM_PORT=5 TO_PORT=6" {
 		t.Errorf("ACCEPT got %q", line)
 	}
-	out.reaches(in, "question")
-	in.reaches(out, "answer")
+	out.transfer(in, "question")
+	in.transfer(out, "answer")
 	in.CloseWrite()
-	out.ends()
-	out.reaches(in, "more")
+	out.expectEOF()
+	out.transfer(in, "more")
 	out.CloseWrite()
-	in.ends()
+	in.expectEOF()
 }
 
 // A reset on one side resets the other, over TCP.
@@ -35,11 +35,11 @@ func TestStreamReset(t *testing.T) {
 	w.session("STYLE=STREAM ID=b")
 	in := w.accept("b")
 	w.session("STYLE=STREAM ID=a")
-	out := w.stream("a", w.of("b"))
+	out := w.stream("a", w.destOf("b"))
 	in.line()
 	out.Conn.(*net.TCPConn).SetLinger(0)
 	out.Close()
-	in.breaks()
+	in.expectReset()
 }
 
 // Bytes after a STREAM command belong to the stream, as do bytes before the end of the
@@ -48,16 +48,16 @@ func TestStreamEarlyData(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=b")
 		in := w.hello()
-		in.say("STREAM ACCEPT ID=b SILENT=true\nearly ")
+		in.send("STREAM ACCEPT ID=b SILENT=true\nearly ")
 		w.session("STYLE=STREAM ID=a")
 		w.until("open", func() bool { return w.bridge.sessions.find("", "b").published.Load() })
 		out := w.hello()
-		out.say("STREAM CONNECT ID=a SILENT=true DESTINATION=" + w.of("b") + "\nfirst ")
-		out.hears("early \n")
-		in.hears("first \n")
-		in.reaches(out, strings.Repeat("much ", 100_000))
+		out.send("STREAM CONNECT ID=a SILENT=true DESTINATION=" + w.destOf("b") + "\nfirst ")
+		out.expect("early \n")
+		in.expect("first \n")
+		in.transfer(out, strings.Repeat("much ", 100_000))
 		out.Close()
-		in.ends()
+		in.expectEOF()
 	})
 }
 
@@ -69,12 +69,12 @@ func TestStreamAnswerComesAlone(t *testing.T) {
 		w.session("STYLE=STREAM ID=a")
 		for _, speaks := range []bool{false, true} {
 			in := w.hello()
-			in.say("STREAM ACCEPT ID=b SILENT=true\nwelcome\n")
+			in.send("STREAM ACCEPT ID=b SILENT=true\nwelcome\n")
 			w.until("open", func() bool { return w.bridge.sessions.find("", "b").published.Load() })
-			out := w.stream("a", w.of("b"))
+			out := w.stream("a", w.destOf("b"))
 			answered := time.Now()
 			if speaks {
-				out.say("first")
+				out.send("first")
 			}
 			if got := out.line(); got != "welcome" {
 				t.Errorf("hears %q", got)
@@ -93,15 +93,15 @@ func TestStreamPorts(t *testing.T) {
 		w.session("STYLE=STREAM ID=b")
 		w.session("STYLE=STREAM ID=a FROM_PORT=11 TO_PORT=22")
 		in := w.accept("b")
-		w.stream("a", w.of("b"))
+		w.stream("a", w.destOf("b"))
 		if line := in.line(); !strings.HasSuffix(line, " FROM_PORT=11 TO_PORT=22") {
 			t.Errorf("the session's ports: %q", line)
 		}
 		old := w.connect()
-		old.talk("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
-		old.talk("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=OK")
-		w.stream("a", w.of("b"))
-		if line := old.line(); line != w.of("a") {
+		old.roundTrip("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
+		old.roundTrip("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=OK")
+		w.stream("a", w.destOf("b"))
+		if line := old.line(); line != w.destOf("a") {
 			t.Errorf("before 3.2: %q", line)
 		}
 	})
@@ -113,23 +113,23 @@ func TestStreamAccepts(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=b")
 		w.session("STYLE=STREAM ID=a")
-		to := w.of("b")
+		to := w.destOf("b")
 		gone, one, two := w.accept("b"), w.accept("b"), w.accept("b")
 		gone.Close()
-		w.until("gone", func() bool { return w.doorOf("b").waits == 2 })
+		w.until("gone", func() bool { return w.backlogOf("b").accepts == 2 })
 		for i, in := range []*client{one, two} {
 			out := w.stream("a", to)
 			in.line()
-			out.reaches(in, fmt.Sprint("stream ", i))
+			out.transfer(in, fmt.Sprint("stream ", i))
 		}
 		queued := w.stream("a", to)
 		late := w.accept("b")
 		late.line()
-		queued.reaches(late, "it waited")
+		queued.transfer(late, "it waited")
 
 		forgotten := w.stream("a", to)
 		time.Sleep(2 * time.Minute)
-		forgotten.breaks()
+		forgotten.expectReset()
 		if n := w.bridge.Status().RefusedStreams; n != 1 {
 			t.Errorf("%d streams refused", n)
 		}
@@ -141,23 +141,23 @@ func TestStreamExclusion(t *testing.T) {
 		w.session("STYLE=STREAM ID=b")
 		in := w.accept("b")
 		forward := w.hello()
-		forward.talk("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
-		forward.ends()
+		forward.roundTrip("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
+		forward.expectEOF()
 		old := w.connect()
-		old.talk("HELLO VERSION MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
-		old.talk("STREAM ACCEPT ID=b SILENT=no", "STREAM STATUS RESULT=OK") // beside the other one
+		old.roundTrip("HELLO VERSION MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
+		old.roundTrip("STREAM ACCEPT ID=b SILENT=no", "STREAM STATUS RESULT=OK") // beside the other one
 		in.Close()
 		old.Close()
-		w.until("gone", func() bool { return w.doorOf("b").waits == 0 })
+		w.until("gone", func() bool { return w.backlogOf("b").accepts == 0 })
 		forward = w.hello()
-		forward.talk("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=OK")
-		forward.talk("PING alive", "PONG alive")
+		forward.roundTrip("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=OK")
+		forward.roundTrip("PING alive", "PONG alive")
 		another := w.hello()
-		another.talk("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
+		another.roundTrip("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
 		other := w.hello()
-		other.talk("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=ALREADY_ACCEPTING MESSAGE=*")
+		other.roundTrip("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=ALREADY_ACCEPTING MESSAGE=*")
 		forward.Close()
-		w.until("shut", func() bool { return w.doorOf("b").shut })
+		w.until("shut", func() bool { return w.backlogOf("b").closed })
 		w.accept("b")
 	})
 }
@@ -194,11 +194,11 @@ func TestStreamConnectFails(t *testing.T) {
 			{"ID=A DESTINATION=x.i2p", "INVALID_ID"},
 		} {
 			c := w.hello()
-			c.talk("STREAM CONNECT "+tt.words, "STREAM STATUS RESULT="+tt.want+" MESSAGE=*")
-			c.ends()
+			c.roundTrip("STREAM CONNECT "+tt.words, "STREAM STATUS RESULT="+tt.want+" MESSAGE=*")
+			c.expectEOF()
 			silent := w.hello()
-			silent.say("STREAM CONNECT SILENT=true " + tt.words)
-			silent.ends()
+			silent.send("STREAM CONNECT SILENT=true " + tt.words)
+			silent.expectEOF()
 		}
 		if n := w.bridge.Status().Streams; n != 0 {
 			t.Errorf("%d streams are left", n)

@@ -25,19 +25,19 @@ func TestNothingCrossesANetworkInTheClear(t *testing.T) {
 		{"b1", Dialer{Dial: dial}, true},
 	} {
 		if got := c.dialer.Reaches(c.addr); got != c.want {
-			t.Errorf("%q: %v, want %v", c.addr, got, c.want)
+			t.Errorf("Reaches(%q) = %v, want %v", c.addr, got, c.want)
 		}
 	}
 }
 
-// TestToFrontend: connections that may cross a network have TLS.
+// TestToFrontend checks that connections that may cross a network use TLS.
 func TestToFrontend(t *testing.T) {
-	const handshake = 22 // the type of a TLS record
+	const handshake = 22 // the TLS record type of a handshake
 	for addr, secure := range map[string]bool{"127.0.0.1:7670": false, "[::1]:7670": false, "10.0.0.1:7670": true, "router.example:7670": true} {
-		asked, first := "", make(chan byte, 1)
+		dialed, first := "", make(chan byte, 1)
 		dial := func(_ context.Context, to string) (net.Conn, error) {
 			client, server := net.Pipe()
-			asked = to
+			dialed = to
 			go func() {
 				defer server.Close()
 				b := make([]byte, 1)
@@ -51,8 +51,8 @@ func TestToFrontend(t *testing.T) {
 			_, _ = conn.Write([]byte("HELLO"))
 			conn.Close()
 		}
-		if got := <-first == handshake; got != secure || (err == nil) == secure || asked != addr {
-			t.Errorf("%s: TLS %v, %v, asked for %s", addr, got, err, asked)
+		if got := <-first == handshake; got != secure || (err == nil) == secure || dialed != addr {
+			t.Errorf("%s: TLS = %v, err = %v, dialed %s; want TLS = %v", addr, got, err, dialed, secure)
 		}
 	}
 }

@@ -13,59 +13,61 @@ const (
 	maxPause = 2 * time.Second
 )
 
-// A lost leader may not answer at all, and each attempt costs time that a new leader does not
-// wait for.
+// TestSearchTriesTheLostLeaderLast checks that the other balancers are tried before the lost
+// leader. The lost leader may not respond at all, and a new leader does not wait while such an
+// attempt times out.
 func TestSearchTriesTheLostLeaderLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for start := range 3 {
 			s := NewLeaderSearch(Dialer{}, []string{"a", "b", "c"}, minPause)
 			s.next = start
 			s.Lost("b", time.Minute)
-			began := time.Now()
+			t0 := time.Now()
 			var tried []string
 			for range 3 {
 				tried = append(tried, s.Next())
 				s.Pause(t.Context(), maxPause)
 			}
 			if slices.Contains(tried[:2], "b") {
-				t.Errorf("from %d on: tried %v, want the others before b", start, tried)
+				t.Errorf("starting at index %d: tried %v, want the others before b", start, tried)
 			}
-			if paused := time.Since(began); paused != 0 {
-				t.Errorf("from %d on: paused for %v, want no pause", start, paused)
+			if paused := time.Since(t0); paused != 0 {
+				t.Errorf("starting at index %d: paused for %v, want no pause", start, paused)
 			}
 		}
 		alone := NewLeaderSearch(Dialer{}, []string{"a"}, minPause)
 		alone.Lost("a", time.Minute)
 		if got := alone.Next(); got != "a" {
-			t.Errorf("alone: tried %q", got)
+			t.Errorf("with a single balancer: Next() = %q, want \"a\"", got)
 		}
 	})
 }
 
-// The pauses grow up to the longest, also after a connection that ended at once.
+// TestSearchPauses checks that the pauses grow up to the maximum, and that a connection that closes
+// immediately does not reset them.
 func TestSearchPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewLeaderSearch(Dialer{}, []string{"a", "b"}, minPause)
 		pause := func() time.Duration {
-			began := time.Now()
+			start := time.Now()
 			s.Pause(t.Context(), maxPause)
-			return time.Since(began)
+			return time.Since(start)
 		}
 		if first := pause(); first == 0 || first > minPause {
-			t.Errorf("the first pause is %v", first)
+			t.Errorf("first pause = %v, want it in (0, %v]", first, minPause)
 		}
 		for range 10 {
-			if long := pause(); long > maxPause {
-				t.Errorf("paused for %v", long)
+			if d := pause(); d > maxPause {
+				t.Errorf("pause = %v, want at most %v", d, maxPause)
 			}
 		}
 		s.Lost("a", time.Millisecond)
-		if long := pause(); long < maxPause/2 {
-			t.Errorf("paused for %v after a connection that ended at once", long)
+		if d := pause(); d < maxPause/2 {
+			t.Errorf("pause after a connection that closed immediately = %v, want at least %v", d, maxPause/2)
 		}
 		s.Lost("a", 2*time.Second)
 		if first, second, third := pause(), pause(), pause(); first != 0 || second != 0 || third == 0 || third > minPause {
-			t.Errorf("after a connection of 2 s: pauses of %v, %v and %v, want two tries without one", first, second, third)
+			t.Errorf("pauses after a 2s connection = %v, %v, %v; want two attempts without a pause, then a short pause", first, second, third)
 		}
 	})
 }
@@ -73,17 +75,17 @@ func TestSearchPauses(t *testing.T) {
 func TestSearchFollows(t *testing.T) {
 	s := NewLeaderSearch(Dialer{}, []string{"127.0.0.1:1"}, minPause)
 	if err := s.Follow("10.0.0.1:1"); !errors.Is(err, ErrNoLeader) || s.Next() != "127.0.0.1:1" {
-		t.Errorf("to another machine in the clear: %v", err)
+		t.Errorf("Follow to another machine without TLS = %v, want ErrNoLeader and the redirect ignored", err)
 	}
 	for range maxRedirects {
 		if err := s.Follow("127.0.0.1:2"); err != nil || s.Next() != "127.0.0.1:2" {
-			t.Errorf("a redirect was not followed: %v", err)
+			t.Errorf("Follow = %v, want nil and the redirect followed", err)
 		}
 	}
 	if err := s.Follow("127.0.0.1:2"); !errors.Is(err, ErrNoLeader) || s.Next() != "127.0.0.1:1" {
-		t.Errorf("after %d redirects in a row: %v", maxRedirects, err)
+		t.Errorf("Follow after %d consecutive redirects = %v, want ErrNoLeader and the redirect ignored", maxRedirects, err)
 	}
 	if err := s.Follow("127.0.0.1:2"); err != nil {
-		t.Errorf("later: %v", err)
+		t.Errorf("Follow after the refused redirect = %v, want nil", err)
 	}
 }

@@ -29,17 +29,17 @@ func TestIssuedCertificate(t *testing.T) {
 		}
 		chain, err := decodeCerts(issued)
 		if err != nil || len(chain) != 2 || !chain[1].Equal(ca.cert) {
-			t.Fatalf("%d certificates, %v; want its own and the CA's", len(chain), err)
+			t.Fatalf("got %d certificates, %v; want the leaf and the CA certificate", len(chain), err)
 		}
 		leaf := chain[0]
 		if got, err := IdentityOf(leaf); err != nil || got != id {
-			t.Errorf("identity %v, %v", got, err)
+			t.Errorf("IdentityOf = %v, %v; want %v", got, err, id)
 		}
 		if from, to := now.Add(-5*time.Minute), now.Add(DefaultLife); !leaf.NotBefore.Equal(from) || !leaf.NotAfter.Equal(to) {
 			t.Errorf("valid from %v to %v, want %v to %v", leaf.NotBefore, leaf.NotAfter, from, to)
 		}
 		if !slices.Equal(leaf.ExtKeyUsage, usages) || leaf.IsCA || len(leaf.DNSNames)+len(leaf.IPAddresses) > 0 {
-			t.Errorf("usages %v, CA %v, names %v %v", leaf.ExtKeyUsage, leaf.IsCA, leaf.DNSNames, leaf.IPAddresses)
+			t.Errorf("leaf has usages %v, IsCA %v, names %v %v; want the node usages, no CA and no names", leaf.ExtKeyUsage, leaf.IsCA, leaf.DNSNames, leaf.IPAddresses)
 		}
 	})
 }
@@ -51,24 +51,24 @@ func TestIssueRefuses(t *testing.T) {
 	p384, _ := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	ed, _, _ := ed25519.GenerateKey(rand.Reader)
 	for name, c := range map[string]struct {
-		id     Identity
-		public crypto.PublicKey
-		life   time.Duration
-		now    time.Time
-		want   error
+		id       Identity
+		public   crypto.PublicKey
+		lifetime time.Duration
+		now      time.Time
+		want     error
 	}{
-		"other cluster":  {Identity{Cluster: NewCluster(), Role: Frontend, Name: "f1"}, key.Public(), 0, now, ErrCluster},
-		"no role":        {Identity{Cluster: ca.Cluster(), Role: "", Name: "f1"}, key.Public(), 0, now, ErrInvalid},
-		"no name":        {Identity{Cluster: ca.Cluster(), Role: Frontend, Name: ""}, key.Public(), 0, now, ErrInvalid},
-		"negative life":  {id, key.Public(), -1, now, ErrInvalid},
-		"RSA":            {id, rsaKey.Public(), 0, now, ErrInvalid},
-		"P-384":          {id, p384.Public(), 0, now, ErrInvalid},
-		"Ed25519":        {id, ed, 0, now, ErrInvalid},
-		"no key":         {id, nil, 0, now, ErrInvalid},
-		"CA has expired": {id, key.Public(), 0, ca.Expires(), ErrExpired},
+		"other cluster":     {Identity{Cluster: NewCluster(), Role: Frontend, Name: "f1"}, key.Public(), 0, now, ErrCluster},
+		"no role":           {Identity{Cluster: ca.Cluster(), Role: "", Name: "f1"}, key.Public(), 0, now, ErrInvalid},
+		"no name":           {Identity{Cluster: ca.Cluster(), Role: Frontend, Name: ""}, key.Public(), 0, now, ErrInvalid},
+		"negative lifetime": {id, key.Public(), -1, now, ErrInvalid},
+		"RSA":               {id, rsaKey.Public(), 0, now, ErrInvalid},
+		"P-384":             {id, p384.Public(), 0, now, ErrInvalid},
+		"Ed25519":           {id, ed, 0, now, ErrInvalid},
+		"no key":            {id, nil, 0, now, ErrInvalid},
+		"CA has expired":    {id, key.Public(), 0, ca.Expires(), ErrExpired},
 	} {
-		if cert, err := ca.Issue(c.id, c.public, c.life, c.now); !errors.Is(err, c.want) || cert != nil {
-			t.Errorf("%s: %d bytes, %v; want %v", name, len(cert), err, c.want)
+		if cert, err := ca.Issue(c.id, c.public, c.lifetime, c.now); !errors.Is(err, c.want) || cert != nil {
+			t.Errorf("%s: Issue = %d bytes, %v; want %v", name, len(cert), err, c.want)
 		}
 	}
 }
@@ -77,15 +77,15 @@ func TestCertificateEndsWithItsCA(t *testing.T) {
 	ca := newTestCA(t)
 	c := nodeFrom(t, ca, Backend, "web", ca.Expires().Add(-time.Hour))
 	if !c.Expires().Equal(ca.Expires()) {
-		t.Errorf("expires %v, want with the CA, %v", c.Expires(), ca.Expires())
+		t.Errorf("certificate expires at %v, want the CA's expiry %v", c.Expires(), ca.Expires())
 	}
 }
 
 func TestSignIgnoresWhatTheCSRSays(t *testing.T) {
 	ca, key := newTestCA(t), newTestKey(t)
-	wish := Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "boss"}
+	requested := Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "boss"}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
-		URIs: []*url.URL{wish.url()}, DNSNames: []string{"example.org"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		URIs: []*url.URL{requested.url()}, DNSNames: []string{"example.org"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}, key)
 	if err != nil {
 		t.Fatal(err)
@@ -100,10 +100,10 @@ func TestSignIgnoresWhatTheCSRSays(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Identity() != id || len(c.leaf.DNSNames)+len(c.leaf.IPAddresses) > 0 {
-		t.Errorf("got %v with names %v %v", c, c.leaf.DNSNames, c.leaf.IPAddresses)
+		t.Errorf("got %v with names %v %v, want the identity passed to Sign and no names", c, c.leaf.DNSNames, c.leaf.IPAddresses)
 	}
 	if left := time.Until(c.Expires()); left > time.Hour {
-		t.Errorf("good for %v, want an hour", left)
+		t.Errorf("certificate is valid for %v, want at most an hour", left)
 	}
 }
 
@@ -121,13 +121,13 @@ func TestSignRefusesATamperedCSR(t *testing.T) {
 	for i := range block.Bytes {
 		block.Bytes[i] ^= 1
 		if cert, err := ca.Sign(pem.EncodeToMemory(block), id, 0); !errors.Is(err, ErrInvalid) || cert != nil {
-			t.Errorf("byte %d changed: %d bytes, %v", i, len(cert), err)
+			t.Errorf("byte %d changed: Sign = %d bytes, %v; want ErrInvalid", i, len(cert), err)
 		}
 		block.Bytes[i] ^= 1
 	}
 	for name, b := range map[string][]byte{"empty": nil, "two": append(bytes.Clone(csr), csr...), "a certificate": ca.CertPEM()} {
 		if _, err := ca.Sign(b, id, 0); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Sign = %v, want ErrInvalid", name, err)
 		}
 	}
 }

@@ -15,7 +15,8 @@ import (
 
 var testSeal = Seal{1, 2, 3, 31: 0xff}
 
-// openCAFiles are the files of an earlier version.
+// openCAFiles writes the files of ca in the older format, with an unsealed key, and returns their
+// directory.
 func openCAFiles(t *testing.T, ca *CA) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -29,7 +30,8 @@ func openCAFiles(t *testing.T, ca *CA) (dir string) {
 	return dir
 }
 
-// A CA that was opened is the one that was sealed.
+// TestSealedCAIssues checks that a sealed CA is the same CA after loading and can issue
+// certificates.
 func TestSealedCAIssues(t *testing.T) {
 	ca := newTestCA(t)
 	text, err := ca.MarshalSealed(testSeal)
@@ -40,21 +42,22 @@ func TestSealedCAIssues(t *testing.T) {
 	if err := SaveAuthority(dir, text); err != nil {
 		t.Fatal(err)
 	}
-	again, err := LoadSealed(dir, testSeal)
-	if err != nil || again.Cluster() != ca.Cluster() || again.Pin() != ca.Pin() {
-		t.Fatalf("%v with key %v became %v: %v", ca, ca.Pin(), again, err)
+	loaded, err := LoadSealed(dir, testSeal)
+	if err != nil || loaded.Cluster() != ca.Cluster() || loaded.Pin() != ca.Pin() {
+		t.Fatalf("saved %v with pin %v, but LoadSealed = %v, %v", ca, ca.Pin(), loaded, err)
 	}
 	key := newTestKey(t)
-	cert, err := again.Issue(Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "b2"}, key.Public(), 0, time.Now())
+	cert, err := loaded.Issue(Identity{Cluster: ca.Cluster(), Role: Balancer, Name: "b2"}, key.Public(), 0, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := NewCredentials(key, cert, ca.CertPEM()); err != nil {
-		t.Errorf("the first CA does not know it: %v", err)
+		t.Errorf("the original CA does not accept the certificate: %v", err)
 	}
 }
 
-// Nothing of the key is to be read in what is written, and nothing but the seal opens it.
+// TestSealedCAIsSealed checks that the sealed file does not reveal the key, and that only the right
+// seal opens it.
 func TestSealedCAIsSealed(t *testing.T) {
 	ca, dir := newTestCA(t), t.TempDir()
 	if err := ca.SaveSealed(dir, testSeal); err != nil {
@@ -68,38 +71,39 @@ func TestSealedCAIsSealed(t *testing.T) {
 	block, err := sealedBlock(text)
 	scalar, keyErr := ca.key().Bytes()
 	if err != nil || keyErr != nil || bytes.Contains(block, scalar) {
-		t.Fatalf("the key can be read in it, or not told: %v, %v", err, keyErr)
+		t.Fatalf("the sealed block contains the key or cannot be checked: %v, %v", err, keyErr)
 	}
-	refuseSecrets(t, "the file", string(text), ca.key())
+	checkNoKeys(t, "the file", string(text), ca.key())
 	if _, err := LoadSealed(dir, Seal{1}); !errors.Is(err, ErrSealed) || !strings.Contains(err.Error(), dir) {
-		t.Errorf("another seal: %v", err)
+		t.Errorf("LoadSealed with another seal = %v, want ErrSealed naming the directory", err)
 	}
-	spoilt := bytes.Clone(text)
-	spoilt[len(spoilt)/2] ^= 1
+	corrupt := bytes.Clone(text)
+	corrupt[len(corrupt)/2] ^= 1
 	foreign, _ := newTestCA(t).sealed(testSeal)
-	for name, b := range map[string][]byte{"spoilt": spoilt, "another CA's": foreign, "cut": text[:len(text)/2], "empty": nil, "more after it": append(bytes.Clone(text), "x"...)} {
+	for name, b := range map[string][]byte{"corrupt": corrupt, "key of another CA": foreign, "truncated": text[:len(text)/2], "empty": nil, "trailing data": append(bytes.Clone(text), "x"...)} {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := LoadSealed(dir, testSeal); !errors.Is(err, ErrInvalid) || got != nil || !strings.Contains(err.Error(), "another balancer's") {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: LoadSealed = %v, %v; want ErrInvalid with a hint", name, got, err)
 		}
 	}
 	os.Chmod(path, 0o644)
 	if _, err := LoadSealed(dir, testSeal); !errors.Is(err, ErrPermissions) || !strings.Contains(err.Error(), "chmod 600 "+path) {
-		t.Errorf("key for all to read: %v", err)
+		t.Errorf("LoadSealed with a world-readable key = %v, want ErrPermissions with a chmod hint", err)
 	}
 }
 
-// The files of an earlier version are sealed, whatever a crash has left of the last try.
+// TestSealFiles checks that files in the older format are sealed, even if an earlier attempt
+// crashed partway.
 func TestSealFiles(t *testing.T) {
 	for name, crash := range map[string]func(ca *CA, dir string) error{
-		"as they were": func(*CA, string) error { return nil },
-		"a crash before the open one was removed": func(ca *CA, dir string) error {
+		"no crash": func(*CA, string) error { return nil },
+		"crash before the unsealed key was removed": func(ca *CA, dir string) error {
 			key, err := ca.sealed(testSeal)
 			return errors.Join(err, writeNew(filepath.Join(dir, caSealedFile), file{caSealedFile, secretMode, key}))
 		},
-		"a crash while the sealed one was written": func(_ *CA, dir string) error {
+		"crash while the sealed key was being written": func(_ *CA, dir string) error {
 			return os.WriteFile(filepath.Join(dir, ".new-1"), []byte("half"), 0o600)
 		},
 	} {
@@ -113,19 +117,20 @@ func TestSealFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := opened.SealFiles(dir, testSeal); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: SealFiles: %v", name, err)
 		}
-		again, err := LoadSealed(dir, testSeal)
-		if err != nil || !again.key().Equal(ca.key()) {
-			t.Errorf("%s: %v, %v", name, again, err)
+		loaded, err := LoadSealed(dir, testSeal)
+		if err != nil || !loaded.key().Equal(ca.key()) {
+			t.Errorf("%s: LoadSealed = %v, %v; want the original key", name, loaded, err)
 		}
 		if HasOpen(dir) || !HasSealed(dir) {
-			t.Errorf("%s: files %v", name, names(t, dir))
+			t.Errorf("%s: files = %v, want the sealed key and no unsealed key", name, names(t, dir))
 		}
 	}
 }
 
-// A sealed key that is another one, or that does not open, may be the only copy.
+// TestSealFilesReplacesNothing checks that SealFiles does not overwrite a sealed key that is
+// different or cannot be opened, since it may be the only copy.
 func TestSealFilesReplacesNothing(t *testing.T) {
 	ca, other := newTestCA(t), newTestCA(t)
 	for name, seal := range map[string]Seal{"another seal": {9}, "another key": testSeal} {
@@ -143,15 +148,16 @@ func TestSealFilesReplacesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := ca.SealFiles(dir, testSeal); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: SealFiles = %v, want ErrInvalid", name, err)
 		}
 		if left, err := os.ReadFile(path); err != nil || !bytes.Equal(left, key) || !HasOpen(dir) {
-			t.Errorf("%s: changed, or the open one is gone: %v, %v", name, names(t, dir), err)
+			t.Errorf("%s: the sealed key changed or the unsealed key was removed: files %v, err %v", name, names(t, dir), err)
 		}
 	}
 }
 
-// Files of another balancer may be of an earlier version, but of nothing else.
+// TestSaveAuthority checks that SaveAuthority accepts another balancer's files in the older format
+// and rejects invalid ones.
 func TestSaveAuthority(t *testing.T) {
 	ca, other := newTestCA(t), newTestCA(t)
 	key, err := encodeKey(ca.key())
@@ -162,8 +168,8 @@ func TestSaveAuthority(t *testing.T) {
 	if err := SaveAuthority(dir, slices.Concat(ca.CertPEM(), key)); err != nil {
 		t.Fatal(err)
 	}
-	if again, err := LoadOpen(dir); err != nil || again.Pin() != ca.Pin() {
-		t.Errorf("of an earlier version: %v, %v", again, err)
+	if loaded, err := LoadOpen(dir); err != nil || loaded.Pin() != ca.Pin() {
+		t.Errorf("older format: LoadOpen = %v, %v; want the same CA", loaded, err)
 	}
 	sealed, _ := ca.sealed(testSeal)
 	for name, b := range map[string][]byte{
@@ -171,11 +177,11 @@ func TestSaveAuthority(t *testing.T) {
 		"no key":            ca.CertPEM(),
 		"no certificate":    key,
 		"key of another CA": append(other.CertPEM(), key...),
-		"cut":               append(ca.CertPEM(), sealed[:len(sealed)-40]...),
+		"truncated":         append(ca.CertPEM(), sealed[:len(sealed)-40]...),
 	} {
 		dir := t.TempDir()
 		if err := SaveAuthority(dir, b); !errors.Is(err, ErrInvalid) || len(names(t, dir)) > 0 {
-			t.Errorf("%s: %v, files %v", name, err, names(t, dir))
+			t.Errorf("%s: SaveAuthority = %v, files %v; want ErrInvalid and no files", name, err, names(t, dir))
 		}
 	}
 }
@@ -185,27 +191,27 @@ func TestLoadOpenRefuses(t *testing.T) {
 	path := filepath.Join(dir, caKeyFile)
 	os.Chmod(path, 0o644)
 	if _, err := LoadOpen(dir); !errors.Is(err, ErrPermissions) || !strings.Contains(err.Error(), "chmod 600 "+path) {
-		t.Errorf("key for all to read: %v", err)
+		t.Errorf("LoadOpen with a world-readable key = %v, want ErrPermissions with a chmod hint", err)
 	}
 	os.Remove(path)
 	if _, err := LoadOpen(dir); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), path) {
-		t.Errorf("no key: %v", err)
+		t.Errorf("LoadOpen without a key = %v, want fs.ErrNotExist naming the file", err)
 	}
 	key, _ := encodeKey(newTestCA(t).key())
 	os.WriteFile(path, key, 0o600)
 	if _, err := LoadOpen(dir); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), dir) {
-		t.Errorf("another CA's key: %v", err)
+		t.Errorf("LoadOpen with another CA's key = %v, want ErrInvalid naming the directory", err)
 	}
 }
 
 func TestSealIsNotPrinted(t *testing.T) {
-	for way, text := range printed(t, testSeal) {
+	for format, text := range printed(t, testSeal) {
 		if strings.Contains(text, "ff") || strings.Contains(text, "255") || strings.Contains(text, "FF") {
-			t.Errorf("by %s: %s", way, text)
+			t.Errorf("%s reveals the seal: %s", format, text)
 		}
 	}
 	if got := fmt.Sprintf("%x", testSeal[:]); !strings.Contains(got, "ff") {
-		t.Fatal("the test looks for what is not there")
+		t.Fatal("testSeal does not contain the byte that the test searches for")
 	}
 }
 
@@ -218,7 +224,7 @@ func FuzzSealedBlock(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		block, err := sealedBlock(b)
 		if err == nil && len(block) <= nonceLen {
-			t.Errorf("a block of %d bytes", len(block))
+			t.Errorf("sealedBlock returned %d bytes, want more than a nonce", len(block))
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// names lists a directory.
+// names returns the names of the entries in dir.
 func names(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -44,15 +44,16 @@ func TestSaveAndLoad(t *testing.T) {
 			t.Errorf("%s has mode %v, %v; want %v", name, info.Mode().Perm(), err, mode)
 		}
 	}
-	if again, err := LoadSealed(dir, testSeal); err != nil || !again.key().Equal(ca.key()) || !again.cert.Equal(ca.cert) {
-		t.Errorf("CA: %v, %v", again, err)
+	if loaded, err := LoadSealed(dir, testSeal); err != nil || !loaded.key().Equal(ca.key()) || !loaded.cert.Equal(ca.cert) {
+		t.Errorf("LoadSealed = %v, %v; want the saved CA", loaded, err)
 	}
-	if again, err := Load(dir); err != nil || again.Identity() != c.Identity() || !again.key().Equal(c.key()) || again.CAPin() != ca.Pin() {
-		t.Errorf("node: %v, %v", again, err)
+	if loaded, err := Load(dir); err != nil || loaded.Identity() != c.Identity() || !loaded.key().Equal(c.key()) || loaded.CAPin() != ca.Pin() {
+		t.Errorf("Load = %v, %v; want the saved credentials", loaded, err)
 	}
 }
 
-// Files that were pasted into an editor have blank lines around their blocks.
+// TestLoadPasted checks that blank lines around PEM blocks are accepted, as in files that were
+// pasted into an editor.
 func TestLoadPasted(t *testing.T) {
 	ca := newTestCA(t)
 	_, dir := saved(t, node(t, ca, Balancer, "b1"))
@@ -87,21 +88,21 @@ func TestSaveNeverOverwrites(t *testing.T) {
 		what string
 		own  []string
 	}{{"CA", []string{"ca.crt", "ca.key.sealed"}}, {"node", []string{"ca.crt", "node.crt", "node.key"}}} {
-		for _, taken := range c.own {
+		for _, existing := range c.own {
 			dir := t.TempDir()
-			path := filepath.Join(dir, taken)
+			path := filepath.Join(dir, existing)
 			if err := os.WriteFile(path, []byte("precious"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			err := save[c.what](dir)
 			if !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "move that file away") {
-				t.Errorf("%s over %s: %v", c.what, taken, err)
+				t.Errorf("saving %s over %s = %v, want fs.ErrExist with the path and a hint", c.what, existing, err)
 			}
-			if got := names(t, dir); !slices.Equal(got, []string{taken}) {
-				t.Errorf("%s over %s leaves %v", c.what, taken, got)
+			if got := names(t, dir); !slices.Equal(got, []string{existing}) {
+				t.Errorf("saving %s over %s left files %v, want only the existing file", c.what, existing, got)
 			}
 			if b, _ := os.ReadFile(path); string(b) != "precious" {
-				t.Errorf("%s was overwritten", taken)
+				t.Errorf("%s was overwritten", existing)
 			}
 		}
 	}
@@ -119,19 +120,19 @@ func TestLoadRefuses(t *testing.T) {
 		mode    fs.FileMode
 		want    error
 	}{
-		"key for all to read":    {"node.key", nil, 0o604, ErrPermissions},
-		"key for the group":      {"node.key", nil, 0o640, ErrPermissions},
-		"key of another":         {"node.key", key, 0o600, ErrInvalid},
-		"damaged key":            {"node.key", damaged, 0o600, ErrInvalid},
-		"empty key":              {"node.key", []byte{}, 0o600, ErrInvalid},
-		"huge key":               {"node.key", make([]byte, maxFile+1), 0o600, ErrInvalid},
-		"certificate of another": {"node.crt", encodeCerts(stranger.leaf), 0o644, ErrInvalid},
-		"CA as certificate":      {"node.crt", ca.CertPEM(), 0o644, ErrInvalid},
-		"text after certificate": {"node.crt", append(encodeCerts(c.leaf), "x"...), 0o644, ErrInvalid},
-		"CA of another cluster":  {"ca.crt", other.CertPEM(), 0o644, ErrCluster},
-		"another CA":             {"ca.crt", newTestCAOf(t, ca.Cluster()).CertPEM(), 0o644, ErrUntrusted},
-		"too many CAs":           {"ca.crt", bytes.Repeat(ca.CertPEM(), maxCerts+1), 0o644, ErrInvalid},
-		"no CA":                  {"ca.crt", encodeCerts(c.leaf), 0o644, ErrInvalid},
+		"world-readable key":          {"node.key", nil, 0o604, ErrPermissions},
+		"group-readable key":          {"node.key", nil, 0o640, ErrPermissions},
+		"key of another node":         {"node.key", key, 0o600, ErrInvalid},
+		"damaged key":                 {"node.key", damaged, 0o600, ErrInvalid},
+		"empty key":                   {"node.key", []byte{}, 0o600, ErrInvalid},
+		"huge key":                    {"node.key", make([]byte, maxFile+1), 0o600, ErrInvalid},
+		"certificate of another node": {"node.crt", encodeCerts(stranger.leaf), 0o644, ErrInvalid},
+		"CA as certificate":           {"node.crt", ca.CertPEM(), 0o644, ErrInvalid},
+		"text after certificate":      {"node.crt", append(encodeCerts(c.leaf), "x"...), 0o644, ErrInvalid},
+		"CA of another cluster":       {"ca.crt", other.CertPEM(), 0o644, ErrCluster},
+		"another CA":                  {"ca.crt", newTestCAOf(t, ca.Cluster()).CertPEM(), 0o644, ErrUntrusted},
+		"too many CAs":                {"ca.crt", bytes.Repeat(ca.CertPEM(), maxCerts+1), 0o644, ErrInvalid},
+		"no CA":                       {"ca.crt", encodeCerts(c.leaf), 0o644, ErrInvalid},
 	} {
 		_, dir := saved(t, c)
 		path := filepath.Join(dir, f.file)
@@ -141,9 +142,9 @@ func TestLoadRefuses(t *testing.T) {
 		os.Chmod(path, f.mode)
 		got, err := Load(dir)
 		if !errors.Is(err, f.want) || got != nil || !strings.Contains(err.Error(), dir) {
-			t.Errorf("%s: %v, %v; want %v and the directory", name, got, err, f.want)
+			t.Errorf("%s: Load = %v, %v; want %v naming the directory", name, got, err, f.want)
 		}
-		refuseSecrets(t, name, err.Error(), c.key(), stranger.key())
+		checkNoKeys(t, name, err.Error(), c.key(), stranger.key())
 	}
 }
 
@@ -152,7 +153,7 @@ func TestLoadNamesTheMissingFile(t *testing.T) {
 		_, dir := saved(t, node(t, newTestCA(t), Balancer, "b1"))
 		os.Remove(filepath.Join(dir, name))
 		if _, err := Load(dir); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), filepath.Join(dir, name)) {
-			t.Errorf("without %s: %v", name, err)
+			t.Errorf("Load without %s = %v, want fs.ErrNotExist naming the file", name, err)
 		}
 	}
 }
@@ -167,20 +168,20 @@ func TestReplaceKeepsNodeAndKey(t *testing.T) {
 		"another cluster": node(t, newTestCA(t), Frontend, "f1"),
 	} {
 		if err := other.Replace(dir); !errors.Is(err, ErrChanged) || !strings.Contains(err.Error(), dir) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Replace = %v, want ErrChanged naming the directory", name, err)
 		}
 	}
-	if again, err := Load(dir); err != nil || !again.leaf.Equal(c.leaf) {
-		t.Fatalf("changed by what was refused: %v, %v", again, err)
+	if loaded, err := Load(dir); err != nil || !loaded.leaf.Equal(c.leaf) {
+		t.Fatalf("Load after refused replacements = %v, %v; want the original certificate", loaded, err)
 	}
 	next := nodeWith(t, ca, c.key(), c.Identity(), time.Now().Add(time.Minute))
 	if err := next.Replace(dir); err != nil {
 		t.Fatal(err)
 	}
-	if again, err := Load(dir); err != nil || !again.leaf.Equal(next.leaf) {
-		t.Errorf("not the new certificate: %v, %v", again, err)
+	if loaded, err := Load(dir); err != nil || !loaded.leaf.Equal(next.leaf) {
+		t.Errorf("Load after Replace = %v, %v; want the new certificate", loaded, err)
 	}
 	if got := names(t, dir); len(got) != 3 {
-		t.Errorf("files %v, want three", got)
+		t.Errorf("files = %v, want 3", got)
 	}
 }

@@ -32,7 +32,7 @@ func newTestKey(t testing.TB) *ecdsa.PrivateKey {
 	return key
 }
 
-// node has a certificate that the CA issues now.
+// node returns credentials with a certificate that ca issues at the current time.
 func node(t testing.TB, ca *CA, role Role, name string) *Credentials {
 	t.Helper()
 	return nodeFrom(t, ca, role, name, time.Now())
@@ -56,7 +56,7 @@ func nodeWith(t testing.TB, ca *CA, key *ecdsa.PrivateKey, id Identity, now time
 	return c
 }
 
-// saved is a Reloader on the files of the credentials in a new directory.
+// saved saves c in a new directory and returns a Reloader for it, and the directory.
 func saved(t testing.TB, c *Credentials) (*Reloader, string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -70,14 +70,14 @@ func saved(t testing.TB, c *Credentials) (*Reloader, string) {
 	return r, dir
 }
 
-// end is one side of a connection after its handshake.
-type end struct {
+// An endpoint is one side of a connection, with the result of its handshake.
+type endpoint struct {
 	*tls.Conn
 	err error
 }
 
-// meet has a client and a server shake hands.
-func meet(t testing.TB, serverConfig, clientConfig *tls.Config) (server, client end) {
+// handshake connects a client to a server and runs the TLS handshake.
+func handshake(t testing.TB, serverConfig, clientConfig *tls.Config) (server, client endpoint) {
 	t.Helper()
 	b, a := memconn.Pair("balancer")
 	t.Cleanup(func() { a.Close(); b.Close() })
@@ -97,22 +97,22 @@ func meet(t testing.TB, serverConfig, clientConfig *tls.Config) (server, client 
 	return server, client
 }
 
-// talk has a byte go each way.
-func talk(t testing.TB, server, client end) {
+// exchange sends one byte in each direction.
+func exchange(t testing.TB, server, client endpoint) {
 	t.Helper()
-	for _, way := range [][2]end{{server, client}, {client, server}} {
-		if _, err := way[0].Write([]byte("x")); err != nil {
+	for _, pair := range [][2]endpoint{{server, client}, {client, server}} {
+		if _, err := pair[0].Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := way[1].Read(make([]byte, 1)); err != nil {
+		if _, err := pair[1].Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// blunt presents a certificate and takes any, as an attacker or a broken program
-// does, so that it is the other side that must refuse.
-func blunt(c *Credentials) *tls.Config {
+// insecureConfig returns a configuration that presents the certificate of c and accepts any peer,
+// as an attacker or a broken program would. A refusal can then only come from the other side.
+func insecureConfig(c *Credentials) *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true,
 		ClientAuth:         tls.RequestClientCert,

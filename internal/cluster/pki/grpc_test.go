@@ -9,7 +9,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// gRPC changes the configs that it is given: ALPN, server name, ciphers.
+// TestUnderGRPC checks that the configurations work with gRPC, which modifies their ALPN protocols,
+// server name and cipher suites.
 func TestUnderGRPC(t *testing.T) {
 	ca := newTestCA(t)
 	b, f := node(t, ca, Balancer, "b1"), node(t, ca, Frontend, "f1")
@@ -32,7 +33,7 @@ func TestUnderGRPC(t *testing.T) {
 	for want, info := range map[Identity]credentials.AuthInfo{b.Identity(): info, f.Identity(): <-served} {
 		tlsInfo, ok := info.(credentials.TLSInfo)
 		if got, known := PeerIdentity(tlsInfo.State); !ok || !known || got != want {
-			t.Errorf("gRPC knows the peer as %v, %v; want %v", got, known, want)
+			t.Errorf("PeerIdentity under gRPC = %v, %v; want %v", got, known, want)
 		}
 	}
 }

@@ -14,8 +14,8 @@ func TestIdentityRoundTrip(t *testing.T) {
 	for _, role := range []Role{Balancer, Frontend, Backend, Guest, Operator} {
 		for _, name := range []string{"a", "fra-1.example_x", strings.Repeat("z", MaxNameLength)} {
 			id := Identity{Cluster: NewCluster(), Role: role, Name: name}
-			if again, err := ParseIdentity(id.String()); err != nil || again != id {
-				t.Errorf("%v: %v, %v", id, again, err)
+			if parsed, err := ParseIdentity(id.String()); err != nil || parsed != id {
+				t.Errorf("%v: %v, %v", id, parsed, err)
 			}
 		}
 	}
@@ -40,7 +40,7 @@ func TestParseIdentityRefuses(t *testing.T) {
 		strings.Replace(good, "f1", strings.Repeat("a", MaxNameLength+1), 1),
 	} {
 		if id, err := ParseIdentity(bad); !errors.Is(err, ErrInvalid) || id != (Identity{}) {
-			t.Errorf("%q: %v, %v", bad, id, err)
+			t.Errorf("ParseIdentity(%q) = %v, %v; want ErrInvalid", bad, id, err)
 		}
 	}
 }
@@ -49,18 +49,18 @@ func TestIdentityOfNeedsExactlyOneURI(t *testing.T) {
 	id := Identity{Cluster: testCluster, Role: Backend, Name: "web"}
 	uri := id.url()
 	if got, err := IdentityOf(&x509.Certificate{URIs: []*url.URL{uri}}); err != nil || got != id {
-		t.Fatalf("%v, %v", got, err)
+		t.Fatalf("IdentityOf = %v, %v; want %v", got, err, id)
 	}
 	for name, uris := range map[string][]*url.URL{
-		"none":         nil,
-		"the same two": {uri, uri},
-		"another too":  {uri, {Scheme: "https", Host: "example.org"}},
-		"other scheme": {{Scheme: "spiffe", Host: uri.Host, Path: uri.Path}},
-		"a CA's":       {{Scheme: scheme, Host: testCluster}},
-		"escaped":      {{Scheme: scheme, Host: testCluster, Path: "/backend/web", RawPath: "/backend/%77eb"}},
+		"none":           nil,
+		"duplicate":      {uri, uri},
+		"additional URI": {uri, {Scheme: "https", Host: "example.org"}},
+		"other scheme":   {{Scheme: "spiffe", Host: uri.Host, Path: uri.Path}},
+		"URI of a CA":    {{Scheme: scheme, Host: testCluster}},
+		"escaped":        {{Scheme: scheme, Host: testCluster, Path: "/backend/web", RawPath: "/backend/%77eb"}},
 	} {
 		if got, err := IdentityOf(&x509.Certificate{URIs: uris}); !errors.Is(err, ErrNoIdentity) || got != (Identity{}) {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: IdentityOf = %v, %v; want ErrNoIdentity", name, got, err)
 		}
 	}
 }
@@ -74,14 +74,14 @@ func FuzzParseIdentity(f *testing.F) {
 			return
 		}
 		if id.String() != uri {
-			t.Errorf("%q is read as %q", uri, id)
+			t.Errorf("%q parses as %q, want the same text", uri, id)
 		}
 		parsed, err := url.Parse(uri)
 		if err != nil {
-			t.Fatalf("%q is no URI: %v", uri, err)
+			t.Fatalf("%q is not a valid URI: %v", uri, err)
 		}
 		if got, err := IdentityOf(&x509.Certificate{URIs: []*url.URL{parsed}}); err != nil || got != id {
-			t.Errorf("in a certificate %q becomes %v, %v", uri, got, err)
+			t.Errorf("IdentityOf a certificate with URI %q = %v, %v; want the parsed identity", uri, got, err)
 		}
 	})
 }

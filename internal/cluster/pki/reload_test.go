@@ -16,26 +16,26 @@ func TestReloadUnderUse(t *testing.T) {
 	files, dir := saved(t, b)
 	serverConfig := ServerTLS(files)
 	clientConfig := ClientTLS(Static(node(t, ca, Frontend, "f1")), "", "")
-	oldServer, oldClient := meet(t, serverConfig, clientConfig)
-	talk(t, oldServer, oldClient)
+	oldServer, oldClient := handshake(t, serverConfig, clientConfig)
+	exchange(t, oldServer, oldClient)
 
 	next := nodeWith(t, ca, b.key(), b.Identity(), time.Now().Add(time.Minute))
 	if err := next.Replace(dir); err != nil {
 		t.Fatal(err)
 	}
-	_, client := meet(t, serverConfig, clientConfig)
+	_, client := handshake(t, serverConfig, clientConfig)
 	if got := client.ConnectionState().PeerCertificates[0]; !got.Equal(b.leaf) {
 		t.Error("the new certificate is used before Reload")
 	}
 	if err := files.Reload(); err != nil {
 		t.Fatal(err)
 	}
-	server, client := meet(t, serverConfig, clientConfig)
+	server, client := handshake(t, serverConfig, clientConfig)
 	if got := client.ConnectionState().PeerCertificates[0]; !got.Equal(next.leaf) {
-		t.Error("a new connection has the old certificate")
+		t.Error("a connection made after Reload uses the old certificate")
 	}
-	talk(t, server, client)
-	talk(t, oldServer, oldClient)
+	exchange(t, server, client)
+	exchange(t, oldServer, oldClient)
 }
 
 func TestReloadedClientPresentsTheNewCertificate(t *testing.T) {
@@ -47,13 +47,13 @@ func TestReloadedClientPresentsTheNewCertificate(t *testing.T) {
 	if err := errors.Join(next.Replace(dir), files.Reload()); err != nil {
 		t.Fatal(err)
 	}
-	server, _ := meet(t, ServerTLS(Static(node(t, ca, Balancer, "b1"))), clientConfig)
+	server, _ := handshake(t, ServerTLS(Static(node(t, ca, Balancer, "b1"))), clientConfig)
 	if got := server.ConnectionState().PeerCertificates[0]; !got.Equal(next.leaf) {
-		t.Error("the server sees the old certificate")
+		t.Error("the client presented the old certificate after Reload")
 	}
 }
 
-// While a CA is replaced, ca.crt has both; then it has the new one alone.
+// TestReplacingTheCA checks a CA rotation: ca.crt first holds both CAs, and then only the new one.
 func TestReplacingTheCA(t *testing.T) {
 	first := newTestCA(t)
 	second := newTestCAOf(t, first.Cluster())
@@ -61,19 +61,19 @@ func TestReplacingTheCA(t *testing.T) {
 	files, dir := saved(t, b)
 	serverConfig := ServerTLS(files)
 	newcomer := ClientTLS(Static(node(t, second, Frontend, "f1")), "", "")
-	newcomer.VerifyConnection = nil // it does not know the first CA
-	met := func() error { server, _ := meet(t, serverConfig, newcomer); return server.err }
-	if err := met(); !errors.Is(err, ErrUntrusted) {
-		t.Fatal(err)
+	newcomer.VerifyConnection = nil // the newcomer does not trust the first CA
+	connect := func() error { server, _ := handshake(t, serverConfig, newcomer); return server.err }
+	if err := connect(); !errors.Is(err, ErrUntrusted) {
+		t.Fatalf("handshake before the second CA is trusted = %v, want ErrUntrusted", err)
 	}
 	path := filepath.Join(dir, "ca.crt")
 	os.WriteFile(path, append(first.CertPEM(), second.CertPEM()...), 0o600)
-	if err := errors.Join(files.Reload(), met()); err != nil {
+	if err := errors.Join(files.Reload(), connect()); err != nil {
 		t.Fatal("with both CAs:", err)
 	}
 	os.WriteFile(path, second.CertPEM(), 0o600)
 	if err := files.Reload(); !errors.Is(err, ErrUntrusted) {
-		t.Error("its own certificate is not of the second CA:", err)
+		t.Errorf("Reload without the CA of the node's own certificate = %v, want ErrUntrusted", err)
 	}
 	os.WriteFile(path, append(first.CertPEM(), second.CertPEM()...), 0o600)
 	cert, _ := second.Issue(b.Identity(), b.key().Public(), 0, time.Now())
@@ -81,12 +81,12 @@ func TestReplacingTheCA(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(next.Replace(dir), files.Reload(), met()); err != nil {
+	if err := errors.Join(next.Replace(dir), files.Reload(), connect()); err != nil {
 		t.Error("with the second CA alone:", err)
 	}
-	server, _ := meet(t, serverConfig, blunt(node(t, first, Frontend, "f2")))
+	server, _ := handshake(t, serverConfig, insecureConfig(node(t, first, Frontend, "f2")))
 	if !errors.Is(server.err, ErrUntrusted) {
-		t.Error("the first CA is still trusted:", server.err)
+		t.Errorf("handshake with a certificate of the first CA = %v, want ErrUntrusted", server.err)
 	}
 }
 
@@ -114,10 +114,10 @@ func TestFailedReloadKeepsTheOld(t *testing.T) {
 			}
 		}
 		if err := files.Reload(); !errors.Is(err, c.want) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "keeping the certificate") {
-			t.Errorf("%s: %v, want %v and the directory", name, err, c.want)
+			t.Errorf("%s: Reload = %v, want %v naming the directory", name, err, c.want)
 		}
 		if got := files.Credentials(); !got.leaf.Equal(b.leaf) {
-			t.Errorf("%s: it is in use", name)
+			t.Errorf("%s: the rejected certificate is in use, want the previous one", name)
 		}
 	}
 }
@@ -129,27 +129,27 @@ func TestNewReloaderRefusesAnExpiredCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := NewReloader(dir); !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "renew with") {
-		t.Error(err)
+		t.Errorf("NewReloader = %v, want ErrExpired with the directory and a hint", err)
 	}
 }
 
-// For the race detector: handshakes while the files are renewed.
+// TestConcurrentReloads runs handshakes and reloads concurrently, for the race detector.
 func TestConcurrentReloads(t *testing.T) {
 	ca := newTestCA(t)
 	files, _ := saved(t, node(t, ca, Balancer, "b1"))
 	serverConfig, clientConfig := ServerTLS(files), ClientTLS(files, "", "b1")
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 4 {
-		all.Go(func() {
-			if server, client := meet(t, serverConfig, clientConfig); server.err != nil || client.err != nil {
-				t.Error(server.err, client.err)
+		wg.Go(func() {
+			if server, client := handshake(t, serverConfig, clientConfig); server.err != nil || client.err != nil {
+				t.Errorf("handshake failed: server %v, client %v", server.err, client.err)
 			}
 		})
-		all.Go(func() {
+		wg.Go(func() {
 			if err := files.Reload(); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }

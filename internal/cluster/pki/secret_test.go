@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// forms are the ways in which b might be printed.
-func forms(b []byte) []string {
+// encodings returns the forms in which b might be printed.
+func encodings(b []byte) []string {
 	list := fmt.Sprintf("%v", b)
 	source := fmt.Sprintf("%#v", b)
 	return []string{
@@ -25,8 +25,8 @@ func forms(b []byte) []string {
 	}
 }
 
-// refuseSecrets fails if text has one of the private keys in it.
-func refuseSecrets(t *testing.T, what, text string, keys ...*ecdsa.PrivateKey) {
+// checkNoKeys fails the test if text contains one of the private keys.
+func checkNoKeys(t *testing.T, what, text string, keys ...*ecdsa.PrivateKey) {
 	t.Helper()
 	for _, key := range keys {
 		scalar, err := key.Bytes()
@@ -34,11 +34,11 @@ func refuseSecrets(t *testing.T, what, text string, keys ...*ecdsa.PrivateKey) {
 			t.Fatal(err)
 		}
 		pemText, _ := encodeKey(key)
-		refuse(t, what, text, append(forms(scalar), new(big.Int).SetBytes(scalar).String(), string(bytes.Split(pemText, []byte("\n"))[1]))...)
+		checkNoSecrets(t, what, text, append(encodings(scalar), new(big.Int).SetBytes(scalar).String(), string(bytes.Split(pemText, []byte("\n"))[1]))...)
 	}
 }
 
-func refuse(t *testing.T, what, text string, secrets ...string) {
+func checkNoSecrets(t *testing.T, what, text string, secrets ...string) {
 	t.Helper()
 	for _, s := range secrets {
 		if strings.Contains(text, s) {
@@ -47,15 +47,16 @@ func refuse(t *testing.T, what, text string, secrets ...string) {
 	}
 }
 
-// timeless leaves out the time, whose digits may look like what is looked for.
-var timeless = &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+// withoutTime omits the timestamp from log lines, since its digits could match a secret by
+// accident.
+var withoutTime = &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 	if a.Key == slog.TimeKey {
 		return slog.Attr{}
 	}
 	return a
 }}
 
-// printed is v in every way that a program might print it.
+// printed returns v formatted in every way that a program might print it, keyed by format.
 func printed(t *testing.T, v any) map[string]string {
 	t.Helper()
 	out := map[string]string{"Sprint": fmt.Sprint(v)}
@@ -68,8 +69,8 @@ func printed(t *testing.T, v any) map[string]string {
 	}
 	out["JSON"] = string(text)
 	var b bytes.Buffer
-	slog.New(slog.NewTextHandler(&b, timeless)).Info("x", "v", v)
-	slog.New(slog.NewJSONHandler(&b, timeless)).Info("x", "v", v)
+	slog.New(slog.NewTextHandler(&b, withoutTime)).Info("x", "v", v)
+	slog.New(slog.NewJSONHandler(&b, withoutTime)).Info("x", "v", v)
 	out["slog"] = b.String()
 	return out
 }
@@ -78,8 +79,8 @@ func TestNothingPrintsASecret(t *testing.T) {
 	ca := newTestCA(t)
 	c := node(t, ca, Balancer, "b1")
 	files, token := Static(c), newTestToken(t, ca)
-	secrets := append(forms(token.Secret()), token.Text(), strings.TrimPrefix(token.Text(), tokenPrefix))
-	type inside struct {
+	secrets := append(encodings(token.Secret()), token.Text(), strings.TrimPrefix(token.Text(), tokenPrefix))
+	type container struct {
 		Exported any
 		hidden   any
 		token    Token
@@ -88,23 +89,24 @@ func TestNothingPrintsASecret(t *testing.T) {
 	}
 	for name, v := range map[string]any{
 		"Token": *token, "*Token": token, "CA": *ca, "*CA": ca, "Credentials": *c, "*Credentials": c, "Reloader": files,
-		"struct": inside{token, token, *token, *ca, *c}, "slice": []any{token, *token, ca, c},
+		"struct": container{token, token, *token, *ca, *c}, "slice": []any{token, *token, ca, c},
 	} {
-		for way, text := range printed(t, v) {
-			refuse(t, name+" by "+way, text, secrets...)
-			refuseSecrets(t, name+" by "+way, text, ca.key(), c.key())
+		for format, text := range printed(t, v) {
+			checkNoSecrets(t, name+" formatted with "+format, text, secrets...)
+			checkNoKeys(t, name+" formatted with "+format, text, ca.key(), c.key())
 		}
 	}
 }
 
-// Hidden secrets can still be told apart.
+// TestPrintedNames checks that values whose secrets are redacted can still be identified when
+// printed.
 func TestPrintedNames(t *testing.T) {
 	ca := newTestCA(t)
 	token := newTestToken(t, ca)
-	for what, want := range map[any]string{ca: ca.Cluster(), node(t, ca, Operator, "ann"): "operator/ann", token: token.Invite} {
-		for way, text := range printed(t, what) {
-			if !strings.Contains(text, want) && way != "%x" && way != "%X" && way != "%d" {
-				t.Errorf("%T by %s is %s, want %s in it", what, way, text, want)
+	for v, want := range map[any]string{ca: ca.Cluster(), node(t, ca, Operator, "ann"): "operator/ann", token: token.Invite} {
+		for format, text := range printed(t, v) {
+			if !strings.Contains(text, want) && format != "%x" && format != "%X" && format != "%d" {
+				t.Errorf("%T formatted with %s = %s, want it to contain %s", v, format, text, want)
 			}
 		}
 	}

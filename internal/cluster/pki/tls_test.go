@@ -15,26 +15,26 @@ import (
 func TestBothSidesKnowEachOther(t *testing.T) {
 	ca := newTestCA(t)
 	b, f := node(t, ca, Balancer, "b1"), node(t, ca, Frontend, "f1")
-	server, client := meet(t, ServerTLS(Static(b), "h2"), ClientTLS(Static(f), "", "b1", "h2"))
+	server, client := handshake(t, ServerTLS(Static(b), "h2"), ClientTLS(Static(f), "", "b1", "h2"))
 	if server.err != nil || client.err != nil {
-		t.Fatal(server.err, client.err)
+		t.Fatalf("handshake failed: server %v, client %v", server.err, client.err)
 	}
 	if id, ok := PeerIdentity(server.ConnectionState()); !ok || id != f.Identity() {
-		t.Errorf("the server sees %v, %v", id, ok)
+		t.Errorf("server: PeerIdentity = %v, %v; want %v", id, ok, f.Identity())
 	}
 	if id, ok := PeerIdentity(client.ConnectionState()); !ok || id != b.Identity() {
-		t.Errorf("the client sees %v, %v", id, ok)
+		t.Errorf("client: PeerIdentity = %v, %v; want %v", id, ok, b.Identity())
 	}
 	if state := client.ConnectionState(); state.NegotiatedProtocol != "h2" || state.Version != tls.VersionTLS13 {
-		t.Errorf("protocol %q, TLS version %x", state.NegotiatedProtocol, state.Version)
+		t.Errorf("negotiated protocol %q and TLS version %x, want h2 and TLS 1.3", state.NegotiatedProtocol, state.Version)
 	}
-	talk(t, server, client)
+	exchange(t, server, client)
 }
 
 func TestClientRefusesServer(t *testing.T) {
 	ca, other := newTestCA(t), newTestCA(t)
 	sameCluster := newTestCAOf(t, ca.Cluster())
-	me := Static(node(t, ca, Frontend, "f1"))
+	self := Static(node(t, ca, Frontend, "f1"))
 	for name, c := range map[string]struct {
 		server *Credentials
 		role   Role
@@ -49,9 +49,9 @@ func TestClientRefusesServer(t *testing.T) {
 		"expired":                      {nodeFrom(t, ca, Balancer, "b1", time.Now().Add(-2*DefaultLife)), "", "", ErrExpired},
 		"not valid yet":                {nodeFrom(t, ca, Balancer, "b1", time.Now().Add(time.Hour)), "", "", ErrNotYetValid},
 	} {
-		_, client := meet(t, blunt(c.server), ClientTLS(me, c.role, c.name))
+		_, client := handshake(t, insecureConfig(c.server), ClientTLS(self, c.role, c.name))
 		if !errors.Is(client.err, c.want) {
-			t.Errorf("%s: %v, want %v", name, client.err, c.want)
+			t.Errorf("%s: client handshake = %v, want %v", name, client.err, c.want)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func TestClientRefusesServer(t *testing.T) {
 func TestServerRefusesClient(t *testing.T) {
 	ca, other := newTestCA(t), newTestCA(t)
 	sameCluster := newTestCAOf(t, ca.Cluster())
-	me := Static(node(t, ca, Balancer, "b1"))
+	self := Static(node(t, ca, Balancer, "b1"))
 	for name, c := range map[string]struct {
 		client *Credentials
 		want   error
@@ -70,24 +70,25 @@ func TestServerRefusesClient(t *testing.T) {
 		"not valid yet":   {nodeFrom(t, ca, Frontend, "f1", time.Now().Add(time.Hour)), ErrNotYetValid},
 	} {
 		for kind, config := range map[string]*tls.Config{
-			"ServerTLS": ServerTLS(me), "MutualTLS": MutualTLS(me, []Role{Frontend}),
+			"ServerTLS": ServerTLS(self), "MutualTLS": MutualTLS(self, []Role{Frontend}),
 		} {
-			server, _ := meet(t, config, blunt(c.client))
+			server, _ := handshake(t, config, insecureConfig(c.client))
 			if !errors.Is(server.err, c.want) {
-				t.Errorf("%s, %s: %v, want %v", kind, name, server.err, c.want)
+				t.Errorf("%s, %s: server handshake = %v, want %v", kind, name, server.err, c.want)
 			}
 			if id, ok := PeerIdentity(server.ConnectionState()); ok {
-				t.Errorf("%s, %s: is %v all the same", kind, name, id)
+				t.Errorf("%s, %s: PeerIdentity = %v for a refused client, want none", kind, name, id)
 			}
 		}
 	}
 }
 
-// A certificate from the right CA is still refused if it says the wrong things.
+// TestRefusedThoughSignedByTheCA checks that a certificate from the right CA is refused if its URIs
+// or key usages are wrong.
 func TestRefusedThoughSignedByTheCA(t *testing.T) {
 	ca, key := newTestCA(t), newTestKey(t)
 	id := Identity{Cluster: ca.Cluster(), Role: Frontend, Name: "f1"}
-	me := Static(node(t, ca, Balancer, "b1"))
+	self := Static(node(t, ca, Balancer, "b1"))
 	for name, c := range map[string]struct {
 		change func(*x509.Certificate)
 		want   error
@@ -106,16 +107,17 @@ func TestRefusedThoughSignedByTheCA(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		server, _ := meet(t, ServerTLS(me), &tls.Config{
+		server, _ := handshake(t, ServerTLS(self), &tls.Config{
 			InsecureSkipVerify: true, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
 		})
 		if !errors.Is(server.err, c.want) {
-			t.Errorf("%s: %v, want %v", name, server.err, c.want)
+			t.Errorf("%s: server handshake = %v, want %v", name, server.err, c.want)
 		}
 	}
 }
 
-// A node is no CA, whatever chain it sends.
+// TestNodeCannotIssue checks that a certificate signed by a node is refused, even with a complete
+// chain.
 func TestNodeCannotIssue(t *testing.T) {
 	ca := newTestCA(t)
 	f, key := node(t, ca, Frontend, "f1"), newTestKey(t)
@@ -125,14 +127,14 @@ func TestNodeCannotIssue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, _ := meet(t, ServerTLS(Static(node(t, ca, Balancer, "b1"))), &tls.Config{
+	server, _ := handshake(t, ServerTLS(Static(node(t, ca, Balancer, "b1"))), &tls.Config{
 		InsecureSkipVerify: true,
 		Certificates: []tls.Certificate{{
 			Certificate: [][]byte{der, f.leaf.Raw, ca.cert.Raw}, PrivateKey: key,
 		}},
 	})
 	if !errors.Is(server.err, ErrUntrusted) {
-		t.Errorf("%v, want ErrUntrusted", server.err)
+		t.Errorf("server handshake = %v, want ErrUntrusted", server.err)
 	}
 }
 
@@ -140,21 +142,21 @@ func TestClientWithoutCertificate(t *testing.T) {
 	ca := newTestCA(t)
 	b := Static(node(t, ca, Balancer, "b1"))
 	bare := &tls.Config{InsecureSkipVerify: true}
-	server, client := meet(t, ServerTLS(b), bare)
+	server, client := handshake(t, ServerTLS(b), bare)
 	if server.err != nil || client.err != nil {
-		t.Fatal(server.err, client.err)
+		t.Fatalf("handshake failed: server %v, client %v", server.err, client.err)
 	}
 	if id, ok := PeerIdentity(server.ConnectionState()); ok {
-		t.Errorf("it is %v", id)
+		t.Errorf("PeerIdentity = %v for a client without a certificate, want none", id)
 	}
-	if server, _ := meet(t, MutualTLS(b, []Role{Balancer}), bare); !errors.Is(server.err, ErrNoCertificate) {
+	if server, _ := handshake(t, MutualTLS(b, []Role{Balancer}), bare); !errors.Is(server.err, ErrNoCertificate) {
 		t.Errorf("MutualTLS: %v, want ErrNoCertificate", server.err)
 	}
 }
 
 func TestMutualTLSTakesItsRolesOnly(t *testing.T) {
 	ca := newTestCA(t)
-	me := Static(node(t, ca, Balancer, "b1"))
+	self := Static(node(t, ca, Balancer, "b1"))
 	for _, c := range []struct {
 		roles []Role
 		role  Role
@@ -165,9 +167,9 @@ func TestMutualTLSTakesItsRolesOnly(t *testing.T) {
 		{[]Role{Balancer, Operator}, Operator, nil},
 		{nil, Balancer, ErrRole},
 	} {
-		server, _ := meet(t, MutualTLS(me, c.roles), ClientTLS(Static(node(t, ca, c.role, "x")), "", ""))
+		server, _ := handshake(t, MutualTLS(self, c.roles), ClientTLS(Static(node(t, ca, c.role, "x")), "", ""))
 		if !errors.Is(server.err, c.want) {
-			t.Errorf("%s where %v may: %v, want %v", c.role, c.roles, server.err, c.want)
+			t.Errorf("client role %s, allowed roles %v: handshake = %v, want %v", c.role, c.roles, server.err, c.want)
 		}
 	}
 }
@@ -177,28 +179,28 @@ func TestTLS12IsRefused(t *testing.T) {
 	b := Static(node(t, ca, Balancer, "b1"))
 	old := ClientTLS(b, "", "")
 	old.MinVersion, old.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-	if server, _ := meet(t, ServerTLS(b), old); server.err == nil {
-		t.Error("the server takes TLS 1.2")
+	if server, _ := handshake(t, ServerTLS(b), old); server.err == nil {
+		t.Error("the server accepted TLS 1.2")
 	}
 	old = ServerTLS(b)
 	old.MinVersion, old.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-	if _, client := meet(t, old, ClientTLS(b, "", "")); client.err == nil {
-		t.Error("the client takes TLS 1.2")
+	if _, client := handshake(t, old, ClientTLS(b, "", "")); client.err == nil {
+		t.Error("the client accepted TLS 1.2")
 	}
 }
 
 func TestExpiryIsToldWithDateAndCure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // where it is 2000-01-01
+	synctest.Test(t, func(t *testing.T) { // the clock starts at 2000-01-01
 		ca := newTestCA(t)
 		b, f := node(t, ca, Balancer, "b1"), node(t, ca, Frontend, "f1")
 		serverConfig, clientConfig := ServerTLS(Static(b)), ClientTLS(Static(f), "", "")
 		time.Sleep(DefaultLife + 2*time.Second)
-		server, _ := meet(t, serverConfig, blunt(f))
-		_, client := meet(t, blunt(b), clientConfig)
-		_, own := meet(t, ServerTLS(Static(node(t, ca, Balancer, "b2"))), clientConfig)
-		for who, err := range map[string]error{"server": server.err, "client": client.err, "of its own": own.err} {
+		server, _ := handshake(t, serverConfig, insecureConfig(f))
+		_, client := handshake(t, insecureConfig(b), clientConfig)
+		_, own := handshake(t, ServerTLS(Static(node(t, ca, Balancer, "b2"))), clientConfig)
+		for side, err := range map[string]error{"server": server.err, "client": client.err, "own certificate": own.err} {
 			if !errors.Is(err, ErrExpired) || !strings.Contains(err.Error(), "expired on 2000-12-31 00:00 UTC: renew with") {
-				t.Errorf("%s: %v", who, err)
+				t.Errorf("%s: handshake = %v, want ErrExpired with the date and a hint", side, err)
 			}
 		}
 	})
@@ -207,12 +209,13 @@ func TestExpiryIsToldWithDateAndCure(t *testing.T) {
 func TestClocksMayDifferByFiveMinutes(t *testing.T) {
 	ca := newTestCA(t)
 	ahead := nodeFrom(t, ca, Balancer, "b1", time.Now().Add(4*time.Minute))
-	if _, client := meet(t, ServerTLS(Static(ahead)), ClientTLS(Static(node(t, ca, Frontend, "f1")), "", "")); client.err != nil {
+	if _, client := handshake(t, ServerTLS(Static(ahead)), ClientTLS(Static(node(t, ca, Frontend, "f1")), "", "")); client.err != nil {
 		t.Error(client.err)
 	}
 }
 
-// Tickets are off. Were they on, a resumed session would be verified as well.
+// TestResumptionIsVerified checks that session tickets are disabled, and that a resumed session
+// would still be verified if they were enabled.
 func TestResumptionIsVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := newTestCA(t)
@@ -220,37 +223,37 @@ func TestResumptionIsVerified(t *testing.T) {
 		serverConfig, clientConfig := ServerTLS(Static(b)), ClientTLS(Static(f), "", "")
 		clientConfig.ClientSessionCache = tls.NewLRUClientSessionCache(8)
 		clientConfig.ServerName = "b1"
-		resumed := func() (end, end, bool) {
-			server, client := meet(t, serverConfig, clientConfig)
+		connect := func() (endpoint, endpoint, bool) {
+			server, client := handshake(t, serverConfig, clientConfig)
 			if server.err == nil && client.err == nil {
-				talk(t, server, client) // reads the ticket
+				exchange(t, server, client) // reads the ticket
 			}
 			return server, client, client.ConnectionState().DidResume
 		}
 		clientConfig.SessionTicketsDisabled = false
-		resumed()
-		if _, _, did := resumed(); did {
-			t.Error("resumed though tickets are off")
+		connect()
+		if _, _, didResume := connect(); didResume {
+			t.Error("the session was resumed although tickets are disabled")
 		}
 		serverConfig.SessionTicketsDisabled = false
-		resumed()
-		server, _, did := resumed()
-		if id, ok := PeerIdentity(server.ConnectionState()); !did || !ok || id != f.Identity() {
-			t.Fatalf("resumed %v with %v, %v; the test needs that", did, id, ok)
+		connect()
+		server, _, didResume := connect()
+		if id, ok := PeerIdentity(server.ConnectionState()); !didResume || !ok || id != f.Identity() {
+			t.Fatalf("with tickets enabled: resumed = %v, PeerIdentity = %v, %v; want a resumed session with the frontend", didResume, id, ok)
 		}
 		stranger := Static(node(t, newTestCAOf(t, ca.Cluster()), Balancer, "b1"))
 		good := serverConfig.VerifyConnection
 		serverConfig.VerifyConnection = ServerTLS(stranger).VerifyConnection
-		server, _, _ = resumed()
-		if did := server.ConnectionState().DidResume; !did || !errors.Is(server.err, ErrUntrusted) {
-			t.Errorf("server, once its CA is another: resumed %v, %v", did, server.err)
+		server, _, _ = connect()
+		if didResume := server.ConnectionState().DidResume; !didResume || !errors.Is(server.err, ErrUntrusted) {
+			t.Errorf("server with a different CA: resumed = %v, err = %v; want true, ErrUntrusted", didResume, server.err)
 		}
 		serverConfig.VerifyConnection = good
-		resumed()
+		connect()
 		clientConfig.VerifyConnection = ClientTLS(stranger, "", "").VerifyConnection
-		_, client, did := resumed()
-		if !did || !errors.Is(client.err, ErrUntrusted) {
-			t.Errorf("client, once its CA is another: resumed %v, %v", did, client.err)
+		_, client, didResume := connect()
+		if !didResume || !errors.Is(client.err, ErrUntrusted) {
+			t.Errorf("client with a different CA: resumed = %v, err = %v; want true, ErrUntrusted", didResume, client.err)
 		}
 	})
 }

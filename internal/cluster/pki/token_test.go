@@ -21,7 +21,7 @@ func newTestToken(t testing.TB, ca *CA) *Token {
 	return token
 }
 
-// equal compares all fields, the secret too.
+// equal reports whether all fields of a and b are equal, including the secret.
 func equal(a, b *Token) bool {
 	x, y := *a, *b
 	x.secret, y.secret = nil, nil
@@ -32,17 +32,17 @@ func TestTokenRoundTrip(t *testing.T) {
 	token := newTestToken(t, newTestCA(t))
 	text := token.Text()
 	for name, s := range map[string]string{
-		"as it is": text,
-		"pasted":   "  " + text + "\r\n",
-		"wrapped":  text[:70] + "\n" + text[70:140] + " \n\t" + text[140:] + "\n",
+		"unchanged": text,
+		"pasted":    "  " + text + "\r\n",
+		"wrapped":   text[:70] + "\n" + text[70:140] + " \n\t" + text[140:] + "\n",
 	} {
-		again, err := ParseToken(s)
+		parsed, err := ParseToken(s)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if !equal(again, token) || again.Text() != text {
-			t.Errorf("%s: changed on the way", name)
+		if !equal(parsed, token) || parsed.Text() != text {
+			t.Errorf("%s: the parsed token differs from the original", name)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestTokensDiffer(t *testing.T) {
 	ca := newTestCA(t)
 	a, b := newTestToken(t, ca), newTestToken(t, ca)
 	if a.Invite == b.Invite || a.Digest() == b.Digest() {
-		t.Error("two tokens share their invite or secret")
+		t.Error("two tokens have the same invite or secret")
 	}
 }
 
@@ -59,7 +59,7 @@ func TestEveryCutTokenIsCalledTruncated(t *testing.T) {
 	text := newTestToken(t, newTestCA(t)).Text()
 	for n := len(tokenPrefix); n < len(text); n++ {
 		if got, err := ParseToken(text[:n]); !errors.Is(err, ErrTokenTruncated) || got != nil {
-			t.Errorf("%d of %d characters: %v", n, len(text), err)
+			t.Errorf("ParseToken of the first %d of %d characters = %v, want ErrTokenTruncated", n, len(text), err)
 		}
 	}
 }
@@ -74,12 +74,12 @@ func TestEveryChangedCharacterIsFound(t *testing.T) {
 			changed := text[:i] + string(rune(c)) + text[i+1:]
 			got, err := ParseToken(changed)
 			if !errors.Is(err, ErrInvalid) || got != nil {
-				t.Errorf("%q in place of %q at %d: %v", c, text[i], i, err)
+				t.Errorf("%q instead of %q at offset %d: ParseToken = %v, want ErrInvalid", c, text[i], i, err)
 			} else if strings.Contains(err.Error(), text[len(tokenPrefix):][:8]) {
 				t.Errorf("the error quotes the token: %v", err)
 			}
 			if at := len(tokenPrefix) + 4; i > at && !errors.Is(err, ErrTokenChecksum) {
-				t.Errorf("at %d: %v, want ErrTokenChecksum", i, err)
+				t.Errorf("change at offset %d: ParseToken = %v, want ErrTokenChecksum", i, err)
 			}
 		}
 	}
@@ -94,14 +94,14 @@ func TestParseTokenRefuses(t *testing.T) {
 		"empty":         {"", ErrTokenPrefix},
 		"other text":    {"AGE-SECRET-KEY-1", ErrTokenPrefix},
 		"next version":  {strings.Replace(text, "-v1.", "-v2.", 1), ErrTokenPrefix},
-		"without start": {text[4:], ErrTokenPrefix},
+		"start missing": {text[4:], ErrTokenPrefix},
 		"twice":         {text + text, ErrTokenChecksum},
 		"too long":      {text + "AAAA", ErrTokenChecksum},
 		"huge":          {text + strings.Repeat("A", 1<<20), ErrTokenChecksum},
 		"prefix alone":  {tokenPrefix, ErrTokenTruncated},
 	} {
 		if got, err := ParseToken(c.text); !errors.Is(err, c.want) || !errors.Is(err, ErrInvalid) || got != nil {
-			t.Errorf("%s: %v, want %v", name, err, c.want)
+			t.Errorf("%s: ParseToken = %v, want %v", name, err, c.want)
 		}
 	}
 }
@@ -127,12 +127,13 @@ func TestNewTokenRefuses(t *testing.T) {
 		"expiry not set": {id, testAddresses, time.Time{}},
 	} {
 		if got, err := ca.NewToken(c.id, c.balancers, c.expires); !errors.Is(err, ErrInvalid) || got != nil {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: NewToken = %v, %v; want ErrInvalid", name, got, err)
 		}
 	}
 }
 
-// A node that can write invitations, with digests of its own secrets, cannot make the CA's.
+// TestOnlyTheCAMakesSecrets checks that only the CA can derive a valid secret. A node that can
+// write invitations with digests of its own secrets therefore gains nothing.
 func TestOnlyTheCAMakesSecrets(t *testing.T) {
 	ca := newTestCA(t)
 	token := newTestToken(t, ca)
@@ -151,15 +152,15 @@ func TestOnlyTheCAMakesSecrets(t *testing.T) {
 		"another CA of the cluster":    newTestCAOf(t, ca.Cluster()).Redeems(token.Secret(), token.Invite, token.Node, token.Expires),
 		"another invite":               ca.Redeems(token.Secret(), token.Invite+"0", token.Node, token.Expires),
 		"another role":                 ca.Redeems(token.Secret(), token.Invite, guest, token.Expires),
-		"a longer life":                ca.Redeems(token.Secret(), token.Invite, token.Node, token.Expires.Add(time.Second)),
+		"a longer lifetime":            ca.Redeems(token.Secret(), token.Invite, token.Node, token.Expires.Add(time.Second)),
 		"the proof of another request": ca.RedeemsProof(token.Proof([]byte("mine")), []byte("yours"), token.Invite, token.Node, token.Expires),
 		"no proof":                     ca.RedeemsProof(nil, []byte("mine"), token.Invite, token.Node, token.Expires),
-		"the secret for a proof":       ca.RedeemsProof(token.Secret(), []byte("mine"), token.Invite, token.Node, token.Expires),
-		"a secret of one's own":        ca.Redeems(make([]byte, secretSize), token.Invite, token.Node, token.Expires),
+		"the secret used as a proof":   ca.RedeemsProof(token.Secret(), []byte("mine"), token.Invite, token.Node, token.Expires),
+		"a made-up secret":             ca.Redeems(make([]byte, secretSize), token.Invite, token.Node, token.Expires),
 		"no secret":                    ca.Redeems(nil, token.Invite, token.Node, token.Expires),
 	} {
 		if ok {
-			t.Errorf("%s: redeemed", what)
+			t.Errorf("%s: redeemed, want it refused", what)
 		}
 	}
 }
@@ -168,13 +169,13 @@ func TestJoinTLS(t *testing.T) {
 	ca := newTestCA(t)
 	token := newTestToken(t, ca)
 	b := Static(node(t, ca, Balancer, "b1"))
-	server, client := meet(t, ServerTLS(b, "h2"), JoinTLS(token, "h2"))
+	server, client := handshake(t, ServerTLS(b, "h2"), JoinTLS(token, "h2"))
 	if server.err != nil || client.err != nil {
-		t.Fatal(server.err, client.err)
+		t.Fatalf("handshake failed: server %v, client %v", server.err, client.err)
 	}
-	talk(t, server, client)
+	exchange(t, server, client)
 	if id, ok := PeerIdentity(server.ConnectionState()); ok {
-		t.Errorf("the newcomer is %v already", id)
+		t.Errorf("PeerIdentity = %v for a joining node, want none", id)
 	}
 }
 
@@ -184,35 +185,35 @@ func TestJoinTLSRefuses(t *testing.T) {
 	token := newTestToken(t, ca)
 	f := node(t, ca, Frontend, "f1")
 	fake := node(t, impostor, Balancer, "b1")
-	withRealCA := blunt(fake)
+	withRealCA := insecureConfig(fake)
 	withRealCA.Certificates[0].Certificate = [][]byte{fake.leaf.Raw, ca.cert.Raw}
-	caAlone := blunt(fake)
+	caAlone := insecureConfig(fake)
 	caAlone.Certificates[0] = tls.Certificate{Certificate: [][]byte{ca.cert.Raw}, PrivateKey: ca.key()}
-	withoutCA := blunt(node(t, ca, Balancer, "b1"))
+	withoutCA := insecureConfig(node(t, ca, Balancer, "b1"))
 	withoutCA.Certificates[0].Certificate = withoutCA.Certificates[0].Certificate[:1]
 	for name, c := range map[string]struct {
 		server *tls.Config
 		want   error
 	}{
-		"another CA":              {blunt(fake), ErrUntrusted},
-		"another CA, real one in": {withRealCA, ErrUntrusted},
-		"the CA's own":            {caAlone, ErrUntrusted},
-		"without its CA":          {withoutCA, ErrUntrusted},
-		"a frontend":              {ServerTLS(Static(f)), ErrRole},
-		"expired":                 {blunt(nodeFrom(t, ca, Balancer, "b1", time.Now().Add(-2*DefaultLife))), ErrExpired},
+		"another CA": {insecureConfig(fake), ErrUntrusted},
+		"another CA, with the real CA in the chain": {withRealCA, ErrUntrusted},
+		"the CA's own certificate":                  {caAlone, ErrUntrusted},
+		"chain without the CA":                      {withoutCA, ErrUntrusted},
+		"a frontend":                                {ServerTLS(Static(f)), ErrRole},
+		"expired":                                   {insecureConfig(nodeFrom(t, ca, Balancer, "b1", time.Now().Add(-2*DefaultLife))), ErrExpired},
 	} {
-		if _, client := meet(t, c.server, JoinTLS(token)); !errors.Is(client.err, c.want) {
-			t.Errorf("%s: %v, want %v", name, client.err, c.want)
+		if _, client := handshake(t, c.server, JoinTLS(token)); !errors.Is(client.err, c.want) {
+			t.Errorf("%s: client handshake = %v, want %v", name, client.err, c.want)
 		}
 	}
 	other := newTestToken(t, newTestCA(t))
 	other.CA = ca.Pin()
-	if _, client := meet(t, ServerTLS(Static(node(t, ca, Balancer, "b1"))), JoinTLS(other)); !errors.Is(client.err, ErrCluster) {
-		t.Errorf("a token of another cluster: %v", client.err)
+	if _, client := handshake(t, ServerTLS(Static(node(t, ca, Balancer, "b1"))), JoinTLS(other)); !errors.Is(client.err, ErrCluster) {
+		t.Errorf("handshake with a token of another cluster = %v, want ErrCluster", client.err)
 	}
 }
 
-// A whole join: token, CSR, certificate, and then mutual TLS.
+// TestJoin checks a complete join: token, CSR, certificate and then mutual TLS.
 func TestJoin(t *testing.T) {
 	ca := newTestCA(t)
 	b := Static(node(t, ca, Balancer, "b1"))
@@ -234,7 +235,7 @@ func TestJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	files, _ := saved(t, c)
-	server, client := meet(t, ServerTLS(b), ClientTLS(files, Balancer, "b1"))
+	server, client := handshake(t, ServerTLS(b), ClientTLS(files, Balancer, "b1"))
 	if id, ok := PeerIdentity(server.ConnectionState()); !ok || id != token.Node {
 		t.Errorf("joined as %v, %v (%v, %v); want %v", id, ok, server.err, client.err, token.Node)
 	}
@@ -249,12 +250,13 @@ func FuzzParseToken(f *testing.F) {
 			return
 		}
 		if got := token.Text(); got != strings.Join(strings.Fields(text), "") {
-			t.Errorf("%q is written as %q", text, got)
+			t.Errorf("%q parses and re-encodes as %q, want the same text", text, got)
 		}
 	})
 }
 
-// The checksum keeps a fuzzer out of the fields, so they have their own target.
+// FuzzTokenFields fuzzes the token's fields directly, because the checksum keeps FuzzParseToken
+// from reaching them.
 func FuzzTokenFields(f *testing.F) {
 	f.Add(newTestToken(f, newTestCA(f)).appendBody(nil))
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -264,8 +266,8 @@ func FuzzTokenFields(f *testing.F) {
 		if r.short || len(r.b) > 0 || token.validate() != nil {
 			return
 		}
-		if again, err := ParseToken(token.Text()); err != nil || !equal(again, token) {
-			t.Errorf("%v became %v, %v", token, again, err)
+		if parsed, err := ParseToken(token.Text()); err != nil || !equal(parsed, token) {
+			t.Errorf("round trip of %v = %v, %v; want the same token", token, parsed, err)
 		}
 	})
 }

@@ -29,7 +29,7 @@ func TestTunnelSpec(t *testing.T) {
 		for allow, want := range map[bool]string{false: test.unconfirmed, true: test.confirmed} {
 			c := Config{Length: test.length, DefaultHops: test.hops, AllowShorterTunnels: allow, Options: test.options}
 			spec, raised := c.Spec(0, 0)
-			span := func(least, most int) string { return fmt.Sprint(least, "-", most) }
+			span := func(lo, hi int) string { return fmt.Sprint(lo, "-", hi) }
 			got := span(spec.Inbound.Lengths()) + " " + span(spec.Outbound.Lengths())
 			if raised {
 				got += " warns"
@@ -38,7 +38,7 @@ func TestTunnelSpec(t *testing.T) {
 				got = "refused"
 			}
 			if got != want {
-				t.Errorf("policy %d, Length %d, %v, confirmed %v: %s, want %s", test.hops, test.length, test.options, allow, got, want)
+				t.Errorf("default hops %d, Length %d, options %v, confirmed %v: got %s, want %s", test.hops, test.length, test.options, allow, got, want)
 			}
 		}
 	}

@@ -17,15 +17,15 @@ import (
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
-// A bench is a Fleet with an owner and frontends that the test speaks for.
-type bench struct {
+// A fixture is a Fleet whose owner and frontends are played by the test.
+type fixture struct {
 	*Fleet
 	conns   map[string]*Router
 	drained map[string]bool
 }
 
-func newBench(t *testing.T, names ...string) *bench {
-	b := &bench{conns: map[string]*Router{}, drained: map[string]bool{}}
+func newFixture(t *testing.T, names ...string) *fixture {
+	b := &fixture{conns: map[string]*Router{}, drained: map[string]bool{}}
 	b.Fleet = New(Config{
 		Sign: func(context.Context, *i2p.LeaseSet2) (*leaseplan.Signed, error) { return nil, io.EOF },
 		Now:  time.Now, Clock: func(string, int64) {}, Wake: func() {}, Key: func(string) [32]byte { return [32]byte{} },
@@ -41,8 +41,8 @@ func newBench(t *testing.T, names ...string) *bench {
 	return b
 }
 
-// up attaches a router that reports as many leases as it can.
-func (b *bench) up(t *testing.T, name string) {
+// up attaches a router that reports the maximum number of leases.
+func (b *fixture) up(t *testing.T, name string) {
 	var leases []i2p.Lease
 	for i := range i2p.MaxLeases {
 		leases = append(leases, i2p.Lease{Gateway: i2p.Hash{name[0]}, Tunnel: uint32(i + 1), End: time.Now().Add(9 * time.Minute)})
@@ -58,12 +58,12 @@ func (b *bench) up(t *testing.T, name string) {
 	b.update(func() { conn.router.setRoute(&controlpb.OwnerReport_Route{Name: name, State: ctlwire.Up}) })
 }
 
-func (b *bench) drain(name string, on bool) error {
+func (b *fixture) drain(name string, on bool) error {
 	return b.Drain(name, on, func() error { b.drained[name] = on; return nil })
 }
 
-// offered counts the leases that the next LeaseSet has of each router.
-func (b *bench) offered() map[string]int {
+// offered returns the number of leases that each router has in the next LeaseSet.
+func (b *fixture) offered() map[string]int {
 	counts := map[string]int{}
 	for _, r := range b.routers {
 		if len(r.offered) > 0 {
@@ -73,47 +73,50 @@ func (b *bench) offered() map[string]int {
 	return counts
 }
 
-func (b *bench) want(t *testing.T, counts string) {
+func (b *fixture) checkLeases(t *testing.T, counts string) {
 	t.Helper()
 	if got := fmt.Sprint(b.offered()); got != "map["+counts+"]" {
 		t.Fatalf("got leases %s, want %s", got, counts)
 	}
 }
 
-func TestLeasesAreCutToShare(t *testing.T) { newBench(t, "a", "b", "c").want(t, "a:2 b:2 c:1") }
+func TestLeasesAreCutToShare(t *testing.T) {
+	newFixture(t, "a", "b", "c").checkLeases(t, "a:2 b:2 c:1")
+}
 
 func TestDrainedRouterStandsIn(t *testing.T) {
-	b := newBench(t, "a", "b")
+	b := newFixture(t, "a", "b")
 	if err := b.drain("a", true); err != nil {
 		t.Fatal(err)
 	}
-	b.want(t, "b:5")
+	b.checkLeases(t, "b:5")
 	b.conns["b"].Detach()
-	b.want(t, "a:5")
+	b.checkLeases(t, "a:5")
 	b.up(t, "b")
-	b.want(t, "b:5")
+	b.checkLeases(t, "b:5")
 	if err := b.drain("a", false); err != nil {
 		t.Fatal(err)
 	}
-	b.want(t, "a:3 b:2")
+	b.checkLeases(t, "a:3 b:2")
 }
 
 func TestDrainNotCommitted(t *testing.T) {
-	b := newBench(t, "a", "b")
+	b := newFixture(t, "a", "b")
 	if err := b.Drain("a", true, func() error { return io.ErrShortWrite }); err != io.ErrShortWrite || b.Status().Frontends[0].Draining {
-		t.Errorf("got %v and status %v", err, b.Status())
+		t.Errorf("Drain = %v with status %v, want io.ErrShortWrite and no router draining", err, b.Status())
 	}
-	b.want(t, "a:3 b:2")
+	b.checkLeases(t, "a:3 b:2")
 }
 
-// After any sequence of events, five leases are listed, and only of routers in service.
+// TestRoutersInAnyOrder checks that after any sequence of events five leases are listed, all of
+// routers that are in service.
 func TestRoutersInAnyOrder(t *testing.T) {
 	names, random := strings.Fields("a b c d e f g"), rand.New(rand.NewPCG(1, 2))
-	b, down := newBench(t, names...), map[string]bool{}
+	b, down := newFixture(t, names...), map[string]bool{}
 	for step := range 2000 {
 		name := names[random.IntN(len(names))]
 		if random.IntN(2) == 0 {
-			_ = b.drain(name, !b.drained[name]) // the last one is refused
+			_ = b.drain(name, !b.drained[name]) // draining the last router is refused
 		} else if down[name] = !down[name]; down[name] {
 			b.conns[name].Detach()
 		} else {
@@ -124,25 +127,26 @@ func TestRoutersInAnyOrder(t *testing.T) {
 		total := 0
 		for name, leases := range b.offered() {
 			if total += leases; down[name] || b.drained[name] && others {
-				t.Fatalf("step %d: %s is listed; down: %v, drained: %v", step, name, down, b.drained)
+				t.Fatalf("step %d: %s is listed but not in service; down: %v, drained: %v", step, name, down, b.drained)
 			}
 		}
 		if len(up) > 0 && total != 5 {
-			t.Fatalf("step %d: got leases %v", step, b.offered())
+			t.Fatalf("step %d: got leases %v, want 5 in total", step, b.offered())
 		}
 	}
 }
 
-// After an election the owner may report between a frontend's attachment and its first report. The owner
-// must keep that route: it would disconnect from a router without an address.
+// TestOwnerReportsBeforeFrontend checks that the owner keeps a route if it reports between a
+// frontend's attachment and that frontend's first report, as can happen after an election. The
+// owner would disconnect from a router that has no address.
 func TestOwnerReportsBeforeFrontend(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	if _, err := b.AttachRouter("a", 0, func(*controlpb.ToRouter) {}); err != nil {
 		t.Fatal(err)
 	}
 	b.owner.Handle(&controlpb.FromOwner{Report: &controlpb.OwnerReport{Routes: []*controlpb.OwnerReport_Route{{Name: "a", Address: "a:1", State: ctlwire.Up}}}})
 	b.Step()
 	if routes := b.owner.orders.GetRoutes(); len(routes) != 1 || routes[0].GetAddress() != "a:1" {
-		t.Errorf("the owner is told to use %v", routes)
+		t.Errorf("routes sent to the owner = %v, want one with address a:1", routes)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 )
 
-// A script is a peer that sends fixed bytes, and reads everything.
+// A script is a peer that sends fixed bytes and discards everything it receives.
 type script struct {
 	net.Conn
 	io.Reader
@@ -25,7 +25,7 @@ func (script) Close() error                     { return nil }
 func (script) SetReadDeadline(time.Time) error  { return nil }
 func (script) SetWriteDeadline(time.Time) error { return nil }
 
-// A counter is a Router and a Sink that counts payload bytes and losses.
+// A counter is a Router and a Sink that counts payload bytes and calls to Down.
 type counter struct{ bytes, downs atomic.Int64 }
 
 func (c *counter) SendPacket(p link.Packet) error                     { return c.Receive(0, p.Garlic) }
@@ -37,7 +37,8 @@ func (*counter) Status(uint32, error)                                 {}
 func (c *counter) Down(error)                                         { c.downs.Add(1) }
 func (c *counter) Receive(_ uint32, b []byte) error                   { c.bytes.Add(int64(len(b))); return nil }
 
-// Both sides survive any input, end once, and pass on no more than they got.
+// FuzzSession checks that both sides survive any input, report the end of the session exactly once,
+// and deliver no more bytes than they received.
 func FuzzSession(f *testing.F) {
 	f.Add("RAW SEND GATEWAY=" + i2p.Base64.EncodeToString(make([]byte, 32)) + " TUNNEL=1 OUTBOUND=2 ID=3 SIZE=2\nhiPING\n")
 	f.Add("RAW SEND GATEWAY=" + strings.Repeat("A", 400) + " TUNNEL=99999999999 SIZE=-1\n")
@@ -54,7 +55,7 @@ func FuzzSession(f *testing.F) {
 		up := Run(t.Context(), script{Reader: strings.NewReader("HELLO REPLY RESULT=OK\nSESSION STATUS RESULT=OK\n" + input)}, []byte{1}, &sink)
 		for _, c := range []*counter{&router, &sink} {
 			if err == nil || !up || c.downs.Load() != 1 || c.bytes.Load() > int64(len(input)) {
-				t.Errorf("Serve: %v, Run: %v, %d ends, %d bytes", err, up, c.downs.Load(), c.bytes.Load())
+				t.Errorf("Serve = %v, Run = %v, %d calls to Down, %d bytes delivered; want an error, true, 1 call and no more bytes than the input", err, up, c.downs.Load(), c.bytes.Load())
 			}
 		}
 	})
