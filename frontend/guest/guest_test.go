@@ -263,7 +263,7 @@ func TestLookup(t *testing.T) {
 	}
 	for _, name := range []string{"nobody.i2p", strings.Repeat("x", 300)} {
 		if _, err := c.Lookup(t.Context(), name, false); !errors.Is(err, i2cp.ErrNotFound) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Lookup(%s) = %v, want ErrNotFound", name, err)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
