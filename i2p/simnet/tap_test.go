@@ -13,7 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/coalesce"
 )
 
-// newTap opens a session whose client returns every message unchanged, and taps it.
+// newTap opens a session whose client echoes every message, and returns a Tap on it and a function
+// that stops it.
 func newTap(t testing.TB, onSend func([]byte)) (*simnet.Tap, func()) {
 	n := simnet.New(simnet.Config{})
 	r := n.NewRouter(simnet.RouterConfig{})
@@ -30,7 +31,7 @@ func newTap(t testing.TB, onSend func([]byte)) (*simnet.Tap, func()) {
 	conn.Write(b)
 	frames := i2cp.NewFrameReader(conn)
 	if _, body, err := frames.Next(); err != nil || body[2] != byte(i2cp.SessionCreated) {
-		t.Fatal("no session", err)
+		t.Fatal("CreateSession failed:", err)
 	}
 	tap, err := r.Tap(keys.Destination.Hash(), onSend)
 	if err != nil {
@@ -39,7 +40,7 @@ func newTap(t testing.TB, onSend func([]byte)) (*simnet.Tap, func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		bounce(frames, coalesce.New(conn, 1<<20), keys.Destination)
+		echoMessages(frames, coalesce.New(conn, 1<<20), keys.Destination)
 	}()
 	return tap, func() {
 		n.Close()
@@ -48,8 +49,8 @@ func newTap(t testing.TB, onSend func([]byte)) (*simnet.Tap, func()) {
 	}
 }
 
-// bounce returns received messages until the connection ends.
-func bounce(frames *i2cp.FrameReader, out *coalesce.Writer, to i2p.Destination) {
+// echoMessages sends every received message back until the connection closes.
+func echoMessages(frames *i2cp.FrameReader, out *coalesce.Writer, to i2p.Destination) {
 	defer out.Close()
 	for {
 		kind, body, err := frames.Next()
@@ -68,49 +69,52 @@ func bounce(frames *i2cp.FrameReader, out *coalesce.Writer, to i2p.Destination) 
 	}
 }
 
-// pass injects count messages, at most window at a time.
-func pass(t testing.TB, tap *simnet.Tap, payload []byte, count int, window uint64, came <-chan struct{}) {
+// injectAll injects count messages, with at most window in flight, and waits until all have been
+// echoed.
+func injectAll(t testing.TB, tap *simnet.Tap, payload []byte, count int, window uint64, echoed <-chan struct{}) {
 	before, _ := tap.Sent()
 	for i := range uint64(count) {
 		for sent, _ := tap.Sent(); i-(sent-before) >= window; sent, _ = tap.Sent() {
-			<-came
+			<-echoed
 		}
 		for err := tap.Inject(payload); err != nil; err = tap.Inject(payload) {
 			if !errors.Is(err, coalesce.ErrFull) {
 				t.Fatal(err)
 			}
-			<-came
+			<-echoed
 		}
 	}
 	for sent, _ := tap.Sent(); sent-before < uint64(count); sent, _ = tap.Sent() {
-		<-came
+		<-echoed
 	}
 }
 
-// signal returns a channel that gets a value soon after each call of the function.
-func signal() (chan struct{}, func([]byte)) {
-	came := make(chan struct{}, 1)
-	return came, func([]byte) {
+// newSignal returns a channel and a function. The channel receives a value soon after each call of
+// the function.
+func newSignal() (chan struct{}, func([]byte)) {
+	ch := make(chan struct{}, 1)
+	return ch, func([]byte) {
 		select {
-		case came <- struct{}{}:
+		case ch <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// TestTap is in virtual time, since the router ends a session without a LeaseSet after a while.
+// TestTap checks that injected messages are echoed without per-message allocations. It runs in
+// virtual time, because the router eventually closes a session that has no LeaseSet.
 func TestTap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		came, onSend := signal()
+		echoed, onSend := newSignal()
 		tap, stop := newTap(t, onSend)
 		defer stop()
 		payload := i2cp.AppendPayload(nil, 1, 2, i2cp.ProtocolRaw, make([]byte, 1000))
-		pass(t, tap, payload, 10000, 64, came)
+		injectAll(t, tap, payload, 10000, 64, echoed)
 		if messages, bytes := tap.Sent(); messages != 10000 || bytes != uint64(10000*len(payload)) {
-			t.Errorf("%d messages of %d bytes came back", messages, bytes)
+			t.Errorf("Sent = %d messages, %d bytes; want 10000, %d", messages, bytes, 10000*len(payload))
 		}
-		if allocs := testing.AllocsPerRun(20, func() { pass(t, tap, payload, 1000, 64, came) }); allocs > 10 {
-			t.Errorf("%.0f allocations per 1000 messages", allocs)
+		if allocs := testing.AllocsPerRun(20, func() { injectAll(t, tap, payload, 1000, 64, echoed) }); allocs > 10 {
+			t.Errorf("%.0f allocations per 1000 messages, want at most 10", allocs)
 		}
 	})
 }
@@ -118,14 +122,14 @@ func TestTap(t *testing.T) {
 func BenchmarkTap(b *testing.B) {
 	for _, size := range []int{100, 1000} {
 		b.Run(map[int]string{100: "100B", 1000: "1KB"}[size], func(b *testing.B) {
-			came, onSend := signal()
+			echoed, onSend := newSignal()
 			tap, stop := newTap(b, onSend)
 			defer stop()
 			payload := i2cp.AppendPayload(nil, 1, 2, i2cp.ProtocolRaw, make([]byte, size))
 			b.ReportAllocs()
 			b.SetBytes(int64(size))
 			b.ResetTimer()
-			pass(b, tap, payload, b.N, 256, came)
+			injectAll(b, tap, payload, b.N, 256, echoed)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "packets/s")
 		})
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A pipe is a Link to one other Stack in this process, without delay or loss. A full one does
-// not block: it drops packets.
+// A pipe is a Link to one other Stack in this process, without delay or loss. When it is full, it
+// drops packets instead of blocking.
 type pipe struct {
 	to   *Stack
 	full chan []byte
@@ -34,8 +34,8 @@ func (p *pipe) run() {
 	}
 }
 
-// piped returns two Stacks with pipes between them.
-func piped(b *testing.B) (x, y *Stack) {
+// pipedStacks returns two Stacks connected by pipes.
+func pipedStacks(b *testing.B) (x, y *Stack) {
 	links := [2]*pipe{}
 	stacks := [2]*Stack{}
 	for i := range links {
@@ -63,7 +63,7 @@ func piped(b *testing.B) (x, y *Stack) {
 }
 
 func BenchmarkStream(b *testing.B) {
-	x, y := piped(b)
+	x, y := pipedStacks(b)
 	ln, err := y.Listen(80)
 	if err != nil {
 		b.Fatal(err)

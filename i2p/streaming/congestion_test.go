@@ -7,7 +7,8 @@ import (
 
 const testRTT = 1400 * time.Millisecond
 
-// rounds acks a full window in each of n round trips. All packets but every tenth are late by jitter.
+// rounds acknowledges a full window in each of n round trips. Nine packets out of ten are delayed
+// by jitter.
 func (c *congestion) rounds(now time.Duration, n int, jitter time.Duration) time.Duration {
 	for range n {
 		window := int(c.window)
@@ -24,17 +25,19 @@ func (c *congestion) rounds(now time.Duration, n int, jitter time.Duration) time
 	return now
 }
 
-// Hops batch messages and i2pd delays acks. That is no queue, and does not slow the start down.
+// TestJitterDoesNotSlowTheStart checks that jitter is not mistaken for a queue during startup.
+// Jitter is normal, because hops batch messages and i2pd delays acks.
 func TestJitterDoesNotSlowTheStart(t *testing.T) {
-	even, jittery := newCongestion(), newCongestion()
-	even.rounds(time.Minute, 4, 0)
+	steady, jittery := newCongestion(), newCongestion()
+	steady.rounds(time.Minute, 4, 0)
 	jittery.rounds(time.Minute, 4, testRTT/8)
-	if even.window < 95 || jittery.window < even.window {
-		t.Errorf("a window of %.0f after four round trips, and %.0f with jitter", even.window, jittery.window)
+	if steady.window < 95 || jittery.window < steady.window {
+		t.Errorf("window after four round trips = %.0f, and %.0f with jitter; want at least 95, and no less with jitter", steady.window, jittery.window)
 	}
 }
 
-// A packet that was only overtaken costs neither window nor growth, unless the path has a queue.
+// TestSpuriousLossIsUndone checks that a packet that was merely reordered reduces neither the
+// window nor its growth, unless the path has a queue.
 func TestSpuriousLossIsUndone(t *testing.T) {
 	for _, queued := range []int{0, 1} {
 		c := newCongestion()
@@ -44,12 +47,13 @@ func TestSpuriousLossIsUndone(t *testing.T) {
 		c.onLoss(now, now-testRTT, 20)
 		c.undoCut()
 		if restored := c.window == before; restored != (queued == 0) || c.growth != startGrowth {
-			t.Errorf("%d periods with a queue: window %.0f of %.0f, growth %v", queued, c.window, before, c.growth)
+			t.Errorf("%d periods with a queue: window = %.0f (was %.0f), growth = %v; want startGrowth, and the window restored only without a queue", queued, c.window, before, c.growth)
 		}
 	}
 }
 
-// Silence on a path that was only tried keeps the window for the way back. Further silence does not.
+// TestFailedTrialKeepsTheWindow checks that silence on a trial path preserves the window for the
+// return to the previous path, and that further silence resets it.
 func TestFailedTrialKeepsTheWindow(t *testing.T) {
 	f := &flow{congestion: newCongestion()}
 	now := f.rounds(time.Minute, 3, 0)
@@ -57,9 +61,9 @@ func TestFailedTrialKeepsTheWindow(t *testing.T) {
 	f.leavePath(now)
 	before := f.window
 	if f.noteSilence(now + testRTT); f.window != before {
-		t.Errorf("a window of %.0f after the trial, want %.0f", f.window, before)
+		t.Errorf("window after the trial = %.0f, want %.0f", f.window, before)
 	}
 	if f.noteSilence(now + 3*testRTT); f.window != minWindow {
-		t.Errorf("a window of %.0f after more silence, want %d", f.window, minWindow)
+		t.Errorf("window after further silence = %.0f, want %d", f.window, minWindow)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// farBubble has a round trip of 1.4 s.
+// farBubble is like bubble, with a round-trip time of 1.4 s.
 func farBubble(t *testing.T, test func(t *testing.T, w *wire, a, b *end)) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.delay, w.rate, w.queue = 700*time.Millisecond, 2<<20, time.Minute })
@@ -16,7 +16,7 @@ func farBubble(t *testing.T, test func(t *testing.T, w *wire, a, b *end)) {
 	})
 }
 
-// startDownload has b send to a without end, and returns both ends.
+// startDownload starts an endless transfer from b to a, and returns both ends of the stream.
 func startDownload(t *testing.T, a, b *end) (dialled, accepted *Stream) {
 	dialled, accepted = connect(t, a, b)
 	go io.Copy(writerOnly{accepted}, noise(1, 1<<30))
@@ -30,20 +30,22 @@ func bytesDuring(e *end, d time.Duration) int {
 	return int(e.Stats().BytesIn - before)
 }
 
-// Acks are further apart than i2pd's first packets, and cause no retransmission.
+// TestAcksOfALongTransfer checks that the acks of a long transfer are spaced further apart than for
+// i2pd's first packets, and that this causes no retransmissions.
 func TestAcksOfALongTransfer(t *testing.T) {
 	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		startDownload(t, a, b)
 		time.Sleep(5 * time.Second)
 		before := a.packets()
 		time.Sleep(14 * time.Second)
-		if acks, again := a.packets()-before, b.Stats().Retransmits; acks < 30 || acks >= 100 || again > 0 {
-			t.Errorf("%d acks in ten round trips, %d retransmissions", acks, again)
+		if acks, retransmits := a.packets()-before, b.Stats().Retransmits; acks < 30 || acks >= 100 || retransmits > 0 {
+			t.Errorf("%d acks in ten round trips and %d retransmissions, want 30 to 99 acks and no retransmissions", acks, retransmits)
 		}
 	})
 }
 
-// All streams together stay within what the peer's router can decrypt after a loss.
+// TestWindowIsShared checks that all streams together stay within the number of packets that the
+// peer's router can still decrypt after a loss.
 func TestWindowIsShared(t *testing.T) {
 	for delays, want := range map[[2]uint16]int{{1, 1}: maxWindow, {1, 0}: wideWindow, {61000, 0}: javaWindow} {
 		farBubble(t, func(t *testing.T, w *wire, a, b *end) {
@@ -63,7 +65,8 @@ func TestWindowIsShared(t *testing.T) {
 	}
 }
 
-// i2pd acks nothing of a download that its client has aborted. That does not hold up the others.
+// TestSilentStreamLeavesTheWindow checks that a stream that gets no acks does not stall the others.
+// i2pd stops acknowledging a download when its client aborts it.
 func TestSilentStreamLeavesTheWindow(t *testing.T) {
 	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.rate = 100_000 })
@@ -73,12 +76,13 @@ func TestSilentStreamLeavesTheWindow(t *testing.T) {
 		w.set(func() { w.drop = func(_ *end, p *Packet) bool { return p.ReceiveID == aborted.id } })
 		time.Sleep(5 * time.Second)
 		if rate := bytesDuring(a, 20*time.Second) / 20; rate < 75_000 {
-			t.Errorf("the other stream has %d of 100,000 bytes a second", rate)
+			t.Errorf("rate of the other stream = %d B/s, want at least 75,000 of 100,000", rate)
 		}
 	})
 }
 
-// Routers replace tunnels without notice. A longer one is not taken for congestion for long.
+// TestLongerPath checks that a longer path is only briefly mistaken for congestion. Routers replace
+// tunnels without notice.
 func TestLongerPath(t *testing.T) {
 	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.rate = 100_000 })
@@ -86,12 +90,14 @@ func TestLongerPath(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		w.set(func() { w.delay = time.Second })
 		if rate := bytesDuring(a, 30*time.Second) / 30; rate < 70_000 {
-			t.Errorf("%d of 100,000 bytes a second", rate)
+			t.Errorf("rate = %d B/s, want at least 70,000 of 100,000", rate)
 		}
 	})
 }
 
-// i2pd drops a stream whose data arrives without the SYN reply, and a busy path is likely to lose that.
+// TestReplyOnABusyPathGoesAlone checks that on a busy path the SYN reply is sent without data
+// behind it. i2pd drops a stream whose data arrives without the SYN reply, and a busy path is
+// likely to lose the reply.
 func TestReplyOnABusyPathGoesAlone(t *testing.T) {
 	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		ln, err := b.Listen(80)
@@ -115,7 +121,8 @@ func TestReplyOnABusyPathGoesAlone(t *testing.T) {
 	})
 }
 
-// Routers on a busy machine add many times the round trip of a short path.
+// TestBusyMachine checks that throughput holds when routers on a busy machine add a delay of many
+// times the round trip of a short path.
 func TestBusyMachine(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.delay, w.rate, w.queue = 5*time.Millisecond, 500_000, time.Minute })
@@ -123,7 +130,7 @@ func TestBusyMachine(t *testing.T) {
 		time.Sleep(time.Second)
 		w.set(func() { w.delay = 125 * time.Millisecond })
 		if rate := bytesDuring(a, 10*time.Second) / 10; rate < 350_000 {
-			t.Errorf("%d of 500,000 bytes a second", rate)
+			t.Errorf("rate = %d B/s, want at least 350,000 of 500,000", rate)
 		}
 	})
 }
@@ -136,7 +143,8 @@ type failureCounter struct {
 func (c *failureCounter) PathFailed(*Remote) { c.failures.Add(1) }
 func (c *failureCounter) PeerDone(*Remote)   {}
 
-// A packet that is lost twice condemns a slow path, but not one that carries a large window.
+// TestFastPathSurvivesRepeatedLoss checks that losing a packet twice marks a slow path as failed,
+// but not a path that carries a large window.
 func TestFastPathSurvivesRepeatedLoss(t *testing.T) {
 	for rate, want := range map[int]int32{30_000: 1, 2 << 20: 0} {
 		farBubble(t, func(t *testing.T, w *wire, a, b *end) {
@@ -159,8 +167,8 @@ func TestFastPathSurvivesRepeatedLoss(t *testing.T) {
 				}
 			})
 			time.Sleep(10 * time.Second)
-			if got, again := link.failures.Load(), b.Stats().Retransmits; got != want || again < 2 {
-				t.Errorf("at %d B/s: %d path failures and %d retransmissions, want %d failures", rate, got, again, want)
+			if got, retransmits := link.failures.Load(), b.Stats().Retransmits; got != want || retransmits < 2 {
+				t.Errorf("at %d B/s: %d path failures and %d retransmissions, want %d failures", rate, got, retransmits, want)
 			}
 		})
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// FuzzParse checks that Parse does not panic, that an unsigned packet is encoded to the same
-// bytes, and that Verify restores a packet that does not verify.
+// FuzzParse checks that Parse does not panic, that an unsigned packet encodes back to the same
+// bytes, and that Verify leaves the packet unchanged even if verification fails.
 func FuzzParse(f *testing.F) {
 	origin := newOrigin(f, i2p.SigEd25519)
 	sender := NewRemote(origin.Destination)
@@ -35,25 +35,25 @@ func FuzzParse(f *testing.F) {
 		}
 		before := bytes.Clone(b)
 		if err := p.Verify(sender, packetNow); err == nil && p.Flags&FlagSigned == 0 {
-			t.Error("verifies without a signature")
+			t.Error("Verify accepted an unsigned packet")
 		}
 		if !bytes.Equal(b, before) {
 			t.Error("Verify changed the packet")
 		}
 		if p.proofAt == p.proofEnd && p.Flags&(FlagSigned|FlagOffline) == 0 && !bytes.Equal(p.AppendTo(nil), b) {
-			t.Errorf("written back as %x, was %x", p.AppendTo(nil), b)
+			t.Errorf("re-encoded packet = %x, want %x", p.AppendTo(nil), b)
 		}
 	})
 }
 
-// FuzzReceive passes packets to a Stack with a listener and an open stream that is sending.
-// Input is a list of packets: action 1 | size 2 | bytes. Actions: set the IDs of the stream,
-// sign as its peer, let time pass.
+// FuzzReceive passes packets to a Stack that has a listener and an open stream that is sending. The
+// input is a sequence of records: action (1 byte), size (2 bytes), packet. The action bits set the
+// stream's IDs in the packet, sign it as the stream's peer, and advance the clock.
 func FuzzReceive(f *testing.F) {
 	const (
-		known = 1 << iota // the stream's IDs
+		useIDs = 1 << iota // use the stream's IDs
 		signed
-		later
+		advanceClock
 	)
 	add := func(packets ...[]byte) {
 		var input []byte
@@ -73,51 +73,52 @@ func FuzzReceive(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input []byte) {
 		synctest.Test(t, func(t *testing.T) {
 			_, e := listening(t, Config{Origin: ours, ReceiveBuffer: 16 << 10})
-			forge := &forger{t, theirs, e, NewRemote(theirs.Destination)}
-			forge.receive(forge.sign(forge.syn(77)), nil)
-			st := e.streamsWith(forge.remote.Hash)[0]
+			peer := &forger{t, theirs, e, NewRemote(theirs.Destination)}
+			peer.receive(peer.sign(peer.syn(77)), nil)
+			st := e.streamsWith(peer.remote.Hash)[0]
 			st.Write(make([]byte, 20<<10))
 			st.SetReadDeadline(time.Now())
-			came := 1000
+			received := 1000
 			for len(input) > 3 {
-				todo, size := input[0], int(binary.BigEndian.Uint16(input[1:]))
+				action, size := input[0], int(binary.BigEndian.Uint16(input[1:]))
 				packet := append([]byte(nil), input[3:3+min(size, len(input)-3)]...)
 				input = input[3+len(packet):]
-				if todo&known != 0 && len(packet) >= 8 {
+				if action&useIDs != 0 && len(packet) >= 8 {
 					binary.BigEndian.PutUint32(packet, st.id)
 					binary.BigEndian.PutUint32(packet[4:], 77)
 				}
 				var p Packet
-				if todo&signed != 0 && p.Parse(packet) == nil {
+				if action&signed != 0 && p.Parse(packet) == nil {
 					p.Flags &^= FlagSigned | FlagOffline
-					packet = forge.sign(p)
+					packet = peer.sign(p)
 				}
-				came += len(packet)
-				forge.receive(packet, nil)
-				if todo&later != 0 {
+				received += len(packet)
+				peer.receive(packet, nil)
+				if action&advanceClock != 0 {
 					time.Sleep(10 * time.Millisecond)
 				}
 			}
 			if held := st.receiver.unread + st.receiver.outOfOrderBytes; held > 2*16<<10 {
-				t.Errorf("%d bytes are held", held)
+				t.Errorf("receiver buffers %d bytes, want at most twice ReceiveBuffer", held)
 			}
-			if n := e.Stats().Open; n > 1+came/400 {
-				t.Errorf("%d streams", n)
+			if n := e.Stats().Open; n > 1+received/400 {
+				t.Errorf("%d streams are open, want at most one per 400 bytes received", n)
 			}
 			st.Read(make([]byte, 100))
 			time.Sleep(time.Hour)
 			if n := e.Stats().Open; n != 0 {
-				t.Errorf("%d streams are open an hour later", n)
+				t.Errorf("%d streams are open an hour later, want 0", n)
 			}
-			if sent, limit := e.sentBytes(), 400<<10+20*came; sent > limit {
-				t.Errorf("%d bytes came, %d were sent", came, sent)
+			if sent, limit := e.sentBytes(), 400<<10+20*received; sent > limit {
+				t.Errorf("sent %d bytes after receiving %d, want at most %d", sent, received, limit)
 			}
 		})
 	})
 }
 
-// origins has each type of key that signs streams: those of the specification except DSA, for
-// which package i2p has vectors, and Ed25519 with a transient key.
+// origins returns an Origin for each type of key that can sign streams: the types in the
+// specification except DSA, for which package i2p has test vectors, and Ed25519 with a transient
+// key.
 func origins(t testing.TB) map[string]datagram.Origin {
 	t.Helper()
 	all := map[string]datagram.Origin{"offline": offlineOrigin(t, packetNow.Add(time.Hour))}
@@ -127,7 +128,7 @@ func origins(t testing.TB) map[string]datagram.Origin {
 	return all
 }
 
-// A testSigner signs as a key of some type.
+// A testSigner signs with a function and reports the given signature type.
 type testSigner struct {
 	kind i2p.SigType
 	sign func(message []byte) ([]byte, error)
@@ -136,7 +137,7 @@ type testSigner struct {
 func (s testSigner) SigType() i2p.SigType                { return s.kind }
 func (s testSigner) Sign(message []byte) ([]byte, error) { return s.sign(message) }
 
-// newOrigin makes keys of a type.
+// newOrigin returns an Origin with new keys of the given type.
 func newOrigin(t testing.TB, kind i2p.SigType) datagram.Origin {
 	t.Helper()
 	switch kind {
@@ -156,7 +157,7 @@ func newOrigin(t testing.TB, kind i2p.SigType) datagram.Origin {
 	return datagram.Origin{Destination: keys.Destination, Signer: keys}
 }
 
-// offlineOrigin has a transient key until expires.
+// offlineOrigin returns an Origin whose transient key is valid until expires.
 func offlineOrigin(t testing.TB, expires time.Time) datagram.Origin {
 	t.Helper()
 	origin, transient := newOrigin(t, i2p.SigEd25519), newOrigin(t, i2p.SigEd25519)
@@ -205,8 +206,8 @@ func rsaOrigin(t testing.TB) datagram.Origin {
 	}
 }
 
-// destinationOf has a public signing key. The part that does not fit into the field of 128
-// bytes is in the certificate.
+// destinationOf returns a Destination with the given public signing key. The part of the key that
+// does not fit into the 128-byte field goes into the certificate.
 func destinationOf(t testing.TB, kind i2p.SigType, public []byte) i2p.Destination {
 	t.Helper()
 	inField := min(len(public), 128)

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// After a loss, a peer's next streams start with spaced packets. Other peers are not slowed down.
+// TestLossyPathStartsSlowly checks that after a loss, a peer's next streams start with paced
+// packets, and that other peers are not slowed down.
 func TestLossyPathStartsSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWire(1)
 		w.delay = 700 * time.Millisecond
-		site, unlucky, other := w.add(t, Config{}), w.add(t, Config{}), w.add(t, Config{})
+		site, lossy, other := w.add(t, Config{}), w.add(t, Config{}), w.add(t, Config{})
 		ln, _ := site.Listen(80)
 		go func() {
 			for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
@@ -20,7 +21,7 @@ func TestLossyPathStartsSlowly(t *testing.T) {
 				conn.Close()
 			}
 		}()
-		spaced := func(visitor *end, lose bool) bool {
+		paced := func(visitor *end, lose bool) bool {
 			sent := map[uint32]time.Time{}
 			w.set(func() {
 				w.drop = func(from *end, p *Packet) bool {
@@ -41,11 +42,11 @@ func TestLossyPathStartsSlowly(t *testing.T) {
 			w.set(func() { w.drop = nil })
 			return min(sent[1].Sub(sent[0]), sent[2].Sub(sent[1])) >= lossyLead
 		}
-		if first, next, others := spaced(unlucky, true), spaced(unlucky, false), spaced(other, false); first || !next || others {
-			t.Errorf("spaced before the loss: %v, after it: %v, for another peer: %v", first, next, others)
+		if first, next, others := paced(lossy, true), paced(lossy, false), paced(other, false); first || !next || others {
+			t.Errorf("paced before the loss = %v, after it = %v, for another peer = %v; want false, true, false", first, next, others)
 		}
-		if time.Sleep(lossMemory); spaced(unlucky, false) {
-			t.Error("the loss is never forgotten")
+		if time.Sleep(lossMemory); paced(lossy, false) {
+			t.Error("streams are still paced after lossMemory, want the loss forgotten")
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// bubble runs a test of two Stacks, a and b, in virtual time.
+// bubble runs a test with two Stacks, a and b, in virtual time.
 func bubble(t *testing.T, cfg Config, test func(t *testing.T, w *wire, a, b *end)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWire(7)
@@ -26,7 +26,7 @@ func bubble(t *testing.T, cfg Config, test func(t *testing.T, w *wire, a, b *end
 func wantError(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
-		t.Errorf("error %v, want %v", err, want)
+		t.Errorf("error = %v, want %v", err, want)
 	}
 }
 
@@ -36,11 +36,11 @@ func TestHalfClose(t *testing.T) {
 		dialled.Write([]byte("request"))
 		dialled.CloseWrite()
 		if _, err := dialled.Write([]byte("x")); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("write after CloseWrite: %v", err)
+			t.Errorf("Write after CloseWrite = %v, want net.ErrClosed", err)
 		}
 		request, err := io.ReadAll(accepted)
 		if err != nil || string(request) != "request" {
-			t.Fatalf("request %q, %v", request, err)
+			t.Fatalf("ReadAll = %q, %v; want \"request\"", request, err)
 		}
 		time.Sleep(time.Minute)
 		go func() {
@@ -48,12 +48,12 @@ func TestHalfClose(t *testing.T) {
 			accepted.Close()
 		}()
 		if n, _, err := sink(dialled); n != 100<<10 || err != nil {
-			t.Errorf("answer of %d bytes, %v", n, err)
+			t.Errorf("read a response of %d bytes, %v; want 100 KiB", n, err)
 		}
 		dialled.Close()
 		time.Sleep(time.Second)
 		if open := a.Stats().Open + b.Stats().Open; open != 0 {
-			t.Errorf("%d streams are left open", open)
+			t.Errorf("%d streams are still open, want 0", open)
 		}
 	})
 }
@@ -64,16 +64,16 @@ func TestCloseSendsTheRest(t *testing.T) {
 		dialled, accepted := connect(t, a, b)
 		go func() {
 			io.Copy(writerOnly{dialled}, noise(1, 900<<10))
-			dialled.Close() // most of it has not been sent
+			dialled.Close() // most of the data is still unsent
 		}()
 		if n, _, err := sink(accepted); n != 900<<10 || err != nil {
-			t.Errorf("%d bytes, %v", n, err)
+			t.Errorf("read %d bytes, %v; want 900 KiB", n, err)
 		}
-		w.set(func() { w.loss = 0 }) // a reset is sent once
-		// The application of b does not close, so a waits and then resets.
+		w.set(func() { w.loss = 0 }) // a reset is sent only once
+		// The application on b does not close the stream, so a times out and resets it.
 		time.Sleep(2 * closeTimeout)
 		if n := a.Stats().Open; n != 0 {
-			t.Errorf("%d streams are left open", n)
+			t.Errorf("%d streams are still open, want 0", n)
 		}
 		_, err := accepted.Write([]byte("x"))
 		wantError(t, err, ErrReset)
@@ -88,7 +88,7 @@ func TestReset(t *testing.T) {
 		accepted.Reset()
 		got, err := io.ReadAll(dialled)
 		if string(got) != "last words" {
-			t.Errorf("read %q before the reset", got)
+			t.Errorf("read %q before the reset, want \"last words\"", got)
 		}
 		wantError(t, err, ErrReset)
 		wantError(t, err, syscall.ECONNRESET)
@@ -97,12 +97,12 @@ func TestReset(t *testing.T) {
 		_, err = accepted.Read(make([]byte, 1))
 		wantError(t, err, net.ErrClosed)
 		if n := a.Stats().Open + b.Stats().Open; n != 0 {
-			t.Errorf("%d streams are left open", n)
+			t.Errorf("%d streams are still open, want 0", n)
 		}
 	})
 }
 
-// A lost reset is repeated when the peer sends more.
+// TestResetIsRepeated checks that a lost reset is sent again when the peer sends more data.
 func TestResetIsRepeated(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
@@ -123,18 +123,18 @@ func TestDeadlines(t *testing.T) {
 		_, err := dialled.Read(make([]byte, 1))
 		wantError(t, err, os.ErrDeadlineExceeded)
 		if took := time.Since(start); took != time.Second {
-			t.Errorf("took %v", took)
+			t.Errorf("Read timed out after %v, want 1s", took)
 		}
-		// A deadline that is set while a call waits is valid for that.
+		// A deadline also applies to a call that is already blocked.
 		dialled.SetReadDeadline(time.Time{})
 		time.AfterFunc(time.Second, func() { dialled.SetReadDeadline(time.Now()) })
 		_, err = dialled.Read(make([]byte, 1))
 		wantError(t, err, os.ErrDeadlineExceeded)
 		dialled.SetWriteDeadline(time.Now().Add(5 * time.Second))
-		n, err := dialled.Write(make([]byte, 10<<20)) // nobody reads
+		n, err := dialled.Write(make([]byte, 10<<20)) // the peer does not read
 		wantError(t, err, os.ErrDeadlineExceeded)
 		if n < 1<<20 {
-			t.Errorf("wrote %d bytes", n)
+			t.Errorf("Write wrote %d bytes before the deadline, want at least 1 MiB", n)
 		}
 		dialled.Close()
 		wantError(t, dialled.SetDeadline(time.Time{}), net.ErrClosed)
@@ -168,29 +168,30 @@ func TestListener(t *testing.T) {
 			t.Fatal(err)
 		}
 		if want := b.remote.Hash.Base32() + ":80"; waiting.RemoteAddr().String() != want || ln.Addr().String() != want {
-			t.Errorf("addresses %v and %v, want %v", waiting.RemoteAddr(), ln.Addr(), want)
+			t.Errorf("RemoteAddr = %v, Addr = %v; want %v", waiting.RemoteAddr(), ln.Addr(), want)
 		}
 		ln.Close()
 		_, err = ln.Accept()
 		wantError(t, err, net.ErrClosed)
-		_, err = waiting.Read(make([]byte, 1)) // nobody will accept it
+		_, err = waiting.Read(make([]byte, 1)) // the stream is never accepted
 		wantError(t, err, ErrReset)
-		if again, err := b.Listen(80); err != nil {
+		if reopened, err := b.Listen(80); err != nil {
 			t.Error(err)
 		} else {
-			again.Close()
+			reopened.Close()
 		}
 	})
 }
 
-// An idle stream gets keep-alives, and is reset if they are not answered.
+// TestIdleTimeout checks that an idle stream sends keep-alives and is reset if they are not
+// answered.
 func TestIdleTimeout(t *testing.T) {
 	cfg := Config{IdleTimeout: 5 * time.Minute}
 	bubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		time.Sleep(time.Hour)
 		if n := a.Stats().Open; n != 1 {
-			t.Fatal("an idle stream whose remote is alive was ended")
+			t.Fatal("idle stream was closed although its remote is alive")
 		}
 		w.set(func() { w.cut = true })
 		_, err := dialled.Read(make([]byte, 1))
@@ -199,7 +200,7 @@ func TestIdleTimeout(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 		}
 		if n := a.Stats().Open + b.Stats().Open; n != 0 {
-			t.Errorf("%d streams are left open", n)
+			t.Errorf("%d streams are still open, want 0", n)
 		}
 	})
 }
@@ -213,12 +214,12 @@ func TestGiveUp(t *testing.T) {
 		_, err := dialled.Read(make([]byte, 1))
 		wantError(t, err, ErrTimeout)
 		if took := time.Since(start); took != 3*time.Minute {
-			t.Errorf("took %v", took)
+			t.Errorf("stream timed out after %v, want 3m", took)
 		}
 	})
 }
 
-// WaitAnew restarts the time that a peer has for an ack.
+// TestWaitAnew checks that WaitAnew restarts the timeout for the peer's ack.
 func TestWaitAnew(t *testing.T) {
 	bubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
@@ -230,12 +231,12 @@ func TestWaitAnew(t *testing.T) {
 		_, err := dialled.Read(make([]byte, 1))
 		wantError(t, err, ErrTimeout)
 		if took := time.Since(start); took != 5*time.Minute {
-			t.Errorf("took %v", took)
+			t.Errorf("stream timed out after %v, want 5m", took)
 		}
 	})
 }
 
-// A slow reader pauses its peer, and loses nothing.
+// TestSlowReader checks that a slow reader pauses its peer and loses no data.
 func TestSlowReader(t *testing.T) {
 	cfg := Config{ReceiveBuffer: 64 << 10, GiveUp: time.Minute}
 	bubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
@@ -248,21 +249,21 @@ func TestSlowReader(t *testing.T) {
 		}()
 		time.Sleep(10 * time.Minute)
 		if s := a.Stats(); s.PacketsOut > 600 {
-			t.Errorf("%d packets were sent to a remote that reads nothing in 10 min", s.PacketsOut)
+			t.Errorf("sent %d packets in 10 min to a remote that does not read, want at most 600", s.PacketsOut)
 		}
 		accepted.mu.Lock()
 		held := accepted.receiver.unread + accepted.receiver.outOfOrderBytes
 		accepted.mu.Unlock()
 		if held > 2*cfg.ReceiveBuffer {
-			t.Errorf("%d bytes are held", held)
+			t.Errorf("receiver buffers %d bytes, want at most twice ReceiveBuffer", held)
 		}
 		start := time.Now()
 		_, want, _ := sink(noise(5, size))
 		if n, got, err := sink(accepted); n != size || got != want || err != nil {
-			t.Errorf("%d bytes, %v", n, err)
+			t.Errorf("read %d bytes, %v; want the %d bytes that were sent", n, err, size)
 		}
 		if took := time.Since(start); took > 20*time.Second {
-			t.Errorf("took %v from the first read on", took)
+			t.Errorf("transfer took %v after the first read, want at most 20s", took)
 		}
 	})
 }
@@ -282,19 +283,19 @@ func TestStackCloseLeavesNothing(t *testing.T) {
 		a.Close()
 		_, err = a.Dial(context.Background(), b.remote, 0, 90)
 		wantError(t, err, net.ErrClosed)
-		time.Sleep(time.Second) // packets on the wire arrive
+		time.Sleep(time.Second) // let the packets in flight arrive
 		start := time.Now()
 		synctest.Wait()
 		buf := make([]byte, 1<<20)
 		if stacks := string(buf[:runtime.Stack(buf, true)]); strings.Contains(stacks, "onTimer") {
-			t.Errorf("a timer runs:\n%s", stacks)
+			t.Errorf("a timer is running after Close:\n%s", stacks)
 		}
 		if time.Since(start) != 0 {
-			t.Error("a timer is left")
+			t.Error("the clock advanced after Close, want no pending timers")
 		}
 		for _, st := range []*Stream{dialled, accepted} {
 			if st.timer != nil && st.timer.Stop() {
-				t.Error("a stream's timer is left")
+				t.Error("a stream's timer is still pending after Close")
 			}
 		}
 	})

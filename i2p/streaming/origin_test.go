@@ -15,28 +15,28 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-var errNoPermission = errors.New("no permission")
+var errNoDelegation = errors.New("no delegation")
 
-// A changing origin is one Destination whose transient key changes.
-type changing struct {
+// A rotatingOrigin is a Destination whose transient key can be replaced.
+type rotatingOrigin struct {
 	keys    *i2p.Keys
 	current atomic.Pointer[datagram.Origin]
 }
 
-func newChanging(t testing.TB) *changing {
+func newRotatingOrigin(t testing.TB) *rotatingOrigin {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &changing{keys: keys}
+	return &rotatingOrigin{keys: keys}
 }
 
-// renew signs a new key for that time.
-func (c *changing) renew(t testing.TB, life time.Duration) *datagram.Origin {
+// renew installs a new transient key with the given lifetime.
+func (c *rotatingOrigin) renew(t testing.TB, lifetime time.Duration) *datagram.Origin {
 	t.Helper()
 	transient := newOrigin(t, i2p.SigEd25519)
-	offline, err := i2p.SignOffline(c.keys, transient.Destination.SigningKey(), time.Now().Add(life))
+	offline, err := i2p.SignOffline(c.keys, transient.Destination.SigningKey(), time.Now().Add(lifetime))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,32 +45,33 @@ func (c *changing) renew(t testing.TB, life time.Duration) *datagram.Origin {
 	return o
 }
 
-func (c *changing) origin() (*datagram.Origin, error) {
+func (c *rotatingOrigin) origin() (*datagram.Origin, error) {
 	if o := c.current.Load(); o != nil && !o.Expired(time.Now()) {
 		return o, nil
 	}
-	return nil, errNoPermission
+	return nil, errNoDelegation
 }
 
-func (c *changing) config() Config {
+func (c *rotatingOrigin) config() Config {
 	return Config{Origin: datagram.Origin{Destination: c.keys.Destination}, Current: c.origin}
 }
 
-// signedBy collects the transient keys of an end's signed packets.
-type signedBy struct {
+// A keyRecorder records the transient keys of the signed packets that one end sends.
+type keyRecorder struct {
 	from *end
 	keys [][]byte
-	bare int // signed packets without a block or without FROM
+	bare int // signed packets without an offline signature or without FROM
 }
 
-// watch observes packets through the wire's drop function, and drops none.
-func (w *wire) watch(from *end) *signedBy {
-	s := &signedBy{from: from}
-	w.set(func() { w.drop = s.look })
+// watch records the keys that from uses. It observes packets through the wire's drop function, and
+// drops none.
+func (w *wire) watch(from *end) *keyRecorder {
+	s := &keyRecorder{from: from}
+	w.set(func() { w.drop = s.record })
 	return s
 }
 
-func (s *signedBy) look(from *end, p *Packet) bool {
+func (s *keyRecorder) record(from *end, p *Packet) bool {
 	if from != s.from || p.Flags&FlagSigned == 0 {
 		return false
 	}
@@ -85,17 +86,18 @@ func (s *signedBy) look(from *end, p *Packet) bool {
 	return false
 }
 
-// all checks that there were at least n packets, all signed by o.
-func (s *signedBy) all(t *testing.T, o *datagram.Origin, n int) {
+// checkAllSignedBy checks that at least n signed packets were recorded, and that o signed all of
+// them.
+func (s *keyRecorder) checkAllSignedBy(t *testing.T, o *datagram.Origin, n int) {
 	t.Helper()
 	s.from.wire.mu.Lock()
 	defer s.from.wire.mu.Unlock()
 	if s.bare > 0 || len(s.keys) < n {
-		t.Errorf("%d signed packets, %d more without FROM or OFFLINE_SIGNATURE; want %d", len(s.keys), s.bare, n)
+		t.Errorf("recorded %d signed packets and %d more without FROM or OFFLINE_SIGNATURE; want at least %d and 0", len(s.keys), s.bare, n)
 	}
 	for i, key := range s.keys {
 		if !bytes.Equal(key, o.Offline.Key.Key) {
-			t.Errorf("signed packet %d is of another key", i)
+			t.Errorf("packet %d is signed with the wrong transient key", i)
 		}
 	}
 }
@@ -104,118 +106,122 @@ func TestStreamKeepsTheKeyThatItBeganWith(t *testing.T) {
 	for name, accept := range map[string]bool{"dialled": false, "accepted": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := newWire(7), newChanging(t)
+				w, c := newWire(7), newRotatingOrigin(t)
 				first := c.renew(t, 24*time.Hour)
 				ours, remote := w.add(t, c.config()), w.add(t, Config{})
 				seen := w.watch(ours)
-				mine, theirs := connectEither(t, ours, remote, accept)
+				local, peer := connectEither(t, ours, remote, accept)
 				second := c.renew(t, 24*time.Hour)
-				transfer(t, mine, theirs, 1, 50<<10) // which closes
-				transfer(t, theirs, mine, 2, 50<<10)
+				transfer(t, local, peer, 1, 50<<10) // transfer closes the write side
+				transfer(t, peer, local, 2, 50<<10)
 				time.Sleep(time.Second)
-				seen.all(t, first, 2)
+				seen.checkAllSignedBy(t, first, 2)
 				seen = w.watch(ours)
-				mine, theirs = connectEither(t, ours, remote, accept)
-				mine.Reset()
-				if _, err := theirs.Read(make([]byte, 1)); !errors.Is(err, ErrReset) {
-					t.Errorf("the remote reads %v", err)
+				local, peer = connectEither(t, ours, remote, accept)
+				local.Reset()
+				if _, err := peer.Read(make([]byte, 1)); !errors.Is(err, ErrReset) {
+					t.Errorf("remote's Read error = %v, want ErrReset", err)
 				}
-				seen.all(t, second, 2)
+				seen.checkAllSignedBy(t, second, 2)
 			})
 		})
 	}
 }
 
-// connectEither returns a stream between two ends, the first one's side first.
-func connectEither(t *testing.T, ours, remote *end, accept bool) (mine, theirs *Stream) {
+// connectEither opens a stream between ours and remote, and returns the side of ours first. If
+// accept is set, remote dials.
+func connectEither(t *testing.T, ours, remote *end, accept bool) (local, peer *Stream) {
 	t.Helper()
 	if accept {
-		theirs, mine = connect(t, remote, ours)
-		return mine, theirs
+		peer, local = connect(t, remote, ours)
+		return local, peer
 	}
 	return connect(t, ours, remote)
 }
 
-// A stream that outlives its offline signature ends with the newest.
+// TestStreamOutlivesItsPermission checks that a stream that outlives its offline signature is
+// closed with the newest one.
 func TestStreamOutlivesItsPermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newWire(7), newChanging(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		c.renew(t, time.Hour)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
-		mine, theirs := connect(t, ours, remote)
+		local, peer := connect(t, ours, remote)
 		time.Sleep(30 * time.Minute)
 		second := c.renew(t, time.Hour)
-		time.Sleep(31 * time.Minute) // the first is over
+		time.Sleep(31 * time.Minute) // the first offline signature has expired
 		seen := w.watch(ours)
-		transfer(t, mine, theirs, 1, 50<<10)
-		transfer(t, theirs, mine, 2, 50<<10)
+		transfer(t, local, peer, 1, 50<<10)
+		transfer(t, peer, local, 2, 50<<10)
 		time.Sleep(time.Second)
-		seen.all(t, second, 1)
+		seen.checkAllSignedBy(t, second, 1)
 		if n := ours.Stats().Open + remote.Stats().Open; n != 0 {
-			t.Errorf("%d streams are left open", n)
+			t.Errorf("%d streams are still open, want 0", n)
 		}
 	})
 }
 
-// Without a newer offline signature, the stream's expired one must still end it for a peer that
-// has seen it in the SYN.
+// TestStreamEndsWithAPermissionThatIsOver checks that, without a newer offline signature, the
+// expired one can still close the stream, because the peer has seen it in the SYN.
 func TestStreamEndsWithAPermissionThatIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newWire(7), newChanging(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		c.renew(t, time.Hour)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
-		mine, theirs := connect(t, ours, remote)
+		local, peer := connect(t, ours, remote)
 		time.Sleep(2 * time.Hour)
-		transfer(t, mine, theirs, 1, 50<<10)
-		mine.Reset()
+		transfer(t, local, peer, 1, 50<<10)
+		local.Reset()
 		time.Sleep(time.Second)
-		if _, err := theirs.Write([]byte("x")); !errors.Is(err, ErrReset) {
-			t.Errorf("the remote writes: %v", err)
+		if _, err := peer.Write([]byte("x")); !errors.Is(err, ErrReset) {
+			t.Errorf("remote's Write error = %v, want ErrReset", err)
 		}
 		if n := remote.Stats().Unsigned; n != 0 {
-			t.Errorf("%d packets were taken for unsigned", n)
+			t.Errorf("%d packets were counted as unsigned, want 0", n)
 		}
 	})
 }
 
-// An expired offline signature is not accepted for a key that was not in the SYN.
+// TestExpiredBlockOfAnotherKey checks that an expired offline signature is refused for a key that
+// was not in the SYN.
 func TestExpiredBlockOfAnotherKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newWire(7), newChanging(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		other := c.renew(t, time.Minute)
 		c.renew(t, 24*time.Hour)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
-		mine, theirs := connect(t, ours, remote)
+		local, peer := connect(t, ours, remote)
 		time.Sleep(time.Hour)
-		mine.mu.Lock()
-		mine.sendWithLocked(other, FlagReset)
-		mine.mu.Unlock()
+		local.mu.Lock()
+		local.sendWithLocked(other, FlagReset)
+		local.mu.Unlock()
 		time.Sleep(time.Second)
 		if n := remote.Stats(); n.Unsigned != 1 || n.Open != 1 {
-			t.Errorf("unsigned %d, want 1; open %d, want 1", n.Unsigned, n.Open)
+			t.Errorf("Unsigned = %d, Open = %d; want 1 and 1", n.Unsigned, n.Open)
 		}
-		theirs.Reset()
+		peer.Reset()
 	})
 }
 
-// sendWithLocked sends the next packet with those flags, signed by o.
+// sendWithLocked sends the next packet with the given flags, signed by o.
 func (st *Stream) sendWithLocked(o *datagram.Origin, flags Flags) {
 	p := Packet{SendID: st.remoteID, ReceiveID: st.id, Seq: st.una + uint32(st.sent), Flags: flags}
 	st.stack.sendPacket(o, st.remote, st.localPort, st.remotePort, &p)
 }
 
-// Without a valid offline signature no stream begins; with one the peer's next SYN is accepted.
+// TestNoStreamsBeforeAPermission checks that no stream opens without a valid offline signature, and
+// that the peer's next SYN is accepted once there is one.
 func TestNoStreamsBeforeAPermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newWire(7), newChanging(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
 		ln, err := ours.Listen(80)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer ln.Close()
-		if _, err := ours.Dial(context.Background(), remote.remote, 0, 80); !errors.Is(err, errNoPermission) {
-			t.Errorf("Dial: %v", err)
+		if _, err := ours.Dial(context.Background(), remote.remote, 0, 80); !errors.Is(err, errNoDelegation) {
+			t.Errorf("Dial = %v, want errNoDelegation", err)
 		}
 		dialled := make(chan *Stream, 1)
 		go func() {
@@ -227,19 +233,19 @@ func TestNoStreamsBeforeAPermission(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Second)
 		if s := ours.Stats(); s.Open != 0 || s.PacketsOut != 0 {
-			t.Errorf("without a permission: %+v", s)
+			t.Errorf("stats without a delegation = %+v, want no streams and no packets sent", s)
 		}
 		c.renew(t, time.Hour)
 		st := <-dialled
 		if st == nil {
 			return
 		}
-		sayWord(t, st, ln)
+		checkStreamWorks(t, st, ln)
 	})
 }
 
-// sayWord sends a word through a stream that ln is to accept.
-func sayWord(t *testing.T, st *Stream, ln net.Listener) {
+// checkStreamWorks accepts the other end of st from ln and checks that data written to st arrives.
+func checkStreamWorks(t *testing.T, st *Stream, ln net.Listener) {
 	t.Helper()
 	conn, err := ln.Accept()
 	if err != nil {
@@ -248,7 +254,7 @@ func sayWord(t *testing.T, st *Stream, ln net.Listener) {
 	st.Write([]byte("word"))
 	b := make([]byte, 4)
 	if _, err := io.ReadFull(conn, b); err != nil || string(b) != "word" {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("read %q, %v; want \"word\"", b, err)
 	}
 	conn.Close()
 	st.Close()

@@ -14,7 +14,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A site is a Destination whose processes are killed. Each leaves its records to the next.
+// A site is a Destination whose process can be killed and restarted. Each process leaves its
+// records for the next one.
 type site struct {
 	*end
 	t       *testing.T
@@ -36,7 +37,7 @@ func (s *site) launch() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		switch {
-		case process != s.end: // it was killed
+		case process != s.end: // this process was killed
 		case record == nil:
 			delete(s.records, id)
 		default:
@@ -49,14 +50,14 @@ func (s *site) launch() {
 	s.end = process
 }
 
-// saved are the records of this moment.
+// saved returns a copy of the current records.
 func (s *site) saved() map[uint32][]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.records)
 }
 
-// restart kills the process, and starts the next.
+// restart kills the process and starts a new one.
 func (s *site) restart() {
 	killed := s.end
 	s.wire.set(func() {
@@ -67,10 +68,11 @@ func (s *site) restart() {
 	s.EndOrphans(s.saved())
 }
 
-// loseFirst loses the first duplicate, the first ack of it and the first reset of each stream.
+// loseFirst makes the wire drop the first duplicate, the first ack of it and the first reset of
+// each stream.
 func (w *wire) loseFirst() {
 	type kind struct {
-		id    uint32 // of the receiver
+		id    uint32 // the receiver's stream ID
 		flags Flags
 	}
 	lost := map[kind]bool{}
@@ -84,24 +86,24 @@ func (w *wire) loseFirst() {
 	}
 }
 
-// A visitor that only listens is told that the process of its download was killed, and so is one
-// that sends.
+// TestOrphans checks that a visitor receives a reset after the site's process is killed, whether
+// the visitor is downloading, uploading or idle.
 func TestOrphans(t *testing.T) {
-	for name, limit := range map[string]time.Duration{"all arrive": time.Second, "the first are lost": 5 * time.Second} {
+	for name, maxDelay := range map[string]time.Duration{"no loss": time.Second, "first packets lost": 5 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			bubbleOfSite(t, func(t *testing.T, w *wire, visitor *end, s *site) {
+			siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
 				download, served := connect(t, visitor, s.end)
-				upload, taken := connect(t, visitor, s.end)
+				upload, uploaded := connect(t, visitor, s.end)
 				idle, _ := connect(t, visitor, s.end)
 				go io.Copy(writerOnly{served}, noise(1, 100<<20))
-				go io.Copy(io.Discard, taken)
+				go io.Copy(io.Discard, uploaded)
 				go io.Copy(writerOnly{upload}, noise(1, 100<<20))
 				if _, err := io.CopyN(io.Discard, download, 1<<20); err != nil {
 					t.Fatal(err)
 				}
 				w.set(func() {
 					w.strict = true
-					if limit > time.Second {
+					if maxDelay > time.Second {
 						w.loseFirst()
 					}
 				})
@@ -113,35 +115,36 @@ func TestOrphans(t *testing.T) {
 				wantError(t, err, ErrReset)
 				_, err = io.Copy(io.Discard, idle)
 				wantError(t, err, ErrReset)
-				if took := time.Since(killed); took > limit {
-					t.Errorf("the visitor waits for %v", took)
+				if took := time.Since(killed); took > maxDelay {
+					t.Errorf("streams were reset after %v, want at most %v", took, maxDelay)
 				}
 				time.Sleep(2 * time.Minute)
 				if left := s.saved(); len(left) > 0 {
-					t.Errorf("%d records are left", len(left))
+					t.Errorf("%d records remain, want 0", len(left))
 				}
 				if n := s.packets(); n > 3*(orphanProbes+maxOrphanResets) {
-					t.Errorf("three streams are ended by %d packets", n)
+					t.Errorf("resetting three streams took %d packets, want at most %d", n, 3*(orphanProbes+maxOrphanResets))
 				}
 			})
 		})
 	}
 }
 
-// bubbleOfSite runs a test of a site and a visitor in virtual time.
-func bubbleOfSite(t *testing.T, test func(t *testing.T, w *wire, visitor *end, s *site)) {
+// siteBubble runs a test with a site and a visitor in virtual time.
+func siteBubble(t *testing.T, test func(t *testing.T, w *wire, visitor *end, s *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWire(7)
 		test(t, w, w.add(t, Config{}), newSite(t, w))
 	})
 }
 
-// A visitor whose SYN reply was lost by the restart repeats its SYN, and has a stream with the next
-// process. One that had the reply, but whose ack was lost, is told like the others.
+// TestOrphansThatJustBegan checks streams that were still opening at a restart. A visitor whose SYN
+// reply was lost retransmits its SYN and gets a stream with the new process. A visitor that
+// received the reply, but whose ack was lost, gets a reset like any other.
 func TestOrphansThatJustBegan(t *testing.T) {
 	for _, lost := range []string{"reply", "ack"} {
 		t.Run(lost, func(t *testing.T) {
-			bubbleOfSite(t, func(t *testing.T, w *wire, visitor *end, s *site) {
+			siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
 				w.set(func() {
 					w.drop = func(from *end, p *Packet) bool {
 						return lost == "reply" && from != visitor || lost == "ack" && from == visitor && p.SendID != 0
@@ -159,52 +162,54 @@ func TestOrphansThatJustBegan(t *testing.T) {
 				}()
 				time.Sleep(60 * time.Millisecond)
 				if n := len(s.saved()); n != 1 {
-					t.Errorf("%d records of a stream that begins", n)
+					t.Errorf("%d records while the stream is opening, want 1", n)
 				}
 				w.set(func() { w.drop, w.strict = nil, true })
 				s.restart()
 				if lost == "reply" {
-					again, _ := s.Listen(80)
-					defer again.Close()
-					transfer(t, <-dialled, testkit.Must(again.Accept()), 1, 100<<10)
+					newListener, _ := s.Listen(80)
+					defer newListener.Close()
+					transfer(t, <-dialled, testkit.Must(newListener.Accept()), 1, 100<<10)
 				} else {
 					_, err := (<-dialled).Read(make([]byte, 1))
 					wantError(t, err, ErrReset)
 				}
 				time.Sleep(3 * time.Minute)
 				if left := s.saved(); lost == "ack" && len(left) > 0 {
-					t.Errorf("%d records are left", len(left))
+					t.Errorf("%d records remain, want 0", len(left))
 				}
 			})
 		})
 	}
 }
 
-// Streams that ended leave no record. Those that a Stack resets at its end do.
+// TestRecords checks that streams that have ended leave no record, and that streams that a Stack
+// resets when it closes do.
 func TestRecords(t *testing.T) {
-	bubbleOfSite(t, func(t *testing.T, w *wire, visitor *end, s *site) {
+	siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
 		connect(t, visitor, s.end)
 		ended, _ := connect(t, visitor, s.end)
 		time.Sleep(time.Second)
 		if n := len(s.saved()); n != 2 {
-			t.Errorf("%d records of two streams", n)
+			t.Errorf("%d records for two streams, want 2", n)
 		}
 		ended.Reset()
 		time.Sleep(time.Second)
 		if n := len(s.saved()); n != 1 {
-			t.Errorf("%d records of one open stream", n)
+			t.Errorf("%d records for one open stream, want 1", n)
 		}
 		s.Close()
 		time.Sleep(time.Second)
 		if n := len(s.saved()); n != 1 {
-			t.Errorf("%d records of a stream whose reset may be lost", n)
+			t.Errorf("%d records for a stream whose reset may have been lost, want 1", n)
 		}
 	})
 }
 
-// Records that can't be read, and streams whose peer is gone, cost some packets only.
+// TestOrphansOfNobody checks that unreadable records, and streams whose peer is gone, cost only a
+// few packets.
 func TestOrphansOfNobody(t *testing.T) {
-	bubbleOfSite(t, func(t *testing.T, w *wire, visitor *end, s *site) {
+	siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
 		connect(t, visitor, s.end)
 		time.Sleep(time.Second)
 		w.set(func() { w.drop = func(from *end, _ *Packet) bool { return from == visitor } })
@@ -215,10 +220,10 @@ func TestOrphansOfNobody(t *testing.T) {
 		s.restart()
 		time.Sleep(3 * time.Minute)
 		if left := s.saved(); len(left) > 0 {
-			t.Errorf("%d records are left", len(left))
+			t.Errorf("%d records remain, want 0", len(left))
 		}
 		if n := s.packets(); n > orphanProbes {
-			t.Errorf("%d packets were sent", n)
+			t.Errorf("sent %d packets, want at most %d", n, orphanProbes)
 		}
 	})
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// outage cuts the wire for a minute in the middle of a transfer, nudges, and returns how long
-// it takes until data flows again.
+// outage cuts the wire for a minute in the middle of a transfer and then calls Nudge. It returns
+// how long the next 3 MiB take to arrive.
 func outage(t *testing.T, w *wire, nudger *end, remote *end, reader io.Reader) time.Duration {
 	io.CopyN(io.Discard, reader, 2<<20)
 	w.set(func() { w.cut = true })
@@ -22,7 +22,7 @@ func outage(t *testing.T, w *wire, nudger *end, remote *end, reader io.Reader) t
 		drained <- time.Now()
 	}()
 	if nudger.Nudge(remote.remote.Hash, time.Now()) == 0 {
-		t.Error("nothing was sent")
+		t.Error("Nudge sent no packets")
 	}
 	return (<-drained).Sub(start)
 }
@@ -32,31 +32,32 @@ func TestNudgeRevivesADownload(t *testing.T) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{accepted}, noise(1, 10<<20))
 		if took := outage(t, w, b, a, dialled); took > 3*time.Second {
-			t.Errorf("3 MiB took %v after the outage", took)
+			t.Errorf("3 MiB took %v after the outage, want at most 3s", took)
 		} else {
 			t.Logf("3 MiB took %v after the outage", took)
 		}
 	})
 }
 
-// The receiver of an upload nudges, so that the sender sends again.
+// TestNudgeRevivesAnUpload checks that a nudge from the receiver of an upload makes the sender
+// retransmit.
 func TestNudgeRevivesAnUpload(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{dialled}, noise(1, 10<<20))
 		if took := outage(t, w, b, a, accepted); took > 3*time.Second {
-			t.Errorf("3 MiB took %v after the outage", took)
+			t.Errorf("3 MiB took %v after the outage, want at most 3s", took)
 		}
 	})
 }
 
-// On an idle stream a nudge makes the peer answer, whether it has received data or only the SYN
-// reply.
+// TestNudgeOfIdleStream checks that a nudge on an idle stream makes the peer reply, whether the
+// peer has received data or only the SYN reply.
 func TestNudgeOfIdleStream(t *testing.T) {
-	for _, talk := range []bool{false, true} {
+	for _, sendData := range []bool{false, true} {
 		bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 			dialled, accepted := connect(t, a, b)
-			if talk {
+			if sendData {
 				accepted.Write([]byte("hello"))
 				dialled.Read(make([]byte, 5))
 			}
@@ -64,21 +65,22 @@ func TestNudgeOfIdleStream(t *testing.T) {
 			for range 3 {
 				before := b.Stats().PacketsIn
 				if n := b.Nudge(a.remote.Hash, time.Now()); n != 1 {
-					t.Errorf("%d packets", n)
+					t.Errorf("Nudge sent %d packets, want 1", n)
 				}
 				time.Sleep(time.Second)
 				if n := b.Stats().PacketsIn - before; n != 1 {
-					t.Errorf("%d packets came in answer", n)
+					t.Errorf("received %d packets in reply, want 1", n)
 				}
 			}
 			if n := b.Nudge(b.remote.Hash, time.Now()); n != 0 {
-				t.Errorf("%d packets to a remote without streams", n)
+				t.Errorf("Nudge sent %d packets to a remote without streams, want 0", n)
 			}
 		})
 	}
 }
 
-// A nudge without a loss, as in a drain, does not slow the stream down.
+// TestNudgeOfAHealthyStream checks that a nudge without packet loss, as during a drain, does not
+// slow the stream down.
 func TestNudgeOfAHealthyStream(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
@@ -88,13 +90,13 @@ func TestNudgeOfAHealthyStream(t *testing.T) {
 		b.Nudge(a.remote.Hash, time.Now())
 		io.CopyN(io.Discard, dialled, 200<<10)
 		if after := windowOf(accepted); after < before {
-			t.Errorf("window %v, was %v", after, before)
+			t.Errorf("window after Nudge = %v, want at least %v", after, before)
 		}
 	})
 }
 
-// The SYN reply has a lead on all packets but one, so that routers on the way that swap packets do
-// not have i2pd end the stream.
+// TestReplyHasALead checks that all packets but one are sent some time after the SYN reply.
+// Otherwise, routers that reorder packets could cause i2pd to close the stream.
 func TestReplyHasALead(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.delay = time.Second
@@ -123,7 +125,7 @@ func TestReplyHasALead(t *testing.T) {
 		}
 		w.set(func() {
 			if one, two := sent[1].Sub(sent[0]), sent[2].Sub(sent[0]); one > 20*time.Millisecond || two < replyLead || two > 2*replyLead {
-				t.Errorf("the packets after the SYN reply went %v and %v after it", one, two)
+				t.Errorf("the next two packets were sent %v and %v after the SYN reply, want within 20ms and after one to two replyLead", one, two)
 			}
 		})
 	})

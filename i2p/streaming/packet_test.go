@@ -19,7 +19,7 @@ import (
 
 var packetNow = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// A data packet, made by hand from the specification.
+// TestDataPacketVector checks a data packet against bytes assembled by hand from the specification.
 func TestDataPacketVector(t *testing.T) {
 	want, _ := hex.DecodeString("01020304" + "05060708" + "00000009" + "0000000c" + // IDs, sequence, ack through
 		"02" + "0000000a" + "0000000b" + // NACKs
@@ -35,14 +35,14 @@ func TestDataPacketVector(t *testing.T) {
 	}
 	var got Packet
 	if err := got.Parse(want); err != nil || !samePacket(&got, &p) {
-		t.Errorf("parsed %+v, %v", got, err)
+		t.Errorf("Parse = %+v, %v; want %+v", got, err, p)
 	}
 	if got.NACKCount() != 2 || got.NACK(0) != 10 || got.NACK(1) != 11 {
-		t.Errorf("NACKs %x", got.NACKs)
+		t.Errorf("NACKs = %x, want 10 and 11", got.NACKs)
 	}
 }
 
-// A SYN, made by hand and signed by package crypto/ed25519.
+// TestSYNVector checks a SYN against bytes assembled by hand and signed with crypto/ed25519.
 func TestSYNVector(t *testing.T) {
 	seed := bytes.Repeat([]byte{0x5e}, ed25519.SeedSize)
 	private := ed25519.NewKeyFromSeed(seed)
@@ -68,14 +68,14 @@ func TestSYNVector(t *testing.T) {
 	}
 	var parsed Packet
 	if err := parsed.Parse(want); err != nil || !samePacket(&parsed, &p) {
-		t.Errorf("parsed %+v, %v", parsed, err)
+		t.Errorf("Parse = %+v, %v; want %+v", parsed, err, p)
 	}
 	if err := parsed.Verify(NewRemote(dest), packetNow); err != nil {
 		t.Error(err)
 	}
 }
 
-// samePacket compares the fields that are sent.
+// samePacket reports whether a and b agree in the fields that are sent.
 func samePacket(a, b *Packet) bool {
 	return a.SendID == b.SendID && a.ReceiveID == b.ReceiveID && a.Seq == b.Seq && a.AckThrough == b.AckThrough &&
 		bytes.Equal(a.NACKs, b.NACKs) && a.ResendDelay == b.ResendDelay && a.Flags == b.Flags && a.Delay == b.Delay &&
@@ -112,10 +112,10 @@ func TestPacketsComeBack(t *testing.T) {
 		want := drawPacket(t, from)
 		var got Packet
 		if err := got.Parse(want.AppendTo(nil)); err != nil || !samePacket(&got, want) {
-			t.Errorf("%+v, %v\nwant %+v", got, err, want)
+			t.Errorf("Parse = %+v, %v\nwant %+v", got, err, want)
 		}
 		if err := got.Verify(&Remote{}, packetNow); !errors.Is(err, ErrUnsigned) {
-			t.Errorf("not signed, and verifies: %v", err)
+			t.Errorf("Verify of an unsigned packet = %v, want ErrUnsigned", err)
 		}
 	})
 }
@@ -134,7 +134,7 @@ func TestSignedPacketsComeBack(t *testing.T) {
 				before := bytes.Clone(b)
 				var got Packet
 				if err := got.Parse(b); err != nil || !samePacket(&got, want) {
-					t.Fatalf("%+v, %v\nwant %+v", got, err, want)
+					t.Fatalf("Parse = %+v, %v\nwant %+v", got, err, want)
 				}
 				if err := got.Verify(sender, packetNow); err != nil {
 					t.Error(err)
@@ -147,7 +147,8 @@ func TestSignedPacketsComeBack(t *testing.T) {
 	}
 }
 
-// After a change of any byte Verify refuses the packet, and restores it.
+// TestTamperedPacketsAreRefused checks that Verify refuses a packet in which any byte was changed,
+// and restores the packet's bytes afterwards.
 func TestTamperedPacketsAreRefused(t *testing.T) {
 	for name, origin := range origins(t) {
 		t.Run(name, func(t *testing.T) {
@@ -162,10 +163,10 @@ func TestTamperedPacketsAreRefused(t *testing.T) {
 				b[at] ^= 1 << (at % 8)
 				changed := bytes.Clone(b)
 				if err := parseAndVerify(b, sender); !errors.Is(err, ErrPacket) && !errors.Is(err, ErrUnsigned) {
-					t.Errorf("byte %d changed: %v", at, err)
+					t.Errorf("byte %d changed: error = %v, want ErrPacket or ErrUnsigned", at, err)
 				}
 				if !bytes.Equal(b, changed) {
-					t.Errorf("byte %d changed: the packet is not restored", at)
+					t.Errorf("byte %d changed: Verify did not restore the packet", at)
 				}
 			}
 		})
@@ -178,7 +179,7 @@ func TestTruncatedPacketsAreRefused(t *testing.T) {
 		whole := signedSYN(t, &origin)
 		for n := range whole {
 			if err := parseAndVerify(bytes.Clone(whole[:n]), sender); !errors.Is(err, ErrPacket) && !errors.Is(err, ErrUnsigned) {
-				t.Errorf("%s, %d bytes of %d: %v", name, n, len(whole), err)
+				t.Errorf("%s, truncated to %d of %d bytes: error = %v, want ErrPacket or ErrUnsigned", name, n, len(whole), err)
 			}
 		}
 	}
@@ -214,16 +215,16 @@ func TestOfflineSignatureEnds(t *testing.T) {
 	}
 	err := p.Verify(NewRemote(origin.Destination), packetNow.Add(time.Minute))
 	if !errors.Is(err, ErrUnsigned) || !errors.Is(err, datagram.ErrExpired) {
-		t.Errorf("at its end: %v", err)
+		t.Errorf("Verify at the expiry time = %v, want ErrUnsigned and ErrExpired", err)
 	}
 }
 
-// A peer with a transient key in its SYN may sign its CLOSE with that key, without an offline
-// signature.
+// TestTransientKeyOfTheSYNSignsTheCLOSE checks that a peer whose SYN had a transient key may sign
+// its CLOSE with that key, without an offline signature.
 func TestTransientKeyOfTheSYNSignsTheCLOSE(t *testing.T) {
 	origin := offlineOrigin(t, packetNow.Add(time.Minute))
 	sender := NewRemote(origin.Destination)
-	var syn, bye Packet
+	var syn, closePacket Packet
 	if err := syn.Parse(signedSYN(t, &origin)); err != nil {
 		t.Fatal(err)
 	}
@@ -236,15 +237,15 @@ func TestTransientKeyOfTheSYNSignsTheCLOSE(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := bye.Parse(b); err != nil || bye.Flags&FlagOffline != 0 {
-		t.Fatalf("%+v, %v", bye, err)
+	if err := closePacket.Parse(b); err != nil || closePacket.Flags&FlagOffline != 0 {
+		t.Fatalf("Parse = %+v, %v; want a packet without FlagOffline", closePacket, err)
 	}
-	if err := bye.Verify(sender, packetNow); !errors.Is(err, ErrUnsigned) {
-		t.Errorf("signed by the Destination's own key: %v", err)
+	if err := closePacket.Verify(sender, packetNow); !errors.Is(err, ErrUnsigned) {
+		t.Errorf("Verify with the Destination's own key = %v, want ErrUnsigned", err)
 	}
 	known := *sender
 	known.Key = key
-	if err := bye.Verify(&known, packetNow); err != nil {
+	if err := closePacket.Verify(&known, packetNow); err != nil {
 		t.Error(err)
 	}
 }
@@ -264,7 +265,7 @@ func TestPacketAllocations(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if n := testing.AllocsPerRun(100, func() { f() }); n > 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: %v allocations, want 0", name, n)
 		}
 	}
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// A forger makes packets by hand, with its own Origin.
+// A forger builds packets by hand, with its own Origin.
 type forger struct {
 	t      *testing.T
 	origin datagram.Origin
-	at     *end
+	target *end
 	remote *Remote
 }
 
-func newForger(t *testing.T, at *end) *forger {
+func newForger(t *testing.T, target *end) *forger {
 	origin := newOrigin(t, i2p.SigEd25519)
-	return &forger{t, origin, at, NewRemote(origin.Destination)}
+	return &forger{t, origin, target, NewRemote(origin.Destination)}
 }
 
 // sign returns the signed packet.
@@ -35,13 +35,13 @@ func (f *forger) sign(p Packet) []byte {
 	return b
 }
 
-// syn returns a SYN with that ID and the receiver's hash.
+// syn returns a SYN with the given ID and the receiver's hash.
 func (f *forger) syn(id uint32) Packet {
-	return Packet{ReceiveID: id, Flags: FlagSync | FlagFrom | FlagNoAck, NACKs: f.at.remote.Hash[:]}
+	return Packet{ReceiveID: id, Flags: FlagSync | FlagFrom | FlagNoAck, NACKs: f.target.remote.Hash[:]}
 }
 
 func (f *forger) receive(b []byte, via any) bool {
-	return f.at.Receive(Inbound{Data: b, FromPort: 7, ToPort: 80, Via: via})
+	return f.target.Receive(Inbound{Data: b, FromPort: 7, ToPort: 80, Via: via})
 }
 
 // listening returns a Stack that listens on port 80, and its wire.
@@ -57,21 +57,21 @@ func listening(t *testing.T, cfg Config) (*wire, *end) {
 	return w, e
 }
 
-// A SYN that comes twice, or again after the stream has ended, makes one stream, and the reply
-// is repeated.
+// TestSYNComesAgain checks that a SYN that arrives twice, or again after the stream has ended,
+// opens only one stream, and that the reply is retransmitted.
 func TestSYNComesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, e := listening(t, Config{})
 		f := newForger(t, e)
 		syn := f.sign(f.syn(77))
 		if !f.receive(syn, "one") || !f.receive(syn, "two") {
-			t.Error("a SYN is not claimed")
+			t.Error("Receive did not claim a SYN")
 		}
 		if s := e.Stats(); s.Accepted != 1 || s.Open != 1 || e.count != 1 {
-			t.Errorf("%+v, %d packets sent", s, e.count)
+			t.Errorf("stats = %+v, %d packets sent; want one stream and one packet", s, e.count)
 		}
-		if !slices.Equal(e.heard, []any{"one", "two"}) {
-			t.Errorf("heard by %v", e.heard)
+		if !slices.Equal(e.vias, []any{"one", "two"}) {
+			t.Errorf("Heard was called with %v, want [one two]", e.vias)
 		}
 		time.Sleep(time.Second)
 		f.receive(syn, "two")
@@ -81,13 +81,13 @@ func TestSYNComesAgain(t *testing.T) {
 		e.streamsWith(f.remote.Hash)[0].Reset()
 		f.receive(syn, "one")
 		if s := e.Stats(); s.Accepted != 1 || s.Open != 0 {
-			t.Errorf("a late SYN began another stream: %+v", s)
+			t.Errorf("stats after a late SYN = %+v, want no new stream", s)
 		}
 	})
 }
 
-// Packets that are unsigned, or for another Destination, neither begin nor end a stream, and
-// are not answered.
+// TestUnsignedSYN checks that a SYN that is not properly signed, or is addressed to another
+// Destination, opens no stream and gets no reply.
 func TestUnsignedSYN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, e := listening(t, Config{})
@@ -98,18 +98,18 @@ func TestUnsignedSYN(t *testing.T) {
 		bad[len(bad)-1] ^= 1
 		other := f.syn(3)
 		other.NACKs = f.remote.Hash[:]
-		nobody := f.syn(4)
-		nobody.Flags = FlagSync | FlagNoAck
+		noSender := f.syn(4)
+		noSender.Flags = FlagSync | FlagNoAck
 		for name, b := range map[string][]byte{
-			"unsigned": plain.AppendTo(nil), "wrongly signed": bad, "for somebody else": f.sign(other), "from nobody": f.sign(nobody),
+			"unsigned": plain.AppendTo(nil), "wrongly signed": bad, "for another Destination": f.sign(other), "without a sender": f.sign(noSender),
 		} {
 			f.receive(b, nil)
-			if s := e.Stats(); s.Accepted != 0 || e.count != 0 || len(e.heard) != 0 {
-				t.Errorf("a SYN that is %s: %+v, %d packets sent, heard %v", name, s, e.count, e.heard)
+			if s := e.Stats(); s.Accepted != 0 || e.count != 0 || len(e.vias) != 0 {
+				t.Errorf("SYN %s: stats = %+v, %d packets sent, Heard calls %v; want no stream, packets or calls", name, s, e.count, e.vias)
 			}
 		}
 		if s := e.Stats(); s.Unsigned != 4 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want Unsigned 4", s)
 		}
 	})
 }
@@ -121,17 +121,17 @@ func TestUnsignedEnds(t *testing.T) {
 		for _, flags := range []Flags{FlagClose, FlagReset} {
 			p := Packet{SendID: accepted.id, ReceiveID: accepted.remoteID, Seq: 1, Flags: flags}
 			f.receive(p.AppendTo(nil), nil)
-			f.receive(f.sign(p), nil) // by somebody else
+			f.receive(f.sign(p), nil) // signed by the wrong key
 		}
 		if s := b.Stats(); s.Unsigned != 4 || s.Open != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want Unsigned 4 and Open 1", s)
 		}
 		// A wrong ID is not accepted either.
 		f.receive((&Packet{SendID: accepted.id, ReceiveID: 1, Seq: 1, Payload: []byte("forged")}).AppendTo(nil), nil)
 		dialled.Write([]byte("true"))
 		dialled.CloseWrite()
 		if got, err := io.ReadAll(accepted); string(got) != "true" || err != nil {
-			t.Errorf("read %q, %v", got, err)
+			t.Errorf("ReadAll = %q, %v; want \"true\"", got, err)
 		}
 	})
 }
@@ -146,25 +146,26 @@ func TestOfflineSignature(t *testing.T) {
 		transfer(t, accepted, dialled, 2, 1000)
 		time.Sleep(time.Second)
 		if s := b.Stats(); s.Open != 0 || s.Unsigned != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want Open 0 and Unsigned 0", s)
 		}
-		late := w.add(t, Config{Origin: offlineOrigin(t, time.Now().Add(-time.Hour))})
-		late.Listen(80)
+		expired := w.add(t, Config{Origin: offlineOrigin(t, time.Now().Add(-time.Hour))})
+		expired.Listen(80)
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		if _, err := a.Dial(ctx, late.remote, 0, 80); err == nil {
-			t.Error("a remote whose permission has ended is taken")
+		if _, err := a.Dial(ctx, expired.remote, 0, 80); err == nil {
+			t.Error("Dial to a remote with an expired delegation succeeded, want an error")
 		}
 	})
 }
 
-// A peer that may not have asked for a stream is not sent more than it has sent.
+// TestNoAmplification checks that a peer that may not have requested a stream is not sent more data
+// than it has sent.
 func TestNoAmplification(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		port   uint16
-		packet func(f *forger, i int) []byte
-		times  int // as much as came may go out
+		name      string
+		port      uint16
+		packet    func(f *forger, i int) []byte
+		maxFactor int // maximum ratio of bytes sent to bytes received
 	}{
 		{"SYNs to a closed port", 81, func(f *forger, i int) []byte { return f.sign(f.syn(uint32(1 + i))) }, 1},
 		{"SYNs without the receiver's hash", 80, func(f *forger, i int) []byte {
@@ -186,21 +187,21 @@ func TestNoAmplification(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				_, e := listening(t, Config{})
 				f := newForger(t, e)
-				came := 0
+				received := 0
 				for i := range 100 {
 					b := c.packet(f, i)
-					came += len(b)
+					received += len(b)
 					e.Receive(Inbound{Data: b, ToPort: c.port})
 				}
 				for _, st := range e.streamsWith(f.remote.Hash) {
-					st.Write(make([]byte, 100<<10)) // the application has much to say
+					st.Write(make([]byte, 100<<10)) // the application has a lot to send
 				}
 				time.Sleep(time.Hour)
-				if sent := e.sentBytes(); sent > c.times*(came+came/50) {
-					t.Errorf("%d bytes came, %d were sent", came, sent)
+				if sent := e.sentBytes(); sent > c.maxFactor*(received+received/50) {
+					t.Errorf("sent %d bytes after receiving %d, want at most %d times as many", sent, received, c.maxFactor)
 				}
 				if n := e.Stats().Open; n != 0 {
-					t.Errorf("%d streams are left open", n)
+					t.Errorf("%d streams are still open, want 0", n)
 				}
 			})
 		})

@@ -10,7 +10,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Any site that Alice visits with an old i2pd has a SYN of hers that names no receiver.
+// TestReplayedSYN checks that a SYN and its data are accepted only from the session of the SYN's
+// signer. Any site that Alice visits with an old i2pd obtains a SYN of hers that names no receiver,
+// and could replay it.
 func TestReplayedSYN(t *testing.T) {
 	alice := newOrigin(t, i2p.SigEd25519)
 	own, foreign, anonymous := Sender{Hash: alice.Destination.Hash()}, Sender{Hash: i2p.Hash{1}}, Sender{Anonymous: true}
@@ -18,7 +20,7 @@ func TestReplayedSYN(t *testing.T) {
 		syn, data Sender
 		want      string
 	}{
-		"her session":     {own, own, "signed, unsigned"},
+		"own session":     {own, own, "signed, unsigned"},
 		"stock router":    {},
 		"foreign session": {foreign, foreign, ""},
 		"no session":      {anonymous, anonymous, ""},
@@ -43,20 +45,20 @@ func TestReplayedSYN(t *testing.T) {
 					got, _ = io.ReadAll(conn)
 				}
 				if string(got) != test.want {
-					t.Errorf("%s, order %v: the service reads %q, want %q", name, order, got, test.want)
+					t.Errorf("%s, order %v: service read %q, want %q", name, order, got, test.want)
 				}
 			})
 		}
 	}
 }
 
-// The first packet has i2pd's resend delay.
+// TestFirstPacket checks that the first packet has the same resend delay as i2pd's.
 func TestFirstPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWire(1)
 		w.drop = func(_ *end, p *Packet) bool {
 			if p.Flags&FlagSync != 0 && p.ResendDelay != 9 {
-				t.Errorf("a SYN has resend delay %d, want 9", p.ResendDelay)
+				t.Errorf("SYN resend delay = %d, want 9", p.ResendDelay)
 			}
 			return false
 		}
@@ -64,7 +66,8 @@ func TestFirstPacket(t *testing.T) {
 	})
 }
 
-// i2pd acks nothing after its own CLOSE. A program that exits does not wait for it.
+// TestSettleAfterPeerHasGone checks that Settle does not wait for a peer that has closed the
+// stream. i2pd acknowledges nothing after its own CLOSE.
 func TestSettleAfterPeerHasGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWire(1)
@@ -76,13 +79,13 @@ func TestSettleAfterPeerHasGone(t *testing.T) {
 		time.Sleep(time.Second)
 		w.set(func() { w.cut = true })
 		if n := b.Unfinished(); n != 1 {
-			t.Errorf("%d unfinished streams before Close", n)
+			t.Errorf("Unfinished before Close = %d, want 1", n)
 		}
 		served.Close()
 		start := time.Now()
 		b.Settle(context.Background())
 		if took := time.Since(start); took > 0 || b.Unfinished() != 0 {
-			t.Errorf("Settle took %v and left %d streams", took, b.Unfinished())
+			t.Errorf("Settle took %v and left %d streams, want 0s and 0", took, b.Unfinished())
 		}
 	})
 }

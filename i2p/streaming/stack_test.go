@@ -18,7 +18,7 @@ import (
 
 func TestConfigErrors(t *testing.T) {
 	good := Config{Origin: newOrigin(t, i2p.SigEd25519), Link: &capture{}}
-	for name, spoil := range map[string]func(c *Config){
+	for name, corrupt := range map[string]func(c *Config){
 		"Origin":     func(c *Config) { c.Origin = datagram.Origin{} },
 		"Link":       func(c *Config) { c.Link = nil },
 		"MaxPayload": func(c *Config) { c.MaxPayload = 100 },
@@ -26,18 +26,18 @@ func TestConfigErrors(t *testing.T) {
 		"GiveUp":     func(c *Config) { c.GiveUp = -1 },
 	} {
 		cfg := good
-		spoil(&cfg)
+		corrupt(&cfg)
 		if _, err := New(cfg); !errors.Is(err, ErrConfig) {
-			t.Errorf("bad %s: %v", name, err)
+			t.Errorf("New with bad %s = %v, want ErrConfig", name, err)
 		}
 	}
 }
 
-// IDs come from NewID, except invalid ones.
+// TestNewID checks that stream IDs come from NewID, and that invalid ones are skipped.
 func TestNewID(t *testing.T) {
 	var next atomic.Uint32
-	given := func() uint32 { return next.Add(1) / 2 } // 0, 1, 1, 2, 2 ...
-	bubble(t, Config{NewID: given}, func(t *testing.T, w *wire, a, b *end) {
+	newID := func() uint32 { return next.Add(1) / 2 } // 0, 1, 1, 2, 2 ...
+	bubble(t, Config{NewID: newID}, func(t *testing.T, w *wire, a, b *end) {
 		ids := make(map[uint32]bool)
 		b.Listen(80)
 		for range 50 {
@@ -48,12 +48,12 @@ func TestNewID(t *testing.T) {
 			ids[st.id] = true
 		}
 		if len(ids) != 50 || ids[0] {
-			t.Errorf("%d different IDs: %v", len(ids), ids)
+			t.Errorf("got %d distinct IDs, want 50 non-zero ones: %v", len(ids), ids)
 		}
 	})
 }
 
-// Without a free ID there is no stream.
+// TestIDsInUse checks that Dial fails if there is no free stream ID.
 func TestIDsInUse(t *testing.T) {
 	bubble(t, Config{NewID: func() uint32 { return 7 }}, func(t *testing.T, w *wire, a, b *end) {
 		b.Listen(80)
@@ -61,13 +61,13 @@ func TestIDsInUse(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := a.Dial(context.Background(), b.remote, 0, 80); !errors.Is(err, errNoID) {
-			t.Errorf("a second: %v", err)
+			t.Errorf("second Dial = %v, want errNoID", err)
 		}
 	})
 }
 
-// Without a nudge, a stream recovers from an outage of a minute at the next timeout, and then
-// sends all lost packets at once.
+// TestOutageWithoutNudge checks that without a nudge, a stream recovers from a one-minute outage at
+// the next timeout, and then retransmits all lost packets together.
 func TestOutageWithoutNudge(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
@@ -77,21 +77,21 @@ func TestOutageWithoutNudge(t *testing.T) {
 		before := a.Stats().PacketsOut
 		time.Sleep(time.Minute)
 		if n := a.Stats().PacketsOut - before; n > 300 {
-			t.Errorf("%d packets were sent into the void", n)
+			t.Errorf("sent %d packets during the outage, want at most 300", n)
 		}
 		w.set(func() { w.cut = false })
 		start := time.Now()
 		io.CopyN(io.Discard, accepted, 3<<20)
 		if took := time.Since(start); took > maxRTO+3*time.Second {
-			t.Errorf("3 MiB took %v", took)
+			t.Errorf("3 MiB took %v after the outage, want at most maxRTO + 3s", took)
 		}
 	})
 }
 
-// A peer that asks for a pause gets only a probe now and then; i2pd asks with 60000 and ends
-// the pause with an ack.
+// TestChokedRemote checks that a peer that requests a pause receives only occasional probes. i2pd
+// requests a pause with a delay of 60000 and ends it with an ack.
 func TestChokedRemote(t *testing.T) {
-	for _, back := range []Packet{
+	for _, unchoke := range []Packet{
 		{Flags: FlagDelay, Delay: 1, AckThrough: 1},
 		{AckThrough: 1},
 	} {
@@ -100,31 +100,31 @@ func TestChokedRemote(t *testing.T) {
 			f := newForger(t, e)
 			f.receive(f.sign(f.syn(77)), nil)
 			st := e.streamsWith(f.remote.Hash)[0]
-			say := func(p Packet) {
+			deliver := func(p Packet) {
 				p.SendID, p.ReceiveID = st.id, 77
 				f.receive(p.AppendTo(nil), nil)
 			}
 			st.Write(make([]byte, 500<<10))
-			say(Packet{Flags: FlagDelay, Delay: 60000})
+			deliver(Packet{Flags: FlagDelay, Delay: 60000})
 			before := e.packets()
 			for range 10 {
 				time.Sleep(time.Minute)
-				say(Packet{Flags: FlagDelay, Delay: 60000})
+				deliver(Packet{Flags: FlagDelay, Delay: 60000})
 			}
 			if n := e.packets() - before; n > 200 || n < 10 {
-				t.Errorf("%d packets in 10 minutes", n)
+				t.Errorf("sent %d packets in 10 minutes while choked, want 10 to 200", n)
 			}
 			before = e.packets()
-			say(back)
+			deliver(unchoke)
 			time.Sleep(time.Second)
 			if n := e.packets() - before; n < 2 {
-				t.Errorf("%d packets after it is not choked any more", n)
+				t.Errorf("sent %d packets after the pause ended, want at least 2", n)
 			}
 		})
 	}
 }
 
-// Packets out of order are limited in number and size.
+// TestOutOfOrderFlood checks that buffered out-of-order packets are limited in number and size.
 func TestOutOfOrderFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, e := listening(t, Config{})
@@ -138,24 +138,25 @@ func TestOutOfOrderFlood(t *testing.T) {
 			}
 		}
 		if n, bytes := len(st.receiver.outOfOrder), st.receiver.outOfOrderBytes; n > maxAhead || bytes > st.stack.cfg.ReceiveBuffer {
-			t.Errorf("%d packets, %d bytes are held", n, bytes)
+			t.Errorf("receiver buffers %d packets and %d bytes, want at most maxAhead and ReceiveBuffer", n, bytes)
 		}
 	})
 }
 
-// All calls and repeated SYNs at the same time, in real time for the race detector.
+// TestManyAtOnce makes all calls concurrently, with duplicated SYNs. It runs in real time, for the
+// race detector.
 func TestManyAtOnce(t *testing.T) {
 	w := newWire(4)
 	a, b := w.add(t, Config{}), w.add(t, Config{})
-	w.twice, w.delay, w.jitter = 1, 0, time.Millisecond
+	w.duplicate, w.delay, w.jitter = 1, 0, time.Millisecond
 	ln, err := b.Listen(0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go echo(ln)
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range 20 {
-		all.Go(func() {
+		wg.Go(func() {
 			st, err := a.Dial(context.Background(), b.remote, 0, uint16(i))
 			if err != nil {
 				t.Error(err)
@@ -164,20 +165,20 @@ func TestManyAtOnce(t *testing.T) {
 			transfer(t, st, st, byte(i), 50<<10)
 			st.Close()
 		})
-		all.Go(func() {
+		wg.Go(func() {
 			a.Nudge(b.remote.Hash, time.Now())
 			b.Nudge(a.remote.Hash, time.Now())
 			a.Streams(b.remote.Hash)
 			b.Stats()
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	if s := b.Stats(); s.Accepted != 20 {
-		t.Errorf("%d streams were accepted", s.Accepted)
+		t.Errorf("accepted %d streams, want 20", s.Accepted)
 	}
 }
 
-// echo returns the data of each stream.
+// echo accepts streams and sends their data back.
 func echo(ln net.Listener) {
 	for {
 		conn, err := ln.Accept()
@@ -221,10 +222,10 @@ func TestSettleGivesUp(t *testing.T) {
 		accepted.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		began := time.Now()
+		start := time.Now()
 		b.Settle(ctx)
-		if took := time.Since(began); took != 3*time.Second {
-			t.Errorf("gave up after %v", took)
+		if took := time.Since(start); took != 3*time.Second {
+			t.Errorf("Settle returned after %v, want 3s", took)
 		}
 	})
 }
@@ -241,21 +242,21 @@ func TestPing(t *testing.T) {
 		link := &capture{}
 		b.cfg.Link = link
 		if !b.Receive(Inbound{Data: ping, Via: "way"}) {
-			t.Error("a ping is not claimed")
+			t.Error("Receive did not claim a ping")
 		}
 		pong = link.packet
 		id, payload, ok := ParsePong(pong)
 		if !ok || id != 42 || string(payload) != "payload" || link.via != "way" {
-			t.Errorf("pong %x, heard by %v", pong, link.via)
+			t.Errorf("pong = %x, via = %v; want ID 42 and the ping's payload, via \"way\"", pong, link.via)
 		}
 		if b.Receive(Inbound{Data: pong}) {
-			t.Error("a pong that nobody asked for is claimed")
+			t.Error("Receive claimed an unsolicited pong")
 		}
 		for range 10 * pongRate {
 			b.Receive(Inbound{Data: ping})
 		}
 		if link.count > pongRate {
-			t.Errorf("%d pongs at once", link.count)
+			t.Errorf("sent %d pongs in a burst, want at most %d", link.count, pongRate)
 		}
 	})
 }
@@ -273,7 +274,7 @@ func (c *capture) Send(_ *Remote, _, _ uint16, packet []byte) error {
 	return nil
 }
 
-// A SYN verifies with each type of key.
+// TestEveryTypeOfKey checks that a SYN verifies with each type of key.
 func TestEveryTypeOfKey(t *testing.T) {
 	for _, kind := range []i2p.SigType{
 		i2p.SigDSASHA1, i2p.SigECDSAP256, i2p.SigECDSAP384, i2p.SigECDSAP521, i2p.SigRSA2048,
@@ -293,7 +294,7 @@ func TestEveryTypeOfKey(t *testing.T) {
 			t.Fatalf("%v: %v", kind, err)
 		}
 		if err := p.Verify(datagram.NewSender(keys.Destination), time.Now()); err != nil || string(p.Payload) != "hello" {
-			t.Errorf("%v: %q, %v", kind, p.Payload, err)
+			t.Errorf("%v: payload = %q, Verify = %v; want \"hello\" and nil", kind, p.Payload, err)
 		}
 	}
 }

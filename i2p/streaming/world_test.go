@@ -15,36 +15,38 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A wire is a network between Stacks that delays, loses, repeats and reorders packets. Its
-// fields may be changed at any time, with the lock.
+// A wire is a network between Stacks that delays, drops, duplicates and reorders packets. Its
+// fields may be changed at any time while mu is held.
 type wire struct {
 	mu     sync.Mutex
 	random *rand.Rand
 	ends   map[i2p.Hash]*end
 
-	delay, jitter time.Duration
-	loss, twice   float64
-	cut           bool
-	// rate, if set, is the bandwidth of an end in bytes per second; packets that would wait for
-	// longer than queue are dropped.
+	delay, jitter   time.Duration
+	loss, duplicate float64
+	cut             bool
+	// rate, if set, is the bandwidth of each end in bytes per second. Packets that would be queued
+	// for longer than queue are dropped.
 	rate  int
 	queue time.Duration
 	via   any
-	// drop, if set, is called for each packet; see drops.
+	// drop, if set, is called for each packet and reports whether to drop it.
 	drop func(from *end, p *Packet) bool
-	// strict has ends take a reset only with the next number that they expect, as i2pd does.
+	// strict makes ends accept a reset only if it has the next expected sequence number, as i2pd
+	// does.
 	strict bool
 }
 
-// An end is a Stack on a wire, and its Link.
+// An end is a Stack attached to a wire. It is also that Stack's Link.
 type end struct {
 	*Stack
-	wire   *wire
-	remote *Remote
-	sent   int       // bytes
-	count  int       // packets
-	busy   time.Time // until when it sends, at the wire's rate
-	heard  []any
+	wire      *wire
+	remote    *Remote
+	sent      int       // bytes
+	count     int       // packets
+	busyUntil time.Time // time until which the end is transmitting, at the wire's rate
+	// vias holds the via argument of each call to Heard.
+	vias []any
 }
 
 func newWire(seed uint64) *wire {
@@ -71,8 +73,8 @@ func (w *wire) add(t testing.TB, cfg Config) *end {
 func (e *end) Heard(from *Remote, via any) {
 	e.wire.mu.Lock()
 	defer e.wire.mu.Unlock()
-	if len(e.heard) < 100 {
-		e.heard = append(e.heard, via)
+	if len(e.vias) < 100 {
+		e.vias = append(e.vias, via)
 	}
 }
 
@@ -93,7 +95,7 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 		return errCut
 	}
 	copies := 1
-	if w.random.Float64() < w.twice {
+	if w.random.Float64() < w.duplicate {
 		copies++
 	}
 	for range copies {
@@ -103,22 +105,22 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 		in := Inbound{Data: append([]byte(nil), packet...), FromPort: fromPort, ToPort: toPort, Via: w.via}
 		delay := w.delay
 		if w.rate > 0 {
-			if e.busy.Before(time.Now()) {
-				e.busy = time.Now()
+			if e.busyUntil.Before(time.Now()) {
+				e.busyUntil = time.Now()
 			}
-			waits := time.Until(e.busy)
-			if waits > w.queue {
+			queueDelay := time.Until(e.busyUntil)
+			if queueDelay > w.queue {
 				continue
 			}
-			e.busy = e.busy.Add(time.Duration(len(packet)) * time.Second / time.Duration(w.rate))
-			delay += waits
+			e.busyUntil = e.busyUntil.Add(time.Duration(len(packet)) * time.Second / time.Duration(w.rate))
+			delay += queueDelay
 		}
 		if w.jitter > 0 {
 			delay += time.Duration(w.random.Int64N(int64(w.jitter)))
 		}
 		strict := w.strict
 		time.AfterFunc(delay, func() {
-			if !strict || target.takes(in.Data) {
+			if !strict || target.accepts(in.Data) {
 				target.Receive(in)
 			}
 		})
@@ -126,8 +128,9 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 	return nil
 }
 
-// takes returns false for a reset that comes too early or too late for i2pd.
-func (e *end) takes(packet []byte) bool {
+// accepts reports whether i2pd would accept the packet. It is false for a reset whose sequence
+// number is too low or too high.
+func (e *end) accepts(packet []byte) bool {
 	var p Packet
 	if p.Parse(packet) != nil || p.Flags&FlagReset == 0 {
 		return true
@@ -155,7 +158,7 @@ func (e *end) packets() int {
 	return e.count
 }
 
-// set changes the wire.
+// set calls change with the wire locked.
 func (w *wire) set(change func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -181,12 +184,12 @@ func connect(t testing.TB, a, b *end) (dialled, accepted *Stream) {
 	return dialled, conn.(*Stream)
 }
 
-// noise returns size bytes that depend on seed.
+// noise returns size pseudo-random bytes derived from seed.
 func noise(seed byte, size int) io.Reader {
 	return io.LimitReader(rand.NewChaCha8([32]byte{seed}), int64(size))
 }
 
-// sink reads to the end and returns the size and the hash.
+// sink reads r to EOF and returns the size and hash of the data.
 func sink(r io.Reader) (int64, [32]byte, error) {
 	h := sha256.New()
 	n, err := io.Copy(h, r)
@@ -206,7 +209,7 @@ func transfer(t testing.TB, from, to net.Conn, seed byte, size int) {
 	}()
 	n, got, err := sink(to)
 	if err != nil || n != int64(size) || got != want {
-		t.Errorf("%d of %d bytes arrived, %v", n, size, err)
+		t.Errorf("received %d bytes, want the %d that were sent; error %v", n, size, err)
 	}
 }
 

@@ -16,14 +16,15 @@ import (
 	"time"
 )
 
-// A script is a listener that gives what it holds, and then waits for its end.
-type script struct {
+// A scriptedListener returns its connections and errors in order, and then blocks until it is
+// closed.
+type scriptedListener struct {
 	steps  []any // net.Conn or error
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (s *script) Accept() (net.Conn, error) {
+func (s *scriptedListener) Accept() (net.Conn, error) {
 	if len(s.steps) == 0 {
 		<-s.closed
 		return nil, net.ErrClosed
@@ -36,12 +37,12 @@ func (s *script) Accept() (net.Conn, error) {
 	return nil, step.(error)
 }
 
-func (s *script) Close() error {
+func (s *scriptedListener) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	return nil
 }
 
-func (s *script) Addr() net.Addr { return &net.TCPAddr{Port: 7} }
+func (s *scriptedListener) Addr() net.Addr { return &net.TCPAddr{Port: 7} }
 
 var errFull = errors.New("too many open files")
 
@@ -52,33 +53,34 @@ func failures(n int) (steps []any) {
 	return steps
 }
 
-// A passing error of Accept does not end serving, and the end waits for open connections.
+// TestEach checks that a temporary Accept error does not stop serving, and that Each waits for open
+// connections before it returns.
 func TestEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		here, there := net.Pipe()
-		ln := &script{steps: append(failures(maxAttempts-1), there), closed: make(chan struct{})}
+		clientConn, serverConn := net.Pipe()
+		ln := &scriptedListener{steps: append(failures(maxAttempts-1), serverConn), closed: make(chan struct{})}
 		ctx, cancel := context.WithCancel(t.Context())
-		served, ended := make(chan struct{}), make(chan error)
+		release, result := make(chan struct{}), make(chan error)
 		go func() {
-			ended <- Each(ctx, ln, "accept", func(ctx context.Context, nc net.Conn) {
+			result <- Each(ctx, ln, "accept", func(ctx context.Context, nc net.Conn) {
 				io.WriteString(nc, "x")
 				<-ctx.Done()
 				nc.Close()
-				<-served
+				<-release
 			})
 		}()
-		if _, err := here.Read(make([]byte, 1)); err != nil {
+		if _, err := clientConn.Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
 		cancel()
 		synctest.Wait()
 		select {
-		case err := <-ended:
-			t.Errorf("ended before what it serves: %v", err)
+		case err := <-result:
+			t.Errorf("Each returned %v before its handler did", err)
 		default:
 		}
-		close(served)
-		if err := <-ended; err != nil {
+		close(release)
+		if err := <-result; err != nil {
 			t.Error(err)
 		}
 	})
@@ -86,53 +88,55 @@ func TestEach(t *testing.T) {
 
 func TestEachFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ln := &script{steps: failures(maxAttempts), closed: make(chan struct{})}
+		ln := &scriptedListener{steps: failures(maxAttempts), closed: make(chan struct{})}
 		err := Each(t.Context(), ln, "accept SAM clients", nil)
 		if !errors.Is(err, errFull) || !strings.HasPrefix(err.Error(), "accept SAM clients on :7") {
-			t.Errorf("error %v", err)
+			t.Errorf("Each = %v, want errFull with the operation and address as prefix", err)
 		}
-		<-ln.closed // by Each
+		<-ln.closed // Each closes the listener
 	})
 }
 
-// A connection that comes as the end does is closed, not served.
+// TestEachAfterTheEnd checks that a connection accepted as the context is canceled is closed
+// instead of served.
 func TestEachAfterTheEnd(t *testing.T) {
-	here, there := net.Pipe()
+	clientConn, serverConn := net.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := Each(ctx, &script{steps: []any{there}, closed: make(chan struct{})}, "accept", nil); err != nil {
+	if err := Each(ctx, &scriptedListener{steps: []any{serverConn}, closed: make(chan struct{})}, "accept", nil); err != nil {
 		t.Error(err)
 	}
-	if _, err := here.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("the connection is open: %v", err)
+	if _, err := clientConn.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("Read = %v, want EOF from a closed connection", err)
 	}
 }
 
-// Clients wait for as long as there are no more files, and the log says why.
+// TestPatient checks that Accept keeps retrying while the process is out of file descriptors, and
+// logs the reason.
 func TestPatient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		full := &net.OpError{Op: "accept", Err: os.NewSyscallError("accept4", syscall.EMFILE)}
-		_, there := net.Pipe()
-		ln := &script{closed: make(chan struct{})}
+		_, serverConn := net.Pipe()
+		ln := &scriptedListener{closed: make(chan struct{})}
 		for range 100 {
 			ln.steps = append(ln.steps, full)
 		}
-		ln.steps = append(ln.steps, there, errFull)
+		ln.steps = append(ln.steps, serverConn, errFull)
 		patient := Patient(ln, slog.New(slog.NewTextHandler(&log, nil)))
-		if nc, err := patient.Accept(); nc != there || err != nil {
-			t.Errorf("%v, %v", nc, err)
+		if nc, err := patient.Accept(); nc != serverConn || err != nil {
+			t.Errorf("Accept = %v, %v; want the connection", nc, err)
 		}
 		if s := log.String(); strings.Count(s, "LimitNOFILE=") != 2 {
-			t.Errorf("log of a minute and a half:\n%s", s)
+			t.Errorf("log after 90 s, want two warnings with LimitNOFILE:\n%s", s)
 		}
 		if _, err := patient.Accept(); err != errFull {
-			t.Errorf("another error: %v", err)
+			t.Errorf("Accept = %v, want errFull passed through", err)
 		}
 		ln.steps = []any{full}
 		time.AfterFunc(time.Millisecond, func() { patient.Close() })
 		if _, err := patient.Accept(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("closed while it is full: %v", err)
+			t.Errorf("Accept closed while retrying = %v, want net.ErrClosed", err)
 		}
 	})
 }

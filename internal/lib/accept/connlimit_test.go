@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A host that floods pushes out its own connections and not those of others.
+// TestLobbyIsFair checks that a flooding host evicts its own connections, not those of other hosts.
 func TestLobbyIsFair(t *testing.T) {
 	var l Limiter
 	quiet := &fakeConn{host: "192.0.2.1"}
@@ -17,11 +17,11 @@ func TestLobbyIsFair(t *testing.T) {
 		l.Add(conn)
 	}
 	if quiet.closed || !flood[0].closed || flood[len(flood)-1].closed {
-		t.Errorf("closed: the quiet one %v, the oldest of the flood %v, its newest %v", quiet.closed, flood[0].closed, flood[len(flood)-1].closed)
+		t.Errorf("closed: quiet connection %v, oldest flood connection %v, newest flood connection %v; want false, true, false", quiet.closed, flood[0].closed, flood[len(flood)-1].closed)
 	}
 	l.Remove(quiet)
 	if l.Len() != MaxUnauthenticated-1 {
-		t.Errorf("%d wait, want %d", l.Len(), MaxUnauthenticated-1)
+		t.Errorf("Len = %d, want %d", l.Len(), MaxUnauthenticated-1)
 	}
 }
 

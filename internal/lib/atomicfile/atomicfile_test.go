@@ -23,10 +23,10 @@ func TestNewNeverOverwrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := New(path, []byte("second"), 0o600); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("error %v, want fs.ErrExist", err)
+		t.Errorf("second New = %v, want fs.ErrExist", err)
 	}
 	if got := read(t, path); got != "first" {
-		t.Errorf("it has %q", got)
+		t.Errorf("file contents = %q, want \"first\"", got)
 	}
 }
 
@@ -37,29 +37,29 @@ func TestReplace(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := read(t, path); got != content {
-			t.Errorf("it has %q, want %q", got, content)
+			t.Errorf("file contents = %q, want %q", got, content)
 		}
 	}
 	info, err := os.Stat(path)
 	if err != nil || info.Mode().Perm() != 0o640 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("mode = %v, %v; want 0640", info.Mode(), err)
 	}
 }
 
-// A failed write leaves no file behind.
+// TestNothingIsLeft checks that a failed write leaves no file behind.
 func TestNothingIsLeft(t *testing.T) {
 	dir := t.TempDir()
-	taken := filepath.Join(dir, "taken")
-	if err := os.Mkdir(taken, 0o700); err != nil {
+	subdir := filepath.Join(dir, "taken")
+	if err := os.Mkdir(subdir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if New(taken, nil, 0o600) == nil || Replace(taken, nil, 0o600) == nil {
-		t.Error("a directory was overwritten")
+	if New(subdir, nil, 0o600) == nil || Replace(subdir, nil, 0o600) == nil {
+		t.Error("New or Replace overwrote a directory, want an error")
 	}
 	if New(filepath.Join(dir, "no", "file"), nil, 0o600) == nil {
-		t.Error("a file was made in no directory")
+		t.Error("New in a missing directory succeeded, want an error")
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-		t.Errorf("left: %v, %v", left, err)
+		t.Errorf("ReadDir = %v, %v; want only the subdirectory", left, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// gate is a connection whose writes wait until something is sent on open.
+// A gate is a writer whose writes block until a value is sent on open.
 type gate struct {
 	open    chan error
 	batches [][]byte
@@ -35,7 +35,7 @@ func TestBatches(t *testing.T) {
 		g := &gate{open: make(chan error, 3)}
 		w := New(g, 100)
 		w.Append(put("first"))
-		synctest.Wait() // the first alone is in Write
+		synctest.Wait() // the first frame is being written on its own
 		w.Append(put("second"))
 		w.Append(put("third"))
 		g.open <- nil
@@ -44,10 +44,10 @@ func TestBatches(t *testing.T) {
 			t.Error(err)
 		}
 		if len(g.batches) != 2 || string(g.batches[0]) != "first" || string(g.batches[1]) != "secondthird" {
-			t.Errorf("batches %q", g.batches)
+			t.Errorf("batches = %q, want [first secondthird]", g.batches)
 		}
 		if err := w.Append(put("late")); err != ErrClosed {
-			t.Errorf("append after close: %v", err)
+			t.Errorf("Append after Close = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -62,28 +62,29 @@ func TestFull(t *testing.T) {
 			t.Error(err)
 		}
 		if err := w.Append(put("abc")); err != ErrFull {
-			t.Errorf("11 bytes of 10: %v", err)
+			t.Errorf("Append of 11 bytes with a limit of 10 = %v, want ErrFull", err)
 		}
 		if err := w.Append(put("9a")); err != nil {
-			t.Errorf("a frame that still fits: %v", err)
+			t.Errorf("Append of a frame that still fits = %v, want nil", err)
 		}
 		g.open <- nil
 		g.open <- nil
 		w.Close()
 		if len(g.batches) != 2 || string(g.batches[1]) != "123456789a" {
-			t.Errorf("batches %q", g.batches)
+			t.Errorf("batches = %q, want [0 123456789a]", g.batches)
 		}
 	})
 }
 
-// A buffer that a burst has made large is given back after it, and kept during it.
+// TestBurstIsForgotten checks that a buffer enlarged by a burst is kept during the burst and
+// released afterwards.
 func TestBurstIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gate{open: make(chan error)}
 		w := New(g, 1<<20)
 		held := func() int { return cap(w.pending) + cap(w.spare) }
 		write := func(size int) {
-			w.Append(put(string(make([]byte, size)))) // goes out while the next gathers
+			w.Append(put(string(make([]byte, size)))) // is written while the next frame is buffered
 			synctest.Wait()
 			w.Append(put(string(make([]byte, size))))
 			g.open <- nil
@@ -97,14 +98,14 @@ func TestBurstIsForgotten(t *testing.T) {
 			}
 		}
 		if n := held(); n < 1000<<10 {
-			t.Errorf("%d bytes are held during a burst", n)
+			t.Errorf("buffer capacity during a burst = %d, want at least 1000 KiB", n)
 		}
 		time.Sleep(shrinkDelay)
 		for range 2 {
 			write(100)
 		}
 		if n := held(); n > 2*smallBufferSize {
-			t.Errorf("%d bytes are held after it", n)
+			t.Errorf("buffer capacity after the burst = %d, want at most %d", n, 2*smallBufferSize)
 		}
 		w.Close()
 	})
@@ -119,33 +120,34 @@ func TestWriteFails(t *testing.T) {
 		w.Append(put("x"))
 		synctest.Wait()
 		if err := w.Append(put("y")); !errors.Is(err, ErrClosed) || !errors.Is(err, broken) {
-			t.Errorf("append: %v", err)
+			t.Errorf("Append = %v, want ErrClosed wrapping the write error", err)
 		}
 		if err := w.Close(); err != broken {
-			t.Errorf("close: %v", err)
+			t.Errorf("Close = %v, want the write error", err)
 		}
 	})
 }
 
 func TestCloseHonoursDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		here, there := net.Pipe()
-		defer there.Close()
-		w := New(here, 10)
+		clientConn, serverConn := net.Pipe()
+		defer serverConn.Close()
+		w := New(clientConn, 10)
 		w.Append(put("nobody reads"[:10]))
-		here.SetWriteDeadline(time.Now().Add(time.Second))
+		clientConn.SetWriteDeadline(time.Now().Add(time.Second))
 		if err := w.Close(); err == nil {
-			t.Error("close did not report the frame that was lost")
+			t.Error("Close = nil, want an error for the unwritten frame")
 		}
-		here.Close()
+		clientConn.Close()
 	})
 }
 
-// Frames of many goroutines arrive whole, and each goroutine's in order.
+// TestConcurrent checks that frames from many goroutines arrive intact, and that each goroutine's
+// frames arrive in order.
 func TestConcurrent(t *testing.T) {
 	const writers, frames = 8, 500
-	here, there := net.Pipe()
-	w := New(here, 1<<20)
+	clientConn, serverConn := net.Pipe()
+	w := New(clientConn, 1<<20)
 	var group sync.WaitGroup
 	for i := range writers {
 		group.Go(func() {
@@ -156,11 +158,11 @@ func TestConcurrent(t *testing.T) {
 			}
 		})
 	}
-	go func() { group.Wait(); w.Close(); here.Close() }()
+	go func() { group.Wait(); w.Close(); clientConn.Close() }()
 	var next [writers]uint32
 	var frame [5]byte
 	for {
-		if _, err := io.ReadFull(there, frame[:]); err != nil {
+		if _, err := io.ReadFull(serverConn, frame[:]); err != nil {
 			break
 		}
 		i, n := frame[0], binary.BigEndian.Uint32(frame[1:])
@@ -180,15 +182,15 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	w := New(io.Discard, 1<<16)
 	defer w.Close()
 	packet := make([]byte, 1000)
-	append1 := func() {
+	appendOne := func() {
 		for w.Append(func(b []byte) []byte { return append(b, packet...) }) == ErrFull {
 		}
 	}
 	for range 1000 { // lets both buffers grow to the limit
-		append1()
+		appendOne()
 	}
-	if n := testing.AllocsPerRun(1000, append1); n > 0 {
-		t.Errorf("%v allocations per frame", n)
+	if n := testing.AllocsPerRun(1000, appendOne); n > 0 {
+		t.Errorf("%v allocations per frame, want 0", n)
 	}
 }
 

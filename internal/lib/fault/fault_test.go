@@ -10,7 +10,8 @@ import (
 func nilPointer()    { var p *struct{ n int }; p.n++ }
 func badIndex(i int) { _ = []int{1}[i] }
 
-// Each place is logged once, with its stack, and all are counted.
+// TestNote checks that each panic location is logged once, with its stack, and that all panics are
+// counted.
 func TestNote(t *testing.T) {
 	var out bytes.Buffer
 	var faults Log
@@ -25,11 +26,11 @@ func TestNote(t *testing.T) {
 	}
 	text := out.String()
 	if n := strings.Count(text, "the packet is dropped"); n != 2 || faults.Count() != 6 {
-		t.Errorf("%d lines, %d counted", n, faults.Count())
+		t.Errorf("logged %d panics and counted %d, want 2 and 6", n, faults.Count())
 	}
 	for _, want := range []string{"fault.nilPointer", "fault.badIndex", "index out of range", "nil pointer"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the log does not have %q:\n%s", want, text)
+			t.Errorf("log does not contain %q:\n%s", want, text)
 		}
 	}
 }

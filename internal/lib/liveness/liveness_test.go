@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Connections that began at different times wake the process together.
+// TestTicksCoincide checks that tickers started at different times wake the process at the same
+// instants.
 func TestTicksCoincide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -36,7 +37,8 @@ func TestTicksCoincide(t *testing.T) {
 	})
 }
 
-// The round trip is measured by the clock, although checks are further apart.
+// TestShortRoundTrip checks that the round-trip time is measured exactly, even if it is shorter
+// than the check interval.
 func TestShortRoundTrip(t *testing.T) {
 	const roundTrip = 40 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
@@ -46,9 +48,9 @@ func TestShortRoundTrip(t *testing.T) {
 		p.Watch(done, func(time.Duration) error {
 			time.AfterFunc(roundTrip, func() { p.Received(); p.Answered() })
 			return nil
-		}, func(bool) { t.Error("the other end is suspected") })
+		}, func(bool) { t.Error("Watch suspected a responsive peer") })
 		if got := p.rtt.Smoothed(); got != roundTrip {
-			t.Errorf("a round trip of %v, want %v", got, roundTrip)
+			t.Errorf("smoothed RTT = %v, want %v", got, roundTrip)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 )
 
-// A service echoes heartbeats, by the number of the clock that they say.
+// A service answers each heartbeat with a Welcome whose term is the heartbeat's clock value.
 type service struct {
 	controlpb.UnimplementedControlServer
 	ended chan error // Attach's result
@@ -50,7 +50,7 @@ func (s *service) Delegate(ctx context.Context, r *controlpb.DelegateRequest) (*
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return nil, fmt.Errorf("no permission for %s", r.GetName())
+	return nil, fmt.Errorf("no delegation for %s", r.GetName())
 }
 
 func inBubble(t *testing.T, test func(t *testing.T, s *service, c *Conn, client controlpb.ControlClient)) {
@@ -62,30 +62,30 @@ func inBubble(t *testing.T, test func(t *testing.T, s *service, c *Conn, client 
 	})
 }
 
-func beat(clock int64) *controlpb.FrontendMessage {
+func heartbeat(clock int64) *controlpb.FrontendMessage {
 	return &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{ClockMs: clock}}}
 }
 
 func TestCalls(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ *service, c *Conn, client controlpb.ControlClient) {
 		if s, err := client.GetStatus(t.Context(), &controlpb.StatusRequest{}); err != nil || s.GetTerm() != 7 {
-			t.Errorf("%v, %v", s, err)
+			t.Errorf("GetStatus = %v, %v; want term 7", s, err)
 		}
-		if _, err := client.Delegate(t.Context(), &controlpb.DelegateRequest{Name: "x"}); status.Code(err) != codes.Unknown || status.Convert(err).Message() != "no permission for x" {
-			t.Errorf("an error arrives as %v", err)
+		if _, err := client.Delegate(t.Context(), &controlpb.DelegateRequest{Name: "x"}); status.Code(err) != codes.Unknown || status.Convert(err).Message() != "no delegation for x" {
+			t.Errorf("Delegate error = %v, want code Unknown with the handler's message", err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		go cancel()
 		if _, err := client.Delegate(ctx, &controlpb.DelegateRequest{Name: "waits"}); status.Code(err) != codes.Canceled {
-			t.Errorf("given up: %v", err)
+			t.Errorf("canceled Delegate = %v, want code Canceled", err)
 		}
 		if err := c.Invoke(t.Context(), "/other.Service/GetStatus", nil, nil); status.Code(err) != codes.Unimplemented {
-			t.Errorf("another service: %v", err)
+			t.Errorf("Invoke of an unknown service = %v, want code Unimplemented", err)
 		}
 	})
 }
 
-// Messages arrive in order, and those that were sent before the end do.
+// TestStream checks that messages arrive in order, including those sent just before CloseSend.
 func TestStream(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *service, _ *Conn, client controlpb.ControlClient) {
 		stream, err := client.Attach(t.Context())
@@ -95,21 +95,21 @@ func TestStream(t *testing.T) {
 		const messages = 3 * queueSize
 		go func() {
 			for i := range messages {
-				stream.Send(beat(int64(i + 1)))
+				stream.Send(heartbeat(int64(i + 1)))
 			}
 			stream.CloseSend()
 		}()
 		for i := range messages {
 			m, err := stream.Recv()
 			if err != nil || m.GetWelcome().GetTerm() != uint64(i+1) {
-				t.Fatalf("message %d: %v, %v", i, m, err)
+				t.Fatalf("message %d = %v, %v; want term %d", i, m, err, i+1)
 			}
 		}
 		if _, err := stream.Recv(); err != io.EOF {
-			t.Errorf("after the last: %v", err)
+			t.Errorf("Recv after the last message = %v, want EOF", err)
 		}
 		if err := <-s.ended; err != nil {
-			t.Errorf("the handler ended with %v", err)
+			t.Errorf("handler returned %v, want nil", err)
 		}
 	})
 }
@@ -118,12 +118,12 @@ func TestStreamEnds(t *testing.T) {
 	t.Run("by the handler", func(t *testing.T) {
 		inBubble(t, func(t *testing.T, _ *service, _ *Conn, client controlpb.ControlClient) {
 			stream, _ := client.Attach(t.Context())
-			stream.Send(beat(0))
+			stream.Send(heartbeat(0))
 			if _, err := stream.Recv(); status.Code(err) != codes.InvalidArgument {
-				t.Errorf("Recv: %v", err)
+				t.Errorf("Recv = %v, want code InvalidArgument", err)
 			}
-			if err := stream.Send(beat(1)); err != io.EOF {
-				t.Errorf("Send: %v", err)
+			if err := stream.Send(heartbeat(1)); err != io.EOF {
+				t.Errorf("Send = %v, want EOF", err)
 			}
 		})
 	})
@@ -133,10 +133,10 @@ func TestStreamEnds(t *testing.T) {
 			stream, _ := client.Attach(ctx)
 			cancel()
 			if _, err := stream.Recv(); status.Code(err) != codes.Canceled {
-				t.Errorf("Recv: %v", err)
+				t.Errorf("Recv = %v, want code Canceled", err)
 			}
 			if err := <-s.ended; status.Code(err) != codes.Canceled {
-				t.Errorf("the handler ended with %v", err)
+				t.Errorf("handler returned %v, want code Canceled", err)
 			}
 		})
 	})
@@ -145,17 +145,17 @@ func TestStreamEnds(t *testing.T) {
 			stream, _ := client.Attach(t.Context())
 			c.Close()
 			if _, err := stream.Recv(); err == nil || err == io.EOF {
-				t.Errorf("Recv: %v", err)
+				t.Errorf("Recv = %v, want an error other than EOF", err)
 			}
 			<-s.ended
 			if _, err := client.Attach(t.Context()); status.Code(err) != codes.Unavailable {
-				t.Errorf("called afterwards: %v", err)
+				t.Errorf("Attach after Close = %v, want code Unavailable", err)
 			}
 		})
 	})
 }
 
-// A side that sends faster than the other reads waits.
+// TestFlowControl checks that Send blocks when the other side does not keep up.
 func TestFlowControl(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ *service, _ *Conn, client controlpb.ControlClient) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -163,13 +163,13 @@ func TestFlowControl(t *testing.T) {
 		stream, _ := client.Attach(ctx)
 		sent := 0
 		go func() {
-			for stream.Send(beat(1)) == nil {
+			for stream.Send(heartbeat(1)) == nil {
 				sent++
 			}
 		}()
 		synctest.Wait()
 		if sent == 0 || sent > 3*queueSize {
-			t.Errorf("%d messages were taken that nobody reads", sent)
+			t.Errorf("Send accepted %d messages without a reader, want 1 to %d", sent, 3*queueSize)
 		}
 	})
 }

@@ -13,17 +13,17 @@ func TestCacheKeepsWhatIsUsed(t *testing.T) {
 	for i := range 10 * DefaultSize {
 		c.Put(strconv.Itoa(i), i)
 		if v, ok := GetBytes(&c, []byte("used")); !ok || v != -1 {
-			t.Fatalf("an entry in use was dropped after %d others", i)
+			t.Fatalf("an entry in use was evicted after %d other entries", i)
 		}
 		if v, ok := c.Get(strconv.Itoa(i)); !ok || v != i {
-			t.Fatalf("entry %d is %d, %v", i, v, ok)
+			t.Fatalf("Get(%d) = %d, %v; want %d, true", i, v, ok, i)
 		}
 	}
 	if c.Len() > 2*DefaultSize {
-		t.Errorf("%d entries", c.Len())
+		t.Errorf("Len = %d, want at most %d", c.Len(), 2*DefaultSize)
 	}
 	if _, ok := c.Get("0"); ok {
-		t.Error("an unused entry is still there")
+		t.Error("an unused entry is still cached, want it evicted")
 	}
 }
 
@@ -34,12 +34,12 @@ func TestCacheDropsOldEntries(t *testing.T) {
 		time.Sleep(61 * time.Second)
 		c.Put(2, true)
 		if !c.old[1] {
-			t.Error("an entry was dropped after a minute")
+			t.Error("an entry was evicted after one minute, want it kept")
 		}
 		time.Sleep(3 * time.Minute)
 		c.Put(3, true)
 		if _, ok := c.Get(2); ok {
-			t.Error("an entry of three minutes is still there")
+			t.Error("a three-minute-old entry is still cached, want it evicted")
 		}
 	})
 }
@@ -49,6 +49,6 @@ func TestHitAllocatesNothing(t *testing.T) {
 	c.Put("a name that is too long for the stack of its caller, as base64 is", 1)
 	name := []byte("a name that is too long for the stack of its caller, as base64 is")
 	if n := testing.AllocsPerRun(100, func() { GetBytes(&c, name) }); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations per hit, want 0", n)
 	}
 }

@@ -36,12 +36,12 @@ func TestCloseWriteLeavesTheOtherDirection(t *testing.T) {
 	client.Write([]byte("last words"))
 	client.CloseWrite()
 	if got, err := io.ReadAll(server); err != nil || string(got) != "last words" {
-		t.Errorf("read %q, %v", got, err)
+		t.Errorf("server read %q, %v; want \"last words\"", got, err)
 	}
 	server.Write([]byte("reply"))
 	server.Close()
 	if got, err := io.ReadAll(client); err != nil || string(got) != "reply" {
-		t.Errorf("read %q, %v", got, err)
+		t.Errorf("client read %q, %v; want \"reply\"", got, err)
 	}
 }
 
@@ -57,15 +57,15 @@ func TestDeadlines(t *testing.T) {
 			t.Errorf("write: %v, want a timeout", err)
 		}
 		if d := time.Since(start); d != time.Second {
-			t.Errorf("timeouts after %v, want 1s", d)
+			t.Errorf("calls timed out after %v, want 1s", d)
 		}
 		server.Write([]byte("x"))
 		if _, err := client.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("read past the deadline: %v, want a timeout as a socket has", err)
+			t.Errorf("read past the deadline: %v, want a timeout, as with a socket", err)
 		}
 		client.SetDeadline(time.Time{})
 		if n, err := client.Read(make([]byte, 1)); n != 1 || err != nil {
-			t.Errorf("read without a deadline: %d, %v", n, err)
+			t.Errorf("read without a deadline = %d, %v; want 1, nil", n, err)
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestListener(t *testing.T) {
 	}
 	client.Write([]byte("x"))
 	if n, err := server.Read(make([]byte, 1)); n != 1 || err != nil {
-		t.Errorf("read %d, %v", n, err)
+		t.Errorf("Read = %d, %v; want 1, nil", n, err)
 	}
 	waiting, err := l.Dial(t.Context())
 	if err != nil {
@@ -107,10 +107,10 @@ func TestListener(t *testing.T) {
 		t.Errorf("read of a connection that was not accepted: %v, want ECONNRESET", err)
 	}
 	if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("accept after Close: %v", err)
+		t.Errorf("Accept after Close = %v, want net.ErrClosed", err)
 	}
 	if _, err := l.Dial(t.Context()); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("dial after Close: %v", err)
+		t.Errorf("Dial after Close = %v, want ECONNREFUSED", err)
 	}
 }
 
@@ -125,11 +125,12 @@ func TestDialWaitsWhileNobodyAccepts(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := l.Dial(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("dial beyond the backlog: %v, want that it waits for its context", err)
+		t.Errorf("Dial with a full backlog = %v, want context.Canceled", err)
 	}
 }
 
-// A buffer that a burst has made large is given back after it, and kept during it.
+// TestBurstIsForgotten checks that a buffer enlarged by a burst is kept during the burst and
+// released afterwards.
 func TestBurstIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := Pair("test")
@@ -144,12 +145,12 @@ func TestBurstIsForgotten(t *testing.T) {
 			exchange(100)
 		}
 		if n := cap(client.out.buf); n < bufferSize {
-			t.Errorf("%d bytes are held after a burst", n)
+			t.Errorf("buffer capacity right after a burst = %d, want at least %d", n, bufferSize)
 		}
 		time.Sleep(shrinkDelay)
 		exchange(100)
 		if n := cap(client.out.buf); n > smallBufferSize {
-			t.Errorf("%d bytes are held long after it", n)
+			t.Errorf("buffer capacity after shrinkDelay = %d, want at most %d", n, smallBufferSize)
 		}
 	})
 }

@@ -4,7 +4,8 @@ package rawio
 
 import "testing"
 
-// The other tests would also pass with plain connections.
+// TestSocketsAreWrapped checks that TCP connections are really wrapped. The other tests would also
+// pass with plain connections.
 func TestSocketsAreWrapped(t *testing.T) {
 	plain, accepted := pair(t)
 	for _, conn := range []any{Conn(plain), accepted} {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/nettest"
 )
 
-// pair returns a plain TCP connection, and its other end from Listener.
+// pair returns a plain TCP connection and its other end, accepted through Listener.
 func pair(t *testing.T) (plain *net.TCPConn, wrapped net.Conn) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -39,7 +39,7 @@ func TestConn(t *testing.T) {
 	})
 }
 
-// A write that exceeds the socket's buffer arrives whole, and is followed by the end.
+// TestLongWrite checks that a write larger than the socket buffer arrives intact, followed by EOF.
 func TestLongWrite(t *testing.T) {
 	plain, wrapped := pair(t)
 	sent := make([]byte, 16<<20)
@@ -47,7 +47,7 @@ func TestLongWrite(t *testing.T) {
 	go func() {
 		defer wrapped.Close()
 		if n, err := wrapped.Write(sent); n != len(sent) || err != nil {
-			t.Errorf("wrote %d bytes: %v", n, err)
+			t.Errorf("Write = %d, %v; want %d, nil", n, err, len(sent))
 		}
 	}()
 	if got, err := io.ReadAll(Conn(plain)); err != nil || !bytes.Equal(got, sent) {
@@ -71,7 +71,7 @@ func TestErrors(t *testing.T) {
 	plain.Close()
 	read(syscall.ECONNRESET)
 	if _, err := wrapped.Write([]byte{1}); !errors.Is(err, syscall.EPIPE) {
-		t.Errorf("a write after the reset: %v", err)
+		t.Errorf("Write after the reset = %v, want EPIPE", err)
 	}
 	wrapped.Close()
 	read(net.ErrClosed)
@@ -81,6 +81,6 @@ func TestNoAllocation(t *testing.T) {
 	plain, wrapped := pair(t)
 	other, b := Conn(plain), make([]byte, 1)
 	if n := testing.AllocsPerRun(100, func() { other.Write(b); wrapped.Read(b) }); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations per Write and Read, want 0", n)
 	}
 }

@@ -9,20 +9,20 @@ import (
 
 func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		times := map[time.Duration]bool{}
+		durations := map[time.Duration]bool{}
 		for range 20 {
-			began := time.Now()
+			start := time.Now()
 			if !Pause(t.Context(), time.Minute) {
-				t.Fatal("it ended early")
+				t.Fatal("Pause = false, want true")
 			}
-			took := time.Since(began)
+			took := time.Since(start)
 			if took < 30*time.Second || took >= time.Minute {
-				t.Errorf("waited %v", took)
+				t.Errorf("Pause took %v, want 30s to 1m", took)
 			}
-			times[took] = true
+			durations[took] = true
 		}
-		if len(times) < 10 {
-			t.Errorf("20 pauses had %d lengths", len(times))
+		if len(durations) < 10 {
+			t.Errorf("20 pauses had %d distinct durations, want at least 10", len(durations))
 		}
 	})
 }
@@ -31,9 +31,9 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		began := time.Now()
-		if Sleep(ctx, time.Minute) || time.Since(began) != time.Second {
-			t.Errorf("waited %v", time.Since(began))
+		start := time.Now()
+		if Sleep(ctx, time.Minute) || time.Since(start) != time.Second {
+			t.Errorf("Sleep returned after %v, want false after 1s", time.Since(start))
 		}
 	})
 }

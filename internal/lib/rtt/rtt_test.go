@@ -9,7 +9,7 @@ func TestEstimator(t *testing.T) {
 	const ms = time.Millisecond
 	var e Estimator
 	if e.Smoothed() != 0 || e.Timeout(time.Second) != time.Second {
-		t.Errorf("without samples: smoothed %v, timeout %v", e.Smoothed(), e.Timeout(time.Second))
+		t.Errorf("without samples: smoothed %v, timeout %v; want 0s, 1s", e.Smoothed(), e.Timeout(time.Second))
 	}
 	for _, step := range []struct{ sample, smoothed, timeout time.Duration }{
 		{800 * ms, 800 * ms, 2400 * ms},

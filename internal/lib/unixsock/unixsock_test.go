@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// A socket is our user's alone, one that a crash left is replaced, and what is in use or
-// is another kind of file is not.
+// TestListen checks that only the owner can access the socket, that a socket left by a crash is
+// replaced, and that a socket in use or a file of another kind is not.
 func TestListen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	ln, err := Listen(path)
@@ -18,36 +18,37 @@ func TestListen(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("mode = %v, %v; want 0600", info.Mode(), err)
 	}
 	if _, err := Listen(path); !errors.Is(err, ErrInUse) {
-		t.Errorf("a second time: %v", err)
+		t.Errorf("second Listen = %v, want ErrInUse", err)
 	}
-	ln.Close() // and leaves the file
+	ln.Close() // leaves the file behind
 	ln, err = Listen(path)
 	if err != nil {
-		t.Fatalf("after a crash: %v", err)
+		t.Fatalf("Listen on a stale socket: %v", err)
 	}
 	ln.Close()
 	if _, err := Listen(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) {
-		t.Errorf("long: %v", err)
+		t.Errorf("Listen on a long path = %v, want ErrLongPath", err)
 	}
-	precious := filepath.Join(t.TempDir(), "keys")
-	if err := os.WriteFile(precious, []byte("keys"), 0o600); err != nil {
+	regularFile := filepath.Join(t.TempDir(), "keys")
+	if err := os.WriteFile(regularFile, []byte("keys"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Listen(precious); err == nil || !strings.Contains(err.Error(), "not a socket") {
-		t.Errorf("a file: %v", err)
+	if _, err := Listen(regularFile); err == nil || !strings.Contains(err.Error(), "not a socket") {
+		t.Errorf("Listen on a regular file = %v, want a \"not a socket\" error", err)
 	}
-	if text, _ := os.ReadFile(precious); string(text) != "keys" {
-		t.Errorf("the file has %q now", text)
+	if text, _ := os.ReadFile(regularFile); string(text) != "keys" {
+		t.Errorf("file contents after Listen = %q, want them unchanged", text)
 	}
 }
 
-// A client gets an answer while somebody listens, and learns whether nobody does.
+// TestTransport checks that a client gets a response while a server listens, and can tell when none
+// does.
 func TestTransport(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	ask := func(path string) error {
+	get := func(path string) error {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://anybody/", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -58,8 +59,8 @@ func TestTransport(t *testing.T) {
 		}
 		return response.Body.Close()
 	}
-	if err := ask(path); !NobodyListens(err) {
-		t.Errorf("before anybody listens: %v", err)
+	if err := get(path); !NobodyListens(err) {
+		t.Errorf("request before Listen = %v, want a NobodyListens error", err)
 	}
 	ln, err := Listen(path)
 	if err != nil {
@@ -67,19 +68,20 @@ func TestTransport(t *testing.T) {
 	}
 	server := &http.Server{Handler: http.NotFoundHandler()}
 	go server.Serve(ln)
-	if err := ask(path); err != nil {
-		t.Errorf("while somebody listens: %v", err)
+	if err := get(path); err != nil {
+		t.Errorf("request while the server listens: %v", err)
 	}
 	server.Close()
-	if err := ask(path); !NobodyListens(err) {
-		t.Errorf("afterwards: %v", err)
+	if err := get(path); !NobodyListens(err) {
+		t.Errorf("request after Close = %v, want a NobodyListens error", err)
 	}
-	if err := ask(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) || NobodyListens(err) {
-		t.Errorf("a long path: %v", err)
+	if err := get(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) || NobodyListens(err) {
+		t.Errorf("request with a long path = %v, want ErrLongPath", err)
 	}
 }
 
-// The directory in which a socket is made has a longer path than a socket of a short name.
+// TestListenWithoutRoomBeside checks that Listen returns ErrLongPath if the socket's path fits, but
+// the longer path of the temporary directory in which it is created does not.
 func TestListenWithoutRoomBeside(t *testing.T) {
 	dir := t.TempDir()
 	dir = filepath.Join(dir, strings.Repeat("d", maxPathLen-len(dir)-len("//s")))
@@ -87,9 +89,9 @@ func TestListenWithoutRoomBeside(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Listen(filepath.Join(dir, "s")); !errors.Is(err, ErrLongPath) {
-		t.Error(err)
+		t.Errorf("Listen = %v, want ErrLongPath", err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("left: %v, %v", left, err)
+		t.Errorf("ReadDir = %v, %v; want an empty directory", left, err)
 	}
 }

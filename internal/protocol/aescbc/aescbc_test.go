@@ -10,7 +10,8 @@ import (
 
 var implementations = map[string]func(*[32]byte) Decrypter{"fastest": NewDecrypter, "generic": newGeneric}
 
-// Each undoes crypto/cipher's encryption at any alignment, and writes nothing beside the data.
+// TestDecrypt checks that each implementation reverses crypto/cipher's encryption at any alignment,
+// and writes nothing outside the data.
 func TestDecrypt(t *testing.T) {
 	random := rand.NewChaCha8([32]byte{})
 	for name, newDecrypter := range implementations {

@@ -22,7 +22,7 @@ func newIDs(t testing.TB, fill byte) *IDs {
 	return ids
 }
 
-// Tag undoes Join, and no two inputs have the same ID.
+// TestIDsArePermutation checks that Tag inverts Join, and that no two inputs have the same ID.
 func TestIDsArePermutation(t *testing.T) {
 	ids := newIDs(t, 1)
 	seen := make(map[uint32]bool)
@@ -30,40 +30,40 @@ func TestIDsArePermutation(t *testing.T) {
 		for random := range 1 << 16 {
 			id := ids.Join(tag, uint16(random))
 			if ids.Tag(id) != tag || seen[id] {
-				t.Fatalf("tag %x, random %x: ID %x, tag back %x, seen before %v", tag, random, id, ids.Tag(id), seen[id])
+				t.Fatalf("Join(%x, %x) = %x with Tag %x, duplicate = %v; want the same tag and a unique ID", tag, random, id, ids.Tag(id), seen[id])
 			}
 			seen[id] = true
 		}
 	}
 }
 
-// Another key reads no tags, and an ID says nothing about its tag: each of its bits is set in
-// half of a tag's IDs.
+// TestIDsHideTags checks that a different key cannot recover tags, and that an ID reveals nothing
+// about its tag: each bit is set in half of a tag's IDs.
 func TestIDsHideTags(t *testing.T) {
 	ids, other := newIDs(t, 1), newIDs(t, 2)
-	right, set := 0, [32]int{}
+	matches, set := 0, [32]int{}
 	for random := range 1 << 16 {
 		id := ids.Join(7, uint16(random))
 		if other.Tag(id) == 7 {
-			right++
+			matches++
 		}
 		for bit := range set {
 			set[bit] += int(id >> bit & 1)
 		}
 	}
-	if right > 10 {
-		t.Errorf("another key finds the tag in %d of 65536 IDs, want about 1", right)
+	if matches > 10 {
+		t.Errorf("another key finds the tag in %d of 65536 IDs, want about 1", matches)
 	}
 	for bit, n := range set {
 		if math.Abs(float64(n)-1<<15) > 800 { // six standard deviations
-			t.Errorf("bit %d is set in %d of 65536 IDs", bit, n)
+			t.Errorf("bit %d is set in %d of 65536 IDs, want about half", bit, n)
 		}
 	}
 }
 
-// The bytes are fixed: frontends and backends of two versions must agree. The key
-// is 00 01 .. 1f; the values are those of the description in docs/sam-extension.md,
-// made by another program.
+// TestIDsGolden checks IDs against fixed values, because frontends and backends of different
+// versions must agree. The key is 00 01 .. 1f. The values were computed by another program from the
+// description in docs/sam-extension.md.
 func TestIDsGolden(t *testing.T) {
 	key := make([]byte, KeySize)
 	for i := range key {
@@ -82,14 +82,15 @@ func TestIDsGolden(t *testing.T) {
 		}
 	}
 	if got := Tag("web-1"); got != 0xc471 {
-		t.Errorf("Tag is %04x", got)
+		t.Errorf("Tag(web-1) = %04x, want c471", got)
 	}
 	if _, err := NewIDs(key[1:]); err == nil {
-		t.Error("a short key is taken")
+		t.Error("NewIDs accepted a short key, want an error")
 	}
 }
 
-// Three backends of weights 1, 3 and 4 get their shares of 80,000 senders.
+// TestScoreByWeight checks that three backends with weights 1, 3 and 4 get proportional shares of
+// 80,000 senders.
 func TestScoreByWeight(t *testing.T) {
 	weights := []int{1, 3, 4}
 	got := make([]int, len(weights))
@@ -98,40 +99,42 @@ func TestScoreByWeight(t *testing.T) {
 	}
 	for i, n := range got {
 		if want := 10_000 * weights[i]; math.Abs(float64(n-want)) > 600 {
-			t.Errorf("weight %d got %d, want about %d", weights[i], n, want)
+			t.Errorf("backend with weight %d got %d senders, want about %d", weights[i], n, want)
 		}
 	}
 }
 
-// When a backend comes, goes or gets another weight, no sender moves between two others.
+// TestScoreMovesFew checks that when a backend is added, removed or reweighted, no sender moves
+// between two other backends.
 func TestScoreMovesFew(t *testing.T) {
 	const senders = 10_000
 	for name, change := range map[string]func([]int){
-		"goes":     func(w []int) { w[1] = 0 },
-		"grows":    func(w []int) { w[1] = 3 },
-		"shrinks":  func(w []int) { w[0] = 1 },
-		"a second": func(w []int) { w[3] = 2 },
+		"removed":        func(w []int) { w[1] = 0 },
+		"weight raised":  func(w []int) { w[1] = 3 },
+		"weight lowered": func(w []int) { w[0] = 1 },
+		"added":          func(w []int) { w[3] = 2 },
 	} {
 		before, after := []int{2, 2, 2, 0}, []int{2, 2, 2, 0}
 		change(after)
 		moved := 0
 		for key := range senders {
-			was, is := winner(key, before), winner(key, after)
-			if was == is {
+			from, to := winner(key, before), winner(key, after)
+			if from == to {
 				continue
 			}
 			moved++
-			if before[was] == after[was] && before[is] == after[is] {
-				t.Errorf("%s: sender %d moved from %d to %d, which did not change", name, key, was, is)
+			if before[from] == after[from] && before[to] == after[to] {
+				t.Errorf("%s: sender %d moved from backend %d to %d, although neither changed", name, key, from, to)
 			}
 		}
 		if moved == 0 || moved > senders/2 {
-			t.Errorf("%s: %d of %d moved", name, moved, senders)
+			t.Errorf("%s: %d of %d senders moved, want some, but at most half", name, moved, senders)
 		}
 	}
 }
 
-// winner is the backend for a key; weight 0 is none.
+// winner returns the backend with the highest score for key. A weight of 0 means that the backend
+// is absent.
 func winner(key int, weights []int) int {
 	best, highest := -1, 0.0
 	for i, weight := range weights {
@@ -161,9 +164,9 @@ func TestOf(t *testing.T) {
 	}
 	plain := func(p streaming.Packet) []byte { return p.AppendTo(nil) }
 	nacks := make([]byte, 32)
-	one, _ := datagram.AppendDatagram1(nil, keys.Destination, keys, []byte("x"))
-	two, _ := datagram.AppendDatagram2(nil, *origin, hash, nil, []byte("x"))
-	three, _ := datagram.AppendDatagram3(nil, hash, nil, []byte("x"))
+	datagram1, _ := datagram.AppendDatagram1(nil, keys.Destination, keys, []byte("x"))
+	datagram2, _ := datagram.AppendDatagram2(nil, *origin, hash, nil, []byte("x"))
+	datagram3, _ := datagram.AppendDatagram3(nil, hash, nil, []byte("x"))
 	for name, test := range map[string]struct {
 		protocol uint8
 		data     []byte
@@ -171,25 +174,25 @@ func TestOf(t *testing.T) {
 		id       uint32
 		from     bool
 	}{
-		"data":                   {6, plain(streaming.Packet{SendID: 5, ReceiveID: 6, Seq: 1, Payload: []byte("x")}), ByStreamID, 5, false},
-		"data with NACKs":        {6, plain(streaming.Packet{SendID: 5, ReceiveID: 6, NACKs: nacks}), ByStreamID, 5, false},
-		"reset":                  {6, signed(streaming.Packet{SendID: 5, Flags: streaming.FlagReset | streaming.FlagFrom}), ByStreamID, 5, false},
-		"SYN":                    {6, signed(streaming.Packet{ReceiveID: 6, Flags: streaming.FlagSync | streaming.FlagFrom}), NewStream, 6, true},
-		"SYN with NACKs":         {6, signed(streaming.Packet{ReceiveID: 6, NACKs: nacks, Flags: streaming.FlagSync | streaming.FlagFrom}), NewStream, 6, true},
-		"SYN reply":              {6, signed(streaming.Packet{SendID: 5, ReceiveID: 6, Flags: streaming.FlagSync | streaming.FlagFrom}), ByStreamID, 5, false},
-		"SYN of nobody":          {6, signed(streaming.Packet{ReceiveID: 6, Flags: streaming.FlagSync}), None, 0, false},
-		"before the SYN reply":   {6, plain(streaming.Packet{ReceiveID: 6, Seq: 1, Payload: []byte("x")}), EarlyData, 6, false},
-		"ping":                   {6, signed(streaming.Packet{SendID: 9, NACKs: nacks, Flags: streaming.FlagEcho | streaming.FlagFrom}), BySender, 0, true},
-		"pong":                   {6, plain(streaming.Packet{ReceiveID: 5, Flags: streaming.FlagEcho}), ByStreamID, 5, false},
-		"short":                  {6, make([]byte, 21), None, 0, false},
-		"ends in its NACKs":      {6, append(make([]byte, 16), 9, 0, 0, 0, 0, 0), None, 0, false},
-		"datagram":               {17, one, BySender, 0, true},
-		"Datagram2":              {19, two, BySender, 0, true},
-		"Datagram3":              {20, three, BySender, 0, true},
-		"short datagram":         {17, one[:386], None, 0, false},
-		"short Datagram3":        {20, three[:31], None, 0, false},
-		"raw":                    {18, []byte("x"), BySender, 0, false},
-		"of an unknown protocol": {224, nil, BySender, 0, false},
+		"data":                 {6, plain(streaming.Packet{SendID: 5, ReceiveID: 6, Seq: 1, Payload: []byte("x")}), ByStreamID, 5, false},
+		"data with NACKs":      {6, plain(streaming.Packet{SendID: 5, ReceiveID: 6, NACKs: nacks}), ByStreamID, 5, false},
+		"reset":                {6, signed(streaming.Packet{SendID: 5, Flags: streaming.FlagReset | streaming.FlagFrom}), ByStreamID, 5, false},
+		"SYN":                  {6, signed(streaming.Packet{ReceiveID: 6, Flags: streaming.FlagSync | streaming.FlagFrom}), NewStream, 6, true},
+		"SYN with NACKs":       {6, signed(streaming.Packet{ReceiveID: 6, NACKs: nacks, Flags: streaming.FlagSync | streaming.FlagFrom}), NewStream, 6, true},
+		"SYN reply":            {6, signed(streaming.Packet{SendID: 5, ReceiveID: 6, Flags: streaming.FlagSync | streaming.FlagFrom}), ByStreamID, 5, false},
+		"SYN without sender":   {6, signed(streaming.Packet{ReceiveID: 6, Flags: streaming.FlagSync}), None, 0, false},
+		"before the SYN reply": {6, plain(streaming.Packet{ReceiveID: 6, Seq: 1, Payload: []byte("x")}), EarlyData, 6, false},
+		"ping":                 {6, signed(streaming.Packet{SendID: 9, NACKs: nacks, Flags: streaming.FlagEcho | streaming.FlagFrom}), BySender, 0, true},
+		"pong":                 {6, plain(streaming.Packet{ReceiveID: 5, Flags: streaming.FlagEcho}), ByStreamID, 5, false},
+		"short":                {6, make([]byte, 21), None, 0, false},
+		"truncated in NACKs":   {6, append(make([]byte, 16), 9, 0, 0, 0, 0, 0), None, 0, false},
+		"datagram":             {17, datagram1, BySender, 0, true},
+		"Datagram2":            {19, datagram2, BySender, 0, true},
+		"Datagram3":            {20, datagram3, BySender, 0, true},
+		"short datagram":       {17, datagram1[:386], None, 0, false},
+		"short Datagram3":      {20, datagram3[:31], None, 0, false},
+		"raw":                  {18, []byte("x"), BySender, 0, false},
+		"unknown protocol":     {224, nil, BySender, 0, false},
 	} {
 		c := Of(test.protocol, 1, 2, test.data)
 		wantHash, wantKey := i2p.Hash{}, uint64(1<<16|2)
@@ -197,7 +200,7 @@ func TestOf(t *testing.T) {
 			wantHash, wantKey = hash, SenderKey(hash)
 		}
 		if c.Kind != test.want || c.ID != test.id || c.Hash() != wantHash || c.Kind >= NewStream && c.Kind != EarlyData && c.Key() != wantKey {
-			t.Errorf("%s: kind %d, ID %d, hash %v", name, c.Kind, c.ID, c.Hash())
+			t.Errorf("%s: kind = %d, ID = %d, hash = %v; want %d, %d, %v", name, c.Kind, c.ID, c.Hash(), test.want, test.id, wantHash)
 		}
 	}
 }
@@ -208,20 +211,20 @@ func TestNoAllocations(t *testing.T) {
 	p.SendID, p.ReceiveID, p.Payload = ids.Join(Tag("a"), 9), 6, make([]byte, 1400)
 	data := p.AppendTo(nil)
 	raw := make([]byte, 1400)
-	three := make([]byte, 1400)
+	datagram3 := make([]byte, 1400)
 	if n := testing.AllocsPerRun(1000, func() {
 		c := Of(6, 0, 0, data)
 		ids.Tag(c.ID)
-		for _, b := range [][]byte{raw, three} {
+		for _, b := range [][]byte{raw, datagram3} {
 			c := Of(20, 0, 0, b)
 			Score(c.Key(), 1, 1)
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations, want 0", n)
 	}
 }
 
-// Of never panics, and returns the same for the same bytes.
+// FuzzOf checks that Of never panics and is deterministic.
 func FuzzOf(f *testing.F) {
 	for _, s := range []string{"", "00", "0000000000000006000000000000000000000001000000", "00000005000000060000000100000000" + "20"} {
 		b, _ := hex.DecodeString(s)
@@ -231,9 +234,9 @@ func FuzzOf(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, protocol uint8, data []byte) {
 		c := Of(protocol, 1, 2, data)
-		again := Of(protocol, 1, 2, bytes.Clone(data))
-		if c.Kind != again.Kind || c.ID != again.ID || c.Key() != again.Key() || c.Hash() != again.Hash() {
-			t.Errorf("%+v, then %+v", c, again)
+		second := Of(protocol, 1, 2, bytes.Clone(data))
+		if c.Kind != second.Kind || c.ID != second.ID || c.Key() != second.Key() || c.Hash() != second.Hash() {
+			t.Errorf("Of returned %+v and then %+v for the same input", c, second)
 		}
 		if c.Kind == ByStreamID && protocol == 6 && binary.BigEndian.Uint32(data) != c.ID && binary.BigEndian.Uint32(data[4:]) != c.ID {
 			t.Errorf("ID %x is not in the packet", c.ID)

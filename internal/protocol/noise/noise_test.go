@@ -22,8 +22,8 @@ func TestHKDF(t *testing.T) {
 	}
 }
 
-// Both sides of the one-way pattern N reach the same state; a changed text does
-// not open, and leaves the state as it was.
+// TestHandshake checks that both sides of the one-way pattern N reach the same state, and that a
+// modified ciphertext fails to open and leaves the state unchanged.
 func TestHandshake(t *testing.T) {
 	static, ephemeral := generate(t), generate(t)
 	start := func() State {
@@ -44,7 +44,7 @@ func TestHandshake(t *testing.T) {
 		changed := bytes.Clone(sealed)
 		changed[0] ^= 1
 		if _, err := receiver.Open(nil, changed); !errors.Is(err, ErrOpen) {
-			t.Fatalf("a changed text: %v, want ErrOpen", err)
+			t.Fatalf("Open of a modified ciphertext = %v, want ErrOpen", err)
 		}
 		plain, err := receiver.Open(sealed[:0], sealed) // in place
 		if err != nil || string(plain) != text {
@@ -59,7 +59,7 @@ func TestHandshake(t *testing.T) {
 func TestLowOrderKey(t *testing.T) {
 	s := New(N)
 	if err := s.MixDH(generate(t), make([]byte, 32)); err == nil {
-		t.Error("a public key of low order was taken")
+		t.Error("MixDH accepted a low-order public key, want an error")
 	}
 }
 
