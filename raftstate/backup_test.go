@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// fixtureBackup returns the backup of the golden digest below.
+// fixtureBackup returns an encoded backup of a fixed state.
 func fixtureBackup(t testing.TB) []byte {
 	t.Helper()
 	s := ledger.New()
@@ -41,7 +41,7 @@ func TestBackupIsReadBack(t *testing.T) {
 		t.Errorf("read %+v, want %+v", b.BackupInfo, want)
 	}
 	if got := file[:backupHead]; string(got) != "onelease backup\n\x01" {
-		t.Errorf("begins with %q", got)
+		t.Errorf("header = %q, want %q", got, "onelease backup\n\x01")
 	}
 }
 
@@ -54,11 +54,11 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 			t.Fatalf("byte %d changed: error %v, want ErrCorrupt", i, err)
 		}
 		if _, err := ReadBackup(bytes.NewReader(file[:i])); !errors.Is(err, ledger.ErrCorrupt) {
-			t.Fatalf("cut to %d bytes: error %v, want ErrCorrupt", i, err)
+			t.Fatalf("truncated to %d bytes: error %v, want ErrCorrupt", i, err)
 		}
 	}
 	if _, err := ReadBackup(bytes.NewReader(append(slices.Clone(file), 0))); !errors.Is(err, ledger.ErrCorrupt) {
-		t.Errorf("one byte more: error %v, want ErrCorrupt", err)
+		t.Errorf("one extra byte: error %v, want ErrCorrupt", err)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestBackupOfAnotherVersionIsRefused(t *testing.T) {
 	file[backupHead-1] = 2
 	_, err := ReadBackup(bytes.NewReader(file))
 	if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "program that wrote it") {
-		t.Errorf("file: error %v, want ErrVersion that says what to do", err)
+		t.Errorf("unknown file version: error %v, want ErrVersion with a hint", err)
 	}
 	var newer bytes.Buffer
 	b := Backup{State: &ledger.State{Version: ledger.Version + 1}, BackupInfo: BackupInfo{Node: "node-1"}}
@@ -75,12 +75,12 @@ func TestBackupOfAnotherVersionIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := ReadBackup(&newer); !errors.Is(err, ledger.ErrVersion) {
-		t.Errorf("state: error %v, want ErrVersion", err)
+		t.Errorf("unknown state version: error %v, want ErrVersion", err)
 	}
 }
 
-// Any content with the right digest either is refused or is a backup that survives writing and
-// reading.
+// FuzzBackup checks that any content with a valid digest is either refused or decodes to a backup
+// that survives a round trip.
 func FuzzBackup(f *testing.F) {
 	file := fixtureBackup(f)
 	f.Add(file[backupHead : len(file)-sha256.Size])
@@ -89,21 +89,21 @@ func FuzzBackup(f *testing.F) {
 		b, err := decodeBackup(body)
 		if err != nil {
 			if !errors.Is(err, ledger.ErrCorrupt) && !errors.Is(err, ledger.ErrVersion) {
-				t.Fatalf("error %v is of no known kind", err)
+				t.Fatalf("error %v, want ErrCorrupt or ErrVersion", err)
 			}
 			return
 		}
-		var again bytes.Buffer
-		if err := b.Write(&again); err != nil {
+		var buf bytes.Buffer
+		if err := b.Write(&buf); err != nil {
 			t.Fatal(err)
 		}
-		if c, err := ReadBackup(&again); err != nil || c.BackupInfo != b.BackupInfo {
-			t.Fatalf("%+v is read back as %+v, %v", b, c, err)
+		if c, err := ReadBackup(&buf); err != nil || c.BackupInfo != b.BackupInfo {
+			t.Fatalf("round trip of %+v = %+v, %v; want the same backup", b, c, err)
 		}
 	})
 }
 
-// backup takes a backup and reads it.
+// backup takes a backup of s and reads it back.
 func backup(t *testing.T, s *Store) *Backup {
 	t.Helper()
 	var file bytes.Buffer
@@ -113,7 +113,7 @@ func backup(t *testing.T, s *Store) *Backup {
 	}
 	b, err := ReadBackup(&file)
 	if err != nil || b.BackupInfo != info {
-		t.Fatalf("read %+v, %v, written as %+v", b, err, info)
+		t.Fatalf("ReadBackup = %+v, %v; want %+v", b, err, info)
 	}
 	return b
 }
@@ -125,16 +125,16 @@ func TestBackupOfFollowerAndAfterRestart(t *testing.T) {
 		apply(t, c.nodes[0].store, ledgertest.Records(1, 5)...)
 		c.settle()
 		lead, follower := backup(t, c.nodes[0].store), backup(t, c.nodes[1].store)
-		if follower.Node != nodeID(1) || follower.Index+1 != lead.Index || // the leader's also has its barrier
+		if follower.Node != nodeID(1) || follower.Index+1 != lead.Index || // the leader's index includes its barrier
 			!bytes.Equal(ledgertest.Encode(t, lead.State), ledgertest.Encode(t, follower.State)) {
-			t.Errorf("follower has %+v, leader %+v", follower.BackupInfo, lead.BackupInfo)
+			t.Errorf("follower backup = %+v, leader backup = %+v; want the same state, with the follower one index behind", follower.BackupInfo, lead.BackupInfo)
 		}
 		c.kill(1)
 		if err := c.start(1); err != nil {
 			t.Fatal(err)
 		}
 		if b := backup(t, c.nodes[1].store); b.State.Destination(ledgertest.Hash(1)).LastSeq != 5 {
-			t.Errorf("after a restart, with nothing new, it has %+v", b.State.Destination(ledgertest.Hash(1)))
+			t.Errorf("backup after a restart has %+v, want seq 5", b.State.Destination(ledgertest.Hash(1)))
 		}
 	})
 }
@@ -150,7 +150,7 @@ func TestBackupOfNothing(t *testing.T) {
 	})
 }
 
-// changeAfterBackup has commands between a backup and its restore.
+// changeAfterBackup applies the commands that run between a backup and its restore.
 func changeAfterBackup(t *testing.T, s *Store) {
 	t.Helper()
 	for _, cmd := range []*statepb.Command{
@@ -194,14 +194,14 @@ func TestRestoreOnRunningCluster(t *testing.T) {
 			s := n.store.State()
 			d := s.Destination(ledgertest.Hash(1))
 			if _, ok := s.Frontends["kept"]; !ok || len(s.Invites) != 0 || s.Generation != uint64(now.UnixMilli()) {
-				t.Errorf("node %d has frontends %v, invites %v, generation %d", i, s.Frontends, s.Invites, s.Generation)
+				t.Errorf("node %d has frontends %v, invites %v, generation %d; want frontend \"kept\", no invites and a new generation", i, s.Frontends, s.Invites, s.Generation)
 			}
 			if d.LastSeq != 11 || d.LastPublished != ledgertest.Record(11, "").Published || d.Epoch != 7 || s.Destination(ledgertest.Hash(2)).LastSeq != 1 {
-				t.Errorf("node %d has forgotten what was issued: %+v, %+v", i, d, s.Destination(ledgertest.Hash(2)))
+				t.Errorf("node %d has %+v and %+v, want the records and the epoch from after the backup", i, d, s.Destination(ledgertest.Hash(2)))
 			}
 		}
 		if n := len(members(t, lead)); n != 3 {
-			t.Errorf("%d members, want 3", n)
+			t.Errorf("got %d members, want 3", n)
 		}
 	})
 }
@@ -217,12 +217,13 @@ func TestRestoreRefuses(t *testing.T) {
 		}
 		b.Cluster = "another"
 		if err := c.nodes[0].store.Restore(t.Context(), b, time.Now()); !errors.Is(err, ErrNotMember) {
-			t.Errorf("of another cluster: error %v, want ErrNotMember", err)
+			t.Errorf("backup of another cluster: error %v, want ErrNotMember", err)
 		}
 	})
 }
 
-// Restores happen during commands. No acknowledged record is issued twice.
+// TestRestoreAmidCommands checks that no acknowledged record is issued twice when restores run
+// concurrently with commands.
 func TestRestoreAmidCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -254,11 +255,11 @@ func TestRestoreAmidCommands(t *testing.T) {
 		<-done
 		for i := 1; i < len(acks); i++ {
 			if acks[i].Seq <= acks[i-1].Seq || acks[i].Published <= acks[i-1].Published {
-				t.Fatalf("issued %+v after %+v", acks[i], acks[i-1])
+				t.Fatalf("issued %+v after %+v, want a higher seq and a later published time", acks[i], acks[i-1])
 			}
 		}
 		if d := s.State().Destination(ledgertest.Hash(1)); len(acks) < 100 || d.LastSeq != acks[len(acks)-1].Seq {
-			t.Errorf("%d issued, the state has %+v", len(acks), d)
+			t.Errorf("issued %d records and the state has %+v, want at least 100 and the last acknowledged seq", len(acks), d)
 		}
 	})
 }
@@ -272,15 +273,15 @@ func TestRestoreToADirectory(t *testing.T) {
 		c = &cluster{t: t, network: newNetwork(), dirs: true}
 		defer c.close()
 		c.nodes = []*node{{
-			config:    Config{ID: nodeID(0), Dir: t.TempDir(), Logger: quiet},
-			transport: TransportConfig{ID: nodeID(0), Cluster: testCluster, Advertise: nodeAddr(0), Logger: quiet},
+			config:    Config{ID: nodeID(0), Dir: t.TempDir(), Logger: discardLogger},
+			transport: TransportConfig{ID: nodeID(0), Cluster: testCluster, Advertise: nodeAddr(0), Logger: discardLogger},
 		}}
 		dir := c.nodes[0].config.Dir
 		if err := RestoreDir(dir, nodeID(0), nodeAddr(0), b); err != nil {
 			t.Fatal(err)
 		}
 		if err := RestoreDir(dir, nodeID(0), nodeAddr(0), b); !errors.Is(err, ErrBootstrapped) {
-			t.Errorf("again: error %v, want ErrBootstrapped", err)
+			t.Errorf("second RestoreDir: error %v, want ErrBootstrapped", err)
 		}
 		if err := c.start(0); err != nil {
 			t.Fatal(err)
@@ -289,7 +290,7 @@ func TestRestoreToADirectory(t *testing.T) {
 		waitLeader(t, s)
 		d := s.State().Destination(ledgertest.Hash(1))
 		if d.LastSeq != 5 || d.LastPublished < ledgertest.Record(5, "").Published || s.State().Generation < uint64(time.Now().Add(-time.Minute).UnixMilli()) {
-			t.Errorf("restored %+v, generation %d", d, s.State().Generation)
+			t.Errorf("restored %+v with generation %d, want seq 5 and a new generation", d, s.State().Generation)
 		}
 		seq, published := d.Next(time.Now())
 		if _, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledger.Record{Seq: seq, Published: published, Expires: published + 1})); err != nil {
@@ -301,7 +302,7 @@ func TestRestoreToADirectory(t *testing.T) {
 		}
 		c.settle()
 		if got := c.nodes[1].store.State().Destination(ledgertest.Hash(1)); got.LastSeq != 6 {
-			t.Errorf("the added node has %+v", got)
+			t.Errorf("the added node has %+v, want seq 6", got)
 		}
 	})
 }

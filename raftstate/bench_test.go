@@ -15,8 +15,8 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// BenchmarkIssue measures how many LeaseSets a cluster of one can issue to a single caller, in
-// records/s.
+// BenchmarkIssue measures how many records per second a single-node cluster can issue to one
+// caller.
 func BenchmarkIssue(b *testing.B) {
 	for name, config := range map[string]func(*testing.B) Config{
 		"memory": func(*testing.B) Config { return Config{InMemory: true} },
@@ -40,7 +40,7 @@ func BenchmarkIssue(b *testing.B) {
 	}
 }
 
-// BenchmarkReportPool measures reports of concurrent frontends, which raft commits in groups.
+// BenchmarkReportPool measures concurrent reports from frontends, which raft commits in batches.
 func BenchmarkReportPool(b *testing.B) {
 	s := open(b, Config{Dir: b.TempDir()})
 	defer s.Close()
@@ -62,13 +62,13 @@ func BenchmarkState(b *testing.B) {
 	defer s.Close()
 	for b.Loop() {
 		if s.State().Destination(ledgertest.Hash(1)).LastSeq != 0 {
-			b.Fatal("not empty")
+			b.Fatal("LastSeq is not 0 in an empty store")
 		}
 	}
 }
 
-// The size of the benchmarks below: routers that each report a full pool twice a minute, and a
-// leader that issues a LeaseSet every 1.25 s.
+// These constants are the workload of the benchmarks below: routers that each report a full pool
+// twice a minute, and a leader that issues a LeaseSet every 1.25 s.
 const (
 	benchFrontends = 100
 	benchLeases    = 16
@@ -76,7 +76,7 @@ const (
 	issuesPerDay   = 24 * 60 * 60 / 1.25
 )
 
-// benchCommands returns the commands for a state of that size.
+// benchCommands returns the commands that build the state for that workload.
 func benchCommands() []*statepb.Command {
 	var cmds []*statepb.Command
 	for i := range benchFrontends {
@@ -101,7 +101,8 @@ func benchCluster(b *testing.B) *Store {
 	return stores[0]
 }
 
-// logBytes returns the size of the log's content from index on, without raft's and bolt's overhead.
+// logBytes returns the mean size of the log entries from index from onwards, without the overhead
+// of raft and bolt.
 func logBytes(b *testing.B, s *Store, from uint64) float64 {
 	b.Helper()
 	total, last := 0, s.raft.LastIndex()
@@ -109,7 +110,7 @@ func logBytes(b *testing.B, s *Store, from uint64) float64 {
 	if err != nil {
 		b.Fatal(err)
 	}
-	from = max(from, first) // older ones are in a snapshot
+	from = max(from, first) // older entries are in a snapshot
 	for i := from; i <= last; i++ {
 		entry := new(raft.Log)
 		if err := s.files.logs.GetLog(i, entry); err != nil {
@@ -120,7 +121,8 @@ func logBytes(b *testing.B, s *Store, from uint64) float64 {
 	return float64(total) / float64(last-from+1)
 }
 
-// diskBytes returns how much all nodes of this process have written to disks.
+// diskBytes returns the number of bytes that this process has written to disk, for all nodes
+// together.
 func diskBytes() float64 {
 	content, _ := os.ReadFile("/proc/self/io")
 	for line := range bytes.Lines(content) {
@@ -144,12 +146,12 @@ func measure(b *testing.B, s *Store, perDay float64, f func()) {
 	b.ReportMetric((diskBytes()-before)/3/float64(b.N), "disk-B/command")
 }
 
-// BenchmarkClusterReport measures reports of 100 concurrent frontends to a cluster of three, over
-// loopback TCP and with fsync on every node.
+// BenchmarkClusterReport measures reports from 100 concurrent frontends to a three-node cluster,
+// over loopback TCP and with fsync on every node.
 func BenchmarkClusterReport(b *testing.B) {
 	s := benchCluster(b)
 	var next atomic.Int64
-	b.SetParallelism(benchFrontends / 2) // times the cores
+	b.SetParallelism(benchFrontends / 2) // multiplied by the number of cores
 	measure(b, s, reportsPerDay, func() {
 		b.ResetTimer()
 		b.RunParallel(func(pb *testing.PB) {
@@ -163,7 +165,7 @@ func BenchmarkClusterReport(b *testing.B) {
 	})
 }
 
-// BenchmarkClusterIssue measures a leader that issues one LeaseSet after the other.
+// BenchmarkClusterIssue measures a leader that issues LeaseSets sequentially.
 func BenchmarkClusterIssue(b *testing.B) {
 	s := benchCluster(b)
 	seq := uint64(0)
@@ -178,8 +180,8 @@ func BenchmarkClusterIssue(b *testing.B) {
 	})
 }
 
-// BenchmarkSnapshot writes a snapshot of that size with fsync, and
-// BenchmarkRestore reads it as a start does.
+// BenchmarkSnapshot measures writing a snapshot of the workload's state with fsync.
+// BenchmarkRestore measures decoding it, as a node does at startup.
 func BenchmarkSnapshot(b *testing.B) {
 	s := open(b, Config{Dir: b.TempDir()})
 	defer s.Close()
@@ -209,17 +211,17 @@ func BenchmarkRestore(b *testing.B) {
 	}
 }
 
-// BenchmarkTransfer measures a planned change of the leader, there and back.
+// BenchmarkTransfer measures a planned transfer of leadership from each node to the next.
 func BenchmarkTransfer(b *testing.B) {
 	stores := tcpCluster(b, 3, LAN())
-	at := 0
+	current := 0
 	for b.Loop() {
-		next := (at + 1) % 3
-		if err := stores[at].Transfer(b.Context(), nodeID(next)); err != nil {
+		next := (current + 1) % 3
+		if err := stores[current].Transfer(b.Context(), nodeID(next)); err != nil {
 			b.Fatal(err)
 		}
 		waitSelf(b, stores[next])
-		at = next
+		current = next
 	}
 }
 
@@ -234,7 +236,7 @@ func waitSelf(b *testing.B, s *Store) {
 		select {
 		case <-changed:
 		case <-timeout:
-			b.Fatal("the next leader does not lead after 10 s")
+			b.Fatal("the target node is not the leader after 10s")
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
 
-// chaos is a cluster with random faults. Every node that takes itself for the leader issues
-// records, with its own clock.
+// chaos is a cluster with random faults. Every node that considers itself the leader issues
+// records, using its own clock.
 type chaos struct {
 	*cluster
 	rng  *rand.Rand
@@ -26,8 +26,8 @@ type chaos struct {
 	acks []ledger.Result
 }
 
-// issue issues records on node i until ctx ends. It calls no Barrier, so that deposed and new
-// leaders without the whole state try too.
+// issue issues records on node i until ctx is done. It does not call Barrier, so that deposed
+// leaders, and new leaders with an incomplete state, also try to issue.
 func (c *chaos) issue(ctx context.Context, i int, skew time.Duration) {
 	for ctx.Err() == nil {
 		time.Sleep(20 * time.Millisecond) // in virtual time
@@ -56,18 +56,18 @@ func (c *chaos) fault() {
 			c.t.Fatal(err)
 		}
 	default:
-		c.hurt(i, j)
+		c.injectFault(i, j)
 	}
 }
 
-func (c *chaos) hurt(i, j int) {
+func (c *chaos) injectFault(i, j int) {
 	switch c.rng.IntN(7) {
 	case 0, 1:
 		c.kill(i)
 	case 2:
 		c.isolate(i, true)
 	case 3:
-		c.network.set(true, nodeAddr(i), nodeAddr(j)) // one way
+		c.network.set(true, nodeAddr(i), nodeAddr(j)) // in one direction only
 	case 4:
 		c.nodes[i].store.Snapshot()
 	case 5:
@@ -75,17 +75,18 @@ func (c *chaos) hurt(i, j int) {
 		defer cancel()
 		c.nodes[i].store.Transfer(ctx, "")
 	default:
-		c.mend()
+		c.heal()
 	}
 }
 
-func (c *chaos) mend() {
+func (c *chaos) heal() {
 	for i := range c.nodes {
 		c.isolate(i, false)
 	}
 }
 
-// check checks that every log has all acknowledged records, and that no two have the same numbers.
+// check checks that every log has all acknowledged records, and that no two records share a
+// sequence number or a published time.
 func (c *chaos) check() {
 	seqs, published := map[uint64]bool{}, map[uint32]bool{}
 	for _, r := range c.acks {
@@ -101,7 +102,7 @@ func (c *chaos) check() {
 			}
 		}
 		if a, b := ledgertest.Encode(c.t, n.store.State()), ledgertest.Encode(c.t, c.nodes[0].store.State()); string(a) != string(b) {
-			c.t.Fatalf("node %d has another state than node 0", i)
+			c.t.Fatalf("the state of node %d differs from that of node 0", i)
 		}
 	}
 }
@@ -110,15 +111,15 @@ func (c *chaos) check() {
 func (n *node) has(r ledger.Result) error {
 	d := n.store.State().Destination(ledgertest.Hash(1))
 	if d.LastSeq < r.Seq || d.LastPublished < r.Published {
-		return fmt.Errorf("its last is seq %d, and %+v was acknowledged", d.LastSeq, r)
+		return fmt.Errorf("last seq is %d, but %+v was acknowledged", d.LastSeq, r)
 	}
 	first, err := n.files.logs.FirstIndex()
 	if err != nil || first > r.Index {
-		return err // only a snapshot has it
+		return err // the record is only in a snapshot
 	}
 	entry := new(raft.Log)
 	if err := n.files.logs.GetLog(r.Index, entry); errors.Is(err, raft.ErrLogNotFound) {
-		return nil // a snapshot was installed over it
+		return nil // an installed snapshot has replaced the entry
 	} else if err != nil {
 		return err
 	}
@@ -127,12 +128,13 @@ func (n *node) has(r ledger.Result) error {
 		return err
 	}
 	if rs := cmd.GetIssue().GetRecords(); len(rs) != 1 || rs[0].GetSeq() != r.Seq || rs[0].GetPublishedUnix() != r.Published {
-		return fmt.Errorf("at index %d it has %v, and %+v was acknowledged", r.Index, cmd, r)
+		return fmt.Errorf("log index %d holds %v, but %+v was acknowledged", r.Index, cmd, r)
 	}
 	return nil
 }
 
-// The package's guarantees hold whatever happens to nodes and links. ONELEASE_SOAK=1 draws more.
+// TestNothingIsIssuedTwiceOrLost checks that the package's guarantees hold under random node and
+// link failures. Set ONELEASE_SOAK=1 to run more seeds.
 func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -148,15 +150,15 @@ func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 				c := &chaos{cluster: newCluster(t, 3), rng: rand.New(rand.NewPCG(uint64(seed), 0))}
 				defer c.close()
 				ctx, cancel := context.WithCancel(t.Context())
-				var work sync.WaitGroup
+				var wg sync.WaitGroup
 				for i := range c.nodes {
-					work.Go(func() { c.issue(ctx, i, time.Duration(i-1)*3*time.Second) })
+					wg.Go(func() { c.issue(ctx, i, time.Duration(i-1)*3*time.Second) })
 				}
 				for range 25 {
 					time.Sleep(time.Duration(c.rng.IntN(3000)) * time.Millisecond) // in virtual time
 					c.fault()
 				}
-				c.mend()
+				c.heal()
 				for i, n := range c.nodes {
 					if n.store == nil {
 						if err := c.start(i); err != nil {
@@ -166,8 +168,8 @@ func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 				}
 				c.settle()
 				cancel()
-				work.Wait()
-				apply(t, c.nodes[c.leader(-1)].store) // there is one
+				wg.Wait()
+				apply(t, c.nodes[c.leader(-1)].store) // fails the test if there is no leader
 				c.settle()
 				c.check()
 				total += len(c.acks)
@@ -175,13 +177,13 @@ func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 		})
 	}
 	if total < 100*seeds {
-		t.Errorf("only %d were issued in all, so that little was tested", total)
+		t.Errorf("issued %d records in total, want at least %d for a meaningful test", total, 100*seeds)
 	}
-	t.Logf("%d issued", total)
+	t.Logf("issued %d records", total)
 }
 
-// Heartbeats detect a one-way loss last: the leader gets its followers' messages, but they do not
-// get its own.
+// TestLeaderThatCannotSend checks that a leader is replaced if it receives its followers' messages
+// but they do not receive its own. Heartbeats are slowest to detect such one-way loss.
 func TestLeaderThatCannotSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -193,12 +195,13 @@ func TestLeaderThatCannotSend(t *testing.T) {
 		next := c.leader(0)
 		apply(t, c.nodes[next].store, ledgertest.Record(1, ""))
 		if c.nodes[0].store.Leader().Self {
-			t.Error("there are two leaders that both believe in it")
+			t.Error("the old leader still considers itself the leader")
 		}
 	})
 }
 
-// A follower that receives nothing, but can send, must not depose the leader.
+// TestFollowerThatCannotReceive checks that a follower that can send but not receive does not
+// depose the leader.
 func TestFollowerThatCannotReceive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -215,12 +218,13 @@ func TestFollowerThatCannotReceive(t *testing.T) {
 		}
 		c.settle()
 		if s := c.nodes[0].store; !s.Leader().Self || s.raft.CurrentTerm() != term {
-			t.Errorf("leader %+v, term %d, was %d", s.Leader(), s.raft.CurrentTerm(), term)
+			t.Errorf("leader = %+v in term %d, want the same leader in term %d", s.Leader(), s.raft.CurrentTerm(), term)
 		}
 	})
 }
 
-// An isolated leader cannot commit anything more to sign, and its successor continues the sequence.
+// TestDeposedLeaderCannotIssue checks that an isolated leader cannot commit further records, and
+// that its successor continues the sequence.
 func TestDeposedLeaderCannotIssue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -232,7 +236,7 @@ func TestDeposedLeaderCannotIssue(t *testing.T) {
 		}
 		c.isolate(old, true)
 		if _, err := c.nodes[old].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, ""))); !errors.Is(err, ledger.ErrUncertain) {
-			t.Errorf("cut-off leader: error %v, want ErrUncertain", err)
+			t.Errorf("isolated leader: error %v, want ErrUncertain", err)
 		}
 		successor := c.leader(old)
 		if err := c.nodes[successor].store.Barrier(t.Context()); err != nil {
@@ -243,7 +247,7 @@ func TestDeposedLeaderCannotIssue(t *testing.T) {
 			t.Fatal(err)
 		}
 		if second.Term <= first.Term {
-			t.Errorf("terms %d, then %d: want a later one", first.Term, second.Term)
+			t.Errorf("the old leader had term %d and its successor has %d, want a later term", first.Term, second.Term)
 		}
 		c.isolate(old, false)
 		c.settle()
@@ -264,10 +268,10 @@ func TestApplyOfCutOffLeaderEndsWithContext(t *testing.T) {
 		start := time.Now()
 		_, err := c.nodes[i].store.Apply(ctx, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
 		if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("error %v, want ErrUncertain and the context's", err)
+			t.Errorf("error %v, want both ErrUncertain and context.DeadlineExceeded", err)
 		}
 		if took := time.Since(start); took != time.Millisecond {
-			t.Errorf("took %v, the context 1 ms", took)
+			t.Errorf("Apply took %v, want the context's timeout of 1ms", took)
 		}
 	})
 }
@@ -277,7 +281,7 @@ func TestFollowerNamesLeader(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		i := c.leader(-1)
-		time.Sleep(time.Second) // in virtual time, until all know it
+		time.Sleep(time.Second) // virtual time, until all nodes know the leader
 		follower := c.nodes[(i+1)%3].store
 		if got, want := follower.Leader(), (ledger.Leader{ID: nodeID(i), Addr: nodeAddr(i)}); got != want {
 			t.Errorf("leader %+v, want %+v", got, want)

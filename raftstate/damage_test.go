@@ -22,7 +22,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// editLog changes the log of a directory that no Store has open.
+// editLog edits the log in dir, which no Store may have open.
 func editLog(t *testing.T, dir string, edit func(*raftboltdb.BoltStore) error) {
 	t.Helper()
 	db, err := raftboltdb.NewBoltStore(filepath.Join(dir, dbName))
@@ -41,7 +41,7 @@ func truncateLog(t *testing.T, dir string, n uint64) {
 	editLog(t, dir, func(db *raftboltdb.BoltStore) error { return db.DeleteRange(1, n) })
 }
 
-// replaceCommand makes data the last entry.
+// replaceCommand replaces the last log entry with data.
 func replaceCommand(t *testing.T, dir string, data []byte) {
 	t.Helper()
 	editLog(t, dir, func(db *raftboltdb.BoltStore) error {
@@ -53,7 +53,7 @@ func replaceCommand(t *testing.T, dir string, data []byte) {
 	})
 }
 
-// editFile changes the newest file of the name anywhere in dir.
+// editFile edits the newest file with the given name under dir.
 func editFile(t *testing.T, dir, name string, edit func([]byte) []byte) {
 	t.Helper()
 	var path string
@@ -77,7 +77,7 @@ func flip(b []byte) []byte {
 	return b
 }
 
-// makeState makes a directory with a snapshot up to seq 5 and a log up to seq 10.
+// makeState returns a directory with a snapshot up to seq 5 and a log up to seq 10.
 func makeState(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -96,13 +96,13 @@ func TestDamagedStateIsRefused(t *testing.T) {
 		damage func(t *testing.T, dir string)
 		want   error
 	}{
-		"raft.db is another file": {func(t *testing.T, dir string) {
+		"raft.db is not a database": {func(t *testing.T, dir string) {
 			editFile(t, dir, "raft.db", func(b []byte) []byte { return bytes.Repeat([]byte("text"), len(b)/4) })
 		}, ledger.ErrCorrupt},
 		"raft.db is short": {func(t *testing.T, dir string) {
 			editFile(t, dir, "raft.db", func(b []byte) []byte { return b[:100] })
 		}, ledger.ErrCorrupt},
-		"raft.db has lost its end": {func(t *testing.T, dir string) {
+		"raft.db is truncated": {func(t *testing.T, dir string) {
 			editFile(t, dir, "raft.db", func(b []byte) []byte { return b[:3*os.Getpagesize()] })
 		}, ledger.ErrCorrupt},
 		"raft.db has bad pages": {func(t *testing.T, dir string) {
@@ -111,8 +111,8 @@ func TestDamagedStateIsRefused(t *testing.T) {
 				return append(b[:head], bytes.Repeat([]byte{0xff}, len(b)-head)...)
 			})
 		}, ledger.ErrCorrupt},
-		"raft.db is gone": {func(t *testing.T, dir string) { os.Remove(filepath.Join(dir, dbName)) }, ledger.ErrCorrupt},
-		"the snapshots are gone": {func(t *testing.T, dir string) {
+		"raft.db is missing": {func(t *testing.T, dir string) { os.Remove(filepath.Join(dir, dbName)) }, ledger.ErrCorrupt},
+		"the snapshots are missing": {func(t *testing.T, dir string) {
 			truncateLog(t, dir, 4)
 			os.RemoveAll(filepath.Join(dir, snapshotDir))
 		}, ledger.ErrCorrupt},
@@ -127,19 +127,19 @@ func TestDamagedStateIsRefused(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := makeState(t)
 				c.damage(t, dir)
-				s, err := Open(Config{ID: "node-1", Dir: dir, Logger: quiet})
+				s, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger})
 				if err == nil {
 					s.Close()
 				}
 				if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), dir) {
-					t.Errorf("error %v, want %v that names the directory", err, c.want)
+					t.Errorf("error %v, want %v naming the directory", err, c.want)
 				}
 			})
 		})
 	}
 }
 
-// makeSecondSnapshot makes another snapshot in dir and damages it.
+// makeSecondSnapshot takes another snapshot in dir and corrupts it.
 func makeSecondSnapshot(t *testing.T, dir string) {
 	t.Helper()
 	s := open(t, Config{Dir: dir})
@@ -167,7 +167,7 @@ func TestOlderSnapshotIsUsedIfTheLogIsComplete(t *testing.T) {
 				dir := makeState(t)
 				makeSecondSnapshot(t, dir)
 				editLog(t, dir, func(db *raftboltdb.BoltStore) error { return db.DeleteRange(lost[0], lost[1]) })
-				s, err := Open(Config{ID: "node-1", Dir: dir, Logger: quiet})
+				s, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger})
 				if err == nil {
 					s.Close()
 				}
@@ -184,9 +184,9 @@ func TestOpenTwice(t *testing.T) {
 		dir := t.TempDir()
 		s := open(t, Config{Dir: dir})
 		defer s.Close()
-		_, err := Open(Config{ID: "node-1", Dir: dir, Logger: quiet})
+		_, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger})
 		if !errors.Is(err, ledger.ErrLocked) || !strings.Contains(err.Error(), filepath.Join(dir, dbName)) {
-			t.Errorf("error %v, want ErrLocked that names the file", err)
+			t.Errorf("error %v, want ErrLocked naming the file", err)
 		}
 	})
 }
@@ -194,9 +194,9 @@ func TestOpenTwice(t *testing.T) {
 func TestOpenStateOfAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := makeState(t)
-		_, err := Open(Config{ID: "node-2", Dir: dir, Logger: quiet})
+		_, err := Open(Config{ID: "node-2", Dir: dir, Logger: discardLogger})
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), "node-1") {
-			t.Errorf("error %v, want ErrNotMember that names node-1", err)
+			t.Errorf("error %v, want ErrNotMember naming node-1", err)
 		}
 	})
 }
@@ -205,7 +205,7 @@ func TestOpenAfterInterruptedFirstStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		editLog(t, dir, func(db *raftboltdb.BoltStore) error { return db.SetUint64([]byte("CurrentTerm"), 1) })
-		if _, err := Open(Config{ID: "node-1", Dir: dir, Logger: quiet}); !errors.Is(err, ledger.ErrCorrupt) {
+		if _, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger}); !errors.Is(err, ledger.ErrCorrupt) {
 			t.Errorf("error %v, want ErrCorrupt", err)
 		}
 	})
@@ -216,9 +216,9 @@ func TestOpenWhereItCannotWrite(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, err := Open(Config{ID: "node-1", Dir: filepath.Join(file, "dir"), Logger: quiet})
+	_, err := Open(Config{ID: "node-1", Dir: filepath.Join(file, "dir"), Logger: discardLogger})
 	if err == nil || !strings.Contains(err.Error(), "writable") || errors.Is(err, ledger.ErrCorrupt) {
-		t.Errorf("error %v, want one that says what to do", err)
+		t.Errorf("Open below a regular file: error %v, want a hint to use a writable directory", err)
 	}
 	if os.Geteuid() == 0 {
 		return // root may write anywhere
@@ -227,13 +227,13 @@ func TestOpenWhereItCannotWrite(t *testing.T) {
 	if err := os.Chmod(locked, 0o500); err != nil {
 		t.Fatal(err)
 	}
-	_, err = Open(Config{ID: "node-1", Dir: locked, Logger: quiet})
+	_, err = Open(Config{ID: "node-1", Dir: locked, Logger: discardLogger})
 	if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "writable") {
-		t.Errorf("error %v, want one that says what to do", err)
+		t.Errorf("Open in a read-only directory: error %v, want fs.ErrPermission with a hint", err)
 	}
 }
 
-// apply commits commands, all of which must be accepted.
+// apply issues each record and fails the test if one is rejected.
 func apply(t testing.TB, s *Store, records ...ledger.Record) {
 	t.Helper()
 	for _, r := range records {
@@ -243,7 +243,7 @@ func apply(t testing.TB, s *Store, records ...ledger.Record) {
 	}
 }
 
-// reopen opens dir and returns its state and the term of the first command.
+// reopen opens dir and returns its state and the term of the first command applied after opening.
 func reopen(t *testing.T, dir string) (*ledger.State, uint64) {
 	t.Helper()
 	s := open(t, Config{Dir: dir})
@@ -273,10 +273,10 @@ func TestRestartHasAllThatWasCommitted(t *testing.T) {
 		s.Close()
 		got, later := reopen(t, dir)
 		if !bytes.Equal(ledgertest.Encode(t, got), want) {
-			t.Errorf("after a restart the state is %+v", got)
+			t.Errorf("state after a restart = %+v, want the state from before it", got)
 		}
 		if later <= term {
-			t.Errorf("after a restart commands are of term %d, before it of %d", later, term)
+			t.Errorf("term after a restart = %d, want more than %d", later, term)
 		}
 	})
 }
@@ -326,7 +326,7 @@ func TestFilesArePrivate(t *testing.T) {
 			return err
 		})
 		if err != nil || files != 3 {
-			t.Errorf("found %d files, %v, want raft.db and a snapshot of two", files, err)
+			t.Errorf("found %d files, err %v; want raft.db and two snapshot files", files, err)
 		}
 	})
 }
@@ -341,7 +341,7 @@ func TestSnapshotOfNothing(t *testing.T) {
 	})
 }
 
-// A fullDisk takes no log entries while it is full.
+// A fullDisk is a log store that fails with ENOSPC while full is set.
 type fullDisk struct {
 	raft.LogStore
 	full atomic.Bool
@@ -356,7 +356,7 @@ func (d *fullDisk) StoreLogs(entries []*raft.Log) error {
 	return d.LogStore.StoreLogs(entries)
 }
 
-// newFillable returns a cluster of three whose disks can be filled.
+// newFillable returns a three-node cluster whose disks can be made full.
 func newFillable(t *testing.T) (*cluster, []*fullDisk) {
 	t.Helper()
 	c := newCluster(t, 3)
@@ -384,7 +384,7 @@ func TestLeaderWithFullDiskIsReplaced(t *testing.T) {
 		disks[old].full.Store(true)
 		_, err := c.nodes[old].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, "")))
 		if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("error %v, want ErrUncertain that says why", err)
+			t.Errorf("error %v, want ErrUncertain wrapping ENOSPC", err)
 		}
 		next := c.nodes[c.leader(old)].store
 		if err := next.Barrier(t.Context()); err != nil {
@@ -393,12 +393,12 @@ func TestLeaderWithFullDiskIsReplaced(t *testing.T) {
 		apply(t, next, ledgertest.Record(2, ""))
 		c.settle()
 		if c.nodes[old].store.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
-			t.Error("the full disk has taken the entry")
+			t.Error("the node with the full disk applied the new entry")
 		}
 		disks[old].full.Store(false)
 		c.settle()
 		if got := c.nodes[old].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 2 {
-			t.Errorf("with space again it has seq %d, want 2", got)
+			t.Errorf("seq after freeing the disk = %d, want 2", got)
 		}
 	})
 }
@@ -413,22 +413,23 @@ func TestFollowerWithFullDiskStopsNobody(t *testing.T) {
 		apply(t, c.nodes[lead].store, ledgertest.Records(1, 5)...)
 		c.settle()
 		if l := c.nodes[lead].store.Leader(); !l.Self {
-			t.Errorf("the leader is now %+v", l)
+			t.Errorf("leader = %+v, want it unchanged", l)
 		}
 		if m := members(t, c.nodes[lead].store)[nodeID(full)]; m.Lag < 5 {
-			t.Errorf("its lag is %d, want 5 or more", m.Lag)
+			t.Errorf("lag of the follower with the full disk = %d, want at least 5", m.Lag)
 		}
 		disks[full].full.Store(false)
 		c.settle()
 		if got := c.nodes[full].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 5 {
-			t.Errorf("with space again it has seq %d, want 5", got)
+			t.Errorf("seq after freeing the disk = %d, want 5", got)
 		}
 	})
 }
 
-// cutPower copies the database as it would be on the disk after a power cut during a write. Bolt
-// writes new pages first, and then one of the first two pages, which refers to them. So a copy is
-// consistent if those two have not changed meanwhile. If they have, cutPower copies again.
+// cutPower copies the database as it would be on disk after a power loss during a write. Bolt
+// writes the new pages first and then one of the first two pages, which refers to them. A copy is
+// therefore consistent if those two pages did not change while it was made; otherwise cutPower
+// retries.
 func cutPower(t *testing.T, from, to string) {
 	t.Helper()
 	head := func() []byte {
@@ -458,7 +459,8 @@ func cutPower(t *testing.T, from, to string) {
 	}
 }
 
-// After a power cut at any time, the directory opens with all acknowledged records.
+// TestPowerLossAmidAppends checks that after a power loss at any time the directory opens with all
+// acknowledged records.
 func TestPowerLossAmidAppends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -466,7 +468,7 @@ func TestPowerLossAmidAppends(t *testing.T) {
 		defer s.Close()
 		ctx, cancel := context.WithCancel(t.Context())
 		var acked atomic.Uint64
-		more := make(chan struct{}) // closed when there is another copy
+		progress := make(chan struct{}) // signals that another record was acknowledged
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -477,19 +479,19 @@ func TestPowerLossAmidAppends(t *testing.T) {
 				}
 				acked.Store(seq)
 				select {
-				case more <- struct{}{}:
+				case progress <- struct{}{}:
 				default:
 				}
 			}
 		}()
 		type copied struct {
 			dir           string
-			before, after uint64 // acknowledged
+			before, after uint64 // last acknowledged seq before and after copying
 		}
 		var copies []copied
 		for range 15 {
 			for range 3 {
-				<-more
+				<-progress
 			}
 			c := copied{dir: t.TempDir(), before: acked.Load()}
 			cutPower(t, filepath.Join(dir, dbName), filepath.Join(c.dir, dbName))
@@ -498,10 +500,10 @@ func TestPowerLossAmidAppends(t *testing.T) {
 		}
 		cancel()
 		<-done
-		for _, c := range copies { // the virtual clock runs now
+		for _, c := range copies { // the writer has stopped, so virtual time can advance
 			got, _ := reopen(t, c.dir)
 			if seq := got.Destination(ledgertest.Hash(1)).LastSeq; seq < c.before || seq > c.after+1 {
-				t.Errorf("after a power loss the last seq is %d; %d were acknowledged before it, %d after", seq, c.before, c.after)
+				t.Errorf("last seq after a power loss = %d, want at least %d and at most one more than %d", seq, c.before, c.after)
 			}
 		}
 	})

@@ -13,16 +13,16 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
+var discardLogger = slog.New(slog.NewTextHandler(io.Discard, nil))
 
-// open opens a Store and waits until it leads. The caller closes it.
+// open opens a Store and waits until it is the leader. The caller must close it.
 func open(t testing.TB, c Config) *Store {
 	t.Helper()
 	if c.ID == "" {
 		c.ID = "node-1"
 	}
 	if c.Logger == nil {
-		c.Logger = quiet
+		c.Logger = discardLogger
 	}
 	s, err := Open(c)
 	if err != nil {
@@ -50,7 +50,7 @@ func waitLeader(t testing.TB, s *Store) {
 
 const testCluster = "test-cluster"
 
-// A node can be killed and started again with its files.
+// A node can be killed and restarted with its files.
 type node struct {
 	config    Config
 	transport TransportConfig // without Listener and Dial
@@ -58,14 +58,14 @@ type node struct {
 	store     *Store // nil while it is down
 }
 
-// cluster has nodes on a network in memory.
+// A cluster is a set of nodes on an in-memory network.
 type cluster struct {
 	t       testing.TB
 	network *network
 	nodes   []*node
-	dirs    bool // nodes that are added have directories
+	dirs    bool // if set, added nodes store their state in directories
 
-	mu sync.Mutex // of the nodes' stores, which kill and start change
+	mu sync.Mutex // guards the nodes' stores, which kill and start change
 }
 
 func nodeID(i int) string   { return fmt.Sprint("node-", i) }
@@ -79,7 +79,7 @@ func newCluster(t testing.TB, n int) *cluster {
 	return c
 }
 
-// grow starts the first n nodes, which read up to maxVersion.
+// grow starts the first n nodes, which support versions up to maxVersion.
 func (c *cluster) grow(n int, maxVersion uint32) {
 	t := c.t
 	t.Helper()
@@ -95,13 +95,13 @@ func (c *cluster) grow(n int, maxVersion uint32) {
 	}
 }
 
-// add makes and starts a node that is not a member yet.
+// add creates and starts a node that is not a member yet.
 func (c *cluster) add(bootstrap bool, maxVersion uint32) *node {
 	c.t.Helper()
 	i := len(c.nodes)
 	n := &node{
-		config:    Config{ID: nodeID(i), InMemory: true, Bootstrap: bootstrap, MaxVersion: maxVersion, Logger: quiet},
-		transport: TransportConfig{ID: nodeID(i), Cluster: testCluster, Advertise: nodeAddr(i), Logger: quiet},
+		config:    Config{ID: nodeID(i), InMemory: true, Bootstrap: bootstrap, MaxVersion: maxVersion, Logger: discardLogger},
+		transport: TransportConfig{ID: nodeID(i), Cluster: testCluster, Advertise: nodeAddr(i), Logger: discardLogger},
 	}
 	if c.dirs {
 		n.config.InMemory, n.config.Dir = false, c.t.TempDir()
@@ -136,7 +136,7 @@ func (c *cluster) start(i int) error {
 	return nil
 }
 
-// open is Open with files that outlive the Store.
+// open is like Open, but in-memory files outlive the Store.
 func (n *node) open(c Config) (*Store, error) {
 	if !c.InMemory {
 		return Open(c)
@@ -151,7 +151,7 @@ func (n *node) open(c Config) (*Store, error) {
 	return c.start(n.files, logger)
 }
 
-// kill ends a node without notice to the others.
+// kill stops a node without notifying the others.
 func (c *cluster) kill(i int) {
 	c.mu.Lock()
 	store := c.nodes[i].store
@@ -168,7 +168,7 @@ func (c *cluster) close() {
 	}
 }
 
-// isolate cuts all links of a node, or mends them.
+// isolate cuts or restores all links of a node.
 func (c *cluster) isolate(i int, cut bool) {
 	for j := range c.nodes {
 		c.network.set(cut, nodeAddr(i), nodeAddr(j))
@@ -176,12 +176,12 @@ func (c *cluster) isolate(i int, cut bool) {
 	}
 }
 
-// leader waits for a leader other than not.
-func (c *cluster) leader(not int) int {
+// leader waits for a leader other than node except and returns its index.
+func (c *cluster) leader(except int) int {
 	c.t.Helper()
 	for range 6000 {
 		for i, n := range c.nodes {
-			if i != not && n.store != nil && n.store.Leader().Self {
+			if i != except && n.store != nil && n.store.Leader().Self {
 				return i
 			}
 		}
@@ -194,9 +194,9 @@ func (c *cluster) leader(not int) int {
 // settle waits until all nodes have the committed commands.
 func (c *cluster) settle() { time.Sleep(20 * time.Second) }
 
-// A network has nodes by address, and links between them that can be cut in one direction. As on
-// a real network, data sent into a cut link is lost without an error, the connection does not
-// recover, and new connections wait.
+// A network connects nodes by address, over links that can be cut in one direction. As on a real
+// network, data sent over a cut link is lost without an error, the connection does not recover, and
+// new connection attempts hang.
 type network struct {
 	mu        sync.Mutex
 	listeners map[string]*memconn.Listener
@@ -207,7 +207,7 @@ func newNetwork() *network {
 	return &network{listeners: map[string]*memconn.Listener{}, cut: map[[2]string]bool{}}
 }
 
-// listen makes a node reachable at addr, and replaces an earlier one.
+// listen makes a node reachable at addr, replacing any earlier listener.
 func (n *network) listen(addr string) *memconn.Listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -250,26 +250,26 @@ func (n *network) dialer(from string) func(context.Context, string) (net.Conn, e
 	}
 }
 
-// A link is the dialer's end of a connection, which loses data in both directions.
+// A link is the dialer's end of a connection. It can lose data in either direction.
 type link struct {
 	net.Conn
 	network  *network
 	from, to string
 
-	mu       sync.Mutex
-	out, ret bool // directions that have lost data, and lose all since
+	mu                     sync.Mutex
+	sendBroken, recvBroken bool // set once a direction has lost data; it then loses all further data
 }
 
-func (l *link) lost(way *bool, from, to string) bool {
+func (l *link) lost(broken *bool, from, to string) bool {
 	cut := l.network.isCut(from, to)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	*way = *way || cut
-	return *way
+	*broken = *broken || cut
+	return *broken
 }
 
 func (l *link) Write(b []byte) (int, error) {
-	if l.lost(&l.out, l.from, l.to) {
+	if l.lost(&l.sendBroken, l.from, l.to) {
 		return len(b), nil
 	}
 	return l.Conn.Write(b)
@@ -278,7 +278,7 @@ func (l *link) Write(b []byte) (int, error) {
 func (l *link) Read(b []byte) (int, error) {
 	for {
 		n, err := l.Conn.Read(b)
-		if err != nil || !l.lost(&l.ret, l.to, l.from) {
+		if err != nil || !l.lost(&l.recvBroken, l.to, l.from) {
 			return n, err
 		}
 	}

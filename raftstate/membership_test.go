@@ -33,7 +33,7 @@ func TestNodeWithoutStateWaitsToBeAdded(t *testing.T) {
 		c.settle()
 		waiting := c.nodes[1].store
 		if got := waiting.Leader(); got != (ledger.Leader{}) || len(members(t, waiting)) != 0 {
-			t.Errorf("before it is added it has leader %+v, members %+v", got, members(t, waiting))
+			t.Errorf("before being added: leader = %+v, members = %+v; want none", got, members(t, waiting))
 		}
 		changed := waiting.LeaderChanged()
 		apply(t, c.nodes[0].store, ledgertest.Records(1, 3)...)
@@ -43,7 +43,7 @@ func TestNodeWithoutStateWaitsToBeAdded(t *testing.T) {
 		<-changed
 		c.settle()
 		if got := waiting.State().Destination(ledgertest.Hash(1)).LastSeq; got != 3 || waiting.Leader().ID != nodeID(0) {
-			t.Errorf("after it was added it has seq %d, leader %+v", got, waiting.Leader())
+			t.Errorf("after being added: seq = %d, leader = %+v; want 3 and node-0", got, waiting.Leader())
 		}
 	})
 }
@@ -57,7 +57,7 @@ func TestMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.settle()
-		died := time.Now()
+		killedAt := time.Now()
 		c.kill(2)
 		c.settle()
 		got := members(t, c.nodes[0].store)
@@ -68,14 +68,14 @@ func TestMembers(t *testing.T) {
 				t.Errorf("member %+v, want %+v", m, want)
 			}
 		}
-		if silent := died.Sub(got[nodeID(2)].LastContact); len(got) != 4 || silent < 0 || silent > time.Second {
-			t.Errorf("%d members; the dead was last heard %v before it died", len(got), silent)
+		if silent := killedAt.Sub(got[nodeID(2)].LastContact); len(got) != 4 || silent < 0 || silent > time.Second {
+			t.Errorf("got %d members, and last contact with the killed node was %v before the kill; want 4 and at most 1s", len(got), silent)
 		}
 		if silent := time.Since(got[nodeID(1)].LastContact); silent > time.Second {
-			t.Errorf("a live member was last heard %v ago", silent)
+			t.Errorf("last contact with a live member was %v ago, want at most 1s", silent)
 		}
 		if m := members(t, c.nodes[1].store)[nodeID(0)]; !m.Leader || m.Self || !m.LastContact.IsZero() {
-			t.Errorf("a follower says of the leader %+v", m)
+			t.Errorf("a follower reports the leader as %+v, want Leader set, Self unset and no LastContact", m)
 		}
 	})
 }
@@ -90,32 +90,32 @@ func TestAddMemberRefuses(t *testing.T) {
 			id, addr string
 			want     error
 		}{
-			"bad ID":                  {"A b", nodeAddr(2), ledger.ErrInvalid},
-			"no port":                 {nodeID(2), "node-2", ledger.ErrInvalid},
-			"unspecified host":        {nodeID(2), "0.0.0.0:1", ledger.ErrInvalid},
-			"member at another place": {nodeID(1), nodeAddr(2), ledger.ErrInvalid},
-			"another member there":    {nodeID(2), nodeAddr(1), ledger.ErrInvalid},
-			"another node there":      {"other", nodeAddr(2), ErrNotMember},
-			"nobody there":            {nodeID(9), nodeAddr(9), ErrUnreachable},
+			"bad ID":                             {"A b", nodeAddr(2), ledger.ErrInvalid},
+			"no port":                            {nodeID(2), "node-2", ledger.ErrInvalid},
+			"unspecified host":                   {nodeID(2), "0.0.0.0:1", ledger.ErrInvalid},
+			"existing member, different address": {nodeID(1), nodeAddr(2), ledger.ErrInvalid},
+			"address of another member":          {nodeID(2), nodeAddr(1), ledger.ErrInvalid},
+			"address of a node with another ID":  {"other", nodeAddr(2), ErrNotMember},
+			"unreachable address":                {nodeID(9), nodeAddr(9), ErrUnreachable},
 		} {
 			if err := lead.AddMember(t.Context(), bad.id, bad.addr, true); !errors.Is(err, bad.want) {
 				t.Errorf("%s: error %v, want %v", name, err, bad.want)
 			}
 		}
 		if err := lead.AddMember(t.Context(), nodeID(1), nodeAddr(1), true); err != nil {
-			t.Errorf("adding a member that is there already: %v", err)
+			t.Errorf("adding an existing member: %v, want nil", err)
 		}
 		if err := c.nodes[1].store.AddMember(t.Context(), nodeID(2), nodeAddr(2), true); !errors.Is(err, ledger.ErrNotLeader) {
 			t.Errorf("on a follower: error %v, want ErrNotLeader", err)
 		}
 		if n := len(members(t, lead)); n != 2 {
-			t.Errorf("after refusals there are %d members", n)
+			t.Errorf("got %d members after the refusals, want 2", n)
 		}
 	})
 }
 
-// Two clusters that exist by mistake must not be merged, since the LeaseSets of one would be
-// forgotten.
+// TestAddMemberRefusesANodeWithState checks that two clusters that were created by mistake cannot
+// be merged, since the LeaseSets of one would be forgotten.
 func TestAddMemberRefusesANodeWithState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -125,22 +125,23 @@ func TestAddMemberRefusesANodeWithState(t *testing.T) {
 		apply(t, c.nodes[1].store, ledgertest.Records(1, 3)...)
 		err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), "empty directory") {
-			t.Errorf("error %v, want ErrNotMember that says what to do", err)
+			t.Errorf("error %v, want ErrNotMember with a hint", err)
 		}
 		c.settle()
 		if d := c.nodes[1].store.State().Destination(ledgertest.Hash(1)); d.LastSeq != 3 || !c.nodes[1].store.Leader().Self {
-			t.Errorf("the other cluster has %+v", d)
+			t.Errorf("the other cluster has %+v, want it still leading with seq 3", d)
 		}
 	})
 }
 
-// A node that does not answer must not become the second voter, since commits would wait for it.
+// TestDeadNodeGetsNoVote checks that an unresponsive node does not become the second voter, since
+// commits would wait for it.
 func TestDeadNodeGetsNoVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
 		c.add(false, 0)
-		c.network.set(true, nodeAddr(1), nodeAddr(0)) // its answers are lost
+		c.network.set(true, nodeAddr(1), nodeAddr(0)) // the new node's replies are lost
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		err := c.nodes[0].store.AddMember(ctx, nodeID(1), nodeAddr(1), true)
@@ -149,7 +150,7 @@ func TestDeadNodeGetsNoVote(t *testing.T) {
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 		if m, ok := members(t, c.nodes[0].store)[nodeID(1)]; ok && m.Voter {
-			t.Error("it has a vote")
+			t.Error("the unreachable node is a voter")
 		}
 	})
 }
@@ -163,13 +164,13 @@ func TestPromoteAndDemote(t *testing.T) {
 			t.Fatal(err)
 		}
 		if members(t, lead)[nodeID(2)].Voter {
-			t.Error("a demoted member has a vote")
+			t.Error("the demoted member is still a voter")
 		}
 		if err := lead.Transfer(t.Context(), nodeID(2)); !errors.Is(err, ledger.ErrInvalid) {
-			t.Errorf("transfer to it: error %v, want ErrInvalid", err)
+			t.Errorf("Transfer to a non-voter: error %v, want ErrInvalid", err)
 		}
 		if err := lead.Promote(t.Context(), nodeID(2)); err != nil || !members(t, lead)[nodeID(2)].Voter {
-			t.Errorf("promoted: %v, %+v", err, members(t, lead)[nodeID(2)])
+			t.Errorf("Promote = %v, member = %+v; want nil and a voter", err, members(t, lead)[nodeID(2)])
 		}
 		if err := lead.Promote(t.Context(), "nobody"); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("error %v, want ErrUnknownMember", err)
@@ -189,14 +190,14 @@ func TestRemove(t *testing.T) {
 		c.settle()
 		removed := c.nodes[2].store
 		if _, ok := members(t, removed)[nodeID(2)]; ok {
-			t.Error("the removed node does not know")
+			t.Error("the removed node still lists itself as a member")
 		}
 		apply(t, lead, ledgertest.Record(1, ""))
 		if l := removed.Leader(); l.Self || removed.State().Destination(ledgertest.Hash(1)).LastSeq != 0 {
-			t.Errorf("the removed node goes on: leader %+v", l)
+			t.Errorf("the removed node still leads or applies commands; leader = %+v", l)
 		}
 		if err := lead.Remove(t.Context(), nodeID(2)); !errors.Is(err, ErrUnknownMember) {
-			t.Errorf("again: error %v, want ErrUnknownMember", err)
+			t.Errorf("second Remove: error %v, want ErrUnknownMember", err)
 		}
 	})
 }
@@ -212,10 +213,10 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 			"remove": lead.Remove(t.Context(), nodeID(1)), "demote": lead.Demote(t.Context(), nodeID(1)),
 		} {
 			if !errors.Is(err, ErrQuorum) {
-				t.Errorf("%s the live of two others: error %v, want ErrQuorum", name, err)
+				t.Errorf("%s the only live follower: error %v, want ErrQuorum", name, err)
 			}
 		}
-		if err := lead.Remove(t.Context(), nodeID(2)); err != nil { // the dead one
+		if err := lead.Remove(t.Context(), nodeID(2)); err != nil { // the killed node
 			t.Fatal(err)
 		}
 		if err := lead.Remove(t.Context(), nodeID(1)); err != nil {
@@ -241,7 +242,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 		next := c.leader(0)
 		apply(t, c.nodes[next].store, ledgertest.Record(1, ""))
 		if n := len(members(t, c.nodes[next].store)); n != 2 {
-			t.Errorf("%d members, want 2", n)
+			t.Errorf("got %d members, want 2", n)
 		}
 	})
 }
@@ -258,19 +259,19 @@ func TestTransfer(t *testing.T) {
 			t.Errorf("leader %+v, want node-2", l)
 		}
 		if took := time.Since(start); took > LAN().Heartbeat {
-			t.Errorf("took %v, an election %v or more", took, LAN().Heartbeat)
+			t.Errorf("Transfer took %v, want at most the %v that an election takes", took, LAN().Heartbeat)
 		}
 		if err := c.nodes[c.leader(-1)].store.StepDown(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if next := c.leader(-1); next == 2 {
-			t.Error("the node that stepped down leads")
+			t.Error("the node that stepped down is still the leader")
 		}
 		if err := c.nodes[2].store.StepDown(t.Context()); err != nil {
-			t.Errorf("a follower steps down: %v", err)
+			t.Errorf("StepDown on a follower = %v, want nil", err)
 		}
 		if err := c.nodes[2].store.Transfer(t.Context(), ""); !errors.Is(err, ledger.ErrNotLeader) {
-			t.Errorf("a follower transfers: %v, want ErrNotLeader", err)
+			t.Errorf("Transfer on a follower = %v, want ErrNotLeader", err)
 		}
 	})
 }
@@ -285,9 +286,9 @@ func TestTransferToADeadNode(t *testing.T) {
 		if err := c.nodes[0].store.Transfer(t.Context(), nodeID(1)); !errors.Is(err, ErrUnreachable) {
 			t.Errorf("error %v, want ErrUnreachable", err)
 		}
-		apply(t, c.nodes[0].store, ledgertest.Record(2, "")) // it goes on
+		apply(t, c.nodes[0].store, ledgertest.Record(2, "")) // the leader still commits
 		if err := c.nodes[0].store.StepDown(t.Context()); err != nil || c.leader(0) != 2 {
-			t.Errorf("step down: %v; node 1 is dead, and leader is %d", err, c.leader(0))
+			t.Errorf("StepDown = %v and the leader is node %d, want nil and node 2", err, c.leader(0))
 		}
 	})
 }
@@ -300,7 +301,7 @@ func TestTransferOfTheOnlyVoter(t *testing.T) {
 			t.Errorf("error %v, want ErrQuorum", err)
 		}
 		if err := c.nodes[0].store.StepDown(t.Context()); err != nil || !c.nodes[0].store.Leader().Self {
-			t.Errorf("step down: %v, leader %+v", err, c.nodes[0].store.Leader())
+			t.Errorf("StepDown = %v, leader = %+v; want nil and the same leader", err, c.nodes[0].store.Leader())
 		}
 	})
 }
@@ -315,10 +316,10 @@ func TestBootstrapWith(t *testing.T) {
 			all = append(all, Member{ID: nodeID(i), Addr: nodeAddr(i), Voter: true})
 		}
 		if err := c.nodes[0].store.BootstrapWith(all[1:]); !errors.Is(err, ledger.ErrInvalid) {
-			t.Errorf("without itself: error %v, want ErrInvalid", err)
+			t.Errorf("members without the node itself: error %v, want ErrInvalid", err)
 		}
 		if err := c.nodes[0].store.BootstrapWith(append(all, all[1])); !errors.Is(err, ledger.ErrInvalid) {
-			t.Errorf("one of them twice: error %v, want ErrInvalid", err)
+			t.Errorf("duplicate member: error %v, want ErrInvalid", err)
 		}
 		for i, n := range c.nodes {
 			if err := n.store.BootstrapWith(all); err != nil {
@@ -328,7 +329,7 @@ func TestBootstrapWith(t *testing.T) {
 		i := c.leader(-1)
 		apply(t, c.nodes[i].store, ledgertest.Record(1, ""))
 		if err := c.nodes[i].store.BootstrapWith(all); !errors.Is(err, ErrBootstrapped) {
-			t.Errorf("again: error %v, want ErrBootstrapped", err)
+			t.Errorf("second BootstrapWith: error %v, want ErrBootstrapped", err)
 		}
 	})
 }
@@ -345,7 +346,7 @@ func TestBootstrapTwiceJustStarts(t *testing.T) {
 		c.settle()
 		s := c.nodes[0].store
 		if len(members(t, s)) != 2 || s.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
-			t.Errorf("started again it has members %v", members(t, s))
+			t.Errorf("members after a restart = %v, want 2 members and the state kept", members(t, s))
 		}
 	})
 }
@@ -363,7 +364,7 @@ func TestOpenChecksTheOwnerOfTheState(t *testing.T) {
 			config, transport := n.config, n.transport
 			change()
 			if err := c.start(1); !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), what) {
-				t.Errorf("another %s: error %v, want ErrNotMember that names it", what, err)
+				t.Errorf("with a different identity (%s): error %v, want ErrNotMember naming it", what, err)
 			}
 			n.config, n.transport, n.store = config, transport, nil
 		}

@@ -13,8 +13,9 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
 
-// lost returns the last node of a cluster of three.
-func lost(t *testing.T) *cluster {
+// stoppedCluster returns a three-node cluster that has committed five records and whose nodes have
+// all been killed.
+func stoppedCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t, network: newNetwork(), dirs: true}
 	c.grow(3, 0)
@@ -26,8 +27,9 @@ func lost(t *testing.T) *cluster {
 	return c
 }
 
-// goesOn checks that node 1 leads with the whole state, and that another node can join.
-func goesOn(t *testing.T, c *cluster) {
+// checkRecovered checks that node 1 becomes the leader with the complete state, and that another
+// node can join.
+func checkRecovered(t *testing.T, c *cluster) {
 	t.Helper()
 	if err := c.start(1); err != nil {
 		t.Fatal(err)
@@ -39,7 +41,7 @@ func goesOn(t *testing.T, c *cluster) {
 	}
 	apply(t, s, ledgertest.Record(6, ""))
 	if n := len(members(t, s)); n != 1 {
-		t.Errorf("%d members, want itself", n)
+		t.Errorf("got %d members, want 1", n)
 	}
 	c.add(false, 0)
 	if err := s.AddMember(t.Context(), nodeID(3), nodeAddr(3), true); err != nil {
@@ -53,36 +55,36 @@ func goesOn(t *testing.T, c *cluster) {
 
 func TestRecover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := lost(t)
+		c := stoppedCluster(t)
 		defer c.close()
 		dir := c.nodes[1].config.Dir
 		if err := Recover(dir, nodeID(1), []Member{{ID: nodeID(1), Addr: nodeAddr(1), Voter: true}}); err != nil {
 			t.Fatal(err)
 		}
-		goesOn(t, c)
+		checkRecovered(t, c)
 	})
 }
 
 func TestPeersFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := lost(t)
+		c := stoppedCluster(t)
 		defer c.close()
 		dir := c.nodes[1].config.Dir
 		path := filepath.Join(dir, peersName)
 		if err := os.WriteFile(path, []byte("\ufeff"+`[{"id":"node-1","address":"node-1:7650","non_voter":false}]`), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		goesOn(t, c)
+		checkRecovered(t, c)
 		applied, _ := filepath.Glob(path + ".applied-*")
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || len(applied) != 1 {
-			t.Errorf("peers.json: %v, applied ones %v", err, applied)
+			t.Errorf("Stat(peers.json) = %v, applied files = %v; want it renamed once", err, applied)
 		}
 	})
 }
 
 func TestBadPeersFileChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := lost(t)
+		c := stoppedCluster(t)
 		defer c.close()
 		dir := c.nodes[1].config.Dir
 		path := filepath.Join(dir, peersName)
@@ -91,12 +93,12 @@ func TestBadPeersFileChangesNothing(t *testing.T) {
 			"no list":        `{"id":"node-1"}`,
 			"old format":     `["node-1:7650"]`,
 			"unknown field":  `[{"id":"node-1","address":"node-1:7650","voter":true}]`,
-			"more after it":  `[{"id":"node-1","address":"node-1:7650"}] x`,
-			"nobody":         `[]`,
+			"trailing data":  `[{"id":"node-1","address":"node-1:7650"}] x`,
+			"empty list":     `[]`,
 			"no voter":       `[{"id":"node-1","address":"node-1:7650","non_voter":true}]`,
 			"no port":        `[{"id":"node-1","address":"node-1"}]`,
 			"a bad port":     `[{"id":"node-1","address":"node-1:76500"}]`,
-			"twice":          `[{"id":"node-1","address":"node-1:7650"},{"id":"node-1","address":"node-1:7651"}]`,
+			"duplicate ID":   `[{"id":"node-1","address":"node-1:7650"},{"id":"node-1","address":"node-1:7651"}]`,
 			"without itself": `[{"id":"node-0","address":"node-0:7650"}]`,
 		} {
 			if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -104,7 +106,7 @@ func TestBadPeersFileChangesNothing(t *testing.T) {
 			}
 			err := c.start(1)
 			if !errors.Is(err, ledger.ErrInvalid) || !strings.Contains(err.Error(), path) {
-				t.Errorf("%s: error %v, want ErrInvalid that names the file", name, err)
+				t.Errorf("%s: error %v, want ErrInvalid naming the file", name, err)
 			}
 			if name != "without itself" && (err == nil || !strings.Contains(err.Error(), peersExample)) {
 				t.Errorf("%s: error %v, want an example", name, err)
@@ -120,14 +122,14 @@ func TestBadPeersFileChangesNothing(t *testing.T) {
 			}
 		}
 		if n := len(members(t, c.nodes[c.leader(-1)].store)); n != 3 {
-			t.Errorf("%d members, want 3 as before", n)
+			t.Errorf("got %d members, want 3 as before", n)
 		}
 	})
 }
 
 func TestRecoverRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := lost(t)
+		c := stoppedCluster(t)
 		defer c.close()
 		dir := c.nodes[1].config.Dir
 		self := []Member{{ID: nodeID(1), Addr: nodeAddr(1), Voter: true}}
@@ -136,16 +138,16 @@ func TestRecoverRefuses(t *testing.T) {
 		}
 		other := []Member{{ID: nodeID(0), Addr: nodeAddr(0), Voter: true}}
 		if err := Recover(dir, nodeID(1), other); !errors.Is(err, ledger.ErrInvalid) {
-			t.Errorf("without itself: error %v, want ErrInvalid", err)
+			t.Errorf("members without the node itself: error %v, want ErrInvalid", err)
 		}
 		if err := Recover(dir, nodeID(0), other); !errors.Is(err, ErrNotMember) {
-			t.Errorf("another's directory: error %v, want ErrNotMember", err)
+			t.Errorf("directory of another node: error %v, want ErrNotMember", err)
 		}
 		if err := c.start(1); err != nil {
 			t.Fatal(err)
 		}
 		if err := Recover(dir, nodeID(1), self); !errors.Is(err, ledger.ErrLocked) {
-			t.Errorf("of a running node: error %v, want ErrLocked", err)
+			t.Errorf("running node: error %v, want ErrLocked", err)
 		}
 	})
 }
@@ -156,12 +158,12 @@ func TestHasState(t *testing.T) {
 		check := func(want bool) {
 			t.Helper()
 			if got, err := HasState(dir); got != want || err != nil {
-				t.Errorf("has state: %v, %v, want %v", got, err, want)
+				t.Errorf("HasState = %v, %v; want %v", got, err, want)
 			}
 		}
 		check(false)
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-			t.Error("asking has made the directory")
+			t.Error("HasState created the directory")
 		}
 		c := &cluster{t: t, network: newNetwork()}
 		c.add(false, 0)
@@ -174,7 +176,7 @@ func TestHasState(t *testing.T) {
 			t.Errorf("in use: error %v, want ErrLocked", err)
 		}
 		c.close()
-		check(false) // it has only waited to be added
+		check(false) // the node has only waited to be added
 		c.nodes[0].config.Bootstrap = true
 		if err := c.start(0); err != nil {
 			t.Fatal(err)

@@ -12,8 +12,9 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// synctest waits for all goroutines of a test, so every test here also shows that Close leaves
-// none behind.
+// TestClusterOfOneLeadsAndCommits checks that a single node becomes the leader and commits
+// commands. Because synctest waits for all goroutines, this and the other tests also show that
+// Close leaks none.
 
 func TestClusterOfOneLeadsAndCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -21,7 +22,7 @@ func TestClusterOfOneLeadsAndCommits(t *testing.T) {
 		s := open(t, Config{InMemory: true})
 		defer s.Close()
 		if took := time.Since(start); took > 2*LAN().Heartbeat {
-			t.Errorf("leads after %v, want at most two heartbeats", took)
+			t.Errorf("became the leader after %v, want at most two heartbeats", took)
 		}
 		if got, want := s.Leader(), (ledger.Leader{ID: "node-1", Addr: "node-1", Self: true}); got != want {
 			t.Errorf("leader %+v, want %+v", got, want)
@@ -32,14 +33,14 @@ func TestClusterOfOneLeadsAndCommits(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r.Term == 0 || r.Index == 0 || r.Seq != 2 || r.Published != ledgertest.Record(2, "").Published {
-			t.Errorf("result %+v", r)
+			t.Errorf("Apply = %+v, want a term, an index and the seq and published time of record 2", r)
 		}
 		d := s.State().Destination(ledgertest.Hash(1))
 		if d.LastSeq != 2 || d.LastTerm != r.Term || d.Merged.Term != r.Term {
-			t.Errorf("state after the command %+v, its term is %d", d, r.Term)
+			t.Errorf("state after the command = %+v, want seq 2 and term %d", d, r.Term)
 		}
 		if before.Destination(ledgertest.Hash(1)).LastSeq != 0 {
-			t.Error("a State that was read before has changed")
+			t.Error("Apply modified a State that was read earlier")
 		}
 	})
 }
@@ -65,7 +66,7 @@ func TestApplyErrors(t *testing.T) {
 			}
 		}
 		if got := s.raft.LastIndex(); got != index {
-			t.Errorf("bad commands have entered the log: last index %d, was %d", got, index)
+			t.Errorf("last index after invalid commands = %d, want it unchanged at %d", got, index)
 		}
 		if _, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""))); !errors.Is(err, ledger.ErrStale) {
 			t.Errorf("issued twice: error %v, want ErrStale", err)
@@ -78,7 +79,7 @@ func TestApplyErrors(t *testing.T) {
 
 func TestApplyBeforeElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(Config{ID: "node-1", InMemory: true, Logger: quiet})
+		s, err := Open(Config{ID: "node-1", InMemory: true, Logger: discardLogger})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -103,13 +104,13 @@ func TestApplyWithContextThatHasEnded(t *testing.T) {
 		cancel()
 		_, err := s.Apply(ctx, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
 		if !errors.Is(err, context.Canceled) || errors.Is(err, ledger.ErrUncertain) {
-			t.Errorf("error %v, want the context's and a certain outcome", err)
+			t.Errorf("error %v, want context.Canceled without ErrUncertain", err)
 		}
 		if err := s.Barrier(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if n := s.State().Destination(ledgertest.Hash(1)).LastSeq; n != 0 {
-			t.Error("the command was committed")
+			t.Error("the command was committed despite the canceled context")
 		}
 	})
 }
@@ -138,13 +139,13 @@ func TestClosed(t *testing.T) {
 			t.Errorf("Snapshot: error %v, want ErrClosed", err)
 		}
 		if s.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
-			t.Error("the last state is gone")
+			t.Error("State after Close does not have the last committed record")
 		}
 	})
 }
 
-// When raft shuts down, it never completes commands that are committed but not applied. If Close
-// did not wait for them first, this test would not end.
+// TestCloseAmidCommands checks that Close waits for commands in progress. When raft shuts down, it
+// never completes commands that are committed but not applied, so this test would otherwise hang.
 func TestCloseAmidCommands(t *testing.T) {
 	for range 20 {
 		synctest.Test(t, func(t *testing.T) {
@@ -168,12 +169,12 @@ func TestCloseAmidCommands(t *testing.T) {
 
 func TestOpenChecksConfig(t *testing.T) {
 	for name, c := range map[string]Config{
-		"no ID":          {InMemory: true},
-		"bad ID":         {ID: "A b", InMemory: true},
-		"no place":       {ID: "a"},
-		"two places":     {ID: "a", Dir: t.TempDir(), InMemory: true},
-		"timing":         {ID: "a", InMemory: true, Preset: Preset{Heartbeat: time.Second, LeaderLease: time.Minute, Commit: time.Second}},
-		"partial timing": {ID: "a", InMemory: true, Preset: Preset{Heartbeat: time.Second}},
+		"no ID":                    {InMemory: true},
+		"bad ID":                   {ID: "A b", InMemory: true},
+		"neither Dir nor InMemory": {ID: "a"},
+		"both Dir and InMemory":    {ID: "a", Dir: t.TempDir(), InMemory: true},
+		"timing":                   {ID: "a", InMemory: true, Preset: Preset{Heartbeat: time.Second, LeaderLease: time.Minute, Commit: time.Second}},
+		"partial timing":           {ID: "a", InMemory: true, Preset: Preset{Heartbeat: time.Second}},
 	} {
 		if s, err := Open(c); !errors.Is(err, ledger.ErrInvalid) {
 			t.Errorf("%s: error %v, want ErrInvalid", name, err)

@@ -262,7 +262,7 @@ func tcpCluster(t testing.TB, n int, preset Preset) []*Store {
 		}
 		addr := listener.Addr().String()
 		transport, err := NewTransport(TransportConfig{
-			ID: nodeID(i), Cluster: testCluster, Advertise: addr, Listener: listener, Logger: quiet,
+			ID: nodeID(i), Cluster: testCluster, Advertise: addr, Listener: listener, Logger: discardLogger,
 			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", addr)
 			},
@@ -270,7 +270,7 @@ func tcpCluster(t testing.TB, n int, preset Preset) []*Store {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := Open(Config{ID: nodeID(i), Dir: t.TempDir(), Transport: transport, Bootstrap: i == 0, Preset: preset, Logger: quiet})
+		s, err := Open(Config{ID: nodeID(i), Dir: t.TempDir(), Transport: transport, Bootstrap: i == 0, Preset: preset, Logger: discardLogger})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -69,7 +69,7 @@ func (c *cluster) versionInLogs() uint32 {
 	highest := uint32(0)
 	for _, n := range c.nodes {
 		config := n.config
-		f, err := config.openFiles(newRaftLogger(quiet))
+		f, err := config.openFiles(newRaftLogger(discardLogger))
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -188,7 +188,7 @@ func TestOldNodeRefusesNewLogAndSnapshot(t *testing.T) {
 			if snapshot {
 				truncateLog(t, dir, 100)
 			}
-			_, err := Open(Config{ID: "node-1", Dir: dir, MaxVersion: 1, Logger: quiet})
+			_, err := Open(Config{ID: "node-1", Dir: dir, MaxVersion: 1, Logger: discardLogger})
 			if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade") || errors.Is(err, ledger.ErrCorrupt) {
 				t.Errorf("snapshot %v: error %v, want ErrVersion that says what to do", snapshot, err)
 			}

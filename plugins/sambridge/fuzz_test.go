@@ -14,17 +14,17 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// FuzzConversation sends any input to a bridge without a router. The connection must end when
-// the client ends it, nothing may be left, and no other user's session may change.
+// FuzzConversation sends arbitrary input to a bridge that has no router. The bridge must close the
+// connection when the client does, leave nothing behind, and not affect another user's session.
 func FuzzConversation(f *testing.F) {
 	for _, d := range dialogues {
-		var said strings.Builder
+		var input strings.Builder
 		for line := range strings.SplitSeq(d.text, "\n") {
 			if text, ok := strings.CutPrefix(line, ">"); ok {
-				said.WriteString(strings.TrimPrefix(text, " ") + "\n")
+				input.WriteString(strings.TrimPrefix(text, " ") + "\n")
 			}
 		}
-		f.Add([]byte(said.String()))
+		f.Add([]byte(input.String()))
 	}
 	for _, line := range []string{
 		"SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT i2cp.accessList=x,y i2cp.enableAccessList=true inbound.quantity=2",
@@ -34,46 +34,46 @@ func FuzzConversation(f *testing.F) {
 	} {
 		f.Add([]byte("HELLO VERSION\n" + line + "\n"))
 	}
-	f.Fuzz(func(t *testing.T, said []byte) {
-		b := awayBridge(t)
-		theirs := &session{b: b, ID: "theirs", User: "somebody"}
-		theirs.ready.Store(true)
-		if err := b.sessions.add(theirs); err != nil {
+	f.Fuzz(func(t *testing.T, input []byte) {
+		b := offlineBridge(t)
+		otherSession := &session{b: b, ID: "theirs", User: "somebody"}
+		otherSession.ready.Store(true)
+		if err := b.sessions.add(otherSession); err != nil {
 			t.Fatal(err)
 		}
-		ours, their := memconn.Pair("bridge")
-		ended := make(chan struct{})
+		clientConn, serverConn := memconn.Pair("bridge")
+		done := make(chan struct{})
 		go func() {
-			b.serve(their, true)
-			close(ended)
+			b.serve(serverConn, true)
+			close(done)
 		}()
-		go io.Copy(io.Discard, ours)
-		ours.Write(said)
-		ours.CloseWrite()
+		go io.Copy(io.Discard, clientConn)
+		clientConn.Write(input)
+		clientConn.CloseWrite()
 		select {
-		case <-ended:
+		case <-done:
 		case <-time.After(time.Minute):
-			t.Fatal("the connection does not end")
+			t.Fatal("serve did not return after the client closed the connection")
 		}
-		ours.Close()
-		if all := b.sessions.all(); len(all) != 1 || all[0] != theirs || len(b.sessions.byKey) != 1 || b.conns.len() != 0 {
-			t.Fatalf("%d sessions and %d connections are left", len(b.sessions.byKey), b.conns.len())
+		clientConn.Close()
+		if all := b.sessions.all(); len(all) != 1 || all[0] != otherSession || len(b.sessions.byKey) != 1 || b.conns.len() != 0 {
+			t.Fatalf("got %d sessions and %d connections, want only the other user's session", len(b.sessions.byKey), b.conns.len())
 		}
 	})
 }
 
-// awayBridge returns a bridge whose router cannot be reached.
-func awayBridge(t *testing.T) *Bridge {
-	away := func(context.Context) (net.Conn, error) { return nil, errors.New("the router is away") }
-	quiet := slog.New(slog.DiscardHandler)
+// offlineBridge returns a bridge whose router cannot be reached.
+func offlineBridge(t *testing.T) *Bridge {
+	dial := func(context.Context) (net.Conn, error) { return nil, errors.New("the router is unreachable") }
+	logger := slog.New(slog.DiscardHandler)
 	hosting, err := onelease.NewHosting(onelease.HostingConfig{
-		Routers: []onelease.Router{{Name: "r", Dial: away, Member: true, Publisher: true, Embedded: true}}, Logger: quiet,
+		Routers: []onelease.Router{{Name: "r", Dial: dial, Member: true, Publisher: true, Embedded: true}}, Logger: logger,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	b, err := New(Config{
-		Hosting: hosting, Listeners: []net.Listener{memconn.Listen("bridge")}, Logger: quiet,
+		Hosting: hosting, Listeners: []net.Listener{memconn.Listen("bridge")}, Logger: logger,
 		Limits: Limits{OpenTime: time.Millisecond},
 	})
 	if err != nil {

@@ -10,17 +10,17 @@ import (
 
 func TestNaming(t *testing.T) {
 	w := newWorld(t, nil)
-	c, none := w.session("STYLE=RAW ID=a"), w.hello()
+	c, sessionless := w.session("STYLE=RAW ID=a"), w.hello()
 	dest := w.bridge.sessions.find("", "a").Hosted.Keys().Destination
 	w.network.SetName("site.i2p", dest.Hash())
-	w.until("it is in the netDB", func() bool {
+	w.until("the LeaseSet is in the netDB", func() bool {
 		_, ok := w.network.Lookup(dest.Hash())
 		return ok
 	})
 	b33 := strings.Repeat("a", 56) + ".b32.i2p"
-	nobody := i2p.Hash{1}.Base32()
+	unknown := i2p.Hash{1}.Base32()
 	ok := func(name string) string { return "RESULT=OK NAME=" + name + " VALUE=" + dest.Base64() }
-	for _, q := range []struct{ ask, session, without string }{
+	for _, q := range []struct{ query, session, without string }{
 		{"NAME=ME", ok("ME"), "RESULT=KEY_NOT_FOUND NAME=ME MESSAGE=*"},
 		{"NAME=ME OPTIONS=true", ok("ME"), "RESULT=KEY_NOT_FOUND NAME=ME MESSAGE=*"},
 		{"NAME=site.i2p", ok("site.i2p"), ok("site.i2p")},
@@ -31,8 +31,8 @@ func TestNaming(t *testing.T) {
 		{"NAME=" + dest.Base64() + " OPTIONS=true", ok(dest.Base64()), ok(dest.Base64())},
 		{"NAME=nobody.i2p", "RESULT=KEY_NOT_FOUND NAME=nobody.i2p MESSAGE=*", "RESULT=KEY_NOT_FOUND NAME=nobody.i2p MESSAGE=*"},
 		{"NAME=nobody.i2p OPTIONS=true", "RESULT=KEY_NOT_FOUND NAME=nobody.i2p MESSAGE=*", "RESULT=KEY_NOT_FOUND NAME=nobody.i2p MESSAGE=*"},
-		{"NAME=" + nobody, "RESULT=KEY_NOT_FOUND NAME=" + nobody + " MESSAGE=*", "RESULT=KEY_NOT_FOUND NAME=" + nobody + " MESSAGE=*"},
-		{"NAME=" + nobody + " OPTIONS=true", "RESULT=LEASESET_NOT_FOUND NAME=" + nobody + " MESSAGE=*", "RESULT=LEASESET_NOT_FOUND NAME=" + nobody + " MESSAGE=*"},
+		{"NAME=" + unknown, "RESULT=KEY_NOT_FOUND NAME=" + unknown + " MESSAGE=*", "RESULT=KEY_NOT_FOUND NAME=" + unknown + " MESSAGE=*"},
+		{"NAME=" + unknown + " OPTIONS=true", "RESULT=LEASESET_NOT_FOUND NAME=" + unknown + " MESSAGE=*", "RESULT=LEASESET_NOT_FOUND NAME=" + unknown + " MESSAGE=*"},
 		{"NAME=" + b33, "RESULT=KEY_NOT_FOUND NAME=" + b33 + " MESSAGE=*", "RESULT=KEY_NOT_FOUND NAME=" + b33 + " MESSAGE=*"},
 		{"NAME=a.b32.i2p", "RESULT=INVALID_KEY NAME=a.b32.i2p MESSAGE=*", "RESULT=INVALID_KEY NAME=a.b32.i2p MESSAGE=*"},
 		{"NAME=example.com", "RESULT=INVALID_KEY NAME=example.com MESSAGE=*", "RESULT=INVALID_KEY NAME=example.com MESSAGE=*"},
@@ -45,19 +45,19 @@ func TestNaming(t *testing.T) {
 		{"NAME=site.i2p.alt", ok("site.i2p.alt"), ok("site.i2p.alt")},
 		{"NAME=" + dest.Base32() + ".alt", ok(dest.Base32() + ".alt"), ok(dest.Base32() + ".alt")},
 	} {
-		c.roundTrip("NAMING LOOKUP "+q.ask, "NAMING REPLY "+q.session)
-		none.roundTrip("NAMING LOOKUP "+q.ask, "NAMING REPLY "+q.without)
+		c.roundTrip("NAMING LOOKUP "+q.query, "NAMING REPLY "+q.session)
+		sessionless.roundTrip("NAMING LOOKUP "+q.query, "NAMING REPLY "+q.without)
 	}
 }
 
-// The options of a LeaseSet are returned if the routers support that: with a session or without
-// one, by name and for ME.
+// TestNamingOptions checks that the options of a LeaseSet are returned if the routers support it,
+// with or without a session, both by name and for ME.
 func TestNamingOptions(t *testing.T) {
 	inWorldOf(t, simnet.JavaI2P, nil, func(w *world) {
-		c, none := w.session(`STYLE=RAW ID=a i2cp.leaseSetOption.0="_web._tcp=0 7 80 site"`), w.hello()
+		c, sessionless := w.session(`STYLE=RAW ID=a i2cp.leaseSetOption.0="_web._tcp=0 7 80 site"`), w.hello()
 		dest := w.bridge.sessions.find("", "a").Hosted.Keys().Destination
 		w.network.SetName("site.i2p", dest.Hash())
-		w.until("it is in the netDB", func() bool {
+		w.until("the LeaseSet is in the netDB", func() bool {
 			_, ok := w.network.Lookup(dest.Hash())
 			return ok
 		})
@@ -65,14 +65,15 @@ func TestNamingOptions(t *testing.T) {
 		for _, name := range []string{"ME", "site.i2p", dest.Base32()} {
 			c.roundTrip("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
 			if name != "ME" {
-				none.roundTrip("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
+				sessionless.roundTrip("NAMING LOOKUP OPTIONS=true NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+want)
 			}
 			c.roundTrip("NAMING LOOKUP NAME="+name, "NAMING REPLY RESULT=OK NAME="+name+" VALUE="+dest.Base64())
 		}
 	})
 }
 
-// A session that only dials is not in the netDB, but its bridge finds it.
+// TestNamingOfSessions checks that a bridge resolves the address of its own session, even though a
+// session that only dials is not in the netDB.
 func TestNamingOfSessions(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=a")
@@ -81,7 +82,8 @@ func TestNamingOfSessions(t *testing.T) {
 	})
 }
 
-// While a lookup is under way the connection of a session goes on.
+// TestNamingDoesNotBlock checks that a session's connection handles other commands while a lookup
+// is in progress.
 func TestNamingDoesNotBlock(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.session("STYLE=RAW ID=a")
@@ -90,19 +92,19 @@ func TestNamingDoesNotBlock(t *testing.T) {
 	for range maxLookups + 5 {
 		c.send("NAMING LOOKUP NAME=" + i2p.Hash{2}.Base32())
 	}
-	many, missed := 0, 0
+	refused, notFound := 0, 0
 	for range maxLookups + 6 {
 		switch line := c.line(); {
 		case strings.HasPrefix(line, "NAMING REPLY RESULT=I2P_ERROR"):
-			many++
+			refused++
 		case strings.HasPrefix(line, "NAMING REPLY RESULT=KEY_NOT_FOUND"):
-			missed++
+			notFound++
 		default:
-			t.Errorf("got %q", line)
+			t.Errorf("reply = %q, want I2P_ERROR or KEY_NOT_FOUND", line)
 		}
 	}
-	if many == 0 || missed < maxLookups {
-		t.Errorf("%d refused, %d not found", many, missed)
+	if refused == 0 || notFound < maxLookups {
+		t.Errorf("%d lookups refused and %d not found, want some refused and at least %d not found", refused, notFound, maxLookups)
 	}
 }
 
@@ -117,7 +119,7 @@ func TestDestGenerate(t *testing.T) {
 		fields := strings.Fields(c.roundTrip("DEST GENERATE"+name, "DEST REPLY PUB=*"))
 		keys, err := i2p.ParseKeysBase64(strings.TrimPrefix(fields[3], "PRIV="))
 		if err != nil || keys.Destination.SigType() != want || "PUB="+keys.Destination.Base64() != fields[2] {
-			t.Errorf("%q: %v, %v", name, keys, err)
+			t.Errorf("DEST GENERATE%s = %v, %v; want a key pair of type %v", name, keys, err, want)
 		}
 	}
 	for _, name := range []string{"99", "x", "65536"} {

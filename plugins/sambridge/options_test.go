@@ -25,8 +25,8 @@ func readLine(t *testing.T, line string) (*session, onelease.Opening, error) {
 	return s, o, err
 }
 
-// SAM's own options stay here, those of streams are applied, and the others go to the routers;
-// a key without a value is true.
+// TestReadOptions checks that SAM's own options stay in the bridge, streaming options are applied,
+// and all others are passed to the routers. A key without a value means true.
 func TestReadOptions(t *testing.T) {
 	s, o, err := readLine(t, `SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT SIGNATURE_TYPE=7 CRYPTO_TYPE=4 sam.udp.port=7655`+
 		` i2cp.leaseSetEncType=6,4 inbound.nickname="my app" inbound.allowZeroHop i2cp.dontPublishLeaseSet=`+
@@ -38,16 +38,16 @@ func TestReadOptions(t *testing.T) {
 		"i2cp.leaseSetEncType": "6,4", "inbound.nickname": "my app", "inbound.allowZeroHop": "true", "i2cp.dontPublishLeaseSet": "true",
 	}
 	if !maps.Equal(o.Options, want) {
-		t.Errorf("to the routers: %v", o.Options)
+		t.Errorf("router options = %v, want %v", o.Options, want)
 	}
 	streams := o.Backend.Streams
 	if !s.dontPublish || !streams.NoPongs || streams.IdleTimeout != time.Minute || streams.Limits.Streams != 7 {
-		t.Errorf("not published: %v, streams %+v", s.dontPublish, streams)
+		t.Errorf("dontPublish = %v, streams = %+v; want true, no pongs, a 1m idle timeout and 7 streams", s.dontPublish, streams)
 	}
 }
 
-// The bridge accepts the options that both routers' bridges accept: numbers are brought within
-// their limits, and malformed values leave the default.
+// TestReadOptionsOfAnyKind checks that the bridge is as lenient as the bridges of both stock
+// routers: numbers are clamped to their limits, and malformed values leave the default in place.
 func TestReadOptionsOfAnyKind(t *testing.T) {
 	s, o, err := readLine(t, "SESSION CREATE i2p.streaming.connectTimeout=soon i2cp.dontPublishLeaseSet=no i2p.streaming.answerPings=True"+
 		" i2p.streaming.maxConnsPerHour=many i2p.streaming.maxConnsPerDay=-1 inbound.length=9 outbound.length=-1 inbound.quantity=20"+
@@ -60,11 +60,11 @@ func TestReadOptionsOfAnyKind(t *testing.T) {
 		"inbound.lengthVariance": "-7", "outbound.allowZeroHop": "true", "inbound.allowZeroHop": "false",
 	}
 	if !maps.Equal(o.Options, want) {
-		t.Errorf("to the routers: %v", o.Options)
+		t.Errorf("router options = %v, want %v", o.Options, want)
 	}
 	limits := o.Backend.Streams.Limits
 	if s.dontPublish || s.connectTime != 0 || o.Backend.Streams.NoPongs || limits.PerHour != 0 || limits.PerDay != -1 {
-		t.Errorf("session %+v, streams %+v", s.connectTime, o.Backend.Streams)
+		t.Errorf("connect timeout = %+v, streams = %+v; want defaults for the malformed values", s.connectTime, o.Backend.Streams)
 	}
 }
 
@@ -81,7 +81,7 @@ func readCreate(t *testing.T, options string) (*session, onelease.Opening, error
 	return s, opening, err
 }
 
-// Options are applied to the streams or sent to the routers.
+// TestOptions checks that each option is either applied to the streams or passed to the routers.
 func TestOptions(t *testing.T) {
 	s, o, err := readCreate(t, `FROM_PORT=5 inbound.length=1 inbound.nickname="a b" i2cp.leaseSetEncType=6,4 i2p.streaming.profile=2 `+
 		`i2p.streaming.connectTimeout=5000 i2p.streaming.inactivityTimeout=60000 i2p.streaming.answerPings=false `+
@@ -100,23 +100,24 @@ func TestOptions(t *testing.T) {
 	if s.connectTime != 5*time.Second || streams.IdleTimeout != time.Minute || !streams.NoPongs || streams.MaxPayload != 1000 ||
 		limits.Backlog != want.Backlog || limits.Streams != want.Streams || limits.StreamsPerRemote != want.StreamsPerRemote ||
 		limits.PerMinute != 1 || limits.PerHour != 2 || limits.PerDay != -1 || limits.TotalPerMinute != 3 || limits.TotalPerHour != 4 || limits.TotalPerDay != -1 {
-		t.Errorf("connect in %v, %+v", s.connectTime, streams)
+		t.Errorf("connect timeout = %v, streams = %+v; want the values of the options", s.connectTime, streams)
 	}
 	for name, value := range map[string]string{"inbound.length": "1", "inbound.nickname": "a b", "i2cp.leaseSetEncType": "6,4"} {
 		if o.Options[name] != value {
-			t.Errorf("%s is %q", name, o.Options[name])
+			t.Errorf("option %s = %q, want %q", name, o.Options[name], value)
 		}
 	}
 	if len(o.Options) != 3 {
-		t.Errorf("the routers get %v", o.Options)
+		t.Errorf("router options = %v, want 3", o.Options)
 	}
 }
 
-// A malformed access list is refused, since it might let in peers that it should not.
+// TestBadAccessList checks that a malformed access list is refused, since it might admit peers that
+// it should not.
 func TestBadAccessList(t *testing.T) {
 	_, _, err := readCreate(t, "i2cp.accessList=abc")
 	if sam.ResultOf(err) != sam.ResultI2PError || err == nil || !strings.Contains(err.Error(), "i2cp.accessList") {
-		t.Error(err)
+		t.Errorf("err = %v, want I2P_ERROR naming i2cp.accessList", err)
 	}
 }
 
@@ -141,23 +142,24 @@ func TestAccessLists(t *testing.T) {
 			allow = func(i2p.Hash) bool { return true }
 		}
 		if allow(listed) != tt.listed || allow(other) != tt.other || allow(i2p.Hash{3}) != tt.listed {
-			t.Errorf("%q: listed %v, other %v", tt.switches, allow(listed), allow(other))
+			t.Errorf("%q: allow(listed) = %v, allow(other) = %v; want %v, %v", tt.switches, allow(listed), allow(other), tt.listed, tt.other)
 		}
 	}
 }
 
-// A session that is never to be published is not, and its ACCEPT does not wait for that.
+// TestDontPublish checks that a session with i2cp.dontPublishLeaseSet is not published, and that
+// its ACCEPT does not wait for publication.
 func TestDontPublish(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=a i2cp.dontPublishLeaseSet=true")
-		began := time.Now()
+		start := time.Now()
 		w.accept("a")
-		if took := time.Since(began); took > time.Second {
-			t.Errorf("ACCEPT took %v", took)
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("ACCEPT took %v, want at most 1s", took)
 		}
 		time.Sleep(time.Minute)
 		if _, ok := w.network.Lookup(w.bridge.sessions.find("", "a").Hosted.Keys().Destination.Hash()); ok {
-			t.Error("it is in the netDB")
+			t.Error("the LeaseSet is in the netDB, want it unpublished")
 		}
 	})
 }

@@ -59,8 +59,8 @@ func (m *mailbox) receive() string {
 	return string(b[:n])
 }
 
-// sessions begins sessions at once, since each takes a second, and returns their
-// control connections by ID.
+// sessions creates sessions concurrently, since each takes a second, and returns their control
+// connections by ID.
 func (w *world) sessions(words ...string) map[string]*client {
 	w.t.Helper()
 	clients := map[string]*client{}
@@ -75,14 +75,15 @@ func (w *world) sessions(words ...string) map[string]*client {
 	}
 	for id, c := range clients {
 		if got := c.line(); !matches(got, "SESSION STATUS RESULT=OK DESTINATION=*") {
-			w.t.Fatalf("session %s: %s", id, got)
+			w.t.Fatalf("session %s: reply = %s, want RESULT=OK", id, got)
 		}
 	}
 	return clients
 }
 
-// received checks a datagram on a control connection.
-func (c *client) received(line, data string) {
+// expectDatagram checks that the next datagram on a control connection has the given header line
+// and data.
+func (c *client) expectDatagram(line, data string) {
 	c.t.Helper()
 	if got := c.line(); got != line {
 		c.t.Fatalf("got  %.900q\nwant %.900q", got, line)
@@ -90,39 +91,39 @@ func (c *client) received(line, data string) {
 	c.expect(data)
 }
 
-// acquaint lets the Destinations of sessions begin ratchet sessions with each other, pair by
-// pair: as with real routers, a sender without an answer sends only once.
-func (w *world) acquaint(pairs ...[2]string) {
+// establishRatchets establishes a ratchet session between the Destinations of each pair of
+// sessions, one pair at a time. As with real routers, a sender that gets no reply sends only once.
+func (w *world) establishRatchets(pairs ...[2]string) {
 	w.t.Helper()
 	for i, pair := range pairs {
 		if i > 0 {
-			<-time.After(300 * time.Millisecond) // i2pd takes in one new session in 200 ms
+			<-time.After(300 * time.Millisecond) // i2pd accepts one new session per 200 ms
 		}
 		a, b := w.bridge.sessions.find("", pair[0]), w.bridge.sessions.find("", pair[1])
-		w.introduce(a.Hosted.Host(), b.Hosted.Host())
+		w.exchangeMessages(a.Hosted.Host(), b.Hosted.Host())
 	}
 }
 
-// introduce sends messages between a and b until both have received one, on an unused port.
-func (w *world) introduce(a, b *backend.Host) {
-	heard := map[*backend.Host]chan struct{}{a: make(chan struct{}, 100), b: make(chan struct{}, 100)}
+// exchangeMessages sends messages between a and b on an unused port until both have received one.
+func (w *world) exchangeMessages(a, b *backend.Host) {
+	received := map[*backend.Host]chan struct{}{a: make(chan struct{}, 100), b: make(chan struct{}, 100)}
 	m := backend.Message{Kind: backend.Datagram2, ToPort: 65000, Data: []byte("x")}
-	for host, came := range heard {
-		stop, err := host.Tap(backend.Match{Kind: m.Kind, Port: m.ToPort}, func(backend.Message) { came <- struct{}{} })
+	for host, ch := range received {
+		stop, err := host.Tap(backend.Match{Kind: m.Kind, Port: m.ToPort}, func(backend.Message) { ch <- struct{}{} })
 		if err != nil {
 			w.t.Error(err)
 			return
 		}
 		defer stop()
 	}
-	for _, turn := range [][2]*backend.Host{{a, b}, {b, a}} {
-		for came := false; !came; {
-			m.Peer = i2p.NewAddr(turn[1].Destination(), 0)
-			turn[0].SendMessage(m, backend.SendOptions{})
+	for _, pair := range [][2]*backend.Host{{a, b}, {b, a}} {
+		for arrived := false; !arrived; {
+			m.Peer = i2p.NewAddr(pair[1].Destination(), 0)
+			pair[0].SendMessage(m, backend.SendOptions{})
 			select {
-			case <-heard[turn[1]]:
-				came = true
-			case <-time.After(500 * time.Millisecond): // its LeaseSet was not to be found yet
+			case <-received[pair[1]]:
+				arrived = true
+			case <-time.After(500 * time.Millisecond): // the receiver's LeaseSet was not available yet
 			case <-w.t.Context().Done():
 				return
 			}
@@ -130,8 +131,8 @@ func (w *world) introduce(a, b *backend.Host) {
 	}
 }
 
-// Datagrams of each style on the control connections, with ports of the session and of the
-// datagram.
+// TestDatagramsOnTheControlConnection checks datagrams of each style on the control connection,
+// with both the session's ports and per-datagram ports.
 func TestDatagramsOnTheControlConnection(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -143,7 +144,7 @@ func TestDatagramsOnTheControlConnection(t *testing.T) {
 		"STYLE=DATAGRAM3 ID=a3 FROM_PORT=3 TO_PORT=4", "STYLE=DATAGRAM3 ID=b3",
 		"STYLE=RAW ID=a4 FROM_PORT=3 TO_PORT=4 PROTOCOL=200", "STYLE=RAW ID=b4",
 	)
-	w.acquaint([2]string{"a1", "b1"}, [2]string{"a2", "b2"}, [2]string{"a3", "b3"}, [2]string{"a4", "b4"})
+	w.establishRatchets([2]string{"a1", "b1"}, [2]string{"a2", "b2"}, [2]string{"a3", "b3"}, [2]string{"a4", "b4"})
 	for n, style := range []string{1: "DATAGRAM", 2: "DATAGRAM2", 3: "DATAGRAM3", 4: "RAW"} {
 		if style == "" {
 			continue
@@ -162,19 +163,19 @@ func TestDatagramsOnTheControlConnection(t *testing.T) {
 			protocol := map[bool]string{true: " PROTOCOL=200"}[style == "RAW"]
 			to := w.destOf("b" + id)
 			a.send(verb + " SEND SIZE=6 DESTINATION=" + to + "\nfirst\n")
-			b.received(verb+" RECEIVED"+from+" SIZE=6 FROM_PORT=3 TO_PORT=4"+protocol, "first\n")
+			b.expectDatagram(verb+" RECEIVED"+from+" SIZE=6 FROM_PORT=3 TO_PORT=4"+protocol, "first\n")
 			override := ""
 			if style == "RAW" {
 				override, protocol = " PROTOCOL=0", " PROTOCOL=0"
 			}
 			a.send(verb + " SEND DESTINATION=" + to + " FROM_PORT=65535 TO_PORT=0 SIZE=6 SEND_TAGS=4 TAG_THRESHOLD=2 EXPIRES=30 SEND_LEASESET=false" + override + "\nsecond")
-			b.received(verb+" RECEIVED"+from+" SIZE=6 FROM_PORT=65535 TO_PORT=0"+protocol, "second")
-			a.roundTrip("PING x", "PONG x") // nothing was answered
+			b.expectDatagram(verb+" RECEIVED"+from+" SIZE=6 FROM_PORT=65535 TO_PORT=0"+protocol, "second")
+			a.roundTrip("PING x", "PONG x") // the sends produced no reply
 		})
 	}
 }
 
-// Before SAM 3.2 there are no ports.
+// TestDatagramsOfOldVersions checks that datagrams have no ports before SAM 3.2.
 func TestDatagramsOfOldVersions(t *testing.T) {
 	w := newWorld(t, withPackets)
 	old := func(words string) *client {
@@ -187,16 +188,16 @@ func TestDatagramsOfOldVersions(t *testing.T) {
 	a, b := old("STYLE=DATAGRAM ID=a"), old("STYLE=DATAGRAM ID=b")
 	old(fmt.Sprint("STYLE=DATAGRAM ID=c PORT=", box.port()))
 	from := w.destOf("a")
-	w.acquaint([2]string{"a", "b"}, [2]string{"a", "c"})
+	w.establishRatchets([2]string{"a", "b"}, [2]string{"a", "c"})
 	a.send("DATAGRAM SEND SIZE=1 DESTINATION=" + w.destOf("b") + "\nx")
-	b.received("DATAGRAM RECEIVED DESTINATION="+from+" SIZE=1", "x")
+	b.expectDatagram("DATAGRAM RECEIVED DESTINATION="+from+" SIZE=1", "x")
 	box.send("3.0 a " + w.destOf("c") + "\nby UDP\n")
 	if got := box.receive(); got != from+"\nby UDP\n" {
-		t.Errorf("forwarded %.700q", got)
+		t.Errorf("forwarded %.700q, want the sender's Destination without ports and the payload", got)
 	}
 }
 
-// Datagrams of each style are sent by UDP, and forwarded.
+// TestDatagramsByUDP checks that datagrams of each style can be sent and forwarded over UDP.
 func TestDatagramsByUDP(t *testing.T) {
 	w := newWorld(t, withPackets)
 	boxes := map[string]*mailbox{"b1": w.mailbox(), "b2": w.mailbox(), "b3": w.mailbox(), "b4": w.mailbox(), "b5": w.mailbox()}
@@ -210,8 +211,8 @@ func TestDatagramsByUDP(t *testing.T) {
 	name := func(id string) string { return w.destOf(id) }
 	hash := w.bridge.sessions.find("", "a3").Hosted.Keys().Destination.Hash()
 	sender := w.mailbox()
-	w.acquaint([2]string{"a1", "b1"}, [2]string{"a2", "b2"}, [2]string{"a3", "b3"}, [2]string{"a4", "b4"}, [2]string{"a4", "b5"})
-	for what, c := range map[string]struct{ header, to, want string }{
+	w.establishRatchets([2]string{"a1", "b1"}, [2]string{"a2", "b2"}, [2]string{"a3", "b3"}, [2]string{"a4", "b4"}, [2]string{"a4", "b5"})
+	for desc, c := range map[string]struct{ header, to, want string }{
 		"datagram":  {"3.0 a1 %s", "b1", name("a1") + " FROM_PORT=3 TO_PORT=4\npayload"},
 		"ports":     {"3.3 a1 %s FROM_PORT=9 TO_PORT=10 SEND_TAGS=2 SEND_LEASESET=true", "b1", name("a1") + " FROM_PORT=9 TO_PORT=10\npayload"},
 		"datagram2": {"3.2 a2 %s", "b2", name("a2") + " FROM_PORT=0 TO_PORT=0\npayload"},
@@ -223,23 +224,24 @@ func TestDatagramsByUDP(t *testing.T) {
 		sender.send(datagram)
 		got := box.receive()
 		if got != c.want {
-			t.Errorf("%s: got %.800q", what, got)
+			t.Errorf("%s: got %.800q, want %.800q", desc, got, c.want)
 		}
 	}
 	if s := w.bridge.Status(); s.BadDatagrams > 0 || s.DeliveredDatagrams == 0 || s.SentDatagrams == 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("Status() = %+v, want datagrams sent and delivered, and no bad ones", s)
 	}
-	for _, nonsense := range []string{
+	for _, bad := range []string{
 		"", "x", "3.3 a1\npayload", "4.0 a1 " + name("b1") + "\nx", "3.3 nobody " + name("b1") + "\nx", "3.3 a1 " + name("b1") + "\n",
 		"3.3 a1 short\nx", "3.3 a1 " + name("b1") + " FROM_PORT=-1\nx", "3.3 a1 " + name("b1") + "\n" + strings.Repeat("x", 40000),
 	} {
 		before := w.bridge.Status().BadDatagrams
-		sender.send(nonsense)
-		w.until("nonsense is counted", func() bool { return w.bridge.Status().BadDatagrams > before })
+		sender.send(bad)
+		w.until("the bad datagram is counted", func() bool { return w.bridge.Status().BadDatagrams > before })
 	}
 }
 
-// Subsessions receive messages for their protocol and port, and send by UDP.
+// TestSubsessionsOfDatagrams checks that subsessions receive the messages for their protocol and
+// port, and can send over UDP.
 func TestSubsessionsOfDatagrams(t *testing.T) {
 	w := newWorld(t, withPackets)
 	var all, exact, datagram = w.mailbox(), w.mailbox(), w.mailbox()
@@ -258,12 +260,12 @@ func TestSubsessionsOfDatagrams(t *testing.T) {
 	p.roundTrip("x", "RAW STATUS RESULT=I2P_ERROR MESSAGE=\"this is a PRIMARY session*")
 
 	to := w.destOf("p")
-	w.acquaint([2]string{"r", "p"}, [2]string{"d", "p"})
+	w.establishRatchets([2]string{"r", "p"}, [2]string{"d", "p"})
 	raw := func(ports string, box *mailbox) {
 		t.Helper()
 		clients["r"].send("RAW SEND SIZE=1 DESTINATION=" + to + " " + ports + "\nx")
 		if got := box.receive(); got != ports+"\nx" {
-			t.Errorf("%s: got %q", ports, got)
+			t.Errorf("%s: got %q, want the same header and the payload", ports, got)
 		}
 	}
 	for ports, box := range map[string]*mailbox{
@@ -275,56 +277,58 @@ func TestSubsessionsOfDatagrams(t *testing.T) {
 	from := w.destOf("d")
 	clients["d"].send("DATAGRAM SEND SIZE=1 TO_PORT=5 DESTINATION=" + to + "\ny")
 	if got := datagram.receive(); got != from+" FROM_PORT=0 TO_PORT=5\ny" {
-		t.Errorf("datagram %.700q", got)
+		t.Errorf("received %.700q, want the datagram for port 5", got)
 	}
 	exact.send("3.3 exact " + w.destOf("r") + " TO_PORT=2\nz")
-	clients["r"].received("RAW RECEIVED SIZE=1 FROM_PORT=7 TO_PORT=2 PROTOCOL=50", "z")
+	clients["r"].expectDatagram("RAW RECEIVED SIZE=1 FROM_PORT=7 TO_PORT=2 PROTOCOL=50", "z")
 	p.roundTrip("SESSION REMOVE ID=exact", "SESSION STATUS RESULT=OK*")
 	raw("FROM_PORT=1 TO_PORT=8 PROTOCOL=51", all)
 }
 
-// Receivers may be b32 addresses and host names. Datagrams wait for their lookup.
+// TestDatagramsToNames checks that datagrams can be addressed to b32 addresses and host names, and
+// that they wait for the lookup.
 func TestDatagramsToNames(t *testing.T) {
 	w := newWorld(t, withPackets)
 	clients := w.sessions("STYLE=RAW ID=a", "STYLE=RAW ID=b")
 	a, b := clients["a"], clients["b"]
 	dest := w.bridge.sessions.find("", "b").Hosted.Keys().Destination
 	w.network.SetName("b.i2p", dest.Hash())
-	w.acquaint([2]string{"a", "b"})
+	w.establishRatchets([2]string{"a", "b"})
 	var group sync.WaitGroup
 	group.Go(func() {
 		for _, payload := range []string{"1", "2", "3", "4"} {
-			b.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", payload)
+			b.expectDatagram("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", payload)
 		}
 	})
 	a.send("RAW SEND SIZE=1 DESTINATION=B.i2p\n1RAW SEND SIZE=1 DESTINATION=b.i2p\n2")
-	w.until("two are sent", func() bool { return w.bridge.Status().SentDatagrams == 2 })
+	w.until("two datagrams are sent", func() bool { return w.bridge.Status().SentDatagrams == 2 })
 	w.mailbox().send("3.3 a " + dest.Base32() + "\n3")
-	w.until("three are sent", func() bool { return w.bridge.Status().SentDatagrams == 3 })
+	w.until("three datagrams are sent", func() bool { return w.bridge.Status().SentDatagrams == 3 })
 	a.send("RAW SEND SIZE=1 DESTINATION=" + dest.Base32() + "\n4")
 	group.Wait()
 	a.send("RAW SEND SIZE=1 DESTINATION=nobody.i2p\n5")
 	if got := a.line(); !matches(got, "RAW STATUS RESULT=KEY_NOT_FOUND MESSAGE=*") {
-		t.Errorf("to nobody: %s", got)
+		t.Errorf("reply for an unknown name = %s, want KEY_NOT_FOUND", got)
 	}
 	if got := w.bridge.Status().UnsentDatagrams; got != 1 {
-		t.Errorf("%d unsent, want 1", got)
+		t.Errorf("UnsentDatagrams = %d, want 1", got)
 	}
 }
 
 func base64Of(b []byte) string { return i2p.Base64.WithPadding(base64.StdPadding).EncodeToString(b) }
 
-// The replies to datagrams that cannot be sent; the connection goes on.
+// TestDatagramsRefused checks the replies to datagrams that cannot be sent, and that the connection
+// stays usable.
 func TestDatagramsRefused(t *testing.T) {
 	w := newWorld(t, nil)
 	clients := w.sessions("STYLE=DATAGRAM ID=d", "STYLE=RAW ID=r")
-	none := w.hello()
+	sessionless := w.hello()
 	to := " DESTINATION=" + w.destOf("d")
 	for name, c := range map[string]struct {
 		client     *client
 		line, want string
 	}{
-		"no session":    {none, "DATAGRAM SEND SIZE=1" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE="no session*`},
+		"no session":    {sessionless, "DATAGRAM SEND SIZE=1" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE="no session*`},
 		"raw":           {clients["d"], "RAW SEND SIZE=1" + to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="this is a session with STYLE=DATAGRAM"`},
 		"not raw":       {clients["r"], "DATAGRAM SEND SIZE=1" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE="this is a session with STYLE=RAW"`},
 		"no receiver":   {clients["d"], "DATAGRAM SEND SIZE=1", `DATAGRAM STATUS RESULT=INVALID_KEY MESSAGE="DESTINATION is missing"`},
@@ -357,7 +361,8 @@ func TestDatagramsRefused(t *testing.T) {
 	}
 }
 
-// Invalid sessions of datagrams are refused; the connection goes on.
+// TestDatagramSessionsRefused checks that invalid datagram sessions are refused and that the
+// connection stays usable.
 func TestDatagramSessionsRefused(t *testing.T) {
 	w := newWorld(t, withPackets)
 	c := w.hello()
@@ -370,8 +375,8 @@ func TestDatagramSessionsRefused(t *testing.T) {
 	c.roundTrip("SESSION CREATE ID=x DESTINATION=TRANSIENT STYLE=RAW PORT=9 HOST=::1", "SESSION STATUS RESULT=OK*")
 }
 
-// A session of a user with a password accepts datagrams by UDP only from the address to which
-// its own are forwarded.
+// TestUDPOfUsers checks that an authenticated user's session accepts UDP datagrams only from the
+// address to which it forwards.
 func TestUDPOfUsers(t *testing.T) {
 	users := new(Users)
 	if err := users.Add("alice", "secret"); err != nil {
@@ -384,19 +389,20 @@ func TestUDPOfUsers(t *testing.T) {
 	c.roundTrip(fmt.Sprint("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT PORT=", own.port()), "SESSION STATUS RESULT=OK*")
 	to := w.bridge.sessions.find("alice", "a").Hosted.Keys().Destination.Base64()
 	other.send("3.3 a " + to + "\nstolen")
-	w.until("another's is refused", func() bool { return w.bridge.Status().BadDatagrams == 1 })
+	w.until("the datagram from another address is refused", func() bool { return w.bridge.Status().BadDatagrams == 1 })
 	own.send("3.3 a " + to + "\nown")
-	w.until("its own is sent", func() bool { return w.bridge.Status().SentDatagrams == 1 })
+	w.until("the datagram from the session's address is sent", func() bool { return w.bridge.Status().SentDatagrams == 1 })
 	c.Close()
-	w.until("the session has ended", func() bool {
+	w.until("the session's forwarding is removed", func() bool {
 		w.bridge.udp.mu.Lock()
 		defer w.bridge.udp.mu.Unlock()
 		return len(w.bridge.udp.forwards) == 0
 	})
 }
 
-// Raw datagrams do not name their sender, and each Destination has several routers. Still none
-// is lost between two Destinations without earlier contact, whichever sends first.
+// TestRawBetweenStrangers checks that no raw datagram is lost between two Destinations without
+// earlier contact, whichever sends first, even though raw datagrams do not identify their sender
+// and each Destination has several routers.
 func TestRawBetweenStrangers(t *testing.T) {
 	const pairs = 6
 	inWorld(t, nil, func(w *world) {
@@ -406,7 +412,7 @@ func TestRawBetweenStrangers(t *testing.T) {
 		}
 		clients := w.sessions(words...)
 		for i := range pairs {
-			w.until("all are in the netDB", func() bool {
+			w.until("the receiver is in the netDB", func() bool {
 				_, ok := w.network.Lookup(w.bridge.sessions.find("", fmt.Sprint("b", i)).Hosted.Keys().Destination.Hash())
 				return ok
 			})
@@ -416,13 +422,13 @@ func TestRawBetweenStrangers(t *testing.T) {
 			toA, toB := w.destOf(fmt.Sprint("a", i)), w.destOf(fmt.Sprint("b", i))
 			for n := range 5 {
 				a.send(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toB, "\n", n))
-				b.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
+				b.expectDatagram("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
 			}
 			for n := range 5 {
 				b.send(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toA, "\n", n))
-				a.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
+				a.expectDatagram("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
 				a.send(fmt.Sprint("RAW SEND SIZE=1 DESTINATION=", toB, "\n", n))
-				b.received("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
+				b.expectDatagram("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", fmt.Sprint(n))
 			}
 		}
 	})

@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// inFlight is how many datagrams a benchmark sends at a time: enough for 50 ms each way.
+// inFlight is the number of datagrams that a benchmark keeps in flight, enough for a latency of 50
+// ms each way.
 const inFlight = 1000
 
-// BenchmarkDatagrams measures datagrams of 1 KiB between two sessions, by the control
-// connection or by UDP, through an embedded network.
+// BenchmarkDatagrams measures 1 KiB datagrams between two sessions on an embedded network, sent
+// over the control connection or over UDP.
 func BenchmarkDatagrams(b *testing.B) {
 	for _, style := range []string{"DATAGRAM", "DATAGRAM3", "RAW"} {
-		for _, way := range []string{"control", "UDP"} {
-			b.Run(style+"/"+way, func(b *testing.B) { benchDatagrams(b, style, way == "UDP") })
+		for _, transport := range []string{"control", "UDP"} {
+			b.Run(style+"/"+transport, func(b *testing.B) { benchDatagrams(b, style, transport == "UDP") })
 		}
 	}
 }
@@ -25,7 +26,7 @@ func benchDatagrams(b *testing.B, style string, byUDP bool) {
 	box, sender := w.mailbox(), w.mailbox()
 	box.SetReadBuffer(4 << 20)
 	clients := w.sessions("STYLE="+style+" ID=a", fmt.Sprint("STYLE=", style, " ID=b PORT=", box.port()))
-	w.acquaint([2]string{"a", "b"})
+	w.establishRatchets([2]string{"a", "b"})
 	payload := strings.Repeat("x", 1024)
 	line := fmt.Sprintf("%.3s SEND SIZE=%d DESTINATION=%s\n%s", style, len(payload), w.destOf("b"), payload)
 	if style != "RAW" {
@@ -44,10 +45,10 @@ func benchDatagrams(b *testing.B, style string, byUDP bool) {
 
 // pump sends b.N datagrams, inFlight at a time, and returns how many were lost.
 func pump(b *testing.B, box *mailbox, send func() error) (lost int) {
-	places := make(chan struct{}, inFlight)
+	slots := make(chan struct{}, inFlight)
 	go func() {
 		for range b.N {
-			places <- struct{}{}
+			slots <- struct{}{}
 			if err := send(); err != nil {
 				b.Error(err)
 				return
@@ -55,12 +56,12 @@ func pump(b *testing.B, box *mailbox, send func() error) (lost int) {
 		}
 	}()
 	buffer := make([]byte, 1<<16)
-	for came := range b.N {
+	for received := range b.N {
 		box.SetReadDeadline(time.Now().Add(2 * time.Second))
 		if _, _, err := box.ReadFrom(buffer); err != nil {
-			return b.N - came
+			return b.N - received
 		}
-		<-places
+		<-slots
 	}
 	return 0
 }

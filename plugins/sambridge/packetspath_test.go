@@ -12,10 +12,10 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// A sink is a control connection that accepts all writes, or none.
+// A sink is a control connection that discards all writes, or blocks them.
 type sink struct {
 	net.Conn
-	stuck chan struct{} // if set, Write waits for it
+	stuck chan struct{} // if not nil, Write blocks until it is closed
 }
 
 func (s *sink) Write(b []byte) (int, error) {
@@ -63,11 +63,11 @@ func TestDeliverAllocatesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, deliver := range map[string]func(backend.Message){"control": s.deliver, "UDP": s.deliverByUDP} {
-			for range 2000 { // buffers grow to what they need
+			for range 2000 { // let the buffers reach their final size
 				deliver(m)
 			}
 			if n := testing.AllocsPerRun(1000, func() { deliver(m) }); n > 0 {
-				t.Errorf("%v by %s: %v allocations", style, name, n)
+				t.Errorf("%v over %s: got %v allocations, want 0", style, name, n)
 			}
 		}
 	}
@@ -92,11 +92,12 @@ func TestOutgoingAllocatesNothing(t *testing.T) {
 		}
 	})
 	if n > 0 || failed != nil {
-		t.Errorf("%v allocations, %v", n, failed)
+		t.Errorf("got %v allocations and error %v, want 0 and nil", n, failed)
 	}
 }
 
-// A client that does not read loses datagrams, which are counted, and delays no other.
+// TestSlowClientLosesDatagrams checks that datagrams for a client that does not read are dropped
+// and counted instead of blocking delivery.
 func TestSlowClientLosesDatagrams(t *testing.T) {
 	stuck := &sink{stuck: make(chan struct{})}
 	s := pathSession(t, styleRaw, stuck, 10_000)
@@ -107,7 +108,7 @@ func TestSlowClientLosesDatagrams(t *testing.T) {
 	}
 	delivered, dropped := s.b.stats.deliveredDatagrams.Load(), s.b.stats.droppedDatagrams.Load()
 	if dropped < 75 || delivered+dropped != 100 {
-		t.Errorf("%d delivered, %d dropped", delivered, dropped)
+		t.Errorf("%d delivered and %d dropped, want 100 in total and at least 75 dropped", delivered, dropped)
 	}
 }
 
@@ -115,7 +116,7 @@ func TestForwardIP(t *testing.T) {
 	for _, c := range []struct {
 		own, host  string
 		allowPlain bool
-		want       string // empty: refused
+		want       string // empty if the host is refused
 	}{
 		{"127.0.0.1", "", false, "127.0.0.1"}, {"127.0.0.1", "localhost", false, "127.0.0.1"}, {"127.0.0.1", "::1", false, "::1"},
 		{"127.0.0.1", "127.0.0.2", false, "127.0.0.2"}, {"::1", "", false, "::1"}, {"::ffff:127.0.0.1", "127.0.0.1", false, "127.0.0.1"},
@@ -124,23 +125,23 @@ func TestForwardIP(t *testing.T) {
 		{"10.0.0.1", "127.0.0.1", true, ""}, {"10.0.0.1", "localhost", true, ""}, {"10.0.0.1", "10.0.0.2", true, ""},
 	} {
 		own := netip.MustParseAddr(c.own)
-		s := &session{b: &Bridge{cfg: Config{AllowPlain: c.allowPlain}}, control: &conn{Control: sam.Control{Conn: from{addr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 1))}}}}
+		s := &session{b: &Bridge{cfg: Config{AllowPlain: c.allowPlain}}, control: &conn{Control: sam.Control{Conn: addrConn{addr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 1))}}}}
 		s.ForwardHost = c.host
 		ip, err := s.forwardIP()
 		if c.want == "" && err == nil || c.want != "" && (err != nil || ip.String() != c.want) {
-			t.Errorf("%+v: %v, %v", c, ip, err)
+			t.Errorf("%+v: forwardIP = %v, %v; want %q", c, ip, err, c.want)
 		}
 	}
 }
 
-type from struct {
+type addrConn struct {
 	net.Conn
 	addr net.Addr
 }
 
-func (f from) RemoteAddr() net.Addr { return f.addr }
+func (f addrConn) RemoteAddr() net.Addr { return f.addr }
 
-// Host names are looked up again after a while, addresses are not.
+// TestPeerCache checks that cached host names expire, while b32 addresses do not.
 func TestPeerCache(t *testing.T) {
 	var c peerCache
 	keys, _ := i2p.GenerateKeys()
@@ -150,12 +151,12 @@ func TestPeerCache(t *testing.T) {
 	c.put(peer.Hash.Base32(), peer, ttlOf(peer.Hash.Base32()))
 	for name, want := range map[string]*i2p.Addr{"old.i2p": nil, "new.i2p": peer, peer.Hash.Base32(): peer, "other.i2p": nil} {
 		if got := c.find([]byte(name)); got != want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("find(%q) = %v, want %v", name, got, want)
 		}
 	}
 }
 
-// A datagram that can be parsed has a receiver.
+// FuzzUDP checks that every datagram that parses has a payload and exactly one kind of receiver.
 func FuzzUDP(f *testing.F) {
 	keys, _ := i2p.GenerateKeys()
 	for _, seed := range []string{
@@ -175,15 +176,15 @@ func FuzzUDP(f *testing.F) {
 			return
 		}
 		if len(payload) == 0 {
-			t.Error("no payload")
+			t.Error("ParseDatagram succeeded with an empty payload")
 		}
 		found := s.b.udp.find(id, here)
 		if (found != nil) != (string(id) == "a") {
-			t.Errorf("session %q: %v", id, found)
+			t.Errorf("find(%q) = %v, want a session only for ID \"a\"", id, found)
 		}
 		out, err := s.readPacket(&cmd, to)
 		if err == nil && (out.name == "") == (out.message.Peer == nil) {
-			t.Errorf("to %q: %+v", to, out)
+			t.Errorf("receiver %q parses as %+v, want either a name or a peer", to, out)
 		}
 	})
 }

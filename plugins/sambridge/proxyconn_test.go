@@ -42,7 +42,7 @@ func (p *pipe) run() {
 // A pair is two Stacks with pipes between them.
 type pair struct {
 	stacks [2]*streaming.Stack
-	remote *streaming.Remote // the second one
+	remote *streaming.Remote // the address of the second Stack
 	ln     net.Listener
 }
 
@@ -85,7 +85,7 @@ func newPair(t testing.TB) *pair {
 	return p
 }
 
-// stream opens a stream, and returns its ends.
+// stream opens a stream and returns both of its ends.
 func (p *pair) stream(t testing.TB) (out *streaming.Stream, in net.Conn) {
 	t.Helper()
 	out, err := p.stacks[0].Dial(t.Context(), p.remote, 0, 80)
@@ -98,7 +98,7 @@ func (p *pair) stream(t testing.TB) (out *streaming.Stream, in net.Conn) {
 	return out, in
 }
 
-// proxied returns a client's connection to a stream. The session has only limits.
+// proxied returns a client connection that is proxied to st. Only the limits of s are used.
 func proxied(t testing.TB, s *session, st *streaming.Stream) (client net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -131,20 +131,20 @@ func bareSession() *session {
 func BenchmarkProxyConn(b *testing.B) {
 	b.Run("bare", func(b *testing.B) {
 		out, in := newPair(b).stream(b)
-		carry(b, out, in)
+		benchTransfer(b, out, in)
 	})
 	b.Run("out", func(b *testing.B) {
 		out, in := newPair(b).stream(b)
-		carry(b, proxied(b, bareSession(), out), in)
+		benchTransfer(b, proxied(b, bareSession(), out), in)
 	})
 	b.Run("in", func(b *testing.B) {
 		out, in := newPair(b).stream(b)
-		carry(b, in, proxied(b, bareSession(), out))
+		benchTransfer(b, in, proxied(b, bareSession(), out))
 	})
 }
 
-// carry measures how long 64 KiB take from one end to the other.
-func carry(b *testing.B, from io.Writer, to io.Reader) {
+// benchTransfer measures the transfer of 64 KiB chunks from one end to the other.
+func benchTransfer(b *testing.B, from io.Writer, to io.Reader) {
 	chunk, buf := make([]byte, 64<<10), make([]byte, 64<<10)
 	go func() {
 		for {
@@ -162,7 +162,7 @@ func carry(b *testing.B, from io.Writer, to io.Reader) {
 	}
 }
 
-// An idle stream costs the bridge no buffer.
+// TestIdleProxyConns checks that the bridge holds no buffer for an idle stream.
 func TestIdleProxyConns(t *testing.T) {
 	const streams, limit = 500, 20 << 10
 	p, s := newPair(t), bareSession()
@@ -178,11 +178,11 @@ func TestIdleProxyConns(t *testing.T) {
 	each := (memoryInUse() - before) / streams
 	t.Logf("%d bytes for each idle stream", each)
 	if each > limit && !raceEnabled {
-		t.Errorf("an idle stream takes %d bytes, want at most %d", each, limit)
+		t.Errorf("an idle stream uses %d bytes, want at most %d", each, limit)
 	}
 }
 
-// memoryInUse returns the size of objects and stacks in bytes.
+// memoryInUse returns the size of the heap and the stacks in bytes.
 func memoryInUse() int {
 	var m runtime.MemStats
 	for range 3 { // stacks shrink at each collection

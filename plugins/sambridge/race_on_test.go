@@ -2,6 +2,6 @@
 
 package sambridge
 
-// raceEnabled: sync.Pool drops some of its objects under the race detector,
-// so allocations cannot be counted.
+// raceEnabled reports whether the race detector is on. sync.Pool then drops some of its objects, so
+// allocations cannot be counted.
 const raceEnabled = true

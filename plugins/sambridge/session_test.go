@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 )
 
-// An ID and a Destination can be used only once at a time, and are free again at the end of
-// their session.
+// TestSessionNames checks that an ID or a Destination can be used by only one session at a time,
+// and is available again when that session closes.
 func TestSessionNames(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		first := w.hello()
@@ -28,15 +28,16 @@ func TestSessionNames(t *testing.T) {
 		second.roundTrip("SESSION CREATE STYLE=STREAM ID=b DESTINATION="+keys, "SESSION STATUS RESULT=DUPLICATED_DEST MESSAGE=*")
 		first.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 		if got := second.session("STYLE=STREAM ID=a DESTINATION=" + keys); got != keys {
-			t.Error("the answer has another private key")
+			t.Error("the reply contains a different private key")
 		}
 		second.roundTrip("STREAM CONNECT ID=a DESTINATION=x.i2p", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
 		second.expectEOF()
-		w.until("gone", func() bool { return w.hosting.Destinations() == 0 })
+		w.until("the Destination is closed", func() bool { return w.hosting.Destinations() == 0 })
 	})
 }
 
-// Sessions with all types of keys that routers accept, and the keys in the reply.
+// TestSessionKeys checks that sessions can be created with key types that the routers accept, and
+// that the reply contains the keys.
 func TestSessionKeys(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		for words, want := range map[string]i2p.SigType{
@@ -47,14 +48,14 @@ func TestSessionKeys(t *testing.T) {
 			text := w.hello().session("STYLE=STREAM " + words)
 			keys, err := i2p.ParseKeysBase64(text)
 			if err != nil || keys.Destination.SigType() != want {
-				t.Errorf("%s: %v, %v", words, keys, err)
+				t.Errorf("%s: keys = %v, %v; want type %v", words, keys, err, want)
 			}
 		}
 	})
 }
 
-// With its connection a session ends, and all that belongs to it. Data that its client has
-// written to streams still arrives.
+// TestSessionEnds checks that closing the control connection closes the session and everything that
+// belongs to it, and that data already written to its streams is still delivered.
 func TestSessionEnds(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		b := w.session("STYLE=STREAM ID=b")
@@ -77,41 +78,42 @@ func TestSessionEnds(t *testing.T) {
 	})
 }
 
-// A client that leaves before its session is ready leaves nothing behind.
+// TestSessionAbandoned checks that a client that disconnects before its session is ready leaves
+// nothing behind.
 func TestSessionAbandoned(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		c := w.hello()
 		c.send("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT")
-		w.until("begun", func() bool { return w.hosting.Destinations() == 1 })
+		w.until("the Destination is created", func() bool { return w.hosting.Destinations() == 1 })
 		c.Close()
-		w.until("gone", func() bool { return w.hosting.Destinations() == 0 })
+		w.until("the Destination is closed", func() bool { return w.hosting.Destinations() == 0 })
 		w.session("STYLE=STREAM ID=a")
 	})
 }
 
-// If no router is ready in time the client gets an error.
+// TestSessionWithoutRouters checks that the client gets an error if no router is ready in time.
 func TestSessionWithoutRouters(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		for _, name := range []string{"member-1", "member-2", "publisher"} {
 			w.network.Router(name).Kill()
 		}
 		c := w.hello()
-		began := time.Now()
+		start := time.Now()
 		c.roundTrip("SESSION CREATE STYLE=STREAM ID=a DESTINATION=TRANSIENT", "SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no router was ready*")
-		if took := time.Since(began); took > 4*time.Minute {
-			t.Errorf("it took %v", took)
+		if took := time.Since(start); took > 4*time.Minute {
+			t.Errorf("SESSION CREATE failed after %v, want at most 4m", took)
 		}
 		c.roundTrip("PING", "PONG")
 	})
 }
 
-// The client of a lost session gets an error.
+// TestSessionLost checks that the client gets an error when its session is lost.
 func TestSessionLost(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		c := w.session("STYLE=STREAM ID=a")
 		w.hosting.Close()
 		if line := c.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=") {
-			t.Errorf("got %q", line)
+			t.Errorf("got %q, want SESSION STATUS with I2P_ERROR", line)
 		}
 		c.expectEOF()
 	})
@@ -134,97 +136,99 @@ func TestQuotas(t *testing.T) {
 		p.roundTrip("SESSION ADD STYLE=STREAM ID=3 FROM_PORT=3", "SESSION STATUS RESULT=I2P_ERROR*")
 		s := w.bridge.Status()
 		if s.Sessions["STREAM"] != 4 || s.Sessions["PRIMARY"] != 1 || s.Streams != 4 || s.Created != 3 {
-			t.Errorf("%+v", s)
+			t.Errorf("Status() = %+v, want 4 STREAM sessions, 1 PRIMARY session, 4 streams and 3 created", s)
 		}
 	})
 }
 
-// Java closes connections that do not answer a PING. Here those with a session stay open if
-// they have never used PING; the others are closed.
+// TestPings checks which idle connections are closed. Java I2P closes every connection that does
+// not answer a PING. The bridge keeps a connection that has a session and has never used PING, and
+// closes the others.
 func TestPings(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		idle, answers := w.hello(), w.hello()
+		idle, responsive := w.hello(), w.hello()
 		idle.roundTrip("PING", "PONG")
-		answers.roundTrip("PING", "PONG")
-		session, knows := w.session("STYLE=STREAM ID=a"), w.session("STYLE=STREAM ID=b")
-		knows.roundTrip("PING", "PONG")
+		responsive.roundTrip("PING", "PONG")
+		session, usesPing := w.session("STYLE=STREAM ID=a"), w.session("STYLE=STREAM ID=b")
+		usesPing.roundTrip("PING", "PONG")
 		old := w.connect()
 		old.roundTrip("HELLO VERSION MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
 		old.roundTrip("PING", "PONG")
-		began := time.Now()
-		for _, c := range []*client{answers, session, knows, idle} {
+		start := time.Now()
+		for _, c := range []*client{responsive, session, usesPing, idle} {
 			if line := c.line(); !strings.HasPrefix(line, "PING ") {
-				t.Errorf("got %q", line)
+				t.Errorf("got %q, want a PING", line)
 			}
 		}
-		if took := time.Since(began).Round(time.Second); took != 3*time.Minute {
-			t.Errorf("asked after %v", took)
+		if took := time.Since(start).Round(time.Second); took != 3*time.Minute {
+			t.Errorf("the PINGs arrived after %v, want 3m", took)
 		}
-		answers.send("PONG")
-		for _, c := range []*client{idle, knows} {
+		responsive.send("PONG")
+		for _, c := range []*client{idle, usesPing} {
 			if line := c.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no PONG") {
-				t.Errorf("got %q", line)
+				t.Errorf("got %q, want the \"no PONG\" error", line)
 			}
 			c.expectEOF()
 		}
 		time.Sleep(time.Second)
-		if line := answers.line(); !strings.HasPrefix(line, "PING ") {
-			t.Errorf("got %q", line)
+		if line := responsive.line(); !strings.HasPrefix(line, "PING ") {
+			t.Errorf("got %q, want another PING", line)
 		}
-		answers.roundTrip("PING a", "PONG a")
+		responsive.roundTrip("PING a", "PONG a")
 		session.roundTrip("PING b", "PONG b")
 		old.roundTrip("PING c", "PONG c")
 	})
 }
 
-// A client that does not begin in time gets a reason and is closed.
+// TestHelloTime checks that a client that sends no command in time is told why and disconnected.
 func TestHelloTime(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		mute, half, one := w.connect(), w.connect(), w.hello()
-		half.Write([]byte("HELLO VER"))
-		for _, c := range []*client{mute, half} {
+		silent, partial, helloOnly := w.connect(), w.connect(), w.hello()
+		partial.Write([]byte("HELLO VER"))
+		for _, c := range []*client{silent, partial} {
 			if line := c.line(); line != `HELLO REPLY RESULT=I2P_ERROR MESSAGE="no command in 1m0s"` {
-				t.Errorf("got %q", line)
+				t.Errorf("got %q, want HELLO REPLY with the timeout error", line)
 			}
 			c.expectEOF()
 		}
-		if line := one.line(); line != `SESSION STATUS RESULT=I2P_ERROR MESSAGE="no command in 1m0s"` {
-			t.Errorf("got %q", line)
+		if line := helloOnly.line(); line != `SESSION STATUS RESULT=I2P_ERROR MESSAGE="no command in 1m0s"` {
+			t.Errorf("got %q, want SESSION STATUS with the timeout error", line)
 		}
-		one.expectEOF()
+		helloOnly.expectEOF()
 	})
 }
 
-// Many idle connections, long lines and garbage do not keep new clients out.
+// TestConnLimiter checks that many idle connections, long lines and garbage do not lock out new
+// clients.
 func TestConnLimiter(t *testing.T) {
 	inWorld(t, func(c *Config) { c.Limits.Young = 10; c.Limits.Conns = 20 }, func(w *world) {
-		var crowd []*client
-		greeted := w.hello() // and no command yet
+		var idle []*client
+		greeted := w.hello() // has sent HELLO but no other command
 		for range 30 {
-			crowd = append(crowd, w.connect())
+			idle = append(idle, w.connect())
 			synctest.Wait()
 		}
 		c := w.hello()
 		c.roundTrip("PING", "PONG")
-		crowd[0].line()
-		crowd[0].expectEOF()
+		idle[0].line()
+		idle[0].expectEOF()
 		greeted.roundTrip("PING", "PONG")
 		if s := w.bridge.Status(); s.Evicted < 20 || s.Conns > 20 {
-			t.Errorf("%+v", s)
+			t.Errorf("Status() = %+v, want at least 20 evicted and at most 20 connections", s)
 		}
 		long := w.hello()
 		if _, err := long.Write([]byte("PING " + strings.Repeat("x", 9000))); err != nil {
 			t.Fatal(err)
 		}
 		if line := long.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=") {
-			t.Errorf("got %.100q", line)
+			t.Errorf("reply to a long line = %.100q, want I2P_ERROR", line)
 		}
 		long.expectEOF()
-		for _, rubbish := range []string{"\x00\x01\x02\n", "\n\n\n\xff\n", "=\n", "GET / HTTP/1.1\r\n\r\n"} {
+		for _, garbage := range []string{"\x00\x01\x02\n", "\n\n\n\xff\n", "=\n", "GET / HTTP/1.1\r\n\r\n"} {
 			c := w.connect()
-			c.Write([]byte(rubbish))
+			c.Write([]byte(garbage))
 			if line := c.line(); !strings.HasPrefix(line, "HELLO REPLY RESULT=I2P_ERROR MESSAGE=") {
-				t.Errorf("%q: got %.100q", rubbish, line)
+				t.Errorf("reply to %q = %.100q, want I2P_ERROR", garbage, line)
 			}
 			c.expectEOF()
 		}
@@ -232,7 +236,8 @@ func TestConnLimiter(t *testing.T) {
 	})
 }
 
-// A client above the limit gets an error, and is accepted after another has left.
+// TestConnsTaken checks that a client over the connection limit gets an error, and is accepted
+// after another client has disconnected.
 func TestConnsTaken(t *testing.T) {
 	inWorld(t, func(c *Config) { c.Limits.Conns = 2 }, func(w *world) {
 		first, second := w.hello(), w.hello()
@@ -240,61 +245,63 @@ func TestConnsTaken(t *testing.T) {
 		second.roundTrip("PING", "PONG")
 		c := w.connect()
 		if line := c.line(); line != `HELLO REPLY RESULT=I2P_ERROR MESSAGE="all 2 connections are in use; close some"` {
-			t.Errorf("got %q", line)
+			t.Errorf("got %q, want the connection limit error", line)
 		}
 		c.expectEOF()
 		first.Close()
 		synctest.Wait()
 		w.hello().roundTrip("PING", "PONG")
 		if n := w.bridge.Status().RefusedConns; n != 1 {
-			t.Errorf("%d refused", n)
+			t.Errorf("RefusedConns = %d, want 1", n)
 		}
 	})
 }
 
-// After the reply to QUIT the session's ID is free.
+// TestQuitFreesTheID checks that the session's ID is free by the time QUIT is answered.
 func TestQuitFreesTheID(t *testing.T) {
 	var bridge *Bridge
-	var free []bool // at each answer to QUIT
-	overhear := func(cfg *Config) {
-		cfg.Listeners[0] = overheard{cfg.Listeners[0], func(line []byte) {
+	var free []bool // whether the ID was free at each reply to QUIT
+	installHook := func(cfg *Config) {
+		cfg.Listeners[0] = hookListener{cfg.Listeners[0], func(line []byte) {
 			if bytes.HasPrefix(line, []byte("QUIT STATUS")) {
 				free = append(free, bridge.sessions.find("", "a") == nil)
 			}
 		}}
 	}
-	inWorld(t, overhear, func(w *world) {
+	inWorld(t, installHook, func(w *world) {
 		bridge = w.bridge
 		c := w.session("STYLE=STREAM ID=a")
 		c.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 		if !slices.Equal(free, []bool{true}) {
-			t.Errorf("free when it is answered: %v", free)
+			t.Errorf("ID free at the reply to QUIT = %v, want [true]", free)
 		}
 	})
 }
 
-// An overheard listener's connections report the bridge's output before they send it.
-type overheard struct {
+// A hookListener is a listener whose connections pass the bridge's output to onWrite before sending
+// it.
+type hookListener struct {
 	net.Listener
-	said func(line []byte)
+	onWrite func(line []byte)
 }
 
-func (l overheard) Accept() (net.Conn, error) {
+func (l hookListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
-	return overheardConn{conn, l.said}, err
+	return hookConn{conn, l.onWrite}, err
 }
 
-type overheardConn struct {
+type hookConn struct {
 	net.Conn
-	said func(line []byte)
+	onWrite func(line []byte)
 }
 
-func (c overheardConn) Write(line []byte) (int, error) {
-	c.said(line)
+func (c hookConn) Write(line []byte) (int, error) {
+	c.onWrite(line)
 	return c.Conn.Write(line)
 }
 
-// Clients wait for their turn for RSA keys, and can leave meanwhile; other clients do not wait.
+// TestMakeKeysInTurn checks that RSA key generation is serialised and that a waiting client can
+// cancel, while other key types do not wait.
 func TestMakeKeysInTurn(t *testing.T) {
 	slowKeys <- struct{}{}
 	defer func() { <-slowKeys }()
@@ -302,58 +309,58 @@ func TestMakeKeysInTurn(t *testing.T) {
 	cancel()
 	for _, name := range []string{"4", "rsa_sha512_4096"} {
 		if keys, err := makeKeys(ctx, name); sam.ResultOf(err) != sam.ResultI2PError || keys != nil {
-			t.Errorf("%s: %v, %v", name, keys, err)
+			t.Errorf("makeKeys(%s) = %v, %v; want I2P_ERROR", name, keys, err)
 		}
 	}
 	for name, want := range map[string]i2p.SigType{"": i2p.SigEd25519, "1": i2p.SigECDSAP256} {
 		if keys, err := makeKeys(ctx, name); err != nil || keys.SigType() != want {
-			t.Errorf("%q: %v, %v", name, keys, err)
+			t.Errorf("makeKeys(%q) = %v, %v; want type %v", name, keys, err, want)
 		}
 	}
 }
 
-// A session that comes back with its keys can be reached at once by an earlier peer, and
-// accepts at once: streams and datagrams.
+// TestSessionReturns checks that a session that is recreated with the same keys immediately accepts
+// streams and datagrams from an earlier peer.
 func TestSessionReturns(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		w.session("STYLE=STREAM ID=friend")
-		friend := w.session("STYLE=DATAGRAM ID=pen-friend")
-		server, letters := w.hello(), w.hello()
+		w.session("STYLE=STREAM ID=peer")
+		datagramPeer := w.session("STYLE=DATAGRAM ID=datagram-peer")
+		server, datagrams := w.hello(), w.hello()
 		keys := server.session("STYLE=STREAM ID=a inbound.nickname=a")
-		letterKeys := letters.session("STYLE=DATAGRAM ID=d")
-		dest, letterDest := w.destOf("a"), w.destOf("d")
-		meet := func(id string) {
+		datagramKeys := datagrams.session("STYLE=DATAGRAM ID=d")
+		dest, datagramDest := w.destOf("a"), w.destOf("d")
+		exchange := func(id string) {
 			t.Helper()
-			began := time.Now()
+			start := time.Now()
 			in := w.accept(id)
-			out := w.stream("friend", dest)
+			out := w.stream("peer", dest)
 			in.line()
 			out.transfer(in, "hello")
-			friend.send("DATAGRAM SEND SIZE=5 DESTINATION=" + letterDest + "\nhello")
-			letters.line()
-			letters.expect("hello")
-			if took := time.Since(began); id != "a" && took > 2*time.Second {
-				t.Errorf("to %s it took %v", id, took)
+			datagramPeer.send("DATAGRAM SEND SIZE=5 DESTINATION=" + datagramDest + "\nhello")
+			datagrams.line()
+			datagrams.expect("hello")
+			if took := time.Since(start); id != "a" && took > 2*time.Second {
+				t.Errorf("exchange with session %s took %v, want at most 2s", id, took)
 			}
 			in.Close()
 			out.Close()
 		}
-		meet("a")
+		exchange("a")
 		for n := range 3 {
 			time.Sleep(time.Duration(n) * 40 * time.Second)
 			server.Close()
-			letters.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
+			datagrams.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 			id := fmt.Sprint("a", n)
-			server, letters = w.hello(), w.hello()
+			server, datagrams = w.hello(), w.hello()
 			server.session("STYLE=STREAM ID=" + id + " inbound.nickname=" + id + " DESTINATION=" + keys)
-			letters.session("STYLE=DATAGRAM ID=d DESTINATION=" + letterKeys)
-			meet(id)
+			datagrams.session("STYLE=DATAGRAM ID=d DESTINATION=" + datagramKeys)
+			exchange(id)
 		}
 	})
 }
 
-// A Destination without a session refuses streams, is closed if others need its place, and ends
-// after a while.
+// TestDestinationIsKept checks that a Destination that is kept after its session closes refuses
+// streams, is closed when another session needs its slot, and eventually expires.
 func TestDestinationIsKept(t *testing.T) {
 	(&world{maxDests: 2}).inBubble(t, nil, func(w *world) {
 		kept := func() bool {
@@ -362,7 +369,7 @@ func TestDestinationIsKept(t *testing.T) {
 			return len(w.bridge.sessions.kept) == 1
 		}
 		w.session("STYLE=STREAM ID=a")
-		begin := func() (keys string) {
+		openAndQuit := func() (keys string) {
 			c := w.hello()
 			keys = c.session("STYLE=STREAM ID=b")
 			w.accept("b")
@@ -370,41 +377,41 @@ func TestDestinationIsKept(t *testing.T) {
 			return keys + " " + w.destOf("b")
 		}
 		var keys, dest string
-		fmt.Sscan(begin(), &keys, &dest)
-		w.until("kept", kept)
+		fmt.Sscan(openAndQuit(), &keys, &dest)
+		w.until("the Destination is kept", kept)
 		w.hello().roundTrip("STREAM CONNECT ID=a DESTINATION="+dest, "STREAM STATUS RESULT=CANT_REACH_PEER*")
 		other := w.hello()
-		other.session("STYLE=STREAM ID=b inbound.length=1 DESTINATION=" + keys) // not as it was
+		other.session("STYLE=STREAM ID=b inbound.length=1 DESTINATION=" + keys) // with different options
 		other.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
-		begin()
-		w.until("kept again", kept)
-		w.session("STYLE=STREAM ID=c").roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye") // takes its place
-		begin()
+		openAndQuit()
+		w.until("the Destination is kept again", kept)
+		w.session("STYLE=STREAM ID=c").roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye") // takes the slot of the kept Destination
+		openAndQuit()
 		time.Sleep(130 * time.Second)
 		if n := w.hosting.Destinations(); n != 1 {
-			t.Errorf("%d Destinations are left", n)
+			t.Errorf("got %d Destinations, want 1", n)
 		}
 	})
 }
 
-// A stream of the bridge goes on when the router that carries it is killed, whichever side
-// began it; its client notices nothing.
+// TestSurvival checks that a stream survives the loss of the router that carries it, whichever side
+// opened it, without the client noticing.
 func TestSurvival(t *testing.T) {
 	for _, killed := range []string{"member-1", "member-2"} {
-		for begins, begin := range map[string]func(*world) io.ReadWriter{"the client": clientBegins, "the remote": remoteBegins} {
-			t.Run(begins+" loses "+killed, func(t *testing.T) {
+		for opener, openStream := range map[string]func(*world) io.ReadWriter{"outbound": openOutbound, "inbound": openInbound} {
+			t.Run(opener+" stream loses "+killed, func(t *testing.T) {
 				inWorld(t, nil, func(w *world) {
-					w.survives(begin(w), killed)
+					w.checkSurvives(openStream(w), killed)
 				})
 			})
 		}
 	}
 }
 
-func clientBegins(w *world) io.ReadWriter {
-	remote := w.network.Remote()
-	w.t.Cleanup(remote.Close)
-	ln, err := remote.Stack().Listen(0)
+func openOutbound(w *world) io.ReadWriter {
+	peer := w.network.Remote()
+	w.t.Cleanup(peer.Close)
+	ln, err := peer.Stack().Listen(0)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -414,15 +421,15 @@ func clientBegins(w *world) io.ReadWriter {
 		}
 	}()
 	w.session("STYLE=STREAM ID=a")
-	return w.stream("a", remote.Destination().Base64())
+	return w.stream("a", peer.Destination().Base64())
 }
 
-func remoteBegins(w *world) io.ReadWriter {
-	remote := w.network.Remote()
-	w.t.Cleanup(remote.Close)
+func openInbound(w *world) io.ReadWriter {
+	peer := w.network.Remote()
+	w.t.Cleanup(peer.Close)
 	w.session("STYLE=STREAM ID=a")
 	in := w.accept("a")
-	nc, err := remote.DialContext(w.t.Context(), "", w.bridge.sessions.find("", "a").Hosted.Keys().Destination.Base32())
+	nc, err := peer.DialContext(w.t.Context(), "", w.bridge.sessions.find("", "a").Hosted.Keys().Destination.Base32())
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -431,37 +438,38 @@ func remoteBegins(w *world) io.ReadWriter {
 	return struct{ net.Conn }{nc}
 }
 
-// survives sends over an echoing stream before and after the loss of a router.
-func (w *world) survives(echo io.ReadWriter, killed string) {
+// checkSurvives checks that an echo stream works both before and after the named router is killed.
+func (w *world) checkSurvives(echo io.ReadWriter, killed string) {
 	w.t.Helper()
-	ask := func(text string) time.Duration {
+	roundTrip := func(text string) time.Duration {
 		w.t.Helper()
-		began, got := time.Now(), make([]byte, len(text))
+		start, got := time.Now(), make([]byte, len(text))
 		io.WriteString(echo, text)
 		if _, err := io.ReadFull(echo, got); err != nil || string(got) != text {
 			w.t.Fatalf("%s: %q, %v", text, got, err)
 		}
-		return time.Since(began)
+		return time.Since(start)
 	}
 	// Stock routers keep a session for its first two minutes: see docs/limits.md.
 	for range 15 {
-		ask("still there")
+		roundTrip("still there")
 		time.Sleep(10 * time.Second)
 	}
 	w.network.Router(killed).Kill()
-	if took := ask("after the loss"); took > 10*time.Second {
-		w.t.Errorf("it went on after %v", took)
+	if took := roundTrip("after the loss"); took > 10*time.Second {
+		w.t.Errorf("the stream resumed after %v, want at most 10s", took)
 	} else {
-		w.t.Logf("it went on after %v", took.Round(time.Millisecond))
+		w.t.Logf("the stream resumed after %v", took.Round(time.Millisecond))
 	}
-	ask("later")
+	roundTrip("later")
 }
 
-// Streams go to the subsession with their port, or to the one for all ports.
+// TestPrimary checks that a stream goes to the subsession for its port, or else to the subsession
+// for all ports.
 func TestPrimary(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		p := w.session("STYLE=MASTER ID=p")
-		for _, d := range []struct{ say, want string }{
+		for _, d := range []struct{ args, want string }{
 			{"STYLE=STREAM ID=web FROM_PORT=80", "OK ID=web MESSAGE=\"ADD web\""},
 			{"STYLE=STREAM ID=all FROM_PORT=7 LISTEN_PORT=0", "OK ID=all MESSAGE=\"ADD all\""},
 			{"STYLE=STREAM ID=again FROM_PORT=80", "I2P_ERROR ID=again MESSAGE=*"},
@@ -475,7 +483,7 @@ func TestPrimary(t *testing.T) {
 			{"STYLE=RAW ID=again PORT=5 LISTEN_PROTOCOL=6", "I2P_ERROR ID=again MESSAGE=*"},
 			{"STYLE=RAW ID=again PORT=5 HOST=127.0.0.1 LISTEN_PORT=70000", "I2P_ERROR ID=again MESSAGE=*"},
 		} {
-			p.roundTrip("SESSION ADD "+d.say, "SESSION STATUS RESULT="+d.want)
+			p.roundTrip("SESSION ADD "+d.args, "SESSION STATUS RESULT="+d.want)
 		}
 		w.session("STYLE=STREAM ID=a")
 		to := w.destOf("web")
@@ -483,12 +491,12 @@ func TestPrimary(t *testing.T) {
 		out := w.hello()
 		out.roundTrip("STREAM CONNECT ID=a TO_PORT=9 DESTINATION="+to, "STREAM STATUS RESULT=OK")
 		if line := all.line(); !strings.HasSuffix(line, " FROM_PORT=0 TO_PORT=9") {
-			t.Errorf("got %q", line)
+			t.Errorf("ACCEPT got %q, want FROM_PORT=0 TO_PORT=9", line)
 		}
 		out2 := w.hello()
 		out2.roundTrip("STREAM CONNECT ID=a TO_PORT=80 DESTINATION="+to, "STREAM STATUS RESULT=OK")
 		if line := web.line(); !strings.HasSuffix(line, " FROM_PORT=0 TO_PORT=80") {
-			t.Errorf("got %q", line)
+			t.Errorf("ACCEPT got %q, want FROM_PORT=0 TO_PORT=80", line)
 		}
 		out.transfer(all, "nine")
 		out2.transfer(web, "eighty")
@@ -498,7 +506,7 @@ func TestPrimary(t *testing.T) {
 		other := w.accept("c")
 		w.stream("all", w.destOf("c"))
 		if line := other.line(); !strings.HasSuffix(line, " FROM_PORT=7 TO_PORT=0") {
-			t.Errorf("got %q", line)
+			t.Errorf("ACCEPT got %q, want FROM_PORT=7 TO_PORT=0", line)
 		}
 		p.roundTrip("SESSION REMOVE ID=web", "SESSION STATUS RESULT=OK ID=web MESSAGE=\"REMOVE web\"")
 		p.roundTrip("SESSION REMOVE ID=web", "SESSION STATUS RESULT=INVALID_ID ID=web MESSAGE=*")
@@ -508,12 +516,13 @@ func TestPrimary(t *testing.T) {
 		p.roundTrip("SESSION ADD STYLE=STREAM ID=web FROM_PORT=80", "SESSION STATUS RESULT=OK*")
 		p.Close()
 		all.expectReset()
-		w.until("gone", func() bool { return w.bridge.sessions.find("", "web") == nil })
+		w.until("the subsession is removed", func() bool { return w.bridge.sessions.find("", "web") == nil })
 		w.hello().roundTrip("STREAM ACCEPT ID=web", "STREAM STATUS RESULT=INVALID_ID*")
 	})
 }
 
-// Only a PRIMARY session, on its own connection, has subsessions.
+// TestPrimaryOnly checks that subsessions can be added and removed only on the control connection
+// of a PRIMARY session.
 func TestPrimaryOnly(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=PRIMARY ID=p")

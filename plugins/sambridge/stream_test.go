@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A stream between two sessions of a bridge, over TCP.
+// TestStream checks a stream between two sessions of one bridge, with clients connected over TCP.
 func TestStream(t *testing.T) {
 	w := newWorld(t, nil)
 	w.session("STYLE=STREAM ID=b")
@@ -18,7 +18,7 @@ func TestStream(t *testing.T) {
 	in, out := w.accept("b"), w.hello()
 	out.roundTrip("STREAM CONNECT ID=a DESTINATION="+w.destOf("b")+" FROM_PORT=5 TO_PORT=6", "STREAM STATUS RESULT=OK")
 	if line := in.line(); line != w.destOf("a")+" FROM_PORT=5 TO_PORT=6" {
-		t.Errorf("ACCEPT got %q", line)
+		t.Errorf("ACCEPT got %q, want the peer's Destination with FROM_PORT=5 TO_PORT=6", line)
 	}
 	out.transfer(in, "question")
 	in.transfer(out, "answer")
@@ -29,7 +29,7 @@ func TestStream(t *testing.T) {
 	in.expectEOF()
 }
 
-// A reset on one side resets the other, over TCP.
+// TestStreamReset checks that a TCP reset on one side resets the other side.
 func TestStreamReset(t *testing.T) {
 	w := newWorld(t, nil)
 	w.session("STYLE=STREAM ID=b")
@@ -42,15 +42,15 @@ func TestStreamReset(t *testing.T) {
 	in.expectReset()
 }
 
-// Bytes after a STREAM command belong to the stream, as do bytes before the end of the
-// connection.
+// TestStreamEarlyData checks that bytes sent directly after a STREAM command belong to the stream,
+// as do bytes sent just before the connection closes.
 func TestStreamEarlyData(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=b")
 		in := w.hello()
 		in.send("STREAM ACCEPT ID=b SILENT=true\nearly ")
 		w.session("STYLE=STREAM ID=a")
-		w.until("open", func() bool { return w.bridge.sessions.find("", "b").published.Load() })
+		w.until("session b is published", func() bool { return w.bridge.sessions.find("", "b").published.Load() })
 		out := w.hello()
 		out.send("STREAM CONNECT ID=a SILENT=true DESTINATION=" + w.destOf("b") + "\nfirst ")
 		out.expect("early \n")
@@ -61,26 +61,27 @@ func TestStreamEarlyData(t *testing.T) {
 	})
 }
 
-// Data that a peer sends with its SYN reply comes after the reply to CONNECT, not together with
-// it, unless the client has sent something.
+// TestStreamAnswerComesAlone checks that data that a peer sends with its SYN reply is delivered
+// separately from the reply to CONNECT, after a delay, unless the client has already sent
+// something.
 func TestStreamAnswerComesAlone(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=b")
 		w.session("STYLE=STREAM ID=a")
-		for _, speaks := range []bool{false, true} {
+		for _, sendsFirst := range []bool{false, true} {
 			in := w.hello()
 			in.send("STREAM ACCEPT ID=b SILENT=true\nwelcome\n")
-			w.until("open", func() bool { return w.bridge.sessions.find("", "b").published.Load() })
+			w.until("session b is published", func() bool { return w.bridge.sessions.find("", "b").published.Load() })
 			out := w.stream("a", w.destOf("b"))
-			answered := time.Now()
-			if speaks {
+			connected := time.Now()
+			if sendsFirst {
 				out.send("first")
 			}
 			if got := out.line(); got != "welcome" {
-				t.Errorf("hears %q", got)
+				t.Errorf("read %q, want \"welcome\"", got)
 			}
-			if took := time.Since(answered); speaks != (took < firstBytesDelay) {
-				t.Errorf("the client speaks %v: hears the remote after %v", speaks, took)
+			if took := time.Since(connected); sendsFirst != (took < firstBytesDelay) {
+				t.Errorf("client sends first = %v: the peer's data arrived after %v, want a delay only if the client has sent nothing", sendsFirst, took)
 			}
 			out.Close()
 			in.Close()
@@ -95,20 +96,20 @@ func TestStreamPorts(t *testing.T) {
 		in := w.accept("b")
 		w.stream("a", w.destOf("b"))
 		if line := in.line(); !strings.HasSuffix(line, " FROM_PORT=11 TO_PORT=22") {
-			t.Errorf("the session's ports: %q", line)
+			t.Errorf("ACCEPT got %q, want the session's ports FROM_PORT=11 TO_PORT=22", line)
 		}
 		old := w.connect()
 		old.roundTrip("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
 		old.roundTrip("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=OK")
 		w.stream("a", w.destOf("b"))
 		if line := old.line(); line != w.destOf("a") {
-			t.Errorf("before 3.2: %q", line)
+			t.Errorf("ACCEPT with SAM 3.1 got %q, want the Destination without ports", line)
 		}
 	})
 }
 
-// Streams go to ACCEPTs in their order; they wait while there is none, and an ACCEPT whose
-// client has gone gets none.
+// TestStreamAccepts checks that streams go to ACCEPTs in order, that they wait while no ACCEPT is
+// pending, and that an ACCEPT whose client has disconnected gets none.
 func TestStreamAccepts(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=b")
@@ -116,7 +117,7 @@ func TestStreamAccepts(t *testing.T) {
 		to := w.destOf("b")
 		gone, one, two := w.accept("b"), w.accept("b"), w.accept("b")
 		gone.Close()
-		w.until("gone", func() bool { return w.backlogOf("b").accepts == 2 })
+		w.until("the closed ACCEPT is removed", func() bool { return w.backlogOf("b").accepts == 2 })
 		for i, in := range []*client{one, two} {
 			out := w.stream("a", to)
 			in.line()
@@ -127,11 +128,11 @@ func TestStreamAccepts(t *testing.T) {
 		late.line()
 		queued.transfer(late, "it waited")
 
-		forgotten := w.stream("a", to)
+		unaccepted := w.stream("a", to)
 		time.Sleep(2 * time.Minute)
-		forgotten.expectReset()
+		unaccepted.expectReset()
 		if n := w.bridge.Status().RefusedStreams; n != 1 {
-			t.Errorf("%d streams refused", n)
+			t.Errorf("RefusedStreams = %d, want 1", n)
 		}
 	})
 }
@@ -145,10 +146,10 @@ func TestStreamExclusion(t *testing.T) {
 		forward.expectEOF()
 		old := w.connect()
 		old.roundTrip("HELLO VERSION MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
-		old.roundTrip("STREAM ACCEPT ID=b SILENT=no", "STREAM STATUS RESULT=OK") // beside the other one
+		old.roundTrip("STREAM ACCEPT ID=b SILENT=no", "STREAM STATUS RESULT=OK") // in addition to the pending ACCEPT
 		in.Close()
 		old.Close()
-		w.until("gone", func() bool { return w.backlogOf("b").accepts == 0 })
+		w.until("both ACCEPTs are removed", func() bool { return w.backlogOf("b").accepts == 0 })
 		forward = w.hello()
 		forward.roundTrip("STREAM FORWARD ID=b PORT=1", "STREAM STATUS RESULT=OK")
 		forward.roundTrip("PING alive", "PONG alive")
@@ -157,25 +158,25 @@ func TestStreamExclusion(t *testing.T) {
 		other := w.hello()
 		other.roundTrip("STREAM ACCEPT ID=b", "STREAM STATUS RESULT=ALREADY_ACCEPTING MESSAGE=*")
 		forward.Close()
-		w.until("shut", func() bool { return w.backlogOf("b").closed })
+		w.until("the backlog is closed", func() bool { return w.backlogOf("b").closed })
 		w.accept("b")
 	})
 }
 
-// Each failure of a CONNECT has its result.
+// TestStreamConnectFails checks the result code for each way in which CONNECT can fail.
 func TestStreamConnectFails(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=a")
 		w.session("STYLE=STREAM ID=shut")
 		w.session("STYLE=PRIMARY ID=p")
-		nobody, err := i2p.GenerateKeys()
+		unknown, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
-		deaf, dead := w.network.Remote(), w.network.Remote() // the first listens nowhere
-		defer deaf.Close()
+		noListener, dead := w.network.Remote(), w.network.Remote() // the first has no listener
+		defer noListener.Close()
 		defer dead.Close()
-		w.until("published", func() bool { return deaf.Ready() && dead.Ready() })
+		w.until("both peers are published", func() bool { return noListener.Ready() && dead.Ready() })
 		time.Sleep(10 * time.Second)
 		dead.Router().Kill()
 		for _, tt := range []struct{ words, want string }{
@@ -184,12 +185,12 @@ func TestStreamConnectFails(t *testing.T) {
 			{"ID=a DESTINATION=" + strings.Repeat("!", 516), "INVALID_KEY"},
 			{"ID=a DESTINATION=unknown.i2p", "INVALID_KEY"},
 			{"ID=a DESTINATION=" + strings.Repeat("a", 60) + ".b32.i2p", "INVALID_KEY"},
-			{"ID=a DESTINATION=" + nobody.Destination.Base32(), "PEER_NOT_FOUND"},
-			{"ID=a DESTINATION=" + nobody.Destination.Base64(), "CANT_REACH_PEER"},
+			{"ID=a DESTINATION=" + unknown.Destination.Base32(), "PEER_NOT_FOUND"},
+			{"ID=a DESTINATION=" + unknown.Destination.Base64(), "CANT_REACH_PEER"},
 			{"ID=a FROM_PORT=x DESTINATION=x.i2p", "I2P_ERROR"},
 			{"ID=a TO_PORT=70000 DESTINATION=x.i2p", "I2P_ERROR"},
 			{"ID=a i2p.streaming.connectTimeout=2000 DESTINATION=" + dead.Destination().Base64(), "TIMEOUT"},
-			{"ID=a DESTINATION=" + deaf.Destination().Base64(), "CANT_REACH_PEER"},
+			{"ID=a DESTINATION=" + noListener.Destination().Base64(), "CANT_REACH_PEER"},
 			{"ID=p DESTINATION=x.i2p", "I2P_ERROR"},
 			{"ID=A DESTINATION=x.i2p", "INVALID_ID"},
 		} {
@@ -201,7 +202,7 @@ func TestStreamConnectFails(t *testing.T) {
 			silent.expectEOF()
 		}
 		if n := w.bridge.Status().Streams; n != 0 {
-			t.Errorf("%d streams are left", n)
+			t.Errorf("Streams = %d, want 0", n)
 		}
 	})
 }
