@@ -15,7 +15,7 @@ func TestIdentityRoundTrip(t *testing.T) {
 		for _, name := range []string{"a", "fra-1.example_x", strings.Repeat("z", MaxNameLength)} {
 			id := Identity{Cluster: NewCluster(), Role: role, Name: name}
 			if parsed, err := ParseIdentity(id.String()); err != nil || parsed != id {
-				t.Errorf("%v: %v, %v", id, parsed, err)
+				t.Errorf("ParseIdentity(%v) = %v, %v; want the same identity", id, parsed, err)
 			}
 		}
 	}
