@@ -97,7 +97,6 @@ type ownLeaseSet struct {
 	oneKey  bool   // it lists one key for several types
 }
 
-
 // New returns the sessions of a Destination.
 func New(config Config) (*Sessions, error) {
 	s := &Sessions{

@@ -23,6 +23,17 @@ type Config struct {
 	// Never run two routers on copies of one Dir: peers disconnect both.
 	Dir string
 
+	// Edge is the data directory of an i2pd on this machine, such as /var/lib/i2pd. If it is set, the router
+	// connects to nothing but that i2pd, and builds every tunnel through it, so the network meets only
+	// i2pd. The router then never listens, reseeds, publishes itself or carries transit, saves no keys, and
+	// joins the edge's network. Addresses, AutoAddress, Listen, SSU2 and Share must not be set. Start
+	// refuses an edge that would endanger the operator.
+	Edge string
+
+	// EdgeAddress overrides where the edge accepts NTCP2 connections. By default that is the edge's port at
+	// a public address of this machine, because i2pd refuses connections from loopback and private ones.
+	EdgeAddress netip.AddrPort
+
 	// Network is nil for the public network. Tests must name a private one.
 	Network *Network
 
@@ -47,7 +58,8 @@ type Config struct {
 	// port.
 	Listen []netip.AddrPort
 
-	// Bandwidth is the limit for each direction, in bytes per second. 0 means 256 KiB/s.
+	// Bandwidth is the limit for each direction, in bytes per second. 0 means 256 KiB/s, or 8 MiB/s
+	// behind an edge.
 	Bandwidth int
 
 	// Share is the percentage of Bandwidth that transit tunnels may use; they are cover for our
@@ -94,6 +106,9 @@ const (
 func (c *Config) complete() error {
 	if c.Dir == "" {
 		return errors.New("router: Config.Dir is empty; it is required to store the router's keys")
+	}
+	if err := c.completeEdge(); err != nil {
+		return fmt.Errorf("router: %w", err)
 	}
 	if c.Network == nil && testing.Testing() {
 		return errors.New("router: tests must name a private Network, so that none ever reaches the public one")

@@ -51,6 +51,11 @@ func (r *Router) handleContact(from i2p.Hash, m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeDatabaseStore:
 		s, err := i2np.ParseDatabaseStore(m.Body)
+		if err == nil && s.Key == r.hash && s.Token != 0 && s.Gateway == from && s.Tunnel == 0 && r.config.Network != nil {
+			// Acknowledge our own RouterInfo as i2pd does, so that tests can use this router as an edge.
+			r.sendTo(from, 0, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: r.machine.Now()}.Body()))
+			return true
+		}
 		if err != nil || s.Key != from || s.Token != 0 {
 			return false
 		}

@@ -44,6 +44,7 @@ type Exposure string
 
 // The exposures, in increasing order.
 const (
+	ExposureEdge        Exposure = "edge"        // nobody: the network meets only the edge
 	ExposureOutbound    Exposure = "outbound"    // the routers that it dials
 	ExposureIntroducers Exposure = "introducers" // also any router that dials it
 	ExposureAuto        Exposure = "auto"        // public while the router is reachable, otherwise as with introducers
@@ -96,6 +97,8 @@ func (c *Config) ssu2Mode(router i2p.Hash) SSU2Mode {
 
 func (c *Config) exposure(mode SSU2Mode) Exposure {
 	switch {
+	case c.Edge != "":
+		return ExposureEdge
 	case len(c.Addresses) > 0:
 		return ExposurePublished
 	case c.AutoAddress:

@@ -85,7 +85,7 @@ func startHelpers(t *testing.T, network *udpsim.Network, count byte) (infos []*i
 // as the introducers marker.
 func oldDir(t *testing.T, marker []byte) string {
 	dir := t.TempDir()
-	_, err := openDir(dir)
+	_, err := (&Config{Dir: dir}).openDir()
 	path := filepath.Join(dir, introducersName)
 	if err = errors.Join(err, os.Remove(path)); marker != nil {
 		err = errors.Join(err, os.WriteFile(path, marker, 0o600))

@@ -28,11 +28,14 @@ const (
 	ProblemOffline ProblemKind = "offline" // nothing arrives from any peer
 	ProblemDisk    ProblemKind = "disk"    // the caches cannot be saved; the router still works
 	ProblemUDP     ProblemKind = "udp"     // the UDP port cannot be opened; the router works without SSU2
+
+	ProblemEdge         ProblemKind = "edge"          // the router is not connected to its edge
+	ProblemEdgeSettings ProblemKind = "edge-settings" // the edge is used, but may refuse tunnels
 )
 
 // ProblemKinds returns all kinds in the order of Status.Problems: causes before their effects.
 func ProblemKinds() []ProblemKind {
-	return []ProblemKind{ProblemClock, ProblemAddress, ProblemSeeds, ProblemOffline, ProblemDisk, ProblemUDP}
+	return []ProblemKind{ProblemEdge, ProblemEdgeSettings, ProblemClock, ProblemAddress, ProblemSeeds, ProblemOffline, ProblemDisk, ProblemUDP}
 }
 
 type health struct {
@@ -147,7 +150,9 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 			m.exploreNow.signal()
 		case offlineTicks:
 			m.report(ProblemOffline, "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP and UDP")
-			m.disconnect()
+			if m.edge == nil { // the link to an edge has its own, faster watch
+				m.disconnect()
+			}
 		}
 		return
 	}
@@ -189,7 +194,7 @@ func (m *monitor) checkAddresses() {
 			m.missing = a
 		}
 	}
-	if only := m.config.ipv6Only(local); len(local) > 0 && m.facts().ipv6Only != only {
+	if only := m.config.ipv6Only(local); m.edge == nil && len(local) > 0 && m.facts().ipv6Only != only {
 		m.log.Info("available IP versions changed", "ipv6_only", only)
 		m.updateInfo(func(f *facts) { f.ipv6Only = only })
 	}

@@ -2,6 +2,7 @@ package router
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"reflect"
 	"strconv"
@@ -151,6 +152,9 @@ func (r *Router) renewInfo() {
 
 // signLocked makes next the current RouterInfo and triggers its publication.
 func (r *Router) signLocked(next i2p.RouterInfo) {
+	if r.edge != nil {
+		return // r.info is the edge's
+	}
 	// Peers ignore a RouterInfo that is not newer. A larger step back is a corrected clock.
 	if earliest := r.Info().Published.Add(time.Millisecond); next.Published.Before(earliest) && earliest.Sub(next.Published) < time.Second {
 		next.Published = earliest
@@ -173,7 +177,10 @@ func Describe(config Config) (*i2p.RouterInfo, error) {
 	if err := config.complete(); err != nil {
 		return nil, err
 	}
-	k, err := openDir(config.Dir)
+	if config.Edge != "" {
+		return nil, errors.New("router: a router behind an edge publishes no RouterInfo")
+	}
+	k, err := config.openDir()
 	if err != nil {
 		return nil, err
 	}

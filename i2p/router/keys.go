@@ -44,12 +44,16 @@ type keyFile struct {
 
 const keyFileVersion = 1
 
-// openDir creates the router's directory if necessary, and reads its keys.
-func openDir(dir string) (*keys, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+// openDir creates the router's directory if necessary, and reads its keys. A router behind an edge
+// neither reads nor saves any.
+func (c *Config) openDir() (*keys, error) {
+	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("router: %w", err)
 	}
-	return loadKeys(filepath.Join(dir, keysName))
+	if c.Edge != "" {
+		return newKeyFile().keys()
+	}
+	return loadKeys(filepath.Join(c.Dir, keysName))
 }
 
 // loadKeys reads the keys from a file, or generates them if it does not exist.
@@ -75,7 +79,8 @@ func loadKeys(path string) (*keys, error) {
 	return k, nil
 }
 
-func createKeys(path string) (*keys, error) {
+// newKeyFile generates all secrets of a router.
+func newKeyFile() keyFile {
 	secret := make([]byte, 5*32+16)
 	rand.Read(secret)
 	take := func(n int) []byte {
@@ -83,7 +88,11 @@ func createKeys(path string) (*keys, error) {
 		secret = secret[n:]
 		return part
 	}
-	f := keyFile{Version: keyFileVersion, Encryption: take(32), Signing: take(32), Padding: take(32), NTCP2: take(32), IV: take(16), Pool: take(32)}
+	return keyFile{Version: keyFileVersion, Encryption: take(32), Signing: take(32), Padding: take(32), NTCP2: take(32), IV: take(16), Pool: take(32)}
+}
+
+func createKeys(path string) (*keys, error) {
+	f := newKeyFile()
 	k, err := f.keys()
 	if err != nil {
 		return nil, err

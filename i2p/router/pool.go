@@ -40,6 +40,9 @@ func (r *Router) NewPool(config PoolConfig) *Pool {
 		}
 	}
 	p.Pool = r.tunnels.NewPool(config)
+	if !config.Exploratory {
+		r.avoid(p, config.Avoid)
+	}
 	return p
 }
 
@@ -126,7 +129,7 @@ func (p *Pool) SendBy(out *tunnel.Outbound, to i2p.Lease, garlic []byte) error {
 func (p *Pool) BuildThrough(ctx context.Context, routers []i2p.Hash, inbound bool) error {
 	hops := make([]tunnel.Hop, len(routers))
 	for i, hash := range routers {
-		if hash == p.r.hash || slices.Contains(p.r.config.Siblings, hash) {
+		if hash == p.r.Hash() || slices.Contains(p.r.config.Siblings, hash) {
 			return fmt.Errorf("router %v is this one or its sibling, and cannot be a hop: %w", hash, i2p.ErrInvalid)
 		}
 		ri, err := p.r.findContact(ctx, hash)

@@ -7,8 +7,9 @@
 //	ls, err := pool.FindLeaseSet(ctx, destination)
 //	err = pool.Outbound(0).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
 //
-// It speaks NTCP2 and SSU2, and is not a floodfill. It has never run on the public network and does
-// not yet hide an operator; see docs/security.md.
+// With Config.Edge its only peer is the operator's i2pd, which is the recommended way to run it. Without,
+// it speaks NTCP2 and SSU2 to the network, where it can be recognised and so does not hide an operator. It
+// is not a floodfill, and has never run on the public network; see docs/security.md.
 package router
 
 import (
@@ -57,6 +58,8 @@ type Router struct {
 	health      health
 	counters    counters
 	senders     capacity.Divider[*Pool]
+	edge        *edgeLink // nil without Config.Edge
+	siblings    edgeSiblings
 	floodfill   *netdb.Floodfill // in private networks only, else nil
 
 	// db holds the routers that we looked for ourselves: seeds and results of exploration. Hops and
@@ -92,7 +95,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	if err := config.complete(); err != nil {
 		return nil, err
 	}
-	keys, err := openDir(config.Dir)
+	keys, err := config.openDir()
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +106,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	}
 	r.peers = peers.New(peers.Config{
 		Routers: func() []*i2p.RouterInfo { return r.db.Routers() }, Reachable: r.reachable, Strict: config.strict(),
-		SSU2: config.ssu2Mode(r.hash) != SSU2Off, Remote: func(h i2p.Hash) (netip.Addr, bool) { return r.transport.Remote(h) },
+		SSU2: config.ssu2Mode(r.hash) != SSU2Off || config.Edge != "", Remote: func(h i2p.Hash) (netip.Addr, bool) { return r.transport.Remote(h) },
 	})
 	r.peers.Exclude(config.Siblings...)
 	database := netdb.Config{Network: config.networkID(), Self: r.hash, Private: !config.strict(), Keep: r.peers.Proven, Now: r.machine.Now}
@@ -133,8 +136,15 @@ func (r *Router) open(ctx context.Context) error {
 	if private {
 		perNeighbour = 1000 // private networks have few routers
 	}
+	tasks := []func(){r.reseed, r.explore, r.refresh, r.monitor, r.housekeeping}
+	var edge tunnel.Edge
+	if r.edge != nil {
+		edge = r.edge
+	} else {
+		tasks = append(tasks, r.publish)
+	}
 	r.tunnels = tunnel.New(tunnel.Config{
-		Router: (*tunnelRouter)(r), Keys: r.keys.router, PerNeighbour: perNeighbour, Logger: r.log,
+		Router: (*tunnelRouter)(r), Keys: r.keys.router, PerNeighbour: perNeighbour, Edge: edge, Logger: r.log,
 		Transit: tunnel.Transit{Off: r.config.Share < 0, Tunnels: maxTransitTunnels, Bandwidth: r.config.Bandwidth * max(r.config.Share, 1) / 100},
 	})
 	r.client = netdb.NewClient(r.db, r.tunnels.Expect, r.log)
@@ -161,7 +171,7 @@ func (r *Router) open(ctx context.Context) error {
 	} else {
 		r.log.Info("joining a private I2P network", "id", r.config.Network.ID, "known_routers", known, "exposure", exposure)
 	}
-	for _, task := range []func(){r.reseed, r.publish, r.explore, r.refresh, r.monitor, r.housekeeping} {
+	for _, task := range tasks {
 		r.running.Go(task)
 	}
 	context.AfterFunc(ctx, func() { _ = r.Close() })
@@ -184,10 +194,15 @@ func (r *Router) Close() error {
 	return r.closeErr
 }
 
-// Hash returns the router's identity hash.
-func (r *Router) Hash() i2p.Hash { return r.hash }
+// Hash returns the hash under which the network knows the router: that of its edge, if it has one.
+func (r *Router) Hash() i2p.Hash {
+	if r.edge != nil {
+		return r.Info().Hash()
+	}
+	return r.hash
+}
 
-// Info returns the router's current RouterInfo.
+// Info returns the router's current RouterInfo, or that of its edge.
 func (r *Router) Info() *i2p.RouterInfo { return r.info.Load() }
 
 // TunnelStats returns the statistics of transit tunnels.
@@ -254,11 +269,19 @@ type tunnelRouter Router
 
 var _ tunnel.Router = (*tunnelRouter)(nil)
 
-func (t *tunnelRouter) Hash() i2p.Hash { return (*Router)(t).Hash() }
+func (t *tunnelRouter) Hash() i2p.Hash {
+	if t.edge != nil {
+		return *t.edge.self.Load()
+	}
+	return t.hash
+}
 
 func (t *tunnelRouter) Send(to i2p.Hash, m i2np.Message) error {
 	r := (*Router)(t)
-	if to == r.Hash() {
+	if r.edge != nil {
+		return r.sendToEdge(to, m)
+	}
+	if to == r.hash {
 		r.handle(to, m)
 		return nil
 	}
@@ -282,6 +305,9 @@ func (t *tunnelRouter) Connect(ctx context.Context, to i2p.Hash) error {
 	if _, connected := r.transport.Remote(to); connected {
 		return nil
 	}
+	if r.edge != nil {
+		return transport.ErrNotConnected
+	}
 	ri := r.addressOf(to)
 	if ri == nil {
 		return fmt.Errorf("connect to %v: %w", to, ErrUnknownRouter)
@@ -298,13 +324,23 @@ func (t *tunnelRouter) Choose(q tunnel.Request) ([]tunnel.Hop, error) {
 			return nil, tunnel.ErrClosed
 		}
 	}
+	var edge *i2p.RouterInfo
+	if r.edge != nil {
+		if state, _ := r.Availability(); state.Err != nil {
+			return nil, state.Err
+		}
+		if q.Exploratory && q.Length == 1 { // a startup tunnel
+			return []tunnel.Hop{r.edge.Hop()}, nil
+		}
+		edge = r.Info()
+	}
 	given := slices.Clone(q.Given)
 	if q.Inbound {
 		slices.Reverse(given)
 	}
 	chosen, err := r.peers.Choose(peers.Request{
 		Length: q.Length, Key: q.Key, Exploratory: q.Exploratory, Listed: q.Listed, Used: q.Used, Tunnels: q.Tunnels, Busy: q.Busy,
-		Avoid: q.Avoid, Given: given,
+		Avoid: q.Avoid, Given: given, Edge: edge, Inbound: q.Inbound,
 	})
 	if err != nil {
 		return nil, err
@@ -328,6 +364,7 @@ func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, 
 	}
 	r.counters.built(err)
 	switch {
+	case r.edge != nil && r.edgeIsToBlame(hops, err):
 	case err == nil:
 		r.peers.Accepted(routers, took)
 	case errors.Is(err, tunnel.ErrSlow):

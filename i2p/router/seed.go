@@ -32,6 +32,9 @@ const (
 
 // loadSeeds reads the RouterInfos that the configuration names.
 func (r *Router) loadSeeds() error {
+	if r.config.Edge != "" {
+		r.loadEdgeSeeds()
+	}
 	for _, path := range r.config.Seeds {
 		if err := r.loadSeed(path); err != nil {
 			return err
@@ -84,6 +87,8 @@ func (r *Router) seed(infos []*i2p.RouterInfo) {
 // reseedServers returns the servers to ask, or nil if the router relies on files.
 func (c *Config) reseedServers() *reseed.Config {
 	switch {
+	case c.Edge != "":
+		return nil
 	case c.Network != nil:
 		return c.Network.Reseed
 	case len(c.Seeds) > 0:
@@ -163,7 +168,10 @@ func (r *Router) fetchSeeds(quiet bool) error {
 }
 
 func (r *Router) seedProblem(failure error, hasTunnels bool) string {
-	const fix = "give the router a recent reseed file, or a running router's netDb folder, as its seed"
+	fix := "give the router a recent reseed file, or a running router's netDb folder, as its seed"
+	if r.edge != nil {
+		fix = "wait until i2pd has reseeded, and check that this user can read its netDb folder"
+	}
 	switch _, floodfills := r.db.Usable(); {
 	case hasTunnels && floodfills > 0:
 	case failure != nil:

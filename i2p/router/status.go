@@ -15,6 +15,7 @@ import (
 
 // A Status is a snapshot of a Router for its operator. It names no other router.
 type Status struct {
+	// Hash, Published and Flags are those of the edge, if there is one.
 	Hash i2p.Hash
 	// Published is the date of the router's latest RouterInfo.
 	Published time.Time

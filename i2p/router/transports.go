@@ -38,6 +38,9 @@ func byFamily(all []netip.AddrPort) (first [2]netip.AddrPort) {
 // openTransports opens the sockets and signs the first RouterInfo.
 func (r *Router) openTransports() (err error) {
 	c := &r.config
+	if c.Edge != "" {
+		return r.openEdge()
+	}
 	local, err := r.machine.Addresses()
 	booting := err == nil && len(local) == 0 // the network is not up yet
 	r.own.facts = facts{ssu2: c.ssu2Mode(r.hash), ipv6Only: c.ipv6Only(local)}

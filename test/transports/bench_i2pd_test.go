@@ -45,8 +45,8 @@ type machine struct {
 func BenchmarkSSU2(b *testing.B) {
 	i2pd.Require(b)
 	program := programs.Build(b, "cmd/onelease")
-	b.Cleanup(func() { namespace(0).shell(b, "nft delete table ip bench") })
-	namespace(0).shell(b, refuseNTCP2)
+	b.Cleanup(func() { i2pd.Namespace(0).Shell(b, "nft delete table ip bench") })
+	i2pd.Namespace(0).Shell(b, refuseNTCP2)
 	b.Run("loopback", func(b *testing.B) {
 		compareSpeed(b, program, i2pd.NewAddr(b), func() [2]machine {
 			here := func(f func() error) error { return f() }
@@ -60,7 +60,7 @@ func BenchmarkSSU2(b *testing.B) {
 			x, y := testkit.Must(network.Add(fast)), testkit.Must(network.Add(fast))
 			network.Connect(x, y, netem.Link{Delay: 50 * time.Millisecond, Loss: 0.01, Rate: fast.Rate})
 			for _, host := range []*netem.Host{x, y} {
-				testkit.Check(b, host.Do(namespace(0).command("sh", "-c", refuseNTCP2).Run))
+				testkit.Check(b, host.Do(i2pd.Namespace(0).Command("sh", "-c", refuseNTCP2).Run))
 			}
 			return [2]machine{{x.Addr, x.Do}, {y.Addr, y.Do}}
 		})
@@ -96,7 +96,7 @@ func compareSpeed(b *testing.B, program string, here netip.Addr, newPair func() 
 		ours.infos = append(ours.infos, info)
 		starts = append(starts, func(known []*i2p.RouterInfo) error {
 			return m.do(func() error {
-				ours.pids = append(ours.pids, namespace(0).run(b, program, "router", "--dir", c.Dir, "--network", seed(b, b.TempDir(), known),
+				ours.pids = append(ours.pids, runIn(b, i2pd.Namespace(0), program, "router", "--dir", c.Dir, "--network", seed(b, b.TempDir(), known),
 					"--address", c.Addresses[0].String(), "--bandwidth", "1000000", "--share", "100").Pid())
 				return nil
 			})

@@ -4,12 +4,9 @@ package transports
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -17,39 +14,10 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// A namespace is a network namespace, identified by the pid of a process in it. The zero value is
-// the test's own namespace, which acts as the Internet.
-type namespace int
-
-func newNamespace(tb testing.TB) namespace {
-	holder := exec.Command("sleep", "infinity")
-	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
-	testkit.Check(tb, holder.Start())
-	tb.Cleanup(func() {
-		_ = holder.Process.Kill()
-		_ = holder.Wait()
-	})
-	return namespace(holder.Process.Pid)
-}
-
-func (ns namespace) command(args ...string) *exec.Cmd {
-	if ns != 0 {
-		args = append([]string{"nsenter", "--net", "--target", strconv.Itoa(int(ns))}, args...)
-	}
-	return exec.Command(args[0], args[1:]...)
-}
-
-func (ns namespace) shell(tb testing.TB, format string, args ...any) {
-	tb.Helper()
-	if out, err := ns.command("sh", "-ec", fmt.Sprintf(format, args...)).CombinedOutput(); err != nil {
-		tb.Fatalf("shell script failed: %v: %s", err, out)
-	}
-}
-
 // run starts a program that runs until the end of the test.
-func (ns namespace) run(tb testing.TB, args ...string) *i2pd.Process {
+func runIn(tb testing.TB, ns i2pd.Namespace, args ...string) *i2pd.Process {
 	p := i2pd.NewProcess(filepath.Base(args[0]), filepath.Join(tb.TempDir(), "log"))
-	testkit.Check(tb, p.Launch(ns.command(args...)))
+	testkit.Check(tb, p.Launch(ns.Command(args...)))
 	tb.Cleanup(func() {
 		if p.Kill(); tb.Failed() {
 			tb.Logf("log of %v:\n%s", args, strings.Join(p.LastWords(20), "\n"))
@@ -60,8 +28,8 @@ func (ns namespace) run(tb testing.TB, args ...string) *i2pd.Process {
 
 // A home is a machine with a private address behind an nftables NAT.
 type home struct {
-	namespace
-	gateway   namespace
+	i2pd.Namespace
+	gateway   i2pd.Namespace
 	number    int32
 	tb        testing.TB
 	public    string
@@ -79,13 +47,13 @@ const natRules = `table ip home {
 }`
 
 func newHome(tb testing.TB) *home {
-	h := &home{namespace: newNamespace(tb), number: lastHome.Add(1), tb: tb}
-	h.gateway = newNamespace(tb)
-	namespace(0).shell(tb, `echo 1 >/proc/sys/net/ipv4/ip_forward
+	h := &home{Namespace: i2pd.NewNamespace(tb), number: lastHome.Add(1), tb: tb}
+	h.gateway = i2pd.NewNamespace(tb)
+	i2pd.Namespace(0).Shell(tb, `echo 1 >/proc/sys/net/ipv4/ip_forward
 		ip link add home%[1]d type veth peer name wan netns %[2]d
 		ip addr add 31.%[1]d.0.1/24 dev home%[1]d
 		ip link set home%[1]d up`, h.number, h.gateway)
-	h.shell(tb, `ip link add eth type veth peer name lan netns %d
+	h.Shell(tb, `ip link add eth type veth peer name lan netns %d
 		ip link set lo up
 		ip link set eth up
 		ip addr add 192.168.1.2/24 dev eth
@@ -97,10 +65,10 @@ func newHome(tb testing.TB) *home {
 // setAddress restarts the NAT with another public address, and returns that address. The machine
 // behind it keeps its private address.
 func (h *home) setAddress(tb testing.TB, host int) string {
-	next := newNamespace(h.tb)
-	h.gateway.shell(tb, "ip link set wan netns %[1]d; ip link set lan netns %[1]d", next)
+	next := i2pd.NewNamespace(h.tb)
+	h.gateway.Shell(tb, "ip link set wan netns %[1]d; ip link set lan netns %[1]d", next)
 	h.gateway, h.public = next, fmt.Sprintf("31.%d.0.%d", h.number, host)
-	h.gateway.shell(tb, `echo '%s' | nft -f -
+	h.gateway.Shell(tb, `echo '%s' | nft -f -
 		echo 1 >/proc/sys/net/ipv4/ip_forward
 		ip addr add 192.168.1.1/24 dev lan
 		ip addr add %s/24 dev wan
@@ -116,7 +84,7 @@ func (h *home) setAddress(tb testing.TB, host int) string {
 // forwardPorts makes the machine reachable over UDP.
 func (h *home) forwardPorts(tb testing.TB) *home {
 	h.forwarded = true
-	h.gateway.shell(tb, "nft add rule ip home ports ip daddr %s meta l4proto udp dnat to 192.168.1.2", h.public)
+	h.gateway.Shell(tb, "nft add rule ip home ports ip daddr %s meta l4proto udp dnat to 192.168.1.2", h.public)
 	return h
 }
 

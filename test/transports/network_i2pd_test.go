@@ -77,7 +77,7 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 	t.Parallel()
 	program := programs.Build(t, "cmd/onelease")
 	// Onelease routers always publish NTCP2, and would use it among themselves.
-	namespace(0).shell(t, `nft 'add table ip udponly; add chain ip udponly in { type filter hook input priority 0; }; add rule ip udponly in tcp dport 20000 reject with tcp reset'`)
+	i2pd.Namespace(0).Shell(t, `nft 'add table ip udponly; add chain ip udponly in { type filter hook input priority 0; }; add rule ip udponly in tcp dport 20000 reject with tcp reset'`)
 	stock, infos := startUDPOnly(t)
 	networkFile := seed(t, t.TempDir(), infos)
 	// Java I2P chooses no hop without an NTCP2 address, so its tunnels go through Onelease routers.
@@ -96,10 +96,10 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 
 	parent := t // a router that stopped with its subtest would break the tunnels of the others
 	// serve runs "onelease up" with an embedded router, and makes all visitors fetch a page.
-	serve := func(t *testing.T, ns namespace, settings string) (url string) {
+	serve := func(t *testing.T, ns i2pd.Namespace, settings string) (url string) {
 		dir, keys := parent.TempDir(), testkit.Must(i2p.GenerateKeys())
 		testkit.WriteFile(t, filepath.Join(dir, "www", "page"), page, 0o600)
-		ns.run(parent, program, "up", "--dir", filepath.Join(dir, "state"), "--keys", testkit.WriteFile(t, filepath.Join(dir, "site.dat"), keys.Bytes(), 0o600),
+		runIn(parent, ns, program, "up", "--dir", filepath.Join(dir, "state"), "--keys", testkit.WriteFile(t, filepath.Join(dir, "site.dat"), keys.Bytes(), 0o600),
 			"--hops", "2", "--site", filepath.Join(dir, "www"),
 			"--config", testkit.WriteFile(t, filepath.Join(dir, "up.toml"), fmt.Appendf(nil, "[[own-router]]\nname = 'a'\nnetwork = %q\n%s", networkFile, settings), 0o600))
 		url = "http://" + keys.Destination.Base32() + "/page"
@@ -109,7 +109,7 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 		return url
 	}
 	move := func(t *testing.T, h *home, settings string) {
-		url := serve(t, h.namespace, settings)
+		url := serve(t, h.Namespace, settings)
 		h.setAddress(t, 3)
 		// Use a new visitor, since one with the old LeaseSet would only measure its own router's
 		// cache.

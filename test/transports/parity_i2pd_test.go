@@ -77,7 +77,7 @@ type subject func() (*i2p.RouterInfo, error)
 func (p *panel) startOurs(t *testing.T, h *home, program string, args ...string) subject {
 	dir := t.TempDir()
 	hash := testkit.Must(router.Describe(router.Config{Dir: dir, Network: &router.Network{ID: networkID}})).Hash()
-	h.run(t, append([]string{program, "router", "--dir", dir, "--network", seed(t, t.TempDir(), p.bobs)}, args...)...)
+	runIn(t, h.Namespace, append([]string{program, "router", "--dir", dir, "--network", seed(t, t.TempDir(), p.bobs)}, args...)...)
 	return func() (*i2p.RouterInfo, error) {
 		if ri, ok := p.seen.Load(hash); ok {
 			return ri.(*i2p.RouterInfo), nil
@@ -89,7 +89,7 @@ func (p *panel) startOurs(t *testing.T, h *home, program string, args ...string)
 func (p *panel) startStock(t *testing.T, h *home, version string) subject {
 	dir := t.TempDir()
 	seed(t, dir, p.bobs)
-	h.run(t, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+testkit.WriteFile(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf), 0o600))
+	runIn(t, h.Namespace, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+testkit.WriteFile(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf), 0o600))
 	return func() (*i2p.RouterInfo, error) {
 		b, _ := os.ReadFile(filepath.Join(dir, "router.info"))
 		return i2p.ParseRouterInfo(b)

@@ -73,6 +73,8 @@ type Conn struct {
 	mu       sync.Mutex
 	last     uint32
 	sessions map[uint32]*Session // nil after close
+	// silent and edgeSilent are true while the router or its edge is suspected.
+	silent, edgeSilent bool
 }
 
 // NewConn returns a Conn that owns conn.
@@ -81,7 +83,7 @@ func NewConn(conn net.Conn) *Conn {
 	c.wire.timeout.Store(int64(liveness.MinLossTimeout))
 	go c.run()
 	go c.wire.beat(c.done, func() []byte { return nil })
-	go c.pulse.Watch(c.done, c.ping, c.notify)
+	go c.pulse.Watch(c.done, c.ping, func(suspected bool) { c.suspect(&c.silent, suspected) })
 	return c
 }
 
@@ -90,15 +92,13 @@ func (c *Conn) ping(lossTimeout time.Duration) error {
 	return c.wire.write(framePing, 0)
 }
 
-func (c *Conn) notify(suspected bool) {
+// suspect updates one of the reasons to suspect the router, and notifies the sessions of the result.
+func (c *Conn) suspect(reason *bool, suspected bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	*reason = suspected
 	for _, s := range c.sessions {
-		select {
-		case <-s.suspicions: // discard an unread, stale value
-		default:
-		}
-		s.suspicions <- suspected
+		setLatest(s.suspicions, c.silent || c.edgeSilent)
 	}
 }
 
@@ -125,6 +125,9 @@ func (c *Conn) run() {
 		c.responded.Store(true)
 		if kind == frameAlive && len(body) >= 8 {
 			c.capacity.Store(binary.BigEndian.Uint64(body))
+		}
+		if kind == frameSuspect && len(body) == 1 {
+			c.suspect(&c.edgeSilent, body[0] != 0)
 		}
 		if kind == framePing {
 			c.pulse.Answered()
@@ -157,6 +160,7 @@ type Session struct {
 	router     i2p.Hash
 	resumed    bool
 	exact      bool
+	edge       bool
 	out        atomic.Int32  // outbound tunnels
 	refused    atomic.Uint64 // the flow of the last frameRefused
 	clock      atomic.Pointer[clockReading]
@@ -194,6 +198,9 @@ func (c *Conn) add(s *Session) error {
 		s.number = c.last
 	}
 	c.sessions[s.number] = s
+	if c.edgeSilent {
+		setLatest(s.suspicions, true)
+	}
 	return nil
 }
 
@@ -248,7 +255,7 @@ func (s *Session) begin(r openReply) (err error) {
 	} else if r.Error != "" {
 		return errors.New(r.Error)
 	}
-	s.resumed, s.exact = r.Resumed, r.Exact
+	s.resumed, s.exact, s.edge = r.Resumed, r.Exact, r.Edge
 	s.router, err = parseHash(r.Router)
 	return err
 }
@@ -326,7 +333,7 @@ func (s *Session) answer(b []byte) {
 	}
 }
 
-// Router returns the router's hash.
+// Router returns the router's hash, or that of its edge.
 func (s *Session) Router() i2p.Hash { return s.router }
 
 // CanSend reports whether the router has an outbound tunnel for the session.

@@ -57,6 +57,7 @@ const (
 	frameStatus  = 's' // "Send Status": packet's ID 4, the error's text if it failed
 	frameClock   = 'c' // Unix milliseconds 8, before each frameTunnels
 	frameRefused = 'f' // key 8 of a packet that the router had no room for
+	frameSuspect = 'u' // with session 0: 1 while the router's edge is suspected, then 0; earlier clients ignore it
 
 	// Sent periodically by both sides, with session 0. The router's frame carries its send and
 	// receive capacities in bytes per second, 4 bytes each; in the first release it is empty.
@@ -130,7 +131,9 @@ type openReply struct {
 	// Resumed means that the tunnels were kept from an earlier connection.
 	Resumed bool
 	// Exact means that the router has applied openRequest.Tunnels.
-	Exact bool   `json:",omitempty"`
+	Exact bool `json:",omitempty"`
+	// Edge means that the router runs behind an edge, whose hash is Router.
+	Edge  bool   `json:",omitempty"`
 	Error string `json:",omitempty"`
 }
 

@@ -19,10 +19,22 @@ type Local struct {
 	status func(id uint32, err error)
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+
+	suspicions chan bool // nil without an edge
 }
 
 // OpenLocal starts to build tunnels. Config.Tunnels and ReceiveFrom must be set.
 func OpenLocal(r *router.Router, c Config) *Local {
+	l := openLocal(r, c)
+	if r.HasEdge() {
+		l.suspicions = make(chan bool, 1)
+		go l.followEdge()
+	}
+	return l
+}
+
+// openLocal returns a Local that ignores the state of the router's edge.
+func openLocal(r *router.Router, c Config) *Local {
 	l := &Local{router: r, status: c.Status}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.pool = r.NewPool(router.PoolConfig{
@@ -36,7 +48,7 @@ func OpenLocal(r *router.Router, c Config) *Local {
 	return l
 }
 
-// Router returns the router's hash.
+// Router is like Session.Router.
 func (l *Local) Router() i2p.Hash { return l.router.Hash() }
 
 // Now returns the time by which the router dates its leases.
@@ -107,13 +119,13 @@ func (l *Local) Tunnels(context.Context) (in, out []Tunnel, err error) {
 	return in, out, nil
 }
 
-// Doubts returns nil: a router in this process is never suspected.
-func (l *Local) Doubts() <-chan bool { return nil }
+// Doubts is like Session.Doubts. A router in this process is suspected only if its edge is.
+func (l *Local) Doubts() <-chan bool { return l.suspicions }
 
-// Done returns a channel that is closed by Close.
+// Done returns a channel that is closed by Close, or when the router loses its edge.
 func (l *Local) Done() <-chan struct{} { return l.ctx.Done() }
 
-// Err returns nil until Close is called.
+// Err returns nil until Done is closed.
 func (l *Local) Err() error { return context.Cause(l.ctx) }
 
 // Close destroys the tunnels.

@@ -121,6 +121,9 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	done := make(chan struct{})
 	defer close(done)
 	go w.beat(done, s.capacity)
+	if s.Router.HasEdge() {
+		go s.followEdge(w, done)
+	}
 	clients := map[uint32]*client{}
 	err := s.readLoop(ctx, w, clients)
 	for _, c := range clients {
@@ -149,6 +152,11 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	if err := q.check(); err != nil {
 		return refuse(err)
 	}
+	if state, _ := s.Router.Availability(); state.Err != nil { // the router has logged it
+		reply.Error = state.Err.Error()
+		_ = w.writeJSON(frameOpened, number, reply)
+		return nil
+	}
 	d, resumed, err := s.find(q)
 	if err != nil {
 		return refuse(err)
@@ -156,7 +164,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	reply.Resumed, reply.Exact = resumed, q.Tunnels == d.spec
 	c := &client{wire: w, number: number, fence: q.Fence, served: d, pending: make(chan struct{}, maxRequests)}
 	self := s.Router.Hash()
-	reply.Router = self[:]
+	reply.Router, reply.Edge = self[:], s.Router.HasEdge()
 	_ = w.writeJSON(frameOpened, number, reply) // if the connection is closed, the client leaves next
 	if !d.join(c) {
 		return nil
@@ -188,7 +196,7 @@ func (s *Server) find(q openRequest) (d *servedPool, resumed bool, err error) {
 	d = &servedPool{server: s, name: name, spec: spec, fence: q.Fence}
 	d.mu.Lock() // the pool's callbacks must wait until d.pool is set
 	defer d.mu.Unlock()
-	d.Local = OpenLocal(s.Router, Config{
+	d.Local = openLocal(s.Router, Config{
 		Key: name.key, Tunnels: spec, Listed: q.Listed, Rhythm: q.Rhythm, Directed: q.Directed, Siblings: settings.Siblings,
 		ReceiveFrom: d.receive, Changed: func([]i2p.Lease) { d.reportTunnels() },
 	})

@@ -33,6 +33,10 @@ type Request struct {
 	// listed gateway may serve any number of tunnels, because a restricted set of gateways is
 	// deliberately small.
 	Given []i2p.Hash
+	// Edge, if set, is the router that the first hop is connected to instead of us. The rules between
+	// hops apply to it too. Inbound says whether that hop must connect to it.
+	Edge    *i2p.RouterInfo
+	Inbound bool
 }
 
 // rules are the diversity rules in effect for a choice.
@@ -51,7 +55,7 @@ func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
 		return nil, fmt.Errorf("tunnel of %d hops", r.Length)
 	}
 	t.mu.Lock()
-	c := chooser{Request: r, tiers: t.tiersLocked(), config: &t.config}
+	c := chooser{Request: r, tiers: t.tiersLocked(), config: &t.config, edge: edgePeer(r.Edge, r.Inbound)}
 	t.mu.Unlock()
 	c.Listed = r.Listed && r.Length > 1
 	for _, c.fallback = range [][][]*peer{nil, {c.spare}, {c.spare, c.failed}} {
@@ -81,6 +85,7 @@ type chooser struct {
 	tiers
 	rules
 	config   *Config
+	edge     *peer     // nil without Request.Edge
 	fallback [][]*peer // tried after the usable peers
 }
 
@@ -142,6 +147,10 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 		}
 	}
 	switch {
+	case c.edge != nil && (p.hash == c.edge.hash || c.networks && related(p, c.edge)):
+		return false
+	case c.edge != nil && position == 0 && c.edge.Transports&p.Transports == 0:
+		return false
 	case position == 0 && c.Busy[p.hash]:
 		return false
 	case c.networks && position == c.Length-1 && p.Transports&traits.IPv4 == 0:
@@ -153,7 +162,7 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 	case c.quarters && !c.Exploratory && !c.inQuarter(p, position):
 		return false
 	}
-	return position > 0 || c.config.Reachable(p.info)
+	return position > 0 || c.edge != nil || c.config.Reachable(p.info)
 }
 
 // inQuarter reports whether a peer's quarter allows it at a position. A listed gateway may be any

@@ -232,7 +232,7 @@ func (x *Mux) Peers() (all []Peer) {
 func (x *Mux) Stats() Stats {
 	sum := Stats{Dropped: x.dropped.Load()}
 	for _, t := range x.all {
-		sum.add(t.Stats())
+		sum.Add(t.Stats())
 	}
 	return sum
 }

@@ -74,7 +74,8 @@ type Stats struct {
 	Rejected uint64
 }
 
-func (s *Stats) add(o Stats) {
+// Add adds the counters of o to those of s.
+func (s *Stats) Add(o Stats) {
 	s.BytesReceived += o.BytesReceived
 	s.BytesSent += o.BytesSent
 	s.MessagesReceived += o.MessagesReceived

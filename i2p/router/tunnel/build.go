@@ -71,10 +71,12 @@ type plan struct {
 	number  uint32   // the tunnel's number there
 }
 
-// planTunnel encrypts the requests for a tunnel through hops.
+// planTunnel encrypts the requests for a tunnel through hops. An inbound tunnel has a record for self, as
+// if we were a hop too. self is zero behind an edge, whose record has that role.
 func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number uint32) (*plan, error) {
 	last, known := len(hops)-1, len(hops)
-	if inbound {
+	ownRecord := inbound && self != i2p.Hash{}
+	if ownRecord {
 		known++ // and one for us
 	}
 	if last < 0 || known > maxRecords {
@@ -104,7 +106,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 		}
 		receive = q.next
 	}
-	if inbound {
+	if ownRecord {
 		if err := p.records.fake(p.places[last+1], self); err != nil {
 			return nil, err
 		}
@@ -130,7 +132,7 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	}
 	// A transit hop fails on a modified record. If we did not, the previous hop could tell that
 	// the tunnel ends here.
-	if p.inbound && !bytes.Equal(answers.at(p.places[len(p.hops)]), p.own) {
+	if p.own != nil && !bytes.Equal(answers.at(p.places[len(p.hops)]), p.own) {
 		return -1, fmt.Errorf("build reply with our own record modified: %w", i2p.ErrInvalid)
 	}
 	failed, refusal := -1, byte(accepted)
@@ -159,8 +161,14 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
 	}
 	begun := time.Now()
-	path, failed, err := t.tryBuild(ctx, p, hops, inbound, requestedAt)
+	route := t.route(hops, inbound)
+	path, failed, err := t.tryBuild(ctx, p, hops, route, inbound, requestedAt)
 	took := time.Since(begun)
+	if hop := t.blame(failed, route, inbound); hop < 0 && failed >= 0 {
+		failed, err = -1, fmt.Errorf("%w: %w", ErrEdge, err)
+	} else {
+		failed = hop
+	}
 	if err == nil {
 		took = path.buildRTT // exclude our own connection setup and delay from the hops' ranking
 	}
@@ -170,7 +178,9 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 	return path, err
 }
 
-func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound bool, requestedAt time.Time) (_ *path, failed int, err error) {
+// tryBuild builds a tunnel along route, which is hops and the edge, if there is one. failed is an index
+// into route, or -1.
+func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbound bool, requestedAt time.Time) (_ *path, failed int, err error) {
 	// The request for an inbound tunnel goes through an outbound one, so that the gateway does not
 	// see us. The reply for an outbound tunnel comes through an inbound one. Only the router's
 	// one-hop startup tunnels do without.
@@ -178,19 +188,23 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	if err != nil {
 		return nil, -1, err
 	}
-	neighbour, end, number := 0, t.self, newNumber()
+	self := t.cfg.Router.Hash()
+	neighbour, end, number := 0, self, newNumber()
 	var by *Pool
 	if inbound {
-		neighbour = len(hops) - 1
+		neighbour = len(route) - 1
 	} else if other != nil {
 		end, number, by = other.hops[0].Router, other.in.lease.Tunnel, other.pool
 	}
-	plan, err := planTunnel(t.self, hops, inbound, end, number)
+	if t.cfg.Edge != nil {
+		self = i2p.Hash{}
+	}
+	plan, err := planTunnel(self, route, inbound, end, number)
 	if err != nil {
 		return nil, -1, err
 	}
 	b := &pendingBuild{
-		inbound: inbound, neighbour: hops[neighbour].Router, pool: by,
+		inbound: inbound, neighbour: route[neighbour].Router, pool: by,
 		answers: make(chan []byte, 1), failed: make(chan error, 1),
 	}
 	t.mu.Lock()
@@ -202,7 +216,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 		t.mu.Unlock()
 	}()
 	if !inbound {
-		defer t.expect(by, plan.keys[len(hops)-1].garlic, func(cloves []i2np.Clove) {
+		defer t.expect(by, plan.keys[len(route)-1].garlic, func(cloves []i2np.Clove) {
 			for _, c := range cloves {
 				if c.Message.Type == i2np.TypeShortBuildReply {
 					b.answer(c.Message.Body)
@@ -233,12 +247,15 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	if delay > 0 && !retry.Sleep(ctx, delay) {
 		return nil, -1, ctx.Err()
 	}
+	if t.cfg.Edge != nil && (!inbound || other == nil) && !retry.Sleep(ctx, t.pacer.reserve(time.Now())) {
+		return nil, -1, ctx.Err()
+	}
 	p.mu.Lock()
 	timeout := p.buildTimeoutLocked(p.sideOf(inbound))
 	p.mu.Unlock()
 	sent := time.Now()
 	m := i2np.New(i2np.TypeShortBuild, plan.records)
-	first := hops[0]
+	first := route[0]
 	if inbound && other != nil {
 		if other.end().Router != first.Router { // otherwise the endpoint is the recipient, and encryption hides nothing
 			if m, err = i2np.SealForRouter(first.Key, i2np.Clove{Message: m}); err != nil {
@@ -266,7 +283,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops []Hop, inbound boo
 	case <-ctx.Done():
 		return nil, -1, ErrNoReply
 	}
-	path, err := t.open(p, plan, requestedAt)
+	path, err := t.open(p, hops, plan, requestedAt)
 	if err != nil {
 		return nil, -1, err
 	}
@@ -288,6 +305,7 @@ func (r directReply) gateway(m i2np.Message) {
 type path struct {
 	pool              *Pool
 	hops              []Hop // in the order in which messages pass them
+	route             []Hop // hops, and the edge if there is one
 	in                *Inbound
 	out               *Outbound
 	requestedAt, ends time.Time
@@ -338,9 +356,9 @@ func (p *path) dropAt() time.Time {
 // neighbour returns the hop next to us, and end the farthest one.
 func (p *path) neighbour() Hop {
 	if p.in != nil {
-		return p.hops[len(p.hops)-1]
+		return p.route[len(p.route)-1]
 	}
-	return p.hops[0]
+	return p.route[0]
 }
 
 func (p *path) end() Hop {
@@ -363,8 +381,8 @@ func (p *path) passes(router i2p.Hash) bool {
 }
 
 // open creates the tunnel that the hops of a plan have accepted.
-func (t *Tunnels) open(p *Pool, plan *plan, requestedAt time.Time) (*path, error) {
-	path := &path{pool: p, hops: plan.hops, requestedAt: requestedAt, ends: requestedAt.Add(tunnelLifetime)}
+func (t *Tunnels) open(p *Pool, hops []Hop, plan *plan, requestedAt time.Time) (*path, error) {
+	path := &path{pool: p, hops: hops, route: plan.hops, requestedAt: requestedAt, ends: requestedAt.Add(tunnelLifetime)}
 	layers := undoLayers(plan.keys)
 	if !plan.inbound {
 		path.out = newOutbound(t, path, plan.first, layers)

@@ -136,7 +136,7 @@ func (out *Outbound) emit(b []byte) error {
 	out.layers.undo(b)
 	m := dataMessage(b)
 	m.Urgent = out.urgent
-	return out.t.cfg.Router.Send(out.hops[0].Router, m)
+	return out.t.cfg.Router.Send(out.route[0].Router, m)
 }
 
 func dataMessage(b []byte) i2np.Message {

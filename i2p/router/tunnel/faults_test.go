@@ -341,7 +341,7 @@ func FuzzHandle(f *testing.F) {
 			f.Fatal("cannot join a transit tunnel")
 		}
 	}
-	path := &path{pool: &Pool{t: tunnels}, hops: []Hop{{Router: neighbour}}}
+	path := &path{pool: &Pool{t: tunnels}, hops: []Hop{{Router: neighbour}}, route: []Hop{{Router: neighbour}}}
 	path.in = newInbound(tunnels, path, i2p.Lease{}, undoLayers([]hopKeys{k}))
 	tunnels.add(4, path.in)
 	layers := undoLayers([]hopKeys{k})

@@ -30,11 +30,18 @@ type offer struct {
 }
 
 // Direct sets whether the pool waits for offers, and which routers it never uses as hops. Tunnels
-// through those are not renewed.
+// through those are not renewed. Behind an edge they are replaced immediately, since the routers are the
+// operator's other edges.
 func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.avoid = slices.Clone(avoid)
+	if p.t.cfg.Edge != nil {
+		for _, path := range slices.Concat(p.pathsLocked(true), p.pathsLocked(false)) {
+			path.dead = path.dead || !path.first && slices.ContainsFunc(avoid, path.passes)
+		}
+		p.wake()
+	}
 	switch {
 	case directed && p.directed == nil:
 		p.directed = make(chan struct{})

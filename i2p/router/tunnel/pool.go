@@ -295,6 +295,9 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		first := p.cfg.Exploratory && s.length > 1 && p.pickLocked(!s.inbound, nil) == nil
 		if first { // one tunnel is enough to build the others
 			missing = min(missing, 1-pending)
+			if p.t.cfg.Edge != nil && p.pickLocked(s.inbound, nil) != nil {
+				missing = 0 // an edge has no quota that would end the repetition
+			}
 		}
 		for ; missing > 0 && len(s.started) < 2*s.quantity; missing-- {
 			s.started = append(s.started, now)
@@ -427,7 +430,8 @@ func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 		if len(hops) == 0 {
 			return nil, fmt.Errorf("no hops for a tunnel: %w", ErrNoTunnel)
 		}
-		if p.t.neighbours.take(s.neighbour(hops), p.t.cfg.PerNeighbour) {
+		startup := p.t.cfg.Edge != nil && hops[0] == p.t.cfg.Edge.Hop()
+		if startup || p.t.neighbours.take(s.neighbour(hops), p.t.cfg.PerNeighbour) {
 			p.mu.Lock()
 			s.chosen = append(s.chosen, hops)
 			p.mu.Unlock()
@@ -473,6 +477,7 @@ func (p *Pool) addLocked(s *side, path *path) {
 		path.renew, path.vacant = p.rhythm.Renewal(path.requestedAt), p.rhythm.Ended(path.ends)
 		s.hadListed = true
 	}
+	path.dead = p.t.cfg.Edge != nil && !path.first && slices.ContainsFunc(p.avoid, path.passes) // see Direct
 	s.paths = append(s.paths, path)
 	p.changed = p.changed || s.listed
 }
@@ -584,6 +589,9 @@ func (p *Pool) lost(peer i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.sides() {
+		if p.t.cfg.Edge != nil { // the failures were the edge's
+			s.failures, s.retry = 0, time.Time{}
+		}
 		for _, path := range s.paths {
 			if path.neighbour().Router == peer {
 				path.dead = true

@@ -102,6 +102,9 @@ type Config struct {
 	// beyond which Java routers do not reply. Networks of a few routers need more.
 	PerNeighbour int
 	Transit      Transit
+	// Edge, if set, is our only neighbour. Router.Hash may then change between its sessions, and
+	// requests for transit tunnels get no reply.
+	Edge Edge
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }
@@ -113,6 +116,7 @@ type Tunnels struct {
 	self       i2p.Hash
 	neighbours peerCounter // tunnels requested from each neighbour
 	transits   transits
+	pacer      pacer        // of requests to Config.Edge
 	repeated   replayFilter // of tunnel messages: see admit
 	drops      dropCounters
 	ctx        context.Context // canceled by Close
@@ -215,6 +219,8 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 		// message with that ID is an ordinary request.
 		if b := t.building(m.ID); b != nil && b.inbound && from == b.neighbour {
 			b.answer(m.Body)
+		} else if t.cfg.Edge != nil {
+			t.drops.expired.Add(1) // even a refusal would confirm our identity to its sender
 		} else {
 			t.transits.request(from, m)
 		}

@@ -33,6 +33,9 @@ const AccessFile = "router.access"
 // the reference is made of them: see tomlconf.Key.
 type Config struct {
 	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"directory for the router's keys, netDB and router.access; created if missing"`
+	// Edge and EdgeAddress are those of router.Config.
+	Edge        string `toml:"edge" value:"directory" example:"/var/lib/i2pd" comment:"data directory of your i2pd, which becomes the router's only peer (recommended)"`
+	EdgeAddress string `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
 	// Addresses and so on are those of router.Config.
 	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"public ip:port for TCP and UDP, published in the netDB, or auto to detect it; by default the router acts as firewalled"`
 	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it differs from address, as behind a NAT"`
@@ -80,10 +83,28 @@ func (c Config) complete() (Config, router.Config, error) {
 		r.Network, err = router.ReadNetwork(c.Network)
 		err = tomlconf.At(err, "network")
 	}
+	if err == nil {
+		err = c.completeEdge(&r)
+	}
 	if err != nil {
 		return c, r, userfile.Mark(err, ErrConfig)
 	}
 	return c, r, nil
+}
+
+// completeEdge adds the edge to r, and checks it.
+func (c *Config) completeEdge(r *router.Config) error {
+	if c.EdgeAddress != "" {
+		at, err := addresses([]string{c.EdgeAddress}, "edge-address")
+		if err != nil {
+			return err
+		}
+		r.EdgeAddress = at[0]
+	}
+	if r.Edge = c.Edge; c.Edge != "" && c.Share == Default().Share {
+		r.Share = 0
+	}
+	return tomlconf.At(r.CheckEdge(), "edge")
 }
 
 func (c *Config) check() error {

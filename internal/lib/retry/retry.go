@@ -28,3 +28,19 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // Pause is like Sleep but waits for a random time between d/2 and d, so that clients that lost the
 // same server do not reconnect simultaneously. d must be at least 2 ns.
 func Pause(ctx context.Context, d time.Duration) bool { return Sleep(ctx, d/2+rand.N(d/2)) }
+
+// A Backoff yields delays that double from Min up to Max. It is not safe for concurrent use.
+type Backoff struct {
+	Min, Max time.Duration
+
+	last time.Duration // 0 before the first delay
+}
+
+// Next returns the next delay, without jitter.
+func (b *Backoff) Next() time.Duration {
+	b.last = min(max(2*b.last, b.Min), b.Max)
+	return b.last
+}
+
+// Reset makes Min the next delay.
+func (b *Backoff) Reset() { b.last = 0 }

@@ -199,6 +199,9 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 	config.ReceiveFrom, config.Status = d.receive, d.sendStatus
 	config.Changed = func(leases []i2p.Lease) { d.update(func() { d.status.Leases = leases }) }
 	if d.config.Embedded != nil {
+		if state, _ := d.config.Embedded.Availability(); state.Err != nil {
+			return nil, config, state.Err
+		}
 		return link.OpenLocal(d.config.Embedded, config), config, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, sealed.DialTimeout)

@@ -30,6 +30,9 @@ func (s *Sockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) 
 	if !ok {
 		return nil, syscall.ECONNREFUSED
 	}
+	if !from.IsValid() {
+		from = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	}
 	client, near := memconn.Pair(to.String())
 	far, server := net.Pipe()
 	if err := ln.(*memconn.Listener).Hand(ctx, addressed{server, netip.AddrPortFrom(from, 1)}); err != nil {

@@ -1,0 +1,204 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/transport"
+	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/protocol/edgedir"
+)
+
+// This file adapts the router to Config.Edge. The connection itself is in edgelink.go, and its
+// supervision in edgewatch.go. DESIGN.md gives the reasons.
+
+// defaultEdgeBandwidth is high because an edge's own limits decide, and we carry no transit.
+const defaultEdgeBandwidth = 8 << 20
+
+// completeEdge refuses the settings that conflict with an edge, and an edge that is unsuitable.
+func (c *Config) completeEdge() error {
+	if c.Edge == "" {
+		if c.EdgeAddress.IsValid() {
+			return errors.New("an edge address is set without an edge")
+		}
+		return nil
+	}
+	switch {
+	case len(c.Addresses) > 0 || len(c.Listen) > 0 || c.AutoAddress:
+		return errors.New("a router behind an edge never listens: remove its address and listen settings")
+	case c.SSU2 != "" && c.SSU2 != SSU2Off:
+		return errors.New("a router behind an edge does not use SSU2: remove that setting")
+	case c.Share > 0:
+		return errors.New("a router behind an edge carries no transit: remove its share setting, and set share in i2pd.conf")
+	case c.Network != nil && c.Network.Floodfill:
+		return errors.New("a router behind an edge cannot be a floodfill")
+	case c.EdgeAddress.IsValid() && (c.EdgeAddress.Port() == 0 || c.EdgeAddress.Addr().IsUnspecified() || !c.EdgeAddress.Addr().Is4()):
+		return fmt.Errorf("edge address %v: want the IPv4 address and port at which i2pd accepts NTCP2", c.EdgeAddress)
+	}
+	edge, err := edgedir.Read(c.Edge)
+	if err != nil {
+		return err
+	}
+	if c.Network == nil && edge.Network() != publicNetwork {
+		c.Network = &Network{ID: edge.Network()}
+	}
+	if err := c.checkEdge(edge); err != nil {
+		return err
+	}
+	c.SSU2, c.Share = SSU2Off, -1
+	if c.Bandwidth == 0 {
+		c.Bandwidth = defaultEdgeBandwidth
+	}
+	return nil
+}
+
+// checkEdge returns the reason why the router must not connect to an edge, or nil.
+func (c *Config) checkEdge(edge *edgedir.Edge) error {
+	if edge.Network() != c.networkID() {
+		return fmt.Errorf("the edge is in network %d, and this router in network %d: correct netid in i2pd.conf, or the network setting", edge.Network(), c.networkID())
+	}
+	return edgedir.Refusal(edge.Findings(c.machine().Now()))
+}
+
+// CheckEdge returns the error that Start would return for Config.Edge and the settings that conflict
+// with it. It reads the edge's directory, and connects to nothing.
+func (c Config) CheckEdge() error { return c.completeEdge() }
+
+// openEdge sets up the link to the edge as the only transport. Serve connects it.
+func (r *Router) openEdge() error {
+	edge, err := edgedir.Read(r.config.Edge)
+	if err != nil {
+		return fmt.Errorf("router: %w", err)
+	}
+	r.info.Store(edge.Info)
+	r.own.ssu2, r.edge = SSU2Off, newEdgeLink(r)
+	r.tcp, r.transport = r.edge, transport.NewMux(func(i2p.Hash, error) {}, r.edge)
+	return nil
+}
+
+// HasEdge reports whether the router runs behind an edge.
+func (r *Router) HasEdge() bool { return r.edge != nil }
+
+// loadEdgeSeeds reads the RouterInfos that the edge knows, which replace reseeding.
+func (r *Router) loadEdgeSeeds() {
+	// The trailing separator makes Load follow a symbolic link.
+	_, err := r.db.Load(filepath.Join(r.config.Edge, edgedir.NetDB) + string(filepath.Separator))
+	if known, _ := r.db.Len(); err != nil && known == 0 {
+		r.log.Warn("cannot read the edge's netDb; add this user to i2pd's group", "err", err)
+	}
+}
+
+// handleFromEdge handles the messages of our own tunnels, and answers nothing. A message for our
+// identity can only come from the edge, or from somebody who has learnt that secret.
+func (r *Router) handleFromEdge(from i2p.Hash, m i2np.Message) {
+	if !r.tunnels.Handle(from, m) {
+		r.counters.unexpected.Add(1)
+	}
+}
+
+// reportEdge updates the problems that concern the edge's settings.
+func (r *Router) reportEdge(edge *edgedir.Edge) {
+	var warnings []string
+	for _, f := range edge.Findings(r.machine.Now()) {
+		if !f.Refused {
+			warnings = append(warnings, f.Error())
+		}
+	}
+	if len(warnings) == 0 && r.edge.refusals.Load() >= maxEdgeRefusals {
+		warnings = append(warnings, "the edge refuses our tunnels, because it is at a limit: "+
+			"set bandwidth = X, share = 100, and transittunnels = 1000000 under [limits] in i2pd.conf, and restart i2pd")
+	}
+	r.report(ProblemEdgeSettings, strings.Join(warnings, "; "))
+}
+
+// maxEdgeRefusals is the number of consecutive builds that the edge may refuse before that is reported.
+const maxEdgeRefusals = 5
+
+// edgeIsToBlame records the result of a build or test, and reports whether it says nothing about the
+// public hops.
+func (r *Router) edgeIsToBlame(hops []tunnel.Hop, err error) bool {
+	if refusal, ok := errors.AsType[*tunnel.RefusedError](err); ok && refusal.Router == r.Hash() {
+		r.edge.refusals.Add(1)
+	} else if err == nil {
+		r.edge.refusals.Store(0)
+	}
+	if hops[0].Router == r.Hash() || errors.Is(err, tunnel.ErrEdge) {
+		return true
+	}
+	return err != nil && !r.edge.carriesTraffic()
+}
+
+// edgeSiblings collects the other routers of all Destinations. The exploratory tunnels avoid them too, or
+// an operator's edges would show each other's failures.
+type edgeSiblings struct {
+	mu     sync.Mutex
+	byPool map[*Pool][]i2p.Hash
+}
+
+// maxEdgeSiblings limits how many routers one Destination can keep out of the exploratory tunnels.
+const maxEdgeSiblings = i2p.MaxLeases * 4
+
+// avoid records a pool's siblings, or forgets them if there are none.
+func (r *Router) avoid(p *Pool, siblings []i2p.Hash) {
+	if r.edge == nil {
+		return
+	}
+	s := &r.siblings
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byPool == nil {
+		s.byPool = map[*Pool][]i2p.Hash{}
+	}
+	if delete(s.byPool, p); len(siblings) > 0 {
+		s.byPool[p] = slices.Clone(siblings[:min(len(siblings), maxEdgeSiblings)])
+	}
+	r.exploratory.Pool.Direct(false, slices.Concat(slices.Collect(maps.Values(s.byPool))...))
+}
+
+// Direct is like tunnel.Pool.Direct. Behind an edge, the exploratory tunnels avoid the routers too.
+func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
+	p.Pool.Direct(directed, avoid)
+	p.r.avoid(p, avoid)
+}
+
+// Close destroys the pool's tunnels.
+func (p *Pool) Close() {
+	p.Pool.Close()
+	p.r.avoid(p, nil)
+}
+
+// Availability describes whether a router can carry traffic. Only an edge changes it.
+type Availability struct {
+	// Err is the reason why the router is not connected to its edge, or nil.
+	Err error
+	// Suspected is true while the edge or its uplink has been silent for much longer than usual.
+	// Messages should then use other routers.
+	Suspected bool
+}
+
+// Availability returns the current state, and a channel that is closed when it changes. The channel is nil
+// if the router has no edge.
+func (r *Router) Availability() (Availability, <-chan struct{}) {
+	if r.edge == nil {
+		return Availability{}, nil
+	}
+	r.edge.mu.Lock()
+	defer r.edge.mu.Unlock()
+	return r.edge.state, r.edge.changed
+}
+
+// sendToEdge implements tunnel.Router.Send behind an edge.
+func (r *Router) sendToEdge(to i2p.Hash, m i2np.Message) error {
+	err := r.edge.SendConnected(to, m)
+	if err != nil && err != transport.ErrNotConnected {
+		r.counters.sendFailed.Add(1)
+	}
+	return err
+}

@@ -1,0 +1,187 @@
+// Package edgedir reads the data directory of an i2pd that serves as an edge: the only peer of an
+// Onelease router. It finds out how to connect to that i2pd, and whether it is suitable. It uses no
+// network.
+//
+//	edge, err := edgedir.Read("/var/lib/i2pd")
+//	err = edgedir.Refusal(edge.Findings(time.Now()))
+//	target, err := edge.Target(netip.AddrPort{}, localAddresses)
+package edgedir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/transport"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// LinkAddress is the address to give a dummy interface on a machine without a public one. i2pd refuses
+// connections from loopback and private ranges. This address is in a block that is reserved for AS112
+// (RFC 7534), so it is not in those ranges and hides no I2P router.
+var LinkAddress = netip.MustParseAddr("192.175.48.201")
+
+// Files in i2pd's data directory.
+const (
+	infoFile   = "router.info"
+	configFile = "i2pd.conf"
+	keysFile   = "ntcp2.keys" // the public key, the private key and the IV
+	// NetDB is the directory with the RouterInfos that i2pd knows.
+	NetDB = "netDb"
+)
+
+const (
+	ivSize      = 16
+	keysSize    = 32 + 32 + ivSize
+	maxFileSize = 1 << 20
+)
+
+// An Edge is a snapshot of an i2pd's data directory.
+type Edge struct {
+	Dir string
+	// Info is its RouterInfo, with a verified signature.
+	Info *i2p.RouterInfo
+	// config holds the settings of i2pd.conf, such as "ntcp2.port", if that is in Dir.
+	config map[string]string
+}
+
+// Read reads a data directory. Its errors are Findings.
+func Read(dir string) (*Edge, error) {
+	for _, name := range []string{"router.config", "router.keys.dat"} {
+		if userfile.Exists(filepath.Join(dir, name)) {
+			return nil, &Finding{Java, true, dir + " belongs to Java I2P, which grants a neighbour only four tunnels in 220 s and so cannot be an edge",
+				"use its I2CP port instead, as in --router NAME=127.0.0.1:7654"}
+		}
+	}
+	b, err := userfile.Read(filepath.Join(dir, infoFile), i2p.MaxRouterInfo, "RouterInfo")
+	if err != nil {
+		return nil, unreadable(dir, err)
+	}
+	info, err := i2p.ParseRouterInfo(b)
+	if err == nil {
+		err = info.Verify()
+	}
+	if err != nil {
+		return nil, &Finding{Unreadable, true, fmt.Sprintf("%s in %s is damaged: %v", infoFile, dir, err), "restart i2pd, which rewrites it"}
+	}
+	text, _ := userfile.Read(filepath.Join(dir, configFile), maxFileSize, "configuration") // it may be elsewhere
+	return &Edge{Dir: dir, Info: info, config: parseConfig(string(text))}, nil
+}
+
+func unreadable(dir string, err error) *Finding {
+	fix := "name i2pd's data directory, usually /var/lib/i2pd, and start i2pd once"
+	if errors.Is(err, fs.ErrPermission) {
+		fix = "add this user to i2pd's group (adduser USER i2pd), run chmod -R g+rX " + userfile.Quote(dir) + ", and log in again"
+	}
+	return &Finding{Unreadable, true, "cannot read the edge's directory: " + err.Error(), fix}
+}
+
+// parseConfig returns the settings of an i2pd.conf. Keys in a section have its name as their prefix.
+func parseConfig(text string) map[string]string {
+	settings, prefix := map[string]string{}, ""
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(line, "#")
+		line = strings.TrimSpace(line)
+		if section, ok := strings.CutPrefix(line, "["); ok {
+			prefix = strings.TrimSuffix(section, "]") + "."
+		} else if key, value, ok := strings.Cut(line, "="); ok {
+			settings[prefix+strings.TrimSpace(key)] = strings.TrimSpace(value)
+		}
+	}
+	return settings
+}
+
+// Network returns the ID of the edge's I2P network, which is 2 for the public one.
+func (e *Edge) Network() int {
+	id, _ := strconv.Atoi(e.Info.Options["netId"])
+	return id
+}
+
+// ntcp2 returns the edge's NTCP2 addresses. Those of a firewalled router have only a static key.
+func (e *Edge) ntcp2() []i2p.RouterAddress {
+	return slices.DeleteFunc(slices.Clone(e.Info.Addresses), func(a i2p.RouterAddress) bool { return a.Style != "NTCP2" })
+}
+
+// Target returns the edge's RouterInfo with a single address: the one to connect to. The result has
+// no valid signature. at overrides the address if it is valid. Otherwise only one of local, the
+// machine's own addresses, is chosen, so that no RouterInfo can direct us to another machine. Errors are
+// Findings.
+func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, error) {
+	addresses := e.ntcp2()
+	if len(addresses) == 0 {
+		return nil, noNTCP2
+	}
+	options := maps.Clone(addresses[0].Options)
+	var published []netip.Addr
+	for _, a := range addresses {
+		options["i"], options["port"] = cmp.Or(options["i"], a.Options["i"]), cmp.Or(options["port"], a.Options["port"])
+		if host, err := netip.ParseAddr(a.Options["host"]); err == nil && host.Is4() {
+			published = append(published, host)
+		}
+	}
+	if !at.IsValid() {
+		port, _ := strconv.ParseUint(cmp.Or(options["port"], e.config["ntcp2.port"], e.config["port"]), 10, 16)
+		if at = netip.AddrPortFrom(e.localHost(published, local), uint16(port)); !at.Addr().IsValid() {
+			return nil, &Finding{NoAddress, true, "this machine has no public address, and i2pd refuses connections from loopback and private ones",
+				"run systemctl enable --now onelease-edge-address, or ip address add " + LinkAddress.String() + "/32 dev lo"}
+		} else if port == 0 {
+			return nil, &Finding{NoAddress, true, "the edge is firewalled and does not publish its port",
+				"set port = 23456 in " + filepath.Join(e.Dir, configFile) + " and restart i2pd, or give --edge-address"}
+		}
+	}
+	if options["i"] == "" { // a firewalled i2pd keeps listening, but withdraws its IV
+		iv, err := e.readIV()
+		if err != nil {
+			return nil, unreadable(e.Dir, err)
+		}
+		options["i"] = i2p.Base64.EncodeToString(iv)
+	}
+	options["host"], options["port"], options["v"] = at.Addr().Unmap().String(), strconv.Itoa(int(at.Port())), "2"
+	target := *e.Info
+	target.Addresses = []i2p.RouterAddress{{Style: "NTCP2", Options: options}}
+	return &target, nil
+}
+
+// localHost returns an IPv4 address of this machine from which the edge accepts connections, or zero.
+func (e *Edge) localHost(published, local []netip.Addr) netip.Addr {
+	for _, host := range published {
+		if slices.Contains(local, host) || host.IsLoopback() {
+			return host
+		}
+	}
+	if slices.Contains(local, LinkAddress) {
+		return LinkAddress
+	}
+	for _, host := range local {
+		if host.Is4() && transport.IsPublic(host) {
+			return host
+		}
+	}
+	if e.Network() != publicNetwork && e.config["reservedrange"] == "false" {
+		return netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	}
+	return netip.Addr{}
+}
+
+// readIV reads the IV at the end of ntcp2.keys, without reading the private key before it.
+func (e *Edge) readIV() ([]byte, error) {
+	f, err := os.Open(filepath.Join(e.Dir, keysFile))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	iv := make([]byte, ivSize)
+	if _, err := f.ReadAt(iv, keysSize-ivSize); err != nil {
+		return nil, fmt.Errorf("%s: %w", f.Name(), err)
+	}
+	return iv, nil
+}

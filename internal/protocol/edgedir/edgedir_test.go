@@ -1,0 +1,106 @@
+package edgedir_test
+
+import (
+	"errors"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
+)
+
+func option(key, value string) func(*i2p.RouterInfo) {
+	return func(ri *i2p.RouterInfo) { ri.Options[key] = value }
+}
+
+func TestFindings(t *testing.T) {
+	for _, test := range []struct {
+		change  func(*i2p.RouterInfo)
+		config  string
+		kind    edgedir.Kind
+		refused bool
+		fix     string
+	}{
+		{option("router.version", "0.9.64"), "floodfill = false\n#notransit = true", "", false, ""},
+		{option("router.version", "0.9.63"), "", edgedir.TooOld, true, "apt install i2pd"},
+		{option("router.version", ""), "", edgedir.TooOld, true, "apt install i2pd"},
+		{option("caps", "XfR"), "", edgedir.Floodfill, true, "floodfill = false"},
+		{func(ri *i2p.RouterInfo) { ri.Addresses[0].Options["host"] = "201::1" }, "", edgedir.Yggdrasil, true, "yggdrasil = false"},
+		{func(ri *i2p.RouterInfo) { ri.Addresses[0].Style = "SSU2" }, "", edgedir.NoNTCP2, true, "[ntcp2]"},
+		{nil, "[ntcp2]\npublished = false # no listener", edgedir.NoNTCP2, true, "published = true"},
+		{option("caps", "XRG"), "", edgedir.NoTransit, false, "notransit = false"},
+		{option("caps", "LR"), "", edgedir.LowBandwidth, false, "bandwidth = X"},
+		{option("caps", "XRD"), "", edgedir.Congested, false, "transittunnels"},
+		{func(ri *i2p.RouterInfo) { ri.Published = ri.Published.Add(-2 * time.Hour) }, "", edgedir.Stale, false, "systemctl start i2pd"},
+		{nil, "reservedrange=false", edgedir.ReservedRange, false, "reservedrange = true"},
+	} {
+		dir := edgetest.WriteDir(t, test.change)
+		testkit.WriteFile(t, dir+"/i2pd.conf", test.config, 0o644)
+		found := testkit.Must(edgedir.Read(dir)).Findings(time.Now())
+		if test.kind == "" && len(found) == 0 {
+			continue
+		}
+		if len(found) != 1 || found[0].Kind != test.kind || (edgedir.Refusal(found) != nil) != test.refused || !strings.Contains(found[0].Error(), test.fix) {
+			t.Errorf("findings = %v, want only %q, refused = %v, with the fix %q", found, test.kind, test.refused, test.fix)
+		}
+	}
+}
+
+func TestReadFailures(t *testing.T) {
+	java, forged := edgetest.WriteDir(t, nil), edgetest.WriteDir(t, nil)
+	testkit.WriteFile(t, java+"/router.config", "", 0o644)
+	info := testkit.Must(os.ReadFile(forged + "/router.info"))
+	testkit.WriteFile(t, forged+"/router.info", strings.Replace(string(info), "XR", "XU", 1), 0o644)
+	for dir, want := range map[string]string{java: "I2CP", forged: "damaged", t.TempDir(): "/var/lib/i2pd"} {
+		_, err := edgedir.Read(dir)
+		if f, ok := errors.AsType[*edgedir.Finding](err); !ok || !f.Refused || !strings.Contains(err.Error(), want) {
+			t.Errorf("Read = %v, want a refusal with %q", err, want)
+		}
+	}
+}
+
+func TestTarget(t *testing.T) {
+	published := func(ri *i2p.RouterInfo) { ri.Addresses[0].Options["host"] = "30.1.0.2" }
+	firewalled := func(ri *i2p.RouterInfo) {
+		for _, key := range []string{"host", "port", "i"} {
+			delete(ri.Addresses[0].Options, key)
+		}
+	}
+	const link = "192.175.48.201"
+	for _, test := range []struct {
+		change            func(*i2p.RouterInfo)
+		config, at, local string
+		want              string // an address, or a part of the error
+	}{
+		{published, "", "", "10.0.0.2 30.9.0.1 30.1.0.2", "30.1.0.2:9"},
+		{published, "", "", "10.0.0.2 " + link, link + ":9"},
+		{published, "", "", "10.0.0.2", "ip address add " + link},
+		{published, "reservedrange = false", "", "", "ip address add " + link},
+		{published, "", "30.5.0.1:77", "", "30.5.0.1:77"},
+		{firewalled, "port = 1\n[http]\nport = 2", "", "30.9.0.1", "30.9.0.1:1"},
+		{firewalled, "port = 1\n[ntcp2]\nport = 3", "", link, link + ":3"},
+		{firewalled, "", "", link, "set port = "},
+	} {
+		dir := edgetest.WriteDir(t, test.change)
+		testkit.WriteFile(t, dir+"/i2pd.conf", test.config, 0o644)
+		testkit.WriteFile(t, dir+"/ntcp2.keys", make([]byte, 80), 0o640)
+		var local []netip.Addr
+		for _, a := range strings.Fields(test.local) {
+			local = append(local, netip.MustParseAddr(a))
+		}
+		at, _ := netip.ParseAddrPort(test.at)
+		target, err := testkit.Must(edgedir.Read(dir)).Target(at, local)
+		if err != nil {
+			if !strings.Contains(err.Error(), test.want) {
+				t.Errorf("%+v: Target = %v, want %q", test, err, test.want)
+			}
+		} else if o := target.Addresses[0].Options; o["host"]+":"+o["port"] != test.want || len(o["i"]) != 24 {
+			t.Errorf("%+v: Target has the address %v, want %s and an IV", test, o, test.want)
+		}
+	}
+}

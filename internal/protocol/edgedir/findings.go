@@ -1,0 +1,107 @@
+package edgedir
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// A Finding is a reason why an i2pd is unsuitable as an edge.
+type Finding struct {
+	Kind Kind
+	// Refused is true if the edge must not or cannot be used, and false for a warning.
+	Refused bool
+	// Problem states the cause. Fix is the line of i2pd.conf or the command that removes it.
+	Problem, Fix string
+}
+
+// Error returns the problem and its fix.
+func (f *Finding) Error() string { return f.Problem + ": " + f.Fix }
+
+// A Kind classifies a Finding.
+type Kind string
+
+// The kinds of Finding.
+const (
+	Unreadable    Kind = "unreadable"
+	Java          Kind = "java"
+	TooOld        Kind = "too-old"
+	Floodfill     Kind = "floodfill"
+	Yggdrasil     Kind = "yggdrasil"
+	NoNTCP2       Kind = "no-ntcp2"
+	NoAddress     Kind = "no-address"
+	NoTransit     Kind = "no-transit"
+	LowBandwidth  Kind = "low-bandwidth"
+	Congested     Kind = "congested"
+	Stale         Kind = "stale"
+	ReservedRange Kind = "reserved-range"
+)
+
+const (
+	publicNetwork = 2
+	// minVersion is the API version of i2pd 2.54, the first that never picks a router with the flag G as
+	// a hop. An older edge would name our identity to the network.
+	minVersion = 64
+	// staleAge is twice the interval at which a running i2pd renews its RouterInfo.
+	staleAge = 80 * time.Minute
+)
+
+var noNTCP2 = &Finding{NoNTCP2, true, "the edge has NTCP2 switched off",
+	"set enabled = true and published = true under [ntcp2] in i2pd.conf, and restart i2pd"}
+
+var yggdrasil = netip.MustParsePrefix("200::/7")
+
+// Findings returns all reasons why the edge is unsuitable, the refusals first.
+func (e *Edge) Findings(now time.Time) (all []*Finding) {
+	const restart = " in i2pd.conf, and restart i2pd"
+	add := func(found bool, kind Kind, refused bool, problem, fix string) {
+		if found {
+			all = append(all, &Finding{kind, refused, problem, fix})
+		}
+	}
+	caps, version := e.Info.Options["caps"], e.Info.Options["router.version"]
+	var v [3]int
+	fmt.Sscanf(version, "%d.%d.%d", &v[0], &v[1], &v[2]) // an invalid version counts as 0.0.0
+	_, hasKey := e.Info.Identity.EncryptionKey()
+	add(slices.Compare(v[:], []int{0, 9, minVersion}) < 0 || !hasKey, TooOld, true,
+		fmt.Sprintf("the edge is older than i2pd 2.54 (API %.20s), and would reveal the Onelease router to the network", version),
+		"upgrade it (apt install i2pd, on Debian 13 or later), and restart it")
+	add(strings.Contains(caps, "f"), Floodfill, true,
+		"the edge is a floodfill, and would reveal the Onelease router in its answers", "set floodfill = false"+restart)
+	add(slices.ContainsFunc(e.Info.Addresses, isYggdrasil) || e.config["meshnets.yggdrasil"] == "true", Yggdrasil, true,
+		"the edge uses Yggdrasil, and would look for the Onelease router in the network after a crash", "set yggdrasil = false under [meshnets]"+restart)
+	if len(e.ntcp2()) == 0 || e.config["ntcp2.published"] == "false" {
+		all = append(all, noNTCP2)
+	}
+	add(strings.Contains(caps, "G") || e.config["notransit"] == "true", NoTransit, false,
+		"the edge accepts no transit tunnels, or is shutting down, so it builds none of ours", "set notransit = false"+restart)
+	add(!strings.Contains(caps, "X"), LowBandwidth, false,
+		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy", "set bandwidth = X and share = 100"+restart)
+	add(strings.ContainsAny(caps, "DE"), Congested, false,
+		"the edge reports congestion, and refuses some of our tunnels", "set bandwidth = X, share = 100, and transittunnels = 1000000 under [limits]"+restart)
+	add(now.Sub(e.Info.Published) > staleAge, Stale, false,
+		fmt.Sprintf("%s in %s is %v old", infoFile, e.Dir, now.Sub(e.Info.Published).Round(time.Minute)),
+		"run systemctl start i2pd, or name the directory that it really uses")
+	add(e.Network() == publicNetwork && e.config["reservedrange"] == "false", ReservedRange, false,
+		"strangers can make the edge connect to your local network", "set reservedrange = true"+restart)
+	return all
+}
+
+func isYggdrasil(a i2p.RouterAddress) bool {
+	host, err := netip.ParseAddr(a.Options["host"])
+	return err == nil && yggdrasil.Contains(host)
+}
+
+// Refusal returns the first finding that forbids the use of the edge, or nil.
+func Refusal(findings []*Finding) error {
+	for _, f := range findings {
+		if f.Refused {
+			return f
+		}
+	}
+	return nil
+}

@@ -1,0 +1,150 @@
+// Package edgetest models an i2pd that serves as an edge, for tests that cannot run the real one. The
+// model is an Onelease router that carries transit, with a data directory like i2pd's. The tests in
+// test/ownrouters check the same behaviour against i2pd.
+//
+//	edge := edgetest.Start(t, network, "edge")
+//	r, err := router.Start(ctx, router.Config{Dir: dir, Edge: edge.Dir})
+package edgetest
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// An Edge is a model of an i2pd in a private network.
+type Edge struct {
+	// Dir is its data directory.
+	Dir string
+	// Hung stalls all of its connections while it is true, and CutOff those to the network. Both need
+	// privatenet.Config.Sockets.
+	Hung, CutOff atomic.Bool
+	// Config is used by each Start, and may be changed before it.
+	Config router.Config
+
+	tb     testing.TB
+	router *router.Router
+}
+
+// Start adds an edge to a network. It stops when the test ends.
+func Start(tb testing.TB, network *privatenet.Network, name string) *Edge {
+	e := &Edge{Dir: tb.TempDir(), Config: network.Config(name, router.Config{}), tb: tb}
+	if sockets := e.Config.Network.Sockets; sockets != nil {
+		e.Config.Network.Sockets = faultySockets{sockets, e}
+	}
+	for i, info := range e.Config.Network.Infos {
+		testkit.WriteFile(tb, filepath.Join(e.Dir, "netDb", "r0", fmt.Sprintf("routerInfo-%d.dat", i)), info.Bytes(), 0o640)
+	}
+	e.Start()
+	tb.Cleanup(e.Kill)
+	return e
+}
+
+// Start starts the edge again after Kill.
+func (e *Edge) Start() {
+	e.router = testkit.Must(router.Start(context.Background(), e.Config))
+	testkit.WriteFile(e.tb, filepath.Join(e.Dir, "router.info"), e.router.Info().Bytes(), 0o640)
+}
+
+// Kill closes the edge's connections, and forgets its tunnels.
+func (e *Edge) Kill() { _ = e.router.Close() }
+
+// Router returns the running router.
+func (e *Edge) Router() *router.Router { return e.router }
+
+// WriteDir returns the data directory of a suitable i2pd on the public network that does not run, after
+// change has modified its RouterInfo. Its address is 127.0.0.1:9. change may be nil.
+func WriteDir(tb testing.TB, change func(*i2p.RouterInfo)) string {
+	keys := testkit.Must(ntcp2.GenerateKeys())
+	info := i2p.RouterInfo{
+		Published: time.Now(), Addresses: []i2p.RouterAddress{keys.Address(netip.MustParseAddrPort("127.0.0.1:9"))},
+		Options: maps.Clone(suitable),
+	}
+	if change != nil {
+		change(&info)
+	}
+	signed := testkit.Must(i2p.SignRouterInfo(info, testkit.Must(i2p.GenerateRouterKeys())))
+	return filepath.Dir(testkit.TempFile(tb, "router.info", string(signed.Bytes()), 0o640))
+}
+
+var suitable = i2p.Mapping{"caps": "XR", "netId": "2", "router.version": "0.9.68"}
+
+// faultySockets stall according to an Edge's Hung and CutOff.
+type faultySockets struct {
+	ntcp2.Sockets
+	edge *Edge
+}
+
+func (s faultySockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	conn, err := s.Sockets.Dial(ctx, from, to)
+	return s.wrap(conn, err)
+}
+
+func (s faultySockets) Listen(at netip.AddrPort) (net.Listener, error) {
+	ln, err := s.Sockets.Listen(at)
+	return faultyListener{ln, s}, err
+}
+
+func (s faultySockets) wrap(conn net.Conn, err error) (net.Conn, error) {
+	if err != nil {
+		return nil, err
+	}
+	// Only a router behind the edge dials without an address of its own.
+	remote, _ := conn.RemoteAddr().(*net.TCPAddr)
+	closed := make(chan struct{})
+	return &faultyConn{conn, s.edge, remote != nil && remote.IP.Equal(net.IPv4(127, 0, 0, 1)), closed, sync.OnceFunc(func() { close(closed) })}, nil
+}
+
+type faultyListener struct {
+	net.Listener
+	sockets faultySockets
+}
+
+func (l faultyListener) Accept() (net.Conn, error) { return l.sockets.wrap(l.Listener.Accept()) }
+
+type faultyConn struct {
+	net.Conn
+	edge     *Edge
+	local    bool
+	closed   chan struct{}
+	markDone func()
+}
+
+func (c *faultyConn) stall() {
+	for c.edge.Hung.Load() || c.edge.CutOff.Load() && !c.local {
+		select {
+		case <-c.closed:
+			return
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+func (c *faultyConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.stall()
+	return n, err
+}
+
+func (c *faultyConn) Write(b []byte) (int, error) {
+	c.stall()
+	return c.Conn.Write(b)
+}
+
+func (c *faultyConn) Close() error {
+	c.markDone()
+	return c.Conn.Close()
+}

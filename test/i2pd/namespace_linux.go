@@ -1,0 +1,43 @@
+package i2pd
+
+import (
+	"fmt"
+	"os/exec"
+	"strconv"
+	"syscall"
+	"testing"
+)
+
+// A Namespace is a network namespace, identified by the ID of a process in it. The zero value is the
+// test's own namespace, in which a Network runs.
+type Namespace int
+
+// NewNamespace returns an empty namespace that lasts until the test ends.
+func NewNamespace(tb testing.TB) Namespace {
+	holder := exec.Command("sleep", "infinity")
+	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	if err := holder.Start(); err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		_ = holder.Process.Kill()
+		_ = holder.Wait()
+	})
+	return Namespace(holder.Process.Pid)
+}
+
+// Command returns a command that runs in the namespace.
+func (ns Namespace) Command(args ...string) *exec.Cmd {
+	if ns != 0 {
+		args = append([]string{"nsenter", "--net", "--target", strconv.Itoa(int(ns))}, args...)
+	}
+	return exec.Command(args[0], args[1:]...)
+}
+
+// Shell formats a script and runs it in the namespace. It stops the test if a command fails.
+func (ns Namespace) Shell(tb testing.TB, format string, args ...any) {
+	tb.Helper()
+	if out, err := ns.Command("sh", "-ec", fmt.Sprintf(format, args...)).CombinedOutput(); err != nil {
+		tb.Fatalf("shell script failed: %v: %s", err, out)
+	}
+}

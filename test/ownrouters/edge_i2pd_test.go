@@ -1,0 +1,168 @@
+package ownrouters
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/programs"
+)
+
+// TestBehindEdges serves a browser from three routers, each behind an unmodified i2pd, and fails each edge
+// in another way during a download. It then checks, on all that the network has logged and all packets that
+// the routers have sent, that they contacted only their edges and that their identities stayed secret.
+func TestBehindEdges(t *testing.T) {
+	i2pd.Require(t)
+	t.Parallel()
+	const port = "4455"
+	// The visitor carries no transit, and the floodfills log each lookup.
+	cfg := i2pd.Config{Version: i2pd.Newest, Routers: 10, Floodfills: 4, Killable: []int{9}, Args: map[int][]string{9: httpProxy(port)}}
+	for i := range cfg.Floodfills {
+		cfg.Args[i] = []string{"--loglevel=debug"}
+	}
+	w := &world{t: t, program: programs.Build(t, "cmd/onelease"), net: i2pd.Start(t, cfg)}
+	edges := []*edge{w.newEdge("a", i2pd.Newest), w.newEdge("b", oldestEdge), w.newEdge("c", i2pd.Newest)}
+	i2pd.Namespace(0).Shell(t, "nft add table ip visitor; nft add chain ip visitor edges '{ type filter hook input priority 0; }'")
+	web := httptest.NewServer(handler)
+	t.Cleanup(web.Close)
+	s := &site{world: w, Process: i2pd.NewProcess("onelease up", filepath.Join(t.TempDir(), "log")), dir: filepath.Join(t.TempDir(), "site")}
+	s.args = []string{"up", "--dir", s.dir, "--proxy", web.URL, "--drain-limit", "1s"}
+	for _, e := range edges {
+		// In so small a network, the visitor would often lose its own tunnels together with an edge.
+		i2pd.Namespace(0).Shell(t, "nft add rule ip visitor edges ip saddr %v ip daddr %v reject", w.net.Router(9).Addr().Addr(), e.Addr().Addr())
+		e.own.awaitReady()
+		s.args = append(s.args, "--router", e.name+"="+filepath.Join(e.own.dir, "router.access"))
+	}
+	t.Cleanup(func() {
+		if s.Kill(); t.Failed() {
+			t.Logf("last output of %v:\n%s", s, strings.Join(s.LastWords(40), "\n"))
+		}
+	})
+	s.launch()
+	v := behindProxy(port, testkit.Must(i2p.ReadKeyFile(filepath.Join(s.dir, onelease.KeysFile))).Destination.Base32())
+	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute)
+	defer cancel()
+	testkit.Must(v.page(ctx))
+
+	for _, e := range edges {
+		testkit.Within(t, 2*time.Minute, "i2pd saves the router's RouterInfo", func() bool { return len(e.identities()) > 0 })
+	}
+	for _, fault := range []struct {
+		name          string
+		fail, recover func(*edge)
+	}{
+		{"killed", func(e *edge) { e.Kill() }, func(e *edge) { testkit.Check(t, e.Start()) }},
+		{"hung", func(e *edge) { testkit.Check(t, e.Stop()) }, func(e *edge) { testkit.Check(t, e.Continue()) }},
+		{"cut off", (*edge).cut, (*edge).reconnect},
+	} {
+		for _, e := range edges {
+			e.own.awaitReady()
+			e.checkNoPorts()
+			e.sent.Store(0)
+		}
+		var busiest *edge
+		pause, err := v.slowDownload(ctx, func() {
+			busiest = slices.MaxFunc(edges, func(a, b *edge) int { return int(a.sent.Load() - b.sent.Load()) })
+			fault.fail(busiest)
+		})
+		if t.Logf("edge %s: the download paused for %v", fault.name, pause); err != nil {
+			t.Fatalf("edge %s: download failed: %v", fault.name, err)
+		}
+		testkit.Within(t, time.Minute, "the router reports its edge's failure", func() bool { return !busiest.own.ready() })
+		fault.recover(busiest)
+		t.Logf("edge %s: back in service after %v", fault.name, testkit.Within(t, 2*time.Minute, "the router is ready", busiest.own.ready))
+	}
+
+	// After a crash, packets for the router keep arriving at its edge, which must not look for it.
+	testkit.Within(t, 2*time.Minute, "i2pd saves the identities of the three new sessions", func() bool {
+		return len(edges[0].identities())+len(edges[1].identities())+len(edges[2].identities()) >= 6
+	})
+	testkit.Must(v.page(ctx))
+	for _, e := range edges {
+		testkit.Check(t, syscall.Kill(e.own.Pid(), syscall.SIGKILL))
+	}
+	visiting, stop := context.WithTimeout(ctx, 75*time.Second) // i2pd forgets routers once a minute
+	defer stop()
+	for visiting.Err() == nil {
+		attempt, cancel := context.WithTimeout(visiting, 3*time.Second)
+		_, _ = v.page(attempt) // the site is down
+		cancel()
+	}
+
+	for _, e := range edges {
+		e.checkPackets()
+		e.checkBuilds()
+		secret := e.identities()
+		places := []string{s.dir, e.own.dir, e.own.dir + ".log"}
+		for _, r := range w.net.Routers() {
+			places = append(places, r.Dir())
+		}
+		for _, other := range edges {
+			if other != e {
+				places = append(places, other.Dir())
+			}
+		}
+		if len(filesNaming(secret, e.Dir())) == 0 {
+			t.Errorf("the search does not find the identities at edge %s, which has them", e.name)
+		}
+		if found := filesNaming(secret, places...); len(found) > 0 {
+			t.Errorf("an identity behind edge %s appears in %q, want it only at that edge", e.name, found)
+		}
+	}
+}
+
+// slowDownload downloads for about ten seconds, calls half in the middle, and returns the longest pause.
+func (v *visitor) slowDownload(ctx context.Context, half func()) (time.Duration, error) {
+	const size = 200 * slowPiece
+	p := newPauseMeter(size)
+	defer onHalf(p, half)()
+	got, err := v.do(ctx, "GET", "?slow&size="+strconv.Itoa(size), nil, p)
+	if err == nil && !bytes.Equal(got, content(size)) {
+		err = fmt.Errorf("the %d bytes received differ from those sent", len(got))
+	}
+	return p.longest, err
+}
+
+// filesNaming returns the files below paths whose name or content has one of the hashes, raw or in base64.
+func filesNaming(hashes []i2p.Hash, paths ...string) (found []string) {
+	for _, path := range paths {
+		_ = filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
+			if err != nil || !entry.Type().IsRegular() {
+				return nil // routers remove files meanwhile
+			}
+			content, _ := os.ReadFile(name)
+			content = append(content, name...)
+			for _, hash := range hashes {
+				if bytes.Contains(content, hash[:]) || bytes.Contains(content, []byte(i2p.Base64.EncodeToString(hash[:]))) {
+					found = append(found, name)
+				}
+			}
+			return nil
+		})
+	}
+	return found
+}
+
+// TestOldEdgeIsRefused checks the real RouterInfo of an i2pd that would expose the router.
+func TestOldEdgeIsRefused(t *testing.T) {
+	old := i2pd.NewRouter(t, i2pd.RouterConfig{Version: i2pd.Oldest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t)})
+	testkit.Must(old.MakeIdentity(t.Context()))
+	out, err := i2pd.Namespace(0).Command(programs.Build(t, "cmd/onelease"), "router", "--dir", t.TempDir(), "--edge", old.Dir()).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "older than i2pd 2.54") {
+		t.Errorf("onelease router = %v, %q; want a refusal that names the version", err, out)
+	}
+}
