@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -194,20 +193,22 @@ func (c *frontendConn) up() bool { return c.client.Load() != nil }
 
 // run keeps reconnecting until ctx is canceled.
 func (c *frontendConn) run(ctx context.Context) {
-	for wait := firstRetryDelay; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
+	backoff := retry.Backoff{Min: firstRetryDelay, Max: maxRetryDelay}
+	for ctx.Err() == nil {
 		connects, began := c.connects.Load(), time.Now()
 		err := c.serve(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if c.connects.Load() != connects || time.Since(began) > maxRetryDelay {
-			wait = firstRetryDelay // the frontend was up, or was waiting for its router
+			backoff.Reset() // the frontend was up, or was waiting for its router
 		}
+		wait := backoff.Next()
 		if refused(err) {
 			wait = refusedRetryDelay
 		}
 		c.failed(err)
-		retry.Sleep(ctx, wait/2+rand.N(wait)) // jitter: 0.5 to 1.5 times the delay
+		retry.Sleep(ctx, retry.Jitter(wait))
 	}
 }
 

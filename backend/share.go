@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
@@ -32,7 +33,7 @@ func (c *Config) checkName() error {
 	switch {
 	case c.Name == "" && (c.Weight != 0 || c.Standby):
 		return errors.New("field Weight or Standby is set without a Name: give each backend a Name")
-	case c.Name != "" && !affinity.ValidName(c.Name):
+	case c.Name != "" && !nodename.Valid(c.Name):
 		return fmt.Errorf("field Name is %.80q: want 1 to 64 characters from a-z, 0-9, \".\", \"_\" and \"-\", unique among the backends", c.Name)
 	case c.Weight < 0 || c.Weight > maxWeight:
 		return fmt.Errorf("field Weight is %d: want 1 to %d, or 0 for the default", c.Weight, maxWeight)

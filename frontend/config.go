@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"regexp"
 
 	"github.com/onelease/onelease/balancer/control"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/nodename"
 )
 
 // Errors that callers can test for.
@@ -129,10 +129,8 @@ type UpstreamConfig struct {
 // ControlConfig specifies how to reach the balancers.
 type ControlConfig = control.Config
 
-var namePattern = regexp.MustCompile(`^[a-z0-9._-]{1,64}$`)
-
 // ValidName reports whether a frontend can have that name.
-func ValidName(name string) bool { return namePattern.MatchString(name) }
+func ValidName(name string) bool { return nodename.Valid(name) }
 
 // withDefaults fills in the defaults and checks the result.
 func (c Config) withDefaults() (Config, error) {

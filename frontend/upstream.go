@@ -54,7 +54,7 @@ func newUpstream(f *Frontend) *upstream { return &upstream{f: f, cfg: f.cfg.Rout
 func (u *upstream) run(ctx context.Context) error {
 	u.f.log.Warn("upstream SAM is a fallback: the router publishes for itself, the last publisher wins, " +
 		"and only raw datagrams without ports pass")
-	wait := minRetryDelay
+	backoff := retry.Backoff{Min: minRetryDelay, Max: maxUpstreamRetryDelay}
 	for ctx.Err() == nil {
 		opened, err := u.connect(ctx)
 		u.f.setRouterError(err)
@@ -62,12 +62,11 @@ func (u *upstream) run(ctx context.Context) error {
 			break
 		}
 		if opened {
-			wait = minRetryDelay
+			backoff.Reset()
 			u.f.server.CloseSessions("the router is lost; use another frontend")
 		}
 		u.f.log.Warn("no session with the SAM bridge", "bridge", u.cfg.Addr, "err", err)
-		retry.Sleep(ctx, wait)
-		wait = min(2*wait, maxUpstreamRetryDelay)
+		retry.Sleep(ctx, backoff.Next())
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 // Errors that callers can test for.
@@ -75,7 +75,7 @@ func (c Config) withDefaults() (Config, error) {
 
 func (c Config) check() error {
 	switch {
-	case !affinity.ValidName(c.Name):
+	case !nodename.Valid(c.Name):
 		return fmt.Errorf("field Name is %.80q: want 1 to 64 characters from a-z, 0-9, \".\", \"_\" and \"-\", as in the backend's certificate", c.Name)
 	case len(c.Balancers) == 0:
 		return errors.New("field Balancers is empty: add at least one balancer")

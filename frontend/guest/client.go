@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	mathrand "math/rand/v2"
 	"net"
 	"sync"
 	"time"
@@ -77,20 +76,22 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 // frontends stop immediately rather than after ServerConfig.Grace.
 func (c *Client) Run(ctx context.Context) {
 	lastError := ""
-	for wait := minRetryDelay; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
+	backoff := retry.Backoff{Min: minRetryDelay, Max: maxRetryDelay}
+	for ctx.Err() == nil {
 		connected, err := c.connect(ctx)
 		if ctx.Err() != nil {
 			break
 		}
 		if connected {
-			wait, lastError = minRetryDelay, ""
+			backoff.Reset()
+			lastError = ""
 		}
 		if text := err.Error(); text != lastError {
 			c.log.Warn("frontend unavailable; retrying", "err", err)
 			lastError = text
 		}
 		c.set(nil, err)
-		retry.Sleep(ctx, wait/2+mathrand.N(wait)) // 0.5 to 1.5 times wait
+		retry.Sleep(ctx, retry.Jitter(backoff.Next()))
 	}
 	c.set(nil, net.ErrClosed)
 }
@@ -299,26 +300,30 @@ func (g *Guest) Run(ctx context.Context) error {
 	c.guests[g.id] = g
 	c.mu.Unlock()
 	defer g.remove()
-	for wait := minRetryDelay; ctx.Err() == nil; wait = min(2*wait, maxRetryDelay) {
+	backoff := retry.Backoff{Min: minRetryDelay, Max: maxRetryDelay}
+	for ctx.Err() == nil {
 		session, changed, _ := c.state()
 		if session == nil || session.IsClosed() {
 			await(ctx, changed)
-			wait = minRetryDelay / 2 // no attempt was made: make the next delay minRetryDelay
+			backoff.Reset()
 			continue
 		}
 		opened, err := g.serveOnce(ctx, session)
 		g.set(nil, err)
+		if opened {
+			backoff.Reset()
+		}
+		wait := backoff.Next()
 		switch {
 		case ctx.Err() != nil || session.IsClosed():
 			continue
 		case opened:
-			wait = minRetryDelay
 		case errors.Is(err, ErrRefused) || errors.Is(err, ErrQuota):
 			wait = refusedRetryDelay
 			g.refused(err)
 		}
 		c.log.Warn("guest not open at the frontend; retrying", "err", err)
-		awaitFor(ctx, changed, wait/2+mathrand.N(wait))
+		awaitFor(ctx, changed, retry.Jitter(wait))
 	}
 	return nil
 }

@@ -210,12 +210,12 @@ func New(cfg Config, h Handler) *Client {
 // router refuses permanently. On cancellation it destroys the session and waits up to a second for
 // the router to confirm. Run must be called only once.
 func (c *Client) Run(ctx context.Context) error {
-	backoff := c.cfg.MinBackoff
+	backoff := retry.Backoff{Min: c.cfg.MinBackoff, Max: c.cfg.MaxBackoff}
 	for {
 		up, err := c.connect(ctx)
 		if up {
 			c.hadSession = true
-			backoff = c.cfg.MinBackoff
+			backoff.Reset()
 		}
 		if up || ctx.Err() == nil {
 			c.handler.SessionDown(err)
@@ -226,12 +226,12 @@ func (c *Client) Run(ctx context.Context) error {
 		if c.isFinal(err) {
 			return err
 		}
-		wait := backoff/2 + rand.N(backoff/2+1)
+		wait := backoff.Next() / 2
+		wait += rand.N(wait + 1)
 		c.cfg.Logger.Warn("no session with the router", "router", c.cfg.Addr, "err", err, "retry", wait)
 		if !retry.Sleep(ctx, wait) {
 			return ctx.Err()
 		}
-		backoff = min(2*backoff, c.cfg.MaxBackoff)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
@@ -114,7 +115,7 @@ func (c *conn) newBackend(cmd *Command) (*backend, error) {
 	if name == "" {
 		return nil, nil
 	}
-	if !affinity.ValidName(name) {
+	if !nodename.Valid(name) {
 		return nil, Refusef(ResultI2PError, "BACKEND=%.70q: want 1 to 64 of a-z, 0-9, \".\", \"_\" and \"-\"", name)
 	}
 	if err := c.checkName(name); err != nil {

@@ -3,6 +3,8 @@ package streaming
 import (
 	"math"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
 // Windows are in packets.
@@ -62,7 +64,7 @@ type congestion struct {
 	srtt  time.Duration
 	base  time.Duration // round trip without our own queue
 	delay time.Duration // beyond base, in the last period
-	floor windowedMin
+	floor rtt.WindowedMin
 
 	// A period is half a round trip. Its fastest packet counts, since a retransmission between two
 	// hops delays many packets without any congestion.
@@ -143,7 +145,7 @@ func (c *congestion) sample(now time.Duration, d delivery) {
 		c.srtt, c.periodStart, c.drainedAt, c.draining = d.rtt, now, d.sentAt, true
 	}
 	c.srtt += (d.rtt - c.srtt) / 8
-	floor := c.floor.add(now, d.rtt)
+	floor := c.floor.Add(d.rtt, floorPeriod, now)
 	if c.draining && d.sentAt >= c.drainedAt {
 		// The delay that remains is a longer route or the traffic of others. The bound keeps senders
 		// from outbidding each other.
@@ -174,7 +176,7 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	}
 	waited := now - c.drainedAt
 	if c.queued > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
-		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.get())*5/4, maxDrain)
+		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.Get())*5/4, maxDrain)
 		c.drainedAt, c.draining = c.nextSend, true
 	}
 }
@@ -209,9 +211,9 @@ func (c *congestion) newPath(now time.Duration) {
 // leavePath is like newPath, for leaving a path that works. It lets that path's queue drain first,
 // so that few packets are overtaken.
 func (c *congestion) leavePath(now time.Duration) {
-	pause := min(c.srtt-c.floor.get(), maxDrain)
+	pause := min(c.srtt-c.floor.Get(), maxDrain)
 	// A large window starts at half its rate, or the hops' connections, which start slowly, would inflate base.
-	c.threshold = c.window * float64(c.floor.get()) / float64(c.srtt)
+	c.threshold = c.window * float64(c.floor.Get()) / float64(c.srtt)
 	c.window = max(c.threshold/2, min(c.threshold, 2*initialWindow), min(c.window, initialWindow))
 	c.newPath(now)
 	c.nextSend = now + pause
@@ -221,7 +223,7 @@ func (c *congestion) leavePath(now time.Duration) {
 // path that was silent for more than one timeout.
 func (c *congestion) restart(now time.Duration) {
 	c.newPath(now)
-	c.floor = windowedMin{}
+	c.floor = rtt.WindowedMin{}
 	c.threshold, c.window, c.srtt = max(c.threshold, c.window*0.7, initialWindow), minWindow, 0
 }
 
@@ -240,18 +242,3 @@ func (c *congestion) onSent(now time.Duration) {
 	interval := time.Duration(float64(c.srtt) / (c.window * gain))
 	c.nextSend = max(c.nextSend, now-2*c.paceGrain()) + interval
 }
-
-// A windowedMin is the minimum sample of the current floorPeriod and the previous one.
-type windowedMin struct{ current, previous, since time.Duration }
-
-func (m *windowedMin) add(now, sample time.Duration) time.Duration {
-	if m.current == 0 {
-		*m = windowedMin{sample, sample, now}
-	} else if now-m.since > floorPeriod {
-		*m = windowedMin{sample, m.current, now}
-	}
-	m.current = min(m.current, sample)
-	return m.get()
-}
-
-func (m *windowedMin) get() time.Duration { return min(m.current, m.previous) }

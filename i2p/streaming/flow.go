@@ -267,7 +267,7 @@ func (f *flow) trialEnd(g *segment) time.Duration {
 	if !f.untriedLocked() || g.sentAt < f.since {
 		return 0
 	}
-	return g.sentAt + max(2*f.floor.get(), time.Second)
+	return g.sentAt + max(2*f.floor.Get(), time.Second)
 }
 
 // fast reports whether the path carries a large window in spite of its losses. A random other one would

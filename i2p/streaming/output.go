@@ -276,7 +276,7 @@ func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 		st.undoLossLocked()
 	} else {
 		st.inFlight--
-		if g.sends > 1 && now-g.sentAt < st.timing.shortest.get()/2 {
+		if g.sends > 1 && now-g.sentAt < st.timing.shortest.Get()/2 {
 			st.undoLossLocked() // the ack is for the first transmission
 		}
 	}
@@ -300,7 +300,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	} else {
 		st.timing.keepBackoff()
 	}
-	if newest.sends == 1 || rtt >= st.timing.shortest.get()/2 {
+	if newest.sends == 1 || rtt >= st.timing.shortest.Get()/2 {
 		if newest.sentAt >= st.newestSent {
 			st.newestSent, st.newestSeq, st.newestRTT = newest.sentAt, newest.seq, rtt
 		}
@@ -308,7 +308,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	st.timing.backoff = 0
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
 	if newest.sends == 1 && newest.flags == 0 {
-		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.get(), 0)
+		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.Get(), 0)
 	}
 	st.flow.acked(now, oldest.sentAt, d, n, bytes)
 }

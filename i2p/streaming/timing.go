@@ -1,6 +1,10 @@
 package streaming
 
-import "time"
+import (
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/rtt"
+)
 
 const (
 	initialRTO = 3 * time.Second
@@ -20,7 +24,7 @@ type timing struct {
 	// another path. The next sample replaces it.
 	unreliable        bool
 	srtt, rttvar, rto time.Duration
-	shortest          windowedMin
+	shortest          rtt.WindowedMin
 	backoff           int // timeouts since the last ack of new data
 	reorder           int // tolerated reordering, in quarters of srtt
 }
@@ -29,10 +33,10 @@ type timing struct {
 // oldest one includes the ack delay and determines the timeouts (RFC 6298, section 2).
 func (t *timing) sample(now, oldest, newest time.Duration) {
 	if t.unreliable {
-		t.unreliable, t.srtt, t.shortest = false, 0, windowedMin{}
+		t.unreliable, t.srtt, t.shortest = false, 0, rtt.WindowedMin{}
 	}
 	t.smooth(max(oldest, newest))
-	t.shortest.add(now, newest)
+	t.shortest.Add(newest, floorPeriod, now)
 }
 
 // smooth updates the average and the timeout.

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
@@ -109,9 +110,8 @@ func validateVersion2(cmd *statepb.Command) error {
 // ValidName checks the name of a node or frontend. The kind of object appears in the error, which
 // wraps ErrInvalid.
 func ValidName(kind, name string) error {
-	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-_"
-	if name == "" || len(name) > MaxNameLength || strings.Trim(name, alphabet) != "" {
-		return fmt.Errorf("name of %s %.80q: want 1 to %d characters of a-z 0-9 . - _: %w", kind, name, MaxNameLength, ErrInvalid)
+	if !nodename.Valid(name) {
+		return fmt.Errorf("name of %s %.80q: want %s: %w", kind, name, nodename.Rule, ErrInvalid)
 	}
 	return nil
 }

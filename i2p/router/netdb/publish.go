@@ -82,12 +82,13 @@ func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func(
 	if err != nil {
 		return fmt.Errorf("publish LeaseSet: %w", err)
 	}
-	for delay := verifyDelay; ; delay = min(2*delay, maxVerifyDelay) {
+	backoff := retry.Backoff{Min: verifyDelay, Max: maxVerifyDelay}
+	for {
 		holder, err := c.store(ctx, s, route)
 		if err != nil {
 			return err
 		}
-		retry.Sleep(ctx, delay+rand.N(verifyJitter))
+		retry.Sleep(ctx, backoff.Next()+rand.N(verifyJitter))
 		err = c.verify(ctx, ls, holder, route)
 		if err == ErrNoFloodfill || err == ErrNoAnswer && c.db.config.Private {
 			err = c.verify(ctx, ls, nil, route) // the holder may be the only floodfill

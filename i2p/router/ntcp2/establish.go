@@ -184,7 +184,7 @@ func (t *Transport) newSession(conn net.Conn) *session {
 	}
 	boundUnsent(conn)
 	s.reader.conn = s.conn
-	s.reader.beforeRead = quickAck(conn)
+	s.reader.beforeRead = rawio.QuickAck(conn)
 	s.reader.afterRead = func(n int) error {
 		s.received.Add(uint64(n))
 		t.stats.bytesReceived.Add(uint64(n))

@@ -3,7 +3,6 @@ package ntcp2
 import (
 	"net"
 	"syscall"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -28,24 +27,4 @@ func boundUnsent(conn net.Conn) {
 			})
 		}
 	}
-}
-
-// quickAck returns a function that makes the kernel acknowledge data immediately. It must be called
-// before each read, because Linux resets the option. i2pd leaves Nagle's algorithm on, so its
-// kernel holds a small frame until the previous one is acknowledged, and our kernel would delay
-// that acknowledgement by 40 ms.
-func quickAck(conn net.Conn) func() {
-	tcp, ok := conn.(*net.TCPConn)
-	if !ok {
-		return func() {}
-	}
-	raw, err := tcp.SyscallConn()
-	if err != nil {
-		return func() {}
-	}
-	on := new(int32(1))
-	set := func(fd uintptr) { // a raw system call; see package rawio for the reason
-		unix.RawSyscall6(unix.SYS_SETSOCKOPT, fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, uintptr(unsafe.Pointer(on)), unsafe.Sizeof(*on), 0)
-	}
-	return func() { raw.Control(set) }
 }

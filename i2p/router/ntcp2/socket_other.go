@@ -8,8 +8,6 @@ import (
 )
 
 // These functions are no-ops on this platform; see socket_linux.go.
-func quickAck(net.Conn) func() { return func() {} }
-
 func boundUnsent(net.Conn) {}
 
 func freeBind(_, _ string, _ syscall.RawConn) error { return nil }

@@ -1,7 +1,6 @@
 package ssu2
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/rtt"
@@ -37,41 +36,31 @@ type congestion struct {
 	rtt    rtt.Estimator
 	latest time.Duration
 	// Minimum RTTs over a minute, a round trip, and a quarter of one.
-	base, standing, recent windowedMin
+	base, standing, recent rtt.WindowedMin
+	first                  time.Time // of the first sample
 }
-
-// A windowedMin is the minimum of the samples in the current and the previous interval.
-type windowedMin struct {
-	current, previous time.Duration
-	since             time.Time
-}
-
-func (w *windowedMin) add(sample, interval time.Duration, now time.Time) {
-	if now.Sub(w.since) > interval {
-		*w = windowedMin{sample, cmp.Or(w.current, sample), now}
-	}
-	w.current = min(w.current, sample)
-}
-
-func (w *windowedMin) get() time.Duration { return min(w.current, w.previous) }
 
 func newCongestion() congestion { return congestion{window: initialWindow, threshold: maxWindow} }
 
 func (c *congestion) sample(d time.Duration, now time.Time) {
 	c.rtt.Add(d)
 	c.latest = d
-	c.base.add(d, baseInterval, now)
-	c.standing.add(d, c.rtt.Smoothed(), now)
+	if c.first.IsZero() {
+		c.first = now
+	}
+	at := now.Sub(c.first)
+	c.base.Add(d, baseInterval, at)
+	c.standing.Add(d, c.rtt.Smoothed(), at)
 	// ACKs do not state their delay. The minimum of a few samples removes it.
-	c.recent.add(d, c.rtt.Smoothed()/4, now)
+	c.recent.Add(d, c.rtt.Smoothed()/4, at)
 }
 
 // queueing reports whether the RTT has been raised for a whole round trip, which jitter rarely does.
-func (c *congestion) queueing() bool { return c.raised(c.standing.get(), 4) }
+func (c *congestion) queueing() bool { return c.raised(c.standing.Get(), 4) }
 
 // raised reports whether an RTT exceeds the base by more than a fraction of it.
 func (c *congestion) raised(d, divisor time.Duration) bool {
-	base := c.base.get()
+	base := c.base.Get()
 	return d > base+max(base/divisor, 4*time.Millisecond)
 }
 
@@ -82,7 +71,7 @@ func (c *congestion) acked(sent time.Time, inFlight int) {
 	case !sent.After(c.reduced), float64(2*inFlight) < c.window: // an unused window proves nothing
 	case c.queueing(), c.lossRate > heavyLoss/2 && c.window >= c.threshold:
 		c.window += 1 / c.window
-	case c.window < c.threshold && !c.raised(c.recent.get(), 8): // the window doubles too fast to wait a whole round trip for queueing
+	case c.window < c.threshold && !c.raised(c.recent.Get(), 8): // the window doubles too fast to wait a whole round trip for queueing
 		c.window++
 	default:
 		c.window += max(1/c.window, 1.0/16)
@@ -109,7 +98,7 @@ func (c *congestion) interval() time.Duration {
 	if c.window < c.threshold {
 		gain = 2
 	}
-	return time.Duration(float64(c.recent.get()) / (gain * c.window))
+	return time.Duration(float64(c.recent.Get()) / (gain * c.window))
 }
 
 // ackDelay is how long the specification lets an ACK wait.

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/onelease/onelease/internal/lib/nodename"
 )
 
 // A Role is what a certificate's owner does in the cluster.
@@ -112,9 +114,8 @@ func validCluster(id string) error {
 }
 
 func validName(field, name string) error {
-	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-_"
-	if name == "" || len(name) > MaxNameLength || strings.Trim(name, alphabet) != "" {
-		return fmt.Errorf("%s %.80q: want 1 to %d characters of a-z 0-9 . - _: %w", field, name, MaxNameLength, ErrInvalid)
+	if !nodename.Valid(name) {
+		return fmt.Errorf("%s %.80q: want %s: %w", field, name, nodename.Rule, ErrInvalid)
 	}
 	return nil
 }

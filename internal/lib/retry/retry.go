@@ -1,9 +1,7 @@
 // Package retry waits between attempts.
 //
-//	for ctx.Err() == nil {
-//		err := connect(ctx)
-//		retry.Pause(ctx, wait)
-//		wait = min(2*wait, maxWait)
+//	backoff := retry.Backoff{Min: time.Second, Max: time.Minute}
+//	for connect(ctx) != nil && retry.Sleep(ctx, retry.Jitter(backoff.Next())) {
 //	}
 package retry
 
@@ -44,3 +42,6 @@ func (b *Backoff) Next() time.Duration {
 
 // Reset makes Min the next delay.
 func (b *Backoff) Reset() { b.last = 0 }
+
+// Jitter returns a random duration from 0.5 to 1.5 times d, which must be positive.
+func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }

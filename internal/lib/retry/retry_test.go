@@ -37,3 +37,15 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 		}
 	})
 }
+
+func TestBackoff(t *testing.T) {
+	b := Backoff{Min: time.Second, Max: 3 * time.Second}
+	for range 2 {
+		for _, want := range []time.Duration{time.Second, 2 * time.Second, 3 * time.Second, 3 * time.Second} {
+			if got := b.Next(); got != want {
+				t.Errorf("Next = %v, want %v", got, want)
+			}
+		}
+		b.Reset()
+	}
+}

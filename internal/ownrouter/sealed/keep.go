@@ -19,12 +19,13 @@ const (
 // Keep calls use repeatedly until ctx is canceled. The delay between calls doubles while
 // connections are short-lived, since each one changes the LeaseSet twice.
 func Keep(ctx context.Context, use func() (wasUp bool)) {
-	for flapDelay := retryDelay; ctx.Err() == nil; {
+	flapping := retry.Backoff{Min: retryDelay, Max: maxFlapDelay}
+	for ctx.Err() == nil {
 		start, delay := time.Now(), retryDelay
 		if wasUp := use(); time.Since(start) > maxFlapDelay {
-			flapDelay = retryDelay
+			flapping.Reset()
 		} else if wasUp {
-			delay, flapDelay = flapDelay, min(2*flapDelay, maxFlapDelay)
+			delay = flapping.Next()
 		}
 		retry.Sleep(ctx, delay)
 	}

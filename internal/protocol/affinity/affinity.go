@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"regexp"
 	"sync"
 
 	"github.com/onelease/onelease/i2p"
@@ -152,11 +151,6 @@ const KeySize = 32
 // permutation only for fewer than 256 IDs, after which halves begin to collide, and a peer may see
 // more than that.
 const rounds = 6
-
-var namePattern = regexp.MustCompile(`^[a-z0-9._-]{1,64}$`)
-
-// ValidName reports whether name is a valid backend name.
-func ValidName(name string) bool { return namePattern.MatchString(name) }
 
 // Tag returns the tag of a backend's name: the first 16 bits of its SHA-256.
 func Tag(name string) uint16 {

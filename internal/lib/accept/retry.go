@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 const (
@@ -34,7 +36,8 @@ type retryListener struct {
 
 // Accept implements net.Listener.
 func (p *retryListener) Accept() (net.Conn, error) {
-	for delay := 10 * time.Millisecond; ; delay = min(2*delay, maxRetryDelay) {
+	backoff := retry.Backoff{Min: 10 * time.Millisecond, Max: maxRetryDelay}
+	for {
 		nc, err := p.Listener.Accept()
 		hint := hintFor(err)
 		if hint == "" {
@@ -44,7 +47,7 @@ func (p *retryListener) Accept() (net.Conn, error) {
 		select {
 		case <-p.closed:
 			return nil, net.ErrClosed
-		case <-time.After(delay):
+		case <-time.After(backoff.Next()):
 		}
 	}
 }

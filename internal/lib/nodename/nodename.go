@@ -1,0 +1,17 @@
+// Package nodename defines the valid names of nodes, routers and sites. Such names appear in
+// certificates, file names, SAM lines and metric labels, so they need no quoting in any of them.
+package nodename
+
+import "strings"
+
+// MaxLength is the maximum length of a name.
+const MaxLength = 64
+
+// Rule describes a valid name, for error messages.
+const Rule = "1 to 64 characters of a-z 0-9 . - _"
+
+// Valid reports whether name follows Rule.
+func Valid(name string) bool {
+	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789.-_"
+	return name != "" && len(name) <= MaxLength && strings.Trim(name, alphabet) == ""
+}

@@ -1,0 +1,22 @@
+package rtt
+
+import (
+	"cmp"
+	"time"
+)
+
+// A WindowedMin is the smallest sample of the current interval and the previous one. The zero value has no
+// samples.
+type WindowedMin struct{ current, previous, since time.Duration }
+
+// Add records a positive sample, and returns the new minimum. now is the time since any fixed moment.
+func (m *WindowedMin) Add(sample, interval, now time.Duration) time.Duration {
+	if m.current == 0 || now-m.since > interval {
+		*m = WindowedMin{sample, cmp.Or(m.current, sample), now}
+	}
+	m.current = min(m.current, sample)
+	return m.Get()
+}
+
+// Get returns the minimum, or 0 before the first sample.
+func (m *WindowedMin) Get() time.Duration { return min(m.current, m.previous) }
