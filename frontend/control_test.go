@@ -38,7 +38,7 @@ func TestBalancerGoneAndBackWithRedirect(t *testing.T) {
 		w.control.add("b2", follower)
 		w.control.add("b3", leader)
 		w.leader.stop()
-		w.until("nobody leads", func() bool { return w.log.count("there is no leader") > 0 })
+		w.until("no balancer leads", func() bool { return w.log.count("there is no leader") > 0 })
 		w.checkSessionSurvives(10 * time.Second)
 		follower.set(func() { follower.redirect = "b3" })
 		w.until("the frontend is attached to the new leader", func() bool { return w.frontend.Status().Balancer == "b3" })

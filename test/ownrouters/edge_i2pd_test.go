@@ -30,7 +30,7 @@ func TestBehindEdges(t *testing.T) {
 	t.Parallel()
 	const port = "4455"
 	// The visitor carries no transit, and the floodfills log each lookup.
-	cfg := i2pd.Config{Version: i2pd.Newest, Routers: 10, Floodfills: 4, Killable: []int{9}, Args: map[int][]string{9: httpProxy(port)}}
+	cfg := i2pd.Config{Version: i2pd.Newest, Routers: 10, Floodfills: 5, Killable: []int{9}, Args: map[int][]string{9: httpProxy(port)}}
 	for i := range cfg.Floodfills {
 		cfg.Args[i] = []string{"--loglevel=debug"}
 	}
