@@ -45,7 +45,7 @@ var lastEdge atomic.Int32
 func (w *world) newEdge(name, version string) *edge {
 	t, number := w.t, lastEdge.Add(1)
 	e := &edge{name: name, ns: i2pd.NewNamespace(t), Router: i2pd.NewRouter(t, i2pd.RouterConfig{
-		Version: version, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--loglevel=debug", "--reservedrange=true"},
+		Version: version, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--loglevel=debug", "--reservedrange"},
 	})}
 	testkit.Must(e.MakeIdentity(t.Context()))
 	testkit.Check(t, e.Learn(testkit.Must(w.net.RouterInfos())))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/hoporder"
 )
 
 // A world is a Table of fake routers, each in its own network, with a manual clock.
@@ -114,8 +115,14 @@ func TestListedEnds(t *testing.T) {
 				t.Fatalf("%d hops: a gateway is the neighbour in another tunnel", length)
 			}
 		}
-		if len(near) > maxFast/length+10 || len(far) < 250 {
-			t.Errorf("%d hops: %d neighbours and %d gateways of 400 peers, want few neighbours and at least 250 gateways", length, len(near), len(far))
+		// The number of neighbours is binomial, so any bound on it fails for some identities.
+		for hash := range near {
+			if !slices.Contains(w.Fast(), hash) || !(hoporder.Key{1}).Allows(hash, 0, length) {
+				t.Errorf("%d hops: neighbour %v, want only fast peers of the first position's quarter", length, hash)
+			}
+		}
+		if len(far) < 250 {
+			t.Errorf("%d hops: %d gateways of 400 peers, want at least 250", length, len(far))
 		}
 	}
 }
