@@ -78,50 +78,52 @@ func (n *Node) Lookup(ctx context.Context, name string) (i2p.Destination, error)
 	return n.Host().Lookup(ctx, name)
 }
 
-// ReportHealth reports why the program cannot serve, or with nil that it can: see backend.ReportHealth.
+// ReportHealth reports why the program cannot serve. A nil error means that it can. See
+// backend.ReportHealth.
 func (n *Node) ReportHealth(err error) { n.Host().ReportHealth(err) }
 
-// HasFailover is for backend.HasFailover.
+// HasFailover implements the method that backend.HasFailover calls.
 func (n *Node) HasFailover() bool { return n.Host().HasFailover() }
 
 // Logger returns Config.Logger, or its default.
 func (n *Node) Logger() *slog.Logger { return n.site.Logger() }
 
 // Ready waits until visitors can find the Destination: its tunnels are built, its LeaseSet is
-// published, and a router has looked that up. Listeners can be opened earlier. With a Cluster on stock
-// routers, Ready waits only for a frontend. On Onelease routers, a Node without a Service or a
-// listener is not published, and Ready waits for its tunnels; a backend of a Cluster is also ready
-// once it stands by.
+// published, and a router has looked that up. Listeners can be opened earlier. With a Cluster on
+// stock routers, Ready waits only for a frontend. On Onelease routers, a Node without a Service or
+// a listener is not published, and Ready waits for its tunnels; a backend of a Cluster is also
+// ready once it is a standby.
 //
-// The error is that of ctx or of a failed part, or net.ErrClosed after Close.
+// Ready returns ctx's error, the error of a failed part, or net.ErrClosed after Close.
 func (n *Node) Ready(ctx context.Context) error { return n.site.Ready(ctx) }
 
-// Done is closed when a part, such as the service, has failed. The other parts continue until Close,
-// which returns the error.
+// Done returns a channel that is closed when a part, such as the service, has failed. The other
+// parts continue until Close, which returns the error.
 func (n *Node) Done() <-chan struct{} { return n.site.Done() }
 
 // Balancer returns the leading balancer, or nil if that is not in this process: during an election
 // among Config.Balancers, and always with Config.Cluster.
 func (n *Node) Balancer() *balancer.Balancer { return n.site.Balancer() }
 
-// Host returns the backend's host, for its Stats. Of Config.Backends it is the first.
+// Host returns the backend's host, for example to call Stats. With Config.Backends it returns the
+// first one's.
 func (n *Node) Host() *backend.Host { return n.site.Host() }
 
 // Frontend returns a router's frontend, or nil if there is no router of that name.
 func (n *Node) Frontend(name string) *frontend.Frontend { return n.site.Frontend(name) }
 
-// Drain takes a router out of service before maintenance, or puts it back. New visitors use the other
-// routers. A stock router serves its present visitors until Policy.DrainLimit has passed. On Onelease
-// routers replies move to the others immediately, and packets that still arrive by this one are
-// served. The router must be a member, and not the last one.
+// Drain takes a router out of service before maintenance, or puts it back. New visitors use the
+// other routers. A stock router serves its current visitors until Policy.DrainLimit has passed. On
+// Onelease routers replies move to the others immediately, and packets that still arrive through
+// the drained router are served. The router must be a member, and not the last one.
 func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on) }
 
 // ChangeRouters adds routers and removes others by name while the Node runs. A router that is both
 // removed and added is replaced. The visitors of a removed router move to the others as after a loss, so
 // Drain it first.
 //
-// The result must be valid as Config.Routers, and of the same kind as before. Otherwise the error is
-// ErrConfig and nothing changes, as it is with Balancers or a Cluster.
+// The result must be valid as Config.Routers, and of the same kind as before. Otherwise, and always
+// with Balancers or a Cluster, the error is ErrConfig and nothing changes.
 func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -138,7 +140,7 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 	if err := next.check(); err != nil {
 		return err
 	}
-	if was, is := n.config.spec(), next.spec(); was.OwnRouters() != is.OwnRouters() {
+	if before, after := n.config.spec(), next.spec(); before.OwnRouters() != after.OwnRouters() {
 		return fmt.Errorf("%w: the other kind of router needs a new Node: see Config.Replaces", ErrConfig)
 	}
 	return n.site.SetRouters(mirror.Copy[[]site.Router](add), remove)
@@ -148,14 +150,15 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 // visitors move to the other routers.
 func (n *Node) KillFrontend(name string) { n.site.KillFrontend(name) }
 
-// Close stops all parts, and returns the first error that stopped one before. The backend stops first,
-// so that its last packets can still leave: the service's context is canceled, and it has
+// Close stops all parts, and returns the first error that stopped a part. The backend stops first,
+// so that its last packets can still be sent: the service's context is canceled, and it has
 // Config.Patience to finish. The frontends follow, and then the balancer.
 func (n *Node) Close() error { return n.site.Close() }
 
-// HandOver makes another backend of the Cluster the owner, on Onelease routers. With Cluster.SAM open
-// streams continue. Otherwise they are cut, after up to 5 s of waiting for a moment without any. It
-// does nothing for other Nodes, or if no backend can take over. Close also hands over.
+// HandOver makes another backend of the Cluster the owner, on Onelease routers. With Cluster.SAM
+// open streams continue. Otherwise HandOver waits up to 5 s for a moment without streams, and any
+// that remain are reset. It does nothing for other Nodes, or if no backend can take over. Close
+// also hands over.
 func (n *Node) HandOver() { n.site.HandOver() }
 
 // Status returns a snapshot of all parts.
@@ -164,21 +167,23 @@ func (n *Node) Status() Status { return mirror.Copy[Status](n.site.Status()) }
 // OwnRouters returns Status().Own, which is nil on stock routers.
 func (n *Node) OwnRouters() *OwnStatus { return mirror.Copy[*OwnStatus](n.site.OwnRouters()) }
 
-// AddBackend starts another backend beside Config.Backends, or replaces a killed one. It fails with a
-// Cluster, where each backend is a Node of its own.
+// AddBackend starts a backend in addition to Config.Backends, or replaces a killed one. It fails
+// with a Cluster, where each backend is a Node of its own.
 func (n *Node) AddBackend(b Backend) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.site.AddBackend(site.Backend(b))
 }
 
-// Backend returns the host of a backend, for its Stats or to Drain it; nil if there is none of that name.
+// Backend returns the host of the named backend, for example to call Stats or Drain. It returns nil
+// if there is none.
 func (n *Node) Backend(name string) *backend.Host { return n.site.Backend(name) }
 
 // KillBackend closes a backend's connections as kill -9 would, without waiting for its service.
 func (n *Node) KillBackend(name string) { n.site.KillBackend(name) }
 
-// Publishes reports whether the Node publishes its Destination, which it does until another Replaces it.
+// Publishes reports whether the Node publishes its Destination, which it does until another Node
+// replaces it.
 func (n *Node) Publishes(context.Context) (bool, error) { return n.site.Publishes(), nil }
 
 // Retire leaves publishing to another program: see Predecessor. The Node keeps serving its visitors.
@@ -189,9 +194,9 @@ func (n *Node) Retire(_ context.Context, published time.Time) (time.Time, error)
 
 // Run serves a Destination with Config.Service until ctx is canceled or the service returns.
 //
-// When ctx is canceled, so is the service's context. The service then has Config.Patience to finish,
-// and Run returns nil. Otherwise Run returns the first error that stopped a part. Errors at the start
-// are ErrConfig and those of the file system.
+// When ctx is canceled, so is the service's context. The service then has Config.Patience to
+// finish, and Run returns nil. Otherwise Run returns the first error that stopped a part. Startup
+// errors are ErrConfig or file system errors.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Service == nil && len(cfg.Backends) == 0 {
 		return fmt.Errorf("%w: Service is not set: make one by backend.HTTP or backend.Listener, or Start a Node and Listen", ErrConfig)

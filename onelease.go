@@ -31,9 +31,9 @@
 //
 // # Services
 //
-// http.Serve works on a listener, but its Date header reveals the machine's clock, and its requests are cut
-// when the Node closes. A Service made by [backend.HTTP] has neither problem. [Run] serves it until ctx is
-// canceled:
+// http.Serve works on a listener, but its Date header reveals the machine's clock, and its requests
+// are aborted when the Node closes. A Service created by [backend.HTTP] has neither problem. [Run]
+// serves it until ctx is canceled:
 //
 //	err := onelease.Run(ctx, onelease.Config{Dir: "site", OwnRouter: true, Service: backend.HTTP(80, handler)})
 //

@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 )
 
-// A Router is one router to use.
+// A Router describes one of the routers that a Node uses.
 type Router struct {
 	// Name is unique among the routers: 1 to 64 of a-z, 0-9, ".", "_" and "-".
 	Name string
@@ -25,8 +25,9 @@ type Router struct {
 	// Member means that the router serves visitors, and Publisher that it publishes the LeaseSet. A
 	// router that is both occasionally loses visitors to other members.
 	Member, Publisher bool
-	// Refuge makes it a standby router. After a loss it takes the visitors that no member could serve
-	// for minutes. It normally serves nobody, so it can be small. It excludes Member and Publisher.
+	// Refuge makes it a standby router. After a loss it takes the visitors that no member could
+	// serve for minutes. It normally serves no visitors, so it can be small. It cannot be combined
+	// with Member or Publisher.
 	Refuge bool
 	// DontPublish is how the router interprets i2cp.dontPublishLeaseSet: frontend.Normal if empty,
 	// or frontend.Auto to detect it.
@@ -35,10 +36,11 @@ type Router struct {
 	// kind.
 	Own *OwnRouter
 	// Dir stores the fencing token across restarts: see frontend.Config. With a Cluster it is
-	// required, and is the directory that "onelease cluster join" made for a frontend of this Name.
+	// required, and is the directory that "onelease cluster join" created for a frontend with this
+	// Name.
 	Dir string
 	// Embedded means that the router is simulated and exits with the program. Package test/embedded
-	// sets it. If all Routers are, Config.Dir is optional.
+	// sets it. If all Routers are Embedded, Config.Dir is optional.
 	Embedded bool
 }
 
@@ -57,7 +59,8 @@ type OwnRouter struct {
 	Running *router.Router
 	// Length is the number of hops of its tunnels. If 0, the policy decides: 3 by default.
 	Length int
-	// Tunnels is the Destination's number of outbound tunnels there. If 0, the policy decides: 5 by
-	// default, as in i2pd. Its inbound tunnels are a share of the LeaseSet's.
+	// Tunnels is the Destination's number of outbound tunnels on this router. If 0, the policy
+	// decides: 5 by default, as in i2pd. The router's inbound tunnels are a share of the
+	// LeaseSet's.
 	Tunnels int
 }

@@ -18,7 +18,7 @@ const (
 // A Chart is a row of the table of charts, which the page plots for roles that have the
 // metrics.
 type Chart struct {
-	// Name is for programs and Title for people. Unit names the things that are counted.
+	// Name identifies the chart, and Title is its heading. Unit names what is counted.
 	Name  string `json:"name"`
 	Title string `json:"title"`
 	Unit  string `json:"unit"`
@@ -27,14 +27,14 @@ type Chart struct {
 	curves []curve
 }
 
-// A curve is a metric, and how to name it where a chart has several. One with labels is a
-// line for each of their values, or the sum of them.
+// A curve is a metric, with the name to show if the chart has several. A metric with labels is
+// plotted as one line per label value or, if sum is set, as their sum.
 type curve struct {
 	metric, name string
 	sum          bool
 }
 
-// Charts has all charts, in the order of the page.
+// Charts lists all charts, in the order of the page.
 var Charts = []Chart{
 	{"ready", "Ready", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_ready"}}},
 	{"routers", "Routers up", "routers", Level, []curve{
@@ -88,18 +88,18 @@ var Charts = []Chart{
 	{"router-carried", "Transit tunnels", "tunnels", Level, []curve{{metric: "onelease_router_carried_tunnels"}}},
 }
 
-// A place is the position of a metric in Charts.
-type place struct{ chart, curve int }
+// A position locates a metric in Charts.
+type position struct{ chart, curve int }
 
-// plotted has the places of each metric.
-var plotted = placesOf(Charts)
+// plotted maps each metric to its positions.
+var plotted = positionsOf(Charts)
 
-func placesOf(charts []Chart) map[string][]place {
-	places := map[string][]place{}
+func positionsOf(charts []Chart) map[string][]position {
+	positions := map[string][]position{}
 	for i, chart := range charts {
 		for j, c := range chart.curves {
-			places[c.metric] = append(places[c.metric], place{i, j})
+			positions[c.metric] = append(positions[c.metric], position{i, j})
 		}
 	}
-	return places
+	return positions
 }

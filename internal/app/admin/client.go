@@ -22,18 +22,18 @@ import (
 type Client struct {
 	// Addr is the node's Config.Listen.
 	Addr string
-	// TokenFile has the token, if the node wants one.
+	// TokenFile is the file with the token, if the node requires one.
 	TokenFile string
-	// CAFile is a PEM file with the certificate of the CA that has issued the node's, or with the
-	// node's own. If it is empty, the system's CAs count. TLS is used off the loopback, and with a
-	// CAFile.
+	// CAFile is a PEM file with the node's certificate, or that of the CA that issued it. If it is
+	// empty, the system's CAs are used. The client uses TLS if CAFile is set or the address is not
+	// a loopback address.
 	CAFile string
 }
 
 // maxReport bounds a report, in bytes.
 const maxReport = 16 << 20
 
-// ErrNotRunning says that no node can be watched at the address.
+// ErrNotRunning means that no node listens at the admin address.
 var ErrNotRunning = errors.New("no node answers there: is it running with this --admin?")
 
 // Report returns the Report of a node; its Status is a json.RawMessage.
@@ -57,7 +57,7 @@ func (c *Client) Report(ctx context.Context) (Report, error) {
 	}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
-		return report, explain(err)
+		return report, wrapRequestError(err)
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxReport))
@@ -76,7 +76,7 @@ func (c *Client) Report(ctx context.Context) (Report, error) {
 	return report, nil
 }
 
-// maxCA bounds what is read of CAFile, in bytes.
+// maxCA is the maximum size of CAFile, in bytes.
 const maxCA = 1 << 20
 
 // transport returns the transport to the node, and the URL of its status.
@@ -105,7 +105,7 @@ func (c *Client) transport() (*http.Transport, string, error) {
 	return t, "https://" + c.Addr + "/status.json", nil
 }
 
-func explain(err error) error {
+func wrapRequestError(err error) error {
 	if unixsock.NobodyListens(err) {
 		return fmt.Errorf("%w: %w", ErrNotRunning, err)
 	}

@@ -18,27 +18,28 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// ErrConfig says that a Config cannot work; the message names the flag.
+// ErrConfig means that a Config is invalid. The message names the flag.
 var ErrConfig = errors.New("admin address")
 
-// Config has the address at which a node can be watched, as the flags say.
+// Config describes a node's admin address. Its fields correspond to the --admin flags.
 type Config struct {
-	// Listen is host:port, or Unix and the path of a socket that only our user may
-	// connect to. Empty: nowhere.
+	// Listen is host:port, or Unix followed by the path of a socket to which only the current user
+	// may connect. If it is empty, there is no admin address.
 	Listen string
-	// TLSCert and TLSKey are files of PEM. Any address but the loopback needs them.
+	// TLSCert and TLSKey are PEM files. They are required except on the loopback.
 	TLSCert, TLSKey string
-	// TokenFile has what clients must know, on one line, MinToken bytes at least. Any
-	// address but the loopback needs it.
+	// TokenFile holds the token that clients must present: one line of at least MinToken bytes. It
+	// is required except on the loopback.
 	TokenFile string
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger
 }
 
-// Unix begins an address that is the path of a socket.
+// Unix is the prefix of an address that is the path of a socket.
 const Unix = "unix:"
 
-// MinToken is the least length of a token, in bytes: that of "openssl rand -hex 16".
+// MinToken is the minimum length of a token, in bytes. It is the length of the output of "openssl
+// rand -hex 16".
 const MinToken = 32
 
 func (c *Config) check() error {
@@ -64,18 +65,18 @@ func (c *Config) check() error {
 	return nil
 }
 
-// An Endpoint listens at the address. A nil Endpoint serves nobody.
+// An Endpoint listens at the admin address. A nil Endpoint is valid and serves nothing.
 type Endpoint struct {
 	cfg   Config
 	ln    net.Listener
 	path  string // of a unix socket
-	token []byte // its SHA-256, empty if none is asked for
+	token []byte // the token's SHA-256; empty if no token is required
 	log   *slog.Logger
 	once  sync.Once
 }
 
-// Open checks c and listens at the address, so that mistakes show before anything runs. Without an
-// address it returns nil. Errors are ErrConfig, and those of files and sockets.
+// Open validates c and listens at the address, so that errors surface before anything runs. Without
+// an address it returns nil. It returns ErrConfig, or a file or socket error.
 func Open(c Config) (*Endpoint, error) {
 	if err := c.check(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -138,7 +139,7 @@ func ReadToken(path string) (string, error) {
 	return token, nil
 }
 
-// readTLS returns nil if there is no certificate.
+// readTLS loads the certificate. It returns nil if none is configured.
 func (c *Config) readTLS() (*tls.Config, error) {
 	if c.TLSCert == "" {
 		return nil, nil
@@ -150,7 +151,7 @@ func (c *Config) readTLS() (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, nil
 }
 
-// Addr returns the address in the form of --admin, "" if there is none.
+// Addr returns the address in the form of --admin, or "" if there is none.
 func (e *Endpoint) Addr() string {
 	switch {
 	case e == nil:
@@ -161,7 +162,7 @@ func (e *Endpoint) Addr() string {
 	return e.ln.Addr().String()
 }
 
-// Where returns an instruction how to open the page or see the status.
+// Where returns instructions for opening the status page or printing the status.
 func (e *Endpoint) Where() string {
 	if e.path == "" && e.cfg.TLSCert == "" {
 		return "watch it at http://" + e.Addr() + "/"
@@ -182,8 +183,8 @@ func (e *Endpoint) Close() {
 	})
 }
 
-// An Address has the keys of a role's file, and its flags, that say where it can be watched. The
-// struct of a role's file embeds them.
+// An Address holds the configuration keys and flags for a role's admin address. The struct of each
+// role's file embeds it.
 type Address struct {
 	Admin          string `toml:"admin" value:"host:port" example:"127.0.0.1:7680" comment:"host:port or unix:PATH for status page, metrics and profiles; off by default"`
 	AdminTLSCert   string `toml:"admin-tls-cert" value:"file" example:"/etc/onelease/admin.pem" comment:"PEM file with the certificate for admin; required off loopback"`
@@ -196,7 +197,7 @@ func (a Address) Config(log *slog.Logger) Config {
 	return Config{a.Admin, a.AdminTLSCert, a.AdminTLSKey, a.AdminTokenFile, log}
 }
 
-// Check finds what is wrong without a network.
+// Check validates a without using the network.
 func (a Address) Check() error {
 	cfg := a.Config(nil)
 	return tomlconf.At(cfg.check(), "admin")

@@ -87,8 +87,8 @@ func TestLimit(t *testing.T) {
 		first = <-accepted
 		defer first.Close()
 	}
-	if len(l.(*limited).places) != maxConns || len(accepted) != 0 {
-		t.Errorf("%d places taken, %d more accepted", len(l.(*limited).places), len(accepted))
+	if len(l.(*limitListener).sem) != maxConns || len(accepted) != 0 {
+		t.Errorf("%d places taken, %d more accepted", len(l.(*limitListener).sem), len(accepted))
 	}
 	first.Close()
 	first.Close() // gives no second place

@@ -1,7 +1,7 @@
-// Package admin is the address at which an operator watches a node: its metrics, whether
-// it is ready, its status, and profiles. Each role describes itself by a Snapshot; names
-// and meanings of all metrics are in one table, of which docs/metrics.md is made. Nothing
-// can be changed here, and nothing is told of remotes or users.
+// Package admin implements a node's admin address, which serves its metrics, readiness, status and
+// profiles. Each role describes itself with a Snapshot. The names and meanings of all metrics are
+// in one table, from which docs/metrics.md is generated. The address is read-only, and reveals
+// nothing about individual visitors or users.
 //
 //	endpoint, err := admin.Open(admin.Config{Listen: "127.0.0.1:7680"})
 //	defer endpoint.Serve(func() *admin.Snapshot { ... })()

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// How much is kept: an hour in points of 5 s, and a day in points of 2 min. A line takes
-// 6 KiB; a site on three routers has some 50, and none has more than maxLines.
+// The history covers an hour in points of 5 s, and a day in points of 2 min. A line takes 6 KiB. A
+// site on three routers has about 50 lines, and no node has more than maxLines.
 const (
 	points   = 720
 	fineStep = 5 * time.Second
@@ -15,34 +15,34 @@ const (
 	maxLines = 256
 )
 
-// nothing is the value of a point without data.
-var nothing = float32(math.NaN())
+// noData is the value of a point without data.
+var noData = float32(math.NaN())
 
-// A history has the past values of the metrics in Charts. It gets the samples of each Snapshot,
-// and makes points of them, one for each step of time.
+// A history holds the past values of the metrics in Charts. It aggregates the samples of each
+// Snapshot into points, one for each time step.
 type history struct {
-	began  time.Time
-	steps  int // fine steps that have ended
-	looks  int
-	last   time.Time // of the last Snapshot
-	closed time.Time // of the last Snapshot in a step that has ended
-	lines  map[lineKey]*line
-	full   bool // there was no place for a line
+	start     time.Time
+	steps     int // number of completed fine steps
+	snapshots int
+	last      time.Time // time of the last Snapshot
+	closed    time.Time // time of the last Snapshot in a completed step
+	lines     map[lineKey]*line
+	full      bool // a line was dropped because of maxLines
 }
 
-// A lineKey has the position of the metric in Charts, and the name of its line there.
+// A lineKey identifies a line by the metric's position in Charts and the line's name.
 type lineKey struct {
 	chart, curve int
 	name         string
 }
 
-// A line is one metric with one value of each label. Time is counted in steps, so that all
-// lines have theirs at the same places of their rings.
+// A line is one metric with one value for each label. Time is counted in steps, so that a given
+// step has the same index in the rings of all lines.
 type line struct {
-	fine, coarse [points]float32
-	value        float64
-	seen         int // number of the last Snapshot that had it
-	now, long    mean
+	fine, coarse         [points]float32
+	value                float64
+	seen                 int // number of the last Snapshot that contained the line
+	fineMean, coarseMean mean
 }
 
 // A mean collects the values of one point.
@@ -54,7 +54,7 @@ func (m *mean) add(v float64) {
 }
 
 func newHistory(now time.Time) *history {
-	return &history{began: now, last: now, closed: now, lines: map[lineKey]*line{}}
+	return &history{start: now, last: now, closed: now, lines: map[lineKey]*line{}}
 }
 
 // add adds the samples of a Snapshot.
@@ -66,11 +66,11 @@ func (h *history) add(now time.Time, samples []sample) {
 			values[lineKey{p.chart, p.curve, Charts[p.chart].curves[p.curve].lineName(s.labels)}] += s.value
 		}
 	}
-	first := h.looks == 0
-	h.looks++
+	first := h.snapshots == 0
+	h.snapshots++
 	for key, value := range values {
 		if l := h.line(key); l != nil {
-			l.take(Charts[key.chart].Kind, value, h.looks, first)
+			l.record(Charts[key.chart].Kind, value, h.snapshots, first)
 		}
 	}
 	h.last = now
@@ -84,9 +84,9 @@ func (c curve) lineName(labels []string) string {
 	return name
 }
 
-// line returns the line of the key, and makes it if there is none. If there are maxLines already,
-// it replaces the one that has been missing in Snapshots for the longest time; if none is missing,
-// it returns nil.
+// line returns the line for key, creating it if necessary. If there are already maxLines, it
+// replaces the line that has been absent from Snapshots for longest. If none is absent, it returns
+// nil.
 func (h *history) line(key lineKey) *line {
 	if l := h.lines[key]; l != nil {
 		return l
@@ -97,7 +97,7 @@ func (h *history) line(key lineKey) *line {
 	}
 	l := &line{}
 	for i := range points {
-		l.fine[i], l.coarse[i] = nothing, nothing
+		l.fine[i], l.coarse[i] = noData, noData
 	}
 	h.lines[key] = l
 	return l
@@ -105,58 +105,58 @@ func (h *history) line(key lineKey) *line {
 
 func (h *history) evict() bool {
 	var oldest lineKey
-	least := h.looks - 1
+	minSeen := h.snapshots - 1
 	for key, l := range h.lines {
-		if l.seen < least {
-			oldest, least = key, l.seen
+		if l.seen < minSeen {
+			oldest, minSeen = key, l.seen
 		}
 	}
-	if least == h.looks-1 {
+	if minSeen == h.snapshots-1 {
 		return false
 	}
 	delete(h.lines, oldest)
 	return true
 }
 
-// take adds the value in a Snapshot. A counter that appears after the first Snapshot has started
-// at 0. One that was missing for a while, as a leader's counters while it does not lead, goes on
-// from its last value.
-func (l *line) take(kind Kind, value float64, look int, first bool) {
+// record adds a value from a Snapshot. A counter that appears after the first Snapshot is assumed
+// to have started at 0. One that was absent for a while, such as a leader's counters while the node
+// is a follower, continues from its last value.
+func (l *line) record(kind Kind, value float64, snapshot int, first bool) {
 	before := l.value
 	if first {
 		before = value
 	}
-	l.value, l.seen = value, look
+	l.value, l.seen = value, snapshot
 	switch kind {
 	case Level:
-		l.now.add(value)
+		l.fineMean.add(value)
 	case Changes:
 		changed := 0.0
 		if before != 0 && before != value {
 			changed = 1
 		}
-		l.now.add(changed)
+		l.fineMean.add(changed)
 	default:
-		if value < before { // it began anew
+		if value < before { // the counter was reset
 			before = 0
 		}
-		l.now.add(value - before)
+		l.fineMean.add(value - before)
 	}
 }
 
-// advance ends the steps whose time has passed, and stores their points.
+// advance completes the steps whose time has passed, and stores their points.
 func (h *history) advance(now time.Time) {
-	over := int(now.Sub(h.began) / fineStep)
-	if over <= h.steps {
+	elapsed := int(now.Sub(h.start) / fineStep)
+	if elapsed <= h.steps {
 		return
 	}
 	covered := h.last.Sub(h.closed).Seconds()
 	h.closed = h.last
-	for first := true; h.steps < over; first = false {
+	for first := true; h.steps < elapsed; first = false {
 		for key, l := range h.lines {
-			value := nothing
+			value := noData
 			if first {
-				value = l.now.point(Charts[key.chart].Kind, covered)
+				value = l.fineMean.point(Charts[key.chart].Kind, covered)
 			}
 			l.put(Charts[key.chart].Kind, h.steps, value)
 		}
@@ -164,12 +164,13 @@ func (h *history) advance(now time.Time) {
 	}
 }
 
-// point returns the value of the point. The samples of a Rate cover that many seconds.
+// point returns the value of the point, and resets m. For a Rate, seconds is the time that the
+// samples cover.
 func (m *mean) point(kind Kind, seconds float64) float32 {
 	defer func() { *m = mean{} }()
 	switch {
 	case m.count == 0, kind == Rate && seconds <= 0:
-		return nothing
+		return noData
 	case kind == Rate:
 		return float32(m.sum / seconds)
 	case kind == Level:
@@ -178,17 +179,18 @@ func (m *mean) point(kind Kind, seconds float64) float32 {
 	return float32(m.sum)
 }
 
-// put stores the point of a fine step, and at its end that of a coarse one.
+// put stores the point of a fine step. If that completes a coarse step, it stores the coarse point
+// too.
 func (l *line) put(kind Kind, step int, value float32) {
 	l.fine[step%points] = value
 	if !math.IsNaN(float64(value)) {
-		l.long.add(float64(value))
+		l.coarseMean.add(float64(value))
 	}
 	if (step+1)%coarse > 0 {
 		return
 	}
 	if kind == Rate {
-		kind = Level // that of rates
+		kind = Level // a coarse rate is the average of the fine rates
 	}
-	l.coarse[step/coarse%points] = l.long.point(kind, 0)
+	l.coarse[step/coarse%points] = l.coarseMean.point(kind, 0)
 }

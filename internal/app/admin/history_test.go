@@ -115,7 +115,7 @@ func TestHistoryEnds(t *testing.T) {
 	h, began := newHistory(time.Now()), time.Now()
 	var now time.Time
 	for second := 0; second <= 26*3600; second += 3 {
-		now = h.began.Add(time.Duration(second) * time.Second)
+		now = h.start.Add(time.Duration(second) * time.Second)
 		h.add(now, []sample{
 			{"onelease_frontend_tunnels", float64(second / 3600), nil, ""}, {"onelease_frontend_packets_in_total", float64(7 * second), nil, ""},
 			{"onelease_balancer_publishes_total", float64(second / 60), nil, ""},

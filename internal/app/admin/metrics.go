@@ -10,14 +10,14 @@ import (
 
 // A Metric is a row of the table of metrics.
 type Metric struct {
-	// Name is as Prometheus has it; that of a counter ends in _total.
+	// Name is the Prometheus name. A counter's name ends in _total.
 	Name string
-	// Counter: it counts from the start of the process, and never falls. Else it is a
-	// gauge, as of now.
+	// Counter is set if the metric counts from the start of the process and never decreases.
+	// Otherwise the metric is a gauge.
 	Counter bool
 	// Labels are the names of its labels.
 	Labels []string
-	// Help is a sentence, with the unit where the name does not have it.
+	// Help is a sentence that describes the metric, including its unit if the name lacks it.
 	Help string
 }
 
@@ -33,26 +33,26 @@ type Number interface {
 	~int | ~int64 | ~uint32 | ~uint64 | ~float64
 }
 
-// Measure adds the value of a metric, with those of its labels.
+// Measure adds a sample of a metric, with the given label values.
 func Measure[N Number](s *Snapshot, metric string, value N, labels ...string) {
 	s.samples = append(s.samples, sample{metric: metric, value: float64(value), labels: labels})
 }
 
-// MeasureAll adds several values, by the names of their metrics, with the same labels.
+// MeasureAll adds samples of several metrics, keyed by name, with the same label values.
 func MeasureAll[N Number](s *Snapshot, values map[string]N, labels ...string) {
 	for metric, value := range values {
 		Measure(s, metric, value, labels...)
 	}
 }
 
-// MeasureBy adds the values of a metric with one label, by that label's values.
+// MeasureBy adds samples of a metric that has one label, keyed by the label's value.
 func MeasureBy[N Number](s *Snapshot, metric string, values map[string]N) {
 	for label, value := range values {
 		Measure(s, metric, value, label)
 	}
 }
 
-// MeasureIf adds 1 for yes and 0 for no.
+// MeasureIf adds a sample that is 1 if yes is true, and 0 otherwise.
 func MeasureIf(s *Snapshot, metric string, yes bool, labels ...string) {
 	value := 0
 	if yes {
@@ -61,19 +61,20 @@ func MeasureIf(s *Snapshot, metric string, yes bool, labels ...string) {
 	Measure(s, metric, value, labels...)
 }
 
-// MeasureTime adds seconds since 1970, and nothing for a time that is zero.
+// MeasureTime adds t in seconds since 1970. It adds nothing if t is zero.
 func MeasureTime(s *Snapshot, metric string, t time.Time, labels ...string) {
 	if !t.IsZero() {
 		Measure(s, metric, float64(t.UnixMilli())/1000, labels...)
 	}
 }
 
-// MeasureSeconds adds a duration.
+// MeasureSeconds adds d in seconds.
 func MeasureSeconds(s *Snapshot, metric string, d time.Duration, labels ...string) {
 	Measure(s, metric, d.Seconds(), labels...)
 }
 
-// registry is the watcher's own: nothing that a library registers for itself gets in.
+// registry returns a private registry, so that metrics that libraries register globally are not
+// exposed.
 func (o *Watcher) registry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), o)
@@ -91,7 +92,7 @@ func (o *Watcher) Collect(into chan<- prometheus.Metric) {
 		into <- prometheus.NewInvalidMetric(prometheus.NewDesc("onelease_ready", "", nil, nil), err)
 		return
 	}
-	for _, m := range append(s.common(), s.samples...) { // others have s too
+	for _, m := range append(s.common(), s.samples...) { // s is shared, so do not append to s.samples
 		into <- m.collected()
 	}
 }
@@ -107,11 +108,11 @@ func (s *Snapshot) common() []sample {
 	return c.samples
 }
 
-// descriptions are those of the table.
+// descriptions holds the Prometheus descriptions of the metrics in Groups.
 var descriptions = describeAll()
 
-// A family is a metric by its name and how many labels it has: a node with several frontends
-// has a frontend's metrics for each of them, with one label more.
+// A family identifies a metric by its name and number of labels. A node with several frontends has
+// each frontend's metrics with one additional label.
 type family struct {
 	name   string
 	labels int
@@ -138,7 +139,8 @@ func describeAll() map[family]described {
 	return all
 }
 
-// collected is invalid if the table has no such metric, or with other labels.
+// collected converts m to a prometheus.Metric. The result is invalid if the table has no metric
+// with that name and number of labels.
 func (m sample) collected() prometheus.Metric {
 	d, ok := descriptions[family{m.metric, len(m.labels)}]
 	if !ok {

@@ -5,8 +5,8 @@ import (
 	"net/http"
 )
 
-// The page has no data: it asks for /status.json. So it is there without the token too,
-// to ask for that.
+// pageFiles holds the status page. The page contains no data, which it fetches from /status.json.
+// It is therefore served without a token, so that it can prompt for one.
 //
 //go:embed page
 var pageFiles embed.FS
@@ -17,7 +17,8 @@ var pages = map[string]string{
 	"/dom.js": "page/dom.js", "/report.js": "page/report.js", "/events.js": "page/events.js", "/charts.js": "page/charts.js",
 }
 
-// servePage lets the page load nothing from elsewhere, nor be shown within another.
+// servePage serves a file of the page. Its headers forbid loading resources from other origins, and
+// framing.
 func servePage(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")

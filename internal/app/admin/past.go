@@ -18,26 +18,27 @@ type History struct {
 	// seconds.
 	At   time.Time `json:"at"`
 	Step int       `json:"step_seconds"`
-	// Points is how many a line has at most; there are fewer while the node is young.
+	// Points is the maximum number of points in a line. There are fewer shortly after the node
+	// starts.
 	Points int `json:"points"`
-	// Truncated: there were more lines than a node keeps.
+	// Truncated is set if there were more lines than a node keeps.
 	Truncated bool         `json:"truncated"`
 	Charts    []ChartLines `json:"charts"`
 }
 
-// ChartLines are the lines of a Chart. One without a name is the only one.
+// ChartLines are the lines of a Chart. A line without a name is the chart's only line.
 type ChartLines struct {
 	Chart
 	Lines []Line `json:"lines"`
 }
 
-// A Line has the oldest point first.
+// A Line is a named series of points, oldest first.
 type Line struct {
 	Name   string `json:"name"`
 	Points Points `json:"points"`
 }
 
-// Points are null in JSON where nothing is known, which NaN is here.
+// Points is a series of values. NaN means no data, and is encoded as null in JSON.
 type Points []float32
 
 // MarshalJSON implements json.Marshaler.
@@ -56,7 +57,7 @@ func (p Points) MarshalJSON() ([]byte, error) {
 	return append(b, ']'), nil
 }
 
-// past returns the history for an hour or for a day, and false for any other span.
+// past returns the history for the span "hour" or "day". It reports false for any other span.
 func (h *history) past(s *Snapshot, span string, now time.Time) (History, bool) {
 	step, steps, ring := fineStep, h.steps, func(l *line) *[points]float32 { return &l.fine }
 	switch span {
@@ -66,14 +67,14 @@ func (h *history) past(s *Snapshot, span string, now time.Time) (History, bool) 
 	default:
 		return History{}, false
 	}
-	ago := now.Sub(h.began) - time.Duration(steps)*step // also if the clock was set
+	ago := now.Sub(h.start) - time.Duration(steps)*step // monotonic, so correct even if the clock was set
 	p := History{
 		Role: s.Role, Name: s.Name, At: now.Add(-ago).UTC().Truncate(time.Millisecond), Step: int(step.Seconds()),
 		Points: points, Truncated: h.full, Charts: []ChartLines{},
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(h.lines), lineKey.compare) {
-		known, some := pointsOf(ring(h.lines[key]), steps)
-		if !some {
+		known, ok := pointsOf(ring(h.lines[key]), steps)
+		if !ok {
 			continue
 		}
 		if n := len(p.Charts); n == 0 || p.Charts[n-1].Name != Charts[key.chart].Name {
@@ -89,12 +90,12 @@ func (k lineKey) compare(other lineKey) int {
 	return cmp.Or(cmp.Compare(k.chart, other.chart), cmp.Compare(k.curve, other.curve), cmp.Compare(k.name, other.name))
 }
 
-// pointsOf returns the last points of a ring, the oldest first, and whether any is known.
-func pointsOf(ring *[points]float32, steps int) (known Points, some bool) {
+// pointsOf returns the last points of a ring, oldest first, and whether any of them has data.
+func pointsOf(ring *[points]float32, steps int) (known Points, ok bool) {
 	for i := max(0, steps-points); i < steps; i++ {
 		v := ring[i%points]
 		known = append(known, v)
-		some = some || !math.IsNaN(float64(v))
+		ok = ok || !math.IsNaN(float64(v))
 	}
-	return known, some
+	return known, ok
 }

@@ -19,34 +19,35 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
-// Times of the server. Profiles take as long as they are asked to, so that there is no
-// limit for writing, nor for reading, which would end the context of one.
+// Limits of the server. There is no write timeout, because profiles take as long as the client
+// requests. There is no read timeout, because it would cancel a profile's context.
 const (
-	headerTime = 10 * time.Second
-	idleTime   = time.Minute
-	maxHeader  = 16 << 10 // bytes
+	readHeaderTimeout = 10 * time.Second
+	idleTimeout       = time.Minute
+	maxHeader         = 16 << 10 // bytes
 )
 
-// Serve shows source to authorized clients until stop is called, which waits.
+// Serve serves source to authorized clients until stop is called. The stop function waits for the
+// server to exit.
 func (e *Endpoint) Serve(source Source) (stop func()) {
 	if e == nil {
 		return func() {}
 	}
 	w := Watch(source)
-	end := e.Show(w)
+	stopServer := e.Show(w)
 	return func() {
-		end()
+		stopServer()
 		w.Close()
 	}
 }
 
-// Show is Serve for a Watcher that is shown elsewhere too.
+// Show is like Serve, but takes a Watcher that is also served elsewhere.
 func (e *Endpoint) Show(w *Watcher) (stop func()) {
 	if e == nil {
 		return func() {}
 	}
 	server := &http.Server{
-		Handler: e.guard(w.Handler()), ReadHeaderTimeout: headerTime, IdleTimeout: idleTime,
+		Handler: e.guard(w.Handler()), ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug),
 	}
 	done := make(chan struct{})
@@ -64,9 +65,9 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 	}
 }
 
-// guard refuses clients without the token, if there is one. Without one the address is on the
-// loopback, and any program of this machine may ask. A web page in a browser here may not, even if
-// its own host name leads to this address: its requests have that name.
+// guard rejects clients without the token, if one is configured. Without a token the address is on
+// the loopback, and any local program may connect. A web page in a local browser may not, even if
+// its host name resolves to this address: guard rejects that name in the Host header.
 func (e *Endpoint) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -91,7 +92,7 @@ func digest(token string) []byte {
 	return sum[:]
 }
 
-// localHost reports whether a request's Host, with a port or without, is the loopback.
+// localHost reports whether a request's Host, with or without a port, is a loopback address.
 func localHost(host string) bool {
 	if _, _, err := net.SplitHostPort(host); err != nil {
 		host = net.JoinHostPort(strings.Trim(host, "[]"), "80")
@@ -169,10 +170,10 @@ func (o *Watcher) serveHistory(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(h) // fails if the client has gone
 		return
 	}
-	w.Header().Set("Content-Encoding", "gzip") // to a tenth
-	packed := gzip.NewWriter(w)
-	_ = json.NewEncoder(packed).Encode(h)
-	_ = packed.Close()
+	w.Header().Set("Content-Encoding", "gzip") // shrinks the response to a tenth
+	gz := gzip.NewWriter(w)
+	_ = json.NewEncoder(gz).Encode(h)
+	_ = gz.Close()
 }
 
 func (o *Watcher) serveReady(w http.ResponseWriter, r *http.Request) {
@@ -192,8 +193,7 @@ func (o *Watcher) serveReady(w http.ResponseWriter, r *http.Request) {
 	plain(w, code, b.String())
 }
 
-// serveLive waits for a Snapshot, since a process whose locks are stuck could answer and still be
-// dead.
+// serveLive waits for a Snapshot, because a deadlocked process could otherwise still respond.
 func (o *Watcher) serveLive(w http.ResponseWriter, r *http.Request) {
 	code, c := http.StatusOK, Check{Name: "process", OK: true, Text: "it answers"}
 	if _, err := o.snapshot(r.Context()); err != nil && !errors.Is(err, context.Canceled) {

@@ -158,7 +158,7 @@ func TestStuck(t *testing.T) {
 		h := w.Handler()
 		for _, path := range []string{"/livez", "/readyz"} {
 			began := time.Now()
-			if code, text := get(h, path); code != 503 || !strings.Contains(text, "[-] process: ") || time.Since(began) != snapshotTime {
+			if code, text := get(h, path); code != 503 || !strings.Contains(text, "[-] process: ") || time.Since(began) != snapshotTimeout {
 				t.Errorf("%s: %d after %v: %s", path, code, time.Since(began), text)
 			}
 		}

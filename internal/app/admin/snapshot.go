@@ -6,39 +6,39 @@ import (
 	"time"
 )
 
-// A Snapshot has the checks, metrics and status of a node at one moment.
+// A Snapshot holds the checks, metrics and status of a node at one moment.
 type Snapshot struct {
-	// Role is one of Roles, and Name the node's, empty if it has none.
+	// Role is one of the Role constants. Name is the node's name, or empty if it has none.
 	Role, Name string
 	// Checks are the lines of /readyz.
 	Checks []Check
-	// Brief describes the node in a few words, while all is well.
+	// Brief describes the node in a few words while it is ready.
 	Brief string
-	// Status is the status that only this role has, for JSON.
+	// Status is the role-specific status, which is encoded as JSON.
 	Status any
 
 	samples []sample
-	// The Watcher adds when it was taken, and since when the node is not ready.
+	// The Watcher sets when the Snapshot was taken, and since when the node has not been ready.
 	at            time.Time
 	notReadySince *time.Time
 }
 
 // A Check is one line of /readyz.
 type Check struct {
-	Name string `json:"name"` // of each once
+	Name string `json:"name"` // unique within a Snapshot
 	OK   bool   `json:"ok"`
-	// A node that fails an Advisory check is ready nevertheless.
+	// Advisory means that the node is ready even if the check fails.
 	Advisory bool `json:"advisory"`
-	// Text is the result in words. If the check is not OK, it has the cure too, where one is
+	// Text describes the result. If the check failed, it includes a suggested fix where one is
 	// known.
 	Text string `json:"text"`
-	// Since is the second in which the check began to fail; nil if it is OK, or if there is no
+	// Since is when the check began to fail. It is nil if the check passed, or if there is no
 	// Watcher.
 	Since *time.Time `json:"since,omitempty"`
 }
 
-// String is the check in a line: "[+] router: session held", with "[-]" if it is not OK, and
-// "[!]" if that is no reason not to be ready.
+// String formats the check as a line, such as "[+] router: session held". The mark is "[-]" if the
+// check failed, or "[!]" if it failed but is advisory.
 func (c Check) String() string {
 	mark := "-"
 	switch {
@@ -50,8 +50,8 @@ func (c Check) String() string {
 	return fmt.Sprintf("[%s] %s: %s", mark, c.Name, c.Text)
 }
 
-// Line returns the line of /readyz: String and, of a failed check, the time since when, and how
-// long that is at now.
+// Line returns the check's line in /readyz. It is String followed, for a failed check, by when the
+// failure began and how long it has lasted at now.
 func (c Check) Line(now time.Time) string {
 	if c.Since == nil {
 		return c.String()
@@ -59,24 +59,24 @@ func (c Check) Line(now time.Time) string {
 	return c.String() + " (" + Since(*c.Since, now) + ")"
 }
 
-// Since describes a time and how long ago it is: "since 04:31:07Z, 12 s". It has the date if that
-// is another than now's.
+// Since describes a time and how long ago it was, such as "since 04:31:07Z, 12 s". It includes the
+// date if that differs from now's.
 func Since(since, now time.Time) string {
 	since, now = since.UTC(), now.UTC()
 	layout := "15:04:05Z"
 	if since.Format(time.DateOnly) != now.Format(time.DateOnly) {
 		layout = "2006-01-02 15:04:05Z"
 	}
-	lasts := max(0, now.Sub(since)).Round(time.Second)
-	words := fmt.Sprintf("%.0f s", lasts.Seconds())
-	if lasts >= 2*time.Minute {
-		words = lasts.String()
+	elapsed := max(0, now.Sub(since)).Round(time.Second)
+	text := fmt.Sprintf("%.0f s", elapsed.Seconds())
+	if elapsed >= 2*time.Minute {
+		text = elapsed.String()
 	}
-	return "since " + since.Format(layout) + ", " + words
+	return "since " + since.Format(layout) + ", " + text
 }
 
-// Need adds a check that must be OK for the node to be ready; good and bad are its text
-// when it is and when not.
+// Need adds a check that must pass for the node to be ready. Its text is good if ok is true, and
+// bad otherwise.
 func (s *Snapshot) Need(name string, ok bool, good, bad string) { s.check(name, ok, false, good, bad) }
 
 // Advise adds an Advisory check: the node is ready even if it fails.
@@ -96,7 +96,7 @@ func (s *Snapshot) check(name string, ok, advisory bool, good, bad string) {
 	s.Checks = append(s.Checks, Check{Name: name, OK: ok, Advisory: advisory, Text: text})
 }
 
-// Join adds the metrics of a part of the node, with labels more.
+// Join adds the metrics of a part of the node, with additional leading labels.
 func (s *Snapshot) Join(part *Snapshot, labels ...string) {
 	for _, m := range part.samples {
 		m.labels = append(labels[:len(labels):len(labels)], m.labels...)
@@ -104,7 +104,7 @@ func (s *Snapshot) Join(part *Snapshot, labels ...string) {
 	}
 }
 
-// Ready reports whether the node does its work.
+// Ready reports whether all checks that are not advisory passed.
 func (s *Snapshot) Ready() bool {
 	for _, c := range s.Checks {
 		if !c.OK && !c.Advisory {
@@ -114,8 +114,8 @@ func (s *Snapshot) Ready() bool {
 	return true
 }
 
-// Line is the node's state in one line, as a service manager shows it: ready or not, and
-// the checks that failed.
+// Line returns the node's state in one line, for a service manager: whether it is ready, and the
+// checks that failed.
 func (s *Snapshot) Line() string {
 	ready := s.Ready()
 	line := "not ready"
@@ -140,12 +140,12 @@ type Report struct {
 	Name          string     `json:"name"`
 	At            time.Time  `json:"at"` // by the node's clock
 	Ready         bool       `json:"ready"`
-	NotReadySince *time.Time `json:"not_ready_since"` // null: it is ready
+	NotReadySince *time.Time `json:"not_ready_since"` // null if the node is ready
 	Checks        []Check    `json:"checks"`
 	Status        any        `json:"status"`
 }
 
-// Report returns s as JSON has it.
+// Report returns the JSON form of s.
 func (s *Snapshot) Report() Report {
 	return Report{
 		Role: s.Role, Name: s.Name, At: s.at, Ready: s.Ready(), NotReadySince: s.notReadySince,

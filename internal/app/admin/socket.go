@@ -5,51 +5,51 @@ import (
 	"sync"
 )
 
-// maxConns is the number of clients that may be connected at once. Further ones wait in the
-// kernel, so that they do not use up the descriptors that the node needs.
+// maxConns is the maximum number of concurrent clients. Further clients wait in the kernel's
+// backlog, so that they do not exhaust the file descriptors that the node needs.
 const maxConns = 64
 
-// A limited listener has at most maxConns connections open.
-type limited struct {
+// A limitListener keeps at most maxConns connections open.
+type limitListener struct {
 	net.Listener
-	places chan struct{}
+	sem    chan struct{}
 	closed chan struct{}
 	once   sync.Once
 }
 
 func limit(ln net.Listener) net.Listener {
-	return &limited{Listener: ln, places: make(chan struct{}, maxConns), closed: make(chan struct{})}
+	return &limitListener{Listener: ln, sem: make(chan struct{}, maxConns), closed: make(chan struct{})}
 }
 
 // Accept implements net.Listener.
-func (l *limited) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	select {
-	case l.places <- struct{}{}:
+	case l.sem <- struct{}{}:
 	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 	conn, err := l.Listener.Accept()
 	if err != nil {
-		<-l.places
+		<-l.sem
 		return nil, err
 	}
-	return &placed{Conn: conn, leave: sync.OnceFunc(func() { <-l.places })}, nil
+	return &limitConn{Conn: conn, release: sync.OnceFunc(func() { <-l.sem })}, nil
 }
 
 // Close implements net.Listener.
-func (l *limited) Close() error {
+func (l *limitListener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return l.Listener.Close()
 }
 
-// A placed connection makes room for another one when it is closed.
-type placed struct {
+// A limitConn releases its slot in a limitListener when it is closed.
+type limitConn struct {
 	net.Conn
-	leave func()
+	release func()
 }
 
 // Close implements net.Conn.
-func (p *placed) Close() error {
-	defer p.leave()
+func (p *limitConn) Close() error {
+	defer p.release()
 	return p.Conn.Close()
 }

@@ -12,13 +12,13 @@ const (
 	RoleRouter   = "router"
 )
 
-// A Group has the metrics of a role; Role is empty for those that all have.
+// A Group holds the metrics of a role. Role is empty for the metrics common to all roles.
 type Group struct {
 	Role    string
 	Metrics []Metric
 }
 
-// Groups has all metrics, in the order of docs/metrics.md.
+// Groups lists all metrics, in the order of docs/metrics.md.
 var Groups = []Group{
 	{"", commonMetrics},
 	{RoleFrontend, slices.Concat(frontendMetrics, guestMetrics, frontendDestinationMetrics)},
@@ -62,7 +62,7 @@ var frontendMetrics = []Metric{
 	counter("onelease_frontend_unserved_total", "New streams that no backend accepted."),
 }
 
-// guestMetrics are there with --guests.
+// guestMetrics are present only with --guests.
 var guestMetrics = []Metric{
 	gauge("onelease_frontend_guests", "Tenant Destinations."),
 	gauge("onelease_frontend_guests_lingering", "Tenant Destinations whose process is disconnected."),
@@ -82,7 +82,7 @@ var balancerMetrics = []Metric{
 	gauge("onelease_balancer_backend_owner", "1 for the owner (leader only).", "backend"),
 }
 
-// leaderMetrics are those of the balancer that leads.
+// leaderMetrics are reported only by the leader.
 var leaderMetrics = []Metric{
 	gauge("onelease_balancer_reachable", "1 while new visitors can be served."),
 	gauge("onelease_balancer_own_routers", "1 on Onelease routers."),
@@ -136,7 +136,7 @@ var routerProcessMetrics = []Metric{
 	gauge("onelease_router_clients", "Client connections."),
 }
 
-// routerMetrics are those that an embedded router has too.
+// routerMetrics are also reported for an embedded router.
 var routerMetrics = []Metric{
 	gauge("onelease_router_known", "Known routers."),
 	gauge("onelease_router_floodfills", "Known floodfills."),
@@ -167,8 +167,8 @@ var routerMetrics = []Metric{
 	counter("onelease_router_dropped_total", "Messages dropped.", "reason"),
 }
 
-// upMetrics are those of a node that has all parts: of each frontend and embedded router, with its
-// name, of the balancer, which leads, and of the backend.
+// upMetrics returns the metrics of a node that runs all parts: those of each frontend and embedded
+// router, labelled with its name, and those of the leader and the backend.
 func upMetrics() []Metric {
 	return slices.Concat(withLabel("frontend", frontendMetrics), withLabel("router", routerMetrics), leaderMetrics, backendMetrics)
 }

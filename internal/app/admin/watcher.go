@@ -12,27 +12,27 @@ import (
 // A Source takes a Snapshot. It is called each second and for each request, one call at a time.
 type Source func() *Snapshot
 
-// The time between two Snapshots that nobody has asked for. A node for which they are much work,
-// such as a backend with tens of thousands of remotes, takes them less often: they need one part
-// in looking of its time.
+// The interval between background Snapshots. If Snapshots are expensive, as for a backend with tens
+// of thousands of visitors, the interval grows to idleFactor times their duration, up to
+// maxInterval.
 const (
-	tick    = time.Second
-	maxTick = 5 * time.Second
-	looking = 200
+	minInterval = time.Second
+	maxInterval = 5 * time.Second
+	idleFactor  = 200
 )
 
-// snapshotTime is how long a Snapshot may take. It needs some of the node's locks, each for
+// snapshotTimeout is how long a Snapshot may take. It acquires some of the node's locks, each for
 // microseconds.
-const snapshotTime = 5 * time.Second
+const snapshotTimeout = 5 * time.Second
 
-// errStuck is the error if a Snapshot does not end, which is so while a lock is stuck.
-var errStuck = fmt.Errorf("the node has not reported its state for %v: it is stuck or overloaded; see /debug/pprof/goroutine?debug=2", snapshotTime)
+// errStuck means that a Snapshot timed out, as happens when a lock is never released.
+var errStuck = fmt.Errorf("the node has not reported its state for %v: it is stuck or overloaded; see /debug/pprof/goroutine?debug=2", snapshotTimeout)
 
 var errNoSnapshot = errors.New("the node could not report its state: see its log")
 
-// A Watcher takes Snapshots of a node, one at a time: all requests that come meanwhile get the
-// same one. It takes them without requests too, since it keeps the time since which a check fails,
-// and the past values of some metrics.
+// A Watcher takes Snapshots of a node, one at a time. Concurrent requests share the same Snapshot.
+// It also takes Snapshots in the background, to track since when each check has failed, and the
+// past values of some metrics.
 type Watcher struct {
 	source Source
 	closed chan struct{}
@@ -40,10 +40,10 @@ type Watcher struct {
 	done   sync.WaitGroup
 
 	mu      sync.Mutex
-	now     *pendingSnapshot // under way; nil if none is
+	pending *pendingSnapshot // nil if no Snapshot is in progress
 	faults  faultTimes
 	sites   map[string]*history // see JoinSite
-	history *history            // nil: none is kept
+	history *history            // nil if no history is kept
 }
 
 // A pendingSnapshot is a Snapshot that is being taken.
@@ -65,7 +65,7 @@ func newWatcher(source Source) *Watcher {
 }
 
 // Lines returns a function that takes a Snapshot and returns its Line. It fails when /livez does.
-func Lines(source Source) (look func(context.Context) (string, error)) {
+func Lines(source Source) (line func(context.Context) (string, error)) {
 	o := newWatcher(source)
 	return func(ctx context.Context) (string, error) {
 		s, err := o.snapshot(ctx)
@@ -76,7 +76,7 @@ func Lines(source Source) (look func(context.Context) (string, error)) {
 	}
 }
 
-// Close ends the Watcher. It does not wait for a Snapshot that is stuck.
+// Close stops the Watcher. It does not wait for a Snapshot that is stuck.
 func (o *Watcher) Close() {
 	o.once.Do(func() { close(o.closed) })
 	o.done.Wait()
@@ -85,25 +85,25 @@ func (o *Watcher) Close() {
 // tick takes Snapshots until Close, with longer pauses if they take long.
 func (o *Watcher) tick() {
 	for {
-		began := time.Now()
+		start := time.Now()
 		select {
 		case <-o.join().done:
 		case <-o.closed:
 			return
 		}
-		took := time.Since(began)
+		took := time.Since(start)
 		select {
-		case <-time.After(min(max(tick, took*looking), maxTick)):
+		case <-time.After(min(max(minInterval, took*idleFactor), maxInterval)):
 		case <-o.closed:
 			return
 		}
 	}
 }
 
-// snapshot waits for the Snapshot that is being taken, or for a new one, for snapshotTime.
+// snapshot waits up to snapshotTimeout for the Snapshot in progress, or for a new one.
 func (o *Watcher) snapshot(ctx context.Context) (*Snapshot, error) {
 	g := o.join()
-	timer := time.NewTimer(snapshotTime)
+	timer := time.NewTimer(snapshotTimeout)
 	defer timer.Stop()
 	select {
 	case <-g.done:
@@ -121,23 +121,24 @@ func (o *Watcher) snapshot(ctx context.Context) (*Snapshot, error) {
 func (o *Watcher) join() *pendingSnapshot {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.now != nil {
-		return o.now
+	if o.pending != nil {
+		return o.pending
 	}
 	g := &pendingSnapshot{done: make(chan struct{})}
-	o.now = g
+	o.pending = g
 	go func() {
 		s := o.source()
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		g.s = o.noteLocked(s, time.Now())
-		o.now = nil
+		o.pending = nil
 		close(g.done)
 	}()
 	return g
 }
 
-// noteLocked returns s with the times since which its checks fail, and adds it to the history.
+// noteLocked returns a copy of s that records since when each check has failed, and adds it to the
+// history.
 func (o *Watcher) noteLocked(s *Snapshot, now time.Time) *Snapshot {
 	if s == nil {
 		return nil
@@ -151,13 +152,13 @@ func (o *Watcher) noteLocked(s *Snapshot, now time.Time) *Snapshot {
 	return &seen
 }
 
-// faultTimes has the time since which each present fault has lasted without a break.
+// faultTimes records when each current failure began.
 type faultTimes struct {
 	checks map[string]time.Time // by name
-	ready  *time.Time           // nil: the node is ready
+	ready  *time.Time           // nil if the node is ready
 }
 
-// note adds these times to s, and forgets those of faults that have ended.
+// note adds these times to s, and forgets the failures that have cleared.
 func (l *faultTimes) note(s *Snapshot) {
 	before := l.checks
 	l.checks = map[string]time.Time{}

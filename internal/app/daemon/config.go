@@ -73,7 +73,8 @@ type Frontend struct {
 
 // A Service configures one service. Exactly one of Plugin, Path and Builtin is set.
 type Service struct {
-	// Name is the operator's name for it; the name of the plugin or program if it is empty.
+	// Name is the operator's name for the service. It defaults to the name of the plugin or
+	// program.
 	Name         string         `toml:"name" example:"web" comment:"its name: that of the plugin or program by default"`
 	Plugin       string         `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
 	Path         string         `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
@@ -82,8 +83,8 @@ type Service struct {
 	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
 }
 
-// defaultDrain is Config.DrainLimit's default.
-const defaultDrain = backend.Duration(5 * time.Minute)
+// defaultDrainLimit is the default of Config.DrainLimit.
+const defaultDrainLimit = backend.Duration(5 * time.Minute)
 
 // maxFile is the maximum size of a settings file, in bytes.
 const maxFile = 1 << 20
@@ -110,8 +111,8 @@ func CheckSettings(all []Service) error {
 }
 
 // CompleteServices fills in the names of services. It returns an error for the first entry that
-// does not specify exactly one service, or has a duplicate name. plugins reports whether there is a
-// catalog.
+// does not specify exactly one service, or has a duplicate name. The plugins argument reports
+// whether there is a catalog.
 func CompleteServices(all []Service, plugins bool) error {
 	if len(all) == 0 {
 		return tomlconf.At(errors.New("no service to run: give --run, --plugin or --builtin, or [[service]] in --config"), "service")
@@ -184,7 +185,7 @@ func (s *Service) checkSettings() error {
 // complete checks c and fills in defaults.
 func (c Config) complete() (Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrain)
+	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrainLimit)
 	if c.Control == "" && c.Dir != "" {
 		c.Control = ControlPath(c.Dir)
 	}
@@ -245,11 +246,11 @@ func (c *Config) checkFrontends() error {
 	return nil
 }
 
-// check validates s and fills in its name. key is the invalid key, or "".
+// check validates s and fills in its name. It returns the invalid key, or "", with the error.
 func (s *Service) check(plugins bool) (key string, err error) {
 	given := 0
-	for _, what := range []string{s.Plugin, s.Path, s.Builtin} {
-		if what != "" {
+	for _, source := range []string{s.Plugin, s.Path, s.Builtin} {
+		if source != "" {
 			given++
 		}
 	}

@@ -31,8 +31,8 @@ type Control struct {
 	ln   net.Listener
 }
 
-// OpenControl listens on a socket at that path. It returns nil if the path is empty. The errors
-// are ErrConfig, and those of the file system.
+// OpenControl listens on a socket at path. It returns nil if the path is empty. It returns
+// ErrConfig or a file system error on failure.
 func OpenControl(path string) (*Control, error) {
 	if path == "" {
 		return nil, nil
@@ -57,7 +57,8 @@ func (c *Control) Close() {
 	}
 }
 
-// Serve serves operators until stop is called. stop waits for the server to exit.
+// Serve serves the control socket until stop is called. The stop function waits for the server to
+// exit.
 func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	if c == nil {
 		return func() {}
@@ -77,9 +78,9 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	}
 }
 
-// operators returns the handler for the control socket: GET /status and /services, POST /reload/NAME, and all
-// routes of package admin.
-func (d *Daemon) operators(watcher *admin.Watcher) http.Handler {
+// controlHandler returns the handler for the control socket: GET /status and /services, POST
+// /reload/NAME, and all routes of package admin.
+func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.Status(), nil) })
 	mux.HandleFunc("GET /services", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.set.Describe(), nil) })
@@ -154,7 +155,7 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 	}
 	response, err := unixsock.Transport(control).RoundTrip(request)
 	if err != nil {
-		if _, missing := os.Stat(filepath.Dir(control)); errors.Is(missing, fs.ErrNotExist) {
+		if _, statErr := os.Stat(filepath.Dir(control)); errors.Is(statErr, fs.ErrNotExist) {
 			return fmt.Errorf("%w: there is no directory %s: is the path right?", ErrNotRunning, filepath.Dir(control))
 		}
 		if unixsock.NobodyListens(err) {

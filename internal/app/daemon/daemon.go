@@ -49,7 +49,7 @@ type Daemon struct {
 }
 
 // New checks everything that does not need the network, and opens the control socket. It starts
-// nothing. Errors are ErrConfig, and those of packages plugin, catalog, cluster and i2p.
+// nothing. It returns ErrConfig, or an error from package plugin, catalog, cluster or i2p.
 func New(c Config) (*Daemon, error) {
 	c, err := c.complete()
 	if err != nil {
@@ -84,9 +84,9 @@ func (d *Daemon) Address() string { return d.b32 }
 
 // Run runs until ctx is canceled, all services have finished, or one has failed. When ctx is
 // canceled the backend accepts no new streams, and open ones may continue for the DrainLimit. When
-// cut is canceled Run returns ErrCut immediately: the process must then exit, which also stops its
-// plugins. Run may be called only once.
-func (d *Daemon) Run(ctx, cut context.Context) error {
+// abort is canceled Run returns ErrCut immediately: the process must then exit, which also stops
+// its plugins. Run may be called only once.
+func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.set.Close()
 	d.spec.Backends[0].Service = d.set
 	running, err := site.Start(d.spec)
@@ -98,12 +98,12 @@ func (d *Daemon) Run(ctx, cut context.Context) error {
 	d.site.Store(running)
 	watcher := admin.Watch(d.Watch)
 	defer watcher.Close()
-	defer d.control.Serve(d.operators(watcher), d.log)()
+	defer d.control.Serve(d.controlHandler(watcher), d.log)()
 	defer d.admin.Show(watcher)()
 	d.log.Info("backend runs", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
 	defer d.log.Info("backend ends")
 	shutdown := Shutdown{Limit: d.cfg.DrainLimit, Leave: d.leave, Set: d.set}
-	return shutdown.Run(ctx, cut, func(ctx context.Context) error {
+	return shutdown.Run(ctx, abort, func(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-running.Served():
@@ -237,28 +237,28 @@ type Shutdown struct {
 
 // Run runs serve and returns its error. When ctx is canceled, so is serve's context, with a
 // backend.Ending as the cause. Run returns ErrCut if the Limit was exceeded, or a service did not
-// stop cleanly. When cut is canceled it returns ErrCut immediately, with serve still running: the
+// stop cleanly. When abort is canceled it returns ErrCut immediately, with serve still running: the
 // process must then exit.
-func (s *Shutdown) Run(ctx, cut context.Context, serve func(context.Context) error) error {
-	hosting, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer end(nil)
+func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) error) error {
+	serveCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancel(nil)
 	limit := time.Duration(s.Limit)
 	atLimit, overdue := make(chan struct{}), make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		s.Leave()
-		end(&backend.Ending{Limit: limit})
+		cancel(&backend.Ending{Limit: limit})
 		time.AfterFunc(limit, func() { close(atLimit) })
 		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
 	})()
-	ended := make(chan error, 1)
-	go func() { ended <- serve(hosting) }()
+	done := make(chan error, 1)
+	go func() { done <- serve(serveCtx) }()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		return s.result(err, atLimit)
-	case <-cut.Done():
+	case <-abort.Done():
 		return ErrCut
 	case <-overdue:
-		return s.late()
+		return s.limitError()
 	}
 }
 
@@ -267,7 +267,7 @@ func (s *Shutdown) Run(ctx, cut context.Context, serve func(context.Context) err
 func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
 	select {
 	case <-atLimit:
-		return errors.Join(err, s.late())
+		return errors.Join(err, s.limitError())
 	default:
 	}
 	if err == nil {
@@ -276,4 +276,4 @@ func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
 	return err
 }
 
-func (s *Shutdown) late() error { return fmt.Errorf("%w, after %v", ErrCut, s.Limit) }
+func (s *Shutdown) limitError() error { return fmt.Errorf("%w, after %v", ErrCut, s.Limit) }

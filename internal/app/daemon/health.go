@@ -43,12 +43,12 @@ type healthNode struct {
 	unit *unit
 }
 
-// ReportHealth is for backend.ReportHealth.
+// ReportHealth implements the method that backend.ReportHealth calls.
 func (n healthNode) ReportHealth(err error) {
 	n.unit.mu.Lock()
 	defer n.unit.mu.Unlock()
 	n.unit.problem = err
 }
 
-// HasFailover is for backend.HasFailover.
+// HasFailover implements the method that backend.HasFailover calls.
 func (n healthNode) HasFailover() bool { return backend.HasFailover(n.Node) }

@@ -22,18 +22,18 @@ func (c *Config) checkOwnRouters() error {
 	return routers.CheckOwn(c.OwnRouters)
 }
 
-// checkOwner adds the checks of a backend on Onelease routers. It is ready if it stands by for
-// another one, or can serve new visitors.
+// checkOwner adds the checks of a backend on Onelease routers. The backend is ready if it is a
+// standby for another one, or can serve new visitors.
 func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	if own.StandsBy {
-		part := "stands by"
+		state := "stands by"
 		if own.Shares {
 			s.Advise("share", own.Detached == nil, "attached to the owner", fmt.Sprint("this backend gets no visitors: ", own.Detached))
 			if own.Detached == nil {
-				part = "is attached to it"
+				state = "is attached to it"
 			}
 		}
-		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+part, "no leader has named the owner yet")
+		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+state, "no leader has named the owner yet")
 		s.Need("takeover", own.Unfit == nil, "this backend could take over", fmt.Sprint("this backend could not take over: ", own.Unfit))
 		return
 	}

@@ -31,12 +31,12 @@ type Set struct {
 	// changing is held while services are started, replaced or removed. It is taken before mu.
 	changing sync.Mutex
 	group    *group // nil before Serve
-	ended    bool   // Serve has returned, or is about to
+	stopped  bool   // Serve has returned, or is about to
 
-	mu    sync.Mutex
-	units []*unit // replaced, never modified
-	temp  string  // directory for the sockets of plugins; empty if there are none
-	late  error   // errors of services that did not stop cleanly
+	mu      sync.Mutex
+	units   []*unit // replaced, never modified
+	temp    string  // directory for the sockets of plugins; empty if there are none
+	stopErr error   // errors of services that did not stop cleanly
 }
 
 // A group is one call of Serve.
@@ -45,12 +45,12 @@ type group struct {
 	cancel  context.CancelCauseFunc
 	node    backend.Node
 	running atomic.Int32  // includes services that were replaced and still drain
-	exited  chan struct{} // has an element after a service has returned
+	exited  chan struct{} // signaled after a service has returned
 	err     error         // the first failure; guarded by Set.mu
 }
 
-// NewSet prepares c's Services with its Plugins, DrainLimit and Logger, and starts nothing. The caller
-// must Close it. Errors are ErrConfig, and those of packages plugin and catalog.
+// NewSet prepares c's Services with its Plugins, DrainLimit and Logger, and starts nothing. The
+// caller must Close it. It returns ErrConfig, or an error from package plugin or catalog.
 func NewSet(c Config) (*Set, error) {
 	set := &Set{log: c.Logger, config: c}
 	for _, s := range c.Services {
@@ -105,8 +105,8 @@ func (set *Set) Close() {
 	os.RemoveAll(set.temp)
 }
 
-// Serve implements backend.Service. It returns when all services have. The failure of one stops the
-// others, since a Destination with half of its services would look healthy.
+// Serve implements backend.Service. It returns when all services have returned. The failure of one
+// stops the others, since a Destination with half of its services would look healthy.
 func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	g := &group{node: node, exited: make(chan struct{}, 1)}
 	g.ctx, g.cancel = context.WithCancelCause(ctx)
@@ -130,8 +130,8 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 func (set *Set) finish() bool {
 	set.changing.Lock()
 	defer set.changing.Unlock()
-	set.ended = set.group.running.Load() == 0
-	return set.ended
+	set.stopped = set.group.running.Load() == 0
+	return set.stopped
 }
 
 // start runs a service. The caller holds set.changing.
@@ -176,7 +176,7 @@ func (set *Set) noteExit(g *group, u *unit) {
 		return
 	}
 	if errors.As(context.Cause(g.ctx), new(*backend.Ending)) {
-		set.late = errors.Join(set.late, err)
+		set.stopErr = errors.Join(set.stopErr, err)
 	}
 	g.err = cmp.Or(g.err, err)
 	g.cancel(err)
@@ -187,10 +187,10 @@ func (set *Set) noteExit(g *group, u *unit) {
 func (set *Set) Late() error {
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	if set.late == nil {
+	if set.stopErr == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %w", ErrCut, set.late)
+	return fmt.Errorf("%w: %w", ErrCut, set.stopErr)
 }
 
 // Status returns the status of each service.
@@ -221,12 +221,12 @@ var errBuiltin = errors.New("it is built in: SIGHUP applies changed settings wit
 // A unit is one service of a Set.
 type unit struct {
 	Service                   // mu guards its Settings and SettingsFile
-	catalog  *catalog.Catalog // nil if it is not from one
+	catalog  *catalog.Catalog // nil unless the plugin is from a catalog
 	serve    backend.Service
-	plugin   *plugin.Supervisor // nil if it is built in
-	finished atomic.Bool        // it returned without an error
-	replaces bool               // a reload added it
-	released bool               // it gets no ports any more; guarded by portTable.mu
+	plugin   *plugin.Supervisor // nil for a built-in service
+	finished atomic.Bool        // the service returned without an error
+	replaces bool               // the service was added by a reload
+	released bool               // the service may not open more ports; guarded by portTable.mu
 
 	// Set.start sets these. err is the result once done is closed.
 	stop context.CancelCauseFunc
@@ -234,17 +234,17 @@ type unit struct {
 	err  error
 
 	mu sync.Mutex
-	// ran is the fingerprint of the running program and settings.
-	ran string
+	// active is the fingerprint of the running program and settings.
+	active string
 	// problem is the error that a built-in service reports, or nil.
 	problem error
 }
 
-// newUnit prepares a service. temp is a directory for sockets.
+// newUnit prepares a service. It creates plugin sockets in the directory temp.
 func newUnit(c Config, s Service, temp string) (*unit, error) {
 	u := &unit{Service: s}
 	if s.Builtin != "" {
-		return u, u.buildIn()
+		return u, u.initBuiltin()
 	}
 	cfg := plugin.Config{
 		Name: s.Name, Path: s.Path, Edit: func(text string) (string, error) { s := u.snapshot(); return s.edit(text) }, MustStart: true,
@@ -253,21 +253,21 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 	if s.Plugin != "" {
 		var err error
 		if u.catalog, err = catalog.Open(c.Plugins); err != nil {
-			return nil, missing(err)
+			return nil, markMissing(err)
 		}
 		cfg.Catalog, cfg.Entry = u.catalog, s.Plugin
 	}
 	var err error
 	if u.plugin, err = plugin.New(cfg); err != nil {
-		return nil, missing(err)
+		return nil, markMissing(err)
 	}
 	u.serve = u.plugin
-	u.ran, err = u.fingerprint(&s)
+	u.active, err = u.fingerprint(&s)
 	return u, err
 }
 
-// missing marks the error of a missing file as ErrConfig.
-func missing(err error) error {
+// markMissing marks a "file does not exist" error as ErrConfig.
+func markMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) && !errors.Is(err, ErrConfig) {
 		return userfile.Mark(err, ErrConfig)
 	}
@@ -281,12 +281,12 @@ func (u *unit) snapshot() Service {
 	return u.Service
 }
 
-func (u *unit) buildIn() error {
+func (u *unit) initBuiltin() error {
 	settings, err := u.Service.edit("")
 	if err != nil {
 		return err
 	}
-	u.ran = settings + fileContents(u.Builtin, settings)
+	u.active = settings + fileContents(u.Builtin, settings)
 	if u.serve, err = newBuiltin(u.Builtin, settings); err != nil {
 		return fmt.Errorf("service %s: %w", u.Name, err)
 	}
@@ -321,8 +321,8 @@ func (s *Service) readFile() (string, error) {
 	return string(text), err
 }
 
-// fingerprint identifies the program, settings and files that a reload would start with. If it differs
-// from ran, the service has changed.
+// fingerprint identifies the program, settings and files that a reload would start with. If it
+// differs from u.active, the service has changed.
 func (u *unit) fingerprint(s *Service) (string, error) {
 	if u.plugin == nil {
 		settings, err := s.edit("")
@@ -363,16 +363,16 @@ func (u *unit) reload(ctx context.Context) error {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.ran = next
+	u.active = next
 	return nil
 }
 
 // changed reports whether a reload with the settings of s would start anything new.
 func (u *unit) changed(s *Service) (bool, error) {
-	now, err := u.fingerprint(s)
+	next, err := u.fingerprint(s)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return now != u.ran, err
+	return next != u.active, err
 }
 
 // set replaces the settings with those of s. The next reload uses them.

@@ -105,7 +105,7 @@ settings-file = "site.toml"
 // backend.
 func TestDefaultsAreTagged(t *testing.T) {
 	for _, k := range tomlconf.Keys(Config{}) {
-		if want := map[string]string{"drain-limit": `"` + defaultDrain.String() + `"`, "weight": "1", "standby": "false", "no-path-selection": "false", "allow-shorter-tunnels": "false"}[k.Name]; k.Default != want {
+		if want := map[string]string{"drain-limit": `"` + defaultDrainLimit.String() + `"`, "weight": "1", "standby": "false", "no-path-selection": "false", "allow-shorter-tunnels": "false"}[k.Name]; k.Default != want {
 			t.Errorf("%s has the default %s, want %s", k.Name, k.Default, want)
 		}
 	}

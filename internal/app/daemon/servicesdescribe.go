@@ -11,12 +11,12 @@ import (
 	"github.com/onelease/onelease/plugins/site"
 )
 
-// A Description has a running service's settings, for onelease doctor. They may include secret
+// A Description holds a running service's settings, for onelease doctor. They may include secret
 // headers, so they are served only on the control socket.
 type Description struct {
 	Name    string `json:"name"`
 	Builtin string `json:"builtin"` // empty for a plugin
-	// Settings is TOML. Relative paths in it start at WorkDir.
+	// Settings is TOML. Paths in it are relative to WorkDir.
 	Settings string `json:"settings"`
 	WorkDir  string `json:"work_dir"`
 }
@@ -35,7 +35,7 @@ func (s *Service) Describe() (d Description, err error) {
 func (set *Set) Describe() (all []Description) {
 	for _, u := range set.current() {
 		s := u.snapshot()
-		d, _ := s.Describe() // without its settings file, the service fails Open
+		d, _ := s.Describe() // if the settings file is missing, Description.Open fails later
 		all = append(all, d)
 	}
 	return all

@@ -22,7 +22,7 @@ type claim struct {
 	datagram string // the kind; empty for streams
 }
 
-// claims returns the ports of a built-in service, and none of a plugin.
+// claims returns the ports of a built-in service. It returns none for a plugin.
 func (u *unit) claims() (all []claim) {
 	switch s := u.serve.(type) {
 	case *echo.Service:
@@ -69,7 +69,7 @@ func checkServicePorts(all []Service) error {
 		if units = append(units, u); s.Builtin == "" {
 			continue
 		}
-		if err := u.buildIn(); err != nil {
+		if err := u.initBuiltin(); err != nil {
 			return err
 		}
 	}
@@ -146,7 +146,7 @@ func (t *portTable) holdLocked(node backend.Node, number uint16, u *unit) (net.L
 	return l, nil
 }
 
-// release gives u no more streams, and closes the ports that only it holds.
+// release stops passing streams to u, and closes the ports that only u holds.
 func (t *portTable) release(u *unit) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -191,8 +191,8 @@ type listener struct {
 	close            func()
 }
 
-// Accept does not fail when the port is released, but waits for Close: a service that finds its listener
-// closed too early cuts its streams instead of draining them.
+// Accept does not fail when the port is released, but waits for Close: a service that finds its
+// listener closed too early resets its streams instead of draining them.
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case conn, ok := <-l.port.conns:
@@ -228,14 +228,14 @@ func (n builtinNode) Listen(port uint16) (net.Listener, error) {
 
 // A replaced service closes its datagram ports just after its successor has started.
 const (
-	handoverTimeout = 5 * time.Second
-	handoverPoll    = 5 * time.Millisecond
+	handoverTimeout      = 5 * time.Second
+	handoverPollInterval = 5 * time.Millisecond
 )
 
 func (n builtinNode) ListenPacket(kind backend.Kind, port uint16) (net.PacketConn, error) {
-	for began := time.Now(); ; time.Sleep(handoverPoll) {
+	for start := time.Now(); ; time.Sleep(handoverPollInterval) {
 		conn, err := n.Node.ListenPacket(kind, port)
-		if !n.unit.replaces || !errors.Is(err, backend.ErrPortInUse) || time.Since(began) > handoverTimeout {
+		if !n.unit.replaces || !errors.Is(err, backend.ErrPortInUse) || time.Since(start) > handoverTimeout {
 			return conn, err
 		}
 	}

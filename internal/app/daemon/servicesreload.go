@@ -21,15 +21,16 @@ func (d *Daemon) Reload(ctx context.Context, next Config) error {
 	return d.set.Reload(ctx, next.Services, d.reloadCertificate)
 }
 
-// Reload adds, removes and replaces services so that they match next, which is complete. Services are
-// identified by name, and unchanged ones are not disturbed. also is called once the new settings are known
-// to be valid. After an error all is as it was, except that a plugin whose program changed keeps the new one.
-func (set *Set) Reload(ctx context.Context, next []Service, also func() error) error {
+// Reload adds, removes and replaces services so that they match next, which has been completed.
+// Services are identified by name, and unchanged ones are not disturbed. Reload calls onValid once
+// the new settings are known to be valid. After an error nothing has changed, except that a plugin
+// whose program changed keeps the new one.
+func (set *Set) Reload(ctx context.Context, next []Service, onValid func() error) error {
 	c, err := set.Plan(next)
 	if err != nil {
 		return err
 	}
-	if err = also(); err == nil {
+	if err = onValid(); err == nil {
 		err = c.Prepare(ctx)
 	}
 	if err != nil {
@@ -61,7 +62,7 @@ type pluginChange struct {
 
 var errStopping = errors.New("the services are stopping")
 
-// Plan compares next, which is complete, with the running services. It changes nothing.
+// Plan compares next, which has been completed, with the running services. It changes nothing.
 func (set *Set) Plan(next []Service) (*Change, error) {
 	set.changing.Lock()
 	c := &Change{set: set}
@@ -111,7 +112,7 @@ func (c *Change) Prepare(ctx context.Context) error {
 	if g == nil {
 		return nil
 	}
-	if c.set.ended || g.ctx.Err() != nil {
+	if c.set.stopped || g.ctx.Err() != nil {
 		return errStopping
 	}
 	for _, u := range c.added {
@@ -137,13 +138,14 @@ func (c *Change) Prepare(ctx context.Context) error {
 	return nil
 }
 
-// startPoll is how often a new plugin is checked until it runs.
-const startPoll = 20 * time.Millisecond
+// startPollInterval is how often a new plugin is checked until it runs.
+const startPollInterval = 20 * time.Millisecond
 
-// awaitStart waits until a plugin runs, or has failed to start. Its supervisor has the timeout.
+// awaitStart waits until a plugin runs, or has failed to start. Its supervisor enforces the
+// timeout.
 func (u *unit) awaitStart(ctx context.Context) error {
 	running := func(i plugin.InstanceStats) bool { return i.State == plugin.Running }
-	for retry.Sleep(ctx, startPoll) {
+	for retry.Sleep(ctx, startPollInterval) {
 		select {
 		case <-u.done:
 			return u.err
@@ -190,7 +192,7 @@ func (c *Change) Commit() {
 	old := set.units
 	set.units = c.next
 	set.mu.Unlock()
-	for _, r := range c.reloads[c.applied:] { // Serve has not begun
+	for _, r := range c.reloads[c.applied:] { // Serve has not started
 		r.unit.set(&r.to)
 	}
 	for _, u := range old {

@@ -34,7 +34,7 @@ func TestReloadKeepsPorts(t *testing.T) {
 		network := embedded.Start(embedded.Config{Members: 1})
 		defer network.Close()
 		log := slog.New(slog.DiscardHandler)
-		set, err := NewSet(Config{Services: []Service{other, versions[0]}, DrainLimit: defaultDrain, Logger: log})
+		set, err := NewSet(Config{Services: []Service{other, versions[0]}, DrainLimit: defaultDrainLimit, Logger: log})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +99,7 @@ func TestReloadRereadsCertificates(t *testing.T) {
 	}
 	file := testkit.WriteFile(t, filepath.Join(t.TempDir(), "ca.pem"), certificate(), 0o644)
 	services := []Service{{Name: "web", Builtin: "proxy", Settings: tomlconf.Table{"target": "https://127.0.0.1:8443", "tls-ca": file}}}
-	set, err := NewSet(Config{Services: services, DrainLimit: defaultDrain, Logger: slog.New(slog.DiscardHandler)})
+	set, err := NewSet(Config{Services: services, DrainLimit: defaultDrainLimit, Logger: slog.New(slog.DiscardHandler)})
 	testkit.Check(t, err)
 	defer set.Close()
 	for _, step := range []struct {

@@ -1,4 +1,4 @@
-// Package admintest compares the metrics that a role shows with the table of metrics.
+// Package admintest compares the metrics that a role reports with the table of metrics.
 package admintest
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// Lines returns the lines that /metrics has for a Snapshot, without comments.
+// Lines returns the lines that /metrics serves for a Snapshot, without comments.
 func Lines(t *testing.T, s *admin.Snapshot) (lines []string) {
 	t.Helper()
 	code, body := get(s, "/metrics")
@@ -37,14 +37,14 @@ func Complete(t *testing.T, snapshots ...*admin.Snapshot) {
 			seen[name] = true
 		}
 	}
-	mine := map[string]bool{}
+	wanted := map[string]bool{}
 	for _, g := range admin.Groups {
 		for _, m := range g.Metrics {
-			mine[m.Name] = mine[m.Name] || g.Role == "" || g.Role == snapshots[0].Role
+			wanted[m.Name] = wanted[m.Name] || g.Role == "" || g.Role == snapshots[0].Role
 		}
 	}
-	for name, is := range mine {
-		if is != seen[name] {
+	for name, want := range wanted {
+		if want != seen[name] {
 			t.Errorf("a %s: metric %s is there: %v", snapshots[0].Role, name, seen[name])
 		}
 	}
