@@ -141,7 +141,7 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 		return err
 	}
 	if before, after := n.config.spec(), next.spec(); before.OwnRouters() != after.OwnRouters() {
-		return fmt.Errorf("%w: the other kind of router needs a new Node: see Config.Replaces", ErrConfig)
+		return fmt.Errorf("%w: switching between stock and Onelease routers requires a new Node: see Config.Replaces", ErrConfig)
 	}
 	return n.site.SetRouters(mirror.Copy[[]site.Router](add), remove)
 }
@@ -199,7 +199,7 @@ func (n *Node) Retire(_ context.Context, published time.Time) (time.Time, error)
 // errors are ErrConfig or file system errors.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Service == nil && len(cfg.Backends) == 0 {
-		return fmt.Errorf("%w: Service is not set: make one by backend.HTTP or backend.Listener, or Start a Node and Listen", ErrConfig)
+		return fmt.Errorf("%w: Service is not set: create one with backend.HTTP or backend.Listener, or Start a Node and Listen", ErrConfig)
 	}
 	node, err := Start(cfg)
 	if err != nil {

@@ -22,7 +22,7 @@ func TestMistakes(t *testing.T) {
 		{exitUsage, []string{"directory " + nowhere + " does not exist"}, []string{"doctor", "--dir", nowhere}},
 		{exitUsage, []string{`did you mean --dir site-1?`}, []string{"status", "site-1"}},
 		{exitUsage, []string{`did you mean status?`}, []string{"statsu"}},
-		{exitFailed, []string{"there is no directory " + nowhere, "is the path right?"}, []string{"plugin", "reload", "site", "--dir", nowhere}},
+		{exitFailed, []string{"directory " + nowhere + " does not exist", "check the path"}, []string{"plugin", "reload", "site", "--dir", nowhere}},
 		{exitFailed, []string{"no node responds in " + empty, "start it"}, []string{"status", "--dir", empty}},
 		{exitFailed, []string{"onelease up is not running with --dir " + empty, "start it"}, []string{"drain", "a", "--dir", empty}},
 		{exitUsage, []string{"give its --i2cp"}, []string{"simnet", "kill", "a"}},

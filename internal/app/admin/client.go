@@ -34,7 +34,7 @@ type Client struct {
 const maxReport = 16 << 20
 
 // ErrNotRunning means that no node listens at the admin address.
-var ErrNotRunning = errors.New("no node answers there: is it running with this --admin?")
+var ErrNotRunning = errors.New("no node responds at that address: check that it runs with this --admin")
 
 // Report returns the Report of a node; its Status is a json.RawMessage.
 func (c *Client) Report(ctx context.Context) (Report, error) {
@@ -63,11 +63,11 @@ func (c *Client) Report(ctx context.Context) (Report, error) {
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxReport))
 	switch {
 	case err != nil:
-		return report, fmt.Errorf("ask the node: %w", err)
+		return report, fmt.Errorf("query the node: %w", err)
 	case response.StatusCode == http.StatusUnauthorized:
 		return report, errors.New("the node requires a token, and none or the wrong one was given: check --token-file")
 	case response.StatusCode != http.StatusOK:
-		return report, fmt.Errorf("the node answers %s: %s", response.Status, firstLine(body))
+		return report, fmt.Errorf("the node responded with %s: %s", response.Status, firstLine(body))
 	}
 	if err := json.Unmarshal(body, &report); err != nil || report.Role == "" {
 		return report, errors.New("the address is not an Onelease admin address")
@@ -109,10 +109,10 @@ func wrapRequestError(err error) error {
 	if unixsock.NobodyListens(err) {
 		return fmt.Errorf("%w: %w", ErrNotRunning, err)
 	}
-	return fmt.Errorf("ask the node: %w", err)
+	return fmt.Errorf("query the node: %w", err)
 }
 
 func firstLine(body []byte) string {
 	line, _, _ := strings.Cut(string(body), "\n")
-	return cmp.Or(line, "nothing")
+	return cmp.Or(line, "empty response")
 }

@@ -48,7 +48,7 @@ func (c *Config) check() error {
 	_, _, err := net.SplitHostPort(c.Listen)
 	switch {
 	case c.Listen == "" && (c.TLSCert != "" || c.TLSKey != "" || c.TokenFile != ""):
-		return errors.New("--admin-tls-cert, --admin-tls-key and --admin-token-file go with --admin: give its host:port")
+		return errors.New("--admin-tls-cert, --admin-tls-key and --admin-token-file require --admin: give its host:port")
 	case c.Listen == "":
 		return nil
 	case unix && path == "":
@@ -58,9 +58,9 @@ func (c *Config) check() error {
 	case !unix && err != nil:
 		return fmt.Errorf("--admin %q: want host:port, such as 127.0.0.1:7680, or unix:PATH", c.Listen)
 	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return errors.New("--admin-tls-cert and --admin-tls-key: give both, or none")
+		return errors.New("--admin-tls-cert and --admin-tls-key: give both, or neither")
 	case !local && (c.TLSCert == "" || c.TokenFile == ""):
-		return fmt.Errorf("--admin %s is not on this machine alone: give --admin-tls-cert, --admin-tls-key and --admin-token-file, or listen on 127.0.0.1", c.Listen)
+		return fmt.Errorf("--admin %s is not a loopback address: give --admin-tls-cert, --admin-tls-key and --admin-token-file, or listen on 127.0.0.1", c.Listen)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func ReadToken(path string) (string, error) {
 		return "", fmt.Errorf("token: %w", err)
 	}
 	if token = strings.TrimSpace(token); len(token) < MinToken || strings.ContainsAny(token, " \t\r\n") {
-		return "", userfile.Mistake(fmt.Errorf("token: %s: want one line of %d characters or more, without spaces; \"openssl rand -hex 16\" makes one", path, MinToken))
+		return "", userfile.Mistake(fmt.Errorf("token: %s: want one line of %d characters or more, without spaces; \"openssl rand -hex 16\" generates one", path, MinToken))
 	}
 	return token, nil
 }
@@ -165,9 +165,9 @@ func (e *Endpoint) Addr() string {
 // Where returns instructions for opening the status page or printing the status.
 func (e *Endpoint) Where() string {
 	if e.path == "" && e.cfg.TLSCert == "" {
-		return "watch it at http://" + e.Addr() + "/"
+		return "status page at http://" + e.Addr() + "/"
 	}
-	return "watch it: onelease status --admin " + userfile.Quote(e.Addr())
+	return "show the status with: onelease status --admin " + userfile.Quote(e.Addr())
 }
 
 // Close stops listening. After Serve it need not be called.

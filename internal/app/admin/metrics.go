@@ -160,7 +160,7 @@ type errUnknown string
 
 // Error implements error.
 func (e errUnknown) Error() string {
-	return "the table has no metric " + string(e) + " with as many labels"
+	return "the table has no metric " + string(e) + " with that number of labels"
 }
 
 var _ prometheus.Collector = (*Watcher)(nil)

@@ -54,10 +54,10 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 	go func() {
 		defer close(done)
 		if err := server.Serve(e.ln); !errors.Is(err, http.ErrServerClosed) {
-			e.log.Error("the admin server stopped", "admin", e.Addr(), "err", err)
+			e.log.Error("admin server failed", "addr", e.Addr(), "err", err)
 		}
 	}()
-	e.log.Info("it can be watched", "admin", e.Addr())
+	e.log.Info("admin server listening", "addr", e.Addr())
 	return func() {
 		server.Close()
 		e.Close()
@@ -195,7 +195,7 @@ func (o *Watcher) serveReady(w http.ResponseWriter, r *http.Request) {
 
 // serveLive waits for a Snapshot, because a deadlocked process could otherwise still respond.
 func (o *Watcher) serveLive(w http.ResponseWriter, r *http.Request) {
-	code, c := http.StatusOK, Check{Name: "process", OK: true, Text: "it answers"}
+	code, c := http.StatusOK, Check{Name: "process", OK: true, Text: "responding"}
 	if _, err := o.snapshot(r.Context()); err != nil && !errors.Is(err, context.Canceled) {
 		code, c = http.StatusServiceUnavailable, Check{Name: "process", Text: err.Error()}
 	}

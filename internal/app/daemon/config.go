@@ -44,7 +44,7 @@ type Config struct {
 	// Hosts resolve host names for the services. A backend has no router to fetch subscriptions with.
 	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
 	// Plugins is the directory of the catalog of plugins.
-	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: that of onelease plugin by default"`
+	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: by default the catalog of onelease plugin"`
 	// DrainLimit is how long streams may continue during a shutdown; 5 min by default.
 	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may continue after SIGTERM"`
 	// Control is the path of the control socket; control.sock in Dir by default. If both are empty
@@ -75,7 +75,7 @@ type Frontend struct {
 type Service struct {
 	// Name is the operator's name for the service. It defaults to the name of the plugin or
 	// program.
-	Name         string         `toml:"name" example:"web" comment:"its name: that of the plugin or program by default"`
+	Name         string         `toml:"name" example:"web" comment:"its name: by default the name of the plugin or program"`
 	Plugin       string         `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
 	Path         string         `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
 	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy or site"`
@@ -124,7 +124,7 @@ func CompleteServices(all []Service, plugins bool) error {
 			return tomlconf.At(fmt.Errorf("service %d: %w", i+1, err), "service", i, key)
 		}
 		if names[s.Name] {
-			return tomlconf.At(fmt.Errorf("two services are called %q: give one of them another name", s.Name), "service", i, "name")
+			return tomlconf.At(fmt.Errorf("two services are named %q: give one of them another name", s.Name), "service", i, "name")
 		}
 		names[s.Name] = true
 	}
@@ -198,16 +198,16 @@ func (c Config) complete() (Config, error) {
 // maxWeight is the largest weight that frontends accept.
 const maxWeight = 65535
 
-var errName = errors.New("--weight and --standby are for one of several backends: give each its own --name")
+var errName = errors.New("--weight and --standby apply only to one of several backends: give each its own --name")
 
 func (c *Config) check() error {
 	switch {
 	case (c.Dir == "") == (c.Keys == ""):
 		return tomlconf.At(errors.New("give either --dir, from onelease cluster join, or --keys"), "dir")
 	case c.Destination != "" && c.Dir == "":
-		return tomlconf.At(errors.New("--destination with --keys: the key file is the Destination"), "destination")
+		return tomlconf.At(errors.New("--destination cannot be combined with --keys, which already determines the Destination"), "destination")
 	case c.Name != "" && c.Dir != "":
-		return tomlconf.At(errors.New("--name with --dir: the name is that of the certificate in --dir"), "name")
+		return tomlconf.At(errors.New("--name cannot be combined with --dir, whose certificate determines the name"), "name")
 	case c.Name != "" && !frontend.ValidName(c.Name):
 		return tomlconf.At(fmt.Errorf("--name %q: %w", c.Name, routers.ErrName), "name")
 	case c.Name == "" && c.Dir == "" && c.Weight != 0:
@@ -217,7 +217,7 @@ func (c *Config) check() error {
 	case c.Weight < 0 || c.Weight > maxWeight:
 		return tomlconf.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", c.Weight, maxWeight), "weight")
 	case len(c.Frontends) == 0 && len(c.OwnRouters) == 0 && c.Dir == "":
-		return tomlconf.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT, the --sam of one"), "frontend")
+		return tomlconf.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT with a frontend's --sam address"), "frontend")
 	}
 	checkRouters := c.checkFrontends
 	if len(c.OwnRouters) > 0 || len(c.Frontends) == 0 {
@@ -236,9 +236,9 @@ func (c *Config) checkFrontends() error {
 		case err != nil || host == "":
 			return tomlconf.At(fmt.Errorf("frontend %s: address %q: want host:port of its --sam", f.Name, f.Address), "frontend", i, "address")
 		case names[f.Name]:
-			return tomlconf.At(fmt.Errorf("two frontends are called %q: give one of them another name", f.Name), "frontend", i, "name")
+			return tomlconf.At(fmt.Errorf("two frontends are named %q: give one of them another name", f.Name), "frontend", i, "name")
 		case c.Dir == "" && !dialer.Loopback(f.Address):
-			err := fmt.Errorf("frontend %s is not on this machine, and would be reached in the clear: join a cluster and give --dir", f.Name)
+			err := fmt.Errorf("frontend %s is not on this machine, and would be reached unencrypted: join a cluster and give --dir", f.Name)
 			return tomlconf.At(err, "frontend", i, "address")
 		}
 		names[f.Name] = true
@@ -258,9 +258,9 @@ func (s *Service) check(plugins bool) (key string, err error) {
 	case given != 1:
 		return "", errors.New("want one of plugin, path and builtin")
 	case s.Plugin != "" && !plugins:
-		return "plugin", fmt.Errorf("plugin %q is one of a catalog: give --plugins", s.Plugin)
+		return "plugin", fmt.Errorf("plugin %q requires a catalog: give --plugins", s.Plugin)
 	case s.Builtin != "" && builtins[s.Builtin] == nil:
-		return "builtin", fmt.Errorf("no built-in service %q: there are %s", s.Builtin, strings.Join(Builtins(), ", "))
+		return "builtin", fmt.Errorf("no built-in service %q: want one of %s", s.Builtin, strings.Join(Builtins(), ", "))
 	}
 	s.Name = s.Called()
 	return "name", catalog.CheckName(s.Name)
@@ -285,7 +285,7 @@ func Builtins() []string { return slices.Sorted(maps.Keys(builtins)) }
 func newBuiltin(name, settings string) (backend.Service, error) {
 	create := builtins[name]
 	if create == nil {
-		return nil, userfile.Mark(fmt.Errorf("no built-in service %q: there are %s", name, strings.Join(Builtins(), ", ")), ErrConfig)
+		return nil, userfile.Mark(fmt.Errorf("no built-in service %q: want one of %s", name, strings.Join(Builtins(), ", ")), ErrConfig)
 	}
 	service := create()
 	if err := tomlconf.Decode([]byte(settings), service); err != nil {

@@ -40,9 +40,9 @@ func OpenControl(path string) (*Control, error) {
 	ln, err := unixsock.Listen(path)
 	switch {
 	case errors.Is(err, unixsock.ErrLongPath):
-		return nil, userfile.Mark(fmt.Errorf("control: %w, by --control", err), ErrConfig)
+		return nil, userfile.Mark(fmt.Errorf("control: %w, with --control", err), ErrConfig)
 	case errors.Is(err, unixsock.ErrInUse):
-		return nil, fmt.Errorf("another process runs with the control socket %s: end it, or give another directory", path)
+		return nil, fmt.Errorf("another process uses the control socket %s: stop it, or give another directory", path)
 	case err != nil:
 		return nil, fmt.Errorf("control: %w", err)
 	}
@@ -68,7 +68,7 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	go func() {
 		defer close(done)
 		if err := server.Serve(accept.Patient(c.ln, log)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-			log.Error("operators are no longer served", "err", err)
+			log.Error("control socket failed", "err", err)
 		}
 	}()
 	return func() {
@@ -125,11 +125,11 @@ func (set *Set) reload(ctx context.Context, name string) (ServiceStatus, error) 
 			return u.status(), err
 		}
 	}
-	return ServiceStatus{}, fmt.Errorf("no service %q runs here: %w", name, errUnknownService)
+	return ServiceStatus{}, fmt.Errorf("no service %q is running here: %w", name, errUnknownService)
 }
 
 // ErrNotRunning means that no process listens on the control socket.
-var ErrNotRunning = errors.New("no backend runs there")
+var ErrNotRunning = errors.New("backend is not running")
 
 // maxResponse limits the size of a response, in bytes.
 const maxResponse = 16 << 20
@@ -156,12 +156,12 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 	response, err := unixsock.Transport(control).RoundTrip(request)
 	if err != nil {
 		if _, statErr := os.Stat(filepath.Dir(control)); errors.Is(statErr, fs.ErrNotExist) {
-			return fmt.Errorf("%w: there is no directory %s: is the path right?", ErrNotRunning, filepath.Dir(control))
+			return fmt.Errorf("%w: directory %s does not exist: check the path", ErrNotRunning, filepath.Dir(control))
 		}
 		if unixsock.NobodyListens(err) {
 			return fmt.Errorf("%w: %w", ErrNotRunning, err)
 		}
-		return fmt.Errorf("ask the backend: %w", err)
+		return fmt.Errorf("query the backend: %w", err)
 	}
 	defer response.Body.Close()
 	return read(response, into)
@@ -175,9 +175,9 @@ func read(response *http.Response, into any) error {
 	var p problem
 	if err := decoder.Decode(&p); err != nil || p.Error == "" {
 		if response.StatusCode == http.StatusNotFound {
-			return errors.New("the process there does not have this command: it has another role, or is of an earlier release")
+			return errors.New("the process does not support this command: it has another role, or is from an earlier release")
 		}
-		return fmt.Errorf("the process answers %s", response.Status)
+		return fmt.Errorf("the process responded with %s", response.Status)
 	}
 	return errors.New(p.Error)
 }

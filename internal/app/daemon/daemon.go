@@ -100,8 +100,8 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer watcher.Close()
 	defer d.control.Serve(d.controlHandler(watcher), d.log)()
 	defer d.admin.Show(watcher)()
-	d.log.Info("backend runs", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
-	defer d.log.Info("backend ends")
+	d.log.Info("backend started", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
+	defer d.log.Info("backend stopped")
 	shutdown := Shutdown{Limit: d.cfg.DrainLimit, Leave: d.leave, Set: d.set}
 	return shutdown.Run(ctx, abort, func(ctx context.Context) error {
 		select {
@@ -119,7 +119,7 @@ const leaveTimeout = time.Second
 // leave directs new visitors to other backends, if there are any.
 func (d *Daemon) leave() {
 	d.draining.Store(true)
-	d.log.Info("backend drains", "limit", d.cfg.DrainLimit.String(), "do", "interrupt it once more to end at once")
+	d.log.Info("backend draining", "limit", d.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
 	running := d.site.Load()
 	if running.Leave(); running.Host().Stats().Name == "" {
 		return
@@ -169,11 +169,11 @@ func (d *Daemon) describe() error {
 func (c *Config) checkSAM() error {
 	switch {
 	case c.SAM == "" && c.Advertise != "":
-		return tomlconf.At(errors.New("--advertise without --sam: give the address to listen on too"), "advertise")
+		return tomlconf.At(errors.New("--advertise requires --sam: give the address to listen on too"), "advertise")
 	case c.SAM == "":
 		return nil
 	case len(c.Frontends) > 0:
-		return tomlconf.At(errors.New("--sam with --frontend: on stock routers all backends attach to the frontends; leave it out"), "sam")
+		return tomlconf.At(errors.New("--sam cannot be combined with --frontend: on stock routers all backends attach to the frontends; omit --sam"), "sam")
 	}
 	if err := site.CheckAdvertised(cmp.Or(c.Advertise, c.SAM)); err != nil {
 		return tomlconf.At(fmt.Errorf("%w: give this machine's host:port with --sam or --advertise", err), "sam")
@@ -196,7 +196,7 @@ func (d *Daemon) identify() (err error) {
 		return err
 	}
 	if info.Role != string(pki.Backend) {
-		return userfile.Mistake(fmt.Errorf("%s is the directory of a %s: make a backend's with onelease cluster invite --role backend", c.Dir, info.Role))
+		return userfile.Mistake(fmt.Errorf("%s is the directory of a %s: create a backend's with onelease cluster invite --role backend", c.Dir, info.Role))
 	}
 	dest, err := info.ParseDestination()
 	if err != nil {
@@ -220,7 +220,7 @@ func (d *Daemon) reloadCertificate() error {
 
 // ErrCut means that streams were closed prematurely, because the process had to exit immediately or
 // the shutdown timed out.
-var ErrCut = errors.New("ended before its streams had")
+var ErrCut = errors.New("exited with open streams")
 
 // gracePeriod is how much longer than the DrainLimit a shutdown may take.
 const gracePeriod = 10 * time.Second

@@ -13,7 +13,7 @@ import (
 func (c *Config) checkOwnRouters() error {
 	switch {
 	case len(c.Frontends) > 0:
-		return tomlconf.At(errors.New("frontends of stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
+		return tomlconf.At(errors.New("frontends of stock routers cannot be combined with Onelease routers: a LeaseSet can list only one kind; choose one"), "own-router")
 	case c.Dir == "":
 		return tomlconf.At(errors.New("--router with --keys: a backend on Onelease routers is part of a cluster, and needs a --dir from onelease cluster join; without a cluster use onelease up"), "own-router")
 	case c.Weight != 0 && c.SAM == "":
@@ -26,7 +26,7 @@ func (c *Config) checkOwnRouters() error {
 // standby for another one, or can serve new visitors.
 func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	if own.StandsBy {
-		state := "stands by"
+		state := "is a standby"
 		if own.Shares {
 			s.Advise("share", own.Detached == nil, "attached to the owner", fmt.Sprint("this backend gets no visitors: ", own.Detached))
 			if own.Detached == nil {
@@ -70,7 +70,7 @@ func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 		default:
 			// Serving outlasts the last lease, which is harmless only while others serve.
 			serving := r.Serving && (len(r.Leases) > 0 || own.Unreachable == nil)
-			s.Advise("serving "+r.Name, serving, "it has tunnels", "the router has no tunnels for us: see its own status")
+			s.Advise("serving "+r.Name, serving, "the router has tunnels", "the router has no tunnels for this Destination: see the router's status")
 		}
 	}
 }

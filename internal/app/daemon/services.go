@@ -146,10 +146,10 @@ func (set *Set) start(u *unit) {
 	g.running.Add(1)
 	go func() {
 		defer stop(nil)
-		set.log.Info("service begins", "service", u.Name)
+		set.log.Info("service started", "service", u.Name)
 		u.err = u.serve.Serve(ctx, node)
 		set.ports.release(u)
-		set.log.Info("service has ended", "service", u.Name)
+		set.log.Info("service stopped", "service", u.Name)
 		set.noteExit(g, u)
 		close(u.done)
 		g.running.Add(-1)
@@ -216,7 +216,7 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 var _ backend.Service = (*Set)(nil)
 
 // errBuiltin is why "onelease plugin reload" refuses a service.
-var errBuiltin = errors.New("it is built in: SIGHUP applies changed settings without a restart")
+var errBuiltin = errors.New("built-in services have no process to reload: SIGHUP applies changed settings without a restart")
 
 // A unit is one service of a Set.
 type unit struct {
@@ -312,7 +312,7 @@ func (s *Service) edit(settings string) (string, error) {
 
 // readFile returns the text of the settings file, in whichever encoding an editor saved it.
 func (s *Service) readFile() (string, error) {
-	b, err := userfile.Read(s.SettingsFile, maxFile, "file of settings")
+	b, err := userfile.Read(s.SettingsFile, maxFile, "settings file")
 	if err != nil {
 		return "", err
 	}

@@ -45,7 +45,7 @@ func Complete(t *testing.T, snapshots ...*admin.Snapshot) {
 	}
 	for name, want := range wanted {
 		if want != seen[name] {
-			t.Errorf("a %s: metric %s is there: %v", snapshots[0].Role, name, seen[name])
+			t.Errorf("role %s: metric %s present = %v, want %v", snapshots[0].Role, name, seen[name], want)
 		}
 	}
 }
