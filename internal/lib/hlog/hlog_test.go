@@ -20,7 +20,7 @@ func TestLogsToSlog(t *testing.T) {
 	l.Error("bad")
 	want := []string{
 		`level=INFO msg=hello component=raft id=7 servers="[1 2]"`,
-		`level=WARN msg=careful component=raft error="it broke"`,
+		`level=WARN msg=careful component=raft err="it broke"`,
 		`level=ERROR msg=bad component=raft`,
 	}
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
