@@ -13,17 +13,17 @@ import (
 	"github.com/onelease/onelease/internal/lib/coalesce"
 )
 
-// A pipe is one way to move chunks to another process: the writer's end and the
-// reader's, each over a unix socket.
+// A pipe is one direction of a transport that moves chunks to another process over a Unix socket.
+// It holds the writer's end and the reader's end.
 type pipe struct {
 	write func([]byte) error
 	read  func([]byte) (int, error)
 }
 
-// pipes are what the data socket was chosen from.
+// pipes lists the transports that were considered for the data socket.
 var pipes = []struct {
 	name string
-	open func(testing.TB) (there, back pipe)
+	open func(testing.TB) (forward, back pipe)
 }{
 	{"bare", func(t testing.TB) (pipe, pipe) {
 		h, p := sockets(t)
@@ -40,7 +40,7 @@ func pipeOf(w io.Writer, r io.Reader) pipe {
 	return pipe{func(b []byte) error { _, err := w.Write(b); return err }, r.Read}
 }
 
-// rawCodec has gRPC carry bytes as they are: the least that a message can cost.
+// rawCodec makes gRPC carry bytes unchanged, which is the lowest possible cost of a message.
 type rawCodec struct{}
 
 func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
@@ -57,13 +57,13 @@ func (rawCodec) Name() string { return "raw" }
 
 var chunks = grpc.StreamDesc{StreamName: "Chunks", ServerStreams: true, ClientStreams: true}
 
-// grpcPipes is a call with a message for each chunk, both ways.
-func grpcPipes(t testing.TB) (there, back pipe) {
-	arrived, over := make(chan grpc.ServerStream), make(chan struct{})
+// grpcPipes returns the two directions of a gRPC stream that carries one message per chunk.
+func grpcPipes(t testing.TB) (forward, back pipe) {
+	arrived, done := make(chan grpc.ServerStream), make(chan struct{})
 	desc := chunks
 	desc.Handler = func(_ any, s grpc.ServerStream) error {
 		arrived <- s
-		<-over
+		<-done
 		return nil
 	}
 	server := grpc.NewServer(grpc.ForceServerCodecV2(rawCodec{}))
@@ -81,7 +81,7 @@ func grpcPipes(t testing.TB) (there, back pipe) {
 		t.Fatal(err)
 	}
 	s := <-arrived
-	t.Cleanup(func() { close(over); cancel(); client.Close(); server.Stop() })
+	t.Cleanup(func() { close(done); cancel(); client.Close(); server.Stop() })
 	return messagePipe(call, s), messagePipe(s, call)
 }
 
@@ -92,34 +92,35 @@ type messenger interface {
 
 func messagePipe(from, to messenger) pipe {
 	return pipe{
-		// A message belongs to gRPC from then on, so it is copied, as out of a service's buffer.
+		// gRPC owns a message once it is sent, so copy it, as a service would copy it out of its
+		// buffer.
 		func(b []byte) error { c := append([]byte(nil), b...); return from.SendMsg(&c) },
 		func(b []byte) (int, error) { c := b[:0]; err := to.RecvMsg(&c); return len(c), err },
 	}
 }
 
-const chunk = 32 << 10 // as io.Copy has it
+const chunkSize = 32 << 10 // the buffer size of io.Copy
 
 func BenchmarkStream(b *testing.B) {
 	for _, p := range pipes {
 		b.Run(p.name, func(b *testing.B) {
-			there, _ := p.open(b)
-			b.SetBytes(chunk)
+			forward, _ := p.open(b)
+			b.SetBytes(chunkSize)
 			b.ReportAllocs()
 			done := make(chan error, 1)
 			go func() {
-				data := make([]byte, chunk)
+				data := make([]byte, chunkSize)
 				for range b.N {
-					if err := there.write(data); err != nil {
+					if err := forward.write(data); err != nil {
 						done <- err
 						return
 					}
 				}
 				done <- nil
 			}()
-			buffer := make([]byte, chunk)
-			for left := b.N * chunk; left > 0; {
-				n, err := there.read(buffer)
+			buffer := make([]byte, chunkSize)
+			for left := b.N * chunkSize; left > 0; {
+				n, err := forward.read(buffer)
 				if left -= n; err != nil {
 					b.Fatal(err)
 				}
@@ -131,23 +132,23 @@ func BenchmarkStream(b *testing.B) {
 	}
 }
 
-// BenchmarkRoundTrip is a byte there and back.
+// BenchmarkRoundTrip measures the round trip of one byte.
 func BenchmarkRoundTrip(b *testing.B) {
 	for _, p := range pipes {
 		b.Run(p.name, func(b *testing.B) {
-			there, back := p.open(b)
+			forward, back := p.open(b)
 			go func() {
-				buffer := make([]byte, chunk)
+				buffer := make([]byte, chunkSize)
 				for {
-					n, err := there.read(buffer)
+					n, err := forward.read(buffer)
 					if err != nil || back.write(buffer[:n]) != nil {
 						return
 					}
 				}
 			}()
-			buffer := make([]byte, chunk)
+			buffer := make([]byte, chunkSize)
 			for b.Loop() {
-				there.write(buffer[:1])
+				forward.write(buffer[:1])
 				if _, err := back.read(buffer); err != nil {
 					b.Fatal(err)
 				}
@@ -156,11 +157,11 @@ func BenchmarkRoundTrip(b *testing.B) {
 	}
 }
 
-// packetWindow is how many datagrams are on their way: the bound on what waits.
+// packetWindow is the number of datagrams in flight. It bounds the length of the queues.
 const packetWindow = 256
 
-// BenchmarkPackets echoes datagrams of 1,400 bytes with a Destination each: an
-// operation is one datagram there and back.
+// BenchmarkPackets echoes 1,400-byte datagrams, each with a Destination. One operation is the round
+// trip of one datagram.
 func BenchmarkPackets(b *testing.B) {
 	b.Run("conn", func(b *testing.B) {
 		host, plugin := packetConns(b)
@@ -182,13 +183,13 @@ func BenchmarkPackets(b *testing.B) {
 		})
 	})
 	b.Run("grpc", func(b *testing.B) {
-		there, back := grpcPipes(b)
+		forward, back := grpcPipes(b)
 		to := newAddr(b, 1)
 		go func() {
 			buffer := make([]byte, 4000)
 			var addrs addrCache
 			for {
-				n, err := there.read(buffer)
+				n, err := forward.read(buffer)
 				if err != nil {
 					return
 				}
@@ -201,7 +202,7 @@ func BenchmarkPackets(b *testing.B) {
 		var message []byte
 		echoPackets(b, func(p []byte) error {
 			message = append(AppendAddr(message[:0], to), p...)
-			return there.write(message)
+			return forward.write(message)
 		}, back.read)
 	})
 }

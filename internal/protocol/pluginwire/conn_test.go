@@ -31,7 +31,7 @@ func TestStreamBothWaysAtOnce(t *testing.T) {
 				sent.Write(b)
 				left -= len(b)
 				if n, err := ends[0].Write(b); n != len(b) || err != nil {
-					t.Errorf("wrote %d of %d: %v", n, len(b), err)
+					t.Errorf("wrote %d of %d bytes: %v", n, len(b), err)
 					return
 				}
 			}
@@ -43,23 +43,23 @@ func TestStreamBothWaysAtOnce(t *testing.T) {
 			n, err := io.CopyBuffer(struct{ io.Writer }{got}, struct{ io.Reader }{ends[1]}, make([]byte, 50_000))
 			writes.Wait()
 			if n != size || err != nil || !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
-				t.Errorf("read %d bytes, %v", n, err)
+				t.Errorf("read %d bytes, %v; want the %d bytes that were sent", n, err, size)
 			}
 		})
 	}
 	group.Wait()
-	await(t, "the end of the host's connection", host.Done())
-	await(t, "the end of the plugin's connection", plugin.Done())
+	await(t, "the host's connection to end", host.Done())
+	await(t, "the plugin's connection to end", plugin.Done())
 	for _, c := range []*Conn{host, plugin} {
 		if n, err := c.Read(make([]byte, 1)); n != 0 || err != io.EOF {
-			t.Errorf("after the end: %d, %v", n, err)
+			t.Errorf("Read after the end of the stream = %d, %v; want 0, EOF", n, err)
 		}
 		_, err := c.Write([]byte("x"))
-		want(t, "a write after CloseWrite", err, net.ErrClosed)
+		wantError(t, "Write after CloseWrite", err, net.ErrClosed)
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
-		want(t, "a second Close", c.Close(), net.ErrClosed)
+		wantError(t, "second Close", c.Close(), net.ErrClosed)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 	}
 	var got bytes.Buffer
 	buffer := make([]byte, 1<<20)
-	cuts := 0
+	partialFrames := 0
 	for sent := 0; sent < len(data); {
 		plugin.SetWriteDeadline(time.Now().Add(5 * time.Millisecond))
 		n, err := plugin.Write(data[sent:])
@@ -79,22 +79,22 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 		if err == nil {
 			break
 		}
-		want(t, "a write to a full socket", err, os.ErrDeadlineExceeded)
+		wantError(t, "Write to a full socket", err, os.ErrDeadlineExceeded)
 		if plugin.payloadLeft > 0 {
-			cuts++
+			partialFrames++
 		}
 		for {
 			host.SetReadDeadline(time.Now().Add(5 * time.Millisecond))
 			n, err := host.Read(buffer)
 			got.Write(buffer[:n])
 			if err != nil {
-				want(t, "a read of an empty socket", err, os.ErrDeadlineExceeded)
+				wantError(t, "Read from an empty socket", err, os.ErrDeadlineExceeded)
 				break
 			}
 		}
 	}
-	if cuts == 0 {
-		t.Error("no frame was cut: the test shows nothing")
+	if partialFrames == 0 {
+		t.Error("no deadline interrupted a frame, so the test is ineffective")
 	}
 	plugin.SetWriteDeadline(time.Time{})
 	host.SetReadDeadline(time.Time{})
@@ -102,26 +102,26 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := got.ReadFrom(host); err != nil || !bytes.Equal(got.Bytes(), data) {
-		t.Errorf("read %d bytes of %d, the same: %t, %v", got.Len(), len(data), bytes.Equal(got.Bytes(), data), err)
+		t.Errorf("read %d of %d bytes, equal = %t, error = %v; want all data intact", got.Len(), len(data), bytes.Equal(got.Bytes(), data), err)
 	}
 }
 
 func TestCallsThatWaitAreEnded(t *testing.T) {
-	for what, end := range map[string]struct {
-		by   func(host, plugin *Conn)
-		want error
+	for name, test := range map[string]struct {
+		interrupt func(host, plugin *Conn)
+		want      error
 	}{
-		"Close":           {func(_, p *Conn) { p.Close() }, net.ErrClosed},
-		"Reset":           {func(_, p *Conn) { p.Reset() }, net.ErrClosed},
-		"the other's":     {func(h, _ *Conn) { h.Reset() }, streaming.ErrReset},
-		"SetDeadline":     {func(_, p *Conn) { p.SetDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
-		"the other died":  {func(h, _ *Conn) { h.raw.Close() }, ErrBroken},
-		"a bad frame":     {func(h, _ *Conn) { h.raw.Write([]byte{200, 0, 0, 0}); h.raw.Close() }, ErrProtocol},
-		"a packet":        {func(h, _ *Conn) { h.raw.Write([]byte{6, 0, 0, 0}); h.raw.Close() }, ErrProtocol},
-		"a long END":      {func(h, _ *Conn) { h.raw.Write([]byte{1, 0, 0, 1}); h.raw.Close() }, ErrProtocol},
-		"an empty RESET":  {func(h, _ *Conn) { h.raw.Write([]byte{2, 0, 0, 0}); h.raw.Close() }, ErrProtocol},
-		"a long DATA":     {func(h, _ *Conn) { h.raw.Write([]byte{0, 1, 0, 1}); h.raw.Close() }, ErrProtocol},
-		"half of a RESET": {func(h, _ *Conn) { h.raw.Write([]byte{2, 0, 0, 9, 1}); h.raw.Close() }, ErrBroken},
+		"Close":              {func(_, p *Conn) { p.Close() }, net.ErrClosed},
+		"Reset":              {func(_, p *Conn) { p.Reset() }, net.ErrClosed},
+		"peer Reset":         {func(h, _ *Conn) { h.Reset() }, streaming.ErrReset},
+		"SetDeadline":        {func(_, p *Conn) { p.SetDeadline(time.Unix(1, 0)) }, os.ErrDeadlineExceeded},
+		"peer exit":          {func(h, _ *Conn) { h.raw.Close() }, ErrBroken},
+		"unknown frame type": {func(h, _ *Conn) { h.raw.Write([]byte{200, 0, 0, 0}); h.raw.Close() }, ErrProtocol},
+		"packet frame":       {func(h, _ *Conn) { h.raw.Write([]byte{6, 0, 0, 0}); h.raw.Close() }, ErrProtocol},
+		"END with payload":   {func(h, _ *Conn) { h.raw.Write([]byte{1, 0, 0, 1}); h.raw.Close() }, ErrProtocol},
+		"empty RESET":        {func(h, _ *Conn) { h.raw.Write([]byte{2, 0, 0, 0}); h.raw.Close() }, ErrProtocol},
+		"oversized DATA":     {func(h, _ *Conn) { h.raw.Write([]byte{0, 1, 0, 1}); h.raw.Close() }, ErrProtocol},
+		"truncated RESET":    {func(h, _ *Conn) { h.raw.Write([]byte{2, 0, 0, 9, 1}); h.raw.Close() }, ErrBroken},
 	} {
 		host, plugin := conns(t)
 		errs := make(chan error)
@@ -133,10 +133,10 @@ func TestCallsThatWaitAreEnded(t *testing.T) {
 			_, err := plugin.Write(make([]byte, 100*MaxFrame))
 			errs <- err
 		}()
-		io.ReadFull(host, make([]byte, 1)) // the writer has begun
-		end.by(host, plugin)
-		want(t, what, <-errs, end.want)
-		want(t, what, <-errs, end.want)
+		io.ReadFull(host, make([]byte, 1)) // wait until the writer has started
+		test.interrupt(host, plugin)
+		wantError(t, name, <-errs, test.want)
+		wantError(t, name, <-errs, test.want)
 	}
 }
 
@@ -149,10 +149,10 @@ func TestPastReadDeadlineWinsOverWhatIsThere(t *testing.T) {
 	}
 	plugin.SetReadDeadline(time.Unix(1, 0))
 	_, err := plugin.Read(buffer)
-	want(t, "a read", err, os.ErrDeadlineExceeded)
+	wantError(t, "Read after the deadline", err, os.ErrDeadlineExceeded)
 	plugin.SetReadDeadline(time.Time{})
 	if _, err := plugin.Read(buffer); err != nil || buffer[0] != 'b' {
-		t.Errorf("%q, %v", buffer, err)
+		t.Errorf("Read after clearing the deadline = %q, %v; want \"b\"", buffer, err)
 	}
 }
 
@@ -164,7 +164,7 @@ func FuzzConnRead(f *testing.F) {
 		go func() { h.Write(b); h.Close() }()
 		c := NewConn(p)
 		if n, err := io.Copy(io.Discard, c); n > int64(len(b)) || err == nil && !bytes.Contains(b, []byte{1, 0, 0, 0}) {
-			t.Errorf("%d bytes of %d, %v", n, len(b), err)
+			t.Errorf("read %d bytes from %d bytes of input, error %v; want no more than the input, and an error unless it has an END frame", n, len(b), err)
 		}
 		c.Close()
 		p.Close()

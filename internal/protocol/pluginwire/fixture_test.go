@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// sockets are the two ends of a unix connection.
+// sockets returns the two ends of a Unix socket connection.
 func sockets(t testing.TB) (host, plugin net.Conn) {
 	t.Helper()
 	ln := listen(t)
@@ -36,7 +36,7 @@ func listen(t testing.TB) net.Listener {
 	return ln
 }
 
-// conns are the two ends of a stream.
+// conns returns the two ends of a stream.
 func conns(t testing.TB) (host, plugin *Conn) {
 	h, p := sockets(t)
 	return NewConn(h), NewConn(p)
@@ -51,21 +51,21 @@ func newAddr(t testing.TB, port uint16) *i2p.Addr {
 	return i2p.NewAddr(keys.Destination, port)
 }
 
-func want(t *testing.T, what string, err, target error) {
+func wantError(t *testing.T, op string, err, target error) {
 	t.Helper()
 	if !errors.Is(err, target) {
-		t.Errorf("%s: %v, want %v", what, err, target)
+		t.Errorf("%s: error = %v, want %v", op, err, target)
 	}
 }
 
-// patience is how long a test waits for what should come at once.
-const patience = time.Minute
+// awaitTimeout is how long a test waits for an event that should happen immediately.
+const awaitTimeout = time.Minute
 
 func await(t *testing.T, what string, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
-	case <-time.After(patience):
-		t.Fatalf("%s did not happen", what)
+	case <-time.After(awaitTimeout):
+		t.Fatalf("timed out waiting for %s", what)
 	}
 }

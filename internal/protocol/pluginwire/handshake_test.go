@@ -16,7 +16,7 @@ import (
 
 var secret = Token{1, 2, 3}
 
-// serveOne plays the host for one connection.
+// serveOne acts as the host for one connection, and returns the path of its socket.
 func serveOne(t *testing.T, serve func(Preface, net.Conn)) (socket string) {
 	ln := listen(t)
 	done := make(chan struct{})
@@ -28,7 +28,7 @@ func serveOne(t *testing.T, serve func(Preface, net.Conn)) (socket string) {
 		}
 		p, err := ReadPreface(raw)
 		if err != nil || !p.Token.Equal(secret) {
-			t.Errorf("%+v, %v", p, err)
+			t.Errorf("ReadPreface = %+v, %v; want the test's token", p, err)
 		}
 		serve(p, raw)
 	}()
@@ -42,13 +42,13 @@ func TestDialStream(t *testing.T) {
 	defer cancel()
 	conn, err := DialStream(ctx, serveOne(t, func(p Preface, raw net.Conn) {
 		c := NewConn(raw)
-		address, limit, err := c.ReadDial()
-		if p.Role != Dials || address != "a.i2p:80" || limit <= 0 || limit > time.Minute || err != nil {
-			t.Errorf("%+v, %q, %v, %v", p, address, limit, err)
+		address, timeout, err := c.ReadDial()
+		if p.Role != Dials || address != "a.i2p:80" || timeout <= 0 || timeout > time.Minute || err != nil {
+			t.Errorf("preface = %+v, ReadDial = %q, %v, %v; want role Dials, a.i2p:80 and a timeout of at most 1m", p, address, timeout, err)
 		}
 		ctx, stop := c.Watch(context.WithoutCancel(t.Context()))
 		if ctx.Err() != nil {
-			t.Error("it gave up")
+			t.Error("Watch context is canceled while the plugin is still dialling")
 		}
 		stop()
 		if err := c.Begin(local, remote); err != nil {
@@ -60,48 +60,48 @@ func TestDialStream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cancel() // which is of no consequence any more
+	cancel() // must not affect the established stream
 	if *conn.LocalAddr().(*i2p.Addr) != *local || *conn.RemoteAddr().(*i2p.Addr) != *remote {
-		t.Errorf("from %v to %v", conn.LocalAddr(), conn.RemoteAddr())
+		t.Errorf("addresses = %v, %v; want %v, %v", conn.LocalAddr(), conn.RemoteAddr(), local, remote)
 	}
 	io.WriteString(conn, "hello")
 	conn.CloseWrite()
 	if got, err := io.ReadAll(conn); string(got) != "hello" || err != nil {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("ReadAll = %q, %v; want \"hello\"", got, err)
 	}
 }
 
 func TestAcceptStreamRefused(t *testing.T) {
 	_, err := AcceptStream(t.Context(), serveOne(t, func(p Preface, raw net.Conn) {
 		if p.Role != Accepts || p.ID != 7 {
-			t.Errorf("%+v", p)
+			t.Errorf("preface = %+v, want role Accepts and ID 7", p)
 		}
 		NewConn(raw).Refuse(streaming.ErrReset)
 	}), secret, 7)
-	want(t, "accept", err, streaming.ErrReset)
+	wantError(t, "refused AcceptStream", err, streaming.ErrReset)
 	_, err = AcceptStream(t.Context(), serveOne(t, func(_ Preface, raw net.Conn) { raw.Close() }), secret, 7)
-	want(t, "accept from one that dies", err, ErrBroken)
+	wantError(t, "AcceptStream from a host that exits", err, ErrBroken)
 	_, err = DialStream(t.Context(), "nowhere", secret, strings.Repeat("x", maxControl))
-	want(t, "a dial to a long name", err, i2p.ErrInvalid)
+	wantError(t, "DialStream to an overlong name", err, i2p.ErrInvalid)
 	_, err = AcceptStream(t.Context(), t.TempDir()+"/none", secret, 7)
-	want(t, "no socket", err, os.ErrNotExist)
+	wantError(t, "AcceptStream without a socket", err, os.ErrNotExist)
 }
 
-// A plugin that gives up a dial ends the host's.
+// TestDialGivenUp checks that a plugin that cancels a dial also cancels the dial on the host.
 func TestDialGivenUp(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
-	enough := errors.New("enough")
+	errCanceled := errors.New("canceled by the test")
 	_, err := DialStream(ctx, serveOne(t, func(_ Preface, raw net.Conn) {
 		c := NewConn(raw)
-		if _, limit, err := c.ReadDial(); limit != 0 || err != nil {
-			t.Errorf("%v, %v", limit, err)
+		if _, timeout, err := c.ReadDial(); timeout != 0 || err != nil {
+			t.Errorf("ReadDial timeout = %v, %v; want 0, nil", timeout, err)
 		}
 		dial, stop := c.Watch(context.WithoutCancel(t.Context()))
-		cancel(enough)
-		await(t, "the end of the dial", dial.Done())
+		cancel(errCanceled)
+		await(t, "the host's dial to be canceled", dial.Done())
 		stop()
-		want(t, "the dial", context.Cause(dial), ErrBroken)
+		wantError(t, "cause of the host's dial context", context.Cause(dial), ErrBroken)
 		raw.Close()
 	}), secret, "a.i2p")
-	want(t, "dial", err, enough)
+	wantError(t, "DialStream", err, errCanceled)
 }

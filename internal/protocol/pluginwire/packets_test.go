@@ -30,14 +30,14 @@ func TestPackets(t *testing.T) {
 	for i := range 300 {
 		sent := bytes.Repeat([]byte{byte(i)}, i*i%datagram.MaxSize)
 		if n, err := host.WriteTo(sent, from[i%3]); n != len(sent) || err != nil {
-			t.Fatal(n, err)
+			t.Fatalf("WriteTo = %d, %v; want %d, nil", n, err, len(sent))
 		}
 		n, got, err := plugin.ReadFrom(buffer)
 		if err != nil || !bytes.Equal(buffer[:n], sent) || *got.(*i2p.Addr) != *from[i%3] {
-			t.Fatalf("packet %d: %d bytes from %v, %v", i, n, got, err)
+			t.Fatalf("packet %d: read %d bytes from %v, %v; want %d bytes from %v", i, n, got, err, len(sent), from[i%3])
 		}
-		if was := seen[i%3]; was != nil && was != got {
-			t.Fatal("an address was parsed anew")
+		if previous := seen[i%3]; previous != nil && previous != got {
+			t.Fatal("an address was parsed again, want the cached one")
 		}
 		seen[i%3] = got
 	}
@@ -45,10 +45,10 @@ func TestPackets(t *testing.T) {
 	host.TellLost(77)
 	host.WriteTo([]byte("next"), from[0])
 	if n, _, err := plugin.ReadFrom(buffer[:2]); n != 2 || err != nil {
-		t.Error(n, err)
+		t.Errorf("ReadFrom into a 2-byte buffer = %d, %v; want 2, nil", n, err)
 	}
 	if n, _, err := plugin.ReadFrom(buffer); string(buffer[:n]) != "next" || err != nil || plugin.Lost() != 77 {
-		t.Errorf("%q, %v, %d lost", buffer[:n], err, plugin.Lost())
+		t.Errorf("ReadFrom = %q, %v, Lost = %d; want \"next\", nil, 77", buffer[:n], err, plugin.Lost())
 	}
 }
 
@@ -56,47 +56,47 @@ func TestPacketConnErrors(t *testing.T) {
 	host, plugin := packetConns(t)
 	to := newAddr(t, 1)
 	_, err := plugin.WriteTo(make([]byte, datagram.MaxSize+1), to)
-	want(t, "a huge one", err, datagram.ErrTooLarge)
+	wantError(t, "WriteTo with an oversized datagram", err, datagram.ErrTooLarge)
 	if _, err := plugin.WriteTo(nil, &net.UDPAddr{}); err == nil || !strings.Contains(err.Error(), "*i2p.Addr") {
-		t.Errorf("to a UDP address: %v", err)
+		t.Errorf("WriteTo a UDP address = %v, want an error that names *i2p.Addr", err)
 	}
 	plugin.SetDeadline(time.Unix(1, 0))
 	_, err = plugin.WriteTo(nil, to)
-	want(t, "a write after the deadline", err, os.ErrDeadlineExceeded)
+	wantError(t, "WriteTo after the deadline", err, os.ErrDeadlineExceeded)
 	_, _, err = plugin.ReadFrom(nil)
-	want(t, "a read after the deadline", err, os.ErrDeadlineExceeded)
+	wantError(t, "ReadFrom after the deadline", err, os.ErrDeadlineExceeded)
 	plugin.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 	_, _, err = plugin.ReadFrom(nil)
-	want(t, "a read until the deadline", err, os.ErrDeadlineExceeded)
+	wantError(t, "ReadFrom blocked until the deadline", err, os.ErrDeadlineExceeded)
 	plugin.SetDeadline(time.Time{})
 
-	for err = nil; err == nil; { // nobody reads
+	for err = nil; err == nil; { // the host does not read
 		_, err = plugin.WriteTo(make([]byte, 10_000), to)
 	}
-	want(t, "a write to one who does not read", err, coalesce.ErrFull)
+	wantError(t, "WriteTo a peer that does not read", err, coalesce.ErrFull)
 
-	waits := make(chan error)
+	readErr := make(chan error)
 	go func() {
 		_, _, err := plugin.ReadFrom(nil)
-		waits <- err
+		readErr <- err
 	}()
-	host.WriteTo(nil, to) // an empty datagram is one
-	if err := <-waits; err != nil {
+	host.WriteTo(nil, to) // an empty datagram is delivered too
+	if err := <-readErr; err != nil {
 		t.Error(err)
 	}
 	go func() {
 		_, _, err := plugin.ReadFrom(nil)
-		waits <- err
+		readErr <- err
 	}()
 	host.Close()
-	want(t, "a read when the other has closed", <-waits, net.ErrClosed)
+	wantError(t, "ReadFrom after the peer closed", <-readErr, net.ErrClosed)
 	if err := plugin.Close(); err != nil {
 		t.Error(err)
 	}
-	want(t, "a second Close", plugin.Close(), net.ErrClosed)
+	wantError(t, "second Close", plugin.Close(), net.ErrClosed)
 	_, err = plugin.WriteTo(nil, to)
-	want(t, "a write after Close", err, net.ErrClosed)
-	want(t, "a deadline after Close", plugin.SetDeadline(time.Time{}), net.ErrClosed)
+	wantError(t, "WriteTo after Close", err, net.ErrClosed)
+	wantError(t, "SetDeadline after Close", plugin.SetDeadline(time.Time{}), net.ErrClosed)
 }
 
 func TestClosedPacketConnHasSentItAll(t *testing.T) {
@@ -108,7 +108,7 @@ func TestClosedPacketConnHasSentItAll(t *testing.T) {
 	buffer := make([]byte, 10)
 	for i := range 100 {
 		if n, _, err := plugin.ReadFrom(buffer); string(buffer[:n]) != fmt.Sprint(i) || err != nil {
-			t.Fatal(i, buffer[:n], err)
+			t.Fatalf("ReadFrom = %q, %v; want \"%d\"", buffer[:n], err, i)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func TestOpenPackets(t *testing.T) {
 	c, err := OpenPackets(t.Context(), serveOne(t, func(p Preface, raw net.Conn) {
 		host := NewPacketConn(raw, nil)
 		if p.Role != Packets || p.ID != 9 {
-			t.Errorf("%+v", p)
+			t.Errorf("preface = %+v, want role Packets and ID 9", p)
 		}
 		host.Begin()
 		host.WriteTo([]byte("hello"), from)
@@ -130,18 +130,18 @@ func TestOpenPackets(t *testing.T) {
 	defer c.Close()
 	buffer := make([]byte, 10)
 	if n, got, err := c.ReadFrom(buffer); string(buffer[:n]) != "hello" || got.String() != from.String() || c.LocalAddr() != local || err != nil {
-		t.Errorf("%q from %v: %v", buffer[:n], got, err)
+		t.Errorf("ReadFrom = %q from %v, %v, LocalAddr = %v; want \"hello\" from %v and %v", buffer[:n], got, err, c.LocalAddr(), from, local)
 	}
 	_, err = OpenPackets(t.Context(), serveOne(t, func(_ Preface, raw net.Conn) {
 		NewPacketConn(raw, nil).Refuse(streaming.ErrPortInUse)
 	}), secret, 9, local)
-	want(t, "a port that is refused", err, streaming.ErrPortInUse)
+	wantError(t, "OpenPackets on a refused port", err, streaming.ErrPortInUse)
 }
 
 func TestPacketAllocations(t *testing.T) {
 	host, plugin := packetConns(t)
 	to, data, buffer := newAddr(t, 1), make([]byte, 1400), make([]byte, 2000)
-	trip := func() {
+	sendOne := func() {
 		if err := host.WritePacket(data, to); err != nil {
 			t.Fatal(err)
 		}
@@ -149,15 +149,15 @@ func TestPacketAllocations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 100 { // the buffers grow to their size
-		trip()
+	for range 100 { // grow the buffers first
+		sendOne()
 	}
-	if n := testing.AllocsPerRun(500, trip); n > 0 {
-		t.Errorf("%v allocations per packet", n)
+	if n := testing.AllocsPerRun(500, sendOne); n > 0 {
+		t.Errorf("%v allocations per packet, want 0", n)
 	}
 	h, p := conns(t)
 	if n := testing.AllocsPerRun(500, func() { h.Write(data); p.Read(buffer) }); n > 0 {
-		t.Errorf("%v allocations per write and read", n)
+		t.Errorf("%v allocations per Write and Read, want 0", n)
 	}
 }
 
