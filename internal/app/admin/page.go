@@ -11,7 +11,7 @@ import (
 //go:embed page
 var pageFiles embed.FS
 
-// pages are the files of the page by their paths.
+// pages maps URL paths to the files of the page.
 var pages = map[string]string{
 	"/": "page/page.html", "/page.css": "page/page.css", "/page.js": "page/page.js",
 	"/dom.js": "page/dom.js", "/report.js": "page/report.js", "/events.js": "page/events.js", "/charts.js": "page/charts.js",
