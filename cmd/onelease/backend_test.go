@@ -70,12 +70,12 @@ func TestBackend(t *testing.T) {
 	awaitCommand(t, 0, nil, "status", "--check", "--dir", d.of("b1")) // the plugin counts as healthy again
 	d.wantDoctor("b1", "worker")
 	fails(t, exitFailed, []string{`no service "sity"`}, "", "plugin", "reload", "sity", "--dir", worker)
-	fails(t, exitFailed, []string{"another process runs"}, "", append(append([]string{"backend"}, d.frontends...), "--dir", worker, "--builtin", "echo")...)
+	fails(t, exitFailed, []string{"another process uses the control socket"}, "", append(append([]string{"backend"}, d.frontends...), "--dir", worker, "--builtin", "echo")...)
 	b.end()
 	if _, err := os.Stat(daemon.ControlPath(worker)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the socket is left: %v", err)
 	}
-	fails(t, exitFailed, []string{"no backend runs there"}, "", reload...)
+	fails(t, exitFailed, []string{"backend is not running"}, "", reload...)
 }
 
 // TestBackendDrains: open streams go on when a backend is told to end, unless it is told
@@ -103,7 +103,7 @@ func TestBackendDrains(t *testing.T) {
 	b = d.backend(append(run, "--drain-limit", "1s")...)
 	_ = d.begin("/large.bin") // and does not read on
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "ended before its streams had, after 1s") {
+	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "exited with open streams, after 1s") {
 		t.Errorf("exit code %d at the limit: %s", got, b.log())
 	}
 
@@ -111,9 +111,9 @@ func TestBackendDrains(t *testing.T) {
 	_ = d.begin("/large.bin")
 	pid, _ := d.plugin(worker)
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	b.says("backend drains")
+	b.says("backend draining")
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "ended before its streams had") {
+	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "exited with open streams") {
 		t.Errorf("exit code %d after the second signal: %s", got, b.log())
 	}
 	testkit.Until(t, "the plugin is gone", func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
@@ -144,7 +144,7 @@ settings = { port = 7 }
 	if !strings.Contains(status, "echo") || strings.Count(status, "builtin") != 2 || strings.Contains(status, "weight") {
 		t.Errorf("status:\n%s", status)
 	}
-	fails(t, exitFailed, []string{"built in", "restart"}, "", "plugin", "reload", "site", "--control", control)
+	fails(t, exitFailed, []string{"built-in", "restart"}, "", "plugin", "reload", "site", "--control", control)
 	if info, err := os.Stat(control); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("socket %v, %v", info.Mode(), err)
 	}
@@ -166,7 +166,7 @@ func TestBackendBadInput(t *testing.T) {
 		"--dir W F --builtin echo --set echo.port=x":          {"echo", "quotes"},
 		"--dir W F --builtin echo --set eco.port=7":           {"name of a service: echo"},
 		"--dir W F --builtin echo --settings echo=/nowhere":   {"/nowhere"},
-		"--dir W F --builtin echo --builtin echo":             {`two services are called "echo"`},
+		"--dir W F --builtin echo --builtin echo":             {`two services are named "echo"`},
 		"--dir W F --run nothing --plugins /nowhere":          {"/nowhere"},
 		"--dir W F --plugin /bin/nowhere":                     {"/bin/nowhere"},
 		"--dir W F --plugin KEYS":                             {"cannot be executed", "chmod"},
@@ -175,10 +175,10 @@ func TestBackendBadInput(t *testing.T) {
 		"--dir W --frontend a --builtin echo":                 {`--frontend "a"`, "NAME=HOST:PORT"},
 		"--dir W --frontend a=b --builtin echo":               {`"b"`, "host:port"},
 		"--dir W F --builtin echo --weight 0":                 {"--weight 0", "1 to 65535"},
-		"--dir W F --builtin echo --name x":                   {"--name with --dir"},
+		"--dir W F --builtin echo --name x":                   {"--name cannot be combined with --dir"},
 		"--keys KEYS F --builtin echo --weight 2":             {"--name"},
 		"--keys KEYS --dir W F --builtin echo":                {"either --dir", "--keys"},
-		"--keys KEYS --frontend a=192.0.2.1:7 --builtin echo": {"in the clear", "cluster"},
+		"--keys KEYS --frontend a=192.0.2.1:7 --builtin echo": {"unencrypted", "cluster"},
 		"--config C":        {"line 1", `did you mean "drain-limit"`},
 		"--config /nowhere": {"/nowhere"},
 	} {

@@ -35,7 +35,7 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	}
 	worker := func(name string) *process {
 		b := start(t, append([]string{"backend", "--dir", s.of(name), "--builtin", "site", "--set", `site.root="` + page(t, name) + `"`}, routers...)...)
-		b.says("backend runs")
+		b.says("backend started")
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Logf("%s logged\n%s", name, b.log())

@@ -166,10 +166,10 @@ func TestSharingBadInput(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"--weight 2":                 "--weight without --sam",
-		"--advertise 127.0.0.1:7671": "--advertise without --sam",
+		"--advertise 127.0.0.1:7671": "--advertise requires --sam",
 		"--sam 0.0.0.0:7671":         "--advertise",
 		"--sam 7671":                 "host:port",
-		"--sam 127.0.0.1:7671 --frontend a=127.0.0.1:7670": "--sam with --frontend",
+		"--sam 127.0.0.1:7671 --frontend a=127.0.0.1:7670": "--sam cannot be combined with --frontend",
 	} {
 		fails(t, exitUsage, []string{want}, "", append([]string{"backend", "--dir", t.TempDir(), "--builtin", "echo"}, strings.Fields(args)...)...)
 	}

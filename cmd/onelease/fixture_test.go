@@ -267,7 +267,7 @@ func newDeployment(t *testing.T) *deployment {
 func (d *deployment) backend(args ...string) *process {
 	d.t.Helper()
 	b := start(d.t, append(append([]string{"backend"}, d.frontends...), args...)...)
-	b.says("backend runs")
+	b.says("backend started")
 	b.names(d.visitor)
 	return b
 }

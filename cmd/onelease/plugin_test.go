@@ -110,7 +110,7 @@ func TestPluginBadInput(t *testing.T) {
 		{"list", exitFailed, []string{"no such file", "onelease plugin add"}},
 		{"info site", exitFailed, []string{"no such file"}},
 		{"reload site", exitUsage, []string{"no backend specified", "--dir"}},
-		{"reload site --dir NOWHERE", exitFailed, []string{"no backend runs there"}},
+		{"reload site --dir NOWHERE", exitFailed, []string{"backend is not running"}},
 	} {
 		args := strings.Fields(strings.NewReplacer(
 			"NOWHERE", filepath.Join(t.TempDir(), "nowhere"), "SCRIPT", script, "OPEN", open, "GOOD", good,

@@ -132,7 +132,7 @@ func TestUp(t *testing.T) {
 	}
 	w.wantDoctor(v.Destination)
 	second := append([]string{"up", "--dir", w.dir}, args...)
-	fails(t, exitFailed, []string{"another process runs", "another directory"}, "", second...)
+	fails(t, exitFailed, []string{"another process uses the control socket", "another directory"}, "", second...)
 	fails(t, exitFailed, []string{"stop the program that has it open"}, "", append(second, "--control", filepath.Join(t.TempDir(), "c"))...)
 
 	// A drain, and back.
@@ -312,7 +312,7 @@ func TestUpDrains(t *testing.T) {
 	if got := code(t, p.cmd.Wait()); got != 0 {
 		t.Errorf("exit code %d: %s", got, p.log())
 	}
-	for _, c := range []struct{ limit, says string }{{"1s", "ended before its streams had, after 1s"}, {"1m", "ended before its streams had"}} {
+	for _, c := range []struct{ limit, says string }{{"1s", "exited with open streams, after 1s"}, {"1m", "exited with open streams"}} {
 		w.dir = t.TempDir() // another Destination, whose first tunnels are there at once
 		p, v := w.up(append(args, "--drain-limit", c.limit)...)
 		_ = w.begin(v.Destination) // and does not read on
@@ -362,7 +362,7 @@ func TestUpRefused(t *testing.T) {
 		{exitUsage, []string{"--hops 8", "1 to 7"}, "D R --echo --hops 8"},
 		{exitUsage, []string{"--hops 0", "-1 for none"}, "D R --echo --hops 0"},
 		{exitUsage, []string{"--drain-limit 0s", "more than 0s"}, "D R --echo --drain-limit 0s"},
-		{exitUsage, []string{"--admin-token-file", "go with --admin"}, "D R --echo --admin-token-file x"},
+		{exitUsage, []string{"--admin-token-file", "require --admin"}, "D R --echo --admin-token-file x"},
 		{exitUsage, []string{"/nowhere"}, "D R --echo --keys /nowhere"},
 		{exitUsage, []string{"chmod 600"}, "D R --echo --keys OPEN"},
 		{exitUsage, []string{"keeps the keys of another Destination"}, "--dir OTHER R --echo --keys KEYS"},

@@ -229,7 +229,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	}
 	fails(t, exitUsage, []string{"the sites are main, blog, shop"}, "", "status", "--dir", w.dir, "--site", "x")
 	fails(t, exitFailed, []string{"SITE/SERVICE"}, "", "plugin", "reload", "site", "--dir", w.dir)
-	fails(t, exitFailed, []string{"built in"}, "", "plugin", "reload", "shop/site", "--dir", w.dir)
+	fails(t, exitFailed, []string{"built-in"}, "", "plugin", "reload", "shop/site", "--dir", w.dir)
 	metrics := w.metrics()
 	for _, want := range []string{"\nonelease_ready{site=\"shop\"} 1\n", "\nonelease_streams_open 1\n", "\nonelease_streams_accepted_total{site=\"blog\"} ", `onelease_frontend_router_up{frontend="d",site="blog"} 1`} {
 		if !strings.Contains(metrics, want) {

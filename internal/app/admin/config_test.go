@@ -22,8 +22,8 @@ func TestConfigRefused(t *testing.T) {
 		"any address":           {Config{Listen: ":0"}, "--admin-token-file, or listen on 127.0.0.1"},
 		"elsewhere, TLS alone":  {Config{Listen: "0.0.0.0:0", TLSCert: "c", TLSKey: "k"}, "--admin-token-file, or"},
 		"elsewhere, token only": {Config{Listen: "0.0.0.0:0", TokenFile: "t"}, "give --admin-tls-cert"},
-		"certificate only":      {Config{Listen: "127.0.0.1:0", TLSCert: "c"}, "give both, or none"},
-		"token without address": {Config{TokenFile: "t"}, "go with --admin"},
+		"certificate only":      {Config{Listen: "127.0.0.1:0", TLSCert: "c"}, "give both, or neither"},
+		"token without address": {Config{TokenFile: "t"}, "require --admin"},
 		"token on a socket":     {Config{Listen: "unix:/x", TokenFile: "t"}, "leave them out"},
 	} {
 		e, err := Open(c.with)

@@ -86,7 +86,7 @@ func TestHandler(t *testing.T) {
 	}{
 		{true, "/readyz", "[+] router: session held\n[!] balancer: away\n", 200},
 		{false, "/readyz", "[-] router: no session\n[!] balancer: away\n", 503},
-		{false, "/livez", "[+] process: it answers\n", 200},
+		{false, "/livez", "[+] process: responding\n", 200},
 		{false, "/status.json", `"ready": false`, 200},
 		{true, "/status.json", `"streams": 3`, 200},
 		{true, "/metrics", "onelease_sam_streams 3\n", 200},
