@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
 
-// transport returns a Transport at addr that logs to w.
+// transport returns a Transport that listens at id:1 and logs to w.
 func (n *network) transport(t *testing.T, id, cluster string, w io.Writer, edit ...func(*TransportConfig)) *Transport {
 	t.Helper()
 	c := TransportConfig{
@@ -45,15 +45,16 @@ func TestProbe(t *testing.T) {
 		b := n.transport(t, "b", "one", io.Discard, func(c *TransportConfig) { c.MaxVersion = 1 })
 		defer b.Close()
 		if peer, err := a.Probe(t.Context(), "b:1"); peer != (Peer{ID: "b", Version: 1}) || err != nil {
-			t.Errorf("probed %+v, %v", peer, err)
+			t.Errorf("Probe = %+v, %v; want node b with version 1", peer, err)
 		}
 		if a.nodeInfos.get("b").version != 1 || b.nodeInfos.get("a").version != ledger.Version {
-			t.Errorf("a knows of b %+v, b of a %+v", a.nodeInfos.get("b"), b.nodeInfos.get("a"))
+			t.Errorf("a's record of b = %+v, b's record of a = %+v; want each to have the other's version", a.nodeInfos.get("b"), b.nodeInfos.get("a"))
 		}
 	})
 }
 
-// Both sides must log the reason, since an operator may look at only one.
+// TestAnotherClusterIsRefusedInPlainWords checks that both sides report why a node of another
+// cluster is refused, since an operator may look at only one of them.
 func TestAnotherClusterIsRefusedInPlainWords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
@@ -67,9 +68,9 @@ func TestAnotherClusterIsRefusedInPlainWords(t *testing.T) {
 		if !errors.Is(err, ErrNotMember) {
 			t.Errorf("error %v, want ErrNotMember", err)
 		}
-		for _, said := range []string{err.Error(), log.String()} {
-			if !strings.Contains(said, `cluster`) || !strings.Contains(said, "one") || !strings.Contains(said, "two") {
-				t.Errorf("said %q, want both clusters", said)
+		for _, text := range []string{err.Error(), log.String()} {
+			if !strings.Contains(text, `cluster`) || !strings.Contains(text, "one") || !strings.Contains(text, "two") {
+				t.Errorf("message = %q, want it to name both clusters", text)
 			}
 		}
 	})
@@ -78,14 +79,14 @@ func TestAnotherClusterIsRefusedInPlainWords(t *testing.T) {
 func TestNodesThatAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
-		unwanted := errors.New("its certificate is for c")
+		errDenied := errors.New("certificate was issued for node c")
 		authorize := func(c *TransportConfig) {
 			c.Authorize = func(conn net.Conn, id string) error {
 				if _, ok := conn.(*streamConn); ok {
-					t.Error("the caller is shown a connection that it did not make")
+					t.Error("Authorize received the internal wrapper, want the original connection")
 				}
 				if id == "b" {
-					return unwanted
+					return errDenied
 				}
 				return nil
 			}
@@ -96,19 +97,20 @@ func TestNodesThatAreRefused(t *testing.T) {
 		defer b.Close()
 		twin := n.transport(t, "twin", "one", io.Discard, func(c *TransportConfig) { c.ID = "a" })
 		defer twin.Close()
-		if _, err := a.Probe(t.Context(), "b:1"); !errors.Is(err, unwanted) {
-			t.Errorf("dialed: error %v, want that of Authorize", err)
+		if _, err := a.Probe(t.Context(), "b:1"); !errors.Is(err, errDenied) {
+			t.Errorf("outbound: error %v, want the error from Authorize", err)
 		}
-		if _, err := b.Probe(t.Context(), "a:1"); !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), unwanted.Error()) {
-			t.Errorf("accepted: error %v, want ErrNotMember that says why", err)
+		if _, err := b.Probe(t.Context(), "a:1"); !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), errDenied.Error()) {
+			t.Errorf("inbound: error %v, want ErrNotMember with the reason", err)
 		}
 		if _, err := a.Probe(t.Context(), "twin:1"); !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), "two nodes") {
-			t.Errorf("a node of its own ID: error %v", err)
+			t.Errorf("node with the same ID: error %v, want ErrNotMember mentioning two nodes", err)
 		}
 	})
 }
 
-// One node's vote must not count as another's.
+// TestAnotherNodeAtAMembersAddress checks that a different node at a member's address is refused,
+// so that its vote cannot count as the member's.
 func TestAnotherNodeAtAMembersAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
@@ -119,7 +121,7 @@ func TestAnotherNodeAtAMembersAddress(t *testing.T) {
 		a.serve(func(string) string { return "c" }, func() bool { return false })
 		err := a.RequestVote("c", "b:1", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), `"b"`) {
-			t.Errorf("error %v, want ErrNotMember that names b", err)
+			t.Errorf("error %v, want ErrNotMember naming b", err)
 		}
 	})
 }
@@ -129,7 +131,7 @@ func TestConnectionsWithoutAHello(t *testing.T) {
 		n := newNetwork()
 		a := n.transport(t, "a", "one", io.Discard)
 		defer a.Close()
-		for what, say := range map[string]string{
+		for name, input := range map[string]string{
 			"nothing":         "",
 			"HTTP":            "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
 			"a long hello":    helloMagic + "\x01\xff\xff",
@@ -140,20 +142,21 @@ func TestConnectionsWithoutAHello(t *testing.T) {
 				t.Fatal(err)
 			}
 			start := time.Now()
-			conn.Write([]byte(say))
-			answer, err := readHello(conn)
-			if say != "" && (err != nil || answer.Refusal == "") || time.Since(start) > defaultDialTimeout {
-				t.Errorf("%s: answer %+v, %v, after %v", what, answer, err, time.Since(start))
+			conn.Write([]byte(input))
+			reply, err := readHello(conn)
+			if input != "" && (err != nil || reply.Refusal == "") || time.Since(start) > defaultDialTimeout {
+				t.Errorf("%s: readHello = %+v, %v after %v; want a refusal within the dial timeout", name, reply, err, time.Since(start))
 			}
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
-				t.Errorf("%s: the connection goes on", what)
+				t.Errorf("%s: the connection is still open, want it closed", name)
 			}
 			conn.Close()
 		}
 	})
 }
 
-// Nodes that never send a hello, or never answer one, must not block others.
+// TestSilentNodes checks that nodes that never send a hello, or never reply to one, do not block
+// others.
 func TestSilentNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
@@ -170,11 +173,11 @@ func TestSilentNodes(t *testing.T) {
 		}
 		start := time.Now()
 		if _, err := b.Probe(t.Context(), "a:1"); err != nil || time.Since(start) > 0 {
-			t.Errorf("beside silent ones: %v after %v", err, time.Since(start))
+			t.Errorf("Probe with idle connections pending = %v after %v, want immediate success", err, time.Since(start))
 		}
 		n.listen("mute:1")
 		if _, err := a.Probe(t.Context(), "mute:1"); err == nil || time.Since(start) > defaultDialTimeout {
-			t.Errorf("to a mute one: %v after %v", err, time.Since(start))
+			t.Errorf("Probe of an unresponsive node = %v after %v, want an error within the dial timeout", err, time.Since(start))
 		}
 	})
 }
@@ -223,15 +226,16 @@ func TestHelloGolden(t *testing.T) {
 		t.Errorf("encoded %q, want %q", got, want)
 	}
 	if got, err := readHello(strings.NewReader(want + "rest")); got != h || err != nil {
-		t.Errorf("read %+v, %v", got, err)
+		t.Errorf("readHello = %+v, %v; want %+v", got, err, h)
 	}
 	h.Refusal = strings.Repeat("é", 200)
 	if got, err := readHello(bytes.NewReader(h.encode())); err != nil || len(got.Refusal) > maxRefusal {
-		t.Errorf("a long refusal is read as %d bytes, %v", len(got.Refusal), err)
+		t.Errorf("long refusal: read %d bytes, %v; want at most %d", len(got.Refusal), err, maxRefusal)
 	}
 }
 
-// Any bytes either are refused or are a hello that survives encoding and parsing.
+// FuzzHello checks that any input is either refused or parses to a hello that survives a round
+// trip.
 func FuzzHello(f *testing.F) {
 	f.Add(hello{ID: "node-1", Cluster: "one", MaxVersion: 1}.encode())
 	f.Add(hello{ID: "node-1", Cluster: "one", Refusal: "no", MaxVersion: 2}.encode())
@@ -240,18 +244,18 @@ func FuzzHello(f *testing.F) {
 		h, err := readHello(bytes.NewReader(data))
 		if err != nil {
 			if !errors.Is(err, errHello) && !errors.Is(err, ledger.ErrVersion) && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-				t.Fatalf("error %v is of no known kind", err)
+				t.Fatalf("error %v, want errHello, ErrVersion or an EOF error", err)
 			}
 			return
 		}
-		if again, err := readHello(bytes.NewReader(h.encode())); again != h || err != nil {
-			t.Fatalf("%+v is read back as %+v, %v", h, again, err)
+		if parsed, err := readHello(bytes.NewReader(h.encode())); parsed != h || err != nil {
+			t.Fatalf("round trip of %+v = %+v, %v; want the same hello", h, parsed, err)
 		}
 	})
 }
 
-// tcpCluster opens nodes with directories over loopback TCP, and waits until the first one leads
-// and all others are members.
+// tcpCluster opens n nodes with state directories, connected over loopback TCP. It waits until the
+// first is the leader and all others are members.
 func tcpCluster(t testing.TB, n int, preset Preset) []*Store {
 	t.Helper()
 	var stores []*Store
@@ -285,8 +289,9 @@ func tcpCluster(t testing.TB, n int, preset Preset) []*Store {
 	return stores
 }
 
-// The time is only logged, and the preset is WAN: a busy machine elects late, and with LAN
-// sometimes without a loss.
+// TestLeaderLostOverTCP checks that a new leader commits after the old one closes. It only logs the
+// failover time, because elections are slow on a busy machine. It uses the WAN preset, because with
+// LAN a busy machine sometimes holds an election without losing the leader.
 func TestLeaderLostOverTCP(t *testing.T) {
 	stores := tcpCluster(t, 3, WAN())
 	apply(t, stores[0], ledgertest.Record(1, ""))
@@ -302,10 +307,10 @@ func TestLeaderLostOverTCP(t *testing.T) {
 		t.Fatal(err)
 	}
 	apply(t, next, ledgertest.Record(2, ""))
-	t.Logf("first commit of the next leader %v after the last one's end", time.Since(start))
+	t.Logf("the new leader's first commit came %v after the old leader closed", time.Since(start))
 }
 
-// nextLeader waits, as a balancer does, for one of two to lead.
+// nextLeader waits for one of two stores to become the leader, in the same way as a balancer.
 func nextLeader(ctx context.Context, stores []*Store) (*Store, error) {
 	for {
 		a, b := stores[0].LeaderChanged(), stores[1].LeaderChanged()

@@ -16,11 +16,11 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// issuer issues records on the leader until its context ends.
+// An issuer issues records on the current leader until its context is done.
 type issuer struct {
-	c     *cluster
-	every time.Duration
-	acks  []ledger.Result
+	c        *cluster
+	interval time.Duration
+	acks     []ledger.Result
 }
 
 func (i *issuer) run(ctx context.Context) {
@@ -36,7 +36,7 @@ func (i *issuer) run(ctx context.Context) {
 		if lead != nil && lead.Barrier(ctx) == nil {
 			i.issue(ctx, lead)
 		}
-		time.Sleep(i.every) // virtual time needs a pause to pass
+		time.Sleep(i.interval) // virtual time advances only while goroutines are blocked
 	}
 }
 
@@ -48,22 +48,23 @@ func (i *issuer) issue(ctx context.Context, lead *Store) {
 	}
 }
 
-// check checks that the acknowledged records rise and are in s.
+// check checks that the acknowledged records are in increasing order and that s includes them.
 func (i *issuer) check(s *ledger.State) {
 	i.c.t.Helper()
 	last := ledger.Result{}
 	for _, r := range i.acks {
 		if r.Seq <= last.Seq || r.Published <= last.Published || r.Term < last.Term {
-			i.c.t.Fatalf("issued %+v after %+v", r, last)
+			i.c.t.Fatalf("issued %+v after %+v, want increasing seq, published time and term", r, last)
 		}
 		last = r
 	}
 	if d := s.Destination(ledgertest.Hash(1)); len(i.acks) == 0 || d.LastSeq < last.Seq || d.LastPublished < last.Published {
-		i.c.t.Fatalf("of %d issued the last was %+v; the state has %+v", len(i.acks), last, d)
+		i.c.t.Fatalf("issued %d records, the last being %+v; state has %+v, want it to include that record", len(i.acks), last, d)
 	}
 }
 
-// versionInLogs returns the highest version in the logs of all nodes, which must be down.
+// versionInLogs returns the highest command version in the logs of all nodes, which must be
+// stopped.
 func (c *cluster) versionInLogs() uint32 {
 	c.t.Helper()
 	highest := uint32(0)
@@ -86,8 +87,9 @@ func (c *cluster) versionInLogs() uint32 {
 	return highest
 }
 
-// A cluster is upgraded node by node while it issues records. Nothing is lost, no node fails, and
-// the new version is written only when all nodes read it.
+// TestRollingUpgrade upgrades a cluster node by node while it issues records. It checks that
+// nothing is lost, that no node fails, and that the new version is written only once all nodes can
+// read it.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -98,17 +100,17 @@ func TestRollingUpgrade(t *testing.T) {
 		c.grow(3, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		traffic := &issuer{c: c, every: 200 * time.Millisecond}
+		traffic := &issuer{c: c, interval: 200 * time.Millisecond}
 		done := make(chan struct{})
 		go func() { traffic.run(ctx); close(done) }()
 		for i := range c.nodes {
 			lead := c.nodes[c.leader(-1)].store
 			_, err := lead.Apply(t.Context(), ledger.PutPolicy(ledgertest.Hash(1), ledgertest.FullPolicy))
 			if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade") && !strings.Contains(err.Error(), "start that node") {
-				t.Errorf("with %d of 3 upgraded: error %v, want ErrVersion that says what to do", i, err)
+				t.Errorf("with %d of 3 upgraded: error %v, want ErrVersion with a hint", i, err)
 			}
 			if err := lead.EnsureGeneration(t.Context(), time.Now()); err != nil || lead.State().Generation != 0 || lead.State().Version != 1 {
-				t.Errorf("with %d of 3 upgraded: generation %d, version %d, %v", i, lead.State().Generation, lead.State().Version, err)
+				t.Errorf("with %d of 3 upgraded: generation %d, version %d, err %v; want 0, 1, nil", i, lead.State().Generation, lead.State().Version, err)
 			}
 			c.kill(i)
 			c.nodes[i].config.MaxVersion = 0
@@ -120,14 +122,14 @@ func TestRollingUpgrade(t *testing.T) {
 		c.settle()
 		lead := c.nodes[c.leader(-1)].store
 		if err := lead.EnsureGeneration(t.Context(), time.Now()); err != nil || lead.State().Generation == 0 || lead.WriteVersion() != 2 {
-			t.Errorf("upgraded: generation %d, version %d, %v", lead.State().Generation, lead.WriteVersion(), err)
+			t.Errorf("after the upgrade: generation %d, version %d, err %v; want non-zero, 2, nil", lead.State().Generation, lead.WriteVersion(), err)
 		}
 		cancel()
 		<-done
 		c.settle()
 		for i, n := range c.nodes {
 			if n.store.Err() != nil || n.store.State().Version != 2 {
-				t.Errorf("node %d is at version %d, %v", i, n.store.State().Version, n.store.Err())
+				t.Errorf("node %d has version %d and error %v, want 2 and nil", i, n.store.State().Version, n.store.Err())
 			}
 			traffic.check(n.store.State())
 		}
@@ -155,18 +157,18 @@ func TestMaxVersionKeepsTheOldFormat(t *testing.T) {
 		apply(t, lead, ledgertest.Records(1, 5)...)
 		_, err := lead.Apply(t.Context(), ledger.RemoveInvite("x"))
 		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), `"node-0"`) && !strings.Contains(err.Error(), `"node-1"`) {
-			t.Errorf("error %v, want ErrVersion that names a held node", err)
+			t.Errorf("error %v, want ErrVersion naming a node that is limited to version 1", err)
 		}
 		if err := lead.Snapshot(); err != nil {
 			t.Fatal(err)
 		}
 		c.close()
 		if v := c.versionInLogs(); v != 1 {
-			t.Errorf("version %d was written", v)
+			t.Errorf("highest version in the logs = %d, want 1", v)
 		}
 		c.nodes[2].config.MaxVersion = 1
 		if err := c.start(2); err != nil {
-			t.Errorf("back to the old program: %v", err)
+			t.Errorf("restarting with MaxVersion 1: %v", err)
 		}
 	})
 }
@@ -190,27 +192,28 @@ func TestOldNodeRefusesNewLogAndSnapshot(t *testing.T) {
 			}
 			_, err := Open(Config{ID: "node-1", Dir: dir, MaxVersion: 1, Logger: discardLogger})
 			if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade") || errors.Is(err, ledger.ErrCorrupt) {
-				t.Errorf("snapshot %v: error %v, want ErrVersion that says what to do", snapshot, err)
+				t.Errorf("snapshot %v: error %v, want ErrVersion with a hint", snapshot, err)
 			}
 		})
 	}
 }
 
-// If a node skipped commands that it cannot read, its state would differ from the others', and it
-// could lead with it.
+// TestNodeStopsAtAnUnknownVersion checks that a node stops at a command that it cannot read. If it
+// skipped the command, its state would diverge from that of the others, and it could become the
+// leader with that state.
 func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
-		for i, reads := range []uint32{1, ledger.Version} {
-			c.add(false, reads)
+		for i, maxVersion := range []uint32{1, ledger.Version} {
+			c.add(false, maxVersion)
 			if err := c.nodes[0].store.AddMember(t.Context(), nodeID(i+1), nodeAddr(i+1), true); err != nil {
 				t.Fatal(err)
 			}
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 		c.settle()
-		known := c.nodes[0].store.transport.nodeInfos // as if node 1 had sent a wrong version
+		known := c.nodes[0].store.transport.nodeInfos // pretend that node 1 reported a wrong version
 		known.update(nodeID(1), func(c *nodeInfo) { c.version = ledger.Version })
 		if _, err := c.nodes[0].store.Apply(t.Context(), ledger.SetGeneration(1)); err != nil {
 			t.Fatal(err)
@@ -220,27 +223,28 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 		<-old.Failed()
 		c.settle()
 		if old.State().Destination(ledgertest.Hash(1)).LastSeq != 1 || old.State().Generation != 0 {
-			t.Errorf("it has gone on to %+v", old.State())
+			t.Errorf("state of the stopped node = %+v, want seq 1 and generation 0", old.State())
 		}
 		_, err := old.Apply(t.Context(), ledger.RemoveFrontend("x"))
 		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade this program") || !errors.Is(old.Err(), ledger.ErrVersion) {
-			t.Errorf("error %v, %v, want ErrVersion that says what to do", err, old.Err())
+			t.Errorf("Apply = %v, Err = %v; want ErrVersion with a hint", err, old.Err())
 		}
 		if err := old.Snapshot(); err == nil {
-			t.Error("it has made a snapshot")
+			t.Error("Snapshot on the stopped node succeeded, want an error")
 		}
-		c.kill(2) // only node 0 is left, which has no majority
+		c.kill(2) // leaves only node 0, which is not a majority
 		if _, err := c.nodes[0].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(3, ""))); !errors.Is(err, ledger.ErrUncertain) {
-			t.Errorf("error %v: the node that stopped counts to the majority", err)
+			t.Errorf("error %v, want ErrUncertain: the stopped node must not count towards the majority", err)
 		}
 		c.settle()
 		if old.Leader().Self {
-			t.Error("it leads")
+			t.Error("the stopped node is the leader")
 		}
 	})
 }
 
-// A new leader may find commands of its predecessor that it cannot read.
+// TestFailedLeaderIsReplaced checks that a leader gives up leadership at a command that it cannot
+// read. A new leader may find such commands from its predecessor.
 func TestFailedLeaderIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := open(t, Config{InMemory: true})
@@ -255,7 +259,7 @@ func TestFailedLeaderIsReplaced(t *testing.T) {
 		<-changed
 		synctest.Wait()
 		if leading := <-s.LeaderCh(); leading || s.Leader() != (ledger.Leader{}) {
-			t.Errorf("leading %v, leader %+v", leading, s.Leader())
+			t.Errorf("leading = %v, Leader() = %+v; want false and no leader", leading, s.Leader())
 		}
 		if _, err := s.Apply(t.Context(), ledger.RemoveFrontend("x")); !errors.Is(err, ledger.ErrVersion) {
 			t.Errorf("error %v, want ErrVersion", err)
@@ -275,7 +279,7 @@ func TestSingleNodeWritesTheBaseVersion(t *testing.T) {
 			now = now.Add(time.Hour)
 		}
 		if st := s.State(); st.Generation != 1_700_000_000_123 || st.Version != ledger.BaseVersion {
-			t.Errorf("generation %d, version %d", st.Generation, st.Version)
+			t.Errorf("generation %d, version %d; want the first generation and BaseVersion", st.Generation, st.Version)
 		}
 	})
 }
@@ -307,7 +311,7 @@ func TestNewMemberThatCannotReadTheState(t *testing.T) {
 		c.add(false, 1)
 		err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ledger.ErrVersion) || len(members(t, c.nodes[0].store)) != 1 {
-			t.Errorf("error %v, want ErrVersion, and members %+v", err, members(t, c.nodes[0].store))
+			t.Errorf("error %v, members %+v; want ErrVersion and 1 member", err, members(t, c.nodes[0].store))
 		}
 	})
 }

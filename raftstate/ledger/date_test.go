@@ -31,13 +31,13 @@ func TestRewind(t *testing.T) {
 	for last, want := range map[uint32]bool{now - 5: false, now + 120: false, now + 121: true, 1<<32 - 1: true} {
 		store, date := storeWithDate(last), time.Unix(now, 0)
 		if got := store.State().Destination(i2p.Hash{1}).NeedsRewind(date); got != want {
-			t.Errorf("last date %d: NeedsRewind is %v", last, got)
+			t.Errorf("last date %d: NeedsRewind = %v, want %v", last, got, want)
 		} else if !want {
 			continue
 		}
 		_, err := store.Apply(t.Context(), ledger.RewindDate(i2p.Hash{1}, 7, date))
 		if seq, published := store.State().Destination(i2p.Hash{1}).Next(date); err != nil || seq != 8 || published != now+1 || store.state.Version != 3 {
-			t.Errorf("last date %d: seq %d, date %d, version %d, %v", last, seq, published, store.state.Version, err)
+			t.Errorf("last date %d: after the rewind got seq %d, date %d, version %d, err %v; want 8, now+1, 3, nil", last, seq, published, store.state.Version, err)
 		}
 	}
 }
@@ -50,14 +50,14 @@ func TestBadRewinds(t *testing.T) {
 		cmd  *statepb.Command
 		want error
 	}{
-		"overtaken":           {rewind(1, 6, 500), ledger.ErrStale},
-		"forward":             {rewind(1, 7, 2000), ledger.ErrStale},
+		"stale seq":           {rewind(1, 6, 500), ledger.ErrStale},
+		"later date":          {rewind(1, 7, 2000), ledger.ErrStale},
 		"unknown Destination": {rewind(2, 0, 500), ledger.ErrStale},
 		"no date":             {rewind(1, 7, 0), ledger.ErrInvalid},
 		"version 2":           {&statepb.Command{Version: 2, Op: rewind(1, 7, 500).Op}, ledger.ErrInvalid},
 	} {
 		if _, err := storeWithDate(1000).Apply(t.Context(), c.cmd); !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, want %v", name, err, c.want)
+			t.Errorf("%s: error %v, want %v", name, err, c.want)
 		}
 	}
 }

@@ -23,8 +23,8 @@ func TestAddedDestinations(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v: decode: %v", cmd, err)
 		}
-		if again, _ := decoded.Encode(); !bytes.Equal(again, encoded) {
-			t.Fatalf("%v: the snapshot changes in a round trip", cmd)
+		if reencoded, _ := decoded.Encode(); !bytes.Equal(reencoded, encoded) {
+			t.Fatalf("%v: the snapshot changed in a round trip", cmd)
 		}
 	}
 	issue := func(seq uint32) *statepb.Command {
@@ -42,10 +42,10 @@ func TestAddedDestinations(t *testing.T) {
 	apply(nil, ledger.InScope(shop, ledger.ReportPool("a", ledger.Pool{Up: true})))
 	apply(nil, issue(1))
 	if f := s.Frontends["a"]; f.Pool.Up || !f.Roles.Publisher {
-		t.Errorf("the first Destination's frontend changed: %+v", f)
+		t.Errorf("frontend of the first Destination = %+v, want it unchanged", f)
 	}
 	if all := s.Scoped(shop).Frontends; len(all) != 2 || !all["a"].Pool.Up || all["drained"].Destination != shop {
-		t.Errorf("frontends of the added Destination: %+v", all)
+		t.Errorf("frontends of the added Destination = %+v, want \"a\" up and \"drained\" inherited", all)
 	}
 
 	apply(nil, ledger.RemoveDestination(shop))

@@ -17,10 +17,10 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// The files in testdata have the formats of all versions, and never change. If a test fails with
-// them, this program would misread the logs or snapshots of existing clusters. With
-// -write-fixtures, the files of a new version are made if they do not exist.
-var writeFixtures = flag.Bool("write-fixtures", false, "make the fixture files that are missing")
+// The files in testdata record the format of each version and must never change. If a test fails
+// with them, this program would misread the logs or snapshots of existing clusters. The
+// -write-fixtures flag creates the missing files for a new version.
+var writeFixtures = flag.Bool("write-fixtures", false, "create missing fixture files")
 
 // fixture returns the content of a file in testdata.
 func fixture(t *testing.T, name string, content func(io.Writer) error) []byte {
@@ -67,7 +67,8 @@ func writeState(cmds []*statepb.Command) func(io.Writer) error {
 	}
 }
 
-// readFixtures returns the states of the two files of a version.
+// readFixtures returns the states that result from the command file and the snapshot file of a
+// version.
 func readFixtures(t *testing.T, version string, cmds []*statepb.Command) map[string]*ledger.State {
 	t.Helper()
 	commands := bytes.NewReader(fixture(t, "commands-"+version+".bin", writeCommands(cmds)))
@@ -89,7 +90,7 @@ func readFixtures(t *testing.T, version string, cmds []*statepb.Command) map[str
 	states := map[string]*ledger.State{"snapshot": restored, "commands": s}
 	for name, got := range states {
 		if b, _ := got.Encode(); !bytes.Equal(b, snapshot) {
-			t.Errorf("the state of the %s has another snapshot than the file", name)
+			t.Errorf("the state from the %s file does not encode to the snapshot file", name)
 		}
 	}
 	return states
@@ -99,7 +100,7 @@ func TestReadsVersion1(t *testing.T) {
 	for name, s := range readFixtures(t, "v1", ledgertest.Commands1()) {
 		checkFixture(t, name, s)
 		if s.Version != 1 || s.Generation != 0 || len(s.Invites) != 0 {
-			t.Errorf("%s: version %d, generation %d, invites %+v", name, s.Version, s.Generation, s.Invites)
+			t.Errorf("%s: version %d, generation %d, invites %+v; want version 1, generation 0 and no invites", name, s.Version, s.Generation, s.Invites)
 		}
 	}
 }
@@ -107,43 +108,43 @@ func TestReadsVersion1(t *testing.T) {
 func TestReadsVersion2(t *testing.T) {
 	for name, s := range readFixtures(t, "v2", ledgertest.Commands2()) {
 		if s.Version != 2 || s.Generation != 1_700_000_000_123 || len(s.Invites) != 1 || s.Invites["left"] != ledgertest.Invite("left") {
-			t.Errorf("%s: version %d, generation %d, invites %+v", name, s.Version, s.Generation, s.Invites)
+			t.Errorf("%s: version %d, generation %d, invites %+v; want version 2, the fixture's generation and invite \"left\"", name, s.Version, s.Generation, s.Invites)
 		}
 		d, other := s.Destination(ledgertest.Hash(1)), s.Destination(ledgertest.Hash(2))
 		if d.Policy == nil || *d.Policy != ledgertest.FullPolicy || other.Policy != nil {
-			t.Errorf("%s: policies %+v, %+v", name, d.Policy, other.Policy)
+			t.Errorf("%s: policies = %+v, %+v; want FullPolicy and nil", name, d.Policy, other.Policy)
 		}
 		if len(d.Delegations) != 1 || !reflect.DeepEqual(d.Delegations["backend-1"], ledgertest.Delegation("backend-1")) || len(other.Delegations) != 0 {
-			t.Errorf("%s: delegations %+v, %+v", name, d.Delegations, other.Delegations)
+			t.Errorf("%s: delegations = %+v, %+v; want one for backend-1, and none", name, d.Delegations, other.Delegations)
 		}
 		if f := s.Frontends["refuge"]; f.Destination != ledgertest.Hash(2) || f.Roles != (ledger.Roles{Refuge: true}) {
-			t.Errorf("%s: refuge %+v", name, f)
+			t.Errorf("%s: standby router = %+v, want Destination 2 and only the Refuge role", name, f)
 		}
 		if d.LastTerm != 0 || d.LastSeq != 3 || other.LastTerm != ledgertest.Term || other.LastSeq != 2 {
-			t.Errorf("%s: Destinations %+v, %+v", name, d, other)
+			t.Errorf("%s: Destinations = %+v, %+v; want seq 3 without a term, and seq 2 in the fixture's term", name, d, other)
 		}
 	}
 }
 
-// checkFixture checks the values, since fields that have changed places would still give the same
+// checkFixture checks the decoded values, since swapped fields would still encode to the same
 // bytes.
 func checkFixture(t *testing.T, name string, s *ledger.State) {
 	t.Helper()
 	r1, r2 := s.Frontends["router-1"], s.Frontends["router-2"]
 	if len(s.Frontends) != 2 || r1.Destination != ledgertest.Hash(1) || r1.Roles != (ledger.Roles{Member: true}) ||
 		r2.Roles != (ledger.Roles{Member: true, Publisher: true}) {
-		t.Errorf("%s: frontends %+v", name, s.Frontends)
+		t.Errorf("%s: frontends = %+v, want router-1 and router-2 with the fixture's roles", name, s.Frontends)
 	}
 	if !r1.Pool.Up || len(r1.Pool.Leases) != 3 || r1.Pool.Leases[2] != ledgertest.Leases(3)[2] || r2.Pool.Up || len(r2.Pool.Leases) != 1 {
-		t.Errorf("%s: pools %+v, %+v", name, r1.Pool, r2.Pool)
+		t.Errorf("%s: pools = %+v, %+v; want up with 3 leases, and down with 1", name, r1.Pool, r2.Pool)
 	}
 	d, merged, own := s.Destination(ledgertest.Hash(1)), ledgertest.Record(1, ""), ledgertest.Record(2, "router-1")
 	merged.Term, own.Term = ledgertest.Term, ledgertest.Term
 	if d.LastSeq != 3 || d.LastPublished != 1_700_000_003 || d.LastTerm != ledgertest.Term || d.Epoch != 2 || d.EpochReason != "member lost" {
-		t.Errorf("%s: Destination %+v", name, d)
+		t.Errorf("%s: Destination = %+v, want seq 3 and epoch 2 as in the fixture", name, d)
 	}
 	if d.Merged != merged || len(d.Own) != 1 || d.Own["router-1"] != own {
-		t.Errorf("%s: records %+v, %+v", name, d.Merged, d.Own)
+		t.Errorf("%s: records = %+v, %+v; want %+v and, for router-1, %+v", name, d.Merged, d.Own, merged, own)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// drawCommand draws random commands. Most of them fit the state s.
+// drawCommand draws a random command that is usually valid for s.
 func drawCommand(t *rapid.T, s *ledger.State) *statepb.Command {
 	name := rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "name")
 	h := ledgertest.Hash(rapid.IntRange(1, 2).Draw(t, "destination"))
@@ -62,17 +62,18 @@ func drawRecords(t *rapid.T, d ledger.Destination) []ledger.Record {
 	var rs []ledger.Record
 	seq, published := d.LastSeq, d.LastPublished
 	for range rapid.IntRange(1, 4).Draw(t, "records") {
-		// 0 of either is stale; a seq that is more than 1 on is a gap.
+		// A step of 0 in either field makes the record stale, and a seq step above 1 leaves a gap.
 		seq += rapid.SampledFrom([]uint64{1, 1, 1, 1, 1, 1, 1, 1, 0, 2}).Draw(t, "seq step")
 		published += rapid.SampledFrom([]uint32{1, 1, 1, 1, 5, 60, 0, 0xffffffff}).Draw(t, "published step")
 		r := ledger.Record{Seq: seq, Published: published, Expires: published + 60}
-		r.Frontend = rapid.SampledFrom([]string{"", "", "a", "b", "c"}).Draw(t, "for")
+		r.Frontend = rapid.SampledFrom([]string{"", "", "a", "b", "c"}).Draw(t, "frontend")
 		rs = append(rs, r)
 	}
 	return rs
 }
 
-// For any commands in any order, seq and published of a Destination's accepted LeaseSets rise.
+// TestPublishedNeverFallsOrRepeats checks that the seq and the published time of a Destination's
+// accepted LeaseSets increase, for any commands in any order.
 func TestPublishedNeverFallsOrRepeats(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, term := ledger.New(), uint64(1)
@@ -96,21 +97,22 @@ func TestPublishedNeverFallsOrRepeats(t *testing.T) {
 			for _, pb := range cmd.GetIssue().GetRecords() {
 				r := ledger.Record{Seq: pb.GetSeq(), Published: pb.GetPublishedUnix(), Term: term}
 				if r.Seq != last[h].Seq+1 || r.Published <= last[h].Published || r.Term < last[h].Term {
-					t.Fatalf("accepted %+v after %+v", r, last[h])
+					t.Fatalf("accepted %+v after %+v, want the next seq and a later published time", r, last[h])
 				}
 				last[h] = r
 			}
 		}
 		for h, r := range last {
 			if d := s.Destination(h); d.LastSeq != r.Seq || d.LastPublished != r.Published || d.LastTerm != r.Term {
-				t.Fatalf("state has %+v, the last that was accepted is %+v", d, r)
+				t.Fatalf("state has %+v, want the last accepted record %+v", d, r)
 			}
 		}
 	})
 }
 
-// States that share parts do not change each other, a refused command changes nothing, and a
-// state that is restored from a snapshot behaves like the first one.
+// TestStatesStandStillAndRestore checks that states that share data do not modify each other, that
+// a refused command changes nothing, and that a state restored from a snapshot behaves like the
+// original.
 func TestStatesStandStillAndRestore(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, restored := ledger.New(), ledger.New()
@@ -119,16 +121,16 @@ func TestStatesStandStillAndRestore(t *testing.T) {
 		for range rapid.IntRange(1, 40).Draw(t, "commands") {
 			cmd := drawCommand(t, s)
 			next, result, err := s.Apply(3, cmd)
-			again, result2, err2 := restored.Apply(3, cmd)
+			nextRestored, result2, err2 := restored.Apply(3, cmd)
 			if result != result2 || (err == nil) != (err2 == nil) {
-				t.Fatalf("%v: %+v, %v; on a restored state %+v, %v", cmd, result, err, result2, err2)
+				t.Fatalf("%v: Apply = %+v, %v, but %+v, %v on the restored state; want the same", cmd, result, err, result2, err2)
 			}
 			if err != nil && next != s {
-				t.Fatalf("%v: refused with %v, and a new state", cmd, err)
+				t.Fatalf("%v: refused with %v but returned a new state", cmd, err)
 			}
 			b := ledgertest.Encode(t, next)
-			if !bytes.Equal(b, ledgertest.Encode(t, again)) {
-				t.Fatalf("%v: the restored state has become another", cmd)
+			if !bytes.Equal(b, ledgertest.Encode(t, nextRestored)) {
+				t.Fatalf("%v: the restored state diverged from the original", cmd)
 			}
 			s = next
 			states, images = append(states, s), append(images, b)
@@ -138,13 +140,14 @@ func TestStatesStandStillAndRestore(t *testing.T) {
 		}
 		for i, old := range states {
 			if !bytes.Equal(ledgertest.Encode(t, old), images[i]) {
-				t.Fatalf("state %d of %d has changed since it was made", i, len(states))
+				t.Fatalf("state %d of %d was modified by a later command", i, len(states))
 			}
 		}
 	})
 }
 
-// Log entries of any bytes are applied or refused, and the state can always be encoded.
+// FuzzCommand checks that any log entry is either applied or refused, and that the resulting state
+// can always be encoded.
 func FuzzCommand(f *testing.F) {
 	for _, cmd := range ledgertest.Commands2() {
 		b, err := proto.Marshal(cmd)
@@ -163,7 +166,7 @@ func FuzzCommand(f *testing.F) {
 		for range 2 {
 			next, result, err := s.Apply(2, cmd)
 			if err == nil && result.Term != 2 {
-				t.Fatalf("accepted with %+v", result)
+				t.Fatalf("Apply = %+v, want term 2", result)
 			}
 			s = next
 		}
@@ -177,7 +180,8 @@ func FuzzCommand(f *testing.F) {
 	})
 }
 
-// Snapshots of any bytes either are refused or are a state that survives encoding and decoding.
+// FuzzSnapshot checks that any snapshot is either refused or decodes to a state that survives a
+// round trip.
 func FuzzSnapshot(f *testing.F) {
 	s := ledger.New()
 	for _, cmd := range ledgertest.Commands2() {
@@ -201,10 +205,10 @@ func FuzzSnapshot(f *testing.F) {
 			t.Fatal(err)
 		}
 		if s, err = ledger.Decode(once); err != nil {
-			t.Fatalf("its own snapshot: %v", err)
+			t.Fatalf("decoding the re-encoded state: %v", err)
 		}
 		if twice, _ := s.Encode(); !bytes.Equal(once, twice) {
-			t.Fatal("written, read and written again it is another")
+			t.Fatal("the encoding changed in a round trip")
 		}
 	})
 }
