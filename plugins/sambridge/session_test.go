@@ -446,7 +446,7 @@ func (w *world) checkSurvives(echo io.ReadWriter, killed string) {
 		start, got := time.Now(), make([]byte, len(text))
 		io.WriteString(echo, text)
 		if _, err := io.ReadFull(echo, got); err != nil || string(got) != text {
-			w.t.Fatalf("%s: %q, %v", text, got, err)
+			w.t.Fatalf("echo of %q = %q, %v; want the same text", text, got, err)
 		}
 		return time.Since(start)
 	}
