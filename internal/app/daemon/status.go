@@ -19,8 +19,8 @@ import (
 // A Status is the status of a backend, in its JSON form.
 type Status struct {
 	Destination string `json:"destination"` // b32
-	Name        string `json:"name"`        // empty: there is one backend
-	Weight      int    `json:"weight"`      // as announced to frontends; 0: no new visitors
+	Name        string `json:"name"`        // empty if there is only one backend
+	Weight      int    `json:"weight"`      // as announced to frontends; 0 means no new visitors
 	Standby     bool   `json:"standby"`
 	// Owner is the backend that owns the Destination on Onelease routers; this one if it equals
 	// Name. It is empty if no owner is known, or on stock routers.
@@ -31,31 +31,32 @@ type Status struct {
 	Since     time.Time        `json:"since"`
 	Draining  bool             `json:"draining"`
 	Frontends []FrontendStatus `json:"frontends"`
-	Streams   int              `json:"streams"` // open
-	Remotes   int              `json:"remotes"` // remembered
-	// Stranded counts the remotes that lost their frontend and have sent nothing since. Lost counts
-	// all that ever lost it, and Stalled those of them that sent nothing in time. Moved counts those
-	// that arrived through a different frontend than before, whether or not theirs was lost.
+	Streams   int              `json:"streams"` // open streams
+	Remotes   int              `json:"remotes"` // known visitors
+	// Stranded counts the visitors that lost their frontend and have sent nothing since. Lost
+	// counts all that ever lost it, and Stalled those of them that sent nothing in time. Moved
+	// counts those that arrived through a different frontend than before, whether or not theirs was
+	// lost.
 	Stranded int    `json:"stranded"`
 	Lost     uint64 `json:"lost"`
 	Stalled  uint64 `json:"stalled"`
 	Moved    uint64 `json:"moved"`
 	Stalls   Stalls `json:"stalls"`
-	// SignsUntil is when the delegation expires. It is null if the Destination's own key signs, or
-	// there is no delegation.
+	// SignsUntil is when the delegation expires. It is null if the master key signs, or there is no
+	// delegation.
 	SignsUntil *time.Time      `json:"signs_until"`
 	Services   []ServiceStatus `json:"services"`
 	// Cluster is the leader's status as last received, on Onelease routers.
 	Cluster *watch.ClusterStatus `json:"cluster,omitempty"`
 }
 
-// Stalls mirrors backend.StallStats. It covers remotes that had streams when their frontend was
+// Stalls mirrors backend.StallStats. It covers visitors that had streams when their frontend was
 // lost.
 type Stalls struct {
 	Resumed     uint64 `json:"resumed"`     // their streams continued
 	Unreachable uint64 `json:"unreachable"` // nothing more was received from them
 	Broken      uint64 `json:"broken"`      // they returned, but a stream did not resume
-	MedianMS    int64  `json:"median_ms"`   // stall duration, over the last 100; 0: none resumed
+	MedianMS    int64  `json:"median_ms"`   // stall duration over the last 100; 0 if none resumed
 	MaxMS       int64  `json:"max_ms"`
 }
 
@@ -66,9 +67,9 @@ type FrontendStatus struct {
 	Since      time.Time `json:"since"`
 	Error      string    `json:"error"`
 	Draining   bool      `json:"draining"`
-	Remotes    int       `json:"remotes"`  // remotes whose replies use this frontend
-	Stranded   int       `json:"stranded"` // those moved from a lost frontend that have sent nothing yet
-	Hellos     uint64    `json:"hellos"`   // sent to move those here
+	Remotes    int       `json:"remotes"`  // visitors whose replies use this frontend
+	Stranded   int       `json:"stranded"` // visitors moved from a lost frontend that have sent nothing yet
+	Hellos     uint64    `json:"hellos"`   // session pings sent to move those visitors here
 	Connects   uint64    `json:"connects"` // how often the link came up
 	PacketsIn  uint64    `json:"packets_in"`
 	PacketsOut uint64    `json:"packets_out"`
@@ -130,7 +131,8 @@ type Traffic struct {
 // Status returns the current status. It is meaningful only during Run.
 func (d *Daemon) Status() Status { return d.statusOf(d.parts()) }
 
-// parts is empty until Run has started the site. A service manager asks before that.
+// parts returns the status of the site. It is empty until Run has started the site; a service
+// manager may ask earlier.
 func (d *Daemon) parts() site.Status {
 	if running := d.site.Load(); running != nil {
 		return running.Status()
@@ -270,13 +272,13 @@ func CheckFrontends(s *admin.Snapshot, frontends []backend.FrontendStats) {
 	s.Advise("all-frontends", up == len(frontends), text, text+down)
 }
 
-func checkSigning(s *admin.Snapshot, stats backend.Stats, given *delegate.Status, now time.Time) {
+func checkSigning(s *admin.Snapshot, stats backend.Stats, delegation *delegate.Status, now time.Time) {
 	until := stats.SignsUntil
 	switch {
-	case until.IsZero() && given == nil:
+	case until.IsZero() && delegation == nil:
 		s.Need("signing", true, "by the Destination's own key", "")
 	case until.IsZero():
-		s.Need("signing", given.HandedOver, "by the Destination's own key", "no permission yet: it comes from the leading balancer: "+given.Error)
+		s.Need("signing", delegation.HandedOver, "by the Destination's own key", "no permission yet: it comes from the leading balancer: "+delegation.Error)
 	default:
 		s.Need("signing", now.Before(until), "permitted for "+until.Sub(now).Round(time.Second).String(), "the permission is over: no balancer has renewed it")
 	}

@@ -17,32 +17,32 @@ import (
 
 // A Tunnel identifies an inbound tunnel, as a lease does.
 type Tunnel struct {
-	// Gateway is the i2p.Hash of the tunnel's first router, by its String.
+	// Gateway is the i2p.Hash of the tunnel's first router, formatted by its String method.
 	Gateway string
 	ID      uint32
 }
 
-// ErrNotTold is the error of Config.Cluster if a balancer leads, and does not tell this node its
+// ErrNotTold is returned by Config.Cluster if there is a leader, but this node may not read its
 // status.
 var ErrNotTold = errors.New("a guest is not told how the cluster is: use an operator's directory")
 
-// ErrRetired is the error of Config.Cluster for a site that another process has taken over. It
-// serves its last visitors, and the leases in the netDB are the other process's.
+// ErrRetired is returned by Config.Cluster for a site that another process has taken over. The site
+// serves its remaining visitors, and the leases in the netDB belong to the other process.
 var ErrRetired = errors.New("another process publishes this site now, and this one serves its last visitors: check the other's --dir")
 
-// cluster asks the leader, and looks for the Destination's leases in floodfills.
+// cluster queries the leader, and looks for the Destination's leases in floodfills.
 func (r *run) cluster() {
 	var frontends []watch.ClusterFrontend
-	asked := make(chan struct{})
+	queried := make(chan struct{})
 	if r.cfg.Cluster == nil {
-		close(asked)
+		close(queried)
 	} else {
 		on := cmp.Or(r.cfg.Dir, r.cfg.Site)
 		r.start(checkCluster, on, func(ctx context.Context) []Result {
-			defer close(asked)
+			defer close(queried)
 			status, err := r.cfg.Cluster(ctx)
 			if err != nil {
-				return r.nobodyLeads(on, err)
+				return r.noLeader(on, err)
 			}
 			frontends = status.Frontends
 			return judgeSite(on, status)
@@ -56,20 +56,20 @@ func (r *run) cluster() {
 					return unknown(checkLeases, console, err.Error())
 				}
 				return judgeLeases(console, leases, frontends, time.Now())
-			}, asked)
+			}, queried)
 			r.start(checkDuplicate, console, func(ctx context.Context) []Result {
-				there, err := r.cfg.Hosted(ctx, console, hash)
+				hosted, err := r.cfg.Hosted(ctx, console, hash)
 				if err != nil {
 					return unknown(checkDuplicate, console, err.Error())
 				}
-				return judgeHosted(console, hash.Base32(), there)
+				return judgeHosted(console, hash.Base32(), hosted)
 			})
 		}
 	}
 }
 
-// nobodyLeads returns the result of the check if no leader has answered.
-func (r *run) nobodyLeads(on string, err error) []Result {
+// noLeader returns the result of the cluster check if no leader has responded.
+func (r *run) noLeader(on string, err error) []Result {
 	switch {
 	case errors.Is(err, ErrNotTold), errors.Is(err, ErrRetired):
 		return unknown(checkCluster, on, err.Error())
@@ -116,11 +116,11 @@ func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
 	for _, f := range all {
 		routers = append(routers, Router{Name: f.Name, Addr: f.Name, Member: f.Member, Publisher: f.Publisher, Refuge: f.Refuge, Own: f.OwnRouter})
 		if !f.Attached || !f.RouterUp || f.OwnRouter && f.Error != "" {
-			why := f.Error
-			if why == "" {
-				why = "it is not connected to the leader"
+			reason := f.Error
+			if reason == "" {
+				reason = "it is not connected to the leader"
 			}
-			results = append(results, bad("frontend-away", f.Name, why)...)
+			results = append(results, bad("frontend-away", f.Name, reason)...)
 		}
 	}
 	if len(results) == 0 {
@@ -130,39 +130,40 @@ func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
 }
 
 const (
-	// tunnelLife is how long a tunnel lives.
-	tunnelLife = 10 * time.Minute
-	// listedAfter is when floodfills have a LeaseSet with a new tunnel: Java I2P publishes once a minute.
-	listedAfter = 90 * time.Second
+	// tunnelLifetime is the lifetime of a tunnel.
+	tunnelLifetime = 10 * time.Minute
+	// listingDelay is how long floodfills may take to list a new tunnel: Java I2P publishes once a
+	// minute.
+	listingDelay = 90 * time.Second
 )
 
-// judgeLeases finds the frontends to which the leases belong that a floodfill has.
+// judgeLeases matches the leases that a floodfill stores to the frontends that own them.
 func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, now time.Time) []Result {
-	of := map[Tunnel]string{}
+	frontendOf := map[Tunnel]string{}
 	members := map[string]bool{} // true for those with tunnels that floodfills should know by now
 	for _, f := range frontends {
 		for _, t := range f.Tunnels {
-			of[Tunnel{t.Gateway, t.Tunnel}] = f.Name
-			listed := t.Ends.Before(now.Add(tunnelLife - listedAfter))
+			frontendOf[Tunnel{t.Gateway, t.Tunnel}] = f.Name
+			listed := t.Ends.Before(now.Add(tunnelLifetime - listingDelay))
 			members[f.Name] = members[f.Name] || f.Member && !f.Refuge && listed
 		}
 	}
-	if len(of) == 0 {
+	if len(frontendOf) == 0 {
 		return unknown(checkLeases, on, fmt.Sprintf("leases: %d; pass --dir to compare them with the running site's", len(leases)))
 	}
-	strange, owners := 0, map[string]bool{}
+	unmatched, owners := 0, map[string]bool{}
 	for _, t := range leases {
-		if owner, ok := of[t]; ok {
+		if owner, ok := frontendOf[t]; ok {
 			owners[owner] = true
 		} else {
-			strange++
+			unmatched++
 		}
 	}
-	maps.DeleteFunc(members, func(_ string, is bool) bool { return !is })
+	maps.DeleteFunc(members, func(_ string, expected bool) bool { return !expected })
 	names := strings.Join(slices.Sorted(maps.Keys(owners)), ", ")
-	found := fmt.Sprintf("leases: %d, of %s; unknown: %d", len(leases), names, strange)
+	found := fmt.Sprintf("leases: %d, of %s; unknown: %d", len(leases), names, unmatched)
 	switch {
-	case len(leases) > 0 && strange == len(leases):
+	case len(leases) > 0 && unmatched == len(leases):
 		return bad("leases-strange", on, fmt.Sprintf("none of the %d leases belongs to a frontend", len(leases)))
 	case len(owners) == 1 && len(members) > 1:
 		return bad("leases-own", on, found)
@@ -170,7 +171,7 @@ func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, 
 	return good(checkLeases, on, found)
 }
 
-// stored reads the webconsole of an i2pd on this machine.
+// stored returns the Destination's leases from the web console of an i2pd on this machine.
 func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel, err error) {
 	page, err := webconsole.Get(ctx, console, time.Local)
 	if err != nil {
@@ -189,16 +190,17 @@ func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel
 	return leases, nil
 }
 
-// judgeHosted returns the result for a router that has the Destination besides our session, or has
-// not.
-func judgeHosted(on, address string, there bool) []Result {
-	if there {
+// judgeHosted returns the result for a router, depending on whether it hosts the Destination apart
+// from our session.
+func judgeHosted(on, address string, hosted bool) []Result {
+	if hosted {
 		return bad("duplicate-here", on, "one of its tunnels, or a SAM program, hosts "+address)
 	}
 	return good(checkDuplicate, on, "none of its tunnels hosts "+address+", nor a SAM program")
 }
 
-// hosted asks the webconsole of an i2pd on this machine.
+// hosted reports whether an i2pd on this machine hosts the Destination, according to its web
+// console.
 func hosted(ctx context.Context, console string, hash i2p.Hash) (bool, error) {
 	all, err := webconsole.GetHosted(ctx, console)
 	return all[hash], err

@@ -16,46 +16,46 @@ import (
 
 // Config describes the setup to check. The zero value has nothing to check.
 type Config struct {
-	// Dir is a node's directory, Site that of onelease up.
+	// Dir is a cluster node's directory, and Site the directory of onelease up.
 	Dir, Site string
-	// Balancers are those to ask in place of those that Dir names, host:port.
+	// Balancers are the host:port addresses to query instead of those in Dir.
 	Balancers []string
 	// Keys are key files of Destinations, and Destinations the hashes of others to look for.
 	Keys         []string
 	Destinations []i2p.Hash
 	// Secrets are other files that only their owner may read.
 	Secrets []string
-	// Certificates are files of PEM that a server presents.
+	// Certificates are PEM files that a server presents.
 	Certificates []string
-	// Routers are the routers of the setup. Others says that there are more, so that missing roles
-	// are no fault.
+	// Routers are the routers of the setup. Others means that the setup has further routers, so a
+	// missing role is not a fault.
 	Routers []Router
 	Others  bool
-	// Access has the access files of Onelease routers.
+	// Access lists the access files of Onelease routers.
 	Access []string
 	// Services are the services to examine.
 	Services []Service
 	// Listeners are ports that the setup opens.
 	Listeners []Listener
-	// Cluster asks the leader of Dir's cluster, or the Site, for its status; nil if there
-	// is none.
+	// Cluster queries the leader of Dir's cluster, or the Site, for its status. It is nil if there
+	// is neither.
 	Cluster func(ctx context.Context) (watch.ClusterStatus, error)
-	// RouterDir is the directory of onelease router. Status asks that process, or else the Site, for
-	// its checks; nil if there is neither.
+	// RouterDir is the directory of onelease router. Status queries that process, or else the Site,
+	// for its checks. It is nil if there is neither.
 	RouterDir string
 	Status    func(ctx context.Context) ([]admin.Check, error)
-	// Consoles are webconsoles of i2pd on this machine, host:port, which show what their
-	// router hosts by itself, and the leases that it holds as a floodfill.
+	// Consoles are the host:port addresses of i2pd web consoles on this machine. They show the
+	// Destinations that the router itself hosts, and the leases that it stores as a floodfill.
 	Consoles []string
-	// Life says whether the setup runs.
+	// Life states whether the setup is running.
 	Life Life
-	// Quick leaves out the checks that take up to two minutes: tunnels and the option to publish.
+	// Quick skips the checks that take up to two minutes: tunnels and publish-option.
 	Quick bool
-	// Progress, if set, gets the checks under way every few seconds.
+	// Progress, if set, is called every few seconds with the checks in progress.
 	Progress func([]Pending)
 
-	// Stored and Hosted replace the requests to a webconsole, and Space, Addresses and Dial the
-	// machine's own; nil for the real ones.
+	// Stored and Hosted, if set, replace the requests to a web console. Space, Addresses and Dial,
+	// if set, replace the corresponding system calls.
 	Stored    func(ctx context.Context, console string, hash i2p.Hash) ([]Tunnel, error)
 	Hosted    func(ctx context.Context, console string, hash i2p.Hash) (bool, error)
 	Space     func(path string) (Space, error)
@@ -66,12 +66,13 @@ type Config struct {
 	Listening func(network string, port uint16) ([]netip.Addr, error)
 }
 
-// A Router is a router of the setup, by its I2CP port.
+// A Router is a router of the setup, identified by its I2CP address.
 type Router struct {
 	Name, Addr string
 	// Member, Publisher and Refuge are its roles.
 	Member, Publisher, Refuge bool
-	// Own says that it is a router of Onelease, which loses nothing by being both.
+	// Own means that it is an Onelease router, which can be both member and publisher without
+	// losing visitors.
 	Own bool
 	// DontPublish is the configured way in which the router reads i2cp.dontPublishLeaseSet; Normal
 	// if empty.
@@ -80,29 +81,29 @@ type Router struct {
 	User, Password string
 }
 
-// A Listener is a port that is opened.
+// A Listener is a port that the setup opens.
 type Listener struct {
 	// Addr is host:port.
 	Addr string
-	// TLS says that nothing else is spoken there.
+	// TLS means that the port requires TLS.
 	TLS bool
 }
 
-// A Life says whether the setup runs while it is checked.
+// A Life states whether the setup is running while it is checked.
 type Life int
 
-// A LeaseSet in the netDB is right for a setup that is Running, and a fault for one that is
-// Stopped. With MayRun it proves nothing.
+// A LeaseSet in the netDB is expected if the setup is Running, and a fault if it is Stopped. With
+// MayRun it proves nothing.
 const (
 	MayRun Life = iota
 	Running
 	Stopped
 )
 
-// A Pending is a check that takes its time.
+// A Pending is a check that is still in progress.
 type Pending struct {
 	Check, On string
-	// Since is for how long it has run, of at most Limit.
+	// Since is how long the check has run, and Limit is its timeout.
 	Since, Limit time.Duration
 }
 
@@ -139,7 +140,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Run does all checks that apply to the Config, side by side.
+// Run runs all checks that apply to cfg, concurrently.
 func Run(ctx context.Context, cfg Config) Report {
 	cfg.Routers = append([]Router(nil), cfg.Routers...)
 	r := &run{cfg: cfg.withDefaults(), ctx: ctx, log: slog.New(slog.DiscardHandler)}

@@ -17,22 +17,21 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// A Space is the room in a file system.
+// A Space is the free space in a file system.
 type Space struct {
-	// Free is in bytes, for users that are not root.
+	// Free is the number of bytes available to users other than root.
 	Free uint64
-	// Inodes are those that are free; NoInodes says that the file system does not count
-	// them.
+	// Inodes is the number of free inodes. NoInodes means that the file system does not count them.
 	Inodes   uint64
 	NoInodes bool
 }
 
 const (
-	diskFull = 16 << 20  // bytes: a snapshot of raft, and some log
+	diskFull = 16 << 20  // bytes: enough for a Raft snapshot and some log
 	diskLow  = 256 << 20 // bytes
 
-	// soon is how long before its end a certificate is reported.
-	soon = 30 * 24 * time.Hour
+	// expiryWarning is how long before its expiry a certificate is reported.
+	expiryWarning = 30 * 24 * time.Hour
 )
 
 // files checks the files that do not belong to a node.
@@ -83,14 +82,14 @@ func keyFile(path string) []Result {
 	switch left := time.Until(keys.Offline.Expires); {
 	case left <= 0:
 		return bad("keys-expired", path, found)
-	case left < soon:
+	case left < expiryWarning:
 		return bad("keys-expiring", path, found)
 	}
 	return good(checkKeys, path, found)
 }
 
-// secretFile looks at the file's mode. A file that is not there is no leak: the check that
-// needs the file reports it.
+// secretFile checks the file's mode. A missing file is not a leak: the check that needs the file
+// reports it.
 func secretFile(path string) []Result {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -131,7 +130,7 @@ func validity(on string, from, until time.Time) []Result {
 		return bad("certificate-expired", on, "it expired on "+date(until))
 	case now.Before(from):
 		return bad("certificate-early", on, "it is valid from "+date(from)+", and the local time is "+date(now))
-	case until.Sub(now) < soon:
+	case until.Sub(now) < expiryWarning:
 		return bad("certificate-expiring", on, "it expires on "+date(until))
 	}
 	return good(checkCertificate, on, "valid until "+date(until))

@@ -17,24 +17,25 @@ import (
 )
 
 const (
-	// handshakeLimit is the time for a router's answer, and tellLimit that for the answer of a
+	// handshakeTimeout is how long a router may take to respond. detectTimeout is the same for a
 	// server that speaks another protocol.
-	handshakeLimit = 5 * time.Second
-	tellLimit      = 3 * time.Second
+	handshakeTimeout = 5 * time.Second
+	detectTimeout    = 3 * time.Second
 
-	// ourVersion is the version that we send to a router. Older i2pd sends it back in place of its
-	// own. That is recognized, since no router that tells its own version has this one.
+	// ourVersion is the version that we send to a router. Older i2pd echoes it instead of sending
+	// its own. The echo is recognisable because no router that reports its own version has this
+	// one.
 	ourVersion = "0.9.50"
 )
 
 // A handshakeReply is a router's answer to GetDate.
 type handshakeReply struct {
 	version string
-	// ahead is how far its clock is ahead of ours.
+	// ahead is how far the router's clock is ahead of ours.
 	ahead time.Duration
 }
 
-// Errors of a connection that was made.
+// Errors that occur after the connection is established.
 var (
 	errSilent   = errors.New("it accepts the connection but does not respond")
 	errNoI2CP   = errors.New("it does not speak I2CP")
@@ -46,7 +47,7 @@ type dialFunc func(ctx context.Context) (net.Conn, error)
 
 // handshake asks an I2CP server for its date.
 func handshake(ctx context.Context, dial dialFunc, user, password string) (handshakeReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	conn, err := dial(ctx)
 	if err != nil {
@@ -62,16 +63,16 @@ func handshake(ctx context.Context, dial dialFunc, user, password string) (hands
 	if err != nil {
 		return handshakeReply{}, fmt.Errorf("%w: %w", errPassword, err)
 	}
-	asked := time.Now()
-	conn.Write(frame) // if it has hung up already, reading says so
+	start := time.Now()
+	conn.Write(frame) // if the peer has already closed the connection, the read reports it
 	m, err := awaitDate(conn)
 	if ctx.Err() != nil {
 		return handshakeReply{}, errSilent
 	}
-	return handshakeReply{m.Version, m.Date.Sub(asked.Add(time.Since(asked) / 2))}, err
+	return handshakeReply{m.Version, m.Date.Sub(start.Add(time.Since(start) / 2))}, err
 }
 
-// awaitDate reads until the date comes.
+// awaitDate reads frames until it receives SetDate.
 func awaitDate(conn net.Conn) (i2cp.SetDate, error) {
 	in := i2cp.NewFrameReader(conn)
 	for {
@@ -93,7 +94,8 @@ func awaitDate(conn net.Conn) (i2cp.SetDate, error) {
 	}
 }
 
-// refusal is a Disconnect in place of the date: Java I2P says "Authorization failed".
+// refusal returns the error for a Disconnect received instead of the date. Java I2P sends
+// "Authorization failed".
 func refusal(body []byte) error {
 	m, err := i2cp.ParseDisconnect(body)
 	if err != nil {
@@ -126,35 +128,35 @@ func handshakeFault(ctx context.Context, dial dialFunc, err error) (fault, found
 	return "router-stranger", found
 }
 
-// A protocol is one that a router speaks on another port than I2CP's. It is recognized by a
-// request, and by the beginning of the answer.
-type protocol struct{ fault, found, say, begins string }
+// A protocol is one that a router speaks on a port other than I2CP's. It is recognised by sending a
+// request and matching the prefix of the response.
+type protocol struct{ fault, found, request, prefix string }
 
 var otherProtocols = []protocol{
 	{"router-sam", "a SAM bridge answers there", "HELLO VERSION\n", "HELLO REPLY"},
 	{"router-http", "an HTTP server answers there", "GET / HTTP/1.0\r\n\r\n", "HTTP/"},
 }
 
-// otherProtocol returns the protocol that the server at an address speaks in place of I2CP, zero
-// if that is not known.
+// otherProtocol returns the protocol that a server speaks instead of I2CP, or the zero value if it
+// is not recognised.
 func otherProtocol(ctx context.Context, dial dialFunc) protocol {
-	heard := make([]bool, len(otherProtocols))
-	var asked sync.WaitGroup
+	matched := make([]bool, len(otherProtocols))
+	var wg sync.WaitGroup
 	for i, p := range otherProtocols {
-		asked.Go(func() { heard[i] = answers(ctx, dial, p.say, p.begins) })
+		wg.Go(func() { matched[i] = answers(ctx, dial, p.request, p.prefix) })
 	}
-	asked.Wait()
+	wg.Wait()
 	for i, p := range otherProtocols {
-		if heard[i] {
+		if matched[i] {
 			return p
 		}
 	}
 	return protocol{}
 }
 
-// answers reports whether the answer to the request say begins with begins.
-func answers(ctx context.Context, dial dialFunc, say, begins string) bool {
-	ctx, cancel := context.WithTimeout(ctx, tellLimit)
+// answers reports whether the server's response to request begins with prefix.
+func answers(ctx context.Context, dial dialFunc, request, prefix string) bool {
+	ctx, cancel := context.WithTimeout(ctx, detectTimeout)
 	defer cancel()
 	conn, err := dial(ctx)
 	if err != nil {
@@ -162,11 +164,12 @@ func answers(ctx context.Context, dial dialFunc, say, begins string) bool {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	io.WriteString(conn, say)
-	got := make([]byte, len(begins))
+	io.WriteString(conn, request)
+	got := make([]byte, len(prefix))
 	_, err = io.ReadFull(conn, got)
-	return err == nil && bytes.EqualFold(got, []byte(begins))
+	return err == nil && bytes.EqualFold(got, []byte(prefix))
 }
 
-// isPassword reports whether the server speaks I2CP, and refuses the user or password.
+// isPassword reports whether err means that the server speaks I2CP, but rejects the user or
+// password.
 func isPassword(err error) bool { return errors.Is(err, errPassword) }

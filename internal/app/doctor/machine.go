@@ -30,8 +30,8 @@ func hostnames() []string {
 	return slices.Compact(names)
 }
 
-// listening returns the local addresses of the sockets that accept traffic on a port. network is
-// "tcp" or "udp". It works only on Linux.
+// listening returns the local addresses of the sockets that accept traffic on a port. The network
+// is "tcp" or "udp". It works only on Linux.
 func listening(network string, port uint16) ([]netip.Addr, error) {
 	table, err := os.ReadFile("/proc/net/" + network)
 	if err != nil {

@@ -17,11 +17,11 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// askBalancer is the time for a balancer's answer.
-const askBalancer = 5 * time.Second
+// balancerTimeout is how long a balancer may take to respond.
+const balancerTimeout = 5 * time.Second
 
-// nodeSecrets are the files of package pki that only their owner may read; a balancer has
-// one of the CA's too.
+// nodeSecrets are the files of package pki that only their owner may read. A balancer also has one
+// of the CA key files.
 var nodeSecrets = []string{"node.key", "ca.key.sealed", "ca.key"}
 
 // node checks the files in Config.Dir, and the balancers that the node connects to.
@@ -38,12 +38,12 @@ func (r *run) node() {
 		return good(checkNode, dir, fmt.Sprintf("%s %s", info.Role, info.Name))
 	})
 	if err == nil {
-		r.joined(dir, info)
+		r.clusterNode(dir, info)
 	}
 }
 
-// joined checks a directory that is a node's.
-func (r *run) joined(dir string, info nodedir.Info) {
+// clusterNode checks the directory of a cluster node.
+func (r *run) clusterNode(dir string, info nodedir.Info) {
 	creds, err := pki.Load(dir)
 	r.start(checkCertificate, dir, func(context.Context) []Result { return nodeCertificate(dir, info, creds, err) })
 	for _, name := range nodeSecrets {
@@ -56,7 +56,7 @@ func (r *run) joined(dir string, info nodedir.Info) {
 	}
 }
 
-// nodeSecret is secretFile, and also checks that a CA's key is sealed.
+// nodeSecret is like secretFile, but also checks that a CA's key is encrypted.
 func nodeSecret(path string) []Result {
 	results := secretFile(path)
 	if filepath.Base(path) == "ca.key" && results[0].State == OK {
@@ -86,44 +86,44 @@ func (r *run) balancers(info nodedir.Info, creds *pki.Credentials) {
 		addrs = slices.DeleteFunc(slices.Clone(info.Balancers), func(a string) bool { return a == info.Address })
 	}
 	if len(addrs) == 0 || creds.Check(time.Now()) != nil {
-		return // there is nobody, or the check certificate says why nobody would answer
+		return // no balancer is known, or the certificate check reports why none would accept us
 	}
 	secure := pki.ClientTLS(pki.Static(creds), pki.Balancer, "", "h2")
 	r.start(checkBalancers, "", func(ctx context.Context) []Result {
-		ctx, cancel := context.WithTimeout(ctx, askBalancer)
+		ctx, cancel := context.WithTimeout(ctx, balancerTimeout)
 		defer cancel()
-		said := make([]error, len(addrs))
-		var asked sync.WaitGroup
+		errs := make([]error, len(addrs))
+		var wg sync.WaitGroup
 		for i, addr := range addrs {
-			asked.Go(func() { said[i] = r.checkBalancer(ctx, addr, secure) })
+			wg.Go(func() { errs[i] = r.checkBalancer(ctx, addr, secure) })
 		}
-		asked.Wait()
-		return judgeBalancers(addrs, said)
+		wg.Wait()
+		return judgeBalancers(addrs, errs)
 	})
 }
 
-func judgeBalancers(addrs []string, said []error) (results []Result) {
-	away := "balancers-away"
-	if slices.Contains(said, nil) {
-		away = "balancer-away"
+func judgeBalancers(addrs []string, errs []error) (results []Result) {
+	fault := "balancers-away"
+	if slices.Contains(errs, nil) {
+		fault = "balancer-away"
 	}
 	for i, addr := range addrs {
-		switch err := said[i]; {
+		switch err := errs[i]; {
 		case err == nil:
 			results = append(results, good(checkBalancers, addr, "it responds, and belongs to this cluster")...)
-		case errors.Is(err, errStranger):
+		case errors.Is(err, errNotBalancer):
 			results = append(results, bad("balancer-stranger", addr, err.Error())...)
 		default:
-			results = append(results, bad(away, addr, err.Error())...)
+			results = append(results, bad(fault, addr, err.Error())...)
 		}
 	}
 	return results
 }
 
-// errStranger says that a connection was made, and TLS was not.
-var errStranger = errors.New("TLS handshake with a balancer of this cluster failed")
+// errNotBalancer means that the TCP connection succeeded but the TLS handshake failed.
+var errNotBalancer = errors.New("TLS handshake with a balancer of this cluster failed")
 
-// checkBalancer connects to a balancer, makes sure that it is one, and hangs up.
+// checkBalancer connects to a balancer, verifies its certificate, and disconnects.
 func (r *run) checkBalancer(ctx context.Context, addr string, secure *tls.Config) error {
 	conn, err := r.cfg.Dial(ctx, addr)
 	if err != nil {
@@ -132,15 +132,16 @@ func (r *run) checkBalancer(ctx context.Context, addr string, secure *tls.Config
 	defer conn.Close()
 	err = tls.Client(conn, secure).HandshakeContext(ctx)
 	if ctx.Err() != nil {
-		return fmt.Errorf("it accepts the connection but does not respond for %v", askBalancer)
+		return fmt.Errorf("it accepts the connection but does not respond for %v", balancerTimeout)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", errStranger, err)
+		return fmt.Errorf("%w: %w", errNotBalancer, err)
 	}
 	return nil
 }
 
-// destinations returns the hashes of the setup's Destinations: of its key files and its node.
+// destinations returns the hashes of the setup's Destinations, from its key files and its node
+// directory.
 func (r *run) destinations() map[i2p.Hash]bool {
 	all := map[i2p.Hash]bool{}
 	for _, path := range r.cfg.Keys {

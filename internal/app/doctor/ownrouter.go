@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// embeddedChecks are the checks of an embedded router that are shown among those of its site. There
-// they are followed by the router's name.
+// embeddedChecks are the checks of an embedded router that appear among its site's checks, where
+// their names are followed by the router's name.
 var embeddedChecks = []string{"udp", "address", "peers", "reachability", "bandwidth", "builds"}
 
 // ownRouters reports what running Onelease routers have measured themselves.
@@ -21,7 +21,7 @@ func (r *run) ownRouters() {
 	dir := r.cfg.RouterDir
 	r.start(checkOwnRouter, dir, func(ctx context.Context) (results []Result) {
 		checks, err := r.cfg.Status(ctx)
-		if err != nil && dir != "" { // of a site, the check cluster reports this
+		if err != nil && dir != "" { // for a site, the cluster check reports this
 			if r.cfg.Life == Running {
 				return bad("own-router-down", dir, err.Error())
 			}

@@ -13,7 +13,7 @@ import (
 // ports checks which of the setup's ports other machines can connect to.
 func (r *run) ports() {
 	for _, router := range r.cfg.Routers {
-		r.start(checkPorts, router.Name, func(ctx context.Context) []Result { return r.openWide(ctx, router) })
+		r.start(checkPorts, router.Name, func(ctx context.Context) []Result { return r.checkExposure(ctx, router) })
 	}
 	for _, l := range r.cfg.Listeners {
 		r.start(checkPorts, l.Addr, func(context.Context) []Result { return judgeListener(l) })
@@ -30,8 +30,8 @@ func judgeListener(l Listener) []Result {
 	return bad("listener-plain", l.Addr, "others can connect without TLS")
 }
 
-// openWide tries the router's port on the machine's other addresses.
-func (r *run) openWide(ctx context.Context, router Router) []Result {
+// checkExposure tries the router's port on the machine's other addresses.
+func (r *run) checkExposure(ctx context.Context, router Router) []Result {
 	if !dialer.Loopback(router.Addr) {
 		return bad("i2cp-remote", router.Name, router.Addr+" is not a loopback address")
 	}
@@ -52,14 +52,14 @@ func (r *run) openWide(ctx context.Context, router Router) []Result {
 	return good(checkPorts, router.Name, fmt.Sprintf("I2CP does not answer at any of %d other addresses", len(hosts)))
 }
 
-// withI2CP returns the addresses at which a server speaks I2CP. One that refuses the password does
-// too.
+// withI2CP returns the addresses at which a server speaks I2CP, including servers that reject the
+// password.
 func (r *run) withI2CP(ctx context.Context, hosts []string, port string) (open []string) {
 	var mu sync.Mutex
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, host := range hosts {
 		addr := net.JoinHostPort(host, port)
-		asked.Go(func() {
+		wg.Go(func() {
 			_, err := handshake(ctx, func(ctx context.Context) (net.Conn, error) { return r.cfg.Dial(ctx, addr) }, "", "")
 			if err == nil || isPassword(err) {
 				mu.Lock()
@@ -68,7 +68,7 @@ func (r *run) withI2CP(ctx context.Context, hosts []string, port string) (open [
 			}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	slices.Sort(open)
 	return open
 }

@@ -1,36 +1,36 @@
 package doctor
 
-// A State is how a check ended.
+// A State is the outcome of a check.
 type State string
 
 // The states.
 const (
 	OK State = "ok"
-	// Warn: it works, and should be mended before it does not.
+	// Warn means that the setup works, but should be fixed before it fails.
 	Warn State = "warn"
-	// Fail: it does not work, or is not safe.
+	// Fail means that the setup does not work, or is not safe.
 	Fail State = "fail"
-	// Unknown: it was not or cannot be checked; Found says why.
+	// Unknown means that the check was skipped or is impossible. Result.Found gives the reason.
 	Unknown State = "unknown"
 )
 
-// A Result is the result of one check of one thing.
+// A Result is the result of one check of one subject.
 type Result struct {
-	// Check is the Name of the Check, and On the thing that was checked: a router's name, a file.
+	// Check is the Name of the Check. On is its subject, such as a router's name or a file.
 	Check string `json:"check"`
 	On    string `json:"on,omitempty"`
 	State State  `json:"state"`
-	// Fault is the ID of the Fault, with Warn and Fail.
+	// Fault is the ID of the Fault if State is Warn or Fail.
 	Fault string `json:"fault,omitempty"`
-	// Found describes the finding, and Cure says how to mend it.
+	// Found describes the finding, and Cure suggests a fix.
 	Found string `json:"found"`
 	Cure  string `json:"cure,omitempty"`
 }
 
-// A Report has a Result for each thing that was checked, in the order of Table.
+// A Report holds a Result for each subject that was checked, in the order of Table.
 type Report struct {
 	Results []Result `json:"checks"`
-	// Failed, Warned and Unknown are how many of them are not OK, by State.
+	// Failed, Warned and Unknown count the results with each State other than OK.
 	Failed  int `json:"failed"`
 	Warned  int `json:"warned"`
 	Unknown int `json:"unknown"`
@@ -50,14 +50,13 @@ func (r *Report) add(results []Result) {
 	}
 }
 
-// good, unknown and bad make the Result of a check of one thing, in the list that a task
-// returns.
+// good, unknown and bad each return a single Result, in a slice as tasks return it.
 func good(check, on, found string) []Result {
 	return []Result{{Check: check, On: on, State: OK, Found: found}}
 }
 
-func unknown(check, on, why string) []Result {
-	return []Result{{Check: check, On: on, State: Unknown, Found: why}}
+func unknown(check, on, reason string) []Result {
+	return []Result{{Check: check, On: on, State: Unknown, Found: reason}}
 }
 
 // bad returns the Result for a fault of Table.

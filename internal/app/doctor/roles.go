@@ -6,7 +6,7 @@ import (
 	"net"
 )
 
-// roles checks the roles of the routers, without asking them.
+// roles checks the configured roles of the routers, without connecting to them.
 func (r *run) roles() {
 	if len(r.cfg.Routers) > 0 {
 		r.start(checkRoles, "", func(context.Context) []Result { return judgeRoles(r.cfg.Routers, r.cfg.Others) })
@@ -14,7 +14,7 @@ func (r *run) roles() {
 }
 
 func judgeRoles(routers []Router, others bool) []Result {
-	results := twice(routers)
+	results := duplicateRouters(routers)
 	members, publishers := 0, 0
 	for _, router := range routers {
 		if router.Member {
@@ -28,7 +28,7 @@ func judgeRoles(routers []Router, others bool) []Result {
 		}
 	}
 	if !others {
-		results = append(results, missing(members, publishers)...)
+		results = append(results, missingRoles(members, publishers)...)
 	}
 	if len(results) == 0 {
 		return good(checkRoles, "", fmt.Sprintf("members: %d, publishers: %d", members, publishers))
@@ -36,7 +36,7 @@ func judgeRoles(routers []Router, others bool) []Result {
 	return results
 }
 
-func missing(members, publishers int) (results []Result) {
+func missingRoles(members, publishers int) (results []Result) {
 	switch members {
 	case 0:
 		results = bad("no-member", "", "no router is a member")
@@ -49,22 +49,22 @@ func missing(members, publishers int) (results []Result) {
 	return results
 }
 
-// twice finds routers that are listed twice.
-func twice(routers []Router) (results []Result) {
+// duplicateRouters finds routers that are listed twice.
+func duplicateRouters(routers []Router) (results []Result) {
 	first := map[string]string{}
 	for _, router := range routers {
-		place := place(router.Addr)
-		if other, ok := first[place]; ok {
+		addr := canonicalAddr(router.Addr)
+		if other, ok := first[addr]; ok {
 			results = append(results, bad("router-twice", router.Name, fmt.Sprintf("it has the address of %s, %s", other, router.Addr))...)
 			continue
 		}
-		first[place] = router.Name
+		first[addr] = router.Name
 	}
 	return results
 }
 
-// place is addr with one name for the loopback's usual names.
-func place(addr string) string {
+// canonicalAddr replaces the usual names of the loopback in addr with 127.0.0.1.
+func canonicalAddr(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err == nil && (host == "localhost" || host == "::1") {
 		return net.JoinHostPort("127.0.0.1", port)

@@ -24,10 +24,10 @@ func TestOwnRoutersHaveNoRoles(t *testing.T) {
 func TestMemberStartedLater(t *testing.T) {
 	now := time.Now()
 	frontends := []watch.ClusterFrontend{
-		{Name: "a", Member: true, Tunnels: []watch.ListedTunnel{{Tunnel: 1, Ends: now.Add(tunnelLife)}}},
-		{Name: "b", Member: true, Tunnels: []watch.ListedTunnel{{Tunnel: 2, Ends: now.Add(tunnelLife / 2)}}},
+		{Name: "a", Member: true, Tunnels: []watch.ListedTunnel{{Tunnel: 1, Ends: now.Add(tunnelLifetime)}}},
+		{Name: "b", Member: true, Tunnels: []watch.ListedTunnel{{Tunnel: 2, Ends: now.Add(tunnelLifetime / 2)}}},
 	}
-	for after, want := range map[time.Duration]State{0: OK, listedAfter + time.Second: Fail} {
+	for after, want := range map[time.Duration]State{0: OK, listingDelay + time.Second: Fail} {
 		if r := judgeLeases("", []Tunnel{{ID: 2}}, frontends, now.Add(after)); r[0].State != want {
 			t.Errorf("after %v: %+v, want %s", after, r, want)
 		}

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// clockFail is the specification's limit for a session's date ("Session Config"), and
-	// clockWarn what a machine with NTP does not come near.
+	// clockFail is the specification's limit for a session's date ("Session Config"). clockWarn is
+	// far more than the offset of a machine that runs NTP.
 	clockFail = 30 * time.Second
 	clockWarn = 5 * time.Second
 )
 
-// A checkedRouter has answered, or failed to, when done is closed.
+// A checkedRouter is a router being checked. Its reply and err are set once done is closed.
 type checkedRouter struct {
 	Router
 	dial  dialFunc
@@ -27,7 +27,7 @@ type checkedRouter struct {
 	err   error
 }
 
-// routers connects to each, and checks those further that answer.
+// routers connects to each router, and runs further checks on those that respond.
 func (r *run) routers() {
 	var all []*checkedRouter
 	var answered []<-chan struct{}
@@ -40,16 +40,16 @@ func (r *run) routers() {
 	if len(all) > 0 {
 		r.start(checkClock, "", func(context.Context) []Result { return clocks(all) }, answered...)
 	}
-	looked := r.destinations()
+	destinations := r.destinations()
 	for _, m := range all {
 		r.start(checkSession, m.Name, m.ifAnswered(checkSession, m.session), m.done)
 		r.start(checkTunnels, m.Name, m.ifAnswered(checkTunnels, r.probe(m)), m.done)
 		if m.Publisher && !m.Member {
 			r.start(checkLoopback, m.Name, m.ifAnswered(checkLoopback, m.loopback), m.done)
 		}
-		for hash := range looked {
+		for hash := range destinations {
 			if r.probesNetDB() {
-				break // the self-test tells more
+				break // the self-test gives a better result
 			}
 			r.start(checkNetDB, m.Name, m.ifAnswered(checkNetDB, r.netDB(m, hash)), m.done)
 		}
@@ -71,7 +71,7 @@ func (m *checkedRouter) connect(ctx context.Context) []Result {
 	return good(checkRouter, m.Name, fmt.Sprintf("I2CP at %s; %.80s", m.Addr, version))
 }
 
-// ifAnswered returns a check that calls do if the router has answered, and is unknown if not.
+// ifAnswered returns a check that calls do if the router has responded, and is Unknown otherwise.
 func (m *checkedRouter) ifAnswered(check string, do func(context.Context) []Result) func(context.Context) []Result {
 	return func(ctx context.Context) []Result {
 		if m.err != nil {
@@ -81,8 +81,8 @@ func (m *checkedRouter) ifAnswered(check string, do func(context.Context) []Resu
 	}
 }
 
-// clocks compares those of all routers with ours. If two or more of them agree, and ours
-// does not, ours is wrong.
+// clocks compares the routers' clocks with ours. If two or more routers agree with each other but
+// not with us, our clock is wrong.
 func clocks(all []*checkedRouter) (results []Result) {
 	var ahead []time.Duration
 	for _, m := range all {
@@ -93,9 +93,9 @@ func clocks(all []*checkedRouter) (results []Result) {
 	if len(ahead) == 0 {
 		return unknown(checkClock, "", "not checked: no router answers")
 	}
-	least, most := slices.Min(ahead), slices.Max(ahead)
-	if len(ahead) > 1 && most-least <= clockWarn && least.Abs() > clockFail && most.Abs() > clockFail {
-		return bad("clock-here", "", fmt.Sprintf("all %d routers are %s", len(ahead), span(least)))
+	lo, hi := slices.Min(ahead), slices.Max(ahead)
+	if len(ahead) > 1 && hi-lo <= clockWarn && lo.Abs() > clockFail && hi.Abs() > clockFail {
+		return bad("clock-here", "", fmt.Sprintf("all %d routers are %s", len(ahead), describeOffset(lo)))
 	}
 	for _, m := range all {
 		if m.err == nil {
@@ -106,7 +106,7 @@ func clocks(all []*checkedRouter) (results []Result) {
 }
 
 func clock(m *checkedRouter) []Result {
-	found := span(m.reply.ahead)
+	found := describeOffset(m.reply.ahead)
 	switch off := m.reply.ahead.Abs(); {
 	case off > clockFail:
 		return bad("clock-router", m.Name, found)
@@ -116,8 +116,8 @@ func clock(m *checkedRouter) []Result {
 	return good(checkClock, m.Name, found)
 }
 
-// span says how far a clock is ahead of ours.
-func span(ahead time.Duration) string {
+// describeOffset describes how far a clock is ahead of ours.
+func describeOffset(ahead time.Duration) string {
 	if ahead.Abs() < time.Second {
 		return "less than a second off"
 	}
@@ -127,12 +127,12 @@ func span(ahead time.Duration) string {
 	return fmt.Sprintf("%v ahead of this machine", ahead.Round(time.Second))
 }
 
-// config is for clients of the router.
+// config returns the configuration of an I2CP client of the router.
 func (m *checkedRouter) config() i2cp.Config {
-	return i2cp.Config{Addr: m.Addr, Dial: m.dial, User: m.User, Password: m.Password, HandshakeTimeout: handshakeLimit}
+	return i2cp.Config{Addr: m.Addr, Dial: m.dial, User: m.User, Password: m.Password, HandshakeTimeout: handshakeTimeout}
 }
 
-// frontend is the same for package frontend.
+// frontend returns the router's configuration for package frontend.
 func (m *checkedRouter) frontend() frontend.RouterConfig {
 	return frontend.RouterConfig{Addr: m.Addr, Dial: m.dial, User: m.User, Password: m.Password}
 }

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// progressEvery is the time between two calls of Config.Progress.
-	progressEvery = 5 * time.Second
-	// lateBy is how much longer than its limit a check is waited for: one that hangs in the file
-	// system does not heed a context.
-	lateBy = time.Second
+	// progressInterval is the time between calls of Config.Progress.
+	progressInterval = 5 * time.Second
+	// gracePeriod is how long to wait for a check after its timeout. A check that hangs in the file
+	// system ignores its context.
+	gracePeriod = time.Second
 )
 
-// A run is the checks under way.
+// A run is one execution of the checks.
 type run struct {
 	cfg   Config
 	ctx   context.Context
@@ -29,13 +29,13 @@ type run struct {
 	pending map[int]pendingTask
 }
 
-// A pendingTask has begun and not ended.
+// A pendingTask has started but not finished.
 type pendingTask struct {
 	check, on string
 	at        time.Time
 }
 
-// start makes the check of one thing, beside others, when each of after is closed.
+// start runs a check of one subject in a new goroutine, once all channels in after are closed.
 func (r *run) start(check, on string, do func(ctx context.Context) []Result, after ...<-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +46,7 @@ func (r *run) start(check, on string, do func(ctx context.Context) []Result, aft
 			<-done
 		}
 		r.begin(n, pendingTask{check, on, time.Now()})
-		r.end(n, r.within(check, on, do))
+		r.end(n, r.withTimeout(check, on, do))
 	})
 }
 
@@ -66,8 +66,8 @@ func (r *run) end(n int, results []Result) {
 	r.results[n] = results
 }
 
-// within has do end by the check's limit, or reports that it did not.
-func (r *run) within(check, on string, do func(ctx context.Context) []Result) []Result {
+// withTimeout calls do with the check's timeout, and returns Unknown if do does not return in time.
+func (r *run) withTimeout(check, on string, do func(ctx context.Context) []Result) []Result {
 	ctx, cancel := context.WithTimeout(r.ctx, limit(check))
 	defer cancel()
 	results := make(chan []Result, 1)
@@ -80,19 +80,19 @@ func (r *run) within(check, on string, do func(ctx context.Context) []Result) []
 	select {
 	case found := <-results:
 		return found
-	case <-time.After(lateBy):
+	case <-time.After(gracePeriod):
 		return unknown(check, on, fmt.Sprintf("it did not finish within %v", limit(check)))
 	}
 }
 
-// report waits for all that was started.
+// report waits for all checks, and returns their results.
 func (r *run) report() Report {
 	done := make(chan struct{})
 	go func() {
 		r.tasks.Wait()
 		close(done)
 	}()
-	tick := time.NewTicker(progressEvery)
+	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -104,7 +104,7 @@ func (r *run) report() Report {
 	}
 }
 
-// collect puts the results into the order of Table; those of one check stay in theirs.
+// collect sorts the results in the order of Table. The results of one check keep their order.
 func (r *run) collect() Report {
 	var report Report
 	all := slices.Concat(r.results...)
@@ -114,7 +114,7 @@ func (r *run) collect() Report {
 	return report
 }
 
-// waiting returns the checks under way, the oldest first.
+// waiting returns the checks in progress, oldest first.
 func (r *run) waiting() (all []Pending) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 )
 
-// session checks that the router opens a session, by a throwaway Destination.
+// session checks that the router opens a session for a throwaway Destination.
 func (m *checkedRouter) session(ctx context.Context) []Result {
 	err := m.open(ctx)
 	found := fmt.Sprint(err)
@@ -39,24 +39,24 @@ func (m *checkedRouter) open(ctx context.Context) error {
 	return err
 }
 
-// A throwaway is a session of a Destination that nobody knows.
+// A throwaway is a session of a newly generated Destination.
 type throwaway struct {
 	dest     i2p.Destination
 	client   *i2cp.Client
 	cancel   context.CancelFunc
-	ended    chan error       // Run's result
+	runErr   chan error       // Run's result
 	opened   chan error       // result of the first attempt to get the session
 	statuses chan i2cp.Status // of messages
 }
 
-// openThrowaway opens a session for a new Destination. The error says why the router has not.
+// openThrowaway opens a session for a new Destination.
 func (m *checkedRouter) openThrowaway(ctx context.Context) (*throwaway, error) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		return nil, err
 	}
 	t := &throwaway{
-		dest: keys.Destination, ended: make(chan error, 1), opened: make(chan error, 1), statuses: make(chan i2cp.Status, 1),
+		dest: keys.Destination, runErr: make(chan error, 1), opened: make(chan error, 1), statuses: make(chan i2cp.Status, 1),
 	}
 	cfg := m.config()
 	cfg.SignedConfig = func(context.Context) ([]byte, error) {
@@ -66,29 +66,29 @@ func (m *checkedRouter) openThrowaway(ctx context.Context) (*throwaway, error) {
 	}
 	ctx, t.cancel = context.WithCancel(ctx)
 	t.client = i2cp.New(cfg, t)
-	go func() { t.ended <- t.client.Run(ctx) }()
+	go func() { t.runErr <- t.client.Run(ctx) }()
 	select {
 	case err = <-t.opened:
 		if err != nil {
 			t.close()
 		}
-	case err = <-t.ended:
+	case err = <-t.runErr:
 		err = errors.Join(err, ctx.Err())
 		t.cancel()
 	}
 	return t, err
 }
 
-// close waits until the router has ended the session.
+// close destroys the session, and waits for the client to exit.
 func (t *throwaway) close() {
 	t.cancel()
-	<-t.ended
+	<-t.runErr
 }
 
-// offer puts what into to, which has room for one, unless something is there.
-func offer[T any](to chan T, what T) {
+// offer sends v on ch, unless its buffer is full.
+func offer[T any](ch chan T, v T) {
 	select {
-	case to <- what:
+	case ch <- v:
 	default:
 	}
 }
@@ -102,14 +102,15 @@ func (t *throwaway) SessionDown(err error) { offer(t.opened, err) }
 // MessageStatus implements i2cp.Handler.
 func (t *throwaway) MessageStatus(_ uint32, s i2cp.Status) { offer(t.statuses, s) }
 
-// LeasesRequested implements i2cp.Handler, as Message does: nobody writes to the session.
+// LeasesRequested and Message implement i2cp.Handler. They do nothing, because the session's
+// traffic is not used.
 func (t *throwaway) LeasesRequested([]i2p.Lease) {}
 func (t *throwaway) Message(i2cp.Payload)        {}
 
 var _ i2cp.Handler = (*throwaway)(nil)
 
-// loopback sends a message from one client of the router to another. If the router hands it over
-// itself, without tunnels, it would do so too with its clients' messages to our Destination.
+// loopback sends a message from one client of the router to another. If the router delivers it
+// locally, without tunnels, it would do the same with its clients' messages to our Destination.
 func (m *checkedRouter) loopback(ctx context.Context) []Result {
 	from, err := m.openThrowaway(ctx)
 	if err != nil {
@@ -129,17 +130,17 @@ func (m *checkedRouter) loopback(ctx context.Context) []Result {
 		if status == i2cp.StatusLocalSuccess {
 			return bad("router-loopback", m.Name, "it delivered a message between two clients without a tunnel")
 		}
-	case <-time.After(loopbackTime):
+	case <-time.After(loopbackTimeout):
 	}
 	return good(checkLoopback, m.Name, "their messages go through tunnels")
 }
 
-// loopbackTime is how long the router has to say that it has handed a message over, which
-// it does at once.
-const loopbackTime = 3 * time.Second
+// loopbackTimeout is how long to wait for the router to report a local delivery, which it does
+// immediately.
+const loopbackTimeout = 3 * time.Second
 
-// probe finds out whether the router builds tunnels, how it reads the option not to publish,
-// and, if nothing of the setup runs, whether another machine has the Destination.
+// probe checks whether the router builds tunnels, how it reads i2cp.dontPublishLeaseSet, and, if
+// the setup is stopped, whether another machine hosts the Destination.
 func (r *run) probe(m *checkedRouter) func(context.Context) []Result {
 	return func(ctx context.Context) []Result {
 		if r.cfg.Quick {
@@ -152,13 +153,13 @@ func (r *run) probe(m *checkedRouter) func(context.Context) []Result {
 		quirk, found, err := frontend.TestNetDB(ctx, m.frontend(), nil, r.log, hashes...)
 		results := append(m.tunnels(err), m.option(ctx, quirk, err)...)
 		for _, hash := range hashes {
-			results = append(results, m.elsewhere(ctx, hash, found)...)
+			results = append(results, m.checkDuplicate(ctx, hash, found)...)
 		}
 		return results
 	}
 }
 
-// tunnels returns the result about tunnels, by the error of the self-test.
+// tunnels returns the result of the tunnels check, given the error of the self-test.
 func (m *checkedRouter) tunnels(err error) []Result {
 	switch {
 	case errors.Is(err, frontend.ErrProbeTunnels):
@@ -169,7 +170,7 @@ func (m *checkedRouter) tunnels(err error) []Result {
 	return good(checkTunnels, m.Name, "it built some")
 }
 
-// version returns the kind and version of the router, zero if it does not answer.
+// version returns the kind and version of the router, or the zero value if it does not respond.
 func (m *checkedRouter) version(ctx context.Context) (router i2cp.Router) {
 	i2cp.Visit(ctx, m.config(), func(_ context.Context, client *i2cp.Client) error {
 		router, _ = client.Router()
@@ -180,22 +181,22 @@ func (m *checkedRouter) version(ctx context.Context) (router i2cp.Router) {
 
 func (m *checkedRouter) sharesStore(ctx context.Context) bool { return m.version(ctx).SharesStore() }
 
-// byVersion returns how the router reads the option, if its version tells. A frontend goes by that
-// too.
-func (m *checkedRouter) byVersion(ctx context.Context) (quirk frontend.Quirk, told bool) {
-	inverts, told := m.version(ctx).InvertsDontPublish()
+// byVersion returns how the router reads the option, if that is known from its version. A frontend
+// decides the same way.
+func (m *checkedRouter) byVersion(ctx context.Context) (quirk frontend.Quirk, known bool) {
+	inverts, known := m.version(ctx).InvertsDontPublish()
 	if inverts {
-		return frontend.Inverted, told
+		return frontend.Inverted, known
 	}
-	return frontend.Normal, told
+	return frontend.Normal, known
 }
 
 var errQuick = errors.New("not checked, because of --quick")
 
-// option returns the result about the option: by the router's version, or else by the quirk and
-// error of the self-test.
+// option returns the result of the publish-option check. It uses the router's version if that is
+// conclusive, and otherwise the quirk and error of the self-test.
 func (m *checkedRouter) option(ctx context.Context, quirk frontend.Quirk, err error) []Result {
-	if version, told := m.byVersion(ctx); told {
+	if version, known := m.byVersion(ctx); known {
 		return good(checkOption, m.Name, fmt.Sprintf("%s, according to its version", version))
 	}
 	switch {

@@ -4,7 +4,7 @@ package doctor
 
 import "errors"
 
-// space is not known on this system.
+// space is not implemented on this system.
 func space(string) (Space, error) {
 	return Space{}, errors.New("cannot be checked on this system")
 }

@@ -8,13 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// space asks the file system.
+// space returns the free space of the file system that contains path.
 func space(path string) (Space, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(path, &fs); err != nil {
 		return Space{}, fmt.Errorf("ask how much room there is: %w", err)
 	}
-	// Bavail is signed on FreeBSD: below zero is what only root may use.
+	// Bavail is signed on FreeBSD, and negative once root's reserve is in use.
 	free := max(int64(fs.Bavail), 0)
 	return Space{
 		Free: uint64(free) * uint64(fs.Bsize), Inodes: uint64(fs.Ffree),

@@ -50,18 +50,17 @@ const (
 )
 
 const (
-	fileLimit  = 5 * time.Second
-	probeLimit = 2 * time.Minute
+	fileTimeout  = 5 * time.Second
+	probeTimeout = 2 * time.Minute
 )
 
-// Table has all checks, in the order of reports: the files, the routers, and what the network
-// knows.
+// Table lists all checks, in the order of reports: files, then routers, then the network.
 var Table = []Check{
-	{checkNode, "The directory belongs to a node", fileLimit, []Fault{
+	{checkNode, "The directory belongs to a node", fileTimeout, []Fault{
 		{"node-unreadable", Fail, "node.json is missing or damaged",
 			"Use a directory created by onelease cluster init or join. Restore a damaged one, or join again"},
 	}},
-	{checkCertificate, "Certificates are valid and not about to expire", fileLimit, []Fault{
+	{checkCertificate, "Certificates are valid and not about to expire", fileTimeout, []Fault{
 		{"certificate-unusable", Fail, "A certificate is unreadable, or mismatches its key or node",
 			"Restore node.crt, node.key and ca.crt from one backup, or join again. Server certificates must be PEM"},
 		{"certificate-expired", Fail, "A certificate has expired",
@@ -71,7 +70,7 @@ var Table = []Check{
 		{"certificate-expiring", Warn, "A certificate expires within 30 days",
 			"Run the node, which renews it through the balancers, or renew the server certificate"},
 	}},
-	{checkKeys, "The Destination's key file can be used", fileLimit, []Fault{
+	{checkKeys, "The Destination's key file can be used", fileTimeout, []Fault{
 		{"keys-unreadable", Fail, "The key file is unreadable",
 			"Check the path and ownership: chown USER FILE; chmod 600 FILE"},
 		{"keys-malformed", Fail, "The key file is invalid or truncated",
@@ -81,13 +80,13 @@ var Table = []Check{
 		{"keys-expiring", Warn, "The offline signature expires within 30 days",
 			"Sign a new transient key: onelease key offline MASTER NEW --for TIME"},
 	}},
-	{checkFiles, "Secrets can be read by their owner only", fileLimit, []Fault{
+	{checkFiles, "Secrets can be read by their owner only", fileTimeout, []Fault{
 		{"file-open", Fail, "Other users can access a secret file",
 			"chmod 600 FILE. On a shared machine, treat the secret as leaked"},
 		{"ca-open", Warn, "An earlier release left the CA key unencrypted",
 			"Start and unlock the balancer, which encrypts it. Back up ca.key.sealed, then delete copies of ca.key"},
 	}},
-	{checkDisk, "The disk has free space", fileLimit, []Fault{
+	{checkDisk, "The disk has free space", fileTimeout, []Fault{
 		{"disk-full", Fail, "Under 16 MiB or no inodes are free",
 			"Make room or move the directory: the node cannot store its state"},
 		{"disk-low", Warn, "Under 256 MiB are free",
@@ -121,7 +120,7 @@ var Table = []Check{
 		{"access-fails", Fail, "The access file is unreadable or outdated, or its router is down",
 			"Start onelease router, and copy its router.access again"},
 	}},
-	{checkRoles, "There are members and publishers, and no router is listed twice", fileLimit, []Fault{
+	{checkRoles, "There are members and publishers, and no router is listed twice", fileTimeout, []Fault{
 		{"no-publisher", Fail, "No router is a publisher",
 			"Give one the role publisher, preferably a small, dedicated router"},
 		{"no-member", Fail, "No router is a member",
@@ -165,11 +164,11 @@ var Table = []Check{
 		{"session-none", Fail, "The router ignores the session request",
 			"Read its log and restart it"},
 	}},
-	{checkTunnels, "The router builds tunnels", probeLimit, []Fault{
+	{checkTunnels, "The router builds tunnels", probeTimeout, []Fault{
 		{"no-tunnels", Fail, "The router builds no client tunnels",
 			"Give a new router some minutes. Otherwise check peers and firewall status in its console"},
 	}},
-	{checkOption, "It is known how the router reads i2cp.dontPublishLeaseSet", probeLimit, []Fault{
+	{checkOption, "It is known how the router reads i2cp.dontPublishLeaseSet", probeTimeout, []Fault{
 		{"option-inverted", Fail, "The router inverts i2cp.dontPublishLeaseSet",
 			"Set the reported value or auto: --router NAME=ADDR,ROLE,inverted, or a frontend's --dont-publish"},
 	}},

@@ -138,8 +138,8 @@ func (p page) sameAs(other page, host string) bool {
 	return p.status == other.status && strings.ReplaceAll(p.body, host, "SITE") == strings.ReplaceAll(other.body, host, "SITE")
 }
 
-// findStatusPages requests statusPaths. missing is the response for a path that does not exist, since
-// some applications answer every path with the same page.
+// findStatusPages requests statusPaths. It compares each response with missing, the response for a
+// path that does not exist, since some applications answer every path with the same page.
 func (v *visitor) findStatusPages(ctx context.Context, name string, missing page) (results []Result) {
 	for _, path := range statusPaths {
 		p := v.fetch(ctx, path, "")
@@ -160,8 +160,8 @@ func similar(a, b page) bool {
 // addresses.
 func (r *run) findNames(ctx context.Context, v *visitor, name string, home, missing page) (results []Result) {
 	pages := []struct {
-		what string
-		page page
+		label string
+		page  page
 	}{
 		{"/", home},
 		{"a 404 page", missing},
@@ -174,7 +174,7 @@ func (r *run) findNames(ctx context.Context, v *visitor, name string, home, miss
 		word := regexp.MustCompile(`(?i)(?:^|[^\w.-])` + regexp.QuoteMeta(secret) + `(?:$|[^\w-])`)
 		for _, p := range pages {
 			if word.MatchString(p.page.header) || word.MatchString(p.page.body) {
-				results = append(results, bad("machine-named", name, fmt.Sprintf("%s contains %q", p.what, secret))...)
+				results = append(results, bad("machine-named", name, fmt.Sprintf("%s contains %q", p.label, secret))...)
 				break
 			}
 		}
@@ -205,7 +205,7 @@ func (r *run) findVirtualHosts(ctx context.Context, name string, s proxy.Service
 	own := s.SpoofHost
 	for _, host := range append([]string{"localhost"}, r.cfg.Hostnames()...) {
 		s.SpoofHost, s.WebHosts = host, nil
-		_ = r.visit(ctx, s, func(v *visitor) { // a name that is no valid Host selects nothing
+		_ = r.visit(ctx, s, func(v *visitor) { // a name that is not a valid Host selects nothing
 			p := v.fetch(ctx, "/", "")
 			if own != "" {
 				p.body, home.body = strings.ReplaceAll(p.body, own, "SITE"), strings.ReplaceAll(home.body, own, "SITE")

@@ -1,5 +1,5 @@
-// Package routerd is what "onelease router" runs: an I2P router of Onelease by itself, made
-// from a file or flags, for programs of Onelease on this machine and on others.
+// Package routerd implements "onelease router": a standalone Onelease router, configured by a file
+// or flags, for Onelease programs on this and other machines.
 //
 //	p, err := routerd.Start(routerd.Config{Dir: "/var/lib/onelease/router"})
 //	err = p.Run(ctx)
@@ -23,20 +23,20 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// ErrConfig says that a Config cannot work; the message names the key or flag.
+// ErrConfig means that a Config is invalid. The message names the key or flag.
 var ErrConfig = errors.New("router")
 
-// AccessFile is the name of the file, in Config.Dir, by which programs use the router.
+// AccessFile is the name of the file in Config.Dir that clients need to connect to the router.
 const AccessFile = "router.access"
 
-// Config is what a router is made of, as its file has it. The tags describe the keys, and
-// the reference is made of them: see tomlconf.Key.
+// Config holds the settings of a router, as in its configuration file. The tags describe the keys,
+// and the reference is generated from them: see tomlconf.Key.
 type Config struct {
 	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"directory for the router's keys, netDB and router.access; created if missing"`
-	// Edge and EdgeAddress are those of router.Config.
+	// Edge and EdgeAddress are as in router.Config.
 	Edge        string `toml:"edge" value:"directory" example:"/var/lib/i2pd" comment:"data directory of your i2pd, which becomes the router's only peer (recommended)"`
 	EdgeAddress string `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
-	// Addresses and so on are those of router.Config.
+	// Addresses and the following fields are as in router.Config.
 	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"public ip:port for TCP and UDP, published in the netDB, or auto to detect it; by default the router acts as firewalled"`
 	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it differs from address, as behind a NAT"`
 	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"mode of UDP: introducers (any router that dials this one learns its IP address), outbound or off; the default is introducers, or outbound for a firewalled dir that predates SSU2"`
@@ -46,38 +46,38 @@ type Config struct {
 	Siblings  []string `toml:"sibling" value:"hash" example:"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" comment:"hash of another of your routers, from its status; never used as a hop"`
 	Clients   string   `toml:"clients" value:"host:port" example:"10.0.0.5:7670" comment:"host:port or unix:PATH for holders of the access file; by default router.sock in dir"`
 	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"file of a private network, from onelease simnet; by default the public network" empty:"the router joins the PUBLIC I2P network"`
-	// Address says where it can be watched, besides at control.sock in Dir.
+	// Address configures monitoring in addition to control.sock in Dir.
 	admin.Address
 
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
 }
 
-// Default is a Config of which only what has no default is missing.
+// Default returns a Config with the default values set.
 func Default() Config { return Config{Bandwidth: 256, Share: 80} }
 
-// Check returns an error of what can be told to be wrong without the network. It is ErrConfig.
+// Check returns the first error that can be found without the network. The error is ErrConfig.
 func (c Config) Check() error {
 	_, _, err := c.complete()
 	return err
 }
 
-// complete checks c, and makes the Config of the router.
+// complete validates c, fills in its defaults, and converts it to a router.Config.
 func (c Config) complete() (Config, router.Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	r := router.Config{Dir: c.Dir, Bandwidth: c.Bandwidth << 10, Share: c.Share, Seeds: c.Seeds, SSU2: router.SSU2Mode(c.SSU2), AutoAddress: IsAuto(c.Addresses), Log: c.Logger}
 	err := cmp.Or(c.check(), c.Address.Check(), tomlconf.CheckAddresses(c), tomlconf.At(r.SSU2.Check(r.AutoAddress), "ssu2"))
 	if err == nil && !r.AutoAddress {
-		r.Addresses, err = addresses(c.Addresses, "address")
+		r.Addresses, err = parseAddresses(c.Addresses, "address")
 	}
 	for i, a := range r.Addresses {
 		err = cmp.Or(err, tomlconf.At(router.CheckAddress(a, c.Network != ""), "address", i))
 	}
 	if err == nil {
-		r.Listen, err = addresses(c.Listen, "listen")
+		r.Listen, err = parseAddresses(c.Listen, "listen")
 	}
 	if err == nil {
-		r.Siblings, err = hashes(c.Siblings)
+		r.Siblings, err = parseSiblings(c.Siblings)
 	}
 	if err == nil && c.Network != "" {
 		r.Network, err = router.ReadNetwork(c.Network)
@@ -95,11 +95,11 @@ func (c Config) complete() (Config, router.Config, error) {
 // completeEdge adds the edge to r, and checks it.
 func (c *Config) completeEdge(r *router.Config) error {
 	if c.EdgeAddress != "" {
-		at, err := addresses([]string{c.EdgeAddress}, "edge-address")
+		addrs, err := parseAddresses([]string{c.EdgeAddress}, "edge-address")
 		if err != nil {
 			return err
 		}
-		r.EdgeAddress = at[0]
+		r.EdgeAddress = addrs[0]
 	}
 	if r.Edge = c.Edge; c.Edge != "" && c.Share == Default().Share {
 		r.Share = 0
@@ -126,8 +126,8 @@ func (c *Config) check() error {
 // IsAuto reports whether the key "address" asks for router.Config.AutoAddress.
 func IsAuto(addresses []string) bool { return len(addresses) == 1 && addresses[0] == "auto" }
 
-// addresses reads those of a key.
-func addresses(all []string, key string) (parsed []netip.AddrPort, err error) {
+// parseAddresses parses the addresses of the given configuration key.
+func parseAddresses(all []string, key string) (parsed []netip.AddrPort, err error) {
 	for i, text := range all {
 		a, err := netip.ParseAddrPort(strings.TrimSpace(text))
 		if err != nil || a.Port() == 0 {
@@ -138,7 +138,7 @@ func addresses(all []string, key string) (parsed []netip.AddrPort, err error) {
 	return parsed, nil
 }
 
-func hashes(all []string) (parsed []i2p.Hash, err error) {
+func parseSiblings(all []string) (parsed []i2p.Hash, err error) {
 	for i, text := range all {
 		b, err := i2p.Base64.DecodeString(strings.TrimSpace(text))
 		if err != nil || len(b) != i2p.HashSize {
@@ -149,7 +149,7 @@ func hashes(all []string) (parsed []i2p.Hash, err error) {
 	return parsed, nil
 }
 
-// clients is the address at which programs use the router.
+// clients returns the address at which clients connect to the router.
 func (c *Config) clients() (string, error) {
 	if c.Clients != "" && !strings.HasPrefix(c.Clients, link.Unix) {
 		return c.Clients, nil

@@ -7,13 +7,13 @@ import (
 
 // AddEmbedded adds the checks and metrics of a router inside another node, unless r is nil. The checks
 // are advisory: the node has its own for whether it serves.
-func AddEmbedded(shown *admin.Snapshot, name string, r *router.Router) {
+func AddEmbedded(s *admin.Snapshot, name string, r *router.Router) {
 	if r == nil {
 		return
 	}
 	health := Health(r.Status())
-	shown.Join(health, name)
+	s.Join(health, name)
 	for _, c := range health.Checks {
-		shown.Advise(c.Name+" "+name, c.OK, c.Text, c.Text)
+		s.Advise(c.Name+" "+name, c.OK, c.Text, c.Text)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// clockSlack is the greatest difference from peers' clocks that is no problem.
-const clockSlack = 20 * time.Second
+// maxClockOffset is the largest offset from peers' clocks that is not reported as a problem.
+const maxClockOffset = 20 * time.Second
 
 // Health returns the checks and metrics of a router, whether it is a process or embedded in one.
 func Health(r router.Status) *admin.Snapshot {
@@ -47,7 +47,7 @@ func check(s *admin.Snapshot, r router.Status) {
 		s.Advise("clock", true, "not compared with any peer yet", "")
 	default:
 		offset := fmt.Sprintf("%+d s from that of peers", -r.ClockAhead.Round(time.Second)/time.Second)
-		s.Advise("clock", r.ClockAhead.Abs() < clockSlack, offset, offset+": set this machine's, and run NTP")
+		s.Advise("clock", r.ClockAhead.Abs() < maxClockOffset, offset, offset+": set this machine's, and run NTP")
 	}
 }
 

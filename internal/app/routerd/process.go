@@ -26,15 +26,15 @@ type Process struct {
 	server  *link.Server
 	log     *slog.Logger
 	access  *link.Access
-	file    string // of access
-	clients *counted
+	file    string // path of the access file
+	clients *countingListener
 	control *daemon.Control
 	admin   *admin.Endpoint // nil without Config.Admin
 	since   time.Time
 }
 
-// Start checks everything, opens the sockets and starts the router, which has its first
-// tunnels some seconds later. Errors are ErrConfig, and those of files and sockets.
+// Start validates c, opens the sockets and starts the router, which has its first tunnels some
+// seconds later. It returns ErrConfig, or a file or socket error.
 func Start(c Config) (*Process, error) {
 	c, config, err := c.complete()
 	if err != nil {
@@ -50,7 +50,8 @@ func Start(c Config) (*Process, error) {
 	return p, nil
 }
 
-// open takes the control socket first: it is what two processes with one directory can't share.
+// open opens the sockets and starts the router. It opens the control socket first, because that
+// keeps a second process from using the same directory.
 func (p *Process) open(c *Config, config router.Config) (err error) {
 	if p.control, err = daemon.OpenControl(daemon.ControlPath(c.Dir)); err != nil {
 		return err
@@ -72,16 +73,16 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("listen for programs that use the router: %w; give another --clients", err)
 	}
-	p.clients = &counted{Listener: ln}
+	p.clients = &countingListener{Listener: ln}
 	p.router, err = router.Start(context.Background(), config)
 	p.server = &link.Server{Router: p.router, Log: p.log}
 	return err
 }
 
-// Access is the file by which programs use the router.
+// Access returns the path of the access file.
 func (p *Process) Access() string { return p.file }
 
-// Run serves programs until ctx ends, which is no error. It can be called once.
+// Run serves clients until ctx is canceled, which is not an error. It may be called only once.
 func (p *Process) Run(ctx context.Context) error {
 	watcher := admin.Watch(p.Watch)
 	defer watcher.Close()
@@ -94,7 +95,7 @@ func (p *Process) Run(ctx context.Context) error {
 	return errors.Join(err, p.Close())
 }
 
-// Close ends the router. After Run there is no need of it.
+// Close stops the router. It need not be called after Run.
 func (p *Process) Close() (err error) {
 	if p.clients != nil {
 		p.clients.Close()
@@ -107,14 +108,14 @@ func (p *Process) Close() (err error) {
 	return err
 }
 
-// counted counts the connections that are open.
-type counted struct {
+// A countingListener counts its open connections.
+type countingListener struct {
 	net.Listener
 	mu   sync.Mutex
 	open int
 }
 
-func (c *counted) Accept() (net.Conn, error) {
+func (c *countingListener) Accept() (net.Conn, error) {
 	conn, err := c.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -123,13 +124,13 @@ func (c *counted) Accept() (net.Conn, error) {
 	return &countedConn{Conn: conn, closed: sync.OnceFunc(func() { c.add(-1) })}, nil
 }
 
-func (c *counted) add(n int) {
+func (c *countingListener) add(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.open += n
 }
 
-func (c *counted) count() int {
+func (c *countingListener) count() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.open

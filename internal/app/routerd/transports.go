@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// i2pd also calls a build success below 10 % low. Fewer than minBuilds are not judged.
+	// As in i2pd, a build success rate below lowBuildPercent is low. The rate is not judged before
+	// minBuilds builds.
 	lowBuildPercent = 10
 	minBuilds       = 100
-	// busyShare is the use of the bandwidth limit from which messages start to wait.
+	// busyShare is the fraction of the bandwidth limit above which messages start to queue.
 	busyShare = 0.9
 )
 

@@ -9,13 +9,13 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// A Status is the status of a router, as JSON has it. It names no other router, and no
+// A Status is the status of a router, in its JSON form. It names no other router, and no
 // Destination.
 type Status struct {
-	Router     string     `json:"router"`  // its hash, for "sibling" of others
-	Network    int        `json:"network"` // its ID; 2 is the public one
+	Router     string     `json:"router"`  // its hash, for other routers' "sibling" setting
+	Network    int        `json:"network"` // network ID; 2 is the public network
 	Since      time.Time  `json:"since"`
-	Published  *time.Time `json:"published"` // in the netDB; null: not yet
+	Published  *time.Time `json:"published"` // when it was published in the netDB; null if not yet
 	Known      int        `json:"known"`     // routers
 	Floodfills int        `json:"floodfills"`
 	Fast       int        `json:"fast"` // routers that tunnels are built through
@@ -23,8 +23,8 @@ type Status struct {
 	Clients    int        `json:"clients"` // programs that use the router
 	Inbound    int        `json:"inbound"` // tunnels of the router itself
 	Outbound   int        `json:"outbound"`
-	Carried    int        `json:"carried"` // tunnels, for others
-	// Load is the part that others use of what they may, from 0 to 1.
+	Carried    int        `json:"carried"` // transit tunnels
+	// Load is the used fraction of the transit share, from 0 to 1.
 	Load          float64 `json:"load"`
 	BytesReceived uint64  `json:"bytes_received"`
 	BytesSent     uint64  `json:"bytes_sent"`
@@ -45,7 +45,7 @@ type Status struct {
 	BuildsSucceeded uint64 `json:"builds_succeeded"`
 }
 
-// Reachability is router.Reachability, as JSON has it.
+// Reachability is the JSON form of router.Reachability.
 type Reachability struct {
 	Family      string `json:"family"`
 	State       string `json:"state"` // untested, reachable or firewalled
@@ -74,10 +74,10 @@ func (p *Process) status(s router.Status) Status {
 func (p *Process) Watch() *admin.Snapshot {
 	r := p.router.Status()
 	s := p.status(r)
-	shown := Health(r)
-	shown.Status = s
-	shown.Brief = fmt.Sprintf("%d clients, %d peers, %d tunnels carried for others", s.Clients, s.Connected, s.Carried)
-	admin.Measure(shown, "onelease_router_clients", s.Clients)
-	admin.MeasureBy(shown, "onelease_router_dropped_total", p.server.Drops())
-	return p.LastReload.AddTo(shown)
+	snapshot := Health(r)
+	snapshot.Status = s
+	snapshot.Brief = fmt.Sprintf("%d clients, %d peers, %d tunnels carried for others", s.Clients, s.Connected, s.Carried)
+	admin.Measure(snapshot, "onelease_router_clients", s.Clients)
+	admin.MeasureBy(snapshot, "onelease_router_dropped_total", p.server.Drops())
+	return p.LastReload.AddTo(snapshot)
 }

@@ -24,17 +24,17 @@ type Own struct {
 const Inside = "own"
 
 // ParseOwn parses "NAME=FILE" with the path of an access file, or "own" or "NAME=own", which leave
-// Access empty. ok is false for any other text, such as a stock router.
+// Access empty. It reports false for any other text, such as a stock router.
 func ParseOwn(text string) (r Own, ok bool) {
 	if text == Inside {
 		return Own{Name: Inside}, true
 	}
-	name, where, _ := strings.Cut(text, "=")
+	name, value, _ := strings.Cut(text, "=")
 	switch {
-	case where == Inside:
+	case value == Inside:
 		return Own{Name: name}, true
-	case strings.ContainsRune(where, '/') || strings.HasSuffix(where, ".access") || isFile(where):
-		return Own{Name: name, Access: where}, true
+	case strings.ContainsRune(value, '/') || strings.HasSuffix(value, ".access") || isFile(value):
+		return Own{Name: name, Access: value}, true
 	}
 	return r, false
 }
@@ -44,7 +44,7 @@ func isFile(path string) bool {
 	return err == nil && info.Mode().IsRegular() && !strings.Contains(path, ":")
 }
 
-// CheckOwn checks the names, and that all have access files. The errors are of the key
+// CheckOwn checks that the routers have valid names and access files. Errors are located at the key
 // "own-router": see tomlconf.At.
 func CheckOwn(all []Own) error {
 	names := map[string]bool{}

@@ -1,5 +1,5 @@
-// Package routers reads the settings of a router, from a --router or the file of a role: its I2CP
-// address, its roles, and how it reads the option not to publish. The commands that connect to
+// Package routers parses the settings of a router from a --router flag or a role's file: its I2CP
+// address, its roles, and how it reads i2cp.dontPublishLeaseSet. The commands that connect to
 // routers share it.
 package routers
 
@@ -24,13 +24,13 @@ const (
 	Refuge    = "refuge"
 )
 
-// A Router has the settings of one of the operator's routers. The tags describe the keys: see
+// A Router holds the settings of one of the operator's routers. The tags describe the keys: see
 // tomlconf.Key.
 type Router struct {
 	Name    string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`
-	// Roles are Member, Publisher or both, or Refuge. A router without is a Member,
-	// and the only one is both.
+	// Roles are Member, Publisher or both, or Refuge. The default is Member, or both for a single
+	// router.
 	Roles []string `toml:"roles" example:"member" comment:"member (the default), publisher, both, or refuge; a single router is both"`
 	// DontPublish is how it reads i2cp.dontPublishLeaseSet.
 	DontPublish string `toml:"dont-publish" default:"normal" comment:"how an unknown router reads i2cp.dontPublishLeaseSet: normal, inverted or auto"`
@@ -39,8 +39,8 @@ type Router struct {
 	PasswordFile string `toml:"password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with that user's password, mode 0600"`
 }
 
-// Parse reads the value of a flag: "NAME=HOST:PORT", and after commas roles and how
-// it reads i2cp.dontPublishLeaseSet.
+// Parse parses a flag value: "NAME=HOST:PORT", optionally followed by comma-separated roles and the
+// router's handling of i2cp.dontPublishLeaseSet.
 func Parse(text string) (Router, error) {
 	words := strings.Split(text, ",")
 	var r Router
@@ -62,8 +62,8 @@ func Parse(text string) (Router, error) {
 	return r, nil
 }
 
-// Complete fills in the roles and validates each router. others means that there are more routers than
-// all, so a single one need not have every role. Errors name a key: see tomlconf.At.
+// Complete fills in the roles and validates each router. If others is set, the setup has further
+// routers, so a single one need not have every role. Errors name a key: see tomlconf.At.
 func Complete(all []Router, others bool) error {
 	if len(all) == 1 && !others && len(all[0].Roles) == 0 {
 		all[0].Roles = []string{Member, Publisher}
@@ -98,14 +98,14 @@ func Count(all []Router) map[string]int {
 	return count
 }
 
-// CheckRoles returns an error if there is no member or no publisher. Its message is about what, such
-// as "the site".
-func CheckRoles(count map[string]int, what string) error {
+// CheckRoles returns an error if there is no member or no publisher. The message refers to subject,
+// such as "the site".
+func CheckRoles(count map[string]int, subject string) error {
 	switch {
 	case count[Member] == 0:
 		return tomlconf.At(errors.New("no router is a member: nothing would serve; add the role to one"), "router")
 	case count[Publisher] == 0:
-		return tomlconf.At(fmt.Errorf("no router is a publisher: nobody could find %s; add the role to one, best to a small router that is nothing else", what), "router")
+		return tomlconf.At(fmt.Errorf("no router is a publisher: nobody could find %s; add the role to one, best to a small router that is nothing else", subject), "router")
 	}
 	return nil
 }
@@ -113,9 +113,9 @@ func CheckRoles(count map[string]int, what string) error {
 // ErrName describes the valid names of routers and nodes: see frontend.ValidName.
 var ErrName = errors.New(`want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`)
 
-var errBoth = errors.New("user and password-file: give both, or none")
+var errCredentials = errors.New("user and password-file: give both, or none")
 
-// check also returns the key that is invalid.
+// check validates r and fills in its default role. It returns the invalid key with the error.
 func (r *Router) check() (key string, err error) {
 	if len(r.Roles) == 0 {
 		r.Roles = []string{Member}
@@ -137,28 +137,28 @@ func (r *Router) check() (key string, err error) {
 	case !slices.Contains(quirks, r.DontPublish):
 		return "dont-publish", fmt.Errorf("dont-publish %q: want normal, inverted or auto", r.DontPublish)
 	case r.User == "" && r.PasswordFile != "":
-		return "password-file", errBoth
+		return "password-file", errCredentials
 	case r.User != "" && r.PasswordFile == "":
-		return "user", errBoth
+		return "user", errCredentials
 	}
 	return "", nil
 }
 
-// Has reports whether it has the role.
+// Has reports whether r has the role.
 func (r *Router) Has(role string) bool { return slices.Contains(r.Roles, role) }
 
 // Open returns r for onelease.Config, and reads its password file.
 func (r *Router) Open() (onelease.Router, error) {
-	made := onelease.Router{
+	opened := onelease.Router{
 		Name: r.Name, Addr: r.Address, Member: r.Has(Member), Publisher: r.Has(Publisher), Refuge: r.Has(Refuge),
 		DontPublish: frontend.Quirk(r.DontPublish), User: r.User,
 	}
 	if r.PasswordFile == "" {
-		return made, nil
+		return opened, nil
 	}
 	var err error
-	if made.Password, err = userfile.ReadSecret(r.PasswordFile, "password"); err != nil {
-		return made, fmt.Errorf("router %s: password: %w", r.Name, err)
+	if opened.Password, err = userfile.ReadSecret(r.PasswordFile, "password"); err != nil {
+		return opened, fmt.Errorf("router %s: password: %w", r.Name, err)
 	}
-	return made, nil
+	return opened, nil
 }

@@ -1,5 +1,5 @@
-// Package samd implements "onelease sam": a SAM bridge on the operator's routers, made from a
-// file or flags. The bridge itself, which programs link, is package plugins/sambridge.
+// Package samd implements "onelease sam": a SAM bridge on the operator's routers, configured by a
+// file or flags. The bridge itself, which programs can link, is package plugins/sambridge.
 package samd
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
-// A Bridge has its sockets, and serves when it is Run.
+// A Bridge is a SAM bridge with its sockets. It serves clients while Run runs.
 type Bridge struct {
 	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
 	LastReload admin.LastReload
@@ -37,8 +37,8 @@ type Bridge struct {
 	admin *admin.Endpoint // nil without Config.Admin
 }
 
-// New checks everything that can be before there is a network, and opens the sockets.
-// Errors are ErrConfig, and those of files and sockets.
+// New checks everything that does not need the network, and opens the sockets. It returns
+// ErrConfig, or a file or socket error.
 func New(c Config) (*Bridge, error) {
 	c, err := c.complete()
 	if err != nil {
@@ -106,7 +106,7 @@ func (b *Bridge) readFiles(serve *sambridge.Config) (err error) {
 	return nil
 }
 
-// certificate reads that of TLS, nil if there is to be none.
+// certificate loads the TLS certificate. It returns nil if none is configured.
 func (c *Config) certificate() (*tls.Certificate, error) {
 	if c.TLSCert == "" {
 		return nil, nil
@@ -137,7 +137,7 @@ func (b *Bridge) listen() error {
 	return nil
 }
 
-// Addrs are where clients connect to.
+// Addrs returns the addresses that clients connect to.
 func (b *Bridge) Addrs() (addrs []string) {
 	for _, ln := range b.listeners {
 		addrs = append(addrs, ln.Addr().String())
@@ -145,7 +145,7 @@ func (b *Bridge) Addrs() (addrs []string) {
 	return addrs
 }
 
-// UDPAddr is where datagrams go to, "" if there is no such port.
+// UDPAddr returns the address that clients send datagrams to, or "" if there is none.
 func (b *Bridge) UDPAddr() string {
 	if b.packets == nil {
 		return ""
@@ -153,7 +153,7 @@ func (b *Bridge) UDPAddr() string {
 	return b.packets.LocalAddr().String()
 }
 
-// Run serves until ctx ends, which is no error. It can be called once.
+// Run serves until ctx is canceled, which is not an error. It may be called only once.
 func (b *Bridge) Run(ctx context.Context) error {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
@@ -166,7 +166,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	return errors.Join(err, b.Close())
 }
 
-// Close closes the sockets, and ends all Destinations. After Run there is no need of it.
+// Close closes the sockets and all Destinations. It need not be called after Run.
 func (b *Bridge) Close() (err error) {
 	for _, ln := range b.listeners {
 		ln.Close()
@@ -181,14 +181,14 @@ func (b *Bridge) Close() (err error) {
 	return err
 }
 
-// errTLS refuses a reload that would begin or end TLS.
+// errTLS is returned for a reload that would enable or disable TLS.
 var errTLS = errors.New("restart the bridge to enable or disable TLS")
 
-// errUsers is the same for users.
+// errUsers is returned for a reload that would change the path of the users file.
 var errUsers = errors.New("restart the bridge to add, remove or change --users")
 
-// Reload reads the certificates and the users again. Either all of them change or nothing:
-// an error leaves everything as it was. Open connections go on; removed users get no new ones.
+// Reload reads the certificates and the users again. It is atomic: after an error nothing has
+// changed. Open connections continue, but removed users cannot open new ones.
 func (b *Bridge) Reload(next Config) error {
 	switch {
 	case (next.TLSCert == "") != (b.cfg.TLSCert == ""):
@@ -212,18 +212,18 @@ func (b *Bridge) Reload(next Config) error {
 	return err
 }
 
-// A Status is the status of a bridge, as JSON has it. It names no client, session or Destination.
+// A Status is the status of a bridge, in its JSON form. It names no client, session or Destination.
 type Status struct {
 	SAM          []string       `json:"sam"`
-	UDP          string         `json:"udp"` // empty: no such port
+	UDP          string         `json:"udp"` // empty if there is no UDP port
 	Routers      []RouterStatus `json:"routers"`
 	Destinations int            `json:"destinations"`
-	Connections  int            `json:"connections"` // of clients, with those that are streams
+	Connections  int            `json:"connections"` // client connections, including streams
 	Sessions     map[string]int `json:"sessions"`    // by style
 	Streams      int            `json:"streams"`
 }
 
-// A RouterStatus is the status of a router, or of the frontend beside it.
+// A RouterStatus is the status of a router, or of its remote frontend.
 type RouterStatus struct {
 	Name         string   `json:"name"`
 	Roles        []string `json:"roles"`
@@ -231,7 +231,7 @@ type RouterStatus struct {
 	Destinations int      `json:"destinations"`
 }
 
-// Status returns the present status.
+// Status returns the current status.
 func (b *Bridge) Status() Status { return b.statusOf(b.bridge.Status(), b.hosting.Routers()) }
 
 func (b *Bridge) statusOf(bridge sambridge.Status, hosts []onelease.RouterStatus) Status {
@@ -294,7 +294,7 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) 
 func (b *Bridge) rolesOf(name string) (roles []string) {
 	for _, r := range b.cfg.OwnRouters {
 		if r.Name == name {
-			return []string{routers.Member, routers.Publisher} // each does all there is to do
+			return []string{routers.Member, routers.Publisher} // an Onelease router has both roles
 		}
 	}
 	for _, r := range b.cfg.Routers {
