@@ -229,8 +229,8 @@ func (d *Daemon) Watch() *admin.Snapshot { return d.LastReload.AddTo(d.show(d.pa
 func (d *Daemon) show(parts site.Status) *admin.Snapshot {
 	stats, status := parts.Backend, d.statusOf(parts)
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
-	s.Brief = fmt.Sprintf("%d streams, %d remotes", status.Streams, status.Remotes)
-	s.Need("drain", !status.Draining, "none", "it was told to end, and takes nothing new")
+	s.Brief = fmt.Sprintf("%d streams, %d visitors", status.Streams, status.Remotes)
+	s.Need("drain", !status.Draining, "none", "shutting down; no new streams are accepted")
 	if own := mirror.Copy[*onelease.OwnStatus](parts.Own); own != nil {
 		checkOwner(s, own)
 		if c := status.Cluster; c != nil && own.StandsBy {
@@ -276,11 +276,11 @@ func checkSigning(s *admin.Snapshot, stats backend.Stats, delegation *delegate.S
 	until := stats.SignsUntil
 	switch {
 	case until.IsZero() && delegation == nil:
-		s.Need("signing", true, "by the Destination's own key", "")
+		s.Need("signing", true, "with the master key", "")
 	case until.IsZero():
-		s.Need("signing", delegation.HandedOver, "by the Destination's own key", "no permission yet: it comes from the leading balancer: "+delegation.Error)
+		s.Need("signing", delegation.HandedOver, "with the master key", "no delegation from the leader yet: "+delegation.Error)
 	default:
-		s.Need("signing", now.Before(until), "permitted for "+until.Sub(now).Round(time.Second).String(), "the permission is over: no balancer has renewed it")
+		s.Need("signing", now.Before(until), "delegation valid for "+until.Sub(now).Round(time.Second).String(), "the delegation has expired: no balancer has renewed it")
 	}
 }
 
@@ -291,12 +291,12 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 			running++
 		}
 	}
-	good, bad := fmt.Sprintf("%d running", running), "no process of it runs"
+	good, bad := fmt.Sprintf("%d running", running), "no process is running"
 	if service.NextStart != nil {
-		bad += ", it is started again at " + service.NextStart.Format(time.RFC3339)
+		bad += ", next start at " + service.NextStart.Format(time.RFC3339)
 	}
 	if last := service.LastExit; last != nil {
-		bad += "; the last one: " + last.Reason
+		bad += "; last exit: " + last.Reason
 	}
 	healthy := running > 0
 	if service.Kind == "builtin" {

@@ -24,11 +24,11 @@ type Tunnel struct {
 
 // ErrNotTold is returned by Config.Cluster if there is a leader, but this node may not read its
 // status.
-var ErrNotTold = errors.New("a guest is not told how the cluster is: use an operator's directory")
+var ErrNotTold = errors.New("a guest cannot read the cluster's status: use an operator's directory")
 
 // ErrRetired is returned by Config.Cluster for a site that another process has taken over. The site
 // serves its remaining visitors, and the leases in the netDB belong to the other process.
-var ErrRetired = errors.New("another process publishes this site now, and this one serves its last visitors: check the other's --dir")
+var ErrRetired = errors.New("another process publishes this site now, and this one serves its remaining visitors: check the other process's --dir")
 
 // cluster queries the leader, and looks for the Destination's leases in floodfills.
 func (r *run) cluster() {
@@ -92,7 +92,7 @@ func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
 	}
 	for _, b := range s.Backends {
 		if !b.Works() {
-			results = append(results, bad("backend-down", b.Name, "it is "+b.State)...)
+			results = append(results, bad("backend-down", b.Name, "the backend is "+b.State)...)
 		}
 	}
 	for _, c := range s.Checks {
@@ -118,7 +118,7 @@ func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
 		if !f.Attached || !f.RouterUp || f.OwnRouter && f.Error != "" {
 			reason := f.Error
 			if reason == "" {
-				reason = "it is not connected to the leader"
+				reason = "not connected to the leader"
 			}
 			results = append(results, bad("frontend-away", f.Name, reason)...)
 		}
@@ -196,7 +196,7 @@ func judgeHosted(on, address string, hosted bool) []Result {
 	if hosted {
 		return bad("duplicate-here", on, "one of its tunnels, or a SAM program, hosts "+address)
 	}
-	return good(checkDuplicate, on, "none of its tunnels hosts "+address+", nor a SAM program")
+	return good(checkDuplicate, on, "none of its tunnels or SAM programs hosts "+address)
 }
 
 // hosted reports whether an i2pd on this machine hosts the Destination, according to its web

@@ -100,7 +100,7 @@ func secretFile(path string) []Result {
 	}
 	mode := info.Mode().Perm()
 	if userfile.CheckPrivate(path, info) != nil {
-		return bad("file-open", path, fmt.Sprintf("its mode is %04o", mode))
+		return bad("file-open", path, fmt.Sprintf("mode is %04o", mode))
 	}
 	return good(checkFiles, path, fmt.Sprintf("mode %04o", mode))
 }
@@ -113,7 +113,7 @@ func serverCertificate(path string) []Result {
 	}
 	block, _ := pem.Decode(userfile.PEM(text))
 	if block == nil || block.Type != "CERTIFICATE" {
-		return bad("certificate-unusable", path, "it does not start with a PEM certificate")
+		return bad("certificate-unusable", path, "the file does not start with a PEM certificate")
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
@@ -127,11 +127,11 @@ func validity(on string, from, until time.Time) []Result {
 	now := time.Now()
 	switch {
 	case now.After(until):
-		return bad("certificate-expired", on, "it expired on "+date(until))
+		return bad("certificate-expired", on, "expired on "+date(until))
 	case now.Before(from):
-		return bad("certificate-early", on, "it is valid from "+date(from)+", and the local time is "+date(now))
+		return bad("certificate-early", on, "valid from "+date(from)+", but the local time is "+date(now))
 	case until.Sub(now) < expiryWarning:
-		return bad("certificate-expiring", on, "it expires on "+date(until))
+		return bad("certificate-expiring", on, "expires on "+date(until))
 	}
 	return good(checkCertificate, on, "valid until "+date(until))
 }

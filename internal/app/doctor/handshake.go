@@ -37,9 +37,9 @@ type handshakeReply struct {
 
 // Errors that occur after the connection is established.
 var (
-	errSilent   = errors.New("it accepts the connection but does not respond")
-	errNoI2CP   = errors.New("it does not speak I2CP")
-	errPassword = errors.New("it rejects the user or password")
+	errSilent   = errors.New("the server accepts the connection but does not respond")
+	errNoI2CP   = errors.New("the server does not speak I2CP")
+	errPassword = errors.New("the router rejects the user or password")
 )
 
 // A dialFunc connects to one address.
@@ -79,7 +79,7 @@ func awaitDate(conn net.Conn) (i2cp.SetDate, error) {
 		kind, body, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return i2cp.SetDate{}, fmt.Errorf("%w: it closes the connection", errNoI2CP)
+			return i2cp.SetDate{}, fmt.Errorf("%w: connection closed", errNoI2CP)
 		case err != nil:
 			return i2cp.SetDate{}, fmt.Errorf("%w: %w", errNoI2CP, err)
 		case kind == i2cp.TypeDisconnect:
@@ -87,7 +87,7 @@ func awaitDate(conn net.Conn) (i2cp.SetDate, error) {
 		case kind == i2cp.TypeSetDate:
 			m, err := i2cp.ParseSetDate(body)
 			if err != nil || m.Date.IsZero() {
-				return m, fmt.Errorf("%w: it sends no date", errNoI2CP)
+				return m, fmt.Errorf("%w: no date received", errNoI2CP)
 			}
 			return m, nil
 		}
@@ -102,9 +102,9 @@ func refusal(body []byte) error {
 		return fmt.Errorf("%w: %w", errNoI2CP, err)
 	}
 	if strings.Contains(strings.ToLower(m.Reason), "auth") {
-		return fmt.Errorf("%w: it sends %.80q", errPassword, m.Reason)
+		return fmt.Errorf("%w: received %.80q", errPassword, m.Reason)
 	}
-	return fmt.Errorf("%w: it sends %.80q", errNoI2CP, m.Reason)
+	return fmt.Errorf("%w: received %.80q", errNoI2CP, m.Reason)
 }
 
 // handshakeFault returns the fault of Table for an error of handshake, and the text of the

@@ -35,7 +35,7 @@ func (r *run) netDB(m *checkedRouter, hash i2p.Hash) func(context.Context) []Res
 		found, lookups, err := m.find(ctx, hash, r.cfg.Life.lookups())
 		switch {
 		case found && r.cfg.Life != Stopped && m.sharesStore(ctx):
-			return unknown(checkNetDB, m.Name, "it finds "+hash.Base32()+", but Java I2P up to 2.3 also finds its clients' unpublished LeaseSets: check through another router")
+			return unknown(checkNetDB, m.Name, "the router finds "+hash.Base32()+", but Java I2P up to 2.3 also finds its clients' unpublished LeaseSets: check through another router")
 		case errors.Is(err, context.DeadlineExceeded):
 			return unknown(checkNetDB, m.Name, fmt.Sprintf("the router did not finish a lookup within %v", limit(checkNetDB)))
 		case err != nil:
@@ -54,7 +54,7 @@ func (r *run) probesNetDB() bool { return r.cfg.Life == Stopped && !r.cfg.Quick 
 func (m *checkedRouter) checkDuplicate(ctx context.Context, hash i2p.Hash, tested map[i2p.Hash]bool) []Result {
 	found, ok := tested[hash]
 	if ok && !found {
-		return good(checkDuplicate, m.Name, "the netDB has nothing of "+hash.Base32()+", although it has this router's test LeaseSet")
+		return good(checkDuplicate, m.Name, "the netDB has no LeaseSet of "+hash.Base32()+", although it has this router's test LeaseSet")
 	}
 	lookups := 0
 	if !ok {

@@ -68,11 +68,11 @@ func nodeSecret(path string) []Result {
 func nodeCertificate(dir string, info nodedir.Info, creds *pki.Credentials, err error) []Result {
 	switch {
 	case errors.Is(err, pki.ErrPermissions):
-		return unknown(checkCertificate, dir, "others may read its key: see the check "+checkFiles)
+		return unknown(checkCertificate, dir, "other users can read its key: see the check "+checkFiles)
 	case err != nil:
 		return bad("certificate-unusable", dir, err.Error())
 	case creds.Identity() != info.Identity():
-		return bad("certificate-unusable", dir, fmt.Sprintf("it belongs to %v, but node.json says %v", creds, info.Identity()))
+		return bad("certificate-unusable", dir, fmt.Sprintf("the certificate belongs to %v, but node.json names %v", creds, info.Identity()))
 	case errors.Is(creds.Check(time.Now()), pki.ErrNotYetValid):
 		return bad("certificate-early", dir, creds.Check(time.Now()).Error())
 	}
@@ -110,7 +110,7 @@ func judgeBalancers(addrs []string, errs []error) (results []Result) {
 	for i, addr := range addrs {
 		switch err := errs[i]; {
 		case err == nil:
-			results = append(results, good(checkBalancers, addr, "it responds, and belongs to this cluster")...)
+			results = append(results, good(checkBalancers, addr, "responds, and belongs to this cluster")...)
 		case errors.Is(err, errNotBalancer):
 			results = append(results, bad("balancer-stranger", addr, err.Error())...)
 		default:
@@ -132,7 +132,7 @@ func (r *run) checkBalancer(ctx context.Context, addr string, secure *tls.Config
 	defer conn.Close()
 	err = tls.Client(conn, secure).HandshakeContext(ctx)
 	if ctx.Err() != nil {
-		return fmt.Errorf("it accepts the connection but does not respond for %v", balancerTimeout)
+		return fmt.Errorf("the server accepts the connection but does not respond for %v", balancerTimeout)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotBalancer, err)

@@ -25,7 +25,7 @@ func (r *run) ownRouters() {
 			if r.cfg.Life == Running {
 				return bad("own-router-down", dir, err.Error())
 			}
-			return unknown(checkOwnRouter, dir, "it is not running:"+err.Error())
+			return unknown(checkOwnRouter, dir, "the router is not running: "+err.Error())
 		}
 		for _, c := range checks {
 			if name, router, _ := strings.Cut(c.Name, " "); dir != "" || router != "" && slices.Contains(embeddedChecks, name) {

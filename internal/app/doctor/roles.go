@@ -24,7 +24,7 @@ func judgeRoles(routers []Router, others bool) []Result {
 			publishers++
 		}
 		if router.Member && router.Publisher && !router.Own && len(routers) > 1 {
-			results = append(results, bad("both-roles", router.Name, "it is member and publisher")...)
+			results = append(results, bad("both-roles", router.Name, "the router is both member and publisher")...)
 		}
 	}
 	if !others {
@@ -41,7 +41,7 @@ func missingRoles(members, publishers int) (results []Result) {
 	case 0:
 		results = bad("no-member", "", "no router is a member")
 	case 1:
-		results = bad("single-member", "", "one router is a member")
+		results = bad("single-member", "", "only one router is a member")
 	}
 	if publishers == 0 {
 		results = append(results, bad("no-publisher", "", "no router is a publisher")...)
@@ -55,7 +55,7 @@ func duplicateRouters(routers []Router) (results []Result) {
 	for _, router := range routers {
 		addr := canonicalAddr(router.Addr)
 		if other, ok := first[addr]; ok {
-			results = append(results, bad("router-twice", router.Name, fmt.Sprintf("it has the address of %s, %s", other, router.Addr))...)
+			results = append(results, bad("router-twice", router.Name, fmt.Sprintf("same address as %s, %s", other, router.Addr))...)
 			continue
 		}
 		first[addr] = router.Name

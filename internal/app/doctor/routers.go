@@ -66,7 +66,7 @@ func (m *checkedRouter) connect(ctx context.Context) []Result {
 	}
 	version := "API " + m.reply.version
 	if m.reply.version == ourVersion || m.reply.version == "" {
-		version = "it does not report its version, like older i2pd"
+		version = "version not reported, as with older i2pd"
 	}
 	return good(checkRouter, m.Name, fmt.Sprintf("I2CP at %s; %.80s", m.Addr, version))
 }

@@ -81,7 +81,7 @@ func (r *run) withTimeout(check, on string, do func(ctx context.Context) []Resul
 	case found := <-results:
 		return found
 	case <-time.After(gracePeriod):
-		return unknown(check, on, fmt.Sprintf("it did not finish within %v", limit(check)))
+		return unknown(check, on, fmt.Sprintf("the check did not finish within %v", limit(check)))
 	}
 }
 

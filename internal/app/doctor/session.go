@@ -19,7 +19,7 @@ func (m *checkedRouter) session(ctx context.Context) []Result {
 	found := fmt.Sprint(err)
 	switch {
 	case err == nil:
-		return good(checkSession, m.Name, "created one for a throwaway Destination")
+		return good(checkSession, m.Name, "opened for a throwaway Destination")
 	case errors.Is(err, i2cp.ErrRefused):
 		return bad("session-refused", m.Name, found)
 	case errors.Is(err, i2cp.ErrInvalidSession):
@@ -132,7 +132,7 @@ func (m *checkedRouter) loopback(ctx context.Context) []Result {
 		}
 	case <-time.After(loopbackTimeout):
 	}
-	return good(checkLoopback, m.Name, "their messages go through tunnels")
+	return good(checkLoopback, m.Name, "messages between its clients go through tunnels")
 }
 
 // loopbackTimeout is how long to wait for the router to report a local delivery, which it does
@@ -167,7 +167,7 @@ func (m *checkedRouter) tunnels(err error) []Result {
 	case errors.Is(err, frontend.ErrProbeSession):
 		return unknown(checkTunnels, m.Name, "not checked: "+err.Error())
 	}
-	return good(checkTunnels, m.Name, "it built some")
+	return good(checkTunnels, m.Name, "the router builds tunnels")
 }
 
 // version returns the kind and version of the router, or the zero value if it does not respond.
@@ -215,5 +215,5 @@ func (m *checkedRouter) option(ctx context.Context, quirk frontend.Quirk, err er
 	case quirk:
 		return good(checkOption, m.Name, string(quirk)+", as configured")
 	}
-	return bad("option-inverted", m.Name, fmt.Sprintf("it is %s, but %s is configured", quirk, m.DontPublish))
+	return bad("option-inverted", m.Name, fmt.Sprintf("detected %s, but %s is configured", quirk, m.DontPublish))
 }

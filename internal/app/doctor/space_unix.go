@@ -12,7 +12,7 @@ import (
 func space(path string) (Space, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(path, &fs); err != nil {
-		return Space{}, fmt.Errorf("ask how much room there is: %w", err)
+		return Space{}, fmt.Errorf("query free disk space: %w", err)
 	}
 	// Bavail is signed on FreeBSD, and negative once root's reserve is in use.
 	free := max(int64(fs.Bavail), 0)

@@ -88,9 +88,9 @@ var Table = []Check{
 	}},
 	{checkDisk, "The disk has free space", fileTimeout, []Fault{
 		{"disk-full", Fail, "Under 16 MiB or no inodes are free",
-			"Make room or move the directory: the node cannot store its state"},
+			"Free some space or move the directory: the node cannot store its state"},
 		{"disk-low", Warn, "Under 256 MiB are free",
-			"Make room; check logs and core dumps"},
+			"Free some space; check logs and core dumps"},
 	}},
 	{checkBalancers, "Balancers respond with the cluster's certificates", 10 * time.Second, []Fault{
 		{"balancers-away", Fail, "No balancer responds",
@@ -106,7 +106,7 @@ var Table = []Check{
 		{"site-away", Fail, "onelease up does not respond",
 			"Start it with this --dir, or read its log"},
 		{"frontend-away", Warn, "A frontend is disconnected or has no router session",
-			"Check its router with onelease doctor --router, and that the frontend runs"},
+			"Check its router with onelease doctor --router, and check that the frontend is running"},
 		{"backend-down", Warn, "A backend, its service or its routers are down",
 			"Start it and check onelease status there, or run onelease cluster remove"},
 		{"balancer-down", Warn, "The leader gets no response from a balancer",
@@ -168,7 +168,7 @@ var Table = []Check{
 		{"no-tunnels", Fail, "The router builds no client tunnels",
 			"Give a new router some minutes. Otherwise check peers and firewall status in its console"},
 	}},
-	{checkOption, "It is known how the router reads i2cp.dontPublishLeaseSet", probeTimeout, []Fault{
+	{checkOption, "The router's handling of i2cp.dontPublishLeaseSet is known", probeTimeout, []Fault{
 		{"option-inverted", Fail, "The router inverts i2cp.dontPublishLeaseSet",
 			"Set the reported value or auto: --router NAME=ADDR,ROLE,inverted, or a frontend's --dont-publish"},
 	}},
@@ -178,7 +178,7 @@ var Table = []Check{
 	}},
 	{checkNetDB, "The netDB has a LeaseSet of the Destination, while it runs", time.Minute, []Fault{
 		{"netdb-nothing", Fail, "The running site is not in the netDB",
-			"Wait a minute after starting. Then see that a publisher has its session, and that publish-option passes"},
+			"Wait a minute after starting. Then check that a publisher has its session, and that publish-option passes"},
 	}},
 	{checkDuplicate, "No other machine hosts the Destination", time.Minute, []Fault{
 		{"duplicate", Fail, "Another machine publishes this Destination",
@@ -186,7 +186,7 @@ var Table = []Check{
 		{"duplicate-here", Fail, "A local tunnel or SAM program also hosts this Destination",
 			"Remove it from tunnels.conf and restart i2pd, or stop the program"},
 	}},
-	{checkLeases, "The leases in the netDB are those of the cluster's members", 30 * time.Second, []Fault{
+	{checkLeases, "The leases in the netDB belong to the cluster's members", 30 * time.Second, []Fault{
 		{"leases-strange", Fail, "No published lease belongs to this site's routers",
 			"Check again in a minute. Then stop the other machine; if you know of none, the key is stolen"},
 		{"leases-own", Fail, "A member publishes its per-router LeaseSet",
@@ -202,7 +202,7 @@ var Table = []Check{
 		{"i2cp-open", Warn, "I2CP is exposed to the network",
 			"Bind it to 127.0.0.1 (i2pd: [i2cp] address; Java I2P: i2cp.tcp.bindAllInterfaces=false)"},
 		{"i2cp-remote", Fail, "The router is remote, so keys would travel unencrypted",
-			"Run onelease frontend beside it, or a router here"},
+			"Run onelease frontend on its machine, or run a router here"},
 		{"listener-plain", Warn, "A SAM port is exposed without TLS",
 			"Set --tls-cert and --tls-key, or listen on 127.0.0.1"},
 	}},

@@ -110,15 +110,15 @@ func (c *Config) completeEdge(r *router.Config) error {
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
-		return tomlconf.At(errors.New("--dir is not set: name a directory for the router's keys, which is made if it is not there"), "dir")
+		return tomlconf.At(errors.New("--dir is not set: name a directory for the router's keys, which is created if missing"), "dir")
 	case c.Bandwidth < 1:
-		return tomlconf.At(fmt.Errorf("--bandwidth %d: want KiB a second, 1 or more", c.Bandwidth), "bandwidth")
+		return tomlconf.At(fmt.Errorf("--bandwidth %d: want 1 KiB/s or more", c.Bandwidth), "bandwidth")
 	case c.Share != -1 && (c.Share < 1 || c.Share > 100):
-		return tomlconf.At(fmt.Errorf("--share %d: want 1 to 100 percent, or -1 to carry nothing for others", c.Share), "share")
+		return tomlconf.At(fmt.Errorf("--share %d: want 1 to 100 percent, or -1 for no transit tunnels", c.Share), "share")
 	case len(c.Addresses) > 1 && slices.Contains(c.Addresses, "auto"):
 		return tomlconf.At(errors.New("--address auto cannot be combined with other addresses"), "address")
 	case len(c.Listen) > 0 && len(c.Addresses) == 0:
-		return tomlconf.At(errors.New("--listen without --address: other routers would not know where to connect to; give the address that they reach"), "listen")
+		return tomlconf.At(errors.New("--listen requires --address: give the address at which other routers reach this one"), "listen")
 	}
 	return nil
 }

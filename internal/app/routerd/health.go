@@ -33,8 +33,8 @@ func check(s *admin.Snapshot, r router.Status) {
 		}
 	}
 	s.Need("peers", r.Connected > 0, fmt.Sprintf("%d connected, %d known; %d by NTCP2, %d by SSU2", r.Connected, r.Known, r.NTCP2Peers, r.SSU2Peers),
-		fmt.Sprintf("none is connected, %d are known", r.Known))
-	missing := "none yet: a new router takes a minute to find peers that build some"
+		fmt.Sprintf("none connected, %d known", r.Known))
+	missing := "none yet: a new router takes a minute to find peers and build tunnels"
 	if b := r.Builds; b.Succeeded > 0 || len(r.Problems) > 0 {
 		missing = fmt.Sprintf("%d inbound, %d outbound; builds so far: %d succeeded, %d refused, %d timed out, %d without a connection",
 			r.Inbound, r.Outbound, b.Succeeded, b.Refused, b.TimedOut, b.NoConnection)
@@ -46,8 +46,8 @@ func check(s *admin.Snapshot, r router.Status) {
 	case r.ClockPeers == 0:
 		s.Advise("clock", true, "not compared with any peer yet", "")
 	default:
-		offset := fmt.Sprintf("%+d s from that of peers", -r.ClockAhead.Round(time.Second)/time.Second)
-		s.Advise("clock", r.ClockAhead.Abs() < maxClockOffset, offset, offset+": set this machine's, and run NTP")
+		offset := fmt.Sprintf("%+d s from peers' clocks", -r.ClockAhead.Round(time.Second)/time.Second)
+		s.Advise("clock", r.ClockAhead.Abs() < maxClockOffset, offset, offset+": set this machine's clock, and run NTP")
 	}
 }
 

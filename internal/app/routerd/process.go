@@ -41,7 +41,7 @@ func Start(c Config) (*Process, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the directory of --dir: %w", err)
+		return nil, fmt.Errorf("create --dir: %w", err)
 	}
 	p := &Process{log: c.Logger, since: time.Now(), file: filepath.Join(c.Dir, AccessFile)}
 	if err := p.open(&c, config); err != nil {
@@ -67,11 +67,11 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 		return err
 	}
 	if host, _, err := net.SplitHostPort(address); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
-		p.log.Warn("other machines cannot connect to the address in the access file: give --clients this machine's address, or edit it in each copy", "address", address)
+		p.log.Warn("other machines cannot connect to the address in the access file", "addr", address, "hint", "give --clients this machine's address, or edit it in each copy")
 	}
 	ln, err := p.access.Listen()
 	if err != nil {
-		return fmt.Errorf("listen for programs that use the router: %w; give another --clients", err)
+		return fmt.Errorf("listen for clients: %w; give another --clients", err)
 	}
 	p.clients = &countingListener{Listener: ln}
 	p.router, err = router.Start(context.Background(), config)

@@ -76,7 +76,7 @@ func (p *Process) Watch() *admin.Snapshot {
 	s := p.status(r)
 	snapshot := Health(r)
 	snapshot.Status = s
-	snapshot.Brief = fmt.Sprintf("%d clients, %d peers, %d tunnels carried for others", s.Clients, s.Connected, s.Carried)
+	snapshot.Brief = fmt.Sprintf("%d clients, %d peers, %d transit tunnels", s.Clients, s.Connected, s.Carried)
 	admin.Measure(snapshot, "onelease_router_clients", s.Clients)
 	admin.MeasureBy(snapshot, "onelease_router_dropped_total", p.server.Drops())
 	return p.LastReload.AddTo(snapshot)

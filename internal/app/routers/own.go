@@ -53,9 +53,9 @@ func CheckOwn(all []Own) error {
 		case !frontend.ValidName(r.Name):
 			return tomlconf.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
 		case names[r.Name]:
-			return tomlconf.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
+			return tomlconf.At(fmt.Errorf("two routers are named %q: give one of them another name", r.Name), "own-router", i, "name")
 		case r.Access == "":
-			return tomlconf.At(fmt.Errorf("router %q: it has no access file: run onelease router, and give the one that it writes, --router %s=FILE", r.Name, r.Name), "own-router", i, "access")
+			return tomlconf.At(fmt.Errorf("router %q has no access file: run onelease router, and give the file that it writes with --router %s=FILE", r.Name, r.Name), "own-router", i, "access")
 		}
 		names[r.Name] = true
 	}

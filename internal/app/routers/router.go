@@ -55,7 +55,7 @@ func Parse(text string) (Router, error) {
 		case string(frontend.Normal), string(frontend.Inverted), string(frontend.Auto):
 			r.DontPublish = word
 		default:
-			return r, fmt.Errorf("router %q: %q is no role: want %s, %s or %s, or normal, inverted or auto for how it reads i2cp.dontPublishLeaseSet",
+			return r, fmt.Errorf("router %q: %q is not a role: want %s, %s or %s, or normal, inverted or auto for how it reads i2cp.dontPublishLeaseSet",
 				text, word, Member, Publisher, Refuge)
 		}
 	}
@@ -81,7 +81,7 @@ func Complete(all []Router, others bool) error {
 func CheckNear(all []Router) error {
 	for i, r := range all {
 		if !dialer.Loopback(r.Address) {
-			return tomlconf.At(fmt.Errorf("router %q: %s is not on this machine: keys would cross the network in the clear; run onelease frontend beside it", r.Name, r.Address), "router", i, "address")
+			return tomlconf.At(fmt.Errorf("router %q: %s is not on this machine, so keys would cross the network unencrypted: run onelease frontend on the router's machine", r.Name, r.Address), "router", i, "address")
 		}
 	}
 	return nil
@@ -103,9 +103,9 @@ func Count(all []Router) map[string]int {
 func CheckRoles(count map[string]int, subject string) error {
 	switch {
 	case count[Member] == 0:
-		return tomlconf.At(errors.New("no router is a member: nothing would serve; add the role to one"), "router")
+		return tomlconf.At(errors.New("no router is a member, so none would serve visitors: add the role to one"), "router")
 	case count[Publisher] == 0:
-		return tomlconf.At(fmt.Errorf("no router is a publisher: nobody could find %s; add the role to one, best to a small router that is nothing else", subject), "router")
+		return tomlconf.At(fmt.Errorf("no router is a publisher, so visitors could not find %s: add the role to one, preferably a small, dedicated router", subject), "router")
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func CheckRoles(count map[string]int, subject string) error {
 // ErrName describes the valid names of routers and nodes: see frontend.ValidName.
 var ErrName = errors.New(`want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`)
 
-var errCredentials = errors.New("user and password-file: give both, or none")
+var errCredentials = errors.New("user and password-file: give both, or neither")
 
 // check validates r and fills in its default role. It returns the invalid key with the error.
 func (r *Router) check() (key string, err error) {
@@ -122,14 +122,14 @@ func (r *Router) check() (key string, err error) {
 	}
 	for _, role := range r.Roles {
 		if role != Member && role != Publisher && role != Refuge {
-			return "roles", fmt.Errorf("%q is no role: want %s, %s or %s", role, Member, Publisher, Refuge)
+			return "roles", fmt.Errorf("%q is not a role: want %s, %s or %s", role, Member, Publisher, Refuge)
 		}
 	}
 	quirks := []string{"", string(frontend.Normal), string(frontend.Inverted), string(frontend.Auto)}
 	_, _, err = net.SplitHostPort(r.Address)
 	switch {
 	case r.Name == "":
-		return "name", errors.New("it has no name: give it one")
+		return "name", errors.New("name is not set: give the router a name")
 	case !frontend.ValidName(r.Name):
 		return "name", ErrName
 	case err != nil:

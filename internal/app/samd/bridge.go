@@ -122,7 +122,7 @@ func (b *Bridge) listen() error {
 	for _, addr := range b.cfg.Listen {
 		ln, err := net.Listen("tcp", addr)
 		if err != nil {
-			return fmt.Errorf("listen for SAM clients: %w; does a router serve SAM there? Give another --listen", err)
+			return fmt.Errorf("listen for SAM clients: %w; if a router serves SAM there, give another --listen", err)
 		}
 		b.listeners = append(b.listeners, ln)
 	}
@@ -131,7 +131,7 @@ func (b *Bridge) listen() error {
 	}
 	packets, err := net.ListenPacket("udp", b.cfg.UDP)
 	if err != nil {
-		return fmt.Errorf("listen for datagrams: %w; does a router serve SAM there? Give another --udp, or none", err)
+		return fmt.Errorf("listen for datagrams: %w; if a router serves SAM there, give another --udp, or none", err)
 	}
 	b.packets = packets
 	return nil
