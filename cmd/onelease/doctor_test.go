@@ -59,7 +59,7 @@ func checkMistakes(t *testing.T, network *embedded.Network, keys, member string)
 	bad := try(t, "", "doctor", "--quick", "--keys", keys, member,
 		"--router=b="+closedPort(t)+",member", "--router=c="+samPort(t, network)+",member")
 	for _, want := range []string{
-		"fail  files " + keys + ": its mode is 0644\n      -> chmod 600",
+		"fail  files " + keys + ": mode is 0644\n      -> chmod 600",
 		"fail  roles: no router is a publisher\n      -> Give one the role publisher",
 		"ok    router a: I2CP at ",
 		"connection refused\n      -> Start the router, enable I2CP",
@@ -116,7 +116,7 @@ func TestDoctorConfig(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	open := "fail  files " + filepath.Join(dir, "users") + ": its mode is 0640"
+	open := "fail  files " + filepath.Join(dir, "users") + ": mode is 0640"
 	for name, want := range map[string][]string{
 		"sam.toml":        {"warn  ports 0.0.0.0:7656", open, "fail  router a"},
 		"frontend-1.toml": {"fail  router r1", "fail  node " + filepath.Join(dir, "r1"), open},

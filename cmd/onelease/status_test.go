@@ -38,7 +38,7 @@ func TestAdminRefused(t *testing.T) {
 func (d *deployment) wantReady(dir string) {
 	d.t.Helper()
 	text := do(d.t, "status", "--dir", dir)
-	for _, want := range []string{"backend worker is ready\n", "[+] service site: 1 running\n", "[+] signing: permitted for ", d.b32} {
+	for _, want := range []string{"backend worker is ready\n", "[+] service site: 1 running\n", "[+] signing: delegation valid for ", d.b32} {
 		if !strings.Contains(text, want) {
 			d.t.Errorf("%q is not in\n%s", want, text)
 		}

@@ -348,7 +348,7 @@ func TestUpRefused(t *testing.T) {
 	}{
 		{exitUsage, []string{"--dir is not set"}, "R --echo"},
 		{exitUsage, []string{"no router: ", "--router NAME=HOST:PORT"}, "D --echo"},
-		{exitUsage, []string{"no router is a publisher", "small router"}, "D --echo --router a=127.0.0.1:1,member"},
+		{exitUsage, []string{"no router is a publisher", "small, dedicated router"}, "D --echo --router a=127.0.0.1:1,member"},
 		{exitUsage, []string{"no router is a member"}, "D --echo --router a=127.0.0.1:1,publisher"},
 		{exitUsage, []string{"a refuge has another key", "router of its own"}, "D R --echo --router b=127.0.0.1:2,refuge,member"},
 		{exitUsage, []string{`two routers are called "a"`}, "D R --echo --router a=127.0.0.1:2"},

@@ -67,14 +67,14 @@ func TestWatchChecks(t *testing.T) {
 		}, 200, "[+] service site: 1 running\n"},
 		{"dead plugin", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "site", Kind: "plugin", NextStart: &soon, LastExit: &ExitStatus{Reason: "killed"}})
-		}, 503, "[-] service site: no process of it runs, it is started again at 2027-01-15T08:00:00Z; the last one: killed\n"},
+		}, 503, "[-] service site: no process is running, next start at 2027-01-15T08:00:00Z; last exit: killed\n"},
 		{"built in, and its target is gone", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "proxy", Kind: "builtin", Error: "start the target"})
 		}, 503, "[-] service proxy: start the target\n"},
-		{"own key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: by the Destination's own key\n"},
+		{"own key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: with the master key\n"},
 		{"permitted", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, nil, soon)
-		}, 200, "[+] signing: permitted for 1h0m0s\n"},
+		}, 200, "[+] signing: delegation valid for 1h0m0s\n"},
 		{"no more", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon}, nil, soon)
 		}, 503, "[-] signing: the permission is over"},
