@@ -87,7 +87,7 @@ func TestHostingOfflineKeys(t *testing.T) {
 		case <-time.After(9 * time.Minute):
 		}
 		<-server.Done()
-		if err := server.Close(); err == nil || !strings.Contains(err.Error(), "permission") {
+		if err := server.Close(); err == nil || !strings.Contains(err.Error(), "delegation") {
 			t.Errorf("Close = %v, want an error about the expired delegation", err)
 		}
 	})

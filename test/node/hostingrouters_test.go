@@ -343,7 +343,7 @@ func TestHostingFrontendsConfig(t *testing.T) {
 		"no Addr":           func(c *onelease.HostingConfig) { c.Frontends[0].Addr = "" },
 		"no TLS, and Dir":   func(*onelease.HostingConfig) {},
 		"not the directory": func(c *onelease.HostingConfig) { c.Dir = t.TempDir() },
-		"Dir without": func(c *onelease.HostingConfig) {
+		"Dir requires": func(c *onelease.HostingConfig) {
 			c.Dir, c.Frontends = t.TempDir(), nil
 			c.Routers = []onelease.Router{{Name: "a", Member: true, Publisher: true}}
 		},

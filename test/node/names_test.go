@@ -57,10 +57,10 @@ func TestBadNamesAndNetwork(t *testing.T) {
 	stock := []onelease.Router{{Name: "a", Addr: "127.0.0.1:1", Member: true, Publisher: true}}
 	missing := filepath.Join(t.TempDir(), "missing")
 	for want, config := range map[string]onelease.Config{
-		"missing":                   {OwnRouter: true, Network: missing},
-		"Network without OwnRouter": {Routers: stock, Network: missing},
-		"hosts file":                {Routers: stock, Names: onelease.Names{Hosts: []string{missing}}},
-		"over I2P only":             {Routers: stock, Names: onelease.Names{Subscriptions: []string{"http://example.com/"}}},
+		"missing":                    {OwnRouter: true, Network: missing},
+		"Network requires OwnRouter": {Routers: stock, Network: missing},
+		"hosts file":                 {Routers: stock, Names: onelease.Names{Hosts: []string{missing}}},
+		"over I2P only":              {Routers: stock, Names: onelease.Names{Subscriptions: []string{"http://example.com/"}}},
 	} {
 		config.Dir, config.Logger = t.TempDir(), ct.Quiet
 		if _, err := onelease.Start(config); !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), want) {

@@ -60,7 +60,7 @@ func (o *operator) checkNoPublisher() {
 		return !d.has("frontend-away", "a") && !d.has("frontend-away", "b")
 	})
 	d.want("no-publisher", "", "Give one the role publisher")
-	d.want("netdb-nothing", "a", "see that a publisher has its session")
+	d.want("netdb-nothing", "a", "check that a publisher has its session")
 }
 
 // checkRunning waits until doctor finds no fault, and verifies that it has run all checks.

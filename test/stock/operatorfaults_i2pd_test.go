@@ -101,7 +101,7 @@ func (o *operator) checkDisk() {
 	if err := os.Chmod(key, 0); err != nil {
 		o.t.Error(err)
 	}
-	o.doctor("--keys="+key).want("disk-full", small, "Make room")
+	o.doctor("--keys="+key).want("disk-full", small, "Free some space")
 	unprivileged := exec.Command("setpriv", "--bounding-set=-all", o.program.path, "doctor", "--json", "--keys="+key)
 	o.diagnose(unprivileged).want("keys-unreadable", key, "chown USER FILE")
 }
