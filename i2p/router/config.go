@@ -158,7 +158,10 @@ func CheckAddress(a netip.AddrPort, private bool) error {
 	if a.Addr().IsUnspecified() || !private && !ntcp2.IsPublic(a.Addr()) {
 		return fmt.Errorf("address %v cannot be published: set it to the public IP address that peers see, with the local one as the listen address, or leave it unset", a)
 	}
-	return nil
+	if private {
+		return nil
+	}
+	return checkPort(a.Port())
 }
 
 // strict reports whether the limits and diversity rules of the public network apply.

@@ -68,6 +68,9 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 	var unechoed time.Duration
 	var uplink uplinkWatch
 	for range liveness.Ticks(ctx.Done(), edgeWatchInterval) {
+		if s.Stats().Connected > 1 { // the transport has redialed by itself, with the same identity
+			s.close(errors.New("the edge closed the connection"))
+		}
 		if !s.pinged.Load() {
 			unechoed = 0
 		} else if unechoed += edgeWatchInterval; unechoed > time.Duration(lossTimeout.Load()) {

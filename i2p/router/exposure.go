@@ -75,6 +75,9 @@ func (c *Config) checkExposure() error {
 		if c.AutoAddress && a.Port() == 0 {
 			return fmt.Errorf("listen address %v has no port, which AutoAddress needs", a)
 		}
+		if err := checkPort(a.Port()); err != nil && c.AutoAddress && c.strict() {
+			return err
+		}
 	}
 	return c.SSU2.Check(c.AutoAddress)
 }

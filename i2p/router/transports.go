@@ -65,6 +65,9 @@ func (r *Router) openTransports() (err error) {
 		switch err := r.openSSU2(booting, in, out); {
 		case err == nil:
 			all = append(all, r.udp)
+			if c.AutoAddress {
+				all[0] = guardedDialer{r.tcp, r.udp.Moving}
+			}
 		case c.needsSSU2():
 			return errors.Join(fmt.Errorf("ssu2: %w", err), r.tcp.Close())
 		default: // without an explicit SSU2 setting, the router must still start
@@ -79,6 +82,22 @@ func (r *Router) openTransports() (err error) {
 	}
 	r.info.Store(info)
 	return nil
+}
+
+var errMoving = errors.New("our address is changing")
+
+// A guardedDialer does not dial while our published address may be outdated. Java I2P bans a router for two
+// hours if it connects from another address. SSU2 aborts such a handshake itself, but NTCP2 cannot detect it.
+type guardedDialer struct {
+	transport.Transport
+	moving func() bool
+}
+
+func (d guardedDialer) Connect(ctx context.Context, to *i2p.RouterInfo) error {
+	if d.moving() {
+		return errMoving
+	}
+	return d.Transport.Connect(ctx, to)
 }
 
 func (r *Router) openSSU2(early bool, in, out *transport.Limiter) error {

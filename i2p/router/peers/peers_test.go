@@ -280,3 +280,36 @@ func BenchmarkChoose(b *testing.B) {
 		}
 	})
 }
+
+func TestOutdatedPeersAreNoHopsOnThePublicNetwork(t *testing.T) {
+	for version, want := range map[string]bool{"0.9.57": false, "0.9.58": true} {
+		w := newWorld(t, 3, i2p.Mapping{"router.version": version})
+		w.config.Strict = true
+		if _, err := w.Choose(Request{Length: 1}); (err == nil) != want {
+			t.Errorf("Choose among routers of version %s = %v, want success = %v", version, err, want)
+		}
+	}
+}
+
+// TestRulesApplyToTheEdge checks that no hop shares the edge's network or family, and that the first hop
+// can be connected to it.
+func TestRulesApplyToTheEdge(t *testing.T) {
+	w := newWorld(t, 60, nil)
+	edge := newRouter(t, "1.7.9.9", i2p.Mapping{"family": "ours"})
+	relative := newRouter(t, "9.9.0.1", i2p.Mapping{"family": "ours"})
+	w.routers = append(w.routers, edge, relative)
+	for range 500 {
+		for _, hop := range choose(t, w, Request{Length: 3, Exploratory: true, Edge: edge}) {
+			if hop == edge.Hash() || hop == relative.Hash() || hop == w.routers[7].Hash() {
+				t.Fatalf("hop %v is the edge, or in its family or /16; want an unrelated router", hop)
+			}
+		}
+	}
+	// Only SSU2 reaches a firewalled edge, and these peers have none.
+	firewalled := &i2p.RouterInfo{Addresses: []i2p.RouterAddress{{Style: "NTCP2", Options: i2p.Mapping{"caps": "4"}}, {Style: "SSU2", Options: i2p.Mapping{"caps": "4"}}}, Identity: edge.Identity}
+	for _, inbound := range []bool{false, true} {
+		if _, err := w.Choose(Request{Length: 3, Edge: firewalled, Inbound: inbound}); (err != nil) != inbound {
+			t.Errorf("Choose for a firewalled edge with Inbound = %v: %v, want an error only for inbound tunnels", inbound, err)
+		}
+	}
+}

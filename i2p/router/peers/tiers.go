@@ -37,6 +37,8 @@ type peer struct {
 	// slow peers claim little bandwidth or moderate congestion. Like i2pd, we keep them out of the
 	// tunnels of Destinations.
 	slow bool
+	// outdated peers are older than 0.9.58, and i2pd 2.59 no longer connects to them.
+	outdated bool
 }
 
 const bandwidthClasses = "KLMNOPX"
@@ -49,7 +51,7 @@ func newPeer(ri *i2p.RouterInfo, ssu2 bool) *peer {
 	caps := ri.Options["caps"]
 	return &peer{
 		Addresses: traits.Of(ri), info: ri, hash: ri.Hash(), bandwidth: strings.LastIndexAny(bandwidthClasses, caps),
-		slow: !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"),
+		slow: !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"), outdated: !traits.VersionAtLeast(ri, 0, 9, 58),
 	}
 }
 
@@ -114,7 +116,7 @@ func (t *Table) rankLocked(now time.Time) []*ranked {
 		if !ok {
 			p = newPeer(ri, t.config.SSU2)
 		}
-		if parsed[ri] = p; p != nil && !t.siblings[p.hash] && !t.misplaced(p) {
+		if parsed[ri] = p; p != nil && !t.siblings[p.hash] && !t.misplaced(p) && !(p.outdated && t.config.Strict) {
 			profile := t.profiles[p.hash]
 			all = append(all, &ranked{p, profile, profile.capacity(now), profile.cost(now), now.Sub(ri.Published).Truncate(time.Hour)})
 		}

@@ -99,6 +99,18 @@ func (c *Config) complete() {
 	}
 }
 
+// checkRedirect follows a few redirects, as i2pd does, but never to plain HTTP, and never from a private
+// network to another server. The file is signed, so its origin does not matter otherwise.
+func (c *Config) checkRedirect(next *http.Request, earlier []*http.Request) error {
+	const maxRedirects = 3
+	private := c.Network != publicNetwork || testing.Testing()
+	if len(earlier) > maxRedirects || next.URL.Scheme != "https" || private && next.URL.Host != earlier[0].URL.Host {
+		return http.ErrUseLastResponse
+	}
+	next.Header.Del("Referer") // Wget sends none
+	return nil
+}
+
 // Fetch asks servers in random order until it has enough RouterInfos from more than
 // one of them. It fails only if none had any.
 func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
@@ -109,7 +121,7 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 		}
 	}
 	client := *cfg.Client
-	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	client.CheckRedirect = cfg.checkRedirect
 	var errs []error
 	infos := map[i2p.Hash]*i2p.RouterInfo{}
 	answered, reached := 0, false

@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
 	"strconv"
 	"testing"
@@ -127,6 +128,32 @@ func TestFetch(t *testing.T) {
 	cfg.Servers = cfg.Servers[1:2]
 	if _, err := Fetch(t.Context(), cfg); err == nil {
 		t.Error("Fetch from only the broken server succeeded, want an error")
+	}
+}
+
+func TestRedirects(t *testing.T) {
+	file := seal(t, archive(t, routerInfo(t, 99).Bytes()), time.Now())
+	other, requests := serve(t, file, 200)
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch dir, _ := path.Split(r.URL.Path); dir {
+		case "/moved/":
+			http.Redirect(w, r, "/file", http.StatusFound)
+		case "/loop/":
+			http.Redirect(w, r, r.URL.Path, http.StatusFound)
+		case "/plain/":
+			http.Redirect(w, r, "http://"+r.Host+"/file", http.StatusFound)
+		case "/other/":
+			http.Redirect(w, r, other.URL, http.StatusFound)
+		default:
+			w.Write(file)
+		}
+	}))
+	defer server.Close()
+	for dir, want := range map[string]bool{"/moved/": true, "/loop/": false, "/plain/": false, "/other/": false} {
+		cfg := Config{Network: 99, Signers: testSigners, Client: server.Client(), Logger: slog.New(slog.DiscardHandler), Servers: []string{server.URL + dir}}
+		if _, err := Fetch(t.Context(), cfg); (err == nil) != want || *requests > 0 {
+			t.Errorf("Fetch from %s = %v with %d requests to another server, want success = %v and none", dir, err, *requests, want)
+		}
 	}
 }
 

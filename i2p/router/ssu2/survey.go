@@ -63,6 +63,7 @@ type survey struct {
 	Reachability
 	mapped    netip.AddrPort // External with the port that most peers see
 	stale     bool           // the address may have changed
+	moving    bool           // peers in two networks have seen another address, and no vote has followed yet
 	unsettled bool           // the last vote had no majority
 	dissenter netip.Prefix   // the network of the last peer that saw us elsewhere
 	wake      signal
@@ -80,6 +81,14 @@ func (t *Transport) Reachability(f Family) Reachability {
 	r := t.surveys[f].Reachability
 	r.Introducers = slices.Clone(r.Introducers)
 	return r
+}
+
+// Moving reports whether peers have begun to see another address than Reachability has. It becomes false
+// when the address has been measured again.
+func (t *Transport) Moving() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.surveys[IPv4].moving || t.surveys[IPv6].moving
 }
 
 // endpoint returns our address for an introduction through bob, or zero.
@@ -108,6 +117,7 @@ func (t *Transport) observedLocked(peer, observed netip.AddrPort) {
 
 func (t *Transport) disagreeLocked(peer netip.AddrPort) {
 	if s, network := &t.surveys[FamilyOf(peer)], t.network(peer); s.dissenter.IsValid() && s.dissenter != network {
+		s.moving = t.cfg.Fixed[FamilyOf(peer)] == netip.AddrPort{}
 		s.invalidate()
 	} else {
 		s.dissenter = network
@@ -261,6 +271,11 @@ func (t *Transport) dismiss(all []candidate, start time.Time) {
 
 // locate asks routers for our address. It returns those that answered, and whether they agree.
 func (t *Transport) locate(f Family, all []candidate) (panel []candidate, agreed bool) {
+	defer func() { // after Config.Changed has published the result
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.surveys[f].moving = false
+	}()
 	var ips []netip.Addr
 	var endpoints []netip.AddrPort
 	for batch := range slices.Chunk(all, panelSize) {

@@ -133,7 +133,14 @@ func TestAddressChangeBehindNAT(t *testing.T) {
 		sleep(time.Minute)
 		moved := w.newAddr()
 		charlie.conn.Move(moved.Addr(), udpsim.Stateful)
-		sleep(45 * time.Second)
+		noticed := false
+		for range 4500 {
+			sleep(10 * time.Millisecond)
+			noticed = noticed || charlie.Moving()
+		}
+		if !noticed || charlie.Moving() {
+			t.Errorf("Moving was seen = %v, and is now %v; want true only during the change", noticed, charlie.Moving())
+		}
 		if r := charlie.Reachability(IPv4); r.External != moved {
 			t.Errorf("Reachability = %+v, want external address %v", r, moved)
 		}
