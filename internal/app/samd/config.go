@@ -21,74 +21,75 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// ErrConfig says that a Config cannot work; the message names the key or flag.
+// ErrConfig means that a Config is invalid. The message names the key or flag.
 var ErrConfig = errors.New("SAM bridge")
 
-// Where SAM clients look for a bridge.
+// The addresses at which SAM clients look for a bridge by default.
 const (
 	DefaultListen = "127.0.0.1:7656"
 	DefaultUDP    = "127.0.0.1:7655"
-	// NoUDP as Config.UDP opens no port for datagrams.
+	// NoUDP, as the value of Config.UDP, disables the datagram port.
 	NoUDP = "none"
 )
 
-// The limits of a Config that does not say them.
+// Default limits.
 const (
 	defaultSessions    = 1000
 	defaultConnections = 16384
 	defaultStreams     = 4096
 )
 
-// Config has the settings of a bridge, as its file does. The tags describe the keys, and the
-// reference in docs/ is made of them: see tomlconf.Key.
+// Config holds the settings of a bridge, as in its configuration file. The tags describe the keys,
+// and the reference in docs/ is generated from them: see tomlconf.Key.
 type Config struct {
 	Listen  []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"host:port for SAM clients; non-loopback addresses need TLS and users"`
 	UDP     string   `toml:"udp" value:"host:port" default:"127.0.0.1:7655" comment:"host:port for datagrams, on the loopback, or none"`
 	TLSCert string   `toml:"tls-cert" value:"file" example:"/etc/onelease/sam.pem" comment:"PEM file with the certificate; all listeners then require TLS" reload:"yes"`
 	TLSKey  string   `toml:"tls-key" value:"file" example:"/etc/onelease/sam.key" comment:"PEM file with its key, which only its owner may read" reload:"yes"`
-	// AllowPlain lets others than this machine connect without TLS.
+	// AllowPlain lets other machines connect without TLS.
 	AllowPlain bool `toml:"allow-plain" default:"false" comment:"let other machines connect without TLS; only for an encrypted network"`
 	// Users is the file of users and their passwords, which AUTH ADD and REMOVE change.
 	Users string `toml:"users" value:"file" example:"/var/lib/onelease/sam.users" comment:"file of users, readable only by its owner; changed by onelease sam user and SAM's AUTH" reload:"yes"`
 	Auth  bool   `toml:"auth" default:"false" comment:"ask for a password on the loopback too"`
 	// ForwardAnywhere lets clients forward streams to any host, not only their own.
 	ForwardAnywhere bool `toml:"forward-anywhere" default:"false" comment:"let clients forward streams to any host, not only their own"`
-	// Apart has sessions of this bridge reach each other through the network, as they
-	// reach others, in place of within the process.
+	// Apart makes the sessions of this bridge reach each other through the network, as they reach
+	// others, instead of within the process.
 	Apart bool `toml:"apart" default:"false" comment:"sessions of this bridge reach each other through the network, not within the process"`
-	// MaxSessions is how many Destinations there may be; MaxSessionsPerUser how many of one
-	// user, as many if 0. MaxConnections is how many connections of clients there may be,
-	// streams among them, and MaxStreams how many streams of a session. 0 is the default.
+	// MaxSessions limits the number of Destinations, and MaxSessionsPerUser those of one user; if 0
+	// it equals MaxSessions. MaxConnections limits client connections, including streams, and
+	// MaxStreams the streams of one session. Zero means the default.
 	MaxSessions        int `toml:"max-sessions" default:"1000" comment:"maximum number of sessions"`
 	MaxSessionsPerUser int `toml:"max-sessions-per-user" example:"10" comment:"maximum sessions per user; max-sessions by default"`
 	MaxConnections     int `toml:"max-connections" default:"16384" comment:"maximum client connections, including streams"`
 	MaxStreams         int `toml:"max-streams" default:"4096" comment:"maximum streams per session"`
-	// Dir is the directory of a guest of the Frontends' cluster, for its certificate;
-	// Balancers are its balancers if they are not those that Dir names.
+	// Dir is the directory with the certificate of a guest of the Frontends' cluster. Balancers, if
+	// set, replace the addresses stored in Dir.
 	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"guest directory for the frontends' cluster, made by onelease cluster join"`
 	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those recorded in dir"`
-	// Address says where it can be watched.
+	// Address configures monitoring.
 	admin.Address
 	// Names are the sources of host names.
 	onelease.Names
-	// Routers are those that host the Destinations of sessions.
+	// Routers are the stock routers that host the sessions' Destinations.
 	Routers []routers.Router `toml:"router" shown:"yes" comment:"a stock router on this machine; repeatable"`
-	// Frontends are those of a cluster that take guests, in place of Routers or with them.
+	// Frontends are a cluster's frontends that accept guests. They are used instead of Routers, or
+	// with them.
 	Frontends []Frontend `toml:"frontend" comment:"a cluster's frontend that accepts guests; repeatable, needs dir"`
 
-	// AllowShorterTunnels is that of onelease.HostingConfig.
+	// AllowShorterTunnels is as in onelease.HostingConfig.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a client's outbound.length below its inbound.length, and a negative lengthVariance, instead of warning"`
-	// OwnRouters are routers of Onelease, in place of Routers and Frontends.
+	// OwnRouters are Onelease routers, used instead of Routers and Frontends.
 	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a running onelease router, instead of stock routers; repeatable"`
 
-	// Embedded are routers inside the program, in place of Routers.
+	// Embedded are routers inside the program, used instead of Routers.
 	Embedded []onelease.Router `toml:"-"`
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
 }
 
-// Check returns the first mistake that can be found without the network and the files that the
-// Config names. It is ErrConfig.
+// Check returns the first error that can be found without the network or the files that c names.
+// The error is ErrConfig.
 func (c Config) Check() error {
 	_, err := c.complete()
 	return err
@@ -124,7 +125,7 @@ func (c *Config) checkListen() error {
 	}
 	switch {
 	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return tomlconf.At(errors.New("--tls-cert and --tls-key: give both, or none"), givenOf(c.TLSCert, "tls-cert", "tls-key"))
+		return tomlconf.At(errors.New("--tls-cert and --tls-key: give both, or none"), givenKey(c.TLSCert, "tls-cert", "tls-key"))
 	case c.Auth && !c.hasUsers():
 		return tomlconf.At(errors.New("--auth needs users: give --users"), "auth")
 	case c.UDP != NoUDP && !dialer.Loopback(c.UDP):
@@ -133,8 +134,9 @@ func (c *Config) checkListen() error {
 	return nil
 }
 
-// givenOf is the key of two that is there: that of value, or the other.
-func givenOf(value, key, other string) string {
+// givenKey returns whichever of two keys is set: key if its value is not empty, and otherwise
+// other.
+func givenKey(value, key, other string) string {
 	if value == "" {
 		return other
 	}
@@ -158,16 +160,16 @@ func (c *Config) checkLimits() error {
 	return nil
 }
 
-// A Frontend is a frontend process of a cluster, which takes guests.
+// A Frontend is a frontend process of a cluster that accepts guests.
 type Frontend struct {
 	Name    string `toml:"name" example:"router-1" shown:"yes" comment:"the name in its certificate"`
 	Address string `toml:"address" value:"host:port" example:"10.0.0.5:7671" shown:"yes" comment:"host:port of its --guests"`
-	// Roles are routers.Member, Publisher or both, as its router has them. One without is a
-	// Member.
+	// Roles are the roles of its router: routers.Member, Publisher or both. The default is Member.
 	Roles []string `toml:"roles" default:"member" comment:"the roles of its router: member, publisher or both"`
 }
 
-// ParseFrontend reads the value of a flag: "NAME=HOST:PORT", and after commas roles.
+// ParseFrontend parses a flag value: "NAME=HOST:PORT", optionally followed by comma-separated
+// roles.
 func ParseFrontend(text string) (Frontend, error) {
 	words := strings.Split(text, ",")
 	name, addr, ok := strings.Cut(words[0], "=")
@@ -177,13 +179,13 @@ func ParseFrontend(text string) (Frontend, error) {
 	return Frontend{name, addr, words[1:]}, nil
 }
 
-// checkFrontends completes and checks them, and counts their roles.
+// checkFrontends completes and validates the frontends, and adds their roles to count.
 func (c *Config) checkFrontends(count map[string]int) error {
 	switch {
 	case len(c.Frontends) > 0 && c.Dir == "":
 		return tomlconf.At(errors.New("a frontend needs a certificate of the cluster: give --dir, the directory of a guest that joined it"), "frontend", 0)
 	case len(c.Frontends) == 0 && (c.Dir != "" || len(c.Balancers) > 0):
-		return tomlconf.At(errors.New("--dir and --balancer are for frontends of a cluster: give --frontend NAME=HOST:PORT of each"), givenOf(c.Dir, "dir", "balancers"))
+		return tomlconf.At(errors.New("--dir and --balancer are for frontends of a cluster: give --frontend NAME=HOST:PORT of each"), givenKey(c.Dir, "dir", "balancers"))
 	}
 	for i := range c.Frontends {
 		f := &c.Frontends[i]
@@ -197,7 +199,7 @@ func (c *Config) checkFrontends(count map[string]int) error {
 	return nil
 }
 
-// check also says which key is wrong.
+// check validates f and fills in its default role. It returns the invalid key with the error.
 func (f *Frontend) check() (key string, err error) {
 	if len(f.Roles) == 0 {
 		f.Roles = []string{routers.Member}
@@ -219,7 +221,8 @@ func (f *Frontend) check() (key string, err error) {
 	return "", nil
 }
 
-// join reads the certificate that frontends want, if there are any.
+// join loads the certificate that the frontends require, and returns the frontends. It does nothing
+// if there are none.
 func (b *Bridge) join() (frontends []onelease.RemoteFrontend, err error) {
 	if len(b.cfg.Frontends) == 0 {
 		return nil, nil
@@ -244,7 +247,7 @@ func (b *Bridge) join() (frontends []onelease.RemoteFrontend, err error) {
 	return frontends, nil
 }
 
-// keepRenewed renews the certificate until ctx ends.
+// keepRenewed renews the certificate until ctx is done.
 func (b *Bridge) keepRenewed(ctx context.Context) {
 	if b.cluster != nil {
 		b.cluster.KeepRenewed(ctx, b.cfg.Logger)
@@ -277,8 +280,8 @@ func (c *Config) checkRouters() error {
 	return routers.CheckRoles(count, "a session that listens")
 }
 
-// Written are the routers with the roles that they have, for checks of a setup that
-// may not run as it is. Errors are ErrConfig.
+// Written returns the configured stock routers with their default roles filled in, for checking a
+// setup that may be invalid as a whole. The error is ErrConfig.
 func (c Config) Written() ([]routers.Router, error) {
 	all := slices.Clone(c.Routers)
 	if err := routers.Complete(all, len(c.Frontends) > 0); err != nil {
@@ -287,7 +290,7 @@ func (c Config) Written() ([]routers.Router, error) {
 	return all, nil
 }
 
-// routers are those to host on.
+// routers returns all routers for onelease.HostingConfig.
 func (c *Config) routers() ([]onelease.Router, error) {
 	all := c.Embedded
 	for _, r := range c.Routers {

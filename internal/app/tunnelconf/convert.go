@@ -41,14 +41,14 @@ type site struct {
 	services   []*service
 }
 
-// A service has the settings of a built-in proxy.
+// A service holds the settings of a built-in proxy.
 type service struct {
 	name        string
 	scheme      string
 	address     string // of the target
 	port        int
 	defaultPort bool
-	settings    []setting // the others
+	settings    []setting // all other settings
 }
 
 type setting struct {
@@ -151,12 +151,13 @@ func (t tunnel) require(keys ...string) bool {
 	return true
 }
 
-// notStarted leaves out a tunnel that its router cannot start. That is an error if the operator asked for it.
-func (t tunnel) notStarted(why string) {
+// notStarted skips a tunnel that its router cannot start. That is an error if the operator included
+// it explicitly.
+func (t tunnel) notStarted(reason string) {
 	if slices.Contains(t.Include, t.name) {
-		t.failf(nil, "cannot be imported: %s", why)
+		t.failf(nil, "cannot be imported: %s", reason)
 	} else {
-		t.notef("not imported, as its router does not start it: %s", why)
+		t.notef("not imported, as its router does not start it: %s", reason)
 	}
 }
 
@@ -182,20 +183,21 @@ func (t tunnel) spoofHost(s *service, o *option) string {
 	return strings.Trim(o.value, "[]")
 }
 
-func (t tunnel) number(key string, preset, least, most int) int {
+func (t tunnel) number(key string, preset, lo, hi int) int {
 	o := t.take(key)
 	if o == nil {
 		return preset
 	}
 	n, err := strconv.Atoi(o.value)
-	if err != nil || n < least || n > most {
-		t.failf(o, "want a number from %d to %d, not %.20q", least, most, o.value)
+	if err != nil || n < lo || n > hi {
+		t.failf(o, "want a number from %d to %d, not %.20q", lo, hi, o.value)
 		return preset
 	}
 	return n
 }
 
-// flag accepts only what the source router reads as it is meant.
+// flag returns a boolean option. It accepts only the spellings that the source router interprets
+// correctly.
 func (t tunnel) flag(key string, preset bool) bool {
 	o := t.take(key)
 	switch {
@@ -274,12 +276,12 @@ func (t tunnel) side(direction string, quantity int) i2p.TunnelSide {
 	if !t.java { // i2pd keeps one hop
 		side.Variance = max(side.Variance, min(1-side.Length, 0))
 	}
-	switch least, _ := side.Lengths(); {
-	case least == 0 && len(t.OwnRouters) > 0:
+	switch minLength, _ := side.Lengths(); {
+	case minLength == 0 && len(t.OwnRouters) > 0:
 		t.failf(t.find(direction+".length"), "Onelease routers build no tunnels of zero hops: use a stock router, or longer tunnels")
-	case least == 0:
+	case minLength == 0:
 		t.notef("WARNING: %s tunnels can have zero hops, which reveals the router's IP address: check %[1]s-length and %[1]s-variance", direction)
-	case least == 1:
+	case minLength == 1:
 		t.notef("WARNING: %s tunnels can have only one hop, which gives little anonymity: check %[1]s-length and %[1]s-variance", direction)
 	}
 	return side
@@ -287,7 +289,7 @@ func (t tunnel) side(direction string, quantity int) i2p.TunnelSide {
 
 var notInName = regexp.MustCompile(`[^a-z0-9._-]+`)
 
-// unique makes a valid name that is not taken.
+// unique derives a valid name from name that is not yet taken.
 func unique(name, fallback string, taken func(string) bool) string {
 	name = strings.Trim(notInName.ReplaceAllString(strings.ToLower(name), "-"), "._-")
 	name = cmp.Or(name[:min(len(name), 56)], fallback)
@@ -323,7 +325,7 @@ func (t tunnel) add(s *site, next *service) {
 	s.services = append(s.services, next)
 }
 
-// noteUnused names the options and lines that nothing has used.
+// noteUnused adds notes for the options and lines that were not used.
 func (t tunnel) noteUnused() {
 	var keys, misplaced []string
 	for _, o := range t.options {

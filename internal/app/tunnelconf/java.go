@@ -94,8 +94,8 @@ func (t tunnel) javaPostLimits(kind string) {
 	}
 }
 
-// javaLimits returns the rate limits, and the default for concurrent streams. A server that sets no limit
-// has Java I2P's.
+// javaLimits returns the rate limits, and the default for concurrent streams. A server that sets no
+// limit gets Java I2P's defaults.
 func (t tunnel) javaLimits() (limits []setting, maxStreams int) {
 	isSet := func(key string) bool { o := t.find(key); return o != nil && o.value != "0" }
 	limits = t.rateLimits()
@@ -185,7 +185,7 @@ func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 	return all
 }
 
-// javaRouter takes the first tunnel's I2CP address, if that is on this machine.
+// javaRouter uses the first tunnel's I2CP address, if that is on this machine.
 func (t tunnel) javaRouter() {
 	host, port := t.find("i2cpHost"), t.find("i2cpPort")
 	address := defaultI2CP

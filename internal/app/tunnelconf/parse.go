@@ -25,8 +25,8 @@ type section struct {
 	afterGap bool
 }
 
-// An option is one line of a section. Java's are without the prefix "tunnel.N.", and unless they are
-// misplaced without "option.".
+// An option is one line of a section. For Java I2P the key excludes the prefix "tunnel.N." and,
+// unless the option is misplaced, the prefix "option.".
 type option struct {
 	key, value string
 	line       int
@@ -44,7 +44,7 @@ func (s *section) find(key string) *option {
 	return nil
 }
 
-// Limits keep the quadratic searches of a hostile file short.
+// These limits bound the quadratic searches on a hostile file.
 const (
 	maxSections = 1024
 	maxOptions  = 1024
@@ -65,8 +65,8 @@ var javaProperties = []string{
 
 var errSyntax = errors.New("want a section, key = value, or a comment; is this a tunnels.conf or an i2ptunnel.config?")
 
-// parse reads a tunnels.conf, an i2ptunnel.config, or a file of i2ptunnel.config.d, which has one tunnel
-// without prefixes. Errors never quote a line, which may have a secret.
+// parse reads a tunnels.conf, an i2ptunnel.config, or a file in i2ptunnel.config.d, which has one
+// tunnel without prefixes. Errors never quote a line, because it may contain a secret.
 func parse(file string, content []byte) ([]*section, error) {
 	p := parser{file: file, byPrefix: map[string]*section{}}
 	// The routers accept any encoding in comments and descriptions.

@@ -14,8 +14,8 @@ import (
 
 // A protection is an option without which a site is more exposed.
 type protection struct {
-	off  []string // values that turn it off, besides the empty one
-	what string
+	off    []string // values that turn it off, besides the empty one
+	reason string
 }
 
 const (
@@ -28,7 +28,8 @@ var (
 	isZero  = []string{"0"}
 )
 
-// protections are by key in lower case. Those that a format carries over are used before they get here.
+// protections maps lower-case keys to protections. Options that a format carries over are already
+// marked as used when they are looked up here.
 var protections = map[string]protection{
 	"i2cp.encryptleaseset":  {isFalse, encrypted},
 	"i2cp.leasesettype":     {[]string{"1", "3"}, encrypted},
@@ -54,7 +55,7 @@ var protections = map[string]protection{
 	"ssl": {isFalse, misplaced}, "usessl": {isFalse, misplaced},
 }
 
-// checkProtections refuses the protections that were not carried over.
+// checkProtections reports an error for each protection that was not carried over.
 func (t tunnel) checkProtections() {
 	for _, o := range t.options {
 		key := strings.TrimPrefix(strings.ToLower(o.key), "option.")
@@ -68,21 +69,22 @@ func (t tunnel) checkProtections() {
 			o.used = true
 		case o.misplaced:
 			t.cannotKeep(o, o.key, misplaced)
-		case p.what == encrypted:
+		case p.reason == encrypted:
 			o.used = true
-			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.what, userfile.Quote(t.name))
+			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.reason, userfile.Quote(t.name))
 		default:
-			t.cannotKeep(o, o.key, p.what)
+			t.cannotKeep(o, o.key, p.reason)
 		}
 	}
 }
 
-// cannotKeep fails unless the operator has given up a protection, by that name.
-func (t tunnel) cannotKeep(o *option, name, why string) {
+// cannotKeep reports a lost protection. That is an error unless the operator has accepted the loss
+// with --drop name.
+func (t tunnel) cannotKeep(o *option, name, reason string) {
 	if o.used = true; slices.Contains(t.Drop, name) {
-		t.notef("%s was dropped: %s", name, why)
+		t.notef("%s was dropped: %s", name, reason)
 	} else {
-		t.failf(o, "%s; accept that with --drop %s, or leave the tunnel out with --skip %s", why, name, userfile.Quote(t.name))
+		t.failf(o, "%s; accept that with --drop %s, or leave the tunnel out with --skip %s", reason, name, userfile.Quote(t.name))
 	}
 }
 
@@ -112,7 +114,8 @@ func parseVisitor(entry string) (i2p.Hash, bool) {
 	return dest.Hash(), true
 }
 
-// allow returns the setting for an allow list. An empty one admits nobody there, but everybody here.
+// allow returns the setting for an allow list. An empty list is an error, because it admits no
+// visitor in the source router but every visitor in Onelease.
 func (t tunnel) allow(o *option) setting {
 	errs := len(t.errs)
 	list := t.visitors(o)

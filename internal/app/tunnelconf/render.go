@@ -12,13 +12,13 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// A document is TOML for people to read and edit, in a fixed order and with comments.
+// A document is human-editable TOML, in a fixed order and with comments.
 type document struct{ strings.Builder }
 
 func (d *document) comment(text string) { d.WriteString("# " + printable(text) + "\n") }
 func (d *document) table(name string)   { d.WriteString("\n[[" + name + "]]\n") }
 
-// set leaves out a zero value.
+// set writes a key with its value. It omits zero values.
 func (d *document) set(key string, value any) {
 	switch v := value.(type) {
 	case string:

@@ -3,8 +3,9 @@
 //
 //	result, err := tunnelconf.Import(tunnelconf.Options{Dir: "state"}, "/etc/i2pd/tunnels.conf")
 //
-// Every section and option is carried over, named in a note, or an error. It is an error if a site would be
-// less protected without it. No message has the value of an option that may be a secret.
+// Every section and option is carried over, named in a note, or reported as an error. It is an
+// error if a site would be less protected without it. No message contains the value of an option
+// that may be a secret.
 package tunnelconf
 
 import (
@@ -26,7 +27,8 @@ import (
 type Options struct {
 	// Dir is the state directory of the new configuration.
 	Dir string
-	// Routers and OwnRouters are those of the new configuration. By default it uses the source router.
+	// Routers and OwnRouters are the routers of the new configuration. The default is the source
+	// router.
 	Routers    []upd.Router
 	OwnRouters []upd.OwnRouter
 	// DataDir is the source router's directory, to which the names of key files are relative. By default they
@@ -42,7 +44,7 @@ type Options struct {
 
 // A Result is a valid configuration.
 type Result struct {
-	// TOML has the Notes as comments.
+	// TOML is the configuration, with the Notes as comments.
 	TOML string
 	// Notes name what was not carried over, and what the operator must do.
 	Notes []string
@@ -51,8 +53,9 @@ type Result struct {
 // maxFile is the size limit of a file, in bytes.
 const maxFile = 4 << 20
 
-// Import reads files and directories, in the order in which their router does. It writes nothing but
-// Options.CopyKeys, and that only on success. The error lists all problems of files that could be parsed.
+// Import converts the given files and directories, reading them in the same order as their router.
+// It writes only to Options.CopyKeys, and only on success. The error lists all problems of the
+// files that could be parsed.
 func Import(o Options, paths ...string) (*Result, error) {
 	hosts, _ := os.ReadFile("/etc/hosts") // only a note depends on it
 	c := &converter{Options: o, findKeys: o.findKeys, hosts: string(hosts)}
@@ -126,18 +129,18 @@ func sameFile(a, b string) bool {
 	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
-// A keyFile has a Destination's keys.
+// A keyFile holds a Destination's keys.
 type keyFile struct {
 	path    string // absolute
 	keys    *i2p.Keys
 	private bool // only its owner can read it
 }
 
-// packagedData is where the packages of i2pd, with their files in /etc/i2pd, keep keys.
+// packagedData is where i2pd's packages, whose configuration is in /etc/i2pd, store keys.
 const packagedData = "/var/lib/i2pd"
 
-// findKeys reads the key file that a section names. Another Destination must never take its place, so a
-// name that leads to two is an error.
+// findKeys reads the key file that a section names. The import must never substitute another
+// Destination, so it is an error if the name resolves to files with different Destinations.
 func (o Options) findKeys(s *section, name *option) (found keyFile, err error) {
 	paths := o.keyPaths(s, name)
 	for _, path := range paths {
@@ -188,7 +191,7 @@ func (o Options) keyPaths(s *section, name *option) (paths []string) {
 	return paths
 }
 
-// copyKeys writes the copy of Options.CopyKeys, unless an earlier import has.
+// copyKeys copies the key file to Options.CopyKeys, unless an earlier import already did.
 func (s *site) copyKeys() error {
 	if s.keysPath == s.source.path {
 		return nil

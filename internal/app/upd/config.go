@@ -21,7 +21,8 @@ import (
 // ErrConfig means that a Config is invalid. The message names the key or flag.
 var ErrConfig = errors.New("up")
 
-// Config has the settings of the process, as its file does. The tags describe the keys: see tomlconf.Key.
+// Config holds the settings of the process, as in its configuration file. The tags describe the
+// keys: see tomlconf.Key.
 //
 // Keys and Services describe the main site, whose state is in Dir itself. It may be absent if there are
 // Sites.
@@ -60,8 +61,8 @@ type SiteConfig struct {
 // MainSite is how commands and the status refer to the site that has no [[site]] table.
 const MainSite = "main"
 
-// A Router is a routers.Router whose reading of i2cp.dontPublishLeaseSet is tested by default: after a
-// wrong guess each member would publish its own LeaseSet over the merged one.
+// A Router is like routers.Router, but its handling of i2cp.dontPublishLeaseSet is detected by
+// default: after a wrong guess each member would overwrite the published LeaseSet with its own.
 type Router struct {
 	Name         string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Address      string   `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`
@@ -76,8 +77,8 @@ func Default() Config {
 	return Config{TunnelSettings: TunnelSettings{Tunnels: 3, Hops: 3}, DrainLimit: backend.Duration(5 * time.Minute)}
 }
 
-// Check returns an ErrConfig for the first mistake that can be found without the network, the keys or
-// starting a plugin.
+// Check returns an ErrConfig for the first error that can be found without using the network,
+// reading the keys or starting a plugin.
 func (c Config) Check() error {
 	c, err := c.complete()
 	if err != nil {
@@ -151,7 +152,7 @@ func (c *Config) checkSites() error {
 	return nil
 }
 
-// inSite makes an error of a key one of that key in the i-th [[site]].
+// inSite relocates the error of a key to that key in the i-th [[site]].
 func inSite(err error, i int, name string) error {
 	return tomlconf.Under(fmt.Errorf("site %s: %w", name, err), "site", i)
 }
@@ -172,7 +173,8 @@ func (c *Config) sites() (all []SiteConfig) {
 	return all
 }
 
-// SiteDir returns the directory of a site in that of its process. The main site has no name.
+// SiteDir returns the directory of a site within its process's directory. The main site has an
+// empty name.
 func SiteDir(dir, name string) string {
 	if name == "" {
 		return dir
@@ -208,12 +210,12 @@ func (c *Config) checkRouters() error {
 	return routers.CheckRoles(routers.Count(all), "the site")
 }
 
-// warnings describe setups that work, but not as well as they could.
+// warnings returns warnings for setups that work, but not as well as they could.
 func (c *Config) warnings() (all []string) {
 	if len(c.OwnRouters) > 0 {
 		return c.ownWarnings()
 	}
-	members, refuge, apart := 0, false, false
+	members, refuge, dedicatedPublisher := 0, false, false
 	for _, r := range c.Written() {
 		member, publisher := r.Has(routers.Member), r.Has(routers.Publisher)
 		if member {
@@ -222,12 +224,12 @@ func (c *Config) warnings() (all []string) {
 		if member && publisher {
 			all = append(all, fmt.Sprintf("router %s is member and publisher: it occasionally loses visitors to other members; add a small router that only publishes", r.Name))
 		}
-		refuge, apart = refuge || r.Has(routers.Refuge), apart || publisher && !member
+		refuge, dedicatedPublisher = refuge || r.Has(routers.Refuge), dedicatedPublisher || publisher && !member
 	}
 	if len(c.Routers) > 0 && members < 2 {
 		all = append(all, "one router is a member: if it fails the site is down; add another")
 	}
-	if refuge && !apart {
+	if refuge && !dedicatedPublisher {
 		all = append(all, "a refuge does nothing without a publisher that is not a member: add one")
 	}
 	return all

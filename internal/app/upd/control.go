@@ -36,7 +36,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	return mux
 }
 
-// errNoSite is matched by its text in the answer of another process.
+// errNoSite is matched by its text in the response of another process.
 var errNoSite = errors.New("no such site")
 
 func (p *Process) site(name string) (*Site, error) {
@@ -80,8 +80,8 @@ func (p *Process) reloadService(w http.ResponseWriter, r *http.Request) {
 		service = name
 		name, err = p.siteWith(service)
 	}
-	s, unknown := p.site(name)
-	if err = cmp.Or(err, unknown); err != nil {
+	s, siteErr := p.site(name)
+	if err = cmp.Or(err, siteErr); err != nil {
 		daemon.Answer(w, nil, err)
 		return
 	}
@@ -92,10 +92,10 @@ func (p *Process) reloadService(w http.ResponseWriter, r *http.Request) {
 // siteWith returns the name of the only site with that service, or "" if none has it.
 func (p *Process) siteWith(service string) (name string, err error) {
 	for _, s := range p.Sites() {
-		for _, has := range s.Services() {
-			if has.Name == service && name != "" {
+		for _, candidate := range s.Services() {
+			if candidate.Name == service && name != "" {
 				return "", fmt.Errorf("several sites have a service %s: write SITE/SERVICE, such as %s/%s", service, name, service)
-			} else if has.Name == service {
+			} else if candidate.Name == service {
 				name = s.Name()
 			}
 		}
@@ -110,7 +110,8 @@ func (p *Process) serveDrain(on bool) http.HandlerFunc {
 	}
 }
 
-// drain drains a router for all sites or for none, or puts it back for all that can.
+// drain drains a router for all sites or for none. If on is false, it returns the router to service
+// for all sites where that succeeds.
 func (p *Process) drain(router string, on bool) (err error) {
 	p.changing.Lock()
 	defer p.changing.Unlock()
@@ -119,7 +120,7 @@ func (p *Process) drain(router string, on bool) (err error) {
 		if s.stopped() {
 			continue
 		}
-		was := s.drained()[router]
+		wasDrained := s.drained()[router]
 		failed := s.wrap(s.node.Drain(router, on))
 		if failed != nil && on {
 			for _, s := range changed {
@@ -127,7 +128,7 @@ func (p *Process) drain(router string, on bool) (err error) {
 			}
 			return failed
 		}
-		if err = cmp.Or(err, failed); !was {
+		if err = cmp.Or(err, failed); !wasDrained {
 			changed = append(changed, s)
 		}
 	}
@@ -164,8 +165,8 @@ func (s *Site) inheritDrains() {
 	maps.DeleteFunc(s.drains, func(router string, _ bool) bool { return s.node.Drain(router, true) == nil })
 }
 
-// Drain has the process with that control socket take a router out of service for all sites, or with off
-// put it back. It returns the status after that.
+// Drain asks the process at a control socket to take a router out of service for all sites or, if
+// off is set, to put it back. It returns the resulting status.
 func Drain(ctx context.Context, control, router string, off bool) (s Status, err error) {
 	path := "/drain/"
 	if off {

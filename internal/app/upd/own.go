@@ -14,7 +14,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// An OwnRouter is an Onelease router: "onelease router" by its access file, or else an embedded one.
+// An OwnRouter is an Onelease router: an "onelease router" process if Access is set, and otherwise
+// an embedded one.
 type OwnRouter struct {
 	Name      string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Access    string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"access file of onelease router; without one the router is embedded"`
@@ -24,7 +25,7 @@ type OwnRouter struct {
 	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network" empty:"the router joins the PUBLIC I2P network"`
 }
 
-// ParseOwnRouter is routers.ParseOwn.
+// ParseOwnRouter is like routers.ParseOwn, but returns an OwnRouter.
 func ParseOwnRouter(text string) (OwnRouter, bool) {
 	r, ok := routers.ParseOwn(text)
 	return OwnRouter{Name: r.Name, Access: r.Access}, ok
@@ -102,10 +103,10 @@ func (r *OwnRouter) config() (c router.Config, err error) {
 	return c, err
 }
 
-// ownWarnings is warnings for Onelease routers.
+// ownWarnings is like warnings, for Onelease routers.
 func (c *Config) ownWarnings() (all []string) {
-	inside := slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Access == "" })
-	if inside {
+	embedded := slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Access == "" })
+	if embedded {
 		all = append(all, "the router is embedded, so a restart loses its tunnels: \"onelease router\" runs one that keeps them")
 	}
 	if len(c.OwnRouters) == 1 {

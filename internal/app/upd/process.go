@@ -6,7 +6,7 @@
 //	cfg.Routers = []upd.Router{{Name: "a", Address: "127.0.0.1:7654"}}
 //	cfg.Services = []daemon.Service{{Builtin: "echo"}}
 //	p, err := upd.Start(cfg)
-//	err = p.Run(ctx, cut)
+//	err = p.Run(ctx, abort)
 package upd
 
 import (
@@ -30,15 +30,15 @@ type Process struct {
 	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
 	LastReload admin.LastReload
 
-	cfg     Config // as it was at the start
+	cfg     Config // the configuration at startup
 	log     *slog.Logger
 	control *daemon.Control
 	admin   *admin.Endpoint // nil without Config.Admin
 	routers routerSet
 
-	ctx, cut context.Context // those of Run, once running is closed
-	running  chan struct{}
-	wake     chan struct{} // has an element after a site has stopped
+	ctx, abort context.Context // Run's contexts; valid once running is closed
+	running    chan struct{}
+	wake       chan struct{} // signaled after a site has stopped
 
 	// changing serializes reloads, drains and the end of Run. It is taken before mu.
 	changing sync.Mutex
@@ -46,12 +46,12 @@ type Process struct {
 
 	mu      sync.Mutex
 	sites   []*Site // in the order of the Config; replaced, never modified
-	removed []*Site // by a reload; they may still drain
+	removed []*Site // removed by a reload; they may still be draining
 }
 
-// Start checks everything, and starts all parts but the services, which wait for Run. Unreachable routers
-// are retried. Errors are ErrConfig, those of packages onelease, daemon, admin and i2p, and
-// ledger.ErrLocked if a directory is in use.
+// Start validates c, and starts all parts except the services, which wait for Run. Unreachable
+// routers are retried. It returns ErrConfig, an error from package onelease, daemon, admin or i2p,
+// or ledger.ErrLocked if a directory is in use.
 func Start(c Config) (*Process, error) {
 	c, err := c.complete()
 	if err != nil {
@@ -177,11 +177,11 @@ func (p *Process) removedSites() []*Site {
 // drainRetryInterval is how often a new site tries to drain the routers that the others have drained.
 const drainRetryInterval = time.Second
 
-// Run serves until all sites have stopped, and returns their errors. A site that fails or finishes does
-// not stop the others. When ctx is canceled the sites accept no new streams, and open ones have the
-// DrainLimit. When cut is canceled Run returns daemon.ErrCut immediately, and the process must exit. Run can
-// be called once.
-func (p *Process) Run(ctx, cut context.Context) (err error) {
+// Run serves until all sites have stopped, and returns their errors. A site that fails or finishes
+// does not stop the others. When ctx is canceled the sites accept no new streams, and open ones may
+// continue for the DrainLimit. When abort is canceled Run returns daemon.ErrCut immediately, and
+// the process must exit. Run may be called only once.
+func (p *Process) Run(ctx, abort context.Context) (err error) {
 	watcher := admin.Watch(p.Watch)
 	defer watcher.Close()
 	defer p.control.Serve(p.handler(watcher), p.log)()
@@ -189,7 +189,7 @@ func (p *Process) Run(ctx, cut context.Context) (err error) {
 	defer context.AfterFunc(ctx, func() {
 		p.log.Info("up drains", "limit", p.cfg.DrainLimit.String(), "do", "interrupt it again to exit immediately")
 	})()
-	p.ctx, p.cut = ctx, cut
+	p.ctx, p.abort = ctx, abort
 	for _, s := range p.Sites() {
 		p.launch(s)
 	}
@@ -198,7 +198,7 @@ func (p *Process) Run(ctx, cut context.Context) (err error) {
 		select {
 		case <-p.wake:
 		case <-time.After(drainRetryInterval):
-		case <-cut.Done():
+		case <-abort.Done():
 			return daemon.ErrCut
 		}
 	}
@@ -210,7 +210,7 @@ func (p *Process) Run(ctx, cut context.Context) (err error) {
 
 // step applies inherited drains, and reports whether all sites have stopped.
 func (p *Process) step() bool {
-	if !p.changing.TryLock() { // a slow reload must not delay the reaction to cut
+	if !p.changing.TryLock() { // a slow reload must not delay an abort
 		return false
 	}
 	defer p.changing.Unlock()
@@ -229,7 +229,7 @@ func (p *Process) launch(s *Site) {
 	s.stop = stop
 	go func() {
 		defer stop()
-		if s.err = s.run(ctx, p.cut); s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
+		if s.err = s.run(ctx, p.abort); s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
 			s.log.Error("the site has stopped", "err", s.err)
 		}
 		close(s.done)

@@ -14,12 +14,13 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// ErrRestart refuses a reload with a change that only a start can apply.
+// ErrRestart is returned for a reload with a change that requires a restart.
 var ErrRestart = errors.New("nothing was changed: restart the process to apply it")
 
 var errStopping = errors.New("the process is stopping")
 
-// A reload has everything that can fail prepared before anything that runs is changed.
+// A reload holds the state of a Reload. Everything that can fail is prepared before any running
+// part is changed.
 type reload struct {
 	routers *routerChange
 	next    []*Site
@@ -33,9 +34,9 @@ type keptSite struct {
 	change   *daemon.Change
 }
 
-// Reload adds and removes sites, routers and services so that they match next, and applies the settings of
-// services. Sites that have stopped are started again. Unchanged parts are not disturbed, and a next
-// that is invalid changes nothing. Other fields of Config must be as they were.
+// Reload adds and removes sites, routers and services so that they match next, and applies the
+// settings of services. Sites that have stopped are started again. Unchanged parts are not
+// disturbed, and nothing changes if next is invalid. The other fields of Config must be unchanged.
 func (p *Process) Reload(ctx context.Context, next Config) error {
 	next, err := next.complete()
 	if err != nil {
@@ -114,8 +115,8 @@ func (r *reload) keep(s *Site, cfg SiteConfig) error {
 }
 
 // fixedKeys returns the keys that differ, but cannot change while a site runs.
-func fixedKeys(was, is SiteConfig) []string {
-	return tomlconf.Changed(tomlconf.Keys(was), reflect.ValueOf(was), reflect.ValueOf(is))
+func fixedKeys(prev, next SiteConfig) []string {
+	return tomlconf.Changed(tomlconf.Keys(prev), reflect.ValueOf(prev), reflect.ValueOf(next))
 }
 
 func (r *reload) prepare(ctx context.Context) error {
@@ -156,7 +157,7 @@ func (p *Process) commit(r *reload) (err error) {
 		s.cfg.Services = s.services
 		s.mu.Unlock()
 	}
-	for _, s := range slices.Concat(old, p.removedSites()) { // those that drain need routers too
+	for _, s := range slices.Concat(old, p.removedSites()) { // draining sites need routers too
 		if failed := r.routers.apply(s); !errors.Is(failed, net.ErrClosed) {
 			err = errors.Join(err, failed)
 		}
@@ -176,8 +177,8 @@ func (p *Process) commit(r *reload) (err error) {
 	}
 	p.mu.Unlock()
 	for _, s := range r.added {
-		if s.log.Info("site added", "address", s.URL()); s.made {
-			s.log.Warn("keys were generated: keep a copy", "file", s.keptKeys())
+		if s.log.Info("site added", "address", s.URL()); s.newKeys {
+			s.log.Warn("keys were generated: keep a copy", "file", s.keysFile())
 		}
 		s.drains = maps.Clone(drained)
 		p.launch(s)

@@ -24,28 +24,28 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A site moves to other routers by a second process, whose Config.Replaces is the directory of the first.
-// The second uses the first one's control socket:
+// A site moves to other routers by starting a second process, whose Config.Replaces is the
+// directory of the first. The second process uses the first one's control socket:
 //
 //	GET /site              reports the Destination, and whether the first still publishes it
-//	POST /retire/SECONDS   stops the first from publishing. The date is that of the second's next
-//	                       LeaseSet; the answer has that date or a later one
+//	POST /retire/SECONDS   stops the first from publishing. SECONDS is the date of the second's next
+//	                       LeaseSet; the response has that date or a later one
 
 // retireTimeout bounds a request to the replaced site.
 const retireTimeout = 2 * time.Second
 
 // replaced is the site that this process takes over. Its process may have exited.
 type replaced struct {
-	dir         string // of its state
-	control     string // the socket of its process
-	query       string // selects it there
+	dir         string // its state directory
+	control     string // its process's control socket
+	query       string // selects the site in requests
 	destination i2p.Hash
 	log         *slog.Logger
 
 	mu      sync.Mutex
 	last    time.Time // date of its last LeaseSet
 	retired bool
-	ended   bool
+	exited  bool
 }
 
 // replaced finds the site of the same name in another process's directory. It must have this Destination.
@@ -85,8 +85,8 @@ func (r *replaced) otherKeys() error {
 	return userfile.Mistake(fmt.Errorf("--replaces %s: that is another site than %s, whose keys are here: give its keys with --keys", r.dir, r.destination.Base32()))
 }
 
-// readState reads the date of the last LeaseSet of a site that is not running. It cannot start while
-// its directory is open here.
+// readState reads the date of the last LeaseSet of a site that is not running. That site cannot
+// start while this process has its directory open.
 func (r *replaced) readState() error {
 	store, err := solo.Open(r.dir)
 	if errors.Is(err, ledger.ErrLocked) {
@@ -100,7 +100,7 @@ func (r *replaced) readState() error {
 	if !known && len(store.State().Destinations) > 0 {
 		return r.otherKeys()
 	}
-	r.last, r.ended = time.Unix(int64(last.LastPublished), 0), true
+	r.last, r.exited = time.Unix(int64(last.LastPublished), 0), true
 	r.log.Info("the replaced site does not run: --replaces can be left out from now on", "dir", r.dir)
 	return nil
 }
@@ -124,7 +124,7 @@ func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, 
 	err := daemon.Command(ctx, r.control, http.MethodPost, "/retire/"+strconv.FormatInt(published.Unix(), 10)+r.query, &answer)
 	switch err = notRunningIfRemoved(err); {
 	case errors.Is(err, daemon.ErrNotRunning):
-		if !r.ended {
+		if !r.exited {
 			if err := r.readState(); err != nil {
 				return published, err
 			}
@@ -139,7 +139,7 @@ func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, 
 	if !r.retired {
 		r.log.Info("the replaced site publishes no more, and serves the visitors that it has", "dir", r.dir)
 	}
-	r.retired, r.ended, r.last = true, false, time.Unix(answer.Published, 0)
+	r.retired, r.exited, r.last = true, false, time.Unix(answer.Published, 0)
 	return r.last, nil
 }
 
@@ -155,17 +155,18 @@ func (s *Site) findPredecessor(dir string) error {
 	}
 	r, err := s.predecessor(dir)
 	if err == nil {
-		s.replaces, s.made, s.b32 = r, false, r.destination.Base32()
+		s.replaces, s.newKeys, s.b32 = r, false, r.destination.Base32()
 	}
 	return err
 }
 
-// predecessor also copies generated keys from the other directory, which will be removed some day.
+// predecessor returns the site that s replaces. It copies generated keys from that site's
+// directory, which will eventually be removed.
 func (s *Site) predecessor(dir string) (*replaced, error) {
 	if s.keys != nil {
 		return s.replaced(dir, s.keys.Destination.Hash())
 	}
-	keys, err := i2p.ReadKeyFile(s.keptKeys())
+	keys, err := i2p.ReadKeyFile(s.keysFile())
 	if !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return nil, err
@@ -184,15 +185,15 @@ func (s *Site) predecessor(dir string) (*replaced, error) {
 		err = makeDir(s.dir)
 	}
 	if err == nil {
-		err = i2p.WriteKeyFile(s.keptKeys(), keys, i2p.KeyBinary)
+		err = i2p.WriteKeyFile(s.keysFile(), keys, i2p.KeyBinary)
 	}
 	return r, err
 }
 
 // A Retirement is the state of a site whose LeaseSet another process publishes.
 type Retirement struct {
-	// Since is when that began, Heard when the last packet of a visitor arrived, and Ends when the
-	// site stops unless another arrives.
+	// Since is when the other process began publishing. Heard is when the last packet from a
+	// visitor arrived. Ends is when the site stops unless another packet arrives.
 	Since time.Time `json:"since"`
 	Heard time.Time `json:"heard"`
 	Ends  time.Time `json:"ends"`
@@ -204,42 +205,43 @@ const idleTimeout = 11 * time.Minute
 
 // A retirement begins with the first request to retire.
 type retirement struct {
-	mu           sync.Mutex
-	since, heard time.Time
-	messages     uint64        // the count at that time
-	over         chan struct{} // closed after no traffic for idleTimeout
+	mu                sync.Mutex
+	since, lastPacket time.Time
+	messages          uint64        // the message count at lastPacket
+	idle              chan struct{} // closed after no traffic for idleTimeout
 }
 
-// status is nil while the site publishes.
+// status returns the state of the retirement, or nil while the site publishes.
 func (r *retirement) status() *Retirement {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.since.IsZero() {
 		return nil
 	}
-	return &Retirement{r.since, r.heard, r.heard.Add(idleTimeout)}
+	return &Retirement{r.since, r.lastPacket, r.lastPacket.Add(idleTimeout)}
 }
 
-// begin notes that another process publishes, and reports whether that is new.
+// begin records that another process publishes the site, and reports whether this is the first such
+// call.
 func (r *retirement) begin(now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.since.IsZero() {
 		return false
 	}
-	r.since, r.heard = now, now
+	r.since, r.lastPacket = now, now
 	return true
 }
 
-// note takes the count of visitors' messages, and reports whether the site has been idle for long
-// enough.
-func (r *retirement) note(messages uint64, now time.Time) (over bool) {
+// note records the count of visitors' messages, and reports whether the site has been idle for
+// idleTimeout.
+func (r *retirement) note(messages uint64, now time.Time) (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if messages != r.messages {
-		r.messages, r.heard = messages, now
+		r.messages, r.lastPacket = messages, now
 	}
-	return !r.since.IsZero() && now.Sub(r.heard) >= idleTimeout
+	return !r.since.IsZero() && now.Sub(r.lastPacket) >= idleTimeout
 }
 
 // retire serves POST /retire/SECONDS.
@@ -259,7 +261,8 @@ func (s *Site) retire(w http.ResponseWriter, r *http.Request) {
 // idleCheckInterval is how often a site checks for traffic.
 const idleCheckInterval = 5 * time.Second
 
-// watchVisitors closes over once a retired site has no visitors left, or returns when ctx is canceled.
+// watchVisitors closes s.retirement.idle once a retired site has no visitors left. It returns early
+// if ctx is canceled.
 func (s *Site) watchVisitors(ctx context.Context) {
 	ticker := time.NewTicker(idleCheckInterval)
 	defer ticker.Stop()
@@ -274,23 +277,23 @@ func (s *Site) watchVisitors(ctx context.Context) {
 			messages += f.PacketsIn
 		}
 		if s.retirement.note(messages, time.Now()) {
-			close(s.retirement.over)
+			close(s.retirement.idle)
 			return
 		}
 	}
 }
 
-// publishing has the names of the checks that have no meaning for a site that does not publish.
-var publishing = []string{"leaseset", "publication", "netdb", "publishers"}
+// publishingChecks names the checks that have no meaning for a site that does not publish.
+var publishingChecks = []string{"leaseset", "publication", "netdb", "publishers"}
 
-// show replaces these checks by one about the last visitors.
-func (r *Retirement) show(shown *admin.Snapshot, now time.Time) {
+// show replaces the publishingChecks with one check about the remaining visitors.
+func (r *Retirement) show(snap *admin.Snapshot, now time.Time) {
 	if r == nil {
 		return
 	}
-	shown.Checks = slices.DeleteFunc(shown.Checks, func(c admin.Check) bool { return slices.Contains(publishing, c.Name) })
+	snap.Checks = slices.DeleteFunc(snap.Checks, func(c admin.Check) bool { return slices.Contains(publishingChecks, c.Name) })
 	quiet := now.Sub(r.Heard).Round(time.Second)
-	shown.Advise("retired", true, fmt.Sprintf("another process publishes the site since %s; the last visitor was heard %v ago; it ends by itself after %v, and can be stopped before if nobody needs it",
+	snap.Advise("retired", true, fmt.Sprintf("another process publishes the site since %s; the last visitor was heard %v ago; it ends by itself after %v, and can be stopped before if nobody needs it",
 		r.Since.UTC().Format(time.RFC3339), quiet, idleTimeout), "")
 }
 

@@ -37,7 +37,7 @@ func TestRetirement(t *testing.T) {
 func TestRetiredSiteEnds(t *testing.T) {
 	s := startSite(t)
 	await(t, s, "it is ready", func() bool { return well(s.Watch()) })
-	close(s.Sites()[0].retirement.over)
+	close(s.Sites()[0].retirement.idle)
 	await(t, s, "it has ended", func() bool {
 		_, err := os.Stat(s.Control())
 		return errors.Is(err, fs.ErrNotExist)

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 )
 
-// A routerSet has the routers that all sites share, and runs the embedded ones.
+// A routerSet holds the routers that all sites share, and runs the embedded ones.
 type routerSet struct {
 	mu  sync.Mutex
 	all []sharedRouter // replaced, never modified
@@ -49,7 +49,8 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 	return all, nil
 }
 
-// A routerChange leads from one list of routers to the next. A changed router is in both add and remove.
+// A routerChange is the difference between two lists of routers. A changed router is in both add
+// and remove.
 type routerChange struct {
 	next, add, remove []sharedRouter
 }

@@ -32,10 +32,10 @@ type Site struct {
 	since      time.Time
 	b32        string
 	view       View
-	made       bool // the keys are new
+	newKeys    bool // this start generates the keys
 
 	// These are inputs of start.
-	keys     *i2p.Keys // nil if they are those in dir
+	keys     *i2p.Keys // nil to use the keys in dir
 	replaces onelease.Predecessor
 
 	draining   atomic.Bool
@@ -43,7 +43,7 @@ type Site struct {
 
 	begin      chan context.Context // passes the services' context to serve
 	served     chan struct{}        // closed when the services have returned
-	serviceErr error                // why they returned by themselves, once served is closed
+	serviceErr error                // why the services returned on their own; valid once served is closed
 
 	// Process.launch sets stop. err is the result of run once done is closed.
 	stop context.CancelFunc
@@ -66,7 +66,7 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), drainLimit: c.DrainLimit, log: c.Logger, cfg: cfg, since: time.Now(),
 		begin: make(chan context.Context, 1), served: make(chan struct{}), done: make(chan struct{}),
 	}
-	if s.retirement.over = make(chan struct{}); s.name != "" {
+	if s.retirement.idle = make(chan struct{}); s.name != "" {
 		s.log = s.log.With("site", s.name)
 	}
 	if err := s.readKeys(); err != nil {
@@ -90,18 +90,18 @@ func (s *Site) wrap(err error) error {
 	return fmt.Errorf("site %s: %w", s.name, err)
 }
 
-// keptKeys returns the file for generated keys.
-func (s *Site) keptKeys() string { return filepath.Join(s.dir, onelease.KeysFile) }
+// keysFile returns the path of the file for generated keys.
+func (s *Site) keysFile() string { return filepath.Join(s.dir, onelease.KeysFile) }
 
 // readKeys reads the configured keys, and learns the address unless the keys are yet to be generated.
 func (s *Site) readKeys() (err error) {
-	kept, keptErr := i2p.ReadKeyFile(s.keptKeys())
-	if keptErr == nil {
-		s.b32 = kept.Destination.Base32()
+	stored, storedErr := i2p.ReadKeyFile(s.keysFile())
+	if storedErr == nil {
+		s.b32 = stored.Destination.Base32()
 	}
 	if s.cfg.Keys == "" {
-		_, err := os.Stat(s.keptKeys())
-		s.made = errors.Is(err, fs.ErrNotExist)
+		_, err := os.Stat(s.keysFile())
+		s.newKeys = errors.Is(err, fs.ErrNotExist)
 		return nil
 	}
 	if s.keys, err = i2p.ReadKeyFile(s.cfg.Keys); err != nil {
@@ -110,7 +110,7 @@ func (s *Site) readKeys() (err error) {
 	if err := i2p.CheckKeyFile(s.cfg.Keys); err != nil {
 		return err
 	}
-	if keptErr == nil && s.b32 != s.keys.Destination.Base32() {
+	if storedErr == nil && s.b32 != s.keys.Destination.Base32() {
 		return userfile.Mistake(fmt.Errorf("%s keeps the keys of another Destination, %s: use another directory, or leave keys out", s.dir, s.b32))
 	}
 	s.b32 = s.keys.Destination.Base32()
@@ -181,15 +181,15 @@ func (s *Site) URL() string {
 
 // MadeKeys returns the file of the keys that this start has generated, or "".
 func (s *Site) MadeKeys() string {
-	if !s.made {
+	if !s.newKeys {
 		return ""
 	}
-	return s.keptKeys()
+	return s.keysFile()
 }
 
-// serve runs the services with a context that carries the drain limit. Once that is canceled, run cancels
-// the Node's context too, which gives the streams' last data as long to arrive. serve must not return
-// sooner: a service that returns by itself has only 5 s for that.
+// serve runs the services with a context that carries the drain limit. Once that is canceled, run
+// cancels the Node's context too, which gives the streams' last data as long to arrive. serve must
+// not return earlier, because a service that returns on its own gets only 5 s for that.
 func (s *Site) serve(ctx context.Context, node backend.Node) error {
 	defer close(s.served)
 	select {
@@ -207,14 +207,14 @@ func (s *Site) serve(ctx context.Context, node backend.Node) error {
 }
 
 // run is Process.Run for one site.
-func (s *Site) run(ctx, cut context.Context) error {
+func (s *Site) run(ctx, abort context.Context) error {
 	defer s.set.Close()
 	defer s.logProgress(ctx)()
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	go s.watchVisitors(watching)
 	shutdown := daemon.Shutdown{Limit: s.drainLimit, Leave: func() { s.draining.Store(true) }, Set: s.set}
-	return s.wrap(shutdown.Run(ctx, cut, s.runServices))
+	return s.wrap(shutdown.Run(ctx, abort, s.runServices))
 }
 
 // runServices runs the services until they return or ctx is canceled, and then stops all parts.
@@ -223,7 +223,7 @@ func (s *Site) runServices(ctx context.Context) error {
 	defer cancel(nil)
 	s.begin <- ctx
 	select {
-	case <-s.retirement.over:
+	case <-s.retirement.idle:
 		s.log.Info("the site was taken over, and nobody comes here any more: the process ends")
 		cancel(&backend.Ending{Limit: time.Duration(s.drainLimit)})
 	case <-ctx.Done():

@@ -18,13 +18,14 @@ import (
 	"github.com/onelease/onelease/internal/app/watch"
 )
 
-// A Status is the status of a Process: that of its first site, and a list of all if there is a [[site]].
+// A Status is the status of a Process: its first site's status, and a list of all sites if there is
+// a [[site]].
 type Status struct {
 	Parts
 	Sites []SiteStatus `json:"sites,omitempty"`
 }
 
-// Parts has the status of each part of a site, as if it ran by itself.
+// Parts holds the status of each part of a site, as if that part ran alone.
 type Parts struct {
 	Destination string                 `json:"destination"` // b32
 	Balancer    watch.ClusterStatus    `json:"balancer"`
@@ -44,12 +45,12 @@ type SiteStatus struct {
 }
 
 func (s *Site) state() *state {
-	l := s.view.state()
-	l.draining, l.retired = s.draining.Load(), s.retirement.status()
-	if l.retired != nil { // the routers that only publish have ended
-		l.Frontends = slices.DeleteFunc(l.Frontends, func(f frontend.Status) bool { return f.Publisher && !f.Member })
+	st := s.view.state()
+	st.draining, st.retired = s.draining.Load(), s.retirement.status()
+	if st.retired != nil { // the frontends of publish-only routers have stopped
+		st.Frontends = slices.DeleteFunc(st.Frontends, func(f frontend.Status) bool { return f.Publisher && !f.Member })
 	}
-	return l
+	return st
 }
 
 func (s *Site) status() Parts { return s.view.status(s.state(), s.set) }
@@ -67,21 +68,21 @@ type View struct {
 // Snapshot returns the Node's current state, with its first backend and without services.
 func (v *View) Snapshot() *admin.Snapshot {
 	state := v.state()
-	shown := v.show(state, &daemon.Set{})
+	snap := v.show(state, &daemon.Set{})
 	if state.Own != nil {
 		for _, r := range state.Own.Routers {
-			routerd.AddEmbedded(shown, r.Name, r.Embedded)
+			routerd.AddEmbedded(snap, r.Name, r.Embedded)
 		}
 	}
-	return shown
+	return snap
 }
 
-// A state is a Node's status at one time, with what only its Site knows.
+// A state is a Node's status at one moment, plus the fields that only its Site knows.
 type state struct {
 	onelease.Status
 	at       time.Time
 	draining bool
-	retired  *Retirement // nil while it publishes
+	retired  *Retirement // nil while the site publishes
 }
 
 func (v *View) state() *state {
@@ -90,16 +91,16 @@ func (v *View) state() *state {
 	return s
 }
 
-func (v *View) status(l *state, set *daemon.Set) Parts {
+func (v *View) status(st *state, set *daemon.Set) Parts {
 	status := Parts{
-		Destination: v.Destination, Balancer: watch.ClusterStatusOf(l.Leader, l.at),
-		Backend: daemon.StatusOf(l.Backend, set, v.Since), Retired: l.retired,
+		Destination: v.Destination, Balancer: watch.ClusterStatusOf(st.Leader, st.at),
+		Backend: daemon.StatusOf(st.Backend, set, v.Since), Retired: st.retired,
 	}
 	if status.Balancer.LeaderAddress == "" { // there is no other balancer
 		status.Balancer.Leader = ""
 	}
-	status.Backend.Destination, status.Backend.Draining = v.Destination, l.draining
-	for _, f := range l.Frontends {
+	status.Backend.Destination, status.Backend.Draining = v.Destination, st.draining
+	for _, f := range st.Frontends {
 		status.Frontends = append(status.Frontends, watch.StatusOf(f))
 	}
 	return status
@@ -107,44 +108,44 @@ func (v *View) status(l *state, set *daemon.Set) Parts {
 
 // show returns the metrics of all parts, and checks whether a visitor would find the Destination and
 // be served.
-func (v *View) show(l *state, set *daemon.Set) *admin.Snapshot {
-	status := v.status(l, set)
-	shown := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
-	if aRouter := func(f frontend.Status) bool { return f.Draining }; l.draining || !slices.ContainsFunc(l.Frontends, aRouter) {
-		shown.Need("drain", !l.draining, "none", "it is stopping, and accepts no new streams") // else "drain NAME" follows
+func (v *View) show(st *state, set *daemon.Set) *admin.Snapshot {
+	status := v.status(st, set)
+	snap := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
+	if isDraining := func(f frontend.Status) bool { return f.Draining }; st.draining || !slices.ContainsFunc(st.Frontends, isDraining) {
+		snap.Need("drain", !st.draining, "none", "it is stopping, and accepts no new streams") // otherwise checkRoles adds "drain NAME"
 	}
-	shown.Brief = brief(l)
-	shown.Need("disk", l.StoreErr == nil, "the last write succeeded",
-		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", l.StoreErr))
-	if l.Own != nil {
-		daemon.CheckReachable(shown, l.Own)
-		daemon.MeasureOwn(shown, l.Own)
+	snap.Brief = brief(st)
+	snap.Need("disk", st.StoreErr == nil, "the last write succeeded",
+		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", st.StoreErr))
+	if st.Own != nil {
+		daemon.CheckReachable(snap, st.Own)
+		daemon.MeasureOwn(snap, st.Own)
 	} else {
-		shown.Need("reachable", l.Leader.GetLeader() && l.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(l.Leader.GetUnreachable(), "the balancer does not run"))
+		snap.Need("reachable", st.Leader.GetLeader() && st.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(st.Leader.GetUnreachable(), "the balancer does not run"))
 	}
-	checkLeader(shown, l.Leader, l.at)
-	checkRoles(shown, l.Frontends)
-	l.retired.show(shown, l.at)
-	daemon.CheckFrontends(shown, l.Backend.Frontends)
-	set.Watch(shown, status.Backend.Services)
-	daemon.Measure(shown, l.Backend, l.draining)
-	if l.Leader.GetLeader() { // else its counters would fall to 0, and rise by all they had
-		watch.MeasureLeader(shown, l.Leader)
+	checkLeader(snap, st.Leader, st.at)
+	checkRoles(snap, st.Frontends)
+	st.retired.show(snap, st.at)
+	daemon.CheckFrontends(snap, st.Backend.Frontends)
+	set.Watch(snap, status.Backend.Services)
+	daemon.Measure(snap, st.Backend, st.draining)
+	if st.Leader.GetLeader() { // otherwise the counters would drop to 0, and later jump back
+		watch.MeasureLeader(snap, st.Leader)
 	}
-	for _, f := range l.Frontends {
-		shown.Join(watch.Frontend(f, nil, l.at), f.Name)
+	for _, f := range st.Frontends {
+		snap.Join(watch.Frontend(f, nil, st.at), f.Name)
 	}
-	return shown
+	return snap
 }
 
 func (s *Site) watch() *admin.Snapshot {
-	shown := s.view.show(s.state(), s.set)
+	snap := s.view.show(s.state(), s.set)
 	if s.stopped() {
-		shown.Checks = nil
-		shown.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))
-		shown.Checks[0].Advisory = s.retirement.status() != nil
+		snap.Checks = nil
+		snap.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))
+		snap.Checks[0].Advisory = s.retirement.status() != nil
 	}
-	return shown
+	return snap
 }
 
 var errFinished = errors.New("its services have finished, or another process serves it")
@@ -152,7 +153,7 @@ var errFinished = errors.New("its services have finished, or another process ser
 // Watch returns the checks, metrics and status of all sites. The process is ready while all of them are.
 func (p *Process) Watch() *admin.Snapshot {
 	sites, removed := p.Sites(), p.removedSites()
-	shown := &admin.Snapshot{Role: admin.RoleUp}
+	snap := &admin.Snapshot{Role: admin.RoleUp}
 	shared := p.LastReload.AddTo(new(admin.Snapshot)) // concerns all sites
 	for _, r := range p.routers.embedded() {
 		routerd.AddEmbedded(shared, r.Name, r.Own.Running)
@@ -166,36 +167,36 @@ func (p *Process) Watch() *admin.Snapshot {
 			}
 		}
 		if i == 0 {
-			status, shown.Brief = part.Status.(Status), part.Brief
+			status, snap.Brief = part.Status.(Status), part.Brief
 		}
 		if p.HasSiteTables() {
 			status.Sites = append(status.Sites, SiteStatus{Name: s.Name(), Main: s.name == "", Ready: part.Ready(), Parts: part.Status.(Status).Parts})
-			shown.Brief = fmt.Sprintf("%d sites", len(sites))
+			snap.Brief = fmt.Sprintf("%d sites", len(sites))
 		}
-		shown.JoinSite(s.name, part)
+		snap.JoinSite(s.name, part)
 	}
 	for _, s := range removed {
-		shown.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
+		snap.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
 	}
-	shown.JoinSite("", shared)
-	shown.Status = status
-	return shown
+	snap.JoinSite("", shared)
+	snap.Status = status
+	return snap
 }
 
 // brief describes a site in a few words.
-func brief(l *state) string {
+func brief(st *state) string {
 	up := 0
-	for _, f := range l.Frontends {
+	for _, f := range st.Frontends {
 		if f.RouterUp {
 			up++
 		}
 	}
-	return fmt.Sprintf("%d of %d routers%s", up, len(l.Frontends), watch.Brief(l.Leader.GetMerged(), l.at))
+	return fmt.Sprintf("%d of %d routers%s", up, len(st.Frontends), watch.Brief(st.Leader.GetMerged(), st.at))
 }
 
-// checkLeader makes the LeaseSet necessary for a site to be ready; the balancer's other checks
-// are advisory. checkRoles has those of the frontends.
-func checkLeader(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
+// checkLeader adds the balancer's checks. Only the LeaseSet is required for the site to be ready;
+// the others are advisory. checkRoles adds the checks of the frontends.
+func checkLeader(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	for _, c := range watch.LeaderChecks(s, now) {
 		switch c.Name {
 		case "frontends", "reachable":
@@ -203,17 +204,17 @@ func checkLeader(shown *admin.Snapshot, s *controlpb.Status, now time.Time) {
 		case "leaseset":
 			c.Advisory = false
 		}
-		shown.Checks = append(shown.Checks, c)
+		snap.Checks = append(snap.Checks, c)
 	}
 }
 
 // checkRoles adds the routers' checks. The site is ready while a member and a publisher are up.
-func checkRoles(shown *admin.Snapshot, frontends []frontend.Status) {
+func checkRoles(snap *admin.Snapshot, frontends []frontend.Status) {
 	members, publishers := 0, 0
 	for _, f := range frontends {
-		shown.Advise("router "+f.Name, f.RouterUp, "session held", "no session: "+orConnecting(f.RouterError))
+		snap.Advise("router "+f.Name, f.RouterUp, "session held", "no session: "+orConnecting(f.RouterError))
 		if f.Draining {
-			shown.Advise("drain "+f.Name, false, "", watch.OutOfService(f.DrainUntil))
+			snap.Advise("drain "+f.Name, false, "", watch.OutOfService(f.DrainUntil))
 		}
 		if f.RouterUp && f.Member && !f.Refuge {
 			members++
@@ -222,7 +223,7 @@ func checkRoles(shown *admin.Snapshot, frontends []frontend.Status) {
 			publishers++
 		}
 	}
-	shown.NeedRoles(members, publishers)
+	snap.NeedRoles(members, publishers)
 }
 
 func orConnecting(text string) string {
@@ -232,21 +233,21 @@ func orConnecting(text string) string {
 	return text
 }
 
-// The progress of a start is checked every fastPoll during fastPollPeriod, and then every slowPoll,
-// since a router may be unreachable for days.
+// The progress of a start is checked every fastPollInterval during fastPollPeriod, and then every
+// slowPollInterval, since a router may be unreachable for days.
 const (
-	fastPoll       = 200 * time.Millisecond
-	fastPollPeriod = 2 * time.Minute
-	slowPoll       = 5 * time.Second
+	fastPollInterval = 200 * time.Millisecond
+	fastPollPeriod   = 2 * time.Minute
+	slowPollInterval = 5 * time.Second
 )
 
-// A progress remembers which steps of the start are in the log.
+// A progress remembers which steps of the start have been logged.
 type progress struct {
 	site       *Site
 	routers    map[string]routerProgress
 	published  bool
-	served     uint32 // by so many routers
-	everywhere bool
+	served     uint32 // number of serving routers last logged
+	allServing bool
 }
 
 type routerProgress struct{ up, tunnels bool }
@@ -258,14 +259,14 @@ func (s *Site) logProgress(ctx context.Context) (stop func()) {
 	var done sync.WaitGroup
 	done.Go(func() {
 		p := &progress{site: s, routers: map[string]routerProgress{}}
-		ticker := time.NewTicker(fastPoll)
+		ticker := time.NewTicker(fastPollInterval)
 		defer ticker.Stop()
-		for !p.everywhere {
+		for !p.allServing {
 			select {
 			case <-ticker.C:
 				p.log(s.state())
 				if time.Since(s.since) > fastPollPeriod {
-					ticker.Reset(slowPoll)
+					ticker.Reset(slowPollInterval)
 				}
 			case <-ctx.Done():
 				return
@@ -278,44 +279,44 @@ func (s *Site) logProgress(ctx context.Context) (stop func()) {
 	}
 }
 
-func (p *progress) log(l *state) {
-	after := l.at.Sub(p.site.since).Round(100 * time.Millisecond)
+func (p *progress) log(st *state) {
+	after := st.at.Sub(p.site.since).Round(100 * time.Millisecond)
 	members := uint32(0)
-	for _, f := range l.Frontends {
+	for _, f := range st.Frontends {
 		p.logRouter(f, after)
 		if f.Member && !f.Refuge {
 			members++
 		}
 	}
-	m := l.Leader.GetMerged()
-	if m == nil || l.StoreErr != nil || l.Own != nil && l.Own.Unreachable != nil {
+	m := st.Leader.GetMerged()
+	if m == nil || st.StoreErr != nil || st.Own != nil && st.Own.Unreachable != nil {
 		return
 	}
-	p.published = p.published || l.Own != nil || isPublished(l.Leader)
+	p.published = p.published || st.Own != nil || isPublished(st.Leader)
 	if p.published && m.GetRouters() > p.served {
 		p.served = m.GetRouters()
 		p.site.log.Info("the site is served", "address", p.site.URL(), "routers", p.served, "of", members, "leases", m.GetLeases(), "after", after)
 	}
-	p.everywhere = p.published && p.served >= members
+	p.allServing = p.published && p.served >= members
 }
 
 func (p *progress) logRouter(f frontend.Status, after time.Duration) {
-	was := p.routers[f.Name]
-	is := routerProgress{was.up || f.RouterUp, was.tunnels || len(f.Pool) > 0}
-	if is.up && !was.up {
+	before := p.routers[f.Name]
+	now := routerProgress{before.up || f.RouterUp, before.tunnels || len(f.Pool) > 0}
+	if now.up && !before.up {
 		log := p.site.log.With("router", f.Name)
 		if f.Quirk != "" {
 			log = log.With("dontPublishLeaseSet", f.Quirk)
 		}
 		log.Info("the router has our session", "after", after)
 	}
-	if is.tunnels && !was.tunnels {
+	if now.tunnels && !before.tunnels {
 		p.site.log.Info("the router has tunnels for us", "router", f.Name, "tunnels", len(f.Pool), "after", after)
 	}
-	p.routers[f.Name] = is
+	p.routers[f.Name] = now
 }
 
-// isPublished reports whether a publisher's router has installed the merged LeaseSet.
+// isPublished reports whether a publisher's router has installed the published LeaseSet.
 func isPublished(s *controlpb.Status) bool {
 	for _, f := range s.GetFrontends() {
 		if f.GetPublisher() && f.GetInstalledSeq() >= s.GetMerged().GetSeq() {

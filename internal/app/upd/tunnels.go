@@ -67,7 +67,8 @@ func (t *TunnelSettings) spec() *i2p.TunnelSpec {
 	return &spec
 }
 
-// check returns an error for the first invalid setting. at is the path of the table that has them.
+// check returns an error for the first invalid setting. The path of the TOML table with the
+// settings is given by at.
 func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
 	invalid := func(key string, value int, want string) error {
 		if len(at) > 0 {

@@ -19,7 +19,7 @@ type ClusterBackend struct {
 	Error  string `json:"error"`  // why it is unhealthy or down
 }
 
-// Works reports whether the backend serves or could.
+// Works reports whether the backend serves or is a standby.
 func (b ClusterBackend) Works() bool { return b.State == "up" || b.State == "standby" }
 
 func backendsOf(s *controlpb.Status) []ClusterBackend {
@@ -42,20 +42,21 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 	return all
 }
 
-// earlierOwner reports whether the owner is of a release that tells the leader nothing of its routers.
-func earlierOwner(s *controlpb.Status) bool {
+// isLegacyOwner reports whether the owner runs an earlier release, which does not report its
+// routers to the leader.
+func isLegacyOwner(s *controlpb.Status) bool {
 	return s.GetOwner() != "" && (!s.GetOwnRouters() || slices.ContainsFunc(s.GetBackends(), func(b *controlpb.BackendStatus) bool {
 		return b.GetName() == s.GetOwner() && b.GetHealth() == nil
 	}))
 }
 
-func checkBackends(shown *admin.Snapshot, s *controlpb.Status) {
+func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	all, owns := backendsOf(s), "backend "+s.GetOwner()+" owns the Destination"
 	switch {
-	case earlierOwner(s):
-		shown.Advise("owner", true, owns+"; until all nodes are upgraded, only its own status shows the routers", "")
+	case isLegacyOwner(s):
+		snap.Advise("owner", true, owns+"; until all nodes are upgraded, only its own status shows the routers", "")
 	case s.GetOwnRouters() && len(all) > 0:
-		shown.Advise("owner", s.GetOwner() != "", owns, "no backend owns the Destination")
+		snap.Advise("owner", s.GetOwner() != "", owns, "no backend owns the Destination")
 	}
 	if len(all) == 0 {
 		return
@@ -67,12 +68,12 @@ func checkBackends(shown *admin.Snapshot, s *controlpb.Status) {
 		}
 	}
 	text := fmt.Sprintf("%d of %d up", len(all)-len(bad), len(all))
-	shown.Advise("backends", len(bad) == 0, text, text+"; "+strings.Join(bad, "; "))
+	snap.Advise("backends", len(bad) == 0, text, text+"; "+strings.Join(bad, "; "))
 }
 
-func measureBackends(shown *admin.Snapshot, s *controlpb.Status) {
+func measureBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	for _, b := range backendsOf(s) {
-		admin.MeasureIf(shown, "onelease_balancer_backend_up", b.Works(), b.Name)
-		admin.MeasureIf(shown, "onelease_balancer_backend_owner", b.Owner, b.Name)
+		admin.MeasureIf(snap, "onelease_balancer_backend_up", b.Works(), b.Name)
+		admin.MeasureIf(snap, "onelease_balancer_backend_owner", b.Owner, b.Name)
 	}
 }

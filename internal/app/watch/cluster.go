@@ -138,7 +138,7 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	for _, f := range s.GetFrontends() {
 		shown := clusterFrontendOf(f, listed, now)
 		if shown.OwnRouter = s.GetOwnRouters(); shown.OwnRouter {
-			shown.Error = cmp.Or(shown.Error, uselessBecause(s, f))
+			shown.Error = cmp.Or(shown.Error, unusableReason(s, f))
 			shown.Pools = &Pools{f.GetFastPeers(), f.GetInboundTunnels(), f.GetOutboundTunnels(), f.GetBuilt(), f.GetBuildsFailed()}
 		}
 		v.Frontends = append(v.Frontends, shown)
