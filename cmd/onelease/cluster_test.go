@@ -289,9 +289,9 @@ func TestClusterStatusText(t *testing.T) {
 	}
 	for _, want := range []string{
 		"Leader       balancer-1 10.0.0.1:7660\n", "LeaseSet     9 leases of 3 routers, 5 s old, seq 123456 of term 12\n",
-		"Published    5s ago, given to the routers of router-falkenstein-4\n", "netDB        found by router-falkenstein-2, 20s ago\n",
+		"Published    5s ago, installed in the routers of router-falkenstein-4\n", "netDB        found by router-falkenstein-2, 20s ago\n",
 		"draining, 9m", "router-falkenstein-3: the last LeaseSet was refused\n", "+0.0 s", "  no\n",
-		"\n[!] frontends: 3 of 4 are attached and have their router; router-falkenstein-3 is away\n",
+		"\n[!] frontends: 3 of 4 are connected with a working router; router-falkenstein-3 is disconnected\n",
 	} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("no %q", want)

@@ -93,7 +93,7 @@ var broken = []struct {
 	{"balancer", "dir = \"d\"\nmax-format = 99\n", 2, "max-format", "supports formats up to"},
 	{"balancer", "dir = \"d\"\nlisten = \"7660\"\n", 2, "listen", "want host:port"},
 	{"balancer", "dir = \"d\"\nidentity-file = \"i\"\npassphrase-file = \"p\"\n", 2, "identity-file", "give one of them"},
-	{"up", goodRouter + goodService, 0, "dir", "which is made"},
+	{"up", goodRouter + goodService, 0, "dir", "which is created"},
 	{"up", "dir = \"d\"\n" + goodRouter, 0, "service", "[[service]]"},
 	{"up", "dir = \"d\"\n" + goodService, 0, "router", "[[router]]"},
 	{"up", "dir = \"d\"\nhops = 9\n" + goodRouter + goodService, 2, "hops", "1 to 7"},

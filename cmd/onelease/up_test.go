@@ -118,7 +118,7 @@ func TestUp(t *testing.T) {
 	}
 	w.wantPage(v.Destination, "hello")
 	p.says("the site is served")
-	for _, words := range []string{"the router has our session\" router=a dontPublishLeaseSet=inverted", "the router has tunnels for us\" router=b", "routers=2 of=2"} {
+	for _, words := range []string{"router session opened\" router=a dontPublishLeaseSet=inverted", "router tunnels built\" router=b", "routers=2 of=2"} {
 		p.says(words)
 	}
 	if n := strings.Count(p.log(), "this balancer leads"); n != 1 {
@@ -183,7 +183,7 @@ func TestUp(t *testing.T) {
 	if err := os.Remove(v.MadeKeys); err != nil {
 		t.Fatal(err)
 	}
-	fails(t, exitUsage, []string{"has the state of a Destination, and not its keys", "--keys"}, "", second...)
+	fails(t, exitUsage, []string{"has the state of a Destination but not its keys", "--keys"}, "", second...)
 }
 
 // wantDrained drains the one of two members that a visitor is not on, and waits for that;
@@ -317,7 +317,7 @@ func TestUpDrains(t *testing.T) {
 		p, v := w.up(append(args, "--drain-limit", c.limit)...)
 		_ = w.begin(v.Destination) // and does not read on
 		p.cmd.Process.Signal(syscall.SIGTERM)
-		p.says("up drains")
+		p.says("sites draining")
 		if c.limit == "1m" {
 			p.cmd.Process.Signal(syscall.SIGTERM)
 		}
@@ -350,8 +350,8 @@ func TestUpRefused(t *testing.T) {
 		{exitUsage, []string{"no router: ", "--router NAME=HOST:PORT"}, "D --echo"},
 		{exitUsage, []string{"no router is a publisher", "small, dedicated router"}, "D --echo --router a=127.0.0.1:1,member"},
 		{exitUsage, []string{"no router is a member"}, "D --echo --router a=127.0.0.1:1,publisher"},
-		{exitUsage, []string{"a refuge has another key", "router of its own"}, "D R --echo --router b=127.0.0.1:2,refuge,member"},
-		{exitUsage, []string{`two routers are called "a"`}, "D R --echo --router a=127.0.0.1:2"},
+		{exitUsage, []string{"a refuge uses a different key", "router of its own"}, "D R --echo --router b=127.0.0.1:2,refuge,member"},
+		{exitUsage, []string{`two routers are named "a"`}, "D R --echo --router a=127.0.0.1:2"},
 		{exitUsage, []string{`router "A!"`, "1 to 64 of a-z"}, "D R --echo --router A!=127.0.0.1:2"},
 		{exitUsage, []string{"want host:port of its I2CP"}, "D --echo --router a=7654"},
 		{exitUsage, []string{"192.0.2.1:7654 is not on this machine"}, "D --echo --router a=192.0.2.1:7654"},
@@ -365,7 +365,7 @@ func TestUpRefused(t *testing.T) {
 		{exitUsage, []string{"--admin-token-file", "require --admin"}, "D R --echo --admin-token-file x"},
 		{exitUsage, []string{"/nowhere"}, "D R --echo --keys /nowhere"},
 		{exitUsage, []string{"chmod 600"}, "D R --echo --keys OPEN"},
-		{exitUsage, []string{"keeps the keys of another Destination"}, "--dir OTHER R --echo --keys KEYS"},
+		{exitUsage, []string{"holds the keys of another Destination"}, "--dir OTHER R --echo --keys KEYS"},
 		{exitUsage, []string{"want a private key file"}, "D R --echo --keys SELF"},
 		{exitUsage, []string{"frontend x of a cluster"}, "--dir NODE R --echo"},
 	} {

@@ -40,8 +40,8 @@ func TestUpReplaces(t *testing.T) {
 	if v2.Destination != v.Destination || v2.MadeKeys != "" {
 		t.Errorf("the second prints %+v", v2)
 	}
-	next.says("the replaced site publishes no more")
-	old.says("another process publishes the site from now on")
+	next.says("replaced site stopped publishing")
+	old.says("site taken over by another process")
 	testkit.Until(t, "newcomers go to the second", func() bool {
 		got, err := getBy(w.network.Remote(), v.Destination, "/") // one that came too early stays with the first
 		return got == "new" && err == nil
@@ -49,7 +49,7 @@ func TestUpReplaces(t *testing.T) {
 	w.wantPage(v.Destination, "old") // to its visitor
 
 	text := do(t, "status", "--dir", before)
-	if !strings.Contains(text, "up is ready\n") || !strings.Contains(text, "[+] retired: another process publishes the site since ") || strings.Contains(text, "publishers") {
+	if !strings.Contains(text, "up is ready\n") || !strings.Contains(text, "[+] retired: another process has published the site since ") || strings.Contains(text, "publishers") {
 		t.Errorf("status of the first:\n%s", text)
 	}
 	if text := do(t, "status", "--dir", w.dir); strings.Contains(text, "retired") || !strings.Contains(text, "[+] leaseset: leases ") {
@@ -66,13 +66,13 @@ func TestUpReplaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	again, v3 := w.up(args...)
-	again.says("the replaced site does not run")
+	again.says("replaced site is not running")
 	if v3.Destination != v.Destination {
 		t.Errorf("after a restart it is %s", v3.Destination)
 	}
 	again.end()
 	fails(t, exitUsage, []string{"--replaces", "no such file"}, "", append([]string{"up", "--dir", w.dir}, append(args, "--replaces", "/nowhere")...)...)
 	fails(t, exitUsage, []string{"a directory of its own"}, "", append([]string{"up", "--dir", w.dir}, append(args, "--replaces", w.dir)...)...)
-	fails(t, exitUsage, []string{"no keys are there", "--keys"}, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "x")}, args...)...)
-	fails(t, exitUsage, []string{"that is another site"}, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "x"), "--keys", keyFile(t)}, append(routers, "--echo", "--replaces", w.dir)...)...)
+	fails(t, exitUsage, []string{"no keys found in that directory", "--keys"}, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "x")}, args...)...)
+	fails(t, exitUsage, []string{"that site is not"}, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "x"), "--keys", keyFile(t)}, append(routers, "--echo", "--replaces", w.dir)...)...)
 }

@@ -173,7 +173,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	// Each invalid file also has a valid change, which must not be applied.
 	edited := main + w.tables + w.extra + "[[site]]\nname = \"blog\"\n" + files("site.service", "edited", "")
 	for text, want := range map[string]string{
-		edited + blog: "two sites are called",
+		edited + blog: "two sites are named",
 		edited + "[[site]]\nname = \"x\"\nkeys = \"missing.dat\"\n" + files("site.service", "x", ""):             "missing.dat",
 		edited + fmt.Sprintf("[[site]]\nname = \"x\"\nkeys = %q\n", v.MadeKeys) + files("site.service", "x", ""): "sites main and x have the same keys",
 		edited + "[[site.service]]\nname = \"again\"\n" + strings.TrimPrefix(files("", "x", ""), "[[]]\n"):       "both use port",
@@ -314,7 +314,7 @@ func TestUpSitesReplace(t *testing.T) {
 	if v.Sites[0].Destination != old.Sites[1].Destination || v.Sites[0].MadeKeys != "" || v.Sites[1].MadeKeys == "" {
 		t.Errorf("%+v replaces %+v", v.Sites, old.Sites)
 	}
-	next.says("the replaced site publishes no more")
+	next.says("replaced site stopped publishing")
 	if s := before.status().Sites; s[0].Retired != nil || s[1].Retired == nil {
 		t.Errorf("retired: %v and %v", s[0].Retired, s[1].Retired)
 	}

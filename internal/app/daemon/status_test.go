@@ -41,7 +41,7 @@ func TestWatch(t *testing.T) {
 		t.Errorf("at the start: %d\n%s", code, text)
 	}
 	d.draining.Store(true)
-	if _, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()})); !strings.Contains(text, "[-] drain: it was told to end") {
+	if _, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()})); !strings.Contains(text, "[-] drain: shutting down") {
 		t.Errorf("while it drains:\n%s", text)
 	}
 }
@@ -77,7 +77,7 @@ func TestWatchChecks(t *testing.T) {
 		}, 200, "[+] signing: delegation valid for 1h0m0s\n"},
 		{"no more", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon}, nil, soon)
-		}, 503, "[-] signing: the permission is over"},
+		}, 503, "[-] signing: the delegation has expired"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleBackend}
 		c.add(s)

@@ -65,7 +65,7 @@ type Config struct {
 	MaxStreams         int `toml:"max-streams" default:"4096" comment:"maximum streams per session"`
 	// Dir is the directory with the certificate of a guest of the Frontends' cluster. Balancers, if
 	// set, replace the addresses stored in Dir.
-	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"guest directory for the frontends' cluster, made by onelease cluster join"`
+	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"guest directory for the frontends' cluster, created by onelease cluster join"`
 	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those recorded in dir"`
 	// Address configures monitoring.
 	admin.Address
@@ -114,10 +114,10 @@ func (c Config) complete() (Config, error) {
 func (c *Config) checkListen() error {
 	for _, addr := range c.Listen {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return tomlconf.At(fmt.Errorf("listen %q: want host:port, as %s", addr, DefaultListen), "listen")
+			return tomlconf.At(fmt.Errorf("listen %q: want host:port, such as %s", addr, DefaultListen), "listen")
 		}
 		if c.TLSCert == "" && !c.AllowPlain && !dialer.Loopback(addr) {
-			return tomlconf.At(fmt.Errorf("listen %s: others could connect, and passwords and keys would cross the network in the clear; give --tls-cert and --tls-key, or listen on 127.0.0.1", addr), "listen")
+			return tomlconf.At(fmt.Errorf("listen %s: other machines could connect, and passwords and keys would cross the network unencrypted; give --tls-cert and --tls-key, or listen on 127.0.0.1", addr), "listen")
 		}
 		if !c.hasUsers() && !dialer.Loopback(addr) {
 			return tomlconf.At(fmt.Errorf("listen %s: clients from other machines need a password, and there are no users: give --users", addr), "listen")
@@ -125,7 +125,7 @@ func (c *Config) checkListen() error {
 	}
 	switch {
 	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return tomlconf.At(errors.New("--tls-cert and --tls-key: give both, or none"), givenKey(c.TLSCert, "tls-cert", "tls-key"))
+		return tomlconf.At(errors.New("--tls-cert and --tls-key: give both, or neither"), givenKey(c.TLSCert, "tls-cert", "tls-key"))
 	case c.Auth && !c.hasUsers():
 		return tomlconf.At(errors.New("--auth needs users: give --users"), "auth")
 	case c.UDP != NoUDP && !dialer.Loopback(c.UDP):
@@ -210,7 +210,7 @@ func (f *Frontend) check() (key string, err error) {
 		}
 	}
 	if f.Name == "" {
-		return "name", errors.New("it has no name: give the name in its certificate")
+		return "name", errors.New("name is not set: give the name in the frontend's certificate")
 	}
 	if !frontend.ValidName(f.Name) {
 		return "name", routers.ErrName
@@ -234,9 +234,10 @@ func (b *Bridge) join() (frontends []onelease.RemoteFrontend, err error) {
 	switch id := creds.Credentials().Identity(); id.Role {
 	case pki.Guest:
 	case pki.Backend:
-		b.cfg.Logger.Warn("this bridge has a backend's certificate, with which it could sign as the cluster's Destination: join again as a guest, with onelease cluster invite --role guest", "name", id.Name)
+		b.cfg.Logger.Warn("this bridge has a backend's certificate, with which it could sign as the cluster's Destination", "name", id.Name,
+			"hint", "join again as a guest, with onelease cluster invite --role guest")
 	default:
-		return nil, userfile.Mistake(fmt.Errorf("%s is the directory of a %s: make a guest's with onelease cluster invite --role guest", b.cfg.Dir, id.Role))
+		return nil, userfile.Mistake(fmt.Errorf("%s is the directory of a %s: create a guest's with onelease cluster invite --role guest", b.cfg.Dir, id.Role))
 	}
 	for _, f := range b.cfg.Frontends {
 		frontends = append(frontends, onelease.RemoteFrontend{
@@ -260,12 +261,12 @@ func (c *Config) checkRouters() error {
 	}
 	if len(c.OwnRouters) > 0 {
 		if len(c.Routers)+len(c.Frontends) > 0 {
-			return tomlconf.At(errors.New("stock routers and routers of Onelease: a LeaseSet lists one kind only; choose one"), "own-router")
+			return tomlconf.At(errors.New("stock routers cannot be combined with Onelease routers: a LeaseSet can list only one kind; choose one"), "own-router")
 		}
 		return routers.CheckOwn(c.OwnRouters)
 	}
 	if len(c.Routers)+len(c.Frontends) == 0 {
-		return tomlconf.At(errors.New("no router to host on: give --router NAME=HOST:PORT, the I2CP port of one, or [[router]] in --config"), "router")
+		return tomlconf.At(errors.New("no router to host on: give --router NAME=HOST:PORT with a router's I2CP port, or [[router]] in --config"), "router")
 	}
 	if err := routers.Complete(c.Routers, len(c.Frontends) > 0); err != nil {
 		return err

@@ -125,7 +125,7 @@ func (t tunnel) take(key string) *option {
 		return nil
 	}
 	if !o.used && o.raw != o.value {
-		t.notef("%s: the rest of line %d was taken for a comment; i2pd has no such comments, and may have ignored the option", key, o.line)
+		t.notef("%s: the rest of line %d was treated as a comment; i2pd has no such comments, and may have ignored the option", key, o.line)
 	}
 	if o.used = true; o.value == "" {
 		return nil
@@ -208,7 +208,7 @@ func (t tunnel) flag(key string, preset bool) bool {
 	case o.value == "false" || t.java && strings.EqualFold(o.value, "false") || !t.java && o.value == "0":
 		return false
 	}
-	t.failf(o, "want true or false; the source router does not read %.20q as it is meant", o.value)
+	t.failf(o, "want true or false; the source router misinterprets %.20q", o.value)
 	return preset
 }
 

@@ -58,10 +58,10 @@ func (t tunnel) convertJava() {
 	site := t.site(t.take("privKeyFile"), javaQuantity, maxStreams)
 	services := t.javaServices(javaSchemes[kind.value], append(t.javaLists(), limits...))
 	if len(services) > 1 && len(limits) > 0 {
-		t.notef("each of its ports now has the rate limits for itself")
+		t.notef("the rate limits now apply to each of its ports separately")
 	}
 	if t.take("altPrivKeyFile") != nil {
-		t.notef("the second address, of altPrivKeyFile, is not imported: add a [[site]] with that file")
+		t.notef("the second address, from altPrivKeyFile, is not imported: add a [[site]] with that file")
 	}
 	t.javaRouter()
 	t.checkProtections()
@@ -126,7 +126,7 @@ func (t tunnel) javaLists() []setting {
 	list := cmp.Or(t.take("i2cp.accessList"), &option{key: "i2cp.accessList", line: t.line})
 	switch {
 	case allow && block:
-		t.failf(list, "it is enabled as both an allow list and a block list: choose one")
+		t.failf(list, "the list is enabled as both an allow list and a block list: choose one")
 		return nil
 	case allow:
 		return []setting{t.allow(list)}
@@ -180,7 +180,7 @@ func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 		all = append(all, s)
 	}
 	if useTLS {
-		t.notef("the target's certificate is verified by the system's roots: set tls-ca if it is self-signed")
+		t.notef("the target's certificate is verified against the system's roots: set tls-ca if it is self-signed")
 	}
 	return all
 }

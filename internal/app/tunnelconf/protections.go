@@ -19,8 +19,8 @@ type protection struct {
 }
 
 const (
-	encrypted = "Onelease cannot publish an encrypted LeaseSet, so anybody who knows the address could reach the site"
-	misplaced = "the source router ignores it as it is written here, but it is meant as a protection"
+	encrypted = "Onelease cannot publish an encrypted LeaseSet, so anyone who knows the address could reach the site"
+	misplaced = "the source router ignores the option as it is written here, but it is meant as a protection"
 )
 
 var (
@@ -94,7 +94,7 @@ func (t tunnel) visitors(o *option) (all []string) {
 		if hash, ok := parseVisitor(entry); ok {
 			all = append(all, hash.Base32())
 		} else {
-			t.failf(o, "entry %d, %.20q, is no b32 address, hash or Destination", i+1, entry)
+			t.failf(o, "entry %d, %.20q, is not a b32 address, hash or Destination", i+1, entry)
 		}
 	}
 	return all
@@ -120,7 +120,7 @@ func (t tunnel) allow(o *option) setting {
 	errs := len(t.errs)
 	list := t.visitors(o)
 	if len(list) == 0 && len(t.errs) == errs {
-		t.failf(o, "the allow list admits nobody: add visitors, or leave the tunnel out with --skip %s", userfile.Quote(t.name))
+		t.failf(o, "the allow list admits no visitor: add visitors, or leave the tunnel out with --skip %s", userfile.Quote(t.name))
 	}
 	return setting{"allow", list}
 }

@@ -66,7 +66,7 @@ func Import(o Options, paths ...string) (*Result, error) {
 			return nil, err
 		}
 		for _, file := range files {
-			content, err := userfile.Read(file, maxFile, "file of tunnels")
+			content, err := userfile.Read(file, maxFile, "tunnel configuration file")
 			if err != nil {
 				return nil, err
 			}
@@ -112,7 +112,7 @@ func (c *converter) filesOf(path string, all []string) (files []string, err erro
 		if file := filepath.Join(path, entry.Name()); isTunnelFile(entry) {
 			files = append(files, file)
 		} else {
-			c.notes = append(c.notes, fmt.Sprintf("%s was not read: it is no *.conf or *.config file", file))
+			c.notes = append(c.notes, fmt.Sprintf("%s was not read: it is not a *.conf or *.config file", file))
 		}
 	}
 	return files, err

@@ -270,7 +270,7 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"both namespaces":      {text: javaSite + "option.inbound.length=4\ninbound.length=0", want: []string{"inbound-length = 4"}},
 		"wrong prefix":         {text: javaSite + "option.targetPort=22", want: []string{"127.0.0.1:80", "there: option.targetPort"}},
 		"misplaced port":       {text: javaSite + "targetForPort.22=127.0.0.1:22", not: "port = 22"},
-		"misplaced protection": {text: javaSite + "i2cp.enableAccessList=true", refused: true, want: []string{"the source router ignores it"}},
+		"misplaced protection": {text: javaSite + "i2cp.enableAccessList=true", refused: true, want: []string{"the source router ignores the option"}},
 		"gap":                  {text: numbered("tunnel.1."), want: []string{"follows a gap"}},
 		"no gap":               {text: numbered("tunnel.0."), not: "gap"},
 

@@ -31,7 +31,7 @@ type Config struct {
 	Keys     string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
 	Replaces string `toml:"replaces" value:"directory" example:"/var/lib/onelease/site-0" comment:"directory of a running process whose sites this one takes over"`
 	TunnelSettings
-	Plugins    string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins; by default that of onelease plugin"`
+	Plugins    string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins; by default the catalog of onelease plugin"`
 	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long open streams may continue when a service stops"`
 	Control    string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
 	admin.Address
@@ -109,11 +109,11 @@ func (c Config) complete() (Config, error) {
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
-		return tomlconf.At(errors.New("--dir is not set: name a directory for the keys and state, such as site-1, which is made if it does not exist"), "dir")
+		return tomlconf.At(errors.New("--dir is not set: name a directory for the keys and state, such as site-1, which is created if it does not exist"), "dir")
 	case c.DrainLimit <= 0:
 		return tomlconf.At(fmt.Errorf("--drain-limit %v: want more than 0s", c.DrainLimit), "drain-limit")
 	case c.Replaces != "" && filepath.Clean(c.Replaces) == filepath.Clean(c.Dir):
-		return tomlconf.At(fmt.Errorf("--replaces %s: that is --dir as well: the new process needs a directory of its own", c.Replaces), "replaces")
+		return tomlconf.At(fmt.Errorf("--replaces %s: same as --dir: the new process needs a directory of its own", c.Replaces), "replaces")
 	case len(c.Services) == 0 && len(c.Sites) == 0:
 		return tomlconf.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] or [[site]] in --config"), "service")
 	case len(c.Services) == 0 && c.Keys != "":
@@ -137,7 +137,7 @@ func (c *Config) checkSites() error {
 		case !frontend.ValidName(s.Name) || s.Name[0] == '.':
 			return tomlconf.At(fmt.Errorf("site %q: %w, that does not begin with a dot", s.Name, routers.ErrName), "site", i, "name")
 		case names[s.Name]:
-			return tomlconf.At(fmt.Errorf("two sites are called %q: give one of them another name", s.Name), "site", i, "name")
+			return tomlconf.At(fmt.Errorf("two sites are named %q: give one of them another name", s.Name), "site", i, "name")
 		case len(s.Services) == 0:
 			return tomlconf.At(fmt.Errorf("site %s has no service: add a [[site.service]]", s.Name), "site", i)
 		}
@@ -201,9 +201,9 @@ func (c *Config) checkRouters() error {
 		c.Routers[i] = Router(r)
 		switch {
 		case names[r.Name]:
-			return tomlconf.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "router", i, "name")
+			return tomlconf.At(fmt.Errorf("two routers are named %q: give one of them another name", r.Name), "router", i, "name")
 		case r.Has(routers.Refuge) && len(r.Roles) > 1:
-			return tomlconf.At(fmt.Errorf("router %q: a refuge has another key than members and publishers; use a router of its own", r.Name), "router", i, "roles")
+			return tomlconf.At(fmt.Errorf("router %q: a refuge uses a different key than members and publishers; give it a router of its own", r.Name), "router", i, "roles")
 		}
 		names[r.Name] = true
 	}
@@ -227,7 +227,7 @@ func (c *Config) warnings() (all []string) {
 		refuge, dedicatedPublisher = refuge || r.Has(routers.Refuge), dedicatedPublisher || publisher && !member
 	}
 	if len(c.Routers) > 0 && members < 2 {
-		all = append(all, "one router is a member: if it fails the site is down; add another")
+		all = append(all, "only one router is a member: if it fails the site is down; add another")
 	}
 	if refuge && !dedicatedPublisher {
 		all = append(all, "a refuge does nothing without a publisher that is not a member: add one")

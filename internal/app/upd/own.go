@@ -33,7 +33,7 @@ func ParseOwnRouter(text string) (OwnRouter, bool) {
 
 func (c *Config) checkOwnRouters() error {
 	if len(c.Routers) > 0 {
-		return tomlconf.At(errors.New("stock routers and Onelease routers: a LeaseSet lists one kind only; choose one"), "own-router")
+		return tomlconf.At(errors.New("stock routers cannot be combined with Onelease routers: a LeaseSet can list only one kind; choose one"), "own-router")
 	}
 	names := map[string]bool{}
 	for i, r := range c.OwnRouters {
@@ -41,7 +41,7 @@ func (c *Config) checkOwnRouters() error {
 		case !frontend.ValidName(r.Name):
 			return tomlconf.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
 		case names[r.Name]:
-			return tomlconf.At(fmt.Errorf("two routers are called %q: give one of them another name", r.Name), "own-router", i, "name")
+			return tomlconf.At(fmt.Errorf("two routers are named %q: give one of them another name", r.Name), "own-router", i, "name")
 		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != "" || r.SSU2 != ""):
 			return tomlconf.At(fmt.Errorf("router %q: access excludes the settings of an embedded router: set them for onelease router", r.Name), "own-router", i, "access")
 		case r.Bandwidth < 0:
@@ -110,7 +110,7 @@ func (c *Config) ownWarnings() (all []string) {
 		all = append(all, "the router is embedded, so a restart loses its tunnels: \"onelease router\" runs one that keeps them")
 	}
 	if len(c.OwnRouters) == 1 {
-		all = append(all, "there is one router: if it fails the site is down; add one on another machine")
+		all = append(all, "there is only one router: if it fails the site is down; add one on another machine")
 	}
 	return all
 }

@@ -128,14 +128,14 @@ func (c *Config) checkDir() error {
 		return userfile.Mark(err, ErrConfig)
 	}
 	if err == nil {
-		return userfile.Mark(fmt.Errorf("--dir %s is that of %s %s of a cluster: give another, which may be new", c.Dir, info.Role, info.Name), ErrConfig)
+		return userfile.Mark(fmt.Errorf("--dir %s belongs to %s %s of a cluster: give another directory, which may be new", c.Dir, info.Role, info.Name), ErrConfig)
 	}
 	return nil
 }
 
 func makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the directory of --dir: %w", err)
+		return fmt.Errorf("create --dir: %w", err)
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 	defer p.control.Serve(p.handler(watcher), p.log)()
 	defer p.admin.Show(watcher)()
 	defer context.AfterFunc(ctx, func() {
-		p.log.Info("up drains", "limit", p.cfg.DrainLimit.String(), "do", "interrupt it again to exit immediately")
+		p.log.Info("sites draining", "limit", p.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
 	})()
 	p.ctx, p.abort = ctx, abort
 	for _, s := range p.Sites() {
@@ -230,7 +230,7 @@ func (p *Process) launch(s *Site) {
 	go func() {
 		defer stop()
 		if s.err = s.run(ctx, p.abort); s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
-			s.log.Error("the site has stopped", "err", s.err)
+			s.log.Error("site stopped", "err", s.err)
 		}
 		close(s.done)
 		select {

@@ -170,15 +170,15 @@ func (p *Process) commit(r *reload) (err error) {
 	p.sites = r.next
 	for _, s := range old {
 		if !slices.Contains(r.next, s) && !s.stopped() {
-			s.log.Info("site removed", "address", s.b32, "drain-limit", s.drainLimit.String())
+			s.log.Info("site removed", "destination", s.b32, "drain-limit", s.drainLimit.String())
 			s.stop()
 			p.removed = append(p.removed, s)
 		}
 	}
 	p.mu.Unlock()
 	for _, s := range r.added {
-		if s.log.Info("site added", "address", s.URL()); s.newKeys {
-			s.log.Warn("keys were generated: keep a copy", "file", s.keysFile())
+		if s.log.Info("site added", "destination", s.URL()); s.newKeys {
+			s.log.Warn("keys generated", "file", s.keysFile(), "hint", "keep a copy")
 		}
 		s.drains = maps.Clone(drained)
 		p.launch(s)

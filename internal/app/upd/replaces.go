@@ -52,7 +52,7 @@ type replaced struct {
 func (s *Site) replaced(dir string, destination i2p.Hash) (*replaced, error) {
 	r := &replaced{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, log: s.log}
 	if _, err := os.Stat(r.dir); err != nil {
-		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the site that runs, or leave it out if that is gone", err))
+		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the running site, or omit the flag if that site is gone", err))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
@@ -82,7 +82,7 @@ func notRunningIfRemoved(err error) error {
 }
 
 func (r *replaced) otherKeys() error {
-	return userfile.Mistake(fmt.Errorf("--replaces %s: that is another site than %s, whose keys are here: give its keys with --keys", r.dir, r.destination.Base32()))
+	return userfile.Mistake(fmt.Errorf("--replaces %s: that site is not %s, whose keys are here: give its keys with --keys", r.dir, r.destination.Base32()))
 }
 
 // readState reads the date of the last LeaseSet of a site that is not running. That site cannot
@@ -90,7 +90,7 @@ func (r *replaced) otherKeys() error {
 func (r *replaced) readState() error {
 	store, err := solo.Open(r.dir)
 	if errors.Is(err, ledger.ErrLocked) {
-		return fmt.Errorf("--replaces %s: a program has it open, and does not answer at %s: stop it, or move its control socket there", r.dir, r.control)
+		return fmt.Errorf("--replaces %s: a process has the directory open but does not respond at %s: stop it, or move its control socket there", r.dir, r.control)
 	}
 	if err != nil {
 		return fmt.Errorf("--replaces %s: %w", r.dir, err)
@@ -101,7 +101,7 @@ func (r *replaced) readState() error {
 		return r.otherKeys()
 	}
 	r.last, r.exited = time.Unix(int64(last.LastPublished), 0), true
-	r.log.Info("the replaced site does not run: --replaces can be left out from now on", "dir", r.dir)
+	r.log.Info("replaced site is not running", "dir", r.dir, "hint", "--replaces can be omitted from now on")
 	return nil
 }
 
@@ -137,7 +137,7 @@ func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, 
 		return published, err
 	}
 	if !r.retired {
-		r.log.Info("the replaced site publishes no more, and serves the visitors that it has", "dir", r.dir)
+		r.log.Info("replaced site stopped publishing, and serves its remaining visitors", "dir", r.dir)
 	}
 	r.retired, r.exited, r.last = true, false, time.Unix(answer.Published, 0)
 	return r.last, nil
@@ -175,7 +175,7 @@ func (s *Site) predecessor(dir string) (*replaced, error) {
 	}
 	keys, err = i2p.ReadKeyFile(filepath.Join(SiteDir(dir, s.name), onelease.KeysFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, userfile.Mistake(fmt.Errorf("--replaces %s: no keys are there: give those of the site by --keys", dir))
+		return nil, userfile.Mistake(fmt.Errorf("--replaces %s: no keys found in that directory: give the site's keys with --keys", dir))
 	}
 	if err != nil {
 		return nil, err
@@ -253,7 +253,7 @@ func (s *Site) retire(w http.ResponseWriter, r *http.Request) {
 	}
 	published, err := s.node.Retire(r.Context(), time.Unix(int64(seconds), 0))
 	if err == nil && s.retirement.begin(time.Now()) {
-		s.log.Info("another process publishes the site from now on: this one serves the visitors that it has, and ends when nobody was heard for "+idleTimeout.String(), "address", s.b32)
+		s.log.Info("site taken over by another process; serving the remaining visitors until idle", "destination", s.b32, "timeout", idleTimeout.String())
 	}
 	daemon.Answer(w, retireAnswer{published.Unix()}, err)
 }
@@ -293,7 +293,7 @@ func (r *Retirement) show(snap *admin.Snapshot, now time.Time) {
 	}
 	snap.Checks = slices.DeleteFunc(snap.Checks, func(c admin.Check) bool { return slices.Contains(publishingChecks, c.Name) })
 	quiet := now.Sub(r.Heard).Round(time.Second)
-	snap.Advise("retired", true, fmt.Sprintf("another process publishes the site since %s; the last visitor was heard %v ago; it ends by itself after %v, and can be stopped before if nobody needs it",
+	snap.Advise("retired", true, fmt.Sprintf("another process has published the site since %s; the last visitor was seen %v ago; this site stops after %v without visitors, and can be stopped earlier if it is not needed",
 		r.Since.UTC().Format(time.RFC3339), quiet, idleTimeout), "")
 }
 

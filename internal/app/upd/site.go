@@ -111,7 +111,7 @@ func (s *Site) readKeys() (err error) {
 		return err
 	}
 	if storedErr == nil && s.b32 != s.keys.Destination.Base32() {
-		return userfile.Mistake(fmt.Errorf("%s keeps the keys of another Destination, %s: use another directory, or leave keys out", s.dir, s.b32))
+		return userfile.Mistake(fmt.Errorf("%s holds the keys of another Destination, %s: use another directory, or omit keys", s.dir, s.b32))
 	}
 	s.b32 = s.keys.Destination.Base32()
 	return nil
@@ -125,7 +125,7 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 		Patience: time.Duration(s.drainLimit) + stopTimeout,
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
-		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination, and not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
+		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination but not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
 	}
 	if err != nil {
 		return s.wrap(err)
@@ -224,7 +224,7 @@ func (s *Site) runServices(ctx context.Context) error {
 	s.begin <- ctx
 	select {
 	case <-s.retirement.idle:
-		s.log.Info("the site was taken over, and nobody comes here any more: the process ends")
+		s.log.Info("site was taken over and no visitors remain; stopping")
 		cancel(&backend.Ending{Limit: time.Duration(s.drainLimit)})
 	case <-ctx.Done():
 	case <-s.served:

@@ -194,7 +194,7 @@ func TestWatchChecks(t *testing.T) {
 	}{
 		"none":    {nil, 503, "[-] leaseset: none signed"},
 		"valid":   {&controlpb.LeaseSetStatus{Leases: 6, Routers: 2, Expires: now.Unix() + 60}, 200, "[+] leaseset: leases 6, routers 2, expires in 1m0s\n"},
-		"expired": {&controlpb.LeaseSetStatus{Expires: now.Unix()}, 503, "[-] leaseset: the merged one has expired"},
+		"expired": {&controlpb.LeaseSetStatus{Expires: now.Unix()}, 503, "[-] leaseset: the published LeaseSet has expired"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleUp}
 		checkLeader(s, &controlpb.Status{Merged: c.merged}, now)

@@ -112,7 +112,7 @@ func (v *View) show(st *state, set *daemon.Set) *admin.Snapshot {
 	status := v.status(st, set)
 	snap := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
 	if isDraining := func(f frontend.Status) bool { return f.Draining }; st.draining || !slices.ContainsFunc(st.Frontends, isDraining) {
-		snap.Need("drain", !st.draining, "none", "it is stopping, and accepts no new streams") // otherwise checkRoles adds "drain NAME"
+		snap.Need("drain", !st.draining, "none", "shutting down; no new streams are accepted") // otherwise checkRoles adds "drain NAME"
 	}
 	snap.Brief = brief(st)
 	snap.Need("disk", st.StoreErr == nil, "the last write succeeded",
@@ -121,7 +121,7 @@ func (v *View) show(st *state, set *daemon.Set) *admin.Snapshot {
 		daemon.CheckReachable(snap, st.Own)
 		daemon.MeasureOwn(snap, st.Own)
 	} else {
-		snap.Need("reachable", st.Leader.GetLeader() && st.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(st.Leader.GetUnreachable(), "the balancer does not run"))
+		snap.Need("reachable", st.Leader.GetLeader() && st.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(st.Leader.GetUnreachable(), "the balancer is not running"))
 	}
 	checkLeader(snap, st.Leader, st.at)
 	checkRoles(snap, st.Frontends)
@@ -308,10 +308,10 @@ func (p *progress) logRouter(f frontend.Status, after time.Duration) {
 		if f.Quirk != "" {
 			log = log.With("dontPublishLeaseSet", f.Quirk)
 		}
-		log.Info("the router has our session", "after", after)
+		log.Info("router session opened", "after", after)
 	}
 	if now.tunnels && !before.tunnels {
-		p.site.log.Info("the router has tunnels for us", "router", f.Name, "tunnels", len(f.Pool), "after", after)
+		p.site.log.Info("router tunnels built", "router", f.Name, "tunnels", len(f.Pool), "after", after)
 	}
 	p.routers[f.Name] = now
 }

@@ -60,7 +60,7 @@ func Brief(m *controlpb.LeaseSetStatus, now time.Time) string {
 
 func checkBalancer(snap *admin.Snapshot, s cluster.Status) {
 	snap.Need("member", s.Member, "of the cluster", "not a member of the cluster")
-	snap.Need("keys", s.Able, "held: it can lead", s.Office)
+	snap.Need("keys", s.Able, "unlocked; this balancer can lead", s.Office)
 	snap.Need("leader", s.Leader != "", s.Leader, "none is known: a majority of the voters cannot be reached")
 }
 
@@ -161,7 +161,7 @@ func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 func checkLeaseSet(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	m := s.GetMerged()
 	if m == nil && s.GetOwnRouters() {
-		snap.Advise("leaseset", s.GetUnreachable() == "", "that of the previous leader", "none signed by this leader yet")
+		snap.Advise("leaseset", s.GetUnreachable() == "", "signed by the previous leader", "none signed by this leader yet")
 		return
 	}
 	if m == nil {
@@ -170,7 +170,7 @@ func checkLeaseSet(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	}
 	expires := time.Unix(m.GetExpires(), 0)
 	snap.Advise("leaseset", now.Before(expires), fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), left(expires, now)),
-		"the merged one has expired, and no new one could be signed")
+		"the published LeaseSet has expired, and no new one could be signed")
 }
 
 // unsignedReason returns why a leader has not signed a LeaseSet for publication yet.
@@ -181,9 +181,9 @@ func unsignedReason(frontends []*controlpb.FrontendStatus) string {
 	case !slices.ContainsFunc(frontends, tunnels):
 		return "no member has reported tunnels"
 	case !slices.ContainsFunc(frontends, publishes):
-		return "no publisher is attached and has its router"
+		return "no publisher is connected with a working router"
 	}
-	return "it is due within half a minute"
+	return "one is due within half a minute"
 }
 
 // checkPublication checks that each publisher's router holds the last LeaseSet. No router reports
@@ -195,7 +195,7 @@ func checkPublication(snap *admin.Snapshot, s *controlpb.Status, now time.Time) 
 	}
 	since := ago(p.GetAtMs(), now)
 	if len(p.GetPublishers()) == 0 {
-		snap.Advise("publication", false, "", "no publisher is attached and has its router: nothing was published for "+since.String())
+		snap.Advise("publication", false, "", "no publisher is connected with a working router: nothing was published for "+since.String())
 		return
 	}
 	var waiting []string
@@ -204,9 +204,9 @@ func checkPublication(snap *admin.Snapshot, s *controlpb.Status, now time.Time) 
 			waiting = append(waiting, name)
 		}
 	}
-	text := fmt.Sprintf("%v ago, given to the routers of %s", since, orElse(strings.Join(p.GetTakenBy(), ", "), "none yet"))
+	text := fmt.Sprintf("%v ago, installed in the routers of %s", since, orElse(strings.Join(p.GetTakenBy(), ", "), "none yet"))
 	snap.Advise("publication", len(waiting) == 0 || since < installTimeout, text,
-		fmt.Sprintf("%s; not to those of %s: see their errors", text, strings.Join(waiting, ", ")))
+		fmt.Sprintf("%s; not in those of %s: see their errors", text, strings.Join(waiting, ", ")))
 }
 
 func checkNetDB(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
@@ -223,13 +223,13 @@ func checkNetDB(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	switch {
 	case n.GetError() != "":
 		known := n.GetFoundMs() != 0 && ago(n.GetFoundMs(), now) < maxLookupAge
-		text := fmt.Sprintf("not known; found last: %s; %s could not look: %s", last, lookup, n.GetError())
+		text := fmt.Sprintf("unknown; last found: %s; the lookup by %s failed: %s", last, lookup, n.GetError())
 		snap.Advise("netdb", known, text, text)
 	case n.GetFound():
 		snap.Advise("netdb", true, "found by "+lookup, "")
 	default:
-		text := fmt.Sprintf("not found, last by %s; lookups: %d; found last: %s", lookup, n.GetMisses(), last)
-		snap.Advise("netdb", n.GetMisses() < balancer.MissesUntilGone, text, text+": new visitors cannot connect; check that a publisher has its router, and run onelease doctor")
+		text := fmt.Sprintf("not found, last by %s; lookups: %d; last found: %s", lookup, n.GetMisses(), last)
+		snap.Advise("netdb", n.GetMisses() < balancer.MissesUntilGone, text, text+": new visitors cannot connect; check that a publisher's router is up, and run onelease doctor")
 	}
 }
 
@@ -239,14 +239,14 @@ func checkFrontends(snap *admin.Snapshot, s *controlpb.Status) {
 	for _, f := range frontends {
 		switch {
 		case !f.GetAttached():
-			bad = append(bad, f.GetName()+" is away")
+			bad = append(bad, f.GetName()+" is disconnected")
 		case !f.GetUp():
 			bad = append(bad, f.GetName()+" has no router")
 		case unusableReason(s, f) != "":
 			bad = append(bad, f.GetName()+": "+unusableReason(s, f))
 		}
 	}
-	text := fmt.Sprintf("%d of %d are attached and have their router", len(frontends)-len(bad), len(frontends))
+	text := fmt.Sprintf("%d of %d are connected with a working router", len(frontends)-len(bad), len(frontends))
 	snap.Advise("frontends", len(bad) == 0 && len(frontends) > 0, text, strings.Join(append([]string{text}, bad...), "; "))
 }
 
@@ -258,9 +258,9 @@ func unusableReason(s *controlpb.Status, f *controlpb.FrontendStatus) string {
 	case f.GetError() != "":
 		return f.GetError()
 	case f.GetSuspected():
-		return "it does not answer the owner"
+		return "the router does not respond to the owner"
 	case !f.GetServing() && !f.GetDraining() && len(f.GetLeases()) == 0:
-		return "it has no tunnels"
+		return "the router has no tunnels"
 	}
 	return ""
 }
@@ -269,10 +269,10 @@ func checkClocks(snap *admin.Snapshot, frontends []*controlpb.FrontendStatus) {
 	var bad []string
 	for _, f := range frontends {
 		if off := ClockOff(f); off != nil && off.Abs() >= maxClockOffset {
-			bad = append(bad, fmt.Sprintf("%s's is %+.1f s off", f.GetName(), off.Seconds()))
+			bad = append(bad, fmt.Sprintf("%s's clock is %+.1f s off", f.GetName(), off.Seconds()))
 		}
 	}
-	snap.Advise("clocks", len(bad) == 0, fmt.Sprintf("the frontends' are within %v of the leader's", maxClockOffset),
+	snap.Advise("clocks", len(bad) == 0, fmt.Sprintf("the frontends' clocks are within %v of the leader's", maxClockOffset),
 		strings.Join(bad, ", ")+" from the leader's: check NTP on all machines")
 }
 

@@ -105,11 +105,11 @@ func balancerOf(s cluster.Status) *admin.Snapshot {
 func TestBalancer(t *testing.T) {
 	shown := balancerOf(leading())
 	admintest.Complete(t, shown)
-	if got, want := shown.Line(), "ready: leads, 6 leases of 2 routers, LeaseSet 5s old; frontends: 1 of 2 are attached"; !strings.HasPrefix(got, want) {
+	if got, want := shown.Line(), "ready: leads, 6 leases of 2 routers, LeaseSet 5s old; frontends: 1 of 2 are connected"; !strings.HasPrefix(got, want) {
 		t.Errorf("a leader in a line: %q, want %q", got, want)
 	}
 	code, text := admintest.Readiness(shown)
-	if code != 200 || !strings.Contains(text, "[+] leaseset: leases 6, routers 2, expires in 1m0s\n[+] publication: 12s ago") || !strings.Contains(text, "[!] frontends: 1 of 2 are attached") {
+	if code != 200 || !strings.Contains(text, "[+] leaseset: leases 6, routers 2, expires in 1m0s\n[+] publication: 12s ago") || !strings.Contains(text, "[!] frontends: 1 of 2 are connected") {
 		t.Errorf("a leader: %d\n%s", code, text)
 	}
 	for name, c := range map[string]struct {
@@ -122,7 +122,7 @@ func TestBalancer(t *testing.T) {
 		"no leader":     {func(s *cluster.Status) { s.Leader, s.Working = "", nil }, 503, "[-] leader: none is known"},
 		"no member":     {func(s *cluster.Status) { s.Member, s.Working = false, nil }, 503, "[-] member: not a member of the cluster"},
 		"signed none":   {func(s *cluster.Status) { s.Working.Merged = nil }, 200, "[!] leaseset: none signed"},
-		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the merged one has expired"},
+		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the published LeaseSet has expired"},
 		"no frontends":  {func(s *cluster.Status) { s.Working.Frontends = nil }, 200, "[!] frontends: 0 of 0"},
 		"all frontends": {func(s *cluster.Status) { s.Working.Frontends[1].Up = true }, 200, "[+] frontends: 2 of 2"},
 	} {
@@ -155,33 +155,33 @@ func TestLeaderChecks(t *testing.T) {
 		edit func(s *controlpb.Status)
 		line string
 	}{
-		{"published", func(*controlpb.Status) {}, "[+] publication: 12s ago, given to the routers of p"},
+		{"published", func(*controlpb.Status) {}, "[+] publication: 12s ago, installed in the routers of p"},
 		{"found", func(*controlpb.Status) {}, "[+] netdb: found by a, 7s ago"},
 		{"clocks", func(*controlpb.Status) {}, "[+] clocks: "},
-		{"all there", func(*controlpb.Status) {}, "[+] frontends: 2 of 2 are attached and have their router"},
-		{"no publisher", func(s *controlpb.Status) { s.Publication.Publishers, s.Publication.TakenBy = nil, nil }, "[!] publication: no publisher is attached and has its router: nothing was published for 12s"},
-		{"a slow one", func(s *controlpb.Status) { s.Publication.Publishers = []string{"p", "q"} }, "[!] publication: 12s ago, given to the routers of p; not to those of q"},
+		{"all there", func(*controlpb.Status) {}, "[+] frontends: 2 of 2 are connected with a working router"},
+		{"no publisher", func(s *controlpb.Status) { s.Publication.Publishers, s.Publication.TakenBy = nil, nil }, "[!] publication: no publisher is connected with a working router: nothing was published for 12s"},
+		{"a slow one", func(s *controlpb.Status) { s.Publication.Publishers = []string{"p", "q"} }, "[!] publication: 12s ago, installed in the routers of p; not in those of q"},
 		{"a moment later", func(s *controlpb.Status) {
 			s.Publication.TakenBy, s.Publication.AtMs = nil, now.Add(-time.Second).UnixMilli()
-		}, "[+] publication: 1s ago, given to the routers of none yet"},
+		}, "[+] publication: 1s ago, installed in the routers of none yet"},
 		{"not looked", func(s *controlpb.Status) { s.NetDb = nil }, "[+] netdb: not looked up yet"},
 		{"one miss", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Misses = false, 2 }, "[+] netdb: not found, last by a, 7s ago; lookups: 2; found last: 7s ago"},
 		{"gone", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; found last: never by this leader: new visitors cannot connect"},
-		{"could not look", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Error = false, "refused" }, "[+] netdb: not known; found last: 7s ago; a, 7s ago could not look: refused"},
+		{"could not look", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Error = false, "refused" }, "[+] netdb: unknown; last found: 7s ago; the lookup by a, 7s ago failed: refused"},
 		{"cannot look", func(s *controlpb.Status) {
 			s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Error: "refused"}
-		}, "[!] netdb: not known; found last: never by this leader"},
-		{"away", func(s *controlpb.Status) { s.Frontends[1].Attached = false }, "[!] frontends: 1 of 2 are attached and have their router; p is away"},
+		}, "[!] netdb: unknown; last found: never by this leader"},
+		{"away", func(s *controlpb.Status) { s.Frontends[1].Attached = false }, "[!] frontends: 1 of 2 are connected with a working router; p is disconnected"},
 		{"no router", func(s *controlpb.Status) { s.Frontends[0].Up = false }, "; a has no router"},
 		{"a wrong clock", func(s *controlpb.Status) { s.Frontends[0].ClockOffMs = 90_000 }, "[!] clocks: a's is +90.0 s off from the leader's: check NTP"},
 		{"no tunnels", func(s *controlpb.Status) { s.Merged, s.Publication = nil, nil }, "[!] leaseset: none signed by this leader yet: no member has reported tunnels"},
 		{"nobody to publish", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases, s.Frontends[1].Up = nil, nil, []*controlpb.Lease{{}}, false
-		}, "[!] leaseset: none signed by this leader yet: no publisher is attached and has its router"},
+		}, "[!] leaseset: none signed by this leader yet: no publisher is connected with a working router"},
 		{"a new leader", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases = nil, nil, []*controlpb.Lease{{}}
-		}, "[!] leaseset: none signed by this leader yet: it is due within half a minute"},
-		{"expired", func(s *controlpb.Status) { s.Merged.Expires = now.Unix() }, "[!] leaseset: the merged one has expired"},
+		}, "[!] leaseset: none signed by this leader yet: one is due within half a minute"},
+		{"expired", func(s *controlpb.Status) { s.Merged.Expires = now.Unix() }, "[!] leaseset: the published LeaseSet has expired"},
 	} {
 		s := published()
 		c.edit(s)
