@@ -261,7 +261,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	stream.Close()
 	w.process.cmd.Process.Signal(syscall.SIGTERM)
 	w.process.cmd.Wait()
-	if log := w.process.log(); strings.Contains(log, "panic") || strings.Contains(log, "the site has stopped") {
+	if log := w.process.log(); strings.Contains(log, "panic") || strings.Contains(log, "site stopped") {
 		t.Error(log)
 	}
 }
@@ -280,7 +280,7 @@ func TestUpSiteFails(t *testing.T) {
 	w.file = filepath.Join(t.TempDir(), "up.toml")
 	testkit.WriteFile(t, w.file, text("rot"), 0o644)
 	w.process, _ = w.up("--config", w.file)
-	w.process.says("the site has stopped")
+	w.process.says("site stopped")
 	w.awaitPage("good", "", "good")
 	if r := try(t, "", "status", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.out, "[-] bad/running: the site has stopped") {
 		t.Errorf("status: %+v", r)

@@ -129,7 +129,7 @@ func TestNoRouter(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if text := log.String(); !strings.Contains(text, "level=WARN msg=\"one router is a member") {
+	if text := log.String(); !strings.Contains(text, "level=WARN msg=\"only one router is a member") {
 		t.Errorf("no warning in\n%s", text)
 	}
 	const says = "[!] router a: no session: router cannot be reached at 127.0.0.1:1"

@@ -165,15 +165,15 @@ func TestLeaderChecks(t *testing.T) {
 			s.Publication.TakenBy, s.Publication.AtMs = nil, now.Add(-time.Second).UnixMilli()
 		}, "[+] publication: 1s ago, installed in the routers of none yet"},
 		{"not looked", func(s *controlpb.Status) { s.NetDb = nil }, "[+] netdb: not looked up yet"},
-		{"one miss", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Misses = false, 2 }, "[+] netdb: not found, last by a, 7s ago; lookups: 2; found last: 7s ago"},
-		{"gone", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; found last: never by this leader: new visitors cannot connect"},
+		{"one miss", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Misses = false, 2 }, "[+] netdb: not found, last by a, 7s ago; lookups: 2; last found: 7s ago"},
+		{"gone", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; last found: never by this leader: new visitors cannot connect"},
 		{"could not look", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Error = false, "refused" }, "[+] netdb: unknown; last found: 7s ago; the lookup by a, 7s ago failed: refused"},
 		{"cannot look", func(s *controlpb.Status) {
 			s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Error: "refused"}
 		}, "[!] netdb: unknown; last found: never by this leader"},
 		{"away", func(s *controlpb.Status) { s.Frontends[1].Attached = false }, "[!] frontends: 1 of 2 are connected with a working router; p is disconnected"},
 		{"no router", func(s *controlpb.Status) { s.Frontends[0].Up = false }, "; a has no router"},
-		{"a wrong clock", func(s *controlpb.Status) { s.Frontends[0].ClockOffMs = 90_000 }, "[!] clocks: a's is +90.0 s off from the leader's: check NTP"},
+		{"a wrong clock", func(s *controlpb.Status) { s.Frontends[0].ClockOffMs = 90_000 }, "[!] clocks: a's clock is +90.0 s off from the leader's: check NTP"},
 		{"no tunnels", func(s *controlpb.Status) { s.Merged, s.Publication = nil, nil }, "[!] leaseset: none signed by this leader yet: no member has reported tunnels"},
 		{"nobody to publish", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases, s.Frontends[1].Up = nil, nil, []*controlpb.Lease{{}}, false
