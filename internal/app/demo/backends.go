@@ -13,33 +13,33 @@ type worker struct {
 	name   string
 	host   *backend.Host
 	killed bool
-	seeds  *seeds // of the downloads that it has served, unless a plugin serves
+	seeds  *seedSet // seeds of the downloads that it has served; unused with a plugin
 }
 
-// seeds are a set.
-type seeds struct {
+// A seedSet is a set of download seeds. It is safe for concurrent use.
+type seedSet struct {
 	mu  sync.Mutex
 	set map[uint64]bool
 }
 
-func (s *seeds) add(seed uint64) {
+func (s *seedSet) add(seed uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.set[seed] = true
 }
 
-func (s *seeds) has(seed uint64) bool {
+func (s *seedSet) has(seed uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.set[seed]
 }
 
-// configureBackends has the node run as many backends as cfg wants.
+// configureBackends adds cfg.Backends backends to the node's configuration.
 func (w *world) configureBackends(cfg Config, node *onelease.Config) error {
 	for i := range cfg.Backends {
-		one := &worker{name: fmt.Sprintf("backend-%d", i+1), seeds: &seeds{set: map[uint64]bool{}}}
-		w.workers = append(w.workers, one)
-		service, err := w.newService(cfg, one)
+		b := &worker{name: fmt.Sprintf("backend-%d", i+1), seeds: &seedSet{set: map[uint64]bool{}}}
+		w.workers = append(w.workers, b)
+		service, err := w.newService(cfg, b)
 		if err != nil {
 			return err
 		}
@@ -47,24 +47,24 @@ func (w *world) configureBackends(cfg Config, node *onelease.Config) error {
 			node.Service = service
 			return nil
 		}
-		node.Backends = append(node.Backends, onelease.Backend{Name: one.name, Service: service})
+		node.Backends = append(node.Backends, onelease.Backend{Name: b.name, Service: service})
 	}
 	return nil
 }
 
-// findHosts finds the hosts of the backends once they run.
+// findHosts records the hosts of the backends once they run.
 func (w *world) findHosts() {
-	for _, one := range w.workers {
-		if one.host = w.node.Host(); len(w.workers) > 1 {
-			one.host = w.node.Backend(one.name)
+	for _, b := range w.workers {
+		if b.host = w.node.Host(); len(w.workers) > 1 {
+			b.host = w.node.Backend(b.name)
 		}
 	}
 }
 
 // newService returns the service of a backend.
-func (w *world) newService(cfg Config, one *worker) (backend.Service, error) {
+func (w *world) newService(cfg Config, b *worker) (backend.Service, error) {
 	if cfg.Plugin == "" {
-		return service{one.seeds}, nil
+		return service{b.seeds}, nil
 	}
 	s, err := cfg.newPlugin()
 	if err != nil {
@@ -74,15 +74,15 @@ func (w *world) newService(cfg Config, one *worker) (backend.Service, error) {
 	return s, nil
 }
 
-// frontends returns the backends' statistics of each frontend. Backends tell each other by which
-// frontend a remote was heard, so the one that knows of most remotes knows all.
+// frontends returns the backends' combined statistics for each frontend. Backends share which
+// frontend each visitor arrived through, so the highest visitor count is the complete one.
 func (w *world) frontends() map[string]backend.FrontendStats {
 	all := map[string]backend.FrontendStats{}
-	for _, one := range w.workers {
-		if one.killed {
+	for _, b := range w.workers {
+		if b.killed {
 			continue
 		}
-		for _, f := range one.host.Stats().Frontends {
+		for _, f := range b.host.Stats().Frontends {
 			sum := all[f.Name]
 			sum.In += f.In
 			sum.Out += f.Out
@@ -93,13 +93,13 @@ func (w *world) frontends() map[string]backend.FrontendStats {
 	return all
 }
 
-// killBackend kills the backend that has most streams, as kill -9 would: its streams end
-// with it, and everything else goes to the others.
+// killBackend kills the backend with the most streams, as kill -9 would. Its streams fail, and all
+// other traffic goes to the remaining backends.
 func (r *run) killBackend() {
 	var victim *worker
-	for _, one := range r.world.workers {
-		if !one.killed && (victim == nil || one.host.Stats().Streams.Open > victim.host.Stats().Streams.Open) {
-			victim = one
+	for _, b := range r.world.workers {
+		if !b.killed && (victim == nil || b.host.Stats().Streams.Open > victim.host.Stats().Streams.Open) {
+			victim = b
 		}
 	}
 	e := r.begin(killBackend, victim.name)

@@ -1,7 +1,7 @@
-// Package demo shows the whole job on a network within the process. RunOwn does so on
-// routers of Onelease, within seconds. Run has an embedded network that behaves as stock
-// routers do: it hosts a Destination there, lets remotes ask and download, kills routers and
-// frontends meanwhile, counts the answers and compares the bytes, and reports.
+// Package demo demonstrates failover on a network inside the process. RunOwn uses Onelease routers,
+// and takes seconds. Run uses simulated stock routers: it hosts a Destination on them, has visitors
+// send requests and download while it kills routers and frontends, counts the responses, verifies
+// the bytes, and prints a report.
 package demo
 
 import (
@@ -17,9 +17,9 @@ import (
 
 // The policies that a demo can show.
 const (
-	// Sticky gives each member its own LeaseSet.
+	// Sticky gives each member a per-router LeaseSet.
 	Sticky = "sticky"
-	// Merged gives all of them the merged one, as a naive merge would.
+	// Merged gives all members the published LeaseSet, as a naive merge would.
 	Merged = "merged"
 )
 
@@ -27,7 +27,7 @@ const (
 const (
 	killRouter   = "router"
 	killFrontend = "frontend"
-	killDrain    = "drain" // nothing is killed that still serves
+	killDrain    = "drain" // the router is stopped only once it serves no visitors
 	killLeader   = "leader"
 	killPlugin   = "plugin"
 	killBackend  = "backend"
@@ -36,43 +36,42 @@ const (
 
 var allKills = []string{killRouter, killFrontend, killDrain, killLeader, killPlugin, killBackend, killNone}
 
-// Config has the settings of a demo. Check it before Run.
+// Config holds the settings of a demo. Call Check before Run.
 type Config struct {
-	Routers int // members; the publisher comes on top
-	Tunnels int // inbound tunnels of each
-	// Balancers is how many there are; the demo kills their leaders.
+	Routers int // members, not counting the publisher
+	Tunnels int // inbound tunnels per router
+	// Balancers is the number of balancers. The demo can kill their leaders.
 	Balancers int
-	For       time.Duration // how long remotes send
+	For       time.Duration // how long visitors send
 	Kill      []string      // parts to kill or drain, in turn
-	// Backends serve side by side.
+	// Backends is the number of backends that serve concurrently.
 	Backends int
-	// Plugin is the program of a plugin that serves in place of the demo's own service.
-	// Remotes fetch "/" from it by HTTP then, to PluginPort, and do not download.
+	// Plugin is the path of a plugin that serves instead of the demo's own service. Visitors then
+	// fetch "/" from PluginPort over HTTP, and do not download.
 	Plugin string
-	// Settings is the file of its settings.
+	// Settings is the plugin's settings file.
 	Settings   string
 	PluginPort int
-	// Age is how much older than they are the remotes' sessions are made before
-	// the first kill.
+	// Age is added to the age of the visitors' sessions before the first kill.
 	Age time.Duration
-	// Unpublished remotes do not publish their LeaseSets.
+	// Unpublished means that visitors do not publish their LeaseSets.
 	Unpublished bool
 	Seed        uint64
 	Policy      string
 	JSON        bool
 
-	// Admin is where it can be watched, nil for nowhere; Run closes it.
+	// Admin, if not nil, serves the status page. Run closes it.
 	Admin *admin.Endpoint
 
 	Out      io.Writer // the table or the JSON object
-	Progress io.Writer // news while it runs
+	Progress io.Writer // progress messages
 
-	// opening is how soon routers have their first tunnels, if not as soon as real ones:
-	// for tests that cannot have virtual time.
+	// opening, if set, is how soon routers have their first tunnels. It is for tests that cannot
+	// use virtual time.
 	opening time.Duration
 }
 
-// Check says which setting cannot work.
+// Check returns an error for the first invalid setting.
 func (c Config) Check() error {
 	switch {
 	case c.Routers < 1 || c.Routers > 100:
@@ -92,7 +91,7 @@ func (c Config) Check() error {
 	return c.checkKills()
 }
 
-// checkService checks what serves.
+// checkService checks the settings of backends and plugins.
 func (c Config) checkService() error {
 	switch {
 	case c.Backends < 1 || c.Backends > 9:
@@ -112,11 +111,11 @@ func (c Config) checkService() error {
 	return nil
 }
 
-// checkKills checks that enough is left after all kills.
+// checkKills checks that enough routers and balancers remain after all kills.
 func (c Config) checkKills() error {
-	for _, what := range c.Kill {
-		if !slices.Contains(allKills, what) {
-			return fmt.Errorf("--kill %q: want %s or %s", what, strings.Join(allKills[:len(allKills)-1], ", "), killNone)
+	for _, part := range c.Kill {
+		if !slices.Contains(allKills, part) {
+			return fmt.Errorf("--kill %q: want %s or %s", part, strings.Join(allKills[:len(allKills)-1], ", "), killNone)
 		}
 	}
 	leaders := c.count(killLeader)
@@ -132,10 +131,10 @@ func (c Config) checkKills() error {
 	return nil
 }
 
-// count is how often something is killed.
-func (c Config) count(what string) (n int) {
+// count returns how often a part is killed.
+func (c Config) count(part string) (n int) {
 	for _, kill := range c.Kill {
-		if kill == what {
+		if kill == part {
 			n++
 		}
 	}
@@ -144,5 +143,5 @@ func (c Config) count(what string) (n int) {
 
 // kills returns the parts to kill, without "none".
 func (c Config) kills() []string {
-	return slices.DeleteFunc(slices.Clone(c.Kill), func(what string) bool { return what == killNone })
+	return slices.DeleteFunc(slices.Clone(c.Kill), func(part string) bool { return part == killNone })
 }

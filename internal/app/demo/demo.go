@@ -11,21 +11,21 @@ import (
 
 // A run is one demo in progress.
 type run struct {
-	cfg    Config
-	world  *world
-	show   show
-	began  time.Time // when the remotes began
-	events []*event
-	// settled is how many remotes each member served before the first kill.
-	settled map[string]int
+	cfg     Config
+	world   *world
+	display display
+	start   time.Time // when the visitors started
+	events  []*event
+	// initial is the number of visitors that each member served before the first kill.
+	initial map[string]int
 	report  Report
 }
 
-// Run shows what cfg says, until it is done or ctx ends. It returns ErrLost if
-// requests went unanswered without an excuse.
+// Run runs the demo described by cfg until it finishes or ctx is canceled. It returns ErrLost if
+// requests went unanswered and no kill explains that.
 func Run(ctx context.Context, cfg Config) error {
 	defer cfg.Admin.Close()
-	r := &run{cfg: cfg, show: newShow(cfg)}
+	r := &run{cfg: cfg, display: newDisplay(cfg)}
 	var err error
 	if cfg.Plugin != "" {
 		if r.report.Plugin, err = cfg.describePlugin(ctx); err != nil {
@@ -38,9 +38,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	r.world = w
 	unwatch := r.serveAdmin()
-	err = r.all(ctx)
+	err = r.runAll(ctx)
 	unwatch()
-	r.show.end()
+	r.display.end()
 	if closeErr := w.close(); err == nil {
 		err = closeErr
 	}
@@ -58,17 +58,17 @@ func (r *run) serveAdmin() (stop func()) {
 	if r.cfg.Admin == nil {
 		return func() {}
 	}
-	r.show.print(r.cfg.Admin.Where())
+	r.display.print(r.cfg.Admin.Where())
 	return r.cfg.Admin.Serve(r.world.view().Snapshot)
 }
 
-// all waits until the routers are ready, lets the remotes ask, and sums up.
-func (r *run) all(ctx context.Context) error {
-	r.show.print("building tunnels: this takes about 15 seconds, as on real routers")
-	if err := r.world.waitReady(ctx, r.cfg, r.show.progress); err != nil {
+// runAll waits until the routers are ready, runs the visitors' traffic, and completes the report.
+func (r *run) runAll(ctx context.Context) error {
+	r.display.print("building tunnels: this takes about 15 seconds, as on real routers")
+	if err := r.world.waitReady(ctx, r.cfg, r.display.progress); err != nil {
 		return err
 	}
-	r.began = time.Now()
+	r.start = time.Now()
 	r.describe()
 	if err := r.traffic(ctx); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (r *run) all(ctx context.Context) error {
 	return nil
 }
 
-// describe notes the LeaseSet that the remotes find.
+// describe records the LeaseSet that the visitors find.
 func (r *run) describe() {
 	merged := r.world.balancers().GetMerged()
 	r.report.Destination = r.world.dest.Base32()
@@ -86,20 +86,20 @@ func (r *run) describe() {
 	r.report.LeaseSet.Routers = int(merged.GetRouters())
 }
 
-// traffic lets all remotes ask and download for the time that the user wants,
-// and then waits for the last answers and the ends of the downloads.
+// traffic has all visitors send requests and download for Config.For, and then waits for the last
+// responses and for the downloads to finish.
 func (r *run) traffic(ctx context.Context) error {
-	downloading, end := context.WithCancel(ctx)
+	downloading, cancel := context.WithCancel(ctx)
 	var downloads sync.WaitGroup
 	for _, c := range r.world.downloading() {
 		downloads.Go(func() { c.download.run(downloading, c.served) })
 	}
 	defer downloads.Wait()
-	defer end()
+	defer cancel()
 	if err := r.requests(ctx); err != nil {
 		return err
 	}
-	if err := r.watch(ctx, time.Now().Add(answerTime)); err != nil {
+	if err := r.watch(ctx, time.Now().Add(responseTimeout)); err != nil {
 		return err
 	}
 	if err := r.awaitStreams(ctx); err != nil {
@@ -108,32 +108,32 @@ func (r *run) traffic(ctx context.Context) error {
 	return r.awaitNetDB(ctx)
 }
 
-// requests has all remotes ask while things are killed.
+// requests has all visitors send requests while parts are killed.
 func (r *run) requests(ctx context.Context) error {
 	asking, stop := context.WithCancel(ctx)
 	var clients sync.WaitGroup
 	for _, c := range r.world.clients {
-		clients.Go(func() { c.ask(asking) })
+		clients.Go(func() { c.sendRequests(asking) })
 	}
 	defer clients.Wait()
 	defer stop()
 	return r.killParts(ctx)
 }
 
-// awaitNetDB waits until the leases of what was killed have left the netDB: a
-// publisher may not be pushed more than once in 21 s.
+// awaitNetDB waits until the leases of killed routers have left the netDB. That can take a while,
+// because a publisher gets a new LeaseSet at most once in 21 s.
 func (r *run) awaitNetDB(ctx context.Context) error {
-	until := time.Now().Add(netDBTime)
+	until := time.Now().Add(netDBTimeout)
 	for r.pending() && time.Now().Before(until) {
-		if err := r.watch(ctx, time.Now().Add(lookEvery)); err != nil {
+		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// netDBTime is how long a demo waits at its end for the netDB.
-const netDBTime = 25 * time.Second
+// netDBTimeout is how long a demo waits for the netDB at the end.
+const netDBTimeout = 25 * time.Second
 
 func (r *run) pending() bool {
 	for _, e := range r.events {
@@ -144,49 +144,49 @@ func (r *run) pending() bool {
 	return false
 }
 
-// killParts kills what is to be killed, spread evenly over the time.
+// killParts performs the configured kills, spread evenly over Config.For.
 func (r *run) killParts(ctx context.Context) error {
 	kills := r.cfg.kills()
 	step := r.cfg.For / time.Duration(len(kills)+1)
-	for i, what := range kills {
-		at := r.began.Add(step * time.Duration(i+1))
+	for i, part := range kills {
+		at := r.start.Add(step * time.Duration(i+1))
 		if err := r.watch(ctx, at); err != nil {
 			return err
 		}
 		if i == 0 {
 			r.world.network.AgeSessions(r.cfg.Age)
 		}
-		if err := r.killNext(what); err != nil {
+		if err := r.killNext(part); err != nil {
 			return err
 		}
 	}
-	return r.watch(ctx, r.began.Add(r.cfg.For))
+	return r.watch(ctx, r.start.Add(r.cfg.For))
 }
 
-// watch looks at the world until a time comes.
+// watch checks events and updates the display until the given time.
 func (r *run) watch(ctx context.Context, until time.Time) error {
 	for now := time.Now(); now.Before(until); now = time.Now() {
 		select {
 		case <-r.world.node.Done():
-			return r.world.node.Close() // which has the reason
+			return r.world.node.Close() // Close returns the cause
 		default:
 		}
 		if err := r.world.probes.check(); err != nil {
 			return err
 		}
 		r.checkEvents(now)
-		r.show.table(r)
-		if !retry.Sleep(ctx, min(lookEvery, until.Sub(now))) {
+		r.display.table(r)
+		if !retry.Sleep(ctx, min(pollInterval, until.Sub(now))) {
 			return errInterrupted
 		}
 	}
 	return nil
 }
 
-// errInterrupted says that the user ended the demo.
+// errInterrupted means that the user interrupted the demo.
 var errInterrupted = errors.New("interrupted")
 
-// completeReport completes the report.
+// completeReport adds the final results to the report.
 func (r *run) completeReport(ctx context.Context) {
 	r.report.LeaseSet.InNetDB = r.inNetDB(ctx)
 	r.report.LeaseSet.Publishes = r.world.publishes

@@ -17,32 +17,32 @@ import (
 )
 
 // downloadRate is in bytes per second.
-const downloadRate = chunk * int64(time.Second/chunkEvery)
+const downloadRate = chunk * int64(time.Second/chunkInterval)
 
-// A download is a stream of one remote, which lasts as long as the demo has
-// remotes send, and how it fared.
+// A download is one visitor's stream, which lasts as long as the visitors send requests, together
+// with its outcome.
 type download struct {
 	remote *simnet.Remote
 	target i2p.Destination
 	seed   uint64
 	size   int64
 
-	mu     sync.Mutex
-	opened bool
-	bytes  int64
-	last   time.Time // when bytes came
-	wrong  bool
-	err    error // why it ended before its end
-	done   bool
-	// struck is whether its member was lost, lostWay whether no stock router
-	// leaves a way on from there.
-	struck, lostWay bool
-	// backendLost is whether the backend that served it was killed.
+	mu      sync.Mutex
+	opened  bool
+	bytes   int64
+	last    time.Time // when data last arrived
+	corrupt bool
+	err     error // why it failed before completing
+	done    bool
+	// routerLost is set if the member that served it was lost. unreachable is set if no stock
+	// router can reach its visitor after that.
+	routerLost, unreachable bool
+	// backendLost is set if the backend that served it was killed.
 	backendLost bool
 }
 
-// run downloads, once its remote is served, until all has come, the stream
-// breaks or ctx ends.
+// run waits until its visitor is served, and then downloads until all data has arrived, the stream
+// breaks or ctx is canceled.
 func (d *download) run(ctx context.Context, served <-chan struct{}) {
 	select {
 	case <-ctx.Done():
@@ -86,7 +86,7 @@ func (d *download) read(conn net.Conn) error {
 	return expectEnd(conn)
 }
 
-// expectEnd returns an error if more data comes.
+// expectEnd returns an error unless the stream is at EOF.
 func expectEnd(conn net.Conn) error {
 	n, err := conn.Read(make([]byte, 1))
 	switch {
@@ -103,58 +103,58 @@ func (d *download) note(got, want []byte) {
 	defer d.mu.Unlock()
 	d.opened, d.last = true, time.Now()
 	d.bytes += int64(len(got))
-	d.wrong = d.wrong || !bytes.Equal(got, want)
+	d.corrupt = d.corrupt || !bytes.Equal(got, want)
 }
 
-// noteLoss notes that the member that serves it is lost.
-func (d *download) noteLoss(lostWay bool) {
+// noteLoss records that the member that serves the download was lost.
+func (d *download) noteLoss(unreachable bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.opened && !d.done && d.err == nil {
-		d.struck, d.lostWay = true, d.lostWay || lostWay
+		d.routerLost, d.unreachable = true, d.unreachable || unreachable
 	}
 }
 
-// loseBackend notes that the backend that serves it is lost, and the stream with it.
+// loseBackend records that the backend that serves the download was lost, and the stream with it.
 func (d *download) loseBackend() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.backendLost = d.backendLost || d.opened && !d.done && d.err == nil
 }
 
-// waits says whether nothing has come for a while that should have.
-func (d *download) waits(now time.Time) bool {
+// stalled reports whether a download that could continue has received nothing for stallThreshold.
+func (d *download) stalled(now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.opened && !d.done && !d.lostWay && !d.backendLost && d.err == nil && now.Sub(d.last) > stallTime
+	return d.opened && !d.done && !d.unreachable && !d.backendLost && d.err == nil && now.Sub(d.last) > stallThreshold
 }
 
-// stallTime is how long a download may be without bytes until it counts as waiting.
-const stallTime = time.Second
+// stallThreshold is how long a download may receive nothing before it counts as stalled.
+const stallThreshold = time.Second
 
-// over says whether nothing more is to be expected of it.
-func (d *download) over() bool {
+// finished reports whether the download has completed or cannot continue.
+func (d *download) finished() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.done || d.err != nil || d.lostWay || d.backendLost
+	return d.done || d.err != nil || d.unreachable || d.backendLost
 }
 
-// addTo counts it.
+// addTo adds the download's outcome to s.
 func (d *download) addTo(s *StreamsReport) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.Bytes += d.bytes
-	s.HashOK = s.HashOK && !d.wrong
+	s.HashOK = s.HashOK && !d.corrupt
 	if d.opened {
 		s.Opened++
 	}
 	switch {
-	case d.done && d.struck:
+	case d.done && d.routerLost:
 		s.Survived++
 	case d.done:
 	case d.backendLost:
 		s.BackendLost++
-	case d.lostWay:
+	case d.unreachable:
 		s.Unreachable++
 	default:
 		s.Broken++

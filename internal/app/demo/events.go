@@ -13,21 +13,21 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// lookEvery is the time between two checks of the events.
-const lookEvery = 50 * time.Millisecond
+// pollInterval is the time between checks of the events.
+const pollInterval = 50 * time.Millisecond
 
-// An event is one kill or drain and what has been seen of it.
+// An event is one kill or drain, and its observed effects.
 type event struct {
 	report EventReport
 	at     time.Time
-	leases []i2p.Lease          // the target's, as last reported before
-	signed <-chan time.Duration // until the next leader signed
+	leases []i2p.Lease          // the target's leases, as last reported before the event
+	signed <-chan time.Duration // receives the time until the next leader signed
 }
 
-// killNext kills, or drains, a member that still lives, or kills the balancer
-// that leads.
-func (r *run) killNext(what string) error {
-	switch what {
+// killNext kills the given part. For a router, frontend or drain it chooses a member that is still
+// alive.
+func (r *run) killNext(part string) error {
+	switch part {
 	case killLeader:
 		return r.killLeader()
 	case killPlugin:
@@ -37,38 +37,37 @@ func (r *run) killNext(what string) error {
 		return nil
 	}
 	name := r.victim()
-	e := r.begin(what, name)
+	e := r.begin(part, name)
 	e.leases = r.leasesOf(name)
 	r.noteLosses(e)
-	if what == killDrain {
+	if part == killDrain {
 		r.print(e.at, "draining "+name)
 		return r.world.node.Drain(name, true)
 	}
 	r.world.tally.Kill(e.at)
-	if what == killRouter {
+	if part == killRouter {
 		r.world.network.Router(name).Kill()
 	} else {
 		r.world.node.KillFrontend(name)
 	}
-	r.print(e.at, fmt.Sprintf("killed %s of %s", what, name))
+	r.print(e.at, fmt.Sprintf("killed %s of %s", part, name))
 	return nil
 }
 
-// begin notes an event that happens now.
+// begin records an event that happens now.
 func (r *run) begin(kind, target string) *event {
 	e := &event{at: time.Now(), report: EventReport{Kind: kind, Target: target}}
-	e.report.AtMS = e.at.Sub(r.began).Milliseconds()
+	e.report.AtMS = e.at.Sub(r.start).Milliseconds()
 	r.events = append(r.events, e)
 	return e
 }
 
-// takesLeases reports whether leases are to leave the netDB when something of that
-// kind is killed.
+// takesLeases reports whether an event of that kind should remove leases from the netDB.
 func takesLeases(kind string) bool {
 	return kind == killRouter || kind == killFrontend || kind == killDrain
 }
 
-// killLeader kills the balancer that leads. No request should notice.
+// killLeader kills the leading balancer. No request should be affected.
 func (r *run) killLeader() error {
 	leader := r.world.local.Leader()
 	if leader == nil {
@@ -84,9 +83,9 @@ func (r *run) killLeader() error {
 	return nil
 }
 
-// awaitTerm returns how long after the kill a later term signed; 0: not in time.
+// awaitTerm returns how long after the kill a later term first signed a LeaseSet, or 0 on timeout.
 func (r *run) awaitTerm(term uint64, at time.Time) time.Duration {
-	for time.Since(at) < netDBTime {
+	for time.Since(at) < netDBTimeout {
 		if now, _ := r.world.local.Issued(); now > term {
 			return time.Since(at)
 		}
@@ -95,7 +94,7 @@ func (r *run) awaitTerm(term uint64, at time.Time) time.Duration {
 	return 0
 }
 
-// checkSigned notes that the next leader signed.
+// checkSigned records that the next leader has signed, if it has.
 func (r *run) checkSigned(e *event, now time.Time) {
 	select {
 	case took := <-e.signed:
@@ -107,23 +106,23 @@ func (r *run) checkSigned(e *event, now time.Time) {
 	}
 }
 
-// print shows a line with the time.
+// print prints a line with the elapsed time.
 func (r *run) print(now time.Time, line string) {
-	r.show.print(fmt.Sprintf("%5.1f s  %s", now.Sub(r.began).Seconds(), line))
+	r.display.print(fmt.Sprintf("%5.1f s  %s", now.Sub(r.start).Seconds(), line))
 }
 
-// victim is the member that took over the fewest remotes from those killed
-// before. A remote that has just moved cannot be moved again for two minutes:
-// stock routers keep its young session. The demo is about what happens without
-// such bad luck. Among equals it is the one that serves the fewest, since those
-// cannot move to all of the others, but one that serves any.
+// victim returns the member to kill next: the one that took over the fewest visitors from members
+// killed before. A visitor that has just moved cannot move again for two minutes, because stock
+// routers keep its young session, and the demo avoids that case. Ties go to the member that serves
+// the fewest visitors, since those cannot move to all of the other members. Members without
+// visitors are avoided.
 func (r *run) victim() string {
 	remotes := r.remotesByMember()
-	if r.settled == nil {
-		r.settled = remotes
+	if r.initial == nil {
+		r.initial = remotes
 	}
 	cost := func(name string) int {
-		taken := remotes[name] - r.settled[name]
+		taken := remotes[name] - r.initial[name]
 		if remotes[name] == 0 {
 			return len(r.world.clients)
 		}
@@ -138,7 +137,7 @@ func (r *run) victim() string {
 	return best
 }
 
-// remotesByMember counts the remotes that each member serves.
+// remotesByMember counts the visitors that each member serves.
 func (r *run) remotesByMember() map[string]int {
 	count := map[string]int{}
 	for name, f := range r.world.frontends() {
@@ -151,7 +150,7 @@ func (r *run) killed(name string) bool {
 	return slices.ContainsFunc(r.events, func(e *event) bool { return e.report.Target == name })
 }
 
-// leasesOf are the tunnels that the balancer knows of a frontend.
+// leasesOf returns a frontend's tunnels, as the balancer knows them.
 func (r *run) leasesOf(name string) []i2p.Lease {
 	var leases []i2p.Lease
 	for _, f := range r.world.balancers().GetFrontends() {
@@ -165,7 +164,7 @@ func (r *run) leasesOf(name string) []i2p.Lease {
 	return leases
 }
 
-// checkEvents notes how far the demo has recovered from each kill.
+// checkEvents records how far the demo has recovered from each kill.
 func (r *run) checkEvents(now time.Time) {
 	r.world.balancers()
 	for _, e := range r.events {
@@ -224,17 +223,17 @@ func lists(ls *i2p.LeaseSet2, leases []i2p.Lease) bool {
 	return false
 }
 
-// inNetDB reports whether the netDB returns what was signed last. A LeaseSet
-// that was signed a moment ago may still be on its way: i2pd publishes every 20 s at most.
+// inNetDB reports whether the netDB returns the last LeaseSet signed. One that was signed a moment
+// ago may still be in transit: i2pd publishes at most every 20 s.
 func (r *run) inNetDB(ctx context.Context) bool {
-	const patience = 25 * time.Second
-	for tries := 0; tries < int(patience/lookEvery) && ctx.Err() == nil; tries++ {
+	const timeout = 25 * time.Second
+	for tries := 0; tries < int(timeout/pollInterval) && ctx.Err() == nil; tries++ {
 		_, raw := r.world.published()
 		r.world.balancers()
 		if signed := r.world.merged.GetLeaseSet(); raw != nil && bytes.Equal(raw, signed) {
 			return true
 		}
-		retry.Sleep(ctx, lookEvery)
+		retry.Sleep(ctx, pollInterval)
 	}
 	return false
 }

@@ -32,40 +32,40 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// OwnConfig is that of a demo on routers of Onelease.
+// OwnConfig configures a demo on Onelease routers.
 type OwnConfig struct {
 	JSON     bool
 	Out      io.Writer // the result, in a sentence or as a Report in JSON
-	Progress io.Writer // news while it runs
+	Progress io.Writer // progress messages
 }
 
-// siteRouters are the names of the site's routers. Those of the network itself have numbers.
+// siteRouters are the names of the site's routers. The network's other routers are numbered.
 var siteRouters = []string{"router-a", "router-b", "router-c"}
 
 const (
-	// filmSize is that of the download. The site sends it in so many parts, one each
-	// filmEvery, so that it lasts some seconds on a fast machine too.
-	filmSize  = 4 << 20
-	filmParts = 512
-	filmEvery = 8 * time.Millisecond
-	// ownTime is how long the demo may take on the slowest machine.
-	ownTime = 2 * time.Minute
-	// lookUpEvery is how often the netDB is asked while something is to change there.
-	lookUpEvery = 100 * time.Millisecond
+	// downloadSize is the size of the download. The site sends it in downloadParts parts, one every
+	// partInterval, so that it lasts some seconds even on a fast machine.
+	downloadSize  = 4 << 20
+	downloadParts = 512
+	partInterval  = 8 * time.Millisecond
+	// ownDemoTimeout is how long the demo may take on the slowest machine.
+	ownDemoTimeout = 2 * time.Minute
+	// lookupInterval is how often the netDB is queried while a change is expected.
+	lookupInterval = 100 * time.Millisecond
 )
 
-var errSlow = fmt.Errorf("it took more than %v: is the machine busy?", ownTime)
+var errSlow = fmt.Errorf("it took more than %v: is the machine busy?", ownDemoTimeout)
 
-// RunOwn has a site on three routers of Onelease, and a visitor on a fourth that downloads
-// while the router that serves it is killed. All are in a private network within this
-// process. The error is errInterrupted if ctx ends.
+// RunOwn runs a site on three Onelease routers, and a visitor on a fourth that downloads while the
+// router that serves it is killed. All are in a private network inside this process. It returns
+// errInterrupted if ctx is canceled.
 func RunOwn(ctx context.Context, cfg OwnConfig) error {
 	dir, err := os.MkdirTemp("", "onelease-demo-")
 	if err != nil {
 		return fmt.Errorf("directory for the routers: %w", err)
 	}
-	d := &ownDemo{cfg: cfg, dir: dir, began: time.Now(), quiet: slog.New(slog.DiscardHandler)}
-	limited, cancel := context.WithTimeoutCause(ctx, ownTime, errSlow)
+	d := &ownDemo{cfg: cfg, dir: dir, start: time.Now(), quiet: slog.New(slog.DiscardHandler)}
+	limited, cancel := context.WithTimeoutCause(ctx, ownDemoTimeout, errSlow)
 	defer cancel()
 	err = d.run(limited)
 	err = cmp.Or(err, d.close(), os.RemoveAll(dir))
@@ -75,26 +75,26 @@ func RunOwn(ctx context.Context, cfg OwnConfig) error {
 	if err != nil {
 		return err
 	}
-	proved := cfg.Out
+	summary := cfg.Out
 	if cfg.JSON {
-		proved, err = cfg.Progress, d.report.writeJSON(cfg.Out)
+		summary, err = cfg.Progress, d.report.writeJSON(cfg.Out)
 	}
-	fmt.Fprintf(proved, "\nA download lost its router, resumed after %s, and arrived intact.\n", d.pause())
+	fmt.Fprintf(summary, "\nA download lost its router, resumed after %s, and arrived intact.\n", d.pause())
 	return err
 }
 
-// An ownDemo is one such demo in progress.
+// An ownDemo is a RunOwn in progress.
 type ownDemo struct {
 	cfg   OwnConfig
 	dir   string
 	quiet *slog.Logger
-	began time.Time
+	start time.Time
 
 	network  *privatenet.Network
 	machines []*machine
 	site     *onelease.Node
 	visitor  *visitor
-	// found is the site's LeaseSet as the netDB had it last.
+	// found is the site's LeaseSet as last found in the netDB.
 	found  *i2p.LeaseSet2
 	report Report
 }
@@ -120,15 +120,15 @@ func (d *ownDemo) run(ctx context.Context) (err error) {
 	return d.page(ctx)
 }
 
-// printf prints a line with the time since the demo began.
+// printf prints a line with the time since the demo started.
 func (d *ownDemo) printf(format string, args ...any) {
-	fmt.Fprintf(d.cfg.Progress, "%5.1f s  %s\n", time.Since(d.began).Seconds(), fmt.Sprintf(format, args...))
+	fmt.Fprintf(d.cfg.Progress, "%5.1f s  %s\n", time.Since(d.start).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// pause is the longest time without data after the kill.
+// pause returns the longest time without data after the kill.
 func (d *ownDemo) pause() string { return span(d.report.Events[0].RecoveredMS) }
 
-// close ends the visitor first, so that the site does not wait for its streams.
+// close stops the visitor first, so that the site does not wait for its streams.
 func (d *ownDemo) close() error {
 	var errs []error
 	if d.visitor != nil {
@@ -146,10 +146,10 @@ func (d *ownDemo) close() error {
 	return errors.Join(errs...)
 }
 
-// startSite starts the site's routers, and the site above them.
+// startSite starts the site's routers, and then the site.
 func (d *ownDemo) startSite(ctx context.Context) error {
 	cfg := onelease.Config{
-		Dir: filepath.Join(d.dir, "site"), Service: backend.HTTP(80, http.HandlerFunc(serveFilm)),
+		Dir: filepath.Join(d.dir, "site"), Service: backend.HTTP(80, http.HandlerFunc(serveSite)),
 		Logger: d.quiet, Patience: time.Second,
 	}
 	for _, name := range siteRouters {
@@ -180,18 +180,18 @@ func (d *ownDemo) awaitSite(ctx context.Context) error {
 	return nil
 }
 
-// await looks the site up, again and again, until what the netDB has is as wanted.
-func (d *ownDemo) await(ctx context.Context, wanted func() bool) error {
+// await looks up the site repeatedly, until cond reports true for the LeaseSet that was found.
+func (d *ownDemo) await(ctx context.Context, cond func() bool) error {
 	for {
 		ls, err := d.visitor.pool.FindLeaseSet(ctx, d.site.Host().Destination().Hash())
 		if err == nil && (d.found == nil || ls.Published.After(d.found.Published)) {
 			d.found = ls
 			d.report.LeaseSet.Publishes++
 		}
-		if d.found != nil && wanted() {
+		if d.found != nil && cond() {
 			return nil
 		}
-		if !retry.Sleep(ctx, lookUpEvery) {
+		if !retry.Sleep(ctx, lookupInterval) {
 			return context.Cause(ctx)
 		}
 	}
@@ -208,12 +208,12 @@ type loss struct {
 	leases []i2p.Lease
 }
 
-// download has the visitor download, and kills the router that serves it in the middle. The
-// error is ErrBroken if it did not come to its end.
+// download has the visitor download, and kills the router that serves it halfway through. It
+// returns ErrBroken if the download does not complete.
 func (d *ownDemo) download(ctx context.Context) error {
-	d.printf("A visitor without a published LeaseSet starts a %d MB download.", filmSize>>20)
+	d.printf("A visitor without a published LeaseSet starts a %d MB download.", downloadSize>>20)
 	stream := &d.report.Streams
-	response, err := d.visitor.get(ctx, d.report.Destination, filmPath)
+	response, err := d.visitor.get(ctx, d.report.Destination, downloadPath)
 	if err != nil {
 		return fmt.Errorf("begin the download: %w", err)
 	}
@@ -223,9 +223,9 @@ func (d *ownDemo) download(ctx context.Context) error {
 	var netDB sync.WaitGroup
 	defer netDB.Wait()
 	defer stop()
-	var notGone error
+	var netDBErr error
 	var lost *loss
-	var last time.Time // when data came
+	var last time.Time // when data last arrived
 	var pause time.Duration
 	hash, part := sha256.New(), make([]byte, 32<<10)
 	for err == nil {
@@ -236,32 +236,32 @@ func (d *ownDemo) download(ctx context.Context) error {
 		now := time.Now()
 		if lost != nil {
 			pause = max(pause, now.Sub(last))
-		} else if stream.Bytes >= filmSize/2 {
+		} else if stream.Bytes >= downloadSize/2 {
 			lost = d.killServing()
-			netDB.Go(func() { notGone = d.awaitGone(watching, lost) })
+			netDB.Go(func() { netDBErr = d.awaitGone(watching, lost) })
 		}
 		last = now
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if stream.Bytes < filmSize || !errors.Is(err, io.EOF) {
-		return fmt.Errorf("the download ended after %d bytes of %d: %w: %w", stream.Bytes, filmSize, ErrBroken, err)
+	if stream.Bytes < downloadSize || !errors.Is(err, io.EOF) {
+		return fmt.Errorf("the download ended after %d bytes of %d: %w: %w", stream.Bytes, downloadSize, ErrBroken, err)
 	}
-	if [sha256.Size]byte(hash.Sum(nil)) != sha256.Sum256(film()) {
+	if [sha256.Size]byte(hash.Sum(nil)) != sha256.Sum256(downloadContent()) {
 		return fmt.Errorf("received corrupt data: %w", ErrBroken)
 	}
 	stream.Survived, stream.HashOK = 1, true
 	d.report.Events[0].RecoveredMS = milliseconds(pause)
-	d.printf("All %d MB arrived intact. %s resumed after %s.", filmSize>>20, d.serving().Name, d.pause())
-	if netDB.Wait(); notGone != nil {
-		return notGone
+	d.printf("All %d MB arrived intact. %s resumed after %s.", downloadSize>>20, d.serving().Name, d.pause())
+	if netDB.Wait(); netDBErr != nil {
+		return netDBErr
 	}
 	d.printf("The netDB lists the tunnels of the %d remaining routers.", len(siteRouters)-1)
 	return nil
 }
 
-// serving is the router by which the site answers the visitor.
+// serving returns the router through which the site responds to the visitor.
 func (d *ownDemo) serving() onelease.OwnRouterStatus {
 	return slices.MaxFunc(d.site.OwnRouters().Routers, func(a, b onelease.OwnRouterStatus) int {
 		return cmp.Compare(a.Traffic.BytesOut, b.Traffic.BytesOut)
@@ -273,14 +273,14 @@ func (d *ownDemo) killServing() *loss {
 	lost := &loss{time.Now(), r.Leases}
 	d.machines[slices.Index(siteRouters, r.Name)].kill()
 	d.printf("%s, which serves the download, is killed halfway through.", r.Name)
-	d.report.Events = []EventReport{{Kind: killRouter, Target: r.Name, AtMS: lost.at.Sub(d.began).Milliseconds()}}
+	d.report.Events = []EventReport{{Kind: killRouter, Target: r.Name, AtMS: lost.at.Sub(d.start).Milliseconds()}}
 	return lost
 }
 
-// page has the visitor load a page by a new stream.
+// page has the visitor load a page over a new stream.
 func (d *ownDemo) page(ctx context.Context) error {
 	d.report.Requests.Sent++
-	began := time.Now()
+	start := time.Now()
 	response, err := d.visitor.get(ctx, d.report.Destination, "/")
 	if err != nil {
 		return fmt.Errorf("load a page after the loss: %w", err)
@@ -294,7 +294,7 @@ func (d *ownDemo) page(ctx context.Context) error {
 		return fmt.Errorf("the page after the loss is %.80q: %w", text, ErrBroken)
 	}
 	d.report.Requests.Answered++
-	d.printf("The visitor loads a page, in %s.", span(milliseconds(time.Since(began))))
+	d.printf("The visitor loads a page, in %s.", span(milliseconds(time.Since(start))))
 	return nil
 }
 
@@ -312,27 +312,27 @@ func (d *ownDemo) awaitGone(ctx context.Context, lost *loss) error {
 }
 
 const (
-	filmPath = "/film"
-	ownPage  = "<h1>It works</h1>\n"
+	downloadPath = "/film"
+	ownPage      = "<h1>It works</h1>\n"
 )
 
-// film returns the content of the download.
-func film() []byte {
-	b := make([]byte, filmSize)
+// downloadContent returns the content of the download.
+func downloadContent() []byte {
+	b := make([]byte, downloadSize)
 	seeded(1).Read(b)
 	return b
 }
 
-// serveFilm serves the site.
-func serveFilm(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path != filmPath {
+// serveSite is the site's HTTP handler.
+func serveSite(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path != downloadPath {
 		_, _ = io.WriteString(w, ownPage)
 		return
 	}
-	w.Header().Set("Content-Length", strconv.Itoa(filmSize))
-	tick := time.NewTicker(filmEvery)
+	w.Header().Set("Content-Length", strconv.Itoa(downloadSize))
+	tick := time.NewTicker(partInterval)
 	defer tick.Stop()
-	for part := range slices.Chunk(film(), filmSize/filmParts) {
+	for part := range slices.Chunk(downloadContent(), downloadSize/downloadParts) {
 		if _, err := w.Write(part); err != nil {
 			return
 		}
@@ -344,56 +344,56 @@ func serveFilm(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// A machine has one of the site's routers, as "onelease router" runs it: the site uses it by
-// a connection.
+// A machine runs one of the site's routers as "onelease router" would: the site uses it over a
+// connection.
 type machine struct {
 	*router.Router
-	name    string
-	line    *memconn.Listener
-	conn    atomic.Pointer[memconn.Conn] // the last
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	name     string
+	listener *memconn.Listener
+	conn     atomic.Pointer[memconn.Conn] // the most recent connection
+	stop     context.CancelFunc
+	running  sync.WaitGroup
 }
 
 func (d *ownDemo) newMachine(ctx context.Context, name string) (*machine, error) {
-	// It carries nothing for others: if a tunnel of the visitor's own went through the router
-	// that is killed, one would see two losses at once.
+	// The router carries no transit tunnels. If one of the visitor's own tunnels went through the
+	// router that is killed, the demo would show two losses at once.
 	r, err := d.network.Join(ctx, name, router.Config{Share: -1})
 	if err != nil {
 		return nil, err
 	}
-	m := &machine{Router: r, name: name, line: memconn.Listen(name)}
+	m := &machine{Router: r, name: name, listener: memconn.Listen(name)}
 	ctx, m.stop = context.WithCancel(ctx)
-	m.running.Go(func() { _ = link.Serve(ctx, m.line, r, d.quiet) })
+	m.running.Go(func() { _ = link.Serve(ctx, m.listener, r, d.quiet) })
 	return m, nil
 }
 
 func (m *machine) dial(ctx context.Context) (net.Conn, error) {
 	client, server := memconn.Pair(m.name)
-	if err := m.line.Hand(ctx, server); err != nil {
+	if err := m.listener.Hand(ctx, server); err != nil {
 		return nil, err
 	}
 	m.conn.Store(client)
 	return client, nil
 }
 
-// kill has the router end as by kill -9: nobody is told.
+// kill stops the router as kill -9 would, without notifying its peers.
 func (m *machine) kill() {
-	m.line.Close()
+	m.listener.Close()
 	if conn := m.conn.Load(); conn != nil {
 		conn.Reset()
 	}
 	m.running.Go(func() { _ = m.Close() })
 }
 
-// close ends what the network's Close does not.
+// close stops the goroutines that the network's Close does not.
 func (m *machine) close() {
 	m.stop()
 	m.running.Wait()
 }
 
-// A visitor is a browser and its router. Its LeaseSet is not in the netDB, so that nobody but
-// those that it speaks to can reach it.
+// A visitor is a browser and its router. Its LeaseSet is not in the netDB, so only the Destinations
+// that it contacts can reach it.
 type visitor struct {
 	pool    *router.Pool
 	client  http.Client
@@ -414,15 +414,15 @@ func newVisitor(ctx context.Context, network *privatenet.Network, quiet *slog.Lo
 	if err != nil {
 		return nil, err
 	}
-	end := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
-	host, err := backend.NewHost(backend.Config{Endpoint: end, Destination: keys.Destination, Signer: keys, Logger: quiet})
+	ep := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
+	host, err := backend.NewHost(backend.Config{Endpoint: ep, Destination: keys.Destination, Signer: keys, Logger: quiet})
 	if err != nil {
 		return nil, err
 	}
-	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: end, Unpublished: true, Log: quiet})
+	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
 	v := &visitor{client: http.Client{Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true}}}
-	way := &struct{ *router.Pool }{}
-	l := end.Connect("visitor", way)
+	route := &struct{ *router.Pool }{}
+	l := ep.Connect("visitor", route)
 	v.pool = r.NewPool(router.PoolConfig{
 		Key: [32]byte(keys.Destination.Hash()), Inbound: 3, Outbound: 3,
 		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
@@ -432,7 +432,7 @@ func newVisitor(ctx context.Context, network *privatenet.Network, quiet *slog.Lo
 		},
 		Changed: func(leases []i2p.Lease) { publisher.Report(l, leases, nil) },
 	})
-	way.Pool = v.pool // before the first stream, for which it is needed
+	route.Pool = v.pool // must be set before the first stream
 	ctx, v.stop = context.WithCancel(ctx)
 	v.running.Go(func() { publisher.Run(ctx) })
 	v.running.Go(func() { _ = host.Run(ctx) })

@@ -38,7 +38,7 @@ func TestOwnRouters(t *testing.T) {
 	if err := json.Unmarshal(object.Bytes(), &r); err != nil {
 		t.Fatalf("%v in %s", err, &object)
 	}
-	want := StreamsReport{Opened: 1, Survived: 1, Bytes: filmSize, HashOK: true}
+	want := StreamsReport{Opened: 1, Survived: 1, Bytes: downloadSize, HashOK: true}
 	if r.Streams != want || r.Requests.Answered != 1 || r.LeaseSet.Routers != 3 || !r.LeaseSet.InNetDB {
 		t.Errorf("the report is %s", &object)
 	}

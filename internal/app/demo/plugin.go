@@ -13,13 +13,13 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 )
 
-// pluginDrain is how long a plugin may finish its streams when the demo ends.
-const pluginDrain = 2 * time.Second
+// pluginDrainLimit is how long a plugin may finish its streams when the demo ends.
+const pluginDrainLimit = 2 * time.Second
 
 // newPlugin creates the plugin service configured by --plugin and --settings.
 func (c Config) newPlugin() (*plugin.Supervisor, error) {
 	return plugin.New(plugin.Config{
-		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, DrainLimit: pluginDrain, MustStart: true,
+		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, DrainLimit: pluginDrainLimit, MustStart: true,
 	})
 }
 
@@ -31,7 +31,7 @@ func (c Config) pluginName() string {
 	return "plugin"
 }
 
-// describePlugin asks the plugin for its description, so that mistakes show before tunnels are
+// describePlugin asks the plugin for its description, so that errors surface before tunnels are
 // built.
 func (c Config) describePlugin(ctx context.Context) (*PluginReport, error) {
 	d, err := plugin.Describe(ctx, plugin.Config{Name: c.pluginName(), Path: c.Plugin})
@@ -50,7 +50,7 @@ func (w *world) pluginsReady() bool {
 	return true
 }
 
-// running returns the PID of the process that serves, 0 if none does.
+// running returns the PID of the serving process, or 0 if there is none.
 func running(s *plugin.Supervisor) int {
 	for _, i := range s.Stats().Instances {
 		if i.State == plugin.Running {
@@ -97,7 +97,7 @@ func (r *run) checkPlugin(e *event, now time.Time) {
 	}
 }
 
-// completePluginReport completes the report.
+// completePluginReport adds the plugin's restarts and responses to the report.
 func (r *run) completePluginReport() {
 	if r.report.Plugin == nil {
 		return

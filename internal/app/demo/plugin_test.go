@@ -83,7 +83,7 @@ func TestPluginIsNoSite(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	if err := Run(t.Context(), cfg); !errors.Is(err, errForeign) || out.Len() > 0 {
+	if err := Run(t.Context(), cfg); !errors.Is(err, errNotHTTP) || out.Len() > 0 {
 		t.Errorf("an echo: %v\n%s", err, out)
 	}
 	if took := time.Since(began); took > 40*time.Second {

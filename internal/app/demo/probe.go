@@ -19,61 +19,61 @@ import (
 )
 
 const (
-	// probeEvery is the pace of one remote that fetches from a plugin.
-	probeEvery = 250 * time.Millisecond
-	// probeTime is how long one request may take: as long as streams wait for a
-	// plugin that is started again, and some more.
-	probeTime = 40 * time.Second
-	// probeSize is how much of a response is read, in bytes.
-	probeSize = 8 << 20
+	// probeInterval is the time between one visitor's requests to a plugin.
+	probeInterval = 250 * time.Millisecond
+	// probeTimeout is how long one request may take. It is somewhat longer than streams wait for a
+	// plugin that is restarting.
+	probeTimeout = 40 * time.Second
+	// maxProbeSize is how much of a response is read, in bytes.
+	maxProbeSize = 8 << 20
 )
 
-// probes are what became of requests to a plugin.
+// probes records the outcomes of requests to a plugin.
 type probes struct {
 	mu     sync.Mutex
 	byCode map[string]int
-	// answers are when requests that were answered were begun, and answered.
+	// answers holds the start and completion times of the answered requests.
 	answers [][2]time.Time
-	foreign bool // an answer came that is no HTTP
+	notHTTP bool // a response was not HTTP
 }
 
 func newProbes() *probes { return &probes{byCode: map[string]int{}} }
 
-func (p *probes) answered(begun time.Time, code int) {
+func (p *probes) answered(start time.Time, code int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.byCode[strconv.Itoa(code)]++
-	p.answers = append(p.answers, [2]time.Time{begun, time.Now()})
+	p.answers = append(p.answers, [2]time.Time{start, time.Now()})
 }
 
-// errForeign says that the plugin serves no web site.
-var errForeign = errors.New("the plugin does not speak HTTP, and the demo's visitors load web pages; " +
+// errNotHTTP means that the plugin does not serve a web site.
+var errNotHTTP = errors.New("the plugin does not speak HTTP, and the demo's visitors load web pages; " +
 	"\"onelease up --plugin PATH\" runs any plugin")
 
-// failed notes why a request was not answered, if that is the plugin's kind. Package http has no
-// error of its own for that.
+// failed records a failed request if the cause is that the plugin does not speak HTTP. Package
+// net/http has no sentinel error for that.
 func (p *probes) failed(err error) {
 	if strings.Contains(err.Error(), "malformed HTTP") {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.foreign = true
+		p.notHTTP = true
 	}
 }
 
-// check returns errForeign if there is no point in more requests. Without a plugin p is nil.
+// check returns errNotHTTP if further requests are pointless. Without a plugin p is nil.
 func (p *probes) check() error {
 	if p == nil {
 		return nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.foreign {
-		return errForeign
+	if p.notHTTP {
+		return errNotHTTP
 	}
 	return nil
 }
 
-// firstAfter is when the first request that was begun after that time was answered.
+// firstAfter returns the earliest time at which a request started after at was answered.
 func (p *probes) firstAfter(at time.Time) (first time.Time, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +91,7 @@ func (p *probes) responses() map[string]int {
 	return maps.Clone(p.byCode)
 }
 
-// A prober is one remote that fetches "/" over HTTP, each time by a new stream.
+// A prober is a visitor that fetches "/" over HTTP, each time over a new stream.
 type prober struct {
 	*client
 	port   uint16
@@ -99,43 +99,43 @@ type prober struct {
 	probes *probes
 }
 
-// run fetches until ctx ends, one after the other until the first is answered: a remote that
-// begins two streams at once may begin two sessions. Requests under way at the end have a
-// while to be answered.
+// run fetches until ctx is canceled. Requests are sequential until the first is answered, because a
+// visitor that opens two streams at once may start two sessions. Requests in progress at the end
+// get responseTimeout to complete.
 func (p *prober) run(ctx context.Context) {
 	if !retry.Sleep(ctx, rand.N(time.Second)) {
 		return
 	}
 	fetching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(answerTime, stop) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(responseTimeout, stop) })()
 	for ctx.Err() == nil && !p.isServed() {
 		p.fetch(fetching)
 	}
 	var all sync.WaitGroup
 	defer all.Wait()
-	for retry.Sleep(ctx, probeEvery) {
+	for retry.Sleep(ctx, probeInterval) {
 		all.Go(func() { p.fetch(fetching) })
 	}
 }
 
-// fetch sends one request. It is answered when the whole response has come, whatever
-// that says.
+// fetch sends one request. It counts as answered when the whole response has arrived, whatever its
+// status.
 func (p *prober) fetch(ctx context.Context) {
-	begun := time.Now()
-	number := p.tally.Send(p.number, begun)
+	start := time.Now()
+	number := p.tally.Send(p.number, start)
 	code, err := p.try(ctx)
 	if err != nil {
 		p.probes.failed(err)
 		return
 	}
 	p.tally.Answer(p.number, number)
-	p.probes.answered(begun, code)
+	p.probes.answered(start, code)
 	p.first.Do(func() { close(p.served) })
 }
 
 func (p *prober) try(ctx context.Context) (code int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url, nil)
 	if err != nil {
@@ -147,7 +147,7 @@ func (p *prober) try(ctx context.Context) (code int, err error) {
 		return 0, err
 	}
 	defer response.Body.Close()
-	_, err = io.Copy(io.Discard, io.LimitReader(response.Body, probeSize))
+	_, err = io.Copy(io.Discard, io.LimitReader(response.Body, maxProbeSize))
 	return response.StatusCode, err
 }
 
@@ -158,7 +158,7 @@ func (p *prober) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	}
 	conn, err := stack.Dial(ctx, streaming.NewRemote(p.target), 0, p.port)
 	if err != nil {
-		return nil, err // and no *streaming.Stream that is nil
+		return nil, err // avoids returning a nil *streaming.Stream as a net.Conn
 	}
 	return conn, nil
 }

@@ -18,37 +18,37 @@ import (
 )
 
 const (
-	// remotesPerRouter is how many remotes there are for each member.
+	// remotesPerRouter is the number of visitors for each member.
 	remotesPerRouter = 2
-	// askEvery is the pace of one remote: real ones were seen to lose more
-	// than half over a merged LeaseSet within a hundred messages.
-	askEvery = 100 * time.Millisecond
-	// firstAgain is when a first request is sent again.
-	firstAgain = 2 * time.Second
-	// answerTime is how long after its end a demo waits for the last answers.
-	answerTime = 3 * time.Second
-	// echoPort is where the service answers.
+	// requestInterval is the time between one visitor's requests. With a merged LeaseSet, real
+	// visitors were seen to lose more than half of a hundred messages.
+	requestInterval = 100 * time.Millisecond
+	// firstRetryDelay is the delay before a first request is sent again.
+	firstRetryDelay = 2 * time.Second
+	// responseTimeout is how long a demo waits for the last responses at the end.
+	responseTimeout = 3 * time.Second
+	// echoPort is the port on which the service echoes datagrams.
 	echoPort = 7
 )
 
-// A client is one remote that asks, and downloads meanwhile.
+// A client is a visitor that sends requests and downloads concurrently.
 type client struct {
 	number   int
 	remote   *simnet.Remote
 	tally    *tally.Tally
-	target   i2p.Destination // the Destination that it asks
+	target   i2p.Destination // the Destination that it visits
 	hash     i2p.Hash
 	download *download
-	prober   *prober // in place of download, if a plugin serves
-	// served is closed when the first answer has come. More requests and the
-	// download follow then: a remote that sends two first packets at once may begin
-	// sessions with two members, and be torn between them.
+	prober   *prober // replaces download if a plugin serves
+	// served is closed when the first response has arrived. Further requests and the download wait
+	// for that, because a visitor that sends two first packets at once may start sessions with two
+	// members, and alternate between them.
 	served chan struct{}
 	first  sync.Once
 }
 
-// newClient adds a remote, which publishes its LeaseSet as SAM programs do
-// unless cfg says otherwise.
+// newClient adds a visitor. It publishes its LeaseSet, as SAM programs do, unless cfg.Unpublished
+// is set.
 func (w *world) newClient(number int, cfg Config) *client {
 	c := &client{number: number, tally: w.tally, target: w.dest, hash: w.dest.Hash(), served: make(chan struct{})}
 	c.remote = w.network.NewRemote(simnet.RemoteConfig{
@@ -69,9 +69,9 @@ func (w *world) newClient(number int, cfg Config) *client {
 	return c
 }
 
-// ask sends requests until ctx ends, the next ones when the first is answered.
-// Remotes begin spread over a second.
-func (c *client) ask(ctx context.Context) {
+// sendRequests sends requests until ctx is canceled. The regular requests start once the first is
+// answered. Visitors start at random times within a second.
+func (c *client) sendRequests(ctx context.Context) {
 	if c.prober != nil {
 		c.prober.run(ctx)
 		return
@@ -80,18 +80,18 @@ func (c *client) ask(ctx context.Context) {
 		return
 	}
 	for !c.isServed() {
-		c.askOnce()
+		c.sendRequest()
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.served:
-		case <-time.After(firstAgain):
+		case <-time.After(firstRetryDelay):
 		}
 	}
-	ticker := time.NewTicker(askEvery)
+	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		c.askOnce()
+		c.sendRequest()
 		select {
 		case <-ctx.Done():
 		case <-ticker.C:
@@ -101,9 +101,9 @@ func (c *client) ask(ctx context.Context) {
 
 func (c *client) isServed() bool { return syncutil.IsClosed(c.served) }
 
-// askOnce sends one request: a datagram with its number. A remote that cannot
-// send has its own router to blame; that does not happen here.
-func (c *client) askOnce() {
+// sendRequest sends one request: a datagram with its number. Send fails only if the visitor's own
+// router is down, which does not happen here.
+func (c *client) sendRequest() {
 	number := c.tally.Send(c.number, time.Now())
 	body := binary.BigEndian.AppendUint64(nil, uint64(number))
 	keys := c.remote.Keys()

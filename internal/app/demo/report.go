@@ -14,19 +14,19 @@ import (
 	"github.com/onelease/onelease/internal/app/tally"
 )
 
-// Errors of a demo that did not go as it should.
+// Errors of a failed demo.
 var (
-	// ErrLost says that requests were lost that should have been answered.
+	// ErrLost means that requests were lost that should have been answered.
 	ErrLost = errors.New("requests were lost")
-	// ErrBroken says that streams ended that could have gone on, or that wrong
-	// bytes came.
+	// ErrBroken means that streams failed that could have continued, or that corrupt data was
+	// received.
 	ErrBroken = errors.New("streams broke")
 )
 
-// A Report is what a demo ends with.
+// A Report is the result of a demo.
 type Report struct {
 	Destination string `json:"destination"` // b32
-	// Policy and Seed are nil on routers of Onelease, which have neither.
+	// Policy and Seed are nil on Onelease routers, which have neither.
 	Policy   *string        `json:"policy,omitempty"`
 	Seed     *uint64        `json:"seed,omitempty"`
 	LeaseSet LeaseSetReport `json:"leaseset"`
@@ -36,37 +36,38 @@ type Report struct {
 	Events   []EventReport  `json:"events"`
 }
 
-// LeaseSetReport is the merged LeaseSet as it was when the remotes began, and
-// what came of it.
+// LeaseSetReport describes the published LeaseSet when the visitors started, and its later
+// publications.
 type LeaseSetReport struct {
 	Leases    int    `json:"leases"`
 	Routers   int    `json:"routers"`
-	Publishes uint64 `json:"publishes"` // until the end
-	// InNetDB: a floodfill returned exactly the bytes that were signed last.
+	Publishes uint64 `json:"publishes"` // during the whole demo
+	// InNetDB is set if a floodfill returned exactly the bytes that were signed last.
 	InNetDB bool `json:"in_netdb"`
 }
 
-// PluginReport is the plugin that served, and what it answered.
+// PluginReport describes the plugin that served, and its responses.
 type PluginReport struct {
-	Name      string         `json:"name"` // its own, as its version
+	Name      string         `json:"name"` // as reported by the plugin, like Version
 	Version   string         `json:"version"`
 	Restarts  uint64         `json:"restarts"`
 	Responses map[string]int `json:"responses"` // by HTTP status
 }
 
-// EventReport is one kill or drain. Times are in milliseconds; null: it did not happen.
+// EventReport describes one kill or drain. Times are in milliseconds, or null if the event did not
+// occur.
 type EventReport struct {
 	Kind   string `json:"kind"`
 	Target string `json:"target"`
-	AtMS   int64  `json:"at_ms"` // after the remotes began
-	// LeasesGoneMS: from the kill until no floodfill has the target's leases.
+	AtMS   int64  `json:"at_ms"` // since the visitors started
+	// LeasesGoneMS is the time from the kill until no floodfill has the target's leases.
 	LeasesGoneMS *int64 `json:"leases_gone_ms"`
-	// RecoveredMS: from the kill until the last remote sent a request that was
-	// answered; of a leader, until the next one signed its first LeaseSet; of a plugin,
-	// until the first answer came by a stream that was begun after it. On routers of
-	// Onelease it is the longest pause of the download after the kill.
+	// RecoveredMS is the time from the kill until the last visitor sent a request that was
+	// answered. For a leader it is the time until the next one signed its first LeaseSet, and for a
+	// plugin the time until the first response arrived over a stream opened after the kill. On
+	// Onelease routers it is the longest pause of the download after the kill.
 	RecoveredMS *int64 `json:"recovered_ms"`
-	// EmptiedMS: from a drain until the target served nobody and was stopped.
+	// EmptiedMS is the time from a drain until the target had no visitors and was stopped.
 	EmptiedMS *int64 `json:"emptied_ms,omitempty"`
 }
 
@@ -75,7 +76,7 @@ func milliseconds(d time.Duration) *int64 {
 	return &ms
 }
 
-// verdict is the error that the demo ends with.
+// verdict returns the demo's result as an error, or nil if it succeeded.
 func (r *Report) verdict() error {
 	if r.Plugin != nil && r.Requests.Answered == 0 {
 		return fmt.Errorf("the plugin served no visitor: the demo loads web pages from I2P port %d, see --plugin-port: %w", downloadPort, ErrLost)
@@ -126,16 +127,16 @@ func (r *Report) writeText(w io.Writer) {
 }
 
 func (s StreamsReport) writeText(w io.Writer) {
-	right := "every byte right"
+	integrity := "every byte right"
 	if !s.HashOK {
-		right = "WRONG BYTES"
+		integrity = "WRONG BYTES"
 	}
 	lost := ""
 	if s.BackendLost > 0 {
 		lost = fmt.Sprintf(", %d ended with their backend", s.BackendLost)
 	}
 	fmt.Fprintf(w, "  streams    %d opened, %d outlived their router, %d broken, %d unreachable%s; %.1f MB, %s\n",
-		s.Opened, s.Survived, s.Broken, s.Unreachable, lost, float64(s.Bytes)/1e6, right)
+		s.Opened, s.Survived, s.Broken, s.Unreachable, lost, float64(s.Bytes)/1e6, integrity)
 }
 
 func (p PluginReport) writeText(w io.Writer) {
@@ -149,18 +150,18 @@ func (p PluginReport) writeText(w io.Writer) {
 
 func (e EventReport) writeText(w io.Writer) {
 	gone, recovered := span(e.LeasesGoneMS), span(e.RecoveredMS)
-	what, came := e.Target+" killed", "all visitors served again after "+recovered
+	subject, outcome := e.Target+" killed", "all visitors served again after "+recovered
 	switch e.Kind {
 	case killDrain:
-		what, came = e.Target, fmt.Sprintf("its leases left the netDB after %s, it served nobody after %s", gone, span(e.EmptiedMS))
+		subject, outcome = e.Target, fmt.Sprintf("its leases left the netDB after %s, it served nobody after %s", gone, span(e.EmptiedMS))
 	case killLeader:
-		what, came = "balancer "+what, "the next leader signed after "+recovered
+		subject, outcome = "balancer "+subject, "the next leader signed after "+recovered
 	case killPlugin:
-		came = "a new stream was answered after " + recovered
+		outcome = "a new stream was answered after " + recovered
 	case killRouter, killFrontend:
-		came = fmt.Sprintf("its leases left the netDB after %s, %s", gone, came)
+		outcome = fmt.Sprintf("its leases left the netDB after %s, %s", gone, outcome)
 	}
-	fmt.Fprintf(w, "  %-10s %s at %.1f s: %s\n", e.Kind, what, float64(e.AtMS)/1000, came)
+	fmt.Fprintf(w, "  %-10s %s at %.1f s: %s\n", e.Kind, subject, float64(e.AtMS)/1000, outcome)
 }
 
 func span(ms *int64) string {

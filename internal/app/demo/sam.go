@@ -14,51 +14,51 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// Names are the host names of the network that a SAM bridge is tried on: those that
-// examples and tests of SAM libraries ask for.
+// Names are the host names that the simulated network resolves. They are the ones that the examples
+// and tests of SAM libraries use.
 var Names = []string{"zzz.i2p", "i2p-projekt.i2p", "idk.i2p"}
 
-// A SAMConfig is a SAM bridge on an embedded network. Check it before RunSAM.
+// A SAMConfig configures a SAM bridge on an embedded network. Call Check before RunSAM.
 type SAMConfig struct {
-	Routers int    // members; the publisher comes on top
+	Routers int    // members, not counting the publisher
 	Listen  string // for SAM clients
 	UDP     string // for datagrams, or samd.NoUDP
-	// Admin is where it can be watched, if anywhere.
+	// Admin is the admin address, if any.
 	Admin string
 	Seed  uint64
-	// KillEvery is how often a member is killed, each in its turn; 0 is never.
+	// KillEvery is the interval at which the members are killed in turn. Zero means never.
 	KillEvery time.Duration
 	Logger    *slog.Logger
-	// Ready is told where the bridge listens, and the b32 addresses of Names.
+	// Ready is called with the bridge's addresses, and the b32 addresses of Names.
 	Ready    func(sam []string, udp string, names map[string]string) error
-	Progress io.Writer // news while it runs
+	Progress io.Writer // progress messages
 }
 
-// leastKill is the least KillEvery: a router that is back needs some time until its
-// tunnels are there.
-const leastKill = 10 * time.Second
+// minKillInterval is the minimum of KillEvery. A restarted router needs some time to build its
+// tunnels.
+const minKillInterval = 10 * time.Second
 
-// Check says which setting cannot work.
+// Check returns an error for the first invalid setting.
 func (c SAMConfig) Check() error {
 	switch {
 	case c.Routers < 1 || c.Routers > 100:
 		return fmt.Errorf("--routers %d: want 1 to 100", c.Routers)
 	case !dialer.Loopback(c.Listen):
 		return fmt.Errorf("--sam %s is not a loopback address, and the demo is local only: use 127.0.0.1:7656", c.Listen)
-	case c.KillEvery != 0 && c.KillEvery < leastKill:
-		return fmt.Errorf("--kill-every %v: want %v or more", c.KillEvery, leastKill)
+	case c.KillEvery != 0 && c.KillEvery < minKillInterval:
+		return fmt.Errorf("--kill-every %v: want %v or more", c.KillEvery, minKillInterval)
 	case c.KillEvery != 0 && c.Routers < 2:
 		return fmt.Errorf("--kill-every with one router would leave none: give --routers 2")
 	}
 	return nil
 }
 
-// RunSAM serves until ctx ends.
+// RunSAM serves until ctx is canceled.
 func RunSAM(ctx context.Context, c SAMConfig) error {
 	network := embedded.Start(embedded.Config{Members: c.Routers, Seed: c.Seed, Names: Names})
 	defer network.Close()
 	bridge, err := samd.New(samd.Config{
-		Apart:    true, // there would be nothing to see of the routers
+		Apart:    true, // otherwise traffic would bypass the routers
 		Embedded: network.Routers(), Listen: []string{c.Listen}, UDP: c.UDP, Logger: c.Logger,
 		Address: admin.Address{Admin: c.Admin},
 	})
@@ -81,11 +81,11 @@ func RunSAM(ctx context.Context, c SAMConfig) error {
 	return bridge.Run(ctx)
 }
 
-// killMembers kills one member after the other, and starts each again at half time.
+// killMembers kills the members in turn, and restarts each after half the interval.
 func (c SAMConfig) killMembers(ctx context.Context, network *embedded.Network) {
 	for i := 0; retry.Sleep(ctx, c.KillEvery/2); i++ {
 		name := fmt.Sprintf("member-%d", i%c.Routers+1)
-		// Stock routers let nobody take over a session that is younger than this.
+		// Stock routers do not let another router take over a session that is younger than this.
 		network.AgeSessions(3 * time.Minute)
 		network.Router(name).Kill()
 		fmt.Fprintf(c.Progress, "killed %s\n", name)

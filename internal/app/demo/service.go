@@ -16,18 +16,17 @@ import (
 )
 
 const (
-	// downloadPort is where the service takes streams.
+	// downloadPort is the port on which the service accepts streams.
 	downloadPort = 80
-	// chunk is what a download gets each chunkEvery.
-	chunk      = 1600
-	chunkEvery = 100 * time.Millisecond
-	// requestSize is that of a request for a download: its seed and its size in
-	// bytes, 8 each.
+	// chunk is the number of bytes that a download receives every chunkInterval.
+	chunk         = 1600
+	chunkInterval = 100 * time.Millisecond
+	// requestSize is the size of a download request: a seed and a length in bytes, 8 bytes each.
 	requestSize = 16
 )
 
-// A service echoes datagrams, and on streams serves downloads.
-type service struct{ served *seeds }
+// A service echoes datagrams, and serves downloads over streams.
+type service struct{ served *seedSet }
 
 // Serve implements backend.Service.
 func (s service) Serve(ctx context.Context, node backend.Node) error {
@@ -50,7 +49,7 @@ func (s service) Serve(ctx context.Context, node backend.Node) error {
 	}
 }
 
-// serveDownload answers one request. Its client notices errors.
+// serveDownload answers one request. It ignores errors, because the client detects them.
 func (s service) serveDownload(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -63,7 +62,7 @@ func (s service) serveDownload(ctx context.Context, conn net.Conn) {
 	bytes := seeded(seed)
 	buffer := make([]byte, chunk)
 	left := int64(binary.BigEndian.Uint64(request[8:]))
-	for due := time.Now(); left > 0 && retry.Sleep(ctx, time.Until(due)); due = due.Add(chunkEvery) {
+	for due := time.Now(); left > 0 && retry.Sleep(ctx, time.Until(due)); due = due.Add(chunkInterval) {
 		b := buffer[:min(left, chunk)]
 		bytes.Read(b)
 		if _, err := conn.Write(b); err != nil {
@@ -73,7 +72,7 @@ func (s service) serveDownload(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// seeded is the bytes of the download with that seed.
+// seeded returns a generator of the bytes of the download with that seed.
 func seeded(seed uint64) *rand.ChaCha8 {
 	var full [32]byte
 	binary.BigEndian.PutUint64(full[:], seed)

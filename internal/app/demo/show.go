@@ -12,26 +12,26 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 )
 
-// tableEvery is how often the table is drawn.
-const tableEvery = 200 * time.Millisecond
+// tableInterval is how often the table is redrawn.
+const tableInterval = 200 * time.Millisecond
 
-// plainEvery is how often a line is printed where there is no terminal.
-const plainEvery = 5 * time.Second
+// plainInterval is how often a line is printed if there is no terminal.
+const plainInterval = 5 * time.Second
 
-// A show is what the user sees while the demo runs: a table that is drawn over
-// itself on a terminal, else lines. Messages stay on the screen.
-type show struct {
-	w     io.Writer
-	live  bool       // a terminal
-	width func() int // of the terminal, in columns
-	drawn int        // lines of the table on the screen
-	last  time.Time
-	told  string
+// A display shows the demo's progress: as a table that is redrawn in place on a terminal, and
+// otherwise as plain lines. Messages stay on the screen.
+type display struct {
+	w        io.Writer
+	live     bool       // w is a terminal
+	width    func() int // of the terminal, in columns
+	drawn    int        // lines of the table on the screen
+	last     time.Time
+	lastLine string
 }
 
-func newShow(cfg Config) show {
+func newDisplay(cfg Config) display {
 	f, ok := cfg.Progress.(*os.File)
-	s := show{w: cfg.Progress, live: ok && !cfg.JSON && term.IsTerminal(int(f.Fd()))}
+	s := display{w: cfg.Progress, live: ok && !cfg.JSON && term.IsTerminal(int(f.Fd()))}
 	s.width = func() int {
 		width, _, err := term.GetSize(int(f.Fd()))
 		if err != nil || width < 1 { // as in some containers
@@ -42,25 +42,25 @@ func newShow(cfg Config) show {
 	return s
 }
 
-// print prints a line that stays.
-func (s *show) print(line string) {
+// print prints a line that stays on the screen.
+func (s *display) print(line string) {
 	s.clear()
 	fmt.Fprintln(s.w, line)
 }
 
-// clear takes the table off the screen.
-func (s *show) clear() {
+// clear erases the table.
+func (s *display) clear() {
 	if s.drawn > 0 {
 		fmt.Fprintf(s.w, "\x1b[%dA\x1b[J", s.drawn)
 		s.drawn = 0
 	}
 }
 
-// end leaves the screen as it is.
-func (s *show) end() { s.drawn = 0 }
+// end leaves the last table on the screen.
+func (s *display) end() { s.drawn = 0 }
 
-// progress says how far the routers are, when that has changed.
-func (s *show) progress(status *controlpb.Status) {
+// progress shows the routers' progress in building tunnels, if it has changed.
+func (s *display) progress(status *controlpb.Status) {
 	tunnels, routers := 0, 0
 	for _, f := range status.GetFrontends() {
 		if f.GetMember() && len(f.GetLeases()) > 0 {
@@ -73,23 +73,23 @@ func (s *show) progress(status *controlpb.Status) {
 		line = fmt.Sprintf("  LeaseSet signed with %d leases; waiting for the netDB", status.GetMerged().GetLeases())
 	}
 	switch {
-	case line == s.told:
+	case line == s.lastLine:
 	case s.live:
 		s.draw([]string{line})
 	default:
 		s.print(line)
 	}
-	s.told = line
+	s.lastLine = line
 }
 
-// table shows the state of r, if it is time to.
-func (s *show) table(r *run) {
-	every := plainEvery
+// table shows the state of r, if an update is due.
+func (s *display) table(r *run) {
+	interval := plainInterval
 	if s.live {
-		every = tableEvery
+		interval = tableInterval
 	}
 	now := time.Now()
-	if now.Sub(s.last) < every {
+	if now.Sub(s.last) < interval {
 		return
 	}
 	s.last = now
@@ -100,8 +100,9 @@ func (s *show) table(r *run) {
 	}
 }
 
-// draw cuts lines that the terminal would break: wipe goes up by as many as there are.
-func (s *show) draw(lines []string) {
+// draw replaces the table. It truncates lines that the terminal would wrap, because clear moves up
+// one row per line.
+func (s *display) draw(lines []string) {
 	s.clear()
 	width := s.width()
 	for i, line := range lines {
@@ -111,27 +112,27 @@ func (s *show) draw(lines []string) {
 	s.drawn = len(lines)
 }
 
-// line is the state of r in one line.
+// line returns the state of r in one line.
 func (r *run) line(now time.Time) string {
-	return fmt.Sprintf("%5.1f s  %s; %s", now.Sub(r.began).Seconds(), r.netDB(), r.requestsLine(now))
+	return fmt.Sprintf("%5.1f s  %s; %s", now.Sub(r.start).Seconds(), r.netDB(), r.requestsLine(now))
 }
 
 func (r *run) requestsLine(now time.Time) string {
-	q := r.world.tally.Requests(now, answerTime)
+	q := r.world.tally.Requests(now, responseTimeout)
 	return fmt.Sprintf("requests: %d sent, %d answered, %d lost, %d cut", q.Sent, q.Answered, q.Lost, q.Cut)
 }
 
-// netDB says what a floodfill returns.
+// netDB describes the LeaseSet that a floodfill returns.
 func (r *run) netDB() string {
 	ls, _ := r.world.published()
 	if ls == nil {
 		return "netDB: nothing"
 	}
-	age := max(0, time.Since(ls.Published)) // members' own LeaseSets take up seconds of `published` as well
+	age := max(0, time.Since(ls.Published)) // per-router LeaseSets also advance `published`, so it can be in the future
 	return fmt.Sprintf("netDB: %d leases, %.0f s old", len(ls.Leases), age.Seconds())
 }
 
-// lines is the table: a line for each router, then the totals.
+// lines returns the table: a line for each router, then the totals.
 func (r *run) lines(now time.Time) []string {
 	status := r.world.balancers()
 	traffic := map[string]string{}
@@ -144,7 +145,7 @@ func (r *run) lines(now time.Time) []string {
 			f.GetName(), role(f), leases(f), traffic[f.GetName()]))
 	}
 	return append(lines,
-		fmt.Sprintf("%5.1f s  %s", now.Sub(r.began).Seconds(), r.netDB()),
+		fmt.Sprintf("%5.1f s  %s", now.Sub(r.start).Seconds(), r.netDB()),
 		"         "+r.requestsLine(now), "         "+r.served(now))
 }
 

@@ -9,25 +9,25 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// StreamsReport is what became of the remotes' downloads.
+// StreamsReport summarizes the outcomes of the visitors' downloads.
 type StreamsReport struct {
 	Opened int `json:"opened"`
-	// Survived lost the router or the frontend that served them and came to their
-	// end; drained ones as well.
+	// Survived counts the downloads that completed although their router or frontend was lost or
+	// drained.
 	Survived int `json:"survived"`
-	// Broken had a way to survive, or never lost anything, and did not end right.
+	// Broken counts the downloads that failed although they could have survived, or lost nothing.
 	Broken int `json:"broken"`
-	// Unreachable lost their router, and no stock router leaves a way on: their
-	// remote's LeaseSet is in no netDB.
+	// Unreachable counts the downloads that lost their router and cannot continue on stock routers,
+	// because their visitor's LeaseSet is not in the netDB.
 	Unreachable int `json:"unreachable"`
-	// BackendLost ended with their backend, which was killed.
+	// BackendLost counts the downloads that failed because their backend was killed.
 	BackendLost int   `json:"backend_lost,omitempty"`
 	Bytes       int64 `json:"bytes"`
-	// HashOK: the received bytes are those that were sent, also where a stream did not end.
+	// HashOK is set if all received bytes match those sent, including in incomplete downloads.
 	HashOK bool `json:"hash_ok"`
 }
 
-// downloading are the clients that download: none if a plugin serves.
+// downloading returns the clients that download. There are none if a plugin serves.
 func (w *world) downloading() []*client {
 	if w.probes != nil {
 		return nil
@@ -35,7 +35,7 @@ func (w *world) downloading() []*client {
 	return w.clients
 }
 
-// streams sums up the downloads as they are now.
+// streams summarizes the current state of the downloads.
 func (w *world) streams() StreamsReport {
 	s := StreamsReport{HashOK: true}
 	for _, c := range w.downloading() {
@@ -44,42 +44,41 @@ func (w *world) streams() StreamsReport {
 	return s
 }
 
-// moveTime is how long after a loss a stranded remote may take: its session must
-// be two minutes old for another router to take it over, and a hello must come
-// after that.
-const moveTime = simnet.TakeoverAge + 30*time.Second
+// moveTimeout is how long a stranded visitor may take to move after a loss. Its session must be two
+// minutes old for another router to take it over, and a session ping must follow.
+const moveTimeout = simnet.TakeoverAge + 30*time.Second
 
-// endTime is how long after the last request downloads may take that lost nothing.
-const endTime = 15 * time.Second
+// finishTimeout is how long unaffected downloads may take after the last request.
+const finishTimeout = 15 * time.Second
 
-// awaitStreams waits for the downloads, for those that wait for their sessions
-// to be old enough as well.
+// awaitStreams waits for the downloads, including those whose sessions must first become old enough
+// to move.
 func (r *run) awaitStreams(ctx context.Context) error {
-	until := time.Now().Add(endTime)
+	until := time.Now().Add(finishTimeout)
 	for _, e := range r.events {
-		if last := e.at.Add(moveTime); last.After(until) {
+		if last := e.at.Add(moveTimeout); last.After(until) {
 			until = last
 		}
 	}
-	for !r.world.downloadsOver() && time.Now().Before(until) {
-		if err := r.watch(ctx, time.Now().Add(lookEvery)); err != nil {
+	for !r.world.downloadsFinished() && time.Now().Before(until) {
+		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *world) downloadsOver() bool {
+func (w *world) downloadsFinished() bool {
 	for _, c := range w.downloading() {
-		if !c.download.over() {
+		if !c.download.finished() {
 			return false
 		}
 	}
 	return true
 }
 
-// noteLosses notes which downloads lose their member with e. After a drain they
-// are served on.
+// noteLosses records which downloads lose their member in e. After a drain they continue to be
+// served.
 func (r *run) noteLosses(e *event) {
 	for _, c := range r.world.downloading() {
 		if !c.servedBy(e.leases) {
@@ -90,8 +89,8 @@ func (r *run) noteLosses(e *event) {
 	}
 }
 
-// servedBy says whether those leases are most of the LeaseSet by which the
-// remote sends: a member's own has no others.
+// servedBy reports whether those leases make up most of the LeaseSet that the visitor sends to. A
+// per-router LeaseSet has no others.
 func (c *client) servedBy(leases []i2p.Lease) bool {
 	raw, _ := c.remote.LeaseSet(c.hash)
 	ls, _, err := i2p.ParseLeaseSet2(raw)
@@ -109,11 +108,11 @@ func (c *client) servedBy(leases []i2p.Lease) bool {
 	return 2*n > len(ls.Leases)
 }
 
-// waiting says how many downloads wait, and how long until the youngest of
-// their sessions may be taken over.
+// waiting returns the number of stalled downloads, and the time until the youngest of their
+// sessions can be taken over.
 func (w *world) waiting(now time.Time) (streams int, left time.Duration) {
 	for _, c := range w.downloading() {
-		if !c.download.waits(now) {
+		if !c.download.stalled(now) {
 			continue
 		}
 		streams++
@@ -124,7 +123,7 @@ func (w *world) waiting(now time.Time) (streams int, left time.Duration) {
 	return streams, left
 }
 
-// streamsLine is the state of the downloads in a few words.
+// streamsLine describes the state of the downloads in a few words.
 func (w *world) streamsLine(now time.Time) string {
 	s := w.streams()
 	waiting, left := w.waiting(now)

@@ -55,7 +55,7 @@ func TestPlotted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := config(15*time.Second, Sticky, killRouter, killLeader)
 		cfg.Routers, cfg.Balancers, cfg.Progress, cfg.Out = 2, 3, io.Discard, io.Discard
-		r := &run{cfg: cfg, show: newShow(cfg)}
+		r := &run{cfg: cfg, display: newDisplay(cfg)}
 		var err error
 		if r.world, err = newWorld(cfg); err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func TestPlotted(t *testing.T) {
 		defer r.world.close()
 		watcher := admin.Watch(r.world.view().Snapshot)
 		defer watcher.Close()
-		if err := r.all(t.Context()); err != nil {
+		if err := r.runAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		killed := r.events[0].report.Target

@@ -19,8 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 )
 
-// A world is the embedded network with the Destination on it and the remotes
-// that ask it.
+// A world is the embedded network with the Destination and its visitors.
 type world struct {
 	network *simnet.Network
 	node    *onelease.Node
@@ -33,7 +32,7 @@ type world struct {
 	plugins []*plugin.Supervisor // of the backends, if they run one
 	probes  *probes              // nil without a plugin
 
-	// The balancers' last status: while none leads there is no newer.
+	// The balancers' last status, which is kept while there is no leader.
 	status    *controlpb.Status
 	merged    *controlpb.LeaseSetStatus
 	publishes uint64
@@ -51,10 +50,10 @@ func (w *world) balancers() *controlpb.Status {
 	return w.status
 }
 
-// profile is the routers' behaviour: that of Debian's i2pd.
+// profile is the routers' behaviour, which matches Debian's i2pd.
 var profile = simnet.I2PD245
 
-// newWorld builds everything. Remotes are there but do not ask yet.
+// newWorld creates the network, the node and the visitors. The visitors do not send yet.
 func newWorld(cfg Config) (*world, error) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -90,7 +89,7 @@ func (w *world) start(cfg Config, keys *i2p.Keys, quiet *slog.Logger) (err error
 		w.node, err = onelease.Start(node)
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), readyTime)
+	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	w.local, err = cluster.StartLocal(ctx, cluster.LocalConfig{
 		Dir: w.dir, Balancers: cfg.Balancers, Keys: keys, Policy: policy, Logger: quiet,
@@ -103,14 +102,14 @@ func (w *world) start(cfg Config, keys *i2p.Keys, quiet *slog.Logger) (err error
 	return err
 }
 
-// publisherName is the router's that only publishes, if there is one.
+// publisherName is the name of the publish-only router, if there is one.
 const publisherName = "publisher"
 
-// routerName is a member's.
+// routerName returns the name of the i-th member.
 func routerName(i int) string { return fmt.Sprintf("router-%d", i+1) }
 
-// routers adds the routers to the network: members, and one that publishes.
-// Without stickiness all are both.
+// routers adds the members and one publisher to the network. With the Merged policy all members
+// publish instead.
 func (w *world) routers(cfg Config) []onelease.Router {
 	routers := make([]onelease.Router, 0, cfg.Routers+1)
 	for i := range cfg.Routers {
@@ -127,7 +126,7 @@ func (w *world) routers(cfg Config) []onelease.Router {
 	return append(routers, onelease.Router{Name: publisherName, Dial: r.DialI2CP, Publisher: true})
 }
 
-// view is the node as one of "onelease up" is shown.
+// view returns the node's status view, as for "onelease up".
 func (w *world) view() *upd.View {
 	return &upd.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
 }
@@ -138,13 +137,13 @@ func (w *world) addClients(cfg Config) {
 		w.probes = newProbes()
 	}
 	w.tally = tally.New(count)
-	w.tally.RecoverWithin(moveTime)
+	w.tally.RecoverWithin(moveTimeout)
 	for number := range count {
 		w.clients = append(w.clients, w.newClient(number, cfg))
 	}
 }
 
-// close ends everything and leaves nothing behind. It may be called once.
+// close stops everything and removes the temporary directory. It may be called only once.
 func (w *world) close() error {
 	var err error
 	if w.node != nil {
@@ -157,7 +156,7 @@ func (w *world) close() error {
 	return errors.Join(err, os.RemoveAll(w.dir))
 }
 
-// published is the merged LeaseSet as a floodfill returns it.
+// published returns the published LeaseSet as a floodfill returns it.
 func (w *world) published() (*i2p.LeaseSet2, []byte) {
 	raw, ok := w.network.Lookup(w.dest.Hash())
 	if !ok {
@@ -170,28 +169,28 @@ func (w *world) published() (*i2p.LeaseSet2, []byte) {
 	return ls, raw
 }
 
-// errNotReady says that the routers did not get ready in time.
+// errNotReady means that the routers did not become ready in time.
 var errNotReady = errors.New("the complete LeaseSet did not reach the netDB within two minutes")
 
-// readyTime is how long the routers have to get ready.
-const readyTime = 2 * time.Minute
+// readyTimeout is how long the routers may take to become ready.
+const readyTimeout = 2 * time.Minute
 
-// waitReady waits until the netDB has a LeaseSet that lists as much as fits,
-// every remote can send, and all plugins run.
-func (w *world) waitReady(ctx context.Context, cfg Config, tell func(*controlpb.Status)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTime, errNotReady)
+// waitReady waits until the netDB has a LeaseSet with as many leases as fit, every visitor can
+// send, and all plugins are running.
+func (w *world) waitReady(ctx context.Context, cfg Config, progress func(*controlpb.Status)) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, errNotReady)
 	defer cancel()
-	ticker := time.NewTicker(lookEvery)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	want := min(cfg.Routers*cfg.Tunnels, i2p.MaxLeases)
 	for {
-		tell(w.balancers())
+		progress(w.balancers())
 		if ls, _ := w.published(); ls != nil && len(ls.Leases) >= want && w.clientsReady() && w.pluginsReady() {
 			return nil
 		}
 		select {
 		case <-w.node.Done():
-			return w.node.Close() // which has the reason
+			return w.node.Close() // Close returns the cause
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), errNotReady) {
 				return errNotReady

@@ -1,11 +1,11 @@
-// Package manpage writes man pages of a command and of those under it, from the texts that
-// --help prints.
+// Package manpage writes man pages for a command and its subcommands, from the texts that --help
+// prints.
 //
 //	err := manpage.Write("/usr/share/man/man1", root, manpage.Header{Date: released, Source: "Onelease 1.0"})
 //
-// The texts of --help are plain: paragraphs, and lines that begin with a space and are not to be
-// reflowed. cobra's own generator takes them for Markdown: it reflows those lines and drops
-// words between < and >.
+// The texts of --help are plain: paragraphs, and lines that begin with a space and must not be
+// reflowed. Cobra's own generator treats them as Markdown: it reflows those lines and drops words
+// between < and >.
 package manpage
 
 import (
@@ -19,23 +19,24 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// A Header has the texts at the edges of each page.
+// A Header holds the texts for each page's header and footer.
 type Header struct {
-	Date   time.Time // the day counts
+	Date   time.Time // only the day is used
 	Source string    // the program and its version
 }
 
-// columns is how wide descriptions of flags may be, within the margins of a terminal of 80.
+// columns is the maximum width of flag descriptions, which fits the margins of an 80-column
+// terminal.
 const columns = 72
 
-// Write writes a page for cmd and for each command under it that is not hidden into dir,
-// which must be there: a-b.1 for "a b".
+// Write writes a page for cmd and for each visible subcommand into dir, which must exist. The page
+// for "a b" is a-b.1.
 func Write(dir string, cmd *cobra.Command, h Header) error {
 	if err := os.WriteFile(filepath.Join(dir, name(cmd)+".1"), Page(cmd, h), 0o644); err != nil {
 		return fmt.Errorf("man page of %s: %w", cmd.CommandPath(), err)
 	}
 	for _, c := range cmd.Commands() {
-		if !shown(c) {
+		if !hasPage(c) {
 			continue
 		}
 		if err := Write(dir, c, h); err != nil {
@@ -45,7 +46,7 @@ func Write(dir string, cmd *cobra.Command, h Header) error {
 	return nil
 }
 
-// Page is the man page of one command, in troff's man macros, man(7).
+// Page returns the man page of one command, in troff's man macros; see man(7).
 func Page(cmd *cobra.Command, h Header) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, ".TH %s 1 %s %s %s\n", quoted(strings.ToUpper(name(cmd))), quoted(h.Date.Format(time.DateOnly)), quoted(h.Source), quoted("User Commands"))
@@ -53,21 +54,21 @@ func Page(cmd *cobra.Command, h Header) []byte {
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n", line(cmd.UseLine()))
 	if cmd.Long != "" {
 		b.WriteString(".SH DESCRIPTION\n")
-		text(&b, cmd.Long)
+		writeText(&b, cmd.Long)
 	}
-	as(&b, "EXAMPLES", cmd.Example)
-	as(&b, "OPTIONS", cmd.LocalFlags().FlagUsagesWrapped(columns))
+	writeVerbatim(&b, "EXAMPLES", cmd.Example)
+	writeVerbatim(&b, "OPTIONS", cmd.LocalFlags().FlagUsagesWrapped(columns))
 	seeAlso(&b, cmd)
 	return b.Bytes()
 }
 
-// text writes paragraphs, and lines that begin with a space as they are.
-func text(b *bytes.Buffer, long string) {
+// writeText writes paragraphs. Lines that begin with a space are written verbatim.
+func writeText(b *bytes.Buffer, long string) {
 	verbatim := false
 	for l := range strings.SplitSeq(strings.TrimSpace(long), "\n") {
-		if is := strings.HasPrefix(l, " "); is != verbatim && l != "" {
-			b.WriteString(map[bool]string{true: ".nf\n", false: ".fi\n"}[is])
-			verbatim = is
+		if indented := strings.HasPrefix(l, " "); indented != verbatim && l != "" {
+			b.WriteString(map[bool]string{true: ".nf\n", false: ".fi\n"}[indented])
+			verbatim = indented
 		}
 		if l == "" {
 			l = ".PP"
@@ -81,8 +82,8 @@ func text(b *bytes.Buffer, long string) {
 	}
 }
 
-// as writes a section whose lines stand as they are, unless it is empty.
-func as(b *bytes.Buffer, title, body string) {
+// writeVerbatim writes a section without reflowing its lines, unless it is empty.
+func writeVerbatim(b *bytes.Buffer, title, body string) {
 	if body = strings.TrimRight(body, "\n"); body == "" {
 		return
 	}
@@ -93,14 +94,14 @@ func as(b *bytes.Buffer, title, body string) {
 	b.WriteString(".fi\n")
 }
 
-// seeAlso names the commands above and under cmd.
+// seeAlso lists the parent and the subcommands of cmd.
 func seeAlso(b *bytes.Buffer, cmd *cobra.Command) {
 	var pages []string
 	if cmd.HasParent() {
 		pages = append(pages, name(cmd.Parent()))
 	}
 	for _, c := range cmd.Commands() {
-		if shown(c) {
+		if hasPage(c) {
 			pages = append(pages, name(c))
 		}
 	}
@@ -117,16 +118,16 @@ func seeAlso(b *bytes.Buffer, cmd *cobra.Command) {
 	}
 }
 
-// shown reports whether a command has a page.
-func shown(cmd *cobra.Command) bool { return cmd.IsAvailableCommand() && cmd.Name() != "help" }
+// hasPage reports whether a command has a page.
+func hasPage(cmd *cobra.Command) bool { return cmd.IsAvailableCommand() && cmd.Name() != "help" }
 
 func name(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
-// escapes replaces characters that troff would print as others: a plain "-" becomes a hyphen,
+// escapes replaces characters that troff would change. For example, a plain "-" becomes a hyphen,
 // which cannot be copied into a shell.
 var escapes = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, "^", `\(ha`, "~", `\(ti`)
 
-// line returns a line of text for troff, in which a dot at the beginning would be a request.
+// line escapes a line of text for troff, in which a leading dot would start a request.
 func line(s string) string {
 	s = escapes.Replace(s)
 	if strings.HasPrefix(s, ".") {
@@ -135,7 +136,7 @@ func line(s string) string {
 	return s
 }
 
-// quoted is one argument of a macro.
+// quoted returns s as one argument of a macro.
 func quoted(s string) string {
 	return `"` + strings.ReplaceAll(line(s), `"`, `\(dq`) + `"`
 }

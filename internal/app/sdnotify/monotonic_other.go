@@ -4,5 +4,5 @@ package sdnotify
 
 import "time"
 
-// monotonic is not known: there is no systemd here.
+// monotonic returns 0, because this system has no systemd.
 func monotonic() time.Duration { return 0 }

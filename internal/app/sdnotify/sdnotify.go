@@ -1,8 +1,8 @@
-// Package sdnotify tells a service manager, systemd, how the process is, by the datagrams of
-// sd_notify(3): that it runs, reads its settings again or ends, a line of status, and for
-// the manager's watchdog that it is not stuck. A process that was started by hand tells nothing.
+// Package sdnotify reports the state of the process to a service manager (systemd) with the
+// datagrams of sd_notify(3): that it has started, is reloading or is stopping, a status line, and
+// watchdog keep-alives. A process that was not started by a service manager sends nothing.
 //
-//	manager, err := notify.FromEnv(log)
+//	manager, err := sdnotify.FromEnv(log)
 //	defer manager.Watch(look)()
 package sdnotify
 
@@ -19,21 +19,23 @@ import (
 	"time"
 )
 
-// A Manager is the service manager that started this process, nil if none did.
+// A Manager is the service manager that started this process. It is nil if there is none.
 type Manager struct {
 	path     string
-	watchdog time.Duration // 0: it has none
+	watchdog time.Duration // 0 if there is no watchdog
 	log      *slog.Logger
 
 	mu sync.Mutex
-	// status was told last; trouble is the error of a failed reload, and stays behind it.
-	status, trouble string
+	// status is the last status sent. reloadErr describes a failed reload, and is appended to every
+	// status.
+	status, reloadErr string
 }
 
-// FromEnv is the manager that the environment names, nil if there is none. It takes the
-// names out of the environment, so that no child tells in our place.
+// FromEnv returns the manager that the environment names, or nil if there is none. It removes the
+// variables from the environment, so that child processes cannot send notifications on this
+// process's behalf.
 func FromEnv(log *slog.Logger) (*Manager, error) {
-	path, usec, pid := take("NOTIFY_SOCKET"), take("WATCHDOG_USEC"), take("WATCHDOG_PID")
+	path, usec, pid := takeEnv("NOTIFY_SOCKET"), takeEnv("WATCHDOG_USEC"), takeEnv("WATCHDOG_PID")
 	if path == "" {
 		return nil, nil
 	}
@@ -52,27 +54,28 @@ func FromEnv(log *slog.Logger) (*Manager, error) {
 	return m, nil
 }
 
-// maxWatchdog bounds what the environment may say.
+// maxWatchdog is the largest accepted WATCHDOG_USEC.
 const maxWatchdog = 365 * 24 * time.Hour
 
-func take(name string) string {
+func takeEnv(name string) string {
 	value := os.Getenv(name)
 	os.Unsetenv(name)
 	return value
 }
 
-// sendTime is for a datagram: a manager that does not read them is no reason to wait.
-const sendTime = time.Second
+// sendTimeout bounds sending a datagram, so that a manager that does not read cannot block the
+// process.
+const sendTimeout = time.Second
 
-// write sends assignments, a datagram for all. Each is by a socket of its own, since the
-// manager's may have been made anew.
+// write sends the assignments in one datagram. It uses a new socket each time, because the manager
+// may have recreated its own.
 func (m *Manager) write(assignments ...string) error {
-	conn, err := net.DialTimeout("unixgram", m.path, sendTime)
+	conn, err := net.DialTimeout("unixgram", m.path, sendTimeout)
 	if err != nil {
 		return fmt.Errorf("tell the service manager: %w", err)
 	}
 	defer conn.Close()
-	if err = conn.SetWriteDeadline(time.Now().Add(sendTime)); err == nil {
+	if err = conn.SetWriteDeadline(time.Now().Add(sendTimeout)); err == nil {
 		_, err = conn.Write([]byte(strings.Join(assignments, "\n")))
 	}
 	if err != nil {
@@ -81,15 +84,15 @@ func (m *Manager) write(assignments ...string) error {
 	return nil
 }
 
-// send is write for messages whose loss is only logged.
+// send is like write, but only logs a failure.
 func (m *Manager) send(assignments ...string) {
 	if err := m.write(assignments...); err != nil {
 		m.log.Warn("the service manager does not listen", "err", err)
 	}
 }
 
-// Reload does reload, and says that it is under way; its error stays in the status until
-// a reload succeeds.
+// Reload calls reload, and notifies the manager that a reload is in progress. An error remains in
+// the status until a reload succeeds.
 func (m *Manager) Reload(reload func() error) error {
 	if m == nil {
 		return reload()
@@ -97,33 +100,33 @@ func (m *Manager) Reload(reload func() error) error {
 	m.send("RELOADING=1", "MONOTONIC_USEC="+strconv.FormatInt(monotonic().Microseconds(), 10))
 	err := reload()
 	m.mu.Lock()
-	m.trouble = ""
+	m.reloadErr = ""
 	if err != nil {
-		m.trouble = "; the settings before the last reload are in use, since that failed: " + err.Error()
+		m.reloadErr = "; the settings before the last reload are in use, since that failed: " + err.Error()
 	}
-	line := statusLine(m.status, m.trouble)
+	line := statusLine(m.status, m.reloadErr)
 	m.mu.Unlock()
 	m.send("READY=1", line)
 	return err
 }
 
-// Ending tells the manager that the process ends, and that this may take as long as last. With 0
-// the manager's own time limit stays.
-func (m *Manager) Ending(last time.Duration) {
+// Ending notifies the manager that the process is stopping, and that this may take up to timeout.
+// If timeout is 0 the manager's own timeout applies.
+func (m *Manager) Ending(timeout time.Duration) {
 	if m == nil {
 		return
 	}
 	assignments := []string{"STOPPING=1"}
-	if last > 0 {
-		assignments = append(assignments, "EXTEND_TIMEOUT_USEC="+strconv.FormatInt(last.Microseconds(), 10))
+	if timeout > 0 {
+		assignments = append(assignments, "EXTEND_TIMEOUT_USEC="+strconv.FormatInt(timeout.Microseconds(), 10))
 	}
 	m.send(assignments...)
 }
 
-// maxStatus is the longest status that is sent, in bytes: systemd takes datagrams of 4 KiB.
+// maxStatus is the maximum length of a status, in bytes. systemd accepts datagrams of 4 KiB.
 const maxStatus = 1 << 10
 
-// statusLine is the assignment: one line of UTF-8.
+// statusLine returns the STATUS assignment, as one line of valid UTF-8.
 func statusLine(parts ...string) string {
 	line := strings.Join(strings.Fields(strings.Join(parts, "")), " ")
 	return "STATUS=" + strings.ToValidUTF8(line[:min(len(line), maxStatus)], "")

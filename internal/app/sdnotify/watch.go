@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// A Look returns the state of the process in one line. It fails within some seconds if the state
-// cannot be told, as when locks are stuck.
+// A Look returns the state of the process in one line. It fails within a few seconds if the state
+// cannot be determined, for example because of a deadlock.
 type Look func(ctx context.Context) (string, error)
 
-// between is the time between two Looks, or a third of the watchdog's time if that is shorter, so
-// that one that fails on a busy machine does no harm.
-const between = 10 * time.Second
+// statusInterval is the time between two Looks. A third of the watchdog's timeout is used if that
+// is shorter, so that a single failure on a busy machine does no harm.
+const statusInterval = 10 * time.Second
 
-// Watch tells the manager that the process runs, and from then on its state, until stop is called,
-// which waits. The watchdog gets no signs of life while look fails.
+// Watch notifies the manager that the process has started, and then reports its state until stop is
+// called. The stop function waits for the reporting to finish. The watchdog gets no keep-alives
+// while look fails.
 func (m *Manager) Watch(look Look) (stop func()) {
 	if m == nil {
 		return func() {}
@@ -33,22 +34,22 @@ func (m *Manager) Watch(look Look) (stop func()) {
 }
 
 func (m *Manager) watch(ctx context.Context, look Look) {
-	every := between
+	interval := statusInterval
 	if m.watchdog > 0 {
-		every = min(every, m.watchdog/3)
+		interval = min(interval, m.watchdog/3)
 	}
-	ticker := time.NewTicker(every)
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	well := true
+	healthy := true
 	for {
 		line, err := look(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && well {
-			m.stuck(err)
+		if err != nil && healthy {
+			m.logStuck(err)
 		}
-		well = err == nil
+		healthy = err == nil
 		m.report(line, err)
 		select {
 		case <-ctx.Done():
@@ -64,7 +65,7 @@ func (m *Manager) report(line string, err error) {
 	}
 	m.mu.Lock()
 	m.status = line
-	assignments := []string{statusLine(line, m.trouble)}
+	assignments := []string{statusLine(line, m.reloadErr)}
 	m.mu.Unlock()
 	if m.watchdog > 0 && err == nil {
 		assignments = append(assignments, "WATCHDOG=1")
@@ -72,16 +73,17 @@ func (m *Manager) report(line string, err error) {
 	m.send(assignments...)
 }
 
-// stuck logs the stacks of all goroutines, since nothing of them is left when the watchdog has
-// killed the process. The log has no arguments of functions, which may be keys.
-func (m *Manager) stuck(err error) {
+// logStuck logs a failed Look. With a watchdog it includes the stacks of all goroutines, which
+// would otherwise be lost when the process is killed. The stacks omit function arguments, which may
+// be keys.
+func (m *Manager) logStuck(err error) {
 	if m.watchdog == 0 {
 		m.log.Error("it cannot say how it is", "err", err)
 		return
 	}
-	var where strings.Builder
+	var stacks strings.Builder
 	if profile := pprof.Lookup("goroutine"); profile != nil {
-		err = errors.Join(err, profile.WriteTo(&where, 1))
+		err = errors.Join(err, profile.WriteTo(&stacks, 1))
 	}
-	m.log.Error("it cannot say how it is, and its service manager will end it", "err", err, "watchdog", m.watchdog.String(), "goroutines", where.String())
+	m.log.Error("it cannot say how it is, and its service manager will end it", "err", err, "watchdog", m.watchdog.String(), "goroutines", stacks.String())
 }

@@ -1,5 +1,5 @@
-// Package simproxy is an HTTP proxy into the embedded network, as a router has one
-// into the real one: programs that only know HTTP can ask a Destination there.
+// Package simproxy implements an HTTP proxy into the embedded network, like a router's proxy into
+// the real one. It lets programs that only speak HTTP reach a Destination there.
 //
 //	server := &http.Server{Handler: simproxy.New(network.Remote().DialContext)}
 package simproxy
@@ -15,10 +15,10 @@ import (
 	"strings"
 )
 
-// New makes the proxy of a way to connect. Each request has a stream of its own.
+// New returns a proxy that connects with dial. Each request uses its own stream.
 func New(dial func(ctx context.Context, network, address string) (net.Conn, error)) http.Handler {
 	forward := &httputil.ReverseProxy{
-		Rewrite:   func(*httputil.ProxyRequest) {}, // the URL of a request to a proxy is whole
+		Rewrite:   func(*httputil.ProxyRequest) {}, // a request to a proxy already has an absolute URL
 		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
 		ErrorLog:  log.New(io.Discard, "", 0),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {

@@ -1,6 +1,6 @@
-// Package tally counts requests and answers of remotes while things are killed,
-// and says afterwards which losses a kill explains and which nothing does. The
-// demo and the tests against real routers judge by it.
+// Package tally counts visitors' requests and responses while parts are killed, and reports
+// afterwards which losses a kill explains and which are unexplained. The demo and the tests against
+// real routers use it.
 package tally
 
 import (
@@ -8,42 +8,41 @@ import (
 	"time"
 )
 
-// RecoverTime is how long after a kill a remote may go unanswered. A later request
-// without an answer is lost.
+// RecoverTime is how long after a kill a visitor's requests may go unanswered. A later request
+// without a response is lost.
 const RecoverTime = 30 * time.Second
 
-// flightTime is how long before a kill a request may have been sent and still
-// have been under way when it happened.
-const flightTime = time.Second
+// maxFlightTime is how long before a kill a request may have been sent and still have been in
+// flight when it happened.
+const maxFlightTime = time.Second
 
-// A Tally counts for each remote by itself. Its methods may be called by many
-// goroutines.
+// A Tally counts requests separately for each visitor. It is safe for concurrent use.
 type Tally struct {
-	mu      sync.Mutex
-	remotes []remoteTally
-	kills   []time.Time
-	recover time.Duration
+	mu          sync.Mutex
+	remotes     []remoteTally
+	kills       []time.Time
+	recoverTime time.Duration
 }
 
-// A remoteTally is one remote's requests, by number.
+// A remoteTally holds one visitor's requests, indexed by number.
 type remoteTally struct {
 	sent     []time.Time
 	answered []bool
 }
 
-// New returns a Tally of remotes numbered from 0.
+// New returns a Tally for the given number of visitors, which are numbered from 0.
 func New(remotes int) *Tally {
-	return &Tally{remotes: make([]remoteTally, remotes), recover: RecoverTime}
+	return &Tally{remotes: make([]remoteTally, remotes), recoverTime: RecoverTime}
 }
 
-// RecoverWithin sets another RecoverTime, for remotes that may take longer.
+// RecoverWithin overrides RecoverTime, for visitors that may take longer.
 func (t *Tally) RecoverWithin(d time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.recover = d
+	t.recoverTime = d
 }
 
-// Send notes a request of a remote and returns its number.
+// Send records a visitor's request and returns its number.
 func (t *Tally) Send(remote int, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,7 +52,7 @@ func (t *Tally) Send(remote int, now time.Time) int {
 	return len(r.sent) - 1
 }
 
-// Answer notes that a request was answered; a second answer does not count.
+// Answer records that a request was answered. Duplicate responses are ignored.
 func (t *Tally) Answer(remote, number int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,38 +62,37 @@ func (t *Tally) Answer(remote, number int) {
 	}
 }
 
-// Kill notes that something was killed.
+// Kill records that a part was killed.
 func (t *Tally) Kill(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.kills = append(t.kills, now)
 }
 
-// Requests is what became of the remotes' requests.
+// Requests summarizes the outcomes of the visitors' requests.
 type Requests struct {
 	Sent     int `json:"sent"`
 	Answered int `json:"answered"`
-	// Lost were not answered and should have been.
+	// Lost counts the requests that should have been answered but were not.
 	Lost int `json:"lost"`
-	// Cut were under way when something was killed, or sent after that by a
-	// remote that was not answered again yet, within 30 s.
+	// Cut counts the requests that were in flight during a kill, or were sent within 30 s after it
+	// by a visitor that had not yet been answered again.
 	Cut int `json:"cut"`
 }
 
-// Requests sums up. Requests younger than grace may still be answered, and
-// do not count as lost yet.
+// Requests summarizes all requests. Those younger than grace may still be answered, and do not
+// count as lost yet.
 func (t *Tally) Requests(now time.Time, grace time.Duration) Requests {
 	return t.between(time.Time{}, now.Add(-grace))
 }
 
-// Since sums up the requests sent after start, all of which count.
-func (t *Tally) Since(start time.Time) Requests { return t.between(start, far) }
+// Since summarizes the requests sent after start, without a grace period.
+func (t *Tally) Since(start time.Time) Requests { return t.between(start, farFuture) }
 
-var far = time.Unix(1<<40, 0)
+var farFuture = time.Unix(1<<40, 0)
 
-// between sums up the requests sent after start. Those sent after ripe do not
-// count as lost.
-func (t *Tally) between(start, ripe time.Time) Requests {
+// between summarizes the requests sent after start. Those sent after cutoff do not count as lost.
+func (t *Tally) between(start, cutoff time.Time) Requests {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var sum Requests
@@ -108,7 +106,7 @@ func (t *Tally) between(start, ripe time.Time) Requests {
 			switch {
 			case r.answered[n]:
 				sum.Answered++
-			case sent.After(ripe):
+			case sent.After(cutoff):
 			case t.excusedLocked(r, sent):
 				sum.Cut++
 			default:
@@ -122,18 +120,18 @@ func (t *Tally) between(start, ripe time.Time) Requests {
 // excusedLocked reports whether a kill explains that a request of r went unanswered.
 func (t *Tally) excusedLocked(r *remoteTally, sent time.Time) bool {
 	for _, kill := range t.kills {
-		until := kill.Add(t.recover)
+		until := kill.Add(t.recoverTime)
 		if back, ok := r.recovered(kill); ok && back.Before(until) {
 			until = back
 		}
-		if sent.After(kill.Add(-flightTime)) && sent.Before(until) {
+		if sent.After(kill.Add(-maxFlightTime)) && sent.Before(until) {
 			return true
 		}
 	}
 	return false
 }
 
-// recovered is when r sent its first request after the kill that was answered.
+// recovered returns when r sent its first answered request after the kill.
 func (r *remoteTally) recovered(kill time.Time) (time.Time, bool) {
 	for n, sent := range r.sent {
 		if sent.After(kill) && r.answered[n] {
@@ -143,8 +141,8 @@ func (r *remoteTally) recovered(kill time.Time) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// Recovery is how long after the kill the last remote was served again: its
-// first request after it that was answered. False until all are.
+// Recovery returns how long after the kill the last visitor was served again, measured to its first
+// answered request. It reports false until all visitors have been served.
 func (t *Tally) Recovery(kill time.Time) (time.Duration, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,7 +157,7 @@ func (t *Tally) Recovery(kill time.Time) (time.Duration, bool) {
 	return longest, true
 }
 
-// Affected is how many remotes a kill cost a request or more.
+// Affected returns the number of visitors that lost at least one request to a kill.
 func (t *Tally) Affected(kill time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -174,21 +172,21 @@ func (t *Tally) Affected(kill time.Time) int {
 
 func (r *remoteTally) affected(kill time.Time) bool {
 	for n, sent := range r.sent {
-		if !r.answered[n] && sent.After(kill.Add(-flightTime)) && sent.Before(kill.Add(RecoverTime)) {
+		if !r.answered[n] && sent.After(kill.Add(-maxFlightTime)) && sent.Before(kill.Add(RecoverTime)) {
 			return true
 		}
 	}
 	return false
 }
 
-// A Gap is a run of requests of one remote that were not answered.
+// A Gap is a run of consecutive unanswered requests from one visitor.
 type Gap struct {
 	Remote   int
 	From, To time.Time // when the first and the last were sent
 	Requests int
 }
 
-// Gaps are all gaps, remote by remote.
+// Gaps returns all gaps, ordered by visitor.
 func (t *Tally) Gaps() []Gap {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,15 +1,14 @@
-// Package vanity looks for a Destination whose b32 address begins with given
-// characters, with all cores. It does not make the keys: it takes some, and changes
-// eight bytes of the Destination that nobody uses until the hash is right.
+// Package vanity searches for a Destination whose b32 address begins with given characters, using
+// all cores. It does not generate keys. It takes existing ones, and varies eight unused bytes of
+// the Destination until the hash matches.
 //
 //	search, err := vanity.New("shop")
 //	keys, err = search.Run(ctx, keys, runtime.NumCPU())
 //
-// The signing key stays as it was made, so a Destination that was found is as strong
-// as any. Only the end of the padding changes, or that of the unused encryption key
-// where a signing key leaves no padding ("KeysAndCert"); i2pd and Java I2P read neither.
-// The padding otherwise repeats one block (proposal 161), so the Destination is
-// eight bytes longer when compressed.
+// The signing key is unchanged, so the resulting Destination is as strong as any other. Only the
+// end of the padding changes or, if the signing key leaves no padding, the end of the unused
+// encryption key ("KeysAndCert"). i2pd and Java I2P read neither. The padding otherwise repeats one
+// block (proposal 161), so the Destination is eight bytes longer when compressed.
 package vanity
 
 import (
@@ -25,30 +24,30 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// ErrPrefix says that no address begins so, or none that will be found.
+// ErrPrefix means that no address has the prefix, or that finding one is infeasible.
 var ErrPrefix = errors.New("not a prefix of b32 addresses that can be searched for")
 
-// MaxPrefix is how many characters can be searched for at all: twelve take 36 years
-// at a thousand million addresses a second.
+// MaxPrefix is the maximum length of a prefix. Twelve characters take 36 years at a billion
+// addresses per second.
 const MaxPrefix = 11
 
-// LongestSearch is how long a search may take on the average.
+// LongestSearch is the maximum expected duration of a search.
 const LongestSearch = 365 * 24 * time.Hour
 
 const alphabet = "abcdefghijklmnopqrstuvwxyz234567"
 
-// batch is how many addresses a worker tries before it looks whether it should end.
+// batch is the number of addresses that a worker tries between checks for cancellation.
 const batch = 1 << 12
 
-// A Search is one for a prefix. It runs once.
+// A Search is a search for one prefix. It can be run only once.
 type Search struct {
 	want, mask uint64 // of the hash's first eight bytes
 	expected   float64
 	tried      atomic.Uint64
 }
 
-// New refuses with ErrPrefix what is empty, has characters that no b32 address has, or
-// more than MaxPrefix of them. Capitals are taken as small letters.
+// New returns a Search for prefix, which is case-insensitive. It returns ErrPrefix if the prefix is
+// empty, has a character that no b32 address has, or is longer than MaxPrefix.
 func New(prefix string) (*Search, error) {
 	s := &Search{expected: math.Pow(32, float64(len(prefix)))}
 	if prefix == "" {
@@ -71,48 +70,49 @@ func New(prefix string) (*Search, error) {
 	return s, nil
 }
 
-// Expected is how many addresses have to be tried on the average.
+// Expected returns the expected number of addresses to try.
 func (s *Search) Expected() float64 { return s.expected }
 
-// Tried is how many have been tried so far. It may be called at any time.
+// Tried returns the number of addresses tried so far. It may be called at any time.
 func (s *Search) Tried() uint64 { return s.tried.Load() }
 
-// Takes is how long the search takes on the average, at that many addresses a second;
-// centuries are cut to some.
+// Takes returns the expected duration of the search at rate addresses per second. The result is
+// capped so that it does not overflow.
 func (s *Search) Takes(rate float64) time.Duration {
-	const most = float64(math.MaxInt64 / 2)
-	return time.Duration(min(s.expected/rate*float64(time.Second), most))
+	const limit = float64(math.MaxInt64 / 2)
+	return time.Duration(min(s.expected/rate*float64(time.Second), limit))
 }
 
-// Run returns keys with a Destination that has the prefix, or the error of ctx. The keys
-// must not be offline-signed: that signature would be of another Destination.
+// Run returns keys with a Destination that has the prefix, or ctx's error. The keys must not be
+// offline-signed, because that signature would belong to another Destination.
 func (s *Search) Run(ctx context.Context, keys *i2p.Keys, workers int) (*i2p.Keys, error) {
 	if keys.Offline != nil {
 		return nil, fmt.Errorf("keys of a transient key: %w", i2p.ErrInvalid)
 	}
-	ctx, found := context.WithCancel(ctx)
-	defer found()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	results := make(chan []byte, workers)
-	var working sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range workers {
 		t := newTrial(keys.Destination, uint64(i)<<56)
-		working.Go(func() {
+		wg.Go(func() {
 			if dest := s.work(ctx, t); dest != nil {
 				results <- dest
-				found()
+				cancel()
 			}
 		})
 	}
-	working.Wait()
+	wg.Wait()
 	select {
 	case dest := <-results:
-		return with(keys, dest)
+		return withDestination(keys, dest)
 	default:
 		return nil, context.Cause(ctx)
 	}
 }
 
-// work tries until t has the prefix, which is returned, or ctx ends.
+// work tries addresses until one has the prefix, and returns that Destination. It returns nil if
+// ctx is canceled.
 func (s *Search) work(ctx context.Context, t *trial) []byte {
 	for ctx.Err() == nil {
 		for range batch {
@@ -126,12 +126,12 @@ func (s *Search) work(ctx context.Context, t *trial) []byte {
 	return nil
 }
 
-// with is keys with another encoding of the Destination.
-func with(keys *i2p.Keys, destination []byte) (*i2p.Keys, error) {
+// withDestination returns a copy of keys with another encoding of the Destination.
+func withDestination(keys *i2p.Keys, destination []byte) (*i2p.Keys, error) {
 	dest, _, err := i2p.ParseDestination(destination)
 	if err != nil {
 		return nil, err
 	}
 	changed := i2p.Keys{Destination: dest, Encryption: keys.Encryption, Signing: keys.Signing}
-	return i2p.ParseKeys(changed.Bytes()) // checks that they still belong together
+	return i2p.ParseKeys(changed.Bytes()) // verifies that the keys still match
 }

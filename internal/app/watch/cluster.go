@@ -8,41 +8,41 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A ClusterStatus is what the leader knows of the Destination and its routers, as JSON has it: the
-// output of "onelease cluster status --json".
+// A ClusterStatus is the leader's view of the Destination and its routers, in its JSON form. It is
+// the output of "onelease cluster status --json".
 type ClusterStatus struct {
 	Destination   string       `json:"destination"` // b32
 	InOffice      bool         `json:"in_office"`
-	Leader        string       `json:"leader"` // its name; empty if its program is of an earlier version, as leader_address
+	Leader        string       `json:"leader"` // the leader's name; empty, like leader_address, if it runs an earlier version
 	LeaderAddress string       `json:"leader_address"`
 	Term          uint64       `json:"term"`
 	Epoch         uint64       `json:"epoch"`
 	Publishes     uint64       `json:"publishes"`
-	LeaseSet      *LeaseSet    `json:"leaseset"`    // null: this leader has signed none
-	Publication   *Publication `json:"publication"` // of that; null: as above
-	NetDB         *NetDB       `json:"netdb"`       // null: nobody has looked yet
-	// RefugeUntil is until when a refuge is listed, if one has tunnels, in
-	// place of the members; null: none was lost just now.
+	LeaseSet      *LeaseSet    `json:"leaseset"`    // null if this leader has signed none
+	Publication   *Publication `json:"publication"` // of that LeaseSet; null if there is none
+	NetDB         *NetDB       `json:"netdb"`       // null before the first lookup
+	// RefugeUntil is until when a standby router, if one has tunnels, is listed instead of the
+	// members. It is null unless a member was lost recently.
 	RefugeUntil *time.Time        `json:"refuge_until"`
 	Frontends   []ClusterFrontend `json:"frontends"`
-	Backends    []ClusterBackend  `json:"backends"`    // those with names
-	Owner       string            `json:"owner"`       // the backend with the sessions on Onelease routers; empty: none
+	Backends    []ClusterBackend  `json:"backends"`    // only backends with names
+	Owner       string            `json:"owner"`       // the backend with the sessions on Onelease routers, or empty
 	Unreachable string            `json:"unreachable"` // why new visitors cannot be served; empty if they can
-	// Checks are without their times, which the leader's own /readyz has.
+	// Checks omit the times of failures, which the leader's own /readyz includes.
 	Checks []CheckResult `json:"checks"`
-	// Destinations are the added ones. All other fields but Checks describe the first.
+	// Destinations are the added Destinations. All other fields except Checks describe the first.
 	Destinations []DestinationSummary `json:"destinations,omitempty"`
 }
 
-// A CheckResult is one of LeaderChecks.
+// A CheckResult is the result of one of the LeaderChecks.
 type CheckResult struct {
 	Name string `json:"name"`
 	OK   bool   `json:"ok"`
 	Text string `json:"text"`
 }
 
-// A LeaseSet describes the last merged LeaseSet, or a member's own. AgeMS is by this machine's
-// clock.
+// A LeaseSet describes the last published LeaseSet, or a per-router one. AgeMS is measured by this
+// machine's clock.
 type LeaseSet struct {
 	Term      uint64    `json:"term"`
 	Seq       uint64    `json:"seq"`
@@ -53,44 +53,44 @@ type LeaseSet struct {
 	Routers   uint32    `json:"routers"`
 }
 
-// A Publication tells how far the last merged LeaseSet has got.
+// A Publication describes the progress of publishing the last LeaseSet.
 type Publication struct {
-	At         time.Time  `json:"at"`         // when publishers were sent it
-	Publishers []string   `json:"publishers"` // that are attached and have their router
+	At         time.Time  `json:"at"`         // when it was sent to the publishers
+	Publishers []string   `json:"publishers"` // those that are connected with a working router
 	GivenTo    []string   `json:"given_to"`   // frontends whose routers hold it
-	Given      *time.Time `json:"given"`      // when the first one was; null: none was
+	Given      *time.Time `json:"given"`      // when the first router installed it; null if none has
 }
 
 // A NetDB is the result of the last lookup of the Destination.
 type NetDB struct {
 	At        time.Time  `json:"at"`
-	By        string     `json:"by"` // the frontend that looked
+	By        string     `json:"by"` // the frontend that made the lookup
 	Found     bool       `json:"found"`
-	Error     string     `json:"error"`      // why it could not look
-	LastFound *time.Time `json:"last_found"` // null: never by this leader
-	Misses    uint32     `json:"misses"`     // lookups in a row that found nothing
+	Error     string     `json:"error"`      // why the lookup failed
+	LastFound *time.Time `json:"last_found"` // null if never during this leader's term
+	Misses    uint32     `json:"misses"`     // consecutive lookups that found nothing
 }
 
-// A ClusterFrontend is a frontend and its router, as the leader knows them. A FrontendStatus has what
-// the frontend itself knows.
+// A ClusterFrontend is a frontend and its router, as the leader knows them. FrontendStatus is the
+// frontend's own view.
 type ClusterFrontend struct {
 	Name         string         `json:"name"`
 	Member       bool           `json:"member"`
 	Publisher    bool           `json:"publisher"`
 	Refuge       bool           `json:"refuge"`
-	OwnRouter    bool           `json:"own_router,omitempty"` // of Onelease: it has no roles, and does all there is to do
+	OwnRouter    bool           `json:"own_router,omitempty"` // an Onelease router, which needs no roles
 	Attached     bool           `json:"attached"`
 	RouterUp     bool           `json:"router_up"`
 	Leases       int            `json:"leases"`
-	Listed       uint32         `json:"listed"` // of those, in the merged LeaseSet
+	Listed       uint32         `json:"listed"` // leases in the published LeaseSet
 	Tunnels      []ListedTunnel `json:"tunnels"`
-	Own          *LeaseSet      `json:"own"` // its own LeaseSet; null: none
+	Own          *LeaseSet      `json:"own"` // its per-router LeaseSet, or null
 	InstalledSeq uint64         `json:"installed_seq"`
 	Draining     bool           `json:"draining"`
-	DrainUntil   *time.Time     `json:"drain_until"`  // null: no drain, or no end
-	ClockOffMS   *int64         `json:"clock_off_ms"` // its clock is that much ahead of the leader's; null: not known
+	DrainUntil   *time.Time     `json:"drain_until"`  // null if not draining, or if the drain has no deadline
+	ClockOffMS   *int64         `json:"clock_off_ms"` // how far its clock is ahead of the leader's; null if unknown
 	Error        string         `json:"error"`
-	Pools        *Pools         `json:"pools,omitempty"` // of an Onelease router
+	Pools        *Pools         `json:"pools,omitempty"` // only for an Onelease router
 }
 
 // Pools are the sizes of a router's fast tier and tunnel pools, and the results of the builds whose
@@ -103,15 +103,15 @@ type Pools struct {
 	BuildsFailed uint64 `json:"builds_failed"`
 }
 
-// A ListedTunnel is a Tunnel, with whether visitors are told of it.
+// A ListedTunnel is a Tunnel that also records whether visitors can find it.
 type ListedTunnel struct {
 	Gateway string    `json:"gateway"`
 	Tunnel  uint32    `json:"tunnel"`
 	Ends    time.Time `json:"ends"`
-	Listed  bool      `json:"listed"` // in the merged LeaseSet
+	Listed  bool      `json:"listed"` // in the published LeaseSet
 }
 
-// ClusterStatusOf is s as JSON has it.
+// ClusterStatusOf converts s to its JSON form.
 func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	v := ClusterStatus{
 		Destination: s.GetDestination(), InOffice: s.GetLeader(), Leader: s.GetLeaderName(), LeaderAddress: s.GetLeaderAddress(),
@@ -136,17 +136,17 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	}
 	listed := listedIn(s.GetMerged())
 	for _, f := range s.GetFrontends() {
-		shown := clusterFrontendOf(f, listed, now)
-		if shown.OwnRouter = s.GetOwnRouters(); shown.OwnRouter {
-			shown.Error = cmp.Or(shown.Error, unusableReason(s, f))
-			shown.Pools = &Pools{f.GetFastPeers(), f.GetInboundTunnels(), f.GetOutboundTunnels(), f.GetBuilt(), f.GetBuildsFailed()}
+		frontend := clusterFrontendOf(f, listed, now)
+		if frontend.OwnRouter = s.GetOwnRouters(); frontend.OwnRouter {
+			frontend.Error = cmp.Or(frontend.Error, unusableReason(s, f))
+			frontend.Pools = &Pools{f.GetFastPeers(), f.GetInboundTunnels(), f.GetOutboundTunnels(), f.GetBuilt(), f.GetBuildsFailed()}
 		}
-		v.Frontends = append(v.Frontends, shown)
+		v.Frontends = append(v.Frontends, frontend)
 	}
 	return v
 }
 
-// leaseSetOf is nil if there is none.
+// leaseSetOf converts m to its JSON form. It returns nil if m is nil.
 func leaseSetOf(m *controlpb.LeaseSetStatus, now time.Time) *LeaseSet {
 	if m == nil {
 		return nil
@@ -158,13 +158,13 @@ func leaseSetOf(m *controlpb.LeaseSetStatus, now time.Time) *LeaseSet {
 	}
 }
 
-// A tunnelKey tells tunnels apart.
+// A tunnelKey identifies a tunnel.
 type tunnelKey struct {
 	gateway i2p.Hash
 	tunnel  uint32
 }
 
-// listedIn has the tunnels of the merged LeaseSet.
+// listedIn returns the set of tunnels in the published LeaseSet.
 func listedIn(m *controlpb.LeaseSetStatus) map[tunnelKey]bool {
 	listed := map[tunnelKey]bool{}
 	ls, _, err := i2p.ParseLeaseSet2(m.GetLeaseSet())
@@ -201,7 +201,7 @@ func clusterFrontendOf(f *controlpb.FrontendStatus, listed map[tunnelKey]bool, n
 	return v
 }
 
-// timeOfMS is nil for 0.
+// timeOfMS converts a Unix time in milliseconds. It returns nil for 0.
 func timeOfMS(ms int64) *time.Time {
 	if ms == 0 {
 		return nil

@@ -16,10 +16,10 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// A cluster's status describes its first Destination, as it did before there could be several. Each
-// added Destination contributes one check, "destination NAME", and a summary.
+// A cluster's status describes its first Destination, for compatibility with clusters that have
+// only one. Each added Destination contributes one check, "destination NAME", and a summary.
 
-// A DestinationSummary has the main fields of one Destination's ClusterStatus.
+// A DestinationSummary holds the main fields of one Destination's ClusterStatus.
 type DestinationSummary struct {
 	Name        string            `json:"name"`
 	Destination string            `json:"destination"` // b32
@@ -47,7 +47,7 @@ func AskCluster(ctx context.Context, leader *cluster.Conn) (all ClusterStatus, e
 	for i, d := range destinations {
 		s, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: d.GetAddress()})
 		switch {
-		case i > 0 && status.Code(err) == codes.NotFound: // removed just now
+		case i > 0 && status.Code(err) == codes.NotFound: // removed in the meantime
 		case err != nil:
 			return all, err
 		case i == 0:
@@ -84,38 +84,38 @@ func summarize(name string, checks []admin.Check, good string) admin.Check {
 	return summary
 }
 
-// addDestinations adds the checks and metrics of a balancer's Destinations. known is nil unless it
-// leads.
-func addDestinations(shown *admin.Snapshot, known *ClusterStatus, s cluster.Status, now time.Time) {
+// addDestinations adds the checks and metrics of a balancer's Destinations. The leader argument is
+// nil unless the balancer leads.
+func addDestinations(snap *admin.Snapshot, leader *ClusterStatus, s cluster.Status, now time.Time) {
 	first := cluster.DestinationStatus{Name: cluster.FirstDestination, HasKeys: s.Able, Working: s.Working}
 	var missing []string
 	for i, d := range slices.Concat([]cluster.DestinationStatus{first}, s.Added) {
-		admin.MeasureIf(shown, "onelease_balancer_destination_keys", d.HasKeys, d.Name)
+		admin.MeasureIf(snap, "onelease_balancer_destination_keys", d.HasKeys, d.Name)
 		if i > 0 && !d.HasKeys {
 			missing = append(missing, d.Name)
 		}
-		if known == nil {
+		if leader == nil {
 			continue
 		}
-		if measureDestination(shown, d.Name, d.Working, now); i > 0 {
-			shown.Checks = append(shown.Checks, known.add(d.Name, d.Working, now))
+		if measureDestination(snap, d.Name, d.Working, now); i > 0 {
+			snap.Checks = append(snap.Checks, leader.add(d.Name, d.Working, now))
 		}
 	}
 	if len(s.Added) > 0 {
-		shown.Need("destination-keys", len(missing) == 0, fmt.Sprintf("held for all %d added Destinations", len(s.Added)),
+		snap.Need("destination-keys", len(missing) == 0, fmt.Sprintf("held for all %d added Destinations", len(s.Added)),
 			"missing for "+strings.Join(missing, ", ")+": unlock this balancer, or start one that has them")
 	}
 }
 
-func measureDestination(shown *admin.Snapshot, name string, s *controlpb.Status, now time.Time) {
+func measureDestination(snap *admin.Snapshot, name string, s *controlpb.Status, now time.Time) {
 	problems := slices.DeleteFunc(LeaderChecks(s, now), func(c admin.Check) bool { return c.OK })
 	working := slices.DeleteFunc(backendsOf(s), func(b ClusterBackend) bool { return !b.Works() })
-	admin.MeasureIf(shown, "onelease_balancer_destination_reachable", s.GetUnreachable() == "", name)
-	admin.Measure(shown, "onelease_balancer_destination_problems", len(problems), name)
-	admin.Measure(shown, "onelease_balancer_destination_backends", len(working), name)
-	admin.Measure(shown, "onelease_balancer_destination_leases", s.GetMerged().GetLeases(), name)
+	admin.MeasureIf(snap, "onelease_balancer_destination_reachable", s.GetUnreachable() == "", name)
+	admin.Measure(snap, "onelease_balancer_destination_problems", len(problems), name)
+	admin.Measure(snap, "onelease_balancer_destination_backends", len(working), name)
+	admin.Measure(snap, "onelease_balancer_destination_leases", s.GetMerged().GetLeases(), name)
 	if m := s.GetMerged(); m != nil {
-		admin.MeasureTime(shown, "onelease_balancer_destination_expires_timestamp_seconds", time.Unix(m.GetExpires(), 0), name)
+		admin.MeasureTime(snap, "onelease_balancer_destination_expires_timestamp_seconds", time.Unix(m.GetExpires(), 0), name)
 	}
 }
 
@@ -130,22 +130,22 @@ type AddedFrontend struct {
 
 // AddFrontendDestinations adds the checks, metrics and status of each Destination to the result of
 // Frontend.
-func AddFrontendDestinations(shown *admin.Snapshot, first frontend.Status, added []frontend.AddedStatus, now time.Time) {
-	status := shown.Status.(FrontendStatus)
+func AddFrontendDestinations(snap *admin.Snapshot, first frontend.Status, added []frontend.AddedStatus, now time.Time) {
+	status := snap.Status.(FrontendStatus)
 	for i, d := range slices.Concat([]frontend.AddedStatus{{DestinationName: cluster.FirstDestination, Status: first}}, added) {
 		var own admin.Snapshot
 		checkFrontend(&own, d.Status, now)
 		name := d.DestinationName
-		admin.MeasureIf(shown, "onelease_frontend_destination_ready", own.Ready(), name)
-		admin.Measure(shown, "onelease_frontend_destination_tunnels", len(d.Pool), name)
-		admin.Measure(shown, "onelease_frontend_destination_backends", d.Backends, name)
+		admin.MeasureIf(snap, "onelease_frontend_destination_ready", own.Ready(), name)
+		admin.Measure(snap, "onelease_frontend_destination_tunnels", len(d.Pool), name)
+		admin.Measure(snap, "onelease_frontend_destination_backends", d.Backends, name)
 		for kind, packets := range map[string]uint64{"in": d.PacketsIn, "out": d.PacketsOut, "dropped": d.Dropped} {
-			admin.Measure(shown, "onelease_frontend_destination_packets_total", packets, name, kind)
+			admin.Measure(snap, "onelease_frontend_destination_packets_total", packets, name, kind)
 		}
 		if i > 0 {
-			shown.Checks = append(shown.Checks, summarize(name, own.Checks, own.Brief))
+			snap.Checks = append(snap.Checks, summarize(name, own.Checks, own.Brief))
 			status.Destinations = append(status.Destinations, AddedFrontend{name, d.Destination, own.Ready(), len(d.Pool), d.Backends})
 		}
 	}
-	shown.Status = status
+	snap.Status = status
 }

@@ -1,5 +1,5 @@
-// Package watch makes the checks, metrics and JSON status of frontends and balancers. Those of a
-// backend and of a SAM bridge are in packages daemon and samd.
+// Package watch produces the checks, metrics and JSON status of frontends and balancers. Packages
+// daemon and samd do the same for backends and SAM bridges.
 package watch
 
 import (
@@ -12,10 +12,10 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// A FrontendStatus is the status of a frontend, as JSON has it.
+// A FrontendStatus is the status of a frontend, in its JSON form.
 type FrontendStatus struct {
 	Name        string     `json:"name"`
-	Destination string     `json:"destination"` // b32, empty until a balancer has told it
+	Destination string     `json:"destination"` // b32; empty until received from a balancer
 	Member      bool       `json:"member"`
 	Publisher   bool       `json:"publisher"`
 	Refuge      bool       `json:"refuge"`
@@ -23,60 +23,61 @@ type FrontendStatus struct {
 	RouterError string     `json:"router_error"`
 	Serving     bool       `json:"serving"`
 	Draining    bool       `json:"draining"`
-	DrainUntil  *time.Time `json:"drain_until"` // null: no drain
+	DrainUntil  *time.Time `json:"drain_until"` // null if not draining
 	DontPublish string     `json:"dont_publish"`
-	Balancer    string     `json:"balancer"` // attached to; empty: none
+	Balancer    string     `json:"balancer"` // the balancer it is attached to, or empty
 	Term        uint64     `json:"term"`
 	Seq         uint64     `json:"seq"`
-	Expires     *time.Time `json:"expires"` // of the newest LeaseSet; null: none yet
+	Expires     *time.Time `json:"expires"` // of the newest LeaseSet; null before the first
 	OnReserve   bool       `json:"on_reserve"`
 	Tunnels     []Tunnel   `json:"tunnels"`
 	Backends    int        `json:"backends"`
-	Named       []Backend  `json:"named"` // those of them that have names
+	Named       []Backend  `json:"named"` // the backends that have names
 	PacketsIn   uint64     `json:"packets_in"`
 	PacketsOut  uint64     `json:"packets_out"`
 	Dropped     uint64     `json:"dropped"`
-	Orphaned    uint64     `json:"orphaned"`             // dropped, of a stream whose backend is not attached
-	Unserved    uint64     `json:"unserved"`             // dropped, would have begun a stream while no backend took any
-	Guests      *int       `json:"guests"`               // null: none are taken
-	OwnRouter   bool       `json:"own_router,omitempty"` // it is an Onelease router
-	Owner       string     `json:"owner,omitempty"`      // the backend that may use it
-	// Destinations are the added ones. All other fields describe the first.
+	Orphaned    uint64     `json:"orphaned"`             // packets dropped because their stream's backend is not attached
+	Unserved    uint64     `json:"unserved"`             // new streams dropped because no backend accepted any
+	Guests      *int       `json:"guests"`               // null if guests are not accepted
+	OwnRouter   bool       `json:"own_router,omitempty"` // the router is an Onelease router
+	Owner       string     `json:"owner,omitempty"`      // the backend that may use the router
+	// Destinations are the added Destinations. All other fields describe the first.
 	Destinations []AddedFrontend `json:"destinations,omitempty"`
 }
 
 // A Backend is one of several that share the Destination.
 type Backend struct {
 	Name    string `json:"name"`
-	Weight  int    `json:"weight"` // its share of new visitors; 0: it takes none
+	Weight  int    `json:"weight"` // its share of new visitors; 0 means none
 	Standby bool   `json:"standby"`
-	Quiet   bool   `json:"quiet"` // it is silent, and gets nothing new unless all are
-	Begun   uint64 `json:"begun"` // streams that were given to it
+	Quiet   bool   `json:"quiet"` // it is silent, and gets no new visitors unless all backends are
+	Begun   uint64 `json:"begun"` // streams assigned to it
 	// Unhealthy means that it reports a failed service.
 	Unhealthy bool `json:"unhealthy"`
 }
 
 // A Tunnel is one of the router's inbound tunnels.
 type Tunnel struct {
-	Gateway string    `json:"gateway"` // the first letters of the hash of the router where it begins
+	Gateway string    `json:"gateway"` // prefix of the gateway router's hash
 	Tunnel  uint32    `json:"tunnel"`
 	Ends    time.Time `json:"ends"`
 }
 
-// Frontend makes checks, metrics and status of a frontend; guests is nil without --guests.
+// Frontend returns the checks, metrics and status of a frontend. The guests argument is nil without
+// --guests.
 func Frontend(s frontend.Status, guests *guest.Status, now time.Time) *admin.Snapshot {
-	shown := &admin.Snapshot{Role: admin.RoleFrontend, Name: s.Name, Status: frontendStatus(s, guests)}
-	checkFrontend(shown, s, now)
-	measureFrontend(shown, s)
+	snap := &admin.Snapshot{Role: admin.RoleFrontend, Name: s.Name, Status: frontendStatus(s, guests)}
+	checkFrontend(snap, s, now)
+	measureFrontend(snap, s)
 	if guests != nil {
-		admin.Measure(shown, "onelease_frontend_guests", guests.Guests)
-		admin.Measure(shown, "onelease_frontend_guests_lingering", guests.Lingering)
-		admin.Measure(shown, "onelease_frontend_guests_refused_total", guests.Refused)
+		admin.Measure(snap, "onelease_frontend_guests", guests.Guests)
+		admin.Measure(snap, "onelease_frontend_guests_lingering", guests.Lingering)
+		admin.Measure(snap, "onelease_frontend_guests_refused_total", guests.Refused)
 	}
-	return shown
+	return snap
 }
 
-// StatusOf is s as JSON has it, without guests.
+// StatusOf converts s to its JSON form, without guests.
 func StatusOf(s frontend.Status) FrontendStatus { return frontendStatus(s, nil) }
 
 func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
@@ -99,49 +100,49 @@ func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
 	return v
 }
 
-// OutOfService says that a router is drained, until when if that ends by itself.
+// OutOfService returns the text for a drained router, including the drain's deadline if it has one.
 func OutOfService(end time.Time) string {
-	if end.IsZero() { // as above routers of Onelease
+	if end.IsZero() { // as on Onelease routers
 		return "taken out of service"
 	}
 	return "taken out of service, until " + end.UTC().Format(time.RFC3339)
 }
 
-// checkFrontend adds the checks of a frontend, which is ready while its router serves. Without
-// balancers it goes on for minutes, so that check is advisory.
-func checkFrontend(shown *admin.Snapshot, s frontend.Status, now time.Time) {
-	shown.Need("router", s.RouterUp, "session held", "no session: "+orElse(s.RouterError, "still connecting"))
+// checkFrontend adds the checks of a frontend, which is ready while its router serves. The balancer
+// check is advisory, because a frontend keeps serving for minutes without one.
+func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
+	snap.Need("router", s.RouterUp, "session held", "no session: "+orElse(s.RouterError, "still connecting"))
 	own := s.Mode == frontend.ModeOwnRouter
 	if own {
-		shown.Need("owner", s.Backends > 0, "backend "+s.Owner+" is attached", "no backend is attached: see the leader's status")
+		snap.Need("owner", s.Backends > 0, "backend "+s.Owner+" is attached", "no backend is attached: see the leader's status")
 	}
 	switch {
 	case !s.Serving && s.Seq == 0:
-		shown.Need("leaseset", false, "", "none yet: it comes from the balancers, once the router has tunnels")
+		snap.Need("leaseset", false, "", "none yet: it comes from the balancers, once the router has tunnels")
 	case !s.Serving && !own:
-		shown.Need("leaseset", false, "", "the router has none in this session yet")
+		snap.Need("leaseset", false, "", "the router has none in this session yet")
 	default:
 		valid := now.Before(s.Expires)
-		shown.Brief = fmt.Sprintf("inbound tunnels: %d, LeaseSet expires in %s", len(s.Pool), left(s.Expires, now))
-		shown.Need("leaseset", valid, fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, left(s.Expires, now)),
+		snap.Brief = fmt.Sprintf("inbound tunnels: %d, LeaseSet expires in %s", len(s.Pool), left(s.Expires, now))
+		snap.Need("leaseset", valid, fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, left(s.Expires, now)),
 			fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq))
 	}
-	shown.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
-	shown.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
-	shown.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: the frontend keeps serving for about ten minutes")
-	shown.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
-	shown.Advise("fence", s.FenceError == "", "kept", "a restart could forget which LeaseSets are older: "+s.FenceError)
+	snap.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
+	snap.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
+	snap.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: the frontend keeps serving for about ten minutes")
+	snap.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
+	snap.Advise("fence", s.FenceError == "", "kept", "a restart could forget which LeaseSets are older: "+s.FenceError)
 }
 
-func measureFrontend(shown *admin.Snapshot, s frontend.Status) {
-	for metric, is := range map[string]bool{
+func measureFrontend(snap *admin.Snapshot, s frontend.Status) {
+	for metric, on := range map[string]bool{
 		"onelease_frontend_router_up": s.RouterUp, "onelease_frontend_serving": s.Serving,
 		"onelease_frontend_attached": s.Balancer != "", "onelease_frontend_draining": s.Draining,
 		"onelease_frontend_on_reserve": s.OnReserve,
 	} {
-		admin.MeasureIf(shown, metric, is)
+		admin.MeasureIf(snap, metric, on)
 	}
-	admin.MeasureAll(shown, map[string]uint64{
+	admin.MeasureAll(snap, map[string]uint64{
 		"onelease_frontend_tunnels": uint64(len(s.Pool)), "onelease_frontend_backends": uint64(s.Backends),
 		"onelease_frontend_leaseset_term": s.Term, "onelease_frontend_leaseset_seq": s.Seq,
 		"onelease_frontend_packets_in_total": s.PacketsIn, "onelease_frontend_packets_out_total": s.PacketsOut,
@@ -153,12 +154,12 @@ func measureFrontend(shown *admin.Snapshot, s frontend.Status) {
 		ends = append(ends, l.End)
 	}
 	if len(ends) > 0 {
-		admin.MeasureTime(shown, "onelease_frontend_tunnels_end_timestamp_seconds", slices.MaxFunc(ends, time.Time.Compare))
+		admin.MeasureTime(snap, "onelease_frontend_tunnels_end_timestamp_seconds", slices.MaxFunc(ends, time.Time.Compare))
 	}
-	admin.MeasureTime(shown, "onelease_frontend_leaseset_expires_timestamp_seconds", s.Expires)
+	admin.MeasureTime(snap, "onelease_frontend_leaseset_expires_timestamp_seconds", s.Expires)
 }
 
-// left returns the time until then, in words.
+// left formats the time remaining until a deadline.
 func left(until, now time.Time) string { return until.Sub(now).Round(time.Second).String() }
 
 func orElse(text, otherwise string) string {

@@ -1,13 +1,13 @@
-// Package webconsole reads two pages of i2pd's webconsole. One lists the LeaseSets of its
-// netDB: a floodfill's are the only ones that a stock router shows with their leases. The
-// other lists the Destinations that the router has besides those of I2CP.
+// Package webconsole reads two pages of i2pd's web console. One lists the LeaseSets in its netDB; a
+// floodfill's are the only LeaseSets that a stock router shows with their leases. The other lists
+// the Destinations that the router hosts apart from those of I2CP clients.
 //
 //	page, err := webconsole.Get(ctx, "127.0.0.1:7070", time.Local)
 //	ls, ok := page.LeaseSets[hash]
 //	hosted, err := webconsole.GetHosted(ctx, "127.0.0.1:7070")
 //
-// It knows i2pd alone, in English. Hashes are plain arrays, not package i2p's: these are
-// facts from outside, that tests hold the project's own against.
+// It supports only i2pd, in English. Hashes are plain arrays rather than package i2p's type,
+// because tests use them as an independent reference for the project's own results.
 package webconsole
 
 import (
@@ -24,13 +24,13 @@ import (
 	"time"
 )
 
-// A LeaseSet is what a floodfill holds.
+// A LeaseSet is a LeaseSet as a floodfill stores it.
 type LeaseSet struct {
 	Hash      [32]byte // of the Destination
 	StoreType int      // 1 LeaseSet, 3 LeaseSet2, 5 encrypted, 7 Meta
 	Expires   time.Time
-	Valid     bool    // the router finds the signature good
-	Leases    []Lease // those that ended less than 51 s ago included; none for types 5 and 7
+	Valid     bool    // the router has verified the signature
+	Leases    []Lease // includes those that expired less than 51 s ago; none for types 5 and 7
 }
 
 // A Lease is one inbound tunnel of a LeaseSet.
@@ -40,19 +40,20 @@ type Lease struct {
 	End      time.Time // 1 s resolution in a LeaseSet2
 }
 
-// A Page is what one router shows.
+// A Page is the content of one router's LeaseSets page.
 type Page struct {
-	// Floodfill is false if the router says that it is none; it then has no LeaseSets to show.
+	// Floodfill is false if the router reports that it is not a floodfill. It then shows no
+	// LeaseSets.
 	Floodfill bool
-	// LeaseSets are by the Destination's hash.
+	// LeaseSets are keyed by the Destination's hash.
 	LeaseSets map[[32]byte]LeaseSet
 }
 
-// ErrPage means a webconsole page that is not as i2pd 2.45.1 to 2.58 write it: there the
-// LeaseSets page is the same but for a sentence that says that it is empty.
+// ErrPage means that a page does not have the format of i2pd 2.45.1 to 2.58. In those versions the
+// LeaseSets page differs only in the sentence for an empty list.
 var ErrPage = errors.New("unknown webconsole format")
 
-// consoleTime is how the webconsole writes times, in the router's time zone.
+// consoleTime is the layout of the web console's times, which are in the router's time zone.
 const consoleTime = "02/01/2006 15:04:05.000"
 
 const leaseSetsHeading = "<b>LeaseSets:</b>"
@@ -66,11 +67,11 @@ var (
 	countLine = regexp.MustCompile(`^<b>Non Expired Leases: (\d+)</b><br>$`)
 )
 
-// notFloodfill is how 2.45.1 and 2.58 say it after the heading.
+// notFloodfill matches the text after the heading with which 2.45.1 and 2.58 report that they are
+// not floodfills.
 var notFloodfill = regexp.MustCompile(`^[^<]*(not floodfill|floodfill mode is disabled)`)
 
-// Parse reads the page that lists LeaseSets, of a router whose times are in the zone.
-// The error is ErrPage.
+// Parse parses the LeaseSets page of a router whose times are in zone. The error is ErrPage.
 func Parse(page string, zone *time.Location) (Page, error) {
 	_, list, ok := strings.Cut(page, leaseSetsHeading)
 	if !ok {
@@ -114,7 +115,8 @@ func parseLeaseSet(div string, zone *time.Location) (LeaseSet, error) {
 	return ls, nil
 }
 
-// set takes one field of the page. Gateway begins a lease; the others of a lease follow it.
+// set stores one field of the page. Gateway starts a new lease, and the lease's other fields follow
+// it.
 func (ls *LeaseSet) set(field, value string, zone *time.Location) (err error) {
 	if field == "Gateway" {
 		ls.Leases = append(ls.Leases, Lease{})
@@ -155,12 +157,12 @@ func decodeHash(hash *[32]byte, decode func(string) ([]byte, error), text string
 // maxPage bounds a page of the webconsole, in bytes.
 const maxPage = 16 << 20
 
-// ErrAsks says that the webconsole wants a password, or to be called by another name.
+// ErrAsks means that the web console requires a password, or another host name.
 var ErrAsks = errors.New("the webconsole lets only some in")
 
-// Get reads the page of the webconsole at addr, "host:port", that lists LeaseSets; the
-// router's times are in the zone: time.Local for one on this machine. The errors are ErrAsks,
-// ErrPage, and those of connecting.
+// Get fetches and parses the LeaseSets page of the web console at addr, "host:port". The router's
+// times are in zone, which is time.Local for a router on this machine. It returns ErrAsks, ErrPage,
+// or a connection error.
 func Get(ctx context.Context, addr string, zone *time.Location) (Page, error) {
 	page, err := fetch(ctx, addr, "leasesets")
 	if err != nil {
@@ -169,8 +171,8 @@ func Get(ctx context.Context, addr string, zone *time.Location) (Page, error) {
 	return Parse(page, zone)
 }
 
-// GetHosted reads the page that lists whose Destinations are on the router. The errors are
-// those of Get.
+// GetHosted fetches and parses the page that lists the router's local Destinations. It returns the
+// same errors as Get.
 func GetHosted(ctx context.Context, addr string) (Hosted, error) {
 	page, err := fetch(ctx, addr, "local_destinations")
 	if err != nil {
@@ -205,18 +207,18 @@ func fetch(ctx context.Context, addr, page string) (string, error) {
 	return string(body), nil
 }
 
-// Hosted are the hashes of the Destinations that a router has by itself, or for programs that
-// speak SAM or BOB: those of tunnels.conf, of its proxies, of sessions. Those of I2CP clients
-// are not among them.
+// Hosted is the set of hashes of the Destinations that a router hosts itself, or for SAM or BOB
+// programs: those of tunnels.conf, its proxies and sessions. It excludes the Destinations of I2CP
+// clients.
 type Hosted map[[32]byte]bool
 
 const hostedHeading = "<b>Local Destinations:</b>"
 
-// hostedLink leads to the page of one; that of an I2CP client has no b32.
+// hostedLink matches the link to a local Destination's page. The link of an I2CP client has no b32.
 var hostedLink = regexp.MustCompile(`[?&]page=local_destination&b32=([a-z2-7]+)"`)
 
-// ParseHosted reads the page that lists local Destinations, which i2pd 2.45.1 and 2.58 write
-// alike. The error is ErrPage.
+// ParseHosted parses the page that lists local Destinations, which is the same in i2pd 2.45.1 and
+// 2.58. The error is ErrPage.
 func ParseHosted(page string) (Hosted, error) {
 	_, list, ok := strings.Cut(page, hostedHeading)
 	if !ok {

@@ -16,40 +16,41 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// maxFile is the largest file, in bytes.
+// maxFile is the maximum size of a file, in bytes.
 const maxFile = 1 << 20
 
-// A Document has the lines of the keys in a file.
+// A Document records the line of each key in a file.
 type Document struct {
-	places   map[string]place // by the path, joined
-	order    []string         // of the paths
-	warnings []string
+	positions map[string]position // keyed by the joined path
+	order     []string            // the joined paths, in document order
+	warnings  []string
 }
 
-// Warnings has one for each path that begins with ~ and leads to a folder of that name, as earlier
-// versions read it (see userfile.Expand), and for each explicit empty value with a Key.Empty.
+// Warnings returns a warning for each path that begins with ~ and resolves to a directory of that
+// name, as in earlier versions (see userfile.Expand), and for each explicitly empty value of a key
+// with a Key.Empty.
 func (d *Document) Warnings() []string { return d.warnings }
 
 // warnEmpty adds the warning of Key.Empty if the document has the key.
 func (d *Document) warnEmpty(at []any, meaning string) {
 	key := At(errors.New("empty, so "+meaning), at...).(*keyError)
-	if _, given := d.places[join(key.path)]; given {
+	if _, given := d.positions[join(key.path)]; given {
 		d.warnings = append(d.warnings, d.Locate(key).Error())
 	}
 }
 
-// A place is the position and the value of a key.
-type place struct {
+// A position holds the line and the value of a key.
+type position struct {
 	path []string
 	line int
 	kind unstable.Kind // of the value, or Table or ArrayTable
-	raw  string        // the value as it is written, if it is no table, list or text
+	raw  string        // the value as written, unless it is a table, list or string
 }
 
 func join(path []string) string { return strings.Join(path, "\x00") }
 
-// ReadFile decodes a file. Paths in it, which are the keys whose tag "value" is file,
-// directory or path, are relative to where it is.
+// ReadFile decodes a file. Relative paths in it, which are the keys whose "value" tag is file,
+// directory or path, are resolved against the file's directory.
 func ReadFile(path string, into any) (*Document, error) {
 	text, err := userfile.Read(path, maxFile, "configuration")
 	if err != nil {
@@ -63,7 +64,7 @@ func ReadFile(path string, into any) (*Document, error) {
 	return d, err
 }
 
-// Locate adds the line to an error that has a key by At.
+// Locate adds the line number to an error that At has associated with a key.
 func (d *Document) Locate(err error) error {
 	var at *keyError
 	if d == nil || !errors.As(err, &at) {
@@ -72,28 +73,28 @@ func (d *Document) Locate(err error) error {
 	return &Problem{Line: d.line(at.path), Key: dotted(at.path), Err: err}
 }
 
-// line is that of the key, or else of the table that lacks it; 0 if there is neither.
+// line returns the line of the key, or else of the table that lacks it, or 0 if there is neither.
 func (d *Document) line(path []string) int {
 	for ; len(path) > 0; path = path[:len(path)-1] {
-		if p, found := d.places[join(path)]; found {
+		if p, found := d.positions[join(path)]; found {
 			return p.line
 		}
 	}
 	return 0
 }
 
-// An indexer finds the places of keys.
+// An indexer finds the positions of keys.
 type indexer struct {
 	Document
 	parser unstable.Parser
 	table  []string
-	counts map[string]int // of tables in a list
-	ends   []int          // of lines, in bytes from the beginning
+	counts map[string]int // number of tables in each list
+	ends   []int          // byte offsets of the line ends
 }
 
-// indexOf finds the keys of a document, up to the first mistake in its TOML.
+// indexOf indexes the keys of a document, up to its first syntax error.
 func indexOf(text []byte) *Document {
-	x := indexer{Document: Document{places: map[string]place{}}, counts: map[string]int{}}
+	x := indexer{Document: Document{positions: map[string]position{}}, counts: map[string]int{}}
 	for at, b := range text {
 		if b == '\n' {
 			x.ends = append(x.ends, at)
@@ -144,30 +145,31 @@ func (x *indexer) keyValue(table []string, e *unstable.Node) {
 	}
 }
 
-// lineAt is the line of a byte, from 1. The parser's own way counts from the beginning each time.
+// lineAt returns the 1-based line of a byte offset. The parser's own method would rescan from the
+// beginning each time.
 func (x *indexer) lineAt(offset int) int {
 	before, _ := slices.BinarySearch(x.ends, offset)
 	return before + 1
 }
 
-// put notes where the key of e is.
+// put records the position of e's key.
 func (x *indexer) put(path []string, e, value *unstable.Node) {
 	names := e.Key()
 	if !names.Next() {
 		return
 	}
-	p := place{path: path, line: x.lineAt(int(names.Node().Raw.Offset)), kind: value.Kind}
+	p := position{path: path, line: x.lineAt(int(names.Node().Raw.Offset)), kind: value.Kind}
 	switch value.Kind {
 	case unstable.Integer, unstable.Float, unstable.Bool:
 		p.raw = string(value.Data)
 	}
-	if _, again := x.places[join(path)]; !again {
-		x.places[join(path)] = p
+	if _, seen := x.positions[join(path)]; !seen {
+		x.positions[join(path)] = p
 		x.order = append(x.order, join(path))
 	}
 }
 
-// resolve puts in the numbers of the tables that a header continues.
+// resolve returns the path of a header, with the indexes of the array tables that it continues.
 func (x *indexer) resolve(names []string) (path []string) {
 	for i, name := range names {
 		path = append(path, name)
@@ -185,20 +187,20 @@ func namesOf(e *unstable.Node) (names []string) {
 	return names
 }
 
-// meant finds problems that the decoder does not report: one table in place of a list of tables,
-// and a number without a unit, which the decoder takes for one of the smallest.
-func (d *Document) meant(t reflect.Type) (found Problems) {
+// checkAmbiguous finds problems that the decoder does not report: a single table instead of a list
+// of tables, and a number without a unit, which the decoder would read in the smallest unit.
+func (d *Document) checkAmbiguous(t reflect.Type) (found Problems) {
 	for _, key := range d.order {
-		p := d.places[key]
-		of := typeAt(t, p.path)
-		if of == nil {
+		p := d.positions[key]
+		typ := typeAt(t, p.path)
+		if typ == nil {
 			continue
 		}
-		if p.kind == unstable.Table && isTables(of) {
+		if p.kind == unstable.Table && isTables(typ) {
 			name := dotted(p.path)
 			found = append(found, &Problem{p.line, name, fmt.Errorf("[%s] is one of several: write [[%s]]", name, name)})
 		}
-		text, isText := reflect.New(of).Interface().(encoding.TextUnmarshaler)
+		text, isText := reflect.New(typ).Interface().(encoding.TextUnmarshaler)
 		if p.raw == "" || !isText {
 			continue
 		}
@@ -214,26 +216,26 @@ func isTables(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice && element(t).Kind() == reflect.Struct
 }
 
-// isPath are the values of the tag "value" that are paths.
+// isPath is the set of "value" tags that denote paths.
 var isPath = map[string]bool{"file": true, "directory": true, "path": true}
 
-// maxPath is longer than any path that is meant as one.
+// maxPath is longer than any plausible path.
 const maxPath = 1024
 
-// socket begins a host:port that is the path of a socket, relative to where the command runs.
+// socket is the prefix of an address that is a socket's path, relative to the working directory.
 const (
 	socket     = "unix:"
 	socketHome = socket + "~/"
 )
 
-// errNoPath does not show the value: it may be a private key.
+// errNoPath does not include the value, because it may be a private key.
 var errNoPath = errors.New("want the path of a file, not its content, which others could read here")
 
-// resolvePaths makes paths relative to dir those that they are from here.
+// resolvePaths resolves the paths in v, which are relative to dir.
 func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
-	for _, of := range reflect.VisibleFields(v.Type()) {
-		field, tag := v.FieldByIndex(of.Index), of.Tag
-		at := append(path[:len(path):len(path)], nameOf(of))
+	for _, sf := range reflect.VisibleFields(v.Type()) {
+		field, tag := v.FieldByIndex(sf.Index), sf.Tag
+		at := append(path[:len(path):len(path)], nameOf(sf))
 		switch {
 		case tag.Get("empty") != "" && field.IsZero():
 			d.warnEmpty(at, tag.Get("empty"))
@@ -258,7 +260,7 @@ func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 	return nil
 }
 
-// resolvePath is resolvePaths of one text, which the key at path has.
+// resolvePath resolves the path in one string field, whose key is at.
 func (d *Document) resolvePath(text reflect.Value, dir string, at []any) error {
 	path, isSocket := strings.CutPrefix(text.String(), socket)
 	resolved, moved, err := resolve(path, dir)
@@ -275,7 +277,8 @@ func (d *Document) resolvePath(text reflect.Value, dir string, at []any) error {
 	return nil
 }
 
-// resolve makes a path relative to dir one from here. moved is the warning of userfile.Expand.
+// resolve resolves a path that is relative to dir. It also returns the warning of userfile.Expand,
+// if any.
 func resolve(path, dir string) (resolved, moved string, err error) {
 	switch {
 	case len(path) > maxPath || strings.ContainsAny(path, "\n\r\x00"):
@@ -290,19 +293,20 @@ func resolve(path, dir string) (resolved, moved string, err error) {
 	return filepath.Join(dir, path), "", nil
 }
 
-// CheckAddresses returns an error of the first key whose tag "value" is host:port and whose value
-// is not; config is the struct of a role's file, or a pointer to it. It leaves unix:PATH, none
-// and "" to other checks. The error is of the key: see At.
+// CheckAddresses returns an error for the first key whose "value" tag is host:port and whose value
+// is not a valid host:port. The argument is the struct of a role's file, or a pointer to it. The
+// values unix:PATH, none and "" are left to other checks. The error is associated with the key: see
+// At.
 func CheckAddresses(config any) error {
 	return checkAddresses(reflect.Indirect(reflect.ValueOf(config)), nil)
 }
 
 func checkAddresses(v reflect.Value, path []any) error {
-	for _, of := range reflect.VisibleFields(v.Type()) {
-		if nameOf(of) == "" {
+	for _, sf := range reflect.VisibleFields(v.Type()) {
+		if nameOf(sf) == "" {
 			continue
 		}
-		field, at := v.FieldByIndex(of.Index), append(path[:len(path):len(path)], nameOf(of))
+		field, at := v.FieldByIndex(sf.Index), append(path[:len(path):len(path)], nameOf(sf))
 		if isTables(field.Type()) {
 			for n := range field.Len() {
 				if err := checkAddresses(field.Index(n), append(at, n)); err != nil {
@@ -310,7 +314,7 @@ func checkAddresses(v reflect.Value, path []any) error {
 				}
 			}
 		}
-		if of.Tag.Get("value") != "host:port" {
+		if sf.Tag.Get("value") != "host:port" {
 			continue
 		}
 		addrs, isList := field.Interface().([]string)

@@ -7,40 +7,37 @@ import (
 	"strings"
 )
 
-// A Key describes a key of a role's file, by the tags of a struct's field:
+// A Key describes a key of a role's file, as defined by the tags of a struct field:
 //
 //	Listen []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"where clients connect"`
 //
-// The example files, the reference in docs/ and the flags of commands are all made of Keys.
+// The example files, the reference in docs/ and the commands' flags are all generated from Keys.
 type Key struct {
 	Name string
-	// Flag is the name of the flag that says the same, from the tag "flag" if it is not
-	// Name. "-" says that there is none.
+	// Flag is the name of the corresponding flag. It is Name unless the tag "flag" is set. "-"
+	// means that there is no flag.
 	Flag string
 	// Value is the kind of value: a word such as file or host:port.
 	Value string
-	// Default is the value if the key is left out, Example a value to show in its place,
-	// both as they are in TOML; empty if there is none.
+	// Default is the value if the key is omitted, and Example is a value to show instead. Both are
+	// in TOML syntax, or empty if there is none.
 	Default, Example string
 	// Comment describes the key.
 	Comment string
-	// Shown says that an example has the key as a line that counts, since there must be
-	// one.
+	// Shown means that the key is required, so an example file does not comment it out.
 	Shown bool
-	// Reload says that SIGHUP has a value that was changed, or the file that it names, take
-	// effect.
+	// Reload means that SIGHUP applies a change of the value, or of the file that it names.
 	Reload bool
 	// Empty, if set, is what an empty value means. Giving one explicitly draws a warning, since it
 	// is often an unset variable in a template.
 	Empty string
-	// Type is that of the field. Table are the keys of a table of which there may be
-	// several.
+	// Type is the field's type. If the field is a list of tables, Table holds their keys.
 	Type  reflect.Type
 	Table []Key
 }
 
-// Keys are the keys of a struct or of a pointer to one, in the order of its fields. Those of
-// a struct that is embedded are among them.
+// Keys returns the keys of a struct, or of a pointer to one, in field order. They include the keys
+// of embedded structs.
 func Keys(config any) []Key { return keys(reflect.TypeOf(config)) }
 
 func keys(t reflect.Type) (all []Key) {
@@ -54,7 +51,7 @@ func keys(t reflect.Type) (all []Key) {
 			Name: name, Flag: tag.Get("flag"), Value: tag.Get("value"), Comment: tag.Get("comment"),
 			Shown: tag.Get("shown") != "", Reload: tag.Get("reload") != "", Empty: tag.Get("empty"), Type: field.Type,
 		}
-		key.Default, key.Example = written(field.Type, tag.Get("default")), written(field.Type, tag.Get("example"))
+		key.Default, key.Example = tomlValue(field.Type, tag.Get("default")), tomlValue(field.Type, tag.Get("example"))
 		if key.Flag == "" {
 			key.Flag = name
 		}
@@ -78,9 +75,9 @@ func Field(v reflect.Value, key string) reflect.Value {
 
 // Changed lists the keys that differ between two structs and that a reload does not apply. If the number of
 // tables of a kind differs, it lists the kind.
-func Changed(keys []Key, was, is reflect.Value) (names []string) {
+func Changed(keys []Key, prev, next reflect.Value) (names []string) {
 	for _, key := range keys {
-		a, b := Field(was, key.Name), Field(is, key.Name)
+		a, b := Field(prev, key.Name), Field(next, key.Name)
 		switch {
 		case key.Reload || reflect.DeepEqual(a.Interface(), b.Interface()):
 		case key.Table == nil || a.Len() != b.Len():
@@ -96,8 +93,8 @@ func Changed(keys []Key, was, is reflect.Value) (names []string) {
 	return names
 }
 
-// written is the text of a tag as a value in TOML.
-func written(t reflect.Type, text string) string {
+// tomlValue converts the text of a tag to a TOML value.
+func tomlValue(t reflect.Type, text string) string {
 	_, isText := reflect.New(t).Interface().(encoding.TextUnmarshaler)
 	switch {
 	case text == "":
@@ -110,7 +107,7 @@ func written(t reflect.Type, text string) string {
 	return text
 }
 
-// Kind is the type of value in words: text, list, number, true or false, table.
+// Kind describes the key's type: text, list, number, true or false, table or tables.
 func (k *Key) Kind() string {
 	_, isText := reflect.New(k.Type).Interface().(encoding.TextUnmarshaler)
 	switch kind := k.Type.Kind(); {
@@ -128,7 +125,7 @@ func (k *Key) Kind() string {
 	return "number"
 }
 
-// empty is a value of the key's kind, for an example that has no better one.
+// empty returns the zero value of the key's kind, for an example that has no better one.
 func (k *Key) empty() string {
 	switch k.Kind() {
 	case "list":
@@ -143,14 +140,14 @@ func (k *Key) empty() string {
 	return "false"
 }
 
-// width is how long lines of an example's comments are, in characters.
+// width is the maximum length of an example's comment lines, in characters.
 const width = 96
 
-// Example is a document of all keys, each with its comment. Optional keys are commented out, with
-// their default or an example.
+// Example returns a document with all keys, each with its comment. Optional keys are commented out,
+// with their default or an example.
 func Example(all []Key) string { return example(all, "", "\n") }
 
-// example has the keys of the table with that prefix, and gap before each.
+// example formats the keys of the table with that prefix, with gap before each.
 func example(all []Key, prefix, gap string) string {
 	var b strings.Builder
 	for _, k := range all {
@@ -166,7 +163,7 @@ func example(all []Key, prefix, gap string) string {
 	return b.String()
 }
 
-// exampleTable has a # before each line if the table may be left out.
+// exampleTable formats a list of tables. Its lines are commented out if it is optional.
 func exampleTable(k *Key, name string) string {
 	text := comment(k.Comment) + "[[" + name + "]]\n" + example(k.Table, name+".", "")
 	if k.Shown {
@@ -204,7 +201,7 @@ func exampleLine(k *Key) string {
 	return comment(text) + line
 }
 
-// comment is text behind "# ", in lines.
+// comment formats text as wrapped TOML comment lines.
 func comment(text string) string {
 	var b strings.Builder
 	line := "#"

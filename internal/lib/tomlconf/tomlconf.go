@@ -43,7 +43,7 @@ func Read(text []byte, into any) (*Document, error) {
 			found = append(found, unknownKey(&unknown.Errors[i], t))
 		}
 	}
-	if found = append(found, d.meant(t)...); len(found) > 0 {
+	if found = append(found, d.checkAmbiguous(t)...); len(found) > 0 {
 		slices.SortStableFunc(found, func(a, b *Problem) int { return a.Line - b.Line })
 		return d, found
 	}

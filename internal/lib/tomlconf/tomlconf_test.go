@@ -270,7 +270,7 @@ func FuzzRead(f *testing.F) {
 			t.Errorf("%q: %v", text, err)
 		}
 		for _, key := range d.order {
-			if p := d.places[key]; p.line < 1 || p.line > strings.Count(string(text), "\n")+1 {
+			if p := d.positions[key]; p.line < 1 || p.line > strings.Count(string(text), "\n")+1 {
 				t.Errorf("%q: %q is in line %d", text, p.path, p.line)
 			}
 		}
