@@ -93,7 +93,7 @@ func expectEnd(conn net.Conn) error {
 	case n > 0:
 		return errors.New("received more than was requested")
 	case !errors.Is(err, io.EOF):
-		return fmt.Errorf("at its end: %w", err)
+		return fmt.Errorf("read EOF: %w", err)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ const (
 	lookupInterval = 100 * time.Millisecond
 )
 
-var errSlow = fmt.Errorf("it took more than %v: is the machine busy?", ownDemoTimeout)
+var errSlow = fmt.Errorf("the demo took more than %v: the machine may be too busy", ownDemoTimeout)
 
 // RunOwn runs a site on three Onelease routers, and a visitor on a fourth that downloads while the
 // router that serves it is killed. All are in a private network inside this process. It returns
@@ -215,7 +215,7 @@ func (d *ownDemo) download(ctx context.Context) error {
 	stream := &d.report.Streams
 	response, err := d.visitor.get(ctx, d.report.Destination, downloadPath)
 	if err != nil {
-		return fmt.Errorf("begin the download: %w", err)
+		return fmt.Errorf("start the download: %w", err)
 	}
 	defer response.Body.Close()
 	stream.Opened = 1

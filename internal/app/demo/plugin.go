@@ -61,7 +61,7 @@ func running(s *plugin.Supervisor) int {
 }
 
 // errNoPlugin means that no plugin process is running.
-var errNoPlugin = errors.New("no process of the plugin runs that could be killed")
+var errNoPlugin = errors.New("no plugin process is running, so none can be killed")
 
 // killPlugin sends SIGKILL to the plugin's process. New streams wait until its successor is ready.
 func (r *run) killPlugin() error {

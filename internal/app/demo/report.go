@@ -127,13 +127,13 @@ func (r *Report) writeText(w io.Writer) {
 }
 
 func (s StreamsReport) writeText(w io.Writer) {
-	integrity := "every byte right"
+	integrity := "all data intact"
 	if !s.HashOK {
-		integrity = "WRONG BYTES"
+		integrity = "CORRUPT DATA"
 	}
 	lost := ""
 	if s.BackendLost > 0 {
-		lost = fmt.Sprintf(", %d ended with their backend", s.BackendLost)
+		lost = fmt.Sprintf(", %d lost with their backend", s.BackendLost)
 	}
 	fmt.Fprintf(w, "  streams    %d opened, %d outlived their router, %d broken, %d unreachable%s; %.1f MB, %s\n",
 		s.Opened, s.Survived, s.Broken, s.Unreachable, lost, float64(s.Bytes)/1e6, integrity)
@@ -153,7 +153,7 @@ func (e EventReport) writeText(w io.Writer) {
 	subject, outcome := e.Target+" killed", "all visitors served again after "+recovered
 	switch e.Kind {
 	case killDrain:
-		subject, outcome = e.Target, fmt.Sprintf("its leases left the netDB after %s, it served nobody after %s", gone, span(e.EmptiedMS))
+		subject, outcome = e.Target, fmt.Sprintf("its leases left the netDB after %s, its last visitor left after %s", gone, span(e.EmptiedMS))
 	case killLeader:
 		subject, outcome = "balancer "+subject, "the next leader signed after "+recovered
 	case killPlugin:

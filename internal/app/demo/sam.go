@@ -93,6 +93,6 @@ func (c SAMConfig) killMembers(ctx context.Context, network *embedded.Network) {
 			return
 		}
 		network.Router(name).Restart()
-		fmt.Fprintf(c.Progress, "%s is back\n", name)
+		fmt.Fprintf(c.Progress, "restarted %s\n", name)
 	}
 }

@@ -130,9 +130,9 @@ func (w *world) streamsLine(now time.Time) string {
 	line := fmt.Sprintf("streams: %d opened, %.1f MB", s.Opened, float64(s.Bytes)/1e6)
 	switch {
 	case waiting > 0 && left > 0:
-		line += fmt.Sprintf(", %d wait until their sessions are two minutes old (%.0f s)", waiting, left.Seconds())
+		line += fmt.Sprintf(", %d waiting until their sessions are two minutes old (%.0f s)", waiting, left.Seconds())
 	case waiting > 0:
-		line += fmt.Sprintf(", %d wait", waiting)
+		line += fmt.Sprintf(", %d waiting", waiting)
 	}
 	return line
 }

@@ -72,14 +72,14 @@ const sendTimeout = time.Second
 func (m *Manager) write(assignments ...string) error {
 	conn, err := net.DialTimeout("unixgram", m.path, sendTimeout)
 	if err != nil {
-		return fmt.Errorf("tell the service manager: %w", err)
+		return fmt.Errorf("notify the service manager: %w", err)
 	}
 	defer conn.Close()
 	if err = conn.SetWriteDeadline(time.Now().Add(sendTimeout)); err == nil {
 		_, err = conn.Write([]byte(strings.Join(assignments, "\n")))
 	}
 	if err != nil {
-		return fmt.Errorf("tell the service manager: %w", err)
+		return fmt.Errorf("notify the service manager: %w", err)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func (m *Manager) write(assignments ...string) error {
 // send is like write, but only logs a failure.
 func (m *Manager) send(assignments ...string) {
 	if err := m.write(assignments...); err != nil {
-		m.log.Warn("the service manager does not listen", "err", err)
+		m.log.Warn("cannot notify the service manager", "err", err)
 	}
 }
 
@@ -102,7 +102,7 @@ func (m *Manager) Reload(reload func() error) error {
 	m.mu.Lock()
 	m.reloadErr = ""
 	if err != nil {
-		m.reloadErr = "; the settings before the last reload are in use, since that failed: " + err.Error()
+		m.reloadErr = "; the settings before the last reload are in use, because it failed: " + err.Error()
 	}
 	line := statusLine(m.status, m.reloadErr)
 	m.mu.Unlock()
@@ -132,4 +132,4 @@ func statusLine(parts ...string) string {
 	return "STATUS=" + strings.ToValidUTF8(line[:min(len(line), maxStatus)], "")
 }
 
-var errStopped = errors.New("no longer watched")
+var errStopped = errors.New("status reporting stopped")

@@ -78,12 +78,12 @@ func (m *Manager) report(line string, err error) {
 // be keys.
 func (m *Manager) logStuck(err error) {
 	if m.watchdog == 0 {
-		m.log.Error("it cannot say how it is", "err", err)
+		m.log.Error("status check failed", "err", err)
 		return
 	}
 	var stacks strings.Builder
 	if profile := pprof.Lookup("goroutine"); profile != nil {
 		err = errors.Join(err, profile.WriteTo(&stacks, 1))
 	}
-	m.log.Error("it cannot say how it is, and its service manager will end it", "err", err, "watchdog", m.watchdog.String(), "goroutines", stacks.String())
+	m.log.Error("status check failed; the service manager will kill the process", "err", err, "watchdog", m.watchdog.String(), "goroutines", stacks.String())
 }

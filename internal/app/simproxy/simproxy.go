@@ -22,7 +22,7 @@ func New(dial func(ctx context.Context, network, address string) (net.Conn, erro
 		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
 		ErrorLog:  log.New(io.Discard, "", 0),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			http.Error(w, fmt.Sprintf("not reached: %v", err), http.StatusBadGateway)
+			http.Error(w, fmt.Sprintf("cannot reach the site: %v", err), http.StatusBadGateway)
 		},
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -30,7 +30,7 @@ func New(dial func(ctx context.Context, network, address string) (net.Conn, erro
 		case r.Method == http.MethodConnect:
 			http.Error(w, "this proxy is for http:// only", http.StatusMethodNotAllowed)
 		case r.URL.Scheme != "http" || !strings.HasSuffix(r.URL.Hostname(), ".i2p"):
-			http.Error(w, "this is a proxy: ask it for http://<address>.b32.i2p/, as with curl -x", http.StatusBadRequest)
+			http.Error(w, "this is a proxy: request http://<address>.b32.i2p/, as with curl -x", http.StatusBadRequest)
 		default:
 			forward.ServeHTTP(w, r)
 		}

@@ -25,7 +25,7 @@ import (
 )
 
 // ErrPrefix means that no address has the prefix, or that finding one is infeasible.
-var ErrPrefix = errors.New("not a prefix of b32 addresses that can be searched for")
+var ErrPrefix = errors.New("not a searchable b32 prefix")
 
 // MaxPrefix is the maximum length of a prefix. Twelve characters take 36 years at a billion
 // addresses per second.
@@ -51,7 +51,7 @@ type Search struct {
 func New(prefix string) (*Search, error) {
 	s := &Search{expected: math.Pow(32, float64(len(prefix)))}
 	if prefix == "" {
-		return nil, fmt.Errorf("an empty prefix: %w: give some of a-z and 2-7", ErrPrefix)
+		return nil, fmt.Errorf("empty prefix: %w: give some of a-z and 2-7", ErrPrefix)
 	}
 	for i, c := range strings.ToLower(prefix) {
 		n := strings.IndexRune(alphabet, c)
@@ -63,7 +63,7 @@ func New(prefix string) (*Search, error) {
 		}
 	}
 	if len(prefix) > MaxPrefix {
-		return nil, fmt.Errorf("prefix of %d characters: %w: it would take lifetimes; give %d at most, and 6 to have it in minutes", len(prefix), ErrPrefix, MaxPrefix)
+		return nil, fmt.Errorf("prefix of %d characters: %w: the search would take decades; give at most %d, or 6 for a search of minutes", len(prefix), ErrPrefix, MaxPrefix)
 	}
 	free := 64 - 5*len(prefix)
 	s.want, s.mask = s.want<<free, math.MaxUint64<<free
@@ -87,7 +87,7 @@ func (s *Search) Takes(rate float64) time.Duration {
 // offline-signed, because that signature would belong to another Destination.
 func (s *Search) Run(ctx context.Context, keys *i2p.Keys, workers int) (*i2p.Keys, error) {
 	if keys.Offline != nil {
-		return nil, fmt.Errorf("keys of a transient key: %w", i2p.ErrInvalid)
+		return nil, fmt.Errorf("offline-signed keys are unsupported: %w", i2p.ErrInvalid)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -118,7 +118,7 @@ func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 	}
 	switch {
 	case !s.Serving && s.Seq == 0:
-		snap.Need("leaseset", false, "", "none yet: it comes from the balancers, once the router has tunnels")
+		snap.Need("leaseset", false, "", "none yet: the balancers send one once the router has tunnels")
 	case !s.Serving && !own:
 		snap.Need("leaseset", false, "", "the router has none in this session yet")
 	default:
@@ -131,7 +131,7 @@ func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 	snap.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
 	snap.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: the frontend keeps serving for about ten minutes")
 	snap.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
-	snap.Advise("fence", s.FenceError == "", "kept", "a restart could forget which LeaseSets are older: "+s.FenceError)
+	snap.Advise("fence", s.FenceError == "", "stored", "a restart could forget which LeaseSets are older: "+s.FenceError)
 }
 
 func measureFrontend(snap *admin.Snapshot, s frontend.Status) {

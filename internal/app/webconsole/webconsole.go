@@ -158,7 +158,7 @@ func decodeHash(hash *[32]byte, decode func(string) ([]byte, error), text string
 const maxPage = 16 << 20
 
 // ErrAsks means that the web console requires a password, or another host name.
-var ErrAsks = errors.New("the webconsole lets only some in")
+var ErrAsks = errors.New("access to the webconsole is restricted")
 
 // Get fetches and parses the LeaseSets page of the web console at addr, "host:port". The router's
 // times are in zone, which is time.Local for a router on this machine. It returns ErrAsks, ErrPage,

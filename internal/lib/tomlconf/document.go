@@ -198,7 +198,7 @@ func (d *Document) checkAmbiguous(t reflect.Type) (found Problems) {
 		}
 		if p.kind == unstable.Table && isTables(typ) {
 			name := dotted(p.path)
-			found = append(found, &Problem{p.line, name, fmt.Errorf("[%s] is one of several: write [[%s]]", name, name)})
+			found = append(found, &Problem{p.line, name, fmt.Errorf("[%s] is a list of tables: write [[%s]]", name, name)})
 		}
 		text, isText := reflect.New(typ).Interface().(encoding.TextUnmarshaler)
 		if p.raw == "" || !isText {
