@@ -94,7 +94,7 @@ func TestManager(t *testing.T) {
 	told.wants("STOPPING=1")
 	m.Ending(2 * time.Second)
 	told.wants("STOPPING=1", "EXTEND_TIMEOUT_USEC=2000000")
-	if text := log.String(); strings.Count(text, "its service manager will end it") != 1 || !strings.Contains(text, "notify.TestManager") {
+	if text := log.String(); strings.Count(text, "the service manager will kill the process") != 1 || !strings.Contains(text, "notify.TestManager") {
 		t.Errorf("the log does not say once where it is stuck: %s", text)
 	}
 }
@@ -109,7 +109,7 @@ func TestReload(t *testing.T) {
 		err    error
 		status string
 	}{
-		{refused, "STATUS=all well; the settings before the last reload are in use, since that failed: " + refused.Error()},
+		{refused, "STATUS=all well; the settings before the last reload are in use, because it failed: " + refused.Error()},
 		{nil, "STATUS=all well"},
 	} {
 		if err := m.Reload(func() error { return c.err }); !errors.Is(err, c.err) {
@@ -174,7 +174,7 @@ func TestManagerGone(t *testing.T) {
 	m, log := open(t)
 	told.conn.Close()
 	m.report("all well", nil)
-	if !strings.Contains(log.String(), "the service manager does not listen") {
+	if !strings.Contains(log.String(), "cannot notify the service manager") {
 		t.Errorf("nothing in the log: %q", log)
 	}
 }

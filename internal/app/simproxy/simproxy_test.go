@@ -29,7 +29,7 @@ func TestProxy(t *testing.T) {
 	client := http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(at)}}
 	for ask, want := range map[string]string{
 		"http://site.b32.i2p/page": "200 site.b32.i2p/page",
-		"http://gone.b32.i2p/":     "502 not reached: no such Destination",
+		"http://gone.b32.i2p/":     "502 cannot reach the site: no such Destination",
 		"http://example.org/":      "400 this is a proxy",
 	} {
 		response, err := client.Get(ask)
