@@ -26,8 +26,8 @@ func restoreCookies(h http.Header) {
 	}
 }
 
-// setCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it has no
-// date. now is the target's time. The cookie's value is not changed.
+// setCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it has
+// no date. The argument now is the target's current time. The cookie's value is not changed.
 func (v *visit) setCookie(header string, now time.Time) string {
 	parts := strings.Split(header, ";")
 	if secureCookie.MatchString(parts[0]) {

@@ -123,12 +123,12 @@ func TestTargetIsWatched(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * lookWhenGone)
+		time.Sleep(2 * downCheckInterval)
 		if err := latest(r.reports); err != nil {
 			t.Errorf("when it is there: %v", err)
 		}
 		ln.Close()
-		p.health.fails(errors.New("a visitor was not served"))
+		p.health.recordFailure(errors.New("a visitor was not served"))
 		synctest.Wait()
 		if latest(r.reports) == nil {
 			t.Error("a visitor knows it, the status does not")

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
-// refusalLogInterval is the least time between two log entries about refused streams.
+// refusalLogInterval is the minimum time between log entries about refused streams.
 const refusalLogInterval = 10 * time.Minute
 
 // A gate applies a Service's access lists and rate limits to new streams.
@@ -75,7 +75,7 @@ func (g *gate) admit(visitor *i2p.Addr, log *slog.Logger) bool {
 	return false
 }
 
-// A gatedNode has listeners that reset the streams that its gate refuses.
+// A gatedNode's listeners reset the streams that its gate refuses.
 type gatedNode struct {
 	backend.Node
 	gate *gate

@@ -19,11 +19,11 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// expectTimeout is how long a target may take to say whether it wants a body, if the
-// visitor asks. Then the body is sent: some servers do not know the question.
+// expectTimeout is how long a target may take to respond to a visitor's "Expect: 100-continue".
+// After that the body is sent anyway, because some servers do not support the header.
 const expectTimeout = 2 * time.Second
 
-// A handler passes HTTP requests on.
+// A handler forwards HTTP requests to the target.
 type handler struct {
 	*proxy
 	transport *http.Transport
@@ -32,10 +32,10 @@ type handler struct {
 
 func (p *proxy) handler() *handler {
 	h := &handler{proxy: p}
-	// A fresh Transport: the default one would ask a proxy of the environment.
+	// Use a new Transport, because the default one would use a proxy from the environment.
 	h.transport = &http.Transport{
 		DialContext:            h.dialPool,
-		DisableCompression:     true, // the browser's Accept-Encoding is passed on as it is
+		DisableCompression:     true, // forward the browser's Accept-Encoding unchanged
 		MaxIdleConns:           256,
 		MaxIdleConnsPerHost:    32,
 		IdleConnTimeout:        time.Minute,
@@ -53,8 +53,8 @@ func (p *proxy) handler() *handler {
 	return h
 }
 
-// pool is the URL host of a visitor's requests. The transport pools connections by host, so a visitor
-// with its own source address never gets another's connection.
+// pool returns the URL host for a visitor's requests. The transport pools connections by host, so a
+// visitor with its own source address never gets another's connection.
 func (h *handler) pool(visitor *i2p.Addr) string {
 	if source := h.source(visitor); source.IsValid() {
 		return source.String()
@@ -87,12 +87,12 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusRequestEntityTooLarge)
 		return
 	}
-	leave, ok := h.turns.take(backend.RemoteOf(r.Context()))
+	release, ok := h.limiter.acquire(backend.RemoteOf(r.Context()))
 	if !ok {
 		writeError(w, http.StatusTooManyRequests)
 		return
 	}
-	defer leave()
+	defer release()
 	e := &exchange{visit: h.newVisit(r), url: target, body: body{ReadCloser: r.Body}}
 	if h.MaxBody >= 0 {
 		e.body.ReadCloser = http.MaxBytesReader(w, r.Body, int64(h.MaxBody))
@@ -141,13 +141,13 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	h.stripRequest(r.Out.Header)
 	e.rewriteOrigins(r.Out.Header)
 	restoreCookies(r.Out.Header)
-	introduce(r.Out.Header, visitor)
+	addIdentity(r.Out.Header, visitor)
 	h.addHeaders(r.Out.Header, visitor)
 }
 
 // modify prepares the target's response for the visitor.
 func (h *handler) modify(response *http.Response) error {
-	h.health.works()
+	h.health.recordSuccess()
 	exchangeOf(response.Request).filterResponse(response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
 		response.Status = "" // only here would the target's own reason phrase be forwarded
@@ -158,7 +158,7 @@ func (h *handler) modify(response *http.Response) error {
 	return nil
 }
 
-// failed responds when the target has not.
+// failed responds to the visitor when the request to the target has failed.
 func (h *handler) failed(w http.ResponseWriter, r *http.Request, err error) {
 	var tooLarge *http.MaxBytesError
 	switch {
@@ -166,10 +166,10 @@ func (h *handler) failed(w http.ResponseWriter, r *http.Request, err error) {
 		writeError(w, http.StatusRequestEntityTooLarge)
 		return
 	case r.Context().Err() != nil, exchangeOf(r).body.failed.Load():
-		writeError(w, http.StatusBadRequest) // the visitor has gone, or was too slow
+		writeError(w, http.StatusBadRequest) // the visitor disconnected, or was too slow
 		return
 	}
-	h.health.fails(err)
+	h.health.recordFailure(err)
 	switch {
 	case isDialError(err):
 		writeError(w, http.StatusServiceUnavailable)
@@ -182,36 +182,36 @@ func (h *handler) failed(w http.ResponseWriter, r *http.Request, err error) {
 
 var _ http.Handler = (*handler)(nil)
 
-// turns counts the requests or streams that each remote has under way.
-type turns struct {
-	most int // a negative one is no limit
+// A visitorLimiter limits the requests or streams that each visitor has in progress.
+type visitorLimiter struct {
+	limit int // negative means no limit
 
-	mu    sync.Mutex
-	taken map[i2p.Hash]int
+	mu     sync.Mutex
+	active map[i2p.Hash]int
 }
 
-// take reports whether a remote may have one more; leave ends it. A nil remote, which is
-// not known, is not counted.
-func (t *turns) take(remote *i2p.Addr) (leave func(), ok bool) {
-	if t.most < 0 || remote == nil {
+// acquire reserves a slot for a visitor, and reports whether one was free. The release function
+// frees it. A nil visitor is unknown, and is not counted.
+func (t *visitorLimiter) acquire(visitor *i2p.Addr) (release func(), ok bool) {
+	if t.limit < 0 || visitor == nil {
 		return func() {}, true
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.taken[remote.Hash] >= t.most {
+	if t.active[visitor.Hash] >= t.limit {
 		return nil, false
 	}
-	if t.taken == nil {
-		t.taken = make(map[i2p.Hash]int)
+	if t.active == nil {
+		t.active = make(map[i2p.Hash]int)
 	}
-	t.taken[remote.Hash]++
-	return func() { t.leave(remote.Hash) }, true
+	t.active[visitor.Hash]++
+	return func() { t.release(visitor.Hash) }, true
 }
 
-func (t *turns) leave(remote i2p.Hash) {
+func (t *visitorLimiter) release(visitor i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.taken[remote]--; t.taken[remote] == 0 {
-		delete(t.taken, remote)
+	if t.active[visitor]--; t.active[visitor] == 0 {
+		delete(t.active, visitor)
 	}
 }

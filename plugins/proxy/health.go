@@ -21,10 +21,10 @@ import (
 type health struct {
 	log      *slog.Logger
 	failed   atomic.Bool
-	failures chan struct{} // has one since the target was looked at, if it failed then
+	failures chan struct{} // signaled when the target starts failing, to trigger a health check
 }
 
-func (h *health) fails(err error) {
+func (h *health) recordFailure(err error) {
 	level := slog.LevelError
 	if h.failed.Swap(true) {
 		level = slog.LevelDebug
@@ -71,7 +71,7 @@ func isTimeout(err error) bool {
 	return errors.As(err, &timeout) && timeout.Timeout()
 }
 
-func (h *health) works() {
+func (h *health) recordSuccess() {
 	if h.failed.Load() && h.failed.Swap(false) {
 		h.log.Info("the target answers again")
 	}
@@ -79,40 +79,41 @@ func (h *health) works() {
 
 // Health checks are rare, because some servers, such as SSH, log every silent connection.
 const (
-	lookAtHTTP   = time.Minute
-	lookAtTCP    = 10 * time.Minute
-	lookWhenGone = 5 * time.Second
-	// failoverInterval is the interval and the timeout where another backend can take the visitors.
+	httpCheckInterval = time.Minute
+	tcpCheckInterval  = 10 * time.Minute
+	downCheckInterval = 5 * time.Second
+	// failoverInterval is both the interval and the timeout if another backend can take the
+	// visitors.
 	failoverInterval = 2 * time.Second
 )
 
-// watch reports whether the target takes connections, at once and while it runs, until
-// ctx ends: else only visitors would know, by what they get in its place.
+// watch reports whether the target accepts connections, immediately and then periodically until ctx
+// is canceled. Otherwise only visitors would notice a failure, from the errors that they get.
 func (p *proxy) watch(ctx context.Context, node backend.Node) {
 	if !backend.ReportHealth(node, nil) {
-		return // nobody wants to know
+		return // the node does not accept health reports
 	}
-	interval, timeout := lookAtHTTP, dialTimeout
+	interval, timeout := httpCheckInterval, dialTimeout
 	if backend.HasFailover(node) {
 		interval, timeout = failoverInterval, failoverInterval
 	} else if !p.target.http {
-		interval = lookAtTCP
+		interval = tcpCheckInterval
 	}
 	for {
 		wait := cmp.Or(time.Duration(p.CheckInterval), interval)
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		conn, err := p.dial(limited, netip.Addr{})
+		dialCtx, cancel := context.WithTimeout(ctx, timeout)
+		conn, err := p.dial(dialCtx, netip.Addr{})
 		cancel()
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			p.health.fails(err)
+			p.health.recordFailure(err)
 			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: %s: %w", p.Target, explain(err), err)
-			wait = min(wait, lookWhenGone)
+			wait = min(wait, downCheckInterval)
 		default:
 			conn.Close()
-			p.health.works()
+			p.health.recordSuccess()
 		}
 		backend.ReportHealth(node, err)
 		select {

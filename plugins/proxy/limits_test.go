@@ -71,7 +71,7 @@ func TestRequestBreaksOff(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	target := startTarget(t, func(http.ResponseWriter, *http.Request) {})
 	w := newWorld(t, &Service{Target: target.URL, RejectInproxy: true})
-	for _, name := range inproxy {
+	for _, name := range inproxyHeaders {
 		if answer, body := w.get("/", name+": x"); answer.StatusCode != http.StatusForbidden || !strings.Contains(body, "I2P only") {
 			t.Errorf("%s: %s %q", name, answer.Status, body)
 		}

@@ -55,8 +55,9 @@ func (s *Service) checkNames() error {
 // A visit holds the names of the site in one request.
 type visit struct {
 	*proxy
-	// asked is the visitor's Host header, unchecked. It is compared only with other request headers.
-	asked string
+	// requested is the visitor's Host header, unchecked. It is compared only with other request
+	// headers.
+	requested string
 	// host is the site's name for this visitor, and targetHost the Host header for the target.
 	host, targetHost string
 }
@@ -65,7 +66,7 @@ type visit struct {
 // the b32 address, so a visitor can neither select another virtual host nor provoke the target's
 // error page for invalid hosts, which often names the machine.
 func (p *proxy) newVisit(r *http.Request) *visit {
-	v := &visit{proxy: p, asked: r.Host, host: p.b32}
+	v := &visit{proxy: p, requested: r.Host, host: p.b32}
 	name, port := splitHost(r.Host)
 	registered := i2pName.MatchString(name) && !strings.Contains(name, ".b32.")
 	if p.isListed(name) || len(p.Names) == 0 && registered {
@@ -84,7 +85,7 @@ func (p *proxy) isListed(name string) bool {
 	return name == p.b32 || name != onlyB32 && containsFold(p.Names, name)
 }
 
-// isWebHost reports whether Service.WebHosts has an authority, which is "name" or "name:port".
+// isWebHost reports whether Service.WebHosts matches an authority, which is "name" or "name:port".
 func (p *proxy) isWebHost(authority string) bool {
 	name, port := splitHost(authority)
 	return containsFold(p.WebHosts, authority) || containsFold(p.WebHosts, name) ||

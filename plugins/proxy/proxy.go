@@ -1,5 +1,5 @@
-// Package proxy is a service that forwards visitors to a local server that knows nothing of I2P:
-// HTTP, TCP or UDP, with or without TLS. It replaces a server tunnel of i2pd or Java I2P.
+// Package proxy implements a service that forwards visitors to a local server that is unaware of
+// I2P: HTTP, TCP or UDP, with or without TLS. It replaces a server tunnel of i2pd or Java I2P.
 //
 //	err := backend.Run(ctx, host, &proxy.Service{Target: "http://127.0.0.1:8080"})
 //
@@ -67,7 +67,7 @@ const noLimit = -1
 
 // SetDefaults implements backend.Settings.
 func (s *Service) SetDefaults() {
-	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32) // a browser has 6 to 8
+	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32) // a browser opens 6 to 8
 	s.MaxBody = cmp.Or(s.MaxBody, 32<<20)       // half an hour at I2P's usual speeds
 	s.ResponseTimeout = cmp.Or(s.ResponseTimeout, backend.Duration(time.Minute))
 }
@@ -82,7 +82,7 @@ func (s *Service) Check() error {
 func (s *Service) prepare() (p *proxy, err error) {
 	p = &proxy{Service: *s}
 	p.SetDefaults()
-	p.turns.most = p.MaxPerRemote
+	p.limiter.limit = p.MaxPerRemote
 	if p.target, err = parseTarget(s.Target); err != nil {
 		return nil, fmt.Errorf("proxy: setting target: %w", err)
 	}
@@ -174,11 +174,11 @@ func (p *proxy) logWarnings() {
 // A proxy is a running Service.
 type proxy struct {
 	Service
-	target target
-	tls    *tls.Config // nil unless the target speaks TLS
-	gate   *gate       // nil if all visitors are admitted
-	health health
-	turns  turns
+	target  target
+	tls     *tls.Config // nil unless the target speaks TLS
+	gate    *gate       // nil if all visitors are admitted
+	health  health
+	limiter visitorLimiter
 
 	// These are for HTTP targets.
 	b32              string // the site's address

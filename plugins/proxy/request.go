@@ -12,34 +12,34 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// The headers by which an HTTP target learns who a visitor is, as in Java I2P
-// (apps/i2ptunnel, I2PTunnelHTTPServer.java: HASH_HEADER, DEST32_HEADER,
-// DEST64_HEADER) and i2pd (libi2pd_client/I2PTunnel.h: X_I2P_DEST_HASH and others).
+// The headers that identify a visitor to an HTTP target, as in Java I2P (apps/i2ptunnel,
+// I2PTunnelHTTPServer.java: HASH_HEADER, DEST32_HEADER, DEST64_HEADER) and i2pd
+// (libi2pd_client/I2PTunnel.h: X_I2P_DEST_HASH and others).
 const (
 	headerHash = "X-I2P-DestHash" // the Destination's hash in I2P's base64, 44 characters
 	headerB32  = "X-I2P-DestB32"  // the b32 address, with ".b32.i2p"
 	headerB64  = "X-I2P-DestB64"  // the Destination in I2P's base64
 )
 
-// introduce tells the target who a visitor is. The names are written as Java I2P
-// writes them, which http.Header.Set would not.
-func introduce(h http.Header, remote *i2p.Addr) {
-	if remote == nil || remote.Hash == (i2p.Hash{}) {
+// addIdentity adds the headers that identify a visitor to the target. It keeps Java I2P's
+// capitalisation of their names, which http.Header.Set would change.
+func addIdentity(h http.Header, visitor *i2p.Addr) {
+	if visitor == nil || visitor.Hash == (i2p.Hash{}) {
 		return
 	}
-	h[headerHash] = []string{i2p.Base64.EncodeToString(remote.Hash[:])}
-	h[headerB32] = []string{remote.Hash.Base32()}
-	if !remote.Destination.IsZero() {
-		h[headerB64] = []string{remote.Destination.Base64()}
+	h[headerHash] = []string{i2p.Base64.EncodeToString(visitor.Hash[:])}
+	h[headerB32] = []string{visitor.Hash.Base32()}
+	if !visitor.Destination.IsZero() {
+		h[headerB64] = []string{visitor.Destination.Base64()}
 	}
 }
 
-// inproxy are the headers by which a proxy from the web shows, as Java I2P's option
-// rejectInproxy takes them.
-var inproxy = []string{"X-Forwarded-For", "X-Forwarded-Server", "X-Forwarded-Host", "Forwarded"}
+// inproxyHeaders reveal a proxy from the web. They are the ones that Java I2P's rejectInproxy
+// option checks.
+var inproxyHeaders = []string{"X-Forwarded-For", "X-Forwarded-Server", "X-Forwarded-Host", "Forwarded"}
 
 func fromInproxy(h http.Header) bool {
-	for _, name := range inproxy {
+	for _, name := range inproxyHeaders {
 		if _, ok := h[name]; ok {
 			return true
 		}
@@ -47,26 +47,26 @@ func fromInproxy(h http.Header) bool {
 	return false
 }
 
-// requestPrefixes and requestNames are what a visitor cannot say to a target, in
+// requestPrefixes and requestNames are the headers that a visitor must not send to a target, in
 // lower case.
 var (
 	requestPrefixes = []string{
 		"x-i2p-",       // the visitor's identity; i2pd strips "X-I2P" too, Java I2P the three names
-		"x-forwarded-", // set by a proxy in front; the target would believe them since we are near
+		"x-forwarded-", // normally set by a reverse proxy; the target would trust them because we are local
 		"x-auth-request-", "x-ssl-client-",
 	}
 	requestNames = setOf(
-		// The address or host of the visitor, by what proxies and hosters call it.
+		// The visitor's address or host, under the names that proxies and hosting providers use.
 		"forwarded", "via", "x-real-ip", "x-client-ip", "client-ip", "true-client-ip", "x-cluster-client-ip",
 		"x-remote-ip", "x-remote-addr", "x-originating-ip", "x-original-forwarded-for", "x-forwarded",
 		"cf-connecting-ip", "cf-connecting-ipv6", "fastly-client-ip", "x-original-host", "x-host",
-		// Another path than the one that was asked for.
+		// A path other than the requested one.
 		"x-original-url", "x-rewrite-url",
 		// The user, as authenticating proxies name them.
 		"remote-user", "x-remote-user", "x-webauth-user", "x-authenticated-user",
-		// httpoxy.org: CGI makes it HTTP_PROXY, which programs take for their proxy.
+		// httpoxy.org: CGI turns it into HTTP_PROXY, which programs use as their proxy.
 		"proxy",
-		// Java I2P's client asks its server for x-i2p-gzip by it; that strips it too.
+		// Java I2P's client uses it to request x-i2p-gzip. Java I2P's server strips it too.
 		"x-accept-encoding",
 		// A visitor could find a file's time by bisection. Responses have no Last-Modified.
 		"if-modified-since", "if-unmodified-since",
@@ -111,8 +111,8 @@ func (p *proxy) limitUpgrade(h http.Header) {
 }
 
 // targetURL returns the path and query of a request as the visitor wrote them. It reports false
-// unless the request target is a path or an absolute HTTP URL: a server may take any other form for
-// a proxy request.
+// unless the request target is a path or an absolute HTTP URL, because a server may treat any other
+// form as a proxy request.
 func targetURL(r *http.Request) (*url.URL, bool) {
 	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
 	if r.URL.IsAbs() {
@@ -167,9 +167,9 @@ func (v *visit) requestURL(value string) string {
 	end := strings.IndexAny(rest+"/", "/?#")
 	authority, path := rest[:end], rest[end:]
 	name, port := splitHost(authority)
-	_, askedPort := splitHost(v.asked)
+	_, requestedPort := splitHost(v.requested)
 	switch {
-	case strings.EqualFold(authority, v.asked), v.isListed(name) && port == askedPort:
+	case strings.EqualFold(authority, v.requested), v.isListed(name) && port == requestedPort:
 		return v.scheme + "://" + v.targetHost + path
 	case validAuthority.MatchString(authority) && (isI2P(name) || v.isWebHost(authority)):
 		return value

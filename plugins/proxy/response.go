@@ -155,5 +155,5 @@ func (w filteredWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap supports http.ResponseController.
 func (w filteredWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/rawio"
 )
 
-// tunnel passes the streams of ln on to the target until ln is closed.
+// tunnel forwards the streams of ln to the target until ln is closed.
 func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 	streams, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -26,29 +26,29 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 			group.Wait()
 			return err
 		}
-		remote, _ := conn.RemoteAddr().(*i2p.Addr)
-		leave, ok := p.turns.take(remote)
+		visitor, _ := conn.RemoteAddr().(*i2p.Addr)
+		release, ok := p.limiter.acquire(visitor)
 		if !ok {
 			backend.Reset(conn)
 			continue
 		}
 		group.Go(func() {
-			defer leave()
-			p.connect(streams, conn, p.source(remote))
+			defer release()
+			p.connect(streams, conn, p.source(visitor))
 		})
 	}
 }
 
-// connect joins a stream to a connection to the target, until both directions have
-// ended, one of them fails, or ctx ends.
+// connect copies between a stream and a new connection to the target, until both directions have
+// closed, one of them fails, or ctx is canceled.
 func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr) {
 	local, err := p.dial(ctx, source)
 	if err != nil {
-		p.health.fails(err)
+		p.health.recordFailure(err)
 		backend.Reset(remote)
 		return
 	}
-	p.health.works()
+	p.health.recordSuccess()
 	abort := func() {
 		backend.Reset(remote)
 		socket := local
@@ -56,16 +56,16 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 			socket = encrypted.NetConn() // closing the TLS connection would signal a clean end
 		}
 		if tcp, ok := socket.(*net.TCPConn); ok {
-			_ = tcp.SetLinger(0) // a reset, so that the target does not take what it has for all
+			_ = tcp.SetLinger(0) // send a reset, so that the target does not mistake truncated data for complete
 		}
 		socket.Close()
 	}
 	defer context.AfterFunc(ctx, abort)()
-	ended := make(chan error, 2)
-	go func() { ended <- forward(local, remote) }()
-	go func() { ended <- forward(remote, local) }()
+	done := make(chan error, 2)
+	go func() { done <- forward(local, remote) }()
+	go func() { done <- forward(remote, local) }()
 	for range 2 {
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			p.health.log.Debug("stream broke off", "err", err)
 			abort()
 		}
@@ -74,7 +74,7 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 	local.Close()
 }
 
-// forward copies until from has ended, and then ends that direction of to.
+// forward copies from one connection to the other until EOF, and then closes the write side of to.
 func forward(to, from net.Conn) error {
 	if _, err := io.Copy(rawio.Conn(to), rawio.Conn(from)); err != nil {
 		return err

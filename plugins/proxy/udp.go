@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	// udpIdleTimeout closes a socket whose visitor has been silent, as in i2pd. Packets of the target do
-	// not count: a sender can be forged, and must not be sent to for ever.
+	// udpIdleTimeout closes a socket whose visitor has been silent, as in i2pd. The target's
+	// packets do not count: a sender can be forged, and must not receive replies forever.
 	udpIdleTimeout = 2 * time.Minute
-	// maxUDPSockets bounds the sockets of one port. The least recently used makes room for a new one.
+	// maxUDPSockets bounds the sockets of one port. The least recently used one is evicted for a
+	// new one.
 	maxUDPSockets = 1024
 )
 
@@ -65,7 +66,7 @@ func (p *proxy) relay(ctx context.Context, conn net.PacketConn) error {
 		socket.used.Store(int64(time.Since(r.start)))
 		_ = socket.SetReadDeadline(time.Now().Add(udpIdleTimeout))
 		if _, err := socket.Write(buffer[:n]); err != nil && !errors.Is(err, net.ErrClosed) {
-			p.health.fails(err)
+			p.health.recordFailure(err)
 		}
 	}
 }
@@ -78,15 +79,15 @@ func (r *udpRelay) socketFor(ctx context.Context, visitor *i2p.Addr) *udpSocket 
 	if socket := r.sockets[key]; socket != nil {
 		return socket
 	}
-	leave, ok := r.turns.take(visitor)
+	release, ok := r.limiter.acquire(visitor)
 	if !ok {
 		r.health.log.Debug("datagram dropped: the visitor has max-per-remote sockets")
 		return nil
 	}
 	conn, err := r.dial(ctx, r.source(visitor))
 	if err != nil {
-		leave()
-		r.health.fails(err)
+		release()
+		r.health.recordFailure(err)
 		return nil
 	}
 	if len(r.sockets) >= maxUDPSockets {
@@ -95,7 +96,7 @@ func (r *udpRelay) socketFor(ctx context.Context, visitor *i2p.Addr) *udpSocket 
 	socket := &udpSocket{Conn: conn}
 	r.sockets[key] = socket
 	r.readers.Go(func() {
-		defer leave()
+		defer release()
 		defer socket.Close()
 		defer context.AfterFunc(ctx, func() { socket.Close() })()
 		r.forwardReplies(socket, visitor)
@@ -120,19 +121,19 @@ func (r *udpRelay) evictLocked() {
 	socket.Close()
 }
 
-// forwardReplies returns when the socket is idle or closed.
+// forwardReplies sends the target's replies to the visitor until the socket is idle or closed.
 func (r *udpRelay) forwardReplies(socket net.Conn, visitor *i2p.Addr) {
-	buffer := make([]byte, datagram.MaxSize+1) // WriteTo refuses a datagram that was too large for it
+	buffer := make([]byte, datagram.MaxSize+1) // one extra byte, so that WriteTo rejects an oversized datagram
 	for {
 		n, err := socket.Read(buffer)
 		switch {
 		case errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded):
 			return
 		case err != nil: // the target's port is closed
-			r.health.fails(err)
+			r.health.recordFailure(err)
 			return
 		}
-		r.health.works()
+		r.health.recordSuccess()
 		if _, err := r.conn.WriteTo(buffer[:n], visitor); err != nil {
 			r.health.log.Debug("reply dropped", "err", err)
 		}

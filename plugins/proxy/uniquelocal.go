@@ -24,15 +24,16 @@ func (p *proxy) checkUniqueLocal() error {
 	return nil
 }
 
-// trusted has the addresses that servers take for their own host: 127.0.0.1 and its neighbours, and
-// Debian's 127.0.1.1.
+// trusted holds the addresses that servers treat as their own host: 127.0.0.1 and its neighbours,
+// and Debian's 127.0.1.1.
 var trusted = netip.MustParsePrefix("127.0.0.0/23")
 
 // source returns the address from which a visitor reaches the target, or zero without UniqueLocal.
 //
-// As in i2pd, it is 127 followed by the first three bytes of the visitor's hash. Finding a Destination for
-// any such address takes seconds, so unlike in i2pd nobody gets a trusted address, the target's own,
-// or the broadcast address, for which the kernel would substitute 127.0.0.1.
+// As in i2pd, it is 127 followed by the first three bytes of the visitor's hash. Finding a
+// Destination for any such address takes seconds, so unlike in i2pd no visitor gets a trusted
+// address, the target's own, or the broadcast address, for which the kernel would substitute
+// 127.0.0.1.
 func (p *proxy) source(visitor *i2p.Addr) netip.Addr {
 	if !p.UniqueLocal {
 		return netip.Addr{}

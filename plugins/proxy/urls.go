@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A target refers to itself by its address, the machine's name, or spoof-host. Such URLs lead a
-// visitor nowhere and reveal the machine, so the site's name replaces them.
+// A target refers to itself by its address, the machine's name, or spoof-host. Such URLs are
+// useless to a visitor and reveal the machine, so the site's name replaces them.
 //
 // The proxy never compares a URL with the real address or name. Targets repeat visitors' text in
 // redirects, so a comparison would confirm guesses. Instead it replaces every host that is not known
@@ -58,7 +58,7 @@ func (v *visit) noteRedirect(authority string) {
 	}
 }
 
-// origins matches the scheme and authority of a URL, also if they are percent-encoded, as in the
+// origins matches the scheme and authority of a URL, even if they are percent-encoded, as in the
 // query of a redirect to a login page. The groups are the colon, the slashes and the host with its
 // port.
 var origins = regexp.MustCompile(`(?i)(?:(?:http|ws)s?(:|%3A)|^)(//|%2F%2F)(?:[^/?#@&\s"<>]*@)?` +

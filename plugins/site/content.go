@@ -14,22 +14,21 @@ import (
 	"github.com/onelease/onelease/backend"
 )
 
-// maxToGzip is the size in bytes up to which text is compressed. A response that is
-// compressed has no ranges, and a long download may have to be taken up again.
+// maxToGzip is the maximum size of text to compress, in bytes. A compressed response does not
+// support ranges, and a long download may have to be resumed.
 const maxToGzip = 10 << 20
 
-// encodings are how a file may be there in a compressed form beside it, the best
-// first.
+// encodings are the precompressed forms that may exist beside a file, best first.
 var encodings = []struct{ suffix, name string }{{".br", "br"}, {".gz", "gzip"}}
 
-// serveFile answers with a file, in the best form that the browser takes.
+// serveFile responds with a file, in the best encoding that the browser accepts.
 func (h *handler) serveFile(w http.ResponseWriter, r *http.Request, root *os.Root, name string) {
 	f, _, tag, err := h.open(root, name)
 	if err != nil {
 		h.failed(w, r, root, name, err)
 		return
 	}
-	f.Close() // maybe it is another that is sent
+	f.Close() // a precompressed file may be sent instead
 	kind := tag.kind
 	w.Header().Set("Cache-Control", h.cacheControl())
 	w.Header().Set("Content-Type", kind)
@@ -45,13 +44,13 @@ func (h *handler) serveFile(w http.ResponseWriter, r *http.Request, root *os.Roo
 	h.send(w, r, root, name, "", kind)
 }
 
-// open returns a file that is to be closed, and what is known of it.
+// open returns an open file, which the caller must close, with its FileInfo and tag.
 func (h *handler) open(root *os.Root, name string) (*os.File, fs.FileInfo, *tag, error) {
 	f, info, err := openPublic(root, name)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	tag, err := h.tags.of(name, f, info)
+	tag, err := h.tags.get(name, f, info)
 	if err != nil {
 		f.Close()
 		return nil, nil, nil, err
@@ -59,8 +58,8 @@ func (h *handler) open(root *os.Root, name string) (*os.File, fs.FileInfo, *tag,
 	return f, info, tag, nil
 }
 
-// send answers with the content of a file, which has an encoding, or is of a kind
-// that may be given one.
+// send responds with the content of a file. Either the file already has the given encoding, or kind
+// is its content type and it may be compressed.
 func (h *handler) send(w http.ResponseWriter, r *http.Request, root *os.Root, name, encoding, kind string) {
 	f, info, tag, err := h.open(root, name)
 	if err != nil {
@@ -74,13 +73,13 @@ func (h *handler) send(w http.ResponseWriter, r *http.Request, root *os.Root, na
 	}
 	if encoding != "" {
 		w.Header().Set("Content-Encoding", encoding)
-		w.Header().Set("Content-Length", strconv.FormatInt(info.Size(), 10)) // ServeContent would not
+		w.Header().Set("Content-Length", strconv.FormatInt(info.Size(), 10)) // ServeContent does not set it for encoded content
 	}
 	w.Header().Set("ETag", `"`+tag.text+`"`)
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
 
-// worthGzip reports whether text of that size is to be compressed for r.
+// worthGzip reports whether text of that size should be compressed for r.
 func (h *handler) worthGzip(r *http.Request, size int64) bool {
 	return !h.NoGzip && backend.Size(size) >= h.MinToGzip && size <= maxToGzip &&
 		r.Header.Get("Range") == "" && accepts(r, "gzip")
@@ -88,8 +87,8 @@ func (h *handler) worthGzip(r *http.Request, size int64) bool {
 
 var compressors = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
 
-// sendGzip answers with f compressed. Its ETag is a weak one: another version of the
-// compressor would make other bytes of the same content.
+// sendGzip responds with f compressed. The ETag is weak, because another version of the compressor
+// may produce different bytes for the same content.
 func sendGzip(w http.ResponseWriter, r *http.Request, f io.Reader, tag string) {
 	w.Header().Set("ETag", `W/"`+tag+`-gzip"`)
 	if match := r.Header.Get("If-None-Match"); strings.Contains(match, tag) || match == "*" {
@@ -106,13 +105,13 @@ func sendGzip(w http.ResponseWriter, r *http.Request, f io.Reader, tag string) {
 	defer compressors.Put(z)
 	z.Reset(w)
 	if _, err := io.Copy(z, f); err != nil {
-		panic(http.ErrAbortHandler) // the browser must not take what it has for the whole
+		panic(http.ErrAbortHandler) // the browser must not mistake a truncated response for a complete one
 	}
 	_ = z.Close()
 }
 
-// accepts reports whether r's Accept-Encoding names an encoding, and not with q=0.
-// A "*" does not count: it does not say which encodings the client can read.
+// accepts reports whether r's Accept-Encoding names an encoding without q=0. A "*" does not count,
+// because it does not specify which encodings the client can decode.
 func accepts(r *http.Request, encoding string) bool {
 	for part := range strings.SplitSeq(strings.Join(r.Header.Values("Accept-Encoding"), ","), ",") {
 		name, parameter, _ := strings.Cut(part, ";")

@@ -21,18 +21,18 @@ type handler struct {
 	tags tags
 }
 
-// newHandler takes a Service that has been checked.
+// newHandler returns a handler for s, which must have been checked.
 func newHandler(s Service, log *slog.Logger) *handler {
 	s.SetDefaults()
 	return &handler{Service: s, log: log, tags: tags{known: make(map[string]*tag)}}
 }
 
-const allowed = "GET, HEAD, OPTIONS"
+const allowedMethods = "GET, HEAD, OPTIONS"
 
 // ServeHTTP implements http.Handler.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
-	header["Date"] = nil // also where it is not backend.HTTP that serves
+	header["Date"] = nil // in case the server is not backend.HTTP
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("Referrer-Policy", "no-referrer")
 	if h.CSP != noCSP {
@@ -42,16 +42,16 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case http.MethodGet, http.MethodHead:
 		h.serve(w, r)
 	case http.MethodOptions:
-		header.Set("Allow", allowed)
+		header.Set("Allow", allowedMethods)
 		w.WriteHeader(http.StatusNoContent)
 	default:
-		header.Set("Allow", allowed)
-		say(w, http.StatusMethodNotAllowed)
+		header.Set("Allow", allowedMethods)
+		writeStatus(w, http.StatusMethodNotAllowed)
 	}
 }
 
-// say answers with a status and its name.
-func say(w http.ResponseWriter, status int) {
+// writeStatus responds with a status code and its text.
+func writeStatus(w http.ResponseWriter, status int) {
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, strconv.Itoa(status)+" "+http.StatusText(status), status)
 }
@@ -60,7 +60,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	root, err := os.OpenRoot(h.Root)
 	if err != nil {
 		h.log.Error("the directory of the site cannot be opened: restore it, or change the setting root", "root", h.Root, "err", err)
-		say(w, http.StatusServiceUnavailable)
+		writeStatus(w, http.StatusServiceUnavailable)
 		return
 	}
 	defer root.Close()
@@ -85,11 +85,10 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// fileName is the name in Root that a URL stands for, unless it is none that may
-// be served.
+// fileName returns the name in Root that a URL refers to, and whether it may be served.
 func (h *handler) fileName(u *url.URL) (string, bool) {
-	// A slash that is written as %2F separates for some programs and not for
-	// others; NUL and the backslash have meanings of their own. No site needs them.
+	// Programs disagree on whether a slash written as %2F is a separator, and NUL and the backslash
+	// have special meanings. No site needs them.
 	encoded := strings.ToLower(u.EscapedPath())
 	if strings.Contains(encoded, "%2f") || strings.ContainsAny(u.Path, "\x00\\") {
 		return "", false
@@ -118,8 +117,8 @@ func hidden(name string) bool {
 	return false
 }
 
-// redirect sends a request for "/dir" to "/dir/", by a relative Location: the site may
-// have been asked by any name.
+// redirect redirects a request for "/dir" to "/dir/". The Location is relative, because the site
+// may be visited under any name.
 func redirect(w http.ResponseWriter, r *http.Request) {
 	target := url.URL{Path: path.Base(r.URL.Path) + "/", RawQuery: r.URL.RawQuery}
 	w.Header().Set("Location", target.String())
@@ -149,15 +148,15 @@ func isFile(root *os.Root, name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// notFound answers with the page for that, if there is one.
+// notFound responds with the site's 404 page, or a plain one if there is none.
 func (h *handler) notFound(w http.ResponseWriter, r *http.Request, root *os.Root) {
 	if !isFile(root, h.NotFound) {
-		say(w, http.StatusNotFound)
+		writeStatus(w, http.StatusNotFound)
 		return
 	}
 	page, _, tag, err := h.open(root, h.NotFound)
 	if err != nil {
-		say(w, http.StatusNotFound)
+		writeStatus(w, http.StatusNotFound)
 		return
 	}
 	defer page.Close()
@@ -169,17 +168,17 @@ func (h *handler) notFound(w http.ResponseWriter, r *http.Request, root *os.Root
 	}
 }
 
-// failed answers when a file that is there could not be read.
+// failed responds when an existing file could not be read.
 func (h *handler) failed(w http.ResponseWriter, r *http.Request, root *os.Root, name string, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		h.notFound(w, r, root)
 		return
 	}
 	h.log.Error("a file of the site cannot be read: check its permissions", "file", name, "err", err)
-	say(w, http.StatusInternalServerError)
+	writeStatus(w, http.StatusInternalServerError)
 }
 
-// cacheControl is for what may be kept for MaxAge.
+// cacheControl returns the Cache-Control value for content that may be cached for MaxAge.
 func (h *handler) cacheControl() string {
 	return "max-age=" + strconv.FormatInt(int64(time.Duration(h.MaxAge)/time.Second), 10)
 }

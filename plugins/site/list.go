@@ -23,10 +23,10 @@ var listing = template.Must(template.New("list").Parse(`<!doctype html>
 {{end}}</table>
 `))
 
-// A listed file has what the listing shows. It shows no times.
-type listed struct{ Name, Link, Size string }
+// A listEntry is one file in a directory listing. It has no modification time.
+type listEntry struct{ Name, Link, Size string }
 
-// list answers with what is in a directory.
+// list responds with a directory listing.
 func (h *handler) list(w http.ResponseWriter, r *http.Request, root *os.Root, dir string) error {
 	opened, err := root.Open(dir)
 	if err != nil {
@@ -41,7 +41,7 @@ func (h *handler) list(w http.ResponseWriter, r *http.Request, root *os.Root, di
 	page := struct {
 		Path  string
 		Up    bool
-		Files []listed
+		Files []listEntry
 	}{Path: readable(r.URL.Path), Up: dir != "."}
 	for _, e := range entries {
 		name, ok := h.fileName(&url.URL{Path: r.URL.Path + e.Name()})
@@ -53,7 +53,7 @@ func (h *handler) list(w http.ResponseWriter, r *http.Request, root *os.Root, di
 		if err != nil {
 			continue
 		}
-		if f, ok := listedAs(e.Name(), info); ok {
+		if f, ok := newListEntry(e.Name(), info); ok {
 			page.Files = append(page.Files, f)
 		}
 	}
@@ -68,19 +68,19 @@ func (h *handler) list(w http.ResponseWriter, r *http.Request, root *os.Root, di
 	return nil
 }
 
-func listedAs(name string, info fs.FileInfo) (listed, bool) {
+func newListEntry(name string, info fs.FileInfo) (listEntry, bool) {
 	switch {
 	case info.IsDir():
 		name += "/"
-		return listed{Name: readable(name), Link: (&url.URL{Path: name}).String()}, true
+		return listEntry{Name: readable(name), Link: (&url.URL{Path: name}).String()}, true
 	case info.Mode().IsRegular():
-		return listed{readable(name), (&url.URL{Path: name}).String(), size(info.Size())}, true
+		return listEntry{readable(name), (&url.URL{Path: name}).String(), formatSize(info.Size())}, true
 	}
-	return listed{}, false
+	return listEntry{}, false
 }
 
-// readable is a name for people. One that is not UTF-8 is mostly Latin-1, from an old
-// archive, of which each byte is the character of that number.
+// readable returns a file name for display. A name that is not UTF-8 is decoded as Latin-1, which
+// is common in old archives.
 func readable(name string) string {
 	if utf8.ValidString(name) {
 		return name
@@ -92,8 +92,8 @@ func readable(name string) string {
 	return b.String()
 }
 
-// size is a size in bytes for people.
-func size(n int64) string {
+// formatSize formats a size in bytes with a binary unit.
+func formatSize(n int64) string {
 	f, unit := float64(n), "B"
 	for _, unit = range []string{"B", "KiB", "MiB", "GiB", "TiB"} {
 		if f < 1000 {

@@ -12,7 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/secretfile"
 )
 
-// errSecret is the error for a file that is not served. Visitors cannot tell it from a missing one.
+// errSecret is the error for a file that is not served. Visitors cannot distinguish it from a
+// missing one.
 var errSecret = fmt.Errorf("the file is secret: %w", fs.ErrNotExist)
 
 const stateDir = "state directory"
@@ -35,8 +36,8 @@ func openPublic(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	return f, info, nil
 }
 
-// statPublic is root.Stat, but fails for secrets and for anything but regular files and directories.
-// Opening others, such as a named pipe, could block forever.
+// statPublic is like root.Stat, but fails for secrets and for anything other than regular files and
+// directories. Opening others, such as a named pipe, could block forever.
 func statPublic(root *os.Root, name string) (fs.FileInfo, error) {
 	info, err := root.Stat(name)
 	if err != nil {
@@ -141,7 +142,7 @@ func (s *Service) Secrets(ctx context.Context) (found []Secret, err error) {
 	return found, err
 }
 
-// kindAt is secretKind for a file that is not open.
+// kindAt is like secretKind, for a file that is not open.
 func kindAt(root *os.Root, name string) string {
 	f, err := root.Open(name)
 	if err != nil {

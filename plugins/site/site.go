@@ -1,4 +1,4 @@
-// Package site is a service that serves the files of a directory over HTTP.
+// Package site implements a service that serves the files of a directory over HTTP.
 //
 //	err := backend.Run(ctx, host, &site.Service{Root: "public"})
 //
@@ -46,12 +46,12 @@ type Service struct {
 	MinToGzip backend.Size     `toml:"min-to-gzip" zero:"1" comment:"smallest text to compress"`
 }
 
-// defaultCSP keeps pages from loading anything from elsewhere, which would show
-// the elsewhere who reads the site, and from being framed. Scripts and styles within
-// pages are the author's own.
+// defaultCSP keeps pages from being framed, and from loading anything from other origins, which
+// would reveal the site's readers to them. Inline scripts and styles are allowed, because they are
+// the author's own.
 const defaultCSP = "default-src 'self' 'unsafe-inline' data: blob:; frame-ancestors 'self'"
 
-// noCSP as Service.CSP sends none.
+// noCSP, as the value of Service.CSP, disables the header.
 const noCSP = "none"
 
 // SetDefaults implements backend.Settings.
@@ -72,7 +72,7 @@ func (s *Service) SetDefaults() {
 		s.CSP = defaultCSP
 	}
 	if s.MinToGzip == 0 {
-		s.MinToGzip = 1 << 10 // less fits into one packet of a stream anyway
+		s.MinToGzip = 1 << 10 // smaller text fits into one stream packet anyway
 	}
 }
 
@@ -114,8 +114,8 @@ func (s *Service) check() error {
 	return nil
 }
 
-// Serve serves until ctx ends, as described at backend.HTTP. It fails if Check does,
-// if Root is a state directory, or if the port cannot be opened.
+// Serve serves until ctx is canceled, as described at backend.HTTP. It fails if Check does, if Root
+// is a state directory, or if the port cannot be opened.
 func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if err := s.Check(); err != nil {
 		return err

@@ -160,7 +160,7 @@ func TestMethods(t *testing.T) {
 		if w.Code != want {
 			t.Errorf("%s: %d, want %d", method, w.Code, want)
 		}
-		if (want >= 204) != (w.Header().Get("Allow") == allowed) {
+		if (want >= 204) != (w.Header().Get("Allow") == allowedMethods) {
 			t.Errorf("%s: Allow is %q", method, w.Header().Get("Allow"))
 		}
 		if method == "HEAD" && w.Body.Len() != 0 {

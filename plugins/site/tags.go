@@ -9,16 +9,16 @@ import (
 	"sync"
 )
 
-// maxTags is how many files' tags are remembered; then they are computed anew.
+// maxTags is the number of files whose tags are cached. When it is reached, the cache is cleared.
 const maxTags = 4096
 
-// tags are what is known of files by their contents, by name.
+// tags caches the values derived from files' contents, by file name.
 type tags struct {
 	mu    sync.Mutex
 	known map[string]*tag
 }
 
-// A tag is that of a file as it was.
+// A tag holds the values derived from one version of a file.
 type tag struct {
 	info fs.FileInfo
 	once sync.Once
@@ -27,9 +27,9 @@ type tag struct {
 	err  error
 }
 
-// of is the tag of f, which has that name. It is read only if it is not the file
-// that was read before, or has changed.
-func (t *tags) of(name string, f io.ReaderAt, info fs.FileInfo) (*tag, error) {
+// get returns the tag of f, which has the given name. It reads f only if the file was replaced or
+// changed since the last call.
+func (t *tags) get(name string, f io.ReaderAt, info fs.FileInfo) (*tag, error) {
 	entry := t.entry(name, info)
 	entry.once.Do(func() {
 		hash := sha256.New()

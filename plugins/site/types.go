@@ -10,8 +10,8 @@ import (
 	"unicode"
 )
 
-// types are the types of content by the ends of names. The system's own list is not
-// asked: it differs from host to host. The types of other files are told by their first bytes.
+// types maps file extensions to content types. The system's list is not used, because it differs
+// between hosts. The types of other files are detected from their first bytes.
 var types = map[string]string{
 	".html": "text/html; charset=utf-8", ".htm": "text/html; charset=utf-8",
 	".xhtml": "application/xhtml+xml",
@@ -33,51 +33,52 @@ var types = map[string]string{
 	".br": "application/octet-stream", ".su3": "application/x-i2p-su3", ".bin": "application/octet-stream",
 }
 
-// typeOf is the type of a file by its name, or otherwise.
-func typeOf(name, otherwise string) string {
+// typeOf returns the content type for a file name, or fallback if its extension is unknown.
+func typeOf(name, fallback string) string {
 	if t, ok := types[strings.ToLower(path.Ext(name))]; ok {
 		return t
 	}
-	return otherwise
+	return fallback
 }
 
-// inUTF8 ends the types of text. Browsers heed it more than what the text says itself.
-const inUTF8 = "; charset=utf-8"
+// utf8Suffix ends the content types of text. Browsers give it precedence over an encoding declared
+// in the text.
+const utf8Suffix = "; charset=utf-8"
 
-// contentType is the type of a file by its name and its content. Of text that is not in
-// UTF-8 it says no more than that it is text: old pages say the rest themselves, and what
-// does not is for the browser to find out.
+// contentType returns the content type of a file from its name and content. For text that is not
+// UTF-8 it omits the charset: old pages declare their own, and otherwise the browser must detect
+// it.
 func contentType(name string, f io.ReaderAt, size int64) string {
-	head := make([]byte, 1024) // where a page has to say it (HTML, "Determining the character encoding")
+	head := make([]byte, 1024) // a page must declare its encoding here (HTML, "Determining the character encoding")
 	n, _ := f.ReadAt(head, 0)
 	head = head[:n]
 	kind := typeOf(name, "")
 	if kind == "" {
 		kind = http.DetectContentType(head)
 	}
-	text, ok := strings.CutSuffix(kind, inUTF8)
-	if ok && (saysOtherwise(text, head) || !isUTF8(io.NewSectionReader(f, 0, size))) {
+	text, ok := strings.CutSuffix(kind, utf8Suffix)
+	if ok && (declaresOtherCharset(text, head) || !isUTF8(io.NewSectionReader(f, 0, size))) {
 		return text
 	}
 	return kind
 }
 
-// encodingBy finds what text of a type says of its encoding.
-var encodingBy = map[string]*regexp.Regexp{
+// charsetPatterns matches the encoding declaration in each type of text.
+var charsetPatterns = map[string]*regexp.Regexp{
 	"text/html": regexp.MustCompile(`(?i)<meta\s[^>]*charset\s*=\s*["']?\s*([^\s"'/>;]+)`),
 	"text/xml":  regexp.MustCompile(`(?i)<\?xml\s[^>]*encoding\s*=\s*["']([^"']+)`),
 	"text/css":  regexp.MustCompile(`^@charset "([^"]+)"`),
 }
 
-// saysOtherwise reports whether text names an encoding that is not UTF-8. Not all others
-// show in the bytes.
-func saysOtherwise(kind string, head []byte) bool {
-	by := encodingBy[kind]
-	if by == nil {
+// declaresOtherCharset reports whether text declares an encoding other than UTF-8. Not all other
+// encodings are evident from the bytes.
+func declaresOtherCharset(kind string, head []byte) bool {
+	pattern := charsetPatterns[kind]
+	if pattern == nil {
 		return false
 	}
-	says := by.FindSubmatch(head)
-	return says != nil && !strings.EqualFold(string(says[1]), "utf-8") && !strings.EqualFold(string(says[1]), "utf8")
+	m := pattern.FindSubmatch(head)
+	return m != nil && !strings.EqualFold(string(m[1]), "utf-8") && !strings.EqualFold(string(m[1]), "utf8")
 }
 
 func isUTF8(r io.Reader) bool {
@@ -91,8 +92,7 @@ func isUTF8(r io.Reader) bool {
 	}
 }
 
-// compressible reports whether content of a type becomes much smaller by
-// compression.
+// compressible reports whether content of a type compresses well.
 func compressible(kind string) bool {
 	kind, _, _ = strings.Cut(kind, ";")
 	switch kind {

@@ -1,5 +1,5 @@
-// Package embedmodule is a user of the library, for tests: a module elsewhere, which gets the
-// library from a git URL, and has the programs of examples/.
+// Package embedmodule creates an external module that uses the library, for tests. The module gets
+// the library from a git URL, and contains the programs of examples/.
 //
 //	m := embedmodule.New(t)
 //	m.Get()
@@ -27,21 +27,21 @@ import (
 const (
 	// Library is the URL of the library, without https://.
 	Library = "github.com/onelease/onelease"
-	// version is the newest.
+	// version is the tag that the library is served under.
 	version = "v0.1.0"
-	// repository is where the library is, from the directory of any package in test/.
+	// repository is the library's path, relative to any package in test/.
 	repository = "../.."
 )
 
-// A Module is the user's.
+// A Module is an external module that uses the library.
 type Module struct {
-	// Dir is where it is.
+	// Dir is the module's directory.
 	Dir string
 	t   testing.TB
 	env []string
 }
 
-// New makes a module with the examples. Get or Require the library next.
+// New creates a module with the examples. Call Get or Require next.
 func New(t testing.TB) *Module {
 	t.Helper()
 	m := &Module{Dir: t.TempDir(), t: t}
@@ -64,16 +64,16 @@ func New(t testing.TB) *Module {
 
 const modulePath = "example.com/site"
 
-// Get gets the newest version of the library, as users do. It may need the network, for what
-// other modules say of theirs.
+// Get fetches the newest version of the library, as users do. It may need the network for the
+// requirements of other modules.
 func (m *Module) Get() {
 	m.t.Helper()
 	m.Run("go", "mod", "init", modulePath)
 	m.Run("go", "get", Library+"@latest")
 }
 
-// Require is Get where there is no network: the module begins with the requirements of the
-// library itself, all of which are in the cache of the go command.
+// Require is like Get, but works offline: the module starts with the library's own requirements,
+// all of which are in the module cache.
 func (m *Module) Require() {
 	m.t.Helper()
 	for _, file := range []string{"go.mod", "go.sum"} {
@@ -86,9 +86,8 @@ func (m *Module) Require() {
 	m.Run("go", "mod", "edit", "-module", modulePath, "-require", Library+"@"+version)
 }
 
-// serveLibrary makes a git repository of the library as it is here, and has git take it for the
-// one at the library's URL. All other modules come from the cache of the go command, or from
-// where it gets them.
+// serveLibrary creates a git repository of the working tree, and makes git use it instead of the
+// library's URL. All other modules come from the module cache, or from the configured proxy.
 func (m *Module) serveLibrary() {
 	m.t.Helper()
 	root, err := filepath.Abs(repository)
@@ -122,7 +121,7 @@ func (m *Module) Write(name string, content []byte) {
 	}
 }
 
-// Read reads one.
+// Read reads a file of the module.
 func (m *Module) Read(name string) string {
 	m.t.Helper()
 	content, err := os.ReadFile(filepath.Join(m.Dir, name))
@@ -132,7 +131,7 @@ func (m *Module) Read(name string) string {
 	return string(content)
 }
 
-// Run runs a command in the module and returns what it wrote.
+// Run runs a command in the module and returns its stdout.
 func (m *Module) Run(name string, args ...string) string {
 	m.t.Helper()
 	cmd := exec.CommandContext(m.t.Context(), name, args...)
@@ -146,7 +145,7 @@ func (m *Module) Run(name string, args ...string) string {
 	return string(out)
 }
 
-// Join makes an example use the private network that Know describes, unless it does already.
+// Join makes an example use the private network that Know describes, unless it already does.
 func (m *Module) Join(example string) {
 	m.t.Helper()
 	const own, private = "OwnRouter: true", `, Network: "network.toml"`
@@ -166,8 +165,8 @@ func (m *Module) Know(infos ...[]byte) {
 	}
 }
 
-// Start starts a program that goes on until the test ends, and returns the first line that it
-// writes. It must not log anything.
+// Start starts a program that runs until the test ends, and returns the first line that it prints.
+// The test fails if the program logs anything.
 func (m *Module) Start(name string) string {
 	m.t.Helper()
 	cmd := exec.CommandContext(m.t.Context(), name)
@@ -182,7 +181,7 @@ func (m *Module) Start(name string) string {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(func() {
-		_ = cmd.Wait() // it was killed
+		_ = cmd.Wait() // the program was killed
 		if log.Len() > 0 {
 			m.t.Errorf("%s logs, and nothing went wrong:\n%s", name, log.Bytes())
 		}

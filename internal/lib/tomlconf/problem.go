@@ -14,17 +14,17 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// A Problem is a mistake in a document.
+// A Problem is an error in a document.
 type Problem struct {
-	// Line is the line of the mistake, from 1. It is 0 for a missing key.
+	// Line is the 1-based line of the error. It is 0 for a missing key.
 	Line int
-	// Key is that of the value, with dots between tables; "" if there is none.
+	// Key is the value's key, with dots between tables, or "" if there is none.
 	Key string
-	// Err names the mistake and the cure.
+	// Err describes the error and suggests a fix.
 	Err error
 }
 
-// Error is the line, the key and the rest.
+// Error returns the error's text, preceded by the line and the key.
 func (p *Problem) Error() string {
 	text := p.Err.Error()
 	if last := p.Key[strings.LastIndexByte(p.Key, '.')+1:]; !strings.Contains(text, last) {
@@ -38,10 +38,10 @@ func (p *Problem) Error() string {
 
 func (p *Problem) Unwrap() error { return p.Err }
 
-// Problems are all mistakes in a document, one at least.
+// Problems are all errors in a document. There is at least one.
 type Problems []*Problem
 
-// Error is the first of them, and how many more there are.
+// Error returns the first problem, and the number of further ones.
 func (p Problems) Error() string {
 	if len(p) == 1 {
 		return p[0].Error()
@@ -50,13 +50,13 @@ func (p Problems) Error() string {
 }
 
 func (p Problems) Unwrap() (errs []error) {
-	for _, each := range p {
-		errs = append(errs, each)
+	for _, problem := range p {
+		errs = append(errs, problem)
 	}
 	return errs
 }
 
-// A keyError is an error of a key whose line and file are not known yet.
+// A keyError is an error associated with a key whose line and file are not known yet.
 type keyError struct {
 	path []string
 	err  error
@@ -65,9 +65,9 @@ type keyError struct {
 func (e *keyError) Error() string { return e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
-// At adds to err the key that it is about: names of keys, and after that of a list of tables the
-// number of the table, from 0; "" is none. The text stays that of err until a Document locates
-// it. At of nil is nil.
+// At associates err with a key. The path consists of key names; the name of a list of tables is
+// followed by the 0-based index of the table. Empty elements are ignored. The error's text is
+// unchanged until a Document locates it. At returns nil if err is nil.
 func At(err error, path ...any) error {
 	if err == nil {
 		return nil
@@ -81,7 +81,8 @@ func At(err error, path ...any) error {
 	return at
 }
 
-// Under is At for an error that may already have a key, which is then in the table at path.
+// Under is like At for an error that may already have a key. That key is then placed under the
+// table at path.
 func Under(err error, path ...any) error {
 	var inner *keyError
 	if errors.As(err, &inner) {
@@ -92,7 +93,8 @@ func Under(err error, path ...any) error {
 	return At(err, path...)
 }
 
-// TopKey is the first name of the path that At has given err, "" if there is none.
+// TopKey returns the first name of the path that At has associated with err, or "" if there is
+// none.
 func TopKey(err error) string {
 	var at *keyError
 	if !errors.As(err, &at) {
@@ -101,8 +103,8 @@ func TopKey(err error) string {
 	return at.path[0]
 }
 
-// Within is At for an error of Decode, if the decoded document is a table of another one: the
-// path continues with the wrong key, and the line in the table is forgotten.
+// Within is like At for an error of Decode, when the decoded document is a table of another one.
+// The path is extended by the invalid key, and the line within the table is dropped.
 func Within(err error, path ...any) error {
 	var p *Problem
 	if !errors.As(err, &p) || p.Key == "" {
@@ -115,7 +117,7 @@ func Within(err error, path ...any) error {
 	return At(errors.New(text.Error()), path...)
 }
 
-// dotted is a path without the numbers of tables.
+// dotted joins a path with dots, omitting the indexes of tables.
 func dotted(path []string) string {
 	var names []string
 	for _, step := range path {
@@ -126,32 +128,32 @@ func dotted(path []string) string {
 	return strings.Join(names, ".")
 }
 
-// problemOf puts an error of the decoder into words for people who write configurations.
+// problemOf rewrites a decoder error for the people who write configurations.
 func problemOf(err error, text []byte, t reflect.Type) *Problem {
 	var at *toml.DecodeError
 	if !errors.As(err, &at) {
 		return &Problem{Err: err}
 	}
-	said := strings.TrimPrefix(at.Error(), "toml: ")
-	p := &Problem{Key: strings.Join(at.Key(), "."), Err: errors.New(said)}
+	msg := strings.TrimPrefix(at.Error(), "toml: ")
+	p := &Problem{Key: strings.Join(at.Key(), "."), Err: errors.New(msg)}
 	p.Line, _ = at.Position()
-	of := typeAt(t, at.Key())
+	typ := typeAt(t, at.Key())
 	switch pasted := userfile.Pasted(lineOf(text, p.Line)); {
 	case pasted != "":
 		p.Err = errors.New(pasted)
-	case of != nil && (strings.HasPrefix(said, "cannot ") || strings.Contains(said, "cannot be stored") || strings.Contains(said, "too large")):
-		p.Err = fmt.Errorf("want %s", wanted(p.Key, of))
+	case typ != nil && (strings.HasPrefix(msg, "cannot ") || strings.Contains(msg, "cannot be stored") || strings.Contains(msg, "too large")):
+		p.Err = fmt.Errorf("want %s", syntaxOf(p.Key, typ))
 	case p.Key == "":
 		p.Key = keyIn(text, p.Line)
-		p.Err = errors.New(said + cmp.Or(cure(said), `: a line is key = value, [table] or # comment; texts are in quotes`))
+		p.Err = errors.New(msg + cmp.Or(hintFor(msg), `: a line is key = value, [table] or # comment; texts are in quotes`))
 	default:
-		p.Err = errors.New(said + cure(said))
+		p.Err = errors.New(msg + hintFor(msg))
 	}
 	return p
 }
 
-// wanted is how a value of a type is written.
-func wanted(key string, t reflect.Type) string {
+// syntaxOf describes how to write a value of type t.
+func syntaxOf(key string, t reflect.Type) string {
 	_, isText := reflect.New(t).Interface().(encoding.TextUnmarshaler)
 	switch kind := t.Kind(); {
 	case isText || kind == reflect.String:
@@ -172,8 +174,8 @@ func wanted(key string, t reflect.Type) string {
 	return fmt.Sprintf("a table that begins with [%s]", key)
 }
 
-// cures has a cure for each mistake in TOML, by words of the decoder.
-var cures = []struct{ said, cure string }{
+// hints maps fragments of the decoder's messages to suggested fixes.
+var hints = []struct{ match, hint string }{
 	{"must be quoted", `write "..."`},
 	{"U+000A", "write key = value"},
 	{"unexpected character", "a text is written in quotes, yes and no as true and false"},
@@ -186,17 +188,18 @@ var cures = []struct{ said, cure string }{
 	{"expected '='", "write key = value"},
 }
 
-// cure is "" if the decoder's words say enough.
-func cure(said string) string {
-	for _, c := range cures {
-		if strings.Contains(said, c.said) {
-			return ": " + c.cure
+// hintFor returns a suggested fix to append to a decoder message, or "" if the message is clear
+// enough.
+func hintFor(msg string) string {
+	for _, c := range hints {
+		if strings.Contains(msg, c.match) {
+			return ": " + c.hint
 		}
 	}
 	return ""
 }
 
-// lineOf is a line of a document, from 1; "" if there is none.
+// lineOf returns a 1-based line of a document, or "" if there is none.
 func lineOf(text []byte, line int) string {
 	lines := strings.Split(string(text), "\n")
 	if line < 1 || line > len(lines) {
@@ -205,20 +208,20 @@ func lineOf(text []byte, line int) string {
 	return lines[line-1]
 }
 
-// keyIn guesses the key of a line that is no TOML.
+// keyIn guesses the key of a line that is not valid TOML.
 func keyIn(text []byte, line int) string {
 	key, _, _ := strings.Cut(lineOf(text, line), "=")
-	if key = strings.Trim(key, " \t[]\""); len(key) > 40 || strings.ContainsFunc(key, isNoKey) {
+	if key = strings.Trim(key, " \t[]\""); len(key) > 40 || strings.ContainsFunc(key, isNotKeyRune) {
 		return ""
 	}
 	return key
 }
 
-func isNoKey(r rune) bool {
+func isNotKeyRune(r rune) bool {
 	return !strings.ContainsRune("-_.", r) && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 }
 
-// typeAt is the type of the value at a path, which may leave out the numbers of tables;
+// typeAt returns the type of the value at a path, which may omit the indexes of tables. It returns
 // nil if there is no such key.
 func typeAt(t reflect.Type, path []string) reflect.Type {
 	for t.Kind() == reflect.Pointer {

@@ -17,14 +17,14 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// Decode reads a document into a pointer to a struct. Fields whose keys are not in the document
-// stay as they are. An error is Problems.
+// Decode decodes a document into a pointer to a struct. Fields whose keys are not in the document
+// are unchanged. A non-nil error is Problems.
 func Decode(text []byte, into any) error {
 	_, err := Read(text, into)
 	return err
 }
 
-// Read is Decode, and returns the lines of the keys as well.
+// Read is like Decode, but also returns the lines of the keys.
 func Read(text []byte, into any) (*Document, error) {
 	t := reflect.TypeOf(into)
 	text, err := textOf(text)
@@ -51,7 +51,8 @@ func Read(text []byte, into any) (*Document, error) {
 	return d, nil
 }
 
-// textOf decodes the text of a document, however an editor has saved it. An error is Problems.
+// textOf decodes the text of a document, in whichever encoding an editor saved it. A non-nil error
+// is Problems.
 func textOf(text []byte) ([]byte, error) {
 	text = userfile.Text(text)
 	if line, err := userfile.CheckText(text); err != nil {
@@ -96,18 +97,18 @@ func isSecret(key string) bool {
 	return false
 }
 
-// fileFor names the key of the file that a secret belongs into.
+// fileFor returns a hint that names the key for the file that a secret belongs in, or "".
 func fileFor(key string, known []string) string {
 	for _, name := range append([]string{strings.ToLower(key) + "-file"}, known...) {
-		isOne := strings.HasSuffix(name, "password-file") || strings.HasSuffix(name, "passphrase-file") || strings.HasPrefix(name, strings.ToLower(key))
-		if isOne && slices.Contains(known, name) {
+		matches := strings.HasSuffix(name, "password-file") || strings.HasSuffix(name, "passphrase-file") || strings.HasPrefix(name, strings.ToLower(key))
+		if matches && slices.Contains(known, name) {
 			return fmt.Sprintf(", and name that by %q", name)
 		}
 	}
 	return ""
 }
 
-// keysOf are the keys of the table at path, in the order of the struct's fields.
+// keysOf returns the keys of the table at path, in the order of the struct's fields.
 func keysOf(t reflect.Type, path []string) []string {
 	t = element(t)
 	if t.Kind() != reflect.Struct {
@@ -127,7 +128,7 @@ func keysOf(t reflect.Type, path []string) []string {
 	return keys
 }
 
-// nameOf is the key of a field, "" if it has none.
+// nameOf returns the key of a field, or "" if it has none.
 func nameOf(field reflect.StructField) string {
 	name, _, _ := strings.Cut(field.Tag.Get("toml"), ",")
 	if name == "-" {
@@ -136,7 +137,7 @@ func nameOf(field reflect.StructField) string {
 	return name
 }
 
-// element is the type that a pointer or list leads to.
+// element returns the element type of a pointer or list.
 func element(t reflect.Type) reflect.Type {
 	text := reflect.TypeFor[encoding.TextUnmarshaler]()
 	for (t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice) && !t.Implements(text) {
@@ -145,21 +146,21 @@ func element(t reflect.Type) reflect.Type {
 	return t
 }
 
-// nearest is the known word that key is most like, "" if it is like none.
+// nearest returns the known word that is most similar to key, or "" if none is close.
 func nearest(key string, known []string) string {
-	best, least := "", max(1, len(key)/3)+1
+	best, minDist := "", max(1, len(key)/3)+1
 	for _, word := range known {
-		if d := distance(strings.ToLower(key), word); d < least {
-			best, least = word, d
+		if d := distance(strings.ToLower(key), word); d < minDist {
+			best, minDist = word, d
 		}
 	}
 	return best
 }
 
-// distance is the number of letters to insert, delete, replace or swap with the next one to turn a
-// into b.
+// distance returns the number of insertions, deletions, substitutions and adjacent transpositions
+// that turn a into b.
 func distance(a, b string) int {
-	var before, above, row []int // lines of the table; row is the one of a[:i]
+	var before, above, row []int // the last three rows of the table; row is for a[:i]
 	for i := range len(a) + 1 {
 		before, above, row = above, row, make([]int, len(b)+1)
 		for j := range row {
@@ -180,32 +181,32 @@ func distance(a, b string) int {
 	return row[len(b)]
 }
 
-// A Table is a document as it is, of any keys.
+// A Table is a decoded document with arbitrary keys.
 type Table = map[string]any
 
-// ParseTable reads a document.
+// ParseTable parses a document.
 func ParseTable(text string) (Table, error) {
 	table := Table{}
 	plain, err := textOf([]byte(text))
 	if err != nil {
 		return table, err
 	}
-	return table, syntax(toml.Unmarshal(plain, &table), string(plain))
+	return table, syntaxError(toml.Unmarshal(plain, &table), string(plain))
 }
 
-// syntax makes Problems of an error of the decoder.
-func syntax(err error, text string) error {
+// syntaxError converts a decoder error to Problems.
+func syntaxError(err error, text string) error {
 	if err == nil {
 		return nil
 	}
 	return Problems{problemOf(err, []byte(text), reflect.TypeFor[Table]())}
 }
 
-// errValue says how a value is written.
+// errValue explains the syntax of an assignment.
 var errValue = errors.New(`want key=value, a value as in TOML: 80, true, "text" in quotes, ["a", "b"]`)
 
-// ParseAssignment reads "key=value" with a value as in TOML; a key with dots is one in a
-// table.
+// ParseAssignment parses "key=value", where the value has TOML syntax. A key with dots is a key in
+// a table.
 func ParseAssignment(text string) (Table, error) {
 	key, value, found := strings.Cut(text, "=")
 	if !found || strings.TrimSpace(key) == "" {
@@ -218,13 +219,14 @@ func ParseAssignment(text string) (Table, error) {
 	return table, nil
 }
 
-// Merge puts the values of over into a copy of table, and merges tables that are in both.
-func Merge(table, over Table) Table {
+// Merge returns a copy of table with the values of override added. Tables that are in both are
+// merged.
+func Merge(table, override Table) Table {
 	merged := maps.Clone(table)
 	if merged == nil {
 		merged = Table{}
 	}
-	for key, value := range over {
+	for key, value := range override {
 		inner, isTable := value.(Table)
 		old, wasTable := merged[key].(Table)
 		if isTable && wasTable {
@@ -235,16 +237,16 @@ func Merge(table, over Table) Table {
 	return merged
 }
 
-// MergeText is Merge for the text of a document. If over is empty the text stays as it is,
-// comments and all.
-func MergeText(text string, over Table) (string, error) {
-	if len(over) == 0 {
+// MergeText is like Merge for the text of a document. If override is empty the text is returned
+// unchanged, including its comments.
+func MergeText(text string, override Table) (string, error) {
+	if len(override) == 0 {
 		return text, nil
 	}
 	table, err := ParseTable(text)
 	if err != nil {
 		return "", err
 	}
-	merged, err := toml.Marshal(Merge(table, over))
+	merged, err := toml.Marshal(Merge(table, override))
 	return string(merged), err
 }

@@ -7,22 +7,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The extended attribute with a file's access list, and its entries: see acl(5) and
-// linux/posix_acl_xattr.h.
+// The extended attribute that holds a file's access control list, and the layout of its entries:
+// see acl(5) and linux/posix_acl_xattr.h.
 const (
 	aclName    = "system.posix_acl_access"
 	aclVersion = 2
 	aclHeader  = 4 // version
 	aclEntry   = 8 // tag, permissions, ID
 	aclUser    = 0x02
-	aclGroup   = 0x04 // the file's own
-	aclGroups  = 0x08 // another
+	aclGroup   = 0x04 // the file's group
+	aclGroups  = 0x08 // a named group
 	aclOther   = 0x20
 )
 
-// onlyForUs reports whether a file has an access list by which only its owner, root and the user
-// of this process may read it.
-func onlyForUs(path string) bool {
+// hasPrivateACL reports whether a file has an access control list that lets only its owner, root
+// and the user of this process read it.
+func hasPrivateACL(path string) bool {
 	list := make([]byte, 1<<10)
 	n, err := unix.Getxattr(path, aclName, list)
 	if err != nil || n < aclHeader || binary.LittleEndian.Uint32(list) != aclVersion {

@@ -2,8 +2,8 @@
 
 package userfile
 
-// onlyForUs knows no access lists here.
-func onlyForUs(string) bool { return false }
+// hasPrivateACL is implemented only on Linux.
+func hasPrivateACL(string) bool { return false }
 
 // isReadOnlyMount is implemented only on Linux.
 func isReadOnlyMount(string) bool { return false }

@@ -12,7 +12,8 @@ import (
 // serve them.
 var protected sync.Map
 
-// Protect records that the file at path must not be served. kind is a name such as "password file".
+// Protect records that the file at path must not be served. The kind is a name such as "password
+// file".
 func Protect(path, kind string) {
 	if abs, err := filepath.Abs(path); err == nil {
 		protected.Store(abs, kind)

@@ -13,14 +13,14 @@ import (
 	"unicode/utf8"
 )
 
-// Marks that begin a text and are no part of it. Windows' Notepad and PowerShell write them.
+// Byte-order marks, which Windows' Notepad and PowerShell write at the start of a text.
 var (
 	utf8Mark    = []byte("\xef\xbb\xbf")
 	utf16Little = []byte("\xff\xfe")
 	utf16Big    = []byte("\xfe\xff")
 )
 
-// ErrText says that a file is not text that can be read.
+// ErrText means that a file is not readable text.
 var ErrText = errors.New("save it as UTF-8")
 
 // errZeroed is not ErrText: no editor can repair such a file.
@@ -30,8 +30,8 @@ func isZeroed(content []byte) bool {
 	return len(content) > 0 && len(bytes.TrimLeft(content, "\x00")) == 0
 }
 
-// Text is content without a byte-order mark, in UTF-8 if the mark is one of UTF-16, and with
-// newlines between lines that only carriage returns end, as old Mac programs write them.
+// Text returns content without a byte-order mark, converted to UTF-8 if the mark is UTF-16's. Lines
+// that end only in carriage returns, as old Mac programs write them, get newlines instead.
 func Text(content []byte) []byte {
 	text := decode(content)
 	if bytes.IndexByte(text, '\n') < 0 && bytes.IndexByte(text, '\r') >= 0 {
@@ -59,8 +59,8 @@ func decode(content []byte) []byte {
 	return []byte(string(utf16.Decode(units)))
 }
 
-// CheckText returns ErrText, and the line, if text is not UTF-8 or has zero bytes, as UTF-16
-// without a mark. A text of nothing but zero bytes is reported as damaged.
+// CheckText returns ErrText and the line if text is not UTF-8, or has zero bytes as UTF-16 without
+// a byte-order mark does. A text of only zero bytes is reported as damaged.
 func CheckText(text []byte) (line int, err error) {
 	if utf8.Valid(text) && bytes.IndexByte(text, 0) < 0 {
 		return 0, nil
@@ -68,19 +68,19 @@ func CheckText(text []byte) (line int, err error) {
 	if isZeroed(text) {
 		return 1, errZeroed
 	}
-	for each := range bytes.Lines(text) {
+	for l := range bytes.Lines(text) {
 		line++
 		switch {
-		case bytes.IndexByte(each, 0) >= 0:
+		case bytes.IndexByte(l, 0) >= 0:
 			return line, fmt.Errorf("there are zero bytes, as in UTF-16: %w", ErrText)
-		case !utf8.Valid(each):
+		case !utf8.Valid(l):
 			return line, fmt.Errorf("a character is not in UTF-8: %w", ErrText)
 		}
 	}
 	return line, nil
 }
 
-// TextOf is Text, and an error with the line if CheckText finds one.
+// TextOf is like Text, but returns an error with the line number if CheckText fails.
 func TextOf(content []byte) ([]byte, error) {
 	if isZeroed(content) {
 		return nil, Mistake(errZeroed)
@@ -92,8 +92,8 @@ func TextOf(content []byte) ([]byte, error) {
 	return text, nil
 }
 
-// PEM is Text without what Unwrap removes, and separators of a table, around each line. There are
-// only characters of ASCII in it, so that UTF-16 without a mark can be read too.
+// PEM is like Text, but trims each line of the characters that Unwrap removes, and of table
+// separators. PEM is pure ASCII, so UTF-16 without a byte-order mark can be read too.
 func PEM(content []byte) []byte {
 	var lines []byte
 	for line := range bytes.Lines(bytes.ReplaceAll(Text(content), []byte{0}, nil)) {
@@ -105,9 +105,9 @@ func PEM(content []byte) []byte {
 	return lines
 }
 
-// Unwrap removes from a key or token, whose alphabet has none of them, white space and what mail
-// programs, spreadsheets and word processors put around or into a text: quotes, the > of each
-// line, and characters that cannot be seen.
+// Unwrap removes white space from a key or token, and the characters that mail programs,
+// spreadsheets and word processors add to text: quotes, the > of each line, and invisible
+// characters. The key's alphabet must contain none of them.
 func Unwrap(text string) string {
 	return strings.Map(func(r rune) rune {
 		if isWrapping(r) {
@@ -121,7 +121,8 @@ func isWrapping(r rune) bool {
 	return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || strings.ContainsRune("\"'<>“”„‘’‚«»", r)
 }
 
-// ParseJSON is json.Unmarshal for a file that an editor may have saved. Its errors name the line.
+// ParseJSON is like json.Unmarshal, for a file that an editor may have saved. Its errors name the
+// line.
 func ParseJSON(content []byte, into any) error {
 	text, err := TextOf(content)
 	if err != nil {
@@ -130,7 +131,7 @@ func ParseJSON(content []byte, into any) error {
 	return ExplainJSON(json.Unmarshal(text, into), text)
 }
 
-// ExplainJSON adds the line to err, which a decoder of JSON has made of text.
+// ExplainJSON adds the line number to err, a JSON decoder's error for text.
 func ExplainJSON(err error, text []byte) error {
 	at := int64(-1)
 	if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
@@ -141,7 +142,7 @@ func ExplainJSON(err error, text []byte) error {
 	if at < 0 || at > int64(len(text)) {
 		return err
 	}
-	before := text[:max(at-1, 0)] // the character at fault is the last one that was read
+	before := text[:max(at-1, 0)] // the offending character is the last one that was read
 	start := 1 + bytes.LastIndexByte(before, '\n')
 	line, _, _ := bytes.Cut(text[start:], []byte("\n"))
 	if pasted := Pasted(string(line)); pasted != "" {
@@ -150,11 +151,11 @@ func ExplainJSON(err error, text []byte) error {
 	return fmt.Errorf("line %d: %w", 1+bytes.Count(before, []byte("\n")), err)
 }
 
-// quoted is a text in quotes, which may have any character, and a comment.
+// quoted matches a quoted string, which may contain any character, or a comment.
 var quoted = regexp.MustCompile(`"[^"]*"|'[^']*'|#.*`)
 
-// Pasted names a character of a line, outside of texts in quotes, that looks like one of TOML or
-// JSON and is none, as web pages and word processors have them; "" if there is none.
+// Pasted describes a character outside quoted strings that resembles TOML or JSON syntax but is
+// not, as in text pasted from web pages and word processors. It returns "" if the line has none.
 func Pasted(line string) string {
 	line = quoted.ReplaceAllString(line, "")
 	switch at := strings.IndexAny(line, "\u00a0\u200b\ufeff“”„‘’"); {
@@ -166,15 +167,15 @@ func Pasted(line string) string {
 	return "a space in this line is a special one, as web pages have them: type the line anew"
 }
 
-// Errors of files that are not text, which a program for texts has changed.
+// Errors for binary files that a text-oriented program has changed.
 var (
 	errAsText  = errors.New("it was saved or sent as text, which changes it: bring the original, as a binary file")
 	errEncoded = errors.New("it is text, and the file itself is wanted: if this is a copy in base64 or the like, decode it first")
 	errZeros   = fmt.Errorf("it is text with zero bytes, as in UTF-16: %w", ErrText)
 )
 
-// ExplainBinary adds to err, by which a file that is not text cannot be read, that its content is
-// a text, or was saved as one.
+// ExplainBinary extends err, the error from parsing a binary file, with an explanation if content
+// is text or was saved as text.
 func ExplainBinary(err error, content []byte) error {
 	text := decode(content)
 	lines := bytes.Count(content, []byte("\n"))
@@ -189,7 +190,7 @@ func ExplainBinary(err error, content []byte) error {
 	case IsText(bytes.ReplaceAll(content, []byte{0}, nil)):
 		cause = errZeros
 	case len(text) != len(content), // a byte-order mark
-		utf8.Valid(content) && bytes.ContainsRune(content, utf8.RuneError), // in place of other bytes
+		utf8.Valid(content) && bytes.ContainsRune(content, utf8.RuneError), // replacement characters instead of other bytes
 		lines > 1 && lines == bytes.Count(content, []byte("\r\n")):
 		cause = errAsText
 	default:
@@ -198,7 +199,8 @@ func ExplainBinary(err error, content []byte) error {
 	return fmt.Errorf("%w; %w", err, cause)
 }
 
-// IsText reports whether text, which is in UTF-8, has only characters that people write.
+// IsText reports whether text is valid UTF-8 without control characters other than tabs and line
+// ends.
 func IsText(text []byte) bool {
 	return utf8.Valid(text) && !bytes.ContainsFunc(text, func(r rune) bool {
 		return r == utf8.RuneError || unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r)

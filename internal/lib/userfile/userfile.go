@@ -14,14 +14,15 @@ import (
 	"strings"
 )
 
-// ErrMistake marks errors that only a person can mend, by another file or another path: trying
-// again is no use.
+// ErrMistake marks errors that a person must fix, with another file or path. Retrying does not
+// help.
 var ErrMistake = errors.New("mistake in a file")
 
-// Mistake marks err, which is not nil, as ErrMistake.
+// Mistake marks err, which must not be nil, as ErrMistake.
 func Mistake(err error) error { return Mark(err, ErrMistake) }
 
-// Mark makes err, which is not nil, one of a kind as well, for errors.Is. Its words stay.
+// Mark returns err, which must not be nil, wrapped so that errors.Is also matches kind. Its text is
+// unchanged.
 func Mark(err, kind error) error { return marked{err, kind} }
 
 type marked struct{ error, kind error }
@@ -30,9 +31,9 @@ func (m marked) Error() string        { return m.error.Error() }
 func (m marked) Unwrap() error        { return m.error }
 func (m marked) Is(target error) bool { return target == m.kind }
 
-// Read reads a file of up to limit bytes. The error of a larger one says that it is no what, such
+// Read reads a file of up to limit bytes. The error for a larger file names the expected kind, such
 // as "certificate".
-func Read(path string, limit int, what string) ([]byte, error) {
+func Read(path string, limit int, kind string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -44,12 +45,12 @@ func Read(path string, limit int, what string) ([]byte, error) {
 	}
 	if len(b) > limit {
 		clear(b)
-		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is no %s; name the right file", path, limit, what))
+		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is no %s; name the right file", path, limit, kind))
 	}
 	return b, nil
 }
 
-// ErrPermissions says that other users than its owner may read a file.
+// ErrPermissions means that users other than its owner can read a file.
 var ErrPermissions = errors.New("others may read it")
 
 // GroupVariable is the environment variable that names a group, by name or ID, that may read secrets.
@@ -71,13 +72,14 @@ func IsPrivate(path string, info fs.FileInfo) bool {
 	case onlyGroupReads(mode) && (isReadOnlyMount(path) || hasGroup(info, os.Getenv(GroupVariable))):
 		return true
 	default:
-		return mode.Perm()&0o007 == 0 && onlyForUs(path)
+		return mode.Perm()&0o007 == 0 && hasPrivateACL(path)
 	}
 }
 
 func onlyGroupReads(mode fs.FileMode) bool { return mode.Perm()&0o077 == 0o040 }
 
-// CheckPrivate returns ErrPermissions, with the command that fixes it, unless IsPrivate.
+// CheckPrivate returns ErrPermissions, with the command that fixes it, unless IsPrivate reports
+// true.
 func CheckPrivate(path string, info fs.FileInfo) error {
 	if IsPrivate(path, info) {
 		return nil
@@ -89,18 +91,18 @@ func CheckPrivate(path string, info fs.FileInfo) error {
 	return fmt.Errorf("%s has mode %04o: %w; %srun: chmod 600 %s", path, info.Mode().Perm(), ErrPermissions, alternative, Quote(path))
 }
 
-// Exists reports whether there is something at path, also a link that leads nowhere.
+// Exists reports whether anything exists at path, including a dangling symbolic link.
 func Exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }
 
-// maxSecret is the largest secret, in bytes.
+// maxSecret is the maximum size of a secret, in bytes.
 const maxSecret = 4 << 10
 
-// ReadSecret reads a line that only its owner may read, without a byte-order mark and without
-// blank lines around it. Errors call it what, such as "password".
-func ReadSecret(path, what string) (string, error) {
+// ReadSecret reads a one-line file that only its owner may read, and strips a byte-order mark and
+// surrounding blank lines. Errors refer to the secret as kind, such as "password".
+func ReadSecret(path, kind string) (string, error) {
 	info, err := os.Stat(path)
 	if err == nil {
 		err = CheckPrivate(path, info)
@@ -108,52 +110,52 @@ func ReadSecret(path, what string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	b, err := Read(path, maxSecret, what)
+	b, err := Read(path, maxSecret, kind)
 	if err != nil {
 		return "", err
 	}
 	defer clear(b)
-	Protect(path, what+" file")
+	Protect(path, kind+" file")
 	line := strings.Trim(string(Text(b)), "\r\n")
 	switch {
-	case strings.Contains(line, "\x00"): // other bytes that are no UTF-8 may be a password's
+	case strings.Contains(line, "\x00"): // other invalid UTF-8 may be part of a password
 		return "", Mistake(fmt.Errorf("%s has zero bytes, as in UTF-16: %w", path, ErrText))
 	case line == "":
-		return "", Mistake(fmt.Errorf("%s is empty: write the %s into it", path, what))
+		return "", Mistake(fmt.Errorf("%s is empty: write the %s into it", path, kind))
 	case strings.ContainsAny(line, "\r\n"):
-		return "", Mistake(fmt.Errorf("%s has several lines: want one line, with the %s alone", path, what))
+		return "", Mistake(fmt.Errorf("%s has several lines: want one line, with the %s alone", path, kind))
 	}
 	return line, nil
 }
 
-// KeyPair reads a server's certificate and its key, which only its owner may read, from files
-// of PEM.
+// KeyPair reads a server's certificate and key from PEM files. Only its owner may read the key
+// file.
 func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
-	var none tls.Certificate
+	var zero tls.Certificate
 	info, err := os.Stat(keyFile)
 	if err == nil {
 		err = CheckPrivate(keyFile, info)
 	}
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	cert, err := Read(certFile, maxPEM, "certificate")
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	key, err := Read(keyFile, maxPEM, "key")
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	defer clear(key)
 	pair, err := tls.X509KeyPair(PEM(cert), PEM(key))
 	if err != nil {
-		return none, Mistake(fmt.Errorf("%s and %s: %w", certFile, keyFile, err))
+		return zero, Mistake(fmt.Errorf("%s and %s: %w", certFile, keyFile, err))
 	}
 	return pair, nil
 }
 
-// maxPEM is the largest chain of certificates, in bytes.
+// maxPEM is the maximum size of a certificate chain, in bytes.
 const maxPEM = 1 << 20
 
 // TrimNewlines removes line ends from the end of text.
@@ -164,28 +166,28 @@ func TrimNewlines(text []byte) []byte {
 	return text
 }
 
-// Expand replaces the ~ of a path that begins with ~/ by the home directory, as a shell does.
-// Other paths it returns as they are.
+// Expand replaces a leading ~/ in path with the home directory, as a shell does. Other paths are
+// returned unchanged.
 //
-// Earlier versions took ~ for a folder of that name in dir, which is the directory of the file
-// with the path, or the working directory. If there is such a folder, Expand returns the path in
-// it, and moved is a warning with the command that moves it to the home directory.
+// Earlier versions treated ~ as a directory of that name in dir, which is the directory of the file
+// that contains the path, or the working directory. If such a directory exists, Expand returns the
+// path in it, and moved is a warning with the command that moves it to the home directory.
 func Expand(path, dir string) (expanded, moved string, err error) {
 	first, rest, _ := strings.Cut(filepath.ToSlash(path), "/")
 	if !strings.HasPrefix(first, "~") {
 		return path, "", nil
 	}
 	old := filepath.Join(dir, path)
-	_, missing := os.Lstat(old)
+	_, statErr := os.Lstat(old)
 	if first != "~" {
-		if missing == nil || rest == "" {
+		if statErr == nil || rest == "" {
 			return path, "", nil
 		}
 		return "", "", fmt.Errorf("%q: ~ stands for your own home directory only: write the whole path", path)
 	}
 	home, err := os.UserHomeDir()
-	if missing == nil {
-		return old, moveAway(path, old, filepath.Join(home, rest)), nil
+	if statErr == nil {
+		return old, moveWarning(path, old, filepath.Join(home, rest)), nil
 	}
 	if err != nil {
 		return "", "", fmt.Errorf("%q: the home directory is not known (%w): write the whole path", path, err)
@@ -193,8 +195,8 @@ func Expand(path, dir string) (expanded, moved string, err error) {
 	return filepath.Join(home, rest), "", nil
 }
 
-// moveAway is the warning of Expand.
-func moveAway(path, old, expanded string) string {
+// moveWarning returns the warning of Expand.
+func moveWarning(path, old, expanded string) string {
 	command := fmt.Sprintf("mv -n %s %s", Quote(old), Quote(expanded))
 	if parent := filepath.Dir(expanded); !Exists(parent) {
 		command = fmt.Sprintf("mkdir -p %s && %s", Quote(parent), command)
@@ -202,7 +204,7 @@ func moveAway(path, old, expanded string) string {
 	return fmt.Sprintf("%s: an earlier version made a folder named ~ for it, which is used on; stop what uses it and run: %s", path, command)
 }
 
-// Quote makes a word of a shell, in quotes if it needs them.
+// Quote returns word as a shell word, quoted if necessary.
 func Quote(word string) string {
 	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+=:,@%"
 	if word != "" && strings.Trim(word, plain) == "" {

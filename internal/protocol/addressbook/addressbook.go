@@ -95,8 +95,8 @@ func (b *Book) Close() {
 	}
 }
 
-// Lookup returns the Destination of a host name. For an unknown one it waits until the subscriptions have
-// been tried once, or ctx is done.
+// Lookup returns the Destination of a host name. For an unknown name it waits until the
+// subscriptions have been tried once, or ctx is done.
 func (b *Book) Lookup(ctx context.Context, name string) (i2p.Destination, bool) {
 	if name = i2p.HostName(name); b == nil || checkName(name) != nil {
 		return i2p.Destination{}, false
@@ -133,7 +133,7 @@ type hostsFile struct {
 	path   string
 	info   os.FileInfo // of the last version, readable or not
 	names  map[string]i2p.Destination
-	err    error // of that version
+	err    error // from reading that version
 	failed bool  // an error has been logged
 }
 
@@ -168,7 +168,8 @@ func (f *hostsFile) read(log *slog.Logger) error {
 	return nil
 }
 
-// addTo adds a new name. A known one changes only if its Destination has signed for that.
+// addTo adds e to names. A known name changes only if its current Destination has signed the
+// change.
 func (e entry) addTo(names map[string]i2p.Destination) (changed bool) {
 	if names[e.name] != e.replaces && !names[e.name].IsZero() {
 		return false

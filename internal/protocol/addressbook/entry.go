@@ -12,12 +12,13 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// maxName is the longest host name, with its ".i2p" ("Naming and Address Book", naming rules).
+// maxName is the maximum length of a host name, including ".i2p" ("Naming and Address Book", naming
+// rules).
 const maxName = 67
 
 var namePattern = regexp.MustCompile(`^(?:[a-z0-9](?:[a-z0-9-]*[a-z0-9])?\.)+i2p$`)
 
-// checkName accepts a host name in lower case that an address book can hold.
+// checkName returns an error unless name is a lower-case host name that an address book can hold.
 func checkName(name string) error {
 	switch {
 	case len(name) > maxName || !namePattern.MatchString(name):
@@ -136,7 +137,7 @@ func takeSignature(head string, options map[string]string, key string, signer i2
 	return nil
 }
 
-// maxLine is far more than a command with two Destinations and two signatures takes.
+// maxLine is far more than a command with two Destinations and two signatures needs.
 const maxLine = 8 << 10
 
 // parseHosts returns the entries of a hosts.txt file, and an error for its first invalid line. The

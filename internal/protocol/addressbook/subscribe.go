@@ -41,12 +41,12 @@ type Dialer interface {
 	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Connect opens a new, unpublished Destination for one fetch, so that a feed's server learns none of the
-// operator's. The Book calls release when it is done.
+// Connect opens a new, unpublished Destination for one fetch, so that a feed's server learns none
+// of the operator's Destinations. The Book calls release when it is done.
 type Connect func(ctx context.Context) (d Dialer, release func(), err error)
 
-// subscribe fetches the subscriptions until ctx is canceled. The first round goes in order: the first
-// feed to list a name wins, and one feed may name the host of the next.
+// subscribe fetches the subscriptions until ctx is canceled. The first round is sequential: the
+// first feed to list a name wins, and one feed may name the host of the next.
 func (b *Book) subscribe(ctx context.Context) {
 	var feeds sync.WaitGroup
 	defer feeds.Wait()
@@ -158,7 +158,8 @@ func (b *Book) merge(entries []entry) (changed, dropped int) {
 
 const cacheHeader = "# Names from subscriptions. Onelease rewrites this file.\n"
 
-// loadCache refuses a file that saveCache did not write, which it would overwrite.
+// loadCache loads the cache. It rejects a file that saveCache did not write, because saveCache
+// would overwrite it.
 func (b *Book) loadCache() error {
 	if b.config.HostsCache == "" {
 		return nil

@@ -58,8 +58,8 @@ type Limiter struct {
 	visitors lru.Cache[i2p.Hash, *counts]
 }
 
-// Allow counts a new stream and returns true, unless it would exceed a limit. now is the time since
-// any fixed moment.
+// Allow counts a new stream and returns true, unless it would exceed a limit. The current time,
+// now, is measured from any fixed moment.
 func (l *Limiter) Allow(visitor i2p.Hash, now time.Duration) bool {
 	if !l.started {
 		// On a busy site the periods follow one another, so their ends would reveal when the process

@@ -1,5 +1,5 @@
-// Command proxy is a plugin that passes on to an HTTP or TCP service of the host.
-// Onelease starts it:
+// Command proxy is a plugin that forwards visitors to an HTTP or TCP service on the host. Onelease
+// starts it:
 //
 //	go build ./plugins/proxy/cmd/proxy
 //	onelease plugin add ./proxy --settings proxy.toml
