@@ -69,7 +69,7 @@ func (g *gate) admit(visitor *i2p.Addr, log *slog.Logger) bool {
 	}
 	g.refused++
 	if now >= g.nextLog {
-		log.Info("refused streams", "service", "proxy", "count", g.refused, "last-reason", reason)
+		log.Info("streams refused", "service", "proxy", "count", g.refused, "last-reason", reason)
 		g.refused, g.nextLog = 0, now+refusalLogInterval
 	}
 	return false

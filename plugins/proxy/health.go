@@ -73,7 +73,7 @@ func isTimeout(err error) bool {
 
 func (h *health) recordSuccess() {
 	if h.failed.Load() && h.failed.Swap(false) {
-		h.log.Info("the target answers again")
+		h.log.Info("target recovered")
 	}
 }
 

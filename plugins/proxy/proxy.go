@@ -35,7 +35,7 @@ type Service struct {
 	MaxPerRemote    int              `toml:"max-per-remote" zero:"-1" comment:"concurrent requests, streams or UDP sockets per visitor; 0 is no limit"`
 	SpoofHost       string           `toml:"spoof-host" comment:"Host header for an HTTP target, instead of the visitor's"`
 	RejectInproxy   bool             `toml:"reject-inproxy" comment:"refuse requests through a proxy from the web"`
-	MaxBody         backend.Size     `toml:"max-body" zero:"-1" comment:"largest request body; 0 is no limit"`
+	MaxBody         backend.Size     `toml:"max-body" zero:"-1" comment:"maximum size of a request body; 0 is no limit"`
 	ResponseTimeout backend.Duration `toml:"response-timeout" zero:"-1" comment:"time for an HTTP target to begin its response; 0s is no limit"`
 	CheckInterval   backend.Duration `toml:"check-interval" comment:"time between health checks; 0s is 2s on one of several backends, else 1m for HTTP and 10m for TCP"`
 

@@ -43,7 +43,7 @@ var errTarget = errors.New("want http://HOST:PORT, the same with https, tcp, tls
 
 func parseTarget(text string) (target, error) {
 	if text == "" {
-		return target{}, fmt.Errorf("it is empty: %w", errTarget)
+		return target{}, fmt.Errorf("value is empty: %w", errTarget)
 	}
 	if kind, path, _ := strings.Cut(text, ":"); kind == "unix" || kind == "unix-stream" {
 		path = strings.TrimPrefix(path, "//")
@@ -55,7 +55,7 @@ func parseTarget(text string) (target, error) {
 	u, err := url.Parse(text)
 	switch {
 	case err != nil || u.Hostname() == "":
-		return target{}, fmt.Errorf("%q cannot be read: %w", text, errTarget)
+		return target{}, fmt.Errorf("cannot parse %q: %w", text, errTarget)
 	case schemes[u.Scheme].network == "":
 		return target{}, fmt.Errorf("%q: %w", u.Scheme, errTarget)
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/":

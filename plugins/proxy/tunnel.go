@@ -66,7 +66,7 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 	go func() { done <- forward(remote, local) }()
 	for range 2 {
 		if err := <-done; err != nil {
-			p.health.log.Debug("stream broke off", "err", err)
+			p.health.log.Debug("stream failed", "err", err)
 			abort()
 		}
 	}

@@ -59,7 +59,7 @@ func writeStatus(w http.ResponseWriter, status int) {
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	root, err := os.OpenRoot(h.Root)
 	if err != nil {
-		h.log.Error("the directory of the site cannot be opened: restore it, or change the setting root", "root", h.Root, "err", err)
+		h.log.Error("cannot open the site's directory", "root", h.Root, "err", err, "hint", "restore it, or change the setting root")
 		writeStatus(w, http.StatusServiceUnavailable)
 		return
 	}
@@ -174,7 +174,7 @@ func (h *handler) failed(w http.ResponseWriter, r *http.Request, root *os.Root, 
 		h.notFound(w, r, root)
 		return
 	}
-	h.log.Error("a file of the site cannot be read: check its permissions", "file", name, "err", err)
+	h.log.Error("cannot read file", "file", name, "err", err, "hint", "check its permissions")
 	writeStatus(w, http.StatusInternalServerError)
 }
 

@@ -63,7 +63,7 @@ func (h *handler) list(w http.ResponseWriter, r *http.Request, root *os.Root, di
 		return nil
 	}
 	if err := listing.Execute(w, page); err != nil {
-		h.log.Debug("listing not sent", "err", err)
+		h.log.Debug("cannot send directory listing", "err", err)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ type Service struct {
 	MaxAge    backend.Duration `toml:"max-age" zero:"-1" comment:"how long browsers may cache a file"`
 	CSP       string           `toml:"content-security-policy" comment:"sources that pages may load from; none sends no policy"`
 	NoGzip    bool             `toml:"no-gzip" comment:"do not compress text; .br and .gz files are still used"`
-	MinToGzip backend.Size     `toml:"min-to-gzip" zero:"1" comment:"smallest text to compress"`
+	MinToGzip backend.Size     `toml:"min-to-gzip" zero:"1" comment:"minimum size of text to compress"`
 }
 
 // defaultCSP keeps pages from being framed, and from loading anything from other origins, which
@@ -91,11 +91,11 @@ func (s *Service) check() error {
 	info, err := os.Stat(s.Root)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return fmt.Errorf("setting root: there is no directory %q: make it, or set root to the directory with the site's files", s.Root)
+		return fmt.Errorf("setting root: directory %q does not exist: create it, or set root to the directory with the site's files", s.Root)
 	case err != nil:
 		return fmt.Errorf("setting root: %w: the service's user must be able to read the directory and its parents", err)
 	case !info.IsDir():
-		return fmt.Errorf("setting root: %q is a file: set root to the directory that it is in", s.Root)
+		return fmt.Errorf("setting root: %q is a file: set root to the directory that contains it", s.Root)
 	}
 	for _, name := range s.Index {
 		if name == "" || strings.ContainsAny(name, `/\`) {

@@ -183,7 +183,7 @@ func (m *Module) Start(name string) string {
 	m.t.Cleanup(func() {
 		_ = cmd.Wait() // the program was killed
 		if log.Len() > 0 {
-			m.t.Errorf("%s logs, and nothing went wrong:\n%s", name, log.Bytes())
+			m.t.Errorf("%s wrote to stderr, want no output:\n%s", name, log.Bytes())
 		}
 	})
 	line, err := bufio.NewReader(out).ReadString('\n')

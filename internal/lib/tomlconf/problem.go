@@ -145,7 +145,7 @@ func problemOf(err error, text []byte, t reflect.Type) *Problem {
 		p.Err = fmt.Errorf("want %s", syntaxOf(p.Key, typ))
 	case p.Key == "":
 		p.Key = keyIn(text, p.Line)
-		p.Err = errors.New(msg + cmp.Or(hintFor(msg), `: a line is key = value, [table] or # comment; texts are in quotes`))
+		p.Err = errors.New(msg + cmp.Or(hintFor(msg), `: a line is key = value, [table] or # comment; strings are in quotes`))
 	default:
 		p.Err = errors.New(msg + hintFor(msg))
 	}
@@ -157,7 +157,7 @@ func syntaxOf(key string, t reflect.Type) string {
 	_, isText := reflect.New(t).Interface().(encoding.TextUnmarshaler)
 	switch kind := t.Kind(); {
 	case isText || kind == reflect.String:
-		return `a text in quotes`
+		return `a string in quotes`
 	case kind == reflect.Bool:
 		return "true or false, without quotes"
 	case kind == reflect.Uint16:
@@ -169,7 +169,7 @@ func syntaxOf(key string, t reflect.Type) string {
 	case isTables(t):
 		return fmt.Sprintf("tables that begin with [[%s]]", key)
 	case kind == reflect.Slice:
-		return `a list of texts: ["a", "b"]`
+		return `a list of strings: ["a", "b"]`
 	}
 	return fmt.Sprintf("a table that begins with [%s]", key)
 }
@@ -178,13 +178,13 @@ func syntaxOf(key string, t reflect.Type) string {
 var hints = []struct{ match, hint string }{
 	{"must be quoted", `write "..."`},
 	{"U+000A", "write key = value"},
-	{"unexpected character", "a text is written in quotes, yes and no as true and false"},
-	{"expected keyword", "a text is written in quotes, yes and no as true and false"},
+	{"unexpected character", "write strings in quotes, and yes and no as true and false"},
+	{"expected keyword", "write strings in quotes, and yes and no as true and false"},
 	{"end of input", "write key = value"},
-	{"cannot have new lines", "end the text with a quote on the same line"},
+	{"cannot have new lines", "end the string with a quote on the same line"},
 	{"array is incomplete", "end the list with ]"},
 	{"already", "leave out one of the two"},
-	{"]]", "a table of several begins with [[name]]"},
+	{"]]", "each table of a list begins with [[name]]"},
 	{"expected '='", "write key = value"},
 }
 

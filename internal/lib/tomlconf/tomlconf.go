@@ -70,13 +70,13 @@ func unknownKey(at *toml.DecodeError, t reflect.Type) *Problem {
 	near := nearest(last, known)
 	switch {
 	case isSecret(last):
-		err = fmt.Errorf("%w: a secret does not belong here, where backups and other users get it; put it into a file that only its owner may read%s", err, fileFor(last, known))
+		err = fmt.Errorf("%w: a secret does not belong here, where backups and other users can read it; put it into a file that only its owner may read%s", err, fileFor(last, known))
 	case near != "":
 		err = fmt.Errorf("%w: did you mean %q?", err, near)
 	case len(known) > 0:
 		err = fmt.Errorf("%w: the keys are %s", err, strings.Join(known, ", "))
 	default:
-		err = fmt.Errorf("%w: leave it out, there are no settings here", err)
+		err = fmt.Errorf("%w: remove it, there are no settings here", err)
 	}
 	return &Problem{Line: line, Key: strings.Join(key, "."), Err: err}
 }
@@ -102,7 +102,7 @@ func fileFor(key string, known []string) string {
 	for _, name := range append([]string{strings.ToLower(key) + "-file"}, known...) {
 		matches := strings.HasSuffix(name, "password-file") || strings.HasSuffix(name, "passphrase-file") || strings.HasPrefix(name, strings.ToLower(key))
 		if matches && slices.Contains(known, name) {
-			return fmt.Sprintf(", and name that by %q", name)
+			return fmt.Sprintf(", and name that file with %q", name)
 		}
 	}
 	return ""

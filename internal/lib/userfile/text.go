@@ -72,9 +72,9 @@ func CheckText(text []byte) (line int, err error) {
 		line++
 		switch {
 		case bytes.IndexByte(l, 0) >= 0:
-			return line, fmt.Errorf("there are zero bytes, as in UTF-16: %w", ErrText)
+			return line, fmt.Errorf("the text has zero bytes, as in UTF-16: %w", ErrText)
 		case !utf8.Valid(l):
-			return line, fmt.Errorf("a character is not in UTF-8: %w", ErrText)
+			return line, fmt.Errorf("a character is not valid UTF-8: %w", ErrText)
 		}
 	}
 	return line, nil
@@ -162,16 +162,16 @@ func Pasted(line string) string {
 	case at < 0:
 		return ""
 	case strings.ContainsAny(line[at:], "“”„‘’"):
-		return "a text is in curly quotes, as word processors write them: type \" in their place"
+		return "a string is in curly quotes, as word processors write them: type \" instead"
 	}
-	return "a space in this line is a special one, as web pages have them: type the line anew"
+	return "this line has a special space character, as web pages do: retype the line"
 }
 
 // Errors for binary files that a text-oriented program has changed.
 var (
-	errAsText  = errors.New("it was saved or sent as text, which changes it: bring the original, as a binary file")
-	errEncoded = errors.New("it is text, and the file itself is wanted: if this is a copy in base64 or the like, decode it first")
-	errZeros   = fmt.Errorf("it is text with zero bytes, as in UTF-16: %w", ErrText)
+	errAsText  = errors.New("the file was saved or sent as text, which corrupts it: transfer the original as a binary file")
+	errEncoded = errors.New("the file is text, but a binary file is expected: if this is a copy in base64 or similar, decode it first")
+	errZeros   = fmt.Errorf("the file is text with zero bytes, as in UTF-16: %w", ErrText)
 )
 
 // ExplainBinary extends err, the error from parsing a binary file, with an explanation if content

@@ -45,7 +45,7 @@ func Read(path string, limit int, kind string) ([]byte, error) {
 	}
 	if len(b) > limit {
 		clear(b)
-		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is no %s; name the right file", path, limit, kind))
+		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is not a %s; name the right file", path, limit, kind))
 	}
 	return b, nil
 }
@@ -190,7 +190,7 @@ func Expand(path, dir string) (expanded, moved string, err error) {
 		return old, moveWarning(path, old, filepath.Join(home, rest)), nil
 	}
 	if err != nil {
-		return "", "", fmt.Errorf("%q: the home directory is not known (%w): write the whole path", path, err)
+		return "", "", fmt.Errorf("%q: the home directory is unknown (%w): write the whole path", path, err)
 	}
 	return filepath.Join(home, rest), "", nil
 }
@@ -201,7 +201,7 @@ func moveWarning(path, old, expanded string) string {
 	if parent := filepath.Dir(expanded); !Exists(parent) {
 		command = fmt.Sprintf("mkdir -p %s && %s", Quote(parent), command)
 	}
-	return fmt.Sprintf("%s: an earlier version made a folder named ~ for it, which is used on; stop what uses it and run: %s", path, command)
+	return fmt.Sprintf("%s: an earlier version created a folder named ~ for this path, and it is still in use; stop the programs that use it and run: %s", path, command)
 }
 
 // Quote returns word as a shell word, quoted if necessary.

@@ -117,7 +117,7 @@ func (b *Book) find(name string) (i2p.Destination, bool) {
 	for _, f := range b.files {
 		err := f.refresh(b.log)
 		if err != nil && !f.failed {
-			b.log.Warn("cannot read a hosts file: its last entries stay in use", "err", err)
+			b.log.Warn("cannot read hosts file; keeping its last entries", "err", err)
 		}
 		f.failed = err != nil
 		if dest, ok := f.names[name]; ok {
@@ -159,7 +159,7 @@ func (f *hostsFile) read(log *slog.Logger) error {
 		return userfile.Mistake(fmt.Errorf("hosts file %s has no valid entry: %w", f.path, skipped))
 	}
 	if skipped != nil {
-		log.Warn("skipped invalid lines of a hosts file", "file", f.path, "first", skipped)
+		log.Warn("skipped invalid lines in hosts file", "file", f.path, "err", skipped)
 	}
 	f.names = make(map[string]i2p.Destination, len(entries))
 	for _, e := range entries {

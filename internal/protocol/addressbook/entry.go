@@ -52,7 +52,7 @@ func Registration(name string, keys *i2p.Keys) (string, error) {
 		}
 	}
 	if keys.Offline != nil {
-		return "", errors.New("a transient key cannot register a name: use the key file that it was made from")
+		return "", errors.New("a transient key cannot register a name: use the key file that it was created from")
 	}
 	line := name + "=" + keys.Destination.Base64()
 	sig, err := keys.Sign([]byte(line))

@@ -74,20 +74,20 @@ func (b *Book) update(ctx context.Context, url string) bool {
 	entries, err := b.fetch(ctx, url)
 	if err != nil {
 		if ctx.Err() == nil {
-			b.log.Warn("cannot fetch a subscription: known names stay in use", "err", err)
+			b.log.Warn("cannot fetch subscription; keeping the known names", "err", err)
 		}
 		return false
 	}
 	changed, dropped := b.merge(entries)
 	if dropped > 0 {
-		b.log.Warn("too many subscribed names: new ones are dropped", "limit", maxSubscribed, "dropped", dropped)
+		b.log.Warn("too many subscribed names; dropping new ones", "limit", maxSubscribed, "dropped", dropped)
 	}
 	if changed > 0 {
 		if err := b.saveCache(); err != nil {
 			b.log.Warn("cannot save subscribed names", "err", err)
 		}
 	}
-	b.log.Info("fetched a subscription", "entries", len(entries), "new", changed)
+	b.log.Info("subscription fetched", "entries", len(entries), "new", changed)
 	return true
 }
 
@@ -171,7 +171,7 @@ func (b *Book) loadCache() error {
 	case err != nil:
 		return err
 	case !bytes.HasPrefix(userfile.Text(content), []byte(strings.TrimSpace(cacheHeader))):
-		return userfile.Mistake(fmt.Errorf("hosts-cache %s is not a cache of Onelease and would be overwritten: name a new file", b.config.HostsCache))
+		return userfile.Mistake(fmt.Errorf("hosts-cache %s is not an Onelease cache and would be overwritten: name a new file", b.config.HostsCache))
 	}
 	entries, _ := parseHosts(string(content)) // the next fetch restores a damaged line
 	b.merge(entries)
