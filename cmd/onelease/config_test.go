@@ -85,7 +85,7 @@ var broken = []struct {
 	{"frontend", "dir = \"d\"\nguests-of = [\"x\"]\n", 2, "guests-of", "give its host:port"},
 	{"frontend", "dir = \"d\"\nguests = \"10.0.0.5:1\"\nguests-max = 0\n", 3, "guests-max", "want 1 or more"},
 	{"frontend", "dir = \"d\"\nadmin = \"0.0.0.0:7680\"\n", 2, "admin", "or listen on 127.0.0.1"},
-	{"sam", "admin-token-file = 3\n", 1, "admin-token-file", "a text in quotes"},
+	{"sam", "admin-token-file = 3\n", 1, "admin-token-file", "a string in quotes"},
 	{"backend", "dir = \"d\"\n\nadmin = \"7680\"\n" + goodFrontend + goodService, 3, "admin", "unix:PATH"},
 	{"balancer", "dir = \"d\"\nadmin-token = \"hunter2\"\n", 2, "admin-token", `"admin-token-file"`},
 	{"balancer", "dir = \"d\"\npreset = \"man\"\n", 2, "preset", "want lan or wan"},

@@ -356,7 +356,7 @@ func TestUpRefused(t *testing.T) {
 		{exitUsage, []string{"want host:port of its I2CP"}, "D --echo --router a=7654"},
 		{exitUsage, []string{"192.0.2.1:7654 is not on this machine"}, "D --echo --router a=192.0.2.1:7654"},
 		{exitUsage, []string{"nothing to serve", "--proxy"}, "D R"},
-		{exitUsage, []string{"no directory", "/nowhere"}, "D R --site /nowhere"},
+		{exitUsage, []string{"does not exist", "/nowhere"}, "D R --site /nowhere"},
 		{exitUsage, []string{"target"}, "D R --proxy gopher://x"},
 		{exitUsage, []string{"--tunnels 17", "1 to 16"}, "D R --echo --tunnels 17"},
 		{exitUsage, []string{"--hops 8", "1 to 7"}, "D R --echo --hops 8"},

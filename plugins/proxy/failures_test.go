@@ -45,7 +45,7 @@ func TestTargetFails(t *testing.T) {
 	go server.Serve(ln)
 	defer server.Close()
 	w.get("/")
-	if s := w.log.String(); strings.Count(s, "answers again") != 1 {
+	if s := w.log.String(); strings.Count(s, "target recovered") != 1 {
 		t.Errorf("log:\n%s", s)
 	}
 }

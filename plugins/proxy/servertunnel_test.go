@@ -126,7 +126,7 @@ func TestAccessListsAndRates(t *testing.T) {
 	w.want("ok ok refused", w.get(w.alice, 4), w.get(w.alice, 4), w.get(w.bob, 4))
 	w.want("refused refused ok", w.read(w.bob, 5), w.read(w.bob, 5), w.read(w.alice, 5))
 	log := w.log.String()
-	if n := strings.Count(log, "refused streams"); n != 5 || strings.Contains(log, w.bob.Destination().Base32()) {
+	if n := strings.Count(log, "streams refused"); n != 5 || strings.Contains(log, w.bob.Destination().Base32()) {
 		t.Errorf("want one entry for each service, without the visitor:\n%s", log)
 	}
 }

@@ -162,7 +162,7 @@ func TestBadInput(t *testing.T) {
 		s    Service
 		says string
 	}{
-		{Service{}, "setting target: it is empty: want http://HOST:PORT"},
+		{Service{}, "setting target: value is empty: want http://HOST:PORT"},
 		{Service{Target: "127.0.0.1:8080"}, "setting target"},
 		{Service{Target: "localhost"}, "setting target"},
 		{Service{Target: "ftp://127.0.0.1"}, `setting target: "ftp": want http://`},
@@ -187,7 +187,7 @@ func TestBadInput(t *testing.T) {
 		{Service{Target: "http://127.0.0.1:0"}, "no port from 1"},
 		{Service{Target: "tcp://127.0.0.1"}, "no port from 1"},
 		{Service{Target: "unix:app.sock"}, "not an absolute path"},
-		{Service{Target: "http://%zz"}, "cannot be read"},
+		{Service{Target: "http://%zz"}, "cannot parse"},
 		{Service{Target: "tcp://127.0.0.1:22", SpoofHost: "x"}, "setting spoof-host is for HTTP"},
 		{Service{Target: "tcp://127.0.0.1:22", RejectInproxy: true}, "setting reject-inproxy is for HTTP"},
 		{Service{Target: "http://127.0.0.1", SpoofHost: "http://x/"}, "is not a host name"},

@@ -291,7 +291,7 @@ func TestBadInput(t *testing.T) {
 	root := newSite(t)
 	for says, s := range map[string]Service{
 		"setting root is empty":           {},
-		"there is no directory":           {Root: filepath.Join(root, "none")},
+		"does not exist":                  {Root: filepath.Join(root, "none")},
 		"is a file":                       {Root: filepath.Join(root, "index.html")},
 		"setting index":                   {Root: root, Index: []string{"a/index.html"}},
 		"setting max-age":                 {Root: root, MaxAge: 300},

@@ -13,12 +13,12 @@ func TestParseJSON(t *testing.T) {
 		t.Errorf("%q, %v", into.Name, err)
 	}
 	for text, says := range map[string]string{
-		"{\n\n“name”: 1}":          "line 3: a text is in curly quotes",
-		"{\n\u00a0\"name\": \"\"}": "line 2: a space in this line is a special one",
+		"{\n\n“name”: 1}":          "line 3: a string is in curly quotes",
+		"{\n\u00a0\"name\": \"\"}": "line 2: this line has a special space character",
 		"{\n\"name\": \"\"\n;}":    "line 3: invalid character ';'",
 		"{\n\"name\":\n 1}":        "line 3: ",
 		"{\n\"name\": \"a":         "line 2: unexpected end",
-		"{\n\"name\": \"\xfc\"}":   "line 2: a character is not in UTF-8",
+		"{\n\"name\": \"\xfc\"}":   "line 2: a character is not valid UTF-8",
 		"":                         "line 1: unexpected end",
 	} {
 		if err := ParseJSON([]byte(text), &into); err == nil || !strings.HasPrefix(err.Error(), says) {

@@ -45,7 +45,7 @@ func Read(path string, limit int, kind string) ([]byte, error) {
 	}
 	if len(b) > limit {
 		clear(b)
-		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is not a %s; name the right file", path, limit, kind))
+		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is not the %s; name the right file", path, limit, kind))
 	}
 	return b, nil
 }

@@ -54,7 +54,7 @@ func TestReadSecret(t *testing.T) {
 			t.Errorf("%q: %q, %v", content, got, err)
 		}
 	}
-	for content, want := range map[string]string{"\r\n": "is empty", "joe\ns3cret\n": "several lines", "s\x003\x00": "UTF-16", strings.Repeat("x", 5000): "this is no password"} {
+	for content, want := range map[string]string{"\r\n": "is empty", "joe\ns3cret\n": "several lines", "s\x003\x00": "UTF-16", strings.Repeat("x", 5000): "this is not the password"} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}

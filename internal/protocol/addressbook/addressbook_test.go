@@ -111,7 +111,7 @@ func TestHostsFiles(t *testing.T) {
 	wantName(t, book, "three.i2p", a)
 	os.Remove(first)
 	wantName(t, book, "three.i2p", a)
-	if n := strings.Count(log.String(), "cannot read a hosts file"); n != 1 {
+	if n := strings.Count(log.String(), "cannot read hosts file"); n != 1 {
 		t.Errorf("%d warnings:\n%s", n, log.String())
 	}
 }
