@@ -85,8 +85,8 @@ func compile(root string, names []string) (*pluginpb.CodeGeneratorRequest, error
 	return req, nil
 }
 
-// appendWithImports adds f behind everything that it imports, the order that
-// plugins rely on.
+// appendWithImports appends f after everything that it imports, which is the order that plugins
+// rely on.
 func appendWithImports(to []*descriptorpb.FileDescriptorProto, f protoreflect.FileDescriptor, seen map[string]bool) []*descriptorpb.FileDescriptorProto {
 	if seen[f.Path()] {
 		return to

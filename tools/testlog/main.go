@@ -38,7 +38,7 @@ var (
 
 // exempt matches "package test" for the tests that CI cannot run.
 var exempt = regexp.MustCompile(strings.Join([]string{
-	` TestSoak`,                                // hours together: make soak
+	` TestSoak`,                                // these take hours: make soak
 	`/backend/plugin TestHost$`,                // the child process of another test
 	`/test/samclients TestClients/libtorrent$`, // Debian 12's version works with no SAM bridge
 }, "|"))

@@ -1,4 +1,4 @@
-// Command record writes the golden files that no onelease command makes, below the working
+// Command record writes the golden files that no onelease command produces, below the working
 // directory. The scripts make-COMMIT.sh compile it against their release.
 //
 //	record network    run a private network until SIGTERM, and describe it in network/
