@@ -304,7 +304,7 @@ func TestSavedOnWindows(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, table, err)
 		}
 	}
-	for text, want := range map[string]string{"dir = “/srv”": "curly quotes", "\ndir =\u00a0\"/srv\"": "type the line anew", "dir\u00a0= \"/srv\"": "type the line anew", "dir = /srv # “so”": "write strings in quotes"} {
+	for text, want := range map[string]string{"dir = “/srv”": "curly quotes", "\ndir =\u00a0\"/srv\"": "retype the line", "dir\u00a0= \"/srv\"": "retype the line", "dir = /srv # “so”": "write strings in quotes"} {
 		if err := Decode([]byte(text), new(savedFile)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
