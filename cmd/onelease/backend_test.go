@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestBackend is a backend with a plugin as an operator has it: it is started, upgraded
-// well and badly, killed and told to end, and the site is there all the time.
+// TestBackend checks that the site stays reachable while its plugin is upgraded, fails to reload
+// and is killed, and that the backend then shuts down cleanly.
 func TestBackend(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -23,7 +23,7 @@ func TestBackend(t *testing.T) {
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
-	plugins, settings, worker := filepath.Join(d.dir, "plugins"), filepath.Join(d.dir, "site.toml"), d.of("worker")
+	plugins, settings, worker := filepath.Join(d.dir, "plugins"), filepath.Join(d.dir, "site.toml"), d.nodeDir("worker")
 	add := func(version string) {
 		do(t, "plugin", "add", sitePlugin(t, version), "--settings", settings, "--plugins", plugins)
 	}
@@ -35,10 +35,10 @@ func TestBackend(t *testing.T) {
 
 	add("2.0")
 	if _, version := d.plugin(worker); version != "1.0" {
-		t.Errorf("version %s runs before the reload", version)
+		t.Errorf("plugin version before reload = %s, want 1.0", version)
 	}
-	if said := do(t, reload...); !strings.Contains(said, "version 2.0") || !strings.Contains(said, "taken over") {
-		t.Errorf("reload: %s", said)
+	if out := do(t, reload...); !strings.Contains(out, "version 2.0") || !strings.Contains(out, "taken over") {
+		t.Errorf("reload: %s", out)
 	}
 	d.wantPage("one")
 
@@ -47,39 +47,39 @@ func TestBackend(t *testing.T) {
 	d.wantPage("one")
 	testkit.WriteFile(t, settings, `root = "`+page(t, "two")+`"`, 0o644)
 	b.cmd.Process.Signal(syscall.SIGHUP)
-	b.says("reloaded")
+	b.awaitLog("reloaded")
 	d.wantPage("two")
 
 	pid, _ := d.plugin(worker)
 	syscall.Kill(pid, syscall.SIGKILL)
-	began := time.Now()
+	killedAt := time.Now()
 	d.wantPage("two")
-	t.Logf("fetched %v after kill -9 of the plugin", time.Since(began))
+	t.Logf("fetched %v after kill -9 of the plugin", time.Since(killedAt))
 	s := d.status(worker).Services[0]
 	if s.Restarts != 1 || s.Reloads != 2 || s.LastExit == nil || s.Kind != "plugin" || s.Traffic.Streams < 5 {
-		t.Errorf("status %+v", s)
+		t.Errorf("service status = %+v, want a plugin with 1 restart, 2 reloads, a last exit and at least 5 streams", s)
 	}
 	text := do(t, "backend", "status", "--dir", worker)
 	for _, want := range []string{d.b32, "backend worker, weight 1", "member-1", "up", "site", "2.0", "site last exited"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("%q is not in\n%s", want, text)
+			t.Errorf("backend status does not contain %q:\n%s", want, text)
 		}
 	}
 	d.wantLookup()
 	d.wantReady(worker)
-	awaitCommand(t, 0, nil, "status", "--check", "--dir", d.of("b1")) // the plugin counts as healthy again
+	awaitCommand(t, 0, nil, "status", "--check", "--dir", d.nodeDir("b1")) // the plugin counts as healthy again
 	d.wantDoctor("b1", "worker")
 	fails(t, exitFailed, []string{`no service "sity"`}, "", "plugin", "reload", "sity", "--dir", worker)
 	fails(t, exitFailed, []string{"another process uses the control socket"}, "", append(append([]string{"backend"}, d.frontends...), "--dir", worker, "--builtin", "echo")...)
-	b.end()
+	b.stop()
 	if _, err := os.Stat(daemon.ControlPath(worker)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the socket is left: %v", err)
+		t.Errorf("stat of control socket after exit: %v, want ErrNotExist", err)
 	}
 	fails(t, exitFailed, []string{"backend is not running"}, "", reload...)
 }
 
-// TestBackendDrains: open streams go on when a backend is told to end, unless it is told
-// once more.
+// TestBackendDrains checks that open streams continue after SIGTERM, until the drain limit or a
+// second signal.
 func TestBackendDrains(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -87,39 +87,40 @@ func TestBackendDrains(t *testing.T) {
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
-	program, worker := sitePlugin(t, "1.0"), d.of("worker")
+	program, worker := sitePlugin(t, "1.0"), d.nodeDir("worker")
 	run := []string{"--dir", worker, "--plugin", "site=" + program, "--set", `site.root="` + page(t, "here") + `"`}
 	b := d.backend(run...)
-	large := d.begin("/large.bin")
+	large := d.startDownload("/large.bin")
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	testkit.Until(t, "it drains", func() bool { return d.status(worker).Draining })
+	testkit.Until(t, "the backend is draining", func() bool { return d.status(worker).Draining })
 	if n, err := large(); n != 8<<20 || err != nil {
-		t.Errorf("%d bytes of the file came, %v", n, err)
+		t.Errorf("download = %d bytes, %v; want 8 MiB", n, err)
 	}
 	if got := code(t, b.cmd.Wait()); got != 0 {
-		t.Errorf("exit code %d: %s", got, b.log())
+		t.Errorf("exit code = %d, want 0; log:\n%s", got, b.log())
 	}
 
 	b = d.backend(append(run, "--drain-limit", "1s")...)
-	_ = d.begin("/large.bin") // and does not read on
+	_ = d.startDownload("/large.bin") // the rest is never read
 	b.cmd.Process.Signal(syscall.SIGTERM)
 	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "exited with open streams, after 1s") {
-		t.Errorf("exit code %d at the limit: %s", got, b.log())
+		t.Errorf("exit code at the drain limit = %d, want a failure that reports open streams; log:\n%s", got, b.log())
 	}
 
 	b = d.backend(run...)
-	_ = d.begin("/large.bin")
+	_ = d.startDownload("/large.bin")
 	pid, _ := d.plugin(worker)
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	b.says("backend draining")
+	b.awaitLog("backend draining")
 	b.cmd.Process.Signal(syscall.SIGTERM)
 	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "exited with open streams") {
-		t.Errorf("exit code %d after the second signal: %s", got, b.log())
+		t.Errorf("exit code after the second signal = %d, want a failure that reports open streams; log:\n%s", got, b.log())
 	}
-	testkit.Until(t, "the plugin is gone", func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
+	testkit.Until(t, "the plugin has exited", func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
 }
 
-// TestBackendAlone has the Destination's keys, and its services in its own process.
+// TestBackendAlone checks a backend that holds the Destination's keys itself and runs only built-in
+// services.
 func TestBackendAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -142,16 +143,16 @@ settings = { port = 7 }
 	d.wantPage("alone")
 	status := do(t, "backend", "status", "--control", control)
 	if !strings.Contains(status, "echo") || strings.Count(status, "builtin") != 2 || strings.Contains(status, "weight") {
-		t.Errorf("status:\n%s", status)
+		t.Errorf("backend status:\n%s\nwant two built-in services and no weight", status)
 	}
 	fails(t, exitFailed, []string{"built-in", "restart"}, "", "plugin", "reload", "site", "--control", control)
 	if info, err := os.Stat(control); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("socket %v, %v", info.Mode(), err)
+		t.Errorf("control socket mode = %v, %v; want 0600", info.Mode(), err)
 	}
-	b.end()
+	b.stop()
 }
 
-// TestBackendBadInput: errors name the mistake and the cure.
+// TestBackendBadInput checks that errors name the mistake and suggest a fix.
 func TestBackendBadInput(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -182,21 +183,21 @@ func TestBackendBadInput(t *testing.T) {
 		"--config C":        {"line 1", `did you mean "drain-limit"`},
 		"--config /nowhere": {"/nowhere"},
 	} {
-		args = strings.NewReplacer("B1", s.of("b1"), "W", s.of("worker"), "KEYS", s.keys, "C", config, " F", " --frontend a=127.0.0.1:1").Replace(args)
+		args = strings.NewReplacer("B1", s.nodeDir("b1"), "W", s.nodeDir("worker"), "KEYS", s.keys, "C", config, " F", " --frontend a=127.0.0.1:1").Replace(args)
 		r := try(t, "", append([]string{"backend"}, strings.Fields(args)...)...)
-		if r.code == 0 || r.out != "" || strings.Count(r.said, "\n") != 1 {
-			t.Errorf("%s: exit code %d, printed %q, said %q", args, r.code, r.out, r.said)
+		if r.code == 0 || r.stdout != "" || strings.Count(r.stderr, "\n") != 1 {
+			t.Errorf("%s: exit code %d, stdout %q, stderr %q; want a failure with one line on stderr only", args, r.code, r.stdout, r.stderr)
 		}
 		for _, w := range want {
-			if !strings.Contains(r.said, w) {
-				t.Errorf("%s: %q does not say %q", args, r.said, w)
+			if !strings.Contains(r.stderr, w) {
+				t.Errorf("%s: stderr %q does not contain %q", args, r.stderr, w)
 			}
 		}
 	}
 }
 
-// TestBackendsShare: of two backends one is told to end. Its open streams go on, and its
-// visitor's next request is the other's.
+// TestBackendsShare checks that when one of two backends shuts down, its open streams continue and
+// the other backend serves its visitor's next request.
 func TestBackendsShare(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -207,34 +208,34 @@ func TestBackendsShare(t *testing.T) {
 	backends := map[string]*process{}
 	for name := range other {
 		d.join("backend", name)
-		backends[name] = d.backend("--dir", d.of(name), "--builtin", "site", "--set", `site.root="`+page(t, name)+`"`)
+		backends[name] = d.backend("--dir", d.nodeDir(name), "--builtin", "site", "--set", `site.root="`+page(t, name)+`"`)
 	}
 	for name := range other {
-		testkit.Until(t, name+" is attached", func() bool { return d.status(d.of(name)).Weight == 1 })
+		testkit.Until(t, name+" is attached", func() bool { return d.status(d.nodeDir(name)).Weight == 1 })
 	}
 	served, err := d.get("/")
 	if other[served] == "" {
-		t.Fatalf("the page is %q, %v", served, err)
+		t.Fatalf("page = %q, %v; want the page of either backend", served, err)
 	}
-	large := d.begin("/large.bin")
+	large := d.startDownload("/large.bin")
 	b := backends[served]
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	testkit.Until(t, "it wants nothing new", func() bool { s := d.status(d.of(served)); return s.Draining && s.Weight == 0 })
-	testkit.Until(t, "the frontend knows", func() bool {
+	testkit.Until(t, "the backend is draining with weight 0", func() bool { s := d.status(d.nodeDir(served)); return s.Draining && s.Weight == 0 })
+	testkit.Until(t, "the other backend serves the page", func() bool {
 		got, err := d.get("/")
 		return err == nil && got == other[served]
 	})
 	if n, err := large(); n != 8<<20 || err != nil {
-		t.Errorf("%d bytes of the file came, %v", n, err)
+		t.Errorf("download = %d bytes, %v; want 8 MiB", n, err)
 	}
 	if got := code(t, b.cmd.Wait()); got != 0 {
-		t.Errorf("exit code %d: %s", got, b.log())
+		t.Errorf("exit code = %d, want 0; log:\n%s", got, b.log())
 	}
-	backends[other[served]].end()
+	backends[other[served]].stop()
 }
 
-// TestBackendReloadsItsFile: SIGHUP takes the settings that the file has, all or none, and
-// what the file has wrong or cannot change leaves the site as it is.
+// TestBackendReloadsItsFile checks that SIGHUP applies the configuration file atomically: an
+// invalid setting, or one that cannot be reloaded, leaves the site unchanged.
 func TestBackendReloadsItsFile(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -253,29 +254,29 @@ func TestBackendReloadsItsFile(t *testing.T) {
 	b := d.backend("--config", file)
 	testkit.Until(t, "both plugins serve", func() bool { got, err := d.get("/"); return err == nil && got == "one" })
 	reloads := func() int { return strings.Count(b.log(), "changed plugins") }
-	reload := func(text, says string) {
+	reload := func(text, wantLog string) {
 		t.Helper()
 		before := reloads()
 		testkit.WriteFile(t, file, text, 0o644)
 		b.cmd.Process.Signal(syscall.SIGHUP)
-		testkit.Until(t, "it has tried", func() bool { return reloads() > before })
+		testkit.Until(t, "the reload is logged", func() bool { return reloads() > before })
 		log := b.log()
-		if last := log[strings.LastIndex(log, "changed plugins"):]; !strings.Contains(last, says) {
-			t.Errorf("it does not say %q: %s", says, last)
+		if last := log[strings.LastIndex(log, "changed plugins"):]; !strings.Contains(last, wantLog) {
+			t.Errorf("reload log does not contain %q:\n%s", wantLog, last)
 		}
 	}
 	reload(text(two, one, "weigth = 1\n"), `line 3: unknown key \"weigth\": did you mean \"weight\"?`)
 	reload(text(two, one, "drain-limit = \"1s\"\n"), "drain-limit: nothing was changed")
 	d.wantPage("one")
-	// The second is refused by the plugin, after the first was replaced.
+	// The second plugin rejects its settings after the first has been replaced.
 	reload(text(two, "/nowhere", ""), "/nowhere")
 	d.wantPage("one")
 	if strings.Contains(b.log(), "plugins reloaded") {
-		t.Errorf("a reload counts as done: %s", b.log())
+		t.Errorf("a failed reload was logged as successful:\n%s", b.log())
 	}
 	reload(text(two, two, ""), "plugins reloaded")
 	d.wantPage("two")
 	reload(strings.Replace(text(two, two, ""), `"other"`, `"another"`, 1), "plugins reloaded")
 	d.wantPage("two")
-	b.end()
+	b.stop()
 }

@@ -16,8 +16,9 @@ import (
 	"github.com/onelease/onelease/internal/testkit/linktest"
 )
 
-// TestBackendsAboveOwnRouters has two backends above the same routers of Onelease, as an operator has
-// them. One serves; when it is killed the other one does, and when it is told to end it hands over.
+// TestBackendsAboveOwnRouters checks failover between two backends that share the same Onelease
+// routers. The standby takes over when the owner is killed, and the owner hands over when it shuts
+// down.
 func TestBackendsAboveOwnRouters(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -34,8 +35,8 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 		routers = append(routers, "--router", name+"="+access)
 	}
 	worker := func(name string) *process {
-		b := start(t, append([]string{"backend", "--dir", s.of(name), "--builtin", "site", "--set", `site.root="` + page(t, name) + `"`}, routers...)...)
-		b.says("backend started")
+		b := start(t, append([]string{"backend", "--dir", s.nodeDir(name), "--builtin", "site", "--set", `site.root="` + page(t, name) + `"`}, routers...)...)
+		b.awaitLog("backend started")
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Logf("%s logged\n%s", name, b.log())
@@ -44,21 +45,21 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 		return b
 	}
 	ready := func(name string) {
-		testkit.Until(t, name+" is ready", func() bool { return try(t, "", "status", "--dir", s.of(name)).code == 0 })
+		testkit.Until(t, name+" is ready", func() bool { return try(t, "", "status", "--dir", s.nodeDir(name)).code == 0 })
 	}
-	says := func(name, what string) {
+	awaitStatus := func(name, want string) {
 		t.Helper()
-		testkit.Until(t, name+" says "+what, func() bool { return strings.Contains(do(t, "backend", "status", "--dir", s.of(name)), what) })
+		testkit.Until(t, name+" reports "+want, func() bool { return strings.Contains(do(t, "backend", "status", "--dir", s.nodeDir(name)), want) })
 	}
 	s.join("backend", "one")
 	s.join("backend", "two")
 	one := worker("one")
-	says("one", "backend one, owner of the Destination")
+	awaitStatus("one", "backend one, owner of the Destination")
 	ready("one")
 	two := worker("two")
-	says("two", "backend two, standing by: one owns the Destination")
+	awaitStatus("two", "backend two, standing by: one owns the Destination")
 	ready("two")
-	testkit.Until(t, "the leader reports no problem", func() bool { // it learns of health with the next heartbeat
+	testkit.Until(t, "the leader reports no problem", func() bool { // the leader learns the health from the next heartbeat
 		text := s.cluster("status")
 		return strings.Contains(text, "backend one owns the Destination") && !strings.Contains(text, "[!]")
 	})
@@ -79,26 +80,26 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		began := time.Now()
+		requestedAt := time.Now()
 		response, err := client.Do(request)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer response.Body.Close()
 		if body, err := io.ReadAll(response.Body); err != nil || string(body) != want {
-			t.Errorf("the page is %q, %v; want %q", body, err, want)
+			t.Errorf("page = %q, %v; want %q", body, err, want)
 		}
-		t.Logf("page of backend %s after %v", want, time.Since(began))
+		t.Logf("page of backend %s after %v", want, time.Since(requestedAt))
 	}
 	wantPage("one")
-	says("two", "sessions copied: 1")
+	awaitStatus("two", "sessions copied: 1")
 	one.kill()
 	wantPage("two")
-	says("two", "backend two, owner of the Destination")
+	awaitStatus("two", "backend two, owner of the Destination")
 
 	one = worker("one")
-	says("one", "two owns the Destination; sessions copied: 1")
-	two.end()
+	awaitStatus("one", "two owns the Destination; sessions copied: 1")
+	two.stop()
 	wantPage("one")
-	one.end()
+	one.stop()
 }

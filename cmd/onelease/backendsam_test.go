@@ -40,21 +40,23 @@ func newSharedSite(t *testing.T) *sharedSite {
 	return s
 }
 
-// backend starts one, and waits until it is ready and has its weight.
+// backend starts a backend and waits until it is ready and has a weight.
 func (s *sharedSite) backend(name string, args ...string) *process {
 	s.join("backend", name)
-	b := start(s.t, append([]string{"backend", "--dir", s.of(name), "--router", "a=" + s.access}, args...)...)
+	b := start(s.t, append([]string{"backend", "--dir", s.nodeDir(name), "--router", "a=" + s.access}, args...)...)
 	s.t.Cleanup(func() {
 		if s.t.Failed() {
 			s.t.Logf("%s logged\n%s", name, b.log())
 		}
 	})
-	testkit.Until(s.t, name+" is ready", func() bool { return try(s.t, "", "status", "--dir", s.of(name)).code == 0 && s.status(name).Weight > 0 })
+	testkit.Until(s.t, name+" is ready", func() bool {
+		return try(s.t, "", "status", "--dir", s.nodeDir(name)).code == 0 && s.status(name).Weight > 0
+	})
 	return b
 }
 
 func (s *sharedSite) status(name string) daemon.Status {
-	return decode[daemon.Status](s.t, do(s.t, "backend", "status", "--dir", s.of(name), "--json"))
+	return decode[daemon.Status](s.t, do(s.t, "backend", "status", "--dir", s.nodeDir(name), "--json"))
 }
 
 func (s *sharedSite) awaitPage(want string) {
@@ -62,22 +64,23 @@ func (s *sharedSite) awaitPage(want string) {
 	testkit.Until(s.t, "the page is "+want, func() bool { got, _ := ct.Get(s.visitor, s.dest, 10*time.Second); return got == want })
 }
 
-// One download outlives an upgrade of its plugin, the owner's death, and then the stop of its own backend.
+// TestBackendsServeTogether checks that a download survives an upgrade of its plugin, a crash of
+// the owner, and the shutdown of its own backend.
 func TestBackendsServeTogether(t *testing.T) {
 	s := newSharedSite(t)
 	standby := func(name string) *process {
 		return s.backend(name, "--sam", "127.0.0.1:0", "--standby", "--builtin", "site", "--set", `site.root="`+page(t, name)+`"`)
 	}
 	upgrade := func(version string) {
-		testkit.WriteFile(t, s.of("site.toml"), `root = "`+page(t, version)+`"`, 0o644)
-		do(t, "plugin", "add", sitePlugin(t, version), "--settings", s.of("site.toml"), "--plugins", s.of("plugins"))
+		testkit.WriteFile(t, s.nodeDir("site.toml"), `root = "`+page(t, version)+`"`, 0o644)
+		do(t, "plugin", "add", sitePlugin(t, version), "--settings", s.nodeDir("site.toml"), "--plugins", s.nodeDir("plugins"))
 	}
 	one := standby("one")
 	upgrade("1.0")
-	two := s.backend("two", "--sam", "127.0.0.1:0", "--weight", "3", "--plugins", s.of("plugins"), "--run", "site")
+	two := s.backend("two", "--sam", "127.0.0.1:0", "--weight", "3", "--plugins", s.nodeDir("plugins"), "--run", "site")
 	standby("three")
-	if text := do(t, "backend", "status", "--dir", s.of("two")); !strings.Contains(text, "backend two, weight 3: one owns") {
-		t.Errorf("status: %s", text)
+	if text := do(t, "backend", "status", "--dir", s.nodeDir("two")); !strings.Contains(text, "backend two, weight 3: one owns") {
+		t.Errorf("backend status:\n%s\nwant weight 3 and owner one", text)
 	}
 	s.awaitPage("1.0")
 	const size = 2 << 20 // more than the visitor buffers
@@ -88,7 +91,7 @@ func TestBackendsServeTogether(t *testing.T) {
 	defer download.Close()
 
 	upgrade("2.0")
-	do(t, "plugin", "reload", "site", "--dir", s.of("two"))
+	do(t, "plugin", "reload", "site", "--dir", s.nodeDir("two"))
 	s.awaitPage("2.0")
 	one.kill()
 	s.awaitPage("2.0")
@@ -97,14 +100,15 @@ func TestBackendsServeTogether(t *testing.T) {
 	s.awaitPage("three")
 	testkit.Until(t, "two has handed over", func() bool { return s.status("two").Owner == "three" })
 	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
-		t.Errorf("downloaded %d bytes, %v", n, err)
+		t.Errorf("download = %d bytes, %v; want 2 MiB", n, err)
 	}
 	if got := code(t, two.cmd.Wait()); got != 0 {
-		t.Errorf("exit code %d", got)
+		t.Errorf("exit code = %d, want 0", got)
 	}
 }
 
-// The example finds the owner among the backends, and then its successor.
+// TestPythonBackend checks that the Python example finds the owner among the backends, and its
+// successor after a crash.
 func TestPythonBackend(t *testing.T) {
 	const python = "/usr/bin/python3"
 	if _, err := exec.LookPath(python); err != nil && !switches.On(switches.Tools) {
@@ -115,7 +119,7 @@ func TestPythonBackend(t *testing.T) {
 	s.backend("two", "--sam", second, "--builtin", "site", "--set", `site.root="`+page(t, "two")+`"`)
 	s.join("backend", "shout")
 	var log logtest.Buffer
-	shout := exec.CommandContext(t.Context(), python, "../../examples/backend-python/shout.py", "--dir", s.of("shout"), "--name", "shout", second, first)
+	shout := exec.CommandContext(t.Context(), python, "../../examples/backend-python/shout.py", "--dir", s.nodeDir("shout"), "--name", "shout", second, first)
 	shout.Stderr = &log
 	ct.Check(shout.Start())
 	t.Cleanup(func() {
@@ -139,7 +143,8 @@ func TestPythonBackend(t *testing.T) {
 	s.awaitPage("two")
 }
 
-// On stock routers a proxy notices without any visitor that its target is down, and the standby serves.
+// TestProxyTargetFailsOver checks that on stock routers the standby takes over when the proxy's
+// target goes down, even without visitor traffic.
 func TestProxyTargetFailsOver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -149,16 +154,16 @@ func TestProxyTargetFailsOver(t *testing.T) {
 	for name, flag := range map[string]string{"main": "--weight=1", "spare": "--standby"} {
 		targets[name] = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, name) }))
 		targets[name].Listener.Close()
-		targets[name].Listener = ct.Must(net.Listen("unix", d.of(name+".sock")))
+		targets[name].Listener = ct.Must(net.Listen("unix", d.nodeDir(name+".sock")))
 		targets[name].Start()
 		defer targets[name].Close()
 		d.join("backend", name)
-		d.backend("--dir", d.of(name), flag, "--builtin", "proxy", "--set", `proxy.target="unix:`+d.of(name+".sock")+`"`)
+		d.backend("--dir", d.nodeDir(name), flag, "--builtin", "proxy", "--set", `proxy.target="unix:`+d.nodeDir(name+".sock")+`"`)
 	}
 	for _, name := range []string{"main", "spare"} {
 		testkit.Until(t, name+" serves", func() bool { got, _ := d.get("/"); return got == name })
 		targets[name].Close()
-		testkit.Until(t, name+" notices", func() bool { return d.status(d.of(name)).Services[0].Error != "" })
+		testkit.Until(t, name+" reports that its target is down", func() bool { return d.status(d.nodeDir(name)).Services[0].Error != "" })
 	}
 }
 

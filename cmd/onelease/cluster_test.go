@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestSession is a cluster as an operator makes it, grows it, loses its leader,
-// and repairs it. Each balancer is a process.
+// TestSession runs an operator's session: it creates a cluster, adds balancers, kills the leader
+// and repairs the cluster. Each balancer is a separate process.
 func TestSession(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -30,68 +30,68 @@ func TestSession(t *testing.T) {
 	s.add("b3")
 	text := s.cluster("members")
 	if strings.Count(text, " yes ") != 3 || !strings.Contains(text, "follower") {
-		t.Errorf("wants three with a vote, got\n%s", text)
+		t.Errorf("cluster members:\n%s\nwant three voters, including a follower", text)
 	}
 
 	if got := s.cluster("transfer", "b2"); !strings.Contains(got, "b2 is the leader") {
 		t.Errorf("transfer: %s", got)
 	}
 	s.kill("b2")
-	s.await("another leads", func(m membersView) bool { return m.Leader == "b1" || m.Leader == "b3" })
-	s.await("the lost one is missed", func(m membersView) bool {
-		state := m.member("b2").State // whether the new leader has led before
+	s.await("another balancer leads", func(m membersView) bool { return m.Leader == "b1" || m.Leader == "b3" })
+	s.await("b2 is reported as unreachable", func(m membersView) bool {
+		state := m.member("b2").State // depends on whether the new leader has led before
 		return strings.HasPrefix(state, "silent for ") || strings.HasPrefix(state, "no contact since ")
 	})
 	s.cluster("transfer", "b1")
 
-	// Two are a majority without the lost one; a second loss would be fatal.
-	s.refuses("remove", "b3", "no majority")
+	// The remaining two balancers are a majority, so neither can be removed before b2.
+	s.wantRefused("remove", "b3", "no majority")
 	s.cluster("remove", "b2")
 	if m := s.members(); len(m.Members) != 2 {
-		t.Errorf("after the removal: %+v", m)
+		t.Errorf("cluster after removing b2 = %+v, want 2 members", m)
 	}
 	s.cluster("demote", "b3")
 	s.await("b3 has no vote", func(m membersView) bool { return !m.member("b3").Voter })
 	s.cluster("promote", "b3")
 	fails(t, exitFailed, []string{`no balancer or frontend is named "b9"`}, "", append([]string{"cluster", "remove", "b9"}, s.access("b1")...)...)
 
-	// Without a majority nothing is decided.
-	s.running["b3"].end()
+	// Without a majority, commands fail.
+	s.running["b3"].stop()
 	delete(s.running, "b3")
-	s.await("nobody leads", func(m membersView) bool { return m.Leader == "" })
+	s.await("there is no leader", func(m membersView) bool { return m.Leader == "" })
 	r := try(t, "", append([]string{"cluster", "invite", "--timeout", "1s", "--role", "backend", "--name", "x"}, s.access("b1")...)...)
-	if r.code != exitFailed || !strings.Contains(r.said, "no balancer leads") || !strings.Contains(r.said, "majority") {
-		t.Errorf("without a majority: exit code %d, %s", r.code, r.said)
+	if r.code != exitFailed || !strings.Contains(r.stderr, "no balancer leads") || !strings.Contains(r.stderr, "majority") {
+		t.Errorf("without a majority: exit code %d, %s", r.code, r.stderr)
 	}
 }
 
-// refuses gives a command for a node that must be refused.
-func (s *site) refuses(command, id, words string) {
+// wantRefused runs a cluster command on a node and checks that the cluster refuses it.
+func (s *site) wantRefused(command, id, wantText string) {
 	s.t.Helper()
-	fails(s.t, exitFailed, []string{"refused by the cluster", words}, "", append([]string{"cluster", command, id}, s.access("b1")...)...)
+	fails(s.t, exitFailed, []string{"refused by the cluster", wantText}, "", append([]string{"cluster", command, id}, s.access("b1")...)...)
 }
 
-// TestFollowerIsMissed: the leader knows for how long.
+// TestFollowerIsMissed checks that the leader reports how long a follower has been unreachable.
 func TestFollowerIsMissed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.addrs["b2"] = freeAddr(t)
 	token := s.cluster("invite", "--role", "balancer", "--name", "b2", "--non-voter")
-	r := try(t, token, "cluster", "join", "--dir", s.of("b2"), "--address", s.addrs["b2"])
+	r := try(t, token, "cluster", "join", "--dir", s.nodeDir("b2"), "--address", s.addrs["b2"])
 	if r.code != 0 {
-		t.Fatal(r.said)
+		t.Fatal(r.stderr)
 	}
 	s.start("b2")
-	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follower" })
+	s.await("b2 is a follower", func(m membersView) bool { return m.member("b2").State == "follower" })
 	if s.members().member("b2").Voter {
-		t.Error("it has a vote")
+		t.Error("b2 is a voter, want a non-voter")
 	}
 	s.kill("b2")
-	s.await("it is missed", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
-	awaitCommand(t, exitFailed, []string{"[!] balancers: 1 of 2 up; no response from b2"}, "status", "--check", "--dir", s.of("b1"))
+	s.await("b2 is reported as silent", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
+	awaitCommand(t, exitFailed, []string{"[!] balancers: 1 of 2 up; no response from b2"}, "status", "--check", "--dir", s.nodeDir("b1"))
 }
 
-// TestOperator gives commands with a certificate of their own.
+// TestOperator checks the cluster commands with an operator's certificate.
 func TestOperator(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -99,69 +99,69 @@ func TestOperator(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.join("operator", "alice")
-	as := func(args ...string) string {
-		return do(t, append(append([]string{"cluster"}, args...), "--dir", s.of("alice"))...)
+	asOperator := func(args ...string) string {
+		return do(t, append(append([]string{"cluster"}, args...), "--dir", s.nodeDir("alice"))...)
 	}
-	status := decode[statusView](t, as("status", "--json"))
+	status := decode[statusView](t, asOperator("status", "--json"))
 	if !strings.HasSuffix(status.Destination, ".b32.i2p") || len(status.Frontends) != 0 {
-		t.Errorf("status %+v", status)
+		t.Errorf("status = %+v, want a b32 address and no frontends", status)
 	}
-	as("policy", "set", "--own-life", "80s", "--rotation", "never")
-	as("policy", "set", "--own-refresh", "9s")
-	policy := decode[map[string]any](t, as("policy", "show", "--json"))
+	asOperator("policy", "set", "--own-life", "80s", "--rotation", "never")
+	asOperator("policy", "set", "--own-refresh", "9s")
+	policy := decode[map[string]any](t, asOperator("policy", "show", "--json"))
 	if policy["own_life"] != "1m20s" || policy["own_refresh"] != "9s" || policy["rotation"] != "never" || policy["merged_life"] != "0s" {
-		t.Errorf("policy %v", policy)
+		t.Errorf("policy = %v, want own_life 1m20s, own_refresh 9s, rotation never and merged_life 0s", policy)
 	}
-	fails(t, exitFailed, []string{"OwnRefresh"}, "", "cluster", "policy", "set", "--own-refresh", "1h", "--dir", s.of("alice"))
+	fails(t, exitFailed, []string{"OwnRefresh"}, "", "cluster", "policy", "set", "--own-refresh", "1h", "--dir", s.nodeDir("alice"))
 
-	// A backup brings back what there was.
+	// Restoring a backup restores the earlier policy.
 	file := filepath.Join(t.TempDir(), "state.backup")
 	before := s.members().Generation
-	as("backup", file)
-	as("policy", "set", "--own-life", "0s")
-	if got := as("restore", file); !strings.Contains(got, "Restored") {
-		t.Error(got)
+	asOperator("backup", file)
+	asOperator("policy", "set", "--own-life", "0s")
+	if got := asOperator("restore", file); !strings.Contains(got, "Restored") {
+		t.Errorf("restore printed %q, want a confirmation", got)
 	}
-	if got := as("policy", "show"); !strings.Contains(got, "1m20s") {
-		t.Errorf("after the restore:\n%s", got)
+	if got := asOperator("policy", "show"); !strings.Contains(got, "1m20s") {
+		t.Errorf("policy after restore:\n%s\nwant own-life 1m20s", got)
 	}
-	testkit.Until(t, "the leader is in office again", func() bool { return decode[statusView](t, as("status", "--json")).InOffice })
+	testkit.Until(t, "the leader is active again", func() bool { return decode[statusView](t, asOperator("status", "--json")).InOffice })
 	if after := s.members().Generation; after <= before {
-		t.Errorf("generation %d, and %d before", after, before)
+		t.Errorf("generation after restore = %d, want more than %d", after, before)
 	}
-	fails(t, exitFailed, []string{"already exists"}, "", "cluster", "backup", file, "--dir", s.of("alice"))
-	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "cluster", "restore", s.keys, "--dir", s.of("alice"))
+	fails(t, exitFailed, []string{"already exists"}, "", "cluster", "backup", file, "--dir", s.nodeDir("alice"))
+	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "cluster", "restore", s.keys, "--dir", s.nodeDir("alice"))
 	s.cluster("remove-operator", "alice")
-	fails(t, exitFailed, []string{"removed"}, "", "cluster", "status", "--dir", s.of("alice"))
-	fails(t, exitUsage, []string{"name the balancers to unlock", "--balancer"}, "", "cluster", "unlock", "--keys", s.keys, "--dir", s.of("alice"))
+	fails(t, exitFailed, []string{"removed"}, "", "cluster", "status", "--dir", s.nodeDir("alice"))
+	fails(t, exitUsage, []string{"name the balancers to unlock", "--balancer"}, "", "cluster", "unlock", "--keys", s.keys, "--dir", s.nodeDir("alice"))
 }
 
-// TestUnlock: a balancer without stored keys does not lead until it has them.
+// TestUnlock checks that a balancer without stored keys does not lead until it is unlocked.
 func TestUnlock(t *testing.T) {
 	t.Parallel()
 	dir, addr, keys := filepath.Join(t.TempDir(), "b1"), freeAddr(t), keyFile(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keys, "--no-stored-keys")
 	b := start(t, "balancer", "--dir", dir)
-	b.says("onelease cluster unlock")
-	b.says("balancer started")
+	b.awaitLog("onelease cluster unlock")
+	b.awaitLog("balancer started")
 	fails(t, exitFailed, []string{"b1 is locked", "onelease cluster unlock"}, "", "cluster", "invite", "--dir", dir, "--role", "operator", "--name", "op")
-	testkit.Until(t, "it is locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
+	testkit.Until(t, "b1 is reported as locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
 	fails(t, exitFailed, []string{"another Destination"}, "", "cluster", "unlock", "--dir", dir, "--keys", keyFile(t))
 	do(t, "cluster", "unlock", "--dir", dir, "--keys", keys)
-	testkit.Until(t, "it leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
+	testkit.Until(t, "b1 leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
 	b.cmd.Process.Signal(syscall.SIGHUP)
-	b.says("certificates reloaded")
-	b.end()
+	b.awaitLog("certificates reloaded")
+	b.stop()
 }
 
-// TestCopiedDirectory: a copy of a balancer's directory shows what any node may see, and
-// gives no commands.
+// TestCopiedDirectory checks that a copy of a balancer's directory can read the status, like any
+// node, but cannot change the cluster.
 func TestCopiedDirectory(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	dir := filepath.Join(t.TempDir(), "copy")
 	for _, name := range []string{"node.json", "node.crt", "node.key", "ca.crt", "ca.key.sealed", "destination.age"} {
-		content, err := os.ReadFile(filepath.Join(s.of("b1"), name))
+		content, err := os.ReadFile(filepath.Join(s.nodeDir("b1"), name))
 		if err == nil {
 			err = errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, name), content, 0o600))
 		}
@@ -170,14 +170,14 @@ func TestCopiedDirectory(t *testing.T) {
 		}
 	}
 	if text := do(t, "cluster", "status", "--dir", dir); !strings.Contains(text, ".b32.i2p") {
-		t.Errorf("status: %s", text)
+		t.Errorf("cluster status:\n%s\nwant a b32 address", text)
 	}
 	for _, command := range []string{"invite --role operator --name eve", "policy set --hand-over-keys", "remove b1", "backup " + filepath.Join(dir, "f")} {
 		fails(t, exitFailed, []string{"no balancer runs with that directory", "use an operator's"}, "", append(append([]string{"cluster"}, strings.Fields(command)...), "--dir", dir)...)
 	}
 }
 
-// TestPassphrase seals the keys with one from a file.
+// TestPassphrase checks sealing the keys with a passphrase from a file.
 func TestPassphrase(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -187,11 +187,12 @@ func TestPassphrase(t *testing.T) {
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keyFile(t), "--passphrase-file", secretFile(t, "correct horse\n"))
 	fails(t, exitUsage, []string{"wrong secret", "does not open", "cluster init"}, "", "balancer", "--dir", dir, "--passphrase-file", secretFile(t, "battery staple\n"))
 	b := start(t, "balancer", "--dir", dir, "--passphrase-file", secretFile(t, "correct horse\n"))
-	b.says("this balancer leads")
-	b.end()
+	b.awaitLog("this balancer leads")
+	b.stop()
 }
 
-// TestRecover: of three, one is left; and then not even its state.
+// TestRecover checks recovery from a single surviving balancer, and then from a backup after that
+// balancer has lost its state.
 func TestRecover(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -201,43 +202,43 @@ func TestRecover(t *testing.T) {
 	s.add("b2")
 	s.join("operator", "alice")
 	backup := filepath.Join(t.TempDir(), "state.backup")
-	s.await("a balancer leads", func(m membersView) bool { return m.Leader != "" }) // on a busy machine two may elect anew
+	s.await("a balancer leads", func(m membersView) bool { return m.Leader != "" }) // a busy machine may cause another election
 	s.cluster("backup", backup)
 	s.kill("b2")
-	fails(t, exitFailed, []string{"in use"}, "", "cluster", "recover", "--dir", s.of("b1"), "--member", "b1="+s.addrs["b1"])
+	fails(t, exitFailed, []string{"in use"}, "", "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b1="+s.addrs["b1"])
 	s.kill("b1")
-	fails(t, exitFailed, []string{`"b1" is not among the members`}, "", "cluster", "recover", "--dir", s.of("b1"), "--member", "b2="+s.addrs["b2"])
+	fails(t, exitFailed, []string{`"b1" is not among the members`}, "", "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b2="+s.addrs["b2"])
 	old := s.addrs["b1"]
 	s.addrs["b1"] = freeAddr(t)
-	said := do(t, "cluster", "recover", "--dir", s.of("b1"), "--member", "b1="+s.addrs["b1"])
-	if !strings.Contains(said, "b1 was at "+old) || !strings.Contains(said, "--balancer "+s.addrs["b1"]) {
-		t.Errorf("it does not say what a new address needs: %s", said)
+	out := do(t, "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b1="+s.addrs["b1"])
+	if !strings.Contains(out, "b1 was at "+old) || !strings.Contains(out, "--balancer "+s.addrs["b1"]) {
+		t.Errorf("it does not say what a new address needs: %s", out)
 	}
 	s.start("b1")
-	s.await("it leads alone", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })
-	// An operator finds it there from then on.
-	do(t, "cluster", "members", "--dir", s.of("alice"), "--balancer", s.addrs["b1"])
-	do(t, "cluster", "members", "--dir", s.of("alice"))
-	// Its own directory is enough to find it.
-	if m := decode[membersView](t, do(t, "cluster", "members", "--dir", s.of("b1"), "--json")); m.Members[0].Address != s.addrs["b1"] {
-		t.Errorf("it is at %s, and says %+v", s.addrs["b1"], m)
+	s.await("b1 is the leader and only member", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })
+	// After one command with --balancer, the operator's directory remembers the new address.
+	do(t, "cluster", "members", "--dir", s.nodeDir("alice"), "--balancer", s.addrs["b1"])
+	do(t, "cluster", "members", "--dir", s.nodeDir("alice"))
+	// The balancer's own directory already has the new address.
+	if m := decode[membersView](t, do(t, "cluster", "members", "--dir", s.nodeDir("b1"), "--json")); m.Members[0].Address != s.addrs["b1"] {
+		t.Errorf("want b1 at %s, got %+v", s.addrs["b1"], m)
 	}
 
-	fails(t, exitFailed, []string{"in use"}, "", "cluster", "restore", backup, "--offline", "--dir", s.of("b1"))
+	fails(t, exitFailed, []string{"in use"}, "", "cluster", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
 	s.kill("b1")
-	if err := os.RemoveAll(filepath.Join(s.of("b1"), "raft")); err != nil {
+	if err := os.RemoveAll(filepath.Join(s.nodeDir("b1"), "raft")); err != nil {
 		t.Fatal(err)
 	}
-	do(t, "cluster", "restore", backup, "--offline", "--dir", s.of("b1"))
+	do(t, "cluster", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
 	s.start("b1")
-	s.await("it leads alone", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })
+	s.await("b1 is the leader and only member", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })
 }
 
-// widest is what fits a terminal that is not wide.
-const widest = 100
+// maxColumns is the maximum width of a status line.
+const maxColumns = 100
 
-// fourRouters is what a leader knows of three members and a publisher with long names, one
-// of which is away.
+// fourRouters returns a leader's status with three members and a publisher. The names are long, and
+// one member is disconnected.
 func fourRouters(t *testing.T, now time.Time) *controlpb.Status {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -277,14 +278,14 @@ func fourRouters(t *testing.T, now time.Time) *controlpb.Status {
 	return s
 }
 
-// The status as text fits a terminal, and has all parts.
+// TestClusterStatusText checks that the status text is complete and fits a terminal.
 func TestClusterStatusText(t *testing.T) {
-	now := time.Now().Truncate(time.Second) // as a LeaseSet's dates are
+	now := time.Now().Truncate(time.Second) // LeaseSet dates have a resolution of one second
 	var text strings.Builder
 	statusOf(fourRouters(t, now), now).text(&text)
 	for _, line := range strings.Split(text.String(), "\n") {
-		if len(line) > widest && !strings.HasPrefix(line, "[!]") {
-			t.Errorf("%d columns: %s", len(line), line)
+		if len(line) > maxColumns && !strings.HasPrefix(line, "[!]") {
+			t.Errorf("line has %d columns, want at most %d: %s", len(line), maxColumns, line)
 		}
 	}
 	for _, want := range []string{
@@ -294,7 +295,7 @@ func TestClusterStatusText(t *testing.T) {
 		"\n[!] frontends: 3 of 4 are connected with a working router; router-falkenstein-3 is disconnected\n",
 	} {
 		if !strings.Contains(text.String(), want) {
-			t.Errorf("no %q", want)
+			t.Errorf("status does not contain %q", want)
 		}
 	}
 	if t.Failed() {
@@ -302,34 +303,35 @@ func TestClusterStatusText(t *testing.T) {
 	}
 }
 
-// JSON has each tunnel, with whether it is listed, and what is well and what is not.
+// TestClusterStatusJSON checks that the JSON status reports the cluster's health and, for each
+// tunnel, whether it is listed.
 func TestClusterStatusJSON(t *testing.T) {
-	now := time.Now().Truncate(time.Second) // as a LeaseSet's dates are
+	now := time.Now().Truncate(time.Second) // LeaseSet dates have a resolution of one second
 	text, err := json.Marshal(statusOf(fourRouters(t, now), now))
 	if err != nil {
 		t.Fatal(err)
 	}
 	v := decode[statusView](t, string(text))
 	if v.healthy() || v.NetDB == nil || !v.NetDB.Found || v.Publication == nil || len(v.Publication.GivenTo) != 1 || v.Leader != "balancer-1" {
-		t.Errorf("%s", text)
+		t.Errorf("status = %s, want an unhealthy cluster led by balancer-1, published through one router and found in the netDB", text)
 	}
 	for i, f := range v.Frontends {
 		for _, tunnel := range f.Tunnels {
 			if tunnel.Listed != (i < 3) || tunnel.Gateway == "" || time.Until(tunnel.Ends) < 50*time.Second {
-				t.Errorf("tunnel of %s: %+v", f.Name, tunnel)
+				t.Errorf("tunnel of %s = %+v, want Listed %v, a gateway and at least 50s left", f.Name, tunnel, i < 3)
 			}
 		}
 		if len(f.Tunnels) != 3 || f.Own == nil || (f.ClockOffMS == nil) != (i == 2) {
-			t.Errorf("%+v", f)
+			t.Errorf("frontend = %+v, want 3 tunnels, a LeaseSet, and a clock offset only if attached", f)
 		}
 	}
 	if !statusOf(&controlpb.Status{Leader: true, Frontends: []*controlpb.FrontendStatus{{Attached: true, Up: true}}, Merged: &controlpb.LeaseSetStatus{Expires: now.Unix() + 9}}, now).healthy() {
-		t.Error("a leader of an earlier version, which tells less, is not well")
+		t.Error("status of an older leader, which has fewer fields, is unhealthy; want healthy")
 	}
 }
 
-// watches has the status of the cluster printed again and again, until it is told to end.
-func (s *site) watches() {
+// checkWatch checks that cluster status --watch prints the status repeatedly until SIGTERM.
+func (s *site) checkWatch() {
 	s.t.Helper()
 	fails(s.t, exitUsage, []string{"--check cannot be combined with --watch"}, "", append([]string{"cluster", "status", "--watch", "--check"}, s.access("b1")...)...)
 	fails(s.t, exitUsage, []string{"--every 0s"}, "", append([]string{"cluster", "status", "--every", "0s"}, s.access("b1")...)...)
@@ -350,6 +352,6 @@ func (s *site) watches() {
 	watch.Process.Signal(syscall.SIGTERM)
 	_, _ = io.Copy(io.Discard, out)
 	if err := watch.Wait(); err != nil || times < 2 {
-		s.t.Errorf("shown %d times, %v", times, err)
+		s.t.Errorf("status --watch printed the status %d times and exited with %v, want 2 times and success", times, err)
 	}
 }

@@ -33,7 +33,7 @@ func TestDestinationsOnOneleaseRouters(t *testing.T) {
 	t.Parallel()
 	network, s := ct.NewNetwork(t), newSite(t)
 	s.join("frontend", "a")
-	start(t, "frontend", "--dir", s.of("a"), "--sam", "127.0.0.1:0", "--router", network.NewRouter().AccessFile(t))
+	start(t, "frontend", "--dir", s.nodeDir("a"), "--sam", "127.0.0.1:0", "--router", network.NewRouter().AccessFile(t))
 	testDestinations(t, s, ct.Must(network.NewHosting().Open(t.Context(), onelease.Opening{})).Host().DialContext, nil)
 }
 
@@ -58,13 +58,13 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 			return err == nil
 		})
 	}
-	command := func(args ...string) run { return try(t, "", append(args, s.access("operator")...)...) }
+	command := func(args ...string) runResult { return try(t, "", append(args, s.access("operator")...)...) }
 	serve := func(destination string) { // all backends have the same name
 		token := do(t, append([]string{"cluster", "invite", "--role", "backend", "--name", "web", "--destination", destination}, s.access("operator")...)...)
-		if r := try(t, token, "cluster", "join", "--dir", s.of(destination)); r.code != 0 {
-			t.Fatalf("join: %+v", r)
+		if r := try(t, token, "cluster", "join", "--dir", s.nodeDir(destination)); r.code != 0 {
+			t.Fatalf("cluster join = %+v, want success", r)
 		}
-		start(t, append([]string{"backend", "--dir", s.of(destination), "--destination", destination, "--builtin", "site", "--set", `site.root="` + page(t, destination) + `"`}, frontends...)...)
+		start(t, append([]string{"backend", "--dir", s.nodeDir(destination), "--destination", destination, "--builtin", "site", "--set", `site.root="` + page(t, destination) + `"`}, frontends...)...)
 	}
 	s.add("b2")
 	s.add("b3")
@@ -79,31 +79,31 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	download := ct.Must(client.Do(request)).Body
 	defer download.Close()
 
-	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.out, shop) || !strings.Contains(r.said, "rules out a downgrade") {
-		t.Fatalf("add: %+v", r)
+	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.stdout, shop) || !strings.Contains(r.stderr, "rules out a downgrade") {
+		t.Fatalf("destination add = %+v, want the address and a downgrade warning", r)
 	}
-	if r := command("status", "--check"); r.code != exitFailed || !strings.Contains(r.out, "[!] destination shop: reachable: ") {
-		t.Errorf("status without a backend: %+v", r)
+	if r := command("status", "--check"); r.code != exitFailed || !strings.Contains(r.stdout, "[!] destination shop: reachable: ") {
+		t.Errorf("status --check without a backend = %+v, want shop reported as unreachable", r)
 	}
 	serve("shop")
 	awaitPage(shop, "shop")
 	ct.Await(t, "both Destinations", func() bool { return command("status", "--check").code == 0 })
 
-	before := decode[statusView](t, command("status", "--destination", "shop", "--json").out)
+	before := decode[statusView](t, command("status", "--destination", "shop", "--json").stdout)
 	s.kill(before.Leader)
 	ct.Await(t, "an election", func() bool { return command("status").code == 0 })
 	s.start(before.Leader) // the frontends joined before the other balancers, and know only this one
 	ct.Await(t, "the next leader", func() bool {
 		r := command("status", "--destination", shop, "--json", "--check")
-		return r.code == 0 && decode[statusView](t, r.out).Term > before.Term
+		return r.code == 0 && decode[statusView](t, r.stdout).Term > before.Term
 	})
 	awaitPage(shop, "shop")
 	awaitPage(first, "default")
 
 	do(t, append([]string{"cluster", "destination", "remove", "shop"}, s.access("operator")...)...)
-	ct.Await(t, "the backend to notice", func() bool { return try(t, "", "status", "--dir", s.of("shop")).code != 0 })
+	ct.Await(t, "the backend to notice", func() bool { return try(t, "", "status", "--dir", s.nodeDir("shop")).code != 0 })
 	for name := range s.running {
-		ct.Await(t, name+" to delete the keys", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.of(name), "destinations")))) == 0 })
+		ct.Await(t, name+" to delete the keys", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.nodeDir(name), "destinations")))) == 0 })
 	}
 	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
 		t.Errorf("downloaded %d bytes, %v; want %d", n, err, size)
@@ -113,7 +113,7 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 func TestDestinationCommands(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	blogKeys := s.of("blog.dat")
+	blogKeys := s.nodeDir("blog.dat")
 	refused := func(code int, want string, args ...string) {
 		t.Helper()
 		fails(t, code, []string{want}, "", append(append([]string{"cluster"}, args...), s.access("b1")...)...)
@@ -134,18 +134,18 @@ func TestDestinationCommands(t *testing.T) {
 	if format := s.members().Format; format != 2 {
 		t.Errorf("format %d before a Destination was added, want 2", format)
 	}
-	s.cluster("backup", s.of("before"))
+	s.cluster("backup", s.nodeDir("before"))
 
 	s.cluster("destination", "add", "blog", "--new-keys", blogKeys)
 	s.cluster("destination", "add", "blog", "--keys", blogKeys)
-	refused(exitFailed, "already has a Destination named", "destination", "add", "blog", "--new-keys", s.of("other.dat"))
+	refused(exitFailed, "already has a Destination named", "destination", "add", "blog", "--new-keys", s.nodeDir("other.dat"))
 	refused(exitFailed, "already serves", "destination", "add", "diary", "--keys", blogKeys)
-	refused(exitFailed, "added after the backup", "restore", s.of("before"))
+	refused(exitFailed, "added after the backup", "restore", s.nodeDir("before"))
 	s.cluster("policy", "set", "--hops", "2", "--destination", "blog")
 	token := s.cluster("invite", "--role", "backend", "--name", "web", "--destination", "blog")
-	try(t, token, "cluster", "join", "--dir", s.of("web"))
-	fails(t, exitUsage, []string{"was invited for Destination blog"}, "", "backend", "--dir", s.of("web"), "--destination", "default", "--builtin", "echo")
-	s.cluster("backup", s.of("after"))
+	try(t, token, "cluster", "join", "--dir", s.nodeDir("web"))
+	fails(t, exitUsage, []string{"was invited for Destination blog"}, "", "backend", "--dir", s.nodeDir("web"), "--destination", "default", "--builtin", "echo")
+	s.cluster("backup", s.nodeDir("after"))
 
 	want := "default=" + s.members().Destination + " blog=" + ct.Must(i2p.ReadKeyFile(blogKeys)).Destination.Base32()
 	check := func(when string) {
@@ -162,14 +162,14 @@ func TestDestinationCommands(t *testing.T) {
 	}
 	check("after add")
 	s.cluster("destination", "remove", "blog")
-	testkit.Until(t, "the keys are deleted", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.of("b1"), "destinations")))) == 0 })
-	s.cluster("restore", s.of("after"))
+	testkit.Until(t, "the keys are deleted", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.nodeDir("b1"), "destinations")))) == 0 })
+	s.cluster("restore", s.nodeDir("after"))
 	check("after restore")
 
 	s.kill("b1")
-	ct.Check(os.RemoveAll(filepath.Join(s.of("b1"), "raft")))
-	ct.Check(os.RemoveAll(filepath.Join(s.of("b1"), "destinations")))
-	do(t, "cluster", "restore", s.of("after"), "--dir", s.of("b1"), "--offline")
+	ct.Check(os.RemoveAll(filepath.Join(s.nodeDir("b1"), "raft")))
+	ct.Check(os.RemoveAll(filepath.Join(s.nodeDir("b1"), "destinations")))
+	do(t, "cluster", "restore", s.nodeDir("after"), "--dir", s.nodeDir("b1"), "--offline")
 	s.start("b1")
 	check("after an offline restore")
 }

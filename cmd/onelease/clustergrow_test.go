@@ -8,7 +8,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A frontend that started with one balancer survives its loss after others have joined.
+// TestFrontendFindsNewBalancers checks that a frontend survives the loss of its initial balancer
+// after others have joined.
 func TestFrontendFindsNewBalancers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for the frontend to update its addresses")
@@ -16,14 +17,14 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "east")
-	start(t, "frontend", "--dir", s.of("east"), "--router", quickRouter(t), "--member", "--publisher", "--sam", freeAddr(t))
+	start(t, "frontend", "--dir", s.nodeDir("east"), "--router", quickRouter(t), "--member", "--publisher", "--sam", freeAddr(t))
 	attachedAt := func(balancer string) func() bool {
 		return func() bool {
-			r := try(t, "", "cluster", "status", "--json", "--dir", s.of(balancer))
+			r := try(t, "", "cluster", "status", "--json", "--dir", s.nodeDir(balancer))
 			if r.code != 0 {
 				return false
 			}
-			status := decode[statusView](t, r.out)
+			status := decode[statusView](t, r.stdout)
 			return status.InOffice && len(status.Frontends) == 1 && status.Frontends[0].Attached
 		}
 	}
@@ -31,12 +32,12 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 	s.add("b2")
 	s.add("b3")
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
-		if info, _ := nodedir.Read(s.of("east")); len(info.Balancers) == 3 {
+		if info, _ := nodedir.Read(s.nodeDir("east")); len(info.Balancers) == 3 {
 			break
 		} else if time.Now().After(deadline) {
-			t.Fatalf("the frontend knows %v", info.Balancers)
+			t.Fatalf("frontend's balancers = %v, want 3", info.Balancers)
 		}
 	}
 	s.kill("b1")
-	testkit.Until(t, "it attaches to the next leader", attachedAt("b2"))
+	testkit.Until(t, "the frontend attaches to the next leader", attachedAt("b2"))
 }

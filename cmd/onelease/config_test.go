@@ -20,11 +20,12 @@ const (
 	goodBackend  = "dir = \"d\"\n" + goodFrontend + goodService
 )
 
-// broken are files that cannot be used: the line, the key, and words of what to do.
-var broken = []struct {
+// brokenFiles lists invalid configuration files, with the line, key and hint that each error must
+// contain.
+var brokenFiles = []struct {
 	role, text string
 	line       int
-	key, cure  string
+	key, hint  string
 }{
 	{"sam", "lisen = [\"127.0.0.1:1\"]\n", 1, "lisen", `did you mean "listen"?`},
 	{"sam", "\n\nfrobnicate = 1\n", 3, "frobnicate", "the keys are listen"},
@@ -113,14 +114,15 @@ var broken = []struct {
 	{"balancer", "dir = \"d\"\npassphrase = \"hunter2\"\n", 2, "passphrase", `"passphrase-file"`},
 }
 
-// TestBrokenFiles: each error names the line, the key and the cure, and no secret.
+// TestBrokenFiles checks that each error names the line and the key, suggests a fix, and reveals no
+// secret.
 func TestBrokenFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	for _, test := range broken {
+	for _, test := range brokenFiles {
 		testkit.WriteFile(t, path, test.text, 0o644)
 		got, err := checkFile(path, test.role)
 		if err != nil || got.OK || len(got.Problems) == 0 {
-			t.Errorf("%s, %q: %+v, %v", test.role, test.text, got, err)
+			t.Errorf("%s, %q: checkFile = %+v, %v; want problems", test.role, test.text, got, err)
 			continue
 		}
 		p := got.Problems[0]
@@ -129,16 +131,16 @@ func TestBrokenFiles(t *testing.T) {
 			t.Errorf("%s, %q: line %d, key %q, want %d and %q: %s", test.role, test.text, p.Line, p.Key, test.line, test.key, p.Error)
 		}
 		last := test.key[strings.LastIndexByte(test.key, '.')+1:]
-		if !strings.Contains(p.Error, last) || !strings.Contains(p.Error, test.cure) {
-			t.Errorf("%s, %q: %q does not say %q and %q", test.role, test.text, p.Error, last, test.cure)
+		if !strings.Contains(p.Error, last) || !strings.Contains(p.Error, test.hint) {
+			t.Errorf("%s, %q: error %q, want it to contain %q and %q", test.role, test.text, p.Error, last, test.hint)
 		}
 		if strings.Contains(p.Error, "hunter2") || strings.Contains(p.Error, "AAAA") {
-			t.Errorf("%s, %q: %q has a secret", test.role, test.text, p.Error)
+			t.Errorf("%s, %q: error %q reveals a secret", test.role, test.text, p.Error)
 		}
 	}
 }
 
-// TestConfigCheck is about the command's output and exit code.
+// TestConfigCheck checks the output and exit code of config check.
 func TestConfigCheck(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -147,21 +149,21 @@ func TestConfigCheck(t *testing.T) {
 	other := filepath.Join(dir, "x.toml")
 	testkit.WriteFile(t, other, goodRouter, 0o644)
 	testkit.WriteFile(t, bad, "drain_limit = \"5m\"\nweigth = 1\n", 0o644)
-	if r := try(t, "", "config", "check", good); r.code != 0 || !strings.Contains(r.out, "sam.toml: ok, for onelease sam") {
-		t.Errorf("a good file: %+v", r)
+	if r := try(t, "", "config", "check", good); r.code != 0 || !strings.Contains(r.stdout, "sam.toml: ok, for onelease sam") {
+		t.Errorf("config check of a valid file = %+v, want ok", r)
 	}
 	r := try(t, "", "config", "check", good, bad)
-	if r.code != exitUsage || !strings.Contains(r.out, bad+`: line 2: unknown key "weigth": did you mean "weight"?`) || !strings.Contains(r.said, "1 file of 2") {
-		t.Errorf("a bad file: %+v", r)
+	if r.code != exitUsage || !strings.Contains(r.stdout, bad+`: line 2: unknown key "weigth": did you mean "weight"?`) || !strings.Contains(r.stderr, "1 file of 2") {
+		t.Errorf("config check of an invalid file = %+v, want a usage error for line 2", r)
 	}
 	r = try(t, "", "config", "check", "--json", good, bad)
-	files := decode[configView](t, r.out)
+	files := decode[configView](t, r.stdout)
 	want := []problemView{
 		{1, "drain_limit", `line 1: unknown key "drain_limit": did you mean "drain-limit"?`},
 		{2, "weigth", `line 2: unknown key "weigth": did you mean "weight"?`},
 	}
 	if r.code != exitUsage || len(files) != 2 || !files[0].OK || files[1].Role != "backend" || !reflect.DeepEqual(files[1].Problems, want) {
-		t.Errorf("JSON: %+v", r)
+		t.Errorf("config check --json = %+v, want a usage error with problems %+v", r, want)
 	}
 	for args, words := range map[string][]string{
 		"check":                           {"no file given"},
@@ -174,32 +176,32 @@ func TestConfigCheck(t *testing.T) {
 	} {
 		r := try(t, "", append([]string{"config"}, strings.Fields(args)...)...)
 		for _, w := range words {
-			if r.code != exitUsage || !strings.Contains(r.said+r.out, w) {
-				t.Errorf("config %s: %+v does not say %q", args, r, w)
+			if r.code != exitUsage || !strings.Contains(r.stderr+r.stdout, w) {
+				t.Errorf("config %s = %+v, want a usage error containing %q", args, r, w)
 			}
 		}
 	}
 }
 
-// TestExamples: the example of each role can be used as it is; so can each key that is
-// commented out, by its kind.
+// TestExamples checks that each role's example is valid as it is, and still decodes with all its
+// keys uncommented.
 func TestExamples(t *testing.T) {
 	for _, r := range roles {
 		path := filepath.Join(t.TempDir(), "file")
 		testkit.WriteFile(t, path, r.example(), 0o644)
 		if got, err := checkFile(path, r.name); err != nil || !got.OK {
-			t.Errorf("%s: %+v, %v", r.name, got, err)
+			t.Errorf("%s: checkFile = %+v, %v; want OK", r.name, got, err)
 		}
 		if err := tomlconf.Decode([]byte(uncomment(r.example())), r.empty()); err != nil {
 			t.Errorf("%s with all keys: %v in\n%s", r.name, err, uncomment(r.example()))
 		}
 		if again := r.example(); strings.Contains(again, "hunter") || strings.Count(again, "\n") < 20 {
-			t.Errorf("%s:\n%s", r.name, again)
+			t.Errorf("example of %s is shorter than 20 lines or contains a password:\n%s", r.name, again)
 		}
 	}
 }
 
-// uncomment takes the # from lines that are no comments.
+// uncomment removes the # from commented-out keys.
 func uncomment(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -211,8 +213,8 @@ func uncomment(text string) string {
 	return b.String()
 }
 
-// TestKeysAreDescribed: each has what the example, the reference and a flag are made of,
-// and there is a flag for each of the same default.
+// TestKeysAreDescribed checks that each key has the tags needed to generate the example, the
+// reference and its flag, and that the flag exists.
 func TestKeysAreDescribed(t *testing.T) {
 	commands := root()
 	for _, r := range roles {
@@ -221,49 +223,49 @@ func TestKeysAreDescribed(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, k := range tomlconf.Keys(r.empty()) {
-			described(t, r.name, k)
+			checkDescribed(t, r.name, k)
 			flag := cmd.Flags().Lookup(k.Flag)
 			if k.Flag != "-" && (flag == nil || k.Table == nil && !strings.Contains(flag.Usage, strings.Trim(strings.Fields(k.Comment)[0], ","))) {
 				t.Errorf("%s: no flag for the key %s", r.name, k.Name)
 			}
 			for _, inner := range k.Table {
-				described(t, r.name+"."+k.Name, inner)
+				checkDescribed(t, r.name+"."+k.Name, inner)
 			}
 		}
 	}
 }
 
-func described(t *testing.T, of string, k tomlconf.Key) {
+func checkDescribed(t *testing.T, prefix string, k tomlconf.Key) {
 	t.Helper()
 	if k.Comment == "" || k.Table == nil && k.Default == "" && k.Example == "" {
-		t.Errorf("%s: the key %s has no comment, or neither a default nor an example", of, k.Name)
+		t.Errorf("%s: the key %s has no comment, or neither a default nor an example", prefix, k.Name)
 	}
 	if k.Value != "" && k.Value != "duration" && !strings.Contains(k.Comment, k.Value) {
-		t.Errorf("%s: the comment of %s does not have %q: %s", of, k.Name, k.Value, k.Comment)
+		t.Errorf("%s: comment of %s does not contain %q: %s", prefix, k.Name, k.Value, k.Comment)
 	}
 }
 
-// TestDefaultsOfFiles: the tags say what the code does.
+// TestDefaultsOfFiles checks that the default tags match the defaults in the code.
 func TestDefaultsOfFiles(t *testing.T) {
-	for _, of := range []func() any{func() any { return newFrontendFile() }, func() any { return newBalancerFile() }} {
-		is := of()
-		for _, k := range tomlconf.Keys(is) {
+	for _, newFile := range []func() any{func() any { return newFrontendFile() }, func() any { return newBalancerFile() }} {
+		defaults := newFile()
+		for _, k := range tomlconf.Keys(defaults) {
 			if k.Default == "" {
-				if !tomlconf.Field(reflect.ValueOf(is).Elem(), k.Name).IsZero() {
-					t.Errorf("%T: %s has a default that no tag says", is, k.Name)
+				if !tomlconf.Field(reflect.ValueOf(defaults).Elem(), k.Name).IsZero() {
+					t.Errorf("%T: %s has a default value but no default tag", defaults, k.Name)
 				}
 				continue
 			}
-			again := of()
-			if err := tomlconf.Decode([]byte(k.Name+" = "+k.Default), again); err != nil || !reflect.DeepEqual(is, again) {
-				t.Errorf("%T: %s = %s is not the default: %+v, %v", is, k.Name, k.Default, again, err)
+			decoded := newFile()
+			if err := tomlconf.Decode([]byte(k.Name+" = "+k.Default), decoded); err != nil || !reflect.DeepEqual(defaults, decoded) {
+				t.Errorf("%T: %s = %s is not the default: %+v, %v", defaults, k.Name, k.Default, decoded, err)
 			}
 		}
 	}
 }
 
-// TestFlagsOnTop: a flag replaces what the file says, and an error is of the line only if
-// the file has the value.
+// TestFlagsOnTop checks that flags override the file, and that an error names a line only if the
+// value came from the file.
 func TestFlagsOnTop(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "frontend.toml")
@@ -271,13 +273,13 @@ func TestFlagsOnTop(t *testing.T) {
 	fails(t, exitUsage, []string{file + ": line 2:", `--dont-publish "maybe"`}, "", "frontend", "--config", file)
 	fails(t, exitUsage, []string{filepath.Join(filepath.Dir(file), "nowhere"), "not the directory of a node"}, "", "frontend", "--config", file, "--dont-publish", "auto")
 	r := try(t, "", "frontend", "--config", file, "--dont-publish", "perhaps")
-	if r.code != exitUsage || strings.Contains(r.said, "line") || !strings.Contains(r.said, "perhaps") {
-		t.Errorf("%+v", r)
+	if r.code != exitUsage || strings.Contains(r.stderr, "line") || !strings.Contains(r.stderr, "perhaps") {
+		t.Errorf("frontend = %+v, want a usage error that names the flag's value and no line", r)
 	}
 	fails(t, exitUsage, []string{"line 1", `did you mean "dir"`}, "", "balancer", "--config", secretFile(t, "dirr = \"x\"\n"))
 }
 
-// TestChangedKeys: those that only a start reads are named.
+// TestChangedKeys checks that a reload names the changed keys that require a restart.
 func TestChangedKeys(t *testing.T) {
 	type table struct {
 		Name string `toml:"name"`
@@ -289,21 +291,21 @@ func TestChangedKeys(t *testing.T) {
 		Cert   string           `toml:"cert" reload:"yes"`
 		Tables []table          `toml:"table"`
 	}
-	was := file{1, 2, "a", []table{{"x", "y"}}}
+	old := file{1, 2, "a", []table{{"x", "y"}}}
 	for _, test := range []struct {
-		is   file
-		want string
+		updated file
+		want    string
 	}{
-		{was, ""},
+		{old, ""},
 		{file{1, 2, "b", []table{{"x", "z"}}}, ""},
 		{file{2, 3, "a", []table{{"x", "y"}}}, "weight, limit"},
 		{file{1, 2, "a", []table{{"q", "y"}}}, "table.name"},
 		{file{1, 2, "a", nil}, "table"},
 	} {
-		c := configFile{keyFlags: keyFlags{keys: tomlconf.Keys(was)}, path: "f"}
-		got := fmt.Sprint(c.changed(&was, &test.is))
+		c := configFile{keyFlags: keyFlags{keys: tomlconf.Keys(old)}, path: "f"}
+		got := fmt.Sprint(c.changed(&old, &test.updated))
 		if test.want == "" && got != "<nil>" || !strings.Contains(got, test.want) || test.want != "" && !strings.Contains(got, "restart") {
-			t.Errorf("%+v: %s, want %q", test.is, got, test.want)
+			t.Errorf("changed(%+v) = %s, want %q", test.updated, got, test.want)
 		}
 	}
 }

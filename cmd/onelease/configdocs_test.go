@@ -30,16 +30,16 @@ func TestConfigDocs(t *testing.T) {
 	if !configBlock.Match(old) {
 		t.Fatalf("%s has no block for the tables", configDocs)
 	}
-	made := configBlock.ReplaceAllFunc(old, func(b []byte) []byte {
+	generated := configBlock.ReplaceAllFunc(old, func(b []byte) []byte {
 		parts := configBlock.FindSubmatch(b)
 		return fmt.Appendf(nil, "%s%s\n%s", parts[1], docsTables(t), parts[2])
 	})
 	switch {
-	case bytes.Equal(old, made):
+	case bytes.Equal(old, generated):
 	case !*updateConfigDocs:
 		t.Error("docs/configuration.md is out of date: run make generate")
 	default:
-		if err := os.WriteFile(configDocs, made, 0o644); err != nil {
+		if err := os.WriteFile(configDocs, generated, 0o644); err != nil {
 			t.Error(err)
 		}
 	}

@@ -16,18 +16,18 @@ func TestConfigImport(t *testing.T) {
 	testkit.WriteFile(t, file, text, 0o644)
 	for router, want := range map[string]string{"own": "[[own-router]]", "a=127.0.0.1:1": `address = "127.0.0.1:1"`} {
 		r := try(t, "", "config", "import", file, "--router", router)
-		if r.code != 0 || !strings.Contains(r.out, want) || !strings.Contains(r.said, "[web] options not carried over: gzip") {
-			t.Errorf("%+v", r)
+		if r.code != 0 || !strings.Contains(r.stdout, want) || !strings.Contains(r.stderr, "[web] options not carried over: gzip") {
+			t.Errorf("config import = %+v, want %q and a warning about gzip", r, want)
 		}
-		if strings.Contains(r.said, "joins the public I2P network") != (router == "own") {
-			t.Errorf("--router %s: %s", router, r.said)
+		if strings.Contains(r.stderr, "joins the public I2P network") != (router == "own") {
+			t.Errorf("--router %s: %s", router, r.stderr)
 		}
-		testkit.WriteFile(t, out, r.out, 0o644)
+		testkit.WriteFile(t, out, r.stdout, 0o644)
 		do(t, "config", "check", out)
 	}
 	testkit.WriteFile(t, file, text+"i2cp.leaseSetType = 5\n", 0o644)
-	if r := try(t, "", "config", "import", file); r.code != exitUsage || r.out != "" || !strings.Contains(r.said, "tunnels.conf:7: [web] i2cp.leaseSetType") {
-		t.Errorf("%+v", r)
+	if r := try(t, "", "config", "import", file); r.code != exitUsage || r.stdout != "" || !strings.Contains(r.stderr, "tunnels.conf:7: [web] i2cp.leaseSetType") {
+		t.Errorf("config import = %+v, want a usage error for line 7", r)
 	}
 	fails(t, exitUsage, []string{"no file given"}, "", "config", "import")
 }
@@ -39,7 +39,7 @@ func TestConfigImportIncludesStoppedTunnel(t *testing.T) {
 	file := testkit.TempFile(t, "i2ptunnel.config", text, 0o644)
 	fails(t, exitUsage, []string{"--include 'I2P webserver'"}, "", "config", "import", file)
 	r := try(t, "", "config", "import", file, "--include", "I2P webserver")
-	if r.code != 0 || !strings.Contains(r.out, "127.0.0.1:7658") || !strings.Contains(r.said, "only one hop") {
+	if r.code != 0 || !strings.Contains(r.stdout, "127.0.0.1:7658") || !strings.Contains(r.stderr, "only one hop") {
 		t.Errorf("import with --include = %+v, want the site and a warning about its hops", r)
 	}
 }

@@ -14,11 +14,10 @@ import (
 	"github.com/onelease/onelease/test/docs"
 )
 
-// shellWord is a piece of a line: of a word, in quotes or bare, or what ends a command.
+// shellWord matches one token of a shell line: a quoted or bare part of a word, or a separator.
 var shellWord = regexp.MustCompile(`'[^']*'|"[^"]*"|\$\([^)]*\)|&&|\d?[<>]|[|;)]|\s+#.*|\s+|[^\s'"|;<>)$]+|\$`)
 
-// docsCommands are the commands of onelease in a line of documentation, each the words
-// that follow its name.
+// docsCommands returns the arguments of each onelease command in a line of documentation.
 func docsCommands(line string) (commands [][]string) {
 	var words []string
 	var word string
@@ -29,7 +28,7 @@ func docsCommands(line string) (commands [][]string) {
 	}
 	finish := func() {
 		end()
-		if i := slices.IndexFunc(words, func(w string) bool { return filepath.Base(w) == "onelease" }); i >= 0 && runs(words[:i]) {
+		if i := slices.IndexFunc(words, func(w string) bool { return filepath.Base(w) == "onelease" }); i >= 0 && isCommandPrefix(words[:i]) {
 			commands = append(commands, words[i+1:])
 		}
 		words = nil
@@ -51,7 +50,7 @@ func docsCommands(line string) (commands [][]string) {
 	return commands
 }
 
-// unquote takes a pair of quotes away.
+// unquote removes a surrounding pair of quotes.
 func unquote(part string) string {
 	if part[0] == '\'' || part[0] == '"' {
 		return part[1 : len(part)-1]
@@ -59,9 +58,9 @@ func unquote(part string) string {
 	return part
 }
 
-// runs reports whether what stands before the name has it run: nothing, go run, or ssh to
-// another machine.
-func runs(before []string) bool {
+// isCommandPrefix reports whether the words before a program's name cause it to be run. They must
+// be empty, "go run" or "ssh HOST".
+func isCommandPrefix(before []string) bool {
 	return len(before) == 0 || slices.Equal(before, []string{"go", "run"}) || len(before) == 2 && before[0] == "ssh"
 }
 
@@ -74,54 +73,53 @@ func docsPages(t *testing.T, read func(root string) ([]docs.Page, error)) []docs
 	return pages
 }
 
-// TestDocsCommands: the commands in README.md and docs/ are there, with their flags, the
-// values of these, and as many arguments. Package test/docs runs them, but for those that its plans
-// leave out.
+// TestDocsCommands checks that the commands in README.md and docs/ exist and have valid flags and
+// arguments. Package test/docs runs them, except for those that its plans skip.
 func TestDocsCommands(t *testing.T) {
 	checked := 0
 	for _, page := range docsPages(t, docs.Pages) {
 		for _, line := range strings.Split(page.Text, "\n") {
-			code, is := strings.CutPrefix(line, "    ")
-			if !is {
+			code, ok := strings.CutPrefix(line, "    ")
+			if !ok {
 				continue
 			}
 			for _, words := range docsCommands(code) {
 				checked++
-				if err := parses(words); err != nil {
+				if err := parseCommand(words); err != nil {
 					t.Errorf("%s: %s: %v", page.Path, strings.TrimSpace(line), err)
 				}
 			}
 		}
 	}
 	if checked < 50 {
-		t.Errorf("found %d commands, which are too few: the pages are written in another way now", checked)
+		t.Errorf("found %d commands, want at least 50; has the format of the docs changed?", checked)
 	}
 }
 
-// inline is a command in a sentence.
-var inline = regexp.MustCompile("`(onelease [^`]+)`")
+// inlineCommand matches a command inside a sentence.
+var inlineCommand = regexp.MustCompile("`(onelease [^`]+)`")
 
-// TestDocsSentences: so are those that a sentence names, but for their arguments, which it
-// may leave out.
+// TestDocsSentences checks that the commands named inside sentences exist. They may omit their
+// arguments.
 func TestDocsSentences(t *testing.T) {
 	checked := 0
 	for _, page := range docsPages(t, docs.AllPages) {
-		for _, code := range inline.FindAllStringSubmatch(page.Text, -1) {
+		for _, code := range inlineCommand.FindAllStringSubmatch(page.Text, -1) {
 			for _, words := range docsCommands(strings.ReplaceAll(code[1], "\n", " ")) {
 				checked++
-				if err := named(words); err != nil {
+				if err := parsePartialCommand(words); err != nil {
 					t.Errorf("%s: %s: %v", page.Path, code[1], err)
 				}
 			}
 		}
 	}
 	if checked < 50 {
-		t.Errorf("found %d commands, which are too few: the pages are written in another way now", checked)
+		t.Errorf("found %d commands, want at least 50; has the format of the docs changed?", checked)
 	}
 }
 
-// named reports what is wrong with a command that lacks its arguments.
-func named(words []string) error {
+// parsePartialCommand parses a command that may omit its arguments.
+func parsePartialCommand(words []string) error {
 	cmd, rest, err := root().Find(words)
 	if err == nil {
 		err = cmd.ParseFlags(rest)
@@ -135,14 +133,14 @@ func named(words []string) error {
 	return err
 }
 
-// file is a block of TOML that says of which role it is.
-var file = regexp.MustCompile("(?s)```toml\n(# onelease (\\w+) --config.*?)```")
+// tomlBlock matches a TOML block whose first line names its role.
+var tomlBlock = regexp.MustCompile("(?s)```toml\n(# onelease (\\w+) --config.*?)```")
 
-// TestDocsFiles: files of settings in the docs are taken.
+// TestDocsFiles checks that the configuration files in the docs are valid.
 func TestDocsFiles(t *testing.T) {
 	found := 0
 	for _, page := range docsPages(t, docs.Pages) {
-		for _, block := range file.FindAllStringSubmatch(page.Text, -1) {
+		for _, block := range tomlBlock.FindAllStringSubmatch(page.Text, -1) {
 			found++
 			path := filepath.Join(t.TempDir(), block[2]+".toml")
 			testkit.WriteFile(t, path, block[1], 0o644)
@@ -150,14 +148,14 @@ func TestDocsFiles(t *testing.T) {
 		}
 	}
 	if found == 0 {
-		t.Error("found no file: the pages are written in another way now")
+		t.Error("found no configuration file; has the format of the docs changed?")
 	}
 }
 
-// parses reads a command without running it; of one with --help not the arguments.
-func parses(words []string) error {
-	named := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return w == "--help" })
-	cmd, rest, err := root().Find(named)
+// parseCommand parses a command without running it. With --help, the arguments are not validated.
+func parseCommand(words []string) error {
+	withoutHelp := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return w == "--help" })
+	cmd, rest, err := root().Find(withoutHelp)
 	if err == nil {
 		err = cmd.ParseFlags(rest)
 	}
@@ -167,19 +165,19 @@ func parses(words []string) error {
 		return err
 	case cmd.HasSubCommands() && len(args) > 0:
 		return fmt.Errorf("unknown command %q", args[0])
-	case len(named) < len(words):
+	case len(withoutHelp) < len(words):
 		return nil
 	}
 	return cmd.ValidateArgs(args)
 }
 
-// TestHelpCommands: the examples in the help texts are commands that there are.
+// TestHelpCommands checks that the examples in the help texts are valid commands.
 func TestHelpCommands(t *testing.T) {
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		for _, line := range strings.Split(cmd.Example, "\n") {
 			for _, words := range docsCommands(line) {
-				if err := parses(words); err != nil {
+				if err := parseCommand(words); err != nil {
 					t.Errorf("%s --help: %s: %v", cmd.CommandPath(), strings.TrimSpace(line), err)
 				}
 			}
@@ -191,7 +189,8 @@ func TestHelpCommands(t *testing.T) {
 	walk(root())
 }
 
-// TestDocsCommandsAreFound: it reads lines as a shell does, as far as documentation needs it.
+// TestDocsCommandsAreFound checks that docsCommands splits the lines used in the docs as a shell
+// does.
 func TestDocsCommandsAreFound(t *testing.T) {
 	for line, want := range map[string]int{
 		`onelease status --watch    # onelease`:                                       1,
@@ -211,8 +210,8 @@ func TestDocsCommandsAreFound(t *testing.T) {
 		t.Errorf("words are %q, want %q", quoted[0], want)
 	}
 	for _, wrong := range []string{"statu", "status --wach", "cluster drain", "backend --drain-limit 5", "cluster statu"} {
-		if parses(strings.Fields(wrong)) == nil {
-			t.Errorf("onelease %s is taken for good", wrong)
+		if parseCommand(strings.Fields(wrong)) == nil {
+			t.Errorf("onelease %s was accepted, want an error", wrong)
 		}
 	}
 }

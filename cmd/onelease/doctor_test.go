@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// A setup that is well, over TCP, and then one in which the operator has made mistakes.
+// TestDoctor checks a correct setup over TCP, and then one with mistakes.
 func TestDoctor(t *testing.T) {
 	t.Parallel()
 	network := embedded.Start(embedded.Config{})
@@ -35,18 +35,18 @@ func TestDoctor(t *testing.T) {
 	}
 	member := "--router=a=" + serve("member-1") + ",member,inverted"
 	keys := filepath.Join(t.TempDir(), "site.dat")
-	made, err := i2p.GenerateKeys()
+	generated, err := i2p.GenerateKeys()
 	if err == nil {
-		err = i2p.WriteKeyFile(keys, made, i2p.KeyBinary)
+		err = i2p.WriteKeyFile(keys, generated, i2p.KeyBinary)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	well := try(t, "", "doctor", "--quick", "--json", "--keys", keys, member,
+	good := try(t, "", "doctor", "--quick", "--json", "--keys", keys, member,
 		"--router=b="+serve("member-2")+",member,inverted", "--router=c="+serve("publisher")+",publisher,inverted")
 	var report doctor.Report
-	if err := json.Unmarshal([]byte(well.out), &report); err != nil || well.code != 0 || report.Failed > 0 || len(report.Results) < 15 {
-		t.Errorf("exit code %d, %v, %s: %s", well.code, err, well.said, well.out)
+	if err := json.Unmarshal([]byte(good.stdout), &report); err != nil || good.code != 0 || report.Failed > 0 || len(report.Results) < 15 {
+		t.Errorf("exit code %d, %v, %s: %s", good.code, err, good.stderr, good.stdout)
 	}
 	checkMistakes(t, network, keys, member)
 }
@@ -66,16 +66,16 @@ func checkMistakes(t *testing.T, network *embedded.Network, keys, member string)
 		"fail  router c: ", "-> Give the router's I2CP port, not its SAM port",
 		"?     session b: not checked: the router does not answer",
 	} {
-		if !strings.Contains(bad.out, want) {
-			t.Errorf("does not say %q:\n%s", want, bad.out)
+		if !strings.Contains(bad.stdout, want) {
+			t.Errorf("doctor output does not contain %q:\n%s", want, bad.stdout)
 		}
 	}
-	if bad.code != exitFailed || !strings.Contains(bad.said, "checks failed") {
-		t.Errorf("exit code %d, says %q", bad.code, bad.said)
+	if bad.code != exitFailed || !strings.Contains(bad.stderr, "checks failed") {
+		t.Errorf("doctor: exit code %d, stderr %q; want failed checks", bad.code, bad.stderr)
 	}
 }
 
-// closedPort is one where nobody listens.
+// closedPort returns a loopback address on which nothing listens.
 func closedPort(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -86,7 +86,7 @@ func closedPort(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// samPort is that of a SAM bridge.
+// samPort starts a SAM bridge and returns its address.
 func samPort(t *testing.T, network *embedded.Network) string {
 	t.Helper()
 	bridge, err := samd.New(samd.Config{Embedded: network.Routers(), Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP})
@@ -99,7 +99,8 @@ func samPort(t *testing.T, network *embedded.Network) string {
 	return bridge.Addrs()[0]
 }
 
-// The settings in a role's file are checked as well; a mistake in it is wrong use.
+// TestDoctorConfig checks that doctor examines the settings in a role's file, and that an invalid
+// file is a usage error.
 func TestDoctorConfig(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -112,32 +113,32 @@ func TestDoctorConfig(t *testing.T) {
 		"users":           "",
 	} {
 		testkit.WriteFile(t, filepath.Join(dir, name), text, 0o644)
-		if err := os.Chmod(filepath.Join(dir, name), 0o640); err != nil { // with any umask
+		if err := os.Chmod(filepath.Join(dir, name), 0o640); err != nil { // regardless of the umask
 			t.Fatal(err)
 		}
 	}
-	open := "fail  files " + filepath.Join(dir, "users") + ": mode is 0640"
+	modeFailure := "fail  files " + filepath.Join(dir, "users") + ": mode is 0640"
 	for name, want := range map[string][]string{
-		"sam.toml":        {"warn  ports 0.0.0.0:7656", open, "fail  router a"},
-		"frontend-1.toml": {"fail  router r1", "fail  node " + filepath.Join(dir, "r1"), open},
-		"backend.toml":    {"fail  keys " + filepath.Join(dir, "users"), open},
-		"balancer.toml":   {"fail  node " + filepath.Join(dir, "b1"), open},
+		"sam.toml":        {"warn  ports 0.0.0.0:7656", modeFailure, "fail  router a"},
+		"frontend-1.toml": {"fail  router r1", "fail  node " + filepath.Join(dir, "r1"), modeFailure},
+		"backend.toml":    {"fail  keys " + filepath.Join(dir, "users"), modeFailure},
+		"balancer.toml":   {"fail  node " + filepath.Join(dir, "b1"), modeFailure},
 	} {
-		r := inside(t.Context(), "", "doctor", "--quick", "--config", filepath.Join(dir, name))
+		r := runInProcess(t.Context(), "", "doctor", "--quick", "--config", filepath.Join(dir, name))
 		for _, words := range want {
-			if r.code != exitFailed || !strings.Contains(r.out, words) {
-				t.Errorf("%s: exit code %d, does not say %q:\n%s", name, r.code, words, r.out)
+			if r.code != exitFailed || !strings.Contains(r.stdout, words) {
+				t.Errorf("%s: exit code %d, want a failure containing %q:\n%s", name, r.code, words, r.stdout)
 			}
 		}
 	}
-	if r := try(t, "", "doctor", "--config", filepath.Join(dir, "wrong.toml")); r.code != exitUsage || !strings.Contains(r.said, `did you mean "listen"?`) {
-		t.Errorf("exit code %d, says %q", r.code, r.said)
+	if r := try(t, "", "doctor", "--config", filepath.Join(dir, "wrong.toml")); r.code != exitUsage || !strings.Contains(r.stderr, `did you mean "listen"?`) {
+		t.Errorf("doctor: exit code %d, stderr %q; want a usage error that suggests listen", r.code, r.stderr)
 	}
 	testkit.WriteFile(t, filepath.Join(dir, "sites.toml"), "[[site]]\n", 0o644)
 	fails(t, exitUsage, []string{"read as a file for onelease sam", "up-sites.toml"}, "", "doctor", "--config", filepath.Join(dir, "sites.toml"))
 }
 
-// A site is asked at the control socket that its file names.
+// TestDoctorControl checks that doctor queries the control socket named in the site's file.
 func TestDoctorControl(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -146,17 +147,17 @@ func TestDoctorControl(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		io.WriteString(w, `{"balancer": {"frontends": [{"name": "a", "attached": true}]}, "frontends": [{"name": "a", "router_error": "it is away"}]}`)
+		io.WriteString(w, `{"balancer": {"frontends": [{"name": "a", "attached": true}]}, "frontends": [{"name": "a", "router_error": "connection refused"}]}`)
 	}), slog.New(slog.DiscardHandler))()
 	testkit.WriteFile(t, filepath.Join(dir, "up.toml"), "dir = \".\"\ncontrol = \"c\"\n[[router]]\nname = \"a\"\naddress = \""+closedPort(t)+"\"\n", 0o644)
-	r := inside(t.Context(), "", "doctor", "--quick", "--running", "--config", filepath.Join(dir, "up.toml"))
-	if want := "warn  cluster a: it is away"; !strings.Contains(r.out, want) {
-		t.Errorf("does not say %q:\n%s%s", want, r.out, r.said)
+	r := runInProcess(t.Context(), "", "doctor", "--quick", "--running", "--config", filepath.Join(dir, "up.toml"))
+	if want := "warn  cluster a: connection refused"; !strings.Contains(r.stdout, want) {
+		t.Errorf("doctor output does not contain %q:\n%s%s", want, r.stdout, r.stderr)
 	}
 }
 
-// wantDoctor has a running cluster be found well, by a balancer's directory and by a
-// backend's, down to the leases in the netDB.
+// wantDoctor checks that doctor, given the directory of each node, finds the running cluster
+// healthy, including its leases in the netDB.
 func (d *deployment) wantDoctor(nodes ...string) {
 	d.t.Helper()
 	hash, err := i2p.ParseBase32(d.b32)
@@ -164,12 +165,12 @@ func (d *deployment) wantDoctor(nodes ...string) {
 		d.t.Fatal(err)
 	}
 	for _, node := range nodes {
-		wantDoctor(d.t, d.network, hash, []string{"node", "certificate"}, "--dir", d.of(node), "--router", "member-1="+d.i2cp+",member")
+		wantDoctor(d.t, d.network, hash, []string{"node", "certificate"}, "--dir", d.nodeDir(node), "--router", "member-1="+d.i2cp+",member")
 	}
 }
 
-// wantDoctor has a site that runs found well, by its directory, down to the leases in the
-// netDB.
+// wantDoctor checks that doctor, given the site's directory, finds the running site healthy,
+// including its leases in the netDB.
 func (w *upWorld) wantDoctor(b32 string) {
 	w.t.Helper()
 	hash, err := i2p.ParseBase32(b32)
@@ -179,44 +180,45 @@ func (w *upWorld) wantDoctor(b32 string) {
 	wantDoctor(w.t, w.network, hash, []string{"keys", "roles"}, append([]string{"--dir", w.dir}, w.routers...)...)
 }
 
-// wantDoctor has a setup that runs found well, and these checks made besides those of all.
+// wantDoctor checks that doctor reports no failure for a running setup, and that the common checks
+// and the given ones pass.
 func wantDoctor(t *testing.T, network *embedded.Network, hash i2p.Hash, checks []string, args ...string) {
 	t.Helper()
 	raw, _ := network.Lookup(hash)
 	args = append([]string{"doctor", "--json", "--running", "--quick", "--console", console(t, 200, consolePage(t, raw))}, args...)
 	var report doctor.Report
-	r := inside(t.Context(), "", args...)
-	if err := json.Unmarshal([]byte(r.out), &report); err != nil {
-		t.Fatal(err, r.said)
+	r := runInProcess(t.Context(), "", args...)
+	if err := json.Unmarshal([]byte(r.stdout), &report); err != nil {
+		t.Fatal(err, r.stderr)
 	}
 	seen := map[string]doctor.State{}
-	for _, one := range report.Results {
-		if one.State == doctor.Fail {
-			t.Errorf("%+v", one)
+	for _, result := range report.Results {
+		if result.State == doctor.Fail {
+			t.Errorf("check failed: %+v", result)
 		}
-		seen[one.Check] = one.State
+		seen[result.Check] = result.State
 	}
 	for _, check := range append(checks, "cluster", "leases", "netdb", "router") {
 		if seen[check] != doctor.OK {
-			t.Errorf("%s is %q in %s", check, seen[check], r.out)
+			t.Errorf("check %s = %q, want ok; report: %s", check, seen[check], r.stdout)
 		}
 	}
 }
 
-// A dead balancer is reported.
+// TestDoctorMissesBalancer checks that doctor reports a dead balancer.
 func TestDoctorMissesBalancer(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.addrs["b2"] = freeAddr(t)
 	token := s.cluster("invite", "--role", "balancer", "--name", "b2", "--non-voter")
-	if r := try(t, token, "cluster", "join", "--dir", s.of("b2"), "--address", s.addrs["b2"]); r.code != 0 {
-		t.Fatal(r.said)
+	if r := try(t, token, "cluster", "join", "--dir", s.nodeDir("b2"), "--address", s.addrs["b2"]); r.code != 0 {
+		t.Fatal(r.stderr)
 	}
 	s.start("b2")
-	s.await("it is heard", func(m membersView) bool { return m.member("b2").State == "follower" })
+	s.await("b2 is a follower", func(m membersView) bool { return m.member("b2").State == "follower" })
 	s.kill("b2")
-	s.await("it is missed", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
-	if r := try(t, "", "doctor", "--quick", "--running", "--dir", s.of("b1")); !strings.Contains(r.out, "no response from b2") {
-		t.Errorf("the dead balancer is not reported:\n%s", r.out)
+	s.await("b2 is reported as silent", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
+	if r := try(t, "", "doctor", "--quick", "--running", "--dir", s.nodeDir("b1")); !strings.Contains(r.stdout, "no response from b2") {
+		t.Errorf("the dead balancer is not reported:\n%s", r.stdout)
 	}
 }

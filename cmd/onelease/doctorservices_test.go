@@ -40,15 +40,15 @@ settings = { target = "`+target.URL+`", port = 81 }
 	testkit.Check(t, os.Mkdir(state, 0o700))
 	start(t, "simnet", "--i2cp", router)
 	up := start(t, "up", "--config", config)
-	up.says(`file=up.toml kind="configuration file"`)
-	up.says(`file=s kind="state directory"`)
+	up.awaitLog(`file=up.toml kind="configuration file"`)
+	up.awaitLog(`file=s kind="state directory"`)
 	testkit.Until(t, "up responds", func() bool { return try(t, "", "status", "--dir", state).code == 0 })
 
 	for _, args := range [][]string{{"--proxy", target.URL, "--site", root}, {"--config", config}, {"--dir", state}} {
 		r := try(t, "", append([]string{"doctor", "--quick"}, args...)...)
 		for _, want := range []string{"fail  service proxy: visitors can read /server-status", "a2dismod status", "fail  service site: up.toml in " + root} {
-			if r.code != exitFailed || !strings.Contains(r.out, want) {
-				t.Errorf("doctor %q exited with %d and printed:\n%s\nwant a failure with %q", args, r.code, r.out, want)
+			if r.code != exitFailed || !strings.Contains(r.stdout, want) {
+				t.Errorf("doctor %q exited with %d and printed:\n%s\nwant a failure with %q", args, r.code, r.stdout, want)
 			}
 		}
 	}

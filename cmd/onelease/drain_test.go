@@ -20,7 +20,7 @@ func TestDrainedOver(t *testing.T) {
 	soon := time.Now().Add(90 * time.Second)
 	for _, c := range []struct {
 		drainProgress
-		why, says string
+		why, text string
 	}{
 		{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, closing in 90 s"},
 		{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, closing in 90 s"},
@@ -28,13 +28,13 @@ func TestDrainedOver(t *testing.T) {
 		{drainProgress{draining: true, closed: true, visitors: 2}, "its session is closed", ""},
 	} {
 		over, why := c.done()
-		if over != (c.why != "") || why != c.why || c.says != "" && c.String() != c.says {
-			t.Errorf("%+v: %v, %q; says %q, want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.says)
+		if over != (c.why != "") || why != c.why || c.text != "" && c.String() != c.text {
+			t.Errorf("%+v: done() = %v, %q and String() = %q; want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.text)
 		}
 	}
 }
 
-// A router can be stopped only when no site has a visitor on it.
+// TestDrainedOfSites checks that the drain progress counts the router's visitors across all sites.
 func TestDrainedOfSites(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "c")
 	control, err := daemon.OpenControl(socket)
@@ -49,11 +49,12 @@ func TestDrainedOfSites(t *testing.T) {
 	}
 	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, status, nil) }), slog.Default())()
 	if d, err := siteDrained(t.Context(), socket, "a"); err != nil || d != (drainProgress{draining: true, visitors: 6}) {
-		t.Errorf("%#v, %v", d, err)
+		t.Errorf("siteDrained = %#v, %v; want draining with 6 visitors", d, err)
 	}
 }
 
-// TestDrainWaitsForNoHungProcess: a process that does not answer during the drain is given up.
+// TestDrainWaitsForNoHungProcess checks that drain --wait times out if the process stops
+// responding.
 func TestDrainWaitsForNoHungProcess(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "c")
@@ -68,12 +69,13 @@ func TestDrainWaitsForNoHungProcess(t *testing.T) {
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
 	r := try(t, "", "drain", "a", "--control", socket, "--wait", "--timeout", "3s")
-	if r.code != exitFailed || r.out != "Router a is draining.\n" || !strings.Contains(r.said, "deadline exceeded") {
-		t.Errorf("exit code %d, it printed %q and said %q", r.code, r.out, r.said)
+	if r.code != exitFailed || r.stdout != "Router a is draining.\n" || !strings.Contains(r.stderr, "deadline exceeded") {
+		t.Errorf("drain: exit code %d, stdout %q, stderr %q; want a timeout after the drain started", r.code, r.stdout, r.stderr)
 	}
 }
 
-// TestDrainCluster: the same commands with the directory of a cluster's node ask its leader.
+// TestDrainCluster checks that drain, undrain and status contact the leader when given the
+// directory of a cluster node.
 func TestDrainCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -83,33 +85,33 @@ func TestDrainCluster(t *testing.T) {
 	testkit.Until(t, "the leader knows both frontends", func() bool {
 		return len(decode[statusView](t, d.cluster("status", "--json")).Frontends) == 2
 	})
-	fails(t, exitFailed, []string{"no other member"}, "", "drain", "member-1", "--dir", d.of("b1"))
+	fails(t, exitFailed, []string{"no other member"}, "", "drain", "member-1", "--dir", d.nodeDir("b1"))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { ln.Close() })
-	go func() { _ = d.network.Router("publisher").ServeI2CP(ln) }() // ends with the listener
+	go func() { _ = d.network.Router("publisher").ServeI2CP(ln) }() // returns when the listener closes
 	d.join("frontend", "other")
-	start(t, "frontend", "--dir", d.of("other"), "--router", ln.Addr().String(), "--member", "--sam", freeAddr(t))
+	start(t, "frontend", "--dir", d.nodeDir("other"), "--router", ln.Addr().String(), "--member", "--sam", freeAddr(t))
 	testkit.Until(t, "another member has tunnels", func() bool {
 		return slices.ContainsFunc(decode[statusView](t, d.cluster("status", "--json")).Frontends, func(f watch.ClusterFrontend) bool {
 			return f.Name == "other" && f.Leases > 0
 		})
 	})
-	p := start(t, "drain", "member-1", "--dir", d.of("b1"), "--wait")
-	p.says("member-1 is draining: its session is still open, closing in ")
-	if got := do(t, "undrain", "member-1", "--dir", d.of("b1")); got != "Router member-1 is in service.\n" {
+	p := start(t, "drain", "member-1", "--dir", d.nodeDir("b1"), "--wait")
+	p.awaitLog("member-1 is draining: its session is still open, closing in ")
+	if got := do(t, "undrain", "member-1", "--dir", d.nodeDir("b1")); got != "Router member-1 is in service.\n" {
 		t.Errorf("undrain: %s", got)
 	}
 	if got := code(t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
-		t.Errorf("exit code %d when it was undone: %s", got, p.log())
+		t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 	}
-	if got := do(t, "status", "--dir", d.of("b1")); !strings.Contains(got, "\nLeader       b1 ") || !strings.Contains(got, "\nmember-1 ") {
-		t.Errorf("status: %s", got)
+	if got := do(t, "status", "--dir", d.nodeDir("b1")); !strings.Contains(got, "\nLeader       b1 ") || !strings.Contains(got, "\nmember-1 ") {
+		t.Errorf("status:\n%s\nwant leader b1 and a row for member-1", got)
 	}
-	if got := do(t, "cluster", "remove", "other", "--dir", d.of("b1")); got != "Removed frontend other.\n" {
+	if got := do(t, "cluster", "remove", "other", "--dir", d.nodeDir("b1")); got != "Removed frontend other.\n" {
 		t.Errorf("remove: %s", got)
 	}
-	fails(t, exitFailed, []string{"is named \"web\"", "give --role"}, "", "cluster", "remove", "web", "--dir", d.of("b1"))
+	fails(t, exitFailed, []string{"is named \"web\"", "give --role"}, "", "cluster", "remove", "web", "--dir", d.nodeDir("b1"))
 }

@@ -27,86 +27,87 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// A run is what came of the program.
-type run struct {
-	out, said string
-	code      int
+// A runResult is the output and exit code of a command.
+type runResult struct {
+	stdout, stderr string
+	code           int
 }
 
-// inside runs a command within the test's process, as main does.
-func inside(ctx context.Context, stdin string, args ...string) run {
-	var out, said logtest.Buffer
+// runInProcess runs a command in the test's process, as main does.
+func runInProcess(ctx context.Context, stdin string, args ...string) runResult {
+	var out, stderr logtest.Buffer
 	cmd := root()
 	cmd.SetArgs(args)
 	cmd.SetIn(strings.NewReader(stdin))
 	cmd.SetOut(&out)
-	cmd.SetErr(&said)
+	cmd.SetErr(&stderr)
 	err, code := cmd.ExecuteContext(ctx), 0
 	if err != nil {
-		fmt.Fprintln(&said, "onelease:", err)
+		fmt.Fprintln(&stderr, "onelease:", err)
 		code = exitFailed
 		if errors.As(err, new(usageError)) {
 			code = exitUsage
 		}
 	}
-	return run{out.String(), said.String(), code}
+	return runResult{out.String(), stderr.String(), code}
 }
 
-// try runs a command that ends by itself, with that on its stdin. Most need no process of their own,
-// which takes longer to start, with -race, than the command takes. Those that write programs do: a
-// program file can't be started while a process that has just begun still has it open for writing.
-func try(t *testing.T, stdin string, args ...string) run {
+// try runs a command to completion with the given stdin. Most commands run in the test's process,
+// because with -race starting a process takes longer than the command itself. Commands that write
+// executables get their own process: a file cannot be executed while a newly forked child still has
+// it open for writing.
+func try(t *testing.T, stdin string, args ...string) runResult {
 	t.Helper()
 	if args[0] != "plugin" {
-		return inside(context.WithoutCancel(t.Context()), stdin, args...)
+		return runInProcess(context.WithoutCancel(t.Context()), stdin, args...)
 	}
-	var out, said bytes.Buffer
+	var out, stderr bytes.Buffer
 	cmd := program(t, args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &said
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
 	err := cmd.Run()
-	return run{out.String(), said.String(), code(t, err)}
+	return runResult{out.String(), stderr.String(), code(t, err)}
 }
 
-// do is try that must succeed, and returns what it printed.
+// do runs a command that must succeed, and returns its stdout.
 func do(t *testing.T, args ...string) string {
 	t.Helper()
 	r := try(t, "", args...)
 	if r.code != 0 {
-		t.Fatalf("onelease %s: exit code %d: %s", strings.Join(args, " "), r.code, r.said)
+		t.Fatalf("onelease %s: exit code %d: %s", strings.Join(args, " "), r.code, r.stderr)
 	}
-	return r.out
+	return r.stdout
 }
 
-// fails runs the program, which must fail and say all that is wanted, in one
-// line and on stderr alone.
+// fails runs a command that must exit with the code want, print nothing on stdout, and print all
+// the given words on stderr.
 func fails(t *testing.T, want int, words []string, stdin string, args ...string) {
 	t.Helper()
 	r := try(t, stdin, args...)
-	if r.code != want || r.out != "" {
-		t.Errorf("onelease %s: exit code %d, want %d; it printed %q and said %q", strings.Join(args, " "), r.code, want, r.out, r.said)
+	if r.code != want || r.stdout != "" {
+		t.Errorf("onelease %s: exit code %d, want %d; stdout %q, stderr %q", strings.Join(args, " "), r.code, want, r.stdout, r.stderr)
 	}
 	for _, w := range words {
-		if !strings.Contains(r.said, w) {
-			t.Errorf("onelease %s: %q does not say %q", strings.Join(args, " "), r.said, w)
+		if !strings.Contains(r.stderr, w) {
+			t.Errorf("onelease %s: stderr %q does not contain %q", strings.Join(args, " "), r.stderr, w)
 		}
 	}
 }
 
-// A process is the program as it runs on.
+// A process is a long-running onelease command.
 type process struct {
 	t   *testing.T
 	cmd *exec.Cmd
 
-	logtest.Buffer // its stderr
+	logtest.Buffer // stderr
 }
 
 func (d *process) log() string { return d.String() }
 
-// names fails the test at its end if the process has named one of the remotes above debug
-// level.
-func (d *process) names(none ...*embedded.Remote) {
+// checkNotLogged fails the test during cleanup if the process has logged one of the visitors above
+// debug level.
+func (d *process) checkNotLogged(visitors ...*embedded.Remote) {
 	d.t.Cleanup(func() {
-		for _, r := range none {
+		for _, r := range visitors {
 			d.KeepsQuiet(d.t, r.Destination())
 		}
 	})
@@ -132,28 +133,28 @@ func startCommand(t *testing.T, cmd *exec.Cmd) *process {
 	return d
 }
 
-// kill is kill -9.
+// kill sends SIGKILL and waits for the process to exit.
 func (d *process) kill() {
 	d.cmd.Process.Kill()
 	_ = d.cmd.Wait()
 }
 
-// end is SIGTERM, after which it must exit with 0.
-func (d *process) end() {
+// stop sends SIGTERM and checks that the process exits with code 0.
+func (d *process) stop() {
 	d.t.Helper()
 	d.cmd.Process.Signal(syscall.SIGTERM)
 	if got := code(d.t, d.cmd.Wait()); got != 0 {
-		d.t.Errorf("exit code %d after SIGTERM: %s", got, d.log())
+		d.t.Errorf("exit code after SIGTERM = %d, want 0; log:\n%s", got, d.log())
 	}
 }
 
-// says waits until it has logged it.
-func (d *process) says(words string) {
+// awaitLog waits until the process has logged text.
+func (d *process) awaitLog(text string) {
 	d.t.Helper()
-	testkit.Until(d.t, "it logs "+words, func() bool { return strings.Contains(d.log(), words) })
+	testkit.Until(d.t, "the process logs "+text, func() bool { return strings.Contains(d.log(), text) })
 }
 
-// freeAddr is a port of the loopback that was free just now.
+// freeAddr returns a loopback address that was free at the time of the call.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -164,7 +165,7 @@ func freeAddr(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// keyFile makes a Destination.
+// keyFile generates a Destination and returns the path of its key file.
 func keyFile(t *testing.T) string {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
@@ -178,7 +179,7 @@ func keyFile(t *testing.T) string {
 	return path
 }
 
-// secretFile has mode 0600.
+// secretFile writes text to a temporary file with mode 0600.
 func secretFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "secret")
@@ -188,7 +189,7 @@ func secretFile(t *testing.T, text string) string {
 	return path
 }
 
-// identityFile is an age identity: unlike a passphrase it opens in no time.
+// identityFile returns the path of an age identity, which decrypts much faster than a passphrase.
 func identityFile(t *testing.T) string {
 	return secretFile(t, "AGE-SECRET-KEY-184JMZMVQH3E6U0PSL869004Y3U2NYV7R30EU99CSEDNPH02YUVFSZW44VU\n")
 }
@@ -197,20 +198,19 @@ func identityFile(t *testing.T) string {
 func decode[T any](t *testing.T, text string) (v T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(text), &v); err != nil {
-		t.Fatalf("%v in %s", err, text)
+		t.Fatalf("decode JSON: %v in %s", err, text)
 	}
 	return v
 }
 
-// servePlugin has the test binary be a plugin, of the version that is in the name by which it was
-// started.
+// servePlugin runs the test binary as a plugin. The version is taken from the program name.
 func servePlugin() {
 	_, version, _ := strings.Cut(filepath.Base(os.Args[0]), "-")
 	backend.Serve(&siteplugin.Service{}, backend.ServeName("site"), backend.ServeVersion(version))
 }
 
-// sitePlugin is the program of that plugin: a script, since the test binary is so large that copies
-// of it and their checksums take a while.
+// sitePlugin returns the path of a site plugin with the given version. It is a wrapper script,
+// because the test binary is too large to copy and checksum quickly.
 func sitePlugin(t *testing.T, version string) string {
 	t.Helper()
 	self, err := os.Executable()
@@ -237,13 +237,13 @@ type deployment struct {
 	i2cp      string   // address of a router
 }
 
-// newDeployment has a router that serves and one that publishes.
+// newDeployment starts a deployment with one member and one publisher.
 func newDeployment(t *testing.T) *deployment {
 	t.Helper()
 	d := &deployment{site: newSite(t), network: embedded.Start(embedded.Config{Members: 2, Profile: simnet.I2PD245})}
 	t.Cleanup(d.network.Close)
 	d.visitor = d.network.Remote()
-	d.running["b1"].names(d.visitor)
+	d.running["b1"].checkNotLogged(d.visitor)
 	sam := freeAddr(t)
 	for i, name := range []string{"member-1", "member-2"} {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -251,28 +251,28 @@ func newDeployment(t *testing.T) *deployment {
 			t.Fatal(err)
 		}
 		router := d.network.Router(name)
-		go func() { _ = router.ServeI2CP(ln) }() // ends with the listener
+		go func() { _ = router.ServeI2CP(ln) }() // returns when the listener closes
 		t.Cleanup(func() { ln.Close() })
 		d.i2cp = ln.Addr().String()
 		d.join("frontend", name)
 		role := [][]string{{"--member", "--sam", sam}, {"--publisher"}}[i]
-		start(t, append([]string{"frontend", "--dir", d.of(name), "--router", ln.Addr().String()}, role...)...).names(d.visitor)
+		start(t, append([]string{"frontend", "--dir", d.nodeDir(name), "--router", ln.Addr().String()}, role...)...).checkNotLogged(d.visitor)
 	}
 	d.frontends = []string{"--frontend", "member-1=" + sam}
 	d.b32 = d.members().Destination
 	return d
 }
 
-// backend runs one with those services.
+// backend starts a backend with the given flags.
 func (d *deployment) backend(args ...string) *process {
 	d.t.Helper()
 	b := start(d.t, append(append([]string{"backend"}, d.frontends...), args...)...)
-	b.says("backend started")
-	b.names(d.visitor)
+	b.awaitLog("backend started")
+	b.checkNotLogged(d.visitor)
 	return b
 }
 
-// get fetches a page by a stream of its own.
+// get fetches a page over a new stream.
 func (d *deployment) get(path string) (string, error) {
 	client := http.Client{Timeout: 40 * time.Second, Transport: &http.Transport{DialContext: d.visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + d.b32 + path)
@@ -287,11 +287,11 @@ func (d *deployment) get(path string) (string, error) {
 func (d *deployment) wantPage(want string) {
 	d.t.Helper()
 	if got, err := d.get("/"); got != want || err != nil {
-		d.t.Errorf("the page is %q, %v; want %q", got, err, want)
+		d.t.Errorf("page = %q, %v; want %q", got, err, want)
 	}
 }
 
-// status of the backend that runs with that directory.
+// status returns the status of the backend that runs in dir.
 func (d *deployment) status(dir string) (s daemon.Status) {
 	d.t.Helper()
 	if err := json.Unmarshal([]byte(do(d.t, "backend", "status", "--dir", dir, "--json")), &s); err != nil {
@@ -300,7 +300,7 @@ func (d *deployment) status(dir string) (s daemon.Status) {
 	return s
 }
 
-// plugin is the process of the backend's only plugin, and its version.
+// plugin returns the process ID and version of the backend's only plugin.
 func (d *deployment) plugin(dir string) (pid int, version string) {
 	d.t.Helper()
 	for _, i := range d.status(dir).Services[0].Instances {
@@ -311,7 +311,7 @@ func (d *deployment) plugin(dir string) (pid int, version string) {
 	return 0, ""
 }
 
-// page makes a directory with that front page, and a file that takes a while.
+// page returns a directory with an index page containing text, and a large file.
 func page(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -323,8 +323,8 @@ func page(t *testing.T, text string) string {
 	return dir
 }
 
-// begin begins a download and returns a function that reads the rest.
-func (d *deployment) begin(path string) func() (int64, error) {
+// startDownload starts a download and returns a function that reads the rest.
+func (d *deployment) startDownload(path string) func() (int64, error) {
 	d.t.Helper()
 	client := http.Client{Transport: &http.Transport{DialContext: d.visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + d.b32 + path)
@@ -345,30 +345,32 @@ type site struct {
 	running  map[string]*process
 }
 
-// newSite begins a cluster with one balancer.
+// newSite starts a cluster with one balancer.
 func newSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{
 		t: t, dir: t.TempDir(), keys: keyFile(t), identity: identityFile(t),
 		addrs: map[string]string{"b1": freeAddr(t)}, running: map[string]*process{},
 	}
-	do(t, "cluster", "init", "--dir", s.of("b1"), "--name", "b1", "--address", s.addrs["b1"], "--keys", s.keys, "--identity-file", s.identity)
+	do(t, "cluster", "init", "--dir", s.nodeDir("b1"), "--name", "b1", "--address", s.addrs["b1"], "--keys", s.keys, "--identity-file", s.identity)
 	s.start("b1")
 	s.await("b1 leads", func(m membersView) bool { return m.Leader == "b1" })
 	return s
 }
 
-// of is the directory of a node.
-func (s *site) of(name string) string { return filepath.Join(s.dir, name) }
+// nodeDir returns the directory of a node.
+func (s *site) nodeDir(name string) string { return filepath.Join(s.dir, name) }
 
-// admin is where a balancer can be watched.
-func (s *site) admin(name string) string { return "unix:" + filepath.Join(s.of(name), "admin.sock") }
+// admin returns the address of a balancer's admin server.
+func (s *site) admin(name string) string {
+	return "unix:" + filepath.Join(s.nodeDir(name), "admin.sock")
+}
 
 // start runs a balancer.
 func (s *site) start(name string) {
 	s.t.Helper()
-	s.running[name] = start(s.t, "balancer", "--dir", s.of(name), "--identity-file", s.identity, "--admin", s.admin(name))
-	s.running[name].says("balancer started")
+	s.running[name] = start(s.t, "balancer", "--dir", s.nodeDir(name), "--identity-file", s.identity, "--admin", s.admin(name))
+	s.running[name].awaitLog("balancer started")
 }
 
 func (s *site) kill(name string) {
@@ -376,32 +378,32 @@ func (s *site) kill(name string) {
 	delete(s.running, name)
 }
 
-// access are the flags of a command that asks those that run.
+// access returns the flags with which a command reaches the running balancers.
 func (s *site) access(dir string) []string {
-	args := []string{"--dir", s.of(dir)}
+	args := []string{"--dir", s.nodeDir(dir)}
 	for name := range s.running {
 		args = append(args, "--balancer", s.addrs[name])
 	}
 	return args
 }
 
-// cluster runs a cluster command as b1 would.
+// cluster runs a cluster command with b1's directory.
 func (s *site) cluster(args ...string) string {
 	s.t.Helper()
 	return do(s.t, append(append([]string{"cluster"}, args...), s.access("b1")...)...)
 }
 
-// join makes a node, by token.
+// join invites a node and joins it to the cluster.
 func (s *site) join(role, name string, more ...string) {
 	s.t.Helper()
 	token := s.cluster("invite", "--role", role, "--name", name)
-	r := try(s.t, token, append([]string{"cluster", "join", "--dir", s.of(name)}, more...)...)
-	if r.code != 0 || !strings.Contains(r.out, "Joined as "+role+" "+name) {
-		s.t.Fatalf("join: exit code %d, %s%s", r.code, r.out, r.said)
+	r := try(s.t, token, append([]string{"cluster", "join", "--dir", s.nodeDir(name)}, more...)...)
+	if r.code != 0 || !strings.Contains(r.stdout, "Joined as "+role+" "+name) {
+		s.t.Fatalf("join: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
 
-// add has another balancer join.
+// add joins and starts another balancer, and waits until it is a voter.
 func (s *site) add(name string) {
 	s.t.Helper()
 	s.addrs[name] = freeAddr(s.t)
@@ -420,7 +422,7 @@ func (s *site) await(what string, ok func(membersView) bool) {
 	testkit.Until(s.t, what, func() bool { return ok(s.members()) })
 }
 
-// member is that of the ID, or nobody.
+// member returns the member with the given ID, or the zero value.
 func (v membersView) member(id string) memberView {
 	for _, m := range v.Members {
 		if m.ID == id {

@@ -10,8 +10,8 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A cluster that is started by commands sends every message of proposal 140, on a router with an access
-// file and an embedded one.
+// TestProposal140 checks that a cluster started from the command line sends every message of
+// proposal 140. It uses one router through an access file and one embedded router.
 func TestProposal140(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a network and a cluster")
@@ -20,20 +20,20 @@ func TestProposal140(t *testing.T) {
 	network, file := ct.NewLoopbackNetwork(t)
 	r, s := network.NewRouter(), newSite(t)
 	set := try(t, "", append([]string{"cluster", "policy", "set", "--select-hops", "--leases", "4"}, s.access("b1")...)...)
-	if set.code != 0 || !strings.Contains(set.said, "rules out a downgrade") {
-		t.Fatalf("policy set: %+v", set)
+	if set.code != 0 || !strings.Contains(set.stderr, "rules out a downgrade") {
+		t.Fatalf("policy set = %+v, want success with a downgrade warning", set)
 	}
 	s.join("frontend", "a")
 	s.join("frontend", "b")
 	s.join("backend", "web")
-	a := start(t, "frontend", "--dir", s.of("a"), "--sam", "127.0.0.1:0", "--router", r.AccessFile(t))
-	start(t, "backend", "--dir", s.of("web"), "--builtin", "site", "--set", `site.root="`+page(t, "hello")+`"`)
-	ct.Await(t, "the backend", func() bool { return try(t, "", "status", "--dir", s.of("web")).code == 0 })
+	a := start(t, "frontend", "--dir", s.nodeDir("a"), "--sam", "127.0.0.1:0", "--router", r.AccessFile(t))
+	start(t, "backend", "--dir", s.nodeDir("web"), "--builtin", "site", "--set", `site.root="`+page(t, "hello")+`"`)
+	ct.Await(t, "the backend", func() bool { return try(t, "", "status", "--dir", s.nodeDir("web")).code == 0 })
 	visitor, dest := ct.Must(network.NewHosting().Open(t.Context(), onelease.Opening{})), ct.Must(i2p.ReadKeyFile(s.keys)).Destination
 	visit := func() {
 		t.Helper()
 		if got, err := ct.Get(visitor.Host(), dest, time.Minute); got != "hello" || err != nil {
-			t.Fatalf("got page %q, %v", got, err)
+			t.Fatalf("page = %q, %v; want hello", got, err)
 		}
 	}
 	visit()
@@ -44,9 +44,9 @@ func TestProposal140(t *testing.T) {
 		ct.Await(t, message, func() bool { return r.Seen(message) })
 	}
 
-	start(t, "frontend", "--dir", s.of("b"), "--sam", "127.0.0.1:0", "--router", "own", "--network", file)
-	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.of("b1"), "--wait").code == 0 })
-	a.end()
+	start(t, "frontend", "--dir", s.nodeDir("b"), "--sam", "127.0.0.1:0", "--router", "own", "--network", file)
+	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1"), "--wait").code == 0 })
+	a.stop()
 	s.cluster("remove", "a", "--role", "frontend")
 	visit()
 }

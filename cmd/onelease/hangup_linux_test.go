@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A SIGHUP that comes while a role starts does not end it: the file is read again.
+// TestEarlyHangup checks that a SIGHUP during startup causes a reload instead of terminating the
+// process.
 func TestEarlyHangup(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "sam.toml")
@@ -17,7 +18,7 @@ func TestEarlyHangup(t *testing.T) {
 	text := "listen = [\"127.0.0.1:0\"]\nudp = \"none\"\n[[router]]\nname = \"a\"\naddress = \"" + freeAddr(t) + "\"\n"
 	p := start(t, "sam", "--config", file)
 	write := func(before func()) {
-		f, err := os.OpenFile(file, os.O_WRONLY, 0) // once the process reads
+		f, err := os.OpenFile(file, os.O_WRONLY, 0) // blocks until the process opens the FIFO
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -28,8 +29,8 @@ func TestEarlyHangup(t *testing.T) {
 		}
 	}
 	write(func() { p.cmd.Process.Signal(syscall.SIGHUP) })
-	p.says("SAM bridge started")
+	p.awaitLog("SAM bridge started")
 	write(func() {})
-	p.says("reloaded")
-	p.end()
+	p.awaitLog("reloaded")
+	p.stop()
 }

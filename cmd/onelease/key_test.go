@@ -21,29 +21,30 @@ const (
 // key runs a key command that must succeed.
 func key(t *testing.T, args ...string) string {
 	t.Helper()
-	r := inside(t.Context(), "", append([]string{"key"}, args...)...)
+	r := runInProcess(t.Context(), "", append([]string{"key"}, args...)...)
 	if r.code != 0 {
-		t.Fatalf("key %s: %s", strings.Join(args, " "), r.said)
+		t.Fatalf("key %s: %s", strings.Join(args, " "), r.stderr)
 	}
-	return r.out
+	return r.stdout
 }
 
-// shown is what key show says of a file.
-func shown(t *testing.T, path string) keyView {
+// showKey returns the output of key show for a file.
+func showKey(t *testing.T, path string) keyView {
 	t.Helper()
 	return decode[keyView](t, key(t, "show", path, "--json"))
 }
 
-// TestKeyGenerate makes keys that cluster init takes, and does it once.
+// TestKeyGenerate checks that key generate creates keys that cluster init accepts, and never
+// overwrites a file.
 func TestKeyGenerate(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "site.dat")
 	b32 := strings.TrimSpace(key(t, "generate", path))
-	if v := shown(t, path); v.Address != b32 || v.Mode != "0600" || v.Format != "dat" || v.NotInCluster != "" || v.Offline != nil {
-		t.Errorf("printed %s, and the file has %+v", b32, v)
+	if v := showKey(t, path); v.Address != b32 || v.Mode != "0600" || v.Format != "dat" || v.NotInCluster != "" || v.Offline != nil {
+		t.Errorf("key generate printed %s, but key show = %+v; want that address in a dat file with mode 0600", b32, v)
 	}
 	before, _ := os.ReadFile(path)
-	if r := inside(t.Context(), "", "key", "generate", path); r.code != exitFailed || !strings.Contains(r.said, "already exists") {
-		t.Errorf("%+v", r)
+	if r := runInProcess(t.Context(), "", "key", "generate", path); r.code != exitFailed || !strings.Contains(r.stderr, "already exists") {
+		t.Errorf("second key generate = %+v, want an error that the file exists", r)
 	}
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the file was changed: %v", err)
@@ -55,22 +56,22 @@ func TestKeyGenerate(t *testing.T) {
 func TestKeyGenerateOther(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "other.b64")
 	v := decode[keyView](t, key(t, "generate", path, "--type", "1", "--format", "base64", "--vanity", "Ok", "--json"))
-	if v.SignatureType != "ECDSA_SHA256_P256" || v.Format != "base64" || !strings.HasPrefix(v.Address, "ok") || v.NotInCluster == "" || v != shown(t, path) {
-		t.Errorf("%+v", v)
+	if v.SignatureType != "ECDSA_SHA256_P256" || v.Format != "base64" || !strings.HasPrefix(v.Address, "ok") || v.NotInCluster == "" || v != showKey(t, path) {
+		t.Errorf("key generate = %+v, want a base64 ECDSA_SHA256_P256 key with the prefix ok that matches key show", v)
 	}
 }
 
-// TestVanityInterrupted: Ctrl-C ends a search, and leaves nothing.
+// TestVanityInterrupted checks that Ctrl-C stops a search without leaving a file.
 func TestVanityInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	d := start(t, "key", "generate", filepath.Join(dir, "site.dat"), "--vanity", "aaaaaaaa")
-	d.says("on average.\n")
+	d.awaitLog("on average.\n")
 	d.cmd.Process.Signal(os.Interrupt)
 	if got := code(t, d.cmd.Wait()); got != exitFailed || !strings.Contains(d.log(), "interrupted: nothing was written") {
-		t.Errorf("exit code %d: %s", got, d.log())
+		t.Errorf("exit code after SIGINT = %d, want a failure that reports the interruption; log:\n%s", got, d.log())
 	}
 	if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
-		t.Error(left, err)
+		t.Errorf("directory contains %v, %v; want it empty", left, err)
 	}
 }
 
@@ -80,7 +81,7 @@ func TestProgress(t *testing.T) {
 		t.Errorf("%s, want %s", got, want)
 	}
 	if line := describeSearch(1.234e12, math.Pow(32, 8), 34*time.Hour); len(line) > 79 {
-		t.Errorf("%d characters: %s", len(line), line)
+		t.Errorf("progress line has %d characters, want at most 79: %s", len(line), line)
 	}
 	for d, want := range map[time.Duration]string{
 		time.Millisecond: "under a second", 90 * time.Second: "90 s", 90 * time.Minute: "90 minutes", 36 * time.Hour: "36 hours",
@@ -92,7 +93,8 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// TestKeyMoves takes i2pd's own file there and back: byte for byte the same.
+// TestKeyMoves checks that a key file written by i2pd is unchanged by an import and export round
+// trip.
 func TestKeyMoves(t *testing.T) {
 	dir := t.TempDir()
 	dat, b64, again := filepath.Join(dir, "site.dat"), filepath.Join(dir, "site.b64"), filepath.Join(dir, "again.dat")
@@ -100,10 +102,10 @@ func TestKeyMoves(t *testing.T) {
 	key(t, "export", dat, "--output", b64)
 	printed := key(t, "export", dat, "--output", "-")
 	if content, _ := os.ReadFile(b64); string(content) != printed {
-		t.Error("stdout has something else than the file")
+		t.Error("export to stdout differs from export to a file")
 	}
-	if r := inside(t.Context(), printed, "key", "import", "-", again); r.code != 0 || !strings.Contains(r.out, goldenB32) {
-		t.Errorf("%+v", r)
+	if r := runInProcess(t.Context(), printed, "key", "import", "-", again); r.code != 0 || !strings.Contains(r.stdout, goldenB32) {
+		t.Errorf("key import from stdin = %+v, want %s", r, goldenB32)
 	}
 	want, err := os.ReadFile(golden)
 	if err != nil {
@@ -113,18 +115,18 @@ func TestKeyMoves(t *testing.T) {
 		t.Errorf("the keys were changed: %v", err)
 	}
 	for path, format := range map[string]string{dat: "dat", b64: "base64", again: "dat"} {
-		if v := shown(t, path); v.Address != goldenB32 || v.Mode != "0600" || v.Format != format {
-			t.Errorf("%+v", v)
+		if v := showKey(t, path); v.Address != goldenB32 || v.Mode != "0600" || v.Format != format {
+			t.Errorf("key show %s = %+v, want the golden address, mode 0600 and format %s", path, v, format)
 		}
 	}
 }
 
-// TestKeyShowIsPublic: nothing that show prints has any of the private part, whichever
-// the type; it warns of a file that others may read.
+// TestKeyShowIsPublic checks that key show prints no private key material for any key type, and
+// warns about a file that others can read.
 func TestKeyShowIsPublic(t *testing.T) {
 	files, err := filepath.Glob("../../i2p/testdata/tunnel-sig*.dat")
 	if err != nil || len(files) < 5 {
-		t.Fatal(files, err)
+		t.Fatalf("key files = %v, %v; want at least 5", files, err)
 	}
 	for _, path := range files {
 		keys, err := i2p.ReadKeyFile(path)
@@ -135,19 +137,19 @@ func TestKeyShowIsPublic(t *testing.T) {
 		for _, args := range [][]string{{"show", open}, {"show", open, "--json"}} {
 			out := key(t, args...)
 			if !strings.Contains(out, keys.Destination.Base32()) || !strings.Contains(out, "chmod 600") {
-				t.Error(out)
+				t.Errorf("key show printed:\n%s\nwant the address and a chmod hint", out)
 			}
 			private := i2p.Base64.EncodeToString(keys.Bytes()[keys.Destination.Size():])
 			for i := 0; i+12 <= len(private); i++ {
 				if part := private[i : i+12]; part != "AAAAAAAAAAAA" && strings.Contains(out, part) {
-					t.Fatalf("%s: prints %q", path, part)
+					t.Fatalf("%s: key show printed private key material %q", path, part)
 				}
 			}
 		}
 	}
 }
 
-// TestKeyDocs runs what docs/keys.md shows, in its order.
+// TestKeyDocs runs the commands of docs/keys.md in order.
 func TestKeyDocs(t *testing.T) {
 	page, err := os.ReadFile("../../docs/keys.md")
 	if err != nil {
@@ -162,27 +164,27 @@ func TestKeyDocs(t *testing.T) {
 			continue
 		}
 		ran++
-		if r := inside(t.Context(), "", strings.Fields(command)...); r.code != 0 {
-			t.Errorf("%s: %s", command, r.said)
+		if r := runInProcess(t.Context(), "", strings.Fields(command)...); r.code != 0 {
+			t.Errorf("%s: %s", command, r.stderr)
 		}
 	}
 	if ran < 7 {
-		t.Errorf("ran %d commands", ran)
+		t.Errorf("ran %d commands, want at least 7", ran)
 	}
 }
 
-// TestKeyOffline: the transient key signs for the Destination, and rotate puts another
-// in its place.
+// TestKeyOffline checks that a transient key signs for the Destination, and that key rotate
+// replaces it.
 func TestKeyOffline(t *testing.T) {
 	own, path := keyFile(t), filepath.Join(t.TempDir(), "transient.b64")
 	v := decode[keyView](t, key(t, "offline", own, path, "--for", "90d", "--type", "1", "--format", "base64", "--json"))
 	if left := time.Until(v.Offline.Expires); left > 90*24*time.Hour || left < 90*24*time.Hour-time.Minute || v.Offline.Expired {
-		t.Errorf("good for %v", left)
+		t.Errorf("transient key is valid for %v, want 90 days", left)
 	}
-	if v.Address != shown(t, own).Address || v.Offline.SignatureType != "ECDSA_SHA256_P256" || v.NotInCluster == "" {
-		t.Errorf("%+v", v)
+	if v.Address != showKey(t, own).Address || v.Offline.SignatureType != "ECDSA_SHA256_P256" || v.NotInCluster == "" {
+		t.Errorf("key offline = %+v, want the master key's address and an ECDSA_SHA256_P256 transient key", v)
 	}
-	before, err := i2p.ReadKeyFile(path) // which verifies the Destination's signature
+	before, err := i2p.ReadKeyFile(path) // also verifies the offline signature
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,11 +201,11 @@ func TestKeyOffline(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rotated.Address != v.Address || rotated.Format != "base64" || rotated.Mode != "0600" || string(after.Signing) == string(before.Signing) {
-		t.Errorf("%+v", rotated)
+		t.Errorf("key rotate = %+v, want a new key with the same address, format and mode", rotated)
 	}
 }
 
-// TestKeyExpired is shown as such.
+// TestKeyExpired checks that key show reports an expired transient key.
 func TestKeyExpired(t *testing.T) {
 	own, err := i2p.GenerateKeys()
 	if err != nil {
@@ -217,12 +219,13 @@ func TestKeyExpired(t *testing.T) {
 	if err := i2p.WriteKeyFile(path, keys, i2p.KeyBinary); err != nil {
 		t.Fatal(err)
 	}
-	if out := key(t, "show", path); !strings.Contains(out, "expired on") || !strings.Contains(out, "onelease key rotate") || !shown(t, path).Offline.Expired {
-		t.Error(out)
+	if out := key(t, "show", path); !strings.Contains(out, "expired on") || !strings.Contains(out, "onelease key rotate") || !showKey(t, path).Offline.Expired {
+		t.Errorf("key show printed:\n%s\nwant the expiry and a hint to rotate", out)
 	}
 }
 
-// TestKeyBadInput: errors name the mistake and the cure, and nothing is written.
+// TestKeyBadInput checks that errors name the mistake and suggest a fix, and that no file is
+// written.
 func TestKeyBadInput(t *testing.T) {
 	own, other, dir := keyFile(t), keyFile(t), t.TempDir()
 	transient := filepath.Join(t.TempDir(), "transient.dat")
@@ -246,7 +249,7 @@ func TestKeyBadInput(t *testing.T) {
 		{"generate NEW --vanity=", "", exitUsage, []string{"empty prefix"}},
 		{"generate NEW --vanity shop1", "", exitUsage, []string{`'1'`, "a-z and 2-7"}},
 		{"generate NEW --vanity aaaaaaaaaaa", "", exitUsage, []string{"years", "fewer characters"}},
-		{"generate NEW --vanity aaaaaaaaaaaaa", "", exitUsage, []string{"13 characters", "11 at most"}},
+		{"generate NEW --vanity aaaaaaaaaaaaa", "", exitUsage, []string{"13 characters", "at most 11"}},
 		{"generate NOWHERE/x --vanity a", "", exitFailed, []string{"no such file or directory"}},
 		{"import NOWHERE NEW", "", exitFailed, []string{"no such file"}},
 		{"import OWN", "", exitUsage, []string{"no new file given"}},
@@ -281,21 +284,21 @@ func TestKeyBadInput(t *testing.T) {
 		args := strings.NewReplacer(
 			"NOWHERE", filepath.Join(dir, "nowhere"), "NEW", filepath.Join(dir, "new"), "OWN", own, "OTHER", other,
 			"TRANSIENT", transient, "OPEN", openKeys(t, own), "PUBLIC", public).Replace(test.args)
-		r := inside(t.Context(), test.stdin, append([]string{"key"}, strings.Fields(args)...)...)
-		if r.code != test.code || r.out != "" {
-			t.Errorf("%s: exit code %d, want %d; printed %q", test.args, r.code, test.code, r.out)
+		r := runInProcess(t.Context(), test.stdin, append([]string{"key"}, strings.Fields(args)...)...)
+		if r.code != test.code || r.stdout != "" {
+			t.Errorf("%s: exit code %d, want %d; printed %q", test.args, r.code, test.code, r.stdout)
 		}
 		for _, want := range test.want {
-			if !strings.Contains(r.said, want) {
-				t.Errorf("%s: %q does not say %q", test.args, r.said, want)
+			if !strings.Contains(r.stderr, want) {
+				t.Errorf("%s: stderr %q does not contain %q", test.args, r.stderr, want)
 			}
 		}
-		if strings.Contains(r.said, i2p.Base64.EncodeToString(raw)[866:900]) {
-			t.Errorf("%s: the private key is in %q", test.args, r.said)
+		if strings.Contains(r.stderr, i2p.Base64.EncodeToString(raw)[866:900]) {
+			t.Errorf("%s: the private key is in %q", test.args, r.stderr)
 		}
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("it has written %v", left)
+		t.Errorf("failed commands wrote %v, want no files", left)
 	}
 	if after, _ := os.ReadFile(transient); string(after) != string(before) {
 		t.Error("the transient key's file was changed")

@@ -18,7 +18,7 @@ func TestKeyRegister(t *testing.T) {
 	signed, text, _ := strings.Cut(strings.TrimSpace(do(t, "key", "register", file, "Example.i2p")), "#!sig=")
 	sig, _ := i2p.Base64.DecodeString(text)
 	if err := keys.Destination.SigningKey().Verify([]byte(signed), sig); err != nil || signed != "example.i2p="+keys.Destination.Base64() {
-		t.Errorf("%q: %v", signed, err)
+		t.Errorf("signature over %q: %v; want a valid signature over the lower-case name and Destination", signed, err)
 	}
 	fails(t, exitUsage, []string{"not an I2P host name"}, "", "key", "register", file, "example.com")
 	fails(t, exitUsage, []string{"xn--"}, "", "key", "register", file, "my--site.i2p")

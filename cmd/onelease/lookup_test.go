@@ -21,8 +21,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// routerOn is a router of a network of its own, whose address book has zzz.i2p, by its
-// I2CP on the loopback.
+// routerOn starts a network with zzz.i2p in its address book, and returns the loopback I2CP address
+// of one of its routers.
 func routerOn(t *testing.T, profile simnet.Profile) (addr string, network *embedded.Network) {
 	t.Helper()
 	network = embedded.Start(embedded.Config{Names: []string{"zzz.i2p"}, Profile: profile})
@@ -36,45 +36,46 @@ func routerOn(t *testing.T, profile simnet.Profile) (addr string, network *embed
 	return ln.Addr().String(), network
 }
 
-// lookUp runs the command until somebody finds it: a site's LeaseSet takes a second.
+// lookUp repeats the lookup command until it succeeds, because publishing a LeaseSet takes about a
+// second.
 func lookUp(t *testing.T, args ...string) (v lookupView) {
 	t.Helper()
 	testkit.Until(t, "found: "+strings.Join(args, " "), func() bool {
-		r := inside(t.Context(), "", append([]string{"lookup", "--json", "--timeout", "10s"}, args...)...)
-		v = decode[lookupView](t, r.out)
+		r := runInProcess(t.Context(), "", append([]string{"lookup", "--json", "--timeout", "10s"}, args...)...)
+		v = decode[lookupView](t, r.stdout)
 		return r.code == 0
 	})
 	return v
 }
 
-// TestLookup asks an i2pd, which does not tell options, and a Java router, which does;
-// and one that is not there. The Destination is found by each of its names.
+// TestLookup queries an i2pd router, which does not report options, a Java router, which does, and
+// an unreachable router. It checks that the Destination is found by each form of its name.
 func TestLookup(t *testing.T) {
 	t.Parallel()
 	i2pd, network := routerOn(t, simnet.I2PD258)
 	java, _ := routerOn(t, simnet.JavaI2P)
 	hash, _ := network.Resolve("zzz.i2p")
-	gone := freeAddr(t)
-	v := lookUp(t, "zzz.i2p", "--router", i2pd, "--router", gone)
+	unreachable := freeAddr(t)
+	v := lookUp(t, "zzz.i2p", "--router", i2pd, "--router", unreachable)
 	if v.Address != hash.Base32() || v.Routers[0].Result != resultFound || v.Routers[0].Options != nil || v.Routers[1].Result != resultFailed {
-		t.Errorf("%+v", v)
+		t.Errorf("lookup = %+v, want it found without options by i2pd, and a failure for the unreachable router", v)
 	}
 	if dest, err := i2p.ParseDestinationBase64(v.Destination); err != nil || dest.Hash() != hash {
-		t.Error(err)
+		t.Errorf("Destination %q does not match the address: %v", v.Destination, err)
 	}
 	for _, name := range []string{hash.Base32(), strings.ToUpper(strings.TrimSuffix(hash.Base32(), ".b32.i2p")), v.Destination, " http://" + hash.Base32() + "/index.html"} {
 		// A Destination in base64 may begin with a hyphen.
 		if again := lookUp(t, "--router", i2pd, "--", name); again.Destination != v.Destination || again.Name != hash.Base32() {
-			t.Errorf("by %.60s: %+v", name, again)
+			t.Errorf("lookup of %.60s = %+v, want the same Destination", name, again)
 		}
 	}
 	if v := lookUp(t, "zzz.i2p", "--router", java); v.Routers[0].Options == nil || v.Address == "" {
-		t.Errorf("%+v", v)
+		t.Errorf("lookup on the Java router = %+v, want an address and options", v)
 	}
-	r := inside(t.Context(), "", "lookup", "zzz.i2p", "--router", i2pd, "--router", gone)
-	for _, want := range []string{hash.Base32() + ", EdDSA", i2pd, "not reported", gone + ": router cannot be reached"} {
-		if !strings.Contains(r.out, want) {
-			t.Errorf("%q is not in %s", want, r.out)
+	r := runInProcess(t.Context(), "", "lookup", "zzz.i2p", "--router", i2pd, "--router", unreachable)
+	for _, want := range []string{hash.Base32() + ", EdDSA", i2pd, "not reported", unreachable + ": router cannot be reached"} {
+		if !strings.Contains(r.stdout, want) {
+			t.Errorf("lookup output does not contain %q:\n%s", want, r.stdout)
 		}
 	}
 }
@@ -83,13 +84,13 @@ func TestLookupNothing(t *testing.T) {
 	t.Parallel()
 	i2pd, _ := routerOn(t, simnet.I2PD258)
 	for _, name := range []string{"nobody.i2p", goldenB32} {
-		r := inside(t.Context(), "", "lookup", name, "--router", i2pd, "--router", freeAddr(t), "--timeout", "10s", "--json")
-		if v := decode[lookupView](t, r.out); r.code != exitFailed || v.Routers[0].Result != resultNotFound || !strings.Contains(r.said, "not published") {
-			t.Errorf("%s: %+v", name, r)
+		r := runInProcess(t.Context(), "", "lookup", name, "--router", i2pd, "--router", freeAddr(t), "--timeout", "10s", "--json")
+		if v := decode[lookupView](t, r.stdout); r.code != exitFailed || v.Routers[0].Result != resultNotFound || !strings.Contains(r.stderr, "not published") {
+			t.Errorf("lookup of %s = %+v, want not found", name, r)
 		}
 	}
-	if r := inside(t.Context(), "", "lookup", goldenB32, "--router", freeAddr(t)); r.code != exitFailed || !strings.Contains(r.said, "[i2cp]") {
-		t.Errorf("%+v", r)
+	if r := runInProcess(t.Context(), "", "lookup", goldenB32, "--router", freeAddr(t)); r.code != exitFailed || !strings.Contains(r.stderr, "[i2cp]") {
+		t.Errorf("lookup without a router = %+v, want a failure with a hint about I2CP", r)
 	}
 }
 
@@ -104,7 +105,7 @@ func console(t *testing.T, status int, page string) string {
 	return strings.TrimPrefix(server.URL, "http://")
 }
 
-// TestLookupInConsole reads the page that a real floodfill showed.
+// TestLookupInConsole checks lookup against a page saved from a real floodfill.
 func TestLookupInConsole(t *testing.T) {
 	page, err := os.ReadFile("../../internal/app/webconsole/testdata/leasesets-2.45.1.html")
 	if err != nil {
@@ -118,26 +119,26 @@ func TestLookupInConsole(t *testing.T) {
 	for _, addr := range consoles {
 		args = append(args, "--console", addr)
 	}
-	r := inside(t.Context(), "", args...)
-	for _, want := range []string{"LeaseSet2 of 1 lease, ended", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "not stored here", "not a floodfill", "strictheaders"} {
-		if r.code != 0 || !strings.Contains(r.out, want) {
-			t.Errorf("%q is not in %+v", want, r)
+	r := runInProcess(t.Context(), "", args...)
+	for _, want := range []string{"LeaseSet2 of 1 lease, expired", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "not stored here", "not a floodfill", "strictheaders"} {
+		if r.code != 0 || !strings.Contains(r.stdout, want) {
+			t.Errorf("want success with %q, got %+v", want, r)
 		}
 	}
-	v := decode[lookupView](t, inside(t.Context(), "", append(args, "--json")...).out)
+	v := decode[lookupView](t, runInProcess(t.Context(), "", append(args, "--json")...).stdout)
 	if ls := v.Floodfills[0].LeaseSet; ls == nil || !ls.Valid || len(ls.Leases) != 1 || ls.Leases[0].Tunnel != 421657795 || v.Cluster != nil {
-		t.Fatalf("%+v", v)
+		t.Fatalf("lookup = %+v, want a valid LeaseSet with tunnel 421657795 and no cluster", v)
 	}
 	ours := &clusterTunnels{address: b32, frontends: map[tunnel]string{v.tunnels(t)[0]: "router-1"}}
-	check := func(of *clusterTunnels, frontend, want string) {
+	check := func(cluster *clusterTunnels, frontend, want string) {
 		t.Helper()
 		v := v
 		v.Floodfills = slices.Clone(v.Floodfills)
 		lease := &v.Floodfills[0].LeaseSet.Leases[0]
 		lease.tunnel = v.tunnels(t)[0]
-		v.matchTunnels(of)
+		v.matchTunnels(cluster)
 		if got := v.Cluster.describe(); lease.Frontend != frontend || !strings.Contains(got, want) {
-			t.Errorf("%s: %s", lease.Frontend, got)
+			t.Errorf("frontend = %q, description = %q; want %q and %q", lease.Frontend, got, frontend, want)
 		}
 	}
 	check(ours, "router-1", "serves this Destination")
@@ -145,20 +146,21 @@ func TestLookupInConsole(t *testing.T) {
 	check(&clusterTunnels{address: goldenB32}, "", "a different Destination, "+goldenB32)
 }
 
-// tunnels are those of the first floodfill's LeaseSet.
+// tunnels returns the tunnels in the first floodfill's LeaseSet.
 func (v lookupView) tunnels(t *testing.T) (all []tunnel) {
 	t.Helper()
 	for _, l := range v.Floodfills[0].LeaseSet.Leases {
 		b, err := i2p.Base64.DecodeString(l.Gateway)
 		if err != nil || len(b) != i2p.HashSize {
-			t.Fatal(l.Gateway, err)
+			t.Fatalf("gateway %q is not a hash: %v", l.Gateway, err)
 		}
 		all = append(all, tunnel{i2p.Hash(b), l.Tunnel})
 	}
 	return all
 }
 
-// wantLookup has the site found, and its leases in the netDB known as its frontend's.
+// wantLookup checks that lookup finds the site and attributes its leases in the netDB to its
+// frontend.
 func (d *deployment) wantLookup() {
 	d.t.Helper()
 	hash, err := i2p.ParseBase32(d.b32)
@@ -176,7 +178,7 @@ func (d *deployment) wantLookup() {
 	})
 }
 
-// consolePage is how a floodfill's webconsole shows a LeaseSet.
+// consolePage renders a LeaseSet as a floodfill's web console does.
 func consolePage(t *testing.T, raw []byte) string {
 	t.Helper()
 	ls, _, err := i2p.ParseLeaseSet2(raw)
@@ -194,25 +196,25 @@ func consolePage(t *testing.T, raw []byte) string {
 	return page.String()
 }
 
-// TestLookupOutcome: a LeaseSet that only the netDB has is found too.
+// TestLookupOutcome checks that a lookup succeeds if only a floodfill has the LeaseSet.
 func TestLookupOutcome(t *testing.T) {
 	v := lookupView{Name: "x", Routers: []routerFound{{Result: resultNoLeaseSet}}, Floodfills: []floodfillFound{{}}}
 	if err := v.outcome(t.Context()); err == nil {
-		t.Error("found without a LeaseSet")
+		t.Error("outcome without a LeaseSet = nil, want an error")
 	}
 	v.Floodfills[0].LeaseSet = &storedView{}
 	if err := v.outcome(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if got := (routerFound{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
-		t.Error(got)
+		t.Errorf("describe = %q, want no LeaseSet and a different address", got)
 	}
 	options := i2p.Mapping{"b": "\x1b[2J", "a": "1"}
 	if got := describeOptions(routerFound{Result: resultFound, Options: options}); got != `"a=1" "b=\x1b[2J"` {
-		t.Error(got)
+		t.Errorf("describeOptions = %q, want sorted, escaped options", got)
 	}
 	if got := expiryText(time.Unix(0, 0), time.Unix(60, 0)); got != "expired 60 s ago" {
-		t.Error(got)
+		t.Errorf("expiryText = %q, want expired 60 s ago", got)
 	}
 }
 
@@ -228,61 +230,61 @@ func TestLookupBadInput(t *testing.T) {
 		"zzz.i2p --timeout 0s":               {"--timeout 0s", "more than 0s"},
 		"zzz.i2p zzz.i2p":                    {"want one Destination"},
 	} {
-		r := inside(t.Context(), "", append([]string{"lookup"}, strings.Fields(args)...)...)
+		r := runInProcess(t.Context(), "", append([]string{"lookup"}, strings.Fields(args)...)...)
 		for _, w := range want {
-			if r.code != exitUsage || r.out != "" || !strings.Contains(r.said, w) {
-				t.Errorf("%.60s: %q is not in %+v", args, w, r)
+			if r.code != exitUsage || r.stdout != "" || !strings.Contains(r.stderr, w) {
+				t.Errorf("%.60s: want a usage error containing %q, got %+v", args, w, r)
 			}
 		}
 	}
-	if r := inside(t.Context(), "", "lookup", "zzz.i2p", "--dir", t.TempDir()); r.code != exitFailed || !strings.Contains(r.said, "not the directory of a node") {
-		t.Errorf("%+v", r)
+	if r := runInProcess(t.Context(), "", "lookup", "zzz.i2p", "--dir", t.TempDir()); r.code != exitFailed || !strings.Contains(r.stderr, "not the directory of a node") {
+		t.Errorf("lookup with an empty directory = %+v, want an error about the node directory", r)
 	}
 }
 
-// TestLookAgain: an answer that comes at once and says that there is nothing is not believed
-// at first, one that took its time is.
+// TestLookAgain checks that retryLookup retries after an immediate "not found", but not after a
+// slow one.
 func TestLookAgain(t *testing.T) {
 	broken := errors.New("connection lost")
 	for name, test := range map[string]struct {
-		takes   time.Duration
-		answers []error
-		want    error
-		looks   int
-		before  time.Duration
+		delay    time.Duration
+		answers  []error
+		want     error
+		attempts int
+		elapsed  time.Duration
 	}{
-		"found":           {0, []error{nil}, nil, 1, 0},
-		"found later":     {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, nil}, nil, 3, 2 * lookupRetryDelay},
-		"not there":       {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, i2cp.ErrNotFound}, i2cp.ErrNotFound, 3, 2 * lookupRetryDelay},
-		"looked for long": {12 * time.Second, []error{i2cp.ErrNotFound}, i2cp.ErrNotFound, 1, 12 * time.Second},
-		"another error":   {0, []error{broken}, broken, 1, 0},
+		"found":          {0, []error{nil}, nil, 1, 0},
+		"found later":    {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, nil}, nil, 3, 2 * lookupRetryDelay},
+		"not found":      {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, i2cp.ErrNotFound}, i2cp.ErrNotFound, 3, 2 * lookupRetryDelay},
+		"slow not found": {12 * time.Second, []error{i2cp.ErrNotFound}, i2cp.ErrNotFound, 1, 12 * time.Second},
+		"another error":  {0, []error{broken}, broken, 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				looks, began := 0, time.Now()
+				attempts, startedAt := 0, time.Now()
 				err := retryLookup(t.Context(), func() error {
-					looks++
-					time.Sleep(test.takes)
-					return test.answers[looks-1]
+					attempts++
+					time.Sleep(test.delay)
+					return test.answers[attempts-1]
 				})
-				if !errors.Is(err, test.want) || looks != test.looks || time.Since(began) != test.before {
-					t.Errorf("%v after %d looks in %v", err, looks, time.Since(began))
+				if !errors.Is(err, test.want) || attempts != test.attempts || time.Since(startedAt) != test.elapsed {
+					t.Errorf("retryLookup = %v after %d attempts in %v, want %v after %d in %v", err, attempts, time.Since(startedAt), test.want, test.attempts, test.elapsed)
 				}
 			})
 		})
 	}
 }
 
-// A lookup that is told to end does not look again.
+// TestLookAgainEnds checks that retryLookup does not retry after its context is canceled.
 func TestLookAgainEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	looks := 0
+	attempts := 0
 	err := retryLookup(ctx, func() error {
-		looks++
+		attempts++
 		cancel()
 		return i2cp.ErrNotFound
 	})
-	if looks != 1 || !errors.Is(err, i2cp.ErrNotFound) {
-		t.Errorf("%d looks, %v", looks, err)
+	if attempts != 1 || !errors.Is(err, i2cp.ErrNotFound) {
+		t.Errorf("retryLookup made %d attempts and returned %v, want 1 and ErrNotFound", attempts, err)
 	}
 }

@@ -163,17 +163,17 @@ func TestUsage(t *testing.T) {
 		{"demo --policy both", []string{`--policy "both"`, "sticky or merged"}},
 	} {
 		t.Run(test.args, func(t *testing.T) {
-			r := inside(t.Context(), "", strings.Fields(test.args)...)
+			r := runInProcess(t.Context(), "", strings.Fields(test.args)...)
 			if r.code != exitUsage {
 				t.Errorf("exit code %d, want %d", r.code, exitUsage)
 			}
 			for _, want := range test.want {
-				if !strings.Contains(r.said, want) {
-					t.Errorf("%q does not say %q", r.said, want)
+				if !strings.Contains(r.stderr, want) {
+					t.Errorf("%q does not say %q", r.stderr, want)
 				}
 			}
-			if r.out != "" || strings.Count(r.said, "\n") != 1 {
-				t.Errorf("wants one line on stderr, got %q and on stdout %q", r.said, r.out)
+			if r.stdout != "" || strings.Count(r.stderr, "\n") != 1 {
+				t.Errorf("wants one line on stderr, got %q and on stdout %q", r.stderr, r.stdout)
 			}
 		})
 	}
@@ -281,20 +281,20 @@ func TestBadInput(t *testing.T) {
 	} {
 		args := strings.NewReplacer(
 			"NOWHERE", filepath.Join(t.TempDir(), "nowhere"), "NEW", filepath.Join(t.TempDir(), "new"), "NOBODY", freeAddr(t),
-			"B1", s.of("b1"), "OTHER", other.addrs["b1"], "KEYS", s.keys, "ID", s.identity, "OPEN", openKeys(t, s.keys),
+			"B1", s.nodeDir("b1"), "OTHER", other.addrs["b1"], "KEYS", s.keys, "ID", s.identity, "OPEN", openKeys(t, s.keys),
 		).Replace(strings.Replace(test.args, "--name B1", "--name Balancer", 1))
 		fails(t, test.code, test.want, test.stdin, strings.Fields(args)...)
 	}
 	// In a process of its own, since this one may have opened that descriptor.
-	out, err := program(t, "balancer", "--dir", s.of("b1"), "--passphrase-fd", "99").CombinedOutput()
+	out, err := program(t, "balancer", "--dir", s.nodeDir("b1"), "--passphrase-fd", "99").CombinedOutput()
 	if code(t, err) != exitUsage || !strings.Contains(string(out), "99< FILE") {
 		t.Errorf("a descriptor that is not open: %v, %s", err, out)
 	}
 	// The token was not used up by any of that.
-	if r := try(t, token, "cluster", "join", "--dir", s.of("bob")); r.code != 0 {
-		t.Errorf("the good token: %s", r.said)
+	if r := try(t, token, "cluster", "join", "--dir", s.nodeDir("bob")); r.code != 0 {
+		t.Errorf("the good token: %s", r.stderr)
 	}
-	fails(t, exitFailed, []string{"not known or was used", "onelease cluster invite"}, token, "cluster", "join", "--dir", s.of("bob2"))
+	fails(t, exitFailed, []string{"not known or was used", "onelease cluster invite"}, token, "cluster", "join", "--dir", s.nodeDir("bob2"))
 	if strings.Contains(s.running["b1"].log(), token[20:60]) {
 		t.Error("the balancer has logged the token")
 	}

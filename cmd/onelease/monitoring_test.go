@@ -20,11 +20,11 @@ func awaitCommand(t *testing.T, code int, words []string, args ...string) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
 		r := try(t, "", args...)
-		if r.code == code && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(r.out, w) }) {
+		if r.code == code && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(r.stdout, w) }) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s: exit code %d, want %d with %q:\n%s%s", args, r.code, code, words, r.out, r.said)
+			t.Fatalf("%s: exit code %d, want %d with %q:\n%s%s", args, r.code, code, words, r.stdout, r.stderr)
 		}
 	}
 }
@@ -38,16 +38,16 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	network, _ := ct.NewLoopbackNetwork(t)
 	s, address := newSite(t), freeAddr(t)
 	s.kill("b1")
-	s.running["b1"] = start(t, "balancer", "--dir", s.of("b1"), "--identity-file", s.identity, "--admin", address)
-	s.running["b1"].says("this balancer leads")
+	s.running["b1"] = start(t, "balancer", "--dir", s.nodeDir("b1"), "--identity-file", s.identity, "--admin", address)
+	s.running["b1"].awaitLog("this balancer leads")
 	all, access := map[string]*ct.Router{}, map[string]string{}
 	for _, name := range []string{"a", "b"} {
 		all[name] = network.NewRouter()
 		access[name] = all[name].AccessFile(t)
 		s.join("frontend", name)
-		start(t, "frontend", "--dir", s.of(name), "--sam", "127.0.0.1:0", "--router", access[name])
+		start(t, "frontend", "--dir", s.nodeDir(name), "--sam", "127.0.0.1:0", "--router", access[name])
 	}
-	status, doctor := []string{"status", "--check", "--dir", s.of("b1")}, []string{"doctor", "--running", "--dir", s.of("b1")}
+	status, doctor := []string{"status", "--check", "--dir", s.nodeDir("b1")}, []string{"doctor", "--running", "--dir", s.nodeDir("b1")}
 	wantMetrics := func(lines ...string) {
 		t.Helper()
 		ct.Await(t, fmt.Sprint(lines), func() bool {
@@ -61,12 +61,12 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	backends := map[string]*process{}
 	for _, name := range []string{"one", "two"} {
 		s.join("backend", name)
-		backends[name] = start(t, "backend", "--dir", s.of(name), "--builtin", "echo")
-		awaitCommand(t, 0, nil, "status", "--check", "--dir", s.of(name))
+		backends[name] = start(t, "backend", "--dir", s.nodeDir(name), "--builtin", "echo")
+		awaitCommand(t, 0, nil, "status", "--check", "--dir", s.nodeDir(name))
 	}
 	awaitCommand(t, 0, []string{"owns the Destination", "of 2 routers", "standby", "yes"}, status...)
 	awaitCommand(t, 0, []string{"accepts the connection"}, append(doctor, "--router", "a="+access["a"])...)
-	awaitCommand(t, 0, []string{"serves this Destination", " a\n", " b\n"}, "lookup", s.members().Destination, "--router", access["a"], "--dir", s.of("b1"))
+	awaitCommand(t, 0, []string{"serves this Destination", " a\n", " b\n"}, "lookup", s.members().Destination, "--router", access["a"], "--dir", s.nodeDir("b1"))
 	wantMetrics("reachable 1", `backend_up{backend="two"} 1`, `frontend_usable{frontend="a"} 1`, "leaseset_routers 2")
 
 	all["a"].Kill()
@@ -78,7 +78,7 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	all["b"].Kill()
 	awaitCommand(t, 1, []string{"[!] reachable: no router is connected"}, status...)
 	awaitCommand(t, 1, []string{"no router is connected"}, doctor...)
-	awaitCommand(t, 1, []string{"NOT READY"}, "status", "--dir", s.of("two"))
+	awaitCommand(t, 1, []string{"NOT READY"}, "status", "--dir", s.nodeDir("two"))
 	wantMetrics("reachable 0")
 }
 
@@ -92,10 +92,10 @@ func TestMonitoringOnStockRouters(t *testing.T) {
 	t.Cleanup(w.network.Close)
 	links, _ := w.beside("member-2", nil, nil)
 	w.beside("publisher", nil, nil)
-	status := []string{"status", "--check", "--dir", w.of("b1")}
+	status := []string{"status", "--check", "--dir", w.nodeDir("b1")}
 	awaitCommand(t, 1, []string{"[!] reachable: no working backend"}, status...)
 	w.join("backend", "web")
-	web := start(t, append([]string{"backend", "--dir", w.of("web"), "--builtin", "echo"}, links...)...)
+	web := start(t, append([]string{"backend", "--dir", w.nodeDir("web"), "--builtin", "echo"}, links...)...)
 	awaitCommand(t, 0, []string{"web"}, status...)
 	web.kill()
 	awaitCommand(t, 1, []string{"[!] reachable: no working backend", "web is down"}, status...)

@@ -110,8 +110,8 @@ func newPageWorld(t *testing.T) *pageWorld {
 	t.Cleanup(w.network.Close)
 	w.kill("b1") // its socket is none that a browser could ask
 	w.running["b1"] = w.watch("balancer", "3 of 3", "1 of 3 routers is down: member-1", []string{"Routers up", "Publishes", "Failovers"},
-		"--dir", w.of("b1"), "--identity-file", w.identity)
-	w.running["b1"].says("this balancer leads")
+		"--dir", w.nodeDir("b1"), "--identity-file", w.identity)
+	w.running["b1"].awaitLog("this balancer leads")
 	var links, routers []string
 	for _, name := range []string{"member-1", "member-2", "publisher"} {
 		links, routers = w.beside(name, links, routers)
@@ -119,11 +119,11 @@ func newPageWorld(t *testing.T) *pageWorld {
 	w.join("backend", "worker")
 	root := page(t, "hello")
 	w.watch("backend", "2 of 2", "1 of 2 routers is down: member-1", []string{"Traffic", "Visitors", "Stalls", "Packets per frontend"},
-		append(links, "--dir", w.of("worker"), "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", root))...)
+		append(links, "--dir", w.nodeDir("worker"), "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", root))...)
 	w.watch("sam", "3 of 3", "1 of 3 routers is down: member-1", []string{"Destinations per router"},
 		append(routers, "--listen", "127.0.0.1:0", "--udp", "none")...)
 	w.watch("up", "3 of 3", "1 of 3 routers is down: member-1", []string{"Traffic", "Visitors", "Routers up", "Leases per router", "Publishes", "Failovers", "Stalls"},
-		append(routers, "--dir", w.of("site-1"), "--site", root)...)
+		append(routers, "--dir", w.nodeDir("site-1"), "--site", root)...)
 	w.lonely()
 	return w
 }
@@ -134,7 +134,7 @@ func (w *pageWorld) lonely() {
 	if err := os.WriteFile(network, []byte("id = 99\n"), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
-	w.watch("router", "of 0 known", "", []string{"Traffic", "Peers", "Tunnels for others"}, "--dir", w.of("router"), "--network", network)
+	w.watch("router", "of 0 known", "", []string{"Traffic", "Peers", "Tunnels for others"}, "--dir", w.nodeDir("router"), "--network", network)
 	page := w.pages["router"]
 	// Until its first search for seeds the router reports "it has no peers". Wait for the lasting text.
 	page.Shows, page.Well, page.Kind = "Not working: it knows no working floodfills", "bad", "bad"
@@ -186,7 +186,7 @@ func (w *pageWorld) beside(name string, links, routers []string) (_, _ []string)
 	go func() { _ = router.ServeI2CP(ln) }() // ends with the listener
 	role, _, _ := strings.Cut(name, "-")
 	w.join("frontend", name)
-	args := []string{"--dir", w.of(name), "--router", ln.Addr().String(), "--" + role}
+	args := []string{"--dir", w.nodeDir(name), "--router", ln.Addr().String(), "--" + role}
 	routers = append(routers, "--router", name+"="+ln.Addr().String()+","+role+",normal")
 	switch name {
 	case "member-1":

@@ -65,15 +65,15 @@ func checkVerify(t *testing.T, dir string, v addedView) {
 		t.Fatal(err)
 	}
 	r := try(t, "", "plugin", "verify", "--plugins", dir, "--json")
-	verdicts := decode[[]verdict](t, r.out)
+	verdicts := decode[[]verdict](t, r.stdout)
 	if r.code != exitFailed || len(verdicts) != 2 || !verdicts[0].OK || verdicts[1].OK || !strings.Contains(verdicts[1].Error, v.SHA256) {
 		t.Errorf("verify: exit code %d, %+v", r.code, verdicts)
 	}
-	if !strings.Contains(r.said, "1 of 2 plugins cannot be started: site") {
-		t.Errorf("verify says %q", r.said)
+	if !strings.Contains(r.stderr, "1 of 2 plugins cannot be started: site") {
+		t.Errorf("verify says %q", r.stderr)
 	}
 	if r := try(t, "", "plugin", "verify", "other", "--plugins", dir); r.code != 0 {
-		t.Errorf("the other: %s", r.said)
+		t.Errorf("the other: %s", r.stderr)
 	}
 	fails(t, exitFailed, []string{"checksum"}, "", "plugin", "info", "site", "--plugins", dir)
 }

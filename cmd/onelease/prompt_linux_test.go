@@ -65,19 +65,19 @@ func TestPrompt(t *testing.T) {
 	person, terminal := openTerminal(t)
 	initArgs := []string{"cluster", "init", "--dir", filepath.Join(t.TempDir(), "b1"), "--name", "b1", "--address", "127.0.0.1:1", "--keys", keyFile(t)}
 	d := atPrompt(t, terminal, initArgs...)
-	d.says("New passphrase for the Destination's keys: ")
+	d.awaitLog("New passphrase for the Destination's keys: ")
 	enter(t, person, terminal, "correct horse")
-	d.says("Repeat the passphrase: ")
+	d.awaitLog("Repeat the passphrase: ")
 	enter(t, person, terminal, "battery staple")
 	d.failed("differ: nothing was created")
 
 	d = atPrompt(t, terminal, initArgs...)
-	d.says("New passphrase")
+	d.awaitLog("New passphrase")
 	d.cmd.Process.Signal(os.Interrupt)
 	d.failed("interrupted")
 
 	d = atPrompt(t, terminal, "cluster", "join", "--dir", filepath.Join(t.TempDir(), "b2"))
-	d.says("Token: ")
+	d.awaitLog("Token: ")
 	enter(t, person, terminal, strings.Repeat("horse", 99))
 	d.failed("not a join token")
 

@@ -18,7 +18,7 @@ func TestRefusedReloadIsVisible(t *testing.T) {
 	s, router := newSite(t), freeAddr(t)
 	s.join("frontend", "frontend")
 	s.join("backend", "backend")
-	do(t, "cluster", "init", "--dir", s.of("balancer"), "--name", "b2", "--address", freeAddr(t), "--keys", s.keys, "--identity-file", s.identity)
+	do(t, "cluster", "init", "--dir", s.nodeDir("balancer"), "--name", "b2", "--address", freeAddr(t), "--keys", s.keys, "--identity-file", s.identity)
 	_, network := clustertest.NewLoopbackNetwork(t)
 	routers := fmt.Sprintf("router = [{name = 'a', address = %q}]\n", router)
 	const echo = "service = [{builtin = 'echo'}]"
@@ -34,11 +34,11 @@ func TestRefusedReloadIsVisible(t *testing.T) {
 			file, address := filepath.Join(s.dir, role+".toml"), "unix:"+filepath.Join(s.dir, role+".sock")
 			views := [][]string{{"status", "--admin", address}}
 			if role != "sam" {
-				text = fmt.Sprintf("dir = %q\n%s", s.of(role), text)
-				views = append(views, []string{"status", "--dir", s.of(role)})
+				text = fmt.Sprintf("dir = %q\n%s", s.nodeDir(role), text)
+				views = append(views, []string{"status", "--dir", s.nodeDir(role)})
 			}
 			if role == "up" {
-				views = append(views, []string{"status", "--dir", s.of(role), "--site", "blog"})
+				views = append(views, []string{"status", "--dir", s.nodeDir(role), "--site", "blog"})
 			}
 			testkit.WriteFile(t, file, text, 0o644)
 			p := start(t, role, "--config", file, "--admin", address)
@@ -46,7 +46,7 @@ func TestRefusedReloadIsVisible(t *testing.T) {
 				t.Helper()
 				for _, view := range views {
 					testkit.Until(t, fmt.Sprintf("%v shows refused = %v", view, refused), func() bool {
-						out := try(t, "", view...).out
+						out := try(t, "", view...).stdout
 						return out != "" && strings.Contains(out, "reload: the last SIGHUP was refused") == refused && strings.Contains(out, `"junk"`) == refused
 					})
 				}

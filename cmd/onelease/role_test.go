@@ -59,6 +59,6 @@ func TestServiceManager(t *testing.T) {
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	told("RELOADING=1", "MONOTONIC_USEC=")
 	told("READY=1", "STATUS=not ready; members: none is up", "the settings before the last reload are in use", "sam.toml: line 1: unknown key \"junk\"")
-	p.end()
+	p.stop()
 	told("STOPPING=1")
 }

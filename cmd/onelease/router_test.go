@@ -48,7 +48,7 @@ func TestRouterSettings(t *testing.T) {
 		}
 	}
 	// Without --dir no router starts.
-	if r := try(t, "", "router", "--network", ""); r.code != 2 || !strings.Contains(r.said, warning) {
+	if r := try(t, "", "router", "--network", ""); r.code != 2 || !strings.Contains(r.stderr, warning) {
 		t.Errorf("with an empty flag: %+v", r)
 	}
 }
@@ -66,7 +66,7 @@ func TestZeroedFiles(t *testing.T) {
 		if name == "site.dat" {
 			args = []string{"key", "show", path}
 		}
-		if r := try(t, "", args...); r.code == 0 || !strings.Contains(r.said, name) || !strings.Contains(r.said, "only zero bytes") {
+		if r := try(t, "", args...); r.code == 0 || !strings.Contains(r.stderr, name) || !strings.Contains(r.stderr, "only zero bytes") {
 			t.Errorf("%s: %+v", name, r)
 		}
 		if after, _ := os.ReadFile(path); string(after) != zeros {
@@ -129,7 +129,7 @@ func TestOwnRouterStatus(t *testing.T) {
 	await("router", "/status.json", `"exposure": ?"introducers"`, `"introducers": ?[1-3]`, `"ssu2_peers": ?[1-9]`)
 	await("up", "/readyz", `reachability b: outbound only`)
 	for _, args := range [][]string{{"status", "--dir", at("r")}, {"doctor", "--dir", at("r")}, {"doctor", "--dir", at("site")}} {
-		out := try(t, "", args...).out
+		out := try(t, "", args...).stdout
 		for _, want := range []string{"reachability: ", " by SSU2", " out, of 256", "builds: "} {
 			if !strings.Contains(out, want) {
 				t.Errorf("%v does not show %q:\n%s", args, want, out)

@@ -114,7 +114,7 @@ func TestSAM(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := try(t, "correct horse\n", "sam", "user", "add", "alice", "--users", users); r.code != 0 {
-		t.Fatal(r.said)
+		t.Fatal(r.stderr)
 	}
 	if got := do(t, "sam", "user", "list", "--users", users); got != "alice\n" {
 		t.Errorf("users %q", got)
@@ -136,7 +136,7 @@ func TestSAM(t *testing.T) {
 	// SIGHUP takes what the file of users has, or nothing.
 	add := func(name string) {
 		if r := try(t, "another\n", "sam", "user", "add", name, "--users", users); r.code != 0 {
-			t.Fatal(r.said)
+			t.Fatal(r.stderr)
 		}
 	}
 	add("bob")
@@ -144,7 +144,7 @@ func TestSAM(t *testing.T) {
 		t.Helper()
 		testkit.WriteFile(t, file, text, 0o644)
 		p.cmd.Process.Signal(syscall.SIGHUP)
-		p.says(says)
+		p.awaitLog(says)
 	}
 	reload("max-streems = 3\n"+text, `line 1: unknown key \"max-streems\"`)
 	reload("max-streams = 3\n"+text, "max-streams: nothing was changed")
@@ -152,7 +152,7 @@ func TestSAM(t *testing.T) {
 	reload(text, "certificates and users reloaded")
 	dialSAM(t, view.SAM[0]).ask("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=OK")
 	control.ask("PING still", "PONG still")
-	p.end()
+	p.stop()
 	for _, secret := range []string{"correct horse", "wrong", "alice", "another", "bob"} {
 		if strings.Contains(p.log(), secret) {
 			t.Errorf("the log has %q: %s", secret, p.log())
@@ -181,20 +181,20 @@ func TestSAMOnFrontends(t *testing.T) {
 		role, _, _ := strings.Cut(name, "-")
 		guests := freeAddr(t)
 		s.join("frontend", name)
-		processes[name] = start(t, "frontend", "--dir", s.of(name), "--router", ln.Addr().String(), "--"+role,
+		processes[name] = start(t, "frontend", "--dir", s.nodeDir(name), "--router", ln.Addr().String(), "--"+role,
 			"--dont-publish", "inverted", "--guests", guests, "--guests-of", "sam-1,other")
 		flags = append(flags, "--frontend", name+"="+guests+","+role)
 	}
 	for _, p := range processes {
-		p.says("listening for guests")
+		p.awaitLog("listening for guests")
 	}
 	s.join("guest", "sam-1")
-	if r := inside(t.Context(), "", "doctor", "--running", "--quick", "--dir", s.of("sam-1")); !strings.Contains(r.out, "a guest cannot read the cluster's status") || strings.Contains(r.out, "fail  cluster") {
-		t.Errorf("doctor: %s%s", r.out, r.said)
+	if r := runInProcess(t.Context(), "", "doctor", "--running", "--quick", "--dir", s.nodeDir("sam-1")); !strings.Contains(r.stdout, "a guest cannot read the cluster's status") || strings.Contains(r.stdout, "fail  cluster") {
+		t.Errorf("doctor: %s%s", r.stdout, r.stderr)
 	}
-	p, view := startSAM(t, append(flags, "sam", "--dir", s.of("sam-1"), "--listen", "127.0.0.1:0", "--udp", "none", "--json")...)
+	p, view := startSAM(t, append(flags, "sam", "--dir", s.nodeDir("sam-1"), "--listen", "127.0.0.1:0", "--udp", "none", "--json")...)
 	for _, frontend := range processes {
-		frontend.says("guest backend connected")
+		frontend.awaitLog("guest backend connected")
 	}
 	control := dialSAM(t, view.SAM[0])
 	control.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
@@ -213,13 +213,13 @@ func TestSAMOnFrontends(t *testing.T) {
 	}
 	fetch("it")
 	processes["member-1"].kill()
-	p.says("frontend unavailable")
+	p.awaitLog("frontend unavailable")
 	second := dialSAM(t, view.SAM[0])
 	second.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
 	second.ask("SESSION CREATE STYLE=STREAM ID=second DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK")
 	fetch("second")
-	p.end()
-	processes["member-2"].says("guest backend disconnected")
+	p.stop()
+	processes["member-2"].awaitLog("guest backend disconnected")
 	for name, p := range processes {
 		if strings.Contains(p.log(), strings.TrimSuffix(keys.Destination.Base32(), ".b32.i2p")) {
 			t.Errorf("%s has logged the Destination: %s", name, p.log())
@@ -238,18 +238,18 @@ func TestGuestFlags(t *testing.T) {
 		want string
 		args []string
 	}{
-		{exitUsage, "require --guests", []string{"frontend", "--dir", s.of("router-1"), "--guests-of", "x"}},
-		{exitUsage, "want 1 or more", []string{"frontend", "--dir", s.of("router-1"), "--guests", "127.0.0.1:0", "--guests-max", "0"}},
-		{exitFailed, "listen for guests", []string{"frontend", "--dir", s.of("router-1"), "--guests", "192.0.2.1:1"}},
+		{exitUsage, "require --guests", []string{"frontend", "--dir", s.nodeDir("router-1"), "--guests-of", "x"}},
+		{exitUsage, "want 1 or more", []string{"frontend", "--dir", s.nodeDir("router-1"), "--guests", "127.0.0.1:0", "--guests-max", "0"}},
+		{exitFailed, "listen for guests", []string{"frontend", "--dir", s.nodeDir("router-1"), "--guests", "192.0.2.1:1"}},
 		{exitUsage, "give --dir", []string{"sam", "--frontend", "router-1=127.0.0.1:1,member,publisher"}},
-		{exitUsage, "give --frontend", []string{"sam", "--dir", s.of("sam-1"), "--router", "a=127.0.0.1:1"}},
-		{exitUsage, "want NAME=HOST:PORT", []string{"sam", "--dir", s.of("sam-1"), "--frontend", "127.0.0.1:1"}},
-		{exitUsage, "directory of a guest", []string{"backend", "--dir", s.of("sam-1"), "--frontend", "router-1=127.0.0.1:1", "--builtin", "echo"}},
-		{exitUsage, "directory of a guest", []string{"frontend", "--dir", s.of("sam-1")}},
-		{exitUsage, "directory of a guest", []string{"balancer", "--dir", s.of("sam-1")}},
-		{exitFailed, "for [operator] only", []string{"cluster", "policy", "show", "--dir", s.of("sam-1")}},
-		{exitFailed, "for [balancer frontend backend operator] only", []string{"cluster", "status", "--dir", s.of("sam-1")}},
-		{exitUsage, "directory of a frontend", []string{"sam", "--dir", s.of("router-1"), "--frontend", "router-1=127.0.0.1:1,member,publisher", "--listen", "127.0.0.1:0", "--udp", "none"}},
+		{exitUsage, "give --frontend", []string{"sam", "--dir", s.nodeDir("sam-1"), "--router", "a=127.0.0.1:1"}},
+		{exitUsage, "want NAME=HOST:PORT", []string{"sam", "--dir", s.nodeDir("sam-1"), "--frontend", "127.0.0.1:1"}},
+		{exitUsage, "directory of a guest", []string{"backend", "--dir", s.nodeDir("sam-1"), "--frontend", "router-1=127.0.0.1:1", "--builtin", "echo"}},
+		{exitUsage, "directory of a guest", []string{"frontend", "--dir", s.nodeDir("sam-1")}},
+		{exitUsage, "directory of a guest", []string{"balancer", "--dir", s.nodeDir("sam-1")}},
+		{exitFailed, "for [operator] only", []string{"cluster", "policy", "show", "--dir", s.nodeDir("sam-1")}},
+		{exitFailed, "for [balancer frontend backend operator] only", []string{"cluster", "status", "--dir", s.nodeDir("sam-1")}},
+		{exitUsage, "directory of a frontend", []string{"sam", "--dir", s.nodeDir("router-1"), "--frontend", "router-1=127.0.0.1:1,member,publisher", "--listen", "127.0.0.1:0", "--udp", "none"}},
 	} {
 		fails(t, test.code, []string{test.want}, "", test.args...)
 	}

@@ -29,7 +29,7 @@ func TestSimnetLatency(t *testing.T) {
 	start(t, "up", "--config", config, "--keys", keys, "--dir", filepath.Join(dir, "site"), "--site", page(t, "hello"))
 
 	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: proxy})}}
-	site := "http://" + shown(t, keys).Address + "/"
+	site := "http://" + showKey(t, keys).Address + "/"
 	get := func() bool {
 		response, err := client.Get(site)
 		if err != nil {
@@ -48,7 +48,7 @@ func TestSimnetLatency(t *testing.T) {
 	if start := time.Now(); get() && time.Since(start) < latency {
 		t.Errorf("a page took %v", time.Since(start))
 	}
-	simnet.end()
+	simnet.stop()
 	if _, err := os.Stat(network); err == nil {
 		t.Error("the network file is left behind")
 	}

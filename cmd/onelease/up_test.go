@@ -68,7 +68,7 @@ func (w *upWorld) up(args ...string) (*process, upView) {
 		}
 	})
 	if w.visitor != nil {
-		p.names(w.visitor)
+		p.checkNotLogged(w.visitor)
 	}
 	var v upView
 	if err := json.NewDecoder(out).Decode(&v); err != nil {
@@ -102,7 +102,7 @@ func (w *upWorld) status() upd.Status {
 	w.t.Helper()
 	report := decode[struct {
 		Status upd.Status `json:"status"`
-	}](w.t, try(w.t, "", "status", "--dir", w.dir, "--json").out)
+	}](w.t, try(w.t, "", "status", "--dir", w.dir, "--json").stdout)
 	return report.Status
 }
 
@@ -117,9 +117,9 @@ func TestUp(t *testing.T) {
 		t.Errorf("it prints %+v", v)
 	}
 	w.wantPage(v.Destination, "hello")
-	p.says("the site is served")
+	p.awaitLog("the site is served")
 	for _, words := range []string{"router session opened\" router=a dontPublishLeaseSet=inverted", "router tunnels built\" router=b", "routers=2 of=2"} {
-		p.says(words)
+		p.awaitLog(words)
 	}
 	if n := strings.Count(p.log(), "this balancer leads"); n != 1 {
 		t.Errorf("the log says %d times that the balancer leads:\n%s", n, p.log())
@@ -139,7 +139,7 @@ func TestUp(t *testing.T) {
 	if got := do(t, "drain", "a", "--dir", w.dir); got != "Router a is draining.\n" {
 		t.Errorf("drain: %s", got)
 	}
-	if text := try(t, "", "status", "--dir", w.dir).out; !strings.Contains(text, "[!] drain a: taken out of service") || !strings.Contains(text, "draining, ") {
+	if text := try(t, "", "status", "--dir", w.dir).stdout; !strings.Contains(text, "[!] drain a: taken out of service") || !strings.Contains(text, "draining, ") {
 		t.Errorf("while a drains:\n%s", text)
 	}
 	fails(t, exitFailed, []string{"no other member"}, "", "drain", "b", "--dir", w.dir)
@@ -168,15 +168,15 @@ func TestUp(t *testing.T) {
 	})
 	visitors.Wait()
 	p.kill()
-	if r := try(t, "", "doctor", "--quick", "--running", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.out, "fail  cluster "+w.dir) || !strings.Contains(r.out, "-> Start it with this --dir") {
-		t.Errorf("doctor of a site that has ended: exit code %d\n%s", r.code, r.out)
+	if r := try(t, "", "doctor", "--quick", "--running", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.stdout, "fail  cluster "+w.dir) || !strings.Contains(r.stdout, "-> Start it with this --dir") {
+		t.Errorf("doctor of a site that has ended: exit code %d\n%s", r.code, r.stdout)
 	}
 
 	again, v2 := w.up(append(w.routers, "--echo")...)
 	if v2.Destination != v.Destination || v2.MadeKeys != "" {
 		t.Errorf("at the next start it is %+v", v2)
 	}
-	again.end()
+	again.stop()
 	if _, err := os.Stat(v.Control); err == nil {
 		t.Error("the control socket is left")
 	}
@@ -207,7 +207,7 @@ func (w *upWorld) wantDrained(names ...string) {
 			continue
 		}
 		p := start(w.t, "drain", name, "--dir", w.dir, "--wait")
-		p.says(name + " is draining: 1 visitor left, closing in ")
+		p.awaitLog(name + " is draining: 1 visitor left, closing in ")
 		do(w.t, "undrain", name, "--dir", w.dir)
 		if got := code(w.t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
 			w.t.Errorf("exit code %d when it was undone: %s", got, p.log())
@@ -255,7 +255,7 @@ func TestUpProxy(t *testing.T) {
 		t.Helper()
 		testkit.WriteFile(t, file, text, 0o644)
 		p.cmd.Process.Signal(syscall.SIGHUP)
-		p.says(says)
+		p.awaitLog(says)
 	}
 	reload(text(two, "tunels = 2\n"), `unknown key \"tunels\": did you mean \"tunnels\"?`)
 	reload(text(two, "tunnels = 2\n"), "tunnels: nothing was changed")
@@ -274,7 +274,7 @@ func TestUpProxy(t *testing.T) {
 		return got == "two"
 	})
 	w.wantPage(v.Destination+":81", "one")
-	p.end()
+	p.stop()
 }
 
 // begin begins a download of a file that is too large for all buffers on its way, and returns
@@ -317,7 +317,7 @@ func TestUpDrains(t *testing.T) {
 		p, v := w.up(append(args, "--drain-limit", c.limit)...)
 		_ = w.begin(v.Destination) // and does not read on
 		p.cmd.Process.Signal(syscall.SIGTERM)
-		p.says("sites draining")
+		p.awaitLog("sites draining")
 		if c.limit == "1m" {
 			p.cmd.Process.Signal(syscall.SIGTERM)
 		}

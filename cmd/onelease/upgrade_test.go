@@ -197,7 +197,7 @@ func TestSoakUpgrade(t *testing.T) {
 			awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2"}, "status", "--check", "--dir", r.of("b1"))
 
 			// No new feature was used, so the release can still read the state.
-			r.running["b3"].end()
+			r.running["b3"].stop()
 			r.start("balancer", "b3", "--identity-file", identity)
 			r.awaitReady("b3")
 		})

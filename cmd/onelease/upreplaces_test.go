@@ -40,8 +40,8 @@ func TestUpReplaces(t *testing.T) {
 	if v2.Destination != v.Destination || v2.MadeKeys != "" {
 		t.Errorf("the second prints %+v", v2)
 	}
-	next.says("replaced site stopped publishing")
-	old.says("site taken over by another process")
+	next.awaitLog("replaced site stopped publishing")
+	old.awaitLog("site taken over by another process")
 	testkit.Until(t, "newcomers go to the second", func() bool {
 		got, err := getBy(w.network.Remote(), v.Destination, "/") // one that came too early stays with the first
 		return got == "new" && err == nil
@@ -55,22 +55,22 @@ func TestUpReplaces(t *testing.T) {
 	if text := do(t, "status", "--dir", w.dir); strings.Contains(text, "retired") || !strings.Contains(text, "[+] leaseset: leases ") {
 		t.Errorf("status of the second:\n%s", text)
 	}
-	if r := try(t, "", "doctor", "--quick", "--running", "--dir", before); r.code != 0 || !strings.Contains(r.out, "another process publishes this site now") {
-		t.Errorf("doctor of the first: exit code %d\n%s", r.code, r.out)
+	if r := try(t, "", "doctor", "--quick", "--running", "--dir", before); r.code != 0 || !strings.Contains(r.stdout, "another process publishes this site now") {
+		t.Errorf("doctor of the first: exit code %d\n%s", r.code, r.stdout)
 	}
 
 	// Either can be started again.
-	old.end()
-	next.end()
+	old.stop()
+	next.stop()
 	if err := os.Remove(filepath.Join(before, "destination.dat")); err != nil {
 		t.Fatal(err)
 	}
 	again, v3 := w.up(args...)
-	again.says("replaced site is not running")
+	again.awaitLog("replaced site is not running")
 	if v3.Destination != v.Destination {
 		t.Errorf("after a restart it is %s", v3.Destination)
 	}
-	again.end()
+	again.stop()
 	fails(t, exitUsage, []string{"--replaces", "no such file"}, "", append([]string{"up", "--dir", w.dir}, append(args, "--replaces", "/nowhere")...)...)
 	fails(t, exitUsage, []string{"a directory of its own"}, "", append([]string{"up", "--dir", w.dir}, append(args, "--replaces", w.dir)...)...)
 	fails(t, exitUsage, []string{"no keys found in that directory", "--keys"}, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "x")}, args...)...)

@@ -211,12 +211,12 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	shop := "[[site]]\nname = \"shop\"\ninbound-length = 3\noutbound-length = 1\noutbound-variance = 1\noutbound-quantity = 4\n" + files("site.service", "shop", "")
 	w.mustReload(edited + shop)
 	w.awaitPage("shop", "", "shop")
-	w.process.says("site added")
+	w.process.awaitLog("site added")
 	testkit.Until(t, "the new site has drained the router", func() bool {
-		return strings.Contains(try(t, "", "status", "--dir", w.dir).out, "[!] shop/drain d")
+		return strings.Contains(try(t, "", "status", "--dir", w.dir).stdout, "[!] shop/drain d")
 	})
 	r := try(t, "", "status", "--dir", w.dir, "--check")
-	if r.code != exitFailed || !strings.Contains(r.out, "[!] blog/drain d") || !strings.Contains(r.out, "[!] drain d") || !strings.Contains(r.out, w.site("shop").Destination) {
+	if r.code != exitFailed || !strings.Contains(r.stdout, "[!] blog/drain d") || !strings.Contains(r.stdout, "[!] drain d") || !strings.Contains(r.stdout, w.site("shop").Destination) {
 		t.Errorf("status --check during a drain: %+v", r)
 	}
 	do(t, "undrain", "d", "--dir", w.dir)
@@ -241,7 +241,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	// A site and a router are removed.
 	w.mustReload(main + w.tables + shop)
 	testkit.Until(t, "only the remaining sites and routers are shown", func() bool {
-		text := try(t, "", "status", "--dir", w.dir, "--json").out
+		text := try(t, "", "status", "--dir", w.dir, "--json").stdout
 		return json.Valid([]byte(text)) && !strings.Contains(text, "blog") && !strings.Contains(text, `"name": "d"`)
 	})
 	w.awaitPage("shop", "", "shop")
@@ -280,9 +280,9 @@ func TestUpSiteFails(t *testing.T) {
 	w.file = filepath.Join(t.TempDir(), "up.toml")
 	testkit.WriteFile(t, w.file, text("rot"), 0o644)
 	w.process, _ = w.up("--config", w.file)
-	w.process.says("site stopped")
+	w.process.awaitLog("site stopped")
 	w.awaitPage("good", "", "good")
-	if r := try(t, "", "status", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.out, "[-] bad/running: the site has stopped") {
+	if r := try(t, "", "status", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.stdout, "[-] bad/running: the site has stopped") {
 		t.Errorf("status: %+v", r)
 	}
 	do(t, "status", "--dir", w.dir, "--site", "good")
@@ -291,7 +291,7 @@ func TestUpSiteFails(t *testing.T) {
 	if got := do(t, "plugin", "reload", "bad/"+w.site("bad").Backend.Services[0].Name, "--dir", w.dir); got == "" {
 		t.Error("plugin reload prints nothing")
 	}
-	w.process.end()
+	w.process.stop()
 }
 
 // --replaces takes over each site of the same name, and starts the others as new ones.
@@ -314,7 +314,7 @@ func TestUpSitesReplace(t *testing.T) {
 	if v.Sites[0].Destination != old.Sites[1].Destination || v.Sites[0].MadeKeys != "" || v.Sites[1].MadeKeys == "" {
 		t.Errorf("%+v replaces %+v", v.Sites, old.Sites)
 	}
-	next.says("replaced site stopped publishing")
+	next.awaitLog("replaced site stopped publishing")
 	if s := before.status().Sites; s[0].Retired != nil || s[1].Retired == nil {
 		t.Errorf("retired: %v and %v", s[0].Retired, s[1].Retired)
 	}

@@ -35,7 +35,7 @@ func TestSettingsExitCode(t *testing.T) {
 		"--builtin proxy --set proxy.max-body=\"1M\"":                                    `service proxy: max-body: "1M" is not a size`,
 	} {
 		r := try(t, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "site"), "--router", "a=" + ln.Addr().String()}, strings.Fields(args)...)...)
-		if lines := strings.Split(strings.TrimSpace(r.said), "\n"); r.code != exitUsage || !strings.Contains(lines[len(lines)-1], want) {
+		if lines := strings.Split(strings.TrimSpace(r.stderr), "\n"); r.code != exitUsage || !strings.Contains(lines[len(lines)-1], want) {
 			t.Errorf("%s: exit code %d, want %d; it said %s", args, r.code, exitUsage, lines[len(lines)-1])
 		}
 	}
@@ -79,8 +79,8 @@ func TestBadFiles(t *testing.T) {
 				continue
 			}
 			args := strings.NewReplacer("FILE", path, "B1", dir, "NEW", filepath.Join(work, "new")).Replace(test.args)
-			if r := try(t, "", strings.Fields(args)...); r.code != exitUsage || !strings.Contains(r.said, path) {
-				t.Errorf("%s with %s: exit code %d, want %d and the path: %s", test.args, kind, r.code, exitUsage, r.said)
+			if r := try(t, "", strings.Fields(args)...); r.code != exitUsage || !strings.Contains(r.stderr, path) {
+				t.Errorf("%s with %s: exit code %d, want %d and the path: %s", test.args, kind, r.code, exitUsage, r.stderr)
 			}
 		}
 	}
@@ -94,8 +94,8 @@ func TestConfigCheckNamesFile(t *testing.T) {
 	testkit.WriteFile(t, filepath.Join(dir, "up.toml"), "dir = \"d\"\n[[router]]\nname = \"a\"\naddress = \"127.0.0.1:7654\"\n[[service]]\nbuiltin = \"site\"\nsettings-file = \"site.toml\"\n", 0o644)
 	testkit.WriteFile(t, filepath.Join(dir, "site.toml"), "\ufeff# my site\r\nrooot = \"/srv/www\"\r\n", 0o644)
 	r := try(t, "", "config", "check", filepath.Join(dir, "up.toml"))
-	if r.code != exitUsage || !strings.Contains(r.out, "up.toml: line 7: ") || !strings.Contains(r.out, `site.toml: line 2: unknown key "rooot": did you mean "root"?`) {
-		t.Errorf("exit code %d, it printed %s", r.code, r.out)
+	if r.code != exitUsage || !strings.Contains(r.stdout, "up.toml: line 7: ") || !strings.Contains(r.stdout, `site.toml: line 2: unknown key "rooot": did you mean "root"?`) {
+		t.Errorf("exit code %d, it printed %s", r.code, r.stdout)
 	}
 }
 
