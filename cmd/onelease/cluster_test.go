@@ -34,7 +34,7 @@ func TestSession(t *testing.T) {
 	}
 
 	if got := s.cluster("transfer", "b2"); !strings.Contains(got, "b2 is the leader") {
-		t.Errorf("transfer: %s", got)
+		t.Errorf("transfer output = %s, want b2 as the leader", got)
 	}
 	s.kill("b2")
 	s.await("another balancer leads", func(m membersView) bool { return m.Leader == "b1" || m.Leader == "b3" })

@@ -102,7 +102,7 @@ func TestDrainCluster(t *testing.T) {
 	p := start(t, "drain", "member-1", "--dir", d.nodeDir("b1"), "--wait")
 	p.awaitLog("member-1 is draining: its session is still open, closing in ")
 	if got := do(t, "undrain", "member-1", "--dir", d.nodeDir("b1")); got != "Router member-1 is in service.\n" {
-		t.Errorf("undrain: %s", got)
+		t.Errorf("undrain output = %s, want member-1 in service", got)
 	}
 	if got := code(t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
 		t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
@@ -111,7 +111,7 @@ func TestDrainCluster(t *testing.T) {
 		t.Errorf("status:\n%s\nwant leader b1 and a row for member-1", got)
 	}
 	if got := do(t, "cluster", "remove", "other", "--dir", d.nodeDir("b1")); got != "Removed frontend other.\n" {
-		t.Errorf("remove: %s", got)
+		t.Errorf("cluster remove output = %s, want a confirmation", got)
 	}
 	fails(t, exitFailed, []string{"is named \"web\"", "give --role"}, "", "cluster", "remove", "web", "--dir", d.nodeDir("b1"))
 }

@@ -78,7 +78,7 @@ func TestVanityInterrupted(t *testing.T) {
 func TestProgress(t *testing.T) {
 	got := describeSearch(15e6, 33554432, 3*time.Second)
 	if want := "15 million tried, 5 million/s; chance so far 36 %; about 7 s more"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("describeSearch = %q, want %q", got, want)
 	}
 	if line := describeSearch(1.234e12, math.Pow(32, 8), 34*time.Hour); len(line) > 79 {
 		t.Errorf("progress line has %d characters, want at most 79: %s", len(line), line)
@@ -88,7 +88,7 @@ func TestProgress(t *testing.T) {
 		1000 * time.Hour: "42 days", 30000 * time.Hour: "3 years",
 	} {
 		if got := longDuration(d); got != want {
-			t.Errorf("%v is %s, want %s", d, got, want)
+			t.Errorf("longDuration(%v) = %q, want %q", d, got, want)
 		}
 	}
 }
