@@ -41,7 +41,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// The root package only translates settings for package site.
+// TestFacade checks that the root package only translates settings for package site.
 func TestFacade(t *testing.T) {
 	root, err := build.ImportDir(".", 0)
 	if err != nil {
@@ -52,7 +52,7 @@ func TestFacade(t *testing.T) {
 	}
 }
 
-// The program commits LeaseSets in one place.
+// TestOneIssuer checks that the program calls ledger.Issue in exactly one place.
 func TestOneIssuer(t *testing.T) {
 	const files = `{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
 	out, err := exec.Command("go", "list", "-deps", "-f", files, "./cmd/onelease").Output()
@@ -68,6 +68,6 @@ func TestOneIssuer(t *testing.T) {
 		}
 	}
 	if len(found) != 1 {
-		t.Errorf("LeaseSets are issued in %q", found)
+		t.Errorf("ledger.Issue is called in %q, want exactly one call", found)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// This site runs on simulated routers. A real one sets Dir, and its own Routers or OwnRouter.
+// This site runs on simulated routers. A real site also sets Dir, and either Routers or OwnRouter.
 func Example() {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()

@@ -133,7 +133,7 @@ func TestKeyShowIsPublic(t *testing.T) {
 		if err != nil {
 			continue // GOST
 		}
-		open := openKeys(t, path)
+		open := readableCopy(t, path)
 		for _, args := range [][]string{{"show", open}, {"show", open, "--json"}} {
 			out := key(t, args...)
 			if !strings.Contains(out, keys.Destination.Base32()) || !strings.Contains(out, "chmod 600") {
@@ -283,7 +283,7 @@ func TestKeyBadInput(t *testing.T) {
 	} {
 		args := strings.NewReplacer(
 			"NOWHERE", filepath.Join(dir, "nowhere"), "NEW", filepath.Join(dir, "new"), "OWN", own, "OTHER", other,
-			"TRANSIENT", transient, "OPEN", openKeys(t, own), "PUBLIC", public).Replace(test.args)
+			"TRANSIENT", transient, "OPEN", readableCopy(t, own), "PUBLIC", public).Replace(test.args)
 		r := runInProcess(t.Context(), test.stdin, append([]string{"key"}, strings.Fields(args)...)...)
 		if r.code != test.code || r.stdout != "" {
 			t.Errorf("%s: exit code %d, want %d; printed %q", test.args, r.code, test.code, r.stdout)

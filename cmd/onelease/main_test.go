@@ -19,7 +19,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// envMain has the test binary be the program.
+// envMain is the environment variable that makes the test binary run main.
 const envMain = "ONELEASE_CHILD"
 
 func TestMain(m *testing.M) {
@@ -33,8 +33,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// program is the program with those arguments, and a directory of its own for
-// what is temporary.
+// program returns a command that runs onelease with args and its own temporary directory.
 func program(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -42,14 +41,14 @@ func program(t *testing.T, args ...string) *exec.Cmd {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(self, args...)
-	// With -race a process would else wait for a second when it ends.
+	// Without this, a process built with -race sleeps for a second on exit.
 	race := "GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE")
 	cmd.Env = append(os.Environ(), envMain+"=1", race, "TMPDIR="+t.TempDir())
 	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }
 
-// code is the exit code that err, of Wait or Run, stands for.
+// code returns the exit code for an error from Wait or Run.
 func code(t *testing.T, err error) int {
 	t.Helper()
 	var exit *exec.ExitError
@@ -63,8 +62,8 @@ func code(t *testing.T, err error) int {
 	return 0
 }
 
-// TestUsage: wrong use exits with 2, says what is wrong and what to do, and
-// does nothing else.
+// TestUsage checks that a usage error exits with code 2 and prints a single line that names the
+// mistake and a fix.
 func TestUsage(t *testing.T) {
 	for _, test := range []struct {
 		args string
@@ -169,11 +168,11 @@ func TestUsage(t *testing.T) {
 			}
 			for _, want := range test.want {
 				if !strings.Contains(r.stderr, want) {
-					t.Errorf("%q does not say %q", r.stderr, want)
+					t.Errorf("stderr %q does not contain %q", r.stderr, want)
 				}
 			}
 			if r.stdout != "" || strings.Count(r.stderr, "\n") != 1 {
-				t.Errorf("wants one line on stderr, got %q and on stdout %q", r.stderr, r.stdout)
+				t.Errorf("stderr = %q, stdout = %q; want one line on stderr only", r.stderr, r.stdout)
 			}
 		})
 	}
@@ -183,67 +182,68 @@ func TestHelp(t *testing.T) {
 	lines := strings.Split(strings.TrimSuffix(rootHelp, "\n"), "\n")
 	for _, line := range lines {
 		if len(line) > 80 {
-			t.Errorf("%d columns: %s", len(line), line)
+			t.Errorf("help line has %d columns, want at most 80: %s", len(line), line)
 		}
 	}
-	if len(lines) > 23 { // and the prompt
-		t.Errorf("the first help has %d lines", len(lines))
+	if len(lines) > 23 { // leaves a line for the shell prompt
+		t.Errorf("root help has %d lines, want at most 23", len(lines))
 	}
 	for _, cmd := range root().Commands() {
 		if !cmd.Hidden && !regexp.MustCompile(`(?m)^  onelease (\S+, )*`+cmd.Name()+`\b`).MatchString(rootHelp) {
-			t.Errorf("the first help does not name %s", cmd.Name())
+			t.Errorf("root help does not list %s", cmd.Name())
 		}
 	}
 	for _, args := range []string{"", "--help", "demo --help"} {
 		out, err := program(t, strings.Fields(args)...).Output()
 		if err != nil || !strings.Contains(string(out), "onelease demo") || !strings.Contains(string(out), "Exit codes") {
-			t.Errorf("%q: %v, %s", args, err, out)
+			t.Errorf("onelease %q: %v; want help that mentions the demo and exit codes, got:\n%s", args, err, out)
 		}
 	}
 }
 
-// TestEveryCommandTeaches: each has a long help and an example that names it.
+// TestEveryCommandTeaches checks that each command has a long help text and an example that uses
+// it.
 func TestEveryCommandTeaches(t *testing.T) {
-	var look func(cmd *cobra.Command)
-	look = func(cmd *cobra.Command) {
+	var walk func(cmd *cobra.Command)
+	walk = func(cmd *cobra.Command) {
 		if len(cmd.Long) < 50 || !strings.Contains(cmd.Example, cmd.CommandPath()) {
-			t.Errorf("%s: long help %q, example %q", cmd.CommandPath(), cmd.Long, cmd.Example)
+			t.Errorf("%s: long help = %q, example = %q; want at least 50 characters and an example of the command", cmd.CommandPath(), cmd.Long, cmd.Example)
 		}
 		for _, sub := range cmd.Commands() {
-			look(sub)
+			walk(sub)
 		}
 	}
-	look(root())
+	walk(root())
 }
 
-// TestInterrupt ends the demo as Ctrl-C does, while it waits for tunnels.
+// TestInterrupt checks that SIGINT and SIGTERM stop the demo cleanly while it waits for tunnels.
 func TestInterrupt(t *testing.T) {
 	for _, signal := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
 		cmd := program(t, "demo", "--json")
-		said, err := cmd.StderrPipe()
+		stderr, err := cmd.StderrPipe()
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		lines := bufio.NewReader(said)
-		if _, err := lines.ReadString('\n'); err != nil { // it has begun
+		lines := bufio.NewReader(stderr)
+		if _, err := lines.ReadString('\n'); err != nil { // the demo has started
 			t.Error(err)
 		}
 		cmd.Process.Signal(signal)
 		rest, _ := io.ReadAll(lines)
 		if got := code(t, cmd.Wait()); got != exitFailed || !strings.Contains(string(rest), "onelease: interrupted\n") {
-			t.Errorf("%v: exit code %d, said %q", signal, got, rest)
+			t.Errorf("%v: exit code %d, stderr %q; want a failure that reports the interruption", signal, got, rest)
 		}
 		tmp := strings.TrimPrefix(cmd.Env[len(cmd.Env)-1], "TMPDIR=")
 		if left, err := os.ReadDir(tmp); len(left) > 0 || err != nil {
-			t.Errorf("%v: left behind %v, %v", signal, left, err)
+			t.Errorf("%v: temporary directory contains %v, %v; want it empty", signal, left, err)
 		}
 	}
 }
 
-// TestBadInput: errors name the mistake and the cure.
+// TestBadInput checks that errors name the mistake and suggest a fix.
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	s, other := newSite(t), newSite(t)
@@ -281,18 +281,18 @@ func TestBadInput(t *testing.T) {
 	} {
 		args := strings.NewReplacer(
 			"NOWHERE", filepath.Join(t.TempDir(), "nowhere"), "NEW", filepath.Join(t.TempDir(), "new"), "NOBODY", freeAddr(t),
-			"B1", s.nodeDir("b1"), "OTHER", other.addrs["b1"], "KEYS", s.keys, "ID", s.identity, "OPEN", openKeys(t, s.keys),
+			"B1", s.nodeDir("b1"), "OTHER", other.addrs["b1"], "KEYS", s.keys, "ID", s.identity, "OPEN", readableCopy(t, s.keys),
 		).Replace(strings.Replace(test.args, "--name B1", "--name Balancer", 1))
 		fails(t, test.code, test.want, test.stdin, strings.Fields(args)...)
 	}
-	// In a process of its own, since this one may have opened that descriptor.
+	// This needs a separate process, because the test's process may have that descriptor open.
 	out, err := program(t, "balancer", "--dir", s.nodeDir("b1"), "--passphrase-fd", "99").CombinedOutput()
 	if code(t, err) != exitUsage || !strings.Contains(string(out), "99< FILE") {
-		t.Errorf("a descriptor that is not open: %v, %s", err, out)
+		t.Errorf("--passphrase-fd with a closed descriptor: %v, want a usage error; output: %s", err, out)
 	}
-	// The token was not used up by any of that.
+	// The failed commands did not consume the token.
 	if r := try(t, token, "cluster", "join", "--dir", s.nodeDir("bob")); r.code != 0 {
-		t.Errorf("the good token: %s", r.stderr)
+		t.Errorf("join with the valid token failed: %s", r.stderr)
 	}
 	fails(t, exitFailed, []string{"not known or was used", "onelease cluster invite"}, token, "cluster", "join", "--dir", s.nodeDir("bob2"))
 	if strings.Contains(s.running["b1"].log(), token[20:60]) {
@@ -300,8 +300,8 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// openKeys is a copy that others may read.
-func openKeys(t *testing.T, path string) string {
+// readableCopy returns a world-readable copy of a key file.
+func readableCopy(t *testing.T, path string) string {
 	t.Helper()
 	keys, err := os.ReadFile(path)
 	if err != nil {
@@ -314,7 +314,7 @@ func openKeys(t *testing.T, path string) string {
 	return open
 }
 
-// TestVersion: the command says which Go it was built with, and takes no arguments.
+// TestVersion checks that the version command reports the Go version and takes no arguments.
 func TestVersion(t *testing.T) {
 	out, err := program(t, "version", "--json").Output()
 	if err != nil {
@@ -322,40 +322,40 @@ func TestVersion(t *testing.T) {
 	}
 	var got versionView
 	if err := json.Unmarshal(out, &got); err != nil {
-		t.Fatalf("%v in %s", err, out)
+		t.Fatalf("decode JSON: %v in %s", err, out)
 	}
 	if got.Go != runtime.Version() || got.Version == "" {
-		t.Errorf("got %+v", got)
+		t.Errorf("version = %+v, want a version and Go %s", got, runtime.Version())
 	}
 	if text, flag := do(t, "version"), do(t, "--version"); flag != text {
 		t.Errorf("--version prints %q, want %q", flag, text)
 	}
 	if err := program(t, "version", "now").Run(); code(t, err) != exitUsage {
-		t.Errorf("with an argument it ends with %d", code(t, err))
+		t.Errorf("exit code of version with an argument = %d, want a usage error", code(t, err))
 	}
 }
 
-// TestVersionOf: a package's build comes before what go build has noted.
+// TestVersionOf checks that a version set at link time takes precedence over the build info.
 func TestVersionOf(t *testing.T) {
-	noted := &debug.BuildInfo{
+	buildInfo := &debug.BuildInfo{
 		Main:     debug.Module{Version: "v1.2.3"},
 		Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"}},
 	}
 	for name, test := range map[string]struct {
-		version, commit string
-		info            *debug.BuildInfo
-		want, of        string
+		version, commit  string
+		info             *debug.BuildInfo
+		want, wantCommit string
 	}{
-		"nothing known": {"", "", nil, "devel", ""},
+		"no build info": {"", "", nil, "devel", ""},
 		"a checkout":    {"", "", &debug.BuildInfo{Main: debug.Module{Version: "(devel)"}}, "devel", ""},
-		"a module":      {"", "", noted, "v1.2.3", "abc-dirty"},
-		"a package":     {"1.3", "def", noted, "1.3", "def"},
+		"a module":      {"", "", buildInfo, "v1.2.3", "abc-dirty"},
+		"a package":     {"1.3", "def", buildInfo, "1.3", "def"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			version, commit = test.version, test.commit
 			defer func() { version, commit = "", "" }()
-			if got := versionOf(test.info); got.Version != test.want || got.Commit != test.of {
-				t.Errorf("got version %q of %q, want %q of %q", got.Version, got.Commit, test.want, test.of)
+			if got := versionOf(test.info); got.Version != test.want || got.Commit != test.wantCommit {
+				t.Errorf("version = %q, commit = %q; want %q, %q", got.Version, got.Commit, test.want, test.wantCommit)
 			}
 		})
 	}

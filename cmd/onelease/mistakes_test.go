@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-// TestMistakes: a new user's typical ones are named, with the question that leads on.
+// TestMistakes checks that the errors for common beginner mistakes suggest the next step.
 func TestMistakes(t *testing.T) {
 	t.Parallel()
 	pem := secretFile(t, "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIGFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFh\n-----END PRIVATE KEY-----\n")
 	nowhere, empty := filepath.Join(t.TempDir(), "nowhere"), t.TempDir()
 	for _, c := range []struct {
 		code int
-		says []string
+		want []string
 		args []string
 	}{
 		{exitFailed, []string{"PEM files hold TLS or SSH keys", "of i2pd or Java I2P"}, []string{"key", "show", pem}},
@@ -28,6 +28,6 @@ func TestMistakes(t *testing.T) {
 		{exitUsage, []string{"give its --i2cp"}, []string{"simnet", "kill", "a"}},
 		{exitFailed, []string{"onelease simnet is not running"}, []string{"simnet", "kill", freeAddr(t)}},
 	} {
-		fails(t, c.code, c.says, "", c.args...)
+		fails(t, c.code, c.want, "", c.args...)
 	}
 }

@@ -29,7 +29,8 @@ func awaitCommand(t *testing.T, code int, words []string, args ...string) {
 	}
 }
 
-// Status, doctor, lookup and metrics tell a healthy cluster from a degraded and a dead one.
+// TestMonitoringOnOwnRouters checks that status, doctor, lookup and the metrics distinguish a
+// healthy cluster from a degraded and an unreachable one.
 func TestMonitoringOnOwnRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a network and a cluster")
@@ -82,7 +83,7 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	wantMetrics("reachable 0")
 }
 
-// The leader learns of the backends on stock routers from the frontends.
+// TestMonitoringOnStockRouters checks that the frontends report their backends to the leader.
 func TestMonitoringOnStockRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a publication in real time")
@@ -90,8 +91,8 @@ func TestMonitoringOnStockRouters(t *testing.T) {
 	t.Parallel()
 	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
 	t.Cleanup(w.network.Close)
-	links, _ := w.beside("member-2", nil, nil)
-	w.beside("publisher", nil, nil)
+	links, _ := w.startFrontend("member-2", nil, nil)
+	w.startFrontend("publisher", nil, nil)
 	status := []string{"status", "--check", "--dir", w.nodeDir("b1")}
 	awaitCommand(t, 1, []string{"[!] reachable: no working backend"}, status...)
 	w.join("backend", "web")

@@ -20,25 +20,25 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// pageTime is how long looking at all pages may take.
-const pageTime = 10 * time.Minute
+// pageTimeout limits the browser checks of all pages together.
+const pageTimeout = 10 * time.Minute
 
-// A watched page is what test/page/page.mjs is told of a node.
+// A watchedPage describes a node's status page to test/page/page.mjs.
 type watchedPage struct {
 	URL     string   `json:"url"`
 	Shows   string   `json:"shows"`
-	Well    string   `json:"well,omitempty"`    // colour of its line before the router is killed: warn, bad, or good by default
+	Well    string   `json:"well,omitempty"`    // colour of the summary line before the router is killed: warn, bad, or good by default
 	Figures []string `json:"figures,omitempty"` // at the top of the page
-	Lost    string   `json:"lost,omitempty"`    // once the router was killed
-	Kind    string   `json:"kind,omitempty"`    // of that: warn, or bad
+	Lost    string   `json:"lost,omitempty"`    // summary line after the router is killed
+	Kind    string   `json:"kind,omitempty"`    // colour of that line: warn or bad
 	Charts  []string `json:"charts,omitempty"`
-	Busy    []string `json:"busy,omitempty"` // charts that show more than 0
+	Busy    []string `json:"busy,omitempty"` // charts that must show values above 0
 	Token   string   `json:"token,omitempty"`
 	Secrets []string `json:"secrets,omitempty"`
 }
 
-// TestPage looks at the pages of nodes in a real browser, as they are and when a router is
-// killed. Its checks are in test/page.
+// TestPage checks the nodes' status pages in a real browser, before and after a router is killed.
+// The checks are in test/page.
 func TestPage(t *testing.T) {
 	if !switches.On(switches.Page) {
 		t.Skip("needs Chromium and Node: make test-page")
@@ -53,13 +53,13 @@ func TestPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	looker(t, string(config), func() {
+	runBrowser(t, string(config), func() {
 		w.network.Router("member-1").Kill()
 	})
 }
 
-// looker runs page.mjs, which is to end well, and kills when it asks for that.
-func looker(t *testing.T, config string, kill func()) {
+// runBrowser runs page.mjs, which must succeed, and calls kill when the script requests it.
+func runBrowser(t *testing.T, config string, kill func()) {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("../../test/page")); err != nil {
@@ -67,14 +67,14 @@ func looker(t *testing.T, config string, kill func()) {
 	}
 	install := exec.CommandContext(t.Context(), "npm", "ci", "--prefix", dir, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
 	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("npm could not install what looks at pages; is there a network? %v\n%s", err, out)
+		t.Fatalf("npm ci failed (it needs network access): %v\n%s", err, out)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), pageTime)
+	ctx, cancel := context.WithTimeout(t.Context(), pageTimeout)
 	defer cancel()
 	node := exec.CommandContext(ctx, "node", "page.mjs", config)
 	node.Dir, node.WaitDelay = dir, time.Second
-	var said bytes.Buffer
-	node.Stderr = &said
+	var stderr bytes.Buffer
+	node.Stderr = &stderr
 	in, _ := node.StdinPipe()
 	out, err := node.StdoutPipe()
 	if err == nil {
@@ -93,11 +93,11 @@ func looker(t *testing.T, config string, kill func()) {
 		fmt.Fprintln(in, now.UnixMilli())
 	}
 	if err := node.Wait(); err != nil {
-		t.Errorf("%v\n%s", err, said.Bytes())
+		t.Errorf("page.mjs: %v\n%s", err, stderr.Bytes())
 	}
 }
 
-// A pageWorld is a node of each role on an embedded network.
+// A pageWorld runs one node of each role on an embedded network.
 type pageWorld struct {
 	*site
 	network *embedded.Network
@@ -108,13 +108,13 @@ type pageWorld struct {
 func newPageWorld(t *testing.T) *pageWorld {
 	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
 	t.Cleanup(w.network.Close)
-	w.kill("b1") // its socket is none that a browser could ask
+	w.kill("b1") // a browser cannot connect to its Unix socket
 	w.running["b1"] = w.watch("balancer", "3 of 3", "1 of 3 routers is down: member-1", []string{"Routers up", "Publishes", "Failovers"},
 		"--dir", w.nodeDir("b1"), "--identity-file", w.identity)
 	w.running["b1"].awaitLog("this balancer leads")
 	var links, routers []string
 	for _, name := range []string{"member-1", "member-2", "publisher"} {
-		links, routers = w.beside(name, links, routers)
+		links, routers = w.startFrontend(name, links, routers)
 	}
 	w.join("backend", "worker")
 	root := page(t, "hello")
@@ -124,24 +124,25 @@ func newPageWorld(t *testing.T) *pageWorld {
 		append(routers, "--listen", "127.0.0.1:0", "--udp", "none")...)
 	w.watch("up", "3 of 3", "1 of 3 routers is down: member-1", []string{"Traffic", "Visitors", "Routers up", "Leases per router", "Publishes", "Failovers", "Stalls"},
 		append(routers, "--dir", w.nodeDir("site-1"), "--site", root)...)
-	w.lonely()
+	w.startIsolatedRouter()
 	return w
 }
 
-// lonely starts a router that knows no other, on a private network of its own.
-func (w *pageWorld) lonely() {
+// startIsolatedRouter starts a router without peers on its own private network.
+func (w *pageWorld) startIsolatedRouter() {
 	network := filepath.Join(w.t.TempDir(), "network.toml")
 	if err := os.WriteFile(network, []byte("id = 99\n"), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
 	w.watch("router", "of 0 known", "", []string{"Traffic", "Peers", "Tunnels for others"}, "--dir", w.nodeDir("router"), "--network", network)
 	page := w.pages["router"]
-	// Until its first search for seeds the router reports "it has no peers". Wait for the lasting text.
+	// Until its first reseed attempt the router reports that it has no peers, so wait for the
+	// status that follows.
 	page.Shows, page.Well, page.Kind = "Not working: it knows no working floodfills", "bad", "bad"
 	w.pages["router"] = page
 }
 
-// visit has a visitor fetch pages of the cluster's Destination until the test ends.
+// visit fetches pages from the cluster's Destination until the test ends.
 func (w *pageWorld) visit(role string) {
 	page := w.pages[role]
 	page.Busy = []string{"Traffic", "Packets per frontend"}
@@ -155,35 +156,36 @@ func (w *pageWorld) visit(role string) {
 		defer close(ended)
 		for ctx.Err() == nil {
 			request, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-			if response, err := client.Do(request); err == nil { // it is not there yet, or was killed
+			if response, err := client.Do(request); err == nil { // fails before the site is published and after the kill
 				response.Body.Close()
 			}
 		}
 	}()
 }
 
-// watch starts a node, and notes its page: a figure at its top while all is well, and its line when
-// the router is lost.
+// watch starts a node and records the expectations for its page: a figure at the top while it is
+// healthy, and the summary line after the router is lost.
 func (w *pageWorld) watch(role, figure, lost string, charts []string, args ...string) *process {
-	at := freeAddr(w.t)
-	p := start(w.t, append([]string{role, "--admin", at}, args...)...)
+	addr := freeAddr(w.t)
+	p := start(w.t, append([]string{role, "--admin", addr}, args...)...)
 	kind := "warn"
 	if role == "frontend" {
 		kind = "bad"
 	}
-	w.pages[role] = watchedPage{URL: "http://" + at + "/", Shows: "All is well", Figures: []string{figure}, Lost: lost, Kind: kind, Charts: charts}
+	w.pages[role] = watchedPage{URL: "http://" + addr + "/", Shows: "All is well", Figures: []string{figure}, Lost: lost, Kind: kind, Charts: charts}
 	return p
 }
 
-// beside starts the frontend beside a router, and adds its flags to those of others.
-func (w *pageWorld) beside(name string, links, routers []string) (_, _ []string) {
+// startFrontend starts a frontend for the named router. It appends the corresponding --frontend and
+// --router flags to links and routers.
+func (w *pageWorld) startFrontend(name string, links, routers []string) (_, _ []string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { ln.Close() })
 	router := w.network.Router(name)
-	go func() { _ = router.ServeI2CP(ln) }() // ends with the listener
+	go func() { _ = router.ServeI2CP(ln) }() // returns when the listener closes
 	role, _, _ := strings.Cut(name, "-")
 	w.join("frontend", name)
 	args := []string{"--dir", w.nodeDir(name), "--router", ln.Addr().String(), "--" + role}
@@ -199,9 +201,9 @@ func (w *pageWorld) beside(name string, links, routers []string) (_, _ []string)
 		return append(links, "--frontend", name+"="+sam), routers
 	}
 	token := strings.Repeat("0123456789abcdef", 2)
-	at := freeAddr(w.t)
-	start(w.t, append([]string{"frontend", "--admin", at, "--admin-token-file", secretFile(w.t, token+"\n")}, args...)...)
+	addr := freeAddr(w.t)
+	start(w.t, append([]string{"frontend", "--admin", addr, "--admin-token-file", secretFile(w.t, token+"\n")}, args...)...)
 	b32, _, _ := strings.Cut(w.members().Destination, ".")
-	w.locked = watchedPage{URL: "http://" + at + "/", Shows: "All is well", Token: token, Secrets: []string{b32, `"name":`, "onelease_", "session held", filepath.Base(w.dir)}}
+	w.locked = watchedPage{URL: "http://" + addr + "/", Shows: "All is well", Token: token, Secrets: []string{b32, `"name":`, "onelease_", "session held", filepath.Base(w.dir)}}
 	return links, routers
 }

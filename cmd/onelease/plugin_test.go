@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestPlugins registers plugins as an operator does, and finds what somebody changed.
+// TestPlugins checks adding, listing, verifying and removing plugins.
 func TestPlugins(t *testing.T) {
 	t.Parallel()
 	dir, settings := filepath.Join(t.TempDir(), "plugins"), filepath.Join(t.TempDir(), "site.toml")
@@ -21,37 +21,37 @@ func TestPlugins(t *testing.T) {
 	text := plugin("add", sitePlugin(t, "1.0"), "--settings", settings)
 	for _, want := range []string{"Registered plugin site, version 1.0", "root = ", "onelease up --dir", "--plugins " + dir + " --run site"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("add does not say %q:\n%s", want, text)
+			t.Errorf("plugin add output does not contain %q:\n%s", want, text)
 		}
 	}
 	plugin("add", sitePlugin(t, "1.5"), "--name", "other", "--memory-mib", "512")
 	v := decode[addedView](t, plugin("add", sitePlugin(t, "2.0"), "--settings", settings, "--json"))
 	if !v.Replaced || v.Name != "site" || v.Version != "2.0" || v.Settings != settings || !strings.Contains(v.Example, "root = ") {
-		t.Errorf("added %+v", v)
+		t.Errorf("plugin add = %+v, want site replaced by version 2.0 with its settings", v)
 	}
 	all := decode[[]pluginView](t, plugin("list", "--json"))
 	if len(all) != 2 || all[0].Name != "other" || all[0].Limits.MemoryMiB != 512 || all[1].SHA256 != v.SHA256 || all[1].Path != v.Path {
-		t.Errorf("list %+v", all)
+		t.Errorf("plugin list = %+v, want other with 512 MiB and the new site", all)
 	}
 	if text := plugin("list"); strings.Count(text, "\n") != 3 || !strings.Contains(text, v.SHA256[:16]) {
-		t.Errorf("list:\n%s", text)
+		t.Errorf("plugin list:\n%s\nwant a header and two rows with checksums", text)
 	}
 	if text := plugin("info", "other"); !strings.Contains(text, "512 MiB") || !strings.Contains(text, "root = ") || !strings.Contains(text, "1.5") {
-		t.Errorf("info:\n%s", text)
+		t.Errorf("plugin info:\n%s\nwant the limit, example settings and version", text)
 	}
 	if text := plugin("verify"); strings.Count(text, "as registered") != 2 {
-		t.Errorf("verify:\n%s", text)
+		t.Errorf("plugin verify:\n%s\nwant both plugins unchanged", text)
 	}
 	checkVerify(t, dir, v)
 	if text := plugin("remove", "site"); !strings.Contains(text, "Removed plugin site") {
-		t.Error(text)
+		t.Errorf("plugin remove printed %q, want a confirmation", text)
 	}
 	if left := decode[[]pluginView](t, plugin("list", "--json")); len(left) != 1 {
-		t.Errorf("left %+v", left)
+		t.Errorf("plugins after remove = %+v, want 1", left)
 	}
 }
 
-// checkVerify changes the program of a plugin.
+// checkVerify modifies a plugin's executable and checks that plugin verify detects it.
 func checkVerify(t *testing.T, dir string, v addedView) {
 	t.Helper()
 	program, err := os.ReadFile(v.Path)
@@ -67,18 +67,18 @@ func checkVerify(t *testing.T, dir string, v addedView) {
 	r := try(t, "", "plugin", "verify", "--plugins", dir, "--json")
 	verdicts := decode[[]verdict](t, r.stdout)
 	if r.code != exitFailed || len(verdicts) != 2 || !verdicts[0].OK || verdicts[1].OK || !strings.Contains(verdicts[1].Error, v.SHA256) {
-		t.Errorf("verify: exit code %d, %+v", r.code, verdicts)
+		t.Errorf("plugin verify: exit code %d, verdicts %+v; want only the second to fail", r.code, verdicts)
 	}
 	if !strings.Contains(r.stderr, "1 of 2 plugins cannot be started: site") {
-		t.Errorf("verify says %q", r.stderr)
+		t.Errorf("plugin verify: stderr = %q, want it to name site", r.stderr)
 	}
 	if r := try(t, "", "plugin", "verify", "other", "--plugins", dir); r.code != 0 {
-		t.Errorf("the other: %s", r.stderr)
+		t.Errorf("verifying the unmodified plugin failed: %s", r.stderr)
 	}
 	fails(t, exitFailed, []string{"checksum"}, "", "plugin", "info", "site", "--plugins", dir)
 }
 
-// TestPluginBadInput: errors name the mistake, and nothing is registered.
+// TestPluginBadInput checks that errors name the mistake and that nothing is registered.
 func TestPluginBadInput(t *testing.T) {
 	t.Parallel()
 	dir, good := filepath.Join(t.TempDir(), "plugins"), sitePlugin(t, "1.0")
@@ -121,13 +121,13 @@ func TestPluginBadInput(t *testing.T) {
 		fails(t, test.code, test.want, "", append([]string{"plugin"}, args...)...)
 	}
 	if _, err := os.Stat(dir); err == nil {
-		t.Error("the catalog was made all the same")
+		t.Error("failed commands created the catalog directory")
 	}
 	do(t, "plugin", "add", good, "--plugins", dir)
 	fails(t, exitFailed, []string{`"sity"`, "no such plugin", "onelease plugin list"}, "", "plugin", "remove", "sity", "--plugins", dir)
 }
 
-// TestDefaultCatalog is where the help says.
+// TestDefaultCatalog checks that the default catalog directory matches the help text.
 func TestDefaultCatalog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", "/data")
 	want := "/data/onelease/plugins"
@@ -135,10 +135,10 @@ func TestDefaultCatalog(t *testing.T) {
 		want = "/var/lib/onelease/plugins"
 	}
 	if got := defaultPlugins(); got != want {
-		t.Errorf("catalog %s, want %s", got, want)
+		t.Errorf("defaultPlugins() = %s, want %s", got, want)
 	}
 	help := do(t, "plugin", "--help")
 	if !strings.Contains(help, "/var/lib/onelease/plugins") || !strings.Contains(help, "$XDG_DATA_HOME") {
-		t.Error(help)
+		t.Errorf("plugin --help does not name both default directories:\n%s", help)
 	}
 }

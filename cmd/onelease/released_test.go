@@ -28,14 +28,14 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-var recordReleased = flag.Bool("record-released", false, "write commands.txt anew: only for what was never released")
+var recordReleased = flag.Bool("record-released", false, "rewrite commands.txt; use only to change names that were never released")
 
-// released has what the released version wrote, and what it was called by.
-const released = "../../test/released"
+// releasedDir holds the files that released versions wrote, and lists of their public names.
+const releasedDir = "../../test/released"
 
-// printed is the JSON that commands and nodes answer with. A type may get another name, its
-// fields may not.
-var printed = map[string]any{
+// jsonOutputs lists the JSON outputs of commands and nodes. The Go types may be renamed, but their
+// JSON fields may not.
+var jsonOutputs = map[string]any{
 	"backend status": backendView{}, "cluster invite": invitation{}, "cluster members": membersView{}, "cluster policy": policyView{},
 	"cluster status": statusView{}, "config check": configView{}, "demo": demo.Report{}, "doctor": doctorView{}, "key": keyView{},
 	"lookup": lookupView{}, "plugin add": addedView{}, "plugin info": infoView{}, "plugin list": pluginsView{},
@@ -45,25 +45,26 @@ var printed = map[string]any{
 	"/status.json of a router": routerd.Status{},
 }
 
-// TestReleasedNames: scripts, files of settings and dashboards that were made for the released
-// version work. commands.txt has its commands, flags, keys, JSON fields, routes and metrics.
+// TestReleasedNames checks that every command, flag, key, JSON field, route and metric listed in
+// commands.txt still exists, so that scripts, configuration files and dashboards written for a
+// release keep working.
 func TestReleasedNames(t *testing.T) {
 	t.Parallel()
-	now := map[string]bool{}
-	addCommands(now, root())
+	current := map[string]bool{}
+	addCommands(current, root())
 	for _, r := range roles {
-		addKeys(now, "key "+r.name+" ", tomlconf.Keys(r.empty()))
+		addKeys(current, "key "+r.name+" ", tomlconf.Keys(r.empty()))
 	}
-	for name, v := range printed {
-		addFields(now, "json "+name+" ", reflect.TypeOf(v))
+	for name, v := range jsonOutputs {
+		addFields(current, "json "+name+" ", reflect.TypeOf(v))
 	}
-	addRoutes(now)
-	addMetrics(now)
+	addRoutes(current)
+	addMetrics(current)
 
-	path := filepath.Join(released, "commands.txt")
+	path := filepath.Join(releasedDir, "commands.txt")
 	if *recordReleased {
 		var lines []string
-		for line := range now {
+		for line := range current {
 			lines = append(lines, line+"\n")
 		}
 		slices.Sort(lines)
@@ -74,11 +75,11 @@ func TestReleasedNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, release := range []string{"4a45c36", "3aa7bf25"} {
-		text = append(text, testkit.Must(os.ReadFile(filepath.Join(released, "testdata", release, "commands.txt")))...)
+		text = append(text, testkit.Must(os.ReadFile(filepath.Join(releasedDir, "testdata", release, "commands.txt")))...)
 	}
 	for line := range strings.Lines(string(text)) {
-		if line = strings.TrimSpace(line); !now[line] {
-			t.Errorf("released, and not there any more: %s", line)
+		if line = strings.TrimSpace(line); !current[line] {
+			t.Errorf("released name no longer exists: %s", line)
 		}
 	}
 }
@@ -98,7 +99,7 @@ func addKeys(all map[string]bool, prefix string, keys []tomlconf.Key) {
 	}
 }
 
-// addFields adds the fields that encoding/json makes of a type.
+// addFields adds the fields in the JSON encoding of a type.
 func addFields(all map[string]bool, prefix string, t reflect.Type) {
 	value := reflect.New(t).Interface()
 	_, isText := value.(encoding.TextMarshaler)
@@ -122,7 +123,7 @@ func addFields(all map[string]bool, prefix string, t reflect.Type) {
 	}
 }
 
-// addRoutes asks which of the paths of --admin are served.
+// addRoutes adds the paths that the admin server handles.
 func addRoutes(all map[string]bool) {
 	mux := new(admin.Watcher).Handler().(*http.ServeMux)
 	for _, path := range []string{"/", "/metrics", "/livez", "/readyz", "/status.json", "/history.json", "/debug/pprof/heap", "/debug/pprof/profile"} {
@@ -136,7 +137,7 @@ func addRoutes(all map[string]bool) {
 func addMetrics(all map[string]bool) {
 	for _, g := range admin.Groups {
 		if g.Role == admin.RoleUp {
-			continue // made of the others
+			continue // combines the other roles' metrics
 		}
 		for _, m := range g.Metrics {
 			kind := "gauge"
@@ -148,27 +149,27 @@ func addMetrics(all map[string]bool) {
 	}
 }
 
-// TestReleasedFiles: files of settings that the released version took are taken.
+// TestReleasedFiles checks that the configuration files of released versions are still accepted.
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
 	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config", "testdata/3aa7bf25/config"} {
-		files, err := os.ReadDir(filepath.Join(released, dir))
+		files, err := os.ReadDir(filepath.Join(releasedDir, dir))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, file := range files {
-			path := filepath.Join(released, dir, file.Name())
+			path := filepath.Join(releasedDir, dir, file.Name())
 			name, allKeys := strings.CutPrefix(file.Name(), "all-")
 			r, err := roleOf(name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if allKeys { // they do not go together, but each can be read
+			if allKeys { // the keys conflict with each other, so only decode the file
 				if _, err := tomlconf.ReadFile(path, r.empty()); err != nil {
 					t.Errorf("%s: %v", path, err)
 				}
 			} else if checked, err := checkFile(path, ""); err != nil || !checked.OK {
-				t.Errorf("%s: %+v, %v", path, checked, err)
+				t.Errorf("checkFile(%s) = %+v, %v; want OK", path, checked, err)
 			}
 		}
 	}

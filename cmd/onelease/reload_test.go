@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// Each role shows a refused SIGHUP until a good one follows. The page renders the checks that
-// "status --admin" receives.
+// TestRefusedReloadIsVisible checks that each role reports a refused reload until a reload
+// succeeds. The status page renders the same checks as "status --admin".
 func TestRefusedReloadIsVisible(t *testing.T) {
 	t.Parallel()
 	s, router := newSite(t), freeAddr(t)

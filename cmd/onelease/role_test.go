@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// TestServiceManager: it is told when a node runs, reads its file again and ends; the status
-// has the mistake in the file. packaging/testunits.sh has systemd itself.
+// TestServiceManager checks that a node notifies the service manager when it starts, reloads and
+// stops, and that the status includes a reload error. packaging/testunits.sh tests against systemd
+// itself.
 func TestServiceManager(t *testing.T) {
 	dir := t.TempDir()
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "s"), Net: "unixgram"})
@@ -28,37 +29,37 @@ func TestServiceManager(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// told waits for a datagram that says the first, and wants the others there as well. A
-	// line of status may come at any time before it.
-	told := func(first string, more ...string) {
+	// awaitNotification waits for a datagram containing first, and checks that it also contains
+	// more. It skips STATUS datagrams that arrive earlier.
+	awaitNotification := func(first string, more ...string) {
 		t.Helper()
 		buf := make([]byte, 4<<10)
 		_ = socket.SetReadDeadline(time.Now().Add(time.Minute))
-		var said string
-		for !strings.Contains(said, first) {
+		var message string
+		for !strings.Contains(message, first) {
 			n, err := socket.Read(buf)
 			if err != nil {
 				t.Fatalf("waiting for %q: %v", first, err)
 			}
-			said = string(buf[:n])
-			if !strings.Contains(said, first) && !strings.HasPrefix(said, "STATUS=") {
-				t.Fatalf("systemd is told %q, not %q", said, first)
+			message = string(buf[:n])
+			if !strings.Contains(message, first) && !strings.HasPrefix(message, "STATUS=") {
+				t.Fatalf("notification = %q, want %q", message, first)
 			}
 		}
 		for _, w := range more {
-			if !strings.Contains(said, w) {
-				t.Errorf("systemd is told %q, without %q", said, w)
+			if !strings.Contains(message, w) {
+				t.Errorf("notification %q does not contain %q", message, w)
 			}
 		}
 	}
 	write(text)
 	p := start(t, "sam", "--config", file)
-	told("READY=1")
-	told("STATUS=not ready; members: none is up", "WATCHDOG=1")
+	awaitNotification("READY=1")
+	awaitNotification("STATUS=not ready; members: none is up", "WATCHDOG=1")
 	write("junk = 1\n" + text)
 	p.cmd.Process.Signal(syscall.SIGHUP)
-	told("RELOADING=1", "MONOTONIC_USEC=")
-	told("READY=1", "STATUS=not ready; members: none is up", "the settings before the last reload are in use", "sam.toml: line 1: unknown key \"junk\"")
+	awaitNotification("RELOADING=1", "MONOTONIC_USEC=")
+	awaitNotification("READY=1", "STATUS=not ready; members: none is up", "the settings before the last reload are in use", "sam.toml: line 1: unknown key \"junk\"")
 	p.stop()
-	told("STOPPING=1")
+	awaitNotification("STOPPING=1")
 }

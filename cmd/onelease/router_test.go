@@ -28,7 +28,7 @@ func TestRouterSettings(t *testing.T) {
 		for line, warns := range map[string]bool{"": false, `network = ""`: true} {
 			testkit.WriteFile(t, path, head+line, 0o644)
 			if out := do(t, "config", "check", path); strings.Contains(out, warning) != warns {
-				t.Errorf("%s with %q: %s", role, line, out)
+				t.Errorf("%s with %q: config check printed %q, want warning = %v", role, line, out, warns)
 			}
 		}
 		for settings, ok := range map[string]bool{
@@ -37,19 +37,19 @@ func TestRouterSettings(t *testing.T) {
 		} {
 			testkit.WriteFile(t, path, head+settings, 0o644)
 			if v, err := checkFile(path, ""); err != nil || v.OK != ok {
-				t.Errorf("%s with %q: %+v, %v", role, settings, v, err)
+				t.Errorf("%s with %q: checkFile = %+v, %v; want OK = %v", role, settings, v, err, ok)
 			}
 		}
 		for _, address := range []string{"0.0.0.0:23456", "[::]:23456", "192.168.1.5:23456", "127.0.0.1:23456"} {
 			testkit.WriteFile(t, path, head+"address = ['"+address+"']", 0o644)
 			if v, err := checkFile(path, ""); err != nil || v.OK || !strings.Contains(v.Problems[0].Error, "cannot be published") {
-				t.Errorf("%s with %s: %+v, %v", role, address, v, err)
+				t.Errorf("%s with %s: checkFile = %+v, %v; want the address rejected", role, address, v, err)
 			}
 		}
 	}
 	// Without --dir no router starts.
 	if r := try(t, "", "router", "--network", ""); r.code != 2 || !strings.Contains(r.stderr, warning) {
-		t.Errorf("with an empty flag: %+v", r)
+		t.Errorf("router with an empty --network = %+v, want a usage error and the warning", r)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestZeroedFiles(t *testing.T) {
 			args = []string{"key", "show", path}
 		}
 		if r := try(t, "", args...); r.code == 0 || !strings.Contains(r.stderr, name) || !strings.Contains(r.stderr, "only zero bytes") {
-			t.Errorf("%s: %+v", name, r)
+			t.Errorf("zeroed %s: got %+v, want an error that names the file", name, r)
 		}
 		if after, _ := os.ReadFile(path); string(after) != zeros {
 			t.Errorf("%s was changed", name)
@@ -75,15 +75,15 @@ func TestZeroedFiles(t *testing.T) {
 	}
 }
 
-// TestOwnRouterStatus follows status and metrics of a router, a SAM bridge, and a site that also
-// has an embedded router, through the loss of the network and of the router.
+// TestOwnRouterStatus checks the status and metrics of a router, a SAM bridge and a site with an
+// additional embedded router, while first the network and then the router is lost.
 func TestOwnRouterStatus(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	t.Parallel()
 	dir := t.TempDir()
-	at := func(name string) string { return filepath.Join(dir, name) }
+	inDir := func(name string) string { return filepath.Join(dir, name) }
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -94,15 +94,15 @@ func TestOwnRouterStatus(t *testing.T) {
 	for i, ri := range private.Infos {
 		testkit.WriteFile(t, filepath.Join(seeds, fmt.Sprintf("routerInfo-%d.dat", i)), string(ri.Bytes()), 0o644)
 	}
-	testkit.WriteFile(t, at("network.toml"), fmt.Sprintf("id = %d\nrouters = [%q]", private.ID, seeds), 0o644)
-	testkit.WriteFile(t, at("up.toml"), "[[own-router]]\nname = 'b'\nssu2 = 'outbound'\nnetwork = 'network.toml'", 0o644)
+	testkit.WriteFile(t, inDir("network.toml"), fmt.Sprintf("id = %d\nrouters = [%q]", private.ID, seeds), 0o644)
+	testkit.WriteFile(t, inDir("up.toml"), "[[own-router]]\nname = 'b'\nssu2 = 'outbound'\nnetwork = 'network.toml'", 0o644)
 	run := func(role string, args ...string) *process {
-		return start(t, append([]string{role, "--admin", "unix:" + at(role+".sock")}, args...)...)
+		return start(t, append([]string{role, "--admin", "unix:" + inDir(role+".sock")}, args...)...)
 	}
 	await := func(role, path string, patterns ...string) {
 		t.Helper()
 		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
-			return net.Dial("unix", at(role+".sock"))
+			return net.Dial("unix", inDir(role+".sock"))
 		}}}
 		for _, pattern := range patterns {
 			want := regexp.MustCompile(pattern)
@@ -117,10 +117,10 @@ func TestOwnRouterStatus(t *testing.T) {
 			})
 		}
 	}
-	r := run("router", "--dir", at("r"), "--network", at("network.toml"))
+	r := run("router", "--dir", inDir("r"), "--network", inDir("network.toml"))
 	await("router", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded"} [1-9]`, `dropped_total{reason="client_slow"}`)
-	access := "a=" + at("r/router.access")
-	run("up", "--dir", at("site"), "--config", at("up.toml"), "--router", access, "--hops", "2", "--echo")
+	access := "a=" + inDir("r/router.access")
+	run("up", "--dir", inDir("site"), "--config", inDir("up.toml"), "--router", access, "--hops", "2", "--echo")
 	run("sam", "--listen", freeAddr(t), "--udp", "none", "--router", access)
 	await("up", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded",router="b"} [1-9]`,
 		`onelease_backend_router_suspicions_total{router="a"}`, `onelease_backend_messages_dropped_total{`)
@@ -128,7 +128,7 @@ func TestOwnRouterStatus(t *testing.T) {
 
 	await("router", "/status.json", `"exposure": ?"introducers"`, `"introducers": ?[1-3]`, `"ssu2_peers": ?[1-9]`)
 	await("up", "/readyz", `reachability b: outbound only`)
-	for _, args := range [][]string{{"status", "--dir", at("r")}, {"doctor", "--dir", at("r")}, {"doctor", "--dir", at("site")}} {
+	for _, args := range [][]string{{"status", "--dir", inDir("r")}, {"doctor", "--dir", inDir("r")}, {"doctor", "--dir", inDir("site")}} {
 		out := try(t, "", args...).stdout
 		for _, want := range []string{"reachability: ", " by SSU2", " out, of 256", "builds: "} {
 			if !strings.Contains(out, want) {

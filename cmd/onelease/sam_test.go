@@ -22,14 +22,14 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// A samDialogue is a connection to a bridge.
-type samDialogue struct {
+// A samClient is a connection to a SAM bridge.
+type samClient struct {
 	t     *testing.T
 	conn  net.Conn
 	lines *bufio.Reader
 }
 
-func dialSAM(t *testing.T, addr string) *samDialogue {
+func dialSAM(t *testing.T, addr string) *samClient {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -37,11 +37,11 @@ func dialSAM(t *testing.T, addr string) *samDialogue {
 	}
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
-	return &samDialogue{t, conn, bufio.NewReader(conn)}
+	return &samClient{t, conn, bufio.NewReader(conn)}
 }
 
-// ask says a line, and wants an answer that begins so.
-func (d *samDialogue) ask(line, want string) {
+// ask sends a line and checks that the reply starts with want.
+func (d *samClient) ask(line, want string) {
 	d.t.Helper()
 	fmt.Fprintf(d.conn, "%s\n", line)
 	if got, err := d.lines.ReadString('\n'); err != nil || !strings.HasPrefix(got, want) {
@@ -49,7 +49,7 @@ func (d *samDialogue) ask(line, want string) {
 	}
 }
 
-// startSAM starts the program, and returns what it prints when it serves.
+// startSAM starts a bridge and returns the JSON that it prints once it is listening.
 func startSAM(t *testing.T, args ...string) (*process, samView) {
 	t.Helper()
 	p := &process{t: t, cmd: program(t, args...)}
@@ -68,17 +68,18 @@ func startSAM(t *testing.T, args ...string) (*process, samView) {
 	})
 	var view samView
 	if err := json.NewDecoder(out).Decode(&view); err != nil {
-		t.Fatalf("%v: %s", err, p.log())
+		t.Fatalf("decode startup output: %v; log:\n%s", err, p.log())
 	}
 	return p, view
 }
 
-// The demo's bridge: a site by its name, a datagram port, an end without a word.
+// TestDemoSAM checks that the demo's bridge has a datagram port, connects to a site by name, and
+// exits silently on SIGINT.
 func TestDemoSAM(t *testing.T) {
 	t.Parallel()
 	p, view := startSAM(t, "demo", "--sam", "127.0.0.1:0", "--json", "--routers", "2")
 	if len(view.SAM) != 1 || !strings.HasPrefix(view.UDP, "127.0.0.1:") || !strings.HasSuffix(view.Names["zzz.i2p"], ".b32.i2p") {
-		t.Errorf("says %+v", view)
+		t.Errorf("demo printed %+v, want a SAM address, a UDP address and zzz.i2p", view)
 	}
 	control, stream := dialSAM(t, view.SAM[0]), dialSAM(t, view.SAM[0])
 	control.ask("HELLO VERSION", "HELLO REPLY RESULT=OK VERSION=3.3")
@@ -88,11 +89,12 @@ func TestDemoSAM(t *testing.T) {
 	stream.ask("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
 	p.cmd.Process.Signal(syscall.SIGINT)
 	if got := code(t, p.cmd.Wait()); got != 0 || p.log() != "" {
-		t.Errorf("exit code %d: %s", got, p.log())
+		t.Errorf("exit code = %d, want 0 and an empty log; log:\n%s", got, p.log())
 	}
 }
 
-// The bridge on routers that are reached by I2CP, from a file, with users.
+// TestSAM checks a bridge that is configured by a file, authenticates users, and reaches its
+// routers over I2CP.
 func TestSAM(t *testing.T) {
 	t.Parallel()
 	network := embedded.Start(embedded.Config{Names: []string{"zzz.i2p"}})
@@ -117,7 +119,7 @@ func TestSAM(t *testing.T) {
 		t.Fatal(r.stderr)
 	}
 	if got := do(t, "sam", "user", "list", "--users", users); got != "alice\n" {
-		t.Errorf("users %q", got)
+		t.Errorf("sam user list = %q, want alice", got)
 	}
 	admin := freeAddr(t)
 	p, view := startSAM(t, "sam", "--config", file, "--json", "--admin", admin)
@@ -130,21 +132,21 @@ func TestSAM(t *testing.T) {
 	stream.ask("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
 	stream.ask("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
 	if text := do(t, "status", "--admin", admin); !strings.HasPrefix(text, "sam is ready\n") || !strings.Contains(text, "1 Destination, ") || strings.Contains(text, "alice") {
-		t.Errorf("status:\n%s", text)
+		t.Errorf("status:\n%s\nwant a ready bridge with 1 Destination and no user name", text)
 	}
 
-	// SIGHUP takes what the file of users has, or nothing.
+	// SIGHUP reloads the users file, unless the configuration file is refused.
 	add := func(name string) {
 		if r := try(t, "another\n", "sam", "user", "add", name, "--users", users); r.code != 0 {
 			t.Fatal(r.stderr)
 		}
 	}
 	add("bob")
-	reload := func(text, says string) {
+	reload := func(text, wantLog string) {
 		t.Helper()
 		testkit.WriteFile(t, file, text, 0o644)
 		p.cmd.Process.Signal(syscall.SIGHUP)
-		p.awaitLog(says)
+		p.awaitLog(wantLog)
 	}
 	reload("max-streems = 3\n"+text, `line 1: unknown key \"max-streems\"`)
 	reload("max-streams = 3\n"+text, "max-streams: nothing was changed")
@@ -155,13 +157,13 @@ func TestSAM(t *testing.T) {
 	p.stop()
 	for _, secret := range []string{"correct horse", "wrong", "alice", "another", "bob"} {
 		if strings.Contains(p.log(), secret) {
-			t.Errorf("the log has %q: %s", secret, p.log())
+			t.Errorf("log reveals %q:\n%s", secret, p.log())
 		}
 	}
 }
 
-// TestSAMOnFrontends is a bridge whose routers are reached by a cluster's frontends, in
-// processes of their own. One is killed: sessions go on by the other.
+// TestSAMOnFrontends checks a bridge that reaches its routers through a cluster's frontend
+// processes, and that it keeps working after one of them is killed.
 func TestSAMOnFrontends(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -190,7 +192,7 @@ func TestSAMOnFrontends(t *testing.T) {
 	}
 	s.join("guest", "sam-1")
 	if r := runInProcess(t.Context(), "", "doctor", "--running", "--quick", "--dir", s.nodeDir("sam-1")); !strings.Contains(r.stdout, "a guest cannot read the cluster's status") || strings.Contains(r.stdout, "fail  cluster") {
-		t.Errorf("doctor: %s%s", r.stdout, r.stderr)
+		t.Errorf("doctor as a guest printed:\n%s%s\nwant the cluster check skipped", r.stdout, r.stderr)
 	}
 	p, view := startSAM(t, append(flags, "sam", "--dir", s.nodeDir("sam-1"), "--listen", "127.0.0.1:0", "--udp", "none", "--json")...)
 	for _, frontend := range processes {
@@ -227,7 +229,7 @@ func TestSAMOnFrontends(t *testing.T) {
 	}
 }
 
-// Wrong use is named, and nothing begins.
+// TestGuestFlags checks the errors for misuse of the guest flags and of a guest's directory.
 func TestGuestFlags(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -255,7 +257,8 @@ func TestGuestFlags(t *testing.T) {
 	}
 }
 
-// TestBackendTLS lets in backends of the cluster, and where guests may come those too.
+// TestBackendTLS checks that the backend listener accepts only the cluster's backends, and that the
+// guest listener also accepts its guests.
 func TestBackendTLS(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	server, guests := backendTLS(credentialsOf(t, ca, pki.Frontend)), guestTLS(credentialsOf(t, ca, pki.Frontend))
@@ -268,20 +271,20 @@ func TestBackendTLS(t *testing.T) {
 		{"backend", pki.ClientTLS(credentialsOf(t, ca, pki.Backend), pki.Frontend, ""), true, true},
 		{"guest", pki.ClientTLS(credentialsOf(t, ca, pki.Guest), pki.Frontend, ""), false, true},
 		{"operator", pki.ClientTLS(credentialsOf(t, ca, pki.Operator), pki.Frontend, ""), false, false},
-		{"of another cluster", insecure(pki.ClientTLS(credentialsOf(t, foreign, pki.Backend), pki.Frontend, "")), false, false},
+		{"backend of another cluster", insecure(pki.ClientTLS(credentialsOf(t, foreign, pki.Backend), pki.Frontend, "")), false, false},
 		{"guest of another cluster", insecure(pki.ClientTLS(credentialsOf(t, foreign, pki.Guest), pki.Frontend, "")), false, false},
 		{"no certificate", &tls.Config{InsecureSkipVerify: true}, false, false},
 	} {
-		if err := shake(t, server, test.client); (err == nil) != test.ok {
-			t.Errorf("%s: error %v", test.name, err)
+		if err := handshake(t, server, test.client); (err == nil) != test.ok {
+			t.Errorf("%s: handshake error = %v, want success = %v", test.name, err, test.ok)
 		}
-		if err := shake(t, guests, test.client); (err == nil) != test.guest {
-			t.Errorf("%s as a guest: error %v", test.name, err)
+		if err := handshake(t, guests, test.client); (err == nil) != test.guest {
+			t.Errorf("%s as a guest: handshake error = %v, want success = %v", test.name, err, test.guest)
 		}
 	}
 }
 
-// A backend's name is that of its certificate.
+// TestBackendName checks that a backend's name is taken from its certificate.
 func TestBackendName(t *testing.T) {
 	key, err := pki.NewKey()
 	if err != nil {
@@ -298,15 +301,15 @@ func TestBackendName(t *testing.T) {
 		t.Fatal(err)
 	}
 	if name, err := backendName(cert); err != nil || name != "web-1" {
-		t.Errorf("%q, %v", name, err)
+		t.Errorf("backendName = %q, %v; want web-1", name, err)
 	}
 	if name, err := backendName(&x509.Certificate{}); err == nil {
-		t.Errorf("of no identity: %q", name)
+		t.Errorf("backendName of an empty certificate = %q, want an error", name)
 	}
 }
 
-// shake returns the server's error.
-func shake(t *testing.T, server, client *tls.Config) error {
+// handshake performs a TLS handshake and returns the server's error.
+func handshake(t *testing.T, server, client *tls.Config) error {
 	t.Helper()
 	ln := memconn.Listen("frontend")
 	defer ln.Close()

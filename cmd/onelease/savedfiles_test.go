@@ -31,18 +31,18 @@ import (
 	"github.com/onelease/onelease/raftstate"
 )
 
-// A textFile is a file of a kind that people write, copy by mail or save again.
+// A textFile is a file that users may edit, send by mail or save again.
 type textFile struct {
 	path string
-	// read returns what the program takes from the file.
+	// read returns the value that the program parses from the file.
 	read func() (any, error)
-	// exact says that spaces and quotes belong to the content.
+	// exact is set if spaces and quotes are part of the content.
 	exact bool
 }
 
-// TestSavedFiles: each file of text that the program reads is read as meant, however an editor has
-// saved it. Text that a mail program, a word processor or a spreadsheet has changed is read as
-// meant, or the error names the file.
+// TestSavedFiles checks that each text file is read correctly regardless of its encoding and line
+// endings. Text altered by a mail program, word processor or spreadsheet must be read correctly or
+// cause an error that names the file.
 func TestSavedFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -76,29 +76,29 @@ func TestSavedFiles(t *testing.T) {
 			}
 		}
 		for way, content := range map[string]string{
-			"a byte-order mark":      "\ufeff" + text,
-			"UTF-16":                 inUTF16(binary.LittleEndian, text),
-			"UTF-16, big endian":     inUTF16(binary.BigEndian, text),
-			"lines of Windows":       strings.ReplaceAll(text, "\n", "\r\n"),
-			"lines of an old Mac":    strings.ReplaceAll(text, "\n", "\r"),
-			"no newline at the end":  strings.TrimRight(text, "\n"),
-			"blank lines around it":  "\n\n" + text + "\n\n",
-			"a mark, then a newline": "\ufeff\r\n" + text,
+			"a byte-order mark":       "\ufeff" + text,
+			"UTF-16":                  inUTF16(binary.LittleEndian, text),
+			"UTF-16, big endian":      inUTF16(binary.BigEndian, text),
+			"CRLF line endings":       strings.ReplaceAll(text, "\n", "\r\n"),
+			"CR line endings":         strings.ReplaceAll(text, "\n", "\r"),
+			"no newline at the end":   strings.TrimRight(text, "\n"),
+			"surrounding blank lines": "\n\n" + text + "\n\n",
+			"a BOM and a blank line":  "\ufeff\r\n" + text,
 		} {
 			try(way, content, false)
 		}
-		try("UTF-16 without a mark", inUTF16(binary.LittleEndian, text)[2:], true)
+		try("UTF-16 without a BOM", inUTF16(binary.LittleEndian, text)[2:], true)
 		if file.exact {
 			continue
 		}
 		lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 		for way, content := range map[string]string{
-			"special spaces": "\u00a0" + strings.Join(lines, "\u00a0\n\u00a0") + "\n",
-			"curly quotes":   "“" + strings.ReplaceAll(text, `"`, "”") + "”",
-			"quoted cells":   `"` + strings.Join(lines, "\"\r\n\"") + "\"\r\n",
-			"empty cells":    strings.Join(lines, ";;\r\n") + ";;\r\n",
-			"quoted by mail": "> " + strings.Join(lines, "\n> ") + "\n",
-			"long dashes":    strings.ReplaceAll(text, "--", "–"),
+			"non-breaking spaces": "\u00a0" + strings.Join(lines, "\u00a0\n\u00a0") + "\n",
+			"curly quotes":        "“" + strings.ReplaceAll(text, `"`, "”") + "”",
+			"quoted cells":        `"` + strings.Join(lines, "\"\r\n\"") + "\"\r\n",
+			"empty cells":         strings.Join(lines, ";;\r\n") + ";;\r\n",
+			"quoted by mail":      "> " + strings.Join(lines, "\n> ") + "\n",
+			"long dashes":         strings.ReplaceAll(text, "--", "–"),
 		} {
 			try(way, content, true)
 		}
@@ -181,12 +181,12 @@ func textFiles(t *testing.T) map[string]textFile {
 		}
 		return info.Hash(), nil
 	}
-	_, err = identityOfRouter() // makes the keys
+	_, err = identityOfRouter() // generates the keys
 	must(err)
 	peers := file("peers.json", `[{"id":"b1","address":"192.0.2.1:7660"}]`+"\n")
 	join, secret, private := file("join.token", token.Text()+"\n"), file("admin.token", strings.Repeat("0123456789abcdef", 2)+"\n"), file("keys", keys.Base64()+"\n")
 	return map[string]textFile{
-		"a node's own file":        {path: filepath.Join(dir, "node.json"), read: func() (any, error) { return nodedir.Read(dir) }},
+		"node.json":                {path: filepath.Join(dir, "node.json"), read: func() (any, error) { return nodedir.Read(dir) }},
 		"a node's certificate":     {path: filepath.Join(dir, "node.crt"), read: identity},
 		"a node's key":             {path: filepath.Join(dir, "node.key"), read: identity},
 		"a server's certificate":   {path: filepath.Join(dir, "node.crt"), read: pair},
@@ -196,10 +196,10 @@ func textFiles(t *testing.T) map[string]textFile {
 		"an invitation":            {path: join, read: func() (any, error) { return inviteOf(readToken(nil, join)) }},
 		"an admin token":           {path: secret, exact: true, read: func() (any, error) { return admin.ReadToken(secret) }},
 		"a password":               {path: secret, exact: true, read: func() (any, error) { return userfile.ReadSecret(secret, "password") }},
-		"members to recover with":  {path: peers, read: func() (any, error) { return raftstate.ReadPeers(dir) }},
+		"a recovery peer list":     {path: peers, read: func() (any, error) { return raftstate.ReadPeers(dir) }},
 		"users of the SAM bridge":  {path: filepath.Join(dir, "sam.users"), read: func() (any, error) { return usersOf(sambridge.OpenUsers(filepath.Join(dir, "sam.users"))) }},
 		"a router's keys":          {path: filepath.Join(dir, "router", "router.keys"), read: identityOfRouter},
-		"the access to a router":   {path: filepath.Join(dir, "router.access"), read: func() (any, error) { return link.ReadAccess(filepath.Join(dir, "router.access")) }},
+		"a router's access file":   {path: filepath.Join(dir, "router.access"), read: func() (any, error) { return link.ReadAccess(filepath.Join(dir, "router.access")) }},
 		"the catalog of plugins":   {path: filepath.Join(dir, "plugins", "catalog.toml"), read: func() (any, error) { return plugins.Info("site") }},
 		"the settings of a plugin": {path: settings, exact: true, read: func() (any, error) { return wordsOf(plugins.Settings(catalog.Entry{Name: "site", Settings: settings})) }},
 	}
@@ -228,7 +228,7 @@ func usersOf(u *sambridge.Users, err error) (any, error) {
 
 func wordsOf(text string, err error) (any, error) { return strings.Fields(text), err }
 
-// signerCertificate is a certificate as stock routers have them for those who sign reseed files.
+// signerCertificate returns a reseed signer's certificate in the format that stock routers use.
 func signerCertificate(t *testing.T) string {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -242,8 +242,8 @@ func signerCertificate(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// TestBinaryFilesSavedAsText: the error says that an editor has saved a file that is not text, or
-// that it is a copy in text, and names it.
+// TestBinaryFilesSavedAsText checks the error for a binary file that was saved or copied as text.
+// It must name the file and the cause.
 func TestBinaryFilesSavedAsText(t *testing.T) {
 	t.Parallel()
 	secret, err := keystore.IdentityFile(identityFile(t))
@@ -262,7 +262,7 @@ func TestBinaryFilesSavedAsText(t *testing.T) {
 		"a reseed file":        func() error { _, err := reseed.ReadFile(path, reseed.Config{}); return err },
 		"a router.info":        func() error { return netdb.CheckFile(path) },
 	} {
-		for way, test := range map[string]struct{ content, says string }{
+		for way, test := range map[string]struct{ content, want string }{
 			"UTF-8":              {strings.ToValidUTF8(string(content), "\ufffd"), "saved or sent as text"},
 			"a byte-order mark":  {"\ufeff" + string(content), "saved or sent as text"},
 			"in hexadecimal":     {fmt.Sprintf("%x\n", content), "text"},
@@ -272,8 +272,8 @@ func TestBinaryFilesSavedAsText(t *testing.T) {
 			if err := os.WriteFile(path, []byte(test.content), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if err := read(); err == nil || !strings.Contains(err.Error(), test.says) || !strings.Contains(err.Error(), path) {
-				t.Errorf("%s, %s: %v", kind, way, err)
+			if err := read(); err == nil || !strings.Contains(err.Error(), test.want) || !strings.Contains(err.Error(), path) {
+				t.Errorf("%s, %s: error = %v, want the path and %q", kind, way, err, test.want)
 			}
 		}
 	}

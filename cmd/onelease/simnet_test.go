@@ -10,25 +10,25 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestSimnetFates: another process kills a router, has one hang, and brings both back. The others
-// go on.
+// TestSimnetFates checks that the simnet subcommands kill, freeze and restart one router without
+// affecting the other.
 func TestSimnetFates(t *testing.T) {
 	t.Parallel()
 	a, b := freeAddr(t), freeAddr(t)
 	start(t, "simnet", "--i2cp", a, "--i2cp", b)
-	answers := func(addr string) bool {
+	responds := func(addr string) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		cfg := i2cp.Config{Addr: addr, HandshakeTimeout: time.Second}
 		return i2cp.Visit(ctx, cfg, func(context.Context, *i2cp.Client) error { return nil }) == nil
 	}
-	testkit.Until(t, "both routers answer", func() bool { return answers(a) && answers(b) })
-	for _, fate := range []string{"kill", "hang"} {
-		if got := do(t, "simnet", fate, a); got == "" || answers(a) || !answers(b) {
-			t.Errorf("after %s %s: %q; a answers: %v, b: %v", fate, a, got, answers(a), answers(b))
+	testkit.Until(t, "both routers answer", func() bool { return responds(a) && responds(b) })
+	for _, command := range []string{"kill", "hang"} {
+		if got := do(t, "simnet", command, a); got == "" || responds(a) || !responds(b) {
+			t.Errorf("%s %s printed %q, a responds = %v, b responds = %v; want only b to respond", command, a, got, responds(a), responds(b))
 		}
 		do(t, "simnet", "start", a)
-		testkit.Until(t, "it is back", func() bool { return answers(a) })
+		testkit.Until(t, "router a responds again", func() bool { return responds(a) })
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A browser reaches a site through simnet's proxy, and waits for the latency in both directions.
+// TestSimnetLatency checks that a site is reachable through simnet's HTTP proxy, and that --latency
+// delays the request.
 func TestSimnetLatency(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds tunnels with latency in real time")
@@ -44,22 +45,23 @@ func TestSimnetLatency(t *testing.T) {
 			t.Fatal("the site was not served")
 		}
 	}
-	// A busy machine only adds to this. A router that is in both tunnels saves a link.
+	// A busy machine can only increase the time. A router that is in both tunnels shortens the path
+	// by one link.
 	if start := time.Now(); get() && time.Since(start) < latency {
-		t.Errorf("a page took %v", time.Since(start))
+		t.Errorf("request took %v, want at least %v", time.Since(start), latency)
 	}
 	simnet.stop()
 	if _, err := os.Stat(network); err == nil {
-		t.Error("the network file is left behind")
+		t.Error("network file exists after exit, want it removed")
 	}
 }
 
 func TestSimnetBadInput(t *testing.T) {
 	t.Parallel()
-	mine := secretFile(t, "mine")
-	fails(t, exitUsage, []string{"want 0s to 3s"}, "", "simnet", "--network", mine, "--latency", "1m")
-	fails(t, exitFailed, []string{"exists: give another name"}, "", "simnet", "--network", mine)
-	if text, _ := os.ReadFile(mine); string(text) != "mine" {
+	existing := secretFile(t, "mine")
+	fails(t, exitUsage, []string{"want 0s to 3s"}, "", "simnet", "--network", existing, "--latency", "1m")
+	fails(t, exitFailed, []string{"exists: give another name"}, "", "simnet", "--network", existing)
+	if text, _ := os.ReadFile(existing); string(text) != "mine" {
 		t.Errorf("the file was changed to %q", text)
 	}
 }

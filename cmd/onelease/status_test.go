@@ -10,13 +10,14 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// Addresses at which nothing can be watched, or at which too many could.
+// TestAdminRefused checks the errors for admin addresses that are invalid, unreachable or exposed
+// without a token.
 func TestAdminRefused(t *testing.T) {
 	t.Parallel()
 	short := secretFile(t, "short\n")
 	for _, c := range []struct {
 		code int
-		says []string
+		want []string
 		args []string
 	}{
 		{exitUsage, []string{"no node specified"}, []string{"status"}},
@@ -30,22 +31,22 @@ func TestAdminRefused(t *testing.T) {
 		{exitUsage, []string{"not a loopback address", "--admin-token-file"}, []string{"backend", "--keys", keyFile(t), "--frontend", "a=127.0.0.1:1", "--builtin", "echo", "--admin", ":7680"}},
 		{exitUsage, []string{"file exists and is not a socket"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "unix:" + filepath.Clean(short)}},
 	} {
-		fails(t, c.code, c.says, "", c.args...)
+		fails(t, c.code, c.want, "", c.args...)
 	}
 }
 
-// wantReady wants onelease status to say that the backend in dir is ready.
+// wantReady checks that onelease status reports the backend in dir as ready.
 func (d *deployment) wantReady(dir string) {
 	d.t.Helper()
 	text := do(d.t, "status", "--dir", dir)
 	for _, want := range []string{"backend worker is ready\n", "[+] service site: 1 running\n", "[+] signing: delegation valid for ", d.b32} {
 		if !strings.Contains(text, want) {
-			d.t.Errorf("%q is not in\n%s", want, text)
+			d.t.Errorf("status does not contain %q:\n%s", want, text)
 		}
 	}
 }
 
-// A fault is shown with its beginning, by the node's clock.
+// TestStatusSince checks that the status shows when a fault began, according to the node's clock.
 func TestStatusSince(t *testing.T) {
 	t.Parallel()
 	since := time.Date(2026, 11, 26, 4, 31, 7, 0, time.UTC)
@@ -58,6 +59,6 @@ func TestStatusSince(t *testing.T) {
 	nodeView(report).text(&text)
 	want := "frontend router-1 is NOT READY since 04:31:07Z, 12 s\n[-] router: no session: refused (since 04:31:07Z, 12 s)\n[+] drain: none\n"
 	if !strings.HasPrefix(text.String(), want) {
-		t.Errorf("it shows\n%swant\n%s", text.String(), want)
+		t.Errorf("status:\n%swant prefix:\n%s", text.String(), want)
 	}
 }

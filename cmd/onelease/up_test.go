@@ -21,7 +21,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// An upWorld is an embedded network whose routers are reached by I2CP, and a visitor there.
+// An upWorld is an embedded network with a visitor, and with routers that are reached over I2CP.
 type upWorld struct {
 	t       *testing.T
 	network *embedded.Network
@@ -30,8 +30,8 @@ type upWorld struct {
 	dir     string
 }
 
-// newUpWorld has two members and a publisher, which read the option not to publish the
-// wrong way round, as i2pd 2.58 does.
+// newUpWorld starts two members and a publisher. Like i2pd 2.58, they invert the option
+// i2cp.dontPublishLeaseSet.
 func newUpWorld(t *testing.T) *upWorld {
 	t.Helper()
 	w := &upWorld{t: t, network: embedded.Start(embedded.Config{}), dir: filepath.Join(t.TempDir(), "site-1")}
@@ -43,14 +43,14 @@ func newUpWorld(t *testing.T) *upWorld {
 		}
 		t.Cleanup(func() { ln.Close() })
 		router := w.network.Router(r.name)
-		go func() { _ = router.ServeI2CP(ln) }() // ends with the listener
+		go func() { _ = router.ServeI2CP(ln) }() // returns when the listener closes
 		w.routers = append(w.routers, "--router", r.flag+"="+ln.Addr().String()+","+r.roles)
 	}
 	w.visitor = w.network.Remote()
 	return w
 }
 
-// up starts the program, and returns what it prints when it runs.
+// up starts onelease up and returns the JSON that it prints on startup.
 func (w *upWorld) up(args ...string) (*process, upView) {
 	w.t.Helper()
 	p := &process{t: w.t, cmd: program(w.t, append([]string{"up", "--json", "--dir", w.dir}, args...)...)}
@@ -72,15 +72,15 @@ func (w *upWorld) up(args ...string) (*process, upView) {
 	}
 	var v upView
 	if err := json.NewDecoder(out).Decode(&v); err != nil {
-		w.t.Fatalf("%v: %s", err, p.log())
+		w.t.Fatalf("decode startup output: %v; log:\n%s", err, p.log())
 	}
 	return p, v
 }
 
-// get fetches a page by a stream of its own.
-func (w *upWorld) get(b32, path string) (string, error) { return getBy(w.visitor, b32, path) }
+// get fetches a page over a new stream.
+func (w *upWorld) get(b32, path string) (string, error) { return getAs(w.visitor, b32, path) }
 
-func getBy(visitor *embedded.Remote, b32, path string) (string, error) {
+func getAs(visitor *embedded.Remote, b32, path string) (string, error) {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + b32 + path)
 	if err != nil {
@@ -94,7 +94,7 @@ func getBy(visitor *embedded.Remote, b32, path string) (string, error) {
 func (w *upWorld) wantPage(b32, want string) {
 	w.t.Helper()
 	if got, err := w.get(b32, "/"); got != want || err != nil {
-		w.t.Errorf("the page is %q, %v; want %q", got, err, want)
+		w.t.Errorf("page = %q, %v; want %q", got, err, want)
 	}
 }
 
@@ -106,15 +106,15 @@ func (w *upWorld) status() upd.Status {
 	return report.Status
 }
 
-// TestUp is a site as an operator has it, with keys of its own: put up, watched, drained,
-// a router lost, told to end, and put up again at the same address.
+// TestUp checks the life cycle of a site with generated keys: startup, status, a drain, the loss of
+// a router, and a restart at the same address.
 func TestUp(t *testing.T) {
 	t.Parallel()
 	w := newUpWorld(t)
 	args := append(w.routers, "--site", page(t, "hello"))
 	p, v := w.up(args...)
 	if v.MadeKeys != filepath.Join(w.dir, "destination.dat") || v.URL != "http://"+v.Destination+"/" || len(v.Routers) != 3 {
-		t.Errorf("it prints %+v", v)
+		t.Errorf("up printed %+v, want generated keys, the site's URL and 3 routers", v)
 	}
 	w.wantPage(v.Destination, "hello")
 	p.awaitLog("the site is served")
@@ -122,12 +122,12 @@ func TestUp(t *testing.T) {
 		p.awaitLog(words)
 	}
 	if n := strings.Count(p.log(), "this balancer leads"); n != 1 {
-		t.Errorf("the log says %d times that the balancer leads:\n%s", n, p.log())
+		t.Errorf("leadership was logged %d times, want once:\n%s", n, p.log())
 	}
 	text := do(t, "status", "--dir", w.dir)
 	for _, want := range []string{"up is ready\n", "[+] members: 2 up\n", "[+] publishers: 1 up\n", "[+] leaseset: leases ", " of 2 routers", "publisher  up", "site     builtin", "GATEWAY"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("%q is not in\n%s", want, text)
+			t.Errorf("status does not contain %q:\n%s", want, text)
 		}
 	}
 	w.wantDoctor(v.Destination)
@@ -135,12 +135,12 @@ func TestUp(t *testing.T) {
 	fails(t, exitFailed, []string{"another process uses the control socket", "another directory"}, "", second...)
 	fails(t, exitFailed, []string{"stop the program that has it open"}, "", append(second, "--control", filepath.Join(t.TempDir(), "c"))...)
 
-	// A drain, and back.
+	// Drain a router, and undrain it.
 	if got := do(t, "drain", "a", "--dir", w.dir); got != "Router a is draining.\n" {
-		t.Errorf("drain: %s", got)
+		t.Errorf("drain output = %s, want router a draining", got)
 	}
 	if text := try(t, "", "status", "--dir", w.dir).stdout; !strings.Contains(text, "[!] drain a: taken out of service") || !strings.Contains(text, "draining, ") {
-		t.Errorf("while a drains:\n%s", text)
+		t.Errorf("status during the drain:\n%s\nwant router a draining", text)
 	}
 	fails(t, exitFailed, []string{"no other member"}, "", "drain", "b", "--dir", w.dir)
 	fails(t, exitFailed, []string{"there are a, b, c"}, "", "drain", "d", "--control", v.Control)
@@ -148,37 +148,37 @@ func TestUp(t *testing.T) {
 	w.wantPage(v.Destination, "hello")
 	w.wantDrained("a", "b")
 	if got := do(t, "undrain", "a", "--dir", w.dir); got != "Router a is in service.\n" {
-		t.Errorf("undrain: %s", got)
+		t.Errorf("undrain output = %s, want router a in service", got)
 	}
 
-	// A member is lost while visitors come, and then the whole process.
+	// Kill a member while visitors arrive, and then kill the process.
 	w.network.Router("member-2").Kill()
 	var visitors sync.WaitGroup
 	for range 2 {
 		visitor := w.network.Remote()
 		visitors.Go(func() {
-			if got, err := getBy(visitor, v.Destination, "/"); got != "hello" || err != nil {
-				t.Errorf("the page is %q, %v while a member is lost", got, err)
+			if got, err := getAs(visitor, v.Destination, "/"); got != "hello" || err != nil {
+				t.Errorf("page after losing a member = %q, %v; want hello", got, err)
 			}
 		})
 	}
-	testkit.Until(t, "the loss is seen", func() bool {
+	testkit.Until(t, "the lost member is reported", func() bool {
 		s := w.status()
 		return s.Balancer.LeaseSet.Routers == 1 && !s.Frontends[1].RouterUp
 	})
 	visitors.Wait()
 	p.kill()
 	if r := try(t, "", "doctor", "--quick", "--running", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.stdout, "fail  cluster "+w.dir) || !strings.Contains(r.stdout, "-> Start it with this --dir") {
-		t.Errorf("doctor of a site that has ended: exit code %d\n%s", r.code, r.stdout)
+		t.Errorf("doctor of a stopped site: exit code %d, want a failure with a hint to start it:\n%s", r.code, r.stdout)
 	}
 
 	again, v2 := w.up(append(w.routers, "--echo")...)
 	if v2.Destination != v.Destination || v2.MadeKeys != "" {
-		t.Errorf("at the next start it is %+v", v2)
+		t.Errorf("up printed %+v after a restart, want the same Destination and no new keys", v2)
 	}
 	again.stop()
 	if _, err := os.Stat(v.Control); err == nil {
-		t.Error("the control socket is left")
+		t.Error("control socket exists after exit, want it removed")
 	}
 	if err := os.Remove(v.MadeKeys); err != nil {
 		t.Fatal(err)
@@ -186,8 +186,9 @@ func TestUp(t *testing.T) {
 	fails(t, exitUsage, []string{"has the state of a Destination but not its keys", "--keys"}, "", second...)
 }
 
-// wantDrained drains the one of two members that a visitor is not on, and waits for that;
-// and the other in vain, since the visitor stays for two minutes.
+// wantDrained checks drain --wait for each member. It returns immediately for the member without a
+// visitor. For the other it keeps waiting, because the visitor stays for two minutes, and fails
+// when the drain is undone.
 func (w *upWorld) wantDrained(names ...string) {
 	w.t.Helper()
 	served := map[string]int{}
@@ -202,7 +203,7 @@ func (w *upWorld) wantDrained(names ...string) {
 		}
 		if served[name] == 0 {
 			if got := do(w.t, "drain", name, "--dir", w.dir, "--wait"); !strings.Contains(got, "can be stopped: it has no visitors.") {
-				w.t.Errorf("it waits for nobody: %s", got)
+				w.t.Errorf("drain --wait output without visitors = %s, want it to finish", got)
 			}
 			continue
 		}
@@ -210,12 +211,13 @@ func (w *upWorld) wantDrained(names ...string) {
 		p.awaitLog(name + " is draining: 1 visitor left, closing in ")
 		do(w.t, "undrain", name, "--dir", w.dir)
 		if got := code(w.t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
-			w.t.Errorf("exit code %d when it was undone: %s", got, p.log())
+			w.t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 		}
 	}
 }
 
-// TestUpProxy passes on what visitors want, by a file, and takes what SIGHUP can.
+// TestUpProxy checks a proxy and a plugin that are configured by a file, and which changes to the
+// file SIGHUP applies.
 func TestUpProxy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -243,19 +245,19 @@ func TestUpProxy(t *testing.T) {
 	testkit.WriteFile(t, file, text(one, ""), 0o644)
 	p, v := w.up(append(w.routers, "--config", file)...)
 	if v.Destination != own.Destination.Base32() || v.MadeKeys != "" {
-		t.Errorf("it prints %+v", v)
+		t.Errorf("up printed %+v, want the Destination of the given keys", v)
 	}
 	w.wantPage(v.Destination, "behind")
-	// Until its process has opened the port, what comes to it is the proxy's.
+	// The proxy receives the port's streams until the plugin has opened it.
 	testkit.Until(t, "the plugin has its port", func() bool {
 		got, _ := w.get(v.Destination+":81", "/")
 		return got == "one"
 	})
-	reload := func(text, says string) {
+	reload := func(text, wantLog string) {
 		t.Helper()
 		testkit.WriteFile(t, file, text, 0o644)
 		p.cmd.Process.Signal(syscall.SIGHUP)
-		p.awaitLog(says)
+		p.awaitLog(wantLog)
 	}
 	reload(text(two, "tunels = 2\n"), `unknown key \"tunels\": did you mean \"tunnels\"?`)
 	reload(text(two, "tunnels = 2\n"), "tunnels: nothing was changed")
@@ -265,7 +267,7 @@ func TestUpProxy(t *testing.T) {
 	reload(text(two, ""), "changed plugins reloaded")
 	w.wantPage(v.Destination+":81", "two")
 	if got := do(t, "plugin", "reload", "files", "--dir", w.dir); !strings.Contains(got, "files") {
-		t.Errorf("plugin reload: %s", got)
+		t.Errorf("plugin reload output = %s, want it to name the service files", got)
 	}
 	reload(text(two, "")+"[[service]]\nname = \"bad\"\npath = \""+program+"\"\nsettings = { port = 82, rot = 1 }\n", "service bad: ")
 	reload(text(one, "")+"[[service]]\nname = \"more\"\npath = \""+program+"\"\nsettings = { port = 82, root = \""+two+"\" }\n", "service=more")
@@ -277,9 +279,9 @@ func TestUpProxy(t *testing.T) {
 	p.stop()
 }
 
-// begin begins a download of a file that is too large for all buffers on its way, and returns
+// startDownload starts downloading a file that is larger than all buffers on the path, and returns
 // a function that reads the rest.
-func (w *upWorld) begin(b32 string) func() (int64, error) {
+func (w *upWorld) startDownload(b32 string) func() (int64, error) {
 	w.t.Helper()
 	client := http.Client{Transport: &http.Transport{DialContext: w.visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + b32 + "/large.bin")
@@ -290,44 +292,44 @@ func (w *upWorld) begin(b32 string) func() (int64, error) {
 	return func() (int64, error) { return io.Copy(io.Discard, response.Body) }
 }
 
-// TestUpDrains: open streams go on when it is told to end, for as long as they may, or until
-// it is told once more.
+// TestUpDrains checks that open streams continue after SIGTERM, until the drain limit or a second
+// signal.
 func TestUpDrains(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	t.Parallel()
-	const large = 700_000 // bytes: more than a stream has on its way
+	const large = 700_000 // bytes; more than a stream can have in flight
 	w := newUpWorld(t)
 	root := t.TempDir()
 	testkit.WriteFile(t, filepath.Join(root, "large.bin"), strings.Repeat("x", large), 0o644)
 	args := append(w.routers, "--site", root)
 	p, v := w.up(args...)
-	rest := w.begin(v.Destination)
+	rest := w.startDownload(v.Destination)
 	p.cmd.Process.Signal(syscall.SIGTERM)
-	testkit.Until(t, "it drains", func() bool { return w.status().Backend.Draining })
+	testkit.Until(t, "the site is draining", func() bool { return w.status().Backend.Draining })
 	if n, err := rest(); n != large || err != nil {
-		t.Errorf("%d bytes of the file came, %v", n, err)
+		t.Errorf("download = %d bytes, %v; want %d", n, err, large)
 	}
 	if got := code(t, p.cmd.Wait()); got != 0 {
-		t.Errorf("exit code %d: %s", got, p.log())
+		t.Errorf("exit code = %d, want 0; log:\n%s", got, p.log())
 	}
-	for _, c := range []struct{ limit, says string }{{"1s", "exited with open streams, after 1s"}, {"1m", "exited with open streams"}} {
-		w.dir = t.TempDir() // another Destination, whose first tunnels are there at once
+	for _, c := range []struct{ limit, wantLog string }{{"1s", "exited with open streams, after 1s"}, {"1m", "exited with open streams"}} {
+		w.dir = t.TempDir() // a new Destination gets its first tunnels immediately
 		p, v := w.up(append(args, "--drain-limit", c.limit)...)
-		_ = w.begin(v.Destination) // and does not read on
+		_ = w.startDownload(v.Destination) // the rest is never read
 		p.cmd.Process.Signal(syscall.SIGTERM)
 		p.awaitLog("sites draining")
 		if c.limit == "1m" {
 			p.cmd.Process.Signal(syscall.SIGTERM)
 		}
-		if got := code(t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), c.says) {
-			t.Errorf("exit code %d with a limit of %s: %s", got, c.limit, p.log())
+		if got := code(t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), c.wantLog) {
+			t.Errorf("exit code = %d with a drain limit of %s, want a failure that reports open streams; log:\n%s", got, c.limit, p.log())
 		}
 	}
 }
 
-// TestUpRefused: errors name the mistake, and nothing is started.
+// TestUpRefused checks that errors name the mistake and that nothing is started.
 func TestUpRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -343,7 +345,7 @@ func TestUpRefused(t *testing.T) {
 	}
 	for _, c := range []struct {
 		code int
-		says []string
+		want []string
 		args string
 	}{
 		{exitUsage, []string{"--dir is not set"}, "R --echo"},
@@ -375,10 +377,10 @@ func TestUpRefused(t *testing.T) {
 		}
 		testkit.WriteFile(t, filepath.Join(node, "node.json"), `{"cluster": "c", "role": "frontend", "name": "x"}`, 0o644)
 		args := strings.NewReplacer("NODE", node, "OTHER", other, "KEYS", keys, "OPEN", open, "SELF", filepath.Join(node, "node.json"), "D ", "--dir "+filepath.Join(dir, "d")+" ", "R", "--router a=127.0.0.1:1").Replace(c.args)
-		fails(t, c.code, c.says, "", append([]string{"up"}, strings.Fields(args)...)...)
+		fails(t, c.code, c.want, "", append([]string{"up"}, strings.Fields(args)...)...)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "d")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a directory was left behind: %v", err)
+		t.Errorf("stat of the state directory after failed starts: %v, want ErrNotExist", err)
 	}
 	fails(t, exitFailed, []string{"onelease up is not running with --dir"}, "", "drain", "a", "--dir", dir)
 	fails(t, exitFailed, []string{"no such file"}, "", "drain", "a", "--control", filepath.Join(dir, "c"))

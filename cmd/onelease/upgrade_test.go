@@ -32,7 +32,7 @@ func buildRelease(t *testing.T, commit string) string {
 	return filepath.Join(dir, "onelease")
 }
 
-// A rollout is a cluster of processes that a release has made and runs.
+// A rollout is a cluster that was created and started by a released version.
 type rollout struct {
 	t                        *testing.T
 	old, dir, proxy, address string
@@ -40,9 +40,9 @@ type rollout struct {
 	fetched                  atomic.Int64
 }
 
-func (r *rollout) of(name string) string { return filepath.Join(r.dir, name) }
+func (r *rollout) path(name string) string { return filepath.Join(r.dir, name) }
 
-// command runs the old program, until it succeeds.
+// command runs the old program until it succeeds.
 func (r *rollout) command(stdin string, args ...string) (out string) {
 	ct.Await(r.t, fmt.Sprint(args), func() bool {
 		cmd := exec.Command(r.old, args...)
@@ -55,16 +55,16 @@ func (r *rollout) command(stdin string, args ...string) (out string) {
 }
 
 func (r *rollout) join(role, name string, more ...string) {
-	token := r.command("", "cluster", "invite", "--dir", r.of("b1"), "--role", role, "--name", name)
-	r.command(token, append([]string{"cluster", "join", "--dir", r.of(name)}, more...)...)
+	token := r.command("", "cluster", "invite", "--dir", r.path("b1"), "--role", role, "--name", name)
+	r.command(token, append([]string{"cluster", "join", "--dir", r.path(name)}, more...)...)
 }
 
 func (r *rollout) start(role, name string, more ...string) {
-	r.running[name] = startCommand(r.t, exec.Command(r.old, append([]string{role, "--dir", r.of(name), "--admin", "unix:" + r.of(name+".sock")}, more...)...))
+	r.running[name] = startCommand(r.t, exec.Command(r.old, append([]string{role, "--dir", r.path(name), "--admin", "unix:" + r.path(name+".sock")}, more...)...))
 }
 
 func (r *rollout) awaitReady(name string) {
-	awaitCommand(r.t, 0, nil, "status", "--admin", "unix:"+r.of(name+".sock"))
+	awaitCommand(r.t, 0, nil, "status", "--admin", "unix:"+r.path(name+".sock"))
 }
 
 // upgrade restarts a node with this version and the same arguments, and waits for ten more pages.
@@ -75,14 +75,14 @@ func (r *rollout) upgrade(name string) {
 	_ = old.Wait() // the release's owner exits with 1 if a hand-over has cut an idle stream
 	r.running[name] = start(r.t, old.Args[1:]...)
 	if strings.HasPrefix(name, "member") {
-		awaitCommand(r.t, 0, nil, "undrain", name, "--dir", r.of("b1"))
+		awaitCommand(r.t, 0, nil, "undrain", name, "--dir", r.path("b1"))
 	}
 	r.awaitReady(name)
 	enough := r.fetched.Load() + 10
 	ct.Await(r.t, "pages", func() bool { return r.fetched.Load() >= enough })
 }
 
-// visit fetches pages until stop is called. None may fail after the first.
+// visit fetches pages until stop is called. After the first success, every request must succeed.
 func (r *rollout) visit() (stop func()) {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})}}
 	get := func() error {
@@ -92,7 +92,7 @@ func (r *rollout) visit() (stop func()) {
 		}
 		defer response.Body.Close()
 		if text, err := io.ReadAll(response.Body); string(text) != "hello" {
-			return fmt.Errorf("got page %q, %v", text, err)
+			return fmt.Errorf("page = %q, %v; want hello", text, err)
 		}
 		return nil
 	}
@@ -109,11 +109,11 @@ func (r *rollout) visit() (stop func()) {
 	visiting.Go(func() {
 		var slowest time.Duration
 		for ; !stopped.Load(); time.Sleep(300 * time.Millisecond) {
-			began := time.Now()
+			sentAt := time.Now()
 			if err := get(); err != nil {
-				r.t.Errorf("%s: %v", began.Format(time.TimeOnly), err)
+				r.t.Errorf("request at %s failed: %v", sentAt.Format(time.TimeOnly), err)
 			}
-			slowest = max(slowest, time.Since(began))
+			slowest = max(slowest, time.Since(sentAt))
 			r.fetched.Add(1)
 		}
 		r.t.Logf("%d pages, the slowest in %v", r.fetched.Load(), slowest)
@@ -125,12 +125,12 @@ func (r *rollout) visit() (stop func()) {
 func (r *rollout) startRouters(own bool) (flags []string) {
 	simnet := []string{"simnet", "--http-proxy", r.proxy}
 	if own {
-		start(r.t, append(simnet, "--network", r.of("network.toml"))...)
-		ct.Await(r.t, "the network", func() bool { return userfile.Exists(r.of("network.toml")) })
+		start(r.t, append(simnet, "--network", r.path("network.toml"))...)
+		ct.Await(r.t, "the network", func() bool { return userfile.Exists(r.path("network.toml")) })
 		for _, name := range []string{"r1", "r2"} {
-			r.start("router", name, "--network", r.of("network.toml"), "--address", freeAddr(r.t), "--share", "-1")
+			r.start("router", name, "--network", r.path("network.toml"), "--address", freeAddr(r.t), "--share", "-1")
 			r.awaitReady(name)
-			flags = append(flags, "--router", name+"="+r.of(name+"/router.access"))
+			flags = append(flags, "--router", name+"="+r.path(name+"/router.access"))
 		}
 		return flags
 	}
@@ -148,7 +148,8 @@ func (r *rollout) startRouters(own bool) (flags []string) {
 	return flags
 }
 
-// A running cluster of release 4a45c36 is upgraded node by node, and loses no page.
+// TestSoakUpgrade checks that no request fails while a running cluster of release 4a45c36 is
+// upgraded node by node.
 func TestSoakUpgrade(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") == "" {
 		t.Skip("builds a release, and waits for drains: make soak-upgrade")
@@ -167,9 +168,9 @@ func TestSoakUpgrade(t *testing.T) {
 					}
 				}
 			}()
-			r.address = r.command("", "key", "generate", r.of("site.dat"))
+			r.address = r.command("", "key", "generate", r.path("site.dat"))
 			identity := identityFile(t)
-			r.command("", "cluster", "init", "--dir", r.of("b1"), "--name", "b1", "--address", freeAddr(t), "--keys", r.of("site.dat"), "--identity-file", identity)
+			r.command("", "cluster", "init", "--dir", r.path("b1"), "--name", "b1", "--address", freeAddr(t), "--keys", r.path("site.dat"), "--identity-file", identity)
 			for _, name := range []string{"b1", "b2", "b3"} {
 				if name != "b1" {
 					r.join("balancer", name, "--address", freeAddr(t))
@@ -178,7 +179,7 @@ func TestSoakUpgrade(t *testing.T) {
 				r.awaitReady(name)
 			}
 			ct.Await(t, "three voters", func() bool {
-				return strings.Count(r.command("", "cluster", "members", "--dir", r.of("b1"), "--json"), `"voter": true`) == 3
+				return strings.Count(r.command("", "cluster", "members", "--dir", r.path("b1"), "--json"), `"voter": true`) == 3
 			})
 			flags := append(r.startRouters(kind != "stock"), "--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello")))
 			for _, name := range []string{"w1", "w2"} {
@@ -189,12 +190,12 @@ func TestSoakUpgrade(t *testing.T) {
 			defer r.visit()()
 			for name := range strings.FieldsSeq(order) {
 				if strings.HasPrefix(name, "member") {
-					r.command("", "drain", name, "--dir", r.of("b1"))
+					r.command("", "drain", name, "--dir", r.path("b1"))
 					time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
 				}
 				r.upgrade(name)
 			}
-			awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2"}, "status", "--check", "--dir", r.of("b1"))
+			awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2"}, "status", "--check", "--dir", r.path("b1"))
 
 			// No new feature was used, so the release can still read the state.
 			r.running["b3"].stop()

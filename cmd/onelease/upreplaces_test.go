@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestUpReplaces: a second process takes a site over on other routers. Visitors stay with the first,
-// newcomers go to the second, and both say how it is.
+// TestUpReplaces checks that a second process takes over a site on other routers. Existing visitors
+// stay with the first process, new visitors reach the second, and both report their state.
 func TestUpReplaces(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -31,35 +31,35 @@ func TestUpReplaces(t *testing.T) {
 		}
 		t.Cleanup(func() { ln.Close() })
 		router := w.network.NewRouter(simnet.RouterConfig{Name: name, Profile: simnet.I2PD258, NoLoopback: true})
-		go func() { _ = router.ServeI2CP(ln) }() // ends with the listener
+		go func() { _ = router.ServeI2CP(ln) }() // returns when the listener closes
 		routers = append(routers, "--router", name+"="+ln.Addr().String()+","+roles)
 	}
 	w.dir = filepath.Join(t.TempDir(), "site-2")
 	args := append(routers, "--site", page(t, "new"), "--replaces", before)
 	next, v2 := w.up(args...)
 	if v2.Destination != v.Destination || v2.MadeKeys != "" {
-		t.Errorf("the second prints %+v", v2)
+		t.Errorf("second process printed %+v, want the same Destination and no new keys", v2)
 	}
 	next.awaitLog("replaced site stopped publishing")
 	old.awaitLog("site taken over by another process")
-	testkit.Until(t, "newcomers go to the second", func() bool {
-		got, err := getBy(w.network.Remote(), v.Destination, "/") // one that came too early stays with the first
+	testkit.Until(t, "new visitors reach the second process", func() bool {
+		got, err := getAs(w.network.Remote(), v.Destination, "/") // a visitor that arrives too early stays with the first process
 		return got == "new" && err == nil
 	})
-	w.wantPage(v.Destination, "old") // to its visitor
+	w.wantPage(v.Destination, "old") // the existing visitor is not moved
 
 	text := do(t, "status", "--dir", before)
 	if !strings.Contains(text, "up is ready\n") || !strings.Contains(text, "[+] retired: another process has published the site since ") || strings.Contains(text, "publishers") {
-		t.Errorf("status of the first:\n%s", text)
+		t.Errorf("status of the first process:\n%s\nwant ready and retired", text)
 	}
 	if text := do(t, "status", "--dir", w.dir); strings.Contains(text, "retired") || !strings.Contains(text, "[+] leaseset: leases ") {
-		t.Errorf("status of the second:\n%s", text)
+		t.Errorf("status of the second process:\n%s\nwant a LeaseSet and not retired", text)
 	}
 	if r := try(t, "", "doctor", "--quick", "--running", "--dir", before); r.code != 0 || !strings.Contains(r.stdout, "another process publishes this site now") {
-		t.Errorf("doctor of the first: exit code %d\n%s", r.code, r.stdout)
+		t.Errorf("doctor of the first process: exit code %d, want 0 and a note about the takeover:\n%s", r.code, r.stdout)
 	}
 
-	// Either can be started again.
+	// The second process can restart without the first.
 	old.stop()
 	next.stop()
 	if err := os.Remove(filepath.Join(before, "destination.dat")); err != nil {
@@ -68,7 +68,7 @@ func TestUpReplaces(t *testing.T) {
 	again, v3 := w.up(args...)
 	again.awaitLog("replaced site is not running")
 	if v3.Destination != v.Destination {
-		t.Errorf("after a restart it is %s", v3.Destination)
+		t.Errorf("Destination after a restart = %s, want %s", v3.Destination, v.Destination)
 	}
 	again.stop()
 	fails(t, exitUsage, []string{"--replaces", "no such file"}, "", append([]string{"up", "--dir", w.dir}, append(args, "--replaces", "/nowhere")...)...)

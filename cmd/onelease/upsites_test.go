@@ -25,15 +25,16 @@ import (
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A sitesWorld is an "onelease up" with a file, on either kind of router.
+// A sitesWorld runs "onelease up" with a configuration file, on either kind of router.
 type sitesWorld struct {
 	*upWorld
 	process *process
 	file    string
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
-	// tables has the first routers, and extra one more, named d.
+	// tables holds the TOML tables of the initial routers, and extra that of one more router, named
+	// d.
 	tables, extra string
-	// tunnels returns what the newest site has asked of router d.
+	// tunnels returns the tunnel settings that the newest site has requested from router d.
 	tunnels func(site string) i2p.TunnelSpec
 }
 
@@ -53,7 +54,7 @@ func sitesOnStockRouters(t *testing.T) *sitesWorld {
 	return w
 }
 
-// sitesOnOneleaseRouters has one embedded router, and one in another process as the extra.
+// sitesOnOneleaseRouters uses one embedded router, and an external one as the extra router.
 func sitesOnOneleaseRouters(t *testing.T) *sitesWorld {
 	network, file := clustertest.NewLoopbackNetwork(t)
 	visitor, err := network.NewHosting().Open(t.Context(), onelease.Opening{})
@@ -69,7 +70,7 @@ func sitesOnOneleaseRouters(t *testing.T) *sitesWorld {
 	}
 }
 
-// reload replaces the file, and returns the log's verdict.
+// reload replaces the file, sends SIGHUP, and returns the log line with the result.
 func (w *sitesWorld) reload(text string) string {
 	w.t.Helper()
 	const verdict = "reloaded"
@@ -138,7 +139,8 @@ func TestUpSites(t *testing.T) {
 	t.Run("Onelease", func(t *testing.T) { testUpSites(t, sitesOnOneleaseRouters(t)) })
 }
 
-// testUpSites changes everything else by SIGHUP while one stream of the main site stays open.
+// testUpSites adds, changes and removes sites, services and routers by SIGHUP while one stream of
+// the main site stays open.
 func testUpSites(t *testing.T, w *sitesWorld) {
 	files := func(table, text, more string) string {
 		return fmt.Sprintf("[[%s]]\nbuiltin = \"site\"\nsettings = { root = %q%s }\n", table, page(t, text), more)
@@ -150,7 +152,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	var v upView
 	w.process, v = w.up("--config", w.file)
 	if len(v.Sites) != 2 || v.Sites[0].MadeKeys != filepath.Join(w.dir, "destination.dat") || v.Sites[1].MadeKeys != filepath.Join(w.dir, "sites/blog/destination.dat") {
-		t.Fatalf("it prints %+v", v)
+		t.Fatalf("up printed %+v, want two sites with generated keys", v)
 	}
 	w.awaitPage("blog", "", "blog")
 	var stream net.Conn
@@ -160,15 +162,15 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		return err == nil
 	})
 	defer stream.Close()
-	echoes := func(after string) {
+	wantEcho := func(after string) {
 		t.Helper()
 		stream.SetDeadline(time.Now().Add(time.Minute))
 		io.WriteString(stream, after)
 		if _, err := io.ReadFull(stream, make([]byte, len(after))); err != nil {
-			t.Fatalf("the open stream after %s: %v\n%s", after, err, w.process.log())
+			t.Fatalf("read from the open stream after %s: %v\n%s", after, err, w.process.log())
 		}
 	}
-	echoes("the start")
+	wantEcho("the start")
 
 	// Each invalid file also has a valid change, which must not be applied.
 	edited := main + w.tables + w.extra + "[[site]]\nname = \"blog\"\n" + files("site.service", "edited", "")
@@ -185,7 +187,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		}
 	}
 	if s := w.status(); len(s.Sites) != 2 || len(s.Backend.Frontends) != 1 {
-		t.Errorf("after invalid files: %+v", s)
+		t.Errorf("status after refused reloads = %+v, want 2 sites and 1 frontend", s)
 	}
 	w.awaitPage("blog", "", "blog")
 
@@ -204,9 +206,9 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		}
 		return n == 2
 	})
-	echoes("a new router")
+	wantEcho("a new router")
 
-	// A drain is for all sites, including one that is added later.
+	// A drain applies to all sites, including one that is added later.
 	do(t, "drain", "d", "--dir", w.dir)
 	shop := "[[site]]\nname = \"shop\"\ninbound-length = 3\noutbound-length = 1\noutbound-variance = 1\noutbound-quantity = 4\n" + files("site.service", "shop", "")
 	w.mustReload(edited + shop)
@@ -217,7 +219,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	})
 	r := try(t, "", "status", "--dir", w.dir, "--check")
 	if r.code != exitFailed || !strings.Contains(r.stdout, "[!] blog/drain d") || !strings.Contains(r.stdout, "[!] drain d") || !strings.Contains(r.stdout, w.site("shop").Destination) {
-		t.Errorf("status --check during a drain: %+v", r)
+		t.Errorf("status --check during a drain = %+v, want a failure that reports the drain for each site", r)
 	}
 	do(t, "undrain", "d", "--dir", w.dir)
 	testkit.Until(t, "the new site has its own tunnel settings", func() bool {
@@ -225,7 +227,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		return spec.Inbound.Length == 3 && spec.Outbound == i2p.TunnelSide{Length: 1, Variance: 1, Quantity: 4}
 	})
 	if text := do(t, "status", "--dir", w.dir, "--site", "shop"); !strings.HasPrefix(text, "up shop is ready\n") || !strings.Contains(text, "[+] service site") || strings.Contains(text, "echo") {
-		t.Errorf("status --site:\n%s", text)
+		t.Errorf("status --site shop:\n%s\nwant only that site, and ready", text)
 	}
 	fails(t, exitUsage, []string{"the sites are main, blog, shop"}, "", "status", "--dir", w.dir, "--site", "x")
 	fails(t, exitFailed, []string{"SITE/SERVICE"}, "", "plugin", "reload", "site", "--dir", w.dir)
@@ -233,10 +235,10 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	metrics := w.metrics()
 	for _, want := range []string{"\nonelease_ready{site=\"shop\"} 1\n", "\nonelease_streams_open 1\n", "\nonelease_streams_accepted_total{site=\"blog\"} ", `onelease_frontend_router_up{frontend="d",site="blog"} 1`} {
 		if !strings.Contains(metrics, want) {
-			t.Errorf("no %q in\n%s", want, metrics)
+			t.Errorf("metrics do not contain %q:\n%s", want, metrics)
 		}
 	}
-	echoes("a new site")
+	wantEcho("a new site")
 
 	// A site and a router are removed.
 	w.mustReload(main + w.tables + shop)
@@ -245,28 +247,29 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		return json.Valid([]byte(text)) && !strings.Contains(text, "blog") && !strings.Contains(text, `"name": "d"`)
 	})
 	w.awaitPage("shop", "", "shop")
-	echoes("the removals")
-	if w.network == nil { // Onelease routers: the stream even survives the exchange of its embedded router
+	wantEcho("the removals")
+	if w.network == nil { // on Onelease routers the stream also survives replacing the embedded router
 		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + w.tables + shop)
 		testkit.Until(t, "the new router has tunnels", func() bool {
 			return slices.ContainsFunc(w.status().Frontends, func(f watch.FrontendStatus) bool { return f.Name == "e" && len(f.Tunnels) > 0 })
 		})
 		testkit.Until(t, "the old router drains", func() bool { return try(t, "", "drain", "a", "--dir", w.dir).code == 0 })
 		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + shop)
-		echoes("the exchange of routers")
+		wantEcho("replacing the router")
 	}
 	if _, err := os.Stat(v.Sites[1].MadeKeys); err != nil {
-		t.Errorf("the keys of a removed site: %v", err)
+		t.Errorf("keys of the removed site were not kept: %v", err)
 	}
 	stream.Close()
 	w.process.cmd.Process.Signal(syscall.SIGTERM)
 	w.process.cmd.Wait()
 	if log := w.process.log(); strings.Contains(log, "panic") || strings.Contains(log, "site stopped") {
-		t.Error(log)
+		t.Errorf("log reports a panic or a stopped site:\n%s", log)
 	}
 }
 
-// A site whose service fails stops alone, is reported, and is started again by SIGHUP.
+// TestUpSiteFails checks that a failing service stops only its own site, that the status reports
+// it, and that SIGHUP restarts the site.
 func TestUpSiteFails(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -283,7 +286,7 @@ func TestUpSiteFails(t *testing.T) {
 	w.process.awaitLog("site stopped")
 	w.awaitPage("good", "", "good")
 	if r := try(t, "", "status", "--dir", w.dir); r.code != exitFailed || !strings.Contains(r.stdout, "[-] bad/running: the site has stopped") {
-		t.Errorf("status: %+v", r)
+		t.Errorf("status = %+v, want site bad reported as stopped", r)
 	}
 	do(t, "status", "--dir", w.dir, "--site", "good")
 	w.mustReload(text("root"))
@@ -294,7 +297,8 @@ func TestUpSiteFails(t *testing.T) {
 	w.process.stop()
 }
 
-// --replaces takes over each site of the same name, and starts the others as new ones.
+// TestUpSitesReplace checks that --replaces takes over the sites with matching names and starts the
+// others as new sites.
 func TestUpSitesReplace(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -312,11 +316,11 @@ func TestUpSitesReplace(t *testing.T) {
 	testkit.WriteFile(t, w.file, strings.Replace(w.extra, `"member"`, `"member", "publisher"`, 1)+site("moves")+site("new"), 0o644)
 	next, v := w.up("--config", w.file, "--replaces", before.dir)
 	if v.Sites[0].Destination != old.Sites[1].Destination || v.Sites[0].MadeKeys != "" || v.Sites[1].MadeKeys == "" {
-		t.Errorf("%+v replaces %+v", v.Sites, old.Sites)
+		t.Errorf("new sites = %+v, old sites = %+v; want only moves taken over", v.Sites, old.Sites)
 	}
 	next.awaitLog("replaced site stopped publishing")
 	if s := before.status().Sites; s[0].Retired != nil || s[1].Retired == nil {
-		t.Errorf("retired: %v and %v", s[0].Retired, s[1].Retired)
+		t.Errorf("Retired = %v and %v, want only the second site retired", s[0].Retired, s[1].Retired)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// A plugin that refuses its settings ends the process with the code that keeps a service manager
-// from starting it again, and so do settings and programs that are not there.
+// TestSettingsExitCode checks that invalid or missing service settings and missing plugins exit
+// with the usage code, which keeps a service manager from restarting the process.
 func TestSettingsExitCode(t *testing.T) {
 	t.Parallel()
 	network := embedded.Start(embedded.Config{Members: 1, Profile: simnet.I2PD245})
@@ -24,7 +24,7 @@ func TestSettingsExitCode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	go func() { _ = network.Router("member-1").ServeI2CP(ln) }() // ends with the listener
+	go func() { _ = network.Router("member-1").ServeI2CP(ln) }() // returns when the listener closes
 	for args, want := range map[string]string{
 		"--plugin site=" + sitePlugin(t, "1") + " --set site.rooot=\"/srv\"":             `did you mean "root"`,
 		"--plugin site=" + sitePlugin(t, "1") + " --settings site=nowhere.toml":          "nowhere.toml",
@@ -36,13 +36,13 @@ func TestSettingsExitCode(t *testing.T) {
 	} {
 		r := try(t, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "site"), "--router", "a=" + ln.Addr().String()}, strings.Fields(args)...)...)
 		if lines := strings.Split(strings.TrimSpace(r.stderr), "\n"); r.code != exitUsage || !strings.Contains(lines[len(lines)-1], want) {
-			t.Errorf("%s: exit code %d, want %d; it said %s", args, r.code, exitUsage, lines[len(lines)-1])
+			t.Errorf("%s: exit code %d, want %d; last line of stderr: %s", args, r.code, exitUsage, lines[len(lines)-1])
 		}
 	}
 }
 
-// TestBadFiles: a role that cannot use a file ends with the exit code that keeps a service manager
-// from starting it again, and names the file.
+// TestBadFiles checks that a role that cannot use a file names it and exits with the usage code,
+// which keeps a service manager from restarting the process.
 func TestBadFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -50,8 +50,8 @@ func TestBadFiles(t *testing.T) {
 	t.Parallel()
 	dir, work := filepath.Join(t.TempDir(), "b1"), t.TempDir()
 	secret := secretFile(t, "battery staple")
-	if said := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", "127.0.0.1:1", "--keys", keyFile(t), "--passphrase-file", secret); !strings.Contains(said, "onelease balancer --dir "+dir+" --passphrase-file "+secret+"\n") {
-		t.Errorf("the next command cannot open the keys: %s", said)
+	if out := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", "127.0.0.1:1", "--keys", keyFile(t), "--passphrase-file", secret); !strings.Contains(out, "onelease balancer --dir "+dir+" --passphrase-file "+secret+"\n") {
+		t.Errorf("cluster init suggested a balancer command without the passphrase file:\n%s", out)
 	}
 	files := map[string]string{"a missing file": filepath.Join(work, "none"), "an empty file": secretFile(t, ""), "other content": secretFile(t, "hello\n"), "a directory": work, "a large file": secretFile(t, strings.Repeat("a", 2<<20))}
 	open := secretFile(t, "hello\n")
@@ -63,7 +63,7 @@ func TestBadFiles(t *testing.T) {
 		sam   = "sam --router a=127.0.0.1:1 --udp none --listen 127.0.0.1:0 "
 		admin = sam + "--admin 127.0.0.1:0 "
 	)
-	for _, test := range []struct{ args, takes string }{
+	for _, test := range []struct{ args, accepts string }{
 		{"up --router a=127.0.0.1:1 --echo --dir NEW --keys FILE", ""},
 		{"backend --frontend a=127.0.0.1:1 --builtin echo --keys FILE", ""},
 		{"balancer --dir B1 --passphrase-file FILE", ""},
@@ -75,7 +75,7 @@ func TestBadFiles(t *testing.T) {
 		{"frontend --dir FILE", ""},
 	} {
 		for kind, path := range files {
-			if strings.Contains(test.takes, kind) {
+			if strings.Contains(test.accepts, kind) {
 				continue
 			}
 			args := strings.NewReplacer("FILE", path, "B1", dir, "NEW", filepath.Join(work, "new")).Replace(test.args)
@@ -86,8 +86,8 @@ func TestBadFiles(t *testing.T) {
 	}
 }
 
-// TestConfigCheckNamesFile: a mistake in a file that a configuration names is that file's, with
-// the line there.
+// TestConfigCheckNamesFile checks that an error in a referenced file is reported with that file's
+// name and line.
 func TestConfigCheckNamesFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -95,30 +95,31 @@ func TestConfigCheckNamesFile(t *testing.T) {
 	testkit.WriteFile(t, filepath.Join(dir, "site.toml"), "\ufeff# my site\r\nrooot = \"/srv/www\"\r\n", 0o644)
 	r := try(t, "", "config", "check", filepath.Join(dir, "up.toml"))
 	if r.code != exitUsage || !strings.Contains(r.stdout, "up.toml: line 7: ") || !strings.Contains(r.stdout, `site.toml: line 2: unknown key "rooot": did you mean "root"?`) {
-		t.Errorf("exit code %d, it printed %s", r.code, r.stdout)
+		t.Errorf("config check: exit code %d, want a usage error that names both files and lines; stdout: %s", r.code, r.stdout)
 	}
 }
 
-// TestPrintedCommands can be pasted, also with a space in a path; and a token is read from a
-// file as Windows' editors save it.
+// TestPrintedCommands checks that suggested commands can be pasted into a shell even if a path
+// contains a space, and that a token file saved by a Windows editor is accepted.
 func TestPrintedCommands(t *testing.T) {
 	t.Parallel()
 	dir, s := filepath.Join(t.TempDir(), "my balancer"), newSite(t)
-	said := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", freeAddr(t), "--keys", keyFile(t), "--no-stored-keys")
-	_, command, _ := strings.Cut(said, "  onelease balancer ")
+	initOutput := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", freeAddr(t), "--keys", keyFile(t), "--no-stored-keys")
+	_, command, _ := strings.Cut(initOutput, "  onelease balancer ")
 	command, _, _ = strings.Cut(command, "\n")
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", `set -- `+command+`; printf %s "$2"`).Output(); string(out) != dir || err != nil {
-		t.Errorf("%s leads to %q, %v; want %q", command, out, err, dir)
+		t.Errorf("shell parses --dir in %s as %q, %v; want %q", command, out, err, dir)
 	}
 	empty := secretFile(t, "\r\n")
 	fails(t, exitFailed, []string{empty + " is empty", "onelease cluster invite"}, "", "cluster", "join", "--dir", dir+" 2", "--token-file", empty)
 	token := secretFile(t, "\ufeff"+strings.TrimSpace(s.cluster("invite", "--role", "operator", "--name", "alice"))+"\r\n")
 	if got := do(t, "cluster", "join", "--dir", dir+" 2", "--token-file", token); !strings.Contains(got, "--dir '"+dir+" 2'") {
-		t.Errorf("it says %s", got)
+		t.Errorf("cluster join output has no quoted --dir:\n%s", got)
 	}
 }
 
-// TestHomeFlag: --dir=~/site-1 is no folder named ~, which a shell leaves there.
+// TestHomeFlag checks that the ~ in --dir=~/b1, which a shell does not expand, means the home
+// directory.
 func TestHomeFlag(t *testing.T) {
 	t.Parallel()
 	home, work := t.TempDir(), t.TempDir()
@@ -127,7 +128,7 @@ func TestHomeFlag(t *testing.T) {
 		cmd.Dir, cmd.Env = work, append(cmd.Env, "HOME="+home)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
-			t.Errorf("%v: %s", err, out)
+			t.Errorf("cluster init: %v: %s", err, out)
 		}
 		return string(out)
 	}
@@ -142,7 +143,7 @@ func TestHomeFlag(t *testing.T) {
 	if err := os.Rename(keys, filepath.Join(work, "~", "site.dat")); err != nil {
 		t.Fatal(err)
 	}
-	if said := generate("--dir=b2", "--keys=~/site.dat"); !strings.Contains(said, "warning: --keys") || !strings.Contains(said, "mv -n ") {
-		t.Errorf("keys in a folder named ~ are used without a warning: %s", said)
+	if out := generate("--dir=b2", "--keys=~/site.dat"); !strings.Contains(out, "warning: --keys") || !strings.Contains(out, "mv -n ") {
+		t.Errorf("keys in a directory named ~ were used without a warning: %s", out)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Which routers a Destination gets: m is a member, p a publisher, b both. In the answer a
-// capital letter is a router that opens its session at once.
+// TestChoose checks which routers a Destination is assigned. In routers, m is a member, p a
+// publisher and b both. In want, a capital letter is a router that opens its session immediately.
 func TestChoose(t *testing.T) {
 	for _, test := range []struct {
 		routers     string
@@ -23,7 +23,7 @@ func TestChoose(t *testing.T) {
 		{"mmmppp", 2, false, "MMpp"},
 		{"mp", 2, false, "Mp"},
 		{"mp", 1, true, "M"},
-		{"bb", 2, false, "BB"}, // nobody else publishes
+		{"bb", 2, false, "BB"}, // no other router can publish
 		{"bb", 2, true, "MM"},
 		{"bb", 1, false, "Mp"},
 		{"bbb", 2, false, "MMp"},
@@ -34,14 +34,14 @@ func TestChoose(t *testing.T) {
 		sites := sitesOf(test.routers)
 		serve, publish := choose(sites, test.members, test.unpublished)
 		if got := describe(serve, publish); got != test.want {
-			t.Errorf("of %s, %d members, unpublished %v: %s, want %s", test.routers, test.members, test.unpublished, got, test.want)
+			t.Errorf("choose(%s, %d, %v) = %s, want %s", test.routers, test.members, test.unpublished, got, test.want)
 		}
 		load := 0
 		for _, s := range sites {
 			load += s.load
 		}
 		if load != len(test.want) {
-			t.Errorf("of %s: %d places are counted", test.routers, load)
+			t.Errorf("total load of %s = %d, want %d", test.routers, load, len(test.want))
 		}
 	}
 }
@@ -69,7 +69,8 @@ func describe(serve, publish []*assignment) string {
 	return strings.Join(roles, "")
 }
 
-// A published LeaseSet is remembered for as long as anybody may hold it, and no longer.
+// TestPast checks that a LeaseSet's published date is remembered only until the LeaseSet must have
+// expired.
 func TestPast(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	hash := func(i int) (h i2p.Hash) {
@@ -78,18 +79,18 @@ func TestPast(t *testing.T) {
 	}
 	p := lastPublished{}
 	p.record(hash(0), uint32(now.Unix())+20, now)
-	p.record(hash(0), uint32(now.Unix())+10, now) // an older one does not count
+	p.record(hash(0), uint32(now.Unix())+10, now) // an older date is ignored
 	if got := p.last(hash(0)); int64(got) != now.Unix()+20 {
-		t.Errorf("published %d", got)
+		t.Errorf("last published = %d, want %d", got, now.Unix()+20)
 	}
 	later := now.Add(i2p.MaxLeaseSetLife + 15*time.Second)
 	for i := 1; i < pruneBatch; i++ {
 		p.record(hash(i), uint32(now.Unix()), later)
 	}
 	if len(p) != 1 || p.last(hash(0)) == 0 {
-		t.Errorf("%d are left, want that of 20 s later alone", len(p))
+		t.Errorf("%d entries remain after pruning, want only the newest", len(p))
 	}
 	if got := publishedBefore(now, now.Add(maxExitLead)); got != 0 {
-		t.Errorf("after the time of a last run: %d", got)
+		t.Errorf("publishedBefore after maxExitLead = %d, want 0", got)
 	}
 }

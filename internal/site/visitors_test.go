@@ -8,7 +8,7 @@ func TestVisitorsValidate(t *testing.T) {
 		{MaxSessions: 1}: {false, true}, {MaxHandshakes: 1}: {false, true}, {NoPathSelection: true}: {false, true},
 	} {
 		if got := [2]bool{v.Validate(false) == nil, v.Validate(true) == nil}; got != want {
-			t.Errorf("%+v is valid: %v, want %v", v, got, want)
+			t.Errorf("%+v: valid on stock and Onelease routers = %v, want %v", v, got, want)
 		}
 	}
 }

@@ -28,16 +28,16 @@ func TestDocs(t *testing.T) {
 	if !block.Match(old) {
 		t.Fatalf("%s has no block for the tables", page)
 	}
-	made := block.ReplaceAllFunc(old, func(b []byte) []byte {
+	generated := block.ReplaceAllFunc(old, func(b []byte) []byte {
 		parts := block.FindSubmatch(b)
 		return fmt.Appendf(nil, "%s%s\n%s", parts[1], docsTables(), parts[2])
 	})
 	switch {
-	case bytes.Equal(old, made):
+	case bytes.Equal(old, generated):
 	case !*update:
 		t.Errorf("%s is out of date: run make generate", page)
 	default:
-		if err := os.WriteFile(page, made, 0o644); err != nil {
+		if err := os.WriteFile(page, generated, 0o644); err != nil {
 			t.Error(err)
 		}
 	}
@@ -75,32 +75,32 @@ func docsTables() string {
 	return b.String()
 }
 
-// named are what looks like one of our metrics.
-var named = regexp.MustCompile(`onelease_[a-z0-9_]+`)
+// metricName matches the name of an Onelease metric.
+var metricName = regexp.MustCompile(`onelease_[a-z0-9_]+`)
 
-// Rules and the dashboard ask for metrics that there are.
+// TestExamples checks that the alert rules and the dashboard use only existing metrics.
 func TestExamples(t *testing.T) {
 	for _, path := range []string{"../../../docs/alerts.yml", "../../../docs/grafana.json"} {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		names := named.FindAllString(string(text), -1)
+		names := metricName.FindAllString(string(text), -1)
 		if len(names) < 10 {
-			t.Errorf("%s names %d metrics only", path, len(names))
+			t.Errorf("%s uses %d metrics, want at least 10", path, len(names))
 		}
 		for _, name := range names {
 			if !known(name) {
-				t.Errorf("%s asks for %s, and there is no such metric", path, name)
+				t.Errorf("%s uses unknown metric %s", path, name)
 			}
 		}
 		if strings.HasSuffix(path, ".json") && !json.Valid(text) {
-			t.Errorf("%s is no JSON", path)
+			t.Errorf("%s is not valid JSON", path)
 		}
 	}
 }
 
-// known reports whether a role has a metric of the name.
+// known reports whether any role exports a metric with that name.
 func known(name string) bool {
 	for f := range descriptions {
 		if f.name == name {
@@ -110,23 +110,23 @@ func known(name string) bool {
 	return false
 }
 
-// The table keeps to Prometheus' rules for names, and names nothing twice.
+// TestTable checks that metric names are unique and follow the Prometheus conventions.
 func TestTable(t *testing.T) {
 	seen := map[string]bool{}
 	for _, g := range Groups {
 		if g.Role == RoleUp {
-			continue // made of the others
+			continue // combines the other roles' metrics
 		}
 		for _, m := range g.Metrics {
 			switch {
 			case seen[m.Name]:
-				t.Errorf("%s is there twice", m.Name)
-			case !named.MatchString(m.Name):
-				t.Errorf("%s is no name", m.Name)
+				t.Errorf("%s is defined twice", m.Name)
+			case !metricName.MatchString(m.Name):
+				t.Errorf("%s is not a valid metric name", m.Name)
 			case m.Counter != strings.HasSuffix(m.Name, "_total"):
-				t.Errorf("%s: the name of a counter ends in _total, and no other's does", m.Name)
+				t.Errorf("%s: a name must end in _total if and only if the metric is a counter", m.Name)
 			case !strings.HasSuffix(m.Help, ".") || strings.Contains(m.Help, "|"):
-				t.Errorf("%s: help %q is no sentence, or breaks the page's table", m.Name, m.Help)
+				t.Errorf("%s: help %q must end with a full stop and contain no |", m.Name, m.Help)
 			}
 			seen[m.Name] = true
 		}
