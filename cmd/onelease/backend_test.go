@@ -38,7 +38,7 @@ func TestBackend(t *testing.T) {
 		t.Errorf("plugin version before reload = %s, want 1.0", version)
 	}
 	if out := do(t, reload...); !strings.Contains(out, "version 2.0") || !strings.Contains(out, "taken over") {
-		t.Errorf("reload: %s", out)
+		t.Errorf("reload printed %q, want a takeover by version 2.0", out)
 	}
 	d.wantPage("one")
 

@@ -61,7 +61,7 @@ func TestSession(t *testing.T) {
 	s.await("there is no leader", func(m membersView) bool { return m.Leader == "" })
 	r := try(t, "", append([]string{"cluster", "invite", "--timeout", "1s", "--role", "backend", "--name", "x"}, s.access("b1")...)...)
 	if r.code != exitFailed || !strings.Contains(r.stderr, "no balancer leads") || !strings.Contains(r.stderr, "majority") {
-		t.Errorf("without a majority: exit code %d, %s", r.code, r.stderr)
+		t.Errorf("invite without a majority: exit code %d, stderr %q; want a failure that mentions the majority", r.code, r.stderr)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestRecover(t *testing.T) {
 	s.addrs["b1"] = freeAddr(t)
 	out := do(t, "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b1="+s.addrs["b1"])
 	if !strings.Contains(out, "b1 was at "+old) || !strings.Contains(out, "--balancer "+s.addrs["b1"]) {
-		t.Errorf("it does not say what a new address needs: %s", out)
+		t.Errorf("recover printed %q, want instructions for the new address", out)
 	}
 	s.start("b1")
 	s.await("b1 is the leader and only member", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })

@@ -20,7 +20,7 @@ func TestConfigImport(t *testing.T) {
 			t.Errorf("config import = %+v, want %q and a warning about gzip", r, want)
 		}
 		if strings.Contains(r.stderr, "joins the public I2P network") != (router == "own") {
-			t.Errorf("--router %s: %s", router, r.stderr)
+			t.Errorf("--router %s: stderr %q, want a warning about the public network only for an Onelease router", router, r.stderr)
 		}
 		testkit.WriteFile(t, out, r.stdout, 0o644)
 		do(t, "config", "check", out)

@@ -46,7 +46,7 @@ func TestDoctor(t *testing.T) {
 		"--router=b="+serve("member-2")+",member,inverted", "--router=c="+serve("publisher")+",publisher,inverted")
 	var report doctor.Report
 	if err := json.Unmarshal([]byte(good.stdout), &report); err != nil || good.code != 0 || report.Failed > 0 || len(report.Results) < 15 {
-		t.Errorf("exit code %d, %v, %s: %s", good.code, err, good.stderr, good.stdout)
+		t.Errorf("doctor: exit code %d, JSON error %v, stderr %q; want at least 15 results and no failure in %s", good.code, err, good.stderr, good.stdout)
 	}
 	checkMistakes(t, network, keys, member)
 }
