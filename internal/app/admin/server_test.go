@@ -28,8 +28,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// shown is a Snapshot with a check of each kind.
-func shown(ready bool) *Snapshot {
+// testSnapshot returns a Snapshot with one required and one advisory check.
+func testSnapshot(ready bool) *Snapshot {
 	s := &Snapshot{Role: RoleSAM, Name: "it", Status: map[string]int{"streams": 3}}
 	s.Need("router", ready, "session held", "no session")
 	s.Advise("balancer", false, "", "away")
@@ -38,10 +38,10 @@ func shown(ready bool) *Snapshot {
 	return s
 }
 
-// since is what /readyz adds to what fails.
+// since matches the suffix that /readyz adds to a failed check.
 var since = regexp.MustCompile(`(?m) \(since [0-9:]+Z, 0 s\)$`)
 
-// get asks a handler.
+// get sends a GET request to h and returns the status code and body.
 func get(h http.Handler, path string) (int, string) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
@@ -50,30 +50,31 @@ func get(h http.Handler, path string) (int, string) {
 
 func TestLine(t *testing.T) {
 	for want, s := range map[string]*Snapshot{
-		"ready; balancer: away":           shown(true),
-		"not ready; router: no session":   shown(false),
+		"ready; balancer: away":           testSnapshot(true),
+		"not ready; router: no session":   testSnapshot(false),
 		"ready: 3 streams":                {Brief: "3 streams"},
 		"ready: 3 streams; router a: off": {Brief: "3 streams", Checks: []Check{{Name: "members", OK: true}, {Name: "router a", Text: "off", Advisory: true}}},
 	} {
 		if got := s.Line(); got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("Line() = %q, want %q", got, want)
 		}
 	}
 }
 
-// A look at a node that is stuck fails, and does so again; one that is well has its line.
+// TestLines checks that the function returned by Lines keeps failing while the node is stuck, and
+// returns the status line once it responds.
 func TestLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		free := make(chan struct{})
-		look := Lines(func() *Snapshot { <-free; return shown(true) })
+		release := make(chan struct{})
+		statusLine := Lines(func() *Snapshot { <-release; return testSnapshot(true) })
 		for range 2 {
-			if line, err := look(t.Context()); !errors.Is(err, errStuck) || line != "" {
-				t.Errorf("stuck: %q, %v", line, err)
+			if line, err := statusLine(t.Context()); !errors.Is(err, errStuck) || line != "" {
+				t.Errorf("status of a stuck node = %q, %v; want errStuck", line, err)
 			}
 		}
-		close(free)
-		if line, err := look(t.Context()); err != nil || line != "ready; balancer: away" {
-			t.Errorf("well: %q, %v", line, err)
+		close(release)
+		if line, err := statusLine(t.Context()); err != nil || line != "ready; balancer: away" {
+			t.Errorf("status after recovery = %q, %v; want the ready line", line, err)
 		}
 	})
 }
@@ -81,7 +82,7 @@ func TestLines(t *testing.T) {
 func TestHandler(t *testing.T) {
 	for _, c := range []struct {
 		ready      bool
-		path, says string
+		path, want string
 		code       int
 	}{
 		{true, "/readyz", "[+] router: session held\n[!] balancer: away\n", 200},
@@ -103,77 +104,78 @@ func TestHandler(t *testing.T) {
 		{true, "/page.css", "max-width", 200},
 		{true, "/nothing", "404", 404},
 	} {
-		code, text := get(watched(t, func() *Snapshot { return shown(c.ready) }).Handler(), c.path)
+		code, text := get(newTestWatcher(t, func() *Snapshot { return testSnapshot(c.ready) }).Handler(), c.path)
 		text = since.ReplaceAllString(text, "")
-		if code != c.code || !strings.Contains(text, c.says) {
-			t.Errorf("%s, ready %v: %d, want %d with %q: %.300s", c.path, c.ready, code, c.code, c.says, text)
+		if code != c.code || !strings.Contains(text, c.want) {
+			t.Errorf("GET %s with ready = %v: status %d, want %d with %q: %.300s", c.path, c.ready, code, c.code, c.want, text)
 		}
 	}
 }
 
-// Nothing can be changed, and a metric that the table does not have is no metric.
+// TestHandlerRefuses checks that POST is rejected, and that a metric missing from the table is an
+// error.
 func TestHandlerRefuses(t *testing.T) {
-	h := watched(t, func() *Snapshot {
-		s := shown(true)
+	h := newTestWatcher(t, func() *Snapshot {
+		s := testSnapshot(true)
 		Measure(s, "onelease_invented", 1)
 		return s
 	}).Handler()
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/status.json", nil))
 	if w.Code != http.StatusMethodNotAllowed {
-		t.Errorf("POST: %d", w.Code)
+		t.Errorf("POST status = %d, want 405", w.Code)
 	}
 	if code, text := get(h, "/metrics"); code != 500 || !strings.Contains(text, "onelease_invented") {
-		t.Errorf("an invented metric: %d %.200s", code, text)
+		t.Errorf("GET /metrics with an unknown metric: status %d, want 500 naming the metric: %.200s", code, text)
 	}
 }
 
-// Clients that ask for the metrics at once get them of one Snapshot, which none of them changes.
+// TestMetricsAtOnce checks that concurrent scrapes share one Snapshot without modifying it.
 func TestMetricsAtOnce(t *testing.T) {
-	free := make(chan struct{})
-	s := shown(true)
-	s.samples = append(make([]sample, 0, 16), s.samples...) // with room, as append leaves it
-	w := watched(t, func() *Snapshot { <-free; return s })
+	release := make(chan struct{})
+	s := testSnapshot(true)
+	s.samples = append(make([]sample, 0, 16), s.samples...) // spare capacity would expose a racy append
+	w := newTestWatcher(t, func() *Snapshot { <-release; return s })
 	h := w.Handler()
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 4 {
-		asking.Go(func() {
+		wg.Go(func() {
 			if code, text := get(h, "/metrics"); code != 200 {
-				t.Errorf("%d %s", code, text)
+				t.Errorf("GET /metrics: status %d, want 200: %s", code, text)
 			}
 		})
 	}
-	close(free)
-	asking.Wait()
+	close(release)
+	wg.Wait()
 }
 
-// A node whose locks are stuck is not alive, and is asked by one goroutine only, however
-// many look.
+// TestStuck checks that a deadlocked node fails its liveness check, and that its Source is called
+// only once regardless of the number of requests.
 func TestStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
 		var calls atomic.Int32
-		w := Watch(func() *Snapshot { calls.Add(1); <-stuck; return shown(true) })
+		w := Watch(func() *Snapshot { calls.Add(1); <-stuck; return testSnapshot(true) })
 		defer w.Close()
 		h := w.Handler()
 		for _, path := range []string{"/livez", "/readyz"} {
-			began := time.Now()
-			if code, text := get(h, path); code != 503 || !strings.Contains(text, "[-] process: ") || time.Since(began) != snapshotTimeout {
-				t.Errorf("%s: %d after %v: %s", path, code, time.Since(began), text)
+			start := time.Now()
+			if code, text := get(h, path); code != 503 || !strings.Contains(text, "[-] process: ") || time.Since(start) != snapshotTimeout {
+				t.Errorf("GET %s: status %d after %v, want 503 after snapshotTimeout: %s", path, code, time.Since(start), text)
 			}
 		}
 		if code, _ := get(h, "/metrics"); code != 500 || calls.Load() != 1 {
-			t.Errorf("metrics: %d; the node was asked %d times", code, calls.Load())
+			t.Errorf("GET /metrics: status %d after %d Source calls, want 500 and 1", code, calls.Load())
 		}
 		close(stuck)
 		synctest.Wait()
 		if code, _ := get(h, "/livez"); code != 200 || calls.Load() != 2 {
-			t.Errorf("when it goes on: %d, asked %d times", code, calls.Load())
+			t.Errorf("GET /livez after recovery: status %d after %d Source calls, want 200 and 2", code, calls.Load())
 		}
 	})
 }
 
-// serve serves a ready node.
+// serve starts an Endpoint for a ready node.
 func serve(t *testing.T, c Config) *Endpoint {
 	t.Helper()
 	c.Logger = slog.New(slog.DiscardHandler)
@@ -181,11 +183,12 @@ func serve(t *testing.T, c Config) *Endpoint {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(e.Serve(func() *Snapshot { return shown(true) }))
+	t.Cleanup(e.Serve(func() *Snapshot { return testSnapshot(true) }))
 	return e
 }
 
-// Without a token it is for this machine, but not for a page whose name leads here.
+// TestHost checks that without a token only loopback Host headers are accepted, which prevents DNS
+// rebinding.
 func TestHost(t *testing.T) {
 	e := serve(t, Config{Listen: "127.0.0.1:0"})
 	for host, want := range map[string]int{"": 200, "localhost": 200, "[::1]:80": 200, "rebound.example": 403, "127.0.0.1.example:80": 403} {
@@ -197,12 +200,13 @@ func TestHost(t *testing.T) {
 		}
 		response.Body.Close()
 		if response.StatusCode != want {
-			t.Errorf("host %q: %s, want %d", host, response.Status, want)
+			t.Errorf("Host %q: status %s, want %d", host, response.Status, want)
 		}
 	}
 }
 
-// certificate makes one for 127.0.0.1, and returns its files.
+// certificate creates a certificate for 127.0.0.1 and returns the paths of the certificate and its
+// key.
 func certificate(t *testing.T) (cert, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -225,7 +229,8 @@ func certificate(t *testing.T) (cert, key string) {
 		testkit.TempFile(t, "file", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})), 0o600)
 }
 
-// With TLS and a token it tells nothing to clients that lack one of them.
+// TestToken checks that an Endpoint with TLS and a token reveals nothing to a client that lacks
+// either.
 func TestToken(t *testing.T) {
 	cert, key := certificate(t)
 	token, wrong := testkit.TempFile(t, "file", strings.Repeat("t", MinToken), 0o600), testkit.TempFile(t, "file", strings.Repeat("w", MinToken), 0o600)
@@ -233,26 +238,26 @@ func TestToken(t *testing.T) {
 	_, port, _ := net.SplitHostPort(e.Addr())
 	addr := net.JoinHostPort("127.0.0.1", port)
 	for name, c := range map[string]struct {
-		client Client
-		says   string
+		client  Client
+		wantErr string
 	}{
 		"with both":   {Client{Addr: addr, TokenFile: token, CAFile: cert}, ""},
 		"no token":    {Client{Addr: addr, CAFile: cert}, "requires a token"},
 		"wrong token": {Client{Addr: addr, TokenFile: wrong, CAFile: cert}, "requires a token"},
-		"in clear":    {Client{Addr: addr, TokenFile: token}, "400 Bad Request"},
+		"no TLS":      {Client{Addr: addr, TokenFile: token}, "400 Bad Request"},
 	} {
 		report, err := c.client.Report(context.Background())
 		switch {
-		case c.says == "" && (err != nil || !report.Ready || report.Name != "it"):
-			t.Errorf("%s: %+v, %v", name, report, err)
-		case c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says) || report.Role != ""):
-			t.Errorf("%s: %v, want one that says %q; got %+v", name, err, c.says, report)
+		case c.wantErr == "" && (err != nil || !report.Ready || report.Name != "it"):
+			t.Errorf("%s: Report = %+v, %v; want a ready node", name, report, err)
+		case c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr) || report.Role != ""):
+			t.Errorf("%s: error = %v, want one containing %q; report = %+v", name, err, c.wantErr, report)
 		}
 	}
-	h := e.guard(watched(t, func() *Snapshot { return shown(true) }).Handler())
+	h := e.guard(newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler())
 	for _, path := range []string{"/metrics", "/livez", "/readyz", "/status.json", "/history.json", "/debug/pprof/", "/page.html", "/page/page.js", "/debug/pprof/profile"} {
 		if code, text := get(h, path); code != 401 || strings.Contains(text, "onelease_") || strings.Contains(text, "session held") {
-			t.Errorf("%s without a token: %d %s", path, code, text)
+			t.Errorf("GET %s without a token: status %d, want 401 and no data: %s", path, code, text)
 		}
 	}
 }
@@ -261,23 +266,23 @@ func TestClient(t *testing.T) {
 	e := serve(t, Config{Listen: Unix + t.TempDir() + "/s"})
 	report, err := (&Client{Addr: e.Addr()}).Report(context.Background())
 	if err != nil || report.Role != RoleSAM || len(report.Checks) != 2 || !json.Valid(report.Status.(json.RawMessage)) {
-		t.Errorf("by a socket: %+v, %v", report, err)
+		t.Errorf("Report over a Unix socket = %+v, %v; want a SAM bridge with 2 checks", report, err)
 	}
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") }))
 	defer other.Close()
 	for addr, want := range map[string]error{"here": ErrConfig, Unix + t.TempDir() + "/none": ErrNotRunning} {
 		if _, err := (&Client{Addr: addr}).Report(context.Background()); !errors.Is(err, want) {
-			t.Errorf("%s: %v", addr, err)
+			t.Errorf("Report from %s: error = %v, want %v", addr, err, want)
 		}
 	}
 	if _, err := (&Client{Addr: other.Listener.Addr().String()}).Report(context.Background()); err == nil || !strings.Contains(err.Error(), "not an Onelease admin address") {
-		t.Errorf("another server: %v", err)
+		t.Errorf("Report from another kind of server: error = %v, want not an Onelease admin address", err)
 	}
 }
 
-// Clients that accept gzip get the history so.
+// TestHistoryPacked checks that the history is compressed for clients that accept gzip.
 func TestHistoryPacked(t *testing.T) {
-	h := watched(t, func() *Snapshot { return shown(true) }).Handler()
+	h := newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler()
 	_, plain := get(h, "/history.json")
 	r := httptest.NewRequest(http.MethodGet, "/history.json", nil)
 	r.Header.Set("Accept-Encoding", "gzip, br")
@@ -289,6 +294,6 @@ func TestHistoryPacked(t *testing.T) {
 	}
 	text, err := io.ReadAll(unpacked)
 	if err != nil || w.Header().Get("Content-Encoding") != "gzip" || len(text) != len(plain) {
-		t.Errorf("%v, %v: %s; in clear %s", err, w.Header(), text, plain)
+		t.Errorf("error %v, header %v, decompressed body %s; want gzip encoding of %s", err, w.Header(), text, plain)
 	}
 }

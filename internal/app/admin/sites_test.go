@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// Each site has its own verdict, metrics and history, and those of the unnamed one are as without sites.
+// TestJoinSite checks that each site has its own readiness, metrics and history, and that those of
+// the unnamed site have no site label.
 func TestJoinSite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := watched(t, func() *Snapshot {
+		w := newTestWatcher(t, func() *Snapshot {
 			s := &Snapshot{Role: RoleUp}
 			for visitors, name := range []string{"", "blog"} {
 				part := new(Snapshot)
@@ -30,13 +31,13 @@ func TestJoinSite(t *testing.T) {
 		} {
 			for _, want := range want {
 				if _, text := get(w.Handler(), path); !strings.Contains(text, want) {
-					t.Errorf("no %q in %s:\n%s", want, path, text)
+					t.Errorf("want %q in %s:\n%s", want, path, text)
 				}
 			}
 		}
-		r := reported(t, w)
+		r := getReport(t, w)
 		if main, blog := r.OfSite(""), r.OfSite("blog"); r.Ready || !main.Ready || blog.Ready || blog.NotReadySince == nil || blog.Checks[0].Name != "members" {
-			t.Errorf("%+v\n%+v", main, blog)
+			t.Errorf("main = %+v\nblog = %+v\nwant only main ready", main, blog)
 		}
 	})
 }

@@ -27,7 +27,7 @@ func TestHostsResolveNames(t *testing.T) {
 	go func() { stopped <- d.Run(ctx, context.Background()) }()
 	ct.Await(t, "the start", func() bool { return d.site.Load() != nil })
 	if got, err := d.site.Load().Host().Lookup(ctx, "friend.i2p"); got != friend || err != nil {
-		t.Errorf("got %s, %v; want %s", got.Base32(), err, friend.Base32())
+		t.Errorf("Lookup = %s, %v; want %s", got.Base32(), err, friend.Base32())
 	}
 	stop()
 	<-stopped

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestChanged: one plugin runs under two names, and each knows when what it would start
-// is another than what it did.
+// TestChanged checks that two services that run the same plugin each detect changes to their own
+// settings and to the program.
 func TestChanged(t *testing.T) {
 	dir, program := t.TempDir(), filepath.Join(t.TempDir(), "program")
 	testkit.WriteFile(t, program, "#!/bin/sh\n", 0o755)
@@ -41,7 +41,7 @@ func TestChanged(t *testing.T) {
 		t.Helper()
 		for i, u := range units {
 			if got, err := u.changed(&u.Service); got != want[i] || err != nil {
-				t.Errorf("%s: %s has changed: %v, %v", what, u.Name, got, err)
+				t.Errorf("after changing %s: service %s: changed = %v, %v; want %v", what, u.Name, got, err, want[i])
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func TestChanged(t *testing.T) {
 	check("the catalog's settings", true, false)
 	testkit.WriteFile(t, file, "port = 80\n", 0o600)
 	testkit.WriteFile(t, own, "port = 8081\n", 0o600)
-	check("its own settings", false, true)
+	check("the service's settings file", false, true)
 	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
 	testkit.WriteFile(t, program, "#!/bin/sh\n# new\n", 0o755)
 	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
@@ -59,23 +59,23 @@ func TestChanged(t *testing.T) {
 	check("the program", true, true)
 }
 
-// TestEdit: single settings go over those of the file, which stay the operator's own text
-// where there are none.
+// TestEdit checks that inline settings override those in the file, and that the file's text is
+// unchanged without them.
 func TestEdit(t *testing.T) {
 	s := Service{Name: "site"}
 	if got, err := s.edit("# mine\nport = 1\n"); got != "# mine\nport = 1\n" || err != nil {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("edit without overrides = %q, %v; want the text unchanged", got, err)
 	}
 	s.Settings = tomlconf.Table{"port": int64(2)}
 	if got, err := s.edit("# mine\nport = 1\nroot = '/srv'\n"); !strings.Contains(got, "port = 2") || !strings.Contains(got, "root = '/srv'") || err != nil {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("edit = %q, %v; want port overridden and root kept", got, err)
 	}
 	if _, err := s.edit("port = "); err == nil || !strings.Contains(err.Error(), "service site: line 1") {
-		t.Error(err)
+		t.Errorf("edit of invalid TOML: error = %v, want the service and line", err)
 	}
 }
 
-// TestReadConfig: paths are relative to the file.
+// TestReadConfig checks that paths are resolved relative to the file.
 func TestReadConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "backend.toml")
 	testkit.WriteFile(t, path, `
@@ -94,19 +94,19 @@ settings-file = "site.toml"
 		c, err = c.complete()
 	}
 	if err != nil || c.Dir != filepath.Join(filepath.Dir(path), "web") || c.Control != ControlPath(c.Dir) || c.DrainLimit.String() != "1m30s" {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("config = %+v, %v; want paths relative to the file and a drain limit of 90s", c, err)
 	}
 	if s := c.Services[0]; s.Name != "site" || s.Path != "/bin/site" || s.SettingsFile != filepath.Join(filepath.Dir(path), "site.toml") {
-		t.Errorf("service %+v", s)
+		t.Errorf("service = %+v, want site with a settings file next to the configuration", s)
 	}
 }
 
-// The tags have the defaults that the code has; a weight of 1 is that of 0 in package
-// backend.
+// TestDefaultsAreTagged checks that the default tags match the defaults in the code. Package
+// backend treats a weight of 0 as 1.
 func TestDefaultsAreTagged(t *testing.T) {
 	for _, k := range tomlconf.Keys(Config{}) {
 		if want := map[string]string{"drain-limit": `"` + defaultDrainLimit.String() + `"`, "weight": "1", "standby": "false", "no-path-selection": "false", "allow-shorter-tunnels": "false"}[k.Name]; k.Default != want {
-			t.Errorf("%s has the default %s, want %s", k.Name, k.Default, want)
+			t.Errorf("default of %s = %s, want %s", k.Name, k.Default, want)
 		}
 	}
 }

@@ -22,7 +22,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// While a built-in service is replaced again and again, no request fails or falls through to port 0.
+// TestReloadKeepsPorts checks that no request fails or falls through to port 0 while a built-in
+// service is replaced repeatedly.
 func TestReloadKeepsPorts(t *testing.T) {
 	files := func(name string, port int64, text string) Service {
 		root := t.TempDir()
@@ -52,8 +53,8 @@ func TestReloadKeepsPorts(t *testing.T) {
 			body, _ := io.ReadAll(response.Body)
 			return string(body)
 		}
-		reload := func(also error, next ...Service) error {
-			return set.Reload(t.Context(), next, func() error { return also })
+		reload := func(commitErr error, next ...Service) error {
+			return set.Reload(t.Context(), next, func() error { return commitErr })
 		}
 		time.Sleep(time.Minute)
 		ctx, stop := context.WithCancel(t.Context())
@@ -69,19 +70,19 @@ func TestReloadKeepsPorts(t *testing.T) {
 		})
 		for range 20 {
 			if got := get(); got != "1" && got != "2" {
-				t.Errorf("during reloads: %s", got)
+				t.Errorf("response during reloads = %s, want 1 or 2", got)
 			}
 		}
 		stop()
 		reloads.Wait()
 		if err := reload(nil, other, versions[1]); err != nil || get() != "2" {
-			t.Errorf("the last settings are not served: %v", err)
+			t.Errorf("Reload error = %v, want nil and the new settings served", err)
 		}
 		if err := reload(io.EOF, versions[0]); !errors.Is(err, io.EOF) || get() != "2" || len(set.Status()) != 2 {
-			t.Errorf("a reload that fails has changed something: %v", err)
+			t.Errorf("failing Reload: error = %v, want EOF and unchanged services", err)
 		}
 		if err := reload(nil, other); err != nil || get() != "other" {
-			t.Errorf("a removed service keeps its port: %v", err)
+			t.Errorf("Reload error = %v, want nil and the removed service's port released", err)
 		}
 		if err := node.Close(); err != nil {
 			t.Error(err)
@@ -89,7 +90,8 @@ func TestReloadKeepsPorts(t *testing.T) {
 	})
 }
 
-// A reload replaces a proxy if the content of its tls-ca has changed, and only then.
+// TestReloadRereadsCertificates checks that a reload replaces a proxy if and only if the content of
+// its tls-ca has changed.
 func TestReloadRereadsCertificates(t *testing.T) {
 	certificate := func() []byte {
 		public, private, err := ed25519.GenerateKey(nil)

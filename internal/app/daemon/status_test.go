@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/site"
 )
 
-// links are one that is up and one that is not.
+// links has one link that is up and one that is down.
 var links = []backend.FrontendStats{
 	{Name: "router-1", State: backend.LinkUp},
 	{Name: "router-2", State: backend.LinkWaiting, Error: "refused"},
@@ -29,7 +29,7 @@ func TestWatchMetrics(t *testing.T) {
 	admintest.Complete(t, s)
 }
 
-// A daemon of its own, before and while it drains.
+// TestWatch checks a daemon's readiness at startup and while it drains.
 func TestWatch(t *testing.T) {
 	d := &Daemon{set: &Set{units: []*unit{{Service: Service{Name: "echo", Builtin: "echo"}}}}}
 	host, err := backend.NewHost(backend.Config{Frontends: []backend.Frontend{{Name: "router-1", Addr: "127.0.0.1:1"}}})
@@ -38,11 +38,11 @@ func TestWatch(t *testing.T) {
 	}
 	code, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()}))
 	if code != 503 || !strings.Contains(text, "[-] frontends: 0 of 1 up; router-1 is connecting\n") || !strings.Contains(text, "[+] drain: none\n") || !strings.Contains(text, "[+] service echo: built in\n") {
-		t.Errorf("at the start: %d\n%s", code, text)
+		t.Errorf("readiness at startup: status %d, want 503 with the frontend connecting:\n%s", code, text)
 	}
 	d.draining.Store(true)
 	if _, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()})); !strings.Contains(text, "[-] drain: shutting down") {
-		t.Errorf("while it drains:\n%s", text)
+		t.Errorf("readiness while draining:\n%s\nwant a failed drain check", text)
 	}
 }
 
@@ -68,27 +68,27 @@ func TestWatchChecks(t *testing.T) {
 		{"dead plugin", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "site", Kind: "plugin", NextStart: &soon, LastExit: &ExitStatus{Reason: "killed"}})
 		}, 503, "[-] service site: no process is running, next start at 2027-01-15T08:00:00Z; last exit: killed\n"},
-		{"built in, and its target is gone", func(s *admin.Snapshot) {
+		{"built-in service without its target", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "proxy", Kind: "builtin", Error: "start the target"})
 		}, 503, "[-] service proxy: start the target\n"},
-		{"own key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: with the master key\n"},
-		{"permitted", func(s *admin.Snapshot) {
+		{"master key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: with the master key\n"},
+		{"valid delegation", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, nil, soon)
 		}, 200, "[+] signing: delegation valid for 1h0m0s\n"},
-		{"no more", func(s *admin.Snapshot) {
+		{"expired delegation", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon}, nil, soon)
 		}, 503, "[-] signing: the delegation has expired"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleBackend}
 		c.add(s)
 		if code, text := admintest.Readiness(s); code != c.code || !strings.Contains(text, c.line) {
-			t.Errorf("%s: %d, want %d with %q:\n%s", c.name, code, c.code, c.line, text)
+			t.Errorf("%s: status %d, want %d with %q:\n%s", c.name, code, c.code, c.line, text)
 		}
 	}
 }
 
 func TestWatchBeforeRun(t *testing.T) {
-	if shown := (&Daemon{set: &Set{}}).Watch(); shown.Ready() {
-		t.Errorf("got %s", shown.Line())
+	if snapshot := (&Daemon{set: &Set{}}).Watch(); snapshot.Ready() {
+		t.Errorf("status before Run = %s, want not ready", snapshot.Line())
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestBackendKilled: later requests are answered by the other, and of those under way only
-// its own are lost.
+// TestBackendKilled checks that killing a backend loses only its own requests in flight, and that
+// the other backend answers later requests.
 func TestBackendKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -22,23 +22,24 @@ func TestBackendKilled(t *testing.T) {
 		r = parse(t, out)
 	}
 	if err != nil || r.Requests.Lost > 0 || !r.LeaseSet.InNetDB {
-		t.Errorf("%v, requests %+v", err, r.Requests)
+		t.Errorf("Run error = %v, requests = %+v; want none lost and the LeaseSet in the netDB", err, r.Requests)
 	}
 	if s := r.Streams; s.BackendLost < 1 || s.BackendLost == s.Opened || s.Broken+s.Unreachable > 0 || !s.HashOK {
-		t.Errorf("streams %+v", s)
+		t.Errorf("streams = %+v, want only those of the killed backend lost", s)
 	}
 	if len(r.Events) != 1 || r.Events[0].Kind != killBackend || r.Events[0].LeasesGoneMS != nil || r.Events[0].RecoveredMS == nil {
-		t.Fatalf("events in %s", out)
+		t.Fatalf("want one backend kill with a recovery time in %s", out)
 	}
 	if took := *r.Events[0].RecoveredMS; took > 5000 {
-		t.Errorf("all remotes are answered again after %d ms", took)
+		t.Errorf("recovery took %d ms, want at most 5000", took)
 	}
-	if said := "killed " + r.Events[0].Target; !strings.Contains(progress, said) {
-		t.Errorf("%q was not shown", said)
+	if want := "killed " + r.Events[0].Target; !strings.Contains(progress, want) {
+		t.Errorf("progress does not contain %q", want)
 	}
 }
 
-// TestBackendsBesideRouters: with several backends the rest is as with one.
+// TestBackendsBesideRouters checks that streams also survive a killed router when there are several
+// backends.
 func TestBackendsBesideRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -48,6 +49,6 @@ func TestBackendsBesideRouters(t *testing.T) {
 	out, _, err := runDemo(t, cfg, 0)
 	r := parse(t, out)
 	if s := r.Streams; err != nil || r.Requests.Lost > 0 || s.Survived < 1 || s.Broken+s.Unreachable+s.BackendLost > 0 {
-		t.Errorf("%v, requests %+v, streams %+v", err, r.Requests, s)
+		t.Errorf("Run error = %v, requests = %+v, streams = %+v; want nothing lost", err, r.Requests, s)
 	}
 }

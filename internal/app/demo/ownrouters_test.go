@@ -10,39 +10,39 @@ import (
 	"unicode/utf8"
 )
 
-// TestOwnRouters is `onelease demo --json`.
+// TestOwnRouters runs `onelease demo --json`.
 func TestOwnRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
-	var object, story bytes.Buffer
-	if err := RunOwn(t.Context(), OwnConfig{JSON: true, Out: &object, Progress: &story}); err != nil {
-		t.Fatalf("%v after\n%s", err, &story)
+	var object, progress bytes.Buffer
+	if err := RunOwn(t.Context(), OwnConfig{JSON: true, Out: &object, Progress: &progress}); err != nil {
+		t.Fatalf("RunOwn: %v; progress:\n%s", err, &progress)
 	}
 	if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
-		t.Errorf("left behind %v, %v", left, err)
+		t.Errorf("temporary directory contains %v, %v; want it empty", left, err)
 	}
-	t.Logf("%s", &story)
-	for line := range strings.Lines(story.String()) {
+	t.Logf("%s", &progress)
+	for line := range strings.Lines(progress.String()) {
 		if utf8.RuneCountInString(strings.TrimSuffix(line, "\n")) > 80 {
-			t.Errorf("longer than 80 columns: %s", line)
+			t.Errorf("progress line is longer than 80 columns: %s", line)
 		}
 	}
-	if !regexp.MustCompile(`resumed after [0-9.]+ m?s, and arrived intact\.\n$`).MatchString(story.String()) {
-		t.Errorf("its last line is another: %s", &story)
+	if !regexp.MustCompile(`resumed after [0-9.]+ m?s, and arrived intact\.\n$`).MatchString(progress.String()) {
+		t.Errorf("last progress line does not report an intact download:\n%s", &progress)
 	}
 
 	var r Report
 	if err := json.Unmarshal(object.Bytes(), &r); err != nil {
-		t.Fatalf("%v in %s", err, &object)
+		t.Fatalf("decode JSON: %v in %s", err, &object)
 	}
 	want := StreamsReport{Opened: 1, Survived: 1, Bytes: downloadSize, HashOK: true}
 	if r.Streams != want || r.Requests.Answered != 1 || r.LeaseSet.Routers != 3 || !r.LeaseSet.InNetDB {
-		t.Errorf("the report is %s", &object)
+		t.Errorf("report = %s, want one surviving download and a LeaseSet of 3 routers in the netDB", &object)
 	}
 	if len(r.Events) != 1 || r.Events[0].Kind != killRouter || r.Events[0].RecoveredMS == nil || r.Events[0].LeasesGoneMS == nil {
-		t.Errorf("the events are %+v", r.Events)
+		t.Errorf("events = %+v, want one router kill with both durations", r.Events)
 	}
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/onelease/onelease/plugins/site"
 )
 
-// TestMain has the test binary be a plugin, and another one by the name of echo.
+// TestMain lets the test binary act as the site plugin, or as the echo plugin if it is started
+// under that name.
 func TestMain(m *testing.M) {
 	if os.Getenv("ONELEASE_PLUGIN") != "" {
 		if filepath.Base(os.Args[0]) == "echo" {
@@ -26,7 +27,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// pluginDemo is a demo of that plugin, in real time, since its process has no other.
+// pluginDemo configures a demo of that plugin. It must run in real time, because the plugin is a
+// separate process.
 func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.Buffer) {
 	t.Helper()
 	self, err := os.Executable()
@@ -35,8 +37,9 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 	}
 	cfg := config(4*time.Second, Sticky, kill...)
 	cfg.Plugin, cfg.Settings, cfg.Routers = self, filepath.Join(t.TempDir(), "site.toml"), 2
-	// A stock router reports no tunnel while it waits for the answer to its last report. On
-	// a busy machine a pool that comes at once would so be reported in part, for minutes.
+	// A stock router reports no new tunnel until its previous report is answered. On a busy
+	// machine, a pool whose tunnels are built simultaneously would therefore stay incomplete for
+	// minutes.
 	cfg.opening, cfg.Tunnels = 200*time.Millisecond, 1
 	if err := os.WriteFile(cfg.Settings, []byte(settings), 0o644); err != nil {
 		t.Fatal(err)
@@ -46,7 +49,7 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 	return cfg, out
 }
 
-// TestPluginKilled: requests under way are lost, and no others.
+// TestPluginKilled checks that killing a plugin affects only the requests in flight.
 func TestPluginKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -58,23 +61,23 @@ func TestPluginKilled(t *testing.T) {
 	cfg, out := pluginDemo(t, `root = "`+www+`"`, killPlugin)
 	cfg.Backends = 2
 	if err := Run(t.Context(), cfg); err != nil {
-		t.Fatalf("%v in %s\n%s", err, out, cfg.Progress)
+		t.Fatalf("Run: %v; output: %s\nprogress:\n%s", err, out, cfg.Progress)
 	}
 	var r Report
 	decode(t, out, &r)
 	if q := r.Requests; q.Lost > 0 || q.Answered < 4 || q.Answered+q.Cut != q.Sent {
-		t.Errorf("requests %+v", q)
+		t.Errorf("requests = %+v, want each either answered or cut, and at least 4 answered", q)
 	}
 	if p := r.Plugin; p == nil || p.Name != "site" || p.Version != "1.0" || p.Restarts != 1 || p.Responses["200"] != r.Requests.Answered {
-		t.Errorf("plugin %+v", r.Plugin)
+		t.Errorf("plugin = %+v, want site 1.0 with 1 restart and only 200 responses", r.Plugin)
 	}
 	if len(r.Events) != 1 || r.Events[0].Kind != killPlugin || r.Events[0].RecoveredMS == nil {
-		t.Fatalf("events in %s", out)
+		t.Fatalf("want one plugin kill with a recovery time in %s", out)
 	}
 	t.Logf("a new stream was answered %d ms after the kill", *r.Events[0].RecoveredMS)
 }
 
-// TestPluginIsNoSite: the first answer that is no HTTP ends the demo, which says so.
+// TestPluginIsNoSite checks that the demo fails at the first response that is not HTTP.
 func TestPluginIsNoSite(t *testing.T) {
 	cfg, out := pluginDemo(t, "", killNone)
 	self := cfg.Plugin
@@ -82,27 +85,28 @@ func TestPluginIsNoSite(t *testing.T) {
 	if err := os.Symlink(self, cfg.Plugin); err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
+	start := time.Now()
 	if err := Run(t.Context(), cfg); !errors.Is(err, errNotHTTP) || out.Len() > 0 {
-		t.Errorf("an echo: %v\n%s", err, out)
+		t.Errorf("Run with an echo plugin: error = %v, want errNotHTTP and no output:\n%s", err, out)
 	}
-	if took := time.Since(began); took > 40*time.Second {
-		t.Errorf("it took %v", took)
+	if took := time.Since(start); took > 40*time.Second {
+		t.Errorf("Run took %v, want at most 40s", took)
 	}
 }
 
-// TestPluginNotStarted: the reason is told, and nobody waits for tunnels before.
+// TestPluginNotStarted checks that a plugin's startup error is returned without first waiting for
+// tunnels.
 func TestPluginNotStarted(t *testing.T) {
 	cfg, _ := pluginDemo(t, `rooot = "/"`, killNone)
-	began := time.Now()
+	start := time.Now()
 	if err := Run(t.Context(), cfg); !errors.Is(err, plugin.ErrSettings) || !strings.Contains(err.Error(), "rooot") {
-		t.Errorf("bad settings: %v", err)
+		t.Errorf("Run with invalid settings: error = %v, want ErrSettings", err)
 	}
 	cfg.Plugin = "/bin/true"
 	if err := Run(t.Context(), cfg); !errors.Is(err, plugin.ErrNotPlugin) {
-		t.Errorf("no plugin: %v", err)
+		t.Errorf("Run with a program that is not a plugin: error = %v, want ErrNotPlugin", err)
 	}
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("it took %v", took)
+	if took := time.Since(start); took > 20*time.Second {
+		t.Errorf("both runs took %v, want at most 20s", took)
 	}
 }

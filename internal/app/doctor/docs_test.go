@@ -14,10 +14,10 @@ var update = flag.Bool("update", false, "write the generated table of docs/troub
 
 const docsPage = "../../../docs/troubleshooting.md"
 
-// The block is between these, in a page that is otherwise written by hand.
+// block matches the generated part of the page. The rest is written by hand.
 var block = regexp.MustCompile(`(?s)(<!-- generated: checks; see make generate -->\n).*?(<!-- end -->)`)
 
-// The page says what the table says; -update makes it so.
+// TestDocs compares the page with Table; -update rewrites it.
 func TestDocs(t *testing.T) {
 	old, err := os.ReadFile(docsPage)
 	if err != nil {
@@ -26,16 +26,16 @@ func TestDocs(t *testing.T) {
 	if len(block.FindAll(old, -1)) != 1 {
 		t.Fatalf("%s: want one block for the checks", docsPage)
 	}
-	made := block.ReplaceAllFunc(old, func(b []byte) []byte {
+	generated := block.ReplaceAllFunc(old, func(b []byte) []byte {
 		parts := block.FindSubmatch(b)
 		return fmt.Appendf(nil, "%s\n%s\n%s", parts[1], docsTable(), parts[2])
 	})
-	if bytes.Equal(old, made) {
+	if bytes.Equal(old, generated) {
 		return
 	}
 	if !*update {
 		t.Errorf("%s is out of date: run make generate", docsPage)
-	} else if err := os.WriteFile(docsPage, made, 0o644); err != nil {
+	} else if err := os.WriteFile(docsPage, generated, 0o644); err != nil {
 		t.Error(err)
 	}
 }
@@ -55,5 +55,5 @@ func docsTable() string {
 	return b.String()
 }
 
-// cell is a text without what Markdown would read as something else.
+// cell escapes text for a Markdown table cell.
 func cell(text string) string { return strings.ReplaceAll(text, "|", "\\|") }

@@ -13,20 +13,20 @@ import (
 	"time"
 )
 
-// A server's own certificate is judged as a node's is.
+// TestServerCertificate checks that a server's certificate is examined in the same way as a node's.
 func TestServerCertificate(t *testing.T) {
 	now := time.Now()
 	for name, test := range map[string]struct {
 		pem  []byte
 		want string
 	}{
-		"good":     {issued(t, now.Add(-day), now.Add(90*day)), ""},
-		"expired":  {issued(t, now.Add(-9*day), now.Add(-day)), "certificate-expired"},
-		"early":    {issued(t, now.Add(day), now.Add(90*day)), "certificate-early"},
-		"expiring": {issued(t, now.Add(-day), now.Add(9*day)), "certificate-expiring"},
-		"a key":    {pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte{1}}), "certificate-unusable"},
-		"cut off":  {pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte{1}}), "certificate-unusable"},
-		"missing":  {nil, "certificate-unusable"},
+		"good":      {selfSigned(t, now.Add(-day), now.Add(90*day)), ""},
+		"expired":   {selfSigned(t, now.Add(-9*day), now.Add(-day)), "certificate-expired"},
+		"early":     {selfSigned(t, now.Add(day), now.Add(90*day)), "certificate-early"},
+		"expiring":  {selfSigned(t, now.Add(-day), now.Add(9*day)), "certificate-expiring"},
+		"a key":     {pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte{1}}), "certificate-unusable"},
+		"truncated": {pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte{1}}), "certificate-unusable"},
+		"missing":   {nil, "certificate-unusable"},
 	} {
 		path := filepath.Join(t.TempDir(), "sam.pem")
 		if test.pem != nil {
@@ -36,13 +36,13 @@ func TestServerCertificate(t *testing.T) {
 		}
 		report := Run(t.Context(), Config{Certificates: []string{path}})
 		if len(report.Results) != 1 || report.Results[0].Fault != test.want || report.Results[0].On != path {
-			t.Errorf("%s: %+v, want %q", name, report.Results, test.want)
+			t.Errorf("%s: results = %+v, want fault %q", name, report.Results, test.want)
 		}
 	}
 }
 
-// issued is a certificate that signs itself.
-func issued(t *testing.T, from, until time.Time) []byte {
+// selfSigned returns a self-signed certificate in PEM format.
+func selfSigned(t *testing.T, from, until time.Time) []byte {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -8,23 +8,24 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// Whether another machine has the key is said for sure by a router that has just found something else
-// in the netDB: a router finds nothing while it has no tunnels.
+// TestDuplicate checks the detection of another machine that hosts the Destination. A router
+// without tunnels finds nothing, so a failed lookup counts only if the router has just found
+// something else in the netDB.
 func TestDuplicate(t *testing.T) {
 	for name, test := range map[string]struct {
-		spoil func(s *setup)
-		want  State
+		modify func(s *setup)
+		want   State
 	}{
-		"nowhere":            {func(s *setup) {}, OK},
-		"elsewhere":          {func(s *setup) { s.hostedElsewhere() }, Fail},
-		"nowhere, quick":     {func(s *setup) { s.cfg.Quick = true }, Unknown},
-		"elsewhere, quick":   {func(s *setup) { s.cfg.Quick = true; s.hostedElsewhere() }, Fail},
-		"no tunnels are had": {func(s *setup) { s.stub(stub{}, addrA, addrB, addrC) }, Unknown},
+		"nowhere":          {func(s *setup) {}, OK},
+		"elsewhere":        {func(s *setup) { s.hostedElsewhere() }, Fail},
+		"nowhere, quick":   {func(s *setup) { s.cfg.Quick = true }, Unknown},
+		"elsewhere, quick": {func(s *setup) { s.cfg.Quick = true; s.hostedElsewhere() }, Fail},
+		"no tunnels":       {func(s *setup) { s.stub(stub{}, addrA, addrB, addrC) }, Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			report := inSetup(t, func(s *setup) {
 				s.cfg.Life, s.cfg.Quick = Stopped, false
-				test.spoil(s)
+				test.modify(s)
 			})
 			var states []State
 			for _, r := range report.Results {
@@ -33,39 +34,40 @@ func TestDuplicate(t *testing.T) {
 				}
 			}
 			if !slices.Equal(states, []State{test.want, test.want, test.want}) {
-				t.Errorf("%v, want three times %s: %+v", states, test.want, report.Results)
+				t.Errorf("states = %v, want %s for all three routers; results: %+v", states, test.want, report.Results)
 			}
 		})
 	}
 }
 
-// Java I2P up to 2.3 finds what any client of the router has, the self-test's two Destinations
-// too. It is judged right each time, and nothing is taken for proven by what it finds.
+// TestJavaRoutersThatShareTheirStore checks doctor on Java I2P up to 2.3, where a lookup finds the
+// LeaseSets of all the router's clients, including the self-test's two Destinations. The results
+// must always be correct, and such lookups must not count as proof.
 func TestJavaRoutersThatShareTheirStore(t *testing.T) {
-	for try := range 12 {
-		for _, there := range []bool{false, true} {
+	for attempt := range 12 {
+		for _, elsewhere := range []bool{false, true} {
 			report := inSetup(t, func(s *setup) {
 				for _, addr := range []string{addrA, addrB, addrC} {
-					name := fmt.Sprint(addr, " ", try) // which the router's chances go by
+					name := fmt.Sprint(addr, " ", attempt) // seeds the router's random choices
 					s.dials[addr] = s.network.NewRouter(simnet.RouterConfig{Name: name, Profile: simnet.JavaI2P23, NoLoopback: true}).DialI2CP
 				}
 				s.cfg.Life, s.cfg.Quick = Stopped, false
-				if there {
+				if elsewhere {
 					s.hostedElsewhere()
 				}
 			})
-			judged := map[string]State{checkTunnels: OK, checkOption: OK, checkDuplicate: Unknown}
-			if there {
-				judged[checkDuplicate] = Fail
+			wantStates := map[string]State{checkTunnels: OK, checkOption: OK, checkDuplicate: Unknown}
+			if elsewhere {
+				wantStates[checkDuplicate] = Fail
 			}
 			count := map[string]int{}
 			for _, r := range report.Results {
-				if want, ok := judged[r.Check]; ok && r.State == want {
+				if want, ok := wantStates[r.Check]; ok && r.State == want {
 					count[r.Check]++
 				}
 			}
 			if fmt.Sprint(count) != fmt.Sprint(map[string]int{checkTunnels: 3, checkOption: 3, checkDuplicate: 3}) {
-				t.Errorf("try %d, hosted elsewhere %v: right are %v of three each: %+v", try, there, count, report.Results)
+				t.Errorf("attempt %d, hosted elsewhere = %v: correct results = %v, want 3 of each; results: %+v", attempt, elsewhere, count, report.Results)
 			}
 		}
 	}

@@ -28,14 +28,14 @@ func (s *setup) cluster() *testCluster {
 	return &testCluster{s, ca}
 }
 
-// node makes a node, with a certificate from then on for that long.
-func (c *testCluster) node(role pki.Role, from time.Time, life time.Duration) *pki.Credentials {
+// node returns credentials that are valid for lifetime, starting at from.
+func (c *testCluster) node(role pki.Role, from time.Time, lifetime time.Duration) *pki.Credentials {
 	c.t.Helper()
 	key, err := pki.NewKey()
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	cert, err := c.ca.Issue(pki.Identity{Cluster: c.ca.Cluster(), Role: role, Name: "n1"}, key.Public(), life, from)
+	cert, err := c.ca.Issue(pki.Identity{Cluster: c.ca.Cluster(), Role: role, Name: "n1"}, key.Public(), lifetime, from)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func (c *testCluster) node(role pki.Role, from time.Time, life time.Duration) *p
 	return creds
 }
 
-// join has the setup be that of a frontend that knows these balancers.
+// join turns the setup into that of a frontend with the given balancer addresses.
 func (c *testCluster) join(creds *pki.Credentials, balancers ...string) {
 	c.t.Helper()
 	dir := filepath.Join(c.t.TempDir(), "n1")
@@ -61,7 +61,7 @@ func (c *testCluster) join(creds *pki.Credentials, balancers ...string) {
 	c.cfg.Dir, c.cfg.Keys, c.cfg.Others = dir, nil, true
 }
 
-// balancer has one listen at addr.
+// balancer simulates a balancer that listens at addr.
 func (c *testCluster) balancer(addr string) {
 	creds := c.node(pki.Balancer, time.Now(), 0)
 	secure := pki.ServerTLS(pki.Static(creds), "h2")
@@ -75,7 +75,7 @@ func (c *testCluster) balancer(addr string) {
 	}
 }
 
-// joined is a setup of a node with a good certificate.
+// joined returns a function that turns a setup into a node with a valid certificate.
 func joined(balancers ...string) func(*setup) *testCluster {
 	return func(s *setup) *testCluster {
 		c := s.cluster()
@@ -84,16 +84,17 @@ func joined(balancers ...string) func(*setup) *testCluster {
 	}
 }
 
-// nodeFor has its certificate from then on for that long.
-func nodeFor(from, life time.Duration) func(*setup) {
+// nodeFor returns a function that turns a setup into a node whose certificate is valid for
+// lifetime, starting at the offset from.
+func nodeFor(from, lifetime time.Duration) func(*setup) {
 	return func(s *setup) {
 		c := s.cluster()
-		c.join(c.node(pki.Frontend, time.Now().Add(from), life), "b1:7660")
+		c.join(c.node(pki.Frontend, time.Now().Add(from), lifetime), "b1:7660")
 		c.balancer("b1:7660")
 	}
 }
 
-// write puts a file into a new directory.
+// write writes a file to a new temporary directory and returns its path.
 func (s *setup) write(name, text string) string {
 	s.t.Helper()
 	path := filepath.Join(s.t.TempDir(), name)

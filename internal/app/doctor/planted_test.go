@@ -22,7 +22,7 @@ import (
 
 const day = 24 * time.Hour
 
-// planted says how each fault of the table comes into a setup in which nothing is wrong.
+// planted maps each fault in Table to a function that introduces it into a healthy setup.
 var planted = map[string]func(s *setup){
 	"node-unreadable":      func(s *setup) { s.cfg.Dir = s.t.TempDir() },
 	"certificate-unusable": func(s *setup) { joined()(s); s.truncate(s.cfg.Dir + "/node.crt") },
@@ -35,8 +35,8 @@ var planted = map[string]func(s *setup){
 	"keys-expiring":        func(s *setup) { s.cfg.Keys = []string{s.offlineKeys(10 * day)} },
 	"file-open":            func(s *setup) { os.Chmod(s.cfg.Keys[0], 0o644) },
 	"ca-open":              func(s *setup) { joined()(s); os.WriteFile(s.cfg.Dir+"/ca.key", nil, 0o600) },
-	"disk-full":            func(s *setup) { s.free(Space{Free: 1 << 20, Inodes: 100}) },
-	"disk-low":             func(s *setup) { s.free(Space{Free: 100 << 20, Inodes: 100}) },
+	"disk-full":            func(s *setup) { s.setSpace(Space{Free: 1 << 20, Inodes: 100}) },
+	"disk-low":             func(s *setup) { s.setSpace(Space{Free: 100 << 20, Inodes: 100}) },
 	"balancers-away":       func(s *setup) { joined("b1:7660", "b2:7660")(s) },
 	"balancer-away":        func(s *setup) { joined("b1:7660", "b2:7660")(s).balancer("b2:7660") },
 	"balancer-stranger":    func(s *setup) { joined("b1:7660")(s); s.cluster().balancer("b1:7660") },
@@ -44,7 +44,7 @@ var planted = map[string]func(s *setup){
 	"no-member":            func(s *setup) { s.cfg.Routers = s.cfg.Routers[2:] },
 	"single-member":        func(s *setup) { s.cfg.Routers = s.cfg.Routers[1:] },
 	"both-roles":           func(s *setup) { s.cfg.Routers[2].Member = true },
-	"router-twice":         func(s *setup) { s.again("localhost:7654", addrA) },
+	"router-twice":         func(s *setup) { s.addAlias("localhost:7654", addrA) },
 	"router-refused":       func(s *setup) { s.network.Router("a").Kill() },
 	"router-unreachable":   func(s *setup) { s.dials[addrA] = noHost },
 	"router-silent":        func(s *setup) { s.network.Router("a").Freeze() },
@@ -59,38 +59,42 @@ var planted = map[string]func(s *setup){
 	"session-invalid":      func(s *setup) { s.dials[addrA] = stub{session: i2cp.SessionInvalid}.dial },
 	"session-none":         func(s *setup) { s.dials[addrA] = stub{silent: true}.dial },
 	"no-tunnels":           func(s *setup) { s.cfg.Quick = false; s.stub(stub{}, addrA) },
-	"option-inverted":      func(s *setup) { s.cfg.Quick = false; s.router("a2", addrA, stranger()) },
+	"option-inverted":      func(s *setup) { s.cfg.Quick = false; s.router("a2", addrA, unknownProfile()) },
 	"own-router-down":      ownRouter(admin.Check{Name: "peers"}),
 	"own-router-degraded":  ownRouter(admin.Check{Name: "reachability", Advisory: true}),
 	"router-loopback":      func(s *setup) { s.router("c2", addrC, simnet.JavaI2P) },
 	"netdb-nothing":        func(s *setup) { s.cfg.Life = Running },
 	"duplicate":            func(s *setup) { s.cfg.Life = Stopped; s.hostedElsewhere() },
-	"no-leader":            func(s *setup) { s.led(errors.New("no leader")); s.cfg.Life = Running; s.cfg.Routers = nil },
+	"no-leader":            func(s *setup) { s.withLeader(errors.New("no leader")); s.cfg.Life = Running; s.cfg.Routers = nil },
 	"site-away": func(s *setup) {
-		s.led(errors.New("no site"))
+		s.withLeader(errors.New("no site"))
 		s.cfg.Life, s.cfg.Site, s.cfg.Routers = Running, s.t.TempDir(), nil
 	},
 	"balancer-down": func(s *setup) {
-		s.led(nil)
+		s.withLeader(nil)
 		s.status.Checks = []watch.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}
 	},
 	"destination-problem": func(s *setup) {
-		s.led(nil)
+		s.withLeader(nil)
 		s.status.Checks = []watch.CheckResult{{Name: "destination blog", Text: "no backend"}}
 	},
-	"backend-down":   func(s *setup) { s.led(nil); s.status.Backends = []watch.ClusterBackend{{Name: "web", State: "down"}} },
-	"unreachable":    func(s *setup) { s.led(nil); s.status.Unreachable = "no backend" },
+	"backend-down": func(s *setup) {
+		s.withLeader(nil)
+		s.status.Backends = []watch.ClusterBackend{{Name: "web", State: "down"}}
+	},
+	"unreachable":    func(s *setup) { s.withLeader(nil); s.status.Unreachable = "no backend" },
 	"access-fails":   func(s *setup) { s.cfg.Access = []string{"missing.access"} },
-	"frontend-away":  func(s *setup) { s.led(nil); s.frontends[1].RouterUp = false },
+	"frontend-away":  func(s *setup) { s.withLeader(nil); s.frontends[1].RouterUp = false },
 	"duplicate-here": func(s *setup) { s.leases(); s.cfg.Hosted = hosting(true) },
-	"leases-strange": func(s *setup) { s.led(nil); s.leases(9, 8) },
-	"leases-own":     func(s *setup) { s.led(nil); s.leases(2, 2) },
-	"i2cp-open":      func(s *setup) { s.at("192.0.2.1"); s.dials["192.0.2.1:7654"] = s.dials[addrA] },
+	"leases-strange": func(s *setup) { s.withLeader(nil); s.leases(9, 8) },
+	"leases-own":     func(s *setup) { s.withLeader(nil); s.leases(2, 2) },
+	"i2cp-open":      func(s *setup) { s.setAddresses("192.0.2.1"); s.dials["192.0.2.1:7654"] = s.dials[addrA] },
 	"i2cp-remote":    func(s *setup) { s.cfg.Routers[0].Addr = "192.0.2.9:7654"; s.dials["192.0.2.9:7654"] = s.dials[addrA] },
 	"listener-plain": func(s *setup) { s.cfg.Listeners = []Listener{{Addr: "0.0.0.0:7656"}, {Addr: "[::]:7657", TLS: true}} },
 }
 
-// Each fault of the table is found where it is planted, and no other.
+// TestEveryFaultIsFound checks that each fault in Table is reported when it is planted, and that no
+// other fault is.
 func TestEveryFaultIsFound(t *testing.T) {
 	for _, c := range Table {
 		for _, f := range c.Faults {
@@ -99,11 +103,11 @@ func TestEveryFaultIsFound(t *testing.T) {
 					checkFound(t, withService(t, plant), c, f)
 					return
 				}
-				spoil := planted[f.ID]
-				if spoil == nil {
-					t.Fatal("nothing plants it")
+				plant := planted[f.ID]
+				if plant == nil {
+					t.Fatal("no entry in planted for this fault")
 				}
-				checkFound(t, inSetup(t, spoil), c, f)
+				checkFound(t, inSetup(t, plant), c, f)
 			})
 		}
 	}
@@ -117,29 +121,31 @@ func checkFound(t *testing.T, report Report, c Check, f Fault) {
 		case r.Fault == f.ID:
 			found = true
 			if r.State != f.State || r.Cure != f.Cure || r.Found == "" || r.Check != c.Name {
-				t.Errorf("%+v, want state %s, check %s and the table's cure", r, f.State, c.Name)
+				t.Errorf("result = %+v, want state %s, check %s and the hint from Table", r, f.State, c.Name)
 			}
 		case r.State == Fail || r.State == Warn:
-			t.Errorf("found as well: %s %s: %s", r.Fault, r.On, r.Found)
+			t.Errorf("unexpected fault %s on %s: %s", r.Fault, r.On, r.Found)
 		}
 	}
 	if !found {
-		t.Errorf("not found in %+v", report.Results)
+		t.Errorf("planted fault is missing from the results: %+v", report.Results)
 	}
 }
 
-// A leader who tells a guest nothing is there all the same.
+// TestGuestIsNotTold checks that a leader that withholds the status from a guest is not reported as
+// missing.
 func TestGuestIsNotTold(t *testing.T) {
-	report := inSetup(t, func(s *setup) { s.led(ErrNotTold); s.cfg.Life = Running; s.cfg.Routers = nil })
+	report := inSetup(t, func(s *setup) { s.withLeader(ErrNotTold); s.cfg.Life = Running; s.cfg.Routers = nil })
 	for _, r := range report.Results {
 		if r.Check == checkCluster && r.State == Unknown && r.Found == ErrNotTold.Error() {
 			return
 		}
 	}
-	t.Errorf("%+v", report.Results)
+	t.Errorf("results = %+v, want the cluster check unknown with ErrNotTold", report.Results)
 }
 
-// Where nothing is wrong nothing is found, and all is checked that can be.
+// TestNothingIsWrong checks that a healthy setup has no faults, and that every applicable check
+// runs.
 func TestNothingIsWrong(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "router.access")
 	access, err := link.KeepAccess(file, link.Unix+file+".sock")
@@ -155,18 +161,18 @@ func TestNothingIsWrong(t *testing.T) {
 		s.cfg.Access = []string{file}
 		joined("b1:7660")(s).balancer("b1:7660")
 		s.cfg.Quick, s.cfg.Life, s.cfg.Secrets = false, Running, []string{s.write("users", "")}
-		s.hostedElsewhere() // by the setup itself: nobody can tell
-		s.at("192.0.2.1")
+		s.hostedElsewhere() // indistinguishable from the running site itself
+		s.setAddresses("192.0.2.1")
 		ownRouter(admin.Check{Name: "peers", OK: true})(s)
-		s.led(nil)
-		s.leases(1, 2, 9) // one may just have ended
+		s.withLeader(nil)
+		s.leases(1, 2, 9) // the unknown tunnel may just have expired
 		s.cfg.Routers[1].DontPublish = "auto"
 	})
 	checked := map[string]bool{}
 	for _, r := range report.Results {
 		checked[r.Check] = true
 		if r.State != OK && r.Check != checkDuplicate {
-			t.Errorf("%+v", r)
+			t.Errorf("result = %+v, want ok", r)
 		}
 	}
 	for _, c := range Table {
@@ -175,12 +181,13 @@ func TestNothingIsWrong(t *testing.T) {
 		}
 	}
 	if report.Failed+report.Warned > 0 || report.Unknown != 3 {
-		t.Errorf("%d failed, %d warned, %d unknown; want only, for each router, that a duplicate cannot be seen", report.Failed, report.Warned, report.Unknown)
+		t.Errorf("%d failed, %d warned, %d unknown; want only the 3 duplicate checks unknown", report.Failed, report.Warned, report.Unknown)
 	}
 }
 
-// led has a leader with three frontends, tunnel 1 is the first's, and so on; or none.
-func (s *setup) led(err error) {
+// withLeader simulates a leader with three frontends, which have tunnels 1, 2 and 3. Status
+// requests return err.
+func (s *setup) withLeader(err error) {
 	s.frontends = []watch.ClusterFrontend{
 		{Name: "a", Member: true, Attached: true, RouterUp: true, Tunnels: tunnel(1)},
 		{Name: "b", Member: true, Attached: true, RouterUp: true, Tunnels: tunnel(2)},
@@ -196,14 +203,15 @@ func tunnel(id uint32) []watch.ListedTunnel {
 	return []watch.ListedTunnel{{Tunnel: id}}
 }
 
-// stranger is a router of neither make, which reads the option as i2pd 2.58 does.
-func stranger() simnet.Profile {
+// unknownProfile returns a router profile that matches neither i2pd nor Java I2P, and inverts
+// i2cp.dontPublishLeaseSet like i2pd 2.58.
+func unknownProfile() simnet.Profile {
 	p := simnet.I2PD258
 	p.I2CP.Limits = i2cp.BandwidthLimits{}
 	return p
 }
 
-// leases are the tunnels that a floodfill shows.
+// leases sets the tunnels that a floodfill reports.
 func (s *setup) leases(ids ...uint32) {
 	s.cfg.Consoles, s.cfg.Hosted = []string{"127.0.0.1:7070"}, hosting(false)
 	s.cfg.Stored = func(context.Context, string, i2p.Hash) (leases []Tunnel, err error) {
@@ -214,9 +222,9 @@ func (s *setup) leases(ids ...uint32) {
 	}
 }
 
-// hosting is what a router's webconsole shows.
-func hosting(it bool) func(context.Context, string, i2p.Hash) (bool, error) {
-	return func(context.Context, string, i2p.Hash) (bool, error) { return it, nil }
+// hosting returns a fake web console query that reports whether the router hosts the Destination.
+func hosting(hosted bool) func(context.Context, string, i2p.Hash) (bool, error) {
+	return func(context.Context, string, i2p.Hash) (bool, error) { return hosted, nil }
 }
 
 func (s *setup) truncate(path string) {
@@ -226,31 +234,31 @@ func (s *setup) truncate(path string) {
 	}
 }
 
-// offlineKeys is a key file with a transient key that is good for so long.
-func (s *setup) offlineKeys(life time.Duration) string {
+// offlineKeys returns a key file with a transient key that is valid for lifetime.
+func (s *setup) offlineKeys(lifetime time.Duration) string {
 	return s.keyFile(func(k *i2p.Keys) {
 		transient, err := i2p.GenerateKeys()
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		if k.Offline, err = i2p.SignOffline(k, transient.Destination.SigningKey(), time.Now().Add(life)); err != nil {
+		if k.Offline, err = i2p.SignOffline(k, transient.Destination.SigningKey(), time.Now().Add(lifetime)); err != nil {
 			s.t.Fatal(err)
 		}
 		k.Signing = transient.Signing
 	})
 }
 
-func (s *setup) free(space Space) {
+func (s *setup) setSpace(space Space) {
 	s.cfg.Space = func(string) (Space, error) { return space, nil }
 }
 
-func (s *setup) at(hosts ...string) {
+func (s *setup) setAddresses(hosts ...string) {
 	s.cfg.Addresses = func() ([]string, error) { return hosts, nil }
 }
 
-// again names a router once more, by another name for its address.
-func (s *setup) again(addr, of string) {
-	s.dials[addr] = s.dials[of]
+// addAlias adds the router at existing a second time, under the address addr.
+func (s *setup) addAlias(addr, existing string) {
+	s.dials[addr] = s.dials[existing]
 	s.cfg.Routers = append(s.cfg.Routers, Router{Name: "again", Addr: addr, Member: true})
 }
 
@@ -261,7 +269,7 @@ func (s *setup) stub(b stub, addrs ...string) {
 	}
 }
 
-// hostedElsewhere has a stock program host the Destination, on another machine.
+// hostedElsewhere hosts the Destination on a stock router on another machine.
 func (s *setup) hostedElsewhere() {
 	s.t.Helper()
 	remote := s.network.NewRemote(simnet.RemoteConfig{Keys: s.keys, Published: true})
@@ -269,7 +277,7 @@ func (s *setup) hostedElsewhere() {
 		time.Sleep(time.Second)
 	}
 	for {
-		if _, there := s.network.Lookup(s.keys.Destination.Hash()); there {
+		if _, ok := s.network.Lookup(s.keys.Destination.Hash()); ok {
 			return
 		}
 		time.Sleep(time.Second)
@@ -278,15 +286,15 @@ func (s *setup) hostedElsewhere() {
 
 func noHost(context.Context) (net.Conn, error) { return nil, errors.New("lookup rooter: no such host") }
 
-// samBridge answers as i2pd's does, which waits for the end of a line.
-func samBridge(heard string) string {
-	if strings.HasPrefix(heard, "HELLO VERSION") {
+// samBridge replies like i2pd's SAM bridge, which waits for a complete line.
+func samBridge(request string) string {
+	if strings.HasPrefix(request, "HELLO VERSION") {
 		return "HELLO REPLY RESULT=OK VERSION=3.1\n"
 	}
 	return ""
 }
 
-// console is a web server.
+// console starts a web server.
 func console(s *setup) dialFunc {
 	listener := memconn.Listen("console")
 	server := &http.Server{}

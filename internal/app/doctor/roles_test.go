@@ -7,20 +7,21 @@ import (
 	"github.com/onelease/onelease/internal/app/watch"
 )
 
-// Routers of Onelease serve and publish, all of them: nothing is to be changed about that.
+// TestOwnRoutersHaveNoRoles checks that doctor gives no advice about the roles of Onelease routers,
+// which all serve and publish.
 func TestOwnRoutersHaveNoRoles(t *testing.T) {
 	own := func(name string) watch.ClusterFrontend {
 		return watch.ClusterFrontend{Name: name, Member: true, Publisher: true, Attached: true, RouterUp: true, OwnRouter: true}
 	}
 	for _, r := range judgeCluster("site-1", []watch.ClusterFrontend{own("a"), own("b")}) {
 		if r.State != OK {
-			t.Errorf("%s %s: %s", r.Check, r.On, r.Found)
+			t.Errorf("check %s on %s: %s; want ok", r.Check, r.On, r.Found)
 		}
 	}
 }
 
-// After its start a member's tunnels are in the netDB somewhat later than those of the others. Only
-// then is a LeaseSet without them its neighbour's own.
+// TestMemberStartedLater checks that a LeaseSet without the tunnels of a newly started member is
+// reported as a single member's LeaseSet only after listingDelay.
 func TestMemberStartedLater(t *testing.T) {
 	now := time.Now()
 	frontends := []watch.ClusterFrontend{
@@ -29,7 +30,7 @@ func TestMemberStartedLater(t *testing.T) {
 	}
 	for after, want := range map[time.Duration]State{0: OK, listingDelay + time.Second: Fail} {
 		if r := judgeLeases("", []Tunnel{{ID: 2}}, frontends, now.Add(after)); r[0].State != want {
-			t.Errorf("after %v: %+v, want %s", after, r, want)
+			t.Errorf("results after %v = %+v, want %s", after, r, want)
 		}
 	}
 }
@@ -38,7 +39,7 @@ func TestFirstPublicationIsNoFault(t *testing.T) {
 	for age, want := range map[int64]State{2000: Unknown, 60_000: Fail} {
 		s := watch.ClusterStatus{Unreachable: "the netDB has no LeaseSet with a live tunnel", LeaseSet: &watch.LeaseSet{Routers: 1, AgeMS: age}}
 		if got := judgeSite("b1", s)[0]; got.State != want {
-			t.Errorf("after %d ms: %+v", age, got)
+			t.Errorf("result for a LeaseSet %d ms old = %+v, want %s", age, got, want)
 		}
 	}
 }

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// A check that hangs is reported meanwhile, holds nothing else up, and ends as not checked.
+// TestACheckHangs checks that a hanging check is reported as pending, does not block the others,
+// and times out as unknown.
 func TestACheckHangs(t *testing.T) {
-	var told []Pending
+	var pending []Pending
 	synctest.Test(t, func(t *testing.T) {
 		s := newSetup(t)
 		defer s.network.Close()
@@ -17,52 +18,52 @@ func TestACheckHangs(t *testing.T) {
 		defer close(release)
 		s.cfg.Space = func(string) (Space, error) { <-release; return Space{}, nil }
 		s.network.Router("b").Freeze()
-		s.cfg.Progress = func(all []Pending) { told = append(told, all...) }
-		began := time.Now()
+		s.cfg.Progress = func(all []Pending) { pending = append(pending, all...) }
+		start := time.Now()
 		report := Run(t.Context(), s.cfg)
-		if took := time.Since(began); took > 20*time.Second {
-			t.Errorf("took %v", took)
+		if took := time.Since(start); took > 20*time.Second {
+			t.Errorf("Run took %v, want at most 20s", took)
 		}
 		hung := false
 		for _, r := range report.Results {
 			hung = hung || r.Check == checkDisk && r.State == Unknown && strings.Contains(r.Found, "did not finish within 5s")
 		}
 		if !hung || report.Failed != 1 {
-			t.Errorf("got %+v", report)
+			t.Errorf("report = %+v, want a timeout of the disk check and 1 failure", report)
 		}
 	})
 	seen := map[string]bool{}
-	for _, p := range told {
+	for _, p := range pending {
 		seen[p.Check] = seen[p.Check] || p.Since > 0 && p.Limit > 0
 		seen[p.Check+" "+p.On] = true
 	}
 	if !seen[checkDisk] || seen["router a"] {
-		t.Errorf("told of %v", told)
+		t.Errorf("pending checks = %v, want the disk check but not router a", pending)
 	}
 }
 
-// The table has no ID twice, and a cure for everything.
+// TestTable checks that fault IDs are unique and that every fault has a hint.
 func TestTable(t *testing.T) {
 	seen := map[string]bool{}
 	for _, c := range Table {
 		if c.Limit <= 0 || c.Means == "" || len(c.Faults) == 0 {
-			t.Errorf("%+v", c)
+			t.Errorf("check %+v lacks a time limit, a description or faults", c)
 		}
 		for _, f := range c.Faults {
 			if seen[f.ID] || f.Means == "" || f.Cure == "" || f.State != Warn && f.State != Fail {
-				t.Errorf("%+v", f)
+				t.Errorf("fault %+v is a duplicate, or lacks a description, a hint or a valid state", f)
 			}
 			seen[f.ID] = true
 		}
 	}
 	for id := range planted {
 		if !seen[id] {
-			t.Errorf("%s is planted, and not in the table", id)
+			t.Errorf("planted fault %s is not in Table", id)
 		}
 	}
 }
 
-// A report on the fault of a secret does not contain the secret.
+// TestReportHasNoSecret checks that a report about an invalid secret does not contain the secret.
 func TestReportHasNoSecret(t *testing.T) {
 	const key, password = "c2VjcmV0c2VjcmV0c2VjcmV0", "pass-phrase"
 	report := inSetup(t, func(s *setup) {
@@ -72,10 +73,10 @@ func TestReportHasNoSecret(t *testing.T) {
 	})
 	for _, r := range report.Results {
 		if strings.Contains(r.Found, key) || strings.Contains(r.Found, password) {
-			t.Errorf("%+v", r)
+			t.Errorf("result reveals a secret: %+v", r)
 		}
 	}
 	if report.Failed != 2 {
-		t.Errorf("%d failed, want the key file and the router", report.Failed)
+		t.Errorf("%d checks failed, want 2: the key file and the router", report.Failed)
 	}
 }

@@ -68,7 +68,7 @@ func listeningAt(addr string) func(string, uint16) ([]netip.Addr, error) {
 	return func(string, uint16) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(addr)}, nil }
 }
 
-// answerWith starts a harmless target, except for the requests that fault answers.
+// answerWith starts a target that is harmless, except for the requests that fault handles.
 func answerWith(fault func(http.ResponseWriter, *http.Request) bool) func(*testing.T, *Config) {
 	return func(t *testing.T, cfg *Config) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -25,25 +25,25 @@ const (
 	addrC = "127.0.0.1:7674"
 )
 
-// A setup is one with nothing wrong, for a test to spoil: a key, two members and a
-// publisher, on an embedded network.
+// A setup is a healthy installation into which tests introduce faults. It has a key, two members
+// and a publisher on a simulated network.
 type setup struct {
 	t       *testing.T
 	cfg     Config
 	network *simnet.Network
 	keys    *i2p.Keys
 	dials   map[string]dialFunc
-	// frontends are those that a leader knows, see led.
+	// status and frontends are what the leader reports; see withLeader.
 	status    watch.ClusterStatus
 	frontends []watch.ClusterFrontend
 }
 
-// inSetup runs the doctor on a setup, in a bubble, after spoil.
-func inSetup(t *testing.T, spoil func(s *setup)) (report Report) {
+// inSetup applies modify to a new setup and runs the doctor on it in a synctest bubble.
+func inSetup(t *testing.T, modify func(s *setup)) (report Report) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSetup(t)
 		defer s.network.Close()
-		spoil(s)
+		modify(s)
 		report = Run(t.Context(), s.cfg)
 	})
 	return report
@@ -77,7 +77,7 @@ func (s *setup) router(name, addr string, profile simnet.Profile) {
 	s.dials[addr] = s.network.NewRouter(simnet.RouterConfig{Name: name, Profile: profile}).DialI2CP
 }
 
-// keyFile writes a key file of new keys, which change may alter.
+// keyFile generates keys, applies change if it is not nil, and writes them to a file.
 func (s *setup) keyFile(change func(*i2p.Keys)) string {
 	s.t.Helper()
 	var err error
@@ -94,12 +94,12 @@ func (s *setup) keyFile(change func(*i2p.Keys)) string {
 	return path
 }
 
-// A stub is an I2CP server that says what a test wants.
+// A stub is an I2CP server with configurable replies.
 type stub struct {
-	ahead   time.Duration     // of our clock
-	session i2cp.SessionState // the answer to each
-	silent  bool              // no answer to it
-	refuses string            // a Disconnect in place of the date
+	ahead   time.Duration     // offset of its clock from ours
+	session i2cp.SessionState // reply to CreateSession
+	silent  bool              // do not reply to CreateSession
+	refuses string            // if set, the reason of a Disconnect sent instead of SetDate
 }
 
 func (b stub) dial(context.Context) (net.Conn, error) {
@@ -113,25 +113,26 @@ func (b stub) serve(conn net.Conn) {
 	conn.Read(make([]byte, 1)) // the protocol byte
 	for in := i2cp.NewFrameReader(conn); ; {
 		kind, _, err := in.Next()
-		var said []byte
+		var reply []byte
 		switch {
 		case err != nil:
 			return
 		case kind == i2cp.TypeGetDate && b.refuses != "":
-			said, err = i2cp.Disconnect{Reason: b.refuses}.AppendFrame(nil)
+			reply, err = i2cp.Disconnect{Reason: b.refuses}.AppendFrame(nil)
 		case kind == i2cp.TypeGetDate:
-			said, err = i2cp.SetDate{Date: time.Now().Add(b.ahead), Version: "0.9.66"}.AppendFrame(nil)
+			reply, err = i2cp.SetDate{Date: time.Now().Add(b.ahead), Version: "0.9.66"}.AppendFrame(nil)
 		case kind == i2cp.TypeCreateSession && !b.silent:
-			said, err = i2cp.SessionStatus{Session: 7, State: b.session}.AppendFrame(nil)
+			reply, err = i2cp.SessionStatus{Session: 7, State: b.session}.AppendFrame(nil)
 		}
-		if _, write := conn.Write(said); errors.Join(err, write) != nil {
+		if _, writeErr := conn.Write(reply); errors.Join(err, writeErr) != nil {
 			return
 		}
 	}
 }
 
-// answering is a server of another protocol: it says something to what it hears.
-func answering(say func(heard string) string) dialFunc {
+// answering simulates a server of another protocol, which responds to each read with the result of
+// reply.
+func answering(reply func(request string) string) dialFunc {
 	return func(context.Context) (net.Conn, error) {
 		client, server := memconn.Pair("other")
 		go func() {
@@ -142,7 +143,7 @@ func answering(say func(heard string) string) dialFunc {
 				if err != nil {
 					return
 				}
-				if answer := say(string(buffer[:n])); answer != "" {
+				if answer := reply(string(buffer[:n])); answer != "" {
 					server.Write([]byte(answer))
 				}
 			}

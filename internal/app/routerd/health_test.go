@@ -44,21 +44,21 @@ func TestChecks(t *testing.T) {
 		change(&r)
 		s := Health(r)
 		if _, text := admintest.Readiness(s); !strings.Contains(text, line) || s.Ready() == strings.HasPrefix(line, "[-]") {
-			t.Errorf("want %q; ready is %v:\n%s", line, s.Ready(), text)
+			t.Errorf("want %q; Ready() = %v:\n%s", line, s.Ready(), text)
 		}
 		admin.Measure(s, "onelease_router_clients", 0)
 		admintest.Complete(t, s)
 	}
 }
 
-// A counter that is added to the router must get a metric.
+// TestEveryCounterIsExported checks that each of the router's counters has a metric.
 func TestEveryCounterIsExported(t *testing.T) {
 	var r router.Status
 	for _, counters := range []any{&r.Builds, &r.NetDB, &r.Drops, &r.Tunnels.Drops, &r.UDP} {
 		for field, value := range reflect.ValueOf(counters).Elem().Fields() {
 			value.SetUint(4711)
 			if !strings.Contains(strings.Join(admintest.Lines(t, Health(r)), "\n"), " 4711") {
-				t.Errorf("no metric has %s of %T", field.Name, counters)
+				t.Errorf("no metric exports field %s of %T", field.Name, counters)
 			}
 			value.SetZero()
 		}

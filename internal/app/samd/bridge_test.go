@@ -47,8 +47,8 @@ func writePair(t *testing.T, dir string, serial int64) {
 	}
 }
 
-// New connections get a certificate that was changed; one that cannot be used is refused, and
-// with it all else.
+// TestReload checks that new connections use a reloaded certificate, and that an unusable file
+// causes the whole reload to be refused.
 func TestReload(t *testing.T) {
 	dir := t.TempDir()
 	writePair(t, dir, 1)
@@ -83,13 +83,13 @@ func TestReload(t *testing.T) {
 	}
 	writePair(t, dir, 2)
 	if got := serial(); got != 1 {
-		t.Errorf("certificate %d before the reload", got)
+		t.Errorf("certificate serial before reload = %d, want 1", got)
 	}
-	if err := os.Remove(cfg.Users); err != nil { // it has no user, and need not be there at the start either
+	if err := os.Remove(cfg.Users); err != nil { // as at startup, a missing file means that there are no users
 		t.Fatal(err)
 	}
 	if err := b.Reload(cfg); err != nil || serial() != 2 {
-		t.Errorf("%v, certificate %d", err, serial())
+		t.Errorf("Reload error = %v, certificate serial = %d; want nil and 2", err, serial())
 	}
 	if err := os.WriteFile(cfg.Users, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -99,26 +99,26 @@ func TestReload(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := b.Reload(cfg); err == nil || serial() != 2 {
-		t.Errorf("with a file of users that all may read: %v, certificate %d", err, serial())
+		t.Errorf("Reload with a world-readable users file: error = %v, serial = %d; want an error and 2", err, serial())
 	}
 	if err := errors.Join(os.Chmod(cfg.Users, 0o600), os.Chmod(cfg.TLSKey, 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.Reload(cfg); err == nil || serial() != 2 {
-		t.Errorf("with a key that all may read: %v, certificate %d", err, serial())
+		t.Errorf("Reload with a world-readable key: error = %v, serial = %d; want an error and 2", err, serial())
 	}
 	plain, others := cfg, cfg
 	plain.TLSCert, plain.TLSKey = "", ""
 	others.Users = filepath.Join(dir, "others")
 	if err := b.Reload(plain); !errors.Is(err, errTLS) {
-		t.Error(err)
+		t.Errorf("Reload without TLS: error = %v, want errTLS", err)
 	}
 	if err := b.Reload(others); !errors.Is(err, errUsers) {
-		t.Error(err)
+		t.Errorf("Reload with another users file: error = %v, want errUsers", err)
 	}
 }
 
-// newBridge has routers that are not there.
+// newBridge returns a Bridge whose routers are unreachable.
 func newBridge(t *testing.T) *Bridge {
 	t.Helper()
 	b, err := New(Config{
@@ -132,12 +132,12 @@ func newBridge(t *testing.T) *Bridge {
 	return b
 }
 
-// A bridge is ready while sessions can be served, and found.
+// TestWatch checks that a bridge is ready only while a member and a publisher are up.
 func TestWatch(t *testing.T) {
 	b := newBridge(t)
 	code, text := admintest.Readiness(b.Watch())
 	if code != 503 || !strings.Contains(text, "[!] router a: unreachable") || !strings.Contains(text, "[-] members: none is up") {
-		t.Errorf("without routers: %d\n%s", code, text)
+		t.Errorf("readiness without routers: status %d, want 503 with no member up:\n%s", code, text)
 	}
 	for up, c := range map[string]struct {
 		code int
@@ -150,7 +150,7 @@ func TestWatch(t *testing.T) {
 		s := &admin.Snapshot{Role: admin.RoleSAM}
 		b.checkRouters(s, []onelease.RouterStatus{{Name: "a", Up: strings.Contains(up, "a")}, {Name: "b", Up: strings.Contains(up, "b")}})
 		if code, text := admintest.Readiness(s); code != c.code || !strings.HasSuffix(text, c.line) {
-			t.Errorf("with %s: %d, want %d with %q:\n%s", up, code, c.code, c.line, text)
+			t.Errorf("with routers %s up: status %d, want %d with %q:\n%s", up, code, c.code, c.line, text)
 		}
 	}
 }

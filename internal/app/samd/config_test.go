@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-const whole = `
+const fullConfig = `
 listen = ["127.0.0.1:17656", "127.0.0.2:17656"]
 udp = "none"
 tls-cert = "sam.pem"
@@ -34,7 +34,7 @@ password-file = "b.password"
 `
 
 func TestReadConfig(t *testing.T) {
-	path := testkit.TempFile(t, "sam.toml", whole, 0o600)
+	path := testkit.TempFile(t, "sam.toml", fullConfig, 0o600)
 	dir := filepath.Dir(path)
 	var got Config
 	if _, err := tomlconf.ReadFile(path, &got); err != nil {
@@ -57,7 +57,7 @@ func TestReadConfig(t *testing.T) {
 	}
 }
 
-// The error names the mistake in a file, and nothing is opened.
+// TestWrongConfig checks that the error for an invalid file names the mistake.
 func TestWrongConfig(t *testing.T) {
 	const frontend = "[[frontend]]\nname = \"a\"\naddress = \"b:1\"\n"
 	const router = "[[router]]\nname = \"a\"\naddress = \"127.0.0.1:7654\"\n"
@@ -85,26 +85,26 @@ func TestWrongConfig(t *testing.T) {
 		_, err := tomlconf.ReadFile(testkit.TempFile(t, "sam.toml", text, 0o600), &c)
 		if err == nil {
 			if _, err = New(c); !errors.Is(err, ErrConfig) {
-				t.Errorf("%q: %v is no ErrConfig", text, err)
+				t.Errorf("%q: New error = %v, want ErrConfig", text, err)
 			}
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+			t.Errorf("%q: error = %v, want one containing %q", text, err, want)
 		}
 	}
 }
 
-// Defaults: where clients look, and roles that make sense.
+// TestDefaults checks the default addresses and roles.
 func TestDefaults(t *testing.T) {
 	c, err := Config{Routers: []routers.Router{{Name: "a", Address: "127.0.0.1:7654"}}}.complete()
 	if err != nil || c.Listen[0] != DefaultListen || c.UDP != DefaultUDP || len(c.Routers[0].Roles) != 2 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("complete = %+v, %v; want the default addresses and both roles", c, err)
 	}
 	c, err = Config{Routers: []routers.Router{
 		{Name: "a", Address: "127.0.0.1:7654"}, {Name: "b", Address: "127.0.0.1:7664", Roles: []string{routers.Publisher}},
 	}}.complete()
 	if err != nil || !reflect.DeepEqual(c.Routers[0].Roles, []string{routers.Member}) {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("complete = %+v, %v; want router a as a member only", c, err)
 	}
 }
 
@@ -112,14 +112,14 @@ func TestParseFrontend(t *testing.T) {
 	got, err := ParseFrontend("router-1=10.0.0.5:7671,member,publisher")
 	want := Frontend{Name: "router-1", Address: "10.0.0.5:7671", Roles: []string{routers.Member, routers.Publisher}}
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("ParseFrontend = %+v, %v; want %+v", got, err, want)
 	}
 	if _, err := ParseFrontend("10.0.0.5:7671"); err == nil {
-		t.Error("a frontend without a name")
+		t.Error("ParseFrontend without a name succeeded, want an error")
 	}
 }
 
-// The tags have the defaults that the code has: to write them changes nothing.
+// TestDefaultsAreTagged checks that setting each key to its tagged default changes nothing.
 func TestDefaultsAreTagged(t *testing.T) {
 	one := []routers.Router{{Name: "a", Address: "127.0.0.1:7654"}}
 	want, err := Config{Routers: one}.complete()
@@ -137,10 +137,10 @@ func TestDefaultsAreTagged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if reflect.DeepEqual(written, Config{Routers: one}) {
-		t.Error("no defaults")
+		t.Error("Config has no default tags")
 	}
 	got, err := written.complete()
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v; want %+v", got, err, want)
+		t.Errorf("config with the tagged defaults = %+v, %v; want %+v", got, err, want)
 	}
 }

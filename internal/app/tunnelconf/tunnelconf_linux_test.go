@@ -51,7 +51,7 @@ func (d dataDir) write(name, text string) string {
 	return path
 }
 
-// run returns the configuration, or else the error.
+// run imports the files and returns the configuration, or the error text if ok is false.
 func (d dataDir) run(o Options, paths ...string) (text string, ok bool) {
 	o.Dir = "state"
 	result, err := Import(o, paths...)
@@ -61,7 +61,8 @@ func (d dataDir) run(o Options, paths ...string) (text string, ok bool) {
 	return d.names.Replace(result.TOML), true
 }
 
-// Each sample gives its known result, however an editor has saved it.
+// TestSamples checks that each sample produces its golden file, regardless of encoding and
+// whitespace.
 func TestSamples(t *testing.T) {
 	inUTF16 := func(text string) string {
 		b, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+text)))
@@ -80,7 +81,7 @@ func TestSamples(t *testing.T) {
 		} {
 			path := d.write(name, text)
 			if got, _ := d.run(Options{}, path); got != read(t, golden) || read(t, path) != text {
-				t.Errorf("%s, %s:\n%s", name, how, got)
+				t.Errorf("%s, %s: the result differs from the golden file, or the source was modified:\n%s", name, how, got)
 			}
 		}
 	}
@@ -92,7 +93,8 @@ const (
 	secret   = "hunter2"
 )
 
-// No protection is lost silently, and no encrypted LeaseSet at all.
+// TestProtections checks that a protection is dropped only with --drop, and that an encrypted
+// LeaseSet is never imported.
 func TestProtections(t *testing.T) {
 	d := newDataDir(t)
 	for text, drop := range map[string]string{
@@ -123,16 +125,16 @@ func TestProtections(t *testing.T) {
 		path := d.write("tunnels", text)
 		got, ok := d.run(Options{}, path)
 		if ok || strings.Contains(got, secret) || !strings.Contains(got, "DIR/tunnels:") || drop != "" && !strings.Contains(got, "--drop "+drop+",") {
-			t.Errorf("%q: %s", text, got)
+			t.Errorf("import of %q = %s\nwant a refusal with the file's line and no secret", text, got)
 		}
 		options := Options{Drop: []string{drop, "i2cp.leaseSetType", "i2cp.encryptLeaseSet"}}
 		if got, ok := d.run(options, path); ok != (drop != "") || strings.Contains(got, secret) || ok && !strings.Contains(got, drop+" was dropped") {
-			t.Errorf("%q with --drop: %s", text, got)
+			t.Errorf("import of %q with --drop = %s\nwant success with a note only if the option can be dropped, and no secret", text, got)
 		}
 	}
 	path := d.write("tunnels.conf", i2pdSite+"i2cp.leaseSetType = 5\n"+strings.NewReplacer("web", "shop", "blog", "shop").Replace(i2pdSite))
 	if got, ok := d.run(Options{Skip: []string{"web"}}, path); !ok || strings.Contains(got, "blog") || !strings.Contains(got, "[web] not imported") {
-		t.Errorf("with --skip: %s", got)
+		t.Errorf("import with --skip = %s\nwant web left out", got)
 	}
 }
 
@@ -173,7 +175,7 @@ func TestMessages(t *testing.T) {
 		t.Errorf("two services have port 0:\n%s", got)
 	}
 	if got, ok := d.run(Options{OwnRouters: []upd.OwnRouter{{Name: "own"}}}, d.write("tunnels", i2pdSite+"inbound.length = 0")); ok {
-		t.Errorf("zero hops on an Onelease router:\n%s", got)
+		t.Errorf("zero hops were accepted for an Onelease router:\n%s", got)
 	}
 }
 
@@ -183,27 +185,27 @@ func TestDirectories(t *testing.T) {
 	dir := filepath.Dir(d.write("tunnels.d/shop.conf", strings.Replace(i2pdSite, "blog", "shop", 1)))
 	d.write("tunnels.d/old.conf.bak", "not read")
 	if got, _ := d.run(Options{}, file); !strings.Contains(got, "DIR/tunnels.d has more tunnels") {
-		t.Error(got)
+		t.Errorf("import of the file:\n%s\nwant a note about tunnels.d", got)
 	}
 	got, _ := d.run(Options{}, file, dir)
 	if strings.Contains(got, "has more tunnels") || !strings.Contains(got, "old.conf.bak was not read") || !strings.Contains(got, "name = \"web-2\"\nkeys = \"DIR/shop.dat\"") {
-		t.Error(got)
+		t.Errorf("import of the file and tunnels.d:\n%s\nwant web-2 and a note about the .bak file", got)
 	}
 	java := filepath.Dir(d.write("i2ptunnel.config.d/03-web-i2ptunnel.config", javaSite))
 	if got, _ := d.run(Options{}, java); !strings.Contains(got, "name = \"web\"\nkeys = \"DIR/blog.dat\"") {
-		t.Error(got)
+		t.Errorf("import of the Java directory:\n%s\nwant site web with blog.dat", got)
 	}
 
-	// The keys are elsewhere, and others can read them, as i2pd writes them.
+	// The keys are in another directory and world-readable, as i2pd writes them.
 	elsewhere, source := d.write("etc/tunnels.conf", i2pdSite), filepath.Join(d.path, "blog.dat")
 	testkit.Check(t, os.Chmod(source, 0o644))
 	if got, _ := d.run(Options{DataDir: d.path}, elsewhere); !strings.Contains(got, "chmod 600 DIR/blog.dat") {
-		t.Error(got)
+		t.Errorf("import with readable keys:\n%s\nwant a chmod hint", got)
 	}
 	options := Options{DataDir: d.path, CopyKeys: filepath.Join(d.path, "keys")}
 	for range 2 {
 		if got, _ := d.run(options, elsewhere); strings.Contains(got, "chmod") || !strings.Contains(got, `keys = "DIR/keys/web.dat"`) {
-			t.Error(got)
+			t.Errorf("import with CopyKeys:\n%s\nwant the copied keys and no chmod hint", got)
 		}
 	}
 	copied := filepath.Join(options.CopyKeys, "web.dat")
@@ -215,7 +217,8 @@ func TestDirectories(t *testing.T) {
 	}
 }
 
-// Every result is a valid configuration, which render checks, and has no encrypted LeaseSet.
+// FuzzConvert checks that every result is a valid configuration, which render verifies, and has no
+// encrypted LeaseSet.
 func FuzzConvert(f *testing.F) {
 	for _, text := range []string{read(f, "testdata/tunnels.conf"), read(f, "testdata/i2ptunnel.config"), i2pdSite + "i2cp.leaseSetType = 5", javaSite} {
 		f.Add([]byte(text))
@@ -234,7 +237,7 @@ func FuzzConvert(f *testing.F) {
 			return
 		}
 		if n := len(comment.FindAllString(result.TOML, -1)); n != len(result.Notes) {
-			t.Errorf("%d comments for %d notes", n, len(result.Notes))
+			t.Errorf("TOML has %d note comments, want %d", n, len(result.Notes))
 		}
 		for _, s := range c.sites {
 			if o := s.first.find("i2cp.leaseSetType"); o != nil && o.value == "5" {
@@ -244,7 +247,8 @@ func FuzzConvert(f *testing.F) {
 	})
 }
 
-// A setting has the effect that it had in the source router, and what that router ignores is only noted.
+// TestSourceRouterSemantics checks that each setting keeps the effect that it had in the source
+// router, and that settings which that router ignores only cause a note.
 func TestSourceRouterSemantics(t *testing.T) {
 	d := newDataDir(t)
 	transient := func(name, keys, port string) string {
@@ -284,18 +288,18 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"other transient keys": {text: transient("a", "transient-x", "80") + transient("b", "transient-y", "81"), want: []string{"[[site]]\nname = \"b\""}},
 		"shared Destination":   {text: transient("a", "shareddest", "80") + "inbound.length = 0", want: []string{"inbound-length = 3", "carried over: inbound.length"}},
 
-		"empty section":       {text: "[old]\n#type = server\n" + i2pdSite, want: []string{"[old] not imported"}},
-		"empty namesake":      {text: "[web]\n" + i2pdSite},
-		"unknown type":        {text: "[old]\ntype = off\n" + i2pdSite, want: []string{"[old] not imported"}},
-		"default POST limits": {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=20", want: []string{"default limits on POST"}},
-		"chosen POST limit":   {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=5", refused: true, want: []string{"--drop maxTotalPosts"}},
-		"any source":          {text: i2pdSite + "address = 0.0.0.0", not: "unique-local"},
-		"any UDP source":      {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", not: "unique-local"},
-		"odd key in a client": {text: oddClient + i2pdSite},
-		"odd key":             {text: i2pdSite + "password " + secret + " = x", want: []string{"line 6 is not a valid option"}, not: secret},
-		"odd Java lines":      {text: numbered("tunnel.0.") + "tunnel.0.junk\nstray=1\n", want: []string{"line 6 is not a valid option"}},
-		"syntax error":        {text: oddClient + "junk\n" + i2pdSite, refused: true, want: []string{"tunnels:4: want a section"}},
-		"skipped error":       {text: oddClient + "junk\ntype = socks\n" + i2pdSite, options: Options{Skip: []string{"chat"}}},
+		"empty section":           {text: "[old]\n#type = server\n" + i2pdSite, want: []string{"[old] not imported"}},
+		"empty duplicate section": {text: "[web]\n" + i2pdSite},
+		"unknown type":            {text: "[old]\ntype = off\n" + i2pdSite, want: []string{"[old] not imported"}},
+		"default POST limits":     {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=20", want: []string{"default limits on POST"}},
+		"chosen POST limit":       {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=5", refused: true, want: []string{"--drop maxTotalPosts"}},
+		"any source":              {text: i2pdSite + "address = 0.0.0.0", not: "unique-local"},
+		"any UDP source":          {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", not: "unique-local"},
+		"odd key in a client":     {text: oddClient + i2pdSite},
+		"odd key":                 {text: i2pdSite + "password " + secret + " = x", want: []string{"line 6 is not a valid option"}, not: secret},
+		"odd Java lines":          {text: numbered("tunnel.0.") + "tunnel.0.junk\nstray=1\n", want: []string{"line 6 is not a valid option"}},
+		"syntax error":            {text: oddClient + "junk\n" + i2pdSite, refused: true, want: []string{"tunnels:4: want a section"}},
+		"skipped error":           {text: oddClient + "junk\ntype = socks\n" + i2pdSite, options: Options{Skip: []string{"chat"}}},
 
 		"not started":     {text: javaSite + "startOnLoad=false", refused: true, want: []string{"--include web"}},
 		"included":        {text: javaSite + "startOnLoad=false", options: Options{Include: []string{"web"}}, want: []string{"DIR/blog.dat"}},

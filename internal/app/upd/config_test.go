@@ -10,13 +10,13 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-func small() Config {
+func minimalConfig() Config {
 	c := Default()
 	c.Dir, c.Routers, c.Services = "d", []Router{{Name: "a", Address: "127.0.0.1:7654"}}, []daemon.Service{{Builtin: "echo"}}
 	return c
 }
 
-// The tags have the defaults that the code has: to write them changes nothing.
+// TestDefaultsAreTagged checks that the default tags match Default.
 func TestDefaultsAreTagged(t *testing.T) {
 	var text strings.Builder
 	for _, k := range tomlconf.Keys(Config{}) {
@@ -26,11 +26,11 @@ func TestDefaultsAreTagged(t *testing.T) {
 	}
 	var written Config
 	if err := tomlconf.Decode([]byte(text.String()), &written); err != nil || !reflect.DeepEqual(written, Default()) {
-		t.Errorf("%+v, %v; want %+v", written, err, Default())
+		t.Errorf("config with the tagged defaults = %+v, %v; want %+v", written, err, Default())
 	}
 }
 
-// Settings that work, but less well than others, cause a warning.
+// TestWarnings checks that valid but suboptimal settings cause warnings.
 func TestWarnings(t *testing.T) {
 	router := func(name string, roles ...string) Router {
 		return Router{Name: name, Address: "127.0.0.1:1", Roles: roles}
@@ -44,36 +44,36 @@ func TestWarnings(t *testing.T) {
 		{[]Router{router("a")}, []string{"router a is member and publisher", "one router is a member"}},
 		{[]Router{router("a", "member"), router("b", "member", "publisher"), router("c", "refuge")}, []string{"router b is", "a refuge does nothing"}},
 	} {
-		cfg := small()
+		cfg := minimalConfig()
 		cfg.Routers = c.routers
 		cfg, err := cfg.complete()
 		got := cfg.warnings()
 		if err != nil || len(got) != len(c.want) {
-			t.Errorf("%+v: %q, %v; want %q", c.routers, got, err, c.want)
+			t.Errorf("warnings for %+v = %q, %v; want %q", c.routers, got, err, c.want)
 			continue
 		}
 		for i, text := range got {
 			if !strings.Contains(text, c.want[i]) {
-				t.Errorf("%+v: %q, want %q", c.routers, text, c.want[i])
+				t.Errorf("warning for %+v = %q, want %q", c.routers, text, c.want[i])
 			}
 		}
 	}
 }
 
-// A router is tested unless it is said how it is, and the only one is both.
+// TestRouters checks that dont-publish defaults to auto, and that a single router gets both roles.
 func TestRouters(t *testing.T) {
-	c, err := small().complete()
+	c, err := minimalConfig().complete()
 	if err != nil || c.Routers[0].DontPublish != "auto" || len(c.Routers[0].Roles) != 2 {
-		t.Errorf("%+v, %v", c.Routers, err)
+		t.Errorf("routers = %+v, %v; want auto and both roles", c.Routers, err)
 	}
 	c.Routers[0].DontPublish = "inverted"
 	if r, err := c.configuredRouters(); err != nil || r[0].DontPublish != "inverted" || !r[0].Member || !r[0].Publisher {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("configuredRouters = %+v, %v; want inverted and both roles", r, err)
 	}
 	for _, k := range tomlconf.Keys(Config{}) {
 		for _, inner := range k.Table {
 			if inner.Name == "dont-publish" && inner.Default != `"auto"` {
-				t.Errorf("the tag says %s", inner.Default)
+				t.Errorf("default tag of dont-publish = %s, want auto", inner.Default)
 			}
 		}
 	}
@@ -94,7 +94,8 @@ func TestInherit(t *testing.T) {
 	}
 }
 
-// Changes of routers that cannot be applied are refused before anything is started.
+// TestRouterChanges checks the plan for adding and removing routers, and that changes which require
+// a restart are refused.
 func TestRouterChanges(t *testing.T) {
 	routers := func(c Config) []sharedRouter {
 		all, err := c.configuredRouters()
@@ -106,11 +107,11 @@ func TestRouterChanges(t *testing.T) {
 	set := routerSet{all: routers(Config{OwnRouters: []OwnRouter{{Name: "a"}, {Name: "b"}}})}
 	c, err := set.plan(routers(Config{OwnRouters: []OwnRouter{{Name: "b"}, {Name: "c"}}}))
 	if err != nil || len(c.add) != 1 || c.add[0].Name != "c" || len(c.remove) != 1 || c.remove[0].Name != "a" || c.next[0].Own != set.all[1].Own {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("plan = %+v, %v; want c added, a removed and b kept", c, err)
 	}
-	for _, next := range []Config{small(), {OwnRouters: []OwnRouter{{Name: "a", Bandwidth: 1}}}} {
+	for _, next := range []Config{minimalConfig(), {OwnRouters: []OwnRouter{{Name: "a", Bandwidth: 1}}}} {
 		if _, err := set.plan(routers(next)); !errors.Is(err, ErrRestart) {
-			t.Errorf("%+v: %v", next, err)
+			t.Errorf("plan(%+v) error = %v, want ErrRestart", next, err)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// On stock routers, a directory that cannot be written is named as the reason, is logged at a
-// modest rate, and needs no restart.
+// TestDiskFailure checks that on stock routers an unwritable directory is reported as the cause,
+// does not flood the log, and needs no restart once it is repaired.
 func TestDiskFailure(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -38,22 +38,23 @@ func TestDiskFailure(t *testing.T) {
 		const minutes = 12
 		time.Sleep(minutes * time.Minute)
 		if _, text := admintest.Readiness(view.Snapshot()); !strings.Contains(text, "[-] disk: ") || !strings.Contains(text, dir) || strings.Contains(text, "no member reports") {
-			t.Errorf("status:\n%s", text)
+			t.Errorf("status:\n%s\nwant a failed disk check that names the directory", text)
 		}
 		if lines := strings.Count(log.String(), "\n"); lines > 20*minutes {
-			t.Errorf("%d lines in %d minutes:\n%s", lines, minutes, log)
+			t.Errorf("logged %d lines in %d minutes, want at most 20 per minute:\n%s", lines, minutes, log)
 		}
 		if err := os.Rename(dir+".away", dir); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		if code, text := admintest.Readiness(view.Snapshot()); code != 200 {
-			t.Errorf("a minute after the repair:\n%s", text)
+			t.Errorf("status a minute after the repair:\n%s\nwant ready", text)
 		}
 	})
 }
 
-// The log does not announce a site that is published but cannot answer.
+// TestUnreachableIsNotServed checks that a site that is published but unreachable is not logged as
+// served.
 func TestUnreachableIsNotServed(t *testing.T) {
 	log := new(logtest.Buffer)
 	p := progress{site: &Site{log: slog.New(slog.NewTextHandler(log, nil))}, routers: map[string]routerProgress{}}
@@ -61,7 +62,7 @@ func TestUnreachableIsNotServed(t *testing.T) {
 	for _, own.Unreachable = range []error{os.ErrPermission, nil} {
 		l := &state{Status: onelease.Status{Own: own, Leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}}
 		if p.log(l); strings.Contains(log.String(), "the site is served") != (own.Unreachable == nil) {
-			t.Errorf("unreachable: %v; log:\n%s", own.Unreachable, log)
+			t.Errorf("Unreachable = %v; want the site logged as served only if that is nil:\n%s", own.Unreachable, log)
 		}
 	}
 }

@@ -8,37 +8,38 @@ import (
 	"time"
 )
 
-// A site that another process has taken over ends when nobody was heard for longer than a LeaseSet
-// lives, and no sooner.
+// TestRetirement checks that a replaced site stops only after it has received no message for longer
+// than a LeaseSet's lifetime.
 func TestRetirement(t *testing.T) {
-	began := time.Unix(1_800_000_000, 0)
+	start := time.Unix(1_800_000_000, 0)
 	var r retirement
-	if r.note(1, began.Add(time.Hour)) || r.status() != nil {
-		t.Error("a site ends that publishes")
+	if r.note(1, start.Add(time.Hour)) || r.status() != nil {
+		t.Error("retirement is active before begin")
 	}
-	if !r.begin(began) || r.begin(began.Add(time.Minute)) {
-		t.Error("it retires once")
+	if !r.begin(start) || r.begin(start.Add(time.Minute)) {
+		t.Error("want begin to return true only on the first call")
 	}
 	for _, step := range []struct {
 		after    time.Duration
 		messages uint64
 		over     bool
 	}{{10 * time.Minute, 1, false}, {10*time.Minute + time.Second, 2, false}, {20 * time.Minute, 2, false}, {21*time.Minute + time.Second, 2, true}} {
-		if over := r.note(step.messages, began.Add(step.after)); over != step.over {
-			t.Errorf("after %v: over %v", step.after, over)
+		if over := r.note(step.messages, start.Add(step.after)); over != step.over {
+			t.Errorf("note after %v = %v, want %v", step.after, over, step.over)
 		}
 	}
-	if s := r.status(); !s.Since.Equal(began) || s.Ends.Sub(s.Heard) != idleTimeout {
-		t.Errorf("status %+v", s)
+	if s := r.status(); !s.Since.Equal(start) || s.Ends.Sub(s.Heard) != idleTimeout {
+		t.Errorf("status = %+v, want the start time and an end idleTimeout after the last message", s)
 	}
 }
 
-// Then the process ends without an error.
+// TestRetiredSiteEnds checks that the process exits without an error once its replaced site is
+// idle.
 func TestRetiredSiteEnds(t *testing.T) {
 	s := startSite(t)
-	await(t, s, "it is ready", func() bool { return well(s.Watch()) })
+	await(t, s, "the site is ready", func() bool { return allPassed(s.Watch()) })
 	close(s.Sites()[0].retirement.idle)
-	await(t, s, "it has ended", func() bool {
+	await(t, s, "the process has stopped", func() bool {
 		_, err := os.Stat(s.Control())
 		return errors.Is(err, fs.ErrNotExist)
 	})

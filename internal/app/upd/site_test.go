@@ -25,25 +25,26 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// When services are told to end and are done at once, what they have written still has the
-// time that the Node gives: it is told before they are said to have ended.
+// TestServicesEndAfterNodeIsTold checks that serve returns only after the Node's context is
+// canceled, even if the services stop immediately. This gives their pending data the Node's grace
+// period.
 func TestServicesEndAfterNodeIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Site{set: &daemon.Set{}, log: slog.New(slog.DiscardHandler), begin: make(chan context.Context, 1), served: make(chan struct{})}
-		serving, end := context.WithCancel(t.Context())
-		node, tell := context.WithCancel(t.Context())
-		defer tell()
+		serving, stopServices := context.WithCancel(t.Context())
+		node, stopNode := context.WithCancel(t.Context())
+		defer stopNode()
 		s.begin <- serving
-		end()
+		stopServices()
 		ended := make(chan error, 1)
 		go func() { ended <- s.serve(node, nil) }()
 		synctest.Wait()
 		select {
 		case err := <-ended:
-			t.Errorf("it ended before the Node was told to: %v", err)
+			t.Errorf("serve returned %v before the Node's context was canceled", err)
 		default:
 		}
-		tell()
+		stopNode()
 		synctest.Wait()
 		select {
 		case err := <-ended:
@@ -51,12 +52,12 @@ func TestServicesEndAfterNodeIsTold(t *testing.T) {
 				t.Error(err)
 			}
 		default:
-			t.Error("it has not ended")
+			t.Error("serve did not return after the Node's context was canceled")
 		}
 	})
 }
 
-// startSite has an echo on an embedded network, and runs until the test ends.
+// startSite runs an echo site on an embedded network until the test ends.
 func startSite(t *testing.T) *Process {
 	t.Helper()
 	network := embedded.Start(embedded.Config{})
@@ -79,17 +80,18 @@ func startSite(t *testing.T) *Process {
 	return s
 }
 
-// well reports whether all checks are passed, advisory ones too.
-func well(shown *admin.Snapshot) bool {
-	return !slices.ContainsFunc(shown.Checks, func(c admin.Check) bool { return !c.OK })
+// allPassed reports whether all checks have passed, including advisory ones.
+func allPassed(snapshot *admin.Snapshot) bool {
+	return !slices.ContainsFunc(snapshot.Checks, func(c admin.Check) bool { return !c.OK })
 }
 
-// A site has all metrics of its parts, each frontend's with its name.
+// TestWatch checks that a site exports the metrics of all its components, and labels each
+// frontend's with its name.
 func TestWatch(t *testing.T) {
 	s := startSite(t)
-	await(t, s, "all is well", func() bool { return well(s.Watch()) })
-	shown := s.Watch()
-	lines := strings.Join(admintest.Lines(t, shown), "\n")
+	await(t, s, "all checks pass", func() bool { return allPassed(s.Watch()) })
+	snapshot := s.Watch()
+	lines := strings.Join(admintest.Lines(t, snapshot), "\n")
 	for _, want := range []string{
 		`onelease_frontend_router_up{frontend="member-1"} 1`, `onelease_frontend_router_up{frontend="publisher"} 1`,
 		`onelease_balancer_leaseset_routers 2`, `onelease_backend_frontend_up{frontend="member-2"} 1`, `onelease_node_info{name="",role="up"} 1`,
@@ -98,7 +100,7 @@ func TestWatch(t *testing.T) {
 			t.Errorf("no line %q in\n%s", want, lines)
 		}
 	}
-	rare := &admin.Snapshot{Role: admin.RoleUp} // has the checks that a site without losses and plugins lacks
+	rare := &admin.Snapshot{Role: admin.RoleUp} // holds the metrics that a site without losses or plugins lacks
 	daemon.Measure(rare, backend.Stats{SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
 	daemon.MeasureService(rare, "site", plugin.Stats{})
 	watch.MeasureLeader(rare, &controlpb.Status{
@@ -106,23 +108,24 @@ func TestWatch(t *testing.T) {
 	})
 	daemon.MeasureOwn(rare, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	rare.Join(routerd.Health(router.Status{}), "a")
-	admintest.Complete(t, shown, rare)
+	admintest.Complete(t, snapshot, rare)
 }
 
-// While no balancer leads there is nothing to say of what a leader has done.
+// TestNoLeader checks that the balancer metrics are exported only while the balancer leads.
 func TestNoLeader(t *testing.T) {
 	v := View{Name: "site"}
 	for _, leads := range []bool{true, false} {
-		shown := v.show(&state{at: time.Now(), Status: onelease.Status{Leader: &controlpb.Status{Leader: leads, Publishes: 3}}}, &daemon.Set{})
-		if lines := strings.Join(admintest.Lines(t, shown), "\n"); strings.Contains(lines, "onelease_balancer_") != leads {
-			t.Errorf("leads %v:\n%s", leads, lines)
+		snapshot := v.show(&state{at: time.Now(), Status: onelease.Status{Leader: &controlpb.Status{Leader: leads, Publishes: 3}}}, &daemon.Set{})
+		if lines := strings.Join(admintest.Lines(t, snapshot), "\n"); strings.Contains(lines, "onelease_balancer_") != leads {
+			t.Errorf("Leader = %v; want balancer metrics only from a leader:\n%s", leads, lines)
 		}
 	}
 }
 
-// A router that is not there is named, and why. That there is no other is warned of.
+// TestNoRouter checks that an unreachable router is reported with the cause, and that having a
+// single member causes a warning.
 func TestNoRouter(t *testing.T) {
-	cfg, log := small(), &logtest.Buffer{}
+	cfg, log := minimalConfig(), &logtest.Buffer{}
 	cfg.Dir, cfg.Routers[0].Address, cfg.Logger = t.TempDir(), "127.0.0.1:1", slog.New(slog.NewTextHandler(log, nil))
 	s, err := Start(cfg)
 	if err != nil {
@@ -130,16 +133,16 @@ func TestNoRouter(t *testing.T) {
 	}
 	defer s.Close()
 	if text := log.String(); !strings.Contains(text, "level=WARN msg=\"only one router is a member") {
-		t.Errorf("no warning in\n%s", text)
+		t.Errorf("log has no warning about the single member:\n%s", text)
 	}
-	const says = "[!] router a: no session: router cannot be reached at 127.0.0.1:1"
-	await(t, s, says, func() bool {
+	const want = "[!] router a: no session: router cannot be reached at 127.0.0.1:1"
+	await(t, s, want, func() bool {
 		code, text := admintest.Readiness(s.Watch())
-		return code == 503 && strings.Contains(text, says)
+		return code == 503 && strings.Contains(text, want)
 	})
 }
 
-// await polls, since routers and the parts that talk to them go by the real clock.
+// await polls until ok returns true, because the routers and their clients run in real time.
 func await(t *testing.T, s *Process, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(time.Minute)
@@ -150,12 +153,12 @@ func await(t *testing.T, s *Process, what string, ok func() bool) {
 		case <-tick.C:
 		case <-deadline:
 			_, text := admintest.Readiness(s.Watch())
-			t.Fatalf("not within a minute: %s\n%s", what, text)
+			t.Fatalf("timed out waiting until %s; status:\n%s", what, text)
 		}
 	}
 }
 
-// A site is ready while a visitor would find it and be served.
+// TestWatchChecks checks that a site is ready only while visitors can find it and be served.
 func TestWatchChecks(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	up := func(name string, edit func(*frontend.Status)) frontend.Status {
@@ -173,18 +176,18 @@ func TestWatchChecks(t *testing.T) {
 		code      int
 		line      string
 	}{
-		"all well":     {[]frontend.Status{up("a", member), up("b", publisher)}, 200, "[+] members: 1 up\n[+] publishers: 1 up\n"},
-		"one away":     {[]frontend.Status{up("a", member), up("x", down), up("b", publisher)}, 200, "[!] router x: no session: refused\n"},
-		"no member":    {[]frontend.Status{up("x", down), up("b", publisher)}, 503, "[-] members: none is up: no visitor can be served\n"},
-		"a refuge":     {[]frontend.Status{up("r", refuge), up("b", publisher)}, 503, "[-] members: none is up"},
-		"no publisher": {[]frontend.Status{up("a", member)}, 503, "[-] publishers: none is up: "},
-		"one drains":   {[]frontend.Status{up("a", drains), up("b", publisher)}, 200, "[!] drain a: taken out of service, until 2027-01-15T08:00:00Z\n"},
-		"with no end":  {[]frontend.Status{up("a", endless), up("b", publisher)}, 200, "[!] drain a: taken out of service\n"},
+		"healthy":          {[]frontend.Status{up("a", member), up("b", publisher)}, 200, "[+] members: 1 up\n[+] publishers: 1 up\n"},
+		"one down":         {[]frontend.Status{up("a", member), up("x", down), up("b", publisher)}, 200, "[!] router x: no session: refused\n"},
+		"no member":        {[]frontend.Status{up("x", down), up("b", publisher)}, 503, "[-] members: none is up: no visitor can be served\n"},
+		"a refuge":         {[]frontend.Status{up("r", refuge), up("b", publisher)}, 503, "[-] members: none is up"},
+		"no publisher":     {[]frontend.Status{up("a", member)}, 503, "[-] publishers: none is up: "},
+		"one drains":       {[]frontend.Status{up("a", drains), up("b", publisher)}, 200, "[!] drain a: taken out of service, until 2027-01-15T08:00:00Z\n"},
+		"open-ended drain": {[]frontend.Status{up("a", endless), up("b", publisher)}, 200, "[!] drain a: taken out of service\n"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleUp}
 		checkRoles(s, c.frontends)
 		if code, text := admintest.Readiness(s); code != c.code || !strings.Contains(text, c.line) {
-			t.Errorf("%s: %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
+			t.Errorf("%s: status %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
 		}
 	}
 	for name, c := range map[string]struct {
@@ -199,15 +202,15 @@ func TestWatchChecks(t *testing.T) {
 		s := &admin.Snapshot{Role: admin.RoleUp}
 		checkLeader(s, &controlpb.Status{Merged: c.merged}, now)
 		if code, text := admintest.Readiness(s); code != c.code || !strings.Contains(text, c.line) {
-			t.Errorf("LeaseSet %s: %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
+			t.Errorf("LeaseSet %s: status %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
 		}
 	}
 }
 
 func TestReachableOnStockRouters(t *testing.T) {
 	for reason, want := range map[string]string{"": "[+] reachable", "no tunnels": "[-] reachable: no tunnels"} {
-		shown := (&View{}).show(&state{Status: onelease.Status{Leader: &controlpb.Status{Leader: true, Unreachable: reason}}}, &daemon.Set{})
-		if _, text := admintest.Readiness(shown); !strings.Contains(text, want) {
+		snapshot := (&View{}).show(&state{Status: onelease.Status{Leader: &controlpb.Status{Leader: true, Unreachable: reason}}}, &daemon.Set{})
+		if _, text := admintest.Readiness(snapshot); !strings.Contains(text, want) {
 			t.Errorf("want %q in\n%s", want, text)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 var now = time.Unix(1_800_000_000, 0)
 
-// serving is a frontend that has all.
+// serving returns the status of a healthy frontend.
 func serving() frontend.Status {
 	return frontend.Status{
 		Name: "router-1", Member: true, RouterUp: true, Serving: true, Balancer: "10.0.0.1:7660", Term: 2, Seq: 7,
@@ -27,8 +27,8 @@ func serving() frontend.Status {
 	}
 }
 
-// A check of wants has the status and the line that /readyz has then.
-type wants struct {
+// A readinessCase is a change to the status, with the expected code and line of /readyz.
+type readinessCase struct {
 	name string
 	edit func(s *frontend.Status)
 	code int
@@ -36,9 +36,9 @@ type wants struct {
 }
 
 func TestFrontendReadiness(t *testing.T) {
-	for _, c := range []wants{
-		{"all well", func(*frontend.Status) {}, 200, "[+] leaseset: seq 7 of term 2, expires in 9m0s"},
-		{"router gone", func(s *frontend.Status) { s.RouterUp, s.RouterError = false, "refused" }, 503, "[-] router: no session: refused"},
+	for _, c := range []readinessCase{
+		{"healthy", func(*frontend.Status) {}, 200, "[+] leaseset: seq 7 of term 2, expires in 9m0s"},
+		{"router down", func(s *frontend.Status) { s.RouterUp, s.RouterError = false, "refused" }, 503, "[-] router: no session: refused"},
 		{"at the start", func(s *frontend.Status) { s.RouterUp, s.Serving, s.Seq = false, false, 0 }, 503, "[-] leaseset: none yet"},
 		{"new session", func(s *frontend.Status) { s.Serving = false }, 503, "[-] leaseset: the router has none"},
 		{"expired", func(s *frontend.Status) { s.Expires = now }, 503, "[-] leaseset: the last one, seq 7, has expired"},
@@ -52,19 +52,19 @@ func TestFrontendReadiness(t *testing.T) {
 		c.edit(&s)
 		code, text := admintest.Readiness(Frontend(s, nil, now))
 		if code != c.code || !strings.Contains(text, c.line) {
-			t.Errorf("%s: %d, want %d with %q:\n%s", c.name, code, c.code, c.line, text)
+			t.Errorf("%s: status %d, want %d with %q:\n%s", c.name, code, c.code, c.line, text)
 		}
 	}
 }
 
 func TestFrontendMetrics(t *testing.T) {
-	shown := Frontend(serving(), &guest.Status{Guests: 3}, now)
-	AddFrontendDestinations(shown, serving(), nil, now)
-	admintest.Complete(t, shown)
-	if got, want := shown.Line(), "ready: inbound tunnels: 2, LeaseSet expires in 9m0s"; got != want {
-		t.Errorf("in a line: %q, want %q", got, want)
+	snapshot := Frontend(serving(), &guest.Status{Guests: 3}, now)
+	AddFrontendDestinations(snapshot, serving(), nil, now)
+	admintest.Complete(t, snapshot)
+	if got, want := snapshot.Line(), "ready: inbound tunnels: 2, LeaseSet expires in 9m0s"; got != want {
+		t.Errorf("Line() = %q, want %q", got, want)
 	}
-	lines := admintest.Lines(t, shown)
+	lines := admintest.Lines(t, snapshot)
 	for _, want := range []string{
 		"onelease_frontend_router_up 1", "onelease_frontend_draining 0", "onelease_frontend_tunnels 2", "onelease_frontend_guests 3",
 		"onelease_frontend_packets_in_total 5", "onelease_frontend_tunnels_end_timestamp_seconds 1.80000012e+09",
@@ -73,13 +73,13 @@ func TestFrontendMetrics(t *testing.T) {
 			t.Errorf("no line %q in %s", want, strings.Join(lines, "\n"))
 		}
 	}
-	status, err := json.Marshal(shown.Status)
+	status, err := json.Marshal(snapshot.Status)
 	if err != nil || !strings.Contains(string(status), `"guests":3`) || !strings.Contains(string(status), `"seq":7`) {
-		t.Errorf("status %s, %v", status, err)
+		t.Errorf("status JSON = %s, %v; want 3 guests and seq 7", status, err)
 	}
 }
 
-// leading is a balancer that leads.
+// leading returns the status of a leading balancer.
 func leading() cluster.Status {
 	return cluster.Status{
 		Name: "b1", Office: "leads", Able: true, Leads: true, Leader: "b1", Member: true, Voters: 3, Generation: 1,
@@ -88,7 +88,7 @@ func leading() cluster.Status {
 	}
 }
 
-// working is what it knows: all is well but for a router.
+// working returns a leader's status in which only one router is down.
 func working() *controlpb.Status {
 	s := published()
 	s.Publishes, s.RefugeUntilMs, s.Merged.Published = 2, 1, now.Unix()-5
@@ -103,14 +103,14 @@ func balancerOf(s cluster.Status) *admin.Snapshot {
 }
 
 func TestBalancer(t *testing.T) {
-	shown := balancerOf(leading())
-	admintest.Complete(t, shown)
-	if got, want := shown.Line(), "ready: leads, 6 leases of 2 routers, LeaseSet 5s old; frontends: 1 of 2 are connected"; !strings.HasPrefix(got, want) {
-		t.Errorf("a leader in a line: %q, want %q", got, want)
+	snapshot := balancerOf(leading())
+	admintest.Complete(t, snapshot)
+	if got, want := snapshot.Line(), "ready: leads, 6 leases of 2 routers, LeaseSet 5s old; frontends: 1 of 2 are connected"; !strings.HasPrefix(got, want) {
+		t.Errorf("Line() = %q, want prefix %q", got, want)
 	}
-	code, text := admintest.Readiness(shown)
+	code, text := admintest.Readiness(snapshot)
 	if code != 200 || !strings.Contains(text, "[+] leaseset: leases 6, routers 2, expires in 1m0s\n[+] publication: 12s ago") || !strings.Contains(text, "[!] frontends: 1 of 2 are connected") {
-		t.Errorf("a leader: %d\n%s", code, text)
+		t.Errorf("leader's readiness: status %d, want 200 with a LeaseSet and a frontend warning:\n%s", code, text)
 	}
 	for name, c := range map[string]struct {
 		edit func(s *cluster.Status)
@@ -129,12 +129,12 @@ func TestBalancer(t *testing.T) {
 		s := leading()
 		c.edit(&s)
 		if code, text := admintest.Readiness(balancerOf(s)); code != c.code || !strings.Contains(text, c.line) {
-			t.Errorf("%s: %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
+			t.Errorf("%s: status %d, want %d with %q:\n%s", name, code, c.code, c.line, text)
 		}
 	}
 }
 
-// published is what a leader knows when all is well.
+// published returns the leader's status of a healthy cluster.
 func published() *controlpb.Status {
 	ms := func(ago time.Duration) int64 { return now.Add(-ago).UnixMilli() }
 	return &controlpb.Status{
@@ -158,24 +158,24 @@ func TestLeaderChecks(t *testing.T) {
 		{"published", func(*controlpb.Status) {}, "[+] publication: 12s ago, installed in the routers of p"},
 		{"found", func(*controlpb.Status) {}, "[+] netdb: found by a, 7s ago"},
 		{"clocks", func(*controlpb.Status) {}, "[+] clocks: "},
-		{"all there", func(*controlpb.Status) {}, "[+] frontends: 2 of 2 are connected with a working router"},
+		{"all connected", func(*controlpb.Status) {}, "[+] frontends: 2 of 2 are connected with a working router"},
 		{"no publisher", func(s *controlpb.Status) { s.Publication.Publishers, s.Publication.TakenBy = nil, nil }, "[!] publication: no publisher is connected with a working router: nothing was published for 12s"},
-		{"a slow one", func(s *controlpb.Status) { s.Publication.Publishers = []string{"p", "q"} }, "[!] publication: 12s ago, installed in the routers of p; not in those of q"},
-		{"a moment later", func(s *controlpb.Status) {
+		{"slow publisher", func(s *controlpb.Status) { s.Publication.Publishers = []string{"p", "q"} }, "[!] publication: 12s ago, installed in the routers of p; not in those of q"},
+		{"just published", func(s *controlpb.Status) {
 			s.Publication.TakenBy, s.Publication.AtMs = nil, now.Add(-time.Second).UnixMilli()
 		}, "[+] publication: 1s ago, installed in the routers of none yet"},
-		{"not looked", func(s *controlpb.Status) { s.NetDb = nil }, "[+] netdb: not looked up yet"},
+		{"no lookup yet", func(s *controlpb.Status) { s.NetDb = nil }, "[+] netdb: not looked up yet"},
 		{"one miss", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Misses = false, 2 }, "[+] netdb: not found, last by a, 7s ago; lookups: 2; last found: 7s ago"},
-		{"gone", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; last found: never by this leader: new visitors cannot connect"},
-		{"could not look", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Error = false, "refused" }, "[+] netdb: unknown; last found: 7s ago; the lookup by a, 7s ago failed: refused"},
-		{"cannot look", func(s *controlpb.Status) {
+		{"never found", func(s *controlpb.Status) { s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Misses: 3} }, "[!] netdb: not found, last by a, 7s ago; lookups: 3; last found: never by this leader: new visitors cannot connect"},
+		{"one lookup failed", func(s *controlpb.Status) { s.NetDb.Found, s.NetDb.Error = false, "refused" }, "[+] netdb: unknown; last found: 7s ago; the lookup by a, 7s ago failed: refused"},
+		{"all lookups failed", func(s *controlpb.Status) {
 			s.NetDb = &controlpb.NetDB{AtMs: s.NetDb.AtMs, By: "a", Error: "refused"}
 		}, "[!] netdb: unknown; last found: never by this leader"},
-		{"away", func(s *controlpb.Status) { s.Frontends[1].Attached = false }, "[!] frontends: 1 of 2 are connected with a working router; p is disconnected"},
+		{"disconnected", func(s *controlpb.Status) { s.Frontends[1].Attached = false }, "[!] frontends: 1 of 2 are connected with a working router; p is disconnected"},
 		{"no router", func(s *controlpb.Status) { s.Frontends[0].Up = false }, "; a has no router"},
 		{"a wrong clock", func(s *controlpb.Status) { s.Frontends[0].ClockOffMs = 90_000 }, "[!] clocks: a's clock is +90.0 s off from the leader's: check NTP"},
 		{"no tunnels", func(s *controlpb.Status) { s.Merged, s.Publication = nil, nil }, "[!] leaseset: none signed by this leader yet: no member has reported tunnels"},
-		{"nobody to publish", func(s *controlpb.Status) {
+		{"no LeaseSet and no publisher", func(s *controlpb.Status) {
 			s.Merged, s.Publication, s.Frontends[0].Leases, s.Frontends[1].Up = nil, nil, []*controlpb.Lease{{}}, false
 		}, "[!] leaseset: none signed by this leader yet: no publisher is connected with a working router"},
 		{"a new leader", func(s *controlpb.Status) {
