@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/backend"
 )
 
-// A target that fails is told to visitors without its address, and to the operator
-// with it and once.
+// TestTargetFails checks that visitors get an error page without the target's address, and that the
+// failure is logged once, with the address.
 func TestTargetFails(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -29,24 +29,24 @@ func TestTargetFails(t *testing.T) {
 	ln.Close()
 	w := newWorld(t, &Service{Target: "http://" + addr})
 	for range 3 {
-		answer, body := w.get("/")
-		if answer.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, "not running") {
-			t.Errorf("%s: %s", answer.Status, body)
+		resp, body := w.get("/")
+		if resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, "not running") {
+			t.Errorf("response = %s: %s; want 503 stating that the site is not running", resp.Status, body)
 		}
-		checkSecret(t, answer, body)
+		checkNoLeak(t, resp, body)
 	}
 	if s := w.log.String(); strings.Count(s, "start it, or correct the setting target") != 1 || !strings.Contains(s, addr) {
-		t.Errorf("log:\n%s", s)
+		t.Errorf("want one log entry with the address and a hint:\n%s", s)
 	}
 	if ln, err = net.Listen("tcp", addr); err != nil {
-		t.Skip("another has taken the port: ", err)
+		t.Skip("another process has taken the port: ", err)
 	}
 	server := &http.Server{}
 	go server.Serve(ln)
 	defer server.Close()
 	w.get("/")
 	if s := w.log.String(); strings.Count(s, "target recovered") != 1 {
-		t.Errorf("log:\n%s", s)
+		t.Errorf("want one log entry about the recovery:\n%s", s)
 	}
 }
 
@@ -57,46 +57,46 @@ func TestTargetMisbehaves(t *testing.T) {
 	silent := startTarget(t, func(http.ResponseWriter, *http.Request) { <-release })
 	defer close(release)
 	for target, want := range map[string]int{garbage: 502, cut: 502, silent.URL: 504} {
-		patience := time.Minute
+		timeout := time.Minute
 		if want == http.StatusGatewayTimeout {
-			patience = 50 * time.Millisecond
+			timeout = 50 * time.Millisecond
 		}
-		w := newWorld(t, &Service{Target: target, ResponseTimeout: backend.Duration(patience)})
-		answer, body := w.get("/")
-		if answer.StatusCode != want {
-			t.Errorf("%s, want %d", answer.Status, want)
+		w := newWorld(t, &Service{Target: target, ResponseTimeout: backend.Duration(timeout)})
+		resp, body := w.get("/")
+		if resp.StatusCode != want {
+			t.Errorf("status = %s, want %d", resp.Status, want)
 		}
-		checkSecret(t, answer, body)
+		checkNoLeak(t, resp, body)
 	}
 }
 
-// A response that breaks off must not look whole.
+// TestTargetBreaksOff checks that a truncated response does not look complete to the visitor.
 func TestTargetBreaksOff(t *testing.T) {
 	target, _ := rawTarget(t, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n")
 	w := newWorld(t, &Service{Target: target})
 	conn := w.dial()
 	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if body, err := io.ReadAll(answer.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("%q, %v", body, err)
+	if body, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("body = %q, %v; want ErrUnexpectedEOF", body, err)
 	}
 }
 
-// checkSecret fails the test if an answer of the proxy tells where the target is.
-func checkSecret(t *testing.T, answer *http.Response, body string) {
+// checkNoLeak fails the test if a response reveals anything about the target.
+func checkNoLeak(t *testing.T, resp *http.Response, body string) {
 	t.Helper()
-	all := fmt.Sprint(answer.Header, body)
+	all := fmt.Sprint(resp.Header, body)
 	for _, secret := range []string{"127.0.0.1", "localhost", "target", "dial", "refused", "Date", "Server"} {
 		if strings.Contains(all, secret) {
-			t.Errorf("tells %q: %s", secret, all)
+			t.Errorf("response reveals %q: %s", secret, all)
 		}
 	}
 }
 
-// A reporter is a node whose owner shows how the service is.
+// A reporter is a node that records the service's health reports.
 type reporter struct {
 	node
 	reports chan error
@@ -104,7 +104,8 @@ type reporter struct {
 
 func (r reporter) ReportHealth(err error) { r.reports <- err }
 
-// Whether the target is there is reported at the start and while it runs, and what to do.
+// TestTargetIsWatched checks that the target's availability is reported at startup and when it
+// changes, with a hint.
 func TestTargetIsWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := reporter{reports: make(chan error, 100)}
@@ -117,7 +118,7 @@ func TestTargetIsWatched(t *testing.T) {
 		go p.watch(ctx, r)
 		synctest.Wait()
 		if first, err := <-r.reports, <-r.reports; first != nil || err == nil || !strings.Contains(err.Error(), "start it, or correct the setting target") {
-			t.Errorf("at the start: %v", err)
+			t.Errorf("health at startup = %v, want nil followed by an error with a hint", err)
 		}
 		ln, err := net.Listen("unix", gone)
 		if err != nil {
@@ -125,23 +126,24 @@ func TestTargetIsWatched(t *testing.T) {
 		}
 		time.Sleep(2 * downCheckInterval)
 		if err := latest(r.reports); err != nil {
-			t.Errorf("when it is there: %v", err)
+			t.Errorf("health after the target started = %v, want nil", err)
 		}
 		ln.Close()
 		p.health.recordFailure(errors.New("a visitor was not served"))
 		synctest.Wait()
 		if latest(r.reports) == nil {
-			t.Error("a visitor knows it, the status does not")
+			t.Error("health after a failed request = nil, want an error")
 		}
 		cancel()
 	})
 }
 
-type oneOfSeveral struct{ reporter }
+type failoverReporter struct{ reporter }
 
-func (oneOfSeveral) HasFailover() bool { return true }
+func (failoverReporter) HasFailover() bool { return true }
 
-// Without any visitor, a lost target is reported after one interval.
+// TestCheckInterval checks that a lost target is reported after one interval, even without
+// visitors.
 func TestCheckInterval(t *testing.T) {
 	for setting, want := range map[time.Duration]time.Duration{0: 2 * time.Second, time.Hour: time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -154,7 +156,7 @@ func TestCheckInterval(t *testing.T) {
 				Service: Service{CheckInterval: backend.Duration(setting)}, target: target{network: "unix", address: path},
 				health: health{log: slog.New(slog.DiscardHandler)},
 			}
-			go p.watch(t.Context(), oneOfSeveral{r})
+			go p.watch(t.Context(), failoverReporter{r})
 			synctest.Wait()
 			ln.Close()
 			start := time.Now()

@@ -15,16 +15,16 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// A world is a Service that serves, and a remote that asks it. The targets are
-// real sockets, so the streams are sockets too.
+// A world is a running Service and one visitor. The targets are real sockets, so the streams are
+// sockets too.
 type world struct {
-	t      testing.TB
-	log    logtest.Buffer
-	site   i2p.Destination
-	remote *i2p.Addr
-	addr   string
-	end    context.CancelFunc
-	ended  chan error
+	t       testing.TB
+	log     logtest.Buffer
+	site    i2p.Destination
+	visitor *i2p.Addr
+	addr    string
+	stop    context.CancelFunc
+	done    chan error
 }
 
 func newWorld(t testing.TB, s *Service) *world {
@@ -37,23 +37,23 @@ func newWorld(t testing.TB, s *Service) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{t: t, site: testkit.Keys(t).Destination, remote: i2p.NewAddr(keys.Destination, 4321), addr: ln.Addr().String(), ended: make(chan error, 1)}
+	w := &world{t: t, site: testkit.Keys(t).Destination, visitor: i2p.NewAddr(keys.Destination, 4321), addr: ln.Addr().String(), done: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
-	w.end = cancel
-	go func() { w.ended <- s.Serve(ctx, node{Node: nil, w: w, ln: ln}) }()
+	w.stop = cancel
+	go func() { w.done <- s.Serve(ctx, node{Node: nil, w: w, ln: ln}) }()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-w.ended; err != nil {
+		if err := <-w.done; err != nil {
 			t.Errorf("Serve: %v", err)
 		}
-		if strings.Contains(w.log.String(), w.remote.Hash.Base32()) {
-			t.Errorf("the log names the remote:\n%s", w.log.String())
+		if strings.Contains(w.log.String(), w.visitor.Hash.Base32()) {
+			t.Errorf("log contains the visitor's address:\n%s", w.log.String())
 		}
 	})
 	return w
 }
 
-// A node has one port, which is ln.
+// A node is a backend.Node whose only port is ln.
 type node struct {
 	backend.Node
 	w  *world
@@ -79,17 +79,17 @@ func (l listener) Accept() (net.Conn, error) {
 	return stream{c.(*net.TCPConn), l.w}, nil
 }
 
-// A stream is a socket with the address of a remote.
+// A stream is a socket that reports the visitor's I2P address as its remote address.
 type stream struct {
 	*net.TCPConn
 	w *world
 }
 
-func (s stream) RemoteAddr() net.Addr { return s.w.remote }
+func (s stream) RemoteAddr() net.Addr { return s.w.visitor }
 
 func (s stream) Reset() error { return s.SetLinger(0) }
 
-// dial begins a stream.
+// dial opens a stream.
 func (w *world) dial() *net.TCPConn {
 	w.t.Helper()
 	conn, err := net.Dial("tcp", w.addr)
@@ -100,24 +100,24 @@ func (w *world) dial() *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// ask sends a request and returns the response with its body.
-func (w *world) ask(r *http.Request) (*http.Response, string) {
+// do sends a request and returns the response and its body.
+func (w *world) do(r *http.Request) (*http.Response, string) {
 	w.t.Helper()
 	r.URL.Scheme, r.URL.Host, r.RequestURI = "http", w.addr, ""
 	client := &http.Client{
 		Transport:     &http.Transport{DisableKeepAlives: true, DisableCompression: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	answer, err := client.Do(r)
+	resp, err := client.Do(r)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return answer, string(body)
+	return resp, string(body)
 }
 
 func (w *world) get(path string, header ...string) (*http.Response, string) {
@@ -130,5 +130,5 @@ func (w *world) get(path string, header ...string) (*http.Response, string) {
 		name, value, _ := strings.Cut(line, ": ")
 		r.Header[name] = append(r.Header[name], value)
 	}
-	return w.ask(r)
+	return w.do(r)
 }

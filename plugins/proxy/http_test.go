@@ -17,16 +17,15 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// startTarget is an HTTP server on this host.
+// startTarget starts a local HTTP server.
 func startTarget(t *testing.T, handle http.HandlerFunc) *httptest.Server {
 	server := httptest.NewServer(handle)
 	t.Cleanup(server.Close)
 	return server
 }
 
-// rawTarget answers the first request with what it is given, and returns the bytes
-// of the request's header.
-func rawTarget(t *testing.T, answer string) (url string, got <-chan string) {
+// rawTarget answers the first request with response, and delivers the request's raw header on got.
+func rawTarget(t *testing.T, response string) (url string, got <-chan string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -50,7 +49,7 @@ func rawTarget(t *testing.T, answer string) (url string, got <-chan string) {
 			header.WriteByte(b)
 		}
 		requests <- header.String()
-		io.WriteString(conn, answer)
+		io.WriteString(conn, response)
 	}()
 	t.Cleanup(func() {
 		ln.Close()
@@ -59,7 +58,8 @@ func rawTarget(t *testing.T, answer string) (url string, got <-chan string) {
 	return "http://" + ln.Addr().String(), requests
 }
 
-// The bytes that a target gets from a visitor who claims to be all sorts of people.
+// TestRequestHeaders checks the exact header that the target receives from a visitor who forges
+// identity headers.
 func TestRequestHeaders(t *testing.T) {
 	target, got := rawTarget(t, "HTTP/1.1 204 No Content\r\n\r\n")
 	w := newWorld(t, &Service{Target: target})
@@ -75,11 +75,11 @@ func TestRequestHeaders(t *testing.T) {
 		"User-Agent: MYOB/6.66\r\n" +
 		"Accept-Encoding: br, x-i2p-gzip\r\n" +
 		"Cookie: a=b\r\n" +
-		"X-I2P-DestB32: " + w.remote.Hash.Base32() + "\r\n" +
-		"X-I2P-DestB64: " + w.remote.Destination.Base64() + "\r\n" +
-		"X-I2P-DestHash: " + i2p.Base64.EncodeToString(w.remote.Hash[:]) + "\r\n\r\n"
+		"X-I2P-DestB32: " + w.visitor.Hash.Base32() + "\r\n" +
+		"X-I2P-DestB64: " + w.visitor.Destination.Base64() + "\r\n" +
+		"X-I2P-DestHash: " + i2p.Base64.EncodeToString(w.visitor.Hash[:]) + "\r\n\r\n"
 	if header := <-got; header != want {
-		t.Errorf("the target got\n%s\nwant\n%s", header, want)
+		t.Errorf("the target received\n%s\nwant\n%s", header, want)
 	}
 }
 
@@ -87,12 +87,12 @@ func TestSpoofHost(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Host) })
 	for spoof, want := range map[string]string{"": "site.i2p", "shop.local:8080": "shop.local:8080"} {
 		if _, body := newWorld(t, &Service{Target: target.URL, SpoofHost: spoof}).get("/"); body != want {
-			t.Errorf("%q: Host is %q, want %q", spoof, body, want)
+			t.Errorf("spoof-host %q: Host = %q, want %q", spoof, body, want)
 		}
 	}
 }
 
-// A target tells all about itself; visitors get none of that.
+// TestResponseHeaders checks that headers which identify the target are removed.
 func TestResponseHeaders(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, _ *http.Request) {
 		for name := range responseNames {
@@ -115,16 +115,16 @@ func TestResponseHeaders(t *testing.T) {
 		Got1xxResponse: func(code int, header textproto.MIMEHeader) error {
 			hints++
 			if len(header) != 1 || code != http.StatusEarlyHints {
-				t.Errorf("%d with %v", code, header)
+				t.Errorf("informational response = %d with %v, want 103 with only Link", code, header)
 			}
 			return nil
 		},
 	}))
-	answer, body := w.ask(r)
+	resp, body := w.do(r)
 	want := http.Header{"Content-Type": {"text/plain"}, "Content-Length": {"4"}, "Link": {"</style.css>"},
 		"Cache-Control": {"max-age=60"}}
-	if fmt.Sprint(answer.Header) != fmt.Sprint(want) || body != "page" || hints != 1 {
-		t.Errorf("header\n%v, want\n%v; body %q, %d hints", answer.Header, want, body, hints)
+	if fmt.Sprint(resp.Header) != fmt.Sprint(want) || body != "page" || hints != 1 {
+		t.Errorf("header =\n%v, want\n%v; body = %q and %d early hints, want page and 1", resp.Header, want, body, hints)
 	}
 }
 
@@ -144,15 +144,15 @@ func TestUpgrade(t *testing.T) {
 	conn := w.dial()
 	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	in := bufio.NewReader(conn)
-	answer, err := http.ReadResponse(in, nil)
-	if err != nil || answer.StatusCode != http.StatusSwitchingProtocols || len(answer.Header) != 2 {
-		t.Fatalf("%v, %v", answer, err)
+	resp, err := http.ReadResponse(in, nil)
+	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols || len(resp.Header) != 2 {
+		t.Fatalf("response = %v, %v; want 101 with 2 headers", resp, err)
 	}
 	io.WriteString(conn, "hello")
-	want := w.remote.Hash.Base32() + "hello"
+	want := w.visitor.Hash.Base32() + "hello"
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(in, got); err != nil || string(got) != want {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("read after the upgrade = %q, %v; want %q", got, err, want)
 	}
 	conn.Close()
 }
@@ -167,7 +167,7 @@ func TestUnixTarget(t *testing.T) {
 	go server.Serve(ln)
 	defer server.Close()
 	if _, body := newWorld(t, &Service{Target: "unix:" + socket}).get("/x"); body != "site.i2p/x" {
-		t.Errorf("got %q", body)
+		t.Errorf("body = %q, want site.i2p/x", body)
 	}
 }
 

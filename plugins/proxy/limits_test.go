@@ -33,22 +33,22 @@ func TestLimitsOfRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if answer, _ := w.ask(r); answer.StatusCode != test.status {
-			t.Errorf("%s, want %d", answer.Status, test.status)
+		if resp, _ := w.do(r); resp.StatusCode != test.status {
+			t.Errorf("status = %s, want %d", resp.Status, test.status)
 		}
 	}
 	if err := <-read; err != nil {
-		t.Errorf("1000 bytes: %v", err)
+		t.Errorf("the target's read of a 1000-byte body failed: %v", err)
 	}
 	if err := <-read; err == nil {
-		t.Error("the target has taken a body that was cut off")
+		t.Error("the target read an oversized body without error")
 	}
 	if s := w.log.String(); strings.Contains(s, "level=ERROR") {
-		t.Errorf("the target is blamed:\n%s", s)
+		t.Errorf("an oversized body was logged as a failure of the target:\n%s", s)
 	}
 }
 
-// A visitor whose request does not arrive is no fault of the target's.
+// TestRequestBreaksOff checks that an incomplete request is not logged as a failure of the target.
 func TestRequestBreaksOff(t *testing.T) {
 	target := startTarget(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) })
 	parsed, err := parseTarget(target.URL)
@@ -64,7 +64,7 @@ func TestRequestBreaksOff(t *testing.T) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	if w.Code != http.StatusBadRequest || log.String() != "" {
-		t.Errorf("%d, log:\n%s", w.Code, log.String())
+		t.Errorf("status = %d, want 400 and an empty log; log:\n%s", w.Code, log.String())
 	}
 }
 
@@ -72,43 +72,44 @@ func TestRefusals(t *testing.T) {
 	target := startTarget(t, func(http.ResponseWriter, *http.Request) {})
 	w := newWorld(t, &Service{Target: target.URL, RejectInproxy: true})
 	for _, name := range inproxyHeaders {
-		if answer, body := w.get("/", name+": x"); answer.StatusCode != http.StatusForbidden || !strings.Contains(body, "I2P only") {
-			t.Errorf("%s: %s %q", name, answer.Status, body)
+		if resp, body := w.get("/", name+": x"); resp.StatusCode != http.StatusForbidden || !strings.Contains(body, "I2P only") {
+			t.Errorf("response with %s = %s %q, want 403", name, resp.Status, body)
 		}
 	}
-	if answer, _ := w.get("/"); answer.StatusCode != http.StatusOK {
-		t.Errorf("without: %s", answer.Status)
+	if resp, _ := w.get("/"); resp.StatusCode != http.StatusOK {
+		t.Errorf("status without inproxy headers = %s, want 200", resp.Status)
 	}
 	conn := w.dial()
 	io.WriteString(conn, "CONNECT example.com:443 HTTP/1.1\r\nHost: example.com:443\r\n\r\n")
-	if answer, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || answer.StatusCode != http.StatusMethodNotAllowed {
-		t.Errorf("CONNECT: %v, %v", answer, err)
+	if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || resp.StatusCode != http.StatusMethodNotAllowed {
+		t.Errorf("CONNECT = %v, %v; want 405", resp, err)
 	}
 }
 
 func TestMaxPerRemote(t *testing.T) {
-	begun, end := make(chan bool), make(chan bool)
+	started, release := make(chan bool), make(chan bool)
 	target := startTarget(t, func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
-			begun <- true
-			<-end
+			started <- true
+			<-release
 		}
 	})
 	w := newWorld(t, &Service{Target: target.URL, MaxPerRemote: 1})
 	slow := w.dial()
 	io.WriteString(slow, "GET /slow HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-	<-begun
-	if answer, _ := w.get("/"); answer.StatusCode != http.StatusTooManyRequests || answer.Header.Get("Retry-After") == "" {
-		t.Errorf("a second one: %v", answer)
+	<-started
+	if resp, _ := w.get("/"); resp.StatusCode != http.StatusTooManyRequests || resp.Header.Get("Retry-After") == "" {
+		t.Errorf("second concurrent response = %v, want 429 with Retry-After", resp)
 	}
-	close(end)
+	close(release)
 	io.Copy(io.Discard, slow)
-	if answer, _ := w.get("/"); answer.StatusCode != http.StatusOK {
-		t.Errorf("after that: %s", answer.Status)
+	if resp, _ := w.get("/"); resp.StatusCode != http.StatusOK {
+		t.Errorf("status after the first request finished = %s, want 200", resp.Status)
 	}
 }
 
-// Whether an upload is wanted is for the target to say, before it is sent.
+// TestUploadIsRefusedBeforeItIsSent checks that the target decides on Expect: 100-continue before
+// the body is sent.
 func TestUploadIsRefusedBeforeItIsSent(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/take" {
@@ -123,9 +124,9 @@ func TestUploadIsRefusedBeforeItIsSent(t *testing.T) {
 		in := bufio.NewReader(conn)
 		io.WriteString(conn, "POST "+path+" HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n")
 		for _, status := range want {
-			answer, err := http.ReadResponse(in, nil)
-			if err != nil || answer.StatusCode != status {
-				t.Fatalf("%s: %v, %v, want %d", path, answer, err, status)
+			resp, err := http.ReadResponse(in, nil)
+			if err != nil || resp.StatusCode != status {
+				t.Fatalf("POST %s = %v, %v; want %d", path, resp, err, status)
 			}
 			if status == 100 {
 				io.WriteString(conn, "hello")

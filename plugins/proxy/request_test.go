@@ -147,7 +147,7 @@ func TestHeaderPlaceholders(t *testing.T) {
 		io.WriteString(w, r.Header.Get("X-Real-Ip")+" "+r.Header.Get("X-User"))
 	})
 	w := newWorld(t, &Service{Target: target.URL, Headers: []string{"X-Real-IP: {ip}", "X-User: {b32}"}})
-	if _, body := w.get("/"); !strings.HasPrefix(body, "2001:db8:") || !strings.HasSuffix(body, " "+w.remote.Hash.Base32()) {
+	if _, body := w.get("/"); !strings.HasPrefix(body, "2001:db8:") || !strings.HasSuffix(body, " "+w.visitor.Hash.Base32()) {
 		t.Errorf("the target received %q, want an address in 2001:db8::/32 and the visitor's b32 address", body)
 	}
 }
@@ -187,7 +187,7 @@ func TestExplicitZeroIsNoLimit(t *testing.T) {
 		t.Errorf("settings = %+v, want three limits of -1", s)
 	}
 	r := testkit.Must(http.NewRequest("PUT", "/", strings.NewReader(strings.Repeat("x", 33<<20))))
-	if _, body := newWorld(t, s).ask(r); body != fmt.Sprint(33<<20) {
+	if _, body := newWorld(t, s).do(r); body != fmt.Sprint(33<<20) {
 		t.Errorf("upload of 33 MiB: response = %.100q, want its size", body)
 	}
 }

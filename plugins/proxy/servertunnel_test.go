@@ -24,7 +24,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// A tunnelWorld serves Services on a Host in memory, to two visitors.
+// A tunnelWorld runs Services on an in-memory Host with two visitors.
 type tunnelWorld struct {
 	*servicetest.World
 	t          *testing.T
@@ -48,7 +48,7 @@ func newTunnelWorld(t *testing.T) *tunnelWorld {
 	return w
 }
 
-// serve returns when the services have opened that many ports.
+// serve starts the services and waits until they have opened the given number of ports.
 func (w *tunnelWorld) serve(ports int, services ...backend.Service) {
 	w.open.Add(ports)
 	w.services <- backend.Services(services...)
@@ -101,7 +101,7 @@ func (w *tunnelWorld) get(r *servicetest.Remote, port uint16) string {
 func (w *tunnelWorld) want(want string, got ...string) {
 	w.t.Helper()
 	if strings.Join(got, " ") != want {
-		w.t.Errorf("got %q, want %q", got, want)
+		w.t.Errorf("results = %q, want %q", got, want)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestAccessListsAndRates(t *testing.T) {
 	w.want("refused refused ok", w.read(w.bob, 5), w.read(w.bob, 5), w.read(w.alice, 5))
 	log := w.log.String()
 	if n := strings.Count(log, "streams refused"); n != 5 || strings.Contains(log, w.bob.Destination().Base32()) {
-		t.Errorf("want one entry for each service, without the visitor:\n%s", log)
+		t.Errorf("want one log entry for each service, without the visitor's address:\n%s", log)
 	}
 }
 
@@ -192,7 +192,7 @@ func udpTarget(t *testing.T) string {
 	return "udp://" + conn.LocalAddr().String()
 }
 
-// exchange sends a datagram to a udpTarget, and returns the address that it saw.
+// exchange sends a datagram to a udpTarget and returns the source address that the target saw.
 func (w *tunnelWorld) exchange(r *servicetest.Remote, kind backend.Kind, from, to uint16) string {
 	w.t.Helper()
 	conn, err := r.ListenPacket(kind, from)
@@ -208,7 +208,7 @@ func (w *tunnelWorld) exchange(r *servicetest.Remote, kind backend.Kind, from, t
 	n, _, err := conn.ReadFrom(buffer)
 	seen, ok := strings.CutPrefix(string(buffer[:n]), "ping ")
 	if err != nil || !ok {
-		w.t.Fatalf("reply %q, %v", buffer[:n], err)
+		w.t.Fatalf("reply = %q, %v; want the echoed ping", buffer[:n], err)
 	}
 	return seen
 }
@@ -225,7 +225,7 @@ func TestUDPTarget(t *testing.T) {
 		w.exchange(w.bob, backend.Datagram, 1002, 0):     true,
 	}
 	if len(seen) != 4 {
-		t.Errorf("visitors and their ports share sockets: %v", seen)
+		t.Errorf("source addresses = %v, want 4: one for each visitor and port", seen)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestUniqueLocal(t *testing.T) {
 	web := &Service{Port: 80, UniqueLocal: true, Target: startTarget(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, ip(r.RemoteAddr)) }).URL}
 	if runtime.GOOS != "linux" {
 		if web.Check() == nil {
-			t.Error("unique-local was accepted")
+			t.Error("unique-local was accepted, want an error outside Linux")
 		}
 		return
 	}
@@ -242,13 +242,14 @@ func TestUniqueLocal(t *testing.T) {
 	w := newTunnelWorld(t)
 	w.serve(3, web, &Service{Port: 22, UniqueLocal: true, Target: strings.Replace(tcp, "127.0.0.1", "localhost", 1)}, &Service{Port: 53, UniqueLocal: true, Target: udpTarget(t)})
 	p := proxy{Service: *web}
-	for _, r := range []*servicetest.Remote{w.alice, w.bob, w.alice} { // an idle HTTP connection serves its own visitor only
+	for _, r := range []*servicetest.Remote{w.alice, w.bob, w.alice} { // an idle HTTP connection is reused only for the same visitor
 		own := p.source(i2p.NewAddr(r.Destination(), 0)).String()
 		w.want(own+" "+own+" "+own, w.get(r, 80), w.read(r, 22), ip(w.exchange(r, backend.Datagram, 1000, 53)))
 	}
 }
 
-// A visitor can choose the beginning of its hash.
+// TestUniqueLocalIsNeverTrusted checks that no hash maps to 127.0.0.1 or another address that the
+// target may trust, because a visitor can choose the first bytes of its hash.
 func TestUniqueLocalIsNeverTrusted(t *testing.T) {
 	p := proxy{Service: Service{UniqueLocal: true}, target: target{address: "127.64.0.2:80"}}
 	for hash, want := range map[i2p.Hash]string{
@@ -262,7 +263,7 @@ func TestUniqueLocalIsNeverTrusted(t *testing.T) {
 		{255, 255, 255}:  "127.63.255.255",
 	} {
 		if got := p.source(&i2p.Addr{Hash: hash}); got != netip.MustParseAddr(want) {
-			t.Errorf("%v: %v, want %v", hash[:3], got, want)
+			t.Errorf("source for hash %v = %v, want %v", hash[:3], got, want)
 		}
 	}
 }

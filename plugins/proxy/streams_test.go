@@ -15,8 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// The other tests go over sockets. I2P's streams work too: ends of one direction, and
-// resets.
+// TestOverStreams checks half-closes and resets over real I2P streams. The other tests use sockets.
 func TestOverStreams(t *testing.T) {
 	target := tcpTarget(t, func(conn *net.TCPConn) {
 		defer conn.Close()
@@ -34,14 +33,13 @@ func TestOverStreams(t *testing.T) {
 		conn.CloseWrite()
 		got, err := io.ReadAll(conn)
 		if !errors.Is(err, want) || err == nil && string(got) != strings.ToUpper(text) {
-			t.Errorf("%d bytes, %v, want %v", len(got), err, want)
+			t.Errorf("read %d bytes, error %v; want error %v", len(got), err, want)
 		}
 		conn.Close()
 	}
 }
 
-// startStreams has s served by a Host in memory, in real time since its target is a
-// socket.
+// startStreams serves s on an in-memory Host. It runs in real time, because the target is a socket.
 func startStreams(t *testing.T, s *Service) (dial func() *streaming.Stream) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -59,7 +57,7 @@ func startStreams(t *testing.T, s *Service) (dial func() *streaming.Stream) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		ended <- backend.Run(ctx, host, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
-			return s.Serve(ctx, opened{node, ready})
+			return s.Serve(ctx, notifyingNode{node, ready})
 		}))
 	}()
 	t.Cleanup(func() {
@@ -71,9 +69,9 @@ func startStreams(t *testing.T, s *Service) (dial func() *streaming.Stream) {
 		f.Close()
 	})
 	<-ready
-	remote := network.NewRemote(0, false)
+	visitor := network.NewRemote(0, false)
 	return func() *streaming.Stream {
-		conn, err := remote.Stack.Dial(t.Context(), streaming.NewRemote(keys.Destination), 0, 22)
+		conn, err := visitor.Stack.Dial(t.Context(), streaming.NewRemote(keys.Destination), 0, 22)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -81,13 +79,13 @@ func startStreams(t *testing.T, s *Service) (dial func() *streaming.Stream) {
 	}
 }
 
-// opened tells when the port is open.
-type opened struct {
+// A notifyingNode closes ready once the port is open.
+type notifyingNode struct {
 	backend.Node
 	ready chan struct{}
 }
 
-func (o opened) Listen(port uint16) (net.Listener, error) {
+func (o notifyingNode) Listen(port uint16) (net.Listener, error) {
 	defer close(o.ready)
 	return o.Node.Listen(port)
 }

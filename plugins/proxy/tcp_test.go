@@ -33,7 +33,8 @@ func tcpTarget(t *testing.T, handle func(*net.TCPConn)) (url string) {
 	return "tcp://" + ln.Addr().String()
 }
 
-// A target that answers once it has read all needs each direction to end by itself.
+// TestTCPHalfClose checks that the visitor's half-close reaches a target that replies only after
+// EOF.
 func TestTCPHalfClose(t *testing.T) {
 	target := tcpTarget(t, func(conn *net.TCPConn) {
 		defer conn.Close()
@@ -45,7 +46,7 @@ func TestTCPHalfClose(t *testing.T) {
 	io.WriteString(conn, text)
 	conn.CloseWrite()
 	if got, err := io.ReadAll(conn); err != nil || string(got) != strings.ToUpper(text) {
-		t.Errorf("%d bytes, %v", len(got), err)
+		t.Errorf("read %d bytes, %v; want %d in upper case", len(got), err, len(text))
 	}
 }
 
@@ -60,16 +61,16 @@ func TestTCPOtherHalfClose(t *testing.T) {
 	})
 	conn := newWorld(t, &Service{Target: target}).dial()
 	if text, err := io.ReadAll(conn); string(text) != "greeting" || err != nil {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("read = %q, %v; want greeting", text, err)
 	}
 	io.WriteString(conn, "answer")
 	conn.CloseWrite()
 	if text := <-got; text != "answer" {
-		t.Errorf("the target got %q", text)
+		t.Errorf("the target received %q, want answer", text)
 	}
 }
 
-// Resets pass in both directions: they are not ends.
+// TestTCPResets checks that a reset is forwarded as a reset in both directions, and not as EOF.
 func TestTCPResets(t *testing.T) {
 	read := make(chan error, 1)
 	target := tcpTarget(t, func(conn *net.TCPConn) {
@@ -89,7 +90,7 @@ func TestTCPResets(t *testing.T) {
 	conn := w.dial()
 	io.WriteString(conn, "r")
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the remote reads %v", err)
+		t.Errorf("visitor's read error = %v, want ECONNRESET", err)
 	}
 	conn = w.dial()
 	io.WriteString(conn, "x")
@@ -97,7 +98,7 @@ func TestTCPResets(t *testing.T) {
 	conn.SetLinger(0)
 	conn.Close()
 	if err := <-read; !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the target reads %v", err)
+		t.Errorf("target's read error = %v, want ECONNRESET", err)
 	}
 }
 
@@ -108,27 +109,28 @@ func TestTCPTargetIsDown(t *testing.T) {
 	}
 	target := "tcp://" + ln.Addr().String()
 	w := newWorld(t, &Service{Target: target})
-	ln.Close() // not before, or else the world could have got the same port
+	ln.Close() // closing it earlier could let newWorld take the same port
 	wantReset(t, w)
 	if !w.log.Await("start it, or correct the setting target") || !w.log.Await(target) {
-		t.Errorf("log:\n%s", w.log.String())
+		t.Errorf("want the target and a hint in the log:\n%s", w.log.String())
 	}
 }
 
-// wantReset begins a stream that must be reset.
+// wantReset opens a stream and checks that it is reset.
 func wantReset(t *testing.T, w *world) {
 	t.Helper()
-	conn, err := net.Dial("tcp", w.addr) // the reset may come before that is done
+	conn, err := net.Dial("tcp", w.addr) // the reset may arrive before Dial returns
 	if err == nil {
 		defer conn.Close()
 		_, err = conn.Read(make([]byte, 1))
 	}
 	if !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("a stream that was to be reset: %v", err)
+		t.Errorf("stream error = %v, want ECONNRESET", err)
 	}
 }
 
-// A stream goes on after the service was told to end; Serve waits for it.
+// TestTCPDrain checks that an open stream continues after the service's context is canceled, and
+// that Serve waits for it.
 func TestTCPDrain(t *testing.T) {
 	target := tcpTarget(t, func(conn *net.TCPConn) {
 		defer conn.Close()
@@ -136,16 +138,16 @@ func TestTCPDrain(t *testing.T) {
 	})
 	w := newWorld(t, &Service{Target: target, MaxPerRemote: 1})
 	conn := w.dial()
-	chat := func() {
+	echo := func() {
 		io.WriteString(conn, "word")
 		got := make([]byte, 4)
 		if _, err := io.ReadFull(conn, got); err != nil || string(got) != "word" {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf("echo = %q, %v; want word", got, err)
 		}
 	}
-	chat()
-	wantReset(t, w) // it is one too many
-	w.end()
+	echo()
+	wantReset(t, w) // exceeds MaxPerRemote
+	w.stop()
 	for { // until the port is closed
 		c, err := net.Dial("tcp", w.addr)
 		if err != nil {
@@ -153,14 +155,14 @@ func TestTCPDrain(t *testing.T) {
 		}
 		c.Close()
 	}
-	chat()
-	conn.Close() // and the world's end waits for Serve
+	echo()
+	conn.Close() // the cleanup then waits for Serve
 }
 
 func TestBadInput(t *testing.T) {
 	for _, test := range []struct {
 		s    Service
-		says string
+		want string
 	}{
 		{Service{}, "setting target: value is empty: want http://HOST:PORT"},
 		{Service{Target: "127.0.0.1:8080"}, "setting target"},
@@ -195,8 +197,8 @@ func TestBadInput(t *testing.T) {
 		{Service{Target: "http://127.0.0.1", ResponseTimeout: 30}, "setting response-timeout: invalid duration 30ns"},
 	} {
 		err := test.s.Serve(t.Context(), nil)
-		if err == nil || !strings.Contains(err.Error(), test.says) || !strings.HasPrefix(err.Error(), "proxy: ") || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: %v, want %q", test.s.Target, err, test.says)
+		if err == nil || !strings.Contains(err.Error(), test.want) || !strings.HasPrefix(err.Error(), "proxy: ") || strings.Contains(err.Error(), "secret") {
+			t.Errorf("target %q: Serve error = %v, want %q", test.s.Target, err, test.want)
 		}
 	}
 	for text, want := range map[string]target{
@@ -208,7 +210,7 @@ func TestBadInput(t *testing.T) {
 		"tcp://localhost:22":   {false, "tcp", "localhost:22", false},
 	} {
 		if got, err := parseTarget(text); err != nil || got != want {
-			t.Errorf("%s: %+v, %v", text, got, err)
+			t.Errorf("parseTarget(%s) = %+v, %v; want %+v", text, got, err, want)
 		}
 	}
 }

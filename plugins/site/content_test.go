@@ -37,21 +37,21 @@ func TestEncodings(t *testing.T) {
 		{Service{}, "/LICENSE", "gzip", "", "permission is granted"},
 	} {
 		test.s.Root = root
-		w := ask(t, test.s, "GET", test.file, "Accept-Encoding: "+test.accept)
+		w := request(t, test.s, "GET", test.file, "Accept-Encoding: "+test.accept)
 		body := w.Body.String()
 		if z, err := gzip.NewReader(strings.NewReader(body)); err == nil && test.encoding == "gzip" {
 			unzipped, err := io.ReadAll(z)
 			if err != nil || len(body) > len(unzipped)/2 {
-				t.Errorf("%s: %d bytes compressed are %d, %v", test.file, len(body), len(unzipped), err)
+				t.Errorf("%s: %d compressed bytes expand to %d, error %v; want at least twice as many", test.file, len(body), len(unzipped), err)
 			}
 			body = string(unzipped)
 		}
 		if got := w.Header().Get("Content-Encoding"); got != test.encoding || body != test.body {
-			t.Errorf("%+v: %q, %.40q", test, got, body)
+			t.Errorf("%+v: got encoding %q and body %.40q", test, got, body)
 		}
-		again := ask(t, test.s, "GET", test.file, "Accept-Encoding: "+test.accept, "If-None-Match: "+w.Header().Get("Etag"))
+		again := request(t, test.s, "GET", test.file, "Accept-Encoding: "+test.accept, "If-None-Match: "+w.Header().Get("Etag"))
 		if again.Code != http.StatusNotModified || again.Body.Len() != 0 {
-			t.Errorf("%+v: asked again: %d", test, again.Code)
+			t.Errorf("%+v: status with If-None-Match = %d, want 304 without a body", test, again.Code)
 		}
 	}
 }
@@ -65,14 +65,14 @@ func TestTypes(t *testing.T) {
 		"/photo.png": "image/png",
 		"/LICENSE":   "text/plain; charset=utf-8",
 	} {
-		if got := ask(t, Service{Root: root}, "GET", target).Header().Get("Content-Type"); got != want {
-			t.Errorf("%s is %q, want %q", target, got, want)
+		if got := request(t, Service{Root: root}, "GET", target).Header().Get("Content-Type"); got != want {
+			t.Errorf("Content-Type of %s = %q, want %q", target, got, want)
 		}
 	}
 }
 
-// Of a page that is not in UTF-8 the header does not say that it is: browsers would
-// believe it more than the page.
+// TestEncodingOfText checks that Content-Type claims UTF-8 only for files that are UTF-8, because
+// browsers prefer the header to the page's own declaration.
 func TestEncodingOfText(t *testing.T) {
 	root := newSite(t)
 	for name, test := range map[string]struct{ content, want string }{
@@ -90,19 +90,19 @@ func TestEncodingOfText(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(root, name), []byte(test.content), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if got := ask(t, Service{Root: root}, "GET", "/"+name).Header().Get("Content-Type"); got != test.want {
-			t.Errorf("%s is %q, want %q", name, got, test.want)
+		if got := request(t, Service{Root: root}, "GET", "/"+name).Header().Get("Content-Type"); got != test.want {
+			t.Errorf("Content-Type of %s = %q, want %q", name, got, test.want)
 		}
 	}
-	if got := ask(t, Service{Root: root}, "GET", "/nothing").Header().Get("Content-Type"); got != "text/html" {
-		t.Errorf("the page for what is not found is %q", got)
+	if got := request(t, Service{Root: root}, "GET", "/nothing").Header().Get("Content-Type"); got != "text/html" {
+		t.Errorf("Content-Type of the 404 page = %q, want text/html", got)
 	}
 }
 
 func TestRanges(t *testing.T) {
 	root := newSite(t)
 	s := Service{Root: root}
-	tag := ask(t, s, "GET", "/words.txt").Header().Get("Etag")
+	tag := request(t, s, "GET", "/words.txt").Header().Get("Etag")
 	for _, test := range []struct {
 		header []string
 		status int
@@ -116,27 +116,27 @@ func TestRanges(t *testing.T) {
 		{[]string{"If-None-Match: " + tag}, 304, ""},
 		{[]string{`If-None-Match: "other"`}, 200, words},
 	} {
-		w := ask(t, s, "GET", "/words.txt", test.header...)
+		w := request(t, s, "GET", "/words.txt", test.header...)
 		if w.Code != test.status || w.Body.String() != test.body {
-			t.Errorf("%q: %d %.60q", test.header, w.Code, w.Body)
+			t.Errorf("GET with %q = %d %.60q, want %d %.60q", test.header, w.Code, w.Body, test.status, test.body)
 		}
 	}
 }
 
-// The tag is that of the content, whatever else changes, and not of the time.
+// TestTags checks that the ETag depends only on the content, and not on the modification time.
 func TestTags(t *testing.T) {
 	root := newSite(t)
 	file := filepath.Join(root, "words.txt")
 	h := newHandler(Service{Root: root}, slog.New(slog.DiscardHandler))
-	tag := func() string { return askHandler(h, "GET", "/words.txt").Header().Get("Etag") }
+	tag := func() string { return requestFrom(h, "GET", "/words.txt").Header().Get("Etag") }
 	first := tag()
 	if err := os.Chtimes(file, time.Time{}, time.Unix(1, 0)); err != nil {
 		t.Fatal(err)
 	}
 	if got := tag(); got != first {
-		t.Errorf("touched: %s, want %s", got, first)
+		t.Errorf("ETag after Chtimes = %s, want %s", got, first)
 	}
-	// A build that gives all files the same time replaces it by one of the same size.
+	// Replace the file with one of the same size and time, as a reproducible build would.
 	other := filepath.Join(root, "other")
 	if err := os.WriteFile(other, []byte(strings.ToUpper(words)), 0o644); err != nil {
 		t.Fatal(err)
@@ -146,9 +146,9 @@ func TestTags(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := tag(); got == first {
-		t.Error("another file has the same tag")
+		t.Error("ETag is unchanged after the content was replaced")
 	}
-	if got := ask(t, Service{Root: root}, "GET", "/inside.txt").Header().Get("Etag"); got != tag() {
-		t.Errorf("the same content has tags %s and %s", got, tag())
+	if got := request(t, Service{Root: root}, "GET", "/inside.txt").Header().Get("Etag"); got != tag() {
+		t.Errorf("ETags of the same content = %s and %s, want them equal", got, tag())
 	}
 }

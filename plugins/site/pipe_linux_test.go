@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Opening a named pipe waits for somebody to write.
+// TestPipesAreNoFiles checks that named pipes are treated as missing, because opening one would
+// block.
 func TestPipesAreNoFiles(t *testing.T) {
 	root := newSite(t)
 	for _, name := range []string{"pipe", "404.html", "plain/index.html", "app.js.br"} {
@@ -16,8 +17,8 @@ func TestPipesAreNoFiles(t *testing.T) {
 		}
 	}
 	for target, want := range map[string]int{"/pipe": 404, "/nothing": 404, "/plain/": 404, "/app.js": 200} {
-		if w := ask(t, Service{Root: root}, "GET", target, "Accept-Encoding: br"); w.Code != want {
-			t.Errorf("%s: %d, want %d", target, w.Code, want)
+		if w := request(t, Service{Root: root}, "GET", target, "Accept-Encoding: br"); w.Code != want {
+			t.Errorf("GET %s = %d, want %d", target, w.Code, want)
 		}
 	}
 }

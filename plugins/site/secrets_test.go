@@ -16,13 +16,13 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// released holds files that earlier releases stored.
-const released = "../../test/released/testdata/"
+// releasedDir holds files written by earlier releases.
+const releasedDir = "../../test/released/testdata/"
 
-// checkRefused checks that the response for a path is that for a missing file.
+// checkRefused checks that the response for path is the same as for a missing file.
 func checkRefused(t *testing.T, s Service, path string, header ...string) {
 	t.Helper()
-	got, want := ask(t, s, "GET", path, header...), ask(t, s, "GET", "/missing", header...)
+	got, want := request(t, s, "GET", path, header...), request(t, s, "GET", "/missing", header...)
 	if got.Code != http.StatusNotFound || fmt.Sprint(got.Header(), got.Body) != fmt.Sprint(want.Header(), want.Body) {
 		t.Errorf("GET %s = %d %v %.40q, want the response for a missing file", path, got.Code, got.Header(), got.Body)
 	}
@@ -37,7 +37,7 @@ func TestSecretsAreRecognisedByContent(t *testing.T) {
 		"config/up.toml", "config/backend.toml", "config/balancer.toml", "config/frontend.toml", "config/sam.toml",
 		"4a45c36/config/router.toml", "4a45c36/router/router.keys", "4a45c36/router/router.access", "4a45c36/sessions/sessions.1",
 	} {
-		contents[name] = string(testkit.Must(os.ReadFile(released + name)))
+		contents[name] = string(testkit.Must(os.ReadFile(releasedDir + name)))
 	}
 	for name, content := range contents {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestSecretsAreRecognisedByContent(t *testing.T) {
 			checkRefused(t, s, "/photo.png", "Range: bytes=0-9")
 			checkRefused(t, s, "/link.txt")
 			for _, path := range []string{"/", "/missing", "/dir/", "/app.js"} {
-				body := ask(t, s, "GET", path, "Accept-Encoding: gzip").Body.String()
+				body := request(t, s, "GET", path, "Accept-Encoding: gzip").Body.String()
 				if strings.Contains(body, content) || strings.Contains(body, "photo") {
 					t.Errorf("GET %s = %.60q, want neither the secret nor its name", path, body)
 				}
@@ -62,7 +62,7 @@ func TestSecretsAreRecognisedByContent(t *testing.T) {
 
 func TestStateDirectoriesAndPasswordsAreRefused(t *testing.T) {
 	s := Service{Root: t.TempDir(), List: true}
-	testkit.Check(t, os.CopyFS(s.Root+"/state", os.DirFS(released+"4a45c36/router")))
+	testkit.Check(t, os.CopyFS(s.Root+"/state", os.DirFS(releasedDir+"4a45c36/router")))
 	testkit.Check(t, os.Symlink("state/peers.json", s.Root+"/peers.json"))
 	testkit.Check(t, os.Symlink("state", s.Root+"/alias"))
 	testkit.WriteFile(t, s.Root+"/admin-token", "correct horse\n", 0o600)
@@ -81,14 +81,14 @@ func TestOrdinaryFilesAreNoSecrets(t *testing.T) {
 		"robots.txt":         "User-agent: *",
 		"hosts.txt":          "site.i2p=" + destination.Base64() + "\n",
 		"destination.txt":    destination.Base64(),
-		"ca.crt":             string(testkit.Must(os.ReadFile(released + "cluster/b1/ca.crt"))),
+		"ca.crt":             string(testkit.Must(os.ReadFile(releasedDir + "cluster/b1/ca.crt"))),
 		"tutorial.html":      "<pre>\n-----BEGIN PRIVATE KEY-----\n...\n</pre>",
 		"Cargo.toml":         "[package]\nname = \"x\"\n",
 		"LICENSE":            "Permission is granted\nto anybody.\n",
 		".well-known/policy": "none",
 	} {
 		testkit.WriteFile(t, filepath.Join(s.Root, name), content, 0o600)
-		if w := ask(t, s, "GET", "/"+name); w.Code != http.StatusOK {
+		if w := request(t, s, "GET", "/"+name); w.Code != http.StatusOK {
 			t.Errorf("GET /%s = %d, want 200", name, w.Code)
 		}
 	}

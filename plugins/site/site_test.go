@@ -14,10 +14,10 @@ import (
 	"testing"
 )
 
-// words is text that is worth compressing.
+// words is text that compresses well.
 var words = strings.Repeat("one Destination, many routers, one LeaseSet. ", 100)
 
-// newSite is a site on disk: its directory, and one beside it that has a secret.
+// newSite creates a site's directory, next to a directory that holds a secret.
 func newSite(t *testing.T) (root string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -59,13 +59,13 @@ func newSite(t *testing.T) (root string) {
 	return root
 }
 
-// ask sends a request; header is "Name: value" lines.
-func ask(t *testing.T, s Service, method, target string, header ...string) *httptest.ResponseRecorder {
+// request sends a request to s. Each header is a "Name: value" line.
+func request(t *testing.T, s Service, method, target string, header ...string) *httptest.ResponseRecorder {
 	t.Helper()
-	return askHandler(newHandler(s, slog.New(slog.NewTextHandler(t.Output(), nil))), method, target, header...)
+	return requestFrom(newHandler(s, slog.New(slog.NewTextHandler(t.Output(), nil))), method, target, header...)
 }
 
-func askHandler(h http.Handler, method, target string, header ...string) *httptest.ResponseRecorder {
+func requestFrom(h http.Handler, method, target string, header ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, "/", nil)
 	u, err := url.ParseRequestURI(target) // as net/http does
 	if err != nil {
@@ -129,9 +129,9 @@ func TestPaths(t *testing.T) {
 		"/" + strings.Repeat("a/", 3000): {404, none},
 		"/" + strings.Repeat("a", 3000):  {404, none},
 	} {
-		w := ask(t, Service{Root: root}, "GET", target)
+		w := request(t, Service{Root: root}, "GET", target)
 		if w.Code != want.status || w.Body.String() != want.body {
-			t.Errorf("%.60s: %d %.80q, want %d %.80q", target, w.Code, w.Body, want.status, want.body)
+			t.Errorf("GET %.60s = %d %.80q, want %d %.80q", target, w.Code, w.Body, want.status, want.body)
 		}
 	}
 }
@@ -144,9 +144,9 @@ func TestRedirects(t *testing.T) {
 		"/plain":     "plain/",
 		"/plain/x:y": "./x:y/",
 	} {
-		w := ask(t, Service{Root: root}, "GET", target)
+		w := request(t, Service{Root: root}, "GET", target)
 		if w.Code != http.StatusMovedPermanently || w.Header().Get("Location") != want {
-			t.Errorf("%s: %d to %q, want %q", target, w.Code, w.Header().Get("Location"), want)
+			t.Errorf("GET %s = %d with Location %q, want a redirect to %q", target, w.Code, w.Header().Get("Location"), want)
 		}
 	}
 }
@@ -156,20 +156,21 @@ func TestMethods(t *testing.T) {
 	for method, want := range map[string]int{
 		"GET": 200, "HEAD": 200, "OPTIONS": 204, "POST": 405, "PUT": 405, "DELETE": 405, "TRACE": 405, "CONNECT": 405,
 	} {
-		w := ask(t, Service{Root: root}, method, "/words.txt")
+		w := request(t, Service{Root: root}, method, "/words.txt")
 		if w.Code != want {
-			t.Errorf("%s: %d, want %d", method, w.Code, want)
+			t.Errorf("%s: status = %d, want %d", method, w.Code, want)
 		}
 		if (want >= 204) != (w.Header().Get("Allow") == allowedMethods) {
-			t.Errorf("%s: Allow is %q", method, w.Header().Get("Allow"))
+			t.Errorf("%s: Allow = %q, want it set only for 204 and 405", method, w.Header().Get("Allow"))
 		}
 		if method == "HEAD" && w.Body.Len() != 0 {
-			t.Errorf("HEAD has a body of %d bytes", w.Body.Len())
+			t.Errorf("HEAD response has a body of %d bytes, want none", w.Body.Len())
 		}
 	}
 }
 
-// The headers of every kind of answer, all of them: none tells hosts apart.
+// TestHeaders checks the complete set of headers for each kind of response. None may help to
+// distinguish hosts.
 func TestHeaders(t *testing.T) {
 	root := newSite(t)
 	always := "Content-Security-Policy Referrer-Policy X-Content-Type-Options "
@@ -180,20 +181,20 @@ func TestHeaders(t *testing.T) {
 		"/dir":       always + "Cache-Control Location ",
 		"/nothing":   always + "Cache-Control Content-Type ",
 	} {
-		header := ask(t, Service{Root: root}, "GET", target).Header()
+		header := request(t, Service{Root: root}, "GET", target).Header()
 		for name, values := range header {
 			if len(values) > 0 && !strings.Contains(want, name+" ") {
-				t.Errorf("%s: header %s: %q", target, name, values)
+				t.Errorf("GET %s: unexpected header %s: %q", target, name, values)
 			}
 		}
 		for name := range strings.FieldsSeq(want) {
 			if header.Get(name) == "" {
-				t.Errorf("%s: no %s", target, name)
+				t.Errorf("GET %s: missing header %s", target, name)
 			}
 		}
 	}
-	if csp := ask(t, Service{Root: root, CSP: "none"}, "GET", "/").Header()["Content-Security-Policy"]; csp != nil {
-		t.Errorf("policy %q", csp)
+	if csp := request(t, Service{Root: root, CSP: "none"}, "GET", "/").Header()["Content-Security-Policy"]; csp != nil {
+		t.Errorf("Content-Security-Policy = %q with the setting none, want no header", csp)
 	}
 }
 
@@ -206,36 +207,37 @@ func TestNotFoundPage(t *testing.T) {
 	}
 	for name, want := range map[string]string{"": "<h1>404.html", "lost.htm": "<h1>lost.htm", "none": "404 Not Found\n",
 		"../secret/key.dat": "404 Not Found\n", "plain": "404 Not Found\n"} {
-		w := ask(t, Service{Root: root, NotFound: name}, "GET", "/nothing")
+		w := request(t, Service{Root: root, NotFound: name}, "GET", "/nothing")
 		if w.Code != 404 || w.Body.String() != want || w.Header().Get("Etag") != "" {
-			t.Errorf("%q: %d %q", name, w.Code, w.Body)
+			t.Errorf("NotFound %q: response = %d %q, want 404 %q without an ETag", name, w.Code, w.Body, want)
 		}
 	}
 }
 
 func TestListing(t *testing.T) {
 	root := newSite(t)
-	w := ask(t, Service{Root: root, List: true}, "GET", "/plain/")
+	w := request(t, Service{Root: root, List: true}, "GET", "/plain/")
 	for _, want := range []string{`<a href="a%20b&amp;c.txt">a b&amp;c.txt</a>`, `<a href="./x:y/">x:y/</a>`, `href="../"`, "11 B"} {
 		if !strings.Contains(w.Body.String(), want) {
-			t.Errorf("no %s in\n%s", want, w.Body)
+			t.Errorf("listing does not contain %s:\n%s", want, w.Body)
 		}
 	}
 	if s := w.Body.String(); strings.Contains(s, "hidden") || strings.Contains(s, "out.txt") {
-		t.Errorf("shows too much:\n%s", s)
+		t.Errorf("listing shows a hidden file or a link outside the root:\n%s", s)
 	}
-	if w := ask(t, Service{Root: root, List: true, Hidden: true}, "GET", "/plain/"); !strings.Contains(w.Body.String(), ".hidden") {
-		t.Errorf("hidden files are not shown:\n%s", w.Body)
+	if w := request(t, Service{Root: root, List: true, Hidden: true}, "GET", "/plain/"); !strings.Contains(w.Body.String(), ".hidden") {
+		t.Errorf("listing with Hidden omits hidden files:\n%s", w.Body)
 	}
-	if w := ask(t, Service{Root: root, Hidden: true}, "GET", "/.git/config"); w.Code != 200 {
-		t.Errorf("a hidden file: %d", w.Code)
+	if w := request(t, Service{Root: root, Hidden: true}, "GET", "/.git/config"); w.Code != 200 {
+		t.Errorf("status of a hidden file with Hidden = %d, want 200", w.Code)
 	}
-	if w := ask(t, Service{Root: root, List: true}, "GET", "/dir/"); w.Body.String() != "<h1>dir" {
-		t.Errorf("in place of an index: %s", w.Body)
+	if w := request(t, Service{Root: root, List: true}, "GET", "/dir/"); w.Body.String() != "<h1>dir" {
+		t.Errorf("body of a directory with an index = %s, want the index page", w.Body)
 	}
 }
 
-// Each link of a listing leads to its file, whatever that is called.
+// TestWhatIsListedIsServed checks that each link in a listing leads to its file, however unusual
+// the name.
 func TestWhatIsListedIsServed(t *testing.T) {
 	root := t.TempDir()
 	names := []string{"caf\xe9.txt", "café.txt", "100%.txt", "%41", "a?b#c", "a&b<c>\"'", " ", "a\nb", "x:y", "..."}
@@ -248,10 +250,10 @@ func TestWhatIsListedIsServed(t *testing.T) {
 		}
 	}
 	s := Service{Root: root, List: true, Hidden: true}
-	listing := ask(t, s, "GET", "/").Body.String()
+	listing := request(t, s, "GET", "/").Body.String()
 	links := regexp.MustCompile(`href="([^"]*)"`).FindAllStringSubmatch(listing, -1)
 	if len(links) != 2*len(names) {
-		t.Errorf("%d links, want %d", len(links), 2*len(names))
+		t.Errorf("listing has %d links, want %d", len(links), 2*len(names))
 	}
 	base, _ := url.Parse("/")
 	for _, link := range links {
@@ -259,37 +261,37 @@ func TestWhatIsListedIsServed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := ask(t, s, "GET", u.String())
+		w := request(t, s, "GET", u.String())
 		if isDir := strings.HasSuffix(u.Path, "/"); w.Code != http.StatusOK || !isDir && w.Body.String() != u.Path[1:] || isDir && !strings.Contains(w.Body.String(), "below/") {
-			t.Errorf("%q gives %d %.99q", link[1], w.Code, w.Body)
+			t.Errorf("GET %q = %d %.99q, want the linked file or directory", link[1], w.Code, w.Body)
 		}
 	}
 	if strings.Count(listing, ">café.txt</a>") != 2 {
-		t.Errorf("names are not for people:\n%s", listing)
+		t.Errorf("listing does not show both encodings of café.txt as readable text:\n%s", listing)
 	}
 }
 
-// A new version of a site takes the place of the old one.
+// TestRootIsReplaced checks that the root directory can be replaced while the site is served.
 func TestRootIsReplaced(t *testing.T) {
 	root := newSite(t)
 	h := newHandler(Service{Root: root}, slog.New(slog.DiscardHandler))
 	if err := os.Rename(root, root+".old"); err != nil {
 		t.Fatal(err)
 	}
-	if w := askHandler(h, "GET", "/"); w.Code != http.StatusServiceUnavailable || strings.Contains(w.Body.String(), root) {
-		t.Errorf("without its directory: %d %q", w.Code, w.Body)
+	if w := requestFrom(h, "GET", "/"); w.Code != http.StatusServiceUnavailable || strings.Contains(w.Body.String(), root) {
+		t.Errorf("response without a root = %d %q, want 503 without the path", w.Code, w.Body)
 	}
 	if err := os.Rename(filepath.Join(root+".old", "plain"), root); err != nil {
 		t.Fatal(err)
 	}
-	if w := askHandler(h, "GET", "/x:y/deep.txt"); w.Body.String() != "deep" {
-		t.Errorf("the new one: %d %q", w.Code, w.Body)
+	if w := requestFrom(h, "GET", "/x:y/deep.txt"); w.Body.String() != "deep" {
+		t.Errorf("response from the new root = %d %q, want deep", w.Code, w.Body)
 	}
 }
 
 func TestBadInput(t *testing.T) {
 	root := newSite(t)
-	for says, s := range map[string]Service{
+	for want, s := range map[string]Service{
 		"setting root is empty":           {},
 		"does not exist":                  {Root: filepath.Join(root, "none")},
 		"is a file":                       {Root: filepath.Join(root, "index.html")},
@@ -298,18 +300,18 @@ func TestBadInput(t *testing.T) {
 		"setting min-to-gzip is negative": {Root: root, MinToGzip: -1},
 		"setting content-security-policy": {Root: root, CSP: "default-src\nself"},
 	} {
-		if err := s.Serve(context.Background(), nil); err == nil || !strings.Contains(err.Error(), says) || !strings.HasPrefix(err.Error(), "site: ") {
-			t.Errorf("%v, want %q", err, says)
+		if err := s.Serve(context.Background(), nil); err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "site: ") {
+			t.Errorf("Serve error = %v, want %q", err, want)
 		}
 	}
 }
 
-// A root in the home directory is written as a shell takes it.
+// TestHomeRoot checks that a leading ~ in root means the home directory.
 func TestHomeRoot(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	s := Service{Root: "~/www"}
 	if s.SetDefaults(); s.Root != filepath.Join(home, "www") {
-		t.Errorf("root is %q", s.Root)
+		t.Errorf("Root = %q, want www in the home directory", s.Root)
 	}
 }

@@ -31,22 +31,23 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A deployment is a running site with the settings of the contract. A field is nil if its assembly has no
-// such setting or command.
+// A deployment is a running site with the settings of the contract. A field is nil if the
+// deployment does not support that setting or command.
 type deployment struct {
 	dest i2p.Destination
-	// routers returns whether each router is up, as an operator sees it.
+	// routers reports whether each router is up, as shown to an operator.
 	routers func() map[string]bool
-	// listed returns how many leases of a router the status shows as listed.
+	// listed returns the number of a router's leases that the status shows as listed.
 	listed  func(router string) uint32
 	drain   func(router string, on bool) error
 	resolve func(name string) error
-	// subscribes means that resolve knows the kind's names.
+	// subscribes is set if resolve knows the names in the kind's subscription.
 	subscribes bool
 	node       backend.Node
-	// options are those that the LeaseSet must have, with one key.
+	// options are the options that the LeaseSet must have. If they are set, it must also have
+	// exactly one key.
 	options i2p.Mapping
-	// certificate is the directory of one that was due for renewal.
+	// certificate is the directory of a node whose certificate was due for renewal.
 	certificate string
 }
 
@@ -87,7 +88,7 @@ func byStart(t *testing.T, k *kind) *deployment {
 // inBackground runs a daemon until the test ends.
 func inBackground(t *testing.T, run func(context.Context) error) {
 	var running sync.WaitGroup
-	running.Go(func() { _ = run(t.Context()) }) // streams may be cut, with the routers dead
+	running.Go(func() { _ = run(t.Context()) }) // may fail, because streams are cut when the routers are killed
 	t.Cleanup(running.Wait)
 }
 
@@ -105,8 +106,8 @@ func byUp(t *testing.T, k *kind) *deployment {
 	return d.watch(func() watch.ClusterStatus { return ct.Must(upd.Ask(t.Context(), up.Control())).Balancer })
 }
 
-// byCluster has a leader whose clock is five minutes fast. Its frontends are nodes of their own, or run
-// in the backend's process.
+// byCluster deploys a cluster whose leader's clock is five minutes fast. If separate is set, the
+// frontends are separate nodes; otherwise they run in the backend's process.
 func byCluster(separate bool) func(*testing.T, *kind) *deployment {
 	return func(t *testing.T, k *kind) *deployment {
 		c := ct.New(t, 1, nil)
@@ -151,7 +152,7 @@ func bySAM(t *testing.T, k *kind) *deployment {
 		replies := bufio.NewScanner(conn)
 		replies.Scan() // HELLO REPLY
 		if !replies.Scan() || !strings.Contains(replies.Text(), "RESULT=OK") {
-			return fmt.Errorf("reply %.200q", replies.Text())
+			return fmt.Errorf("reply = %.200q, want RESULT=OK", replies.Text())
 		}
 		return nil
 	}

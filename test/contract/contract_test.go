@@ -14,7 +14,7 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// The settings of every site. None is a default.
+// Every site uses these settings. None equals its default.
 const (
 	hops    = 4
 	tunnels = 4
@@ -37,7 +37,7 @@ func TestContract(t *testing.T) {
 					k := newKind(t)
 					k.serveFeed(t)
 					d := deploy(t, k)
-					for _, clause := range []func(*testing.T, *kind, *deployment){leaseSet, visit, lookup, hostNames, keys, certificate, drain, status, tunnelSettings} {
+					for _, clause := range []func(*testing.T, *kind, *deployment){checkLeaseSet, checkVisit, checkLookup, checkHostNames, checkKeys, checkCertificate, checkDrain, checkStatus, checkTunnelSettings} {
 						clause(t, k, d)
 					}
 				})
@@ -46,8 +46,9 @@ func TestContract(t *testing.T) {
 	}
 }
 
-// The netDB has the configured leases and options, dated by the routers' clocks.
-func leaseSet(t *testing.T, k *kind, d *deployment) {
+// checkLeaseSet checks that the netDB has the configured leases and options, dated by the routers'
+// clocks.
+func checkLeaseSet(t *testing.T, k *kind, d *deployment) {
 	var ls *i2p.LeaseSet2
 	defer func() {
 		if t.Failed() && ls != nil {
@@ -60,45 +61,47 @@ func leaseSet(t *testing.T, k *kind, d *deployment) {
 		return ls != nil && (d.listed == nil || len(ls.Leases) == leases)
 	})
 	if ahead := time.Until(ls.Published); ahead > time.Minute {
-		t.Errorf("the LeaseSet is dated %v ahead", ahead)
+		t.Errorf("LeaseSet is dated %v in the future, want at most a minute", ahead)
 	}
 	if !maps.Equal(ls.Options, d.options) || d.options != nil && len(ls.Keys) != 1 {
-		t.Errorf("the LeaseSet has %d keys and the options %v, want %v", len(ls.Keys), ls.Options, d.options)
+		t.Errorf("LeaseSet has %d keys and options %v, want %v", len(ls.Keys), ls.Options, d.options)
 	}
 }
 
-func visit(t *testing.T, k *kind, d *deployment) {
+func checkVisit(t *testing.T, k *kind, d *deployment) {
 	if got, err := ct.Get(k.visitor, d.dest, 2*time.Minute); got != page || err != nil {
-		t.Fatalf("got page %q, %v", got, err)
+		t.Fatalf("page = %q, %v; want %q", got, err, page)
 	}
 }
 
-func lookup(t *testing.T, k *kind, d *deployment) {
+func checkLookup(t *testing.T, k *kind, d *deployment) {
 	if d.resolve == nil {
 		return
 	}
 	ct.Await(t, "the visitor's address", func() bool { return d.resolve(k.visitor.Destination().Base32()) == nil })
 	if d.resolve(i2p.Hash{1}.Base32()) == nil {
-		t.Error("an unused address was found")
+		t.Error("an unused address was resolved, want an error")
 	}
 }
 
-// A subscription is fetched over I2P, and not by the site's Destination.
-func hostNames(t *testing.T, k *kind, d *deployment) {
+// checkHostNames checks that a subscription is fetched over I2P, by a Destination other than the
+// site's.
+func checkHostNames(t *testing.T, k *kind, d *deployment) {
 	if !d.subscribes {
 		return
 	}
 	ct.Await(t, "the subscribed name", func() bool { return d.resolve("listed.i2p") == nil })
 	if d.resolve("unlisted.i2p") == nil {
-		t.Error("an unlisted name was found")
+		t.Error("an unlisted name was resolved, want an error")
 	}
 	if <-k.fetchers == d.dest.Hash() {
-		t.Error("the site has fetched the subscription itself")
+		t.Error("the subscription was fetched by the site's own Destination")
 	}
 }
 
-// Datagrams of protocol 17 need the Destination's own key, which a cluster hands over by policy.
-func keys(t *testing.T, _ *kind, d *deployment) {
+// checkKeys checks that the node can use protocol 17 datagrams. They need the master key, which a
+// cluster hands over if its policy allows it.
+func checkKeys(t *testing.T, _ *kind, d *deployment) {
 	if d.node == nil {
 		return
 	}
@@ -107,7 +110,7 @@ func keys(t *testing.T, _ *kind, d *deployment) {
 	}
 }
 
-func certificate(t *testing.T, _ *kind, d *deployment) {
+func checkCertificate(t *testing.T, _ *kind, d *deployment) {
 	if d.certificate == "" {
 		return
 	}
@@ -117,7 +120,7 @@ func certificate(t *testing.T, _ *kind, d *deployment) {
 	})
 }
 
-func drain(t *testing.T, k *kind, d *deployment) {
+func checkDrain(t *testing.T, k *kind, d *deployment) {
 	if d.drain == nil {
 		return
 	}
@@ -128,18 +131,18 @@ func drain(t *testing.T, k *kind, d *deployment) {
 		t.Fatal(err)
 	}
 	if d.drain(second, true) == nil || d.drain("nobody", true) == nil {
-		t.Error("the last router or an unknown one was drained")
+		t.Error("draining the last router or an unknown one succeeded, want an error")
 	}
 	ct.Await(t, "the drain", func() bool { return d.listed(first) == 0 && d.listed(second) > 0 })
-	visit(t, k, d)
+	checkVisit(t, k, d)
 	if err := d.drain(first, false); err != nil {
 		t.Fatal(err)
 	}
 	ct.Await(t, "the end of the drain", both)
 }
 
-// A dead router stays in the status, as down.
-func status(t *testing.T, k *kind, d *deployment) {
+// checkStatus checks that a killed router remains in the status and is shown as down.
+func checkStatus(t *testing.T, k *kind, d *deployment) {
 	want := map[string]bool{}
 	for _, r := range k.routers {
 		want[r.Name] = true
@@ -150,8 +153,8 @@ func status(t *testing.T, k *kind, d *deployment) {
 	ct.Await(t, "the dead router", func() bool { return maps.Equal(d.routers(), want) })
 }
 
-func tunnelSettings(t *testing.T, k *kind, d *deployment) {
+func checkTunnelSettings(t *testing.T, k *kind, d *deployment) {
 	if in, out, quantity := k.tunnels(1, d.dest.Hash()); in != hops || out != hops || quantity != tunnels {
-		t.Errorf("%d inbound hops, and %d outbound tunnels of %d hops", in, quantity, out)
+		t.Errorf("inbound hops = %d, outbound tunnels = %d, outbound hops = %d; want %d, %d and %d", in, quantity, out, hops, tunnels, hops)
 	}
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/app/admin/admintest"
 )
 
-// The demo is shown as a site is, and a router's death at once.
+// TestWatched checks that the demo reports its status like a site, and reports a killed router
+// immediately.
 func TestWatched(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
@@ -29,24 +30,24 @@ func TestWatched(t *testing.T) {
 		defer w.close()
 		view := w.view()
 		if code, text := admintest.Readiness(view.Snapshot()); code != 503 || !strings.Contains(text, "[-] leaseset: none signed") {
-			t.Errorf("at the start: %d\n%s", code, text)
+			t.Errorf("readiness at startup: status %d, want 503 without a LeaseSet:\n%s", code, text)
 		}
 		if err := w.waitReady(t.Context(), cfg, func(*controlpb.Status) {}); err != nil {
 			t.Fatal(err)
 		}
 		code, text := admintest.Readiness(view.Snapshot())
 		if code != 200 || strings.Count(text, "[+] router ") != 5 || !strings.Contains(text, "[+] leaseset: leases 12, routers 4") {
-			t.Errorf("when it is ready: %d\n%s", code, text)
+			t.Errorf("readiness once ready: status %d, want 200 with 5 routers and 12 leases:\n%s", code, text)
 		}
 		w.network.Router("router-2").Kill()
 		synctest.Wait()
 		if code, text := admintest.Readiness(view.Snapshot()); code != 200 || !strings.Contains(text, "[!] router router-2: no session") {
-			t.Errorf("when a router was killed: %d\n%s", code, text)
+			t.Errorf("readiness after the kill: status %d, want 200 with a warning about router-2:\n%s", code, text)
 		}
 	})
 }
 
-// The history of the demo has what happened in it: a router was killed, and a leader.
+// TestPlotted checks that the demo's history reflects the kills of a router and of the leader.
 func TestPlotted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -67,20 +68,21 @@ func TestPlotted(t *testing.T) {
 			t.Fatal(err)
 		}
 		killed := r.events[0].report.Target
-		left := map[string]string{routerName(0): routerName(1), routerName(1): routerName(0)}[killed]
-		moved := movesOf(t, watcher)
-		for line, least := range map[string]float64{
-			"leases/" + killed: 5, "publishes/": 2, "failovers/" + left + " installed": 1, "throughput/out": 2 * float64(downloadRate), "stalls/resumed": 1,
+		survivor := map[string]string{routerName(0): routerName(1), routerName(1): routerName(0)}[killed]
+		changes := totalChanges(t, watcher)
+		for line, minChange := range map[string]float64{
+			"leases/" + killed: 5, "publishes/": 2, "failovers/" + survivor + " installed": 1, "throughput/out": 2 * float64(downloadRate), "stalls/resumed": 1,
 		} {
-			if moved[line] < least {
-				t.Errorf("%s rose and fell by %v in all, want %v", line, moved[line], least)
+			if changes[line] < minChange {
+				t.Errorf("total change of %s = %v, want at least %v", line, changes[line], minChange)
 			}
 		}
 	})
 }
 
-// movesOf is by how much each line of the history rose and fell from point to point in all.
-func movesOf(t *testing.T, w *admin.Watcher) map[string]float64 {
+// totalChanges returns, for each line of the history, the sum of the absolute differences between
+// consecutive points.
+func totalChanges(t *testing.T, w *admin.Watcher) map[string]float64 {
 	answer := httptest.NewRecorder()
 	w.Handler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/history.json", nil))
 	var history struct {
@@ -93,7 +95,7 @@ func movesOf(t *testing.T, w *admin.Watcher) map[string]float64 {
 		}
 	}
 	if err := json.Unmarshal(answer.Body.Bytes(), &history); err != nil {
-		t.Fatalf("%v in %s", err, answer.Body)
+		t.Fatalf("decode JSON: %v in %s", err, answer.Body)
 	}
 	all := map[string]float64{}
 	for _, chart := range history.Charts {

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// program is a command with what is hard to write in troff.
+// program returns a command whose help needs escaping in troff.
 func program() *cobra.Command {
 	root := &cobra.Command{Use: "one", Short: "The root"}
 	sub := &cobra.Command{
@@ -53,11 +53,11 @@ Last, it\(aqs <so>.
 `
 	got := string(Page(sub, Header{Date: time.Date(2026, 11, 26, 0, 0, 0, 0, time.UTC), Source: "One 1.0"}))
 	if got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
+		t.Errorf("Page =\n%s\nwant\n%s", got, want)
 	}
 }
 
-// TestWrite: each command that the help shows has a page, and the same ones each time.
+// TestWrite checks that Write creates one page for each visible command.
 func TestWrite(t *testing.T) {
 	dir := t.TempDir()
 	if err := Write(dir, program(), Header{}); err != nil {
@@ -69,13 +69,13 @@ func TestWrite(t *testing.T) {
 	}
 	want := []string{filepath.Join(dir, "one-two.1"), filepath.Join(dir, "one.1")}
 	if !slices.Equal(pages, want) {
-		t.Errorf("got %v, want %v", pages, want)
+		t.Errorf("pages = %v, want %v", pages, want)
 	}
 	root, err := os.ReadFile(want[1])
 	if err != nil || !strings.Contains(string(root), ".BR one\\-two (1)\n") || strings.Contains(string(root), "secret") {
-		t.Errorf("root's page: %v\n%s", err, root)
+		t.Errorf("root page (error %v) must refer to one-two and not to the hidden command:\n%s", err, root)
 	}
 	if err := Write(filepath.Join(dir, "none"), program(), Header{}); err == nil {
-		t.Error("no error of a directory that is not there")
+		t.Error("Write to a missing directory succeeded, want an error")
 	}
 }

@@ -17,35 +17,35 @@ func TestProxy(t *testing.T) {
 		io.WriteString(w, r.Host+r.URL.Path)
 	}))
 	defer site.Close()
-	asked := ""
+	dialed := ""
 	proxy := httptest.NewServer(New(func(ctx context.Context, _, address string) (net.Conn, error) {
-		if asked = address; strings.HasPrefix(address, "gone") {
+		if dialed = address; strings.HasPrefix(address, "gone") {
 			return nil, errors.New("no such Destination")
 		}
 		return new(net.Dialer).DialContext(ctx, "tcp", site.Listener.Addr().String())
 	}))
 	defer proxy.Close()
-	at, _ := url.Parse(proxy.URL)
-	client := http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(at)}}
-	for ask, want := range map[string]string{
+	proxyURL, _ := url.Parse(proxy.URL)
+	client := http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(proxyURL)}}
+	for target, want := range map[string]string{
 		"http://site.b32.i2p/page": "200 site.b32.i2p/page",
 		"http://gone.b32.i2p/":     "502 cannot reach the site: no such Destination",
 		"http://example.org/":      "400 this is a proxy",
 	} {
-		response, err := client.Get(ask)
+		response, err := client.Get(target)
 		if err != nil {
 			t.Fatal(err)
 		}
 		body, _ := io.ReadAll(response.Body)
 		response.Body.Close()
 		if got := response.Status[:4] + string(body); !strings.HasPrefix(got, want) {
-			t.Errorf("%s: %q, want %q", ask, got, want)
+			t.Errorf("GET %s = %q, want prefix %q", target, got, want)
 		}
 	}
 	if _, err := client.Get("https://site.b32.i2p/"); err == nil || !strings.Contains(err.Error(), "Method Not Allowed") {
-		t.Errorf("CONNECT: %v", err)
+		t.Errorf("CONNECT error = %v, want Method Not Allowed", err)
 	}
-	if !strings.HasSuffix(asked, ":80") {
-		t.Errorf("dialled %s", asked)
+	if !strings.HasSuffix(dialed, ":80") {
+		t.Errorf("dialled %s, want port 80", dialed)
 	}
 }

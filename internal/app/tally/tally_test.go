@@ -9,7 +9,7 @@ import (
 func TestTallyTellsCutFromLost(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
-	ask := func(y *Tally, second int, answered bool) {
+	send := func(y *Tally, second int, answered bool) {
 		n := y.Send(0, at(second))
 		if answered {
 			y.Answer(0, n)
@@ -34,10 +34,10 @@ func TestTallyTellsCutFromLost(t *testing.T) {
 				y.Kill(at(c.kill))
 			}
 			for second := range 60 {
-				ask(y, second, !slices.Contains(c.unanswered, second))
+				send(y, second, !slices.Contains(c.unanswered, second))
 			}
 			if got := y.Requests(at(100), 0); got != c.want {
-				t.Errorf("got %+v, want %+v", got, c.want)
+				t.Errorf("Requests = %+v, want %+v", got, c.want)
 			}
 		})
 	}
@@ -51,10 +51,10 @@ func TestTallyNeverExcusesMoreThanTheRecoveryTime(t *testing.T) {
 		y.Send(0, start.Add(time.Duration(second)*time.Second))
 	}
 	if got := y.Requests(start.Add(time.Hour), 0); got.Cut != 30 || got.Lost != 30 {
-		t.Errorf("a remote that is never answered again: %+v, want 30 cut and 30 lost", got)
+		t.Errorf("Requests of a visitor that never recovers = %+v, want 30 cut and 30 lost", got)
 	}
 	if _, ok := y.Recovery(start); ok {
-		t.Error("recovered without an answer")
+		t.Error("Recovery reported success without any answer")
 	}
 }
 
@@ -72,6 +72,6 @@ func TestGapsAreRunsOfUnanswered(t *testing.T) {
 		{Remote: 1, From: start.Add(7 * time.Second), To: start.Add(7 * time.Second), Requests: 1},
 	}
 	if got := y.Gaps(); !slices.Equal(got, want) {
-		t.Errorf("gaps %v, want %v", got, want)
+		t.Errorf("Gaps = %v, want %v", got, want)
 	}
 }

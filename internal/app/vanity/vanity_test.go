@@ -21,9 +21,8 @@ func generate(t testing.TB, kind i2p.SigType) *i2p.Keys {
 	return keys
 }
 
-// A Destination that is found has the prefix, the same signing key, and can be stored; for
-// keys that leave padding, for those that leave none, and for one that goes on in the
-// certificate.
+// TestRun checks that the result has the prefix and the original signing key. It covers keys with
+// padding, keys without, and a key that extends into the certificate.
 func TestRun(t *testing.T) {
 	for _, kind := range []i2p.SigType{i2p.SigEd25519, i2p.SigDSASHA1, i2p.SigECDSAP256, i2p.SigECDSAP384, i2p.SigECDSAP521} {
 		keys := generate(t, kind)
@@ -40,23 +39,23 @@ func TestRun(t *testing.T) {
 				t.Errorf("%v: %s does not begin with %s", kind, b32, prefix)
 			}
 			if string(found.Signing) != string(keys.Signing) || string(found.Destination.SigningKey().Key) != string(keys.Destination.SigningKey().Key) {
-				t.Errorf("%v: another signing key", kind)
+				t.Errorf("%v: the signing key changed", kind)
 			}
 			if s.Tried() == 0 {
-				t.Error("nothing was tried")
+				t.Error("Tried() = 0, want more")
 			}
 		}
 	}
 }
 
-// The short way of hashing gives the hash.
+// TestTrialHashes checks that the optimised hashing agrees with SHA-256.
 func TestTrialHashes(t *testing.T) {
 	for _, kind := range []i2p.SigType{i2p.SigEd25519, i2p.SigECDSAP521} {
 		trial := newTrial(generate(t, kind).Destination, 1<<56)
 		for range 3 {
 			got, sum := trial.next(), sha256.Sum256(trial.destination)
 			if want := binary.BigEndian.Uint64(sum[:]); got != want {
-				t.Errorf("%v: %x, want %x", kind, got, want)
+				t.Errorf("%v: hash prefix = %x, want %x", kind, got, want)
 			}
 		}
 	}
@@ -68,7 +67,7 @@ func TestPrefixes(t *testing.T) {
 		strings.Repeat("a", 52): "52 characters",
 	} {
 		if _, err := New(prefix); !errors.Is(err, ErrPrefix) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v does not say %q", prefix, err, want)
+			t.Errorf("New(%q) error = %v, want ErrPrefix containing %q", prefix, err, want)
 		}
 	}
 	s, err := New("abcdefghi23"[:MaxPrefix])
@@ -76,14 +75,14 @@ func TestPrefixes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if takes := s.Takes(1e9); takes < LongestSearch || takes > 2*LongestSearch {
-		t.Errorf("%d characters take %v at 1e9/s, want a year and some days", MaxPrefix, takes)
+		t.Errorf("%d characters take %v at 1e9/s, want between one and two times LongestSearch", MaxPrefix, takes)
 	}
 	if s.Takes(1e-9) <= 0 {
-		t.Error("a time that is too long is none")
+		t.Error("Takes overflowed for a very low rate")
 	}
 }
 
-// An interrupt ends a search that would not end.
+// TestInterrupt checks that canceling the context stops a search.
 func TestInterrupt(t *testing.T) {
 	s, err := New(strings.Repeat("a", MaxPrefix))
 	if err != nil {
@@ -101,7 +100,7 @@ func TestInterrupt(t *testing.T) {
 	}
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Error(err)
+		t.Errorf("Run error = %v, want context.Canceled", err)
 	}
 }
 
@@ -110,7 +109,7 @@ func TestOfflineIsRefused(t *testing.T) {
 	keys.Offline = &i2p.OfflineSignature{}
 	s, _ := New("a")
 	if _, err := s.Run(t.Context(), keys, 1); !errors.Is(err, i2p.ErrInvalid) {
-		t.Error(err)
+		t.Errorf("Run with offline keys: error = %v, want ErrInvalid", err)
 	}
 }
 

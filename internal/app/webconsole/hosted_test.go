@@ -18,19 +18,19 @@ func hostedPage(t *testing.T) string {
 	return string(page)
 }
 
-// The page is that of a router with its shared Destination, and with a client by I2CP, whose
-// is none of the router's.
+// TestGetHosted checks that GetHosted lists the router's shared Destination, but not that of an
+// I2CP client.
 func TestGetHosted(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery != "page=local_destinations" {
-			t.Errorf("asked for %s", r.URL)
+			t.Errorf("request URL = %s, want page=local_destinations", r.URL)
 		}
 		w.Write([]byte(hostedPage(t)))
 	}))
 	defer server.Close()
 	hosted, err := GetHosted(t.Context(), strings.TrimPrefix(server.URL, "http://"))
 	if err != nil || len(hosted) != 1 {
-		t.Fatal(hosted, err)
+		t.Fatalf("GetHosted = %v, %v; want 1 Destination", hosted, err)
 	}
 	for b32, want := range map[string]bool{
 		"wnay3r5dal7s3iotqma6ricn6gbi4lcixl4eiza66t2xv7bufiaq": true,
@@ -38,19 +38,19 @@ func TestGetHosted(t *testing.T) {
 	} {
 		var hash [32]byte
 		if err := decodeHash(&hash, consoleBase32.DecodeString, b32); err != nil || hosted[hash] != want {
-			t.Errorf("%s: %v, %v", b32, hosted[hash], err)
+			t.Errorf("hosted[%s] = %v, %v; want %v", b32, hosted[hash], err, want)
 		}
 	}
 }
 
-// A page of another kind must not pass for a router that hosts nothing.
+// TestParseHostedRefuses checks that an unexpected page is an error instead of an empty list.
 func TestParseHostedRefuses(t *testing.T) {
 	for name, page := range map[string]string{
 		"no heading": "<b>LeaseSets:</b> 0<br>",
 		"short b32":  strings.Replace(hostedPage(t), "&b32=", "&b32=a", 1),
 	} {
 		if _, err := ParseHosted(page); !errors.Is(err, ErrPage) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want ErrPage", name, err)
 		}
 	}
 }

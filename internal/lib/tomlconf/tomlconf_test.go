@@ -28,7 +28,7 @@ func TestDecode(t *testing.T) {
 	var d document
 	err := Decode([]byte("weight = 2\n[[service]]\nname = \"site\"\n[service.settings]\nanything = 1\n"), &d)
 	if err != nil || d.Weight != 2 || d.Inner[0].Name != "site" || d.Inner[0].Settings["anything"] != int64(1) {
-		t.Errorf("%+v, %v", d, err)
+		t.Errorf("Decode = %+v, %v; want weight 2 and one service with its settings", d, err)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestWrong(t *testing.T) {
 		"weight = 1\n\n[serviceX]\nname = \"site\"": `line 3: unknown key "serviceX": did you mean "service"?`,
 	} {
 		if err := Decode([]byte(text), &document{}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text, err, want)
+			t.Errorf("Decode(%q) error = %v, want %s", text, err, want)
 		}
 	}
 }
@@ -60,15 +60,15 @@ func TestAssignment(t *testing.T) {
 	} {
 		over, err := ParseAssignment(text)
 		if err != nil {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("ParseAssignment(%s): %v", text, err)
 		}
 		if got, err := MergeText("", over); got != want || err != nil {
-			t.Errorf("%s: %q, %v; want %q", text, got, err, want)
+			t.Errorf("MergeText with %s = %q, %v; want %q", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"port", "=80", "root=/srv", "port=80\nother=1", "port="} {
 		if over, err := ParseAssignment(text); err == nil || !strings.Contains(err.Error(), "quotes") {
-			t.Errorf("%q: %v, %v", text, over, err)
+			t.Errorf("ParseAssignment(%q) = %v, %v; want an error that mentions quotes", text, over, err)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestAssignment(t *testing.T) {
 func TestMergeText(t *testing.T) {
 	const file = "# mine\nport = 1\n[limits]\nstreams = 2\nopen = 3\n"
 	if got, err := MergeText(file, nil); got != file || err != nil {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("MergeText without overrides = %q, %v; want the text unchanged", got, err)
 	}
 	over := Table{"limits": Table{"streams": int64(9)}, "new": true}
 	got, err := MergeText(file, over)
@@ -86,10 +86,10 @@ func TestMergeText(t *testing.T) {
 	}
 	limits := table["limits"].(Table)
 	if table["port"] != int64(1) || limits["streams"] != int64(9) || limits["open"] != int64(3) || table["new"] != true {
-		t.Errorf("merged to %v", table)
+		t.Errorf("merged table = %v, want the overrides applied and the other keys kept", table)
 	}
 	if _, err := MergeText("port = ", over); err == nil || !strings.Contains(err.Error(), "line 1") {
-		t.Error(err)
+		t.Errorf("MergeText of invalid TOML: error = %v, want line 1", err)
 	}
 }
 
@@ -121,29 +121,29 @@ type role struct {
 	embedded
 }
 
-// embedded has keys of a role too.
+// embedded adds its keys to role.
 type embedded struct {
 	Other string `toml:"other" value:"file" example:"o" comment:"a file"`
 }
 
-// All that is wrong is told at once, in the order of the lines.
+// TestProblems checks that all problems are reported together, in line order.
 func TestProblems(t *testing.T) {
 	_, err := Read([]byte("lmit = 1\nlimit = 300\n[inner]\npassword = \"x\"\n"), &role{})
 	var all Problems
 	if !errors.As(err, &all) || len(all) != 4 {
-		t.Fatal(err)
+		t.Fatalf("Read error = %v, want 4 problems", err)
 	}
 	for i, want := range []Problem{{Line: 1, Key: "lmit"}, {Line: 2, Key: "limit"}, {Line: 3, Key: "inner"}, {Line: 4, Key: "inner.password"}} {
 		if all[i].Line != want.Line || all[i].Key != want.Key {
-			t.Errorf("problem %d: %+v, want %+v", i, all[i], want)
+			t.Errorf("problem %d = %+v, want %+v", i, all[i], want)
 		}
 	}
 	if text := err.Error(); !strings.HasPrefix(text, "line 1: ") || !strings.Contains(text, "(and 3 more)") || strings.Contains(text, "\n") {
-		t.Error(text)
+		t.Errorf("error = %q, want one line with the first problem and a count of the others", text)
 	}
 }
 
-// The line of an error is that of its key, or of the nearest table that has it.
+// TestLocate checks that an error gets the line of its key, or else of the nearest enclosing table.
 func TestLocate(t *testing.T) {
 	d, err := Read([]byte("key = \"x\"\n\n[[inner]]\npath = \"a\"\n[[inner]]\n\npath = \"b\"\nsettings = { a = 1, b = { c = 2 } }\n[[inner]]\n[inner.settings]\nd.e = 3\n"), &role{})
 	if err != nil {
@@ -167,21 +167,21 @@ func TestLocate(t *testing.T) {
 		err := d.Locate(fmt.Errorf("outer: %w", At(os.ErrInvalid, test.path...)))
 		var p *Problem
 		if !errors.As(err, &p) || p.Line != test.line || p.Key != test.key || !errors.Is(err, os.ErrInvalid) {
-			t.Errorf("%v: %+v, want line %d of %s", test.path, err, test.line, test.key)
+			t.Errorf("Locate(%v) = %+v, want line %d and key %s", test.path, err, test.line, test.key)
 		}
 	}
 	if At(nil, "key") != nil || d.Locate(os.ErrInvalid) != os.ErrInvalid || TopKey(os.ErrInvalid) != "" || TopKey(At(os.ErrInvalid, "inner", 0)) != "inner" {
-		t.Error("an error of no key has changed")
+		t.Error("At, Locate or TopKey mishandled an error without a key, or TopKey returned the wrong key")
 	}
 }
 
-// The place of what Decode said of a table goes on below the table's.
+// TestWithin checks that an error from decoding a nested table is located within that table.
 func TestWithin(t *testing.T) {
 	d, _ := Read([]byte("[[inner]]\nsettings = { limit = 3 }\n"), &role{})
 	err := d.Locate(Within(Decode([]byte("\n\nlimit = 3\n"), &role{}), "inner", 0, "settings"))
 	var p *Problem
 	if !errors.As(err, &p) || p.Line != 2 || p.Key != "inner.settings.limit" || strings.Contains(p.Error(), "line 3") {
-		t.Error(err)
+		t.Errorf("error = %v, want line 2 and key inner.settings.limit", err)
 	}
 }
 
@@ -199,17 +199,17 @@ func TestReadFile(t *testing.T) {
 	}
 	dir := filepath.Dir(path)
 	if r.Key != filepath.Join(dir, "a/b") || r.Other != filepath.Join(dir, "e") || r.Inners[0].Path != "/c" || r.Inners[0].PasswordFile != filepath.Join(dir, "d") {
-		t.Errorf("%+v", r)
+		t.Errorf("ReadFile = %+v, want relative paths resolved against the file's directory", r)
 	}
 	write("\n[[inner]]\npassword-file = \"\"\"hunter2\n\"\"\"\n")
 	_, err := ReadFile(path, &role{})
 	var p *Problem
 	if !errors.As(err, &p) || p.Line != 3 || strings.Contains(err.Error(), "hunter2") {
-		t.Error(err)
+		t.Errorf("ReadFile error = %v, want line 3 without the secret", err)
 	}
 	write(strings.Repeat("#", maxFile+1))
 	if _, err := ReadFile(path, &role{}); err == nil || !strings.Contains(err.Error(), "no configuration") {
-		t.Error(err)
+		t.Errorf("ReadFile of an oversized file: error = %v, want a size error", err)
 	}
 }
 
@@ -240,22 +240,22 @@ key = "k"
 #settings = {}
 `
 	if got := Example(Keys(&role{})); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
+		t.Errorf("Example =\n%s\nwant\n%s", got, want)
 	}
 	k := Keys(role{})
 	if len(k) != 6 || k[1].Flag != "limit" || k[3].Flag != "-" || !k[3].Reload || len(k[4].Table) != 3 {
-		t.Errorf("%+v", k)
+		t.Errorf("Keys = %+v, want 6 keys with the flags, reload marker and table of their tags", k)
 	}
 	kinds := []string{}
 	for _, key := range k {
 		kinds = append(kinds, key.Kind())
 	}
 	if !reflect.DeepEqual(kinds, []string{"text", "text", "list", "true or false", "tables", "text"}) {
-		t.Error(kinds)
+		t.Errorf("kinds = %q, want those of role's fields", kinds)
 	}
 }
 
-// FuzzRead: no file causes a panic, and a decoded one says where its keys are.
+// FuzzRead checks that Read does not panic, and that every key has a valid line number.
 func FuzzRead(f *testing.F) {
 	for _, text := range []string{
 		"key = \"x\"\nlimit = \"5m\"\n", "[[inner]]\nsettings = { a = { b = 1 } }\n[inner.settings.c]\nd = 1", "[inner]\n", "inner = [{path='a'}, {path='b'}]",
@@ -267,11 +267,11 @@ func FuzzRead(f *testing.F) {
 		d, err := Read(text, &role{})
 		var all Problems
 		if err != nil && (!errors.As(err, &all) || len(all) == 0 || err.Error() == "") {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("Read(%q) error = %v, want a non-empty Problems", text, err)
 		}
 		for _, key := range d.order {
 			if p := d.positions[key]; p.line < 1 || p.line > strings.Count(string(text), "\n")+1 {
-				t.Errorf("%q: %q is in line %d", text, p.path, p.line)
+				t.Errorf("Read(%q): key %q has line %d, which is out of range", text, p.path, p.line)
 			}
 		}
 	})
@@ -288,30 +288,31 @@ type savedFile struct {
 	} `toml:"service"`
 }
 
-// Files are read as they are meant, whatever Windows has done to them.
+// TestSavedOnWindows checks that Windows encodings and line endings are accepted, and that
+// typographic characters cause a helpful error.
 func TestSavedOnWindows(t *testing.T) {
 	const text = "dir = \"/grün\"\r\n# ein Kommentar\r\nlisten = [\"127.0.0.1:1\"]\r\n"
 	wide := []byte{}
 	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
 		wide = binary.LittleEndian.AppendUint16(wide, unit)
 	}
-	for name, content := range map[string]string{"CRLF": text, "a mark": "\ufeff" + text, "UTF-16": string(wide), "CR": strings.ReplaceAll(text, "\n", "")} {
+	for name, content := range map[string]string{"CRLF": text, "BOM": "\ufeff" + text, "UTF-16": string(wide), "CR": strings.ReplaceAll(text, "\n", "")} {
 		var f savedFile
 		if err := Decode([]byte(content), &f); err != nil || f.Dir != "/grün" {
-			t.Errorf("%s: %+v, %v", name, f, err)
+			t.Errorf("%s: Decode = %+v, %v; want dir /grün", name, f, err)
 		}
 		if table, err := ParseTable(content); err != nil || table["dir"] != "/grün" {
-			t.Errorf("%s: %v, %v", name, table, err)
+			t.Errorf("%s: ParseTable = %v, %v; want dir /grün", name, table, err)
 		}
 	}
 	for text, want := range map[string]string{"dir = “/srv”": "curly quotes", "\ndir =\u00a0\"/srv\"": "retype the line", "dir\u00a0= \"/srv\"": "retype the line", "dir = /srv # “so”": "write strings in quotes"} {
 		if err := Decode([]byte(text), new(savedFile)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+			t.Errorf("Decode(%q) error = %v, want %q", text, err, want)
 		}
 	}
 	err := Decode([]byte("\n# gr\xfcn\n"), new(savedFile))
 	if err == nil || !strings.Contains(err.Error(), "line 2") || !strings.Contains(err.Error(), "save it as UTF-8") {
-		t.Errorf("windows-1252: %v", err)
+		t.Errorf("Decode of windows-1252: error = %v, want line 2 and a hint to use UTF-8", err)
 	}
 }
 
@@ -327,29 +328,29 @@ func TestCheckAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := d.Locate(CheckAddresses(&f)); (err == nil) != (want == "") || err != nil && !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", text, err, want)
+			t.Errorf("CheckAddresses of %s = %v, want %q", text, err, want)
 		}
 	}
 }
 
-// The time to read a file grows with its length, and not with the square of that.
+// TestManyTables checks that reading a file takes linear rather than quadratic time.
 func TestManyTables(t *testing.T) {
 	var text strings.Builder
 	for i := range 5000 {
 		fmt.Fprintf(&text, "[[service]]\nname = \"s%d\"\naddress = \"127.0.0.1:%d\"\n[service.settings]\nroot = \"/srv/www/%d\"\n", i, i, i)
 	}
-	began := time.Now()
+	start := time.Now()
 	d, err := Read([]byte(text.String()), new(savedFile))
-	if took := time.Since(began); err != nil || took > 10*time.Second {
-		t.Errorf("5,000 tables in %v, %v", took, err)
+	if took := time.Since(start); err != nil || took > 10*time.Second {
+		t.Errorf("reading 5,000 tables took %v, error %v; want at most 10s", took, err)
 	}
 	if line := d.line([]string{"service", "4999", "address"}); line != 4999*5+3 {
-		t.Errorf("the last address is in line %d", line)
+		t.Errorf("line of the last address = %d, want 24998", line)
 	}
 }
 
-// A path that begins with ~ is in the home directory, unless an earlier version made a folder of
-// that name: that is used on, with a warning.
+// TestHomePaths checks that a leading ~ means the home directory. If an earlier version created a
+// directory named ~, that directory is still used, with a warning.
 func TestHomePaths(t *testing.T) {
 	home, dir := t.TempDir(), t.TempDir()
 	t.Setenv("HOME", home)
@@ -361,7 +362,7 @@ func TestHomePaths(t *testing.T) {
 		var f savedFile
 		d, err := ReadFile(path, &f)
 		if err != nil || f.Dir != want || f.Admin != "unix:"+filepath.Join(home, "a.sock") || len(d.Warnings()) > 0 != strings.HasPrefix(want, dir) {
-			t.Errorf("%q, %q, %v; want %q", f.Dir, d.Warnings(), err, want)
+			t.Errorf("Dir = %q, warnings = %q, error = %v; want %q", f.Dir, d.Warnings(), err, want)
 		}
 		if err := os.MkdirAll(filepath.Join(dir, "~", "site-1"), 0o700); err != nil {
 			t.Fatal(err)
@@ -370,6 +371,6 @@ func TestHomePaths(t *testing.T) {
 	t.Chdir(dir)
 	var f savedFile
 	if d, err := ReadFile("up.toml", &f); err != nil || f.Dir != filepath.Join("~", "site-1") || len(d.Warnings()) != 1 {
-		t.Errorf("from the file's directory: %q, %q, %v", f.Dir, d.Warnings(), err)
+		t.Errorf("with a relative file name: Dir = %q, warnings = %q, error = %v; want ~/site-1 and one warning", f.Dir, d.Warnings(), err)
 	}
 }

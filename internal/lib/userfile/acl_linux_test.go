@@ -10,23 +10,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A secret of systemd's LoadCredential for a service with a User has mode 0440 by an access
-// list that lets in nobody else.
+// TestAccessList checks IsPrivate on files with an ACL. For a service with a User, systemd's
+// LoadCredential creates a file that shows mode 0440 but whose ACL admits only that user.
 func TestAccessList(t *testing.T) {
 	const owner, mask, none = 0x01, 0x10, 0xffffffff
 	type entry struct {
 		tag, rights uint16
 		id          uint32
 	}
-	us := uint32(os.Geteuid())
+	uid := uint32(os.Geteuid())
 	for name, test := range map[string]struct {
 		list []entry
 		want bool
 	}{
-		"for us":           {[]entry{{owner, 4, none}, {aclUser, 4, us}, {aclGroup, 0, none}, {mask, 4, none}, {aclOther, 0, none}}, true},
-		"for another user": {[]entry{{owner, 4, none}, {aclUser, 4, us + 1}, {aclGroup, 0, none}, {mask, 4, none}, {aclOther, 0, none}}, false},
-		"for the group":    {[]entry{{owner, 4, none}, {aclUser, 4, us}, {aclGroup, 4, none}, {mask, 4, none}, {aclOther, 0, none}}, false},
-		"for a group":      {[]entry{{owner, 4, none}, {aclGroup, 0, none}, {aclGroups, 4, 100}, {mask, 4, none}, {aclOther, 0, none}}, false},
+		"this user":    {[]entry{{owner, 4, none}, {aclUser, 4, uid}, {aclGroup, 0, none}, {mask, 4, none}, {aclOther, 0, none}}, true},
+		"another user": {[]entry{{owner, 4, none}, {aclUser, 4, uid + 1}, {aclGroup, 0, none}, {mask, 4, none}, {aclOther, 0, none}}, false},
+		"owning group": {[]entry{{owner, 4, none}, {aclUser, 4, uid}, {aclGroup, 4, none}, {mask, 4, none}, {aclOther, 0, none}}, false},
+		"named group":  {[]entry{{owner, 4, none}, {aclGroup, 0, none}, {aclGroups, 4, 100}, {mask, 4, none}, {aclOther, 0, none}}, false},
 	} {
 		path := filepath.Join(t.TempDir(), "credential")
 		if err := os.WriteFile(path, []byte("s3cret"), 0o600); err != nil {
@@ -39,7 +39,7 @@ func TestAccessList(t *testing.T) {
 			list = binary.LittleEndian.AppendUint32(list, e.id)
 		}
 		if err := unix.Setxattr(path, aclName, list, 0); errors.Is(err, unix.ENOTSUP) {
-			t.Skip("no access lists here")
+			t.Skip("the file system does not support ACLs")
 		} else if err != nil {
 			t.Fatal(err)
 		}
@@ -48,7 +48,7 @@ func TestAccessList(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := IsPrivate(path, info); got != test.want {
-			t.Errorf("%s, mode %v: private %v", name, info.Mode(), got)
+			t.Errorf("%s, mode %v: IsPrivate = %v, want %v", name, info.Mode(), got, test.want)
 		}
 	}
 }

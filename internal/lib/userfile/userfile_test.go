@@ -12,8 +12,8 @@ import (
 	"unicode/utf16"
 )
 
-// saved is a text as Windows' editors write it.
-func saved(text string, order binary.AppendByteOrder) []byte {
+// encodeUTF16 encodes text as UTF-16 with a byte-order mark, as Windows editors do.
+func encodeUTF16(text string, order binary.AppendByteOrder) []byte {
 	b := []byte{}
 	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
 		b = order.AppendUint16(b, unit)
@@ -24,34 +24,34 @@ func saved(text string, order binary.AppendByteOrder) []byte {
 func TestText(t *testing.T) {
 	const want = "Grüße, 👋\r\n"
 	for name, content := range map[string][]byte{
-		"UTF-8": []byte(want), "with a mark": []byte("\ufeff" + want), "UTF-16": saved(want, binary.LittleEndian), "big endian": saved(want, binary.BigEndian),
+		"UTF-8": []byte(want), "with a BOM": []byte("\ufeff" + want), "UTF-16": encodeUTF16(want, binary.LittleEndian), "big endian": encodeUTF16(want, binary.BigEndian),
 	} {
 		got := Text(content)
 		if string(got) != want {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf("%s: Text = %q, want %q", name, got, want)
 		}
 		if line, err := CheckText(got); err != nil {
 			t.Errorf("%s: line %d: %v", name, line, err)
 		}
 	}
 	if got := Text([]byte("\ufeffa\rb\r")); string(got) != "a\nb\n" {
-		t.Errorf("lines of an old Mac program: %q", got)
+		t.Errorf("Text with CR line endings = %q, want them converted to LF", got)
 	}
-	for name, content := range map[string][]byte{"windows-1252": []byte("a\nGr\xfc\xdfe\n"), "no mark": saved("a\nb", binary.LittleEndian)[2:]} {
+	for name, content := range map[string][]byte{"windows-1252": []byte("a\nGr\xfc\xdfe\n"), "no BOM": encodeUTF16("a\nb", binary.LittleEndian)[2:]} {
 		if line, err := CheckText(Text(content)); !errors.Is(err, ErrText) || line == 0 {
-			t.Errorf("%s: line %d, %v", name, line, err)
+			t.Errorf("%s: CheckText = line %d, %v; want ErrText with a line", name, line, err)
 		}
 	}
 }
 
 func TestReadSecret(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "my secret")
-	for content, want := range map[string]string{"s3cret": "s3cret", "s3cret\n": "s3cret", "\ufeff\r\ns3cret\r\n": "s3cret", string(saved("s3cret\r\n", binary.LittleEndian)): "s3cret", " a b ": " a b "} {
+	for content, want := range map[string]string{"s3cret": "s3cret", "s3cret\n": "s3cret", "\ufeff\r\ns3cret\r\n": "s3cret", string(encodeUTF16("s3cret\r\n", binary.LittleEndian)): "s3cret", " a b ": " a b "} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := ReadSecret(path, "password"); got != want || err != nil {
-			t.Errorf("%q: %q, %v", content, got, err)
+			t.Errorf("ReadSecret of %q = %q, %v; want %q", content, got, err, want)
 		}
 	}
 	for content, want := range map[string]string{"\r\n": "is empty", "joe\ns3cret\n": "several lines", "s\x003\x00": "UTF-16", strings.Repeat("x", 5000): "this is not the password"} {
@@ -59,27 +59,27 @@ func TestReadSecret(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := ReadSecret(path, "password"); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
-			t.Errorf("%.10q: %v, want %q", content, err, want)
+			t.Errorf("ReadSecret of %.10q: error = %v, want the path and %q", content, err, want)
 		}
 	}
 	if err := os.Chmod(path, 0o640); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ReadSecret(path, "password"); !errors.Is(err, ErrPermissions) || !strings.Contains(err.Error(), "chmod 600 '"+path+"'") {
-		t.Errorf("read by the group: %v", err)
+		t.Errorf("ReadSecret of a group-readable file: error = %v, want ErrPermissions with a chmod hint", err)
 	}
 }
 
-// A quoted name can be pasted: a shell makes the same word of it.
+// TestQuote checks that a shell parses a quoted word back into the original.
 func TestQuote(t *testing.T) {
 	for _, word := range []string{"/var/lib/onelease/b1", "my site", "~/site-1", "it's", "", "a*b", "$HOME", "-x", "a\nb", "`id`", "ä"} {
 		out, err := exec.CommandContext(t.Context(), "sh", "-c", "printf %s "+Quote(word)).Output()
 		if string(out) != word || err != nil {
-			t.Errorf("%q is pasted as %s, which is %q, %v", word, Quote(word), out, err)
+			t.Errorf("Quote(%q) = %s, which the shell parses as %q, %v", word, Quote(word), out, err)
 		}
 	}
 	if plain := "/var/lib/onelease/b1"; Quote(plain) != plain {
-		t.Errorf("%s has quotes", plain)
+		t.Errorf("Quote(%s) added unnecessary quotes", plain)
 	}
 }
 
@@ -91,14 +91,14 @@ func TestExpand(t *testing.T) {
 		"~/site-1": filepath.Join(home, "site-1"), "~": home,
 	} {
 		if got, moved, err := Expand(path, dir); got != want || moved != "" || err != nil {
-			t.Errorf("%q: %q, %q, %v; want %q", path, got, moved, err, want)
+			t.Errorf("Expand(%q) = %q, %q, %v; want %q", path, got, moved, err, want)
 		}
 	}
 	if got, _, err := Expand("~joe/site-1", dir); err == nil {
-		t.Errorf("another's home directory: %q", got)
+		t.Errorf("Expand of another user's home directory = %q, want an error", got)
 	}
 
-	// The directory of an earlier version is found, until it is moved as the warning says.
+	// A directory created by an earlier version is used until the command in the warning moves it.
 	old := filepath.Join(dir, "~", "sites", "my site")
 	if err := os.MkdirAll(old, 0o700); err != nil {
 		t.Fatal(err)
@@ -106,13 +106,13 @@ func TestExpand(t *testing.T) {
 	got, moved, err := Expand("~/sites/my site", dir)
 	_, command, ok := strings.Cut(moved, "run: ")
 	if got != old || !ok || err != nil {
-		t.Fatalf("%q, %q, %v; want %q", got, moved, err, old)
+		t.Fatalf("Expand = %q, %q, %v; want %q and a warning with a command", got, moved, err, old)
 	}
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", command).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v: %s", command, err, out)
 	}
 	if got, moved, err := Expand("~/sites/my site", dir); got != filepath.Join(home, "sites", "my site") || moved != "" || err != nil {
-		t.Errorf("after %s: %q, %q, %v", command, got, moved, err)
+		t.Errorf("Expand after %s = %q, %q, %v; want the path in the home directory and no warning", command, got, moved, err)
 	}
 }
 
@@ -122,9 +122,9 @@ func TestReadBounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, err := Read(path, 11, "token"); len(b) != 11 || err != nil {
-		t.Errorf("%d bytes, %v", len(b), err)
+		t.Errorf("Read = %d bytes, %v; want 11", len(b), err)
 	}
 	if _, err := Read(path, 10, "token"); err == nil || !strings.Contains(err.Error(), "no token") {
-		t.Error(err)
+		t.Errorf("Read beyond the limit: error = %v, want a size error", err)
 	}
 }

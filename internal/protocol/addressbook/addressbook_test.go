@@ -28,7 +28,7 @@ func line(name string, dest i2p.Destination) string { return name + "=" + dest.B
 func wantName(t *testing.T, b *Book, name string, want i2p.Destination) {
 	t.Helper()
 	if got, ok := b.Lookup(t.Context(), name); got != want || ok == want.IsZero() {
-		t.Errorf("%s is %v (%v), want %v", name, got, ok, want)
+		t.Errorf("Lookup(%s) = %v, %v; want %v", name, got, ok, want)
 	}
 }
 
@@ -46,19 +46,19 @@ func TestSignedCommandsOfJava(t *testing.T) {
 	first, err := parseEntry(add)
 	second, err2 := parseEntry(change)
 	if err := errors.Join(err, err2); err != nil || second.replaces != first.dest || second.dest == first.dest {
-		t.Fatalf("%+v, %+v, %v", first, second, err)
+		t.Fatalf("entries = %+v, %+v, error %v; want the second to replace the first", first, second, err)
 	}
 	for _, forged := range []string{"x" + add, "x" + change, add + "#date=1", add + "#sig=AAAA"} {
 		if _, err := parseEntry(forged); err == nil {
-			t.Errorf("accepted %.20s...%s", forged, forged[len(forged)-20:])
+			t.Errorf("forged entry %.20s...%s was accepted", forged, forged[len(forged)-20:])
 		}
 	}
 	names := map[string]i2p.Destination{}
 	if !first.addTo(names) || !second.addTo(names) || first.addTo(names) || names["moved.i2p"] != second.dest {
-		t.Error("the name did not move, or moved back")
+		t.Error("want the name to move to the new Destination and stay there")
 	}
 	if second.addTo(map[string]i2p.Destination{"moved.i2p": testkit.Keys(t).Destination}) {
-		t.Error("a stranger has signed the name over")
+		t.Error("changedest replaced a Destination that had not signed it")
 	}
 
 	// The new Destination cannot sign for the old one.
@@ -69,7 +69,7 @@ func TestSignedCommandsOfJava(t *testing.T) {
 		text += key + i2p.Base64.EncodeToString(sig)
 	}
 	if _, err := parseEntry(text); err == nil || !strings.HasPrefix(err.Error(), "oldsig") {
-		t.Errorf("a forged changedest: %v", err)
+		t.Errorf("forged changedest: error = %v, want an invalid oldsig", err)
 	}
 }
 
@@ -77,11 +77,11 @@ func TestRegistration(t *testing.T) {
 	keys := testkit.Keys(t)
 	text, err := Registration("Shop.I2P", keys)
 	if e, parseErr := parseEntry(text); err != nil || parseErr != nil || e.name != "shop.i2p" || e.dest != keys.Destination || !strings.Contains(text, "#!sig=") {
-		t.Errorf("%q: %v, %v", text, err, parseErr)
+		t.Errorf("Registration = %q, %v, parse error %v; want a signed entry for shop.i2p", text, err, parseErr)
 	}
 	for _, name := range []string{"shop", "shop.com", ".i2p", "a..i2p", "-a.i2p", "my--site.i2p", "xn--a.b--c.i2p", "a=b.i2p", "my.router.i2p", keys.Destination.Base32(), strings.Repeat("a", 64) + ".i2p"} {
 		if _, err := Registration(name, keys); err == nil {
-			t.Errorf("%q was accepted", name)
+			t.Errorf("Registration(%q) succeeded, want an error", name)
 		}
 	}
 }
@@ -112,14 +112,14 @@ func TestHostsFiles(t *testing.T) {
 	os.Remove(first)
 	wantName(t, book, "three.i2p", a)
 	if n := strings.Count(log.String(), "cannot read hosts file"); n != 1 {
-		t.Errorf("%d warnings:\n%s", n, log.String())
+		t.Errorf("logged %d warnings about the unreadable file, want 1:\n%s", n, log.String())
 	}
 }
 
 func TestBadSettings(t *testing.T) {
 	dir := t.TempDir()
 	mine, feed := testkit.WriteFile(t, filepath.Join(dir, "mine.txt"), "my notes", 0o600), []string{"http://feed.i2p/"}
-	for says, c := range map[string]Names{
+	for want, c := range map[string]Names{
 		"missing.txt":      {Hosts: []string{filepath.Join(dir, "missing.txt")}},
 		"no valid entry":   {Hosts: []string{mine}},
 		"over I2P only":    {Subscriptions: []string{"http://example.com/hosts.txt"}},
@@ -129,13 +129,13 @@ func TestBadSettings(t *testing.T) {
 		"be overwritten":   {Subscriptions: feed, HostsCache: mine},
 		"no such file or ": {Subscriptions: feed, HostsCache: filepath.Join(dir, "missing", "cache.txt")},
 	} {
-		if _, err := Open(c, nil, slog.Default()); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%+v: %v, want %q", c, err, says)
+		if _, err := Open(c, nil, slog.Default()); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("Open(%+v) error = %v, want %q", c, err, want)
 		}
 	}
 }
 
-// feeds is a web server in memory behind every address.
+// feeds is an in-memory web server that answers at every address.
 type feeds struct {
 	ln  *memconn.Listener
 	log logtest.Buffer
@@ -219,7 +219,7 @@ func TestSubscriptions(t *testing.T) {
 		wantName(t, book, "mine.i2p", a)
 		wantName(t, book, "router.i2p", i2p.Destination{})
 		if f.dialed[0] != server.Base32()+":80" {
-			t.Errorf("dialed %v", f.dialed)
+			t.Errorf("dialed %v, want the feed's b32 address first", f.dialed)
 		}
 
 		f.serve(line("one.i2p", b) + line("two.i2p", b))
@@ -227,7 +227,7 @@ func TestSubscriptions(t *testing.T) {
 		wantName(t, book, "one.i2p", a) // a feed cannot redirect a known name
 		wantName(t, book, "two.i2p", b)
 		if opened, alive := f.count(0, 0); opened != 2 || alive != 0 {
-			t.Errorf("%d Destinations for two fetches, %d still open", opened, alive)
+			t.Errorf("opened %d Destinations and %d are still open, want 2 and 0", opened, alive)
 		}
 		book.Close()
 
@@ -237,7 +237,7 @@ func TestSubscriptions(t *testing.T) {
 		wantName(t, book, "two.i2p", b)
 		time.Sleep(time.Hour)
 		if opened, _ := f.count(0, 0); opened < 2+5 || opened > 2+9 {
-			t.Errorf("%d attempts in an hour", opened-2)
+			t.Errorf("%d attempts in an hour, want 5 to 9", opened-2)
 		}
 		f.serve(line("three.i2p", a))
 		time.Sleep(2 * time.Hour)
@@ -247,7 +247,7 @@ func TestSubscriptions(t *testing.T) {
 
 func TestBadFeeds(t *testing.T) {
 	good := line("one.i2p", testkit.Keys(t).Destination)
-	for says, handler := range map[string]http.HandlerFunc{
+	for want, handler := range map[string]http.HandlerFunc{
 		"larger than 16 MiB": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Encoding", "gzip")
 			z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)
@@ -267,8 +267,8 @@ func TestBadFeeds(t *testing.T) {
 			f := newFeeds(t)
 			f.handle(handler)
 			wantName(t, f.open(t, Names{Subscriptions: []string{"http://feed.i2p/secret"}}), "one.i2p", i2p.Destination{})
-			if log := f.log.String(); !strings.Contains(log, says) || strings.Contains(log, "secret") {
-				t.Errorf("want %q in the log:\n%s", says, log)
+			if log := f.log.String(); !strings.Contains(log, want) || strings.Contains(log, "secret") {
+				t.Errorf("want %q in the log:\n%s", want, log)
 			}
 		})
 	}
@@ -282,11 +282,11 @@ func TestSubscribedNamesAreBounded(t *testing.T) {
 	}
 	b := Book{subscribed: map[string]i2p.Destination{}}
 	if changed, dropped := b.merge(entries); changed != maxSubscribed || dropped != 7 {
-		t.Errorf("%d added, %d dropped", changed, dropped)
+		t.Errorf("merge added %d and dropped %d entries, want maxSubscribed and 7", changed, dropped)
 	}
 }
 
-// Every entry survives a round trip through the cache file.
+// FuzzParseHosts checks that every entry survives a round trip through the cache file.
 func FuzzParseHosts(f *testing.F) {
 	add, change := javaLines(f)
 	f.Add(add + "\r\n" + change)
@@ -295,7 +295,7 @@ func FuzzParseHosts(f *testing.F) {
 		entries, _ := parseHosts(text)
 		for _, e := range entries {
 			if again, err := parseHosts(line(e.name, e.dest)); err != nil || len(again) != 1 || again[0].name != e.name || again[0].dest != e.dest {
-				t.Errorf("%q: %v, %v", e.name, again, err)
+				t.Errorf("round trip of %q = %v, %v; want the same entry", e.name, again, err)
 			}
 		}
 	})

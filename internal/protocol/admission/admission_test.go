@@ -12,17 +12,18 @@ func TestParseList(t *testing.T) {
 	h := i2p.Hash{1, 2, 3}
 	for _, name := range []string{h.Base32(), " " + h.Base32(), strings.TrimSuffix(h.Base32(), ".b32.i2p"), i2p.Base64.EncodeToString(h[:])} {
 		if list, err := ParseList([]string{name}); err != nil || !list[h] || len(list) != 1 {
-			t.Errorf("%q: %v, %v", name, list, err)
+			t.Errorf("ParseList(%q) = %v, %v; want only the hash", name, list, err)
 		}
 	}
 	for _, name := range []string{"", "example.i2p", "AAAA", h.Base32()[1:]} {
 		if _, err := ParseList([]string{h.Base32(), name}); err == nil {
-			t.Errorf("%q was accepted", name)
+			t.Errorf("ParseList accepted %q, want an error", name)
 		}
 	}
 }
 
-// A crowd of identities costs bounded memory, and does not reset the count of a visitor that keeps trying.
+// TestLimiterInACrowd checks that many distinct visitors use bounded memory and do not reset the
+// count of a visitor that keeps retrying.
 func TestLimiterInACrowd(t *testing.T) {
 	l := Limiter{Each: Rates{1}}
 	busy := i2p.Hash{31: 1}
@@ -36,10 +37,10 @@ func TestLimiterInACrowd(t *testing.T) {
 		}
 	}
 	if n := l.visitors.Len(); n > 2*maxVisitors {
-		t.Errorf("%d visitors are kept", n)
+		t.Errorf("%d visitors are tracked, want at most %d", n, 2*maxVisitors)
 	}
 	if !l.Allow(busy, time.Minute) {
-		t.Error("refused in the next minute")
+		t.Error("the busy visitor was refused in the next minute, want it allowed")
 	}
 }
 
