@@ -37,7 +37,7 @@ func TestDiskFailure(t *testing.T) {
 		}
 		const minutes = 12
 		time.Sleep(minutes * time.Minute)
-		if _, text := admintest.Readiness(view.Snapshot()); !strings.Contains(text, "[-] disk: ") || !strings.Contains(text, dir) || strings.Contains(text, "no member reports") {
+		if _, text := admintest.Readiness(view.Snapshot()); !strings.Contains(text, "[-] disk: ") || !strings.Contains(text, dir) || strings.Contains(text, "no member has reported") {
 			t.Errorf("status:\n%s\nwant a failed disk check that names the directory", text)
 		}
 		if lines := strings.Count(log.String(), "\n"); lines > 20*minutes {
