@@ -1,5 +1,5 @@
-// Package plugins has the services that come with Onelease, in a folder each. Its tests compare
-// all of them with docs/services.md.
+// Package plugins holds the services that come with Onelease, one per subdirectory. Its tests
+// compare them with docs/services.md.
 package plugins
 
 import (
@@ -20,7 +20,8 @@ var services = map[string]backend.Settings{
 	"echo": &echo.Service{}, "site": &site.Service{}, "proxy": &proxy.Service{},
 }
 
-// docs/services.md has the settings as the code has them.
+// TestSettingsAreDocumented checks that the tables in docs/services.md match the settings in the
+// code.
 func TestSettingsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../docs/services.md")
 	if err != nil {
@@ -28,12 +29,12 @@ func TestSettingsAreDocumented(t *testing.T) {
 	}
 	for name, s := range services {
 		if table := tableOf(t, s); !strings.Contains(string(text), table) {
-			t.Errorf("docs/services.md does not have the settings of %s as they are:\n%s", name, table)
+			t.Errorf("docs/services.md lacks the current settings table of %s:\n%s", name, table)
 		}
 	}
 }
 
-// tableOf is the settings of a Service as a table in Markdown.
+// tableOf formats a Service's settings as a Markdown table.
 func tableOf(t *testing.T, s backend.Settings) string {
 	t.Helper()
 	s.SetDefaults()
@@ -45,13 +46,13 @@ func tableOf(t *testing.T, s backend.Settings) string {
 		if tag.Get("toml") == "" || tag.Get("comment") == "" {
 			t.Errorf("%T: field %s has no toml or comment tag", s, v.Type().Field(i).Name)
 		}
-		fmt.Fprintf(&table, "| `%s` | %s | %s |\n", tag.Get("toml"), shown(t, v.Field(i)), tag.Get("comment"))
+		fmt.Fprintf(&table, "| `%s` | %s | %s |\n", tag.Get("toml"), formatValue(t, v.Field(i)), tag.Get("comment"))
 	}
 	return table.String()
 }
 
-// shown is a value as TOML would have it.
-func shown(t *testing.T, v reflect.Value) string {
+// formatValue formats a value as TOML in a Markdown code span.
+func formatValue(t *testing.T, v reflect.Value) string {
 	t.Helper()
 	if m, ok := v.Interface().(encoding.TextMarshaler); ok {
 		text, err := m.MarshalText()
@@ -66,26 +67,26 @@ func shown(t *testing.T, v reflect.Value) string {
 	case reflect.Slice:
 		var parts []string
 		for i := range v.Len() {
-			parts = append(parts, strings.Trim(shown(t, v.Index(i)), "`"))
+			parts = append(parts, strings.Trim(formatValue(t, v.Index(i)), "`"))
 		}
 		return "`[" + strings.Join(parts, ", ") + "]`"
 	}
 	return fmt.Sprintf("`%v`", v.Interface())
 }
 
-// The zero value of a Service has the defaults, and they are sound but for what must
-// be set.
+// TestDefaults checks that SetDefaults is idempotent, and that the defaults are valid apart from
+// required settings.
 func TestDefaults(t *testing.T) {
 	for name, s := range services {
 		s.SetDefaults()
-		again := reflect.New(reflect.TypeOf(s).Elem())
-		again.Elem().Set(reflect.ValueOf(s).Elem())
-		again.Interface().(backend.Settings).SetDefaults()
-		if !reflect.DeepEqual(again.Interface(), s) {
-			t.Errorf("%s: defaults of defaults are %+v, want %+v", name, again.Interface(), s)
+		second := reflect.New(reflect.TypeOf(s).Elem())
+		second.Elem().Set(reflect.ValueOf(s).Elem())
+		second.Interface().(backend.Settings).SetDefaults()
+		if !reflect.DeepEqual(second.Interface(), s) {
+			t.Errorf("%s: after a second SetDefaults = %+v, want %+v", name, second.Interface(), s)
 		}
 		if err := s.Check(); err != nil && !strings.Contains(err.Error(), "empty") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Check of the defaults = %v, want at most a missing required setting", name, err)
 		}
 	}
 }

@@ -21,19 +21,20 @@ type kind struct {
 	// frontend configures the frontend of a router.
 	frontend func(i int) func(*frontend.Config)
 	kill     func(i int)
-	// tunnels returns the lengths and the outbound quantity that a router builds for a site. On Onelease
-	// routers that takes the tunnels away from the site.
+	// tunnels returns the tunnel lengths and the outbound quantity that a router uses for a site.
+	// On Onelease routers, calling it takes the tunnels away from the site.
 	tunnels func(i int, site i2p.Hash) (inbound, outbound, quantity int)
-	// lookup asks the netDB.
+	// lookup queries the netDB.
 	lookup func(i2p.Hash) *i2p.LeaseSet2
 	// visitor is another, published Destination.
 	visitor backend.Node
-	// names subscribes to the feed that the visitor serves, and fetchers has the Destinations that fetched it.
+	// names subscribes to the feed that the visitor serves, and fetchers receives the Destinations
+	// that fetch it.
 	names    onelease.Names
 	fetchers chan i2p.Hash
 }
 
-// serveFeed has the visitor serve a hosts.txt that lists it as listed.i2p.
+// serveFeed makes the visitor serve a hosts.txt that lists it as listed.i2p.
 func (k *kind) serveFeed(t *testing.T) {
 	dest := k.visitor.Destination()
 	k.names, k.fetchers = onelease.Names{Subscriptions: []string{"http://" + dest.Base32() + "/hosts.txt"}}, make(chan i2p.Hash, 100)
@@ -75,7 +76,7 @@ func stockRouters(t *testing.T) *kind {
 	return k
 }
 
-// oneleaseRouters returns a kind whose tests share one network.
+// oneleaseRouters returns a constructor of kinds that share one network.
 func oneleaseRouters(t *testing.T) func(*testing.T) *kind {
 	network := ct.NewNetwork(t)
 	visitors := network.NewHosting()

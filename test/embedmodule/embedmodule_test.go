@@ -18,10 +18,10 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 )
 
-// mostLines is how long func main of a first program may be.
-const mostLines = 10
+// maxMainLines is the maximum length of func main in an introductory example.
+const maxMainLines = 10
 
-// mainLines is how many lines are in the body of func main.
+// mainLines returns the number of lines in the body of func main.
 func mainLines(t *testing.T, program string) int {
 	t.Helper()
 	files := token.NewFileSet()
@@ -34,14 +34,13 @@ func mainLines(t *testing.T, program string) int {
 			return files.Position(f.Body.Rbrace).Line - files.Position(f.Body.Lbrace).Line - 1
 		}
 	}
-	t.Fatal("there is no func main")
+	t.Fatal("program has no func main")
 	return 0
 }
 
-// TestModule has the examples build in a module elsewhere, and bring neither raft nor its
-// database: as packages, and as modules to be downloaded and looked over. Then the first
-// program, which README.md shows, serves a page on a private network, and the second
-// one prints it.
+// TestModule checks that the examples build in an external module that depends on neither raft nor
+// its database, as packages or as modules. It then runs the README's example, which serves a page
+// on a private network, and a second example that prints the page.
 func TestModule(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -56,8 +55,8 @@ func TestModule(t *testing.T) {
 		t.Error("README.md does not show the program of examples/hello")
 	}
 	for _, program := range []string{hello, m.Read("visit/main.go")} {
-		if lines := mainLines(t, program); lines > mostLines {
-			t.Errorf("func main has %d lines, want %d at most:\n%s", lines, mostLines, program)
+		if lines := mainLines(t, program); lines > maxMainLines {
+			t.Errorf("func main has %d lines, want at most %d:\n%s", lines, maxMainLines, program)
 		}
 	}
 	m.Get()
@@ -71,28 +70,28 @@ func TestModule(t *testing.T) {
 	address := m.Start("bin/hello")
 	awaitFound(t, network, address)
 	if page := m.Run("bin/visit", address); page != "<p>hello" {
-		t.Errorf("the page is %q", page)
+		t.Errorf("page = %q, want <p>hello", page)
 	}
 }
 
 func (m *Module) checkDependencies() {
 	m.t.Helper()
-	needs := m.Read("go.mod")
-	if !strings.Contains(needs, Library+" "+version+"\n") {
-		m.t.Errorf("the library is not from its URL:\n%s", needs)
+	goMod := m.Read("go.mod")
+	if !strings.Contains(goMod, Library+" "+version+"\n") {
+		m.t.Errorf("go.mod does not require the library at the test's version:\n%s", goMod)
 	}
 	packages := m.Run("go", "list", "-deps", "./...")
 	if !strings.Contains(packages, Library+"/balancer\n") {
-		m.t.Errorf("go list shows no balancer:\n%s", packages)
+		m.t.Errorf("go list -deps does not include package balancer:\n%s", packages)
 	}
 	for _, unwanted := range []string{"hashicorp/raft", "bbolt", "boltdb"} {
-		if strings.Contains(packages+needs, unwanted) {
-			m.t.Errorf("the program depends on %s:\n%s\n%s", unwanted, needs, packages)
+		if strings.Contains(packages+goMod, unwanted) {
+			m.t.Errorf("the program depends on %s:\n%s\n%s", unwanted, goMod, packages)
 		}
 	}
 }
 
-// startNetwork starts a private I2P network, which the programs know.
+// startNetwork starts a private I2P network and configures the programs to use it.
 func (m *Module) startNetwork() *privatenet.Network {
 	m.t.Helper()
 	network, err := privatenet.Start(m.t.Context(), privatenet.Config{Dir: m.t.TempDir()})
@@ -108,14 +107,14 @@ func (m *Module) startNetwork() *privatenet.Network {
 	return network
 }
 
-// awaitFound waits until routers of the network find the Destination of a URL.
+// awaitFound waits until the URL's Destination can be looked up in the network.
 func awaitFound(t *testing.T, network *privatenet.Network, url string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	hash, err := i2p.ParseBase32(strings.TrimPrefix(url, "http://"))
 	if err != nil {
-		t.Fatalf("the program's first line is %q: %v", url, err)
+		t.Fatalf("first line of output = %q, want the site's URL: %v", url, err)
 	}
 	pool := network.Routers()[0].NewPool(router.PoolConfig{
 		Receive: func(*tunnel.Inbound, i2np.Message) {}, Changed: func([]i2p.Lease) {},
@@ -131,7 +130,7 @@ func awaitFound(t *testing.T, network *privatenet.Network, url string) {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("the site is not found: %v", err)
+			t.Fatalf("timed out looking up the site: %v", err)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

@@ -23,22 +23,22 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-var record = flag.Bool("record", false, "write api.txt anew: only for what was never released")
+var record = flag.Bool("record", false, "rewrite api.txt; use only to change an API that was never released")
 
-// releases are those that have a directory in testdata. The files of the first, a2b961f, are in testdata
-// itself.
+// releases lists the releases that have a directory in testdata. The files of the first release,
+// a2b961f, are in testdata itself.
 var releases = []string{"4a45c36", "3aa7bf25"}
 
 const module = "github.com/onelease/onelease"
 
-// TestAPI: programs that were written against the released packages compile. api.txt has
-// what those export, one a line, and testdata/RELEASE/api.txt what each later release added.
-// To rename something, leave the old name as an alias.
+// TestAPI checks that programs written against a released version still compile. api.txt lists the
+// first release's exported API, one item per line, and testdata/RELEASE/api.txt lists the additions
+// of each later release. To rename something, keep the old name as an alias.
 func TestAPI(t *testing.T) {
 	t.Parallel()
-	now, aliases := exported(t)
+	current, aliases := exported(t)
 	if *record {
-		lines := slices.Sorted(maps.Keys(now))
+		lines := slices.Sorted(maps.Keys(current))
 		if err := os.WriteFile("api.txt", []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -52,15 +52,15 @@ func TestAPI(t *testing.T) {
 	}
 	for line := range strings.Lines(string(text)) {
 		// A type may have become an alias of another.
-		name, of, _ := strings.Cut(strings.TrimSpace(line), ": ")
-		of = typeName.ReplaceAllStringFunc(of, func(old string) string { return cmp.Or(aliases[old], old) })
-		if !now[name+": "+of] {
-			t.Errorf("released, and not there any more: %s: %s", name, of)
+		name, signature, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		signature = typeName.ReplaceAllStringFunc(signature, func(old string) string { return cmp.Or(aliases[old], old) })
+		if !current[name+": "+signature] {
+			t.Errorf("released API no longer exists: %s: %s", name, signature)
 		}
 	}
 }
 
-// typeName is a type of a package as go/types writes it.
+// typeName matches a qualified type name as go/types prints it.
 var typeName = regexp.MustCompile(`[\w./-]+\.\w+`)
 
 // publicPackages returns the packages that programs can import.
@@ -84,15 +84,14 @@ func publicPackages(t *testing.T) (packages []*types.Package) {
 			ours = append(ours, fields[0])
 		}
 	}
-	from := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+	imports := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
 	for _, path := range ours {
-		packages = append(packages, testkit.Must(from.Import(path)))
+		packages = append(packages, testkit.Must(imports.Import(path)))
 	}
 	return packages
 }
 
-// exported returns a string for everything that programs can use of our packages, and the
-// types that aliases stand for.
+// exported returns a description of each item in the public API, and the targets of type aliases.
 func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
 	t.Helper()
 	all, aliases = map[string]bool{}, map[string]string{}
@@ -102,7 +101,7 @@ func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
 				for _, line := range describe(object) {
 					all[line] = true
 				}
-				if alias, is := object.Type().(*types.Alias); is {
+				if alias, ok := object.Type().(*types.Alias); ok {
 					aliases[short(pkg.Path())+"."+name] = typeString(types.Unalias(alias))
 				}
 			}
@@ -111,7 +110,7 @@ func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
 	return all, aliases
 }
 
-// isReleased leaves out what programs cannot import, or have no business with.
+// isReleased reports whether pkg belongs to the public API.
 func isReleased(pkg string) bool {
 	rest, ours := strings.CutPrefix(pkg, module)
 	top, _, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
@@ -120,13 +119,13 @@ func isReleased(pkg string) bool {
 
 func isInternal(pkg string) bool { return strings.Contains(pkg+"/", "/internal/") }
 
-// short is a package's path without the module's.
+// short returns a package's path relative to the module.
 func short(pkg string) string {
 	return cmp.Or(strings.TrimPrefix(strings.TrimPrefix(pkg, module), "/"), "onelease")
 }
 
-// describe says what can be done with an object: "NAME: TYPE", and for types as much of each
-// field and method.
+// describe returns a line "NAME: TYPE" for an object and, for a type, one for each exported field
+// and method.
 func describe(o types.Object) (lines []string) {
 	name := short(o.Pkg().Path()) + "." + o.Name()
 	if _, isType := o.(*types.TypeName); !isType {
@@ -138,7 +137,7 @@ func describe(o types.Object) (lines []string) {
 		lines = append(lines, name+": struct")
 		for i := range under.NumFields() {
 			if f := under.Field(i); f.Exported() {
-				lines = append(lines, name+"."+f.Name()+": "+typeString(f.Type())+stored(under.Tag(i)))
+				lines = append(lines, name+"."+f.Name()+": "+typeString(f.Type())+encodingTags(under.Tag(i)))
 			}
 		}
 	case *types.Interface:
@@ -159,10 +158,10 @@ func describe(o types.Object) (lines []string) {
 	return lines
 }
 
-// describeInterface has all methods in one line if programs can implement the interface: then
-// one more breaks them.
+// describeInterface describes an interface's methods. If other programs can implement it, one line
+// also lists all methods, because adding a method would break them.
 func describeInterface(name string, i *types.Interface) (lines []string) {
-	open := !strings.HasSuffix(path.Dir(name)+strings.Split(path.Base(name), ".")[0], "pb") // gRPC's
+	open := !strings.HasSuffix(path.Dir(name)+strings.Split(path.Base(name), ".")[0], "pb") // generated gRPC interfaces may grow
 	var methods []string
 	for m := range i.Methods() {
 		open = open && m.Exported()
@@ -177,8 +176,8 @@ func describeInterface(name string, i *types.Interface) (lines []string) {
 	return append(lines, name+": interface")
 }
 
-// stored is what a field's tag says of how it is stored or sent.
-func stored(tag string) (text string) {
+// encodingTags returns the parts of a field's tag that determine how it is stored or sent.
+func encodingTags(tag string) (text string) {
 	for _, key := range []string{"json", "toml", "protobuf"} {
 		if value := reflect.StructTag(tag).Get(key); value != "" {
 			text += " " + key + "=" + value
@@ -187,7 +186,7 @@ func stored(tag string) (text string) {
 	return text
 }
 
-// typeString writes a type without the names of parameters, which may change.
+// typeString formats a type without parameter names, which may change.
 func typeString(t types.Type) string {
 	list := func(tuple *types.Tuple) (all []string) {
 		for v := range tuple.Variables() {

@@ -24,14 +24,15 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// Each site of a released "onelease up" keeps its address, and continues its sequence of LeaseSets.
+// TestSeveralSites checks that each site of a released "onelease up" keeps its address and
+// continues its sequence of LeaseSets.
 func TestSeveralSites(t *testing.T) {
 	t.Parallel()
-	dir, was := copyOf(t, "3aa7bf25/up"), readJSON[struct{ Status upd.Status }](t, "3aa7bf25/up-status.json").Status.Sites
+	dir, stored := copyOf(t, "3aa7bf25/up"), readJSON[struct{ Status upd.Status }](t, "3aa7bf25/up-status.json").Status.Sites
 	issued := func() (all []uint64) {
 		for i, name := range []string{"", "blog", "shop"} {
 			store := testkit.Must(solo.Open(upd.SiteDir(dir, name)))
-			all = append(all, store.State().Destination(testkit.Must(i2p.ParseBase32(was[i].Destination))).LastSeq)
+			all = append(all, store.State().Destination(testkit.Must(i2p.ParseBase32(stored[i].Destination))).LastSeq)
 			testkit.Check(t, store.Close())
 		}
 		return all
@@ -46,8 +47,8 @@ func TestSeveralSites(t *testing.T) {
 	process, err := upd.Start(cfg)
 	testkit.Check(t, err)
 	for i, s := range process.Sites() {
-		if s.Name() != was[i].Name || s.Address() != was[i].Destination {
-			t.Errorf("site %d is %s at %s, want %s at %s", i, s.Name(), s.Address(), was[i].Name, was[i].Destination)
+		if s.Name() != stored[i].Name || s.Address() != stored[i].Destination {
+			t.Errorf("site %d is %s at %s, want %s at %s", i, s.Name(), s.Address(), stored[i].Name, stored[i].Destination)
 		}
 	}
 	ctx, stop := context.WithCancel(t.Context())
@@ -58,14 +59,15 @@ func TestSeveralSites(t *testing.T) {
 	testkit.Check(t, <-result)
 	for i, after := range issued() {
 		if before[i] == 0 || after <= before[i] {
-			t.Errorf("site %s: sequence number went from %d to %d, want an increase from above 0", was[i].Name, before[i], after)
+			t.Errorf("site %s: sequence number went from %d to %d, want an increase from above 0", stored[i].Name, before[i], after)
 		}
 	}
 }
 
-// In a cluster of state version 4, the balancer opens the keys in its "destinations" and signs for the
-// added Destination, the frontend accepts that LeaseSet after the fencing token in its own, and the
-// backend serves.
+// TestAddedDestination opens a cluster of state version 4. It checks that the balancer opens the
+// keys in its "destinations" directory and signs for the added Destination, that the frontend
+// accepts that LeaseSet as newer than its stored fencing token, and that the backend serves the
+// site.
 func TestAddedDestination(t *testing.T) {
 	t.Parallel()
 	dir := copyOf(t, "3aa7bf25/cluster-v4")
@@ -113,11 +115,12 @@ func TestAddedDestination(t *testing.T) {
 
 	state := local.Nodes()[0].Store().State()
 	if policy := state.Destination(shop.Hash()).Policy; state.Version != 4 || policy == nil || policy.OwnLife != 70*time.Second {
-		t.Errorf("state version %d, policy of shop %+v; want version 4 and an own life of 70 s", state.Version, policy)
+		t.Errorf("state version = %d, policy of shop = %+v; want version 4 and OwnLife 70s", state.Version, policy)
 	}
 }
 
-// Backups of state versions 3 and 4 restore their cluster, and the latter also the added Destination's keys.
+// TestBackupsOfLaterVersions checks that backups of state versions 3 and 4 restore their cluster,
+// and that version 4 also restores the added Destination's keys.
 func TestBackupsOfLaterVersions(t *testing.T) {
 	t.Parallel()
 	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "cluster"), "identity")))
@@ -131,7 +134,7 @@ func TestBackupsOfLaterVersions(t *testing.T) {
 		testkit.Check(t, os.RemoveAll(filepath.Join(b1, "raft")))
 		testkit.Check(t, os.RemoveAll(filepath.Join(b1, "destinations")))
 		testkit.Check(t, cluster.RestoreDir(b1, backup))
-		leads(t, b1, secret)
+		checkLeads(t, b1, secret)
 		if keys, _ := filepath.Glob(filepath.Join(b1, "destinations", "*.sealed")); len(keys) != added {
 			t.Errorf("%s: restored keys %q, want %d", name, keys, added)
 		}

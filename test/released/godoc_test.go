@@ -16,8 +16,9 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// "go doc" shows the fields and methods of a type only in the package that declares it. So no type of
-// the root package may be an alias, be defined as another named type, or embed one.
+// TestRootTypesAreDeclared checks that no type of the root package is an alias, is defined as
+// another named type, or embeds one. "go doc" shows fields and methods only in the package that
+// declares them.
 func TestRootTypesAreDeclared(t *testing.T) {
 	t.Parallel()
 	count := 0
@@ -46,8 +47,8 @@ func TestRootTypesAreDeclared(t *testing.T) {
 	}
 }
 
-// A program cannot name an internal type, and its documentation is not published. docs/go-api.md must
-// therefore explain each public name that leads to one.
+// TestInternalTypesAreDocumented checks that docs/go-api.md explains each public name that refers
+// to an internal type. Programs cannot name such a type, and its documentation is not published.
 func TestInternalTypesAreDocumented(t *testing.T) {
 	t.Parallel()
 	internal := regexp.MustCompile(`[\w/]*\binternal/[\w/]+\.\w+`)
@@ -74,13 +75,13 @@ func TestInternalTypesAreDocumented(t *testing.T) {
 	for _, row := range regexp.MustCompile("(?m)^\\| (`[^|]+)\\|").FindAllStringSubmatch(page, -1) {
 		for name := range strings.FieldsFuncSeq(row[1], func(r rune) bool { return strings.ContainsRune("`, ", r) }) {
 			if documented[name] = true; found[name] == "" {
-				t.Errorf("docs/go-api.md lists %s, which leads to no internal type", name)
+				t.Errorf("docs/go-api.md lists %s, which refers to no internal type", name)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(found)) {
 		if !documented[name] {
-			t.Errorf("%s leads to %s: use a public type, or explain it in docs/go-api.md", name, found[name])
+			t.Errorf("%s refers to %s: use a public type, or explain it in docs/go-api.md", name, found[name])
 		}
 	}
 }

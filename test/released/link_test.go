@@ -22,9 +22,9 @@ func transcript(t *testing.T, release string) linkscript.Transcript {
 	return readJSON[linkscript.Transcript](t, release+"/link/transcript.json")
 }
 
-// releasedPeer keeps conn alive as the release does, and returns the other frames. If silence is
-// not 0, it gives up after that long without any frame.
-func releasedPeer(conn net.Conn, silence time.Duration) <-chan linkscript.Frame {
+// releasedPeer exchanges keepalives on conn as the release does, and delivers all other frames. If
+// timeout is not 0, it closes conn after that long without a frame.
+func releasedPeer(conn net.Conn, timeout time.Duration) <-chan linkscript.Frame {
 	frames := make(chan linkscript.Frame, 100)
 	go func() {
 		for range time.Tick(250 * time.Millisecond) {
@@ -37,8 +37,8 @@ func releasedPeer(conn net.Conn, silence time.Duration) <-chan linkscript.Frame 
 		defer close(frames)
 		defer conn.Close()
 		for {
-			if silence > 0 {
-				conn.SetReadDeadline(time.Now().Add(silence))
+			if timeout > 0 {
+				conn.SetReadDeadline(time.Now().Add(timeout))
 			}
 			switch f, err := linkscript.ReadFrame(conn); {
 			case err != nil:
@@ -53,8 +53,8 @@ func releasedPeer(conn net.Conn, silence time.Duration) <-chan linkscript.Frame 
 	return frames
 }
 
-// matches reports whether got is the recorded frame. JSON may have further keys, and other values
-// for the varying ones.
+// matches reports whether got matches the recorded frame. A JSON body may have additional keys, and
+// different values for the keys in varying.
 func matches(got, recorded linkscript.Frame, varying ...string) bool {
 	if got.Kind != recorded.Kind || got.Session != recorded.Session {
 		return false
@@ -71,7 +71,8 @@ func matches(got, recorded linkscript.Frame, varying ...string) bool {
 	return true
 }
 
-// The current client sends what the released one sent, and understands the released router.
+// TestLinkToReleasedRouter checks that the current client sends what the released client sent, and
+// understands the released router's replies.
 func TestLinkToReleasedRouter(t *testing.T) {
 	eachRelease(t, testLinkToReleasedRouter)
 }
@@ -96,11 +97,12 @@ func testLinkToReleasedRouter(t *testing.T, release string) {
 		if err := <-result; err != nil {
 			t.Error(err)
 		}
-		time.Sleep(time.Second) // for the keepalives to stop
+		time.Sleep(time.Second) // let the keepalive goroutine exit
 	})
 }
 
-// The current router answers the released client as the released router did.
+// TestLinkFromReleasedClient checks that the current router answers the released client as the
+// released router did.
 func TestLinkFromReleasedClient(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, testLinkFromReleasedClient)
@@ -118,7 +120,7 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 	next := func() linkscript.Frame {
 		f, ok := <-frames
 		if !ok {
-			t.Fatal("the connection closed")
+			t.Fatal("connection closed while waiting for a frame")
 		}
 		if f.Kind == "T" && f.Body[0] > 0 && len(f.Body) > i2p.Lease2Size {
 			lease = f.Body[1:][:i2p.Lease2Size]
@@ -151,7 +153,7 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 					varying = append(varying, "Resumed") // clients ignore it beside an error
 				}
 			case "a":
-				varying = append(varying, "Error") // only in "o" do clients compare the text
+				varying = append(varying, "Error") // clients compare the error text only in "o" frames
 			}
 			if !matches(got, f, varying...) {
 				t.Fatalf("the router sent %s %q, want %s %q", got.Kind, got.Body, f.Kind, f.Body)
@@ -160,7 +162,8 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 	}
 }
 
-// A released access file yields the same TLS key, so that both versions accept each other.
+// TestAccessFile checks that a released access file yields the same TLS key, so that both versions
+// accept each other.
 func TestAccessFile(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, testAccessFile)
@@ -171,7 +174,7 @@ func testAccessFile(t *testing.T, release string) {
 	access, err := link.ReadAccess(filepath.Join(copyOf(t, release+"/router"), "router.access"))
 	testkit.Check(t, err)
 	if access.Address != "127.0.0.1:7670" {
-		t.Errorf("address %q", access.Address)
+		t.Errorf("Address = %q, want 127.0.0.1:7670", access.Address)
 	}
 	access.Address = "127.0.0.1:0"
 	ln, err := access.Listen()

@@ -51,39 +51,40 @@ func privateNetwork(t *testing.T) *privatenet.Network {
 	return network
 }
 
-// A router keeps its identity, the routers that it knew and their profiles. The caches are loaded
-// directly, since a router starts without one that it cannot read.
+// TestRouterDirectory checks that an upgraded router keeps its identity, its known routers and
+// their profiles. The test loads the caches directly, because a router ignores a cache that it
+// cannot read.
 func TestRouterDirectory(t *testing.T) {
 	eachRelease(t, testRouterDirectory)
 }
 
 func testRouterDirectory(t *testing.T, release string) {
 	synctest.Test(t, func(t *testing.T) {
-		was := readJSON[struct{ Status routerd.Status }](t, release+"/router-status.json").Status
-		time.Sleep(time.Until(was.Since) + 10*time.Minute)
+		stored := readJSON[struct{ Status routerd.Status }](t, release+"/router-status.json").Status
+		time.Sleep(time.Until(stored.Since) + 10*time.Minute)
 		network, err := router.ReadNetwork("testdata/" + release + "/network/network.toml")
 		testkit.Check(t, err)
 		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/"+release+"/network/routers") {
-			t.Fatalf("network %+v", network)
+			t.Fatalf("network = %+v, want ID 99 and the release's routers directory", network)
 		}
 		dir := copyOf(t, release+"/router")
 		info, err := router.Describe(router.Config{Dir: dir, Network: network})
 		testkit.Check(t, err)
-		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != was.Router {
-			t.Errorf("the router is %v, want %s", hash, was.Router)
+		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != stored.Router {
+			t.Errorf("router hash = %v, want %s", hash, stored.Router)
 		}
 		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, release+"/router"), Network: &router.Network{ID: 99, Sockets: unplugged{}}, Log: slog.New(slog.DiscardHandler)})
 		testkit.Check(t, err)
 		defer upgraded.Close()
-		mode := cmp.Or(router.SSU2Mode(was.SSU2), router.SSU2Outbound) // 4a45c36 had no SSU2
+		mode := cmp.Or(router.SSU2Mode(stored.SSU2), router.SSU2Outbound) // 4a45c36 had no SSU2
 		if s := upgraded.Status(); s.Hash != info.Hash() || s.SSU2 != mode {
-			t.Errorf("an upgrade must keep the identity and expose nothing new: %+v", s)
+			t.Errorf("status after the upgrade = %+v, want the same identity and SSU2 mode", s)
 		}
 		db := netdb.New(netdb.Config{Network: network.ID, Self: info.Hash(), Private: true})
 		_, err = db.Load(filepath.Join(dir, "netdb"))
 		testkit.Check(t, err)
-		if known, floodfills := db.Len(); known != was.Known || floodfills != was.Floodfills {
-			t.Errorf("%d routers and %d floodfills, want %d and %d", known, floodfills, was.Known, was.Floodfills)
+		if known, floodfills := db.Len(); known != stored.Known || floodfills != stored.Floodfills {
+			t.Errorf("loaded %d routers and %d floodfills, want %d and %d", known, floodfills, stored.Known, stored.Floodfills)
 		}
 		table := peers.New(peers.Config{Routers: db.Routers})
 		testkit.Check(t, table.Load(filepath.Join(dir, "peers.json")))
@@ -92,12 +93,13 @@ func testRouterDirectory(t *testing.T, release string) {
 				return
 			}
 		}
-		t.Error("no peer is known to have accepted a tunnel")
+		t.Error("no loaded profile records an accepted tunnel")
 	})
 }
 
-// servesOnOwnRouter runs the Destination on a private network until a visitor has got its page.
-func servesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destination) {
+// checkServesOnOwnRouter runs the Destination on a private network and checks that a visitor can
+// fetch its page.
+func checkServesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destination) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -130,10 +132,11 @@ func testSiteOnOwnRouters(t *testing.T, release string) {
 	dir := copyOf(t, release+"/up")
 	keys, err := i2p.ReadKeyFile(filepath.Join(dir, onelease.KeysFile))
 	testkit.Check(t, err)
-	servesOnOwnRouter(t, onelease.Config{Dir: dir}, keys.Destination)
+	checkServesOnOwnRouter(t, onelease.Config{Dir: dir}, keys.Destination)
 }
 
-// The backend that stood by in the released cluster takes over and serves.
+// TestClusterOnOwnRouters checks that the standby backend of a released cluster takes over and
+// serves.
 func TestClusterOnOwnRouters(t *testing.T) {
 	t.Parallel()
 	t.Run("4a45c36", func(t *testing.T) { testClusterOnOwnRouters(t, "4a45c36/cluster", 2) })
@@ -147,20 +150,20 @@ func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {
 	testkit.Check(t, err)
 	defer local.Close()
 	var before uint64
-	for limit := time.Now().Add(time.Minute); before == 0 && time.Now().Before(limit); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); before == 0 && time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		_, before = local.Issued() // 0 until raft has replayed its log
 	}
 	backend := &onelease.Cluster{Dir: filepath.Join(dir, "two"), Balancers: local.Addresses(), Dial: local.Dial}
-	servesOnOwnRouter(t, onelease.Config{Cluster: backend}, keys.Destination)
+	checkServesOnOwnRouter(t, onelease.Config{Cluster: backend}, keys.Destination)
 	if _, after := local.Issued(); before == 0 || after <= before {
-		t.Errorf("the newest LeaseSet is number %d, and it was %d", after, before)
+		t.Errorf("LeaseSet sequence number = %d, want more than the stored %d, which must not be 0", after, before)
 	}
 	if got := local.Nodes()[0].Store().State().Version; got != version {
 		t.Errorf("state version = %d, want %d", got, version)
 	}
 }
 
-// unplugged is a machine whose sockets reach nobody.
+// unplugged simulates a machine without network connectivity.
 type unplugged struct{}
 
 func (unplugged) Listen(netip.AddrPort) (net.Listener, error) { return nil, net.ErrClosed }
@@ -169,6 +172,6 @@ func (unplugged) Dial(context.Context, netip.Addr, netip.AddrPort) (net.Conn, er
 	return nil, net.ErrClosed
 }
 
-func (unplugged) ListenPacket(at netip.AddrPort) (ssu2.PacketConn, error) {
-	return udpsim.New(0, udpsim.Link{}).Listen(at, udpsim.Open), nil
+func (unplugged) ListenPacket(addr netip.AddrPort) (ssu2.PacketConn, error) {
+	return udpsim.New(0, udpsim.Link{}).Listen(addr, udpsim.Open), nil
 }

@@ -1,6 +1,5 @@
-// Package released_test holds Onelease to its promise: every version opens the files of all
-// released ones before it, and goes on with them. testdata was written by the program of
-// that version; see the scripts make*.sh.
+// Package released_test checks that the current version can open and keep using the files of all
+// earlier releases. The released programs wrote testdata; see the scripts make*.sh.
 package released_test
 
 import (
@@ -32,8 +31,8 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// copyOf is a copy of a folder of testdata with the modes that the program gave its files,
-// which git does not keep.
+// copyOf copies a directory of testdata and restores the original file modes, which git does not
+// keep.
 func copyOf(t *testing.T, name string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), filepath.Base(name))
@@ -66,7 +65,7 @@ func copyOf(t *testing.T, name string) string {
 	return dir
 }
 
-// siteKeys are those of the cluster, and of the balancer that is alone.
+// siteKeys returns the Destination keys of the cluster and of the single balancer.
 func siteKeys(t *testing.T) *i2p.Keys {
 	t.Helper()
 	keys, err := i2p.ReadKeyFile(filepath.Join("testdata", "keys", "site.dat"))
@@ -80,8 +79,8 @@ func quiet(t *testing.T) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError + 1}))
 }
 
-// named are the network's routers by other names.
-func named(network *embedded.Network, names ...string) []onelease.Router {
+// renamedRouters returns the network's routers under the given names.
+func renamedRouters(network *embedded.Network, names ...string) []onelease.Router {
 	routers := network.Routers()
 	for i, name := range names {
 		routers[i].Name = name
@@ -91,8 +90,8 @@ func named(network *embedded.Network, names ...string) []onelease.Router {
 
 var hello = backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "hello") }))
 
-// serves runs the Destination until a visitor has got its page.
-func serves(t *testing.T, network *embedded.Network, cfg onelease.Config, dest i2p.Destination) {
+// checkServes runs the Destination and checks that a visitor can fetch its page.
+func checkServes(t *testing.T, network *embedded.Network, cfg onelease.Config, dest i2p.Destination) {
 	t.Helper()
 	cfg.Service, cfg.Logger = hello, quiet(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -114,8 +113,8 @@ func serves(t *testing.T, network *embedded.Network, cfg onelease.Config, dest i
 	response.Body.Close()
 }
 
-// A site in one process has its address, and signs no LeaseSet that comes before those that
-// it has signed.
+// TestOneProcess checks that a single-process site keeps its address and continues its sequence of
+// LeaseSets.
 func TestOneProcess(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"up", "tilde/~/site-1"} {
@@ -135,15 +134,16 @@ func TestOneProcess(t *testing.T) {
 		before := issued()
 		network := embedded.Start(embedded.Config{Members: 1})
 		defer network.Close()
-		serves(t, network, onelease.Config{Dir: dir, Routers: named(network, "a", "b")}, keys.Destination)
+		checkServes(t, network, onelease.Config{Dir: dir, Routers: renamedRouters(network, "a", "b")}, keys.Destination)
 		if after := issued(); before == 0 || after <= before {
-			t.Errorf("%s: the newest LeaseSet is number %d, and it was %d", name, after, before)
+			t.Errorf("%s: LeaseSet sequence number = %d, want more than the stored %d, which must not be 0", name, after, before)
 		}
 	}
 }
 
-// Three balancers elect one of them. Two frontends and a backend with their certificates
-// serve the Destination with it; a guest and an operator are who they were.
+// TestCluster checks that a released cluster's three balancers elect a leader, that its two
+// frontends and its backend serve the Destination with their existing certificates, and that a
+// guest and an operator keep their access.
 func TestCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -157,22 +157,22 @@ func TestCluster(t *testing.T) {
 	defer local.Close()
 	term, before := local.Issued()
 	if before == 0 {
-		t.Errorf("nothing is known to have been signed: term %d", term)
+		t.Errorf("stored LeaseSet sequence number = 0 in term %d, want more", term)
 	}
 
 	network := embedded.Start(embedded.Config{Members: 1})
 	defer network.Close()
-	routers := named(network, "f1", "f2")
+	routers := renamedRouters(network, "f1", "f2")
 	for i := range routers {
 		routers[i].Dir = filepath.Join(dir, "frontend-"+routers[i].Name)
 	}
-	elsewhere := &onelease.Cluster{Dir: filepath.Join(dir, "backend-web"), Balancers: local.Addresses(), Dial: local.Dial}
-	serves(t, network, onelease.Config{Cluster: elsewhere, Routers: routers}, keys.Destination)
+	backendCluster := &onelease.Cluster{Dir: filepath.Join(dir, "backend-web"), Balancers: local.Addresses(), Dial: local.Dial}
+	checkServes(t, network, onelease.Config{Cluster: backendCluster, Routers: routers}, keys.Destination)
 	if _, after := local.Issued(); after <= before {
-		t.Errorf("the newest LeaseSet is number %d, and it was %d", after, before)
+		t.Errorf("LeaseSet sequence number = %d, want more than the stored %d", after, before)
 	}
 
-	ask := func(name string) clusterpb.ClusterClient {
+	clientOf := func(name string) clusterpb.ClusterClient {
 		creds, err := pki.NewReloader(filepath.Join(dir, name))
 		if err != nil {
 			t.Fatal(err)
@@ -184,16 +184,16 @@ func TestCluster(t *testing.T) {
 		t.Cleanup(func() { conn.Close() })
 		return clusterpb.NewClusterClient(conn)
 	}
-	if reply, err := ask("guest-sam-1").Members(t.Context(), &clusterpb.MembersRequest{}); err != nil || len(reply.GetMembers()) != 3 {
-		t.Errorf("the guest sees %v, %v", reply, err)
+	if reply, err := clientOf("guest-sam-1").Members(t.Context(), &clusterpb.MembersRequest{}); err != nil || len(reply.GetMembers()) != 3 {
+		t.Errorf("Members as a guest = %v, %v; want 3 members", reply, err)
 	}
-	reply, err := ask("operator-alice").GetPolicy(t.Context(), &clusterpb.GetPolicyRequest{})
+	reply, err := clientOf("operator-alice").GetPolicy(t.Context(), &clusterpb.GetPolicyRequest{})
 	if got := reply.GetPolicy().GetOwnLifeMs(); err != nil || got != 80_000 {
-		t.Errorf("the operator sees a policy with an own life of %d ms, %v; want 80 s", got, err)
+		t.Errorf("GetPolicy as an operator: OwnLifeMs = %d, %v; want 80000", got, err)
 	}
 }
 
-// A backup brings its cluster back.
+// TestBackup checks that a released backup restores its cluster.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	dir := copyOf(t, "cluster")
@@ -206,21 +206,21 @@ func TestBackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	alone := filepath.Join(dir, "b2")
-	if err := os.RemoveAll(filepath.Join(alone, "raft")); err != nil {
+	b2 := filepath.Join(dir, "b2")
+	if err := os.RemoveAll(filepath.Join(b2, "raft")); err != nil {
 		t.Fatal(err)
 	}
-	if err := cluster.RestoreDir(alone, backup); err != nil {
+	if err := cluster.RestoreDir(b2, backup); err != nil {
 		t.Fatal(err)
 	}
 	secret, err := keystore.IdentityFile(filepath.Join(dir, "identity"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	leads(t, alone, secret)
+	checkLeads(t, b2, secret)
 }
 
-// Sealed keys open, and the balancer works with them.
+// TestBalancerAlone checks that a single balancer opens its passphrase-sealed keys and leads.
 func TestBalancerAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -231,28 +231,29 @@ func TestBalancerAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	leads(t, filepath.Join(dir, "b1"), secret)
+	checkLeads(t, filepath.Join(dir, "b1"), secret)
 }
 
-// leads starts a balancer, which must lead by itself and know the policy.
-func leads(t *testing.T, dir string, secret *keystore.Secret) {
+// checkLeads starts a balancer and checks that it becomes the leader on its own and has the stored
+// policy.
+func checkLeads(t *testing.T, dir string, secret *keystore.Secret) {
 	t.Helper()
 	node, err := cluster.Start(cluster.Config{Dir: dir, Listen: "127.0.0.1:0", Secret: secret, Logger: quiet(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer node.Kill()
-	limit := time.After(2 * time.Minute)
+	timeout := time.After(2 * time.Minute)
 	for node.Balancer() == nil || !node.Balancer().Status().GetLeader() {
 		select {
-		case <-limit:
-			t.Fatal("it does not lead within two minutes")
+		case <-timeout:
+			t.Fatal("timed out waiting for the balancer to lead")
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 	policy := node.Store().State().Destination(siteKeys(t).Destination.Hash()).Policy
 	if policy == nil || policy.OwnLife != 80*time.Second {
-		t.Errorf("its policy is %+v, want an own life of 80 s", policy)
+		t.Errorf("policy = %+v, want OwnLife 80s", policy)
 	}
 }
 
@@ -266,12 +267,12 @@ func TestKeys(t *testing.T) {
 			continue
 		}
 		if keys.Destination.Hash() != own.Destination.Hash() || (keys.Offline != nil) != (name == "offline.dat") {
-			t.Errorf("%s: keys of %s, offline %v", name, keys.Destination.Base32(), keys.Offline)
+			t.Errorf("%s: Destination = %s, offline signature = %v; want the site's, with a signature only in offline.dat", name, keys.Destination.Base32(), keys.Offline)
 		}
 	}
 }
 
-// The users of a SAM bridge are there, and another can be added.
+// TestUsers checks that a SAM bridge's users are read, and that another can be added.
 func TestUsers(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(copyOf(t, "sam"), "users")
@@ -281,7 +282,7 @@ func TestUsers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := users.Names(); !slices.Equal(got, want) {
-			t.Errorf("users %q, want %q", got, want)
+			t.Errorf("users = %q, want %q", got, want)
 		}
 		if err := users.Add("carol", "her password"); len(want) == 2 && err != nil {
 			t.Error(err)
@@ -289,7 +290,8 @@ func TestUsers(t *testing.T) {
 	}
 }
 
-// A registered plugin can be started with its settings, and another be added beside it.
+// TestPlugins checks that a registered plugin keeps its version, limits and settings, and that
+// another can be added.
 func TestPlugins(t *testing.T) {
 	t.Parallel()
 	plugins, err := catalog.Open(copyOf(t, "plugins"))
@@ -302,17 +304,18 @@ func TestPlugins(t *testing.T) {
 	entry, err := plugins.Info("counter")
 	settings, _ := plugins.Settings(entry)
 	if err != nil || entry.Version != "1.2" || entry.Limits != (catalog.Limits{MemoryMiB: 256, Streams: 100}) || !strings.Contains(settings, "/var/lib/counter") {
-		t.Errorf("it is %+v with settings %q, %v", entry, settings, err)
+		t.Errorf("entry = %+v, settings = %q, error %v; want version 1.2 with its limits and settings", entry, settings, err)
 	}
 	if _, err := plugins.Add(catalog.Entry{Name: "another"}, plugins.Path(entry)); err != nil {
 		t.Error(err)
 	}
 	if all, err := plugins.List(); len(all) != 2 || err != nil {
-		t.Errorf("there are %v, %v", all, err)
+		t.Errorf("List = %v, %v; want 2 plugins", all, err)
 	}
 }
 
-// Files of a later version in another format are refused for that, and not read wrong.
+// TestLaterFormats checks that files in a newer format are refused with an error that says so,
+// instead of being misread.
 func TestLaterFormats(t *testing.T) {
 	t.Parallel()
 	dir := copyOf(t, "cluster")
@@ -349,7 +352,7 @@ func TestLaterFormats(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := f.read(); err == nil || !strings.Contains(err.Error(), "format") || !strings.Contains(err.Error(), "a later one") {
-			t.Errorf("%s: %v", filepath.Base(f.path), err)
+			t.Errorf("%s: error = %v, want a refusal of the newer format", filepath.Base(f.path), err)
 		}
 		if err := os.WriteFile(f.path, text, 0o600); err != nil {
 			t.Fatal(err)

@@ -21,7 +21,7 @@ func TestCheckSkips(t *testing.T) {
 		"soak":            {run("a", "SKIP: TestSoakX"), true},
 	} {
 		if err := checkSkips(strings.NewReader(c.log)); (err == nil) != c.ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: checkSkips = %v, want success = %v", name, err, c.ok)
 		}
 	}
 }
