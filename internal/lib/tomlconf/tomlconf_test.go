@@ -208,7 +208,7 @@ func TestReadFile(t *testing.T) {
 		t.Errorf("ReadFile error = %v, want line 3 without the secret", err)
 	}
 	write(strings.Repeat("#", maxFile+1))
-	if _, err := ReadFile(path, &role{}); err == nil || !strings.Contains(err.Error(), "no configuration") {
+	if _, err := ReadFile(path, &role{}); err == nil || !strings.Contains(err.Error(), "this is not the configuration") {
 		t.Errorf("ReadFile of an oversized file: error = %v, want a size error", err)
 	}
 }

@@ -124,7 +124,7 @@ func TestReadBounds(t *testing.T) {
 	if b, err := Read(path, 11, "token"); len(b) != 11 || err != nil {
 		t.Errorf("Read = %d bytes, %v; want 11", len(b), err)
 	}
-	if _, err := Read(path, 10, "token"); err == nil || !strings.Contains(err.Error(), "no token") {
+	if _, err := Read(path, 10, "token"); err == nil || !strings.Contains(err.Error(), "this is not the token") {
 		t.Errorf("Read beyond the limit: error = %v, want a size error", err)
 	}
 }
