@@ -89,7 +89,7 @@ func TestWrongUse(t *testing.T) {
 		{nil, "usage"},
 		{[]string{file, "."}, "usage"},
 		{[]string{"none.dat", ".", "127.0.0.1:1"}, "none.dat"},
-		{[]string{file, "none", "127.0.0.1:1"}, "no directory"},
+		{[]string{file, "none", "127.0.0.1:1"}, "does not exist"},
 	} {
 		if err := run(t.Context(), test.args); err == nil || !strings.Contains(err.Error(), test.wantErr) {
 			t.Errorf("run(%q) = %v, want an error containing %q", test.args, err, test.wantErr)
