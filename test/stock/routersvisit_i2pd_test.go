@@ -119,9 +119,9 @@ var routersBlock = regexp.MustCompile(`(?s)(<!-- generated: routers; see make te
 // published LeaseSet waited long for another serving router.
 func (m *matrix) report() {
 	m.t.Helper()
-	table := fmt.Sprintf("%s\nLoad average of the machine meanwhile: %.0f to %.0f, with %d processors.\n",
-		m.table(), slices.Min(m.loads), slices.Max(m.loads), runtime.NumCPU())
-	m.t.Log("\n" + table)
+	table := m.table()
+	m.t.Logf("\n%s\nload average during the run: %.0f to %.0f, with %d processors",
+		table, slices.Min(m.loads), slices.Max(m.loads), runtime.NumCPU())
 	for _, v := range m.visits {
 		if v.page == 0 || !v.site.loses && (v.drained == 0 || v.restarted == 0) || v.site.loses && v.killed == 0 {
 			m.t.Errorf("%v was not served in some step (shown as 0): first page %v, drain %v, loss %v, restart %v", v, v.page, v.drained, v.killed, v.restarted)
