@@ -32,6 +32,7 @@ const maxLatency = 3 * time.Second
 type simnetFlags struct {
 	i2cp    []string
 	proxy   []string
+	edges   []string
 	network string
 	latency time.Duration
 	slow    bool
@@ -41,12 +42,15 @@ type simnetFlags struct {
 func simnetCommand() *cobra.Command {
 	var f simnetFlags
 	cmd := &cobra.Command{
-		Use:   "simnet --network FILE | --i2cp HOST:PORT",
+		Use:   "simnet --edge DIR | --network FILE | --i2cp HOST:PORT",
 		Short: "Run a private I2P network, to try Onelease safely",
 		Long: `Simnet runs a private I2P network until SIGINT or SIGTERM. It listens on loopback only,
 needs no root, and keeps nothing. Your sites and clusters run on it as they would be deployed.
 
-With --network FILE it runs 14 Onelease routers, and creates FILE while it runs. Your
+With --edge DIR it runs 14 Onelease routers, and prepares DIR for an i2pd that joins them.
+Start that with "i2pd --datadir DIR", and use it as an edge with --router NAME=DIR.
+
+With --network FILE it runs the same Onelease routers, and creates FILE while it runs. Your
 Onelease routers join them with --network FILE.
 
 With --i2cp it simulates a stock router, i2pd 2.45.1, on each such address. A Destination's
@@ -54,10 +58,11 @@ first tunnels are built within a second, unless you give --slow. From another te
 "onelease simnet kill", "hang" and "start" control these routers. The network has small
 sites at zzz.i2p, i2p-projekt.i2p and idk.i2p.
 
---http-proxy is a visitor's proxy into either network, for a browser or curl -x.
+--http-proxy is a visitor's proxy into the network, for a browser or curl -x.
 --latency is about how long a packet takes from a visitor to a site. On the public
 network that is 500ms to 1.5s.`,
-		Example: `  onelease simnet --network network.toml --http-proxy 127.0.0.1:4444 --latency 500ms
+		Example: `  onelease simnet --edge edge-a --edge edge-b --http-proxy 127.0.0.1:4444
+  onelease simnet --network network.toml --http-proxy 127.0.0.1:4444 --latency 500ms
   onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 --http-proxy 127.0.0.1:4444
   curl -x http://127.0.0.1:4444 http://....b32.i2p/
   onelease simnet kill 127.0.0.1:7654`,
@@ -66,7 +71,7 @@ network that is 500ms to 1.5s.`,
 			if err := f.check(cmd); err != nil {
 				return err
 			}
-			if f.network != "" {
+			if len(f.i2cp) == 0 {
 				return f.runOwn(cmd)
 			}
 			return f.run(cmd)
@@ -75,8 +80,9 @@ network that is 500ms to 1.5s.`,
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.i2cp, "i2cp", nil, "`host:port` of a router's I2CP; repeatable, one router each")
 	flags.StringArrayVar(&f.proxy, "http-proxy", nil, "`host:port` of a proxy into the network; repeatable, one client each")
+	flags.StringArrayVar(&f.edges, "edge", nil, "new `directory` to prepare for an i2pd that joins the network; repeatable")
 	flags.StringVar(&f.network, "network", "", "run Onelease routers, and create this `file` for those that join")
-	flags.DurationVar(&f.latency, "latency", 0, "one-way `delay` from a visitor to a site; none with --network and 50ms with --i2cp by default")
+	flags.DurationVar(&f.latency, "latency", 0, "one-way `delay` from a visitor to a site; by default 50ms with --i2cp, and otherwise none")
 	flags.BoolVar(&f.slow, "slow", false, "build first tunnels as slowly as real routers")
 	flags.Uint64Var(&f.seed, "seed", 1, "random seed of the simulated routers")
 	for _, f := range networkCommands {
@@ -87,12 +93,17 @@ network that is 500ms to 1.5s.`,
 
 func (f *simnetFlags) check(cmd *cobra.Command) error {
 	for _, flag := range []string{"i2cp", "slow", "seed"} {
-		if err := atMostOne(cmd, "network", flag); err != nil {
+		if err := cmp.Or(atMostOne(cmd, "network", flag), atMostOne(cmd, "edge", flag)); err != nil {
 			return err
 		}
 	}
-	if len(f.i2cp) == 0 && f.network == "" {
-		return wrongUse(cmd, errors.New("--i2cp is not set: give host:port for each simulated stock router, or --network FILE for Onelease routers"))
+	for _, dir := range f.edges {
+		if err := checkEdgeDir(dir); err != nil {
+			return wrongUse(cmd, err)
+		}
+	}
+	if len(f.i2cp)+len(f.edges) == 0 && f.network == "" {
+		return wrongUse(cmd, errors.New("--i2cp is not set: give host:port for each simulated stock router, --edge DIR for each i2pd edge, or --network FILE for Onelease routers"))
 	}
 	if f.latency < 0 || f.latency > maxLatency {
 		return wrongUse(cmd, fmt.Errorf("--latency %v: want 0s to %v", f.latency, maxLatency))

@@ -33,12 +33,19 @@ func (f *simnetFlags) runOwn(cmd *cobra.Command) error {
 		return err
 	}
 	defer network.Close()
-	if err := network.WriteFile(f.network); errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("--network: %s exists: give another name, or delete it if a killed simnet left it behind", f.network)
-	} else if err != nil {
-		return fmt.Errorf("--network: %w", err)
+	if f.network != "" {
+		if err := network.WriteFile(f.network); errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("--network: %s exists: give another name, or delete it if a killed simnet left it behind", f.network)
+		} else if err != nil {
+			return fmt.Errorf("--network: %w", err)
+		}
+		defer os.Remove(f.network)
 	}
-	defer os.Remove(f.network)
+	for i, dir := range f.edges {
+		if err := writeEdgeDir(dir, i, network.Routers()); err != nil {
+			return fmt.Errorf("--edge: %w", err)
+		}
+	}
 	for i, addr := range f.proxy {
 		name := fmt.Sprint("visitor-", i)
 		visitor, err := onelease.Start(onelease.Config{Dir: filepath.Join(dir, name+"-state"), Logger: slog.New(slog.DiscardHandler), Routers: []onelease.Router{
@@ -52,7 +59,12 @@ func (f *simnetFlags) runOwn(cmd *cobra.Command) error {
 			return err
 		}
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "A private network runs. Onelease routers join it with --network %s\n", userfile.Quote(f.network))
+	if f.network != "" {
+		fmt.Fprintf(cmd.OutOrStdout(), "A private network runs. Onelease routers join it with --network %s\n", userfile.Quote(f.network))
+	}
+	for _, dir := range f.edges {
+		fmt.Fprintf(cmd.OutOrStdout(), "A private network runs. Start an edge in it with: i2pd --datadir %s\n", userfile.Quote(dir))
+	}
 	<-ctx.Done()
 	return group.Wait()
 }

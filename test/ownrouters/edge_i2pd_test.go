@@ -72,11 +72,10 @@ func TestBehindEdges(t *testing.T) {
 		for _, e := range edges {
 			e.own.awaitReady()
 			e.checkNoPorts()
-			e.sent.Store(0)
 		}
 		var busiest *edge
 		pause, err := v.slowDownload(ctx, func() {
-			busiest = slices.MaxFunc(edges, func(a, b *edge) int { return int(a.sent.Load() - b.sent.Load()) })
+			busiest = busiestOf(edges)
 			fault.fail(busiest)
 		})
 		if t.Logf("edge %s: the download paused for %v", fault.name, pause); err != nil {
@@ -123,6 +122,16 @@ func TestBehindEdges(t *testing.T) {
 			t.Errorf("an identity behind edge %s appears in %q, want it only at that edge", e.name, found)
 		}
 	}
+}
+
+// busiestOf returns the edge that carries the most traffic at the moment.
+func busiestOf(edges []*edge) *edge {
+	before := map[*edge]int64{}
+	for _, e := range edges {
+		before[e] = e.sent.Load()
+	}
+	time.Sleep(300 * time.Millisecond)
+	return slices.MaxFunc(edges, func(a, b *edge) int { return int(a.sent.Load() - before[a] - b.sent.Load() + before[b]) })
 }
 
 // slowDownload downloads for about ten seconds, calls half in the middle, and returns the longest pause.
