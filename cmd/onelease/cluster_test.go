@@ -29,7 +29,7 @@ func TestSession(t *testing.T) {
 	s.add("b2")
 	s.add("b3")
 	text := s.cluster("members")
-	if strings.Count(text, " yes ") != 3 || !strings.Contains(text, "follower") {
+	if strings.Count(text, " yes ") != 3 || !strings.Contains(text, "follows") {
 		t.Errorf("cluster members:\n%s\nwant three voters, including a follower", text)
 	}
 
@@ -82,7 +82,7 @@ func TestFollowerIsMissed(t *testing.T) {
 		t.Fatal(r.stderr)
 	}
 	s.start("b2")
-	s.await("b2 is a follower", func(m membersView) bool { return m.member("b2").State == "follower" })
+	s.await("b2 is a follower", func(m membersView) bool { return m.member("b2").State == "follows" })
 	if s.members().member("b2").Voter {
 		t.Error("b2 is a voter, want a non-voter")
 	}

@@ -108,19 +108,21 @@ func membersOf(r *clusterpb.MembersReply) membersView {
 
 // memberState describes a member's state as the responding balancer sees it. Only the leader knows
 // which members are silent.
+//
+// The texts appear in JSON output that released programs may match, so they must not change.
 func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
 	silent := time.Duration(m.GetSilentMs()) * time.Millisecond
 	switch {
 	case m.GetLeader():
-		return "leader"
+		return "leads"
 	case r.GetSelf() != r.GetLeader():
-		return "unknown"
+		return "not known"
 	case silent < 0:
-		return fmt.Sprintf("no contact since %s became leader", r.GetLeader())
+		return fmt.Sprintf("not heard since %s leads", r.GetLeader())
 	case silent > maxSilence:
 		return "silent for " + span(silent)
 	}
-	return "follower"
+	return "follows"
 }
 
 func (v membersView) text(w io.Writer) {

@@ -215,7 +215,7 @@ func TestDoctorMissesBalancer(t *testing.T) {
 		t.Fatal(r.stderr)
 	}
 	s.start("b2")
-	s.await("b2 is a follower", func(m membersView) bool { return m.member("b2").State == "follower" })
+	s.await("b2 is a follower", func(m membersView) bool { return m.member("b2").State == "follows" })
 	s.kill("b2")
 	s.await("b2 is reported as silent", func(m membersView) bool { return strings.HasPrefix(m.member("b2").State, "silent for ") })
 	if r := try(t, "", "doctor", "--quick", "--running", "--dir", s.nodeDir("b1")); !strings.Contains(r.stdout, "no response from b2") {
