@@ -41,6 +41,18 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// TestSAM3Version guards against an upgrade of sam3. In its v0.33 releases, package initialization
+// connects to 127.0.0.1:7070 and 127.0.0.1:7657, so every process would contact more than its edges.
+func TestSAM3Version(t *testing.T) {
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Version}}", "github.com/eyedeekay/sam3").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := strings.TrimSpace(string(out)), "v0.32.32"; got != want {
+		t.Errorf("sam3 version = %s, want %s", got, want)
+	}
+}
+
 // TestFacade checks that the root package only translates settings for package site.
 func TestFacade(t *testing.T) {
 	root, err := build.ImportDir(".", 0)

@@ -30,8 +30,12 @@ const (
 
 var errBridgeSilent = fmt.Errorf("the SAM bridge does not answer within %v", bridgeTimeout)
 
-// sam3's RawSession.WriteTo formats an address with its String method, which returns the b32
-// address by default. Bridges require base64 there.
+// This module requires sam3 v0.32.32, because its v0.33 releases connect to local router consoles when
+// the process starts. Other requirements of a program may still select a later version, which takes
+// its key types from module i2pkeys. This file therefore names no key type, and works with both.
+//
+// In later versions, RawSession.WriteTo formats an address with its String method, which returns
+// the b32 address by default. Bridges require base64 there.
 func init() { i2pkeys.StringIsBase64 = true }
 
 // An upstream is a RAW session on a stock SAM bridge. It is reopened when it is lost. The package
@@ -80,7 +84,10 @@ func (u *upstream) connect(ctx context.Context) (opened bool, err error) {
 	defer bridge.Close()
 	defer context.AfterFunc(ctx, func() { bridge.Close() })()
 	s := &upstreamSession{id: u.f.cfg.Name + "-" + rand.Text()[:6], bridge: bridge}
-	if s.raw, err = bridge.NewRawSession(s.id, u.keys(), u.options(), u.cfg.UDPPort); err != nil {
+	if err := bridge.ReadKeys(strings.NewReader(u.cfg.Keys.Destination.Base64() + "\n" + u.cfg.Keys.Base64())); err != nil {
+		return false, withoutKeys(err)
+	}
+	if s.raw, err = bridge.NewRawSession(s.id, *bridge.Keys(), u.options(), u.cfg.UDPPort); err != nil {
 		return false, withoutKeys(err)
 	}
 	defer s.raw.Close()
@@ -123,13 +130,9 @@ func (u *upstream) dial(ctx context.Context) (*sam3.SAM, error) {
 	return nil, err
 }
 
-func (u *upstream) keys() i2pkeys.I2PKeys {
-	return i2pkeys.NewKeys(i2pkeys.I2PAddr(u.cfg.Keys.Destination.Base64()), u.cfg.Keys.Base64())
-}
-
 // options returns the session's options. i2pd forwards over UDP only with HOST, which sam3
-// does not send. sam3 appends its PORT to the last option without a space, so an empty option
-// is the last.
+// does not send. Later versions of sam3 append PORT to the last option without a space, so an
+// empty option is the last.
 func (u *upstream) options() []string {
 	host, _, _ := net.SplitHostPort(u.cfg.Addr)
 	if host == "localhost" {
@@ -212,7 +215,7 @@ func (u *upstream) Send(p sam.Packet) error {
 	s := u.session.Load()
 	err := u.check(s, p)
 	if err == nil {
-		_, err = s.raw.WriteTo(p.Data, i2pkeys.I2PAddr(p.Peer.Base64()))
+		err = writeTo(s.raw.WriteTo, p.Data, p.Peer)
 	}
 	if err != nil {
 		u.f.traffic.dropped.Add(1)
@@ -223,6 +226,12 @@ func (u *upstream) Send(p sam.Packet) error {
 		u.f.server.Status(p.ID, nil) // SAM reports no final status
 	}
 	return nil
+}
+
+// writeTo calls RawSession.WriteTo, whose address type depends on the version of sam3.
+func writeTo[Addr ~string](write func([]byte, Addr) (int, error), data []byte, to i2p.Destination) error {
+	_, err := write(data, Addr(to.Base64()))
+	return err
 }
 
 func (u *upstream) check(s *upstreamSession, p sam.Packet) error {

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/eyedeekay/i2pkeys"
 	"github.com/eyedeekay/sam3"
+	"github.com/eyedeekay/sam3/i2pkeys"
 )
 
 // listen serves s on loopback TCP and UDP ports until the test ends.
@@ -157,8 +157,10 @@ func TestSam3(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer session.Close()
-	for range 2 { // the library addresses by b32: the first send looks it up, the second uses the cache
-		if _, err := session.WriteTo([]byte("out"), i2pkeys.I2PAddr(h.peer.Base64())); err != nil {
+	// Later versions of the library send the b32 address. The first send looks it up, and the second
+	// uses the cache.
+	for _, to := range []string{h.peer.Base64(), h.peer.Base32(), h.peer.Base32()} {
+		if _, err := session.WriteTo([]byte("out"), i2pkeys.I2PAddr(to)); err != nil {
 			t.Fatal(err)
 		}
 		if got := <-h.sent; got.Peer != h.peer || string(got.Data) != "out" {

@@ -330,9 +330,9 @@ type datagram struct {
 // A datagram is "3.x ID DESTINATION [options]", a newline and the payload. Received packets are
 // forwarded to the session's PORT.
 //
-// With UDP, NewRawSession of github.com/eyedeekay/sam3 v0.33.8 works. It compares the reply's
+// With UDP, NewRawSession of github.com/eyedeekay/sam3 works. It compares the reply's
 // Destination with its keys, so pass it i2pkeys.NewKeys(address, publicBase64) of the hosted one.
-// It also appends "PORT=" to the last option without a space, so end the options with "".
+// Its v0.33.8 appends "PORT=" to the last option without a space, so end the options with "".
 func (s *Server) StartUDP(conn *net.UDPConn) error {
 	if addr, ok := conn.LocalAddr().(*net.UDPAddr); !ok || !addr.IP.IsLoopback() {
 		return fmt.Errorf("serve SAM over UDP on %v: not a loopback address, bind 127.0.0.1 or ::1", conn.LocalAddr())

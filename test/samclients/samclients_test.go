@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -38,10 +39,15 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// runSAM3 runs the library's own tests; the library is a dependency of this module. Vet is disabled
-// because newer versions reject the names of its examples.
+// runSAM3 runs the tests of the library's last release, from a temporary module because this module
+// requires an earlier one. Vet is disabled because it rejects the names of the library's examples.
 func runSAM3(t *testing.T) {
-	out := run(t, "", "go", "test", "-count=1", "-vet=off", "-v", "-timeout", (timeout - time.Minute).String(), "github.com/eyedeekay/sam3/...")
+	dir := t.TempDir()
+	const module = "module client\n\ngo 1.26.0\n\nrequire github.com/eyedeekay/sam3 v0.33.8\n"
+	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte(module), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	out := run(t, dir, "go", "test", "-mod=mod", "-count=1", "-vet=off", "-v", "-timeout", (timeout - time.Minute).String(), "github.com/eyedeekay/sam3/...")
 	for _, test := range []string{"Test_PrimaryDatagramServerClient", "Test_StreamingServerClient", "ExampleDatagramSession", "ExampleStreamListener"} {
 		if !bytes.Contains(out, []byte("--- PASS: "+test+" ")) {
 			t.Errorf("sam3's %s did not pass", test)
