@@ -70,6 +70,10 @@ type Hosting struct{ hosting *site.Hosting }
 
 // NewHosting returns a Hosting without Destinations. The error is ErrConfig.
 func NewHosting(cfg HostingConfig) (*Hosting, error) {
+	var err error
+	if cfg.Routers, err = withEdges(cfg.Routers); err != nil {
+		return nil, err
+	}
 	h, err := site.NewHosting(mirror.Copy[site.HostingConfig](cfg))
 	if err != nil {
 		return nil, err

@@ -39,6 +39,10 @@ func Start(cfg Config) (*Node, error) {
 		}
 		cfg.OwnRouter, cfg.Network, cfg.Routers = false, "", []Router{{Name: "own", Own: own}}
 	}
+	var err error
+	if cfg.Routers, err = withEdges(cfg.Routers); err != nil {
+		return nil, err
+	}
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
@@ -127,6 +131,10 @@ func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on)
 func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	add, err := withEdges(add)
+	if err != nil {
+		return err
+	}
 	next := n.config
 	next.Routers = mirror.Copy[[]Router](n.site.Routers())
 	for _, name := range remove {

@@ -1,9 +1,12 @@
 package onelease
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
+	"slices"
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router"
@@ -42,6 +45,11 @@ type Router struct {
 	// Embedded means that the router is simulated and exits with the program. Package test/embedded
 	// sets it. If all Routers are Embedded, Config.Dir is optional.
 	Embedded bool
+	// Edge, instead of Addr, is the data directory of an i2pd on this machine, such as /var/lib/i2pd.
+	// The Node embeds an Onelease router whose only peer is that i2pd, so the network meets only
+	// i2pd. This is the recommended kind of router. It is short for Own.Config.Edge; Own may hold
+	// further settings, such as Config.EdgeAddress.
+	Edge string
 }
 
 // An OwnRouter is an Onelease router. The Node, not the router, holds the Destination's encrypted
@@ -63,4 +71,28 @@ type OwnRouter struct {
 	// decides: 5 by default, as in i2pd. The router's inbound tunnels are a share of the
 	// LeaseSet's.
 	Tunnels int
+	// HasEdge declares that Dial leads to a router behind an edge. The Node also learns that from the
+	// router, but only once it responds.
+	HasEdge bool
+	// AllowDirect confirms that this router may connect to the network directly although others of
+	// the Destination are behind edges. It then exposes the site. Without confirmation it is refused:
+	// with ErrConfig if that is evident from the Config, and otherwise it is reported as down.
+	AllowDirect bool
+}
+
+// withEdges returns a copy of routers in which Own has replaced Edge.
+func withEdges(routers []Router) ([]Router, error) {
+	routers = slices.Clone(routers)
+	for i, r := range routers {
+		if r.Edge == "" {
+			continue
+		}
+		own := *cmp.Or(r.Own, new(OwnRouter))
+		if r.Addr != "" || r.Dial != nil || own.Dial != nil || own.Running != nil || own.Config.Edge != "" {
+			return nil, fmt.Errorf("%w: Router %q combines Edge with Addr, Dial, Running or Own.Config.Edge: choose one", ErrConfig, r.Name)
+		}
+		own.Config.Edge = r.Edge
+		routers[i].Own, routers[i].Edge = &own, ""
+	}
+	return routers, nil
 }

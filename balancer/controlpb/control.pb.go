@@ -3084,6 +3084,7 @@ type RouterOrders struct {
 	Fence         []byte          `protobuf:"bytes,12,opt,name=fence,proto3" json:"fence,omitempty"`
 	Generation    uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`            // the generation of lease_set
 	LeaseSet      *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // the newest, without its bytes
+	Edges         bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                      // a router of the Destination is behind an edge
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3216,6 +3217,13 @@ func (x *RouterOrders) GetLeaseSet() *LeaseSetStatus {
 	return nil
 }
 
+func (x *RouterOrders) GetEdges() bool {
+	if x != nil {
+		return x.Edges
+	}
+	return false
+}
+
 // RouterReport is "Session Status". It is sent after each change, and every ten seconds.
 type RouterReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3229,6 +3237,8 @@ type RouterReport struct {
 	Spec          *TunnelSpec            `protobuf:"bytes,8,opt,name=spec,proto3" json:"spec,omitempty"`
 	Share         uint32                 `protobuf:"varint,9,opt,name=share,proto3" json:"share,omitempty"` // as last ordered
 	Rhythm        uint64                 `protobuf:"varint,10,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
+	Edge          bool                   `protobuf:"varint,11,opt,name=edge,proto3" json:"edge,omitempty"`                                  // the router is behind an edge; if it is down, it was when last seen
+	AllowDirect   bool                   `protobuf:"varint,12,opt,name=allow_direct,json=allowDirect,proto3" json:"allow_direct,omitempty"` // the operator has confirmed that it may serve without an edge beside routers with one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3331,6 +3341,20 @@ func (x *RouterReport) GetRhythm() uint64 {
 		return x.Rhythm
 	}
 	return 0
+}
+
+func (x *RouterReport) GetEdge() bool {
+	if x != nil {
+		return x.Edge
+	}
+	return false
+}
+
+func (x *RouterReport) GetAllowDirect() bool {
+	if x != nil {
+		return x.AllowDirect
+	}
+	return false
 }
 
 type TunnelSpec struct {
@@ -4489,7 +4513,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bToRouter\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\x06orders\x18\x02 \x01(\v2!.onelease.control.v1.RouterOrdersR\x06orders\x12<\n" +
-	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\xa2\x03\n" +
+	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\xb8\x03\n" +
 	"\fRouterOrders\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aprogram\x18\x02 \x01(\x04R\aprogram\x12\x18\n" +
@@ -4507,7 +4531,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\r \x01(\x04R\n" +
 	"generation\x12@\n" +
-	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\"\xd0\x02\n" +
+	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\x12\x14\n" +
+	"\x05edges\x18\x0f \x01(\bR\x05edges\"\x87\x03\n" +
 	"\fRouterReport\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
@@ -4519,7 +4544,9 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x04spec\x18\b \x01(\v2\x1f.onelease.control.v1.TunnelSpecR\x04spec\x12\x14\n" +
 	"\x05share\x18\t \x01(\rR\x05share\x12\x16\n" +
 	"\x06rhythm\x18\n" +
-	" \x01(\x04R\x06rhythm\"\xe6\x01\n" +
+	" \x01(\x04R\x06rhythm\x12\x12\n" +
+	"\x04edge\x18\v \x01(\bR\x04edge\x12!\n" +
+	"\fallow_direct\x18\f \x01(\bR\vallowDirect\"\xe6\x01\n" +
 	"\n" +
 	"TunnelSpec\x12>\n" +
 	"\ainbound\x18\x01 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\ainbound\x12@\n" +

@@ -26,6 +26,7 @@ type Router struct {
 	Own               *OwnRouter
 	Dir               string
 	Embedded          bool
+	Edge              string // package onelease has moved it into Own
 }
 
 // OwnRouter mirrors onelease.OwnRouter.
@@ -35,6 +36,8 @@ type OwnRouter struct {
 	Running *router.Router
 	Length  int
 	Tunnels int
+
+	HasEdge, AllowDirect bool
 }
 
 // Cluster mirrors onelease.Cluster.
@@ -109,6 +112,9 @@ func CheckRouters(routers []Router, policy balancer.Policy) (members, publishers
 		names[r.Name] = true
 		members += count(r.Member)
 		publishers += count(r.Publisher)
+	}
+	if err := checkEdges(routers); err != nil {
+		return 0, 0, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	return members, publishers, nil
 }

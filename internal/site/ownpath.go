@@ -64,7 +64,7 @@ func (o *ownPath) open() error {
 		return err
 	}
 	for _, r := range s.spec.Routers {
-		if err := o.openRouter(r); err != nil {
+		if err := o.openRouter(r, s.spec.Routers); err != nil {
 			return fmt.Errorf("router %s: %w", r.Name, err)
 		}
 	}
@@ -153,10 +153,12 @@ func (s *Spec) Driver(r *OwnRouter) *driver.Config {
 	return &driver.Config{
 		Length: r.Length, Tunnels: r.Tunnels, Options: s.Balancer.Session, AllowShorterTunnels: s.AllowShorterTunnels,
 		DefaultHops: s.Balancer.Policy.Hops, DefaultTunnels: s.Balancer.Policy.Tunnels,
+		HasEdge: r.HasEdge && r.Dial != nil, AllowDirect: r.AllowDirect,
 	}
 }
 
-func (o *ownPath) openRouter(r Router) (err error) {
+// openRouter starts r or connects to it. routers are the Site's routers.
+func (o *ownPath) openRouter(r Router, routers []Router) (err error) {
 	spec := &o.site.spec
 	c := spec.Driver(r.Own)
 	o.routers[r.Name] = c
@@ -169,7 +171,11 @@ func (o *ownPath) openRouter(r Router) (err error) {
 		o.closers = append(o.closers, c.Link)
 	default:
 		config := r.Own.Config
+		config.Siblings = slices.Concat(config.Siblings, Siblings(routers, r.Name))
 		config.Dir, config.Log = cmp.Or(config.Dir, filepath.Join(spec.Dir, "router-"+r.Name)), cmp.Or(config.Log, o.site.log)
+		if err := config.CheckEdge(); err != nil {
+			return fmt.Errorf("%w: %w", ErrConfig, err)
+		}
 		if c.Embedded, err = router.Start(context.Background(), config); err == nil {
 			o.closers = append(o.closers, c.Embedded)
 		}
@@ -178,8 +184,9 @@ func (o *ownPath) openRouter(r Router) (err error) {
 }
 
 func (o *ownPath) addRouter(r Router) error {
+	routers := o.site.Routers()
 	o.mu.Lock()
-	err := o.openRouter(r)
+	err := o.openRouter(r, routers)
 	config, own := o.routers[r.Name], o.owner
 	o.mu.Unlock()
 	var f *frontend.Frontend

@@ -32,6 +32,8 @@ type Access struct {
 	// Address is "unix:" and the path of a socket that only the router's user may open, or
 	// host:port for TLS, where both sides prove that they have the key.
 	Address string
+	// HasEdge means that the router was behind an edge when it wrote the file.
+	HasEdge bool
 	key     [32]byte
 }
 
@@ -46,6 +48,7 @@ type accessFile struct {
 	Version int    `json:"version"`
 	Address string `json:"address"`
 	Key     []byte `json:"key"`
+	Edge    bool   `json:"edge,omitempty"`
 }
 
 const maxAccessFile = 4 << 10
@@ -73,15 +76,20 @@ func ReadAccess(path string) (*Access, error) {
 	case f.Version != 1:
 		return nil, fmt.Errorf("%s: file has format version %d, want 1: use a newer version of this program: %w", path, f.Version, ErrAccess)
 	}
-	return &Access{Address: f.Address, key: [32]byte(f.Key)}, nil
+	return &Access{Address: f.Address, HasEdge: f.Edge, key: [32]byte(f.Key)}, nil
 }
 
 // KeepAccess writes an access file for that address. It keeps the key of an existing file, or
 // generates one.
-func KeepAccess(path, address string) (*Access, error) {
+func KeepAccess(path, address string) (*Access, error) { return keepAccess(path, address, false) }
+
+// KeepEdgeAccess is like KeepAccess, for a router behind an edge.
+func KeepEdgeAccess(path, address string) (*Access, error) { return keepAccess(path, address, true) }
+
+func keepAccess(path, address string, edge bool) (*Access, error) {
 	a, err := ReadAccess(path)
 	switch {
-	case err == nil && a.Address == address:
+	case err == nil && a.Address == address && a.HasEdge == edge:
 		return a, nil
 	case errors.Is(err, fs.ErrNotExist):
 		a = &Access{}
@@ -89,8 +97,8 @@ func KeepAccess(path, address string) (*Access, error) {
 	case err != nil:
 		return nil, err
 	}
-	a.Address = address
-	text, err := json.MarshalIndent(accessFile{Version: 1, Address: address, Key: a.key[:]}, "", "  ")
+	a.Address, a.HasEdge = address, edge
+	text, err := json.MarshalIndent(accessFile{Version: 1, Address: address, Key: a.key[:], Edge: edge}, "", "  ")
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@
 package ctlwire
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -18,6 +19,10 @@ const (
 	Up         = controlpb.ConnState_CONN_STATE_UP
 	Down       = controlpb.ConnState_CONN_STATE_DOWN
 )
+
+// ErrDirect is why a directly connected router is not used beside routers that are behind edges.
+var ErrDirect = errors.New("the router connects to the network directly, which exposes a site that otherwise hides behind edges: " +
+	"give it an edge, or confirm it with --allow-direct or AllowDirect")
 
 // Text returns an error's text for a message, or "" for nil. A router's text may be long or invalid
 // UTF-8, and would then break the whole connection.

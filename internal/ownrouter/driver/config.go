@@ -28,6 +28,11 @@ type Config struct {
 	DefaultHops, DefaultTunnels int
 	// AllowShorterTunnels confirms a policy or option that shortens tunnels.
 	AllowShorterTunnels bool
+
+	// HasEdge declares that Link leads to a router behind an edge. It counts until that router responds.
+	HasEdge bool
+	// AllowDirect confirms that the router may serve without an edge, although others have one.
+	AllowDirect bool
 }
 
 const defaultHops = 3

@@ -45,6 +45,7 @@ type session interface {
 	sealed.Router
 	commands
 	Router() i2p.Hash
+	HasEdge() bool
 	Now() time.Time
 	Configure(link.Settings)
 	CanSend() bool
@@ -73,6 +74,7 @@ type Driver struct {
 	orders   *controlpb.RouterOrders // nil before the first
 	siblings []i2p.Hash
 	status   Status
+	edges    edgeState
 }
 
 // Status is a snapshot of a Driver.
@@ -100,6 +102,7 @@ type Status struct {
 func New(c Config, accept func(generation, term, seq uint64) error, log *slog.Logger) *Driver {
 	d := &Driver{config: c, accept: accept, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
 	d.status.Spec, _ = c.Spec(0, 0)
+	d.edges.own = c.HasEdge || c.Embedded != nil && c.Embedded.HasEdge()
 	d.status.Err, d.requests = errConnecting, map[uint64]context.CancelFunc{}
 	return d
 }
@@ -163,6 +166,7 @@ func (d *Driver) Run(ctx context.Context) {
 			err = d.use(ctx, s, config)
 			d.session.Store(nil)
 			s.Close()
+			wasUp = err != ctlwire.ErrDirect
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -223,6 +227,9 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 
 // use maintains a session until it must be closed, and returns the reason.
 func (d *Driver) use(ctx context.Context, s session, config link.Config) error {
+	if err := d.admit(s); err != nil {
+		return err
+	}
 	d.session.Store(&s)
 	d.update(func() { d.status.Err = nil })
 	interval := reportInterval
@@ -235,6 +242,9 @@ func (d *Driver) use(ctx context.Context, s session, config link.Config) error {
 	var reported time.Time
 	settings := config.Settings()
 	for sends, suspected := false, false; ; {
+		if err := d.admit(s); err != nil {
+			return err
+		}
 		wanted, delay := d.wanted()
 		if !reflect.DeepEqual(wanted.Settings(), settings) {
 			settings = wanted.Settings()
@@ -273,12 +283,13 @@ func (d *Driver) report() {
 	status, leader := d.status, d.leader
 	r := &controlpb.RouterReport{
 		Address: d.config.Address, Spec: ctlwire.SpecMessage(status.Spec), Share: d.orders.GetShare(), Rhythm: d.orders.GetRhythm(),
+		Edge: d.edges.own, AllowDirect: d.config.AllowDirect,
 	}
 	d.mu.Unlock()
 	if s := d.session.Load(); s != nil {
 		hash := (*s).Router()
 		r.State, r.Hash, r.Leases = ctlwire.Up, hash[:], ctlwire.LeaseMessages(status.Leases)
-		r.Sends, r.ClockMs = (*s).CanSend(), (*s).Now().UnixMilli()
+		r.Sends, r.ClockMs, r.Edge = (*s).CanSend(), (*s).Now().UnixMilli(), (*s).HasEdge()
 	} else if status.Err != errConnecting {
 		r.State, r.Error = ctlwire.Down, ctlwire.Text(cmp.Or(status.Err, errStopped))
 	}

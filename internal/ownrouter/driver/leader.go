@@ -26,7 +26,7 @@ type commands interface {
 // no leader: the router then chooses its own hops, and all other orders stay in effect.
 func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
 	d.update(func() {
-		d.leader = send
+		d.leader, d.edges.inherited = send, d.edges.site
 		for _, cancel := range d.requests {
 			cancel()
 		}
@@ -52,6 +52,7 @@ func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 			d.log.Warn(ShorterTunnelsWarning, "inbound", spec.Inbound.Length, "outbound", spec.Outbound.Length)
 		}
 		d.orders, d.status.Draining = o, o.GetDraining()
+		d.edges.follow(o)
 		if newest {
 			d.status.Generation, d.status.LeaseSet = o.GetGeneration(), ls
 		}

@@ -51,6 +51,7 @@ func (a *allotment) allowance() int {
 
 // arrangeLocked divides the LeaseSet among the routers, and passes their leases to the plan.
 func (f *Fleet) arrangeLocked() {
+	f.refuseDirectLocked()
 	listed := f.selectLocked(f.inServiceLocked())
 	vacant := f.config.Leases
 	for _, r := range f.routers {

@@ -142,7 +142,8 @@ func (f *Fleet) update(change func()) {
 // looking for this leader. A LeaseSet without that frontend would move its visitors needlessly.
 func (f *Fleet) canSignLocked() (usable bool) {
 	for _, r := range f.routers {
-		if r.routed() && r.report == nil && r.present() {
+		hosted := r.conn != nil && r.conn.hosted // its first report tells whether it has an edge
+		if (r.routed() || hosted) && r.report == nil && r.present() {
 			return false
 		}
 		usable = usable || r.routed()

@@ -33,6 +33,7 @@ type router struct {
 	servingUntil time.Time                    // it counts as serving until then, even without another lease
 	route        *controlpb.OwnerReport_Route // nil if the owner has not named it
 	suspected    atomic.Bool
+	edge         bool // it was behind an edge when last seen
 
 	allotment
 	survey
@@ -181,6 +182,9 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 	if address := report.GetAddress(); c.hosted != (address == "") || len(address) > maxText {
 		return errors.New("invalid SAM address")
 	}
+	if report.GetEdge() || report.GetState() == ctlwire.Up || report.GetError() == ctlwire.ErrDirect.Error() {
+		r.edge = report.GetEdge()
+	}
 	if r.report == nil {
 		r.inheritedShare = min(int(report.GetShare()), f.config.Leases)
 	}
@@ -200,11 +204,31 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 	return nil
 }
 
+// hasEdgesLocked reports whether any router is behind an edge, even one that is down.
+func (f *Fleet) hasEdgesLocked() bool {
+	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.edge })
+}
+
+// refuseDirectLocked treats directly connected routers as down if others are behind an edge, unless the
+// operator has confirmed them. Their frontends do the same, but may be of an earlier release.
+func (f *Fleet) refuseDirectLocked() {
+	if !f.hasEdgesLocked() {
+		return
+	}
+	for _, r := range f.routers {
+		if r.report.GetState() == ctlwire.Up && !r.edge && !r.report.GetAllowDirect() {
+			r.report = &controlpb.RouterReport{State: ctlwire.Down, Error: ctlwire.ErrDirect.Error()}
+			r.servingUntil, r.leases = time.Time{}, nil
+		}
+	}
+}
+
 // rebuildInterval staggers the routers when a new policy replaces their tunnels.
 const rebuildInterval = time.Minute
 
 // orderRoutersLocked sends the orders that have changed.
 func (f *Fleet) orderRoutersLocked() {
+	edges := f.hasEdgesLocked()
 	for i, r := range f.routers {
 		if r.conn == nil || r.report == nil {
 			continue
@@ -216,6 +240,7 @@ func (f *Fleet) orderRoutersLocked() {
 		orders := &controlpb.RouterOrders{
 			Key: key[:], Program: c.Program, Tunnels: uint32(c.Tunnels), Hops: int32(c.Hops), Directed: c.SelectHops,
 			RebuildDelayMs: int64(i) * rebuildInterval.Milliseconds(), Share: uint32(r.share), Rhythm: f.rhythm, Draining: r.drained,
+			Edges: edges,
 		}
 		if r.inheritedShare > 0 && time.Since(f.began) < c.TakeoverTime { // the others are still attaching
 			orders.Share = uint32(r.inheritedShare)

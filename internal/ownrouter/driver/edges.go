@@ -1,0 +1,32 @@
+package driver
+
+import (
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+)
+
+// edgeState records which routers are behind an edge. One directly connected router would expose a site
+// that otherwise hides behind edges, so it carries nothing unless the operator has confirmed it.
+type edgeState struct {
+	own  bool // this router, when it was last seen
+	site bool // any router of the Destination
+	// inherited means that only an earlier leader has reported an edge.
+	inherited bool
+}
+
+// follow applies a leader's orders. A new leader learns of the routers one by one, so its word that there
+// is no edge counts only once it has signed a LeaseSet.
+func (e *edgeState) follow(o *controlpb.RouterOrders) {
+	e.inherited = e.inherited && !o.GetEdges() && o.GetLeaseSet() == nil
+	e.site = o.GetEdges() || e.inherited
+}
+
+// admit returns ctlwire.ErrDirect if the router of a session must not be used.
+func (d *Driver) admit(s session) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.edges.own = s.HasEdge(); d.edges.site && !d.edges.own && !d.config.AllowDirect {
+		return ctlwire.ErrDirect
+	}
+	return nil
+}
