@@ -178,6 +178,9 @@ func (f *backendFlags) addFrontends(cfg *daemon.Config) error {
 		cfg.Frontends = append(cfg.Frontends, daemon.Frontend{Name: name, Address: addr})
 	}
 	for _, text := range f.routers {
+		if _, _, ok := routers.ParseEdge(text); ok {
+			return fmt.Errorf("--router %q: a backend cannot embed a router: give that directory to onelease frontend --router, or to onelease router --edge", text)
+		}
 		r, ok := routers.ParseOwn(text)
 		if !ok {
 			return fmt.Errorf("--router %q: want NAME=FILE, with the access file of an Onelease router; for stock routers use --frontend", text)

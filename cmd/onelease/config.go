@@ -29,11 +29,18 @@ func configExampleCommand() *cobra.Command {
 		Use:   "example ROLE",
 		Short: "Print a file with all keys of a role, each with its comment",
 		Long: `Example prints a file for one of the roles: ` + strings.Join(roleNames(), ", ") + `. All keys
-are in it. Optional ones are commented out, with their default or an example.`,
+are in it. Optional ones are commented out, with their default or an example.
+
+The role i2pd prints the settings of i2pd.conf that make an i2pd suitable as an edge.`,
 		Example: `  onelease config example backend > backend.toml
-  onelease config example sam | less`,
+  onelease config example sam | less
+  onelease config example i2pd`,
 		Args: oneArg("role"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] == "i2pd" {
+				_, err := io.WriteString(cmd.OutOrStdout(), i2pdExample)
+				return err
+			}
 			r, err := roleByName(args[0])
 			if err != nil {
 				return wrongUse(cmd, err)

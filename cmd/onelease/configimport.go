@@ -14,6 +14,7 @@ import (
 func configImportCommand() *cobra.Command {
 	var options tunnelconf.Options
 	var routers []string
+	var edgeAddress edgeAddressFlag
 	cmd := &cobra.Command{
 		Use:   "import FILE...",
 		Short: "Convert the server tunnels of i2pd or Java I2P for onelease up",
@@ -28,12 +29,15 @@ accepts the loss, except for an encrypted LeaseSet. Tunnels of fewer than two ho
 cause a warning. A Java tunnel with startOnLoad=false is imported only if --include names it.
 
 Key files are looked for beside FILE, and in /var/lib/i2pd for a FILE in /etc/i2pd. The
-configuration refers to them where they are, unless --copy-keys is given. Without --router it
-uses the source router, by I2CP. --router own embeds an Onelease router, and --router NAME=FILE
-takes the access file of a running one.
+configuration refers to them where they are, unless --copy-keys is given.
+
+--router NAME=DIR uses the i2pd with that data directory as an edge, which is recommended for
+i2pd 2.54 or later. Without --router the source router is used by I2CP, which is the choice for
+Java I2P. --router own embeds a directly connected Onelease router, and --router NAME=FILE takes
+the access file of a running one.
 
 Exit codes: 0 imported; 2 not imported, or invalid usage.`,
-		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --copy-keys keys > up.toml
+		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --router a=/var/lib/i2pd --copy-keys keys > up.toml
   onelease config import ~/.i2p/i2ptunnel.config.d --router own --include 'I2P webserver' > up.toml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -44,7 +48,8 @@ Exit codes: 0 imported; 2 not imported, or invalid usage.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&options.Dir, "dir", "state", "state `directory` of the new configuration, relative to its file")
-	flags.StringArrayVar(&routers, "router", nil, "`name=host:port,role`, own or name=file: a router, as for onelease up; repeatable")
+	flags.StringArrayVar(&routers, "router", nil, "`name=host:port,role`, name=dir, name=file or own: a router, as for onelease up; repeatable")
+	edgeAddress.add(cmd)
 	flags.StringVar(&options.DataDir, "data-dir", "", "the source router's `directory`, which has the key files")
 	flags.StringVar(&options.CopyKeys, "copy-keys", "", "`directory` to copy the key files to, with mode 0600")
 	flags.StringArrayVar(&options.Skip, "skip", nil, "`name` of a tunnel to leave out; repeatable")
@@ -54,12 +59,17 @@ Exit codes: 0 imported; 2 not imported, or invalid usage.`,
 		if options.Routers, options.OwnRouters, err = parseUpRouters(routers); err != nil {
 			return wrongUse(cmd, err)
 		}
-		for i, r := range options.OwnRouters {
-			if r.Access == "" {
-				continue
-			}
-			if options.OwnRouters[i].Access, err = filepath.Abs(r.Access); err != nil {
-				return err
+		if err := edgeAddress.applyToUp(options.OwnRouters); err != nil {
+			return wrongUse(cmd, err)
+		}
+		for i := range options.OwnRouters {
+			for _, path := range []*string{&options.OwnRouters[i].Access, &options.OwnRouters[i].Edge} {
+				if *path == "" {
+					continue
+				}
+				if *path, err = filepath.Abs(*path); err != nil {
+					return err
+				}
 			}
 		}
 		result, err := tunnelconf.Import(options, paths...)

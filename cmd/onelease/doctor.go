@@ -33,7 +33,7 @@ import (
 )
 
 const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It checks
-files and their modes, certificates, disk space, router roles, each router's I2CP, clock,
+files and their modes, certificates, disk space, edges, router roles, each router's I2CP, clock,
 sessions, tunnels and publishing option, the LeaseSet in the netDB, and exposed ports.
 
 Describe the setup with --dir, --keys, --router or --config. With --dir doctor also queries
@@ -59,7 +59,8 @@ func doctorCommand() *cobra.Command {
 		Use:   "doctor [--dir DIR] [--keys FILE] [--router NAME=HOST:PORT,ROLE]",
 		Short: "Check a setup, and suggest fixes",
 		Long:  doctorLong,
-		Example: `  onelease doctor --keys site.dat --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
+		Example: `  onelease doctor --router a=/var/lib/i2pd    # is this i2pd suitable as an edge?
+  onelease doctor --keys site.dat --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
   onelease doctor --dir /var/lib/onelease/router-1 --router router-1=127.0.0.1:7654,member --running
   onelease doctor --dir site-1 --running
   onelease doctor --proxy http://127.0.0.1:8080    # what would visitors learn?
@@ -73,7 +74,8 @@ func doctorCommand() *cobra.Command {
 	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, of onelease up, or of onelease router")
 	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, instead of those in --dir; repeatable")
 	flags.StringArrayVar(&f.keys, "keys", nil, "a Destination's private key `file`; repeatable")
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or NAME=FILE, an access file; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or NAME=DIR, an i2pd edge; or NAME=FILE, an access file; repeatable")
+	f.edgeAddress.add(cmd)
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole on this machine; repeatable")
 	flags.StringVar(&f.file, "config", "", "TOML `file` whose name starts with its role, such as frontend.toml; otherwise one for onelease sam")
 	flags.StringVar(&f.proxy, "proxy", "", "`URL` of a server to examine, as for onelease up")
@@ -91,6 +93,7 @@ type doctorFlags struct {
 	control                            string // control socket of onelease up, from its configuration file
 	balancers, keys, routers, consoles []string
 	running, stopped, quick            bool
+	edgeAddress                        edgeAddressFlag
 	json                               jsonFlag
 }
 
@@ -137,7 +140,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	if err := f.addRouters(cmd, &cfg); err != nil {
 		return cfg, err
 	}
-	if cfg.Dir != "" && userfile.Exists(filepath.Join(cfg.Dir, routerd.AccessFile)) && userfile.Exists(filepath.Join(cfg.Dir, "router.keys")) {
+	if cfg.Dir != "" && userfile.Exists(filepath.Join(cfg.Dir, routerd.AccessFile)) && isRouter(cfg.Dir) {
 		cfg.Dir, cfg.RouterDir = "", cfg.Dir
 	}
 	if cfg.Dir != "" && isSite(cfg.Dir) {
@@ -182,15 +185,22 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 		case *upd.Config:
 			bridge.Routers, f.control = of.Written(), of.Control
 			for _, r := range of.OwnRouters {
-				cfg.Access = appendNonEmpty(cfg.Access, r.Access)
+				bridge.OwnRouters = append(bridge.OwnRouters, samd.OwnRouter{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress, Access: r.Access})
 			}
 		case *daemon.Config:
-			bridge.OwnRouters = of.OwnRouters
+			for _, r := range of.OwnRouters {
+				cfg.Access = append(cfg.Access, r.Access)
+			}
+		case *frontendFile:
+			r, _ := of.ownRouter()
+			bridge.OwnRouters = []samd.OwnRouter{{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress}}
+		case *routerd.Config:
+			bridge.OwnRouters = []samd.OwnRouter{{Name: routers.Inside, Edge: of.Edge, EdgeAddress: of.EdgeAddress}}
 		}
 		addRole(cfg, config)
 	}
 	for _, text := range f.routers {
-		if own, ok := routers.ParseOwn(text); ok && own.Access != "" {
+		if own, ok := samd.ParseOwnRouter(text); ok && cmp.Or(own.Access, own.Edge) != "" {
 			bridge.OwnRouters = append(bridge.OwnRouters, own)
 			continue
 		}
@@ -200,8 +210,8 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 		}
 		bridge.Routers = append(bridge.Routers, r)
 	}
-	for _, r := range bridge.OwnRouters {
-		cfg.Access = append(cfg.Access, r.Access)
+	if err := cmp.Or(f.edgeAddress.applyToSAM(bridge.OwnRouters), addOwnRouters(cfg, bridge.OwnRouters)); err != nil {
+		return wrongUse(cmd, err)
 	}
 	written, err := bridge.Written()
 	if err != nil {
@@ -210,6 +220,23 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 	for _, r := range written {
 		cfg.Routers = append(cfg.Routers, checkedRouter(r))
 		cfg.Secrets = appendNonEmpty(cfg.Secrets, r.PasswordFile)
+	}
+	return nil
+}
+
+// addOwnRouters adds the access files and edges of Onelease routers.
+func addOwnRouters(cfg *doctor.Config, all []samd.OwnRouter) (err error) {
+	for _, r := range all {
+		if cfg.Access = appendNonEmpty(cfg.Access, r.Access); r.Edge == "" {
+			continue
+		}
+		edge := doctor.Edge{Dir: r.Edge}
+		if r.EdgeAddress != "" {
+			if edge.Address, err = routers.ParseEdgeAddress(r.EdgeAddress); err != nil {
+				return err
+			}
+		}
+		cfg.Edges = append(cfg.Edges, edge)
 	}
 	return nil
 }
@@ -327,6 +354,14 @@ func askLeader(ctx context.Context, dir string, balancers []string) (zero watch.
 	}
 	status.Checks = append(status.Checks, balancerProblems(members)...)
 	return status, nil
+}
+
+// isRouter reports whether a directory with an access file belongs to onelease router, rather than to a
+// site or node that keeps a copy of that file. A router behind an edge has no keys.
+func isRouter(dir string) bool {
+	has := func(name string) bool { return userfile.Exists(filepath.Join(dir, name)) }
+	_, err := nodedir.Read(dir)
+	return has("router.keys") || errors.Is(err, fs.ErrNotExist) && !has("ledger.bin") && !has(onelease.KeysFile) && !has("sites")
 }
 
 // isSite reports whether a directory belongs to onelease up: it is not a cluster node's, and it

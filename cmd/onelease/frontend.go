@@ -48,7 +48,10 @@ cluster's Destinations it holds a session at the router, passes packets to and f
 backends over SAM, and reports tunnels to the leader. --dir comes from "onelease cluster
 join" with a frontend's token.
 
-For an Onelease router, give its access file as --router, or "own" to embed one. Packets
+--router DIR names an i2pd 2.54 or later by its data directory, which is recommended. It
+becomes an edge: the only peer of an embedded Onelease router. For a running Onelease
+router give its access file, or "own" to embed one that connects directly. In a cluster
+with edges, a directly connected router is refused without --allow-direct. Packets
 then stay encrypted, and the frontend has no key for them. Backends learn the --sam
 address from the cluster, and always use TLS. The next three paragraphs apply only to
 stock routers.
@@ -70,7 +73,8 @@ example frontend".
 
 The certificate is renewed automatically, and SIGHUP reloads it. Without a balancer the
 frontend keeps serving with its last LeaseSet for about ten minutes.`,
-		Example: `  onelease frontend --dir /var/lib/onelease/router-1 --router 127.0.0.1:7654 --sam 127.0.0.1:7670
+		Example: `  onelease frontend --dir router-1 --router /var/lib/i2pd --sam 10.0.0.5:7670
+  onelease frontend --dir /var/lib/onelease/router-1 --router 127.0.0.1:7654 --sam 127.0.0.1:7670
   onelease frontend --dir router-3 --router 127.0.0.1:7674 --publisher --dont-publish auto
   onelease frontend --dir router-1 --sam 10.0.0.5:7670 --router-user u --router-password-file /etc/onelease/i2cp
   onelease frontend --dir router-1 --member --sam 10.0.0.5:7670 --guests 10.0.0.5:7671 --guests-of sam-1
@@ -212,7 +216,7 @@ func addresses(listeners []net.Listener) slog.Value {
 type frontendFile struct {
 	Dir                string   `toml:"dir" value:"directory" example:"/var/lib/onelease/router-1" shown:"yes" comment:"the frontend's directory, from onelease cluster join"`
 	Balancers          []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
-	Router             string   `toml:"router" value:"router" default:"127.0.0.1:7654" comment:"a stock router's local I2CP host:port, an Onelease router's access file, or own to embed one"`
+	Router             string   `toml:"router" value:"router" default:"127.0.0.1:7654" comment:"an i2pd edge's data directory, a stock router's local I2CP host:port, an Onelease router's access file, or own to embed one"`
 	RouterUser         string   `toml:"router-user" value:"user" example:"onelease" comment:"user for Java I2P with i2cp.auth"`
 	RouterPasswordFile string   `toml:"router-password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with that user's password; mode 0600"`
 	Member             bool     `toml:"member" default:"false" comment:"the router serves visitors (the default role)"`
@@ -227,9 +231,11 @@ type frontendFile struct {
 
 	Advertise           string   `toml:"advertise" value:"host:port" example:"10.0.0.5:7670" comment:"on an Onelease router: host:port at which backends reach sam, if that differs"`
 	AllowShorterTunnels bool     `toml:"allow-shorter-tunnels" default:"false" comment:"on an Onelease router: apply a cluster policy of fewer than 3 hops instead of warning"`
+	EdgeAddress         string   `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"with an edge: ip:port at which it accepts NTCP2; by default its port at a public address of this machine"`
+	AllowDirect         bool     `toml:"allow-direct" default:"false" comment:"on a directly connected Onelease router: serve beside routers behind an edge, although that exposes the site"`
 	Addresses           []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"with router own: ip:port to publish for other routers, or auto"`
 	SSU2                string   `toml:"ssu2" value:"mode" example:"outbound" comment:"with router own: UDP mode: introducers, outbound or off"`
-	Bandwidth           int      `toml:"bandwidth" value:"KiB/s" example:"1024" comment:"with router own: limit in KiB/s for each direction, 256 by default"`
+	Bandwidth           int      `toml:"bandwidth" value:"KiB/s" example:"1024" comment:"with router own or an edge: limit in KiB/s for each direction, by default 256 or 8192"`
 	Network             string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"with router own: file that describes a private network, for tests" empty:"the router joins the PUBLIC I2P network"`
 	admin.Address
 }

@@ -21,6 +21,7 @@ import (
 func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
 	r, own := upd.ParseOwnRouter(routers.Inside + "=" + f.Router)
 	r.Addresses, r.SSU2, r.Bandwidth, r.Network = f.Addresses, f.SSU2, f.Bandwidth, f.Network
+	r.EdgeAddress = f.EdgeAddress
 	return r, own
 }
 
@@ -37,7 +38,7 @@ func (f *frontendFile) checkKind() error {
 		{"dont-publish", f.DontPublish != string(frontend.Normal), !own},
 		{"advertise", f.Advertise != "", own}, {"allow-shorter-tunnels", f.AllowShorterTunnels, own},
 		{"address", len(f.Addresses) > 0, embedded}, {"bandwidth", f.Bandwidth != 0, embedded}, {"network", f.Network != "", embedded},
-		{"ssu2", f.SSU2 != "", embedded},
+		{"ssu2", f.SSU2 != "", embedded}, {"edge-address", f.EdgeAddress != "", r.Edge != ""}, {"allow-direct", f.AllowDirect, own && r.Edge == ""},
 	} {
 		if setting.set && !setting.applies {
 			return tomlconf.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)
@@ -64,6 +65,7 @@ func (f *frontendFile) openOwnRouter(cfg *frontend.Config) (io.Closer, error) {
 		return nil, err
 	}
 	own := &frontend.OwnConfig{Address: cmp.Or(f.Advertise, cfg.SAM[0].Addr().String()), AllowShorterTunnels: f.AllowShorterTunnels}
+	own.HasEdge, own.AllowDirect = opened.Own.HasEdge, f.AllowDirect
 	cfg.Router, cfg.Hybrid = frontend.RouterConfig{Own: own}, nil
 	if opened.Own.Dial != nil {
 		own.Link = link.Share(opened.Own.Dial)

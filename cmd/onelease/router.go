@@ -7,16 +7,22 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/app/routerd"
 )
 
-const routerLong = `Router runs an Onelease router until SIGINT or SIGTERM; it needs neither i2pd nor Java I2P.
+const routerLong = `Router runs an Onelease router until SIGINT or SIGTERM.
 Sites connect with the file router.access, which it writes into --dir:
 
   onelease up --router a=/var/lib/onelease/router/router.access ...
 
 The router keeps a site's tunnels while the site restarts. It cannot decrypt the site's
 traffic, and sees only sizes and timing.
+
+--edge names the data directory of an i2pd 2.54 or later on this machine, which is recommended.
+That i2pd becomes the router's only peer, so the network meets only i2pd. "onelease config
+example i2pd" prints its settings. Without --edge the router connects to the network directly,
+which is for experiments; the next two paragraphs apply only then.
 
 Set --address if other routers can connect to this machine, or --address auto to detect it.
 Both publish the IP address. Otherwise a new router uses introducers, so any router that
@@ -29,18 +35,18 @@ tunnels; "onelease status" shows the hash.
 For sites on other machines, set --clients HOST:PORT and copy router.access there securely:
 anyone with a copy can use the router.
 
-This router has never run on the public network, has had no independent review, and does
-not yet hide an operator. See docs/security.md.
+This router has never run on the public network, and has had no independent review. Without
+an edge it does not yet hide an operator. See docs/security.md.
 
 Exit codes: 0 stopped by a signal; 1 failure; 2 invalid usage.`
 
 func routerCommand() *cobra.Command {
-	f := routerFlags{values: routerd.Default()}
+	var f routerFlags
 	cmd := &cobra.Command{
 		Use:   "router --dir DIR",
 		Short: "Run an Onelease router for local and remote sites",
 		Long:  routerLong,
-		Example: `  onelease router --dir /var/lib/onelease/router
+		Example: `  onelease router --dir /var/lib/onelease/router --edge /var/lib/i2pd
   onelease router --dir /var/lib/onelease/router --address 203.0.113.7:23456 --bandwidth 2048
   onelease router --dir /var/lib/onelease/router --clients 10.0.0.5:7670
   onelease router --config /etc/onelease/router.toml
@@ -101,6 +107,13 @@ func routerText(s routerd.Status, w io.Writer) {
 	}
 	fmt.Fprintf(w, "Uptime       %s\n", span(time.Since(s.Since)))
 	fmt.Fprintf(w, "Clients      %d\n", s.Clients)
+	if s.Exposure == router.ExposureEdge {
+		fmt.Fprintf(w, "Edge         %s; flags %s\n", either(s.Connected > 0, "connected", "not connected"), s.Flags)
+		fmt.Fprintf(w, "Routers      %d known, %d fast\n", s.Known, s.Fast)
+		fmt.Fprintf(w, "Tunnels      %d inbound, %d outbound\n", s.Inbound, s.Outbound)
+		fmt.Fprintf(w, "Traffic      %d MB received, %d MB sent\n", s.BytesReceived/1e6, s.BytesSent/1e6)
+		return
+	}
 	fmt.Fprintf(w, "Peers        %d connected, %d known, %d fast\n", s.Connected, s.Known, s.Fast)
 	fmt.Fprintf(w, "Tunnels      %d inbound, %d outbound; %d in transit, which use %.0f %% of their share\n",
 		s.Inbound, s.Outbound, s.Carried, 100*s.Load)

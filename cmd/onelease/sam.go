@@ -24,7 +24,10 @@ const samLong = `Sam runs a SAM bridge (SAM 3.0 to 3.3) until SIGINT or SIGTERM.
 torrent clients, wallets and chats connect to it unchanged. All routers serve their
 Destinations together, and their streams survive the loss of a router.
 
-Each --router names a stock router on this machine by its I2CP port, followed by its
+--router NAME=DIR names an i2pd 2.54 or later by its data directory, which is recommended.
+It becomes the edge of an embedded Onelease router: see "onelease up --help".
+
+Otherwise each --router names a stock router on this machine by its I2CP port, followed by its
 roles. A member serves traffic, a publisher stores the LeaseSets of listening sessions
 in the netDB, and a refuge takes the peers that no other router can serve after a loss.
 The default role is member; a single router is also the publisher. Use at least two
@@ -67,6 +70,7 @@ func samCommand() *cobra.Command {
 		Short: "Run a SAM bridge whose sessions are multihomed",
 		Long:  samLong,
 		Example: `  onelease sam --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
+  onelease sam --router a=/var/lib/i2pd
   onelease sam --router a=/var/lib/onelease/router/router.access
   onelease sam --router a=127.0.0.1:7654 --listen 127.0.0.1:17656 --udp none
   onelease sam --config /etc/onelease/sam.toml --listen 10.0.0.5:7656 --tls-cert sam.pem --tls-key sam.key --users sam.users
@@ -82,18 +86,20 @@ func samCommand() *cobra.Command {
 
 // samFlags holds the flags of the sam command.
 type samFlags struct {
-	file      configFile
-	values    samd.Config
-	routers   []string
-	frontends []string
-	log       logFlag
-	json      jsonFlag
+	file        configFile
+	values      samd.Config
+	routers     []string
+	edgeAddress edgeAddressFlag
+	frontends   []string
+	log         logFlag
+	json        jsonFlag
 }
 
 func (f *samFlags) add(cmd *cobra.Command) {
 	f.file.add(cmd, &f.values)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or name=dir of an i2pd edge; repeatable")
+	f.edgeAddress.add(cmd)
 	flags.StringArrayVar(&f.frontends, "frontend", nil, "`name=host:port,role`: a frontend's --guests, and member or publisher; repeatable")
 	f.log.add(cmd)
 	f.json.add(cmd)
@@ -124,7 +130,7 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 		return cfg, err
 	}
 	for _, text := range f.routers {
-		if own, ok := routers.ParseOwn(text); ok {
+		if own, ok := samd.ParseOwnRouter(text); ok {
 			cfg.OwnRouters = append(cfg.OwnRouters, own)
 			continue
 		}
@@ -133,6 +139,9 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 			return cfg, wrongUse(cmd, err)
 		}
 		cfg.Routers = append(cfg.Routers, r)
+	}
+	if err := f.edgeAddress.applyToSAM(cfg.OwnRouters); err != nil {
+		return cfg, wrongUse(cmd, err)
 	}
 	for _, text := range f.frontends {
 		r, err := samd.ParseFrontend(text)

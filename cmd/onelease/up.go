@@ -19,14 +19,20 @@ var upLong = `Up serves one or more sites on routers of this machine, in one pro
 SIGTERM. It needs no cluster, certificates or passphrase. The sites survive the loss of a
 router, but not of this process or machine; for that, see "onelease cluster --help".
 
-Routers. --router NAME=HOST:PORT is an i2pd or Java I2P, by its I2CP port. Roles follow after
+Routers. --router NAME=DIR is an i2pd 2.54 or later, by its data directory. This is recommended.
+The i2pd becomes an edge: the only peer of an embedded Onelease router, so the network meets only
+i2pd, and browsers survive the loss of one of several edges. "onelease config example i2pd"
+prints its settings.
+
+--router NAME=HOST:PORT is a Java I2P or i2pd, by its I2CP port. Roles follow after
 commas: a member serves visitors (the default), a publisher publishes the LeaseSet, and a
 refuge takes over visitors that no member can serve after a loss. A single router is member
 and publisher. For failover use at least two members and a publisher.
 
-"--router own" runs an Onelease router in this process, and needs no other software.
+"--router own" embeds an Onelease router that connects to the network directly, for experiments.
 "--router NAME=FILE" uses the access file of "onelease router", which may run on another
-machine. Onelease routers are new and have had no outside review.
+machine. Onelease routers are new and have had no outside review. A directly connected one
+is refused beside edges, unless --allow-direct confirms it.
 
 Keys. --keys is the Destination's private key file, mode 0600, in any format that "onelease
 key import" reads. Without it the first start generates keys in --dir: keep a copy.
@@ -66,10 +72,11 @@ Exit codes: 0 stopped, and all streams had finished; 1 failure, or streams reset
 func upCommand() *cobra.Command {
 	f := upFlags{values: upd.Default()}
 	cmd := &cobra.Command{
-		Use:   "up --dir DIR --router NAME=HOST:PORT,ROLE --proxy URL",
+		Use:   "up --dir DIR --router NAME=DIR --proxy URL",
 		Short: "Serve sites on routers of this machine, in one process",
 		Long:  upLong,
-		Example: `  onelease up --keys site.dat --dir site-1 --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher --proxy http://127.0.0.1:8080
+		Example: `  onelease up --dir site-1 --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080
+  onelease up --keys site.dat --dir site-1 --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher --proxy http://127.0.0.1:8080
   onelease up --dir site-1 --router a=127.0.0.1:7654 --site ./public
   onelease up --dir site-1 --router own --site ./public
   onelease up --dir site-1 --router a=/var/lib/onelease/router/router.access --proxy http://127.0.0.1:8080
@@ -87,6 +94,7 @@ type upFlags struct {
 	file        configFile
 	values      upd.Config
 	routers     []string
+	edgeAddress edgeAddressFlag
 	network     string
 	proxy, site string
 	echo        bool
@@ -98,7 +106,8 @@ type upFlags struct {
 func (f *upFlags) add(cmd *cobra.Command) {
 	f.file.add(cmd, &f.values)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role` of a stock router, name=file of an Onelease router, or own to embed one; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role` of a stock router, name=dir of an i2pd edge, name=file of an Onelease router, or own to embed one; repeatable")
+	f.edgeAddress.add(cmd)
 	flags.StringVar(&f.network, "network", "", "`file` that describes a private network for --router own, as onelease simnet writes it")
 	flags.StringVar(&f.proxy, "proxy", "", "`URL` of the server to forward to: http, https, tcp, tls or udp://HOST:PORT")
 	flags.StringVar(&f.site, "site", "", "`directory` of files to serve")
@@ -141,7 +150,7 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 		return cfg, wrongUse(cmd, err)
 	}
 	cfg.Routers, cfg.OwnRouters = append(cfg.Routers, stock...), append(cfg.OwnRouters, own...)
-	if err := cmp.Or(f.setNetwork(cmd, &cfg), f.addServices(&cfg)); err != nil {
+	if err := cmp.Or(f.edgeAddress.applyToUp(cfg.OwnRouters), f.setNetwork(cmd, &cfg), f.addServices(&cfg)); err != nil {
 		return cfg, wrongUse(cmd, err)
 	}
 	if err := cfg.Check(); err != nil {
@@ -248,7 +257,7 @@ func upViewOf(process *upd.Process, cfg *upd.Config) upView {
 		v.Routers = append(v.Routers, upRouterView{r.Name, r.Address, r.Roles})
 	}
 	for _, r := range cfg.OwnRouters {
-		v.Routers = append(v.Routers, upRouterView{r.Name, cmp.Or(r.Access, "within this process"), []string{"own"}})
+		v.Routers = append(v.Routers, upRouterView{r.Name, cmp.Or(r.Access, r.Edge, "within this process"), []string{either(r.Edge != "", "edge", "own")}})
 	}
 	return v
 }

@@ -56,6 +56,8 @@ type Config struct {
 	Frontends []Frontend `toml:"frontend" shown:"yes" comment:"a frontend to attach to; repeatable"`
 	// AllowShorterTunnels is as in onelease.Config.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a cluster policy of fewer than 3 hops instead of warning"`
+	// AllowDirect is as in onelease.OwnRouter, for all OwnRouters.
+	AllowDirect bool `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
 	// OwnRouters are Onelease routers, used instead of Frontends.
 	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"an onelease router process, instead of frontends; the same on all backends"`
 	// Services run concurrently, each on its own ports.
@@ -218,6 +220,8 @@ func (c *Config) check() error {
 		return tomlconf.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", c.Weight, maxWeight), "weight")
 	case len(c.Frontends) == 0 && len(c.OwnRouters) == 0 && c.Dir == "":
 		return tomlconf.At(errors.New("no frontend to attach to: give --frontend NAME=HOST:PORT with a frontend's --sam address"), "frontend")
+	case c.AllowDirect && len(c.OwnRouters) == 0:
+		return tomlconf.At(errors.New("--allow-direct needs --router: otherwise give it to the direct router's frontend"), "allow-direct")
 	}
 	checkRouters := c.checkFrontends
 	if len(c.OwnRouters) > 0 || len(c.Frontends) == 0 {

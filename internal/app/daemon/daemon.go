@@ -161,6 +161,7 @@ func (d *Daemon) describe() error {
 		if err != nil {
 			return err
 		}
+		router.Own.AllowDirect = c.AllowDirect
 		d.spec.Routers = append(d.spec.Routers, mirror.Copy[site.Router](router))
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
 // Config describes the setup to check. The zero value has nothing to check.
@@ -33,6 +34,8 @@ type Config struct {
 	Others  bool
 	// Access lists the access files of Onelease routers.
 	Access []string
+	// Edges are the i2pd routers behind which Onelease routers run.
+	Edges []Edge
 	// Services are the services to examine.
 	Services []Service
 	// Listeners are ports that the setup opens.
@@ -61,6 +64,8 @@ type Config struct {
 	Space     func(path string) (Space, error)
 	Addresses func() ([]string, error)
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+	// EdgeSources, if set, replaces the list of addresses from which an edge could be dialed.
+	EdgeSources func() ([]netip.Addr, error)
 	// Hostnames and Listening replace the machine's names and its table of sockets, if set.
 	Hostnames func() []string
 	Listening func(network string, port uint16) ([]netip.Addr, error)
@@ -120,6 +125,9 @@ func (c Config) withDefaults() Config {
 	if c.Addresses == nil {
 		c.Addresses = addresses
 	}
+	if c.EdgeSources == nil {
+		c.EdgeSources = routerenv.Host{}.Addresses
+	}
 	if c.Hostnames == nil {
 		c.Hostnames = hostnames
 	}
@@ -146,6 +154,7 @@ func Run(ctx context.Context, cfg Config) Report {
 	r := &run{cfg: cfg.withDefaults(), ctx: ctx, log: slog.New(slog.DiscardHandler)}
 	r.files()
 	r.access()
+	r.edges()
 	r.node()
 	r.roles()
 	r.routers()

@@ -11,7 +11,7 @@ import (
 
 // embeddedChecks are the checks of an embedded router that appear among its site's checks, where
 // their names are followed by the router's name.
-var embeddedChecks = []string{"udp", "address", "peers", "reachability", "bandwidth", "builds"}
+var embeddedChecks = []string{"edge", "edge-settings", "udp", "address", "peers", "reachability", "bandwidth", "builds"}
 
 // ownRouters reports what running Onelease routers have measured themselves.
 func (r *run) ownRouters() {

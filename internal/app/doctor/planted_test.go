@@ -40,6 +40,9 @@ var planted = map[string]func(s *setup){
 	"balancers-away":       func(s *setup) { joined("b1:7660", "b2:7660")(s) },
 	"balancer-away":        func(s *setup) { joined("b1:7660", "b2:7660")(s).balancer("b2:7660") },
 	"balancer-stranger":    func(s *setup) { joined("b1:7660")(s); s.cluster().balancer("b1:7660") },
+	"edge-refused":         withEdge("XfR", true),
+	"edge-limited":         withEdge("LR", true),
+	"edge-down":            withEdge("XR", false),
 	"no-publisher":         func(s *setup) { s.cfg.Routers = s.cfg.Routers[:2] },
 	"no-member":            func(s *setup) { s.cfg.Routers = s.cfg.Routers[2:] },
 	"single-member":        func(s *setup) { s.cfg.Routers = s.cfg.Routers[1:] },
@@ -159,6 +162,7 @@ func TestNothingIsWrong(t *testing.T) {
 	defer ln.Close()
 	report := inSetup(t, func(s *setup) {
 		s.cfg.Access = []string{file}
+		withEdge("XR", true)(s)
 		joined("b1:7660")(s).balancer("b1:7660")
 		s.cfg.Quick, s.cfg.Life, s.cfg.Secrets = false, Running, []string{s.write("users", "")}
 		s.hostedElsewhere() // indistinguishable from the running site itself

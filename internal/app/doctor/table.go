@@ -32,6 +32,7 @@ const (
 	checkDisk        = "disk"
 	checkBalancers   = "balancers"
 	checkAccess      = "access"
+	checkEdge        = "edge"
 	checkRoles       = "roles"
 	checkRouter      = "router"
 	checkClock       = "clock"
@@ -119,6 +120,14 @@ var Table = []Check{
 	{checkAccess, "An Onelease router accepts its access file", 10 * time.Second, []Fault{
 		{"access-fails", Fail, "The access file is unreadable or outdated, or its router is down",
 			"Start onelease router, and copy its router.access again"},
+	}},
+	{checkEdge, "An i2pd is suitable as an edge, and listens", 10 * time.Second, []Fault{
+		{"edge-refused", Fail, "The edge is unreadable, Java I2P, too old, a floodfill, uses Yggdrasil, or has no usable NTCP2 address",
+			"Apply the reported line of i2pd.conf or command; onelease config example i2pd prints all settings"},
+		{"edge-limited", Warn, "The edge refuses transit, is too slow or congested, has a stale router.info, or has reservedrange off",
+			"Apply the reported line of i2pd.conf or command; onelease config example i2pd prints all settings"},
+		{"edge-down", Fail, "The edge's NTCP2 port is closed",
+			"Run systemctl start i2pd, or correct --edge-address"},
 	}},
 	{checkRoles, "There are members and publishers, and no router is listed twice", fileTimeout, []Fault{
 		{"no-publisher", Fail, "No router is a publisher",

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -40,7 +42,7 @@ type Config struct {
 	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"public ip:port for TCP and UDP, published in the netDB, or auto to detect it; by default the router acts as firewalled"`
 	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it differs from address, as behind a NAT"`
 	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"mode of UDP: introducers (any router that dials this one learns its IP address), outbound or off; the default is introducers, or outbound for a firewalled dir that predates SSU2"`
-	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"limit in KiB/s for each direction"`
+	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"limit in KiB/s for each direction; 8192 by default behind an edge"`
 	Share     int      `toml:"share" value:"percent" default:"80" comment:"percent of bandwidth for transit tunnels, your cover traffic: 1 to 100; -1 visibly refuses them"`
 	Seeds     []string `toml:"seed" value:"path" example:"/var/lib/onelease/i2pseeds.su3" comment:"path of a reseed file (.su3) or a stock router's netDb folder, instead of the public reseed servers"`
 	Siblings  []string `toml:"sibling" value:"hash" example:"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" comment:"hash of another of your routers, from its status; never used as a hop"`
@@ -53,8 +55,12 @@ type Config struct {
 	Logger *slog.Logger `toml:"-"`
 }
 
-// Default returns a Config with the default values set.
-func Default() Config { return Config{Bandwidth: 256, Share: 80} }
+// unset is the value of Bandwidth and Share if they are not given. Their defaults depend on Edge, and an
+// explicit 0 is an error.
+const unset = math.MinInt
+
+// Default returns a Config in which all settings have their defaults.
+func Default() Config { return Config{Bandwidth: unset, Share: unset} }
 
 // Check returns the first error that can be found without the network. The error is ErrConfig.
 func (c Config) Check() error {
@@ -65,7 +71,13 @@ func (c Config) Check() error {
 // complete validates c, fills in its defaults, and converts it to a router.Config.
 func (c Config) complete() (Config, router.Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	r := router.Config{Dir: c.Dir, Bandwidth: c.Bandwidth << 10, Share: c.Share, Seeds: c.Seeds, SSU2: router.SSU2Mode(c.SSU2), AutoAddress: IsAuto(c.Addresses), Log: c.Logger}
+	r := router.Config{Dir: c.Dir, Seeds: c.Seeds, SSU2: router.SSU2Mode(c.SSU2), AutoAddress: IsAuto(c.Addresses), Log: c.Logger}
+	if c.Bandwidth != unset {
+		r.Bandwidth = c.Bandwidth << 10
+	}
+	if c.Share != unset {
+		r.Share = c.Share
+	}
 	err := cmp.Or(c.check(), c.Address.Check(), tomlconf.CheckAddresses(c), tomlconf.At(r.SSU2.Check(r.AutoAddress), "ssu2"))
 	if err == nil && !r.AutoAddress {
 		r.Addresses, err = parseAddresses(c.Addresses, "address")
@@ -84,7 +96,8 @@ func (c Config) complete() (Config, router.Config, error) {
 		err = tomlconf.At(err, "network")
 	}
 	if err == nil {
-		err = c.completeEdge(&r)
+		key, edgeErr := routers.SetEdge(&r, c.Edge, c.EdgeAddress)
+		err = tomlconf.At(edgeErr, key)
 	}
 	if err != nil {
 		return c, r, userfile.Mark(err, ErrConfig)
@@ -92,29 +105,16 @@ func (c Config) complete() (Config, router.Config, error) {
 	return c, r, nil
 }
 
-// completeEdge adds the edge to r, and checks it.
-func (c *Config) completeEdge(r *router.Config) error {
-	if c.EdgeAddress != "" {
-		addrs, err := parseAddresses([]string{c.EdgeAddress}, "edge-address")
-		if err != nil {
-			return err
-		}
-		r.EdgeAddress = addrs[0]
-	}
-	if r.Edge = c.Edge; c.Edge != "" && c.Share == Default().Share {
-		r.Share = 0
-	}
-	return tomlconf.At(r.CheckEdge(), "edge")
-}
-
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
 		return tomlconf.At(errors.New("--dir is not set: name a directory for the router's keys, which is created if missing"), "dir")
-	case c.Bandwidth < 1:
+	case c.Bandwidth < 1 && c.Bandwidth != unset:
 		return tomlconf.At(fmt.Errorf("--bandwidth %d: want 1 KiB/s or more", c.Bandwidth), "bandwidth")
-	case c.Share != -1 && (c.Share < 1 || c.Share > 100):
+	case c.Share != -1 && c.Share != unset && (c.Share < 1 || c.Share > 100):
 		return tomlconf.At(fmt.Errorf("--share %d: want 1 to 100 percent, or -1 for no transit tunnels", c.Share), "share")
+	case c.Edge != "" && len(c.Seeds) > 0:
+		return tomlconf.At(errors.New("--seed does not apply behind an edge, whose netDb is used instead: leave it out"), "seed")
 	case len(c.Addresses) > 1 && slices.Contains(c.Addresses, "auto"):
 		return tomlconf.At(errors.New("--address auto cannot be combined with other addresses"), "address")
 	case len(c.Listen) > 0 && len(c.Addresses) == 0:

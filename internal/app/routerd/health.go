@@ -32,8 +32,12 @@ func check(s *admin.Snapshot, r router.Status) {
 			s.Need(string(p.Kind), false, "", p.Text)
 		}
 	}
-	s.Need("peers", r.Connected > 0, fmt.Sprintf("%d connected, %d known; %d by NTCP2, %d by SSU2", r.Connected, r.Known, r.NTCP2Peers, r.SSU2Peers),
-		fmt.Sprintf("none connected, %d known", r.Known))
+	if r.Exposure != router.ExposureEdge {
+		s.Need("peers", r.Connected > 0, fmt.Sprintf("%d connected, %d known; %d by NTCP2, %d by SSU2", r.Connected, r.Known, r.NTCP2Peers, r.SSU2Peers),
+			fmt.Sprintf("none connected, %d known", r.Known))
+	} else if !slices.ContainsFunc(r.Problems, func(p router.Problem) bool { return p.Kind == router.ProblemEdge }) {
+		s.Need(string(router.ProblemEdge), r.Connected > 0, fmt.Sprintf("connected; %d routers known", r.Known), "connecting")
+	}
 	missing := "none yet: a new router takes a minute to find peers and build tunnels"
 	if b := r.Builds; b.Succeeded > 0 || len(r.Problems) > 0 {
 		missing = fmt.Sprintf("%d inbound, %d outbound; builds so far: %d succeeded, %d refused, %d timed out, %d without a connection",

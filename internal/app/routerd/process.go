@@ -63,7 +63,11 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	if err != nil {
 		return err
 	}
-	if p.access, err = link.KeepAccess(p.file, address); err != nil {
+	keep := link.KeepAccess
+	if c.Edge != "" {
+		keep = link.KeepEdgeAccess
+	}
+	if p.access, err = keep(p.file, address); err != nil {
 		return err
 	}
 	if host, _, err := net.SplitHostPort(address); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {

@@ -24,10 +24,12 @@ func totalBuilds(b router.BuildStats) uint64 {
 
 // checkTransports adds advisory checks only: a site is served from behind a firewall too.
 func checkTransports(s *admin.Snapshot, r router.Status) {
-	text, ok := reachability(r)
-	s.Advise("reachability", ok, text, text)
+	if r.Exposure != router.ExposureEdge { // only the edge needs to be reachable
+		text, ok := reachability(r)
+		s.Advise("reachability", ok, text, text)
+	}
 
-	text = fmt.Sprintf("%d KiB/s in and %d out, of %d", r.RateIn>>10, r.RateOut>>10, r.Bandwidth>>10)
+	text := fmt.Sprintf("%d KiB/s in and %d out, of %d", r.RateIn>>10, r.RateOut>>10, r.Bandwidth>>10)
 	s.Advise("bandwidth", float64(max(r.RateIn, r.RateOut)) <= busyShare*float64(r.Bandwidth), text, text+": raise the router's bandwidth setting if the link allows")
 
 	builds := totalBuilds(r.Builds)
@@ -63,6 +65,10 @@ func reachability(r router.Status) (text string, ok bool) {
 }
 
 func measureTransports(s *admin.Snapshot, r router.Status) {
+	admin.Measure(s, "onelease_router_bandwidth_limit_bytes", r.Bandwidth)
+	if r.Exposure == router.ExposureEdge {
+		return // it has one peer, and no SSU2
+	}
 	states, introducers := map[string]int{ssu2.Untested.String(): 0, ssu2.Reachable.String(): 0, ssu2.Firewalled.String(): 0}, 0
 	for _, f := range r.Reachability {
 		states[f.State.String()]++
@@ -70,7 +76,6 @@ func measureTransports(s *admin.Snapshot, r router.Status) {
 	}
 	admin.MeasureBy(s, "onelease_router_reachability", states)
 	admin.Measure(s, "onelease_router_introducers", introducers)
-	admin.Measure(s, "onelease_router_bandwidth_limit_bytes", r.Bandwidth)
 	admin.MeasureBy(s, "onelease_router_peers", map[string]int{"ntcp2": r.NTCP2Peers, "ssu2": r.SSU2Peers})
 	c := r.UDP
 	admin.MeasureBy(s, "onelease_router_ssu2_events_total", map[string]uint64{

@@ -77,6 +77,9 @@ func (p *Process) Watch() *admin.Snapshot {
 	snapshot := Health(r)
 	snapshot.Status = s
 	snapshot.Brief = fmt.Sprintf("%d clients, %d peers, %d transit tunnels", s.Clients, s.Connected, s.Carried)
+	if r.Exposure == router.ExposureEdge {
+		snapshot.Brief = fmt.Sprintf("%d clients, behind an edge", s.Clients)
+	}
 	admin.Measure(snapshot, "onelease_router_clients", s.Clients)
 	admin.MeasureBy(snapshot, "onelease_router_dropped_total", p.server.Drops())
 	return p.LastReload.AddTo(snapshot)

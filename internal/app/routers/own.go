@@ -76,5 +76,5 @@ func (r *Own) Open() (onelease.Router, error) {
 		}
 		return access.Dial(ctx)
 	}
-	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Dial: dial}}, nil
+	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Dial: dial, HasEdge: access.HasEdge}}, nil
 }

@@ -3,6 +3,7 @@
 package samd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -15,8 +16,10 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
@@ -27,6 +30,7 @@ type Bridge struct {
 
 	cfg       Config
 	hosting   *onelease.Hosting
+	edges     edgeRouters
 	bridge    *sambridge.Bridge
 	listeners []net.Listener
 	packets   net.PacketConn
@@ -68,8 +72,12 @@ func (b *Bridge) prepare() error {
 	if err != nil {
 		return err
 	}
+	own, err := b.edges.open(&b.cfg)
+	if err != nil {
+		return err
+	}
 	b.hosting, err = onelease.NewHosting(onelease.HostingConfig{
-		Routers: hosts, Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
+		Routers: append(hosts, own...), Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
 		Max: b.cfg.MaxSessions, MaxPerOwner: b.cfg.MaxSessionsPerUser, Logger: b.cfg.Logger, Names: b.cfg.Names,
 	})
 	if err != nil {
@@ -178,7 +186,7 @@ func (b *Bridge) Close() (err error) {
 	if b.hosting != nil {
 		err = b.hosting.Close()
 	}
-	return err
+	return errors.Join(err, b.edges.close())
 }
 
 // errTLS is returned for a reload that would enable or disable TLS.
@@ -254,6 +262,9 @@ func (b *Bridge) Watch() *admin.Snapshot {
 		watchOwn(s, own)
 	}
 	b.checkRouters(s, hosts)
+	for _, r := range b.edges.running {
+		routerd.AddEmbedded(s, r.Name, r.Own.Running)
+	}
 	for _, r := range hosts {
 		admin.MeasureIf(s, "onelease_sam_router_up", r.Up, r.Name)
 		admin.Measure(s, "onelease_sam_router_destinations", r.Destinations, r.Name)
@@ -277,8 +288,14 @@ func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
 // served and found.
 func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) {
 	up, down := map[string]int{}, "unreachable: check that it is running with I2CP enabled"
-	if len(b.cfg.OwnRouters) > 0 {
+	reasons := map[string]string{}
+	if own := b.hosting.OwnRouters(); own != nil {
 		down = "unreachable: check that it is running and its access file is current"
+		for _, r := range own.Routers {
+			if errors.Is(r.Err, ctlwire.ErrDirect) || r.Err != nil && r.Embedded != nil {
+				reasons[r.Name] = r.Err.Error()
+			}
+		}
 	}
 	for _, r := range hosts {
 		if r.Up {
@@ -286,7 +303,7 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) 
 				up[role]++
 			}
 		}
-		s.Advise("router "+r.Name, r.Up, "up", down)
+		s.Advise("router "+r.Name, r.Up, "up", cmp.Or(reasons[r.Name], down))
 	}
 	s.NeedRoles(up[routers.Member], up[routers.Publisher])
 }

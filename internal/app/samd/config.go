@@ -79,8 +79,10 @@ type Config struct {
 
 	// AllowShorterTunnels is as in onelease.HostingConfig.
 	AllowShorterTunnels bool `toml:"allow-shorter-tunnels" default:"false" comment:"on Onelease routers, apply a client's outbound.length below its inbound.length, and a negative lengthVariance, instead of warning"`
+	// AllowDirect is as in onelease.OwnRouter, for all OwnRouters.
+	AllowDirect bool `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
 	// OwnRouters are Onelease routers, used instead of Routers and Frontends.
-	OwnRouters []routers.Own `toml:"own-router" flag:"-" comment:"a running onelease router, instead of stock routers; repeatable"`
+	OwnRouters []OwnRouter `toml:"own-router" flag:"-" comment:"an i2pd edge or a running onelease router, instead of stock routers; repeatable"`
 
 	// Embedded are routers inside the program, used instead of Routers.
 	Embedded []onelease.Router `toml:"-"`
@@ -263,7 +265,10 @@ func (c *Config) checkRouters() error {
 		if len(c.Routers)+len(c.Frontends) > 0 {
 			return tomlconf.At(errors.New("stock routers cannot be combined with Onelease routers: a LeaseSet can list only one kind; choose one"), "own-router")
 		}
-		return routers.CheckOwn(c.OwnRouters)
+		return c.checkOwnRouters()
+	}
+	if c.AllowDirect {
+		return tomlconf.At(routers.ErrAllowDirect, "allow-direct")
 	}
 	if len(c.Routers)+len(c.Frontends) == 0 {
 		return tomlconf.At(errors.New("no router to host on: give --router NAME=HOST:PORT with a router's I2CP port, or [[router]] in --config"), "router")
@@ -291,17 +296,10 @@ func (c Config) Written() ([]routers.Router, error) {
 	return all, nil
 }
 
-// routers returns all routers for onelease.HostingConfig.
+// routers returns all routers but OwnRouters, for onelease.HostingConfig.
 func (c *Config) routers() ([]onelease.Router, error) {
 	all := c.Embedded
 	for _, r := range c.Routers {
-		router, err := r.Open()
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, router)
-	}
-	for _, r := range c.OwnRouters {
 		router, err := r.Open()
 		if err != nil {
 			return nil, err

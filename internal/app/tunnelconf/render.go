@@ -57,10 +57,17 @@ func printable(text string) string {
 func (c *converter) render() (*Result, error) {
 	if len(c.Routers)+len(c.OwnRouters) == 0 {
 		if c.Routers = []upd.Router{c.router}; c.router.Name == "i2pd" {
+			c.notes = slices.Insert(c.notes, 0, "with i2pd 2.54 or later, prefer --router i2pd="+cmp.Or(c.DataDir, packagedData)+
+				": it uses i2pd as an edge, so that browsers survive the loss of a router; this configuration uses I2CP")
 			c.notes = append(c.notes, "i2pd needs enabled = true in the [i2cp] section of i2pd.conf")
+		} else {
+			c.notes = slices.Insert(c.notes, 0, "this configuration uses I2CP, which is the choice for Java I2P: only i2pd can be an edge")
 		}
 	}
-	if slices.ContainsFunc(c.OwnRouters, func(r upd.OwnRouter) bool { return r.Access == "" }) {
+	if slices.ContainsFunc(c.OwnRouters, func(r upd.OwnRouter) bool { return r.Edge != "" }) {
+		c.notes = slices.Insert(c.notes, 0, "each edge needs the settings that onelease config example i2pd prints; onelease doctor --config FILE checks them")
+	}
+	if slices.ContainsFunc(c.OwnRouters, func(r upd.OwnRouter) bool { return r.Access == "" && r.Edge == "" }) {
 		c.notes = append(c.notes, "an embedded router joins the public I2P network; for a private one, run onelease up with --network FILE")
 	}
 	c.notes = append(c.notes, "stop the imported tunnels in the old router before you start onelease up: two publishers of one address overwrite each other's LeaseSets")
@@ -81,6 +88,8 @@ func (c *converter) render() (*Result, error) {
 	for _, r := range c.OwnRouters {
 		d.table("own-router")
 		d.set("name", r.Name)
+		d.set("edge", r.Edge)
+		d.set("edge-address", r.EdgeAddress)
 		d.set("access", r.Access)
 	}
 	for _, s := range c.sites {

@@ -31,15 +31,16 @@ type Config struct {
 	Keys     string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
 	Replaces string `toml:"replaces" value:"directory" example:"/var/lib/onelease/site-0" comment:"directory of a running process whose sites this one takes over"`
 	TunnelSettings
-	Plugins    string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins; by default the catalog of onelease plugin"`
-	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long open streams may continue when a service stops"`
-	Control    string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
+	Plugins     string           `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins; by default the catalog of onelease plugin"`
+	DrainLimit  backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long open streams may continue when a service stops"`
+	Control     string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
+	AllowDirect bool             `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
 	admin.Address
 	onelease.Visitors
 	onelease.Names
 	Routers    []Router         `toml:"router" shown:"yes" reload:"yes" comment:"a stock router on this machine"`
 	Services   []daemon.Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
-	OwnRouters []OwnRouter      `toml:"own-router" flag:"-" reload:"yes" comment:"an Onelease router, instead of stock routers"`
+	OwnRouters []OwnRouter      `toml:"own-router" flag:"-" reload:"yes" comment:"an Onelease router, usually behind an i2pd edge; instead of stock routers"`
 	Sites      []SiteConfig     `toml:"site" flag:"-" reload:"yes" comment:"another Destination on the same routers; it inherits unset limits and tunnel settings"`
 
 	// Embedded are routers inside the program, instead of Routers.
@@ -189,8 +190,11 @@ func (c *Config) checkRouters() error {
 	if len(c.OwnRouters) > 0 {
 		return c.checkOwnRouters()
 	}
+	if c.AllowDirect {
+		return tomlconf.At(routers.ErrAllowDirect, "allow-direct")
+	}
 	if len(c.Routers) == 0 {
-		return tomlconf.At(errors.New("no router: give --router NAME=HOST:PORT for the I2CP port of i2pd or Java I2P, or --router own to embed an Onelease router (see docs/own-routers.md); in --config these are [[router]] and [[own-router]]"), "router")
+		return tomlconf.At(errors.New("no router: give --router NAME=DIR for the data directory of i2pd, --router NAME=HOST:PORT for the I2CP port of i2pd or Java I2P, or --router own to embed an Onelease router (see docs/own-routers.md); in --config these are [[router]] and [[own-router]]"), "router")
 	}
 	all := c.Written()
 	if err := cmp.Or(routers.Complete(all, false), routers.CheckNear(all)); err != nil {

@@ -15,18 +15,23 @@ import (
 )
 
 // An OwnRouter is an Onelease router: an "onelease router" process if Access is set, and otherwise
-// an embedded one.
+// an embedded one, which is behind an edge if Edge is set.
 type OwnRouter struct {
-	Name      string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
-	Access    string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"access file of onelease router; without one the router is embedded"`
-	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"embedded router: ip:port to publish, or auto"`
-	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"embedded router: UDP mode, as for onelease router"`
-	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"embedded router: limit in KiB/s for each direction"`
-	Network   string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network" empty:"the router joins the PUBLIC I2P network"`
+	Name        string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
+	Edge        string   `toml:"edge" value:"directory" example:"/var/lib/i2pd" comment:"data directory of your i2pd, which becomes the only peer of an embedded router (recommended)"`
+	EdgeAddress string   `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
+	Access      string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"access file of onelease router; without one the router is embedded"`
+	Addresses   []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"embedded router: ip:port to publish, or auto"`
+	SSU2        string   `toml:"ssu2" value:"mode" example:"outbound" comment:"embedded router: UDP mode, as for onelease router"`
+	Bandwidth   int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"embedded router: limit in KiB/s for each direction; 8192 by default behind an edge"`
+	Network     string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network" empty:"the router joins the PUBLIC I2P network"`
 }
 
-// ParseOwnRouter is like routers.ParseOwn, but returns an OwnRouter.
+// ParseOwnRouter is like routers.ParseOwn, but returns an OwnRouter, and also accepts an edge.
 func ParseOwnRouter(text string) (OwnRouter, bool) {
+	if name, dir, ok := routers.ParseEdge(text); ok {
+		return OwnRouter{Name: name, Edge: dir}, true
+	}
 	r, ok := routers.ParseOwn(text)
 	return OwnRouter{Name: r.Name, Access: r.Access}, ok
 }
@@ -42,7 +47,7 @@ func (c *Config) checkOwnRouters() error {
 			return tomlconf.At(fmt.Errorf(`router %q: want a name of 1 to 64 of a-z, 0-9, ".", "_" and "-"`, r.Name), "own-router", i, "name")
 		case names[r.Name]:
 			return tomlconf.At(fmt.Errorf("two routers are named %q: give one of them another name", r.Name), "own-router", i, "name")
-		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != "" || r.SSU2 != ""):
+		case r.Access != "" && (len(r.Addresses) > 0 || r.Bandwidth != 0 || r.Network != "" || r.SSU2 != "" || r.Edge != "" || r.EdgeAddress != ""):
 			return tomlconf.At(fmt.Errorf("router %q: access excludes the settings of an embedded router: set them for onelease router", r.Name), "own-router", i, "access")
 		case r.Bandwidth < 0:
 			return tomlconf.At(fmt.Errorf("router %q: bandwidth %d: want KiB/s", r.Name, r.Bandwidth), "own-router", i, "bandwidth")
@@ -55,7 +60,26 @@ func (c *Config) checkOwnRouters() error {
 		}
 		names[r.Name] = true
 	}
-	return nil
+	return c.checkEdges()
+}
+
+// checkEdges reads the edges' directories, and checks each edge and their combination.
+func (c *Config) checkEdges() error {
+	if !slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Edge != "" || r.EdgeAddress != "" }) {
+		return nil
+	}
+	var embedded []onelease.Router
+	for i, r := range c.OwnRouters {
+		if r.Access != "" {
+			continue
+		}
+		config, key, err := r.config()
+		if err != nil {
+			return tomlconf.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, key)
+		}
+		embedded = append(embedded, onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Config: config, AllowDirect: c.AllowDirect}})
+	}
+	return tomlconf.At(routers.JoinEdges(embedded), "own-router")
 }
 
 func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
@@ -87,26 +111,32 @@ func (r *OwnRouter) Open() (onelease.Router, error) {
 	if r.Access != "" {
 		return (&routers.Own{Name: r.Name, Access: r.Access}).Open()
 	}
-	config, err := r.config()
+	config, _, err := r.config()
 	if err != nil {
 		err = fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
 	}
 	return onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Config: config}}, err
 }
 
-func (r *OwnRouter) config() (c router.Config, err error) {
+// config returns the settings of an embedded router, or the invalid key with the error.
+func (r *OwnRouter) config() (c router.Config, key string, err error) {
 	c.Bandwidth, c.SSU2, c.AutoAddress = r.Bandwidth<<10, router.SSU2Mode(r.SSU2), routerd.IsAuto(r.Addresses)
-	c.Addresses, err = r.addresses()
-	if err == nil && r.Network != "" {
-		c.Network, err = router.ReadNetwork(r.Network)
+	if c.Addresses, err = r.addresses(); err != nil {
+		return c, "address", err
 	}
-	return c, err
+	if r.Network != "" {
+		if c.Network, err = router.ReadNetwork(r.Network); err != nil {
+			return c, "network", err
+		}
+	}
+	key, err = routers.SetEdge(&c, r.Edge, r.EdgeAddress)
+	return c, key, err
 }
 
 // ownWarnings is like warnings, for Onelease routers.
 func (c *Config) ownWarnings() (all []string) {
 	embedded := slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Access == "" })
-	if embedded {
+	if embedded && !slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Edge != "" }) {
 		all = append(all, "the router is embedded, so a restart loses its tunnels: \"onelease router\" runs one that keeps them")
 	}
 	if len(c.OwnRouters) == 1 {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/app/routers"
 )
 
 // A routerSet holds the routers that all sites share, and runs the embedded ones.
@@ -37,7 +38,15 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 			return nil, err
 		}
 		opened.Own.Config.Dir, opened.Own.Config.Log = filepath.Join(c.Dir, "router-"+r.Name), c.Logger
+		if opened.Own.AllowDirect = c.AllowDirect; r.Edge != "" && c.Logger != nil {
+			opened.Own.Config.Log = c.Logger.With("router", r.Name)
+		}
 		all = append(all, sharedRouter{opened, r})
+	}
+	if len(c.Embedded) == 0 {
+		if err := routers.JoinEdges(routersOf(all)); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+		}
 	}
 	for _, r := range c.Written() {
 		opened, err := r.Open()

@@ -142,8 +142,10 @@ var stateMarkers = []string{"ledger.bin", "destination.dat", "node.key", "raft.d
 // IsStateDir reports whether dir holds the state of a site, node or router. Everything below it is
 // secret, since even a list of peers identifies a router.
 func IsStateDir(dir string) bool {
-	return slices.ContainsFunc(stateMarkers, func(name string) bool {
+	has := func(name string) bool {
 		_, err := os.Lstat(filepath.Join(dir, name))
 		return err == nil
-	})
+	}
+	// An embedded router behind an edge has only its caches, and a site may well have one of those names.
+	return slices.ContainsFunc(stateMarkers, has) || has("netdb") && has("peers.json")
 }

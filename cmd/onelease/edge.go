@@ -1,0 +1,85 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/upd"
+)
+
+// i2pdExample is the output of "onelease config example i2pd". Keys without a section must precede the
+// first section of the file.
+const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. Merge them into i2pd.conf, and restart i2pd.
+#   onelease doctor --router a=/var/lib/i2pd
+# Leave address4, ifname, ntcp2.proxy, the [trust] section and Yggdrasil unset.
+
+# Any fixed port. Choose your own: a common one would mark the router.
+port = 23456
+# To i2pd, Onelease's tunnels are transit tunnels, which it refuses when it nears a limit.
+# Strangers' transit is then unlimited too, so do not use a metered connection.
+bandwidth = X
+share = 100
+notransit = false
+# A floodfill would reveal the Onelease router in its answers.
+floodfill = false
+# Otherwise strangers could make i2pd connect to your local network.
+reservedrange = true
+
+[ntcp2]
+enabled = true
+published = true
+
+[limits]
+transittunnels = 1000000
+`
+
+// An edgeAddressFlag is --edge-address, for commands that may have several edges.
+type edgeAddressFlag struct{ values []string }
+
+func (f *edgeAddressFlag) add(cmd *cobra.Command) {
+	cmd.Flags().StringArrayVar(&f.values, "edge-address", nil, "`name=ip:port` at which an edge accepts NTCP2, if not its port at a public address of this machine; the name is optional with one edge; repeatable")
+}
+
+// apply sets the addresses of edges, which are given by router name.
+func (f *edgeAddressFlag) apply(edges map[string]*string) error {
+	for _, text := range f.values {
+		name, address, named := strings.Cut(text, "=")
+		if !named && len(edges) == 1 {
+			for name = range edges {
+				address = text
+			}
+		}
+		switch {
+		case len(edges) == 0:
+			return errors.New("--edge-address needs an edge: give i2pd's data directory with --router NAME=DIR")
+		case edges[name] == nil || address == "":
+			return fmt.Errorf("--edge-address %q: want NAME=IP:PORT, with the name of a router that has an edge", text)
+		}
+		*edges[name] = address
+	}
+	return nil
+}
+
+func (f *edgeAddressFlag) applyToUp(routers []upd.OwnRouter) error {
+	edges := map[string]*string{}
+	for i, r := range routers {
+		if r.Edge != "" {
+			edges[r.Name] = &routers[i].EdgeAddress
+		}
+	}
+	return f.apply(edges)
+}
+
+func (f *edgeAddressFlag) applyToSAM(routers []samd.OwnRouter) error {
+	edges := map[string]*string{}
+	for i, r := range routers {
+		if r.Edge != "" {
+			edges[r.Name] = &routers[i].EdgeAddress
+		}
+	}
+	return f.apply(edges)
+}

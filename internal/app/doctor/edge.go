@@ -1,0 +1,62 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/onelease/onelease/internal/protocol/edgedir"
+)
+
+// An Edge is an i2pd that is the only peer of an Onelease router.
+type Edge struct {
+	// Dir is its data directory. Address overrides where to connect, if it is valid.
+	Dir     string
+	Address netip.AddrPort
+}
+
+// edges checks each edge's directory, and that its NTCP2 port is open. It sends nothing.
+func (r *run) edges() {
+	for _, e := range r.cfg.Edges {
+		r.start(checkEdge, e.Dir, func(ctx context.Context) []Result { return r.edge(ctx, e) })
+	}
+}
+
+func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
+	edge, err := edgedir.Read(e.Dir)
+	if err != nil {
+		return unsuitable(e.Dir, err)
+	}
+	for _, f := range edge.Findings(time.Now()) {
+		results = append(results, unsuitable(e.Dir, f)...)
+	}
+	local, _ := r.cfg.EdgeSources() // without any, Target reports that there is no address
+	target, err := edge.Target(e.Address, local)
+	if f, ok := errors.AsType[*edgedir.Finding](err); ok && f.Kind == edgedir.NoNTCP2 {
+		return results // Findings has reported it
+	} else if err != nil {
+		return append(results, unsuitable(e.Dir, err)...)
+	}
+	options := target.Addresses[0].Options
+	addr := net.JoinHostPort(options["host"], options["port"])
+	conn, err := r.cfg.Dial(ctx, addr)
+	if err != nil {
+		return append(results, bad("edge-down", e.Dir, fmt.Sprintf("cannot connect to %s: %v", addr, err))...)
+	}
+	conn.Close()
+	if len(results) == 0 {
+		return good(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr)
+	}
+	return results
+}
+
+// unsuitable returns the Result for an edgedir.Finding, whose text includes the exact fix.
+func unsuitable(dir string, err error) []Result {
+	if f, ok := errors.AsType[*edgedir.Finding](err); ok && !f.Refused {
+		return bad("edge-limited", dir, err.Error())
+	}
+	return bad("edge-refused", dir, err.Error())
+}

@@ -1,0 +1,64 @@
+package routers
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/site"
+)
+
+// ErrAllowDirect is returned for the key allow-direct in a setup without Onelease routers.
+var ErrAllowDirect = errors.New("--allow-direct applies only to Onelease routers: leave it out")
+
+// ParseEdge parses "NAME=DIR" with the data directory of an i2pd. It reports false unless DIR is a
+// directory or ends in a slash.
+func ParseEdge(text string) (name, dir string, ok bool) {
+	name, dir, _ = strings.Cut(text, "=")
+	info, err := os.Stat(dir)
+	return name, dir, dir != Inside && (err == nil && info.IsDir() || strings.HasSuffix(dir, "/"))
+}
+
+// SetEdge puts the values of the keys edge and edge-address into c, which has the router's other
+// settings. It reads the edge's directory, and refuses conflicting settings and an unsuitable edge. It
+// returns the invalid key with the error.
+func SetEdge(c *router.Config, dir, address string) (key string, err error) {
+	if c.Edge = dir; address != "" {
+		if c.EdgeAddress, err = ParseEdgeAddress(address); err != nil {
+			return "edge-address", err
+		}
+		if dir == "" {
+			return "edge-address", errors.New("edge-address is set without an edge: name i2pd's data directory")
+		}
+	}
+	return "edge", c.CheckEdge()
+}
+
+// ParseEdgeAddress parses the value of the key edge-address.
+func ParseEdgeAddress(text string) (netip.AddrPort, error) {
+	a, err := netip.ParseAddrPort(strings.TrimSpace(text))
+	if err != nil || a.Port() == 0 {
+		return a, fmt.Errorf("edge-address %q: want the IP address and port at which i2pd accepts NTCP2, such as 203.0.113.7:23456", text)
+	}
+	return a, nil
+}
+
+// JoinEdges prepares the Onelease routers of one process, before any of them starts. It refuses an edge
+// that is named twice and an unconfirmed mix with direct routers, and makes each router avoid the others'
+// edges.
+func JoinEdges(all []onelease.Router) error {
+	routers := mirror.Copy[[]site.Router](all)
+	if _, _, err := site.CheckRouters(routers, balancer.Policy{}); err != nil {
+		return errors.New(strings.TrimPrefix(err.Error(), site.ErrConfig.Error()+": "))
+	}
+	for _, r := range all {
+		r.Own.Config.Siblings = site.Siblings(routers, r.Name)
+	}
+	return nil
+}
