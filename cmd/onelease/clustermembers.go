@@ -507,7 +507,7 @@ func policyDurationOf(ms int64) policyDuration {
 func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	f := cmd.Flags()
 	duration := func(l *policyDuration, name, usage string) { f.DurationVar((*time.Duration)(l), name, 0, usage) }
-	f.Uint32Var(&v.Tunnels, "tunnels", 0, "inbound tunnels that each router builds: 1 to 16")
+	f.Uint32Var(&v.Tunnels, "tunnels", 0, "tunnels that each router builds, 1 to 16: in each direction on a stock router, outbound only on an Onelease router")
 	f.Int32Var(&v.Hops, "hops", 0, "hops of each tunnel: 1 to 7, or -1 for none, which hides nothing")
 	f.Uint32Var(&v.Leases, "leases", 0, "leases in the published LeaseSet: 1 to 16")
 	f.BoolVar(&v.SelectHops, "select-hops", false, "on Onelease routers, the leader selects the hops of each tunnel")
