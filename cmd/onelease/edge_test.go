@@ -194,7 +194,7 @@ func TestDirectRouterByAccessFile(t *testing.T) {
 		"--router", "a=" + filepath.Join(routerDir, "router.access"), "--router", "b=" + direct.AccessFile(t),
 	}
 	up := start(t, args...)
-	awaitStatus(t, dir, "up is not ready", "--allow-direct")
+	awaitStatus(t, dir, "up is NOT READY", "--allow-direct")
 	if s := ct.Must(upd.Ask(t.Context(), filepath.Join(dir, "control.sock"))); direct.Seen("Publish LeaseSet") || s.Frontends[1].RouterUp {
 		t.Errorf("the direct router has published or is up: %+v", s.Frontends[1])
 	}
