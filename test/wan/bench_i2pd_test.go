@@ -21,7 +21,7 @@ import (
 
 var (
 	profilesFlag  = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
-	sitesFlag     = flag.String("sites", "near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
+	sitesFlag     = flag.String("sites", "edge,edge-far near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
 	phasesFlag    = flag.String("phases", "pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
 	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
 	transfersFlag = flag.Int("transfers", 2, "number of visitors per site that download or upload concurrently; each is a sample")

@@ -57,18 +57,22 @@ func (w *world) counters(s *site) map[string]float64 {
 	return all
 }
 
+// client returns an HTTP client on the node's host.
+func (n *node) client() *http.Client {
+	return &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return n.host.Dial(ctx, addr) },
+	}}
+}
+
 // scrape returns a node's metrics, and keeps a copy beside its log.
 func (w *world) scrape(n *node) (string, error) {
 	ctx, cancel := context.WithTimeout(w.tb.Context(), pageTimeout)
 	defer cancel()
-	client := &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return n.host.Dial(ctx, addr) },
-	}}
 	var text strings.Builder
 	err := n.Await(ctx, "serve its metrics", func() error {
 		text.Reset()
-		return get(ctx, client, "http://"+adminAddr+"/metrics", &text)
+		return get(ctx, n.client(), "http://"+adminAddr+"/metrics", &text)
 	})
 	if err != nil {
 		return "", err

@@ -44,6 +44,7 @@ keys = site.dat
 type siteKind struct {
 	control bool // a server tunnel of i2pd instead of "onelease up" on three routers
 	stock   bool // the routers are i2pd: two serving routers and a publisher
+	edges   bool // each Onelease router is behind an i2pd on its host
 	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
 }
 
@@ -51,6 +52,8 @@ var siteKinds = map[string]siteKind{
 	"i2pd":      {control: true},
 	"near":      {},
 	"far":       {far: true},
+	"edge":      {edges: true},
+	"edge-far":  {edges: true, far: true},
 	"stock":     {stock: true},
 	"stock-far": {stock: true, far: true},
 }
@@ -71,7 +74,7 @@ func (w *world) newSite(spec string) *site {
 	name, program, _ := strings.Cut(spec, "=")
 	kind, ok := siteKinds[name]
 	if !ok {
-		w.tb.Fatalf("unknown site %q: want near, far, stock or stock-far", name)
+		w.tb.Fatalf("unknown site %q: want near, far, edge, edge-far, stock or stock-far", name)
 	}
 	if program != "" {
 		name += "-" + filepath.Base(program)
@@ -92,10 +95,14 @@ func (w *world) newSite(spec string) *site {
 		label := string(rune('a' + i))
 		var router *node
 		var address string
-		if s.stock {
+		switch {
+		case s.stock:
 			router, address = w.newStockRouter(name+"-"+label, host)
 			address += "," + role
-		} else {
+		case s.edges:
+			router = w.newRouterBehindEdge(name+"-"+label, program)
+			address = w.accessFile(router)
+		default:
 			router = w.newOwnRouter(name+"-"+label, program)
 			address = w.accessFile(router)
 		}
@@ -132,6 +139,24 @@ func (w *world) newOwnRouter(name, program string) *node {
 	return w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--network", w.path("network.toml"),
 		"--address", host.Addr.String()+":20000", "--clients", host.Addr.String()+":7670", "--admin", adminAddr,
 		"--bandwidth", "8192", "--share=-1")
+}
+
+// newRouterBehindEdge starts an i2pd that carries transit, and prepares an Onelease router behind it.
+func (w *world) newRouterBehindEdge(name, program string) *node {
+	host := w.newHost(edgeLink)
+	edge, r := w.newI2pd(name+"-i2pd", host, i2pd.RouterConfig{Args: []string{"--reservedrange"}})
+	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
+	defer cancel()
+	w.check(host.Do(func() error {
+		_, err := r.MakeIdentity(ctx)
+		return err
+	}))
+	w.check(r.Learn(w.infos))
+	w.check(edge.start())
+	router := w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--edge", r.Dir(),
+		"--clients", host.Addr.String()+":7670", "--admin", adminAddr)
+	router.edge = edge
+	return router
 }
 
 func (w *world) accessFile(router *node) string {

@@ -112,6 +112,7 @@ func rows() []row {
 		for _, d := range []direction{download, upload} {
 			all = append(all, medianRow(pauseOf(f, d, "s")), medianRow(pauseOf(f, d, "round trips")))
 		}
+		all = append(all, medianRow(recoveryOf(f)))
 	}
 	return append(all,
 		countRow(survivors),

@@ -82,6 +82,7 @@ type node struct {
 	*i2pd.Process
 	host   *netem.Host
 	launch func() error
+	edge   *node // the i2pd in front of an Onelease router, or nil
 }
 
 func (n *node) start() error { return n.host.Do(n.launch) }
@@ -229,10 +230,15 @@ const (
 
 var faults = []fault{killed, blackHoled}
 
+// inject makes a router fail. If it has an edge, only the edge fails: the router keeps running and
+// stays connected to its site, so it has to detect the failure itself.
 func (f fault) inject(n *node) {
-	if f == killed {
-		n.Kill()
-	} else {
+	switch {
+	case f == killed:
+		cmp.Or(n.edge, n).Kill()
+	case n.edge != nil:
+		n.host.SetUplinkCut(true)
+	default:
 		n.host.SetBlackHole(true)
 	}
 }
@@ -240,7 +246,8 @@ func (f fault) inject(n *node) {
 func (w *world) repair(n *node, f fault) {
 	if f == blackHoled {
 		n.host.SetBlackHole(false)
-	} else if err := n.start(); err != nil {
+		n.host.SetUplinkCut(false)
+	} else if err := cmp.Or(n.edge, n).start(); err != nil {
 		w.tb.Error(err)
 	}
 }

@@ -100,6 +100,9 @@ func (h *Host) Listen(addr string) (ln net.Listener, err error) {
 // SetBlackHole sets whether all packets from and to the host are dropped.
 func (h *Host) SetBlackHole(on bool) { h.cut.Store(on) }
 
+// SetUplinkCut is like SetBlackHole, but the host's direct links keep working.
+func (h *Host) SetUplinkCut(on bool) { h.uplinkCut.Store(on) }
+
 // DirectBytes returns how many bytes were sent to the host over direct links.
 func (h *Host) DirectBytes() int64 { return h.directBytes.Load() }
 

@@ -42,6 +42,7 @@ type port struct {
 	link        Link
 	deliver     func([]byte)
 	cut         atomic.Bool
+	uplinkCut   atomic.Bool  // like cut, but spares direct links
 	directBytes atomic.Int64 // received over direct links
 
 	paths            map[*port]*path
@@ -101,7 +102,8 @@ func (s *scheduler) send(p *packet, from, to *port, now time.Duration) {
 		to.directBytes.Add(int64(p.size))
 	}
 	p.to, p.due, p.received = to, now, path.direct != nil
-	if from.cut.Load() || !s.transmit(p, link, &from.upBusy) {
+	noUplink := path.direct == nil && (from.uplinkCut.Load() || to.uplinkCut.Load())
+	if from.cut.Load() || noUplink || !s.transmit(p, link, &from.upBusy) {
 		s.release(p)
 		return
 	}
