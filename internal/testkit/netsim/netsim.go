@@ -18,6 +18,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -54,6 +55,8 @@ type Network struct {
 	t      testing.TB
 	config Config
 	start  time.Time
+	// hasEdge makes peers publish SSU2 addresses, which only an edge uses.
+	hasEdge atomic.Bool
 
 	// mu guards the fields below, and all peers, Machines and transports. It is not held while a
 	// router or a hop handles a message.
@@ -171,7 +174,21 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 	m.Body = slices.Clone(m.Body)
 	if t := n.transports[to]; t != nil {
 		time.AfterFunc(delay, func() { t.receive(from, m) })
-	} else if p := n.peers[to]; p != nil && n.rand.Float64() >= lossRate {
-		time.AfterFunc(delay, func() { p.receive(from, m) })
+		return
 	}
+	p := n.peers[to]
+	if p == nil {
+		return
+	}
+	if local := p.edge != nil && n.transports[from] != nil; !local && n.rand.Float64() < lossRate {
+		return
+	}
+	if sender := n.peers[from]; sender != nil {
+		extra, ok := n.crossUplinkLocked(sender, p)
+		if !ok {
+			return
+		}
+		delay += extra
+	}
+	time.AfterFunc(delay, func() { p.receive(from, m) })
 }

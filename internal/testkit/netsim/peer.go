@@ -50,6 +50,7 @@ type peer struct {
 	ipv4, ipv6 netip.Addr // invalid if it publishes none
 	floodfill  bool
 	crowd      bool
+	edge       *edge // nil unless a real router runs behind it
 	delay      time.Duration
 	quality    float64 // multiplies the network's acceptance rate
 
@@ -152,6 +153,12 @@ func (p *peer) info(at time.Time) *i2p.RouterInfo {
 			info.Addresses = append(info.Addresses, ntcp2.Keys{Static: p.keys.Encryption}.Address(netip.AddrPortFrom(host, port)))
 		}
 	}
+	if p.edge != nil && len(info.Addresses) == 0 {
+		info.Addresses = append(info.Addresses, ntcp2.Keys{Static: p.keys.Encryption}.HiddenAddress(true, false))
+	}
+	if p.n.hasEdge.Load() {
+		info.Addresses = withSSU2(info.Addresses)
+	}
 	return testkit.Must(i2p.SignRouterInfo(info, p.keys))
 }
 
@@ -204,6 +211,8 @@ func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
 	case n.t.Context().Err() != nil:
 	case m.Type == i2np.TypeDatabaseStore && p.floodfill:
 		p.storeLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
+	case m.Type == i2np.TypeDatabaseStore && p.edge != nil:
+		p.echoLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
 	case m.Type == i2np.TypeDatabaseLookup && p.floodfill:
 		p.answerLocked(testkit.Must(i2np.ParseDatabaseLookup(m.Body)))
 	case m.Type == i2np.TypeShortBuild:
@@ -231,9 +240,13 @@ func (p *peer) decideLocked() *tunnel.Tunnels {
 		tunnels = &h.accepting
 	}
 	if *tunnels == nil {
-		*tunnels = tunnel.New(tunnel.Config{
+		config := tunnel.Config{
 			Router: p, Keys: p.keys, PerNeighbour: perNeighbour, Transit: tunnel.Transit{Off: !accept}, Logger: slog.New(slog.DiscardHandler),
-		})
+		}
+		if p.edge != nil {
+			config.PerNeighbour = edgePerNeighbour
+		}
+		*tunnels = tunnel.New(config)
 	}
 	return *tunnels
 }
@@ -244,6 +257,9 @@ func (p *peer) Send(to i2p.Hash, m i2np.Message) error {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	delay := p.delayLocked()
+	if p.edge != nil && p.n.transports[to] == nil {
+		delay += medianDelay
+	}
 	if m.Type == i2np.TypeShortBuild || m.Type == i2np.TypeGarlic {
 		delay *= connectFactor
 	}

@@ -187,6 +187,9 @@ func (t *transport) establish(s *session) {
 	s.rejected = age > maxInfoAge || age < -maxInfoAhead || host != "" && host != s.local.String()
 	s.established, s.active = true, time.Now()
 	t.stats.Connected++
+	if s.peer.edge != nil && t.ctx.Err() == nil { // a router behind an edge does not call Serve
+		t.n.transports[t.config.Router] = t
+	}
 	if s.peer.inSample(0, 50) { // i2pd sends its RouterInfo on connect, Java I2P does not
 		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.greeting(), 2*s.peer.delay)
 	}

@@ -1,0 +1,33 @@
+package simulated
+
+import (
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/testkit/netsim"
+)
+
+// TestAvailabilityBehindEdge is like TestAvailability for a router behind an edge. The edge never fails, so
+// the router must not give up its connection either.
+func TestAvailabilityBehindEdge(t *testing.T) {
+	for _, kind := range []string{"reachable", "firewalled"} {
+		t.Run(kind, func(t *testing.T) {
+			simulate(t, netsim.Config{Seed: 1}, func(t *testing.T, n *netsim.Network) {
+				r, site := startSite(t, n, n.NewMachineBehindEdge(kind == "firewalled"))
+				var s survey
+				period := either(90*time.Minute, 6*time.Hour)
+				for i := range either(1, 7*day/period) {
+					s.run(t, n, site, period)
+					status := r.Status()
+					t.Logf("after %v: %v; builds %v; %d routers, %d floodfills, %d connections to the edge", (i+1)*period, &s,
+						builds(router.BuildStats{}, status.Builds), status.Known, status.Floodfills, status.Transport.Connected)
+					if status.Connected != 1 || status.Reseeds != 0 || len(status.Problems) > 0 {
+						t.Errorf("%d peers, %d reseeds, problems %v; want only the edge, no reseed and no problems", status.Connected, status.Reseeds, status.Problems)
+					}
+				}
+				s.require(t)
+			})
+		})
+	}
+}
