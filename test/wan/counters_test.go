@@ -4,6 +4,8 @@ package wan
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -57,22 +59,32 @@ func (w *world) counters(s *site) map[string]float64 {
 	return all
 }
 
-// client returns an HTTP client on the node's host.
-func (n *node) client() *http.Client {
-	return &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return n.host.Dial(ctx, addr) },
-	}}
+// awaitLeases waits until a site has a lease on one of its routers.
+func (w *world) awaitLeases(s *site, router *node) error {
+	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
+	defer cancel()
+	metric := fmt.Sprintf("onelease_balancer_frontend_leases{frontend=%q} ", strings.TrimPrefix(router.String(), s.name+"-"))
+	return router.Await(ctx, "build a tunnel", func() error {
+		text, err := w.scrape(s.server)
+		if _, value, _ := strings.Cut(text, metric); err == nil && (value == "" || value[0] == '0') {
+			err = errors.New("the site has no lease on it")
+		}
+		return err
+	})
 }
 
 // scrape returns a node's metrics, and keeps a copy beside its log.
 func (w *world) scrape(n *node) (string, error) {
 	ctx, cancel := context.WithTimeout(w.tb.Context(), pageTimeout)
 	defer cancel()
+	client := &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return n.host.Dial(ctx, addr) },
+	}}
 	var text strings.Builder
 	err := n.Await(ctx, "serve its metrics", func() error {
 		text.Reset()
-		return get(ctx, n.client(), "http://"+adminAddr+"/metrics", &text)
+		return get(ctx, client, "http://"+adminAddr+"/metrics", &text)
 	})
 	if err != nil {
 		return "", err

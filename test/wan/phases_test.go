@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -46,7 +45,7 @@ func pauseOf(f fault, d direction, unit string) string {
 	return fmt.Sprintf("router %s: %s pause, %s", f, d, unit)
 }
 
-func recoveryOf(f fault) string { return fmt.Sprintf("edge %s: from repair to ready, s", f) }
+func recoveryOf(f fault) string { return fmt.Sprintf("edge %s: from repair to a lease, s", f) }
 
 // An audience holds the visitors, which all sites share.
 type audience struct {
@@ -266,11 +265,9 @@ func (t *trial) inject(router *node, f fault) {
 // restore repairs a router and gives it time to build tunnels.
 func (t *trial) restore(router *node, f fault) {
 	t.repair(router, f)
-	if router.edge != nil {
+	if router.edge != nil { // i2pd's own connections may take much longer to recover
 		begin := time.Now()
-		ctx, cancel := context.WithTimeout(t.tb.Context(), startTimeout)
-		defer cancel()
-		if err := router.Await(ctx, "become ready", func() error { return get(ctx, router.client(), "http://"+adminAddr+"/readyz", io.Discard) }); err != nil {
+		if err := t.awaitLeases(t.site, router); err != nil {
 			t.tb.Error(err)
 		}
 		t.add(recoveryOf(f), time.Since(begin).Seconds())
