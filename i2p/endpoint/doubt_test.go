@@ -3,6 +3,7 @@ package endpoint_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -30,12 +31,13 @@ type fakeNetwork struct {
 
 // A fakeRouter is a router in a fakeNetwork.
 type fakeRouter struct {
-	net      *fakeNetwork
-	hung     atomic.Bool
-	limit    atomic.Int64 // the bandwidth that it reports
-	link     *endpoint.Link
-	lease    i2p.Lease
-	messages chan message
+	net       *fakeNetwork
+	hung      atomic.Bool
+	limit     atomic.Int64 // the bandwidth that it reports
+	sendsFrom atomic.Int64 // when it has an outbound tunnel, in Unix nanoseconds
+	link      *endpoint.Link
+	lease     i2p.Lease
+	messages  chan message
 }
 
 type message struct {
@@ -104,6 +106,9 @@ func (n *fakeNetwork) publish(_ context.Context, signed []byte) error {
 }
 
 func (r *fakeRouter) Send(to i2p.Lease, flow uint64, garlic []byte) error {
+	if time.Now().UnixNano() < r.sendsFrom.Load() {
+		return errors.New("no outbound tunnel")
+	}
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
 	if r.net.lose != nil && r.net.lose(r, flow) {

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -19,6 +20,9 @@ const (
 	// An idle i2pd does not answer, so it receives every repeat. Repeats are needed because the
 	// peer's own tunnel may be dead too.
 	idleRepeats = 2
+	// unsentTimeout is how long a notice waits for a router that can send it. After a restart, a router
+	// may have inbound tunnels well before an outbound one.
+	unsentTimeout = 3 * time.Minute
 	// earlyWithdrawalMargin is how long before its expiry a lease must be withdrawn to count as
 	// failed. A renewed lease is withdrawn later, and keeps working.
 	earlyWithdrawalMargin = 45 * time.Second
@@ -118,16 +122,21 @@ func (p *Peer) notify(n notice) {
 		p.mu.Unlock()
 		return
 	}
-	e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
+	err := e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
 	p.mu.Unlock()
 	if n.moved {
 		(*e.user.Load()).Moved(p.name(), n.lost)
+	}
+	delay := p.timeout(minNoticeInterval, 1.5) * time.Duration(n.copies+1)
+	if waited := now.Sub(n.lost); waited < unsentTimeout && isUnsent(err) {
+		// The delay doubles, because each attempt uses up one of the session's tags.
+		n.repeats, delay = n.repeats+1, max(delay, waited)
 	}
 	if n.copies == n.repeats {
 		return
 	}
 	n.copies, n.sentAt, n.priority = n.copies+1, now, n.choose(affectedAgain, otherAgain)
-	time.AfterFunc(p.timeout(minNoticeInterval, 1.5)*time.Duration(n.copies), func() {
+	time.AfterFunc(delay, func() {
 		p.mu.Lock()
 		done := p.noticedLocked(n)
 		p.mu.Unlock()
@@ -136,6 +145,12 @@ func (p *Peer) notify(n notice) {
 			e.sendNotices()
 		}
 	})
+}
+
+// isUnsent reports whether err means that no router could send a message.
+func isUnsent(err error) bool {
+	_, refused := errors.AsType[routerError](err)
+	return refused || errors.Is(err, ErrNoRouter)
 }
 
 // noticedLocked reports whether a notice needs no further copy.
