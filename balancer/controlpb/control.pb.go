@@ -2524,7 +2524,7 @@ type FrontendStatus struct {
 	InstalledSeq uint64                 `protobuf:"varint,7,opt,name=installed_seq,json=installedSeq,proto3" json:"installed_seq,omitempty"`
 	Error        string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
 	Draining     bool                   `protobuf:"varint,9,opt,name=draining,proto3" json:"draining,omitempty"`
-	DrainUntilMs int64                  `protobuf:"varint,10,opt,name=drain_until_ms,json=drainUntilMs,proto3" json:"drain_until_ms,omitempty"` // 0: not draining
+	DrainUntilMs int64                  `protobuf:"varint,10,opt,name=drain_until_ms,json=drainUntilMs,proto3" json:"drain_until_ms,omitempty"` // 0: not draining, or an Onelease router that can be stopped
 	Refuge       bool                   `protobuf:"varint,11,opt,name=refuge,proto3" json:"refuge,omitempty"`
 	Listed       uint32                 `protobuf:"varint,12,opt,name=listed,proto3" json:"listed,omitempty"` // its leases in the merged LeaseSet
 	Own          *LeaseSetStatus        `protobuf:"bytes,13,opt,name=own,proto3" json:"own,omitempty"`        // the per-router LeaseSet, without lease_set; unset if there is none

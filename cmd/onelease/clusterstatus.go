@@ -127,14 +127,7 @@ func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
 func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainProgress, err error) {
 	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		all, err := watch.AskCluster(ctx, leader)
-		d = drainProgress{visitors: -1}
-		known := false
-		for _, s := range all.All() {
-			one, uses := drainProgressIn(s, name)
-			if done, _ := d.done(); uses && (!known || d.draining && (done || !one.draining)) {
-				d, known = one, true // keep the Destination that is furthest behind
-			}
-		}
+		d = slowestDrain(all.All(), name)
 		return err
 	})
 	return d, err
@@ -149,7 +142,10 @@ func drainProgressIn(s watch.DestinationSummary, name string) (d drainProgress, 
 	for _, f := range s.Frontends {
 		if f.Name == name {
 			listed := slices.ContainsFunc(f.Tunnels, func(t watch.ListedTunnel) bool { return t.Listed })
-			return drainProgress{visitors: -1, unlisted: f.OwnRouter && published && !listed, draining: f.Draining, until: f.DrainUntil, closed: !f.RouterUp}, true
+			return drainProgress{
+				visitors: -1, own: f.OwnRouter, unlisted: f.OwnRouter && published && !listed,
+				draining: f.Draining, until: f.DrainUntil, closed: !f.RouterUp,
+			}, true
 		}
 	}
 	return d, false

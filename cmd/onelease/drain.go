@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 )
 
@@ -21,13 +22,15 @@ func siteDrainCommand() *cobra.Command {
 		Short: "Take a router out of service before maintenance",
 		Long: `Drain takes a router out of service for all sites. New visitors use the other routers. On a
 stock router the current visitors are moved or served until they leave, and after ten minutes
-its session is closed. On Onelease routers they move immediately. A drain survives restarts,
-until "onelease undrain". In a cluster on Onelease routers it needs state version 3, which
-rules out a downgrade of the balancers.
+its session is closed. On Onelease routers active visitors move immediately. A drain survives
+restarts, until "onelease undrain". In a cluster on Onelease routers it needs state version 3,
+which rules out a downgrade of the balancers.
 
 --dir belongs to "onelease up" on this machine, or to a cluster's operator or balancer; in a
-cluster NAME is the router's frontend. --wait returns when the router can be stopped: it has no
-known visitors, or its session is closed. "onelease status" shows the progress too.
+cluster NAME is the router's frontend. --wait returns when the router can be stopped, which
+takes up to eleven minutes. A stock router then has no known visitors, or its session is closed.
+On an Onelease router all published leases have expired, because idle visitors may know no
+others. "onelease status" shows the progress too.
 
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease drain a --dir /var/lib/onelease/site-1
@@ -129,7 +132,10 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 // drainProgress is the state of a drain.
 type drainProgress struct {
 	draining bool
-	until    *time.Time // when the session will be closed
+	own      bool // the router is an Onelease router
+	// until is when a stock router's session will be closed, or when the last listed lease of an Onelease
+	// router expires. It is nil once that lease has expired.
+	until    *time.Time
 	closed   bool
 	unlisted bool // removed from the published LeaseSet, with its visitors moved; only on Onelease routers
 	visitors int  // visitors that use the router, or -1 if unknown
@@ -138,10 +144,11 @@ type drainProgress struct {
 // done reports whether the router can be stopped, and why.
 func (d drainProgress) done() (ok bool, reason string) {
 	switch {
+	case d.own && d.until != nil:
 	case d.closed:
 		return true, "its session is closed"
 	case d.unlisted:
-		return true, "the published LeaseSet no longer lists it"
+		return true, "all of its published leases have expired"
 	case d.visitors == 0:
 		return true, "it has no visitors"
 	}
@@ -149,6 +156,11 @@ func (d drainProgress) done() (ok bool, reason string) {
 }
 
 func (d drainProgress) String() string {
+	if d.own && d.until != nil {
+		return "idle visitors may use its leases for another " + span(max(0, time.Until(*d.until)))
+	} else if d.own {
+		return "waiting for a LeaseSet without it to be published"
+	}
 	text := "its session is still open"
 	if d.visitors > 0 {
 		text = counted(uint32(d.visitors), "visitor") + " left"
@@ -198,12 +210,36 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 	}
 }
 
+// slowestDrain returns the progress of the Destination that is furthest behind.
+func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
+	d, known := drainProgress{visitors: -1}, false
+	for _, s := range all {
+		one, uses := drainProgressIn(s, name)
+		if done, _ := d.done(); uses && (!known || d.draining && (done || !one.draining)) {
+			d, known = one, true
+		}
+	}
+	return d
+}
+
 // siteDrained returns the progress of a drain of onelease up, for all of its sites together.
 func siteDrained(ctx context.Context, socket, name string) (drainProgress, error) {
 	status, err := upd.Ask(ctx, socket)
+	return upDrain(status, name), err
+}
+
+// upDrain returns the progress of a drain according to the status of onelease up.
+func upDrain(status upd.Status, name string) drainProgress {
 	sites := status.Sites
 	if len(sites) == 0 {
 		sites = []upd.SiteStatus{{Parts: status.Parts}}
+	}
+	var summaries []watch.DestinationSummary
+	for _, s := range sites {
+		summaries = append(summaries, s.Balancer.All()...)
+	}
+	if d := slowestDrain(summaries, name); d.own {
+		return d
 	}
 	d, open := drainProgress{visitors: -1}, false
 	for _, s := range sites {
@@ -222,5 +258,5 @@ func siteDrained(ctx context.Context, socket, name string) (drainProgress, error
 			}
 		}
 	}
-	return d, err
+	return d
 }

@@ -45,8 +45,13 @@ func TestProposal140(t *testing.T) {
 	}
 
 	start(t, "frontend", "--dir", s.nodeDir("b"), "--sam", "127.0.0.1:0", "--router", "own", "--network", file)
-	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1"), "--wait").code == 0 })
+	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
+	waiting := start(t, "drain", "a", "--dir", s.nodeDir("b1"), "--wait")
+	waiting.awaitLog("a is draining: idle visitors may use its leases for another ")
 	a.stop()
+	if err := waiting.cmd.Wait(); err != nil {
+		t.Errorf("drain --wait after the frontend stopped: %v, want success; log:\n%s", err, waiting.log())
+	}
 	s.cluster("remove", "a", "--role", "frontend")
 	visit()
 }

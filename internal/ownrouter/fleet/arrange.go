@@ -31,6 +31,7 @@ type allotment struct {
 	formerShare int
 	formerUntil time.Time
 	offered     []i2p.Lease // the leases last reported to the plan
+	listedUntil time.Time   // when all leases ever offered have expired
 }
 
 func (a *allotment) setShare(share int) {
@@ -70,6 +71,7 @@ func (f *Fleet) arrangeLocked() {
 			surplus = min(surplus, max(vacant, 0))
 			leases, vacant = leases[:r.share+surplus], vacant-surplus
 		}
+		r.trackListed(leases, f.config.Now())
 		if !slices.Equal(leases, r.offered) {
 			f.urgent = f.urgent || !r.inService
 			r.offered = leases

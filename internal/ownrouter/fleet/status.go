@@ -52,6 +52,7 @@ func (f *Fleet) Status() *controlpb.Status {
 			Name: r.name, Address: r.address, Member: true, Publisher: true, Attached: r.conn != nil, Up: r.up(), Error: r.problem(),
 			Draining: r.drained, Serving: r.serving(now), Suspected: r.suspected.Load(), Listed: uint32(plan.Listed[r]),
 			Spec: ctlwire.SpecMessage(ctlwire.ParseSpec(r.report.GetSpec())), Built: r.built, BuildsFailed: r.failed,
+			DrainUntilMs: f.drainUntilMsLocked(r, now),
 		}
 		if status.Up {
 			status.Leases, status.FastPeers = ctlwire.LeaseMessages(r.leases), uint32(len(r.tier))

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/watch"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+)
+
+// TestDrainWaitsForIdleVisitors checks that drain --wait returns once no LeaseSet that an idle visitor may
+// have cached lists a live lease of the router, and not much later. That also holds if the leader has
+// restarted, and so does not know what it published.
+func TestDrainWaitsForIdleVisitors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates a network for minutes")
+	}
+	for name, restart := range map[string]bool{"same leader": false, "new leader": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+				network := ct.NewNetwork(t)
+				config := onelease.Config{Dir: t.TempDir(), Service: ct.Page("hello"), Logger: ct.Quiet}
+				for _, name := range []string{"a", "b"} {
+					config.Routers = append(config.Routers, onelease.Router{Name: name, Own: &onelease.OwnRouter{Dial: network.NewRouter().Dial}})
+				}
+				node := ct.Must(onelease.Start(config))
+				defer func() { node.Close() }()
+				time.Sleep(2 * time.Minute)
+
+				var needed time.Time // when the last published lease of router a expires
+				own := node.OwnRouters().Routers[0].Leases
+				published, _, err := i2p.ParseLeaseSet2(node.Status().Leader.GetMerged().GetLeaseSet())
+				ct.Check(err)
+				for _, l := range published.Leases {
+					if slices.ContainsFunc(own, l.SameTunnel) && l.End.After(needed) {
+						needed = l.End
+					}
+				}
+				if time.Until(needed) < 5*time.Minute {
+					t.Fatalf("published leases of router a expire at %v, want one with five minutes left", needed)
+				}
+				ct.Check(node.Drain("a", true))
+				if restart {
+					node.Close()
+					node = ct.Must(onelease.Start(config))
+				}
+
+				cmd := new(cobra.Command)
+				cmd.SetContext(t.Context())
+				cmd.SetOut(io.Discard)
+				cmd.SetErr(io.Discard)
+				ct.Check(awaitDrained(cmd, "a", func(context.Context) (drainProgress, error) {
+					status := node.Status()
+					parts := upd.Parts{Balancer: watch.ClusterStatusOf(status.Leader, time.Now())}
+					parts.Backend.Frontends = []daemon.FrontendStatus{{Name: "a"}} // it has no known visitors
+					return upDrain(upd.Status{Parts: parts}, "a"), nil
+				}))
+				if late := time.Since(needed); late < 0 || late > 3*time.Minute {
+					t.Errorf("drain --wait returned %v after the router's last published lease expired, want 0 to 3m", late)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,37 @@
+package fleet
+
+import (
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// Stock routers keep a LeaseSet until it expires, even if none of its leases works. We cannot send an idle
+// browser a newer one once its own leases have expired, since it publishes none. So a drained router is
+// needed until all of its leases that were ever listed have expired.
+
+// trackListed extends listedUntil to cover the leases that are about to be listed. The first leases that a
+// router reports count too, since an earlier leader may have listed them.
+func (r *router) trackListed(leases []i2p.Lease, now time.Time) {
+	if r.listedUntil.IsZero() {
+		leases = r.leases
+	}
+	for _, l := range leases {
+		if l.End.After(r.listedUntil) && l.End.Sub(now) <= i2p.MaxLeaseSetLife { // the plan lists no later ones
+			r.listedUntil = l.End
+		}
+	}
+}
+
+// drainUntilMsLocked returns until when visitors may hold a lease of a drained router, in Unix
+// milliseconds. It returns 0 if the router is not drained, or can be stopped.
+func (f *Fleet) drainUntilMsLocked(r *router, now time.Time) int64 {
+	until := r.listedUntil
+	if until.IsZero() { // the router has not reported its leases to this leader yet
+		until = now.Add(i2p.MaxLeaseSetLife - time.Since(f.began))
+	}
+	if lost := !r.usable() && !r.routed(); !r.drained || lost || !now.Before(until) {
+		return 0
+	}
+	return until.UnixMilli()
+}
