@@ -63,6 +63,9 @@ func concat(scripts ...[]string) (all []string) {
 
 const joinsPublic = "it would join the public network; test/ownrouters runs such commands on a private one"
 
+// drainWaits is why "onelease drain --wait" is not run on Onelease routers.
+const drainWaits = "waits ten minutes, covered by TestDrainWaitsForIdleVisitors"
+
 // plans maps pages to their plans. If a page has no plan, all of its blocks are run or compared.
 var plans = map[string]Plan{
 	"README.md": {
@@ -81,6 +84,8 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-1", Stop: []string{"onelease backend", "onelease frontend", "onelease simnet --network"}},
 			{Of: "balancer b1 ===", Not: drawing},
+			{Of: "onelease drain east", Not: drainWaits},
+			{Of: "onelease cluster remove east", Before: []string{"until onelease drain east --dir /var/lib/onelease/b1; do sleep 1; done"}},
 			{Of: "onelease cluster init", Typed: []string{passphrase, passphrase}},
 			{Of: "onelease balancer", Each: true, Typed: []string{passphrase}},
 			{Of: "onelease backend --dir /var/lib/onelease/web", Before: []string{
@@ -161,7 +166,8 @@ var plans = map[string]Plan{
 			{Of: "onelease router", Before: []string{"until test -e network.toml; do sleep 0.1; done"}},
 			{Of: "curl -x", Prints: WebPage, Again: true},
 			{Of: "curl --fail", Stop: []string{"onelease router --dir router-a"}, Prints: WebPage, Again: true},
-			{Of: "onelease drain", Again: true}, // until the router is back
+			{Of: "onelease drain", Not: drainWaits},
+			{Of: "onelease undrain", Before: []string{"until onelease drain a --dir state; do sleep 1; done"}}, // until the router is back
 			{Of: "onelease status"}, {Of: "onelease status"},
 			{Of: "onelease status", Before: []string{`kill -HUP $(onelease status --dir state | sed -n 's/.*, process \([0-9]*\).*/\1/p')`}},
 		},
