@@ -7,10 +7,9 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"net/http"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/plugins/site"
 )
 
 func main() {
@@ -19,6 +18,6 @@ func main() {
 		log.Fatal(err)
 	}
 	fmt.Println("http://" + node.Destination().Base32())
-	site := backend.HTTP(80, http.FileServer(http.Dir("public"))) // unlike http.Serve, it hides your clock
-	log.Fatal(site.Serve(context.Background(), node))
+	files := &site.Service{Root: "public"} // unlike http.FileServer, it hides your clock and file times
+	log.Fatal(files.Serve(context.Background(), node))
 }

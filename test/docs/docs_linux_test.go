@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -35,7 +36,14 @@ func TestDocs(t *testing.T) {
 		}
 		t.Skip(err)
 	}
-	program := filepath.Dir(programs.Build(t, "cmd/onelease"))
+	edge, err := i2pd.Program(i2pd.Newest)
+	if err != nil {
+		if switches.On(switches.Tools) {
+			t.Fatal(err)
+		}
+		t.Skip(err)
+	}
+	program := filepath.Dir(programs.Build(t, "cmd/onelease")) + ":" + filepath.Dir(edge)
 	pages, err := Pages("../..")
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 // namespaces.
 const envPage = "ONELEASE_CHILD_PAGE"
 
-// envProgram is the environment variable that names the directory containing the program.
+// envProgram is the environment variable that lists the directories of onelease and i2pd, as in PATH.
 const envProgram = "ONELEASE_CHILD_PROGRAM"
 
 func TestMain(m *testing.M) {

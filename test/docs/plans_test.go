@@ -51,6 +51,15 @@ func siteSettings(path string) string {
 	return `printf 'root = "/srv"\n' > ` + path
 }
 
+// edge sets up an i2pd in Debian's data directory, as an edge in a private network.
+var edge = []string{
+	"rm -rf /var/lib/i2pd",
+	"onelease simnet --edge /var/lib/i2pd --http-proxy 127.0.0.1:4444",
+	"until test -e /var/lib/i2pd/i2pd.conf; do sleep 0.1; done",
+	"i2pd --datadir /var/lib/i2pd",
+	"until onelease doctor --router a=/var/lib/i2pd; do sleep 0.5; done",
+}
+
 const buildSite = "go build ./plugins/site/cmd/site"
 
 // concat concatenates lists of commands.
@@ -74,7 +83,7 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "+--> router a", Not: drawing},
 			{Of: "make demo", Slow: "it compiles first"},
-			{Of: "onelease up", Before: []string{simnet}},
+			{Of: "onelease up", Before: edge},
 			{Of: "make ", Each: true, Not: "one of these targets runs this test"},
 		},
 	},
@@ -108,6 +117,15 @@ var plans = map[string]Plan{
 		{Of: "go run ./cmd/onelease demo", Each: true, Slow: "a minute each"},
 	}},
 	"docs/configuration.md": {Given: []string{simnet}},
+	"docs/edges.md": {
+		Given: concat(edge, []string{makeKey}),
+		Web:   "127.0.0.1:8080",
+		Notes: []Note{
+			{Of: "visitor ---", Not: drawing},
+			{Of: "sudo systemctl", Not: "packaging/testedge.sh runs the unit"},
+			{Of: "onelease router", Before: []string{"mkdir -p /var/lib/onelease"}},
+		},
+	},
 	"docs/keys.md": {
 		Given: []string{simnet},
 		Notes: []Note{{Of: "onelease lookup zzz.i2p --console", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"}},
@@ -150,12 +168,13 @@ var plans = map[string]Plan{
 		}),
 	},
 	"docs/migration.md": {
-		Given: []string{
-			simnet + " --http-proxy 127.0.0.1:4444", makeKey, "mkdir -p /etc/i2pd /var/lib/i2pd", "cp site.dat /var/lib/i2pd",
+		Given: concat(edge, []string{
+			makeKey, "mkdir -p /etc/i2pd", "cp site.dat /var/lib/i2pd",
 			`printf '[site]\ntype = http\nhost = 127.0.0.1\nport = 8080\nkeys = site.dat\n' > /etc/i2pd/tunnels.conf`,
-		},
+		}),
 		Web: "127.0.0.1:8080",
 		Notes: []Note{
+			{Of: "onelease doctor --config i2cp.toml", Stop: []string{"onelease up"}, Before: []string{simnet}},
 			{Of: "[i2cp]", Not: "i2pd configuration, covered by TestTenMinutes"},
 			{Of: "curl -x", Prints: WebPage, Again: true},
 		},
@@ -163,9 +182,9 @@ var plans = map[string]Plan{
 	"docs/quickstart.md": {
 		Web: "127.0.0.1:8080",
 		Notes: []Note{
-			{Of: "onelease router", Before: []string{"until test -e network.toml; do sleep 0.1; done"}},
+			{Of: "i2pd", Before: []string{"until test -e edge-b/i2pd.conf; do sleep 0.1; done"}},
 			{Of: "curl -x", Prints: WebPage, Again: true},
-			{Of: "curl --fail", Stop: []string{"onelease router --dir router-a"}, Prints: WebPage, Again: true},
+			{Of: "curl --fail", Stop: []string{"i2pd --datadir edge-a"}, Prints: WebPage, Again: true},
 			{Of: "onelease drain", Not: drainWaits},
 			{Of: "onelease undrain", Before: []string{"until onelease drain a --dir state; do sleep 1; done"}}, // until the router is back
 			{Of: "onelease status"}, {Of: "onelease status"},

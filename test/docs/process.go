@@ -17,7 +17,7 @@ import (
 )
 
 // longRunning matches commands that run until they are stopped.
-var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/`)
+var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/|^i2pd --`)
 
 // A process is a long-running command.
 type process struct {
@@ -41,7 +41,7 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 		return err
 	}
 	defer log.Close()
-	watched, ready := readiness(command, filepath.Join(os.TempDir(), name+".sock"))
+	watched, ready := readiness(command, r.Dir, filepath.Join(os.TempDir(), name+".sock"))
 	p := &process{command: command, log: log.Name(), ready: ready, exited: make(chan struct{})}
 	if ready == nil {
 		p.ready = p.hasPrinted
@@ -140,7 +140,11 @@ func (r *Runner) Stop(command string) error {
 }
 
 func (p *process) interrupt() error {
-	if err := syscall.Kill(-p.cmd.Process.Pid, syscall.SIGINT); err != nil {
+	signal := syscall.SIGINT
+	if strings.HasPrefix(p.command, "i2pd ") {
+		signal = syscall.SIGTERM // like a second SIGINT; after the first, i2pd waits for transit tunnels to expire
+	}
+	if err := syscall.Kill(-p.cmd.Process.Pid, signal); err != nil {
 		return err
 	}
 	select {
@@ -172,7 +176,13 @@ var (
 // readiness returns the command to run, with an admin address added if it supports one, and a
 // function that checks readiness at that address or at the ports that the command opens. The
 // function is nil if readiness cannot be checked.
-func readiness(command, socket string) (string, func(context.Context) error) {
+func readiness(command, workDir, socket string) (string, func(context.Context) error) {
+	if dir, ok := strings.CutPrefix(command, "i2pd --datadir "); ok {
+		return command, func(context.Context) error {
+			_, err := os.Stat(filepath.Join(inDir(workDir, dir), "router.info"))
+			return err
+		}
+	}
 	if !role.MatchString(command) {
 		if ports := listens.FindAllStringSubmatch(command, -1); ports != nil && !strings.HasPrefix(command, "onelease status") {
 			return command, func(ctx context.Context) error { return reachable(ctx, ports[len(ports)-1][1]) }
@@ -188,6 +198,14 @@ func readiness(command, socket string) (string, func(context.Context) error) {
 		return command, func(ctx context.Context) error { return reachable(ctx, given[1]) }
 	}
 	return command, func(ctx context.Context) error { return checkReady(ctx, given[1]) }
+}
+
+// inDir resolves path relative to dir.
+func inDir(dir, path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(dir, path)
 }
 
 // checkReady returns an error unless the node at the admin address addr reports that it is ready.

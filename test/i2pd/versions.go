@@ -53,6 +53,12 @@ func findVersion(want string) (release, error) {
 	return found[len(found)-1], nil
 }
 
+// Program returns the path of the i2pd of the given version, which is specified as in a Config.
+func Program(version string) (string, error) {
+	r, err := findVersion(version)
+	return r.path, err
+}
+
 // CacheDir returns the directory in which install scripts put routers for tests: onelease/routers
 // in the user's cache directory.
 func CacheDir() (string, error) {
