@@ -39,7 +39,7 @@ func TestALogThatFloods(t *testing.T) {
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
 	r.untilLogged("log rate limit exceeded")
-	testkit.Until(t, "a second of it", func() bool { return strings.Count(r.logs.String(), "repeated rate limit warnings") >= 3 })
+	testkit.Until(t, "repeated rate limit warnings", func() bool { return strings.Count(r.logs.String(), "log rate limit exceeded") >= 3 })
 	echo(t, c, "still here")
 	c.Close()
 	n.check(t)

@@ -64,4 +64,11 @@ func TestSimnetBadInput(t *testing.T) {
 	if text, _ := os.ReadFile(existing); string(text) != "mine" {
 		t.Errorf("the file was changed to %q", text)
 	}
+	// The directory of a real i2pd must keep its settings and its netDb.
+	config := filepath.Join(t.TempDir(), "i2pd.conf")
+	testkit.Check(t, os.WriteFile(config, []byte("port = 1"), 0o600))
+	fails(t, exitUsage, []string{"was not created by simnet"}, "", "simnet", "--edge", filepath.Dir(config))
+	if text, _ := os.ReadFile(config); string(text) != "port = 1" {
+		t.Errorf("i2pd.conf was changed to %q", text)
+	}
 }

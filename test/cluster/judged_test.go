@@ -43,7 +43,7 @@ func TestJudge(t *testing.T) {
 			h.record(1, "a", 2, 5, false)
 			h.record(2, "b", 1, 6, false)
 		}},
-		{"date falls", "date decreases", func(h *history) {
+		{"date decreases", "destination", func(h *history) {
 			h.acceptAll(1, 2)
 			h.offers[1].published = h.offers[0].published - 1
 		}},

@@ -174,9 +174,12 @@ var plans = map[string]Plan{
 		}),
 		Web: "127.0.0.1:8080",
 		Notes: []Note{
-			{Of: "onelease doctor --config i2cp.toml", Stop: []string{"onelease up"}, Before: []string{simnet}},
+			{Of: "onelease config import"},
+			{Of: "onelease config import", Stop: []string{"onelease up", "i2pd", "onelease simnet"}, Before: []string{
+				"rm -r site-1 keys", simnet + " --http-proxy 127.0.0.1:4444",
+			}},
 			{Of: "[i2cp]", Not: "i2pd configuration, covered by TestTenMinutes"},
-			{Of: "curl -x", Prints: WebPage, Again: true},
+			{Of: "curl -x", Each: true, Prints: WebPage, Again: true},
 		},
 	},
 	"docs/quickstart.md": {

@@ -50,8 +50,8 @@ outbound.length = 1
 i2cp.leaseSetEncType = 4
 `
 
-// TestTenMinutes follows docs/migration.md on stock i2pd, using the document and the program from
-// the Debian package. A site on one router becomes a site on two, a visitor fetches it through the
+// TestTenMinutes follows the I2CP section of docs/migration.md on stock i2pd, using the document
+// and the program from the Debian package. A site on one router becomes a site on two, a visitor fetches it through the
 // HTTP proxy of another router, and the router that serves the visitor is killed with SIGKILL.
 // Doctor and status are run before and after.
 func TestTenMinutes(t *testing.T) {
@@ -113,7 +113,8 @@ func prepareTen(t *testing.T) *tenMinutes {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.page, p.path = docs.Steps(string(text)), "PATH="+filepath.Join(root, "usr/bin")+":"+os.Getenv("PATH")
+	_, section, _ := strings.Cut(string(text), "## On Java I2P")
+	p.page, p.path = docs.Steps(section), "PATH="+filepath.Join(root, "usr/bin")+":"+os.Getenv("PATH")
 	return p
 }
 
@@ -176,7 +177,7 @@ func (p *tenMinutes) retire() {
 	}
 }
 
-// follow runs the document's commands from step 2 up to the point where a router is killed.
+// follow runs the document's commands from doctor up to the point where a router is killed.
 func (p *tenMinutes) follow() {
 	p.t.Helper()
 	doctor, curl, drain := p.step("onelease doctor"), p.step("curl"), p.step("onelease drain")
