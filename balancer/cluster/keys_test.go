@@ -324,7 +324,7 @@ func TestHandOver(t *testing.T) {
 	r.form(1)
 	dir := r.join("backend", "w1")
 	r.backend(dir, true, func(c *delegate.Client) {
-		r.until("it is refused", func() bool { return strings.Contains(c.Status().Error, "the handover is refused") })
+		r.until("the handover is refused", func() bool { return strings.Contains(c.Status().Error, "hand_over_keys") })
 		if c.Origin() != nil {
 			t.Error("backend has the key although the handover was refused")
 		}

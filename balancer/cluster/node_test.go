@@ -211,7 +211,7 @@ func TestExpect(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := r.start(0, ln)
-	r.until("it waits", func() bool { return strings.Contains(first.activity(), "the balancer waits for a second voter") })
+	r.until("the balancer waits for a second voter", func() bool { return strings.Contains(first.activity(), "waiting for 2") })
 	r.lockedLeader()
 	operator, err := r.client().Commander(t.Context())
 	if err != nil {

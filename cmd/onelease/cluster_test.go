@@ -40,7 +40,7 @@ func TestSession(t *testing.T) {
 	s.await("another balancer leads", func(m membersView) bool { return m.Leader == "b1" || m.Leader == "b3" })
 	s.await("b2 is reported as unreachable", func(m membersView) bool {
 		state := m.member("b2").State // depends on whether the new leader has led before
-		return strings.HasPrefix(state, "silent for ") || strings.HasPrefix(state, "no contact since ")
+		return strings.HasPrefix(state, "silent for ") || strings.HasPrefix(state, "not heard since ")
 	})
 	s.cluster("transfer", "b1")
 
