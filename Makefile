@@ -143,6 +143,10 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 	packaging/testunits.sh
 	packaging/testupgrade.sh
 
+.PHONY: test-edge-units
+test-edge-units: routers ## The package's units behind a real i2pd, on a public address and behind a NAT; needs root
+	packaging/testedge.sh
+
 .PHONY: test-package
 test-package: ## The package, built twice and installed into a root of its own, and test-units; needs root
 	packaging/test.sh

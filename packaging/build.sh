@@ -52,6 +52,7 @@ program=$stage/usr/bin/onelease
 go build -trimpath -ldflags "-s -w -buildid= -X main.version=$VERSION -X main.commit=$COMMIT" -o "$program" ./cmd/onelease
 
 for unit in packaging/systemd/*; do put 644 "$unit" "usr/lib/systemd/system/$(basename "$unit")"; done
+for dropin in packaging/dropins/*; do put 644 "$dropin" "usr/share/onelease/systemd/$(basename "$dropin")"; done
 put 644 packaging/onelease.sysusers usr/lib/sysusers.d/onelease.conf
 put 644 packaging/onelease.tmpfiles usr/lib/tmpfiles.d/onelease.conf
 
@@ -74,6 +75,7 @@ for file in README.md ARCHITECTURE.md docs/* $(find . -name DESIGN.md -not -path
 done
 mkdir -p "$stage/$doc/examples"
 for role in balancer frontend backend up sam router; do "$program" config example "$role" >"$stage/$doc/examples/$role.toml"; done
+"$program" config example i2pd >"$stage/$doc/examples/i2pd.conf"
 printf 'onelease (%s) unstable; urgency=medium\n\n  * Of commit %s.\n\n -- The Onelease authors <onelease@localhost>  %s\n' \
 	"$VERSION" "$COMMIT" "$(date -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$stage/$doc/changelog.gz"
 chmod 644 "$stage/$doc"/changelog.gz
@@ -89,14 +91,15 @@ Maintainer: The Onelease authors <onelease@localhost>
 Installed-Size: $size
 Section: net
 Priority: optional
-Recommends: systemd
+Recommends: systemd, iproute2
 Suggests: i2pd
 Homepage: https://github.com/onelease/onelease
 Description: one I2P Destination, many routers, one LeaseSet
  Onelease serves an I2P site through several routers at once, so that it stays
  up when one fails. It merges their inbound tunnels into one LeaseSet, and works
  with i2pd, Java I2P or its built-in router. It has never run on the public
- network, and the built-in router does not yet hide an operator.
+ network, and without i2pd as its edge the built-in router does not hide an
+ operator.
 CONTROL
 (cd "$stage" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$stage/DEBIAN/md5sums"
 for script in packaging/debian/*; do put 755 "$script" "DEBIAN/$(basename "$script")"; done

@@ -1,4 +1,4 @@
-# For testunits.sh and testupgrade.sh, which read it: a systemd in namespaces of its own, with
+# For testunits.sh, testupgrade.sh and testedge.sh, which read it: a systemd in namespaces of its own, with
 # the machine's programs, the package, and the embedded network. The machine itself stays as
 # it is. Needs root, systemd, util-linux, curl and Go.
 #
@@ -39,7 +39,7 @@ boot() {
 	mount -t proc proc proc
 	mount -t sysfs sysfs sys
 	mount -t tmpfs tmpfs sys/fs/cgroup # of the machine's groups, it sees its own alone
-	if [ "$groups" = /sys/fs/cgroup ]; then
+	if [ "$groups" != /sys/fs/cgroup/systemd ]; then
 		mount -t cgroup2 cgroup2 sys/fs/cgroup
 	else
 		mkdir sys/fs/cgroup/systemd
@@ -53,6 +53,7 @@ boot() {
 	ln -s pts/ptmx dev/ptmx
 	ln -s /proc/self/fd dev/fd
 	mount --bind "$tmp/result" result
+	if [ -n "${i2pd:-}" ]; then mkdir -p opt/i2pd && mount --bind -o ro "$i2pd" opt/i2pd; fi
 	ip link set lo up
 	pivot_root . old
 	umount -l /old
@@ -76,6 +77,7 @@ outside() {
 	[ "$(id -u)" = 0 ] || fail "it needs root, for namespaces"
 	tmp=$(mktemp -d)
 	groups=/sys/fs/cgroup/systemd
+	[ -z "${unified:-}" ] || groups=/sys/fs/cgroup/unified # IPAddressDeny needs cgroup v2
 	[ -d $groups ] || groups=/sys/fs/cgroup
 	group=$groups/onelease-test-$$
 	export tmp groups
