@@ -81,6 +81,16 @@ function problemOf({ name, text, advisory }) {
   return { name, text: short ?? `${name}: ${head}`, why: name === "reachable" ? text : rest ?? (short ? text : ""), needed: !advisory };
 }
 
+// peersFigures describe a router's connections to the network. Behind an edge it has only one.
+function peersFigures(status) {
+  const kind = status.connected ? "" : "bad";
+  if (status.exposure === "edge") return [{ label: "Edge", value: status.connected ? "connected" : "down", note: `${short(status.known)} routers known`, kind }];
+  return [
+    { label: "Peers", value: short(status.connected), note: `${short(status.ntcp2_peers)} NTCP2, ${short(status.ssu2_peers)} SSU2; of ${short(status.known)} known`, kind },
+    { label: "Reachability", value: status.reachability[0]?.state ?? "untested", note: `exposure: ${status.exposure}` },
+  ];
+}
+
 // unexplained are the checks that fail, but for those that a router which is down explains.
 export function unexplained({ role, checks }, routers) {
   const down = routers.filter((r) => !r.up);
@@ -165,10 +175,9 @@ export function figuresOf({ role, status, at }, routers, traffic) {
       { label: "Streams", value: short(status.streams), note: "open" },
     ];
     case "router": return [
-      { label: "Peers", value: short(status.connected), note: `${short(status.ntcp2_peers)} NTCP2, ${short(status.ssu2_peers)} SSU2; of ${short(status.known)} known`, kind: status.connected ? "" : "bad" },
-      { label: "Reachability", value: status.reachability[0]?.state ?? "untested", note: `exposure: ${status.exposure}` },
+      ...peersFigures(status),
       { label: "Build success", value: percent(status.builds_succeeded, status.builds), note: `of ${counted(status.builds, "build")}` },
-      { label: "Clients", value: short(status.clients), note: `${counted(status.carried, "tunnel")} for others` },
+      { label: "Clients", value: short(status.clients), note: status.exposure === "edge" ? "connected" : `${counted(status.carried, "tunnel")} for others` },
       {
         ...inAndOut("Traffic", [rate("received", status.bytes_received, at), rate("sent", status.bytes_sent, at)], bytes),
         note: `${percent(Math.max(status.rate_in, status.rate_out), status.bandwidth)} of ${bytes(status.bandwidth)}/s`,
