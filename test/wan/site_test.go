@@ -141,7 +141,7 @@ func (w *world) newOwnRouter(name, program string) *node {
 		"--bandwidth", "8192", "--share=-1")
 }
 
-// newRouterBehindEdge starts an i2pd that carries transit, and prepares an Onelease router behind it.
+// newRouterBehindEdge prepares an Onelease router, and an i2pd in front of it that carries transit.
 func (w *world) newRouterBehindEdge(name, program string) *node {
 	host := w.newHost(edgeLink)
 	edge, r := w.newI2pd(name+"-i2pd", host, i2pd.RouterConfig{Args: []string{"--reservedrange"}})
@@ -152,7 +152,6 @@ func (w *world) newRouterBehindEdge(name, program string) *node {
 		return err
 	}))
 	w.check(r.Learn(w.infos))
-	w.check(edge.start())
 	router := w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--edge", r.Dir(),
 		"--clients", host.Addr.String()+":7670", "--admin", adminAddr)
 	router.edge = edge
@@ -212,6 +211,13 @@ func (w *world) listen(host *netem.Host, addr string) net.Listener {
 // startSite starts a site's processes.
 func (w *world) startSite(ctx context.Context, s *site) error {
 	for _, r := range s.routers {
+		// In so small a network, visitors that knew an edge from the beginning would build their own
+		// tunnels through it, and lose those too when it fails.
+		if r.edge != nil {
+			if err := r.edge.start(); err != nil {
+				return err
+			}
+		}
 		if err := r.start(); err != nil {
 			return err
 		}
