@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/transport"
@@ -43,6 +44,9 @@ const (
 	ivSize      = 16
 	keysSize    = 32 + 32 + ivSize
 	maxFileSize = 1 << 20
+
+	infoAttempts   = 10
+	infoRetryDelay = 100 * time.Millisecond
 )
 
 // An Edge is a snapshot of an i2pd's data directory.
@@ -62,19 +66,34 @@ func Read(dir string) (*Edge, error) {
 				"use its I2CP port instead, as in --router NAME=127.0.0.1:7654"}
 		}
 	}
-	b, err := userfile.Read(filepath.Join(dir, infoFile), i2p.MaxRouterInfo, "RouterInfo")
+	info, err := readInfo(dir)
 	if err != nil {
-		return nil, unreadable(dir, err)
-	}
-	info, err := i2p.ParseRouterInfo(b)
-	if err == nil {
-		err = info.Verify()
-	}
-	if err != nil {
-		return nil, &Finding{Unreadable, true, fmt.Sprintf("%s in %s is damaged: %v", infoFile, dir, err), "restart i2pd, which rewrites it"}
+		return nil, err
 	}
 	text, _ := userfile.Read(filepath.Join(dir, configFile), maxFileSize, "configuration") // it may be elsewhere
 	return &Edge{Dir: dir, Info: info, config: parseConfig(string(text))}, nil
+}
+
+// readInfo reads router.info. i2pd rewrites that file in place, several times as it starts, so a damaged
+// one is read again.
+func readInfo(dir string) (*i2p.RouterInfo, error) {
+	for attempt := 1; ; attempt++ {
+		b, err := userfile.Read(filepath.Join(dir, infoFile), i2p.MaxRouterInfo, "RouterInfo")
+		if err != nil {
+			return nil, unreadable(dir, err)
+		}
+		info, err := i2p.ParseRouterInfo(b)
+		if err == nil {
+			err = info.Verify()
+		}
+		if err == nil {
+			return info, nil
+		}
+		if attempt == infoAttempts {
+			return nil, &Finding{Unreadable, true, fmt.Sprintf("%s in %s is damaged: %v", infoFile, dir, err), "restart i2pd, which rewrites it"}
+		}
+		time.Sleep(infoRetryDelay)
+	}
 }
 
 func unreadable(dir string, err error) *Finding {
