@@ -4,7 +4,7 @@
 # confined, and the edge's address is never configured. The rest of the private network runs in a
 # network namespace of its own. Needs root, cgroup v2, nftables, and "make routers".
 
-# shellcheck source=packaging/testboot.sh
+# shellcheck source=/dev/null
 . "$(dirname "$0")/testboot.sh"
 
 peers=(1 2 3 4 5 6 7 8)

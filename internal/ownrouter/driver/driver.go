@@ -203,8 +203,8 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 	config.ReceiveFrom, config.Status = d.receive, d.sendStatus
 	config.Changed = func(leases []i2p.Lease) { d.update(func() { d.status.Leases = leases }) }
 	if d.config.Embedded != nil {
-		if state, _ := d.config.Embedded.Availability(); state.Err != nil {
-			return nil, config, state.Err
+		if err := d.awaitEdge(ctx); err != nil {
+			return nil, config, err
 		}
 		return link.OpenLocal(d.config.Embedded, config), config, nil
 	}

@@ -1,6 +1,9 @@
 package driver
 
 import (
+	"context"
+	"time"
+
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
@@ -19,6 +22,24 @@ type edgeState struct {
 func (e *edgeState) follow(o *controlpb.RouterOrders) {
 	e.inherited = e.inherited && !o.GetEdges() && o.GetLeaseSet() == nil
 	e.site = o.GetEdges() || e.inherited
+}
+
+// firstEdgeTimeout is how long an embedded router that has just started may take to connect to its edge
+// before that is reported as a failure.
+const firstEdgeTimeout = time.Second
+
+// awaitEdge returns why the embedded router is not connected to its edge, or nil.
+func (d *Driver) awaitEdge(ctx context.Context) error {
+	state, changed := d.config.Embedded.Availability()
+	if state.Err != nil && d.Status().Err == errConnecting {
+		select {
+		case <-changed:
+		case <-time.After(firstEdgeTimeout):
+		case <-ctx.Done():
+		}
+		state, _ = d.config.Embedded.Availability()
+	}
+	return state.Err
 }
 
 // admit returns ctlwire.ErrDirect if the router of a session must not be used.
