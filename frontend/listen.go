@@ -34,7 +34,7 @@ func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
 		_, config = f.Guard(ln, f.cfg.SAMTLS)
 	}
 	unauthenticated := new(accept.Limiter)
-	err := accept.Each(ctx, accept.Patient(ln, f.log), "accept SAM clients", func(ctx context.Context, conn net.Conn) {
+	err := accept.Each(ctx, accept.WithRetry(ln, f.log), "accept SAM clients", func(ctx context.Context, conn net.Conn) {
 		defer conn.Close()
 		if config != nil {
 			unauthenticated.Add(conn)

@@ -40,7 +40,7 @@ func (i *instance) listenData() (*dataSocket, error) {
 		streams = defaultStreams
 	}
 	return &dataSocket{
-		i: i, path: path, ln: accept.Patient(ln, i.log), slots: make(chan struct{}, streams), conns: make(map[net.Conn]struct{}),
+		i: i, path: path, ln: accept.WithRetry(ln, i.log), slots: make(chan struct{}, streams), conns: make(map[net.Conn]struct{}),
 	}, nil
 }
 

@@ -64,7 +64,7 @@ type client struct {
 
 func newPort(ln net.Listener, creds *pki.Reloader, log *slog.Logger) *port {
 	p := &port{
-		ln: accept.Patient(ln, log), tls: pki.ServerTLS(creds, alpnRaft, alpnGRPC), log: log,
+		ln: accept.WithRetry(ln, log), tls: pki.ServerTLS(creds, alpnRaft, alpnGRPC), log: log,
 		raft: newQueue(ln.Addr()), grpc: newQueue(ln.Addr()),
 		closed: make(chan struct{}), conns: map[net.Conn]client{},
 	}

@@ -52,7 +52,7 @@ func (n *Node) serveSocket() {
 	mux.HandleFunc("POST /pass", n.handleOperatorCert)
 	mux.HandleFunc("POST /unlock", n.handleUnlock)
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
-	n.running.Go(func() { _ = server.Serve(accept.Patient(ln, n.cfg.Logger)) }) // returns when the server closes
+	n.running.Go(func() { _ = server.Serve(accept.WithRetry(ln, n.cfg.Logger)) }) // returns when the server closes
 	n.running.Go(func() {
 		<-n.ctx.Done()
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
@@ -206,7 +206,7 @@ func socketError(path string, err error) error {
 	switch {
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%w: run the command as the user that runs the balancer, or as root", err)
-	case unixsock.NobodyListens(err):
+	case unixsock.IsUnreachable(err):
 		return fmt.Errorf("%w (%s): start it, or use an operator's directory (\"onelease cluster invite --role operator\")", ErrNotRunning, path)
 	}
 	return fmt.Errorf("query the balancer: %w", err)

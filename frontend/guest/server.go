@@ -117,7 +117,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	return accept.Each(ctx, accept.Patient(ln, s.log), "accept backends with guests", s.accept)
+	return accept.Each(ctx, accept.WithRetry(ln, s.log), "accept backends with guests", s.accept)
 }
 
 // accept authenticates a connection and serves it.

@@ -132,7 +132,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	return accept.Each(ctx, accept.Patient(ln, s.log), "accept SAM clients", s.serve)
+	return accept.Each(ctx, accept.WithRetry(ln, s.log), "accept SAM clients", s.serve)
 }
 
 // ServeConn serves one connection until it or the Server is closed, and then closes it.

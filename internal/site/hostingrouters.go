@@ -110,9 +110,10 @@ const (
 // run keeps a connection without a session to a local router until ctx is canceled. It tracks whether
 // the router is up for all Destinations, and carries lookups.
 func (s *sharedRouter) run(ctx context.Context) {
-	for delay := minReconnectDelay; ctx.Err() == nil; delay = min(2*delay, maxReconnectDelay) {
+	backoff := retry.Backoff{Min: minReconnectDelay, Max: maxReconnectDelay}
+	for ctx.Err() == nil {
 		err := i2cp.Visit(ctx, s.i2cp(), func(ctx context.Context, c *i2cp.Client) error {
-			delay = minReconnectDelay
+			backoff.Reset()
 			s.log.Info("router connected")
 			defer s.startHybrid(ctx)()
 			s.client.Store(c)
@@ -123,10 +124,11 @@ func (s *sharedRouter) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		delay := backoff.Next()
 		if delay == minReconnectDelay {
 			s.log.Warn("router connection lost; Destinations continue on their other routers", "err", err)
 		}
-		retry.Sleep(ctx, delay/2+rand.N(delay))
+		retry.Sleep(ctx, retry.Jitter(delay))
 	}
 }
 

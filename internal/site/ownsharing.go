@@ -107,7 +107,7 @@ func backendName(conn net.Conn) (string, error) {
 // because the packets are decrypted.
 func (c *candidate) serveBackends(ctx context.Context) error {
 	ln, config := c.sharing.revoked.Guard(c.sharing.listener, pki.DemandTLS(c.site.member.Credentials, []pki.Role{pki.Backend}))
-	return accept.Each(ctx, accept.Patient(ln, c.site.log), "accept backends", func(ctx context.Context, raw net.Conn) {
+	return accept.Each(ctx, accept.WithRetry(ln, c.site.log), "accept backends", func(ctx context.Context, raw net.Conn) {
 		defer raw.Close()
 		defer context.AfterFunc(ctx, func() { raw.Close() })()
 		conn := tls.Server(raw, config)

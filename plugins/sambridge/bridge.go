@@ -217,7 +217,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 // accept serves the connections of a listener until it is closed.
 func (b *Bridge) accept(ln net.Listener) error {
 	local := onLoopback(ln.Addr())
-	ln = accept.Patient(ln, b.log)
+	ln = accept.WithRetry(ln, b.log)
 	for try := time.Duration(1); ; {
 		nc, err := ln.Accept()
 		switch {

@@ -98,7 +98,7 @@ func Serve(ctx context.Context, ln net.Listener, r *router.Router, log *slog.Log
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	s.pools = map[sessionName]*servedPool{}
 	defer s.close()
-	return accept.Each(ctx, accept.Patient(ln, s.log()), "accept clients of the router", s.serve)
+	return accept.Each(ctx, accept.WithRetry(ln, s.log()), "accept clients of the router", s.serve)
 }
 
 func (s *Server) close() {

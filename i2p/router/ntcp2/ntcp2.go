@@ -222,7 +222,7 @@ func (t *Transport) Serve() {
 	}
 	for _, ln := range t.ports {
 		t.group.Go(func() {
-			if err := accept.Each(t.ctx, accept.Patient(ln, t.cfg.Logger), "accept NTCP2 connections", t.accept); err != nil {
+			if err := accept.Each(t.ctx, accept.WithRetry(ln, t.cfg.Logger), "accept NTCP2 connections", t.accept); err != nil {
 				t.cfg.Logger.Error("NTCP2 listener failed", "err", err)
 			}
 		})

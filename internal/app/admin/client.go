@@ -106,7 +106,7 @@ func (c *Client) transport() (*http.Transport, string, error) {
 }
 
 func wrapRequestError(err error) error {
-	if unixsock.NobodyListens(err) {
+	if unixsock.IsUnreachable(err) {
 		return fmt.Errorf("%w: %w", ErrNotRunning, err)
 	}
 	return fmt.Errorf("query the node: %w", err)

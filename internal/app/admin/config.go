@@ -95,7 +95,7 @@ func Open(c Config) (*Endpoint, error) {
 	if err := e.listen(); err != nil {
 		return nil, err
 	}
-	e.ln = limit(accept.Patient(e.ln, e.log))
+	e.ln = limit(accept.WithRetry(e.ln, e.log))
 	if config != nil {
 		e.ln = tls.NewListener(e.ln, config)
 	}

@@ -67,7 +67,7 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := server.Serve(accept.Patient(c.ln, log)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+		if err := server.Serve(accept.WithRetry(c.ln, log)); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 			log.Error("control socket failed", "err", err)
 		}
 	}()
@@ -158,7 +158,7 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 		if _, statErr := os.Stat(filepath.Dir(control)); errors.Is(statErr, fs.ErrNotExist) {
 			return fmt.Errorf("%w: directory %s does not exist: check the path", ErrNotRunning, filepath.Dir(control))
 		}
-		if unixsock.NobodyListens(err) {
+		if unixsock.IsUnreachable(err) {
 			return fmt.Errorf("%w: %w", ErrNotRunning, err)
 		}
 		return fmt.Errorf("query the backend: %w", err)

@@ -123,7 +123,7 @@ func TestPatient(t *testing.T) {
 			ln.steps = append(ln.steps, full)
 		}
 		ln.steps = append(ln.steps, serverConn, errFull)
-		patient := Patient(ln, slog.New(slog.NewTextHandler(&log, nil)))
+		patient := WithRetry(ln, slog.New(slog.NewTextHandler(&log, nil)))
 		if nc, err := patient.Accept(); nc != serverConn || err != nil {
 			t.Errorf("Accept = %v, %v; want the connection", nc, err)
 		}

@@ -19,10 +19,10 @@ const (
 	logInterval = time.Minute
 )
 
-// Patient wraps ln so that Accept waits instead of failing while the process or system is out of
+// WithRetry wraps ln so that Accept waits instead of failing while the process or system is out of
 // file descriptors or memory. Waiting clients are served once others disconnect. The listener logs
 // which limit was reached, since http.Server and others do not.
-func Patient(ln net.Listener, log *slog.Logger) net.Listener {
+func WithRetry(ln net.Listener, log *slog.Logger) net.Listener {
 	return &retryListener{Listener: ln, log: log, closed: make(chan struct{})}
 }
 

@@ -60,7 +60,7 @@ func Listen(path string) (net.Listener, error) {
 }
 
 // Transport returns an HTTP transport that sends each request to the socket at path, regardless of
-// the host in its URL. Requests fail with ErrLongPath if path is too long. Use NobodyListens to
+// the host in its URL. Requests fail with ErrLongPath if path is too long. Use IsUnreachable to
 // recognise connection failures.
 func Transport(path string) *http.Transport {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -72,9 +72,9 @@ func Transport(path string) *http.Transport {
 	return &http.Transport{DisableKeepAlives: true, DialContext: dial}
 }
 
-// NobodyListens reports whether err is a failure to connect: the socket does not exist, its process
+// IsUnreachable reports whether err is a failure to connect: the socket does not exist, its process
 // has exited, or it belongs to another user.
-func NobodyListens(err error) bool {
+func IsUnreachable(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
 }

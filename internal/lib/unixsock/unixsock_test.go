@@ -59,8 +59,8 @@ func TestTransport(t *testing.T) {
 		}
 		return response.Body.Close()
 	}
-	if err := get(path); !NobodyListens(err) {
-		t.Errorf("request before Listen = %v, want a NobodyListens error", err)
+	if err := get(path); !IsUnreachable(err) {
+		t.Errorf("request before Listen = %v, want a IsUnreachable error", err)
 	}
 	ln, err := Listen(path)
 	if err != nil {
@@ -72,10 +72,10 @@ func TestTransport(t *testing.T) {
 		t.Errorf("request while the server listens: %v", err)
 	}
 	server.Close()
-	if err := get(path); !NobodyListens(err) {
-		t.Errorf("request after Close = %v, want a NobodyListens error", err)
+	if err := get(path); !IsUnreachable(err) {
+		t.Errorf("request after Close = %v, want a IsUnreachable error", err)
 	}
-	if err := get(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) || NobodyListens(err) {
+	if err := get(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) || IsUnreachable(err) {
 		t.Errorf("request with a long path = %v, want ErrLongPath", err)
 	}
 }

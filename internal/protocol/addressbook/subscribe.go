@@ -54,12 +54,12 @@ func (b *Book) subscribe(ctx context.Context) {
 	for _, url := range b.config.Subscriptions {
 		ok := b.update(ctx, url)
 		feeds.Go(func() {
-			for delay := minRetryDelay; ; ok = b.update(ctx, url) {
+			for backoff := (retry.Backoff{Min: minRetryDelay, Max: maxRetryDelay}); ; ok = b.update(ctx, url) {
 				wait := fetchInterval
 				if ok {
-					delay = minRetryDelay
+					backoff.Reset()
 				} else {
-					wait, delay = delay, min(2*delay, maxRetryDelay)
+					wait = backoff.Next()
 				}
 				if !retry.Sleep(ctx, wait*3/4+rand.N(wait/2)) {
 					return
