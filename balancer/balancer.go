@@ -22,7 +22,7 @@ import (
 
 // Store is the replicated state. *raftstate.Store implements it.
 type Store interface {
-	// Apply commits a command. Only the leader can.
+	// Apply commits a command. It fails unless this node is the leader.
 	Apply(ctx context.Context, command *statepb.Command) (ledger.Result, error)
 	// State returns the committed state. The caller must not modify it.
 	State() *ledger.State
@@ -57,11 +57,12 @@ type Config struct {
 	// i2p.CryptoMLKEM768 if nil, none if empty.
 	EncryptionTypes []i2p.CryptoType
 	// Unpublished marks LeaseSets as unpublished until a publisher attaches, so that visitors do
-	// not query floodfills for them. Never set it for a Destination that others may publish: a
-	// floodfill that receives such a LeaseSet drops the Destination.
+	// not query floodfills for them. Never set it for a Destination that another program may
+	// publish: a floodfill that receives an unpublished LeaseSet drops its entry for the
+	// Destination.
 	Unpublished bool
 	// Expect is the number of serving routers, if known. The first LeaseSet waits up to
-	// Policy.FirstWait for that many.
+	// Policy.FirstWait for that many routers to be ready.
 	Expect int
 	// LookEvery is the interval at which a frontend looks up the Destination in the netDB, for
 	// Status. Zero disables lookups. A failed lookup is retried sooner.
@@ -70,7 +71,8 @@ type Config struct {
 	// is called before each published LeaseSet.
 	Predecessor func(ctx context.Context, published time.Time) (time.Time, error)
 	// OwnRouters means that this is the only balancer, and that its process runs the frontends of
-	// Onelease routers. ListAll then lists a lease of every router, even beyond Policy.Leases.
+	// Onelease routers. If ListAll is also set, the LeaseSet lists a lease of every router, even if
+	// that exceeds Policy.Leases.
 	OwnRouters, ListAll bool
 	// Revocations, if set, returns the nodes that frontends must refuse.
 	Revocations func() *controlpb.Revocations
@@ -119,15 +121,15 @@ type Balancer struct {
 	storedPolicy     *ledger.Policy           // the replicated part of policy
 	frontends        map[string]*frontend
 	merged           *signedLeaseSet // the last published LeaseSet of this leadership
-	mergedAt         time.Time       // when the last one was published, possibly by an earlier leader; zero if never
-	takeoverDeadline time.Time       // how long an earlier leader's frontends have to attach
-	tunnelsKept      bool            // one of them has attached, with tunnels that were in the state
+	mergedAt         time.Time       // when the last LeaseSet was published, by any leader; zero if never
+	takeoverDeadline time.Time       // deadline for an earlier leader's frontends to attach
+	tunnelsKept      bool            // such a frontend has attached and still has tunnels recorded in the state
 	generation       uint64          // the state's generation at takeOver
-	firstPool        time.Time       // when the first serving router had a tunnel
+	firstPool        time.Time       // when a serving router first reported a tunnel
 	rotateAt         time.Time       // when the next key rotation is due; zero if none is planned
 	rotatedAt        time.Time       // time of the last key rotation; zero if none since New
-	// refugeUntil is when a standby router stops being listed instead of the others. It survives
-	// stepDown, which a policy change also triggers.
+	// refugeUntil is when the published LeaseSet switches from the standby router back to the
+	// serving routers. stepDown does not reset it, because a policy change also calls stepDown.
 	refugeUntil       time.Time
 	publishes         uint64
 	published         bool      // a publisher has attached
@@ -187,7 +189,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		context.AfterFunc(ctx, b.own.Load().Close)
 	}
 	var failures quietlog.Repeats
-	select { // drop a stale signal: the first step checks the leader itself, and must not be undone
+	select { // + Drop a stale signal. The first step checks the leadership itself, and the signal would undo that step.
 	case <-b.cfg.Store.LeaderCh():
 	default:
 	}
@@ -282,7 +284,7 @@ func (b *Balancer) issued() ledger.Destination {
 	return b.cfg.Store.State().Destination(b.hash)
 }
 
-// rotate begins a new key epoch if one is due. All LeaseSets then get a new key.
+// rotate begins a new key epoch if a key rotation is due. All later LeaseSets use the new key.
 func (b *Balancer) rotate(ctx context.Context, now time.Time) error {
 	b.mu.Lock()
 	due := !b.rotateAt.IsZero() && !now.Before(b.rotateAt)
@@ -371,7 +373,7 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	b.merged, b.mergedAt, b.netDB = nil, time.Time{}, netDB{}
 	if last := state.Destination(b.hash).Merged; last.Seq != 0 {
 		b.mergedAt = earlier(b.localLocked(time.Unix(int64(last.Published), 0), now), now)
-		b.scheduleLookupLocked(now) // an earlier leader published the LeaseSet, and there may be no publisher to do so again
+		b.scheduleLookupLocked(now) // + An earlier leader published the LeaseSet, and there may be no publisher to publish another, so schedule the lookup here.
 	}
 	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
 	b.firstPool, b.rotateAt = time.Time{}, time.Time{}

@@ -10,17 +10,18 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// clockTolerance is how far the frontends' clocks may differ from the local one before LeaseSets
-// are dated by theirs. NTP keeps machines closer than this, and routers and visitors tolerate more.
+// clockTolerance is how far the frontends' clocks may differ from the local clock before LeaseSets
+// are dated by the frontends' clocks. NTP keeps machines closer together than this, and routers and
+// visitors tolerate a larger difference.
 const clockTolerance = 5 * time.Second
 
 // A clock dates LeaseSets. It starts from the wall clock and then follows the monotonic clock, so
-// steps of the system time have no effect. This matters because `published` must increase: a date
-// far ahead makes floodfills refuse all later ones until it is rewound. If the frontends' clocks
-// disagree, the clock follows them. They can be trusted, since a router whose clock is off by a
-// minute cannot build tunnels.
+// steps of the system time have no effect. This matters because the published date must increase:
+// after a date far in the future, floodfills refuse all later LeaseSets until the date is rewound.
+// If the frontends' clocks disagree with this clock, it follows the frontends. Their clocks can be
+// trusted, since a router whose clock is off by a minute cannot build tunnels.
 type clock struct {
-	base   time.Time     // with its monotonic reading
+	base   time.Time     // includes a monotonic reading
 	offset time.Duration // correction derived from the frontends' clocks
 }
 
@@ -35,7 +36,7 @@ func (c clock) at(now time.Time) time.Time { return c.steady(now).Add(c.offset) 
 // dateLocked returns the date of a LeaseSet that is signed at now.
 func (b *Balancer) dateLocked(now time.Time) time.Time { return b.clock.at(now) }
 
-// localLocked returns when the clock for LeaseSets will read date.
+// localLocked converts date from the clock that dates LeaseSets to local time.
 func (b *Balancer) localLocked(date, now time.Time) time.Time {
 	return now.Add(date.Sub(b.dateLocked(now)))
 }
@@ -79,8 +80,9 @@ func (b *Balancer) correctClockLocked() {
 	b.clock.offset = offset
 }
 
-// unconfirmedTolerance is how far the clock may be from the last LeaseSet of an earlier leader if
-// no frontend has confirmed it. A working service issues a LeaseSet every few seconds.
+// unconfirmedTolerance is how far the clock may differ from the date of an earlier leader's last
+// LeaseSet while no frontend has confirmed the clock. A working service issues a LeaseSet every few
+// seconds.
 const unconfirmedTolerance = 30 * time.Second
 
 // canDateLocked reports whether the clock can be trusted to date LeaseSets.

@@ -280,7 +280,7 @@ func (b *Balancer) authorize(ctx context.Context, role, name string) error {
 	return nil
 }
 
-// detach records that the stream has closed, unless the frontend already has a newer one.
+// detach records that the stream has closed, unless the frontend already has a newer stream.
 func (b *Balancer) detach(f *frontend, s *controlStream) {
 	b.mu.Lock()
 	if f.stream == s && b.frontends[f.name] == f {
@@ -341,8 +341,8 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 	return nil
 }
 
-// answerPublisherLocked sends a publisher the published LeaseSet, unless its router already has it
-// or it is about to expire.
+// answerPublisherLocked sends a publisher the published LeaseSet, unless the publisher's router
+// already has that LeaseSet or the LeaseSet is about to expire.
 func (b *Balancer) answerPublisherLocked(f *frontend, now time.Time) {
 	if !f.publisher || !f.up || b.merged == nil || f.sentSeq == b.merged.install.Seq {
 		return
@@ -367,10 +367,11 @@ func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 	}
 }
 
-// handleSessionRequest replies with a signed session configuration. A router that only publishes
-// gets it when all serving routers are ready, or Policy.HeadStart after the first one is. Any
-// earlier, the router would request a LeaseSet that does not exist or is incomplete, and it closes
-// a session that has no LeaseSet after 10 s.
+// handleSessionRequest replies with a signed session configuration. For a router that only
+// publishes, the reply is delayed until all serving routers are ready, or until Policy.HeadStart
+// after the first serving router is ready. With an earlier reply, the router would request a
+// LeaseSet that does not exist yet or is incomplete, and a router closes a session that has no
+// LeaseSet after 10 s.
 func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionRequest) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -382,8 +383,8 @@ func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionR
 	return nil
 }
 
-// startPublishersLocked replies to the publishers that are waiting for a session, if that is due.
-// It returns when to call it again.
+// startPublishersLocked replies to the publishers that are waiting for a session, if their replies
+// are due. It returns the time at which it should be called again.
 func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 	start := b.firstPool.Add(b.policy.HeadStart)
 	if b.firstPool.IsZero() {
@@ -416,9 +417,10 @@ func (b *Balancer) sendSessionLocked(f *frontend) error {
 	return nil
 }
 
-// options returns the I2CP options of a session: the Policy's, overridden by wanted, overridden by
-// those that must not change. The netDB must not get a per-router LeaseSet; the option value that
-// prevents this depends on the router's version.
+// options returns the I2CP options of a session. The options in wanted override the Policy's
+// options, and the options that must not change override both. A per-router LeaseSet must not be
+// stored in the netDB; the value of i2cp.dontPublishLeaseSet that prevents this depends on the
+// router's version.
 func (p Policy) options(wanted i2p.Mapping, member, publisher, inverted bool) i2p.Mapping {
 	options := p.TunnelSpec().Options()
 	maps.Copy(options, wanted)
@@ -430,8 +432,9 @@ func (p Policy) options(wanted i2p.Mapping, member, publisher, inverted bool) i2
 	return options
 }
 
-// publisherOnly limits a session to publishing. It still needs two tunnels each way: i2pd tries
-// to publish when an inbound tunnel is built, and gives up if there is no outbound one yet.
+// publisherOnly limits a session to publishing. The session still needs two tunnels in each
+// direction: i2pd tries to publish when an inbound tunnel is built, and gives up if there is no
+// outbound tunnel yet.
 func publisherOnly(options i2p.Mapping) {
 	for key := range options {
 		if strings.HasSuffix(key, ".backupQuantity") {

@@ -67,14 +67,15 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	return &controlpb.DelegateReply{Destination: b.cfg.Keys.Destination.Bytes(), OfflineSignature: offline.AppendTo(nil)}, nil
 }
 
-// randomLifetime shortens a delegation's lifetime by up to half. Visitors see the expiry, which would
-// otherwise date the backend's start, and link sites that start together.
+// randomLifetime shortens a delegation's lifetime by a random amount of up to half. Visitors can
+// see the expiry, so a fixed lifetime would reveal when the backend started, and would link sites
+// that start together.
 func randomLifetime(limit time.Duration) time.Duration {
-	const shortest = 10 * time.Minute // twice what a backend accepts
-	if limit <= shortest {
+	const minLifetime = 10 * time.Minute // twice the minimum that a backend accepts
+	if limit <= minLifetime {
 		return limit
 	}
-	return limit - rand.N(min(limit/2, limit-shortest))
+	return limit - rand.N(min(limit/2, limit-minLifetime))
 }
 
 // delegateErrorCode is like errorCode, except that a version error may be retried: a cluster that

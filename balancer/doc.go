@@ -21,25 +21,28 @@
 // # Two kinds of LeaseSet
 //
 // On stock routers, the published (merged) LeaseSet lists the leases of all serving routers
-// (members). All publishers get the same bytes, because a router publishes again if a floodfill
-// returns a different LeaseSet. A serving router that does not publish gets a short-lived per-router
-// LeaseSet with only its own leases. It sends that with its replies, which keeps a visitor on the
-// router that has its session. Without it, stock routers lose more than half of the two-way traffic.
+// (members). All publishers receive the same bytes, because a router publishes again if a floodfill
+// returns a different LeaseSet. A serving router that does not publish receives a short-lived
+// per-router LeaseSet that lists only its own leases. The router sends that LeaseSet with its
+// replies, which keeps a visitor on the router that holds the visitor's session. Without per-router
+// LeaseSets, stock routers lose more than half of the two-way traffic.
 //
 // A router that both serves and publishes has only the published LeaseSet, so its visitors may use
 // other routers.
 //
-// A drained router (Balancer.Drain) leaves the published LeaseSet but keeps its per-router one: new
-// visitors use other routers, and current ones stay. Each renewal of its LeaseSet is followed by
-// newer ones for the other routers, so that it cannot pull back a visitor that has moved.
+// A drained router (Balancer.Drain) is removed from the published LeaseSet but keeps its per-router
+// LeaseSet: new visitors use other routers, and current visitors stay. Each renewal of the drained
+// router's LeaseSet is followed by newer LeaseSets for the other routers, so that the drained
+// router cannot pull back a visitor that has moved.
 //
 // # Order
 //
 // Each LeaseSet is built, committed to the replicated state as {seq, published, digest}, signed
-// exactly as committed, and then sent. If its date is near the clock, it comes with a fallback that
-// is dated one second later and lasts as long as the tunnels. The published date increases across
-// all LeaseSets of the Destination, so that a visitor that moves accepts the newer one. Since it
-// counts whole seconds, many routers mean less frequent renewals.
+// exactly as committed, and then sent. If its date is close to the current time, it comes with a
+// fallback LeaseSet that is dated one second later and lasts as long as the tunnels. The published
+// date increases across all LeaseSets of the Destination, so that a visitor that moves to another
+// router accepts that router's newer LeaseSet. The date has a resolution of one second, so the more
+// routers there are, the less often each LeaseSet can be renewed.
 //
 // # Leadership
 //

@@ -24,7 +24,7 @@ type frontend struct {
 	name      string
 	member    bool
 	publisher bool
-	refuge    bool // a standby router, not listed with the others; see Balancer.openRefugeLocked
+	refuge    bool // a standby router, not listed with the serving routers; see openRefugeLocked
 
 	attached bool
 	goneAt   time.Time // when the stream closed, if not attached
@@ -67,11 +67,11 @@ func (f *frontend) isDraining() bool { return !f.drainUntil.IsZero() }
 // canBeListed reports whether the router's leases belong in the published LeaseSet.
 func (f *frontend) canBeListed() bool { return f.isMember() && f.up && !f.isDraining() }
 
-// checkListed reports whether this is a serving router, and not a standby router.
+// isMember reports whether f's router is a serving router, and not a standby router.
 func (f *frontend) isMember() bool { return f.member && !f.refuge }
 
 // awaitsFirst reports whether the router is waiting for its first LeaseSet, in which case its
-// frontend has none to give it.
+// frontend has no earlier LeaseSet to install.
 func (f *frontend) awaitsFirst() bool { return f.own == nil && !f.requested.IsZero() }
 
 // ownDue returns when the per-router LeaseSet is due: immediately if its tunnels, key epoch or key
@@ -140,7 +140,7 @@ func (b *Balancer) lostLocked(f *frontend, now time.Time) {
 	}
 	b.renewAllLocked()
 	if f.refuge {
-		return // a rotation of the others' key does not help the visitors of a standby router
+		return // rotating the serving routers' key does not help a standby router's visitors
 	}
 	b.planRotationLocked(now)
 	if !f.isDraining() { // the loss of a drained router is planned
@@ -149,16 +149,16 @@ func (b *Balancer) lostLocked(f *frontend, now time.Time) {
 }
 
 // renewAllLocked makes all per-router LeaseSets due immediately. The visitors of a lost router hold
-// its last one. They accept another router's LeaseSet only if that is newer.
+// that router's last LeaseSet, and accept another router's LeaseSet only if it is newer.
 func (b *Balancer) renewAllLocked() {
 	for _, f := range b.frontends {
 		f.changed = true
 	}
 }
 
-// planRotationLocked schedules a key rotation after a loss, unless the last one was recent. Stock
-// routers do not replace young sessions, so another key would then cut off the visitors of all
-// routers until their next lookup.
+// planRotationLocked schedules a key rotation after the loss of a router, unless the last rotation
+// was recent. Stock routers do not replace recently created sessions, so a second new key would cut
+// off the visitors of all routers until their next netDB lookup.
 func (b *Balancer) planRotationLocked(now time.Time) {
 	if !b.rotatedAt.IsZero() && now.Before(b.rotatedAt.Add(b.policy.RotationGap)) {
 		return
@@ -194,7 +194,8 @@ func (b *Balancer) lostAtLocked(f *frontend) time.Time {
 	if f.stream != nil {
 		return f.goneAt.Add(rtt.Reconnect(b.policy.ReattachTime, f.roundTrip))
 	}
-	// It was attached to an earlier leader. Assume that it is as distant as the farthest known one.
+	// The frontend was attached to an earlier leader, so its round-trip time is unknown. Assume the
+	// longest round-trip time of the known frontends.
 	var farthest time.Duration
 	for _, other := range b.frontends {
 		farthest = max(farthest, other.roundTrip)
@@ -204,8 +205,8 @@ func (b *Balancer) lostAtLocked(f *frontend) time.Time {
 
 // sameTunnels reports whether a and b have the same tunnels, in any order.
 func sameTunnels(a, b []i2p.Lease) bool {
-	had := tunnelsOf(a)
-	return len(a) == len(b) && !slices.ContainsFunc(b, func(l i2p.Lease) bool { return !had[keyOf(l)] })
+	known := tunnelsOf(a)
+	return len(a) == len(b) && !slices.ContainsFunc(b, func(l i2p.Lease) bool { return !known[keyOf(l)] })
 }
 
 // shareTunnels reports whether a and b have a tunnel in common.
@@ -223,8 +224,9 @@ func tunnelsOf(leases []i2p.Lease) map[tunnelKey]bool {
 var (
 	// ErrUnknownFrontend means that no frontend of that name was ever attached.
 	ErrUnknownFrontend = ledger.ErrUnknownFrontend
-	// ErrNotMember means that the frontend only publishes, or has a standby router. New visitors do
-	// not use it, and no other router could take over a standby router's visitors.
+	// ErrNotMember means that the frontend's router only publishes, or is a standby router. New
+	// visitors do not use such a router, and no other router could take over a standby router's
+	// visitors.
 	ErrNotMember = errors.New("frontend is not a member and needs no drain: stop it directly, or if it is a publisher, once another publishes")
 	// ErrLastMember means that no other router could serve new visitors.
 	ErrLastMember = fleet.ErrLastRouter
@@ -336,8 +338,8 @@ func (b *Balancer) setDrain(name string, on bool) {
 	b.wake()
 }
 
-// resumeDrainLocked restores the drain of a frontend that has just attached. On its first attach to
-// this leader, the frontend supplies the deadline from the previous one.
+// resumeDrainLocked restores the drain of a frontend that has just attached. When a frontend first
+// attaches to this leader, it supplies the deadline that the previous leader set.
 func (b *Balancer) resumeDrainLocked(f *frontend, first, drained bool, untilMs int64) {
 	limit := b.cfg.Now().Add(b.policy.DrainLimit)
 	switch {
@@ -367,9 +369,10 @@ func (b *Balancer) drainUntilMsLocked(f *frontend) int64 {
 	return b.dateLocked(f.drainUntil).UnixMilli()
 }
 
-// listFilterLocked returns a filter for the routers whose leases are to be published. It selects
-// the standby router while that is listed, otherwise the serving routers that are not drained, and
-// the drained ones only if no other has leases.
+// listFilterLocked returns a filter for the routers whose leases are to be published. The filter
+// selects the standby router while refugeOpenLocked is true. Otherwise it selects the serving
+// routers that are not drained, and includes drained routers only if no other serving router has
+// leases.
 func (b *Balancer) listFilterLocked(now time.Time) func(*frontend) bool {
 	if b.refugeOpenLocked(now) {
 		return (*frontend).isReadyRefuge
@@ -404,10 +407,10 @@ func (b *Balancer) drainingFirstLocked() []string {
 	return append(draining, others...)
 }
 
-// drainDelay is how long a drained router's LeaseSet is held back after the newer ones of the other
-// routers. A session ping may be moving a visitor with another router's previous LeaseSet. The
-// delay lets that visitor get the new one first, so that the drained router's reply cannot pull it
-// back to an unknown session.
+// drainDelay is how long a drained router's LeaseSet is held back after the newer LeaseSets of the
+// other routers are sent. A session ping may be moving a visitor with another router's previous
+// LeaseSet. The delay lets that visitor receive that router's new LeaseSet first, so that a reply
+// from the drained router cannot pull the visitor back to an unknown session.
 const drainDelay = 5 * time.Second
 
 // canDelay reports whether the next per-router LeaseSet can wait for drainDelay. It cannot if the

@@ -21,7 +21,7 @@ type pendingLeaseSet struct {
 	lifetime      time.Duration
 	epoch         uint64
 	types         []i2p.CryptoType // key types, all with the same key
-	needsFallback bool             // it is this router's turn for a fallback
+	needsFallback bool             // whether it is this router's turn for a fallback
 	// draft is set on Onelease routers, and holds the keys and flags. Its leases keep their order,
 	// and the LeaseSet has neither a fallback nor private keys.
 	draft *i2p.LeaseSet2
@@ -60,12 +60,12 @@ func (b *Balancer) issue(ctx context.Context, pending []pendingLeaseSet, now tim
 // maxPerCommit is the number of pending LeaseSets that fit into one Issue, each with its fallback.
 const maxPerCommit = ledger.MaxRecords / 2
 
-// A LeaseSet gets a fallback if its published date is at most maxFallbackAhead ahead of the clock.
-// If its frontend's last LeaseSet had none, the limit is maxOverdueAhead instead, so that the first
-// routers do not take all fallbacks. That exception applies once per overdueInterval times the
-// number of routers. The limits matter when routers fail in sequence: each failure renews all
-// LeaseSets, and using twice as many dates would delay the LeaseSets that session pings need (see
-// MaxAhead).
+// A LeaseSet is issued with a fallback if its published date is at most maxFallbackAhead ahead of
+// the clock. If the frontend's previous LeaseSet had no fallback, the limit is maxOverdueAhead
+// instead, so that the first routers in a batch do not take all the fallbacks. For each router,
+// that exception applies at most once per overdueInterval times the number of routers. The limits
+// matter when routers fail in sequence: each failure renews all LeaseSets, and fallbacks use twice
+// as many dates, which would delay the LeaseSets that session pings need (see MaxAhead).
 const (
 	maxFallbackAhead = 5 * time.Second
 	maxOverdueAhead  = 15 * time.Second
@@ -96,7 +96,7 @@ func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeas
 	return signed, batch.records, nil
 }
 
-// A batch gives LeaseSets their sequence numbers and dates, each newer than the one before.
+// A batch assigns increasing sequence numbers and dates to LeaseSets.
 type batch struct {
 	b         *Balancer
 	now       time.Time
@@ -114,9 +114,9 @@ func (o *batch) add(s *signedLeaseSet) (err error) {
 	if s.needsFallback {
 		maxAhead = maxOverdueAhead
 	}
-	ahead := time.Unix(int64(o.published), 0).Sub(o.now)
+	clockLead := time.Unix(int64(o.published), 0).Sub(o.now)
 	s.install.Seq = o.seq
-	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || ahead > maxAhead || o.retired || s.draft != nil {
+	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || clockLead > maxAhead || o.retired || s.draft != nil {
 		return err
 	}
 	s.install.Reserve = &controlpb.Reserve{Seq: o.seq}

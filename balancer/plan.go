@@ -13,15 +13,15 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// MaxAhead is how far the published date may be ahead of the clock for a LeaseSet that can wait.
-// Floodfills refuse dates two minutes ahead.
+// MaxAhead is how far the published date of a non-urgent LeaseSet may be ahead of the clock.
+// Floodfills refuse dates that are two minutes ahead.
 const MaxAhead = ledger.MaxAhead
 
 // idleInterval is the time between steps while nothing is due.
 const idleInterval = time.Hour
 
-// minLeaseLifetime is the remaining lifetime that a lease needs to be published. i2pd looks for
-// other leases, and queries the netDB, 51 s before expiry.
+// minLeaseLifetime is the remaining lifetime that a lease needs to be published. From 51 s before a
+// lease expires, i2pd switches to other leases and queries the netDB.
 const minLeaseLifetime = 60 * time.Second
 
 // plan returns the LeaseSets that are due at now, and when to plan again.
@@ -39,8 +39,8 @@ func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	var pending []pendingLeaseSet
 	d, ok := b.planMergedLocked(now, &next, issued)
 	if ok {
-		// A new visitor has the published LeaseSet, and accepts its router's per-router LeaseSet
-		// only if that is newer.
+		// A new visitor holds the published LeaseSet, and accepts a per-router LeaseSet only if it
+		// is newer, so the per-router LeaseSets are renewed too.
 		pending = append(pending, d)
 		b.renewListedLocked()
 	}
@@ -99,11 +99,13 @@ func (b *Balancer) minLeaseEndLocked(now time.Time, issued ledger.Destination) t
 	return time.Unix(int64(published), 0).Add(time.Duration(2*len(b.frontends)+2) * time.Second)
 }
 
-// planOwnLocked returns the per-router LeaseSets that are due. Those of drained routers come first
-// and make the others due, so that the others are newer. Otherwise a late LeaseSet could pull back
-// a visitor that has moved. Normally the published date must not run far ahead of the clock. If
-// first is set, the LeaseSets follow the first published one and are exempt, since replies to new
-// visitors are lost without them.
+// planOwnLocked returns the per-router LeaseSets that are due. The LeaseSets of drained routers
+// come first and make those of the other routers due, so that the other routers' LeaseSets are
+// newer. Otherwise a drained router's LeaseSet could pull back a visitor that has moved.
+//
+// Normally a LeaseSet is postponed if its published date would be far ahead of the clock. If first
+// is set, the LeaseSets follow the first published LeaseSet and are not postponed, since replies to
+// new visitors are lost without them.
 func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.Destination, first bool) []pendingLeaseSet {
 	members := b.countLocked((*frontend).hasVisitors)
 	lifetime := b.effectivePolicyLocked().ownLifetime(members)
@@ -124,7 +126,7 @@ func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.D
 			*next = earlier(*next, due)
 			continue
 		}
-		if leases := longest(f.leases, minEnd); len(leases) > 0 {
+		if leases := longestLived(f.leases, minEnd); len(leases) > 0 {
 			leases = leases[:min(len(leases), i2p.MaxLeases)]
 			needsFallback := (f.own == nil || f.own.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
 			pending = append(pending, pendingLeaseSet{frontend: name, leases: leases, lifetime: lifetime, epoch: epoch, types: types, needsFallback: needsFallback})
@@ -149,7 +151,7 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	if publishers == 0 || len(leases) == 0 || !b.successor.IsZero() {
 		return pendingLeaseSet{}, false
 	}
-	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true} // the published LeaseSet is rare, so it always gets a fallback
+	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true} // + The published LeaseSet is issued rarely, so it always comes with a fallback.
 	if due := b.mergedDueLocked(now, d); due.After(now) {
 		*next = earlier(*next, due)
 		return pendingLeaseSet{}, false
@@ -187,8 +189,8 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 }
 
 // minPublishInterval is the minimum interval between published LeaseSets if all publishers skip
-// outdated ones. Java I2P publishes the newest LeaseSet once a minute, so a delayed one would miss
-// its turn.
+// outdated LeaseSets. Java I2P publishes the newest LeaseSet once a minute, so a delayed LeaseSet
+// could miss that publication.
 const minPublishInterval = 2 * time.Second
 
 func (b *Balancer) publishGapLocked() time.Duration {
@@ -204,15 +206,15 @@ func (b *Balancer) changedLocked(now time.Time, d pendingLeaseSet) bool {
 	if b.merged.epoch != d.epoch || !slices.Equal(b.merged.types, d.types) || len(old) != len(d.leases) {
 		return true
 	}
-	had := tunnelsOf(old)
-	if b.listsRemovedLocked(now, had) {
+	listed := tunnelsOf(old)
+	if b.listsRemovedLocked(now, listed) {
 		return true
 	}
 	if len(b.poolsLocked(now)) > b.maxLeasesLocked() {
 		return false // each LeaseSet lists different leases, so only the refresh interval makes it due
 	}
 	for _, l := range d.leases {
-		if !had[keyOf(l)] {
+		if !listed[keyOf(l)] {
 			return true
 		}
 	}
@@ -272,8 +274,8 @@ type pool struct {
 
 // choose picks up to i2p.MaxLeases leases for the published LeaseSet, round-robin and longest-lived
 // first, so that the routers' shares differ by at most one while they have leases. Leases that
-// expire within minLifetime are used only if no router has a better one. With more pools than
-// leases, turn selects the first pool, so that every router is listed eventually.
+// expire within minLifetime are used only if no router has a longer-lived lease. If there are more
+// pools than fit, turn selects the first pool, so that every router is listed eventually.
 func choose(pools []pool, now time.Time, minLifetime time.Duration, turn int) []i2p.Lease {
 	if chosen := roundRobin(pools, now.Add(minLifetime), turn); len(chosen) > 0 {
 		return chosen
@@ -286,7 +288,7 @@ func choose(pools []pool, now time.Time, minLifetime time.Duration, turn int) []
 func roundRobin(pools []pool, after time.Time, turn int) []i2p.Lease {
 	sorted := make([][]i2p.Lease, 0, len(pools))
 	for i := range pools {
-		if leases := longest(pools[(i+turn)%len(pools)].leases, after); len(leases) > 0 {
+		if leases := longestLived(pools[(i+turn)%len(pools)].leases, after); len(leases) > 0 {
 			sorted = append(sorted, leases)
 		}
 	}
@@ -305,8 +307,8 @@ func roundRobin(pools []pool, after time.Time, turn int) []i2p.Lease {
 	return chosen
 }
 
-// longest returns the leases that expire after the given time, latest first.
-func longest(leases []i2p.Lease, after time.Time) []i2p.Lease {
+// longestLived returns the leases that expire after the given time, latest expiry first.
+func longestLived(leases []i2p.Lease, after time.Time) []i2p.Lease {
 	alive := make([]i2p.Lease, 0, len(leases))
 	for _, l := range leases {
 		if l.End.After(after) {
@@ -317,8 +319,8 @@ func longest(leases []i2p.Lease, after time.Time) []i2p.Lease {
 	return alive
 }
 
-// sortByTunnel sorts leases by tunnel ID, so that their order does not reveal which share a router.
-// Equal sets give equal orders.
+// sortByTunnel sorts leases by tunnel ID, so that their order does not reveal which leases belong
+// to the same router. The same set of leases always sorts into the same order.
 func sortByTunnel(leases []i2p.Lease) {
 	slices.SortFunc(leases, func(a, b i2p.Lease) int {
 		return cmp.Or(cmp.Compare(a.Tunnel, b.Tunnel), slices.Compare(a.Gateway[:], b.Gateway[:]))
@@ -342,16 +344,17 @@ func clip(leases []i2p.Lease, end time.Time) []i2p.Lease {
 //	serving routers listed --one is lost--> standby router listed --RefugeTime--> serving routers listed
 //	                                         \--another is lost--/ (RefugeTime restarts)
 //
-// The standby router has a different key, the next epoch's. Visitors of the lost router that no
-// session ping reaches keep using a dead session until they look up the Destination. A router finds
-// the session by the key, so with the old key they would keep using the dead one even then. With a
-// different key they begin a new session. Visitors of the other routers do not look up the
-// Destination, and so notice nothing. The standby router keeps the visitors that it has taken over:
-// its per-router LeaseSets always have its key.
+// The standby router uses a different key, that of the next epoch. If no session ping reaches a
+// visitor of the lost router, the visitor keeps using its dead session until it looks up the
+// Destination in the netDB. The visitor's router selects the session by the LeaseSet's key, so with
+// the old key it would keep using the dead session even after the lookup. With a different key it
+// begins a new session. Visitors of the other routers do not look up the Destination, and so notice
+// nothing. The standby router keeps the visitors that it has taken over, because its per-router
+// LeaseSets always contain its own key.
 //
-// A leader that takes over during that time lists the serving routers, since the loss is not in the
-// replicated state. If a router is lost together with the leader, the new leader handles that like
-// any other loss.
+// A leader that takes over while the standby router is listed lists the serving routers again,
+// since the loss is not recorded in the replicated state. If a router is lost together with the
+// leader, the new leader handles it like any other loss.
 
 // isReadyRefuge reports whether this is a standby router that can accept visitors.
 func (f *frontend) isReadyRefuge() bool { return f.refuge && f.up && len(f.leases) > 0 }
@@ -408,8 +411,8 @@ func (b *Balancer) effectivePolicyLocked() Policy {
 	return p
 }
 
-// checkRefuge refuses a standby router if keys are rotated: it has the key of the next epoch,
-// which the other routers would then get.
+// checkRefuge refuses a standby router if the policy rotates keys. A standby router uses the key of
+// the next epoch, and a rotation would give the same key to the serving routers.
 func (b *Balancer) checkRefuge(hello *controlpb.Hello) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -110,7 +110,7 @@ func checkFair(t *rapid.T, pools []pool, chosen []i2p.Lease) {
 		}
 	}
 	for router, p := range pools {
-		have := len(longest(p.leases, minEnd))
+		have := len(longestLived(p.leases, minEnd))
 		for other, n := range count {
 			if got := count[byte(router)]; got < have && n > got+1 {
 				t.Fatalf("router %d has %d of %d leases listed while router %d has %d, want a difference of at most 1", router, got, have, other, n)

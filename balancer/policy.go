@@ -15,12 +15,17 @@ var ErrSelectHops = errors.New("policy SelectHops needs Onelease routers: stock 
 // Rotation determines when the loss of a serving router causes a key rotation.
 type Rotation string
 
-// The rotation policies. After a loss, backends send a session ping (hello): the first message of a
-// new session with the same key. It replaces the visitor's dead session if that is over 120 s old.
-// With a new key, visitors with younger sessions begin new ones too, if they look for a session by
-// the LeaseSet's key before each message, as i2pd's I2CP clients do. But a new key cuts off other
-// visitors, even those of working routers: i2pd's SAM keeps the dead session, and i2pd 2.58 sends
-// nothing on a new one before it has a reply. The default is therefore RotateNever.
+// The rotation policies.
+//
+// After a router is lost, backends send each of its visitors a session ping (hello), which is the
+// first message of a new session with the same key. The new session replaces the visitor's dead
+// session only if the dead session is more than 120 s old. A key rotation makes visitors with
+// younger sessions begin new sessions too, provided that they select a session by the LeaseSet's
+// key before each message, as i2pd's I2CP clients do.
+//
+// However, a key rotation cuts off other visitors, even those of working routers: i2pd's SAM bridge
+// keeps using the dead session, and i2pd 2.58 sends nothing on a new session until it has received
+// a reply. The default is therefore RotateNever.
 const (
 	RotateNever      Rotation = "never"
 	RotateAfterHello Rotation = "after-hello" // Policy.HelloTime after the loss
@@ -30,17 +35,17 @@ const (
 // A Policy sets the balancer's timing and tunnel parameters. Zero fields default to DefaultPolicy.
 type Policy struct {
 	// Tunnels is the number of inbound tunnels, and of outbound tunnels, that each serving router
-	// builds. Onelease routers share the LeaseSet's inbound tunnels, so for them it sets only the
-	// outbound ones.
+	// builds. Onelease routers divide the LeaseSet's inbound tunnels among themselves, so for
+	// Onelease routers it sets only the number of outbound tunnels.
 	Tunnels int
 	// Hops is the length of all tunnels. -1 means zero hops, without any anonymity, for tests.
 	Hops int
 	// Leases is the number of leases in the published LeaseSet, up to 16. If it is 0, the LeaseSet
-	// lists all tunnels that fit on stock routers, and five on Onelease routers.
+	// lists as many tunnels as fit on stock routers, and five tunnels on Onelease routers.
 	Leases int
-	// SelectHops makes the leader select the hops of each tunnel from its router's fast tier.
-	// Gateways, if not 0, restricts the inbound gateways to that many peers, but at least one per
-	// router. Both require Onelease routers.
+	// SelectHops makes the leader select the hops of each tunnel from the fast tier of the tunnel's
+	// router. Gateways, if not 0, limits the number of peers that serve as inbound gateways,
+	// although each router keeps at least one gateway. Both fields require Onelease routers.
 	SelectHops bool
 	Gateways   int
 	// MergedLife is the maximum lifetime of a lease in the published LeaseSet. It bounds how long a
@@ -68,14 +73,14 @@ type Policy struct {
 	RotationGap time.Duration
 	// HelloTime is how long RotateAfterHello waits.
 	HelloTime time.Duration
-	// LostAfter is how long a frontend may be silent before its stream is closed. It is extended
-	// by measured round trips, as are ReattachTime and TakeoverTime.
+	// LostAfter is how long a frontend may be silent before its stream is closed. LostAfter,
+	// ReattachTime and TakeoverTime are all extended according to the measured round-trip time.
 	LostAfter time.Duration
 	// ReattachTime is how long a disconnected frontend may take to attach again before it counts
 	// as lost.
 	ReattachTime time.Duration
-	// TakeoverTime is how long a new leader waits for the frontends of an earlier one before they
-	// count as lost.
+	// TakeoverTime is how long a new leader waits for the frontends of the previous leader to
+	// attach before they count as lost.
 	TakeoverTime time.Duration
 	// AnswerTime is the longest that a router's request waits for a better LeaseSet.
 	AnswerTime time.Duration
@@ -228,17 +233,17 @@ func (p Policy) check() error {
 	return fmt.Errorf("policy Rotation is %q, want %s, %s or %s", p.Rotation, RotateNever, RotateAfterHello, RotateAtOnce)
 }
 
-// perIssue is the span of dates that one LeaseSet or fallback consumes: the published date counts
-// whole seconds and must increase.
+// perIssue is the time budgeted for each LeaseSet or fallback. The published date has a resolution
+// of one second and must increase, so each LeaseSet uses up a date.
 const perIssue = 1250 * time.Millisecond
 
 // expiryMargin is slightly more than the 51 s before expiry at which i2pd replaces a lease.
 const expiryMargin = 60 * time.Second
 
 // ownRefresh returns the renewal interval for the per-router LeaseSets of the given number of
-// routers, such that the published date does not run ahead of the clock. Up to eight are renewed
-// every OwnRefresh, some without a fallback. With more routers the interval is longer, and leaves
-// time for all fallbacks.
+// routers, such that the published date does not run ahead of the clock. With up to eight routers,
+// the LeaseSets are renewed every OwnRefresh, and some are issued without a fallback. With more
+// routers, the interval is longer, and leaves enough dates for every LeaseSet to have a fallback.
 func (p Policy) ownRefresh(members int) time.Duration {
 	round := time.Duration(members) * perIssue
 	if round <= p.OwnRefresh {
@@ -253,8 +258,9 @@ func (p Policy) ownLifetime(members int) time.Duration {
 	return min(max(p.OwnLife, p.ownRefresh(members)+expiryMargin), i2p.MaxLeaseSetLife)
 }
 
-// drainRefresh is like ownRefresh, for a drained router. Each of its LeaseSets could pull back a
-// visitor that has moved, so they are renewed rarely, but still in time.
+// drainRefresh is like ownRefresh, but for a drained router. Each LeaseSet of a drained router
+// could pull back a visitor that has moved to another router, so these LeaseSets are renewed
+// rarely, but still before visitors replace their leases.
 func (p Policy) drainRefresh(members int) time.Duration {
 	lifetime := p.ownLifetime(members)
 	return max(p.ownRefresh(members), min(lifetime/3, lifetime-expiryMargin))

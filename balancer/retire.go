@@ -12,21 +12,23 @@ import (
 //	publishing --Retire--> serving its visitors
 //
 // The successor builds its tunnels before it asks this balancer to retire. From then on only the
-// successor publishes. The routers here get per-router LeaseSets for as long as they run, so
-// visitors stay as long as they return within Policy.OwnLife. After that they look up the
-// Destination, and find the successor.
+// successor publishes. This balancer's routers receive per-router LeaseSets for as long as they
+// run, so a visitor stays with them as long as it returns within Policy.OwnLife. After a longer
+// pause, the visitor looks up the Destination in the netDB and finds the successor.
 //
 // A visitor follows the newest LeaseSet that it sees. If it looks up the Destination while it still
-// has a stream here, the per-router LeaseSet has to be newer, or the stream's packets go to a
-// program that does not know the stream. The successor therefore reports the date of each LeaseSet
-// that it publishes, and the next ones here are dated later.
+// has a stream to this program, the per-router LeaseSet has to be newer than the successor's, or
+// the stream's packets go to the successor, which does not know the stream. The successor therefore
+// reports the date of each LeaseSet that it publishes, and this balancer dates its next LeaseSets
+// later.
 //
 // A router that both serves and publishes will publish every LeaseSet that it gets: i2pd does so
 // even after the session's options change. Its LeaseSets have to be older than the successor's, so
 // that floodfills refuse them.
 
-// retiredDateLag is how much older than the successor's LeaseSets we date those of a router that
-// cannot stop publishing. Each needs its own date until the successor publishes again.
+// retiredDateLag is how far the LeaseSets of a router that cannot stop publishing are dated before
+// the successor's LeaseSet. Each LeaseSet that is issued until the successor publishes again needs
+// a distinct date in that span.
 const retiredDateLag = 30 * time.Second
 
 // Retire stops publishing, so that another program can take over the Destination. published is the
@@ -83,8 +85,9 @@ func (b *Balancer) earliestDateLocked(now time.Time) time.Time {
 	return later(date, b.successor.Add(2*time.Second)) // the successor's fallback is one second newer
 }
 
-// retirePredecessor stops the previous publisher if a LeaseSet is about to be published. An
-// unresponsive one does not block the site: the call is repeated before the next LeaseSet.
+// retirePredecessor asks the program that previously served the Destination to stop publishing, if
+// pending includes a published LeaseSet. An unresponsive predecessor does not block the site: the
+// call is repeated before the next LeaseSet.
 func (b *Balancer) retirePredecessor(ctx context.Context, pending []pendingLeaseSet, now time.Time) {
 	if b.cfg.Predecessor == nil || !slices.ContainsFunc(pending, pendingLeaseSet.merged) {
 		return

@@ -208,11 +208,11 @@ func (b *Balancer) handleProbe(f *frontend, reply *controlpb.ProbeReply) {
 const LookEvery = time.Minute
 
 const (
-	// lookupDelay is the time between publishing and the first lookup: on i2pd 2.45.1, lookups fail
-	// for up to 40 s after one that came too early.
+	// lookupDelay is the time between publishing and the first lookup. On i2pd 2.45.1, a premature
+	// lookup makes further lookups fail for up to 40 s.
 	lookupDelay = 15 * time.Second
-	// lookupRetryDelay is the delay before the next frontend is asked after a failed lookup, which
-	// may happen by chance.
+	// lookupRetryDelay is the delay after a failed lookup before the next frontend is asked. A
+	// single lookup may fail by chance.
 	lookupRetryDelay = 10 * time.Second
 	// lookupTimeout is how long a frontend has to answer.
 	lookupTimeout = time.Minute
@@ -268,8 +268,9 @@ func (b *Balancer) startLookup(now time.Time) {
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: n.id}}})
 }
 
-// nextLookupFrontendLocked returns the next frontend in turn, or nil if none has a router. A
-// publisher's router has the LeaseSet locally, so it is asked only if there is no other.
+// nextLookupFrontendLocked returns the next frontend in round-robin order, or nil if no frontend
+// has a router. A publisher's router stores the LeaseSet locally, so a publisher is chosen only if
+// no other frontend is available.
 func (b *Balancer) nextLookupFrontendLocked() *frontend {
 	eligible := func(f *frontend) bool { return f.attached && f.up && !f.publisher }
 	if b.countLocked(eligible) == 0 {

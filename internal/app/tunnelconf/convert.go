@@ -23,18 +23,18 @@ type converter struct {
 	hosts    string // the content of /etc/hosts
 
 	sites   []*site
-	clients map[string]*section // i2pd's first client tunnel with this identity
+	clients map[string]*section // i2pd's first client tunnel for each identity
 	router  upd.Router          // the source router
 	notes   []string
 	errs    []error
 }
 
-// A site is the server tunnels of one Destination.
+// A site holds the server tunnels of one Destination.
 type site struct {
 	name       string
 	identity   string  // see tunnel.identify
 	source     keyFile // zero if the keys are transient
-	keysPath   string  // in the new configuration
+	keysPath   string  // the key file's path in the new configuration
 	first      *section
 	tunnels    i2p.TunnelSpec
 	maxStreams int
@@ -45,7 +45,7 @@ type site struct {
 type service struct {
 	name        string
 	scheme      string
-	address     string // of the target
+	address     string // the target's address
 	port        int
 	defaultPort bool
 	settings    []setting // all other settings
@@ -94,7 +94,7 @@ func (c *converter) convert(sections []*section) (*Result, error) {
 	return c.render()
 }
 
-// checkNames reports the values of a flag that name no tunnel.
+// checkNames reports an error for each value of a flag that is not the name of a tunnel.
 func (c *converter) checkNames(flag string, names []string, sections []*section) {
 	for _, name := range names {
 		if !slices.ContainsFunc(sections, func(s *section) bool { return s.name == name }) {
@@ -109,7 +109,7 @@ func (t tunnel) notef(format string, args ...any) {
 	t.notes = append(t.notes, t.where(t.line)+" "+fmt.Sprintf(format, args...))
 }
 
-// failf reports an error of an option, or of the section if o is nil.
+// failf records an error in option o, or in the section if o is nil.
 func (t tunnel) failf(o *option, format string, args ...any) {
 	if o == nil {
 		t.errs = append(t.errs, fmt.Errorf("%s %s", t.where(t.line), fmt.Sprintf(format, args...)))
@@ -118,7 +118,8 @@ func (t tunnel) failf(o *option, format string, args ...any) {
 	}
 }
 
-// take returns an option that has a value, or nil, and marks it as used.
+// take marks the option with the given key as used and returns it. It returns nil if the option is
+// missing or empty.
 func (t tunnel) take(key string) *option {
 	o := t.find(key)
 	if o == nil {
@@ -140,7 +141,8 @@ func (t tunnel) text(key string) string {
 	return ""
 }
 
-// require reports whether the tunnel has all these options. Its router does not start it otherwise.
+// require reports whether all the given options are set. The source router does not start a tunnel
+// that lacks one of them.
 func (t tunnel) require(keys ...string) bool {
 	for _, key := range keys {
 		if t.take(key) == nil {
@@ -151,8 +153,8 @@ func (t tunnel) require(keys ...string) bool {
 	return true
 }
 
-// notStarted skips a tunnel that its router cannot start. That is an error if the operator included
-// it explicitly.
+// notStarted skips a tunnel that the source router cannot start. Skipping is an error if the
+// operator named the tunnel with --include.
 func (t tunnel) notStarted(reason string) {
 	if slices.Contains(t.Include, t.name) {
 		t.failf(nil, "cannot be imported: %s", reason)
@@ -163,14 +165,16 @@ func (t tunnel) notStarted(reason string) {
 
 var hostPattern = regexp.MustCompile(`^([\w.-]+|\[[\w:.%]+\])(:\d+)?$`)
 
-// checkHost refuses a value that is not a host with an optional port. The routers do not remove quotes.
+// checkHost records an error unless value is a host with an optional port. Quoted values are errors
+// too, because the source routers do not remove quotes.
 func (t tunnel) checkHost(o *option, value, setting string) {
 	if !hostPattern.MatchString(value) {
 		t.failf(o, "%.80q is not a valid %s: want a host name or IP address, without quotes", o.value, setting)
 	}
 }
 
-// spoofHost carries over an option that replaces the Host header, and returns the host without its port.
+// spoofHost converts an option that replaces the Host header, and returns the host without its
+// port.
 func (t tunnel) spoofHost(s *service, o *option) string {
 	if o == nil {
 		return ""
@@ -183,45 +187,45 @@ func (t tunnel) spoofHost(s *service, o *option) string {
 	return strings.Trim(o.value, "[]")
 }
 
-func (t tunnel) number(key string, preset, lo, hi int) int {
+func (t tunnel) number(key string, defaultValue, lo, hi int) int {
 	o := t.take(key)
 	if o == nil {
-		return preset
+		return defaultValue
 	}
 	n, err := strconv.Atoi(o.value)
 	if err != nil || n < lo || n > hi {
 		t.failf(o, "want a number from %d to %d, not %.20q", lo, hi, o.value)
-		return preset
+		return defaultValue
 	}
 	return n
 }
 
 // flag returns a boolean option. It accepts only the spellings that the source router interprets
 // correctly.
-func (t tunnel) flag(key string, preset bool) bool {
+func (t tunnel) flag(key string, defaultValue bool) bool {
 	o := t.take(key)
 	switch {
 	case o == nil:
-		return preset
+		return defaultValue
 	case o.value == "true" || t.java && strings.EqualFold(o.value, "true") || !t.java && o.value == "1":
 		return true
 	case o.value == "false" || t.java && strings.EqualFold(o.value, "false") || !t.java && o.value == "0":
 		return false
 	}
 	t.failf(o, "want true or false; the source router misinterprets %.20q", o.value)
-	return preset
+	return defaultValue
 }
 
-// noLimit stands for the upper bound of a number that has none.
+// noLimit is the upper bound for numeric options that have no maximum.
 const noLimit = 1<<31 - 1
 
-// identify returns a string that is the same for all tunnels of a Destination, and its key file, which is
-// zero for i2pd's transient keys.
+// identify returns an identity, which is the same for all tunnels of a Destination, and the
+// Destination's key file. The key file is the zero value for i2pd's transient keys.
 func (t tunnel) identify(keys *option) (identity string, file keyFile, err error) {
 	switch {
 	case !t.java && keys.value == sharedKeys:
 		return sharedKeys, file, nil
-	case !t.java && strings.HasPrefix(keys.value, transientKeys): // i2pd shares them within a file
+	case !t.java && strings.HasPrefix(keys.value, transientKeys): // i2pd shares transient keys within a file
 		return t.file + "\x00" + keys.value, file, nil
 	}
 	if file, err = t.findKeys(t.section, keys); err != nil {
@@ -230,8 +234,9 @@ func (t tunnel) identify(keys *option) (identity string, file keyFile, err error
 	return file.keys.Destination.Base32(), file, nil
 }
 
-// site returns the site with the keys that an option names, or nil after an error. The first section of a
-// Destination decides its tunnels, as in i2pd.
+// site returns the site for the key file that the keys option names, creating the site if
+// necessary. It returns nil after recording an error. As in i2pd, the first section that uses a
+// Destination determines the length and quantity of its tunnels.
 func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
 	identity, source, err := t.identify(keys)
 	if err != nil {
@@ -271,9 +276,9 @@ func (t tunnel) side(direction string, quantity int) i2p.TunnelSide {
 	side := i2p.TunnelSide{
 		Length:   t.number(direction+".length", 3, 0, i2p.MaxTunnelLength),
 		Variance: t.number(direction+".lengthVariance", 0, -i2p.MaxTunnelLength, i2p.MaxTunnelLength),
-		Quantity: min(t.number(direction+".quantity", quantity, 1, noLimit), i2p.MaxLeases), // as both routers do
+		Quantity: min(t.number(direction+".quantity", quantity, 1, noLimit), i2p.MaxLeases), // both source routers apply this cap
 	}
-	if !t.java { // i2pd keeps one hop
+	if !t.java { // i2pd never lets the variance reduce a tunnel below one hop
 		side.Variance = max(side.Variance, min(1-side.Length, 0))
 	}
 	switch minLength, _ := side.Lengths(); {
@@ -300,8 +305,10 @@ func unique(name, fallback string, taken func(string) bool) string {
 	}
 }
 
-// add gives a service its port, unless an earlier one has it. The first service for streams, and the first
-// for datagrams, also gets the other ports, until one has port 0.
+// add adds next to the services of s, unless an earlier service already uses its port. Streams and
+// datagrams are handled separately. The first service of each kind is also the default service,
+// which handles all ports that have no service of their own. A service with port 0 replaces it as
+// the default.
 func (t tunnel) add(s *site, next *service) {
 	next.defaultPort = next.port != 0
 	for _, other := range s.services {

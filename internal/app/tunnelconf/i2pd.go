@@ -10,14 +10,15 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 )
 
-// i2pd's defaults, from libi2pd/Destination.h. Both routers build three hops without variance.
+// i2pd's defaults, from libi2pd/Destination.h. By default, both i2pd and Java I2P build tunnels of
+// three hops without variance.
 const (
 	i2pdQuantity   = 5
 	i2pdMaxStreams = 2048
 	defaultI2CP    = "127.0.0.1:7654"
 )
 
-// Values of i2pd's "keys" that name no file. transientKeys is a prefix.
+// Values of i2pd's "keys" option that do not name a file. transientKeys is matched as a prefix.
 const (
 	transientKeys = "transient"
 	sharedKeys    = "shareddest"
@@ -30,7 +31,7 @@ var (
 
 const plainIRC = "Onelease forwards IRC as plain TCP, so the server does not learn a host name for each visitor"
 
-// convertI2pd follows ClientContext::ReadTunnels.
+// convertI2pd converts an i2pd tunnel. It follows i2pd's ClientContext::ReadTunnels.
 func (t tunnel) convertI2pd() {
 	if !t.require("type") {
 		return
@@ -64,7 +65,8 @@ func (t tunnel) convertI2pd() {
 	t.router = upd.Router{Name: "i2pd", Address: defaultI2CP}
 }
 
-// skipI2pdClient remembers a client tunnel with keys, whose options also apply to later servers with them.
+// skipI2pdClient skips a client tunnel. If the tunnel names keys, it is recorded, because its
+// options also apply to later server tunnels that use the same keys.
 func (t tunnel) skipI2pdClient(kind string) {
 	t.notef("not imported: %s is a client tunnel", kind)
 	if name := t.find("keys"); name != nil && name.value != transientKeys {
@@ -74,7 +76,7 @@ func (t tunnel) skipI2pdClient(kind string) {
 	}
 }
 
-// i2pdSource carries over the address from which the target is reached.
+// i2pdSource converts the options that set the source address of connections to the target.
 func (t tunnel) i2pdSource(s *service, host string) {
 	unique, source := t.flag("enableuniquelocal", host != "::1"), t.take("address")
 	switch {

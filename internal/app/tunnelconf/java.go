@@ -24,7 +24,8 @@ var (
 	javaClients = []string{"client", "httpclient", "ircclient", "connectclient", "sockstunnel", "socksirctunnel", "streamrclient"}
 )
 
-// convertJava follows TunnelController and I2PTunnelServer.
+// convertJava converts a Java I2P tunnel. It follows Java I2P's TunnelController and
+// I2PTunnelServer.
 func (t tunnel) convertJava() {
 	if !t.require("type") {
 		return
@@ -73,17 +74,18 @@ func (t tunnel) convertJava() {
 	t.noteUnused()
 }
 
-// javaPostLimits notes the default limits on POST requests, which Java I2P adds to an HTTP server and saves
-// in its file. Other values are the operator's choice, and are left to checkProtections.
+// javaPostLimits adds a note if the tunnel uses the default limits on POST requests, which Java I2P
+// applies to an HTTP server and saves in the tunnel's file. Non-default limits were chosen by the
+// operator, and checkProtections handles them.
 func (t tunnel) javaPostLimits(kind string) {
 	applied := kind == "httpserver" && !t.flag("i2p.streaming.limitsManuallySet", false)
 	saved := false
-	for key, preset := range map[string]string{"maxPosts": "6", "maxTotalPosts": "20"} {
+	for key, defaultValue := range map[string]string{"maxPosts": "6", "maxTotalPosts": "20"} {
 		switch o := t.find(key); {
 		case o == nil || o.value == "0":
 		case javaSchemes[kind] != "http": // no effect in Java I2P
 			o.used = true
-		case o.value == preset:
+		case o.value == defaultValue:
 			o.used, saved = true, true
 		default:
 			applied = false
@@ -94,8 +96,8 @@ func (t tunnel) javaPostLimits(kind string) {
 	}
 }
 
-// javaLimits returns the rate limits, and the default for concurrent streams. A server that sets no
-// limit gets Java I2P's defaults.
+// javaLimits returns the rate limits and the default limit on concurrent streams. If the tunnel
+// sets no limit, javaLimits returns Java I2P's defaults.
 func (t tunnel) javaLimits() (limits []setting, maxStreams int) {
 	isSet := func(key string) bool { o := t.find(key); return o != nil && o.value != "0" }
 	limits = t.rateLimits()
@@ -107,7 +109,7 @@ func (t tunnel) javaLimits() (limits []setting, maxStreams int) {
 		return limits, 0
 	}
 	if o := t.find(concurrent); o != nil {
-		o.value, o.raw = "", "" // the default replaces its 0
+		o.value, o.raw = "", "" // the default replaces the configured 0
 	}
 	for _, r := range rates {
 		if r.java > 0 {
@@ -117,7 +119,8 @@ func (t tunnel) javaLimits() (limits []setting, maxStreams int) {
 	return limits, javaMaxStreams
 }
 
-// javaLists returns the allow or block list. One list serves as either, and is ignored unless enabled.
+// javaLists returns the allow or block list. Java I2P uses the same option for both lists, and
+// ignores it unless one of the two modes is enabled.
 func (t tunnel) javaLists() []setting {
 	allow, block := t.flag("i2cp.enableAccessList", false), t.flag("i2cp.enableBlackList", false)
 	if !allow && !block {
@@ -134,7 +137,8 @@ func (t tunnel) javaLists() []setting {
 	return []setting{{"block", t.visitors(list)}}
 }
 
-// javaServices returns the service for all ports, and one for each port with a target or host of its own.
+// javaServices returns the default service, followed by a service for each port that has its own
+// target or spoofed host.
 func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 	ports := []int{0}
 	for _, o := range t.options {
@@ -185,7 +189,8 @@ func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 	return all
 }
 
-// javaRouter uses the first tunnel's I2CP address, if that is on this machine.
+// javaRouter sets the source router from the first tunnel's I2CP address, if that is a loopback
+// address.
 func (t tunnel) javaRouter() {
 	host, port := t.find("i2cpHost"), t.find("i2cpPort")
 	address := defaultI2CP
