@@ -97,26 +97,57 @@ type Policy struct {
 // DefaultPolicy returns the values that worked best with stock i2pd.
 func DefaultPolicy() Policy {
 	return Policy{
-		Tunnels:        3,                       // as in the proposal's diagram; i2pd usually builds 5
-		Hops:           3,                       // the routers' default
-		MergedLife:     150 * time.Second,       // with 75 s the LeaseSet vanished from floodfills
-		MergedRefresh:  45 * time.Second,        // above 41 s, no i2pd timer delays an urgent LeaseSet that follows
-		PublishGap:     21 * time.Second,        // i2pd delays a LeaseSet by 20 s if it comes within 20 s of the last store
-		FirstWait:      30 * time.Second,        // a router has built all its tunnels after about 27 s
-		HeadStart:      10 * time.Second,        // a publisher's tunnels take as long as the last ones of the others
-		OwnLife:        100 * time.Second,       // the 90 s for which a silent visitor keeps its session, plus a refresh; a longer lifetime keeps visitors on a lost router for longer (docs/streams.md)
-		OwnRefresh:     10 * time.Second,        // several times per lease lifetime, since not every message carries the LeaseSet
-		RefugeOwnLife:  75 * time.Second,        // a lost router's visitor has 65-75 s left and looks for another LeaseSet 51 s before expiry: after 14-24 s, when the netDB has the standby router
-		RefugeTime:     130 * time.Second,       // then all earlier sessions are older than 120 s, so that a session ping works
-		Rotation:       RotateNever,             // see RotateNever
-		RotationGap:    130 * time.Second,       // a session younger than 120 s is not replaced by a new one
-		HelloTime:      1800 * time.Millisecond, // session pings brought visitors back in 1.6 s; the next ping, at 2.1 s, has the new key
-		LostAfter:      2 * time.Second,         // four heartbeats; backends wait as long, since their session pings need the newer LeaseSets
-		ReattachTime:   500 * time.Millisecond,  // a new connection takes milliseconds
-		TakeoverTime:   4 * time.Second,         // frontends leave a hanging leader after 2 s, and find the next within 1 s
-		AnswerTime:     7 * time.Second,         // i2pd closes the session at 10 s
-		DelegationLife: 24 * time.Hour,          // a stolen key signs for a day at most; renewing halfway leaves the cluster half a day to recover
-		DrainLimit:     10 * time.Minute,        // visitors have forgotten the published LeaseSet after 150 s; the rest is for downloads
+		// The proposal's diagram shows 3 tunnels. i2pd usually builds 5.
+		Tunnels: 3,
+		// Three hops are the default of the stock routers.
+		Hops: 3,
+		// With a lifetime of 75 s, the LeaseSet vanished from the floodfills.
+		MergedLife: 150 * time.Second,
+		// If refreshes are more than 41 s apart, none of i2pd's timers delays an urgent LeaseSet
+		// that follows a refresh.
+		MergedRefresh: 45 * time.Second,
+		// i2pd delays a LeaseSet by 20 s if it arrives within 20 s of the last netDB store.
+		PublishGap: 21 * time.Second,
+		// A router takes about 27 s to build all its tunnels.
+		FirstWait: 30 * time.Second,
+		// A publisher builds its tunnels in the time that the serving routers need to build
+		// their remaining tunnels.
+		HeadStart: 10 * time.Second,
+		// A silent visitor keeps its session for 90 s, and OwnRefresh is added to that. A longer
+		// lifetime would keep visitors on a lost router for longer (see docs/streams.md).
+		OwnLife: 100 * time.Second,
+		// Not every message carries the LeaseSet, so it is renewed several times during the
+		// lifetime of a lease.
+		OwnRefresh: 10 * time.Second,
+		// When a router is lost, the leases that its visitors hold are valid for another 65-75 s.
+		// A visitor looks up the Destination in the netDB 51 s before its leases expire, which is
+		// 14-24 s after the loss. By then the published LeaseSet lists the standby router.
+		RefugeOwnLife: 75 * time.Second,
+		// After this time, all sessions from before the loss are more than 120 s old, so a
+		// session ping can replace them.
+		RefugeTime: 130 * time.Second,
+		// See RotateNever for why keys are not rotated.
+		Rotation: RotateNever,
+		// A stock router does not replace a session that is less than 120 s old.
+		RotationGap: 130 * time.Second,
+		// Session pings were measured to reconnect visitors within 1.6 s. The next ping is sent
+		// at 2.1 s, and so uses the new key.
+		HelloTime: 1800 * time.Millisecond,
+		// This is four heartbeat intervals. Backends use the same timeout, because their session
+		// pings need the LeaseSets that the balancer issues after a loss.
+		LostAfter: 2 * time.Second,
+		// A frontend needs only milliseconds to open a new connection.
+		ReattachTime: 500 * time.Millisecond,
+		// Frontends abandon an unresponsive leader after 2 s, and find the next leader within 1 s.
+		TakeoverTime: 4 * time.Second,
+		// i2pd closes a session whose request for a LeaseSet is not answered within 10 s.
+		AnswerTime: 7 * time.Second,
+		// A stolen transient key can sign for at most a day. Backends renew a delegation halfway
+		// through its lifetime, which leaves the cluster half a day to recover from an outage.
+		DelegationLife: 24 * time.Hour,
+		// The published LeaseSet that visitors hold expires within 150 s. The remaining time
+		// lets downloads finish.
+		DrainLimit: 10 * time.Minute,
 	}
 }
 
