@@ -38,7 +38,7 @@ func TestBalancerGoneAndBackWithRedirect(t *testing.T) {
 		w.control.add("b2", follower)
 		w.control.add("b3", leader)
 		w.leader.stop()
-		w.until("no balancer leads", func() bool { return w.log.count("there is no leader") > 0 })
+		w.until("no balancer leads", func() bool { return w.log.count("no balancer leads now") > 0 })
 		w.checkSessionSurvives(10 * time.Second)
 		follower.set(func() { follower.redirect = "b3" })
 		w.until("the frontend is attached to the new leader", func() bool { return w.frontend.Status().Balancer == "b3" })
@@ -180,7 +180,7 @@ func TestSAMOverMutualTLS(t *testing.T) {
 				t.Errorf("Dial with a certificate as %q = %v, want nil", name, err)
 			}
 		}
-		if err := dial(known, "other"); err == nil || !strings.Contains(err.Error(), "of backend of-node") {
+		if err := dial(known, "other"); err == nil || !strings.Contains(err.Error(), "belongs to backend of-node") {
 			t.Errorf("Dial under another backend's name = %v, want an error naming the certificate's backend", err)
 		}
 		if dial(&tls.Config{RootCAs: mutual.RootCAs, ServerName: "node"}, "") == nil {

@@ -168,7 +168,7 @@ func TestWrongPassword(t *testing.T) {
 	inWorld(t, simnet.JavaI2P, func(cfg *Config) {
 		cfg.Router = RouterConfig{Dial: dialWantsPassword("me", "right"), User: "me", Password: "wrong-secret"}
 	}, func(w *world) {
-		w.until("it is reported", func() bool { return w.log.count("the error is logged") == 1 })
+		w.until("the error is logged", func() bool { return w.log.count("set Router.User and Router.Password") == 1 })
 		time.Sleep(5 * time.Minute)
 		if n := w.log.count("set Router.User and Router.Password"); n != 1 {
 			t.Errorf("error was logged %d times, want 1", n)

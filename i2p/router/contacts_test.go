@@ -137,7 +137,7 @@ func TestBuildThroughItself(t *testing.T) {
 }
 
 func TestUnpublishableAddress(t *testing.T) {
-	for address, ok := range map[string]bool{"0.0.0.0:1": false, "[::]:1": false, "192.168.1.5:1": false, "100.64.0.1:1": false, "91.1.1.2:1": true} {
+	for address, ok := range map[string]bool{"0.0.0.0:20000": false, "[::]:20000": false, "192.168.1.5:20000": false, "100.64.0.1:20000": false, "91.1.1.2:20000": true} {
 		c := Config{Dir: "unused", Network: &Network{ID: 99, Simulated: &recorder{}}, Addresses: []netip.AddrPort{netip.MustParseAddrPort(address)}}
 		if err := c.complete(); (err == nil) != ok {
 			t.Errorf("address %s: complete = %v, want accepted: %v", address, err, ok)

@@ -69,7 +69,7 @@ func TestParseRefuses(t *testing.T) {
 		"plain escape":    `HELLO VERSION A=b\`,
 		"after the quote": `HELLO VERSION A="b"c`,
 		"no key":          "HELLO VERSION =b",
-		"twice":           "duplicate key",
+		"duplicate key":   "HELLO VERSION A=1 A=2",
 		"too many":        "HELLO VERSION" + many.String(),
 	} {
 		var c Command
