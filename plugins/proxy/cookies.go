@@ -8,7 +8,7 @@ import (
 )
 
 // Browsers accept a cookie with one of these prefixes only over HTTPS (RFC 6265bis, section 4.1.3).
-// The proxy puts cookieAlias before such a name in responses, and removes it from requests.
+// The proxy prepends cookieAlias to such a name in responses, and removes the alias from requests.
 const (
 	securePrefix = `__(?i:host|secure|http)-`
 	cookieAlias  = "i2p-"
@@ -19,15 +19,16 @@ var (
 	aliasedCookie = regexp.MustCompile(`(^|;\s*)` + cookieAlias + `(` + securePrefix + `)`)
 )
 
-// restoreCookies gives the cookies of a request the names that the target set.
+// restoreCookies restores the original names of the aliased cookies in a request.
 func restoreCookies(h http.Header) {
 	for i, value := range h["Cookie"] {
 		h["Cookie"][i] = aliasedCookie.ReplaceAllString(value, "$1$2")
 	}
 }
 
-// setCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it has
-// no date. The argument now is the target's current time. The cookie's value is not changed.
+// setCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it
+// contains no absolute date. The argument now is the target's current time. The cookie's value is
+// not changed.
 func (v *visit) setCookie(header string, now time.Time) string {
 	parts := strings.Split(header, ";")
 	if secureCookie.MatchString(parts[0]) {

@@ -52,8 +52,8 @@ func (p *proxy) prepareGate() (err error) {
 	return nil
 }
 
-// admit reports whether a visitor may open another stream. Visitors that a list refuses do not use up
-// the total rate.
+// admit reports whether a visitor may open another stream. Streams that an access list refuses do
+// not count towards the total rate limit.
 func (g *gate) admit(visitor *i2p.Addr, log *slog.Logger) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -54,7 +54,7 @@ func (p *proxy) handler() *handler {
 }
 
 // pool returns the URL host for a visitor's requests. The transport pools connections by host, so a
-// visitor with its own source address never gets another's connection.
+// visitor with its own source address never reuses another visitor's connection.
 func (h *handler) pool(visitor *i2p.Addr) string {
 	if source := h.source(visitor); source.IsValid() {
 		return source.String()
@@ -103,14 +103,15 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.reverse.ServeHTTP(filteredWriter{w, e.visit}, r)
 }
 
-// refusedMethods would make a target that is a proxy an open one (CONNECT), or show the visitor
-// spoof-host and the added headers (TRACE, TRACK).
+// refusedMethods are the methods that are never forwarded. CONNECT would turn a target that is
+// itself a proxy into an open proxy. TRACE and TRACK would echo spoof-host and the added headers to
+// the visitor.
 var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
 
 // An exchange is the state of one request, which the hooks of ReverseProxy find in its context.
 type exchange struct {
 	*visit
-	url  *url.URL // for the target, without a host
+	url  *url.URL // the URL to request from the target, without a host
 	body body
 }
 
@@ -118,7 +119,7 @@ type exchangeKey struct{}
 
 func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
 
-// A body records a failure to read it, which is not the target's fault.
+// A body is a request body that records read errors, so that they are not blamed on the target.
 type body struct {
 	io.ReadCloser
 	failed atomic.Bool
@@ -133,7 +134,8 @@ func (b *body) Read(p []byte) (int, error) {
 }
 
 // rewrite prepares a request for the target. ReverseProxy has already removed the headers that the
-// visitor's Connection header names, so a visitor cannot remove those that are added here.
+// visitor's Connection header names, so a visitor cannot use that header to remove the headers that
+// rewrite adds.
 func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	e, visitor := exchangeOf(r.In), backend.RemoteOf(r.In.Context())
 	r.Out.URL, r.Out.Host, r.Out.Trailer = e.url, e.targetHost, nil
@@ -150,7 +152,7 @@ func (h *handler) modify(response *http.Response) error {
 	h.health.recordSuccess()
 	exchangeOf(response.Request).filterResponse(response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
-		response.Status = "" // only here would the target's own reason phrase be forwarded
+		response.Status = "" // ReverseProxy forwards the target's reason phrase only for this status
 	} else {
 		replaceServerPage(response)
 		dropTrailers(response)
@@ -190,8 +192,8 @@ type visitorLimiter struct {
 	active map[i2p.Hash]int
 }
 
-// acquire reserves a slot for a visitor, and reports whether one was free. The release function
-// frees it. A nil visitor is unknown, and is not counted.
+// acquire reserves a slot for a visitor, and reports whether a slot was free. The release function
+// frees the slot. A nil visitor is unknown, and is not counted.
 func (t *visitorLimiter) acquire(visitor *i2p.Addr) (release func(), ok bool) {
 	if t.limit < 0 || visitor == nil {
 		return func() {}, true

@@ -82,13 +82,14 @@ const (
 	httpCheckInterval = time.Minute
 	tcpCheckInterval  = 10 * time.Minute
 	downCheckInterval = 5 * time.Second
-	// failoverInterval is both the interval and the timeout if another backend can take the
-	// visitors.
+	// failoverInterval is both the interval and the timeout of health checks if another backend can
+	// take over the visitors.
 	failoverInterval = 2 * time.Second
 )
 
-// watch reports whether the target accepts connections, immediately and then periodically until ctx
-// is canceled. Otherwise only visitors would notice a failure, from the errors that they get.
+// watch checks whether the target accepts connections, immediately and then periodically until ctx
+// is canceled, and reports the results to node. Without these checks, only visitors would notice a
+// failure.
 func (p *proxy) watch(ctx context.Context, node backend.Node) {
 	if !backend.ReportHealth(node, nil) {
 		return // the node does not accept health reports

@@ -25,7 +25,8 @@ var (
 	validAuthority = regexp.MustCompile(`(?i)^(?:[a-z0-9_](?:[a-z0-9_.-]*[a-z0-9_.])?|\[[0-9a-f:.]+\])(?::[0-9]{1,5})?$`)
 	// i2pName matches a registered name. RFC 9476 reserves the suffix .alt, which routers also accept.
 	i2pName = regexp.MustCompile(`^(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.){1,8}i2p(?:\.alt)?$`)
-	// publicName matches a DNS name with a top-level domain, and privateName those of local networks.
+	// publicName matches a DNS name with a top-level domain. privateName matches the suffixes that
+	// are used in local networks.
 	publicName  = regexp.MustCompile(`^(?:[a-z0-9_*-]+\.)+(?:[a-z]{2,}|xn--[a-z0-9-]+)\.?$`)
 	privateName = regexp.MustCompile(`\.(?:local|localhost|localdomain|lan|home|internal|arpa)\.?$`)
 )
@@ -62,9 +63,9 @@ type visit struct {
 	host, targetHost string
 }
 
-// newVisit chooses the site's name for a request. A Host that is not one of the site's names becomes
-// the b32 address, so a visitor can neither select another virtual host nor provoke the target's
-// error page for invalid hosts, which often names the machine.
+// newVisit chooses the site's name for a request. A Host header that is not one of the site's names
+// is replaced by the b32 address, so a visitor can neither select another virtual host nor provoke
+// the target's error page for invalid hosts, which often names the machine.
 func (p *proxy) newVisit(r *http.Request) *visit {
 	v := &visit{proxy: p, requested: r.Host, host: p.b32}
 	name, port := splitHost(r.Host)

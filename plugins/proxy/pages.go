@@ -42,9 +42,10 @@ func writeError(w http.ResponseWriter, status int) {
 	fmt.Fprintf(w, "%s<p>%s\n", statusPage(status), explanations[status])
 }
 
-// replaceServerPage replaces the two kinds of body that name the machine by default. That of a redirect
-// repeats the Location, and browsers never show it. Apache's built-in error pages end with the server's
-// name, which is the machine's if a visitor makes the request fail before Apache has read its Host.
+// replaceServerPage replaces the two kinds of response body that reveal the machine's name by
+// default. The body of a redirect repeats the Location header, and browsers never show it. Apache's
+// built-in error pages end with the server name, which is the machine's name if a visitor makes the
+// request fail before Apache has read the Host header.
 func replaceServerPage(r *http.Response) {
 	redirect := r.StatusCode/100 == 3 && r.StatusCode != http.StatusMultipleChoices && r.StatusCode != http.StatusNotModified &&
 		r.Header.Get("Location") != ""
@@ -59,7 +60,8 @@ func replaceServerPage(r *http.Response) {
 	r.Header.Set("Content-Length", strconv.Itoa(len(page)))
 }
 
-// isApachePage reports whether r is one of Apache's built-in error pages. It does not consume the body.
+// isApachePage reports whether r is one of Apache's built-in error pages. It does not consume the
+// body.
 func isApachePage(r *http.Response) bool {
 	const contentType, start = "text/html; charset=iso-8859-1", `<!DOCTYPE HTML PUBLIC "-//`
 	if r.StatusCode < http.StatusBadRequest || r.Header.Get("Content-Type") != contentType {

@@ -3,10 +3,10 @@
 //
 //	err := backend.Run(ctx, host, &proxy.Service{Target: "http://127.0.0.1:8080"})
 //
-// An HTTP target learns the visitor's Destination from the same headers as behind those routers
-// (X-I2P-DestB32 and others), which visitors cannot set. It receives only a path and one of the
-// site's own names as Host. Headers that could identify the machine are removed from responses, and
-// URLs outside I2P are rewritten to the site's name. Bodies are not filtered.
+// An HTTP target learns the visitor's Destination from the same headers that those routers add
+// (X-I2P-DestB32 and others), which visitors cannot set. The target receives only a path, and one
+// of the site's own names as the Host header. Headers that could identify the machine are removed
+// from responses, and URLs outside I2P are rewritten to the site's name. Bodies are not filtered.
 //
 // Without UniqueLocal all visitors reach the target from this host's address. A target that trusts
 // 127.0.0.1, as status pages and databases often do, then trusts them all.
@@ -27,8 +27,8 @@ import (
 
 // Service forwards to one target. Target must be set.
 //
-// In Go, a zero MaxPerRemote, MaxBody or ResponseTimeout selects the default, and -1 is no limit. In a
-// settings file an explicit 0 is no limit.
+// In Go, a zero MaxPerRemote, MaxBody or ResponseTimeout selects the default, and -1 means no
+// limit. In a settings file, an explicit 0 means no limit.
 type Service struct {
 	Target          string           `toml:"target" comment:"the server: http://, https://, tcp://, tls:// or udp://HOST:PORT, unix:/PATH for HTTP, or unix-stream:/PATH; required"`
 	Port            uint16           `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
@@ -67,8 +67,8 @@ const noLimit = -1
 
 // SetDefaults implements backend.Settings.
 func (s *Service) SetDefaults() {
-	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32) // a browser opens 6 to 8
-	s.MaxBody = cmp.Or(s.MaxBody, 32<<20)       // half an hour at I2P's usual speeds
+	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32) // a browser opens 6 to 8 connections
+	s.MaxBody = cmp.Or(s.MaxBody, 32<<20)       // half an hour's upload at I2P's usual speeds
 	s.ResponseTimeout = cmp.Or(s.ResponseTimeout, backend.Duration(time.Minute))
 }
 
@@ -119,9 +119,9 @@ func (s *Service) check(t target) error {
 	return nil
 }
 
-// Serve serves until ctx is canceled. Open requests then have backend.TimeToEnd. It fails if Check
-// does, or if the port cannot be opened. An unreachable target is logged, shown to visitors, and
-// reported by backend.ReportHealth.
+// Serve serves until ctx is canceled. Requests in progress then have backend.TimeToEnd to finish.
+// Serve fails if Check fails, or if the port cannot be opened. An unreachable target is logged,
+// shown to visitors, and reported by backend.ReportHealth.
 func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	p, err := s.prepare()
 	if err != nil {
@@ -158,7 +158,7 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
-// logWarnings reports settings that protect less than the strict ones.
+// logWarnings logs a warning for each setting that weakens the site's protection.
 func (p *proxy) logWarnings() {
 	if len(p.Names) == 0 && p.SpoofHost == "" {
 		p.health.log.Warn("visitors can select any .i2p virtual host of the target; to prevent that, set names to this site's names, or to b32")
@@ -180,9 +180,9 @@ type proxy struct {
 	health  health
 	limiter visitorLimiter
 
-	// These are for HTTP targets.
+	// The remaining fields are used only for HTTP targets.
 	b32              string // the site's address
-	scheme           string // the scheme by which the target believes it is visited
+	scheme           string // the scheme that the target expects in its own URLs
 	headers          []addedHeader
 	warnedOfRedirect atomic.Bool
 }

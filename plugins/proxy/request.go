@@ -34,8 +34,8 @@ func addIdentity(h http.Header, visitor *i2p.Addr) {
 	}
 }
 
-// inproxyHeaders reveal a proxy from the web. They are the ones that Java I2P's rejectInproxy
-// option checks.
+// inproxyHeaders are the headers that indicate a request through an inproxy, a gateway from the web
+// to I2P. Java I2P's rejectInproxy option checks the same headers.
 var inproxyHeaders = []string{"X-Forwarded-For", "X-Forwarded-Server", "X-Forwarded-Host", "Forwarded"}
 
 func fromInproxy(h http.Header) bool {
@@ -47,8 +47,8 @@ func fromInproxy(h http.Header) bool {
 	return false
 }
 
-// requestPrefixes and requestNames are the headers that a visitor must not send to a target, in
-// lower case.
+// requestPrefixes and requestNames list the headers that are removed from a visitor's request, by
+// prefix and by full name. All entries are in lower case.
 var (
 	requestPrefixes = []string{
 		"x-i2p-",       // the visitor's identity; i2pd strips "X-I2P" too, Java I2P the three names
@@ -56,21 +56,25 @@ var (
 		"x-auth-request-", "x-ssl-client-",
 	}
 	requestNames = setOf(
-		// The visitor's address or host, under the names that proxies and hosting providers use.
+		// Proxies and hosting providers use these headers for the client's address or host.
 		"forwarded", "via", "x-real-ip", "x-client-ip", "client-ip", "true-client-ip", "x-cluster-client-ip",
 		"x-remote-ip", "x-remote-addr", "x-originating-ip", "x-original-forwarded-for", "x-forwarded",
 		"cf-connecting-ip", "cf-connecting-ipv6", "fastly-client-ip", "x-original-host", "x-host",
-		// A path other than the requested one.
+		// These headers make the target serve a path other than the requested path.
 		"x-original-url", "x-rewrite-url",
-		// The user, as authenticating proxies name them.
+		// Authenticating proxies use these headers to name the logged-in user.
 		"remote-user", "x-remote-user", "x-webauth-user", "x-authenticated-user",
-		// httpoxy.org: CGI turns it into HTTP_PROXY, which programs use as their proxy.
+		// CGI turns the Proxy header into the variable HTTP_PROXY, which programs use as their
+		// outgoing proxy (see httpoxy.org).
 		"proxy",
-		// Java I2P's client uses it to request x-i2p-gzip. Java I2P's server strips it too.
+		// Java I2P's client uses this header to request the x-i2p-gzip encoding. Java I2P's server
+		// also strips the header.
 		"x-accept-encoding",
-		// A visitor could find a file's time by bisection. Responses have no Last-Modified.
+		// With conditional requests, a visitor could find a file's modification time by binary
+		// search. Browsers do not need these headers, because Last-Modified is removed from
+		// responses.
 		"if-modified-since", "if-unmodified-since",
-		// Trailers are dropped.
+		// The proxy drops trailers, so it also removes the headers that announce them.
 		"te", "trailer",
 	)
 )
@@ -78,30 +82,33 @@ var (
 // stripRequest removes the headers that a visitor must not send to a target.
 func (p *proxy) stripRequest(h http.Header) {
 	for name := range h {
-		plain := plainName(name)
+		plain := normalizeHeaderName(name)
 		strip := requestNames[plain]
 		for _, prefix := range requestPrefixes {
 			strip = strip || strings.HasPrefix(plain, prefix)
 		}
 		for _, added := range p.headers {
-			strip = strip || plain == plainName(added.name)
+			strip = strip || plain == normalizeHeaderName(added.name)
 		}
 		if strip {
 			delete(h, name)
 		}
 	}
-	if condition := h.Get("If-Range"); condition != "" && !strings.HasSuffix(condition, `"`) { // a date
+	if condition := h.Get("If-Range"); condition != "" && !strings.HasSuffix(condition, `"`) { // the condition is a date
 		h.Del("If-Range")
 		h.Del("Range")
 	}
 }
 
-// plainName returns a header's name in lower case, with "-" for "_". CGI and its successors pass
-// X_I2P_DestB32 to programs under the same name as X-I2P-DestB32.
-func plainName(name string) string { return strings.ToLower(strings.ReplaceAll(name, "_", "-")) }
+// normalizeHeaderName returns a header's name in lower case, with each "_" replaced by "-". CGI and
+// its successors pass X_I2P_DestB32 to programs under the same name as X-I2P-DestB32.
+func normalizeHeaderName(name string) string {
+	return strings.ToLower(strings.ReplaceAll(name, "_", "-"))
+}
 
-// limitUpgrade turns a request for a protocol that is not allowed into an ordinary request. After an
-// upgrade the proxy filters nothing, so HTTP/2 (h2c) would let a visitor forge and read any header.
+// limitUpgrade turns an upgrade request for a protocol that is not allowed into an ordinary
+// request. After an upgrade the proxy filters nothing, so HTTP/2 (h2c) would let a visitor forge
+// and read any header.
 func (p *proxy) limitUpgrade(h http.Header) {
 	protocol := strings.Join(h["Upgrade"], ",")
 	if !strings.EqualFold(protocol, "websocket") && !containsFold(p.Upgrades, protocol) {
@@ -110,9 +117,9 @@ func (p *proxy) limitUpgrade(h http.Header) {
 	}
 }
 
-// targetURL returns the path and query of a request as the visitor wrote them. It reports false
-// unless the request target is a path or an absolute HTTP URL, because a server may treat any other
-// form as a proxy request.
+// targetURL returns the path and query of a request exactly as the visitor sent them. It reports
+// false unless the request target is a path or an absolute HTTP URL, because a server may treat any
+// other form as a proxy request.
 func targetURL(r *http.Request) (*url.URL, bool) {
 	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
 	if r.URL.IsAbs() {
@@ -125,8 +132,8 @@ func targetURL(r *http.Request) (*url.URL, bool) {
 	}
 	u := &url.URL{Scheme: "http", Opaque: path, RawQuery: query, ForceQuery: hasQuery}
 	if strings.HasPrefix(path, "//") {
-		// net/http would send such an Opaque as an absolute URL, and accepts a RawPath only if it is
-		// fully escaped.
+		// net/http would send an Opaque that starts with "//" as an absolute URL. Use RawPath
+		// instead, which net/http accepts only if it is fully escaped.
 		u.Opaque, u.Path, u.RawPath = "", r.URL.Path, escapeInvalid(path)
 	}
 	return u, strings.HasPrefix(path, "/")
@@ -145,12 +152,14 @@ func escapeInvalid(path string) string {
 	return b.String()
 }
 
-// foreignOrigin replaces an origin outside I2P in a request. The target's CSRF or CORS check would
-// otherwise confirm a guess of its own name.
+// foreignOrigin replaces any origin outside I2P in a request. Otherwise a visitor could guess the
+// target's real host name, and the result of the target's CSRF or CORS check would confirm the
+// guess.
 const foreignOrigin = "http://foreign.invalid"
 
-// rewriteOrigins makes the URLs in Origin, Referer and WebDAV's Destination agree with the Host that
-// the target receives. URLs of other sites stay foreign, so CSRF checks keep working.
+// rewriteOrigins rewrites the site's URLs in the headers Origin, Referer and Destination (WebDAV)
+// to match the Host header that the target receives. URLs of other sites remain cross-origin, so
+// the target's CSRF checks keep working.
 func (v *visit) rewriteOrigins(h http.Header) {
 	for _, name := range []string{"Origin", "Referer", "Destination"} {
 		for i, value := range h[name] {
@@ -180,7 +189,8 @@ func (v *visit) requestURL(value string) string {
 // An addedHeader is an entry of Service.Headers.
 type addedHeader struct{ name, value string }
 
-// reservedHeaders are set by the proxy itself.
+// reservedHeaders are the headers that the proxy sets itself, and that Service.Headers must not
+// contain.
 var reservedHeaders = setOf("host", "connection", "content-length", "transfer-encoding", "upgrade", "te", "trailer")
 
 // prepareHeaders parses Service.Headers. Errors do not quote values, which may be secrets.
@@ -192,7 +202,7 @@ func (p *proxy) prepareHeaders() error {
 	for i, line := range p.Headers {
 		name, value, ok := strings.Cut(line, ":")
 		value = strings.TrimSpace(value)
-		switch plain := plainName(name); {
+		switch plain := normalizeHeaderName(name); {
 		case !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
 			return fmt.Errorf("setting headers: entry %d is invalid: want \"Name: value\"", i+1)
 		case reservedHeaders[plain] || strings.HasPrefix(plain, "x-i2p-"):
@@ -219,7 +229,7 @@ func (p *proxy) addHeaders(h http.Header, visitor *i2p.Addr) {
 	for _, added := range p.headers {
 		value := added.value
 		if strings.Contains(value, "{") {
-			ip := [16]byte{0x20, 0x01, 0x0d, 0xb8} // the documentation prefix, which belongs to no host
+			ip := [16]byte{0x20, 0x01, 0x0d, 0xb8} // the IPv6 documentation prefix, which no host uses
 			copy(ip[4:], hash[:])
 			value = strings.NewReplacer("{b32}", hash.Base32(), "{ip}", netip.AddrFrom16(ip).String()).Replace(value)
 		}

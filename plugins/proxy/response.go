@@ -11,18 +11,18 @@ import (
 
 // responseNames are the headers that are removed from responses, in lower case.
 var responseNames = setOf(
-	// As Java I2P (I2PTunnelHTTPServer.java, SERVER_SKIPHEADERS) and i2pd
-	// (I2PTunnel.cpp, I2PServerTunnelConnectionHTTP::WriteToStream).
-	"date", "server", "x-powered-by", "x-runtime", // and all that start with "proxy"
-	// The machine's clock, file times and speed.
+	// Java I2P (I2PTunnelHTTPServer.java, SERVER_SKIPHEADERS) and i2pd (I2PTunnel.cpp,
+	// I2PServerTunnelConnectionHTTP::WriteToStream) remove these headers too.
+	"date", "server", "x-powered-by", "x-runtime", // filterResponse also removes "proxy*"
+	// These headers reveal the machine's clock, its speed, or the modification times of files.
 	"age", "last-modified", "warning", "x-ratelimit-reset", "x-request-start",
 	"x-timer", "x-response-time", "server-timing", "x-envoy-upstream-service-time",
-	// Software.
+	// These headers identify the server's software.
 	"x-aspnet-version", "x-aspnetmvc-version", "x-varnish", "x-hacker", "x-nananana", "x-generator",
-	// The names of the target and of proxies in front of it.
+	// These headers reveal the host names of the target and of proxies in front of it.
 	"via", "cache-status", "x-cache", "x-cache-hits", "x-served-by", "x-server", "x-backend", "x-backend-server", "x-hostname",
 	"x-host", "x-upstream", "x-pantheon-styx-hostname", "x-styx-req-id", "x-cloud-trace-context",
-	// Headers that lead browsers to the web, or to HTTPS.
+	// These headers direct browsers to hosts outside I2P, or to HTTPS.
 	"alt-svc", "strict-transport-security", "public-key-pins", "public-key-pins-report-only", "expect-ct",
 	"report-to", "reporting-endpoints", "nel", "onion-location",
 )
@@ -62,7 +62,9 @@ func (v *visit) filterValue(name, value string, now time.Time) string {
 		return v.policy(value)
 	case "set-cookie":
 		return v.setCookie(value, now)
-	case "allow": // Apache's order differs from process to process, which would link its sites
+	case "allow":
+		// Sort the methods. Apache lists them in a different order in each process, which would
+		// link the sites that one process serves.
 		methods := strings.Fields(strings.ReplaceAll(value, ",", " "))
 		slices.Sort(methods)
 		return strings.Join(methods, ", ")
@@ -87,14 +89,14 @@ func replaceExpires(h http.Header, now time.Time) {
 	control := strings.ToLower(strings.Join(h.Values("Cache-Control"), ","))
 	for _, directive := range []string{"max-age", "no-store", "no-cache"} {
 		if strings.Contains(control, directive) {
-			return // it overrides Expires (RFC 9111, section 5.3)
+			return // the directive overrides Expires (RFC 9111, section 5.3)
 		}
 	}
 	at, _ := parseDate(strings.Join(expires, ",")) // an invalid date, such as "0", is in the past
 	h.Add("Cache-Control", "max-age="+secondsUntil(at, now))
 }
 
-// dateLayouts are the formats of HTTP, and the variants with hyphens that cookies often have.
+// dateLayouts are the date formats of HTTP, and the variants with hyphens that cookies often use.
 var dateLayouts = []string{time.RFC1123, time.RFC1123Z, time.RFC850, time.ANSIC, "Mon, 02-Jan-2006 15:04:05 MST", "Mon, 02-Jan-06 15:04:05 MST"}
 
 func parseDate(text string) (time.Time, bool) {
@@ -106,8 +108,9 @@ func parseDate(text string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// secondsUntil returns the time until a date, in seconds. It is rounded and limited to a year,
-// because the exact distance to a fixed date, such as nginx's "expires max", would reveal the clock.
+// secondsUntil returns the time until a date, in seconds. The result is rounded and limited to a
+// year, because the exact time until a fixed date, such as nginx's "expires max", would reveal the
+// machine's clock.
 func secondsUntil(at, now time.Time) string {
 	const day = 24 * time.Hour
 	d := min(max(at.Sub(now), 0), 365*day)
@@ -126,7 +129,8 @@ func dropTrailers(r *http.Response) {
 	r.Body = trailerlessBody{r.Body, r}
 }
 
-// A trailerlessBody discards the trailers that reading it has added to its response.
+// A trailerlessBody is a response body that, when closed, discards the trailers that were added to
+// the response while the body was read.
 type trailerlessBody struct {
 	io.ReadCloser
 	response *http.Response
@@ -138,8 +142,8 @@ func (b trailerlessBody) Close() error {
 	return err
 }
 
-// A filteredWriter filters informational (1xx) responses, which ReverseProxy forwards without calling
-// ModifyResponse, and keeps net/http from guessing a Content-Type.
+// A filteredWriter filters informational (1xx) responses, which ReverseProxy forwards without
+// calling ModifyResponse. It also keeps net/http from guessing a Content-Type.
 type filteredWriter struct {
 	http.ResponseWriter
 	visit *visit

@@ -96,7 +96,7 @@ func (p *proxy) prepareTLS() error {
 	return nil
 }
 
-// dial connects to the target from the address source, or from any if that is zero.
+// dial connects to the target from the address source, or from any address if source is zero.
 func (p *proxy) dial(ctx context.Context, source netip.Addr) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

@@ -79,8 +79,8 @@ func forward(to, from net.Conn) error {
 	if _, err := io.Copy(rawio.Conn(to), rawio.Conn(from)); err != nil {
 		return err
 	}
-	if half, ok := to.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
+	if closer, ok := to.(interface{ CloseWrite() error }); ok {
+		return closer.CloseWrite()
 	}
 	return to.Close()
 }

@@ -14,15 +14,16 @@ import (
 )
 
 const (
-	// udpIdleTimeout closes a socket whose visitor has been silent, as in i2pd. The target's
-	// packets do not count: a sender can be forged, and must not receive replies forever.
+	// udpIdleTimeout is how long a socket stays open without a packet from its visitor, as in i2pd.
+	// Packets from the target do not extend the timeout: a sender's address can be forged, and the
+	// victim must not receive replies forever.
 	udpIdleTimeout = 2 * time.Minute
-	// maxUDPSockets bounds the sockets of one port. The least recently used one is evicted for a
-	// new one.
+	// maxUDPSockets limits the number of sockets for one port. At the limit, the least recently
+	// used socket is closed to make room for a new socket.
 	maxUDPSockets = 1024
 )
 
-// A udpRelay has a socket to the target for each visitor and source port.
+// A udpRelay keeps a socket to the target for each visitor and source port.
 type udpRelay struct {
 	*proxy
 	conn    net.PacketConn
@@ -40,7 +41,7 @@ type udpKey struct {
 
 type udpSocket struct {
 	net.Conn
-	used atomic.Int64 // nanoseconds since start
+	lastUsed atomic.Int64 // nanoseconds since start
 }
 
 // relay forwards datagrams between conn and the target until conn is closed.
@@ -63,7 +64,7 @@ func (p *proxy) relay(ctx context.Context, conn net.PacketConn) error {
 		if socket == nil {
 			continue
 		}
-		socket.used.Store(int64(time.Since(r.start)))
+		socket.lastUsed.Store(int64(time.Since(r.start)))
 		_ = socket.SetReadDeadline(time.Now().Add(udpIdleTimeout))
 		if _, err := socket.Write(buffer[:n]); err != nil && !errors.Is(err, net.ErrClosed) {
 			p.health.recordFailure(err)
@@ -71,7 +72,8 @@ func (p *proxy) relay(ctx context.Context, conn net.PacketConn) error {
 	}
 }
 
-// socketFor returns the visitor's socket, or nil if it cannot have one. Only relay calls it.
+// socketFor returns the visitor's socket, opening it if necessary. It returns nil if the visitor
+// has too many sockets or the dial fails. Only relay calls it.
 func (r *udpRelay) socketFor(ctx context.Context, visitor *i2p.Addr) *udpSocket {
 	key := udpKey{visitor.Hash, visitor.Port}
 	r.mu.Lock()
@@ -113,7 +115,7 @@ func (r *udpRelay) evictLocked() {
 	var oldest udpKey
 	var socket *udpSocket
 	for key, s := range r.sockets {
-		if socket == nil || s.used.Load() < socket.used.Load() {
+		if socket == nil || s.lastUsed.Load() < socket.lastUsed.Load() {
 			oldest, socket = key, s
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// checkUniqueLocal refuses UniqueLocal where connections cannot come from any address of 127.0.0.0/8.
+// checkUniqueLocal returns an error if UniqueLocal is set but the target cannot be reached from
+// arbitrary addresses in 127.0.0.0/8.
 func (p *proxy) checkUniqueLocal() error {
 	if !p.UniqueLocal {
 		return nil
@@ -30,10 +31,10 @@ var trusted = netip.MustParsePrefix("127.0.0.0/23")
 
 // source returns the address from which a visitor reaches the target, or zero without UniqueLocal.
 //
-// As in i2pd, it is 127 followed by the first three bytes of the visitor's hash. Finding a
-// Destination for any such address takes seconds, so unlike in i2pd no visitor gets a trusted
-// address, the target's own, or the broadcast address, for which the kernel would substitute
-// 127.0.0.1.
+// As in i2pd, the address is 127 followed by the first three bytes of the visitor's hash. An
+// attacker can generate a Destination for any such address in seconds. Unlike i2pd, source
+// therefore never returns a trusted address, the target's own address, or the broadcast address,
+// for which the kernel would substitute 127.0.0.1.
 func (p *proxy) source(visitor *i2p.Addr) netip.Addr {
 	if !p.UniqueLocal {
 		return netip.Addr{}

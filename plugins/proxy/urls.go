@@ -10,11 +10,13 @@ import (
 // A target refers to itself by its address, the machine's name, or spoof-host. Such URLs are
 // useless to a visitor and reveal the machine, so the site's name replaces them.
 //
-// The proxy never compares a URL with the real address or name. Targets repeat visitors' text in
-// redirects, so a comparison would confirm guesses. Instead it replaces every host that is not known
-// to be harmless, and that knowledge is the same on every machine.
+// The proxy never compares a URL with the machine's real address or name. Targets echo text from
+// visitors in redirects, so a comparison would let a visitor confirm a guess. Instead the proxy
+// replaces every host that is not known to be harmless, and the set of harmless hosts is the same
+// on every machine.
 
-// consoles are the router consoles of Java I2P and i2pd. Sites link to the visitor's own.
+// consoles are the addresses of the router consoles of Java I2P and i2pd. They are not rewritten,
+// because sites link to the console on the visitor's own machine.
 var consoles = setOf("127.0.0.1:7657", "localhost:7657", "127.0.0.1:7070", "localhost:7070")
 
 // replaces reports whether the site's name replaces an authority in a response.
@@ -33,8 +35,8 @@ func (v *visit) replaces(authority string) bool {
 	return !v.isListed(name)
 }
 
-// location rewrites a Location header. A URL of the site becomes a path, which is right for every
-// name by which the site is visited.
+// location rewrites a Location header. A URL of the site is reduced to its path, which is valid
+// under every name of the site.
 func (v *visit) location(value string) string {
 	value = strings.TrimSpace(value)
 	m := origins.FindStringSubmatchIndex(value)
@@ -50,7 +52,8 @@ func (v *visit) location(value string) string {
 	return v.rename("/" + path)
 }
 
-// noteRedirect logs the first redirect to the web that is rewritten, since the operator may want it.
+// noteRedirect logs the first rewritten redirect to a host outside I2P, since the operator may want
+// to allow that host.
 func (v *visit) noteRedirect(authority string) {
 	name, _ := splitHost(authority)
 	if sent, _ := splitHost(v.targetHost); name != sent && isPublic(name) && !v.warnedOfRedirect.Swap(true) {
@@ -91,7 +94,8 @@ func (v *visit) rename(value string) string {
 
 var linkTarget = regexp.MustCompile(`<[^>]*>`)
 
-// links rewrites a Link header. URLs outside angle brackets are identifiers of relations, and stay.
+// links rewrites a Link header. URLs outside angle brackets identify relation types, and are left
+// unchanged.
 func (v *visit) links(value string) string {
 	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + v.rename(link[1:]) })
 }
@@ -104,11 +108,12 @@ func (v *visit) refresh(value string) string {
 	return delay + v.rename(value[len(delay):])
 }
 
-// droppedDirectives make a browser use HTTPS, or report to an endpoint whose header is removed.
+// droppedDirectives are the Content-Security-Policy directives that are removed. They make a
+// browser use HTTPS, or send reports to an endpoint that is defined in a removed header.
 var droppedDirectives = setOf("upgrade-insecure-requests", "block-all-mixed-content", "report-to")
 
-// policy rewrites a Content-Security-Policy, so that it allows over HTTP what it allowed the site
-// over HTTPS.
+// policy rewrites a Content-Security-Policy header, so that the sources that the site could load
+// over HTTPS can be loaded over HTTP.
 func (v *visit) policy(value string) string {
 	var policies []string
 	for policy := range strings.SplitSeq(value, ",") {

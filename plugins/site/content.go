@@ -58,8 +58,8 @@ func (h *handler) open(root *os.Root, name string) (*os.File, fs.FileInfo, *tag,
 	return f, info, tag, nil
 }
 
-// send responds with the content of a file. Either the file already has the given encoding, or kind
-// is its content type and it may be compressed.
+// send responds with the content of a file. For a precompressed file, encoding names its encoding.
+// Otherwise kind is the file's content type, and send may compress the content.
 func (h *handler) send(w http.ResponseWriter, r *http.Request, root *os.Root, name, encoding, kind string) {
 	f, info, tag, err := h.open(root, name)
 	if err != nil {

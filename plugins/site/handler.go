@@ -88,7 +88,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 // fileName returns the name in Root that a URL refers to, and whether it may be served.
 func (h *handler) fileName(u *url.URL) (string, bool) {
 	// Programs disagree on whether a slash written as %2F is a separator, and NUL and the backslash
-	// have special meanings. No site needs them.
+	// have special meanings. No site needs these characters, so they are refused.
 	encoded := strings.ToLower(u.EscapedPath())
 	if strings.Contains(encoded, "%2f") || strings.ContainsAny(u.Path, "\x00\\") {
 		return "", false
@@ -102,12 +102,12 @@ func (h *handler) fileName(u *url.URL) (string, bool) {
 			return "", false
 		}
 	}
-	return name, strings.HasPrefix(u.Path, "/") && (h.Hidden || !hidden(name))
+	return name, strings.HasPrefix(u.Path, "/") && (h.Hidden || !isHidden(name))
 }
 
-// hidden reports whether name or one of its directories begins with a dot. Files in
-// .well-known are meant to be found (RFC 8615).
-func hidden(name string) bool {
+// isHidden reports whether name or one of its directories begins with a dot. Files in .well-known
+// are not hidden, since they are meant to be public (RFC 8615).
+func isHidden(name string) bool {
 	rest, _ := strings.CutPrefix(name, ".well-known/")
 	for part := range strings.SplitSeq(rest, "/") {
 		if strings.HasPrefix(part, ".") {

@@ -12,14 +12,14 @@ import (
 	"github.com/onelease/onelease/internal/protocol/secretfile"
 )
 
-// errSecret is the error for a file that is not served. Visitors cannot distinguish it from a
-// missing one.
+// errSecret is the error for a secret file. It wraps fs.ErrNotExist, so that visitors cannot
+// distinguish a secret file from a missing file.
 var errSecret = fmt.Errorf("the file is secret: %w", fs.ErrNotExist)
 
 const stateDir = "state directory"
 
-// openPublic opens a file or directory in root, unless it is secret. It examines the open file, so a
-// link that changes meanwhile cannot expose a key.
+// openPublic opens a file or directory in root, unless it is secret. It examines the file after
+// opening it, so a symbolic link that changes concurrently cannot expose a key.
 func openPublic(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	f, err := root.Open(name)
 	if err != nil {
@@ -37,7 +37,7 @@ func openPublic(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 }
 
 // statPublic is like root.Stat, but fails for secrets and for anything other than regular files and
-// directories. Opening others, such as a named pipe, could block forever.
+// directories. Opening a special file, such as a named pipe, could block forever.
 func statPublic(root *os.Root, name string) (fs.FileInfo, error) {
 	info, err := root.Stat(name)
 	if err != nil {
@@ -66,7 +66,8 @@ func secretKind(root *os.Root, name string, f *os.File, info fs.FileInfo) string
 	if kind := secretfile.Kind(f, info); kind != "" {
 		return kind
 	}
-	// Under a strict umask all files are private, so pages and well-known files are exempt.
+	// The password heuristic relies on file permissions. Under a strict umask no file is
+	// world-readable, so files of a known type and files in .well-known are exempt.
 	if typeOf(name, "") == "" && !strings.HasPrefix(name, ".well-known/") && secretfile.LooksLikePassword(f, info) {
 		return "password or token file"
 	}
@@ -124,7 +125,7 @@ func (s *Service) Secrets(ctx context.Context) (found []Secret, err error) {
 			return ctx.Err()
 		}
 		switch {
-		case name != "." && !s.Hidden && hidden(name+"/"):
+		case name != "." && !s.Hidden && isHidden(name+"/"):
 		case path.Base(name) == ".git":
 			found = append(found, Secret{name, "Git repository", true})
 		default:

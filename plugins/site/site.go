@@ -46,9 +46,9 @@ type Service struct {
 	MinToGzip backend.Size     `toml:"min-to-gzip" zero:"1" comment:"minimum size of text to compress"`
 }
 
-// defaultCSP keeps pages from being framed, and from loading anything from other origins, which
-// would reveal the site's readers to them. Inline scripts and styles are allowed, because they are
-// the author's own.
+// defaultCSP keeps other sites from framing the pages, and keeps the pages from loading anything
+// from other origins, which would reveal the site's readers to those origins. Inline scripts and
+// styles are allowed, because the site's author wrote them.
 const defaultCSP = "default-src 'self' 'unsafe-inline' data: blob:; frame-ancestors 'self'"
 
 // noCSP, as the value of Service.CSP, disables the header.
@@ -114,8 +114,8 @@ func (s *Service) check() error {
 	return nil
 }
 
-// Serve serves until ctx is canceled, as described at backend.HTTP. It fails if Check does, if Root
-// is a state directory, or if the port cannot be opened.
+// Serve serves until ctx is canceled, as described at backend.HTTP. It fails if Check fails, if
+// Root is a state directory, or if the port cannot be opened.
 func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if err := s.Check(); err != nil {
 		return err

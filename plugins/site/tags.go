@@ -22,8 +22,8 @@ type tags struct {
 type tag struct {
 	info fs.FileInfo
 	once sync.Once
-	text string // the hash
-	kind string // for Content-Type
+	text string // the content hash, for ETag
+	kind string // the content type
 	err  error
 }
 

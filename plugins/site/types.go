@@ -41,13 +41,13 @@ func typeOf(name, fallback string) string {
 	return fallback
 }
 
-// utf8Suffix ends the content types of text. Browsers give it precedence over an encoding declared
-// in the text.
+// utf8Suffix is the suffix of the content types for text. Browsers give it precedence over an
+// encoding declared in the text.
 const utf8Suffix = "; charset=utf-8"
 
 // contentType returns the content type of a file from its name and content. For text that is not
-// UTF-8 it omits the charset: old pages declare their own, and otherwise the browser must detect
-// it.
+// UTF-8 it omits the charset: old pages declare their own encoding, and otherwise the browser must
+// detect the encoding.
 func contentType(name string, f io.ReaderAt, size int64) string {
 	head := make([]byte, 1024) // a page must declare its encoding here (HTML, "Determining the character encoding")
 	n, _ := f.ReadAt(head, 0)
@@ -70,8 +70,8 @@ var charsetPatterns = map[string]*regexp.Regexp{
 	"text/css":  regexp.MustCompile(`^@charset "([^"]+)"`),
 }
 
-// declaresOtherCharset reports whether text declares an encoding other than UTF-8. Not all other
-// encodings are evident from the bytes.
+// declaresOtherCharset reports whether head declares an encoding other than UTF-8. The declaration
+// matters because text in another encoding can also be valid UTF-8.
 func declaresOtherCharset(kind string, head []byte) bool {
 	pattern := charsetPatterns[kind]
 	if pattern == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// A section is one tunnel of either format.
+// A section describes one tunnel, in either i2pd's or Java I2P's format.
 type section struct {
 	file    string
 	line    int
@@ -21,7 +21,7 @@ type section struct {
 
 	ignored []int   // lines that are not options, and that the router ignores
 	invalid []error // syntax errors, which matter unless the tunnel is skipped
-	// afterGap is set for a Java tunnel whose number follows a missing one.
+	// afterGap is set for a Java tunnel whose number comes after a gap in the numbering.
 	afterGap bool
 }
 
@@ -31,8 +31,8 @@ type option struct {
 	key, value string
 	line       int
 	raw        string // the value with a trailing comment, which i2pd does not strip
-	used       bool   // it was carried over or reported
-	misplaced  bool   // Java I2P ignores it, because the prefix "option." is missing or wrong
+	used       bool   // the option was converted or reported
+	misplaced  bool   // Java I2P ignores the option, because "option." is missing or wrong
 }
 
 func (s *section) find(key string) *option {
@@ -44,7 +44,7 @@ func (s *section) find(key string) *option {
 	return nil
 }
 
-// These limits bound the quadratic searches on a hostile file.
+// These limits bound the time that the quadratic searches take on a malicious file.
 const (
 	maxSections = 1024
 	maxOptions  = 1024
@@ -56,8 +56,8 @@ var (
 	javaPrefix      = regexp.MustCompile(`^tunnel\.\d+\.`)
 )
 
-// javaProperties are the keys that Java I2P reads without the prefix "option." (TunnelController.java).
-// It reads all others only with that prefix.
+// javaProperties are the keys that Java I2P reads without the prefix "option." (see
+// TunnelController.java). It reads all other keys only with that prefix.
 var javaProperties = []string{
 	"type", "name", "description", "configFile", "startOnLoad", "privKeyFile", "filterDefinition", "i2cpHost", "i2cpPort",
 	"targetHost", "targetPort", "spoofedHost", "interface", "listenPort", "targetDestination", "proxyList", "sharedClient",
@@ -101,7 +101,7 @@ func parse(file string, content []byte) ([]*section, error) {
 	return p.sections, nil
 }
 
-// markGaps finds the numbered tunnels that follow a missing number.
+// markGaps sets afterGap for the numbered tunnels that come after a gap in the numbering.
 func (p *parser) markGaps() {
 	for prefix, s := range p.byPrefix {
 		s.afterGap = prefix != ""
@@ -134,7 +134,7 @@ type parser struct {
 	file     string
 	java     bool
 	sections []*section
-	byPrefix map[string]*section // by name in i2pd's format
+	byPrefix map[string]*section // keyed by section name in i2pd's format
 }
 
 func (p *parser) parseLine(line string, number int) error {
@@ -192,7 +192,7 @@ func (p *parser) addJava(o *option, isOption bool) error {
 	}
 	o.key = key
 	if first := s.find(o.key); first != nil {
-		*first = *o // the last one wins in Java I2P
+		*first = *o // Java I2P uses the last occurrence of a key
 		return nil
 	}
 	return s.add(o)

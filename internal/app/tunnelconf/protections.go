@@ -14,7 +14,7 @@ import (
 
 // A protection is an option without which a site is more exposed.
 type protection struct {
-	off    []string // values that turn it off, besides the empty one
+	off    []string // values that disable the option, besides the empty string
 	reason string
 }
 
@@ -28,14 +28,14 @@ var (
 	isZero  = []string{"0"}
 )
 
-// protections maps lower-case keys to protections. Options that a format carries over are already
-// marked as used when they are looked up here.
+// protections maps lower-case option keys to protections. Options that the converter supports are
+// already marked as used when checkProtections looks them up.
 var protections = map[string]protection{
 	"i2cp.encryptleaseset":  {isFalse, encrypted},
 	"i2cp.leasesettype":     {[]string{"1", "3"}, encrypted},
 	"i2cp.leasesetauthtype": {isZero, encrypted},
 	"i2cp.leasesetsecret":   {nil, encrypted},
-	"i2cp.leasesetclient":   {nil, encrypted}, // a prefix
+	"i2cp.leasesetclient":   {nil, encrypted}, // matched as a prefix
 
 	"i2cp.dontpublishleaseset": {isFalse, "onelease up always publishes the LeaseSet"},
 	"explicitpeers":            {nil, "Onelease cannot restrict tunnels to given peers"},
@@ -78,8 +78,8 @@ func (t tunnel) checkProtections() {
 	}
 }
 
-// cannotKeep reports a lost protection. That is an error unless the operator has accepted the loss
-// with --drop name.
+// cannotKeep reports a protection that cannot be converted. It records an error, unless the
+// operator has accepted the loss with --drop name.
 func (t tunnel) cannotKeep(o *option, name, reason string) {
 	if o.used = true; slices.Contains(t.Drop, name) {
 		t.notef("%s was dropped: %s", name, reason)
@@ -88,7 +88,7 @@ func (t tunnel) cannotKeep(o *option, name, reason string) {
 	}
 }
 
-// visitors returns the b32 addresses of a list.
+// visitors returns the b32 addresses of the visitors that option o lists.
 func (t tunnel) visitors(o *option) (all []string) {
 	for i, entry := range strings.FieldsFunc(o.value, func(r rune) bool { return r == ',' || r == ';' || r == ' ' }) {
 		if hash, ok := parseVisitor(entry); ok {
@@ -125,7 +125,8 @@ func (t tunnel) allow(o *option) setting {
 	return setting{"allow", list}
 }
 
-// A rate is a limit of new streams, with the default of Java I2P's servers (TunnelController.java).
+// A rate is a limit on the rate of new streams. Its field java is the default for Java I2P's server
+// tunnels (see TunnelController.java).
 type rate struct {
 	option, setting string
 	java            int
@@ -149,8 +150,8 @@ func (t tunnel) rateLimits() (all []setting) {
 	return all
 }
 
-// uniqueLocal gives each visitor a loopback address where the source router does: for a loopback target, and
-// only on Linux.
+// uniqueLocal enables a separate loopback source address for each visitor in the cases where the
+// source router uses one: for a loopback target, and only on Linux.
 func (t tunnel) uniqueLocal(s *service, o *option) {
 	host, _, _ := net.SplitHostPort(s.address)
 	ip, err := netip.ParseAddr(host)
@@ -166,8 +167,8 @@ func (t tunnel) uniqueLocal(s *service, o *option) {
 	}
 }
 
-// isLoopbackName reports whether a host name is reserved for loopback, or has such an address in the
-// content of a hosts file. The import makes no DNS queries.
+// isLoopbackName reports whether a host name is reserved for loopback, or maps to a loopback
+// address in hosts, the content of a hosts file. It makes no DNS queries.
 func isLoopbackName(name, hosts string) bool {
 	name = strings.ToLower(name)
 	for line := range strings.Lines(strings.ToLower(hosts)) {

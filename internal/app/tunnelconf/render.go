@@ -124,7 +124,7 @@ func (d *document) site(s *site) {
 		d.set("target", service.scheme+"://"+service.address)
 		d.set("port", service.port)
 		d.set("default-port", service.defaultPort)
-		d.set("max-per-remote", -1) // neither router limits one visitor's concurrent streams
+		d.set("max-per-remote", -1) // neither source router limits a visitor's concurrent streams
 		for _, setting := range service.settings {
 			d.set(setting.key, setting.value)
 		}

@@ -31,12 +31,14 @@ type Options struct {
 	// router.
 	Routers    []upd.Router
 	OwnRouters []upd.OwnRouter
-	// DataDir is the source router's directory, to which the names of key files are relative. By default they
-	// are looked for beside the file.
+	// DataDir is the source router's data directory, against which the names of key files are
+	// resolved. By default they are resolved against the directory of the imported file.
 	DataDir string
-	// CopyKeys, if set, is a directory that gets private copies of the key files.
+	// CopyKeys, if set, is a directory into which the key files are copied with private
+	// permissions.
 	CopyKeys string
-	// Skip names sections to leave out, and Drop protections to give up.
+	// Skip names the sections to leave out. Drop names the protections whose loss the operator
+	// accepts.
 	Skip, Drop []string
 	// Include names Java tunnels to import although they have startOnLoad=false.
 	Include []string
@@ -53,11 +55,11 @@ type Result struct {
 // maxFile is the size limit of a file, in bytes.
 const maxFile = 4 << 20
 
-// Import converts the given files and directories, reading them in the same order as their router.
-// It writes only to Options.CopyKeys, and only on success. The error lists all problems of the
-// files that could be parsed.
+// Import converts the given files and directories, reading them in the same order as the source
+// router does. It writes only to Options.CopyKeys, and only on success. The error lists all the
+// problems found in the files that could be parsed.
 func Import(o Options, paths ...string) (*Result, error) {
-	hosts, _ := os.ReadFile("/etc/hosts") // only a note depends on it
+	hosts, _ := os.ReadFile("/etc/hosts") // the error is ignored, since only a note depends on the file
 	c := &converter{Options: o, findKeys: o.findKeys, hosts: string(hosts)}
 	var sections []*section
 	for _, path := range paths {
@@ -89,8 +91,9 @@ func Import(o Options, paths ...string) (*Result, error) {
 	return result, nil
 }
 
-// filesOf returns path, or the files of a directory that its router reads. It notes related files that are
-// not among all.
+// filesOf returns path if it is a file, and otherwise the files in that directory that the source
+// router reads. It adds a note for each related file or directory that is not read. all holds the
+// paths that the operator named.
 func (c *converter) filesOf(path string, all []string) (files []string, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -164,7 +167,7 @@ func (o Options) findKeys(s *section, name *option) (found keyFile, err error) {
 }
 
 func (o Options) keyPaths(s *section, name *option) (paths []string) {
-	dir, _ := filepath.Abs(cmp.Or(o.DataDir, filepath.Dir(s.file))) // an error shows as a missing file
+	dir, _ := filepath.Abs(cmp.Or(o.DataDir, filepath.Dir(s.file))) // an error is reported later as a missing file
 	dirs := []string{dir}
 	if o.DataDir == "" && strings.HasSuffix(dir, ".d") {
 		dirs = []string{filepath.Dir(dir)}

@@ -1,6 +1,6 @@
 // Package edgedir reads the data directory of an i2pd that serves as an edge: the only peer of an
-// Onelease router. It finds out how to connect to that i2pd, and whether it is suitable. It uses no
-// network.
+// Onelease router. It determines how to connect to that i2pd, and whether the i2pd is suitable. It
+// does not use the network.
 //
 //	edge, err := edgedir.Read("/var/lib/i2pd")
 //	err = edgedir.Refusal(edge.Findings(time.Now()))
@@ -26,9 +26,10 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// LinkAddress is the address to give a dummy interface on a machine without a public one. i2pd refuses
-// connections from loopback and private ranges. This address is in a block that is reserved for AS112
-// (RFC 7534), so it is not in those ranges and hides no I2P router.
+// LinkAddress is the address to assign to a dummy interface on a machine that has no public
+// address, since i2pd refuses connections from loopback and private ranges. LinkAddress is in a
+// block that is reserved for AS112 (RFC 7534), so it is outside those ranges and does not shadow
+// any I2P router.
 var LinkAddress = netip.MustParseAddr("192.175.48.201")
 
 // Files in i2pd's data directory.
@@ -52,9 +53,9 @@ const (
 // An Edge is a snapshot of an i2pd's data directory.
 type Edge struct {
 	Dir string
-	// Info is its RouterInfo, with a verified signature.
+	// Info is the i2pd's RouterInfo, with a verified signature.
 	Info *i2p.RouterInfo
-	// config holds the settings of i2pd.conf, such as "ntcp2.port", if that is in Dir.
+	// config holds the settings of i2pd.conf, such as "ntcp2.port", if that file is in Dir.
 	config map[string]string
 }
 
@@ -70,12 +71,12 @@ func Read(dir string) (*Edge, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, _ := userfile.Read(filepath.Join(dir, configFile), maxFileSize, "configuration") // it may be elsewhere
+	text, _ := userfile.Read(filepath.Join(dir, configFile), maxFileSize, "configuration") // the file may be in another directory
 	return &Edge{Dir: dir, Info: info, config: parseConfig(string(text))}, nil
 }
 
-// readInfo reads router.info. i2pd rewrites that file in place, several times as it starts, so a damaged
-// one is read again.
+// readInfo reads router.info. i2pd rewrites that file in place several times as it starts, so
+// readInfo retries if the content is invalid.
 func readInfo(dir string) (*i2p.RouterInfo, error) {
 	for attempt := 1; ; attempt++ {
 		b, err := userfile.Read(filepath.Join(dir, infoFile), i2p.MaxRouterInfo, "RouterInfo")
@@ -104,7 +105,8 @@ func unreadable(dir string, err error) *Finding {
 	return &Finding{Unreadable, true, "cannot read the edge's directory: " + err.Error(), fix}
 }
 
-// parseConfig returns the settings of an i2pd.conf. Keys in a section have its name as their prefix.
+// parseConfig returns the settings of an i2pd.conf. Keys in a section are prefixed with the
+// section's name.
 func parseConfig(text string) map[string]string {
 	settings, prefix := map[string]string{}, ""
 	for line := range strings.Lines(text) {
@@ -125,15 +127,16 @@ func (e *Edge) Network() int {
 	return id
 }
 
-// ntcp2 returns the edge's NTCP2 addresses. Those of a firewalled router have only a static key.
+// ntcp2 returns the edge's NTCP2 addresses. The addresses of a firewalled router contain only a
+// static key.
 func (e *Edge) ntcp2() []i2p.RouterAddress {
 	return slices.DeleteFunc(slices.Clone(e.Info.Addresses), func(a i2p.RouterAddress) bool { return a.Style != "NTCP2" })
 }
 
-// Target returns the edge's RouterInfo with a single address: the one to connect to. The result has
-// no valid signature. at overrides the address if it is valid. Otherwise only one of local, the
-// machine's own addresses, is chosen, so that no RouterInfo can direct us to another machine. Errors are
-// Findings.
+// Target returns the edge's RouterInfo with only the address to connect to. The result has no valid
+// signature. If at is valid, it overrides the address. Otherwise the address is chosen from local,
+// the machine's own addresses, so that a RouterInfo cannot direct the connection to another
+// machine. Errors are Findings.
 func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, error) {
 	addresses := e.ntcp2()
 	if len(addresses) == 0 {
@@ -157,7 +160,7 @@ func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, e
 				"set port = 23456 in " + filepath.Join(e.Dir, configFile) + " and restart i2pd, or give --edge-address"}
 		}
 	}
-	if options["i"] == "" { // a firewalled i2pd keeps listening, but withdraws its IV
+	if options["i"] == "" { // a firewalled i2pd still listens, but does not publish its IV
 		iv, err := e.readIV()
 		if err != nil {
 			return nil, unreadable(e.Dir, err)
@@ -170,7 +173,8 @@ func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, e
 	return &target, nil
 }
 
-// localHost returns an IPv4 address of this machine from which the edge accepts connections, or zero.
+// localHost returns an IPv4 address of this machine from which the edge accepts connections, or the
+// zero Addr if there is none.
 func (e *Edge) localHost(published, local []netip.Addr) netip.Addr {
 	for _, host := range published {
 		if slices.Contains(local, host) || host.IsLoopback() {

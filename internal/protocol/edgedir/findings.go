@@ -15,7 +15,8 @@ type Finding struct {
 	Kind Kind
 	// Refused is true if the edge must not or cannot be used, and false for a warning.
 	Refused bool
-	// Problem states the cause. Fix is the line of i2pd.conf or the command that removes it.
+	// Problem states the cause. Fix is the line of i2pd.conf or the command that solves the
+	// problem.
 	Problem, Fix string
 }
 
@@ -43,8 +44,9 @@ const (
 
 const (
 	publicNetwork = 2
-	// minVersion is the API version of i2pd 2.54, the first that never picks a router with the flag G as
-	// a hop. An older edge would name our identity to the network.
+	// minVersion is the API version of i2pd 2.54, the first release that never selects a router
+	// with the capability G as a hop. An older edge would reveal the Onelease router's identity to
+	// the network.
 	minVersion = 64
 	// staleAge is twice the interval at which a running i2pd renews its RouterInfo.
 	staleAge = 80 * time.Minute

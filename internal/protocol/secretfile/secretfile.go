@@ -1,7 +1,7 @@
-// Package secretfile recognises the files that must never be served to visitors: keys, state, access
-// files, tokens and configuration. It goes by content where a file has a format, so that copies and
-// renamed files are recognised too, and so that it works in a plugin, which knows none of the host's
-// paths.
+// Package secretfile recognises the files that must never be served to visitors: keys, state,
+// access files, tokens and configuration. Files that have a known format are recognised by their
+// content. That covers copies and renamed files, and also works in a plugin, which knows none of
+// the host's paths.
 //
 //	if kind := secretfile.Kind(f, info); kind != "" {
 //		return fmt.Errorf("%s is a %s", name, kind)
@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	// maxSize is the size up to which a file's whole content is examined. Larger files are recognised
-	// only by their first headSize bytes.
+	// maxSize is the size up to which a file's whole content is examined. Larger files are
+	// recognised only by their first headSize bytes.
 	maxSize  = 64 << 10
 	headSize = 64
 )
 
-// prefixes are the first bytes of stored formats.
+// prefixes are the first bytes of the secret file formats.
 var prefixes = []struct{ prefix, kind string }{
 	{"onelease ledger\n", "state file"},
 	{"onelease-sessions ", "session store"},
@@ -38,7 +38,8 @@ var prefixes = []struct{ prefix, kind string }{
 	{"# Users of a SAM bridge", "file of SAM users"},
 }
 
-// patterns match text formats. Each is tried only on text that contains its marker.
+// patterns match the secret text formats. Each pattern is tried only on text that contains its
+// marker.
 var patterns = []struct {
 	marker  string
 	pattern *regexp.Regexp
@@ -51,8 +52,9 @@ var patterns = []struct {
 	{`"key"`, regexp.MustCompile(`(?s)\A\s*\{\s*"version"\s*:.*"key"\s*:\s*"[\w+/]{43}="`), "access file"},
 }
 
-// Kind returns a name such as "key file" for a regular file that is secret, and "" for any other.
-// Files that this process has read as secrets or configuration count whatever they contain.
+// Kind returns a description such as "key file" for a regular file that is secret, and "" for any
+// other file. A file that this process has read as a secret or as configuration is secret
+// regardless of its content.
 func Kind(f io.ReaderAt, info fs.FileInfo) string {
 	if kind := userfile.Protected(info); kind != "" {
 		return kind
@@ -86,8 +88,9 @@ func kindOf(content []byte) string {
 	return ""
 }
 
-// configKeys are top-level keys of the roles' configuration files. Other programs use some of them
-// too, so a file counts only if it has two, or a table that names a service or router.
+// configKeys are top-level keys of Onelease's configuration files. Other programs use some of the
+// same keys, so a file counts as configuration only if it contains at least two of the keys, or a
+// table that names a service or router.
 var configKeys = []string{
 	"dir", "keys", "router", "own-router", "service", "site", "frontend", "balancers", "listen", "admin",
 	"plugins", "sam", "network", "clients", "users", "passphrase-file", "identity-file", "drain-limit", "address",
@@ -124,8 +127,9 @@ func namesServiceOrRouter(value any) bool {
 // maxPassword is the largest size of a file for which LooksLikePassword reports true.
 const maxPassword = 1 << 10
 
-// LooksLikePassword reports whether a file is one short line that other users cannot read. Passwords,
-// passphrases and admin tokens have no other format, and Onelease accepts them only in such files.
+// LooksLikePassword reports whether a file consists of one short line and is not world-readable.
+// Passwords, passphrases and admin tokens have no recognisable format, but Onelease accepts them
+// only in such files.
 func LooksLikePassword(f io.ReaderAt, info fs.FileInfo) bool {
 	if info.Size() == 0 || info.Size() > maxPassword || info.Mode().Perm()&0o004 != 0 {
 		return false
@@ -135,17 +139,18 @@ func LooksLikePassword(f io.ReaderAt, info fs.FileInfo) bool {
 	return !bytes.ContainsAny(bytes.Trim(userfile.Text(content[:n]), "\r\n"), "\r\n")
 }
 
-// stateMarkers are files of which every state directory has at least one: that of onelease up, a
-// cluster node, or a router (also i2pd's).
+// stateMarkers are file names that identify a state directory. The state directory of "onelease
+// up", of a cluster node, or of a router (including i2pd) contains at least one of these files.
 var stateMarkers = []string{"ledger.bin", "destination.dat", "node.key", "raft.db", "router.keys", "router.access"}
 
 // IsStateDir reports whether dir holds the state of a site, node or router. Everything below it is
 // secret, since even a list of peers identifies a router.
 func IsStateDir(dir string) bool {
-	has := func(name string) bool {
+	exists := func(name string) bool {
 		_, err := os.Lstat(filepath.Join(dir, name))
 		return err == nil
 	}
-	// An embedded router behind an edge has only its caches, and a site may well have one of those names.
-	return slices.ContainsFunc(stateMarkers, has) || has("netdb") && has("peers.json")
+	// The directory of an embedded router behind an edge contains only two caches. Both must exist,
+	// because an ordinary site may contain a file with either name.
+	return slices.ContainsFunc(stateMarkers, exists) || exists("netdb") && exists("peers.json")
 }

@@ -1,6 +1,6 @@
-// Package edgetest models an i2pd that serves as an edge, for tests that cannot run the real one. The
-// model is an Onelease router that carries transit, with a data directory like i2pd's. The tests in
-// test/ownrouters check the same behaviour against i2pd.
+// Package edgetest models an i2pd that serves as an edge, for tests that cannot run a real i2pd.
+// The model is an Onelease router that accepts transit tunnels, with a data directory like i2pd's.
+// The tests in test/ownrouters check the same behaviour against i2pd.
 //
 //	edge := edgetest.Start(t, network, "edge")
 //	r, err := router.Start(ctx, router.Config{Dir: dir, Edge: edge.Dir})
@@ -27,19 +27,19 @@ import (
 
 // An Edge is a model of an i2pd in a private network.
 type Edge struct {
-	// Dir is its data directory.
+	// Dir is the edge's data directory.
 	Dir string
-	// Hung stalls all of its connections while it is true, and CutOff those to the network. Both need
-	// privatenet.Config.Sockets.
+	// While Hung is true, all of the edge's connections stall. While CutOff is true, only its
+	// connections to the network stall. Both require privatenet.Config.Sockets.
 	Hung, CutOff atomic.Bool
-	// Config is used by each Start, and may be changed before it.
+	// Config is the router's configuration. It may be changed before each call to Start.
 	Config router.Config
 
 	tb     testing.TB
 	router *router.Router
 }
 
-// Start adds an edge to a network. It stops when the test ends.
+// Start adds an edge to a network. The edge stops when the test ends.
 func Start(tb testing.TB, network *privatenet.Network, name string) *Edge {
 	e := &Edge{Dir: tb.TempDir(), Config: network.Config(name, router.Config{}), tb: tb}
 	if sockets := e.Config.Network.Sockets; sockets != nil {
@@ -59,19 +59,20 @@ func (e *Edge) Start() {
 	testkit.WriteFile(e.tb, filepath.Join(e.Dir, "router.info"), e.router.Info().Bytes(), 0o640)
 }
 
-// Kill closes the edge's connections, and forgets its tunnels.
+// Kill closes the edge's connections, and discards its tunnels.
 func (e *Edge) Kill() { _ = e.router.Close() }
 
 // Router returns the running router.
 func (e *Edge) Router() *router.Router { return e.router }
 
-// WriteDir returns the data directory of a suitable i2pd on the public network that does not run, after
-// change has modified its RouterInfo. Its address is 127.0.0.1:9. change may be nil.
+// WriteDir creates the data directory of an i2pd on the public network that is suitable as an edge
+// but is not running, and returns its path. The i2pd's address is 127.0.0.1:9. If change is not
+// nil, it is called to modify the RouterInfo before signing.
 func WriteDir(tb testing.TB, change func(*i2p.RouterInfo)) string {
 	keys := testkit.Must(ntcp2.GenerateKeys())
 	info := i2p.RouterInfo{
 		Published: time.Now(), Addresses: []i2p.RouterAddress{keys.Address(netip.MustParseAddrPort("127.0.0.1:9"))},
-		Options: maps.Clone(suitable),
+		Options: maps.Clone(suitableOptions),
 	}
 	if change != nil {
 		change(&info)
@@ -80,7 +81,7 @@ func WriteDir(tb testing.TB, change func(*i2p.RouterInfo)) string {
 	return filepath.Dir(testkit.TempFile(tb, "router.info", string(signed.Bytes()), 0o640))
 }
 
-var suitable = i2p.Mapping{"caps": "XR", "netId": "2", "router.version": "0.9.68"}
+var suitableOptions = i2p.Mapping{"caps": "XR", "netId": "2", "router.version": "0.9.68"}
 
 // faultySockets stall according to an Edge's Hung and CutOff.
 type faultySockets struct {
@@ -102,7 +103,8 @@ func (s faultySockets) wrap(conn net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Only a router behind the edge dials without an address of its own.
+	// Only a router behind the edge dials without an address of its own, and so connects from
+	// 127.0.0.1.
 	remote, _ := conn.RemoteAddr().(*net.TCPAddr)
 	closed := make(chan struct{})
 	return &faultyConn{conn, s.edge, remote != nil && remote.IP.Equal(net.IPv4(127, 0, 0, 1)), closed, sync.OnceFunc(func() { close(closed) })}, nil
