@@ -51,9 +51,12 @@ func fromInproxy(h http.Header) bool {
 // prefix and by full name. All entries are in lower case.
 var (
 	requestPrefixes = []string{
-		"x-i2p-",       // the visitor's identity; i2pd strips "X-I2P" too, Java I2P the three names
-		"x-forwarded-", // normally set by a reverse proxy; the target would trust them because we are local
-		"x-auth-request-", "x-ssl-client-",
+		// These headers identify the visitor. i2pd also strips the whole prefix, and Java I2P
+		// strips the three identity headers.
+		"x-i2p-",
+		// A reverse proxy normally sets these headers. The target would trust them, because the
+		// request comes from a local address.
+		"x-forwarded-", "x-auth-request-", "x-ssl-client-",
 	}
 	requestNames = setOf(
 		// Proxies and hosting providers use these headers for the client's address or host.
