@@ -139,14 +139,14 @@ func (r *Router) edgeIsToBlame(hops []tunnel.Hop, err error) bool {
 // an operator's edges would show each other's failures.
 type edgeSiblings struct {
 	mu     sync.Mutex
-	byPool map[*Pool][]i2p.Hash
+	byPool map[*tunnel.Pool][]i2p.Hash
 }
 
 // maxEdgeSiblings limits how many routers one Destination can keep out of the exploratory tunnels.
 const maxEdgeSiblings = i2p.MaxLeases * 4
 
 // avoid records a pool's siblings, or forgets them if there are none.
-func (r *Router) avoid(p *Pool, siblings []i2p.Hash) {
+func (r *Router) avoid(p *tunnel.Pool, siblings []i2p.Hash) {
 	if r.edge == nil {
 		return
 	}
@@ -154,7 +154,7 @@ func (r *Router) avoid(p *Pool, siblings []i2p.Hash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byPool == nil {
-		s.byPool = map[*Pool][]i2p.Hash{}
+		s.byPool = map[*tunnel.Pool][]i2p.Hash{}
 	}
 	if delete(s.byPool, p); len(siblings) > 0 {
 		s.byPool[p] = slices.Clone(siblings[:min(len(siblings), maxEdgeSiblings)])
@@ -162,16 +162,18 @@ func (r *Router) avoid(p *Pool, siblings []i2p.Hash) {
 	r.exploratory.Pool.Direct(false, slices.Concat(slices.Collect(maps.Values(s.byPool))...))
 }
 
+// Direct and Close have value receivers, like the promoted methods that earlier releases had.
+
 // Direct is like tunnel.Pool.Direct. Behind an edge, the exploratory tunnels avoid the routers too.
-func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
+func (p Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.Pool.Direct(directed, avoid)
-	p.r.avoid(p, avoid)
+	p.r.avoid(p.Pool, avoid)
 }
 
 // Close destroys the pool's tunnels.
-func (p *Pool) Close() {
+func (p Pool) Close() {
 	p.Pool.Close()
-	p.r.avoid(p, nil)
+	p.r.avoid(p.Pool, nil)
 }
 
 // Availability describes whether a router can carry traffic. Only an edge changes it.
