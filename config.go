@@ -79,8 +79,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// KeysFile is the file in Config.Dir that has the keys of a Node without Config.Keys. i2p.ReadKeyFile
-// reads it.
+// KeysFile is the name of the file in Config.Dir that stores a Node's keys if Config.Keys is not
+// set. Use i2p.ReadKeyFile to read it.
 const KeysFile = site.KeysFile
 
 // Visitors holds the settings for serving many visitors. Zero means the default. All but MaxStreams
@@ -97,7 +97,8 @@ type Visitors struct {
 	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, never move slow transfers to faster tunnels"`
 }
 
-// Validate returns an error for the first setting that is invalid, or has no effect on this kind of router.
+// Validate returns an error for the first setting that is invalid, or that has no effect on the
+// given kind of router.
 func (v Visitors) Validate(ownRouters bool) error { return site.Visitors(v).Validate(ownRouters) }
 
 // Names lists the sources of host names. The zero value has none. See docs/keys.md.
@@ -107,8 +108,8 @@ type Names struct {
 	// Subscriptions are URLs of hosts.txt feeds in I2P, for names that Hosts lack. A transient
 	// Destination fetches them.
 	Subscriptions []string `toml:"subscriptions" flag:"subscription" value:"URL" example:"http://reg.i2p/hosts.txt" comment:"URL of a hosts.txt feed to fetch over I2P twice a day"`
-	// HostsCache is the file that keeps the names from Subscriptions across restarts. By default it is in
-	// Config.Dir.
+	// HostsCache is the file that stores the names from Subscriptions across restarts. By default
+	// it is in Config.Dir.
 	HostsCache string `toml:"hosts-cache" value:"file" example:"/var/lib/onelease/subscribed.txt" comment:"file that keeps subscribed names across restarts"`
 }
 

@@ -15,17 +15,18 @@ import (
 
 // HostingConfig configures a Hosting.
 type HostingConfig struct {
-	// Routers are stock routers as in Config, with at least one member and one publisher but no Refuge, or
-	// Onelease routers, each with Own.Dial or Own.Running. Their Dir is not used.
+	// Routers are either stock routers or Onelease routers. Stock routers are configured as in
+	// Config, and must include at least one member and one publisher, but no Refuge. Each Onelease
+	// router must set Own.Dial or Own.Running. The routers' Dir fields are not used.
 	Routers []Router
-	// Frontends are a cluster's remote frontends that accept guests. They are used instead of Routers, or
-	// with them.
+	// Frontends are a cluster's remote frontends that accept tenants (guests). They may be used
+	// instead of Routers, or in addition to Routers.
 	Frontends []RemoteFrontend
 	// Dir is a guest's directory from "onelease cluster join". Its certificate is presented to the
 	// Frontends whose TLS is nil.
 	Dir string
-	// Members is the number of routers that serve each Destination: 2 if 0, and at most all. Destinations
-	// are spread over the routers.
+	// Members is the number of routers that serve each Destination. The default is 2, and it is
+	// capped at the number of routers. Destinations are distributed across the routers.
 	Members int
 	// Policy is the policy of each Destination's balancer. Its Tunnels default to 2 per member, unless
 	// Opening.Options set a quantity.
@@ -33,12 +34,12 @@ type HostingConfig struct {
 	// AllowShorterTunnels is as in Config. It also confirms an outbound.length below inbound.length,
 	// and a negative lengthVariance, in Opening.Options.
 	AllowShorterTunnels bool
-	// Near delivers traffic between the Hosting's Destinations within the process, as a router does for
-	// its clients. Through the network such traffic can stall for two minutes when both ends lose the same
-	// router.
+	// Near delivers traffic between the Hosting's Destinations within the process, as a router does
+	// for its clients. If such traffic goes through the network instead, it can stall for two
+	// minutes when both ends lose the same router.
 	Near bool
-	// Max limits the number of Destinations: 1000 if 0. MaxPerOwner limits those of one Opening.Owner: Max
-	// if 0.
+	// Max limits the number of Destinations, and defaults to 1000. MaxPerOwner limits the number of
+	// Destinations with the same Opening.Owner, and defaults to Max.
 	Max, MaxPerOwner int
 	// Logger is as in Config. Destinations appear at debug level only.
 	Logger *slog.Logger
@@ -46,9 +47,9 @@ type HostingConfig struct {
 	Names Names
 }
 
-// A RemoteFrontend is a frontend process that accepts guests ("onelease frontend --guests"). It runs a
-// frontend for each Destination of a Hosting, while keys, balancers and streams stay in this process.
-// The Hosting reconnects to it after a failure.
+// A RemoteFrontend is a frontend process that accepts tenants ("onelease frontend --guests"). It
+// runs a frontend for each Destination of a Hosting, while keys, balancers and streams stay in this
+// process. The Hosting reconnects to it after a failure.
 type RemoteFrontend struct {
 	// Name is the name in the frontend's certificate.
 	Name string
@@ -64,8 +65,8 @@ type RemoteFrontend struct {
 	Member, Publisher bool
 }
 
-// A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory and
-// stores nothing. It is safe for concurrent use.
+// A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory
+// and writes nothing to disk. It is safe for concurrent use.
 type Hosting struct{ hosting *site.Hosting }
 
 // NewHosting returns a Hosting without Destinations. The error is ErrConfig.

@@ -37,7 +37,8 @@ func layerOf(pkg string) (folder string, layer int) {
 	return folder, layer
 }
 
-// TestLayers checks that each package imports only its own layer and those below it. Test files are exempt.
+// TestLayers checks that each package imports only its own layer and the layers below it. Test
+// files are exempt.
 func TestLayers(t *testing.T) {
 	const module = "github.com/onelease/onelease"
 	relative := func(pkg string) (string, bool) {

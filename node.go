@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/internal/site"
 )
 
-// A Node is a running Destination, with all its parts in this process. It implements backend.Node, the
-// interface that a Service uses.
+// A Node is a running Destination, with all its parts in this process. It implements backend.Node,
+// the interface that a Service uses.
 type Node struct {
 	site   *site.Site
 	config Config
@@ -63,10 +63,10 @@ func (n *Node) Listen(port uint16) (net.Listener, error) {
 	return n.Host().Listen(port)
 }
 
-// DialContext connects to another Destination, and fits http.Transport.DialContext. The address is
-// "name:port". The name is a b32 address, a Destination in base64, or a host name from Config.Names or
-// from a stock router's address book. It waits for the Node's tunnels, so Ready is not needed. See
-// backend.Host.DialContext for its errors.
+// DialContext connects to another Destination, and can be used as http.Transport.DialContext. The
+// address is "name:port". The name is a b32 address, a Destination in base64, or a host name from
+// Config.Names or from a stock router's address book. DialContext waits for the Node's tunnels, so
+// there is no need to call Ready first. See backend.Host.DialContext for its errors.
 func (n *Node) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	return n.Host().DialContext(ctx, network, address)
 }
@@ -122,9 +122,9 @@ func (n *Node) Frontend(name string) *frontend.Frontend { return n.site.Frontend
 // the drained router are served. The router must be a member, and not the last one.
 func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on) }
 
-// ChangeRouters adds routers and removes others by name while the Node runs. A router that is both
-// removed and added is replaced. The visitors of a removed router move to the others as after a loss, so
-// Drain it first.
+// ChangeRouters adds routers, and removes routers by name, while the Node runs. A router that is
+// both removed and added is replaced. The visitors of a removed router move to the remaining
+// routers as if the router had failed, so call Drain first.
 //
 // The result must be valid as Config.Routers, and of the same kind as before. Otherwise, and always
 // with Balancers or a Cluster, the error is ErrConfig and nothing changes.

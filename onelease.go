@@ -5,9 +5,10 @@
 //	fmt.Println("http://" + node.Destination().Base32())
 //	err = backend.HTTP(80, handler).Serve(ctx, node)
 //
-// Dir stores the keys, so the address stays the same across restarts. OwnRouter embeds an I2P router,
-// which joins the public network unless Config.Network names a private one. [Node.Ready] waits until
-// visitors can find the site. [Node.Listen] returns a net.Listener for other protocols.
+// Dir stores the keys, so the address stays the same across restarts. OwnRouter embeds an I2P
+// router, which joins the public network unless Config.Network names a private network.
+// [Node.Ready] waits until visitors can find the site. [Node.Listen] returns a net.Listener for
+// other protocols.
 //
 // A client dials, from the same Node or another:
 //
@@ -16,8 +17,9 @@
 //
 // # Routers
 //
-// A Destination can use several routers, so that it survives the loss of one. They may be stock routers,
-// i2pd or Java I2P, reached by I2CP. Members serve visitors, and publishers publish the LeaseSet:
+// A Destination can use several routers, so that it survives the loss of a router. The routers may
+// be stock routers (i2pd or Java I2P), which are reached over I2CP. Members serve visitors, and
+// publishers publish the LeaseSet:
 //
 //	node, err := onelease.Start(onelease.Config{Dir: "site", Routers: []onelease.Router{
 //		{Name: "a", Addr: "127.0.0.1:7654", Member: true},
@@ -25,9 +27,10 @@
 //		{Name: "c", Addr: "127.0.0.1:7674", Publisher: true},
 //	}})
 //
-// Or they are Onelease routers, in this process or in others: see [OwnRouter]. These are new, and
-// docs/security.md explains what that means for anonymity. [Node.ChangeRouters] adds and removes routers
-// at run time. Package test/embedded has simulated routers for tests.
+// Alternatively, the routers may be Onelease routers, in this process or in other processes: see
+// [OwnRouter]. Onelease routers are a new implementation, and docs/security.md explains what that
+// means for anonymity. [Node.ChangeRouters] adds and removes routers at run time. Package
+// test/embedded provides simulated routers for tests.
 //
 // # Services
 //
@@ -42,8 +45,8 @@
 //
 // # Many Destinations
 //
-// A program that opens and closes Destinations, such as one for each user, uses a [Hosting] instead of a
-// Node. Its Destinations share only the routers.
+// A program that opens and closes Destinations, for example one for each user, uses a [Hosting]
+// instead of a Node. The Destinations of a Hosting share only the routers.
 //
 //	hosting, err := onelease.NewHosting(onelease.HostingConfig{Routers: routers})
 //	d, err := hosting.Open(ctx, onelease.Opening{}) // new keys, not published
@@ -53,8 +56,8 @@
 //
 // # Parts
 //
-// On either kind of router a Node consists of a balancer, a frontend for each router, and a backend that
-// runs the service. Packages balancer, frontend and backend run these parts in separate processes or
-// machines, and [Config.Cluster] joins such a cluster. A program that imports this package does not link
-// Raft, unless it runs several balancers itself ([Config.Balancers]).
+// On either kind of router a Node consists of a balancer, a frontend for each router, and a backend
+// that runs the service. Packages balancer, frontend and backend run these parts in separate
+// processes or machines, and [Config.Cluster] joins such a cluster. A program that imports this
+// package does not link Raft, unless it runs several balancers itself ([Config.Balancers]).
 package onelease

@@ -53,8 +53,8 @@ type Router struct {
 }
 
 // An OwnRouter is an Onelease router. The Node, not the router, holds the Destination's encrypted
-// sessions. So when one router is lost, visitors continue on the others within a few round trips, even
-// those that publish no LeaseSet, such as browsers.
+// sessions. When a router is lost, visitors therefore continue on the remaining routers within a
+// few round trips. That includes visitors that publish no LeaseSet, such as browsers.
 type OwnRouter struct {
 	// Dial connects to "onelease router", which may run on another machine. The connection must be
 	// private: see package i2p/router/link.

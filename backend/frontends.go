@@ -143,8 +143,8 @@ const (
 	refusedRetryDelay = 30 * time.Second
 )
 
-// maxLinkPingInterval is the longest interval between PINGs on a connection. A frontend declares a named
-// backend lost after 2 s of silence.
+// maxLinkPingInterval is the longest interval between PINGs on a connection. A frontend declares a
+// named backend lost after 2 s of silence.
 const maxLinkPingInterval = 500 * time.Millisecond
 
 // A frontendConn is the connection to one frontend, reestablished whenever it is lost.

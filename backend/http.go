@@ -278,8 +278,8 @@ var (
 	_ http.Hijacker = (*earlyAnswer)(nil)
 )
 
-// firstRequestTimeout limits the wait for the first request on a connection that was accepted just before
-// shutdown.
+// firstRequestTimeout limits the wait for the first request on a connection that was accepted just
+// before shutdown.
 const firstRequestTimeout = 5 * time.Second
 
 // firstRequests tracks the connections of an http.Server whose first request has not reached the

@@ -9,12 +9,13 @@ import (
 	"sync/atomic"
 )
 
-// net/http adds a Date header, which reveals the machine's clock. A datelessWriter prevents that in a
-// handler's responses, and an httpConn in the one that net/http sends without calling the handler.
+// net/http adds a Date header, which reveals the machine's clock. A datelessWriter suppresses the
+// header in a handler's responses. An httpConn suppresses it in the response that net/http sends
+// without calling the handler.
 
-// A datelessWriter sends a Date header only if the handler has set one, even if the handler has
-// cleared the header map, as httputil.ReverseProxy does. It has the optional methods of net/http's own
-// ResponseWriter.
+// A datelessWriter sends a Date header only if the handler has set it. That holds even if the
+// handler has cleared the header map, as httputil.ReverseProxy does. A datelessWriter implements
+// the same optional methods as net/http's ResponseWriter.
 type datelessWriter struct{ http.ResponseWriter }
 
 func (w datelessWriter) omitDate() {

@@ -24,8 +24,8 @@ func (h *Host) AddFrontend(config Frontend) error {
 	return nil
 }
 
-// RemoveFrontend detaches the Host from the frontend of that name, if there is one. Its visitors migrate as
-// after a loss.
+// RemoveFrontend detaches the Host from the named frontend, if it exists. The frontend's visitors
+// migrate as if the frontend had failed.
 func (h *Host) RemoveFrontend(name string) {
 	f, ok := h.transport.(*frontends)
 	if !ok {

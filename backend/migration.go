@@ -16,8 +16,8 @@ const (
 	// migrationTimeout is how long a peer of a lost frontend is pinged. i2pd and Java I2P replace a
 	// session only once it is 120 s old.
 	migrationTimeout = 150 * time.Second
-	// streamMigrationTimeout replaces migrationTimeout for a peer with streams, which wait this long for an ack
-	// (streaming.Config.GiveUp).
+	// streamMigrationTimeout replaces migrationTimeout for a peer with open streams, because
+	// streams wait this long for an ack (streaming.Config.GiveUp).
 	streamMigrationTimeout = 5 * time.Minute
 	// maxPingInterval is the longest interval between two pings to a peer.
 	maxPingInterval = 8 * time.Second

@@ -117,9 +117,9 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 // pong arrives through the right frontend, completes the session and proves its identity. From then
 // on it is an ordinary peer.
 //
-// Datagrams wait until the pong arrives or is overdue, and are then sent anyway, since a peer
-// without streams, like some Java I2P clients, answers no pings. Datagrams sent searchRetryDelay later
-// try the next frontend.
+// Datagrams are held until the pong arrives or is overdue. They are sent in either case, since a
+// peer that does not support streams, like some Java I2P clients, answers no pings. Datagrams that
+// are sent searchRetryDelay later try the next frontend.
 type search struct {
 	peer    *peer
 	dest    i2p.Destination

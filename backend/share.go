@@ -207,8 +207,8 @@ func (f *frontends) announceSYN(c *frontendConn, p sam.Packet) {
 	}
 }
 
-// followAndAnnounceLocked is like followLocked for a packet that this backend has received itself. It
-// notifies the other backends if the peer has changed frontend.
+// followAndAnnounceLocked is like followLocked, but for a packet that this backend has received
+// itself. It notifies the other backends if the peer has moved to another frontend.
 func (f *frontends) followAndAnnounceLocked(p *peer, c *frontendConn, now time.Time) {
 	joined := p.joined
 	f.followLocked(p, c, now)

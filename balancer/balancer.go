@@ -189,7 +189,9 @@ func (b *Balancer) Run(ctx context.Context) error {
 		context.AfterFunc(ctx, b.own.Load().Close)
 	}
 	var failures quietlog.Repeats
-	select { // + Drop a stale signal. The first step checks the leadership itself, and the signal would undo that step.
+	// Drop a stale signal. The first step checks the leadership itself, and the signal would undo
+	// that step.
+	select {
 	case <-b.cfg.Store.LeaderCh():
 	default:
 	}
@@ -373,7 +375,9 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	b.merged, b.mergedAt, b.netDB = nil, time.Time{}, netDB{}
 	if last := state.Destination(b.hash).Merged; last.Seq != 0 {
 		b.mergedAt = earlier(b.localLocked(time.Unix(int64(last.Published), 0), now), now)
-		b.scheduleLookupLocked(now) // + An earlier leader published the LeaseSet, and there may be no publisher to publish another, so schedule the lookup here.
+		// An earlier leader published the LeaseSet, and there may be no publisher to publish
+		// another, so schedule the lookup here.
+		b.scheduleLookupLocked(now)
 	}
 	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
 	b.firstPool, b.rotateAt = time.Time{}, time.Time{}

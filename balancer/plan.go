@@ -151,7 +151,8 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	if publishers == 0 || len(leases) == 0 || !b.successor.IsZero() {
 		return pendingLeaseSet{}, false
 	}
-	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true} // + The published LeaseSet is issued rarely, so it always comes with a fallback.
+	// The published LeaseSet is issued rarely, so it always comes with a fallback.
+	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true}
 	if due := b.mergedDueLocked(now, d); due.After(now) {
 		*next = earlier(*next, due)
 		return pendingLeaseSet{}, false

@@ -30,9 +30,10 @@ const (
 
 var errBridgeSilent = fmt.Errorf("the SAM bridge does not answer within %v", bridgeTimeout)
 
-// This module requires sam3 v0.32.32, because its v0.33 releases connect to local router consoles when
-// the process starts. Other requirements of a program may still select a later version, which takes
-// its key types from module i2pkeys. This file therefore names no key type, and works with both.
+// This module requires sam3 v0.32.32, because sam3's v0.33 releases connect to local router
+// consoles when the process starts. A program's other requirements may still select a later
+// version, which takes its key types from module i2pkeys. This file therefore names no key type,
+// and works with both versions.
 //
 // In later versions, RawSession.WriteTo formats an address with its String method, which returns
 // the b32 address by default. Bridges require base64 there.

@@ -38,7 +38,8 @@ var (
 
 // Config configures a Client. Name and Balancers must be set.
 type Config struct {
-	// Name is the backend's name, as in its certificate: 1 to 64 characters from a-z, 0-9, ".", "_" and "-".
+	// Name is the backend's name, as in its certificate: 1 to 64 characters from a-z, 0-9, ".", "_"
+	// and "-".
 	Name string
 	// Balancers are the balancers' control addresses, in any order. Redirects may lead to other
 	// addresses, which are dialed in the same way.

@@ -237,8 +237,8 @@ func (c *Client) confirmedLeader(ctx context.Context) (*Conn, error) {
 	return nil, fmt.Errorf("%w: reported leader %s is not leading", ErrNoLeader, conn.addr)
 }
 
-// KeepRenewed keeps the certificate and the balancers' addresses current until ctx is canceled. It is not
-// for balancers, which renew their certificates themselves.
+// KeepRenewed keeps the certificate and the balancers' addresses current until ctx is canceled.
+// Balancers do not use it, because they renew their certificates themselves.
 func (c *Client) KeepRenewed(ctx context.Context, log *slog.Logger) { c.node().Maintain(ctx, log) }
 
 func (c *Client) node() renew.Node {

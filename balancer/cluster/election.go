@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
-// The owner is replaced when it is lost, resigns or cannot serve. It is never replaced because another
-// backend has become better, so ownership does not flap.
+// The owner is replaced when it is lost, resigns or cannot serve. It is never replaced merely
+// because another backend has become a better candidate, so ownership does not flap.
 
 const (
 	// reconnectTimeout is how long the owner has to reconnect after its connection broke, and

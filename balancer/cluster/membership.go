@@ -438,7 +438,8 @@ func (n *Node) removeFrontend(ctx context.Context, name string, force bool) erro
 	return nil
 }
 
-// removeBackend removes a backend. Its delegation cannot be revoked, and stays valid until it expires.
+// removeBackend removes a backend. The backend's delegation cannot be revoked, and stays valid
+// until it expires.
 func (d *destination) removeBackend(ctx context.Context, name string, force bool) error {
 	if _, known := d.issued().Delegations[name]; !known && !force {
 		return errUnknownBackend

@@ -301,7 +301,8 @@ func (o *owners) count() int {
 	return len(o.conns)
 }
 
-// describe adds the backends to the leader's status. Those with a delegation are known even when down.
+// describe adds the backends to the leader's status. A backend that holds a delegation is listed
+// even while it is down.
 func (o *owners) describe(s *controlpb.Status) {
 	last, names := o.dest.ownership(), slices.Collect(maps.Keys(o.dest.issued().Delegations))
 	o.mu.Lock()

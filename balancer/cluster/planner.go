@@ -166,8 +166,8 @@ func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err 
 	return ls.Bytes, nil
 }
 
-// sessionKeys returns the public keys of the owners' sessions. The leader derives them itself, so that
-// no backend can have other keys listed.
+// sessionKeys returns the public keys of the owners' sessions. The leader derives the keys itself,
+// so that no backend can make it list different keys in a LeaseSet.
 func (d *destination) sessionKeys(types []i2p.CryptoType, keyPerType bool) (all []i2p.EncryptionKey, err error) {
 	keys, ok := d.memory.Keys()
 	if !ok {

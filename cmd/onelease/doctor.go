@@ -310,7 +310,8 @@ func (f *frontendFile) checked() doctor.Router {
 	}
 }
 
-// passwordFromFile returns the password in a file, or "" on error. The file checks report that error.
+// passwordFromFile returns the password in a file, or "" on error. The error is reported
+// separately, by doctor's file checks.
 func passwordFromFile(path string) string {
 	text, _ := userfile.ReadSecret(path, "password")
 	return text
@@ -356,8 +357,9 @@ func askLeader(ctx context.Context, dir string, balancers []string) (zero watch.
 	return status, nil
 }
 
-// isRouter reports whether a directory with an access file belongs to onelease router, rather than to a
-// site or node that keeps a copy of that file. A router behind an edge has no keys.
+// isRouter reports whether a directory with an access file belongs to "onelease router", rather
+// than to a site or node that keeps a copy of that file. It cannot rely on a key file, because a
+// router behind an edge saves no keys.
 func isRouter(dir string) bool {
 	has := func(name string) bool { return userfile.Exists(filepath.Join(dir, name)) }
 	_, err := nodedir.Read(dir)

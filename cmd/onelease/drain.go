@@ -133,8 +133,8 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 type drainProgress struct {
 	draining bool
 	own      bool // the router is an Onelease router
-	// until is when a stock router's session will be closed, or when the last listed lease of an Onelease
-	// router expires. It is nil once that lease has expired.
+	// until is when a stock router's session will be closed, or when the last listed lease of an
+	// Onelease router expires. It is nil once that lease has expired.
 	until    *time.Time
 	closed   bool
 	unlisted bool // removed from the published LeaseSet, with its visitors moved; only on Onelease routers

@@ -18,9 +18,9 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// TestDrainWaitsForIdleVisitors checks that drain --wait returns once no LeaseSet that an idle visitor may
-// have cached lists a live lease of the router, and not much later. That also holds if the leader has
-// restarted, and so does not know what it published.
+// TestDrainWaitsForIdleVisitors checks that drain --wait returns soon after, but not before, the
+// expiry of the router's last lease in any LeaseSet that an idle visitor may have cached. It also
+// checks this with a leader that has restarted, and so has no record of what it published.
 func TestDrainWaitsForIdleVisitors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a network for minutes")

@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 )
 
-// i2pdExample is the output of "onelease config example i2pd". Keys without a section must precede the
-// first section of the file.
+// i2pdExample is the output of "onelease config example i2pd". Keys without a section must precede
+// the first section of the file.
 const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. Merge them into i2pd.conf, and restart i2pd.
 #   onelease doctor --router a=/var/lib/i2pd
 # Leave address4, ifname, ntcp2.proxy, the [trust] section and Yggdrasil unset.

@@ -181,7 +181,8 @@ func TestUpBehindEdges(t *testing.T) {
 	}
 }
 
-// TestDirectRouterByAccessFile checks the refusal while the router with the edge has never responded.
+// TestDirectRouterByAccessFile checks that a directly connected router is refused even if the
+// router behind the edge has never responded.
 func TestDirectRouterByAccessFile(t *testing.T) {
 	w := newEdgeWorld(t)
 	routerDir, dir, keys := t.TempDir(), t.TempDir(), keyFile(t)

@@ -297,7 +297,8 @@ func serveManager(ctx context.Context, source admin.Source, last *admin.LastRelo
 // drainSlack is how much longer than the drain limit a shutdown may take.
 const drainSlack = time.Minute
 
-// serveManagerDraining is serveManager for a role that may drain for up to limit when ctx is canceled.
+// serveManagerDraining is like serveManager, but for a role that may drain for up to limit after
+// ctx is canceled.
 func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
 	manager, err := sdnotify.FromEnv(log)
 	if err != nil {

@@ -17,8 +17,9 @@ import (
 // privateEdgeMark is the first line of privateEdgeConfig.
 const privateEdgeMark = "# Written by onelease simnet, for its private network only.\n"
 
-// privateEdgeConfig is the i2pd.conf of an edge in simnet. Its arguments are the network's ID, a loopback
-// address and a port. It keeps i2pd from contacting anything outside this machine.
+// privateEdgeConfig is the format string for the i2pd.conf of an edge in simnet. Its arguments are
+// the network's ID, a loopback address and a port. The settings keep i2pd from contacting anything
+// outside this machine.
 const privateEdgeConfig = privateEdgeMark + `netid = %[1]s
 host = %[2]s
 address4 = %[2]s
@@ -43,7 +44,8 @@ reseed.urls =
 reseed.yggurls =
 `
 
-// checkEdgeDir returns an error unless simnet may use dir: it must not exist, or be from an earlier run.
+// checkEdgeDir returns an error unless simnet may use dir. The directory must be missing, empty, or
+// left by an earlier run of simnet.
 func checkEdgeDir(dir string) error {
 	if entries, err := os.ReadDir(dir); errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
 		return nil
@@ -54,8 +56,8 @@ func checkEdgeDir(dir string) error {
 	return nil
 }
 
-// writeEdgeDir prepares the data directory of an i2pd that joins the private network of the given routers.
-// Edges differ by number.
+// writeEdgeDir prepares the data directory of an i2pd that joins the private network of the given
+// routers. Each edge must have a different number.
 func writeEdgeDir(dir string, number int, routers []*router.Router) error {
 	netDB := filepath.Join(dir, edgedir.NetDB)
 	if err := os.RemoveAll(netDB); err != nil { // it has the routers of an earlier run

@@ -152,7 +152,8 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 
 var errSiteFlag = errors.New("--site is for onelease up")
 
-// sitesOf returns the sites in the report of an "onelease up" with [[site]] tables, and otherwise nil.
+// sitesOf returns the sites in the report of an "onelease up" process that has [[site]] tables. It
+// returns nil for any other report.
 func sitesOf(report admin.Report) []upd.SiteStatus {
 	var status upd.Status
 	if raw, _ := report.Status.(json.RawMessage); report.Role != admin.RoleUp || json.Unmarshal(raw, &status) != nil {

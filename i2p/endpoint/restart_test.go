@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// TestRollingRestart restarts all three routers of a site within 24 s, while a visitor is idle. A stock router
-// keeps a LeaseSet until it expires, so the visitor is locked out unless its copy lists a live lease.
+// TestRollingRestart restarts all three routers of a site within 24 s, while a visitor is idle. A
+// stock router caches a LeaseSet until it expires, so the visitor cannot reach the site unless its
+// cached LeaseSet lists a working lease.
 func TestRollingRestart(t *testing.T) {
 	for _, c := range []struct {
 		name string

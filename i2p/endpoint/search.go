@@ -26,9 +26,10 @@ const (
 // A search probes other paths to a peer while its transfers stay on the current one. Probes are
 // messages without data, so a dead or slow path delays no stream.
 //
-// Each candidate first gets a short probe, which also makes its two tunnels connect to each other. Once that
-// is acknowledged it gets a long one. The first long probe to return within the round trip of the
-// saturated path wins.
+// A short probe is first sent over each candidate path, which also makes the path's two tunnels
+// connect to each other. Once the short probe is acknowledged, a long probe follows. The search
+// selects the first candidate whose long probe returns within the round-trip time of the saturated
+// path.
 type search struct {
 	probes    []probe       // unanswered
 	limit     time.Duration // for the round trip of a long probe

@@ -16,7 +16,8 @@ type Round struct {
 }
 
 const (
-	// minGain is the factor by which the rates of two paths or routers must differ to count as different.
+	// minGain is the minimum ratio between the rates of two paths or routers that counts as a real
+	// difference.
 	minGain = 1.25
 	// fastRate is the rate in bytes per second above which a path is kept without trying others.
 	fastRate = 160_000
@@ -119,7 +120,8 @@ func (p *Peer) selectLocked(now time.Time) bool {
 	return true
 }
 
-// tryFoundLocked moves to the path that the last search has found, and reports whether there was one.
+// tryFoundLocked switches to the path that the last search found, and reports whether the search
+// found a path.
 func (p *Peer) tryFoundLocked(now time.Time) bool {
 	found, ok := p.selection.search.take(now)
 	if ok {

@@ -101,7 +101,8 @@ type Usage struct {
 	// Refusing means that a session limit has caused a message to be dropped within the last
 	// minute.
 	Refusing bool
-	// PathTrials counts the transfers that were moved to try another path, and PathTrialsWon those that stayed.
+	// PathTrials counts the transfers that were moved to another path as a trial. PathTrialsWon
+	// counts the transfers that then stayed on the new path.
 	PathTrials, PathTrialsWon uint64
 	// InboundLimited means that the routers with listed tunnels are close to their inbound
 	// capacity, so adding routers helps only if the LeaseSet lists more leases.

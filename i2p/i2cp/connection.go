@@ -509,7 +509,8 @@ func (s *session) keepAlive() {
 	s.conn.Close()
 }
 
-// maxSilent returns maxUnanswered, plus the intervals that TCP's retransmissions to a distant router take.
+// maxSilent returns maxUnanswered, plus the number of intervals that TCP's retransmissions to a
+// distant router may take.
 func (s *session) maxSilent(interval time.Duration) int {
 	return int(rtt.Silence(maxUnanswered*interval, time.Duration(s.roundTrip.Load())).Round(interval) / interval)
 }

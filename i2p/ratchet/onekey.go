@@ -7,9 +7,10 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// oneKeyGracePeriod is how long after an upgrade the first key is accepted for all types. The first
-// releases listed one key for all types. Stock routers use such a LeaseSet until it expires, and their
-// clocks may differ. Peers that run Onelease use the first type.
+// oneKeyGracePeriod is how long after an upgrade the first key is accepted for all encryption
+// types. The first releases listed a single key for all types. Stock routers use such a LeaseSet
+// until it expires, and the extra two minutes allow for clock skew. Peers that run Onelease use the
+// first type.
 const oneKeyGracePeriod = i2p.MaxLeaseSetLife + 2*time.Minute
 
 // oneKeyRecord is the record that holds the end of the grace period, so that a restart neither ends

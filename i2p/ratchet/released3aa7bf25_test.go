@@ -15,8 +15,9 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// The session store of release 3aa7bf25, the first with marker files, decodes. Each of its sessions and
-// incoming handshakes opens the message that was in flight. test/released/record wrote both.
+// TestReleasedStoreWithMarkers checks that the session store of release 3aa7bf25, the first with
+// marker files, can be decoded, and that each of its sessions and incoming handshakes decrypts the
+// message that was in flight. test/released/record wrote the store and the messages.
 func TestReleasedStoreWithMarkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()

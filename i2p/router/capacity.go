@@ -1,7 +1,8 @@
 package router
 
-// Capacity returns the bytes per second that one Destination may send now, and that all together can
-// receive: the bandwidth limit less transit traffic and, for sending, less the other Destinations' part.
+// Capacity returns the rate at which one Destination may currently send, and the rate at which all
+// Destinations together can receive, in bytes per second. Both are the bandwidth limit minus
+// transit traffic. The sending rate also excludes the share of the other Destinations.
 func (r *Router) Capacity() (send, receive int) {
 	transit := min(r.tunnels.Stats().TransitLoad, 1) * float64(max(r.config.Share, 0)) / 100
 	receive = int(float64(r.config.Bandwidth) * max(1-transit, minOwnShare))

@@ -23,15 +23,16 @@ type Config struct {
 	// Never run two routers on copies of one Dir: peers disconnect both.
 	Dir string
 
-	// Edge is the data directory of an i2pd on this machine, such as /var/lib/i2pd. If it is set, the router
-	// connects to nothing but that i2pd, and builds every tunnel through it, so the network meets only
-	// i2pd. The router then never listens, reseeds, publishes itself or carries transit, saves no keys, and
-	// joins the edge's network. Addresses, AutoAddress, Listen, SSU2 and Share must not be set. Start
-	// refuses an edge that would endanger the operator.
+	// Edge is the data directory of an i2pd on this machine, such as /var/lib/i2pd. If it is set,
+	// the router connects only to that i2pd and builds every tunnel through it, so other routers
+	// see only i2pd. The router then joins the edge's network, saves no keys, and never listens,
+	// reseeds, publishes its RouterInfo or carries transit traffic. Addresses, AutoAddress, Listen,
+	// SSU2 and Share must not be set. Start refuses an edge that would endanger the operator.
 	Edge string
 
-	// EdgeAddress overrides where the edge accepts NTCP2 connections. By default that is the edge's port at
-	// a public address of this machine, because i2pd refuses connections from loopback and private ones.
+	// EdgeAddress overrides the address at which the edge accepts NTCP2 connections. The default is
+	// the edge's port at a public address of this machine, because i2pd refuses connections from
+	// loopback and private addresses.
 	EdgeAddress netip.AddrPort
 
 	// Network is nil for the public network. Tests must name a private one.

@@ -19,10 +19,12 @@ import (
 // This file adapts the router to Config.Edge. The connection itself is in edgelink.go, and its
 // supervision in edgewatch.go. DESIGN.md gives the reasons.
 
-// defaultEdgeBandwidth is high because an edge's own limits decide, and we carry no transit.
+// defaultEdgeBandwidth is the default bandwidth limit behind an edge. It is high because the edge
+// enforces its own limits, and this router carries no transit traffic.
 const defaultEdgeBandwidth = 8 << 20
 
-// completeEdge refuses the settings that conflict with an edge, and an edge that is unsuitable.
+// completeEdge sets the defaults for a router behind an edge. It returns an error if a setting
+// conflicts with an edge, or if the edge is unsuitable.
 func (c *Config) completeEdge() error {
 	if c.Edge == "" {
 		if c.EdgeAddress.IsValid() {
@@ -67,8 +69,8 @@ func (c *Config) checkEdge(edge *edgedir.Edge) error {
 	return edgedir.Refusal(edge.Findings(c.machine().Now()))
 }
 
-// CheckEdge returns the error that Start would return for Config.Edge and the settings that conflict
-// with it. It reads the edge's directory, and connects to nothing.
+// CheckEdge returns the error that Start would return for Config.Edge and the settings that
+// conflict with it. It reads the edge's directory, but opens no connection.
 func (c Config) CheckEdge() error { return c.completeEdge() }
 
 // openEdge sets up the link to the edge as the only transport. Serve connects it.
@@ -86,7 +88,7 @@ func (r *Router) openEdge() error {
 // HasEdge reports whether the router runs behind an edge.
 func (r *Router) HasEdge() bool { return r.edge != nil }
 
-// loadEdgeSeeds reads the RouterInfos that the edge knows, which replace reseeding.
+// loadEdgeSeeds loads the RouterInfos from the edge's netDB directory, instead of reseeding.
 func (r *Router) loadEdgeSeeds() {
 	// The trailing separator makes Load follow a symbolic link.
 	_, err := r.db.Load(filepath.Join(r.config.Edge, edgedir.NetDB) + string(filepath.Separator))
@@ -95,8 +97,9 @@ func (r *Router) loadEdgeSeeds() {
 	}
 }
 
-// handleFromEdge handles the messages of our own tunnels, and answers nothing. A message for our
-// identity can only come from the edge, or from somebody who has learnt that secret.
+// handleFromEdge handles the messages of this router's own tunnels, and ignores all other messages.
+// The router's identity is secret, so a message addressed to it can only come from the edge, or
+// from a party that has learnt the identity.
 func (r *Router) handleFromEdge(from i2p.Hash, m i2np.Message) {
 	if !r.tunnels.Handle(from, m) {
 		r.counters.unexpected.Add(1)
@@ -118,11 +121,12 @@ func (r *Router) reportEdge(edge *edgedir.Edge) {
 	r.report(ProblemEdgeSettings, strings.Join(warnings, "; "))
 }
 
-// maxEdgeRefusals is the number of consecutive builds that the edge may refuse before that is reported.
+// maxEdgeRefusals is the number of consecutive tunnel builds that the edge may refuse before the
+// router reports a problem.
 const maxEdgeRefusals = 5
 
-// edgeIsToBlame records the result of a build or test, and reports whether it says nothing about the
-// public hops.
+// edgeIsToBlame records the result of a tunnel build or test. It reports whether the result should
+// be attributed to the edge instead of the public hops.
 func (r *Router) edgeIsToBlame(hops []tunnel.Hop, err error) bool {
 	if refusal, ok := errors.AsType[*tunnel.RefusedError](err); ok && refusal.Router == r.Hash() {
 		r.edge.refusals.Add(1)
@@ -135,17 +139,18 @@ func (r *Router) edgeIsToBlame(hops []tunnel.Hop, err error) bool {
 	return err != nil && !r.edge.carriesTraffic()
 }
 
-// edgeSiblings collects the other routers of all Destinations. The exploratory tunnels avoid them too, or
-// an operator's edges would show each other's failures.
+// edgeSiblings holds the sibling routers of each Destination, which are the other routers that
+// serve it. The exploratory tunnels avoid the siblings too. Otherwise the failure of one of an
+// operator's edges would be visible at the other edges.
 type edgeSiblings struct {
 	mu     sync.Mutex
 	byPool map[*tunnel.Pool][]i2p.Hash
 }
 
-// maxEdgeSiblings limits how many routers one Destination can keep out of the exploratory tunnels.
+// maxEdgeSiblings limits how many routers one Destination can exclude from the exploratory tunnels.
 const maxEdgeSiblings = i2p.MaxLeases * 4
 
-// avoid records a pool's siblings, or forgets them if there are none.
+// avoid records the siblings of a pool, or deletes the pool's entry if siblings is empty.
 func (r *Router) avoid(p *tunnel.Pool, siblings []i2p.Hash) {
 	if r.edge == nil {
 		return
@@ -164,7 +169,8 @@ func (r *Router) avoid(p *tunnel.Pool, siblings []i2p.Hash) {
 
 // Direct and Close have value receivers, like the promoted methods that earlier releases had.
 
-// Direct is like tunnel.Pool.Direct. Behind an edge, the exploratory tunnels avoid the routers too.
+// Direct is like tunnel.Pool.Direct. Behind an edge, the exploratory tunnels also avoid the given
+// routers.
 func (p Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.Pool.Direct(directed, avoid)
 	p.r.avoid(p.Pool, avoid)
@@ -176,7 +182,8 @@ func (p Pool) Close() {
 	p.r.avoid(p.Pool, nil)
 }
 
-// Availability describes whether a router can carry traffic. Only an edge changes it.
+// Availability describes whether a router can carry traffic. A router without an edge is always
+// available.
 type Availability struct {
 	// Err is the reason why the router is not connected to its edge, or nil.
 	Err error
@@ -185,8 +192,8 @@ type Availability struct {
 	Suspected bool
 }
 
-// Availability returns the current state, and a channel that is closed when it changes. The channel is nil
-// if the router has no edge.
+// Availability returns the current state, and a channel that is closed when the state changes. The
+// channel is nil if the router has no edge.
 func (r *Router) Availability() (Availability, <-chan struct{}) {
 	if r.edge == nil {
 		return Availability{}, nil

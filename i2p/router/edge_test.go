@@ -48,11 +48,11 @@ func (w *edgeWorld) Listen(at netip.AddrPort) (net.Listener, error) {
 	return nil, net.ErrClosed
 }
 
-// behindEdge runs a test once the Destination has tunnels. It then checks that the router has dialed only
-// the edge, and has saved no keys.
-func behindEdge(t *testing.T, test func(*edgeWorld)) {
+// runBehindEdge starts a router behind an edge, and calls test once the Destination has tunnels. It
+// then checks that the router has dialed only the edge, and has saved no keys.
+func runBehindEdge(t *testing.T, test func(*edgeWorld)) {
 	synctest.Test(t, func(t *testing.T) {
-		defer time.Sleep(time.Minute) // for the connections' relays to exit
+		defer time.Sleep(time.Minute) // lets the connections' relay goroutines exit
 		w := &edgeWorld{T: t, dir: t.TempDir(), sockets: new(clustertest.Sockets)}
 		w.network = testkit.Must(privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir(), Routers: 12, Sockets: w.sockets}))
 		defer w.network.Close()
@@ -104,9 +104,10 @@ func (w *edgeWorld) hops() (all [][]i2p.Hash) {
 }
 
 func TestTunnelsPassTheEdge(t *testing.T) {
-	behindEdge(t, func(w *edgeWorld) {
+	runBehindEdge(t, func(w *edgeWorld) {
 		edge := w.edge.Router()
-		for _, minutes := range []time.Duration{1, 16} { // the second time with renewed tunnels and a renewed RouterInfo
+		// The second iteration checks renewed tunnels and a renewed RouterInfo.
+		for _, minutes := range []time.Duration{1, 16} {
 			time.Sleep(minutes * time.Minute)
 			checkNetDB(w.Context(), w.T, w.pool)
 			for _, hops := range w.hops() {
@@ -128,21 +129,22 @@ func TestTunnelsPassTheEdge(t *testing.T) {
 func TestEdgeFailures(t *testing.T) {
 	for name, test := range map[string]struct {
 		fail, recover func(*edgetest.Edge)
-		// The router must notice the failure within this time, once it sends.
-		noticed time.Duration
+		// detectTimeout is the time within which the router must detect the failure while it is
+		// sending.
+		detectTimeout time.Duration
 	}{
 		"killed":  {(*edgetest.Edge).Kill, (*edgetest.Edge).Start, 100 * time.Millisecond},
 		"hung":    {func(e *edgetest.Edge) { e.Hung.Store(true) }, func(e *edgetest.Edge) { e.Hung.Store(false) }, 2 * time.Second},
 		"cut off": {func(e *edgetest.Edge) { e.CutOff.Store(true) }, func(e *edgetest.Edge) { e.CutOff.Store(false) }, 3 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			behindEdge(t, func(w *edgeWorld) {
+			runBehindEdge(t, func(w *edgeWorld) {
 				time.Sleep(time.Minute)
-				fast := len(w.router.FastTier())
+				fastPeers := len(w.router.FastTier())
 				test.fail(w.edge)
-				testkit.Within(w, test.noticed, "the failure is noticed", func() bool {
+				testkit.Within(w, test.detectTimeout, "the failure is noticed", func() bool {
 					for _, lease := range w.pool.Leases() {
-						_ = w.pool.Send(lease, 0, []byte("data")) // it fails once the tunnels are gone
+						_ = w.pool.Send(lease, 0, []byte("data")) // fails once the tunnels are closed
 					}
 					state, _ := w.router.Availability()
 					return state != router.Availability{}
@@ -152,8 +154,8 @@ func TestEdgeFailures(t *testing.T) {
 				if !w.hasProblem(router.ProblemEdge, "") && !w.hasProblem(router.ProblemOffline, "") {
 					w.Errorf("problems = %v, want one about the edge or the network", w.router.Status().Problems)
 				}
-				if got := len(w.router.FastTier()); got < fast-1 { // the edge itself may have been replaced
-					w.Errorf("fast tier shrank from %d to %d, want no peer blamed", fast, got)
+				if got := len(w.router.FastTier()); got < fastPeers-1 { // the edge itself may have been replaced
+					w.Errorf("fast tier shrank from %d to %d, want no peer blamed", fastPeers, got)
 				}
 				test.recover(w.edge)
 				w.awaitService()
@@ -162,10 +164,10 @@ func TestEdgeFailures(t *testing.T) {
 	}
 }
 
-// TestIdleEdgeIsNotSuspected checks that silence is no failure: a site's replies may all arrive through
-// its other routers.
+// TestIdleEdgeIsNotSuspected checks that a lack of incoming traffic is not treated as a failure,
+// since a site's replies may all arrive through its other routers.
 func TestIdleEdgeIsNotSuspected(t *testing.T) {
-	behindEdge(t, func(w *edgeWorld) {
+	runBehindEdge(t, func(w *edgeWorld) {
 		time.Sleep(time.Minute)
 		_, changed := w.router.Availability()
 		for range 600 {
@@ -181,14 +183,14 @@ func TestIdleEdgeIsNotSuspected(t *testing.T) {
 }
 
 func TestEdgeRefusesBuilds(t *testing.T) {
-	behindEdge(t, func(w *edgeWorld) {
-		fast := len(w.router.FastTier())
+	runBehindEdge(t, func(w *edgeWorld) {
+		fastPeers := len(w.router.FastTier())
 		w.edge.Kill()
 		w.edge.Config.Share = -1
 		w.edge.Start()
 		time.Sleep(time.Minute)
-		if !w.hasProblem(router.ProblemEdgeSettings, "notransit = false") || len(w.router.FastTier()) < fast {
-			w.Errorf("problems = %v with %d of %d fast peers, want the setting named and no peer blamed", w.router.Status().Problems, len(w.router.FastTier()), fast)
+		if !w.hasProblem(router.ProblemEdgeSettings, "notransit = false") || len(w.router.FastTier()) < fastPeers {
+			w.Errorf("problems = %v with %d of %d fast peers, want the setting named and no peer blamed", w.router.Status().Problems, len(w.router.FastTier()), fastPeers)
 		}
 		w.edge.Kill()
 		w.edge.Config.Share = 0
@@ -197,10 +199,10 @@ func TestEdgeRefusesBuilds(t *testing.T) {
 	})
 }
 
-// TestEdgeBecomesFloodfill checks that the router stays away from an edge that restarts with a setting
-// that would expose it.
+// TestEdgeBecomesFloodfill checks that the router does not reconnect to an edge that restarts with
+// a setting that would expose the router.
 func TestEdgeBecomesFloodfill(t *testing.T) {
-	behindEdge(t, func(w *edgeWorld) {
+	runBehindEdge(t, func(w *edgeWorld) {
 		w.edge.Kill()
 		w.edge.Config.Network.Floodfill = true
 		w.edge.Start()
@@ -212,7 +214,7 @@ func TestEdgeBecomesFloodfill(t *testing.T) {
 }
 
 func TestTunnelsAvoidOtherEdges(t *testing.T) {
-	behindEdge(t, func(w *edgeWorld) {
+	runBehindEdge(t, func(w *edgeWorld) {
 		sibling := w.hops()[0][1]
 		w.pool.Direct(false, []i2p.Hash{sibling})
 		for range 11 {
@@ -229,7 +231,7 @@ func TestTunnelsAvoidOtherEdges(t *testing.T) {
 
 // TestEdgeIsNoHop checks that a balancer cannot place the edge among the public hops.
 func TestEdgeIsNoHop(t *testing.T) {
-	behindEdge(t, func(w *edgeWorld) {
+	runBehindEdge(t, func(w *edgeWorld) {
 		peers := w.router.FastTier()
 		if err := w.pool.BuildThrough(w.Context(), []i2p.Hash{peers[0], w.router.Hash()}, false); err == nil {
 			w.Error("BuildThrough the edge succeeded, want an error")

@@ -23,48 +23,53 @@ import (
 const (
 	minEdgeRetryDelay = 250 * time.Millisecond
 	maxEdgeRetryDelay = 4 * time.Second
-	// edgeQueueMessages and edgeQueueBytes are larger than a peer's, since all tunnels share one queue.
+	// edgeQueueMessages and edgeQueueBytes limit the send queue to the edge. They are larger than
+	// the limits for an ordinary peer, since all tunnels share this queue.
 	edgeQueueMessages = 2000
 	edgeQueueBytes    = 2 << 20
 )
 
 var errEdgeConnecting = errors.New("connecting to the edge")
 
-// anchor is an Yggdrasil address in our RouterInfo. After we crash, i2pd forgets a router that has no
-// address, and a visitor's next packet makes it ask floodfills for our secret hash. It keeps one with
-// this address, which it cannot dial, and drops the packets instead.
-var anchor = netip.MustParseAddrPort("[200::1]:9")
+// yggdrasilAddr is a placeholder Yggdrasil address for our RouterInfo. If the RouterInfo had no
+// address, i2pd would delete it after we crash, and a visitor's next packet would make i2pd look up
+// our secret hash at the floodfills. With this address, i2pd keeps the RouterInfo. It cannot dial
+// the address, so it drops the packets instead.
+var yggdrasilAddr = netip.MustParseAddrPort("[200::1]:9")
 
-// An edgeLink is the only transport of a router behind an edge. It keeps one NTCP2 session to the edge,
-// and is the only code of such a router that dials. Nothing that is sent through it causes a dial.
+// An edgeLink is the only transport of a router behind an edge. It maintains one NTCP2 session to
+// the edge, and is the only part of such a router that dials. Sending a message never causes a
+// dial.
 type edgeLink struct {
 	r        *Router
 	limiter  *transport.Limiter
 	session  atomic.Pointer[edgeSession] // nil while disconnected
 	self     atomic.Pointer[i2p.Hash]    // our identity in the latest session
 	refusals atomic.Int32                // consecutive builds that the edge refused
-	arrived  atomic.Uint64               // messages from the network beyond the edge
+	arrived  atomic.Uint64               // messages received from the network beyond the edge
 
-	mu      sync.Mutex
-	state   Availability
-	changed chan struct{}   // closed and replaced when state changes
-	earlier transport.Stats // of the closed sessions
+	mu          sync.Mutex
+	state       Availability
+	changed     chan struct{}   // closed and replaced when state changes
+	closedStats transport.Stats // totals of the closed sessions
 }
 
-// An edgeSession is one connection to the edge. It has an identity of its own, which is never saved and
-// which only the edge learns.
+// An edgeSession is one connection to the edge. Each session uses a new router identity, which is
+// never saved and which only the edge learns.
 type edgeSession struct {
 	transport.Transport
 	edge   *edgedir.Edge
-	hash   i2p.Hash // the edge's
+	hash   i2p.Hash // the edge's router hash
 	keys   *keys
-	info   atomic.Pointer[i2p.RouterInfo] // ours
+	info   atomic.Pointer[i2p.RouterInfo] // our RouterInfo
 	close  context.CancelCauseFunc
 	pulse  liveness.Pulse
-	pinged atomic.Bool // an echo is outstanding
-	// unanswered is when we first sent a tunnel message after the last one arrived, or nil.
+	pinged atomic.Bool // an echo request is outstanding
+	// unanswered is the time of the first tunnel message that was sent after the last tunnel
+	// message was received. It is nil if no message has been sent since then.
 	unanswered atomic.Pointer[time.Time]
-	// proven is true once a tunnel message has arrived, and cutOff while none does.
+	// proven is true once a tunnel message has been received. cutOff is true while the edge's
+	// uplink is suspected because tunnel messages have stopped arriving.
 	proven, cutOff atomic.Bool
 }
 
@@ -86,7 +91,7 @@ func (l *edgeLink) run() {
 		}
 		l.update(func(a *Availability) { *a = Availability{Err: err} })
 		r.report(ProblemEdge, err.Error())
-		r.tunnels.Lost(r.Hash()) // an edge that accepts us again has probably restarted
+		r.tunnels.Lost(r.Hash()) // by the next connection, the edge has probably restarted
 		if time.Since(start) > maxEdgeRetryDelay {
 			backoff.Reset()
 		}
@@ -114,15 +119,15 @@ func (l *edgeLink) readEdge() (*edgedir.Edge, error) {
 	return edge, l.r.config.checkEdge(edge)
 }
 
-// connect opens a session and supervises it. It returns the reason why the session closed or could not be
-// opened.
+// connect opens a session and supervises it. It returns the reason why the session closed or could
+// not be opened.
 func (l *edgeLink) connect() error {
 	r := l.r
 	edge, err := l.readEdge()
 	if err != nil {
 		return err
 	}
-	local, _ := r.machine.Addresses() // a sandbox may hide them
+	local, _ := r.machine.Addresses() // a sandbox may hide the addresses
 	target, err := edge.Target(r.config.EdgeAddress, local)
 	if err != nil {
 		return err
@@ -157,15 +162,16 @@ func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc
 	if s.keys, err = newKeyFile().keys(); err != nil {
 		return nil, err
 	}
-	// The flags keep the edge from using us: slow, hidden, unreachable, and refusing all tunnels.
+	// The capabilities keep the edge from using this router as a hop. They declare it slow (L),
+	// hidden (H), unreachable (U), and refusing all tunnels (G).
 	if err := s.sign(i2p.RouterInfo{
 		Published: l.r.machine.Now(),
-		Addresses: []i2p.RouterAddress{s.keys.ntcp2.HiddenAddress(true, false), s.keys.ntcp2.Address(anchor)},
+		Addresses: []i2p.RouterAddress{s.keys.ntcp2.HiddenAddress(true, false), s.keys.ntcp2.Address(yggdrasilAddr)},
 		Options:   i2p.Mapping{"caps": "LHUG", "netId": strconv.Itoa(c.networkID()), "router.version": version},
 	}); err != nil {
 		return nil, err
 	}
-	// There is no limit for receiving, because i2pd closes a session whose queue grows.
+	// Received traffic is not rate-limited, because i2pd closes a session whose send queue grows.
 	s.Transport, err = l.r.machine.NewTransport(ntcp2.Config{
 		Network: byte(c.networkID()), Private: true, Router: s.keys.router.Identity.Hash(), Keys: s.keys.ntcp2, Info: s.info.Load,
 		Sockets: c.sockets(), Out: l.limiter, MaxMessages: edgeQueueMessages, MaxBytes: edgeQueueBytes,
@@ -187,17 +193,18 @@ func (s *edgeSession) sign(info i2p.RouterInfo) error {
 	return err
 }
 
-// retire closes a session, and keeps its statistics.
+// retire closes a session, and adds its statistics to the totals.
 func (l *edgeLink) retire(s *edgeSession) {
 	l.mu.Lock()
 	l.session.Store(nil)
-	l.earlier.Add(s.Stats())
+	l.closedStats.Add(s.Stats())
 	l.mu.Unlock()
 	s.Close()
 }
 
-// checkAnnounced closes the session if the RouterInfo that the edge sends shows it to be unsuitable.
-// After a restart with other settings, that may be newer than its file.
+// checkAnnounced closes the session if the RouterInfo that the edge sends shows that the edge is
+// unsuitable. After the edge restarts with different settings, that RouterInfo may be newer than
+// the file router.info.
 func (l *edgeLink) checkAnnounced(s *edgeSession, ri *i2p.RouterInfo) {
 	announced := *s.edge
 	announced.Info = ri
@@ -222,7 +229,7 @@ func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
 			}
 		}
 		return
-	case i2np.TypeTunnelData: // unlike a build reply, it cannot originate at the edge
+	case i2np.TypeTunnelData: // unlike a build reply, this cannot originate at the edge
 		l.arrived.Add(1)
 		s.proven.Store(true)
 		s.unanswered.Store(nil)
@@ -240,7 +247,7 @@ func (l *edgeLink) carriesTraffic() bool {
 // Hop implements tunnel.Edge.
 func (l *edgeLink) Hop() tunnel.Hop {
 	info := l.r.Info()
-	key, _ := info.Identity.EncryptionKey() // checkEdge requires it
+	key, _ := info.Identity.EncryptionKey() // checkEdge has verified that the key exists
 	return tunnel.Hop{Router: info.Hash(), Key: key}
 }
 
@@ -298,11 +305,12 @@ func (l *edgeLink) Peers() []transport.Peer {
 	return nil
 }
 
-// Stats counts only messages from the network as received, since the edge's own say nothing about it.
+// Stats returns the statistics of all sessions. MessagesReceived counts only messages from the
+// network beyond the edge, since the edge's own messages do not show that the network is reachable.
 func (l *edgeLink) Stats() transport.Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	stats := l.earlier
+	stats := l.closedStats
 	if s := l.session.Load(); s != nil {
 		stats.Add(s.Stats())
 	}

@@ -12,28 +12,34 @@ import (
 	"github.com/onelease/onelease/internal/lib/liveness"
 )
 
-// A dead edge closes the connection. Two other failures leave it open:
+// When the edge's process exits, the connection closes. Two other failures leave the connection
+// open:
 //
-//	the edge hangs          its echoes stop; the timeouts follow their round trip (package liveness)
-//	its uplink is cut       it echoes, but no tunnel delivers; the timeouts follow the tunnels' round trip
+// If the edge hangs, it stops answering echo requests. The timeouts for this failure are derived
+// from the round-trip time of the echoes (see package liveness).
 //
-// Either makes the edge suspected first, so that traffic moves to other routers, and then closes the
-// session, which gives up all tunnels.
+// If the edge's uplink fails, the edge still answers echo requests, but no tunnel delivers
+// messages. The timeouts for this failure are derived from the round-trip time of the tunnels.
+//
+// In both cases the edge is first marked as suspected, so that traffic moves to other routers.
+// Later the session is closed, which discards all tunnels.
 
 const (
-	// edgeWatchInterval is also how often an echo is repeated, because i2pd can leave a message in its
-	// netDB queue until the next one arrives.
+	// edgeWatchInterval is the interval between checks of the session. An unanswered echo request
+	// is repeated at the same interval, because i2pd can leave a message in its netDB queue until
+	// the next message arrives.
 	edgeWatchInterval = 2 * liveness.CheckInterval
 	edgeReadInterval  = 10 * time.Second
-	// edgeInfoLifetime keeps our RouterInfo young enough for i2pd to retain it after we crash.
+	// edgeInfoLifetime is the age at which our RouterInfo is renewed. It keeps the RouterInfo
+	// recent enough for i2pd to retain it after we crash.
 	edgeInfoLifetime = 15 * time.Minute
 
-	// These are the lower bounds of the three steps after which a silent uplink is tested, suspected and
-	// given up.
+	// These are the minimum delays before a silent uplink is tested, then suspected, and finally
+	// considered lost.
 	minUplinkTestDelay    = 500 * time.Millisecond
 	minUplinkSuspectDelay = time.Second
 	minUplinkLossDelay    = 5 * time.Second
-	// initialUplinkTimeout applies until a tunnel test has been measured.
+	// initialUplinkTimeout applies until the round-trip time of a tunnel test has been measured.
 	initialUplinkTimeout = 3 * time.Second
 )
 
@@ -51,12 +57,12 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 	)
 	defer watching.Wait()
 	suspect := func() { l.update(func(a *Availability) { a.Suspected = hung.Load() || s.cutOff.Load() }) }
-	own := i2np.StoredRouterInfo(s.edge.Info)
+	edgeInfo := i2np.StoredRouterInfo(s.edge.Info)
 	watching.Go(func() {
 		s.pulse.Watch(ctx.Done(), func(timeout time.Duration) error {
 			lossTimeout.Store(int64(timeout))
 			s.pinged.Store(true)
-			return s.echo(own)
+			return s.echo(edgeInfo)
 		}, func(suspected bool) {
 			hung.Store(suspected)
 			suspect()
@@ -64,22 +70,23 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 	})
 	watching.Go(func() { l.refresh(ctx, s) })
 
-	// Silence is counted in ticks, so that a pause of this process is not taken for the edge's.
-	var unechoed time.Duration
+	// Silence is counted in ticks, so that a pause of this process is not mistaken for a failure of
+	// the edge.
+	var echoWait time.Duration
 	var uplink uplinkWatch
 	for range liveness.Ticks(ctx.Done(), edgeWatchInterval) {
-		if s.Stats().Connected > 1 { // the transport has redialed by itself, with the same identity
+		if s.Stats().Connected > 1 { // the transport has reconnected with the same identity
 			s.close(errors.New("the edge closed the connection"))
 		}
 		if !s.pinged.Load() {
-			unechoed = 0
-		} else if unechoed += edgeWatchInterval; unechoed > time.Duration(lossTimeout.Load()) {
+			echoWait = 0
+		} else if echoWait += edgeWatchInterval; echoWait > time.Duration(lossTimeout.Load()) {
 			s.close(errEdgeHangs)
-		} else if unechoed > edgeWatchInterval {
-			_ = s.echo(own) // a full queue counts as silence
+		} else if echoWait > edgeWatchInterval {
+			_ = s.echo(edgeInfo) // a failed send counts as an unanswered request
 		}
 		if !s.proven.Load() {
-			continue // the first tunnels may take long, and there are no leases to withdraw yet
+			continue // the first tunnels may be slow to build, and there are no leases to withdraw yet
 		}
 		before := uplink.step
 		switch step := uplink.advance(s.unanswered.Load(), l.r.exploratory); {
@@ -98,19 +105,21 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 	return context.Cause(ctx)
 }
 
-// echo stores the edge's own RouterInfo at the edge, which acknowledges and discards it. Unless it is a
-// floodfill, i2pd answers no other request.
-func (s *edgeSession) echo(own []byte) error {
-	store := i2np.DatabaseStore{Key: s.hash, Type: i2p.StoreRouterInfo, Token: 1 + i2np.RandomID()>>1, Gateway: s.info.Load().Hash(), Data: own}
+// echo sends an echo request: a DatabaseStore message with the edge's own RouterInfo, which the
+// edge acknowledges and discards. Unless i2pd is a floodfill, it answers no other kind of request.
+func (s *edgeSession) echo(edgeInfo []byte) error {
+	store := i2np.DatabaseStore{Key: s.hash, Type: i2p.StoreRouterInfo, Token: 1 + i2np.RandomID()>>1, Gateway: s.info.Load().Hash(), Data: edgeInfo}
 	m := i2np.New(i2np.TypeDatabaseStore, store.Body())
 	m.Urgent = true
 	return s.SendConnected(s.hash, m)
 }
 
-// refresh rereads the edge's directory, and renews our RouterInfo there, until ctx is canceled.
+// refresh periodically rereads the edge's directory and renews our RouterInfo at the edge, until
+// ctx is canceled.
 func (l *edgeLink) refresh(ctx context.Context, s *edgeSession) {
 	for range liveness.Ticks(ctx.Done(), edgeReadInterval) {
-		// The file is unreadable while i2pd rewrites it, which does not concern a working session.
+		// Read errors are ignored: router.info is unreadable while i2pd rewrites it, which does not
+		// affect a working session.
 		if edge, err := l.readEdge(); edge != nil && err != nil {
 			s.close(err)
 		} else if edge != nil && edge.Info.Hash() == s.hash {
@@ -118,19 +127,22 @@ func (l *edgeLink) refresh(ctx context.Context, s *edgeSession) {
 		}
 		if info, now := *s.info.Load(), l.r.machine.Now(); now.Sub(info.Published) > edgeInfoLifetime {
 			if info.Published = now; s.sign(info) == nil {
-				// With a token, the edge would flood it.
+				// Send no reply token, because a token would make the edge flood the RouterInfo.
 				store := i2np.DatabaseStore{Key: info.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(s.info.Load())}
-				_ = s.SendConnected(s.hash, i2np.New(i2np.TypeDatabaseStore, store.Body())) // the next renewal comes in time
+				// The error is ignored, because the next renewal is early enough.
+				_ = s.SendConnected(s.hash, i2np.New(i2np.TypeDatabaseStore, store.Body()))
 			}
 		}
 	}
 }
 
-// An uplinkStep is how far the silence of the network beyond the edge has progressed. Silence alone means
-// little, since replies may arrive through the Destination's other routers. So it first causes a test.
+// An uplinkStep is the state of the edge's uplink while no tunnel messages arrive. Silence alone
+// does not indicate a failure, since replies may arrive through the Destination's other routers, so
+// the first step is a tunnel test.
 //
-//	working --a round trip--> tested --the test is overdue--> suspected --four times--> lost
-//	   ^------------------- any tunnel message arrives ------------'
+//	working --one round trip--> tested --test timeout--> suspected --4 test timeouts--> lost
+//
+// The arrival of any tunnel message resets the state to working.
 type uplinkStep int
 
 const (
@@ -142,11 +154,12 @@ const (
 
 type uplinkWatch struct {
 	step    uplinkStep
-	since   *time.Time    // identifies the current silence
-	elapsed time.Duration // in the current step
+	since   *time.Time    // identifies the current period of silence
+	elapsed time.Duration // time spent in the current step
 }
 
-// advance is called every edgeWatchInterval. unanswered is edgeSession.unanswered.
+// advance updates and returns the step. It must be called every edgeWatchInterval, with the current
+// value of edgeSession.unanswered.
 func (w *uplinkWatch) advance(unanswered *time.Time, tunnels *Pool) uplinkStep {
 	if unanswered == nil || unanswered != w.since {
 		*w = uplinkWatch{since: unanswered}

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// Traffic rates are averaged over about rateTicks of the monitor, and the transit load over loadTicks.
+	// Traffic rates are averaged over about rateTicks ticks of the monitor, and the transit load
+	// over about loadTicks ticks.
 	rateTicks = 10
 	loadTicks = 300
 
@@ -63,8 +64,8 @@ func (m *monitor) measure(stats transport.Stats, now time.Time) {
 	}
 }
 
-// measureLoad updates the congestion flag. Only transit counts: otherwise a visitor could load a site
-// and see which router changes its flag.
+// measureLoad updates the congestion flag from transit traffic only. If the router's own traffic
+// counted, a visitor could put load on a site and observe which router changes its flag.
 func (m *monitor) measureLoad(transit tunnel.Stats, now time.Time) {
 	m.load += (max(transit.TransitLoad, float64(transit.Transit)/maxTransitTunnels) - m.load) / loadTicks
 	if now.After(m.congestionDue) {

@@ -27,8 +27,8 @@ type networkFile struct {
 	Floodfill bool `toml:"floodfill"`
 }
 
-// ReadNetwork reads the TOML file that describes a private network, such as the one that "onelease simnet
-// --network" creates.
+// ReadNetwork reads a TOML file that describes a private network, such as the file that "onelease
+// simnet --network" creates.
 func ReadNetwork(path string) (*Network, error) {
 	var f networkFile
 	if _, err := tomlconf.ReadFile(path, &f); err != nil {

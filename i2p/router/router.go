@@ -7,9 +7,10 @@
 //	ls, err := pool.FindLeaseSet(ctx, destination)
 //	err = pool.Outbound(0).SendToTunnel(lease.Gateway, lease.Tunnel, garlic)
 //
-// With Config.Edge its only peer is the operator's i2pd, which is the recommended way to run it. Without,
-// it speaks NTCP2 and SSU2 to the network, where it can be recognised and so does not hide an operator. It
-// is not a floodfill, and has never run on the public network; see docs/security.md.
+// With Config.Edge, the router's only peer is the operator's i2pd, which is the recommended way to
+// run it. Without Config.Edge, the router connects to the network directly over NTCP2 and SSU2,
+// where it can be recognised and so does not hide its operator. The router is not a floodfill, and
+// has never run on the public network; see docs/security.md.
 package router
 
 import (

@@ -15,7 +15,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
-// PacketSockets is implemented by Network.Sockets that also replace UDP. With other Sockets, SSU2 is off.
+// PacketSockets is an optional interface for a Network.Sockets that also replaces UDP. If
+// Network.Sockets does not implement it, SSU2 is disabled.
 type PacketSockets interface {
 	ListenPacket(at netip.AddrPort) (ssu2.PacketConn, error)
 }
@@ -86,8 +87,9 @@ func (r *Router) openTransports() (err error) {
 
 var errMoving = errors.New("our address is changing")
 
-// A guardedDialer does not dial while our published address may be outdated. Java I2P bans a router for two
-// hours if it connects from another address. SSU2 aborts such a handshake itself, but NTCP2 cannot detect it.
+// A guardedDialer does not dial while our published address may be outdated, because Java I2P bans
+// a router for two hours if it connects from an address other than its published address. SSU2
+// aborts such a handshake itself, but NTCP2 cannot detect the mismatch.
 type guardedDialer struct {
 	transport.Transport
 	moving func() bool

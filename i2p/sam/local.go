@@ -7,8 +7,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
-// A Local is a named backend in the Server's process. It has no connection: Deliver calls it directly,
-// and it sends through the Host by itself.
+// A Local is a named backend in the Server's process. It has no connection: Deliver calls the
+// backend directly, and the backend sends directly through the Host.
 type Local struct {
 	server  *Server
 	session *session

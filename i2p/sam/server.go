@@ -56,8 +56,8 @@ type ServerConfig struct {
 	// Refuge marks a standby router, for peers that reach no other. Sessions with SEND_DRAIN are
 	// notified, since nothing new should be sent through it.
 	Refuge bool
-	// Changed, if set, is called after a session has opened or closed, or has set its weight or health. It
-	// must neither block nor call the Server.
+	// Changed, if set, is called after a session has opened or closed, or has set its weight or
+	// health. It must neither block nor call the Server.
 	Changed func()
 }
 

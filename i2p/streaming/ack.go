@@ -57,15 +57,16 @@ const (
 	maxAckInterval = 240 * time.Millisecond
 )
 
-// ackBulkLocked schedules the ack of a packet in the middle of a long transfer, and reports whether p
-// is one.
+// ackBulkLocked reports whether p is a packet in the middle of a long transfer, and if so schedules
+// its ack.
 //
-// i2pd's window stops growing once the round trip exceeds its minimum by three times the mean difference
-// of successive samples (libi2pd/Streaming.cpp, ProcessAck). With prompt acks that is a few
-// milliseconds, and any hop's noise counts as congestion. So every second ack is held for one interval,
-// which lets i2pd queue about as much as we would. Each ack also restarts i2pd's pacing timer, so the
-// interval must exceed its first pace, a tenth of the round trip: otherwise it sends nothing while acks
-// arrive, and can stay at its first window.
+// i2pd's window stops growing once the round-trip time exceeds its minimum by three times the mean
+// difference of successive samples (libi2pd/Streaming.cpp, ProcessAck). With immediate acks that
+// margin is a few milliseconds, so jitter at any hop counts as congestion. Every second ack is
+// therefore delayed by one interval, which widens the margin and lets i2pd queue about as much data
+// as our own sender would. Each ack also restarts i2pd's pacing timer, so the interval must exceed
+// i2pd's initial pacing interval, a tenth of the round-trip time. Otherwise i2pd sends nothing
+// while acks arrive, and can remain at its initial window.
 func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	interval := st.ackIntervalLocked()
 	if r := &st.receiver; interval < minAckInterval || p.Seq <= bulkAfter || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||

@@ -45,8 +45,8 @@ const (
 	floorPeriod = 30 * time.Second
 )
 
-// congestion is the window of all streams with one peer. It follows FAST TCP (Wei, Jin, Low and Hegde,
-// 2006), which keeps alpha packets queued on the path:
+// congestion is the congestion window that all streams with one peer share. It follows FAST TCP
+// (Wei, Jin, Low and Hegde, 2006), which keeps alpha packets queued on the path:
 //
 //	window = (window + flight*base/rtt + alpha) / 2
 //
@@ -181,8 +181,8 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	}
 }
 
-// onLoss handles the loss of n packets, the last of which was sent at sentAt. Without a queue a little
-// loss is no sign of congestion.
+// onLoss handles the loss of n packets, the last of which was sent at sentAt. A low loss rate does
+// not indicate congestion unless packets are also queueing.
 func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 	if sentAt < max(c.cutAt, c.since) {
 		return
@@ -212,7 +212,8 @@ func (c *congestion) newPath(now time.Duration) {
 // so that few packets are overtaken.
 func (c *congestion) leavePath(now time.Duration) {
 	pause := min(c.srtt-c.floor.Get(), maxDrain)
-	// A large window starts at half its rate, or the hops' connections, which start slowly, would inflate base.
+	// A large window restarts at half its previous rate. The connections between the hops begin in
+	// slow start, so the full rate would inflate base.
 	c.threshold = c.window * float64(c.floor.Get()) / float64(c.srtt)
 	c.window = max(c.threshold/2, min(c.threshold, 2*initialWindow), min(c.window, initialWindow))
 	c.newPath(now)

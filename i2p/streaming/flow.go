@@ -75,7 +75,8 @@ func (f *flow) countLocked(st *Stream) {
 	st.counted = n
 }
 
-// acquire reports whether st may send a data packet now. If not, st must wait for its turn: see update.
+// acquire reports whether st may send a data packet now. If not, st must wait for its turn (see
+// update).
 func (f *flow) acquire(st *Stream, now time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -270,8 +271,9 @@ func (f *flow) trialEnd(g *segment) time.Duration {
 	return g.sentAt + max(2*f.floor.Get(), time.Second)
 }
 
-// fast reports whether the path carries a large window in spite of its losses. A random other one would
-// probably be slower, and that window would queue on it for many seconds.
+// fast reports whether the path sustains a large window despite its losses. A randomly chosen
+// replacement path would probably be slower, and a window of that size would queue there for many
+// seconds.
 func (f *flow) fast() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

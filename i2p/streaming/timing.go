@@ -57,9 +57,10 @@ func (t *timing) smooth(rtt time.Duration) {
 // timeout returns the retransmission timeout with its backoff.
 func (t *timing) timeout() time.Duration { return min(t.rto<<min(t.backoff, 6), t.maxTimeout()) }
 
-// keepBackoff keeps the backed-off timeout until there is a sample (Karn's algorithm). Otherwise a round
-// trip that has grown beyond the timeout is never measured, and everything is sent twice. It keeps two
-// doublings at most, since a longer silence is a pause or an outage.
+// keepBackoff keeps the backed-off timeout until the next round-trip sample (Karn's algorithm).
+// Otherwise a round-trip time that has grown beyond the timeout would never be measured, and every
+// packet would be sent twice. At most two doublings are kept, since a longer silence indicates a
+// pause or an outage.
 func (t *timing) keepBackoff() {
 	kept := t.timeout()
 	if t.srtt > 0 {

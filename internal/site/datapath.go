@@ -9,8 +9,8 @@ import (
 
 // A dataPath connects a Site's backends to one kind of router. It is a *stockPath or an *ownPath.
 //
-// A Site calls open, starts its backends, and calls start. To stop it calls leave, stops the backends,
-// and calls close. The last two are also called after a failed start.
+// To start, a Site calls open, starts its backends, and calls start. To stop, it calls leave, stops
+// the backends, and calls close. It also calls leave and close after a failed start.
 type dataPath interface {
 	// open connects to the routers, and completes Spec.Backend.
 	open() error

@@ -22,8 +22,8 @@ func (r Router) hasEdge() bool {
 	return r.Own.Config.Edge != ""
 }
 
-// edgeHash returns the hash of the edge of a router in this process, and whether that is known. The router
-// itself reports an edge that cannot be read.
+// edgeHash returns the hash of the edge of a router in this process, and whether the hash is known.
+// If the edge's directory cannot be read, the router itself reports the error.
 func (r Router) edgeHash() (i2p.Hash, bool) {
 	switch {
 	case !r.hasEdge() || r.Own.Running == nil && r.Own.Dial != nil:
@@ -37,8 +37,9 @@ func (r Router) edgeHash() (i2p.Hash, bool) {
 	return i2p.Hash{}, false
 }
 
-// checkEdges refuses an edge that is named twice, and an unconfirmed router of this process that connects
-// directly beside routers with an edge. Routers of other processes are checked when they respond.
+// checkEdges returns an error if an edge is named twice, or if some routers are behind edges while
+// a router of this process connects directly without the operator's confirmation. Routers of other
+// processes are checked when they respond.
 func checkEdges(routers []Router) error {
 	mixed, names := slices.ContainsFunc(routers, Router.hasEdge), map[i2p.Hash]string{}
 	for _, r := range routers {
@@ -54,8 +55,9 @@ func checkEdges(routers []Router) error {
 	return nil
 }
 
-// Siblings returns the edges of all routers but the named one, for its router.Config.Siblings. The leader
-// names them too, but only after the router has built its first tunnels.
+// Siblings returns the edges of all routers except the named router, for use as that router's
+// router.Config.Siblings. The leader also sends this list, but only after the router has built its
+// first tunnels.
 func Siblings(routers []Router, name string) (others []i2p.Hash) {
 	for _, r := range routers {
 		if hash, ok := r.edgeHash(); ok && r.Name != name {

@@ -46,8 +46,8 @@ type HostingConfig struct {
 	Names               Names
 }
 
-// A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory and
-// stores nothing. It is safe for concurrent use.
+// A Hosting runs many short-lived Destinations on the same routers. It keeps their keys in memory
+// and writes nothing to disk. It is safe for concurrent use.
 type Hosting struct {
 	warnShorter sync.Once
 

@@ -134,9 +134,9 @@ func checkOption(name, value string) error {
 	return nil
 }
 
-// divide returns the options of each member's session. Quantities are divided among the members and
-// rounded up, to at least hostedTunnels each if that many were requested. The Policy gets the inbound
-// quantity.
+// divide returns the options of each member's session. Tunnel quantities are divided among the
+// members and rounded up, to at least hostedTunnels each if that many were requested. divide also
+// stores the inbound quantity in policy.
 func (s sessionOptions) divide(policy *balancer.Policy, members int) i2p.Mapping {
 	session := maps.Clone(s.session)
 	for _, direction := range []string{"inbound", "outbound"} {

@@ -39,7 +39,8 @@ type sharedRouter struct {
 	load int // number of Destinations assigned; guarded by Hosting.mu
 }
 
-// open returns a Destination's frontend, not yet running. cfg has its roles, and lead is its balancer.
+// open returns a frontend for a Destination, without starting it. cfg specifies the frontend's
+// roles, and lead is the Destination's balancer.
 func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, error) {
 	if s.guests == nil {
 		cfg.Quirk, cfg.Hybrid = s.testQuirk, s.testHybrid
@@ -107,8 +108,8 @@ const (
 	maxReconnectDelay = 5 * time.Second
 )
 
-// run keeps a connection without a session to a local router until ctx is canceled. It tracks whether
-// the router is up for all Destinations, and carries lookups.
+// run maintains a sessionless connection to a local router until ctx is canceled. All Destinations
+// share this connection for lookups, and to detect whether the router is up.
 func (s *sharedRouter) run(ctx context.Context) {
 	backoff := retry.Backoff{Min: minReconnectDelay, Max: maxReconnectDelay}
 	for ctx.Err() == nil {
@@ -164,8 +165,8 @@ func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 	return s.tested.quirk
 }
 
-// A hybridTest caches, for all Destinations, whether a router supports encryption types 5 to 7. It is
-// repeated after a reconnect.
+// A hybridTest caches, for all Destinations, whether a router supports encryption types 5 to 7. The
+// test is repeated after a reconnect.
 type hybridTest struct {
 	done      chan struct{}
 	supported bool // valid once done is closed

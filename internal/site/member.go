@@ -77,8 +77,8 @@ func (m *member) dialFrontend(address string) func(context.Context) (net.Conn, e
 	return func(ctx context.Context) (net.Conn, error) { return dialer.Secure(ctx, address, m.Dial, secure) }
 }
 
-// dialSealed connects to a frontend that the leader has named. It uses TLS even on the loopback, because
-// the address comes from that frontend and not from the operator.
+// dialSealed connects to a frontend that the leader has named. It uses TLS even for a loopback
+// address, because the address comes from that frontend and not from the operator.
 func (m *member) dialSealed(ctx context.Context, name, address string) (net.Conn, error) {
 	return dialer.Secure(ctx, address, m.Dial, pki.ClientTLS(m.Credentials, pki.Frontend, name))
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
-// A candidate is a backend of a cluster on Onelease routers. It owns the Destination while the leader
-// has appointed it, and stands by otherwise.
+// A candidate is a backend of a cluster on Onelease routers. It is the Destination's owner while
+// the leader has appointed it, and is on standby otherwise.
 type candidate struct {
 	*ownPath
 	client  *ownership.Client

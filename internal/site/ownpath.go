@@ -24,9 +24,9 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/owner"
 )
 
-// An ownPath is the dataPath of Onelease routers. It has the Endpoint that decrypts, and the owner that
-// connects it to frontends. Without a Cluster the Site is always the owner; see ownership.go for the
-// other case.
+// An ownPath is the dataPath for Onelease routers. It holds the Endpoint, which decrypts messages,
+// and the owner, which connects the Endpoint to frontends. Without a Cluster the Site is always the
+// owner; see ownership.go for a Site in a cluster.
 type ownPath struct {
 	site     *Site
 	endpoint *endpoint.Endpoint

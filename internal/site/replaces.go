@@ -13,8 +13,9 @@ import (
 //	old Node:  publishing --------Retire--> serving its visitors --they are gone--> Close
 //	new Node:       building tunnels --/--> publishing
 //
-// The published LeaseSet lists one Node's tunnels only. The new one has another encryption key, because
-// visitors select a session by that key, and the Nodes do not share their sessions.
+// The published LeaseSet lists the tunnels of only one Node. The new Node uses a different
+// encryption key, because visitors select a session by that key, and the Nodes do not share their
+// sessions.
 
 // Predecessor mirrors onelease.Predecessor.
 type Predecessor interface {

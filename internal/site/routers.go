@@ -20,8 +20,8 @@ func (s *Site) setRouters(routers []Router) {
 	s.routers = routers
 }
 
-// SetRouters removes routers by name and adds others. The caller has validated the result. A router that
-// is both removed and added is replaced.
+// SetRouters removes the routers named in remove, and adds the routers in add. The caller must have
+// validated the resulting set. A router that is both removed and added is replaced.
 func (s *Site) SetRouters(add []Router, remove []string) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()

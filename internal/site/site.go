@@ -5,8 +5,8 @@
 //	s, err := site.Start(site.Spec{Dir: dir, Routers: routers, Backends: backends, Logger: log})
 //	defer s.Close()
 //
-// Package onelease declares and documents the public types, so that "go doc" shows their fields. Their
-// mirrors here must have the same fields in the same order.
+// Package onelease declares and documents the public types, so that "go doc" shows their fields.
+// The corresponding types in this package must have the same fields in the same order.
 package site
 
 import (
@@ -28,13 +28,14 @@ import (
 	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
-// Spec describes a Site. The caller has validated it. Fields without a comment are as in onelease.Config.
+// Spec describes a Site. The caller must have validated it. Fields without a comment have the same
+// meaning as in onelease.Config.
 type Spec struct {
 	Keys     *i2p.Keys
 	Dir      string
 	Replaces Predecessor
-	// The Site runs a balancer of its own, from the template Balancer, unless it has Balancers, a Cluster
-	// or Frontends.
+	// Unless Balancers, Cluster or Frontends is set, the Site runs its own balancer, and uses
+	// Balancer as the template for that balancer's configuration.
 	Balancer  balancer.Config
 	Balancers Balancers
 	Cluster   *Cluster
@@ -47,7 +48,8 @@ type Spec struct {
 	// Unpublished keeps a LeaseSet on Onelease routers out of the netDB until Publish.
 	Unpublished bool
 
-	// Backends has at least one. One without a Service only runs its Host, made from the template Backend.
+	// Backends must not be empty. A backend without a Service only runs its Host. Backend is the
+	// template for the configuration of each Host.
 	Backends []Backend
 	Backend  backend.Config
 	Visitors Visitors

@@ -14,7 +14,8 @@ type Visitors struct {
 	NoPathSelection bool
 }
 
-// Validate returns an error for the first setting that is invalid, or has no effect on this kind of router.
+// Validate returns an error for the first setting that is invalid, or that has no effect on the
+// given kind of router.
 func (v Visitors) Validate(ownRouters bool) error {
 	for _, s := range []struct {
 		key     string

@@ -17,7 +17,8 @@ const (
 	refusedAhead = 2 * time.Minute
 )
 
-// ErrAhead means that the next date would be more than MaxAhead in the future. The error is temporary.
+// ErrAhead means that the next date would be more than MaxAhead in the future. The error is
+// temporary.
 var ErrAhead = errors.New("the last LeaseSet is dated too far ahead of the clock")
 
 // NeedsRewind reports whether the last date is so far ahead that floodfills refuse it and all later
@@ -26,8 +27,9 @@ func (d Destination) NeedsRewind(now time.Time) bool {
 	return time.Unix(int64(d.LastPublished), 0).Sub(now) > refusedAhead
 }
 
-// RewindDate returns the command that sets a Destination's last date back to now. It fails with ErrStale
-// unless lastSeq is still the last sequence number and the last date is later. It has version 3.
+// RewindDate returns the command that sets a Destination's last published date back to now. The
+// command fails with ErrStale unless lastSeq is still the last sequence number and the last date is
+// later than now. The command's version is 3.
 func RewindDate(destination i2p.Hash, lastSeq uint64, now time.Time) *statepb.Command {
 	return &statepb.Command{Version: 3, Op: &statepb.Command_RewindDate{
 		RewindDate: &statepb.RewindDate{DestinationHash: destination[:], LastSeq: lastSeq, PublishedUnix: unix32(now)},

@@ -22,7 +22,8 @@ import (
 // namespaces.
 const envPage = "ONELEASE_CHILD_PAGE"
 
-// envProgram is the environment variable that lists the directories of onelease and i2pd, as in PATH.
+// envProgram is the environment variable that lists the directories of onelease and i2pd, in the
+// same format as PATH.
 const envProgram = "ONELEASE_CHILD_PROGRAM"
 
 func TestMain(m *testing.M) {

@@ -92,8 +92,8 @@ func answersHello(w *world, creds *pki.Reloader, machine string) bool {
 	return strings.Contains(line, "RESULT=OK")
 }
 
-// TestManyDestinations adds Destinations to a cluster of three balancers and three frontends, and then
-// kills the leader. With ONELEASE_SOAK=1 it measures 100 of them. All times are virtual.
+// TestManyDestinations adds Destinations to a cluster of three balancers and three frontends, and
+// then kills the leader. With ONELEASE_SOAK=1 it measures 100 Destinations. All times are virtual.
 func TestManyDestinations(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a cluster for minutes")

@@ -21,8 +21,8 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A world is a cluster whose machines are 30 to 80 ms apart, with frontends f1, f2, ... and backends w1,
-// w2, ...
+// A world is a cluster whose machines are 30 to 80 ms apart. Its frontends are named f1, f2 and so
+// on, and its backends w1, w2 and so on.
 type world struct {
 	*ct.Cluster
 	t        *testing.T

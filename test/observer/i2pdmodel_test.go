@@ -278,7 +278,8 @@ func (s *i2pdSite) blame(side *[]*tunnel, t *tunnel) {
 	}
 }
 
-// update signs a LeaseSet. The newest slow tunnel is left out, or comes last if there are few others.
+// update signs a LeaseSet. The newest slow tunnel is omitted, or is listed last if there are few
+// other tunnels.
 func (s *i2pdSite) update() {
 	var leases []i2p.Lease
 	var slow *tunnel

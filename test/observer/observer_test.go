@@ -78,8 +78,9 @@ func observe(t *testing.T, sites, routers int, duration time.Duration, periods .
 // invariant matches the features that have the same value for every site on i2pd.
 var invariant = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last|^` + onGrid)
 
-// requireAlike compares the means of features. Real routers are not seeded, so each tolerance exceeds
-// the usual difference by at least five standard errors of TestObserver's smaller group.
+// requireAlike compares the mean of each feature between two groups. The real routers' randomness
+// is not seeded, so each tolerance exceeds the usual difference by at least five standard errors of
+// TestObserver's smaller group.
 func requireAlike(t *testing.T, stock, ours group) {
 	tolerances := map[string]float64{
 		leaseSetRate: 7, storeRate: 12, "Leases: number": 0.9, "Expires: after Published": 30,

@@ -22,14 +22,15 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// TestBehindEdges serves a browser from three routers, each behind an unmodified i2pd, and fails each edge
-// in another way during a download. It then checks, on all that the network has logged and all packets that
-// the routers have sent, that they contacted only their edges and that their identities stayed secret.
+// TestBehindEdges serves a browser from three routers, each behind an unmodified i2pd. It kills,
+// suspends and disconnects an edge, each time during a download. It then examines the network's
+// logs and the routers' captured packets, to check that the routers contacted only their edges and
+// that their identities stayed secret.
 func TestBehindEdges(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
 	const port = "4455"
-	// The visitor carries no transit, and the floodfills log each lookup.
+	// The visitor's router carries no transit tunnels, and the floodfills log each lookup.
 	cfg := i2pd.Config{Version: i2pd.Newest, Routers: 10, Floodfills: 5, Killable: []int{9}, Args: map[int][]string{9: httpProxy(port)}}
 	for i := range cfg.Floodfills {
 		cfg.Args[i] = []string{"--loglevel=debug"}
@@ -42,7 +43,8 @@ func TestBehindEdges(t *testing.T) {
 	s := &site{world: w, Process: i2pd.NewProcess("onelease up", filepath.Join(t.TempDir(), "log")), dir: filepath.Join(t.TempDir(), "site")}
 	s.args = []string{"up", "--dir", s.dir, "--proxy", web.URL, "--drain-limit", "1s"}
 	for _, e := range edges {
-		// In so small a network, the visitor would often lose its own tunnels together with an edge.
+		// Keep the visitor's router from connecting to the edge. In such a small network, the
+		// visitor would otherwise often lose its own tunnels when an edge fails.
 		i2pd.Namespace(0).Shell(t, "nft add rule ip visitor edges ip saddr %v ip daddr %v reject", w.net.Router(9).Addr().Addr(), e.Addr().Addr())
 		e.own.awaitReady()
 		s.args = append(s.args, "--router", e.name+"="+filepath.Join(e.own.dir, "router.access"))
@@ -86,7 +88,8 @@ func TestBehindEdges(t *testing.T) {
 		t.Logf("edge %s: back in service after %v", fault.name, testkit.Within(t, 2*time.Minute, "the router is ready", busiest.own.ready))
 	}
 
-	// After a crash, packets for the router keep arriving at its edge, which must not look for it.
+	// After the router crashes, packets for it keep arriving at its edge. The edge must not look up
+	// the router in the netDB.
 	testkit.Within(t, 2*time.Minute, "i2pd saves the identities of the three new sessions", func() bool {
 		return len(edges[0].identities())+len(edges[1].identities())+len(edges[2].identities()) >= 6
 	})
@@ -94,31 +97,31 @@ func TestBehindEdges(t *testing.T) {
 	for _, e := range edges {
 		testkit.Check(t, syscall.Kill(e.own.Pid(), syscall.SIGKILL))
 	}
-	visiting, stop := context.WithTimeout(ctx, 75*time.Second) // i2pd forgets routers once a minute
+	visitCtx, stop := context.WithTimeout(ctx, 75*time.Second) // i2pd expires RouterInfos once a minute
 	defer stop()
-	for visiting.Err() == nil {
-		attempt, cancel := context.WithTimeout(visiting, 3*time.Second)
-		_, _ = v.page(attempt) // the site is down
+	for visitCtx.Err() == nil {
+		attemptCtx, cancel := context.WithTimeout(visitCtx, 3*time.Second)
+		_, _ = v.page(attemptCtx) // the site is down
 		cancel()
 	}
 
 	for _, e := range edges {
 		e.checkPackets()
 		e.checkBuilds()
-		secret := e.identities()
-		places := []string{s.dir, e.own.dir, e.own.dir + ".log"}
+		identities := e.identities()
+		searchPaths := []string{s.dir, e.own.dir, e.own.dir + ".log"}
 		for _, r := range w.net.Routers() {
-			places = append(places, r.Dir())
+			searchPaths = append(searchPaths, r.Dir())
 		}
 		for _, other := range edges {
 			if other != e {
-				places = append(places, other.Dir())
+				searchPaths = append(searchPaths, other.Dir())
 			}
 		}
-		if len(filesNaming(secret, e.Dir())) == 0 {
+		if len(filesContaining(identities, e.Dir())) == 0 {
 			t.Errorf("the search does not find the identities at edge %s, which has them", e.name)
 		}
-		if found := filesNaming(secret, places...); len(found) > 0 {
+		if found := filesContaining(identities, searchPaths...); len(found) > 0 {
 			t.Errorf("an identity behind edge %s appears in %q, want it only at that edge", e.name, found)
 		}
 	}
@@ -134,11 +137,12 @@ func busiestOf(edges []*edge) *edge {
 	return slices.MaxFunc(edges, func(a, b *edge) int { return int(a.sent.Load() - before[a] - b.sent.Load() + before[b]) })
 }
 
-// slowDownload downloads for about ten seconds, calls half in the middle, and returns the longest pause.
-func (v *visitor) slowDownload(ctx context.Context, half func()) (time.Duration, error) {
+// slowDownload downloads for about ten seconds, calls atMidpoint halfway through, and returns the
+// longest pause.
+func (v *visitor) slowDownload(ctx context.Context, atMidpoint func()) (time.Duration, error) {
 	const size = 200 * slowPiece
 	p := newPauseMeter(size)
-	defer onHalf(p, half)()
+	defer callAtMidpoint(p, atMidpoint)()
 	got, err := v.do(ctx, "GET", "?slow&size="+strconv.Itoa(size), nil, p)
 	if err == nil && !bytes.Equal(got, content(size)) {
 		err = fmt.Errorf("the %d bytes received differ from those sent", len(got))
@@ -146,12 +150,13 @@ func (v *visitor) slowDownload(ctx context.Context, half func()) (time.Duration,
 	return p.longest, err
 }
 
-// filesNaming returns the files below paths whose name or content has one of the hashes, raw or in base64.
-func filesNaming(hashes []i2p.Hash, paths ...string) (found []string) {
+// filesContaining returns the files below paths whose name or content contains one of the hashes,
+// either raw or in base64.
+func filesContaining(hashes []i2p.Hash, paths ...string) (found []string) {
 	for _, path := range paths {
 		_ = filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 			if err != nil || !entry.Type().IsRegular() {
-				return nil // routers remove files meanwhile
+				return nil // routers delete files concurrently
 			}
 			content, _ := os.ReadFile(name)
 			content = append(content, name...)
@@ -166,7 +171,8 @@ func filesNaming(hashes []i2p.Hash, paths ...string) (found []string) {
 	return found
 }
 
-// TestOldEdgeIsRefused checks the real RouterInfo of an i2pd that would expose the router.
+// TestOldEdgeIsRefused checks that the router refuses an i2pd that is too old to keep the router's
+// identity secret, using that i2pd's real RouterInfo.
 func TestOldEdgeIsRefused(t *testing.T) {
 	old := i2pd.NewRouter(t, i2pd.RouterConfig{Version: i2pd.Oldest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t)})
 	testkit.Must(old.MakeIdentity(t.Context()))

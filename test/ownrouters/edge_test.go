@@ -25,12 +25,13 @@ import (
 // oldestEdge is the oldest of Debian's i2pd versions that is suitable as an edge.
 const oldestEdge = "2.56"
 
-// An edge is an i2pd with "onelease router --edge" behind it. That router has a namespace of its own,
-// whose default route leads to the whole network, and all of its packets are captured.
+// An edge is an i2pd with "onelease router --edge" behind it. The Onelease router runs in its own
+// network namespace, whose default route leads to the whole network, and all of its packets are
+// captured.
 type edge struct {
 	*i2pd.Router
 	name  string
-	cable string // the interface, and the nftables table
+	iface string // name of the veth interface and of the nftables table
 	own   *ownRouter
 	ns    i2pd.Namespace
 	sent  atomic.Int64 // bytes from the router to the edge
@@ -39,11 +40,11 @@ type edge struct {
 	stray []string // all other IP packets from the router
 }
 
-var lastEdge atomic.Int32
+var edgeCount atomic.Int32
 
 // newEdge starts an edge of the given version, and the router behind it.
 func (w *world) newEdge(name, version string) *edge {
-	t, number := w.t, lastEdge.Add(1)
+	t, number := w.t, edgeCount.Add(1)
 	e := &edge{name: name, ns: i2pd.NewNamespace(t), Router: i2pd.NewRouter(t, i2pd.RouterConfig{
 		Version: version, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--loglevel=debug", "--reservedrange"},
 	})}
@@ -51,14 +52,14 @@ func (w *world) newEdge(name, version string) *edge {
 	testkit.Check(t, e.Learn(testkit.Must(w.net.RouterInfos())))
 	testkit.Check(t, e.Start())
 
-	cable := fmt.Sprint("edge", number)
+	iface := fmt.Sprint("edge", number)
 	i2pd.Namespace(0).Shell(t, `ip link add %[1]s type veth peer name eth netns %[2]d
 		ip addr add 192.175.48.%[3]d/30 dev %[1]s
 		ip link set %[1]s up
 		nft add table ip %[1]s
-		nft add chain ip %[1]s cut '{ type filter hook input priority 0; }'`, cable, e.ns, 4*number+1)
-	e.cable = cable
-	e.capture(cable)
+		nft add chain ip %[1]s cut '{ type filter hook input priority 0; }'`, iface, e.ns, 4*number+1)
+	e.iface = iface
+	e.capture(iface)
 	e.ns.Shell(t, `ip addr add 192.175.48.%d/30 dev eth
 		echo 1 >/proc/sys/net/ipv6/conf/eth/disable_ipv6 || true
 		ip link set eth up
@@ -75,14 +76,14 @@ func (w *world) newEdge(name, version string) *edge {
 	return e
 }
 
-// cut drops all packets between the edge and the other routers, and reconnect ends that.
+// cut drops all packets between the edge and the other routers, until reconnect is called.
 func (e *edge) cut() {
 	i2pd.Namespace(0).Shell(e.own.world.t, `nft add rule ip %[1]s cut iifname lo ip saddr %[2]v drop
-		nft add rule ip %[1]s cut iifname lo ip daddr %[2]v drop`, e.cable, e.Addr().Addr())
+		nft add rule ip %[1]s cut iifname lo ip daddr %[2]v drop`, e.iface, e.Addr().Addr())
 }
 
 func (e *edge) reconnect() {
-	i2pd.Namespace(0).Shell(e.own.world.t, "nft flush chain ip %s cut", e.cable)
+	i2pd.Namespace(0).Shell(e.own.world.t, "nft flush chain ip %s cut", e.iface)
 }
 
 // capture classifies the IP packets that arrive on an interface until the test ends.
@@ -100,7 +101,7 @@ func (e *edge) capture(name string) {
 		for packet := make([]byte, 128); ; {
 			n, err := socket.Read(packet)
 			if err != nil {
-				return // the interface is gone
+				return // the interface was removed
 			}
 			if n < 24 || packet[0]>>4 != 4 && packet[0]>>4 != 6 { // ARP
 				continue
@@ -123,8 +124,8 @@ func (e *edge) strayPackets() []string {
 	return e.stray
 }
 
-// checkPackets checks that the router has sent nothing but TCP to the edge, and that the capture would
-// have shown anything else.
+// checkPackets checks that the router has sent only TCP packets to the edge. It then sends a
+// control packet, to check that the capture would have recorded any other packet.
 func (e *edge) checkPackets() {
 	t := e.own.world.t
 	if stray := e.strayPackets(); len(stray) > 0 || e.sent.Load() == 0 {
@@ -143,7 +144,8 @@ func (e *edge) checkNoPorts() {
 
 var buildRecords = regexp.MustCompile(`ShortTunnelBuild (\d+) records`)
 
-// checkBuilds checks that all builds that passed the edge had four records, as those of i2pd have.
+// checkBuilds checks that every tunnel build request that passed through the edge had four records,
+// like i2pd's own requests.
 func (e *edge) checkBuilds() {
 	counts := map[string]int{}
 	for _, line := range testkit.Must(e.Mentions("ShortTunnelBuild ")) {
@@ -168,7 +170,7 @@ func (e *edge) identities() (all []i2p.Hash) {
 	return all
 }
 
-// ready reports whether the router's status says that it can serve.
+// ready reports whether the router's status report shows it as ready.
 func (r *ownRouter) ready() bool {
 	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(r.dir)}
 	report, err := client.Report(r.world.t.Context())

@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// TestSoakMoveToEdges moves a site from the I2CP ports of two i2pd processes to the same processes as
-// edges, during a download.
+// TestSoakMoveToEdges checks that a site can switch, during a download, from using two i2pd
+// processes over I2CP to using the same processes as edges.
 func TestSoakMoveToEdges(t *testing.T) {
 	soakOnly(t)
 	i2pd.Require(t)

@@ -157,11 +157,11 @@ func (p *pauseMeter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// download fetches size bytes, and returns the longest pause. It calls half, if not nil, halfway
-// through.
-func (v *visitor) download(ctx context.Context, size int, half func()) (time.Duration, error) {
+// download fetches size bytes, and returns the longest pause. It calls atMidpoint, if not nil,
+// halfway through.
+func (v *visitor) download(ctx context.Context, size int, atMidpoint func()) (time.Duration, error) {
 	p := newPauseMeter(size)
-	stop := onHalf(p, half)
+	stop := callAtMidpoint(p, atMidpoint)
 	got, err := v.do(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, p)
 	stop()
 	if err == nil && !bytes.Equal(got, content(size)) {
@@ -172,9 +172,9 @@ func (v *visitor) download(ctx context.Context, size int, half func()) (time.Dur
 
 // upload is like download, in the other direction. The pause is measured at the site, because a
 // visitor's router accepts data in bursts half a second apart.
-func (v *visitor) upload(ctx context.Context, size int, half func()) (pause time.Duration, err error) {
+func (v *visitor) upload(ctx context.Context, size int, atMidpoint func()) (pause time.Duration, err error) {
 	p := newPauseMeter(size)
-	stop := onHalf(p, half)
+	stop := callAtMidpoint(p, atMidpoint)
 	got, err := v.do(ctx, http.MethodPost, "", io.TeeReader(bytes.NewReader(content(size)), p), nil)
 	stop()
 	if err != nil {
@@ -188,8 +188,8 @@ func (v *visitor) upload(ctx context.Context, size int, half func()) (pause time
 	return time.ParseDuration(string(text))
 }
 
-func onHalf(p *pauseMeter, half func()) (stop func()) {
-	if half == nil {
+func callAtMidpoint(p *pauseMeter, atMidpoint func()) (stop func()) {
+	if atMidpoint == nil {
 		return func() {}
 	}
 	var done sync.WaitGroup
@@ -197,7 +197,7 @@ func onHalf(p *pauseMeter, half func()) (stop func()) {
 	done.Go(func() {
 		select {
 		case <-p.begun:
-			half()
+			atMidpoint()
 		case <-stopped:
 		}
 	})

@@ -92,20 +92,20 @@ func (w *world) visit(node *onelease.Node, v visitor) {
 		w.t.Fatalf("%s: the first page: %v", v.name, err)
 	}
 	w.t.Logf("%s: the first page after %v", v.name, first.Round(time.Millisecond))
-	download := func(half func()) (time.Duration, error) { return v.download(ctx, transfer, half) }
+	download := func(atMidpoint func()) (time.Duration, error) { return v.download(ctx, transfer, atMidpoint) }
 	for _, act := range []struct {
 		name string
 		lose func(*ownRouter)
-		do   func(half func()) (time.Duration, error)
+		do   func(atMidpoint func()) (time.Duration, error)
 	}{
 		{"download, with its router killed", (*ownRouter).Kill, download},
 		{"download, with its router hung", (*ownRouter).hang, download},
-		{"upload, with its router killed", (*ownRouter).Kill, func(half func()) (time.Duration, error) { return v.upload(ctx, transfer, half) }},
-		{"page, with its router killed", (*ownRouter).Kill, func(half func()) (time.Duration, error) {
+		{"upload, with its router killed", (*ownRouter).Kill, func(atMidpoint func()) (time.Duration, error) { return v.upload(ctx, transfer, atMidpoint) }},
+		{"page, with its router killed", (*ownRouter).Kill, func(atMidpoint func()) (time.Duration, error) {
 			if err := v.once(ctx); err != nil {
 				return 0, err
 			}
-			half()
+			atMidpoint()
 			return v.page(ctx)
 		}},
 	} {

@@ -216,7 +216,8 @@ func typeString(t types.Type) string {
 	}
 }
 
-// These types were comparable in 3aa7bf25. apidiff does not check them, because they were aliases then.
+// These types were comparable in release 3aa7bf25. apidiff does not check them, because they were
+// aliases in that release.
 var (
 	_ map[onelease.Visitors]bool
 	_ map[onelease.Backend]bool

@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
-// TestAvailabilityBehindEdge is like TestAvailability for a router behind an edge. The edge never fails, so
-// the router must not give up its connection either.
+// TestAvailabilityBehindEdge is like TestAvailability, but for a router behind an edge. The edge
+// never fails, so the router must never close its connection to the edge.
 func TestAvailabilityBehindEdge(t *testing.T) {
 	for _, kind := range []string{"reachable", "firewalled"} {
 		t.Run(kind, func(t *testing.T) {

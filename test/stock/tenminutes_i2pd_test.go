@@ -51,9 +51,9 @@ i2cp.leaseSetEncType = 4
 `
 
 // TestTenMinutes follows the I2CP section of docs/migration.md on stock i2pd, using the document
-// and the program from the Debian package. A site on one router becomes a site on two, a visitor fetches it through the
-// HTTP proxy of another router, and the router that serves the visitor is killed with SIGKILL.
-// Doctor and status are run before and after.
+// and the program from the Debian package. It moves a site from one router to two, fetches the site
+// through the HTTP proxy of another router, and kills the router that serves the visitor with
+// SIGKILL. It runs doctor and status before and after.
 func TestTenMinutes(t *testing.T) {
 	t.Parallel() // this test mostly waits
 	i2pd.Require(t)

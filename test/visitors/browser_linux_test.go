@@ -21,8 +21,8 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// TestLoginInABrowser logs in to an application that is written for https://app.example, with
-// Chromium, through simnet's HTTP proxy and onelease up.
+// TestLoginInABrowser checks that Chromium can log in to an application that is written for
+// https://app.example, through simnet's HTTP proxy and "onelease up".
 func TestLoginInABrowser(t *testing.T) {
 	if !switches.On(switches.Page) {
 		t.Skip("needs Chromium: make test-page")
@@ -53,8 +53,9 @@ func TestLoginInABrowser(t *testing.T) {
 	}
 }
 
-// httpsApplication has a login with __Host- cookies, a CSRF check of Origin and Referer, and a strict
-// Content-Security-Policy. Its script logs in, and shows the result.
+// httpsApplication returns a web application whose login uses __Host- cookies, a CSRF check of
+// Origin and Referer, and a strict Content-Security-Policy. The application's script logs in and
+// shows the result.
 func httpsApplication() http.Handler {
 	const origin = "https://app.example"
 	setCookie := func(w http.ResponseWriter, name, value string) {

@@ -16,18 +16,19 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// A machine is everything that differs between two hosts of the same content.
+// A machine holds the properties that differ between two hosts that serve the same content.
 type machine struct {
 	name, ip, domain string
 	zone, locale     string
-	mimeType         string // of all files, according to /etc/mime.types
+	mimeType         string // the type of all files in /etc/mime.types
 	home             string
-	port             int           // of its web server
-	fileTime         time.Time     // of the site's files
+	port             int           // the web server's port
+	fileTime         time.Time     // the modification time of the site's files
 	clock            time.Duration // offset of the mock target's clock
 }
 
-// A visitor's guesses are right on alice, and wrong on bob.
+// alice and bob are the machines that are compared. The host names and addresses that the visitor
+// guesses are correct for alice, and wrong for bob.
 var (
 	alice = machine{"alice", "192.0.2.11", "alice.example", "Asia/Tokyo", "ja_JP.UTF-8", "text/x-alice", "home/alice/www", 8080, time.Unix(15e8, 0), 0}
 	bob   = machine{"bob", "198.51.100.22", "bob.example", "America/Lima", "es_PE.UTF-8", "image/x-bob", "srv/bob", 3000, time.Unix(17e8, 0), -1234567 * time.Second}
@@ -35,16 +36,16 @@ var (
 
 func (m machine) fullName() string { return m.name + ".isp.example" }
 
-// Variables for the child process that is a machine.
+// Environment variables for the child process that simulates a machine.
 const (
 	machineEnv = "ONELEASE_CHILD_MACHINE"
 	dirEnv     = "ONELEASE_CHILD_DIR"
 )
 
-// compareMachines calls visit on alice and on bob, and requires equal results. visit returns responses
-// by request. It runs in a child process with its own network, host name, mounts and process IDs, in
-// the machine's home directory. Namespaces share the wall clock, so bob starts at least a second after
-// alice has finished, and every timestamp differs.
+// compareMachines calls visit on alice and on bob, and checks that the results are equal. visit
+// returns a map from requests to responses. It runs in the machine's home directory, in a child
+// process with its own network, host name, mounts and process IDs. Namespaces share the wall clock,
+// so bob starts at least a second after alice has finished, which makes every timestamp differ.
 func compareMachines(t *testing.T, visit func(m machine) map[string]string) {
 	if !switches.On(switches.Netns) {
 		t.Skip("needs root and ONELEASE_TEST=netns")
@@ -72,7 +73,7 @@ func compareMachines(t *testing.T, visit func(m machine) map[string]string) {
 	t.Logf("compared %d responses", len(a))
 }
 
-// run runs the current test again as the machine, and returns its responses.
+// run runs the current test again in a child process that simulates m, and returns the responses.
 func (m machine) run(t *testing.T) (responses map[string]string) {
 	dir := t.TempDir()
 	child := exec.CommandContext(t.Context(), testkit.Must(os.Executable()), "-test.run=^"+t.Name()+"$", "-test.timeout=5m")
@@ -88,7 +89,7 @@ func (m machine) run(t *testing.T) (responses map[string]string) {
 	return responses
 }
 
-// enter turns the process's namespaces into the machine.
+// enter configures the process's namespaces with m's host name, address and home directory.
 func (m machine) enter(t *testing.T, dir string) {
 	testkit.Check(t, syscall.Sethostname([]byte(m.name)))
 	command(t, "ip", "link", "set", "lo", "up")
@@ -100,7 +101,8 @@ func (m machine) enter(t *testing.T, dir string) {
 	replaceFile(t, "/etc/hosts", fmt.Sprintf("127.0.0.1 localhost\n%s %s %s\n", m.ip, m.fullName(), m.name))
 }
 
-// replaceFile mounts other content over a system file, in this mount namespace only.
+// replaceFile mounts a file with the given content over a system file, in this mount namespace
+// only.
 func replaceFile(t *testing.T, path, content string) {
 	testkit.Check(t, syscall.Mount(testkit.TempFile(t, "file", content, 0o644), path, "", syscall.MS_BIND, ""))
 }

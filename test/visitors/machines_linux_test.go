@@ -19,7 +19,7 @@ import (
 )
 
 // TestNoResponseDependsOnTheMachine serves the same content from two machines, through the site and
-// proxy services and backend.HTTP, and requires equal bytes for the same requests.
+// proxy services and backend.HTTP, and checks that the same requests produce identical responses.
 func TestNoResponseDependsOnTheMachine(t *testing.T) {
 	compareMachines(t, func(m machine) map[string]string {
 		if _, err := os.Stat("/etc/mime.types"); err == nil {
@@ -71,7 +71,7 @@ func (m machine) writeSite(t *testing.T, root string) {
 	testkit.Check(t, os.Chmod(root+"/dir", 0o755))
 }
 
-// writeSecrets adds the files that a careless operator leaves in a site.
+// writeSecrets adds files that an operator might accidentally leave in a site's directory.
 func (m machine) writeSecrets(t *testing.T, root string) {
 	testkit.WriteFile(t, root+"/.secret", m.name, 0o644)
 	testkit.WriteFile(t, root+"/site.dat", testkit.Keys(t).Bytes(), 0o600)
@@ -83,7 +83,7 @@ func (m machine) writeSecrets(t *testing.T, root string) {
 	testkit.Check(t, syscall.Mkfifo(root+"/pipe", 0o644))
 }
 
-// echoRequest is a handler for backend.HTTP that repeats its input.
+// echoRequest is a handler for backend.HTTP that echoes the request.
 func echoRequest(w http.ResponseWriter, r *http.Request) {
 	clear(w.Header()) // as httputil.ReverseProxy does
 	if r.URL.Path != "/missing" {
@@ -94,8 +94,8 @@ func echoRequest(w http.ResponseWriter, r *http.Request) {
 // mockPaths are the paths at which a mockTarget reveals its machine.
 var mockPaths = []string{"/to-address", "/to-name", "/to-full-name", "/to-host", "/to-login", "/headers", "/dates", "/hints", "/trailers", "/garbage", "/csrf"}
 
-// A mockTarget is a web server that names its machine wherever common servers do, and repeats a
-// visitor's text in any header.
+// A mockTarget is a web server that reveals its machine's name wherever common servers do, and
+// echoes a visitor's text in any header.
 type mockTarget struct{ machine }
 
 func (m mockTarget) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -24,10 +24,11 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// b32 stands for the site's address in requests and responses. Each machine has its own keys.
+// b32 is a placeholder for the site's address in requests and responses, since each machine has its
+// own keys.
 var b32 = strings.Repeat("s", 52) + ".b32.i2p"
 
-// guesses are right on alice only.
+// guesses are the host names and addresses that the visitor tries. They are correct only for alice.
 var guesses = []string{alice.name, alice.ip, alice.domain, alice.fullName(), alice.name + ".local", "127.0.0.1:8080", "localhost:8080", b32 + ":8080"}
 
 func request(method, target, host string, header ...string) string {
@@ -37,8 +38,8 @@ func request(method, target, host string, header ...string) string {
 
 func get(target string, header ...string) string { return request("GET", target, b32, header...) }
 
-// between is a time between those of the machines' files.
-var between = time.Unix(16e8, 0).UTC().Format(http.TimeFormat)
+// midpointDate is a date between the modification times of alice's files and bob's files.
+var midpointDate = time.Unix(16e8, 0).UTC().Format(http.TimeFormat)
 
 // fixedRequests returns ordinary and malformed requests for any web server.
 func fixedRequests() []string {
@@ -51,7 +52,7 @@ func fixedRequests() []string {
 		get("/", "Expect: nothing"), get("/", "X-Long: "+strings.Repeat("x", 9000)), get("/" + strings.Repeat("x", 9000)), get("/", strings.Split(strings.Repeat("A: b,", 120)+"A: b", ",")...),
 		request("HEAD", "/../..", b32), get("x:junk"), get(`http://a"b/`), get("*"),
 		get("/big.txt", "Accept-Encoding: gzip"), get("/big.txt", "Range: bytes=5-9"), get("/big.txt", "Range: bytes=99999-"),
-		get("/", "If-Modified-Since: "+between), get("/", "If-Unmodified-Since: "+between),
+		get("/", "If-Modified-Since: "+midpointDate), get("/", "If-Unmodified-Since: "+midpointDate),
 		get("/", "Range: bytes=0-1", "If-Range: "+alice.fileTime.UTC().Format(http.TimeFormat)),
 		get("/", "Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: "),
 	}
@@ -67,8 +68,8 @@ func fixedRequests() []string {
 	return all
 }
 
-// generatedRequests returns n seeded requests that put guesses wherever the mock target repeats or
-// compares them. A third of them are damaged.
+// generatedRequests returns n pseudo-random requests, from a fixed seed, that contain guesses
+// wherever the mock target echoes or compares them. A third of the requests are corrupted.
 func generatedRequests(n int) (all []string) {
 	random := rand.New(rand.NewPCG(140, 1))
 	pick := func(from ...string) string { return from[random.IntN(len(from))] }
@@ -80,16 +81,17 @@ func generatedRequests(n int) (all []string) {
 		target := pick("/echo", "/echo", "/echo", pick(mockPaths...)) + "?" + url.Values{name: {text}}.Encode()
 		r := request(pick("GET", "GET", "HEAD", "DELETE"), pick("", "", "", "http://"+guess, "x:")+target, pick(b32, guess, "site.i2p"),
 			pick("Origin", "Referer", "Destination", "X-Forwarded-Host", "Cookie")+": "+pick("http://"+guess, text))
-		// The site's address differs between the machines, so a part of it must not reach the target.
-		if at := random.IntN(len(r) - 4); random.IntN(3) == 0 && !strings.Contains(r, b32) && !strings.Contains(r[max(0, at-19):at+1], "\nC") {
-			r = r[:at] + pick("\x00", " ", "%", ":", "@", `\`, "\xff", `"`) + r[at+1:]
+		// Do not corrupt a request that contains the site's address. The address differs between
+		// the machines, so a fragment of it must not reach the target.
+		if pos := random.IntN(len(r) - 4); random.IntN(3) == 0 && !strings.Contains(r, b32) && !strings.Contains(r[max(0, pos-19):pos+1], "\nC") {
+			r = r[:pos] + pick("\x00", " ", "%", ":", "@", `\`, "\xff", `"`) + r[pos+1:]
 		}
 		all = append(all, r)
 	}
 	return all
 }
 
-// exchange sends each request to each port on a stream of its own, and returns the quoted responses.
+// exchange sends each request to each port on a separate stream, and returns the quoted responses.
 func exchange(t *testing.T, world *servicetest.World, ports map[string]uint16, requests []string) map[string]string {
 	address := world.Destination().Base32()
 	var (
@@ -131,14 +133,15 @@ func send(ctx context.Context, visitor *servicetest.Remote, address, request str
 
 var chunkedHead = regexp.MustCompile(`\r\nTransfer-Encoding: chunked\r\n(?:[^\r]+\r\n)*\r\n`)
 
-// unchunk joins the chunks of each body, because their sizes depend on timing. Trailers remain.
+// unchunk joins the chunks of each body, because chunk sizes depend on timing. It keeps the
+// trailers.
 func unchunk(response []byte) []byte {
-	at := chunkedHead.FindIndex(response)
-	if at == nil {
+	match := chunkedHead.FindIndex(response)
+	if match == nil {
 		return response
 	}
-	in := bufio.NewReader(bytes.NewReader(response[at[1]:]))
+	in := bufio.NewReader(bytes.NewReader(response[match[1]:]))
 	body, _ := io.ReadAll(httputil.NewChunkedReader(in))
 	rest, _ := io.ReadAll(in)
-	return bytes.Join([][]byte{response[:at[1]], body, unchunk(rest)}, nil)
+	return bytes.Join([][]byte{response[:match[1]], body, unchunk(rest)}, nil)
 }

@@ -27,11 +27,13 @@ func TestApache(t *testing.T) {
 		"/usr/sbin/apache2ctl", "-D", "FOREGROUND")
 }
 
-// etag matches the header that docs/web-server.md tells operators to disable. It contains a file's time.
+// etag matches the ETag header, which docs/web-server.md tells operators to disable because it
+// contains a file's modification time.
 var etag = regexp.MustCompile(`Etag: \\".*?\\"`)
 
-// compareServers runs a web server with Debian's default configuration on both machines. Each also has
-// a public site, as a virtual host in the directory sites. faults are those that doctor must report.
+// compareServers runs a web server with Debian's default configuration on both machines, and
+// compares the responses. Each machine also serves a public site, which is configured as a virtual
+// host in the directory sites. faults lists the faults that doctor must report.
 func compareServers(t *testing.T, sites, virtualHost, faults string, server ...string) {
 	if !switches.On(switches.Tools) {
 		t.Skip("needs nginx, Apache and ONELEASE_TEST=netns,tools")
@@ -47,7 +49,7 @@ func compareServers(t *testing.T, sites, virtualHost, faults string, server ...s
 		testkit.WriteFile(t, "/var/www/public/index.html", "the public site of "+m.name, 0o644)
 		command(t, "mkdir", "-p", "/var/log/nginx", "/var/log/apache2", "/run/lock")
 		command(t, "chmod", "-R", "a+rX", "/var/www")
-		process := exec.Command(server[0], server[1:]...) // it exits with the machine's first process
+		process := exec.Command(server[0], server[1:]...) // exits when the namespace's init process does
 		testkit.Check(t, process.Start())
 		testkit.Until(t, "the server listens", func() bool {
 			conn, err := net.Dial("tcp", "127.0.0.1:80")

@@ -35,8 +35,8 @@ type Config struct {
 	// tunnel.PoolConfig.
 	Listed int
 	Rhythm uint64
-	// Directed makes the router take its hops from Session.BuildNext. Siblings are the Destination's other
-	// routers, which are never hops.
+	// Directed makes the router take its hops from Session.BuildNext. Siblings are the
+	// Destination's other routers, which are never used as hops.
 	Directed bool
 	Siblings []i2p.Hash
 	// Program distinguishes processes that serve the Destination concurrently, while one replaces

@@ -2,8 +2,8 @@ package link
 
 import "github.com/onelease/onelease/i2p/router"
 
-// To its clients, a router's edge is a part of the router: it is suspected and lost with the edge, and
-// refuses sessions until the edge is back.
+// Clients do not distinguish a router from its edge. The router counts as suspected or lost
+// whenever its edge does, and refuses sessions until the edge is connected again.
 
 // HasEdge reports whether the router runs behind an edge.
 func (s *Session) HasEdge() bool { return s.edge }
@@ -11,8 +11,9 @@ func (s *Session) HasEdge() bool { return s.edge }
 // HasEdge is like Session.HasEdge.
 func (l *Local) HasEdge() bool { return l.router.HasEdge() }
 
-// watchEdge calls suspect whenever the suspicion of a router's edge changes. It returns the reason when the
-// edge is lost, or nil when done is closed. If wait is true, it first waits for the edge to connect.
+// watchEdge calls suspect whenever a router's edge becomes suspected or recovers. It returns the
+// cause when the edge is lost, or nil when done is closed. If wait is true, it first waits for the
+// edge to connect.
 func watchEdge(r *router.Router, done <-chan struct{}, wait bool, suspect func(bool)) error {
 	for suspected := false; ; {
 		state, changed := r.Availability()
@@ -31,8 +32,9 @@ func watchEdge(r *router.Router, done <-chan struct{}, wait bool, suspect func(b
 	}
 }
 
-// followEdge reports the state of the edge to one connection until done is closed. The clients learn the
-// reason for a loss when they open their sessions again.
+// followEdge reports the state of the edge on one connection until done is closed. If the edge is
+// lost, followEdge closes the connection, and the clients receive the cause when they reopen their
+// sessions.
 func (s *Server) followEdge(w *wire, done <-chan struct{}) {
 	err := watchEdge(s.Router, done, true, func(suspected bool) {
 		body := []byte{0}
@@ -40,7 +42,7 @@ func (s *Server) followEdge(w *wire, done <-chan struct{}) {
 			body[0] = 1
 		}
 		if w.write(frameSuspect, 0, body) != nil {
-			w.conn.Close() // the client must not keep a wrong state
+			w.conn.Close() // otherwise the client would keep a stale state
 		}
 	})
 	if err != nil {
@@ -54,7 +56,8 @@ func (l *Local) followEdge() {
 	}
 }
 
-// setLatest replaces the value in a channel of capacity 1, which must have a single sender at a time.
+// setLatest replaces the value in a channel of capacity 1. The channel must have only one sender at
+// a time.
 func setLatest(c chan bool, value bool) {
 	select {
 	case <-c:

@@ -38,7 +38,8 @@ func compareDistance(target, a, b i2p.Hash) int {
 	return 0
 }
 
-// Floodfills returns the floodfills that are not in except, the closest to today's routing key first.
+// Floodfills returns the floodfills that are not in except, sorted by increasing distance from
+// today's routing key for key.
 func (db *Database) Floodfills(key i2p.Hash, except map[i2p.Hash]bool) []*i2p.RouterInfo {
 	target := RoutingKey(key, db.config.Now())
 	db.mu.RLock()

@@ -291,8 +291,8 @@ func TestOutdatedPeersAreNoHopsOnThePublicNetwork(t *testing.T) {
 	}
 }
 
-// TestRulesApplyToTheEdge checks that no hop shares the edge's network or family, and that the first hop
-// can be connected to it.
+// TestRulesApplyToTheEdge checks that no hop shares the edge's network or family, and that the
+// first hop and the edge can connect to each other.
 func TestRulesApplyToTheEdge(t *testing.T) {
 	w := newWorld(t, 60, nil)
 	edge := newRouter(t, "1.7.9.9", i2p.Mapping{"family": "ours"})

@@ -129,9 +129,9 @@ func (t *Table) rankLocked(now time.Time) []*ranked {
 	return all
 }
 
-// misplaced reports whether a peer is connected from a network that it does not publish, which would
-// evade the limits per network. The NTCP2 handshake already rejects such a peer if it publishes an NTCP2
-// address.
+// misplaced reports whether a peer is connected from a network that it does not publish, which
+// would evade the per-network limits. The NTCP2 handshake already rejects such a peer if it
+// publishes an NTCP2 address.
 func (t *Table) misplaced(p *peer) bool {
 	if p.Transports&traits.NTCP2 != 0 || t.config.Remote == nil {
 		return false

@@ -99,8 +99,9 @@ func (c *Config) complete() {
 	}
 }
 
-// checkRedirect follows a few redirects, as i2pd does, but never to plain HTTP, and never from a private
-// network to another server. The file is signed, so its origin does not matter otherwise.
+// checkRedirect allows a few redirects, as i2pd does, but never to plain HTTP, and in a private
+// network never to another server. The reseed file is signed, so its origin does not matter
+// otherwise.
 func (c *Config) checkRedirect(next *http.Request, earlier []*http.Request) error {
 	const maxRedirects = 3
 	private := c.Network != publicNetwork || testing.Testing()

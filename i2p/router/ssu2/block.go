@@ -148,7 +148,8 @@ func appendTermination(b []byte, received uint64, reason byte) []byte {
 	return appendBlock(b, blockTermination, be.AppendUint64(nil, received), []byte{reason})
 }
 
-// infoBlock returns a RouterInfo block. It is compressed if it would exceed room, and may still do so.
+// infoBlock returns a RouterInfo block, compressed if it would otherwise exceed room bytes. The
+// compressed block may still exceed room.
 func infoBlock(ri *i2p.RouterInfo, room int) []byte {
 	b := appendBlock(nil, blockRouterInfo, []byte{0, wholeInfo}, ri.Bytes())
 	if len(b) <= room {

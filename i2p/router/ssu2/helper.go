@@ -48,7 +48,8 @@ type answer struct {
 	from netip.AddrPort // zero if it came within a session
 }
 
-// expect collects answers with a connection ID until cancel is called. If the ID is taken, none arrive.
+// expect collects the answers with the given connection ID until cancel is called. If the ID is
+// already in use, the channel receives nothing.
 func (t *Transport) expect(id uint64, kind byte, via i2p.Hash) (answers <-chan answer, cancel func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

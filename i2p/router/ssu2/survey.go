@@ -83,8 +83,8 @@ func (t *Transport) Reachability(f Family) Reachability {
 	return r
 }
 
-// Moving reports whether peers have begun to see another address than Reachability has. It becomes false
-// when the address has been measured again.
+// Moving reports whether peers have begun to observe an address that differs from the address in
+// Reachability. It becomes false when the address has been measured again.
 func (t *Transport) Moving() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

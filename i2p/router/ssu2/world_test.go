@@ -36,7 +36,8 @@ type world struct {
 	netDB           sync.Map // i2p.Hash to *i2p.RouterInfo
 }
 
-// simulate runs a test in virtual time, with a round trip of 40 ms and the rules of the public network.
+// simulate runs a test in virtual time, with a round-trip time of 40 ms and the rules of the public
+// network.
 func simulate(t *testing.T, test func(*testing.T, *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

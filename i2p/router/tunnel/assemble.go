@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// assembleTimeout is how long the fragments of a message wait for the rest. They are sent back to back
-// on one path, so the round-trip time does not matter.
+// assembleTimeout is how long an incomplete message is kept while its remaining fragments arrive.
+// Fragments are sent back to back on one path, so the round-trip time does not matter.
 const assembleTimeout = 10 * time.Second
 
 // An assembler reassembles messages at the end of a tunnel. Fragments may arrive in any order and

@@ -71,8 +71,9 @@ type plan struct {
 	number  uint32   // the tunnel's number there
 }
 
-// planTunnel encrypts the requests for a tunnel through hops. An inbound tunnel has a record for self, as
-// if we were a hop too. self is zero behind an edge, whose record has that role.
+// planTunnel encrypts the build requests for a tunnel through hops. The request for an inbound
+// tunnel includes a record for self, as if this router were a hop too. Behind an edge, self is
+// zero, because the edge's record serves that purpose.
 func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number uint32) (*plan, error) {
 	last, known := len(hops)-1, len(hops)
 	ownRecord := inbound && self != i2p.Hash{}
@@ -178,8 +179,8 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 	return path, err
 }
 
-// tryBuild builds a tunnel along route, which is hops and the edge, if there is one. failed is an index
-// into route, or -1.
+// tryBuild builds a tunnel along route, which consists of hops and the edge, if any. failed is an
+// index into route, or -1.
 func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbound bool, requestedAt time.Time) (_ *path, failed int, err error) {
 	// The request for an inbound tunnel goes through an outbound one, so that the gateway does not
 	// see us. The reply for an outbound tunnel comes through an inbound one. Only the router's

@@ -7,18 +7,19 @@ import (
 	"time"
 )
 
-// An Edge is the operator's own stock router. It is the hop next to us in every tunnel, so the network
-// takes it for their creator. It is not one of a tunnel's hops: lengths, quotas, blame and the results
-// of Hops concern only the public hops beyond it. The exception is a startup tunnel, whose only hop is
-// the edge itself, like a zero-hop tunnel of i2pd.
+// An Edge is the operator's own stock router. It is the hop adjacent to this router in every
+// tunnel, so to the network it appears to be the creator of the tunnels. The edge does not count as
+// one of a tunnel's hops: lengths, quotas, blame and the results of Hops cover only the public hops
+// beyond the edge. The exception is a startup tunnel, whose only hop is the edge itself, and which
+// resembles a zero-hop tunnel of i2pd.
 type Edge interface {
 	Hop() Hop
 }
 
-// ErrEdge means that a build failed at the edge, so that none of its hops is to blame.
+// ErrEdge means that a build failed at the edge, so none of the tunnel's hops is to blame.
 var ErrEdge = errors.New("the build failed at the edge")
 
-// route returns all routers that a tunnel's messages pass, in that order.
+// route returns all routers that a tunnel's messages pass through, in order, including the edge.
 func (t *Tunnels) route(hops []Hop, inbound bool) []Hop {
 	if t.cfg.Edge == nil {
 		return hops
@@ -33,7 +34,8 @@ func (t *Tunnels) route(hops []Hop, inbound bool) []Hop {
 	}
 }
 
-// blame converts an index into a tunnel's route to one into its hops, or -1 if it is the edge's.
+// blame converts an index into a tunnel's route to an index into its hops. It returns -1 if the
+// index refers to the edge.
 func (t *Tunnels) blame(failed int, route []Hop, inbound bool) int {
 	switch {
 	case t.cfg.Edge == nil || failed < 0:
@@ -46,7 +48,8 @@ func (t *Tunnels) blame(failed int, route []Hop, inbound bool) int {
 	return failed
 }
 
-// i2pd 2.59 silently drops a session's build requests after the sixth, until there is a pause of 500 ms.
+// Build requests are sent in bursts of at most buildBurst, separated by buildPause. i2pd 2.59
+// silently drops a session's build requests after the sixth, until there is a pause of 500 ms.
 const (
 	buildBurst = 4
 	buildPause = 700 * time.Millisecond
@@ -55,7 +58,7 @@ const (
 // A pacer spaces the build requests that we send to the edge.
 type pacer struct {
 	mu    sync.Mutex
-	last  time.Time // when the latest request is sent; may be in the future
+	last  time.Time // send time of the latest request; may be in the future
 	burst int       // requests since the last pause
 }
 
@@ -75,8 +78,8 @@ func (p *pacer) reserve(now time.Time) time.Duration {
 	return p.last.Sub(now)
 }
 
-// RoundTrip returns the usual round-trip time through the pool's tunnels, and the time after which a
-// reply is overdue. Both are 0 until a test has passed.
+// RoundTrip returns the smoothed round-trip time through the pool's tunnels, and the time after
+// which a reply is overdue. Both are 0 until a tunnel test has passed.
 func (p *Pool) RoundTrip() (usual, overdue time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

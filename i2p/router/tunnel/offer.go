@@ -29,9 +29,9 @@ type offer struct {
 	result  chan error // buffered
 }
 
-// Direct sets whether the pool waits for offers, and which routers it never uses as hops. Tunnels
-// through those are not renewed. Behind an edge they are replaced immediately, since the routers are the
-// operator's other edges.
+// Direct sets whether the pool waits for offers, and which routers it never uses as hops. Existing
+// tunnels through those routers are not renewed. Behind an edge, such tunnels are replaced
+// immediately, since the avoided routers are the operator's other edges.
 func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -117,8 +117,9 @@ func lagsLocked(one *path, outs []*path) bool {
 	return one.out != nil && !one.slow && lagsBehindLocked(one, outs)
 }
 
-// demoteLocked moves traffic off a congested outbound tunnel, and has it replaced. The number of such
-// tunnels is bounded, so that a visitor's load cannot make the pool try ever more neighbours.
+// demoteLocked moves traffic off a congested outbound tunnel, and marks the tunnel for replacement.
+// The number of demoted tunnels is limited, so that a visitor cannot use load to make the pool try
+// more and more first hops.
 func (p *Pool) demoteLocked(slow *path) {
 	demoted := p.usableLocked(false, func(other *path) bool { return other.slow })
 	if len(demoted) >= p.outbound.quantity {

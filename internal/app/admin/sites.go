@@ -8,9 +8,9 @@ import (
 // siteLabel is the label that JoinSite adds to metrics.
 const siteLabel = "site"
 
-// JoinSite adds the checks and metrics of one of a node's Destinations. Its checks are named "NAME/check",
-// its metrics get the label "site", and it has its own onelease_ready and history. An empty name adds them
-// unchanged.
+// JoinSite adds the checks and metrics of one of a node's Destinations. The checks are renamed to
+// "NAME/check", the metrics are labelled with "site", and the site has its own onelease_ready
+// metric and history. If name is empty, the checks and metrics are added unchanged.
 func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 	samples := part.samples
 	if name != "" {
@@ -53,7 +53,8 @@ func (r Report) OfSite(name string) Report {
 	return r
 }
 
-// recordLocked adds samples to the history of their site, and drops the histories of sites that are gone.
+// recordLocked adds samples to the history of their site, and deletes the histories of removed
+// sites.
 func (o *Watcher) recordLocked(now time.Time, samples []sample) {
 	bySite := map[string][]sample{}
 	for _, m := range samples {

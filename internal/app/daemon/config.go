@@ -299,8 +299,8 @@ func newBuiltin(name, settings string) (backend.Service, error) {
 	return service, service.Check()
 }
 
-// fileContents returns the content of the files that a built-in service reads once, when it starts. The
-// service's own check reports invalid settings and unreadable files.
+// fileContents returns the content of the files that a built-in service reads only at startup. It
+// ignores invalid settings and unreadable files, which the service's own check reports.
 func fileContents(name, settings string) string {
 	var s proxy.Service // the other services open their files for each request
 	if name != "proxy" || tomlconf.Decode([]byte(settings), &s) != nil || s.TLSCA == "" {

@@ -182,8 +182,8 @@ func (set *Set) noteExit(g *group, u *unit) {
 	g.cancel(err)
 }
 
-// Late returns an ErrCut with the errors of services that did not stop cleanly after a backend.Ending,
-// or nil.
+// Late returns an ErrCut with the errors of the services that did not stop cleanly after a
+// backend.Ending. It returns nil if there are no such errors.
 func (set *Set) Late() error {
 	set.mu.Lock()
 	defer set.mu.Unlock()

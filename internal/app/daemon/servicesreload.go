@@ -105,8 +105,8 @@ func (c *Change) plan(s Service) error {
 	return err
 }
 
-// Prepare takes the steps that can fail: it opens ports, and starts and reloads plugins. After an error the
-// caller must Abort.
+// Prepare performs the steps that can fail: it opens ports, and starts and reloads plugins. After
+// an error, the caller must call Abort.
 func (c *Change) Prepare(ctx context.Context) error {
 	g := c.set.group
 	if g == nil {
@@ -183,8 +183,8 @@ func (c *Change) Abort(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Commit completes a prepared Change. The open streams of removed and replaced services have the drain
-// limit to finish.
+// Commit completes a prepared Change. The open streams of removed and replaced services may
+// continue until the drain limit expires.
 func (c *Change) Commit() {
 	set := c.set
 	defer set.changing.Unlock()

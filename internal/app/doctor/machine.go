@@ -41,8 +41,8 @@ func listening(network string, port uint16) ([]netip.Addr, error) {
 	return parseSockets(string(table)+string(table6), port), nil
 }
 
-// parseSockets reads the format of /proc/net/tcp (proc_net(5)), in which addresses are 32-bit words in
-// the machine's byte order, and a listening socket has the remote port 0.
+// parseSockets parses the format of /proc/net/tcp (proc_net(5)), in which addresses are 32-bit
+// words in the machine's byte order, and a listening socket has the remote port 0.
 func parseSockets(table string, port uint16) (addrs []netip.Addr) {
 	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)

@@ -55,8 +55,8 @@ type Config struct {
 	Logger *slog.Logger `toml:"-"`
 }
 
-// unset is the value of Bandwidth and Share if they are not given. Their defaults depend on Edge, and an
-// explicit 0 is an error.
+// unset is the value of Bandwidth and Share if they are not configured. Zero cannot serve this
+// purpose: an explicit 0 is an error, and the defaults depend on Edge.
 const unset = math.MinInt
 
 // Default returns a Config in which all settings have their defaults.

@@ -5,8 +5,8 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// AddEmbedded adds the checks and metrics of a router inside another node, unless r is nil. The checks
-// are advisory: the node has its own for whether it serves.
+// AddEmbedded adds the checks and metrics of a router that is embedded in another node, unless r is
+// nil. The checks are advisory, because the node's own checks determine whether it is serving.
 func AddEmbedded(s *admin.Snapshot, name string, r *router.Router) {
 	if r == nil {
 		return

@@ -25,9 +25,9 @@ func ParseEdge(text string) (name, dir string, ok bool) {
 	return name, dir, dir != Inside && (err == nil && info.IsDir() || strings.HasSuffix(dir, "/"))
 }
 
-// SetEdge puts the values of the keys edge and edge-address into c, which has the router's other
-// settings. It reads the edge's directory, and refuses conflicting settings and an unsuitable edge. It
-// returns the invalid key with the error.
+// SetEdge stores the values of the keys edge and edge-address in c, which must already contain the
+// router's other settings. It reads the edge's directory, and refuses conflicting settings and an
+// unsuitable edge. On error, it also returns the name of the invalid key.
 func SetEdge(c *router.Config, dir, address string) (key string, err error) {
 	if c.Edge = dir; address != "" {
 		if c.EdgeAddress, err = ParseEdgeAddress(address); err != nil {
@@ -49,9 +49,10 @@ func ParseEdgeAddress(text string) (netip.AddrPort, error) {
 	return a, nil
 }
 
-// JoinEdges prepares the Onelease routers of one process, before any of them starts. It refuses an edge
-// that is named twice and an unconfirmed mix with direct routers, and makes each router avoid the others'
-// edges.
+// JoinEdges prepares the Onelease routers of one process, before any of them starts. It returns an
+// error if an edge is named twice, or if routers behind edges are mixed with directly connected
+// routers without the operator's confirmation. It configures each router to avoid the edges of the
+// other routers.
 func JoinEdges(all []onelease.Router) error {
 	routers := mirror.Copy[[]site.Router](all)
 	if _, _, err := site.CheckRouters(routers, balancer.Policy{}); err != nil {

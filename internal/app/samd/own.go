@@ -15,7 +15,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// An OwnRouter is an Onelease router: an embedded one behind an edge, or an "onelease router" process.
+// An OwnRouter is an Onelease router: either an embedded router behind an edge, or an "onelease
+// router" process.
 type OwnRouter struct {
 	Name        string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Edge        string `toml:"edge" value:"directory" example:"/var/lib/i2pd" comment:"instead of access: data directory of your i2pd, which becomes the only peer of an embedded router"`
@@ -66,8 +67,8 @@ func (r *OwnRouter) open() (onelease.Router, error) {
 	return onelease.Router{Name: r.Name, Own: own}, err
 }
 
-// edgeRouters runs a bridge's embedded routers. Behind an edge a router saves only caches, so they share a
-// temporary directory.
+// edgeRouters runs a bridge's embedded routers. A router behind an edge saves only caches, so the
+// routers share a temporary directory.
 type edgeRouters struct {
 	dir     string
 	running []onelease.Router

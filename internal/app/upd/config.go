@@ -24,8 +24,8 @@ var ErrConfig = errors.New("up")
 // Config holds the settings of the process, as in its configuration file. The tags describe the
 // keys: see tomlconf.Key.
 //
-// Keys and Services describe the main site, whose state is in Dir itself. It may be absent if there are
-// Sites.
+// Keys and Services describe the main site, whose state is in Dir itself. The main site may be
+// omitted if Sites is not empty.
 type Config struct {
 	Dir      string `toml:"dir" value:"directory" example:"/var/lib/onelease/site-1" shown:"yes" comment:"directory for state and generated keys; created if missing"`
 	Keys     string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`

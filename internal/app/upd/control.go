@@ -15,8 +15,8 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 )
 
-// handler serves the control socket: a backend's requests, drains, and the takeover of replaces.go. The
-// query parameter "site" selects a site; without it a request is for the first.
+// handler serves the control socket: a backend's requests, drains, and the takeover in replaces.go.
+// The query parameter "site" selects a site, and defaults to the first site.
 func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, s.status().Backend, nil) }))

@@ -1,5 +1,6 @@
-// Package upd implements "onelease up": one or more Destinations on shared routers, in one process that a
-// file or flags configure. Each is a Node of package onelease, with its own balancer, state and services.
+// Package upd implements "onelease up", which runs one or more Destinations on shared routers in
+// one process, configured by a file or by flags. Each Destination is a Node of package onelease,
+// with its own balancer, state and services.
 //
 //	cfg := upd.Default()
 //	cfg.Dir = "/var/lib/onelease/site-1"
@@ -174,7 +175,8 @@ func (p *Process) removedSites() []*Site {
 	return slices.Clone(p.removed)
 }
 
-// drainRetryInterval is how often a new site tries to drain the routers that the others have drained.
+// drainRetryInterval is the interval between a new site's attempts to drain the routers that the
+// other sites have already drained.
 const drainRetryInterval = time.Second
 
 // Run serves until all sites have stopped, and returns their errors. A site that fails or finishes

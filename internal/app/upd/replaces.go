@@ -48,7 +48,8 @@ type replaced struct {
 	exited  bool
 }
 
-// replaced finds the site of the same name in another process's directory. It must have this Destination.
+// replaced finds the site of the same name in another process's directory. That site must have the
+// given Destination.
 func (s *Site) replaced(dir string, destination i2p.Hash) (*replaced, error) {
 	r := &replaced{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, log: s.log}
 	if _, err := os.Stat(r.dir); err != nil {
@@ -73,7 +74,8 @@ func (r *replaced) ask(ctx context.Context) (s Status, err error) {
 	return s, notRunningIfRemoved(err)
 }
 
-// notRunningIfRemoved treats a site that its process no longer has like one whose process has exited.
+// notRunningIfRemoved wraps err in daemon.ErrNotRunning if the site was removed from its process,
+// so that callers treat the site as if the process had exited.
 func notRunningIfRemoved(err error) error {
 	if err != nil && strings.HasPrefix(err.Error(), errNoSite.Error()) {
 		return fmt.Errorf("%w: %w", daemon.ErrNotRunning, err)
@@ -147,8 +149,8 @@ type retireAnswer struct {
 	Published int64 `json:"published"` // seconds since 1970
 }
 
-// findPredecessor looks for the site in the directory of Config.Replaces. A [[site]] that is not there is
-// new.
+// findPredecessor finds the site's predecessor in dir, the directory of Config.Replaces. A [[site]]
+// that does not exist in dir is new, and has no predecessor.
 func (s *Site) findPredecessor(dir string) error {
 	if dir == "" || s.name != "" && userfile.Exists(dir) && !userfile.Exists(SiteDir(dir, s.name)) {
 		return nil
@@ -199,8 +201,8 @@ type Retirement struct {
 	Ends  time.Time `json:"ends"`
 }
 
-// idleTimeout is how long a retired site waits for visitors. A LeaseSet and an idle session both live
-// for ten minutes.
+// idleTimeout is how long a retired site waits for visitors. It exceeds the ten-minute lifetime of
+// both a LeaseSet and an idle session.
 const idleTimeout = 11 * time.Minute
 
 // A retirement begins with the first request to retire.

@@ -60,7 +60,8 @@ type Site struct {
 // stopTimeout is how much longer than its services a site may take to stop.
 const stopTimeout = 20 * time.Second
 
-// newSite reads a site's keys and prepares its services. It starts nothing, and the caller must close it.
+// newSite reads a site's keys and prepares its services, without starting anything. The caller must
+// close the Site.
 func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 	s := &Site{
 		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), drainLimit: c.DrainLimit, log: c.Logger, cfg: cfg, since: time.Now(),
@@ -93,7 +94,8 @@ func (s *Site) wrap(err error) error {
 // keysFile returns the path of the file for generated keys.
 func (s *Site) keysFile() string { return filepath.Join(s.dir, onelease.KeysFile) }
 
-// readKeys reads the configured keys, and learns the address unless the keys are yet to be generated.
+// readKeys reads the configured keys and determines the site's address, unless the keys have not
+// been generated yet.
 func (s *Site) readKeys() (err error) {
 	stored, storedErr := i2p.ReadKeyFile(s.keysFile())
 	if storedErr == nil {

@@ -38,7 +38,8 @@ type Parts struct {
 // A SiteStatus is the status of one of several sites.
 type SiteStatus struct {
 	Name string `json:"name"`
-	// Main is set for the site without a [[site]] table. The checks and metrics of the others carry their name.
+	// Main is set for the site without a [[site]] table. The checks and metrics of all other sites
+	// include the site's name.
 	Main  bool `json:"main,omitempty"`
 	Ready bool `json:"ready"`
 	Parts
@@ -150,7 +151,8 @@ func (s *Site) watch() *admin.Snapshot {
 
 var errFinished = errors.New("its services have finished, or another process serves it")
 
-// Watch returns the checks, metrics and status of all sites. The process is ready while all of them are.
+// Watch returns the checks, metrics and status of all sites. The process is ready while all sites
+// are ready.
 func (p *Process) Watch() *admin.Snapshot {
 	sites, removed := p.Sites(), p.removedSites()
 	snap := &admin.Snapshot{Role: admin.RoleUp}

@@ -1,5 +1,5 @@
-// Package renew keeps the certificate and the balancers' addresses in a node's directory current. Unlike
-// balancer/cluster it does not link Raft, so programs that embed a backend can use it.
+// Package renew keeps the certificate and the balancers' addresses in a node's directory up to
+// date. Unlike balancer/cluster it does not link Raft, so programs that embed a backend can use it.
 package renew
 
 import (

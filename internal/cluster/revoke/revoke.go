@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// Guard returns a listener and a TLS configuration, to be used together, that refuse and disconnect the
-// nodes which an operator has removed from the cluster.
+// Guard returns a listener and a TLS configuration that must be used together. They refuse and
+// disconnect the nodes that an operator has removed from the cluster.
 func (r *List) Guard(ln net.Listener, config *tls.Config) (net.Listener, *tls.Config) {
 	guarded := config.Clone()
 	guarded.GetConfigForClient = func(hello *tls.ClientHelloInfo) (c *tls.Config, err error) {

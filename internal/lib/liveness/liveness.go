@@ -109,8 +109,8 @@ func (p *Pulse) Watch(done <-chan struct{}, ping func(lossTimeout time.Duration)
 	}
 }
 
-// Ticks yields at each multiple of interval on the wall clock, until done is closed. The ticks of all
-// connections thus coincide, and the process wakes once for them.
+// Ticks yields at each multiple of interval on the wall clock, until done is closed. The ticks of
+// all connections therefore coincide, and the process wakes only once per interval.
 func Ticks(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
 	next := func() time.Duration {
 		now := time.Now()

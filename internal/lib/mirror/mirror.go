@@ -1,7 +1,7 @@
 // Package mirror converts between types that two packages declare with the same fields.
 //
-// A Go conversion does that only while all fields have identical types. Copy also follows fields whose
-// types are mirrored themselves. Use a Go conversion wherever it compiles.
+// A Go conversion works only if all fields have identical types. Copy also converts fields whose
+// types are themselves mirrors of each other. Use a Go conversion wherever it compiles.
 //
 //	routers := mirror.Copy[[]site.Router](config.Routers)
 package mirror
@@ -11,9 +11,9 @@ import (
 	"reflect"
 )
 
-// Copy returns from as a To. Values that Go can convert are shared, as by an assignment; other structs,
-// pointers and slices are copied. Copy panics if the types are not mirrors of each other, whatever the
-// value, so any test that reaches the call finds a missing field.
+// Copy converts from to the type To. Values that Go can convert are shared, as by an assignment;
+// other structs, pointers and slices are copied. Copy panics if the types are not mirrors of each
+// other, regardless of the value, so any test that reaches the call detects a missing field.
 func Copy[To, From any](from From) (to To) {
 	set(reflect.ValueOf(&to).Elem(), reflect.ValueOf(&from).Elem())
 	return to

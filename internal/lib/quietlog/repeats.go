@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Repeats keeps a retry loop from flooding the log. The zero value is ready for use by one goroutine.
+// Repeats keeps a retry loop from flooding the log. The zero value is ready to use. It is not safe
+// for concurrent use.
 type Repeats struct {
 	since    time.Time
 	warnings int

@@ -7,10 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// QuickAck returns a function that makes the kernel acknowledge a TCP connection's data immediately. i2pd
-// leaves Nagle's algorithm on, so a small frame waits in its kernel until the previous one is
-// acknowledged, which ours would delay by 40 ms. Linux resets the option, so call the function for each
-// read. It does not allocate, and does nothing for other kinds of connection.
+// QuickAck returns a function that makes the kernel acknowledge a TCP connection's data
+// immediately. i2pd leaves Nagle's algorithm on, so its kernel holds a small frame until the
+// previous frame is acknowledged, and our kernel would delay that acknowledgement by 40 ms. Linux
+// resets the option, so call the function for each read. The function does not allocate, and does
+// nothing for other kinds of connection.
 func QuickAck(conn net.Conn) func() {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {

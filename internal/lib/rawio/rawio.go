@@ -1,9 +1,9 @@
 // Package rawio reads and writes sockets without notifying the Go scheduler of each system call.
 //
-// Go's sockets never block in the kernel, but package net enters each call as if it might. In an
-// otherwise idle process that wakes the runtime's monitor thread, which then polls every 20 µs for a
-// millisecond or more. A router that forwards a burst every few milliseconds spends more time on that
-// than on its ciphers.
+// Go's sockets never block in the kernel, but package net makes each system call as if it might
+// block. In an otherwise idle process, such a call wakes the runtime's monitor thread, which then
+// polls every 20 µs for a millisecond or more. A router that forwards a burst every few
+// milliseconds spends more time on this polling than on encryption.
 package rawio
 
 import "net"

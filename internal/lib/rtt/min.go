@@ -5,11 +5,12 @@ import (
 	"time"
 )
 
-// A WindowedMin is the smallest sample of the current interval and the previous one. The zero value has no
-// samples.
+// A WindowedMin tracks the smallest sample of the current and the previous interval. The zero value
+// has no samples.
 type WindowedMin struct{ current, previous, since time.Duration }
 
-// Add records a positive sample, and returns the new minimum. now is the time since any fixed moment.
+// Add records a positive sample, and returns the new minimum. now is the time since an arbitrary
+// fixed instant.
 func (m *WindowedMin) Add(sample, interval, now time.Duration) time.Duration {
 	if m.current == 0 || now-m.since > interval {
 		*m = WindowedMin{sample, cmp.Or(m.current, sample), now}

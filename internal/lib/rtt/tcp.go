@@ -6,10 +6,10 @@ import "time"
 // reported by a peer.
 const maxRoundTrip = time.Second
 
-// Silence returns how long a TCP connection with heartbeats may be silent, given the timeout for a
-// round trip of zero. TCP retransmits after a round trip plus 200 ms and then backs off, so a segment
-// that is lost three times is late by 1.4 s plus seven round trips. A base of 2 s covers that with
-// heartbeats 0.5 s apart.
+// Silence returns how long a TCP connection with heartbeats may be silent. base is the timeout for
+// a round-trip time of zero. TCP retransmits after one round trip plus 200 ms and then backs off,
+// so a segment that is lost three times is delayed by 1.4 s plus seven round trips. A base of 2 s
+// covers that delay if heartbeats are 0.5 s apart.
 func Silence(base, roundTrip time.Duration) time.Duration {
 	return base + 8*min(roundTrip, maxRoundTrip)
 }

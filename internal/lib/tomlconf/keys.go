@@ -73,8 +73,8 @@ func Field(v reflect.Value, key string) reflect.Value {
 	panic("no key " + key)
 }
 
-// Changed lists the keys that differ between two structs and that a reload does not apply. If the number of
-// tables of a kind differs, it lists the kind.
+// Changed lists the keys that differ between two structs and that a reload does not apply. If an
+// array of tables differs in length, Changed lists the name of the array.
 func Changed(keys []Key, prev, next reflect.Value) (names []string) {
 	for _, key := range keys {
 		a, b := Field(prev, key.Name), Field(next, key.Name)

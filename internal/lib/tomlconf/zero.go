@@ -5,9 +5,9 @@ import (
 	"strconv"
 )
 
-// keepZeros replaces each top-level integer that text explicitly sets to zero by the value of its
-// field's "zero" tag. A zero field selects the default, so a setting for which 0 has a meaning of its
-// own represents it by another number:
+// keepZeros replaces each top-level integer that text explicitly sets to zero with the value of its
+// field's "zero" tag. A zero field selects the default, so a setting for which 0 has its own
+// meaning stores that meaning as another number:
 //
 //	MaxBody Size `toml:"max-body" zero:"-1" comment:"largest request body; 0 is no limit"`
 func keepZeros(text []byte, into any) {

@@ -53,7 +53,8 @@ func Read(path string, limit int, kind string) ([]byte, error) {
 // ErrPermissions means that users other than its owner can read a file.
 var ErrPermissions = errors.New("others may read it")
 
-// GroupVariable is the environment variable that names a group, by name or ID, that may read secrets.
+// GroupVariable is the environment variable that holds the name or ID of a group that may read
+// secrets.
 const GroupVariable = "ONELEASE_SECRETS_GROUP"
 
 // IsPrivate reports whether the file at path, which info describes, is protected well enough for a

@@ -101,7 +101,8 @@ func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn
 
 var errReplaced = errors.New("the backend is attached to another owner")
 
-// attach claims the open streams at a new Hub, and has them retransmit. A local Hub takes precedence.
+// attach claims the open streams at a new Hub, and makes the streams retransmit. A local Hub takes
+// precedence.
 func (p *Port) attach(a *attachment, idKey []byte) error {
 	if err := p.user.SetIDKey(idKey); err != nil {
 		return err

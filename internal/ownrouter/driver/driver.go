@@ -132,8 +132,8 @@ func (d *Driver) update(change func()) {
 	}
 }
 
-// await waits until check, which is called with mu held, returns nil. When ctx is canceled it returns
-// the last result.
+// await waits until check returns nil. check is called with mu held. If ctx is canceled, await
+// returns check's last result.
 func (d *Driver) await(ctx context.Context, check func() error) error {
 	for {
 		d.mu.Lock()

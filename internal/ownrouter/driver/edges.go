@@ -8,8 +8,9 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
-// edgeState records which routers are behind an edge. One directly connected router would expose a site
-// that otherwise hides behind edges, so it carries nothing unless the operator has confirmed it.
+// edgeState records which routers are behind an edge. A single directly connected router would
+// expose a site whose other routers are behind edges, so such a router carries no traffic unless
+// the operator has confirmed it.
 type edgeState struct {
 	own  bool // this router, when it was last seen
 	site bool // any router of the Destination
@@ -17,15 +18,15 @@ type edgeState struct {
 	inherited bool
 }
 
-// follow applies a leader's orders. A new leader learns of the routers one by one, so its word that there
-// is no edge counts only once it has signed a LeaseSet.
+// follow applies a leader's orders. A new leader learns of the routers one at a time, so its report
+// that no router has an edge is trusted only after it has signed a LeaseSet.
 func (e *edgeState) follow(o *controlpb.RouterOrders) {
 	e.inherited = e.inherited && !o.GetEdges() && o.GetLeaseSet() == nil
 	e.site = o.GetEdges() || e.inherited
 }
 
-// firstEdgeTimeout is how long an embedded router that has just started may take to connect to its edge
-// before that is reported as a failure.
+// firstEdgeTimeout is how long a newly started embedded router may take to connect to its edge
+// before a failure is reported.
 const firstEdgeTimeout = time.Second
 
 // awaitEdge returns why the embedded router is not connected to its edge, or nil.

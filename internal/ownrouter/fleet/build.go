@@ -108,8 +108,9 @@ func (s *survey) countBuild(first i2p.Hash, inbound, ok bool) {
 	}
 }
 
-// selectHopsLocked returns the hops of a tunnel in the order in which messages pass them, or nil if the
-// tier is too small. The router checks them against the rules that need addresses.
+// selectHopsLocked returns the hops of a tunnel in the order in which messages pass through them,
+// or nil if the router's fast tier is too small. The router itself checks the hops against the
+// rules that depend on their addresses.
 func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 	spec := ctlwire.ParseSpec(r.report.GetSpec())
 	shortest, longest := spec.Outbound.Lengths()

@@ -6,12 +6,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// Stock routers keep a LeaseSet until it expires, even if none of its leases works. We cannot send an idle
-// browser a newer one once its own leases have expired, since it publishes none. So a drained router is
-// needed until all of its leases that were ever listed have expired.
+// Stock routers cache a LeaseSet until it expires, even if none of its leases works. A browser
+// publishes no LeaseSet, so once an idle browser's own leases have expired, we cannot send it a
+// newer LeaseSet. A drained router is therefore needed until every lease that was ever listed for
+// it has expired.
 
-// trackListed extends listedUntil to cover the leases that are about to be listed. The first leases that a
-// router reports count too, since an earlier leader may have listed them.
+// trackListed extends listedUntil to cover the leases that are about to be listed. It also covers
+// the first leases that a router reports, since an earlier leader may have listed them.
 func (r *router) trackListed(leases []i2p.Lease, now time.Time) {
 	if r.listedUntil.IsZero() {
 		leases = r.leases

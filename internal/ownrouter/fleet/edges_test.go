@@ -9,7 +9,9 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
-// TestDirectRouterBesideEdge plays frontends of an earlier release, which do not refuse their own router.
+// TestDirectRouterBesideEdge checks that the leader refuses a directly connected router if another
+// router is behind an edge. It simulates frontends of an earlier release, which do not apply that
+// rule themselves.
 func TestDirectRouterBesideEdge(t *testing.T) {
 	b := newFixture(t, "a", "b")
 	up := b.routers[1].report

@@ -2,9 +2,9 @@ package fleet
 
 import "sync"
 
-// A mailbox delivers messages in order, without blocking the sender, so that the Fleet can send with
-// its lock held to a receiver that calls back. It has a goroutine only while messages wait: a process
-// may have thousands of Fleets.
+// A mailbox delivers messages in order, without blocking the sender, so that the Fleet can hold its
+// lock while it sends to a receiver that calls back. A mailbox runs a goroutine only while messages
+// are queued, because a process may have thousands of Fleets.
 type mailbox[M any] struct {
 	deliver func(M)
 

@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A router is the leader's record of one router. It stays until an operator removes it, so that a dead
-// one is listed as down. Fleet.mu guards it.
+// A router is the leader's record of one router. The record is kept until an operator removes it,
+// so that a failed router is listed as down. Fleet.mu guards it.
 type router struct {
 	name    string
 	key     [32]byte
@@ -209,8 +209,9 @@ func (f *Fleet) hasEdgesLocked() bool {
 	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.edge })
 }
 
-// refuseDirectLocked treats directly connected routers as down if others are behind an edge, unless the
-// operator has confirmed them. Their frontends do the same, but may be of an earlier release.
+// refuseDirectLocked treats directly connected routers as down if other routers are behind an edge,
+// unless the operator has confirmed the direct connection. Frontends apply the same rule, but a
+// frontend of an earlier release does not.
 func (f *Fleet) refuseDirectLocked() {
 	if !f.hasEdgesLocked() {
 		return

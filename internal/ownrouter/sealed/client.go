@@ -55,8 +55,8 @@ func (w *wire) expectOK() error {
 	return w.result()
 }
 
-// Run opens a session and passes its events to sink, until ctx is canceled or the frontend is lost. It
-// closes conn, calls Down, and reports whether the session was up.
+// Run opens a session and passes its events to sink, until ctx is canceled or the frontend is lost.
+// It then closes conn, calls Down, and reports whether the session was up.
 func Run(ctx context.Context, conn net.Conn, fence []byte, sink Sink) (wasUp bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	c := &client{wire: newWire(conn), sink: sink, ctx: ctx, changed: make(chan struct{}, 1), lookups: map[uint32]chan answer{}}

@@ -31,7 +31,8 @@ type server struct {
 	capacity [2]int        // as last reported
 }
 
-// Serve serves an authenticated backend until ctx is canceled or the connection fails. It closes conn.
+// Serve serves an authenticated backend until ctx is canceled or the connection fails. It closes
+// conn before it returns.
 func Serve(ctx context.Context, conn net.Conn, attach AttachFunc) error {
 	s := &server{wire: newWire(conn), lookups: make(chan struct{}, maxLookups)}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)

@@ -70,7 +70,8 @@ type entry struct {
 	replaces i2p.Destination
 }
 
-// parseEntry parses "name=destination", optionally followed by a comment or by "#!" and a signed command.
+// parseEntry parses "name=destination", optionally followed by a comment or by "#!" and a signed
+// command.
 func parseEntry(line string) (e entry, err error) {
 	head, comment, _ := strings.Cut(line, "#")
 	name, dest, ok := strings.Cut(head, "=")
@@ -119,7 +120,8 @@ func (e *entry) verify(head, command string) error {
 	return err
 }
 
-// takeSignature removes a signature from options, and verifies it over head and the remaining options.
+// takeSignature removes a signature from options, and verifies it over head and the remaining
+// options.
 func takeSignature(head string, options map[string]string, key string, signer i2p.Destination) error {
 	sig, err := i2p.Base64.DecodeString(options[key])
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package aescbc decrypts AES-256-CBC several blocks at a time. A tunnel's creator does that once for each
-// hop and message, and crypto/cipher waits for each block before it starts the next. Without AES-NI, or
-// with the build tag purego, the package uses crypto/cipher.
+// Package aescbc decrypts AES-256-CBC several blocks at a time. A tunnel's creator decrypts each
+// message once for each hop, and crypto/cipher finishes each block before it starts the next.
+// Without AES-NI, or with the build tag purego, the package uses crypto/cipher.
 //
 //	d := aescbc.NewDecrypter(&key)
 //	d.Decrypt(&iv, data)

@@ -1,5 +1,6 @@
-// Package capacity accounts for a router's bandwidth. The router divides it among its Destinations with
-// a Divider, and each Destination paces itself to its part, so that no queue builds up in the router.
+// Package capacity accounts for a router's bandwidth. The router divides its bandwidth among its
+// Destinations with a Divider, and each Destination limits its sending rate to its share, so that
+// no queue builds up in the router.
 //
 //	divider.Add(destination, capacity.Cost(len(garlic))) // for each message
 //	allowed := divider.Share(limit - transit)            // bytes per second

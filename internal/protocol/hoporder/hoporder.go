@@ -1,6 +1,7 @@
-// Package hoporder fixes the positions that a peer may take in a pool's tunnels. A secret key divides
-// all peers into quarters, so that few ever become our neighbour, and none is seen at both ends.
-// Routers apply the rule, and a balancer that selects hops follows it.
+// Package hoporder restricts the positions that a peer may take in a pool's tunnels. A secret key
+// divides all peers into quarters, so that few peers ever become the hop adjacent to this router,
+// and no peer appears at both ends of a tunnel. Routers enforce the rule, and a balancer that
+// selects hops follows it.
 package hoporder
 
 import (

@@ -1,6 +1,7 @@
-// Package clustertest runs whole clusters in one process, for tests: balancers, frontends and backends
-// on a LAN with latency and faults, and Onelease routers in a private network. Everything is connected in
-// memory, so it works in real time and on the clock of testing/synctest.
+// Package clustertest runs whole clusters in one process, for tests: balancers, frontends and
+// backends on a LAN with latency and faults, and Onelease routers in a private network. All
+// connections are in memory, so a cluster works both in real time and on the virtual clock of
+// testing/synctest.
 //
 //	network, c := clustertest.NewNetwork(t), clustertest.New(t, 3, nil)
 //	c.AddFrontend("f1", clustertest.OnRouter(network.NewRouter()))

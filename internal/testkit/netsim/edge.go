@@ -36,9 +36,9 @@ type edge struct {
 	active map[i2p.Hash]time.Time // when each of its connections was last used
 }
 
-// NewMachineBehindEdge returns a machine whose router connects only to a model of an i2pd on the same
-// machine. That i2pd always runs, and accepts every tunnel. The Machine's faults affect only the
-// connection between the two.
+// NewMachineBehindEdge returns a machine whose router connects only to a model of an i2pd on the
+// same machine. That i2pd never stops, and accepts every tunnel. The Machine's faults affect only
+// the connection between the router and the i2pd.
 func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	n.hasEdge.Store(true)
 	m := n.NewMachine()
@@ -84,7 +84,8 @@ func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	return m
 }
 
-// withSSU2 adds an SSU2 address for each NTCP2 address. A firewalled edge is reachable only over SSU2.
+// withSSU2 adds an SSU2 address for each NTCP2 address, because a firewalled edge is reachable only
+// over SSU2.
 func withSSU2(addresses []i2p.RouterAddress) []i2p.RouterAddress {
 	for _, a := range addresses {
 		a.Style, a.Options = "SSU2", maps.Clone(a.Options)
@@ -101,8 +102,9 @@ func (p *peer) echoLocked(s i2np.DatabaseStore) {
 	}
 }
 
-// crossUplinkLocked returns the additional delay of a message between two peers, and whether it arrives.
-// Only the connections of edges are modelled; Config.BuildSuccess includes the failures of the others.
+// crossUplinkLocked returns the additional delay of a message between two peers, and whether the
+// message arrives. Only the connections of edges are modelled; Config.BuildSuccess accounts for the
+// failures of other peers' connections.
 func (n *Network) crossUplinkLocked(from, to *peer) (delay time.Duration, ok bool) {
 	own, other := from, to
 	if own.edge == nil {

@@ -1,5 +1,6 @@
-// Package tcptest gives in-memory connections the timing of TCP over a long path: a round trip, and the
-// stalls that retransmissions cause. It works on the virtual time of testing/synctest.
+// Package tcptest simulates the timing of TCP over a long path on in-memory connections: the
+// round-trip time, and the stalls that retransmissions cause. It works in the virtual time of
+// testing/synctest.
 //
 //	path := &tcptest.Path{RoundTrip: 300 * time.Millisecond}
 //	conn, err := path.Connect(listener.Dial(ctx))

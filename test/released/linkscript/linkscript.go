@@ -53,7 +53,8 @@ func (f Frame) Bytes() []byte {
 // IsKeepalive reports whether the frame is sent by a timer. Transcripts omit those.
 func (f Frame) IsKeepalive() bool { return f.Kind == "." || f.Kind == "?" }
 
-// ServerKey returns the TLS key that the router at the other end of conn derived from its access file.
+// ServerKey returns the TLS key that the router at the other end of conn derived from its access
+// file.
 func ServerKey(conn net.Conn) ed25519.PublicKey {
 	return conn.(*tls.Conn).ConnectionState().PeerCertificates[0].PublicKey.(ed25519.PublicKey)
 }
