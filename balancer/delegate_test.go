@@ -50,8 +50,8 @@ func TestDelegate(t *testing.T) {
 		if !bytes.Equal(offline.Key.Key, r.GetTransientKey()) || !bytes.Equal(reply.GetDestination(), dest.Bytes()) {
 			t.Error("delegation is for the wrong key or Destination")
 		}
-		if left := time.Until(offline.Expires); left < 90*time.Minute-2*time.Second || left > 3*time.Hour {
-			t.Errorf("lifetime = %v, want 1h30m to 3h", left)
+		if lifetime := time.Until(offline.Expires); lifetime < 90*time.Minute-2*time.Second || lifetime > 3*time.Hour {
+			t.Errorf("lifetime = %v, want 1h30m to 3h", lifetime)
 		}
 		if len(reply.GetPrivateKeys()) > 0 {
 			t.Error("reply contains the master key, want only a delegation")
@@ -65,7 +65,7 @@ func TestDelegate(t *testing.T) {
 
 func TestDelegateRefuses(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		for _, wrong := range []struct {
+		for _, invalid := range []struct {
 			what   string
 			change func(*controlpb.DelegateRequest)
 			code   codes.Code
@@ -80,10 +80,10 @@ func TestDelegateRefuses(t *testing.T) {
 			{"hand-over", func(r *controlpb.DelegateRequest) { r.HandOver = true }, codes.PermissionDenied},
 		} {
 			r := request(t)
-			wrong.change(r)
+			invalid.change(r)
 			reply, err := w.delegate(r)
-			if status.Code(err) != wrong.code {
-				t.Errorf("%s: Delegate = %v, %v; want %v", wrong.what, reply, err, wrong.code)
+			if status.Code(err) != invalid.code {
+				t.Errorf("%s: Delegate = %v, %v; want %v", invalid.what, reply, err, invalid.code)
 			}
 		}
 	})
@@ -92,17 +92,17 @@ func TestDelegateRefuses(t *testing.T) {
 // TestDelegateWithOfflineKeys checks that a transient key cannot delegate to another key.
 func TestDelegateWithOfflineKeys(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		own, err := i2p.GenerateKeys()
+		transient, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
-		key := own.Destination.SigningKey()
+		key := transient.Destination.SigningKey()
 		offline, err := i2p.SignOffline(w.b.cfg.Keys, key, time.Now().Add(time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
 		keys := *w.b.cfg.Keys
-		keys.Signing, keys.Offline = own.Signing, offline
+		keys.Signing, keys.Offline = transient.Signing, offline
 		w.stop()
 		cfg := w.b.cfg
 		cfg.Keys = &keys
@@ -163,7 +163,7 @@ func TestDelegateIsAuthorized(t *testing.T) {
 
 func TestFollowerRedirectsDelegate(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		store := &following{Store: w.store, changed: make(chan struct{})}
+		store := &followerStore{Store: w.store, changed: make(chan struct{})}
 		store.addr.Store("next:1")
 		b, err := New(Config{Keys: w.b.cfg.Keys, Store: store})
 		if err != nil {
@@ -179,8 +179,8 @@ func TestFollowerRedirectsDelegate(t *testing.T) {
 // TestNoPermissionWithoutACommit checks that no delegation is issued if the Store cannot commit.
 func TestNoPermissionWithoutACommit(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		w.stop() // because Run reads cfg; the balancer still counts as the leader
-		w.b.cfg.Store = failing{w.store}
+		w.stop() // Run reads cfg, so stop it; the balancer remains the leader
+		w.b.cfg.Store = failingStore{w.store}
 		w.b.leading = true
 		reply, err := w.delegate(request(t))
 		if status.Code(err) != codes.Unavailable || reply != nil {
@@ -211,14 +211,15 @@ func TestReplicatedPolicy(t *testing.T) {
 	}
 }
 
-// failing is a Store that cannot commit.
-type failing struct{ Store }
+// A failingStore is a Store that cannot commit.
+type failingStore struct{ Store }
 
-func (failing) Apply(context.Context, *statepb.Command) (ledger.Result, error) {
+func (failingStore) Apply(context.Context, *statepb.Command) (ledger.Result, error) {
 	return ledger.Result{}, ledger.ErrUncertain
 }
 
-// TestExpiryDoesNotDateTheRequest checks that delegations issued together expire at different times.
+// TestExpiryDoesNotDateTheRequest checks that delegations that are issued together expire at
+// different times.
 func TestExpiryDoesNotDateTheRequest(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		expiries := map[int64]bool{}

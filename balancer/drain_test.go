@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// drained returns the newest unread Drain, or nil if there is none.
+// drained returns the newest unread Drain message, or nil if there is none.
 func (c *testFrontend) drained() *controlpb.Drain {
 	var newest *controlpb.Drain
 	for m := c.next(); m != nil; m = c.next() {
@@ -78,7 +78,7 @@ func TestDrain(t *testing.T) {
 
 // TestDrainedIsNeverNewest checks that the other routers' LeaseSets are always newer than the
 // drained router's. A migrating visitor holds the drained router's last LeaseSet and accepts only a
-// newer one, and a later LeaseSet of the drained router must not move it back.
+// newer LeaseSet, and a later LeaseSet of the drained router must not move the visitor back.
 func TestDrainedIsNeverNewest(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		_, m1, m2 := w.attachThree()
@@ -124,7 +124,7 @@ func TestDrainedIsNeverNewest(t *testing.T) {
 }
 
 // TestDrainedRouterGetsItsLeaseSetLater checks that the drained router's new LeaseSet is delayed,
-// so that a migrating visitor receives the other router's newer one first.
+// so that a migrating visitor first receives the other router's newer LeaseSet.
 func TestDrainedRouterGetsItsLeaseSetLater(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		_, m1, m2 := w.attachThree()
@@ -170,7 +170,7 @@ func TestDrainRefuses(t *testing.T) {
 	})
 }
 
-// TestDrainedTakesOverFromTheLast checks that a drained router is listed if no other is up.
+// TestDrainedTakesOverFromTheLast checks that a drained router is listed if no other router is up.
 func TestDrainedTakesOverFromTheLast(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, _ := w.attachThree()
@@ -186,8 +186,8 @@ func TestDrainedTakesOverFromTheLast(t *testing.T) {
 	})
 }
 
-// TestDrainWithManyRouters checks that draining a listed router removes it promptly when there are
-// more routers than a LeaseSet has leases. Only then is a drain urgent.
+// TestDrainWithManyRouters checks that draining a listed router promptly removes it from the
+// published LeaseSet, even when there are more routers than a LeaseSet has leases.
 func TestDrainWithManyRouters(t *testing.T) {
 	inBubble(t, Policy{Tunnels: 1}, func(w *fixture) {
 		publisher := w.attach("p", false, true)
@@ -234,7 +234,7 @@ func TestDrainOutlivesTheLeader(t *testing.T) {
 	})
 }
 
-// attachDrained attaches a frontend that believes it is draining.
+// attachDrained attaches a frontend whose Hello reports a drain in progress.
 func (w *fixture) attachDrained(name string, untilMs int64) *testFrontend {
 	w.t.Helper()
 	return w.attachWith(&controlpb.Hello{Version: controlVersion, Name: name, Member: true, DrainUntilMs: untilMs})

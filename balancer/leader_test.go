@@ -26,7 +26,7 @@ type fixture struct {
 	ctx   context.Context
 	b     *Balancer
 	store *raftstate.Store
-	seen  map[int64]bool // every `published` date issued so far
+	seen  map[int64]bool // every published date issued so far
 	stop  func()         // stops b.Run
 }
 
@@ -178,12 +178,12 @@ func TestFourMembersOneLeaseSet(t *testing.T) {
 }
 
 // TestOwnLeaseSetsFollowTheFirstMerged checks that per-router LeaseSets immediately follow the
-// first published one, even if `published` is far ahead of the clock after a restart.
+// first published LeaseSet, even if the published date is far ahead of the clock after a restart.
 func TestOwnLeaseSetsFollowTheFirstMerged(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		ahead := uint32(time.Now().Add(MaxAhead + DefaultPolicy().FirstWait + 10*time.Second).Unix())
+		futureDate := uint32(time.Now().Add(MaxAhead + DefaultPolicy().FirstWait + 10*time.Second).Unix())
 		publisher, member := w.attach("p", false, true), w.attach("m", true, false)
-		record := ledger.Record{Seq: 1, Published: ahead, Expires: ahead + 60, Frontend: "m"}
+		record := ledger.Record{Seq: 1, Published: futureDate, Expires: futureDate + 60, Frontend: "m"}
 		if _, err := w.store.Apply(w.ctx, ledger.Issue(w.b.hash, record)); err != nil {
 			t.Fatal(err)
 		}
@@ -202,7 +202,8 @@ func TestOwnLeaseSetsFollowTheFirstMerged(t *testing.T) {
 }
 
 // TestEncryptionTypes checks that a LeaseSet lists post-quantum encryption only while all of its
-// routers support it: every router for the published LeaseSet, and one for a per-router LeaseSet.
+// routers support it. For the published LeaseSet that means every router, and for a per-router
+// LeaseSet only that router.
 func TestEncryptionTypes(t *testing.T) {
 	typesOf := func(ls *i2p.LeaseSet2) string {
 		var types []i2p.CryptoType
@@ -299,8 +300,9 @@ func TestSecondLossDoesNotRotateAgainSoon(t *testing.T) {
 	})
 }
 
-// TestSurvivorsGetNewerLeaseSets checks that the other routers get newer LeaseSets after a loss.
-// The lost router's visitors hold its last LeaseSet and accept only a newer one.
+// TestSurvivorsGetNewerLeaseSets checks that the remaining routers receive newer LeaseSets after a
+// router is lost. The lost router's visitors hold its last LeaseSet, and accept only a newer
+// LeaseSet.
 func TestSurvivorsGetNewerLeaseSets(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		m1, m2, m3 := w.attach("m1", true, false), w.attach("m2", true, false), w.attach("m3", true, false)
@@ -397,8 +399,8 @@ func (c *testFrontend) checkSession(dontPublish string) {
 	}
 }
 
-// TestPublishedRises makes many routers report continuously, and checks every LeaseSet against the
-// rules of visitors and floodfills.
+// TestPublishedRises makes many routers report continuously, and checks that every LeaseSet has
+// dates that visitors and floodfills accept.
 func TestPublishedRises(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		publisher := w.attach("p", false, true)
@@ -422,9 +424,9 @@ func TestPublishedRises(t *testing.T) {
 	})
 }
 
-func (w *fixture) checkAll(callers []*testFrontend) {
+func (w *fixture) checkAll(frontends []*testFrontend) {
 	w.t.Helper()
-	for _, c := range callers {
+	for _, c := range frontends {
 		for m := c.next(); m != nil; m = c.next() {
 			if m.GetInstall() != nil {
 				w.check(m.GetInstall(), c.f.publisher)
@@ -469,8 +471,8 @@ func (w *fixture) checkDates(ls *i2p.LeaseSet2) {
 		w.t.Errorf("date %d was used twice", published)
 	}
 	w.seen[published] = true
-	if ahead := time.Until(ls.Published); ahead > 90*time.Second {
-		w.t.Errorf("LeaseSet is dated %v ahead of the clock, want at most 90s", ahead)
+	if clockLead := time.Until(ls.Published); clockLead > 90*time.Second {
+		w.t.Errorf("LeaseSet is dated %v ahead of the clock, want at most 90s", clockLead)
 	}
 	if time.Until(ls.Expires) > 12*time.Minute {
 		w.t.Errorf("LeaseSet expires in %v, want at most 12m", time.Until(ls.Expires))

@@ -32,14 +32,14 @@ func (c *testFrontend) lookupID() uint64 {
 }
 
 // awaitLookup waits for a lookup request and returns its ID.
-func (c *testFrontend) awaitLookup(within time.Duration) uint64 {
+func (c *testFrontend) awaitLookup(timeout time.Duration) uint64 {
 	c.t.Helper()
-	for deadline := time.Now().Add(within); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		if id := c.lookupID(); id != 0 {
 			return id
 		}
 	}
-	c.t.Fatalf("%s received no lookup request within %v", c.f.name, within)
+	c.t.Fatalf("%s received no lookup request within %v", c.f.name, timeout)
 	return 0
 }
 
@@ -67,9 +67,9 @@ func TestLookupsInTheNetDB(t *testing.T) {
 		if !got.GetFound() || got.GetBy() != "m1" || got.GetFoundMs() != got.GetAtMs() || got.GetMisses() != 0 {
 			t.Errorf("netDB status = %v, want found by m1 with no misses", got)
 		}
-		began := time.Now()
+		start := time.Now()
 		id = m2.awaitLookup(LookEvery + DefaultPolicy().MergedRefresh)
-		if interval := time.Since(began); interval < LookEvery-time.Second {
+		if interval := time.Since(start); interval < LookEvery-time.Second {
 			t.Errorf("next lookup after %v, want at least LookEvery", interval)
 		}
 		if got := m2.answer(&controlpb.LookReply{Id: id, Error: "no tunnels"}); got.GetFound() || got.GetMisses() != 0 || got.GetFoundMs() == 0 || got.GetError() != "no tunnels" {
@@ -86,10 +86,10 @@ func TestLookupsInTheNetDB(t *testing.T) {
 func TestMissesAreCounted(t *testing.T) {
 	withLookups(t, func(w *fixture, _, m1, m2 *testFrontend) {
 		for i, c := range []*testFrontend{m1, m2, m1} {
-			began := time.Now()
+			start := time.Now()
 			id := c.awaitLookup(lookupDelay + lookupRetryDelay + time.Second)
 			if got := c.answer(&controlpb.LookReply{Id: id}); got.GetFound() || got.GetMisses() != uint32(i+1) || got.GetFoundMs() != 0 {
-				t.Errorf("miss %d after %v: netDB status = %v, want it counted", i, time.Since(began), got)
+				t.Errorf("miss %d after %v: netDB status = %v, want it counted", i, time.Since(start), got)
 			}
 		}
 		id := m2.awaitLookup(2 * LookEvery)
@@ -99,8 +99,8 @@ func TestMissesAreCounted(t *testing.T) {
 	})
 }
 
-// TestSilentFrontendIsSkipped checks that another frontend is asked if one does not reply or has
-// detached.
+// TestSilentFrontendIsSkipped checks that a lookup moves to another frontend if the first frontend
+// does not reply or has detached.
 func TestSilentFrontendIsSkipped(t *testing.T) {
 	withLookups(t, func(w *fixture, _, m1, m2 *testFrontend) {
 		m1.awaitLookup(lookupDelay + time.Second)

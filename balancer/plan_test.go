@@ -20,15 +20,15 @@ import (
 
 var epochStart = time.Unix(1_800_000_000, 0)
 
-// leaseOf returns a lease for tunnel n of a router that expires left after epochStart.
-func leaseOf(router, n int, left time.Duration) i2p.Lease {
-	return i2p.Lease{Gateway: i2p.Hash{byte(router), byte(n)}, Tunnel: uint32(router*100 + n), End: epochStart.Add(left)}
+// leaseOf returns a lease for tunnel n of a router. The lease expires lifetime after epochStart.
+func leaseOf(router, n int, lifetime time.Duration) i2p.Lease {
+	return i2p.Lease{Gateway: i2p.Hash{byte(router), byte(n)}, Tunnel: uint32(router*100 + n), End: epochStart.Add(lifetime)}
 }
 
-func poolOf(router, leases int, left time.Duration) pool {
+func poolOf(router, leases int, lifetime time.Duration) pool {
 	p := pool{}
 	for n := range leases {
-		p.leases = append(p.leases, leaseOf(router, n, left))
+		p.leases = append(p.leases, leaseOf(router, n, lifetime))
 	}
 	return p
 }
@@ -86,16 +86,16 @@ func drawPools(t *rapid.T) []pool {
 	for router := range rapid.IntRange(0, 40).Draw(t, "routers") {
 		var p pool
 		for n := range rapid.IntRange(0, 18).Draw(t, "tunnels") {
-			left := time.Duration(rapid.IntRange(-60, 600).Draw(t, "seconds left")) * time.Second
-			p.leases = append(p.leases, leaseOf(router, n, left))
+			lifetime := time.Duration(rapid.IntRange(-60, 600).Draw(t, "seconds left")) * time.Second
+			p.leases = append(p.leases, leaseOf(router, n, lifetime))
 		}
 		pools = append(pools, p)
 	}
 	return pools
 }
 
-// checkFair fails if a chosen lease is expired or duplicated, or if one router has at least two
-// more leases listed than another that still has unlisted ones.
+// checkFair fails if a chosen lease is expired or duplicated, or if a router has at least two more
+// leases listed than another router that still has unlisted leases.
 func checkFair(t *rapid.T, pools []pool, chosen []i2p.Lease) {
 	count, seen := map[byte]int{}, map[tunnelKey]bool{}
 	minEnd := epochStart
@@ -110,10 +110,10 @@ func checkFair(t *rapid.T, pools []pool, chosen []i2p.Lease) {
 		}
 	}
 	for router, p := range pools {
-		have := len(longestLived(p.leases, minEnd))
+		available := len(longestLived(p.leases, minEnd))
 		for other, n := range count {
-			if got := count[byte(router)]; got < have && n > got+1 {
-				t.Fatalf("router %d has %d of %d leases listed while router %d has %d, want a difference of at most 1", router, got, have, other, n)
+			if got := count[byte(router)]; got < available && n > got+1 {
+				t.Fatalf("router %d has %d of %d leases listed while router %d has %d, want a difference of at most 1", router, got, available, other, n)
 			}
 		}
 	}
@@ -140,8 +140,8 @@ func (w *fixture) attachRefuge() *testFrontend {
 	return c
 }
 
-// withRefuge is like attachThree with a standby router. It returns after PublishGap, so that the
-// next LeaseSet is published immediately.
+// withRefuge is like attachThree, but also attaches a standby router. It returns after PublishGap,
+// so that the next LeaseSet is published immediately.
 func (w *fixture) withRefuge() (publisher, m1, m2, refuge *testFrontend) {
 	w.t.Helper()
 	publisher, m1, m2 = w.attachThree()
@@ -230,8 +230,8 @@ func TestRefugeIsNoMember(t *testing.T) {
 }
 
 // TestLossOpensTheRefuge checks that after a loss only the standby router is listed for RefugeTime,
-// and then the others again. Keys do not change, and all routers get LeaseSets newer than the
-// published one.
+// and then the serving routers are listed again. No router's key changes, and all routers receive
+// per-router LeaseSets that are newer than the published LeaseSet.
 func TestLossOpensTheRefuge(t *testing.T) {
 	const refugeTime = 133 * time.Second // does not coincide with the renewal of another LeaseSet
 	inBubble(t, Policy{RefugeTime: refugeTime}, func(w *fixture) {
@@ -300,8 +300,8 @@ func TestSecondLossKeepsTheRefugeOpen(t *testing.T) {
 	})
 }
 
-// TestRefugeThatIsDown checks that a standby router without tunnels is listed after a loss only
-// once it has some.
+// TestRefugeThatIsDown checks that after a loss a standby router is listed only while it has
+// tunnels.
 func TestRefugeThatIsDown(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, _, m2, refuge := w.withRefuge()
@@ -321,7 +321,7 @@ func TestRefugeThatIsDown(t *testing.T) {
 }
 
 // TestNoRefugeBeforeTheFirstLeaseSet checks that a session lost during startup does not activate
-// the standby router, since it had no visitors.
+// the standby router, since the lost router had no visitors.
 func TestNoRefugeBeforeTheFirstLeaseSet(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		w.attachRefuge()
@@ -395,14 +395,14 @@ func TestNoRefugeBesideAMemberThatPublishes(t *testing.T) {
 	})
 }
 
-// ownLeft returns the remaining lifetime of c's per-router LeaseSet.
-func (c *testFrontend) ownLeft() time.Duration {
+// ownRemaining returns the remaining lifetime of c's per-router LeaseSet.
+func (c *testFrontend) ownRemaining() time.Duration {
 	c.b.mu.Lock()
 	defer c.b.mu.Unlock()
 	return time.Until(c.f.own.leaseSet.Expires)
 }
 
-// TestOwnLifeWithRefuge checks that with a standby router, per-router LeaseSets are short enough
+// TestOwnLifeWithRefuge checks that with a standby router, per-router LeaseSets expire soon enough
 // that a lost router's visitors look up the Destination in time.
 func TestOwnLifeWithRefuge(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
@@ -415,8 +415,8 @@ func TestOwnLifeWithRefuge(t *testing.T) {
 				}
 			}
 			for _, c := range []*testFrontend{m1, m2, refuge} {
-				if left := c.ownLeft(); left < 56*time.Second {
-					t.Fatalf("after %d s the LeaseSet of %s has %v left, want at least 56s to avoid the fallback", second, c.f.name, left)
+				if remaining := c.ownRemaining(); remaining < 56*time.Second {
+					t.Fatalf("after %d s the LeaseSet of %s has %v left, want at least 56s to avoid the fallback", second, c.f.name, remaining)
 				}
 			}
 			time.Sleep(time.Second)
@@ -429,19 +429,19 @@ func TestOwnLifeWithRefuge(t *testing.T) {
 func TestNextLeaderKnowsTheRefuge(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, _, _ := w.withRefuge()
-		atPublisher, atM1 := ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)
+		publisherLeases, m1Leases := ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)
 		w.replaceLeader()
 		if f := w.b.Status().GetFrontends()[3]; !f.GetRefuge() {
 			t.Errorf("new leader's frontend status = %v, want a standby router", f)
 		}
-		publisher, m1 = publisher.reattach(atPublisher), m1.reattach(atM1)
+		publisher, m1 = publisher.reattach(publisherLeases), m1.reattach(m1Leases)
 		w.checkKey(w.attachRefuge().installed(), 1)
 		time.Sleep(DefaultPolicy().TakeoverTime + DefaultPolicy().PublishGap)
 		publisher.checkListed(1, refugeRouter)
 
 		w.replaceLeader()
-		publisher = publisher.reattach(atPublisher)
-		m1.reattach(atM1)
+		publisher = publisher.reattach(publisherLeases)
+		m1.reattach(m1Leases)
 		w.attachRefuge()
 		time.Sleep(DefaultPolicy().TakeoverTime + DefaultPolicy().PublishGap)
 		publisher.checkListed(0, 1)

@@ -7,7 +7,7 @@ import (
 )
 
 // TestRetire checks that nothing is published after Retire, and that each per-router LeaseSet is
-// newer than the successor's last one, so that a stream survives if its visitor looks up the
+// newer than the successor's last LeaseSet, so that a stream survives if its visitor looks up the
 // Destination.
 func TestRetire(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
@@ -36,14 +36,14 @@ func TestRetire(t *testing.T) {
 	})
 }
 
-// TestRetirePublishingMember checks a retired router that both serves and publishes. It publishes
-// every LeaseSet it gets, so those must be older than the successor's, and its visitors must still
-// be served.
+// TestRetirePublishingMember checks a retired router that both serves and publishes. Such a router
+// publishes every LeaseSet that it receives, so its LeaseSets must be older than the successor's,
+// but must still be renewed in time for its visitors.
 func TestRetirePublishingMember(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		only := w.attach("a", true, true)
-		only.report(1, 3, true)
-		last := only.installed()
+		router := w.attach("a", true, true)
+		router.report(1, 3, true)
+		last := router.installed()
 		if last == nil {
 			t.Fatal("no LeaseSet before Retire")
 		}
@@ -51,16 +51,16 @@ func TestRetirePublishingMember(t *testing.T) {
 		for second := range 900 {
 			if second%240 == 0 {
 				successor = w.b.Retire(time.Now())
-				only.report(1, 3, true)
+				router.report(1, 3, true)
 			}
-			if ls := only.installed(); ls != nil {
+			if ls := router.installed(); ls != nil {
 				if !ls.Published.After(last.Published) || !ls.Published.Before(successor) {
 					t.Fatalf("after %d s: LeaseSet dated %v, want after %v and before the successor's %v", second, ls.Published, last.Published, successor)
 				}
 				last = ls
 			}
-			if left := time.Until(last.Expires); left < 50*time.Second {
-				t.Fatalf("after %d s: the visitors' LeaseSet has %v left, want at least 50s", second, left)
+			if remaining := time.Until(last.Expires); remaining < 50*time.Second {
+				t.Fatalf("after %d s: the visitors' LeaseSet has %v left, want at least 50s", second, remaining)
 			}
 			time.Sleep(time.Second)
 		}
@@ -71,12 +71,12 @@ func TestRetirePublishingMember(t *testing.T) {
 // uses the date that the predecessor returns.
 func TestPredecessor(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		ahead, calls := time.Now().Add(20*time.Second).Truncate(time.Second), 0
+		grantedDate, calls := time.Now().Add(20*time.Second).Truncate(time.Second), 0
 		w.stop()
 		cfg := w.b.cfg
 		cfg.Predecessor = func(_ context.Context, published time.Time) (time.Time, error) {
 			calls++
-			return later(published, ahead), nil
+			return later(published, grantedDate), nil
 		}
 		w.start(cfg)
 		member := w.attach("m", true, false)
@@ -87,7 +87,7 @@ func TestPredecessor(t *testing.T) {
 		member.report(1, 3, true)
 		publisher.report(9, 1, true)
 		time.Sleep(DefaultPolicy().FirstWait)
-		if ls := publisher.installed(); ls == nil || ls.Published.Before(ahead) || calls == 0 {
+		if ls := publisher.installed(); ls == nil || ls.Published.Before(grantedDate) || calls == 0 {
 			t.Errorf("Predecessor was called %d times and %+v was published, want a call and its date", calls, ls)
 		}
 	})

@@ -44,7 +44,7 @@ func TestNextLeaderGoesOn(t *testing.T) {
 		if ls := publisher.installed(); ls != nil {
 			t.Error("published within PublishGap of the previous leader's publication")
 		}
-		time.Sleep(DefaultPolicy().PublishGap + 5*time.Second) // `published` was ahead of the clock
+		time.Sleep(DefaultPolicy().PublishGap + 5*time.Second) // the published date was ahead of the clock
 		if ls := publisher.installed(); ls == nil || len(ls.Leases) != 6 || !ls.Published.After(own.Published) {
 			t.Errorf("published LeaseSet after PublishGap = %+v, want a newer one with 6 leases", ls)
 		}
@@ -163,24 +163,24 @@ func (w *fixture) attachWith(hello *controlpb.Hello) *testFrontend {
 
 var errWrongName = errors.New("wrong name")
 
-// following is a Store that is not the leader.
-type following struct {
+// A followerStore is a Store that is not the leader.
+type followerStore struct {
 	Store
 	addr    atomic.Value // the leader's address
 	changed chan struct{}
 }
 
-func (f *following) Leader() ledger.Leader {
+func (f *followerStore) Leader() ledger.Leader {
 	return ledger.Leader{ID: "other", Addr: f.addr.Load().(string)}
 }
 
-func (f *following) LeaderChanged() <-chan struct{} { return f.changed }
+func (f *followerStore) LeaderChanged() <-chan struct{} { return f.changed }
 
 // TestFollowerWaitsForTheNextLeader checks that a follower does not redirect to a leader that the
 // frontend could not reach, but waits for the next one.
 func TestFollowerWaitsForTheNextLeader(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
-		store := &following{Store: w.store, changed: make(chan struct{})}
+		store := &followerStore{Store: w.store, changed: make(chan struct{})}
 		store.addr.Store("old:1")
 		b, err := New(Config{Keys: w.b.cfg.Keys, Store: store})
 		if err != nil {
@@ -189,17 +189,17 @@ func TestFollowerWaitsForTheNextLeader(t *testing.T) {
 		if leader, ok := b.awaitLeadership(w.ctx, ""); ok || leader.Addr != "old:1" {
 			t.Errorf("awaitLeadership = %+v, want a redirect to old:1", leader)
 		}
-		began := time.Now()
-		if leader, ok := b.awaitLeadership(w.ctx, "old:1"); ok || leader.Addr != "" || time.Since(began) != leaderTimeout {
-			t.Errorf("awaitLeadership with old:1 unreachable = %+v after %v, want no leader after leaderTimeout", leader, time.Since(began))
+		start := time.Now()
+		if leader, ok := b.awaitLeadership(w.ctx, "old:1"); ok || leader.Addr != "" || time.Since(start) != leaderTimeout {
+			t.Errorf("awaitLeadership with old:1 unreachable = %+v after %v, want no leader after leaderTimeout", leader, time.Since(start))
 		}
 		time.AfterFunc(300*time.Millisecond, func() {
 			store.addr.Store("next:1")
 			close(store.changed)
 		})
-		began = time.Now()
-		if leader, _ := b.awaitLeadership(w.ctx, "old:1"); leader.Addr != "next:1" || time.Since(began) != 300*time.Millisecond {
-			t.Errorf("awaitLeadership = %+v after %v, want next:1 after 300ms", leader, time.Since(began))
+		start = time.Now()
+		if leader, _ := b.awaitLeadership(w.ctx, "old:1"); leader.Addr != "next:1" || time.Since(start) != 300*time.Millisecond {
+			t.Errorf("awaitLeadership = %+v after %v, want next:1 after 300ms", leader, time.Since(start))
 		}
 	})
 }
@@ -221,9 +221,9 @@ func TestAttachIsAuthorized(t *testing.T) {
 	})
 }
 
-// TestFallbacksDoNotDelayLeaseSets checks that during repeated losses the other routers get newer
-// LeaseSets immediately, without waiting because `published` is ahead of the clock. Afterwards they
-// must get fallback LeaseSets again.
+// TestFallbacksDoNotDelayLeaseSets checks that during repeated losses the remaining routers receive
+// newer LeaseSets immediately, and are not delayed because the published date has run ahead of the
+// clock. After the losses, the routers must receive fallback LeaseSets again.
 func TestFallbacksDoNotDelayLeaseSets(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		members := make([]*testFrontend, 8)
@@ -233,10 +233,10 @@ func TestFallbacksDoNotDelayLeaseSets(t *testing.T) {
 		}
 		for round := range 30 {
 			time.Sleep(9500 * time.Millisecond) // before any LeaseSet is renewed because of its age
-			lost, witness := members[round%8], members[(round+1)%8]
-			witness.installed()
+			lost, survivor := members[round%8], members[(round+1)%8]
+			survivor.installed()
 			lost.routerDown()
-			if witness.installed() == nil {
+			if survivor.installed() == nil {
 				t.Fatalf("loss %d: another router did not get a newer LeaseSet immediately", round)
 			}
 			lost.report(round%8, 3, true)

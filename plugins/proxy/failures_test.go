@@ -52,11 +52,11 @@ func TestTargetFails(t *testing.T) {
 
 func TestTargetMisbehaves(t *testing.T) {
 	garbage, _ := rawTarget(t, "SSH-2.0-OpenSSH\r\n\r\n")
-	cut, _ := rawTarget(t, "")
+	truncated, _ := rawTarget(t, "")
 	release := make(chan bool)
 	silent := startTarget(t, func(http.ResponseWriter, *http.Request) { <-release })
 	defer close(release)
-	for target, want := range map[string]int{garbage: 502, cut: 502, silent.URL: 504} {
+	for target, want := range map[string]int{garbage: 502, truncated: 502, silent.URL: 504} {
 		timeout := time.Minute
 		if want == http.StatusGatewayTimeout {
 			timeout = 50 * time.Millisecond
@@ -104,14 +104,14 @@ type reporter struct {
 
 func (r reporter) ReportHealth(err error) { r.reports <- err }
 
-// TestTargetIsWatched checks that the target's availability is reported at startup and when it
-// changes, with a hint.
+// TestTargetIsWatched checks that the target's availability is reported at startup and whenever it
+// changes, and that a failure is reported with a suggested fix.
 func TestTargetIsWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := reporter{reports: make(chan error, 100)}
-		gone := filepath.Join(t.TempDir(), "gone.sock")
+		socket := filepath.Join(t.TempDir(), "gone.sock")
 		p := &proxy{
-			Service: Service{Target: "unix:" + gone}, target: target{http: true, network: "unix", address: gone},
+			Service: Service{Target: "unix:" + socket}, target: target{http: true, network: "unix", address: socket},
 			health: health{log: slog.New(slog.DiscardHandler), failures: make(chan struct{}, 1)},
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -120,7 +120,7 @@ func TestTargetIsWatched(t *testing.T) {
 		if first, err := <-r.reports, <-r.reports; first != nil || err == nil || !strings.Contains(err.Error(), "start it, or correct the setting target") {
 			t.Errorf("health at startup = %v, want nil followed by an error with a hint", err)
 		}
-		ln, err := net.Listen("unix", gone)
+		ln, err := net.Listen("unix", socket)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +142,7 @@ type failoverReporter struct{ reporter }
 
 func (failoverReporter) HasFailover() bool { return true }
 
-// TestCheckInterval checks that a lost target is reported after one interval, even without
+// TestCheckInterval checks that a failed target is reported after one check interval, even without
 // visitors.
 func TestCheckInterval(t *testing.T) {
 	for setting, want := range map[time.Duration]time.Duration{0: 2 * time.Second, time.Hour: time.Hour} {
@@ -162,8 +162,8 @@ func TestCheckInterval(t *testing.T) {
 			start := time.Now()
 			for <-r.reports == nil {
 			}
-			if took := time.Since(start); took != want {
-				t.Errorf("check-interval %v: reported after %v, want %v", setting, took, want)
+			if elapsed := time.Since(start); elapsed != want {
+				t.Errorf("check-interval %v: reported after %v, want %v", setting, elapsed, want)
 			}
 		})
 	}

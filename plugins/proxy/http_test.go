@@ -130,7 +130,7 @@ func TestResponseHeaders(t *testing.T) {
 
 func TestUpgrade(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
-		conn, both, err := http.NewResponseController(w).Hijack()
+		conn, rw, err := http.NewResponseController(w).Hijack()
 		if err != nil {
 			t.Error(err)
 			return
@@ -138,7 +138,7 @@ func TestUpgrade(t *testing.T) {
 		defer conn.Close()
 		fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\nServer: x\r\nDate: x\r\n\r\n%s",
 			r.Header.Get("Upgrade"), r.Header.Get(headerB32))
-		io.Copy(conn, both)
+		io.Copy(conn, rw)
 	})
 	w := newWorld(t, &Service{Target: target.URL})
 	conn := w.dial()

@@ -108,8 +108,8 @@ func TestMaxPerRemote(t *testing.T) {
 	}
 }
 
-// TestUploadIsRefusedBeforeItIsSent checks that the target decides on Expect: 100-continue before
-// the body is sent.
+// TestUploadIsRefusedBeforeItIsSent checks that the target can accept or refuse a request with
+// Expect: 100-continue before the body is sent.
 func TestUploadIsRefusedBeforeItIsSent(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/take" {

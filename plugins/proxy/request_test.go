@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// send writes a request line and headers to a new stream, and returns the raw response. "B32" stands
-// for the site's address in both.
+// send writes a request line and headers to a new stream, and returns the raw response. In both the
+// request and the response, "B32" stands for the site's address.
 func (w *world) send(lines ...string) string {
 	w.t.Helper()
 	conn, b32 := w.dial(), w.site.Base32()
@@ -21,7 +21,8 @@ func (w *world) send(lines ...string) string {
 	return strings.ReplaceAll(string(response), b32, "B32")
 }
 
-// received returns what the target of s receives for a request, as formatted by show.
+// received sends a request through s, and returns the request that the target receives, as
+// formatted by show. If the status is not 200, it returns the status instead.
 func received(t *testing.T, s Service, show func(*http.Request) string, lines ...string) string {
 	t.Helper()
 	s.Target = startTarget(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, show(r)) }).URL

@@ -70,7 +70,7 @@ func (n countingNode) ListenPacket(kind backend.Kind, port uint16) (net.PacketCo
 	return n.Node.ListenPacket(kind, port)
 }
 
-// read returns all that a stream to the port delivers, or "refused".
+// read returns all data from a stream to the port, or "refused" on error.
 func (w *tunnelWorld) read(r *servicetest.Remote, port uint16) string {
 	conn, err := r.DialContext(w.t.Context(), "tcp", w.Address(port))
 	if err != nil {
@@ -243,8 +243,8 @@ func TestUniqueLocal(t *testing.T) {
 	w.serve(3, web, &Service{Port: 22, UniqueLocal: true, Target: strings.Replace(tcp, "127.0.0.1", "localhost", 1)}, &Service{Port: 53, UniqueLocal: true, Target: udpTarget(t)})
 	p := proxy{Service: *web}
 	for _, r := range []*servicetest.Remote{w.alice, w.bob, w.alice} { // an idle HTTP connection is reused only for the same visitor
-		own := p.source(i2p.NewAddr(r.Destination(), 0)).String()
-		w.want(own+" "+own+" "+own, w.get(r, 80), w.read(r, 22), ip(w.exchange(r, backend.Datagram, 1000, 53)))
+		source := p.source(i2p.NewAddr(r.Destination(), 0)).String()
+		w.want(source+" "+source+" "+source, w.get(r, 80), w.read(r, 22), ip(w.exchange(r, backend.Datagram, 1000, 53)))
 	}
 }
 

@@ -53,16 +53,16 @@ func startStreams(t *testing.T, s *Service) (dial func() *streaming.Stream) {
 		t.Fatal(err)
 	}
 	network := backendtest.NewNet(t, []*backendtest.Frontend{f})
-	ready, ended := make(chan struct{}), make(chan error, 1)
+	ready, done := make(chan struct{}), make(chan error, 1)
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
-		ended <- backend.Run(ctx, host, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		done <- backend.Run(ctx, host, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 			return s.Serve(ctx, notifyingNode{node, ready})
 		}))
 	}()
 	t.Cleanup(func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 		network.Close()

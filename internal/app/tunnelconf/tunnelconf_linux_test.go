@@ -28,7 +28,7 @@ func read(t testing.TB, path string) string {
 type dataDir struct {
 	*testing.T
 	path  string
-	names *strings.Replacer // hides what differs between runs
+	names *strings.Replacer // replaces the paths and addresses that differ between runs
 }
 
 func newDataDir(t *testing.T) dataDir {
@@ -74,14 +74,14 @@ func TestSamples(t *testing.T) {
 			got, _ := d.run(Options{}, d.write(name, sample))
 			testkit.Check(t, os.WriteFile(golden, []byte(got), 0o644))
 		}
-		for how, text := range map[string]string{
+		for variant, text := range map[string]string{
 			"plain": sample, "BOM": "\ufeff" + sample, "UTF-16": inUTF16(strings.ReplaceAll(sample, "\n", "\r\n")),
 			"CR": strings.ReplaceAll(sample, "\n", "\r"), "Latin-1": "# caf\xe9 " + sample, "no last newline": strings.TrimSpace(sample),
 			"indented": strings.ReplaceAll(sample, "\n", " \n\t"), "pasted": strings.ReplaceAll(sample, " ", "\u00a0\u200b"),
 		} {
 			path := d.write(name, text)
 			if got, _ := d.run(Options{}, path); got != read(t, golden) || read(t, path) != text {
-				t.Errorf("%s, %s: the result differs from the golden file, or the source was modified:\n%s", name, how, got)
+				t.Errorf("%s, %s: the result differs from the golden file, or the source was modified:\n%s", name, variant, got)
 			}
 		}
 	}
@@ -197,14 +197,14 @@ func TestDirectories(t *testing.T) {
 	}
 
 	// The keys are in another directory and world-readable, as i2pd writes them.
-	elsewhere, source := d.write("etc/tunnels.conf", i2pdSite), filepath.Join(d.path, "blog.dat")
+	confPath, source := d.write("etc/tunnels.conf", i2pdSite), filepath.Join(d.path, "blog.dat")
 	testkit.Check(t, os.Chmod(source, 0o644))
-	if got, _ := d.run(Options{DataDir: d.path}, elsewhere); !strings.Contains(got, "chmod 600 DIR/blog.dat") {
+	if got, _ := d.run(Options{DataDir: d.path}, confPath); !strings.Contains(got, "chmod 600 DIR/blog.dat") {
 		t.Errorf("import with readable keys:\n%s\nwant a chmod hint", got)
 	}
 	options := Options{DataDir: d.path, CopyKeys: filepath.Join(d.path, "keys")}
 	for range 2 {
-		if got, _ := d.run(options, elsewhere); strings.Contains(got, "chmod") || !strings.Contains(got, `keys = "DIR/keys/web.dat"`) {
+		if got, _ := d.run(options, confPath); strings.Contains(got, "chmod") || !strings.Contains(got, `keys = "DIR/keys/web.dat"`) {
 			t.Errorf("import with CopyKeys:\n%s\nwant the copied keys and no chmod hint", got)
 		}
 	}
@@ -248,7 +248,7 @@ func FuzzConvert(f *testing.F) {
 }
 
 // TestSourceRouterSemantics checks that each setting keeps the effect that it had in the source
-// router, and that settings which that router ignores only cause a note.
+// router, and that settings which the source router ignores only cause a note.
 func TestSourceRouterSemantics(t *testing.T) {
 	d := newDataDir(t)
 	transient := func(name, keys, port string) string {
@@ -259,32 +259,32 @@ func TestSourceRouterSemantics(t *testing.T) {
 	}
 	const oddClient = "[chat]\ntype = client\ndestination port = 6667\n"
 	for name, c := range map[string]struct {
-		text    string
-		options Options
-		refused bool
-		want    []string
-		not     string
+		text     string
+		options  Options
+		refused  bool
+		want     []string
+		unwanted string
 	}{
 		"TLS server name":      {text: i2pdSite + "ssl = true\nhostoverride = example.org:8443", want: []string{`tls-server-name = "example.org"`}},
-		"no TLS":               {text: i2pdSite + "hostoverride = example.org", not: "tls-server-name"},
+		"no TLS":               {text: i2pdSite + "hostoverride = example.org", unwanted: "tls-server-name"},
 		"quoted Host":          {text: i2pdSite + `hostoverride = "example.org"`, refused: true, want: []string{"hostoverride", "without quotes"}},
 		"quoted Java Host":     {text: javaSite + `spoofedHost="example.org"`, refused: true, want: []string{"spoofedHost", "without quotes"}},
 		"quoted target":        {text: strings.Replace(i2pdSite, "127.0.0.1", `"web"`, 1), refused: true, want: []string{"without quotes"}},
-		"missing prefix":       {text: javaSite + "inbound.length=0", want: []string{"inbound-length = 3", "there: inbound.length"}, not: "WARNING"},
+		"missing prefix":       {text: javaSite + "inbound.length=0", want: []string{"inbound-length = 3", "there: inbound.length"}, unwanted: "WARNING"},
 		"both namespaces":      {text: javaSite + "option.inbound.length=4\ninbound.length=0", want: []string{"inbound-length = 4"}},
 		"wrong prefix":         {text: javaSite + "option.targetPort=22", want: []string{"127.0.0.1:80", "there: option.targetPort"}},
-		"misplaced port":       {text: javaSite + "targetForPort.22=127.0.0.1:22", not: "port = 22"},
+		"misplaced port":       {text: javaSite + "targetForPort.22=127.0.0.1:22", unwanted: "port = 22"},
 		"misplaced protection": {text: javaSite + "i2cp.enableAccessList=true", refused: true, want: []string{"the source router ignores the option"}},
 		"gap":                  {text: numbered("tunnel.1."), want: []string{"follows a gap"}},
-		"no gap":               {text: numbered("tunnel.0."), not: "gap"},
+		"no gap":               {text: numbered("tunnel.0."), unwanted: "gap"},
 
 		"zero hops":     {text: javaSite + "option.inbound.length=0", want: []string{"WARNING: inbound tunnels can have zero hops"}},
 		"one hop":       {text: i2pdSite + "outbound.length = 1", want: []string{"WARNING: outbound tunnels can have only one hop"}},
 		"variance":      {text: i2pdSite + "inbound.lengthVariance = -2", want: []string{"WARNING: inbound tunnels can have only one hop"}},
 		"client's hops": {text: "[c]\ntype=socks\nkeys=blog.dat\ninbound.length=1\n" + i2pdSite, want: []string{"WARNING: inbound"}},
-		"two hops":      {text: i2pdSite + "inbound.length = 2", not: "WARNING"},
+		"two hops":      {text: i2pdSite + "inbound.length = 2", unwanted: "WARNING"},
 
-		"same transient keys":  {text: transient("a", "transient-x", "80") + transient("b", "transient-x", "81"), want: []string{"port = 81"}, not: "[[site]]\nname = \"b\""},
+		"same transient keys":  {text: transient("a", "transient-x", "80") + transient("b", "transient-x", "81"), want: []string{"port = 81"}, unwanted: "[[site]]\nname = \"b\""},
 		"other transient keys": {text: transient("a", "transient-x", "80") + transient("b", "transient-y", "81"), want: []string{"[[site]]\nname = \"b\""}},
 		"shared Destination":   {text: transient("a", "shareddest", "80") + "inbound.length = 0", want: []string{"inbound-length = 3", "carried over: inbound.length"}},
 
@@ -293,10 +293,10 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"unknown type":            {text: "[old]\ntype = off\n" + i2pdSite, want: []string{"[old] not imported"}},
 		"default POST limits":     {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=20", want: []string{"default limits on POST"}},
 		"chosen POST limit":       {text: javaSite + "option.maxPosts=6\noption.maxTotalPosts=5", refused: true, want: []string{"--drop maxTotalPosts"}},
-		"any source":              {text: i2pdSite + "address = 0.0.0.0", not: "unique-local"},
-		"any UDP source":          {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", not: "unique-local"},
+		"any source":              {text: i2pdSite + "address = 0.0.0.0", unwanted: "unique-local"},
+		"any UDP source":          {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", unwanted: "unique-local"},
 		"odd key in a client":     {text: oddClient + i2pdSite},
-		"odd key":                 {text: i2pdSite + "password " + secret + " = x", want: []string{"line 6 is not a valid option"}, not: secret},
+		"odd key":                 {text: i2pdSite + "password " + secret + " = x", want: []string{"line 6 is not a valid option"}, unwanted: secret},
 		"odd Java lines":          {text: numbered("tunnel.0.") + "tunnel.0.junk\nstray=1\n", want: []string{"line 6 is not a valid option"}},
 		"syntax error":            {text: oddClient + "junk\n" + i2pdSite, refused: true, want: []string{"tunnels:4: want a section"}},
 		"skipped error":           {text: oddClient + "junk\ntype = socks\n" + i2pdSite, options: Options{Skip: []string{"chat"}}},
@@ -305,12 +305,12 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"included":        {text: javaSite + "startOnLoad=false", options: Options{Include: []string{"web"}}, want: []string{"DIR/blog.dat"}},
 		"unknown include": {text: javaSite, options: Options{Include: []string{"other"}}, refused: true, want: []string{"no tunnel has that name"}},
 
-		"container target": {text: strings.Replace(i2pdSite, "127.0.0.1", "web-container", 1), not: "loopback"},
+		"container target": {text: strings.Replace(i2pdSite, "127.0.0.1", "web-container", 1), unwanted: "loopback"},
 		"loopback name":    {text: strings.Replace(i2pdSite, "127.0.0.1", "app.localhost", 1), want: []string{"is a loopback name"}},
 	} {
 		got, ok := d.run(c.options, d.write("tunnels", c.text))
-		if ok == c.refused || c.not != "" && strings.Contains(got, c.not) {
-			t.Errorf("%s: imported = %v, want %v and no %q in\n%s", name, ok, !c.refused, c.not, got)
+		if ok == c.refused || c.unwanted != "" && strings.Contains(got, c.unwanted) {
+			t.Errorf("%s: imported = %v, want %v and no %q in\n%s", name, ok, !c.refused, c.unwanted, got)
 		}
 		for _, want := range c.want {
 			if !strings.Contains(got, want) {
