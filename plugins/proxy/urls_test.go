@@ -112,7 +112,8 @@ func TestExpires(t *testing.T) {
 	}
 }
 
-// FuzzFilterResponse checks that no header value makes the filter panic or send a browser elsewhere.
+// FuzzFilterResponse checks that no header value makes the filter panic or redirect a browser to
+// another host.
 func FuzzFilterResponse(f *testing.F) {
 	for _, seed := range []string{"http://a//b", `//a/\b`, "a; b c, d", "<//a>", "__Host-a=b; expires=0", "http%3A%2F%2F%5B::1%5D"} {
 		f.Add(seed)

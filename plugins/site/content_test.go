@@ -49,9 +49,9 @@ func TestEncodings(t *testing.T) {
 		if got := w.Header().Get("Content-Encoding"); got != test.encoding || body != test.body {
 			t.Errorf("%+v: got encoding %q and body %.40q", test, got, body)
 		}
-		again := request(t, test.s, "GET", test.file, "Accept-Encoding: "+test.accept, "If-None-Match: "+w.Header().Get("Etag"))
-		if again.Code != http.StatusNotModified || again.Body.Len() != 0 {
-			t.Errorf("%+v: status with If-None-Match = %d, want 304 without a body", test, again.Code)
+		revalidated := request(t, test.s, "GET", test.file, "Accept-Encoding: "+test.accept, "If-None-Match: "+w.Header().Get("Etag"))
+		if revalidated.Code != http.StatusNotModified || revalidated.Body.Len() != 0 {
+			t.Errorf("%+v: status with If-None-Match = %d, want 304 without a body", test, revalidated.Code)
 		}
 	}
 }
@@ -136,7 +136,8 @@ func TestTags(t *testing.T) {
 	if got := tag(); got != first {
 		t.Errorf("ETag after Chtimes = %s, want %s", got, first)
 	}
-	// Replace the file with one of the same size and time, as a reproducible build would.
+	// Replace the file with a file of the same size and modification time, as a reproducible build
+	// would.
 	other := filepath.Join(root, "other")
 	if err := os.WriteFile(other, []byte(strings.ToUpper(words)), 0o644); err != nil {
 		t.Fatal(err)

@@ -28,7 +28,8 @@ func checkRefused(t *testing.T, s Service, path string, header ...string) {
 	}
 }
 
-// TestSecretsAreRecognisedByContent copies each kind of secret into a site under harmless names.
+// TestSecretsAreRecognisedByContent checks that each kind of secret is refused even if it is copied
+// into a site under a harmless name.
 func TestSecretsAreRecognisedByContent(t *testing.T) {
 	contents := map[string]string{"join token": "onelease-join-v1." + strings.Repeat("Ab3-", 40) + "\n"}
 	for _, name := range []string{

@@ -169,17 +169,17 @@ func TestMethods(t *testing.T) {
 	}
 }
 
-// TestHeaders checks the complete set of headers for each kind of response. None may help to
-// distinguish hosts.
+// TestHeaders checks the complete set of headers for each kind of response. No header may help a
+// visitor to distinguish hosts.
 func TestHeaders(t *testing.T) {
 	root := newSite(t)
-	always := "Content-Security-Policy Referrer-Policy X-Content-Type-Options "
-	file := always + "Accept-Ranges Cache-Control Content-Length Content-Type Etag "
+	commonHeaders := "Content-Security-Policy Referrer-Policy X-Content-Type-Options "
+	file := commonHeaders + "Accept-Ranges Cache-Control Content-Length Content-Type Etag "
 	for target, want := range map[string]string{
 		"/photo.png": file,
 		"/words.txt": file + "Vary ",
-		"/dir":       always + "Cache-Control Location ",
-		"/nothing":   always + "Cache-Control Content-Type ",
+		"/dir":       commonHeaders + "Cache-Control Location ",
+		"/nothing":   commonHeaders + "Cache-Control Content-Type ",
 	} {
 		header := request(t, Service{Root: root}, "GET", target).Header()
 		for name, values := range header {
