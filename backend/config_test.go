@@ -140,7 +140,7 @@ func TestExpiredPermissionSignsNothingNew(t *testing.T) {
 
 func TestUselessPermissions(t *testing.T) {
 	other, keys := testkit.Keys(t), testkit.Keys(t)
-	good := backendtest.NewCredentials(t, keys).Permit(time.Hour)
+	valid := backendtest.NewCredentials(t, keys).Permit(time.Hour)
 	foreign := backendtest.NewCredentials(t, other).Permit(time.Hour)
 	for name, c := range map[string]struct {
 		origin  *datagram.Origin
@@ -148,8 +148,8 @@ func TestUselessPermissions(t *testing.T) {
 	}{
 		"for another Destination":      {foreign, ErrMismatch},
 		"signed by another master key": {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: foreign.Offline}, i2p.ErrSignature},
-		"another delegation's key":     {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: good.Offline}, i2p.ErrSignature},
-		"no offline signature":         {&datagram.Origin{Destination: keys.Destination, Signer: good.Signer}, i2p.ErrSignature},
+		"another delegation's key":     {&datagram.Origin{Destination: keys.Destination, Signer: foreign.Signer, Offline: valid.Offline}, i2p.ErrSignature},
+		"no offline signature":         {&datagram.Origin{Destination: keys.Destination, Signer: valid.Signer}, i2p.ErrSignature},
 		"expired":                      {backendtest.NewCredentials(t, keys).Permit(-time.Hour), datagram.ErrExpired},
 		"expires too soon":             {backendtest.NewCredentials(t, keys).Permit(10 * time.Second), datagram.ErrExpired},
 	} {
@@ -165,7 +165,7 @@ func TestUselessPermissions(t *testing.T) {
 			if !errors.Is(err, ErrNoSigner) || !errors.Is(err, c.wantErr) {
 				t.Errorf("DialContext = %v, want ErrNoSigner and %v", err, c.wantErr)
 			}
-			credentials.Set(good)
+			credentials.Set(valid)
 			if err := host.checkSigner(); err != nil {
 				t.Errorf("checkSigner with a valid delegation = %v, want nil", err)
 			}

@@ -107,8 +107,8 @@ func (c *httpConn) Write(b []byte) (int, error) {
 // CloseWrite closes the sending direction if the stream supports that. net/http calls it after
 // refusing a request, so that the response is not lost in a reset.
 func (c *httpConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
+	if closer, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return closer.CloseWrite()
 	}
 	return nil
 }

@@ -73,17 +73,17 @@ func TestPingIsSigned(t *testing.T) {
 }
 
 func TestParsePongRefuses(t *testing.T) {
-	good := pongTo(sam.Packet{Data: append(make([]byte, streamHeader), make([]byte, 16)...)}).Data
-	if _, ok := parsePong(good); !ok {
+	valid := pongTo(sam.Packet{Data: append(make([]byte, streamHeader), make([]byte, 16)...)}).Data
+	if _, ok := parsePong(valid); !ok {
 		t.Fatal("parsePong rejected a valid pong")
 	}
 	for name, b := range map[string][]byte{
-		"a ping":          withByte(good, 0, 1),
-		"no echo flag":    withByte(good, streamFlags, 0),
-		"NACKs":           withByte(good, streamNACKCount, 1),
-		"options":         withByte(good, streamOptions, 1),
-		"a short payload": good[:len(good)-1],
-		"a header only":   good[:streamHeader-1],
+		"a ping":          withByte(valid, 0, 1),
+		"no echo flag":    withByte(valid, streamFlags, 0),
+		"NACKs":           withByte(valid, streamNACKCount, 1),
+		"options":         withByte(valid, streamOptions, 1),
+		"a short payload": valid[:len(valid)-1],
+		"a header only":   valid[:streamHeader-1],
 	} {
 		if _, ok := parsePong(b); ok {
 			t.Errorf("parsePong accepted %s, want it rejected", name)

@@ -101,8 +101,8 @@ func (c *peekedConn) Read(b []byte) (int, error) {
 
 // CloseWrite lets the SAM server send a last reply without a reset.
 func (c *peekedConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
+	if closer, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return closer.CloseWrite()
 	}
 	return errors.ErrUnsupported
 }

@@ -133,8 +133,8 @@ func TestWriteKeyFileRefusesBrokenKeys(t *testing.T) {
 
 // TestReadKeyFileErrors also checks that no error shows the content of the file.
 func TestReadKeyFileErrors(t *testing.T) {
-	good := mustGenerate(t).Bytes()
-	wrong := bytes.Clone(good)
+	valid := mustGenerate(t).Bytes()
+	wrong := bytes.Clone(valid)
 	wrong[len(wrong)-1] ^= 1
 	for name, c := range map[string]struct {
 		content  []byte
@@ -264,8 +264,8 @@ func TestOfflineKeysOfI2PD(t *testing.T) {
 
 func TestParseKeysRefuses(t *testing.T) {
 	k := mustGenerate(t)
-	good := k.Bytes()
-	seed := len(good) - len(k.Signing)
+	valid := k.Bytes()
+	seed := len(valid) - len(k.Signing)
 	offline := offlineKeys(t, k).Bytes()
 	broken := func(b []byte, at int) []byte {
 		b = bytes.Clone(b)
@@ -279,16 +279,16 @@ func TestParseKeysRefuses(t *testing.T) {
 	}{
 		"empty":               {nil, ErrTruncated, "destination"},
 		"public part only":    {k.Destination.Bytes(), ErrInvalid, "the public part"},
-		"truncated":           {good[:len(good)-1], ErrTruncated, "287 bytes after the Destination, want 288"},
-		"too long":            {append(bytes.Clone(good), 0), ErrInvalid, "1 trailing bytes"},
-		"other private key":   {broken(good, len(good)-1), ErrInvalid, "does not match"},
-		"other public key":    {broken(good, keysSize-1), ErrInvalid, "does not match"},
-		"no key at all":       {append(bytes.Clone(good[:seed]), make([]byte, 32)...), ErrTruncated, "all zeros"},
+		"truncated":           {valid[:len(valid)-1], ErrTruncated, "287 bytes after the Destination, want 288"},
+		"too long":            {append(bytes.Clone(valid), 0), ErrInvalid, "1 trailing bytes"},
+		"other private key":   {broken(valid, len(valid)-1), ErrInvalid, "does not match"},
+		"other public key":    {broken(valid, keysSize-1), ErrInvalid, "does not match"},
+		"no key at all":       {append(bytes.Clone(valid[:seed]), make([]byte, 32)...), ErrTruncated, "all zeros"},
 		"offline, truncated":  {offline[:len(offline)-1], ErrTruncated, "offline signature"},
-		"offline, unsigned":   {broken(offline, len(good)+40), ErrSignature, "offline signature"},
+		"offline, unsigned":   {broken(offline, len(valid)+40), ErrSignature, "offline signature"},
 		"offline, other key":  {broken(offline, len(offline)-1), ErrInvalid, "does not match"},
-		"other encryption":    {broken(good, keysSize+5), ErrUnsupported, "encryption type 256"},
-		"offline, wrong type": {broken(offline, len(good)+4), ErrUnsupported, "signature type 263"},
+		"other encryption":    {broken(valid, keysSize+5), ErrUnsupported, "encryption type 256"},
+		"offline, wrong type": {broken(offline, len(valid)+4), ErrUnsupported, "signature type 263"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := ParseKeys(c.in)

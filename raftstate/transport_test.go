@@ -183,7 +183,7 @@ func TestSilentNodes(t *testing.T) {
 }
 
 func TestTransportChecksConfig(t *testing.T) {
-	good := TransportConfig{
+	valid := TransportConfig{
 		ID: "a", Cluster: "one", Advertise: "a:1", Listener: memconn.Listen("a"),
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, io.EOF },
 	}
@@ -197,13 +197,13 @@ func TestTransportChecksConfig(t *testing.T) {
 		"no dial":        func(c *TransportConfig) { c.Dial = nil },
 		"future version": func(c *TransportConfig) { c.MaxVersion = ledger.Version + 1 },
 	} {
-		c := good
+		c := valid
 		edit(&c)
 		if _, err := NewTransport(c); !errors.Is(err, ledger.ErrInvalid) {
 			t.Errorf("%s: error %v, want ErrInvalid", name, err)
 		}
 	}
-	tr, err := NewTransport(good)
+	tr, err := NewTransport(valid)
 	if err != nil {
 		t.Fatal(err)
 	}

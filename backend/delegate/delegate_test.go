@@ -29,8 +29,8 @@ import (
 )
 
 func TestConfigIsChecked(t *testing.T) {
-	good := Config{Name: "web-1", Balancers: []string{"127.0.0.1:7660"}}
-	if _, err := New(good); err != nil {
+	valid := Config{Name: "web-1", Balancers: []string{"127.0.0.1:7660"}}
+	if _, err := New(valid); err != nil {
 		t.Errorf("New with a valid Config = %v, want nil", err)
 	}
 	for want, change := range map[string]func(*Config){
@@ -39,8 +39,8 @@ func TestConfigIsChecked(t *testing.T) {
 		"not a loopback address": func(c *Config) { c.Balancers = append(c.Balancers, "10.0.0.1:7660") },
 		"no client certificate":  func(c *Config) { c.TLS = &tls.Config{} },
 	} {
-		cfg := good
-		cfg.Balancers = append([]string(nil), good.Balancers...)
+		cfg := valid
+		cfg.Balancers = append([]string(nil), valid.Balancers...)
 		change(&cfg)
 		if _, err := New(cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want) {
 			t.Errorf("New = %v, want ErrConfig containing %q", err, want)

@@ -264,7 +264,7 @@ func TestJoinChecksFirst(t *testing.T) {
 func TestInitChecksFirst(t *testing.T) {
 	r := newRig(t)
 	offline := transient(t, r.keys)
-	good := InitConfig{Dir: r.nodeDir(0), ID: "b1", Address: "10.0.0.1:7660", Keys: r.keys, Secret: r.secret}
+	valid := InitConfig{Dir: r.nodeDir(0), ID: "b1", Address: "10.0.0.1:7660", Keys: r.keys, Secret: r.secret}
 	for _, wrong := range []struct {
 		what   string
 		change func(*InitConfig)
@@ -277,23 +277,23 @@ func TestInitChecksFirst(t *testing.T) {
 		{"no address", func(c *InitConfig) { c.Address = "" }},
 		{"too many", func(c *InitConfig) { c.Expect = 10 }},
 	} {
-		c := good
+		c := valid
 		wrong.change(&c)
 		if err := Init(c); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: Init = %v, want ErrInvalid", wrong.what, err)
 		}
 	}
-	if _, err := os.Stat(good.Dir); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(valid.Dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("Stat of the directory after a refused Init = %v, want ErrNotExist", err)
 	}
-	if err := Init(good); err != nil {
+	if err := Init(valid); err != nil {
 		t.Fatal(err)
 	}
-	before, _ := os.ReadFile(filepath.Join(good.Dir, nodedir.FileName))
-	if err := Init(good); !errors.Is(err, ErrExists) {
+	before, _ := os.ReadFile(filepath.Join(valid.Dir, nodedir.FileName))
+	if err := Init(valid); !errors.Is(err, ErrExists) {
 		t.Errorf("second Init = %v, want ErrExists", err)
 	}
-	if after, _ := os.ReadFile(filepath.Join(good.Dir, nodedir.FileName)); string(after) != string(before) || len(before) == 0 {
+	if after, _ := os.ReadFile(filepath.Join(valid.Dir, nodedir.FileName)); string(after) != string(before) || len(before) == 0 {
 		t.Error("second Init changed the directory")
 	}
 }

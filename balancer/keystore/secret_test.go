@@ -62,13 +62,13 @@ func TestPassphraseRefuses(t *testing.T) {
 func TestSecretFilesAreTheOwnersOnly(t *testing.T) {
 	for name, read := range map[string]func(string) (*Secret, error){"passphrase": PassphraseFile, "identity": IdentityFile} {
 		path := testkit.TempFile(t, "secret", newIdentityText(t), 0o600)
-		for mode, good := range map[fs.FileMode]bool{0o600: true, 0o400: true, 0o640: false, 0o604: false, 0o620: false, 0o601: false} {
+		for mode, valid := range map[fs.FileMode]bool{0o600: true, 0o400: true, 0o640: false, 0o604: false, 0o620: false, 0o601: false} {
 			os.Chmod(path, mode)
 			s, err := read(path)
-			if good && err != nil {
+			if valid && err != nil {
 				t.Errorf("%s with mode %o: error = %v, want nil", name, mode, err)
 			}
-			if !good && (!errors.Is(err, ErrPermissions) || s != nil || !strings.Contains(err.Error(), "chmod 600 "+path)) {
+			if !valid && (!errors.Is(err, ErrPermissions) || s != nil || !strings.Contains(err.Error(), "chmod 600 "+path)) {
 				t.Errorf("%s with mode %o = %v, %v; want ErrPermissions with a hint", name, mode, s, err)
 			}
 		}

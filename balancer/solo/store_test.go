@@ -157,28 +157,28 @@ func TestDamagedFileIsRefused(t *testing.T) {
 	s := open(t, dir)
 	issue(t, s, 1)
 	s.Close()
-	good, err := os.ReadFile(path)
+	valid, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range good {
-		bad := bytes.Clone(good)
+	for i := range valid {
+		bad := bytes.Clone(valid)
 		bad[i] ^= 1
 		if _, _, err := decode(bad); !errors.Is(err, ledger.ErrCorrupt) && !errors.Is(err, ledger.ErrVersion) {
 			t.Fatalf("decode with byte %d changed = %v, want ErrCorrupt or ErrVersion", i, err)
 		}
-		if _, _, err := decode(good[:i]); !errors.Is(err, ledger.ErrCorrupt) {
+		if _, _, err := decode(valid[:i]); !errors.Is(err, ledger.ErrCorrupt) {
 			t.Fatalf("decode of the first %d bytes = %v, want ErrCorrupt", i, err)
 		}
 	}
-	if err := os.WriteFile(path, good[:len(good)-1], 0o600); err != nil {
+	if err := os.WriteFile(path, valid[:len(valid)-1], 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, err = Open(dir)
 	if !errors.Is(err, ledger.ErrCorrupt) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "remove only this file") {
 		t.Errorf("Open = %v, want ErrCorrupt with the path and a hint", err)
 	}
-	if err := os.WriteFile(path, good, 0o600); err != nil {
+	if err := os.WriteFile(path, valid, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if seq := open(t, dir).State().Destination(ledgertest.Hash(1)).LastSeq; seq != 1 {

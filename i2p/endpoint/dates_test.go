@@ -22,8 +22,8 @@ func TestDates(t *testing.T) {
 			r.lease.Tunnel = uint32(1000 + i)
 			site.publisher.Report(r.link, []i2p.Lease{r.lease}, network.publish)
 			time.Sleep(300 * time.Millisecond)
-			if ahead := time.Until(site.publisher.Status().Published); ahead > 0 {
-				t.Fatalf("after change %d the LeaseSet is dated %v ahead", i, ahead)
+			if clockLead := time.Until(site.publisher.Status().Published); clockLead > 0 {
+				t.Fatalf("after change %d the LeaseSet is dated %v ahead", i, clockLead)
 			}
 		}
 		if err := site.publisher.Forget(routers[0].link); err != nil {

@@ -147,8 +147,8 @@ func TestFaultyRouter(t *testing.T) {
 		for i := range uint32(1000) {
 			p.Report(i%2, []i2p.Lease{{Tunnel: 200 + i, End: time.Now().Add(time.Minute)}}, w.publish)
 			p.Forget((i + 1) % 2)
-			if ahead := time.Until(p.Status().Published); ahead > 5*time.Second {
-				t.Fatalf("after %d losses the LeaseSet is dated %v ahead, want at most 5s", i, ahead)
+			if clockLead := time.Until(p.Status().Published); clockLead > 5*time.Second {
+				t.Fatalf("after %d losses the LeaseSet is dated %v ahead, want at most 5s", i, clockLead)
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
@@ -159,14 +159,14 @@ func TestFaultyRouter(t *testing.T) {
 // detected before the old leases expire.
 func TestFalseConfirmation(t *testing.T) {
 	onWAN(t, 2, echo, func(t *testing.T, w *wan) {
-		good, faulty := w.routers[0], w.routers[1]
+		healthy, faulty := w.routers[0], w.routers[1]
 		for range 20 {
 			time.Sleep(5 * time.Minute)
-			good.replaceTunnel(w.site)
+			healthy.replaceTunnel(w.site)
 			faulty.replaceTunnel(w.site)
 			w.site.publisher.Report(faulty.link, []i2p.Lease{faulty.lease}, func(context.Context, []byte) error { return nil })
 			time.Sleep(25 * time.Second)
-			if ls, _ := good.FindLeaseSet(w.ctx, w.site.keys.Destination.Hash()); !slices.ContainsFunc(ls.Leases, good.lease.SameTunnel) {
+			if ls, _ := healthy.FindLeaseSet(w.ctx, w.site.keys.Destination.Hash()); !slices.ContainsFunc(ls.Leases, healthy.lease.SameTunnel) {
 				t.Fatal("the netDB lacks the new leases")
 			}
 		}

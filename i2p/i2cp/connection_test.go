@@ -208,16 +208,16 @@ func TestStrangeFrames(t *testing.T) {
 	bubble(t, nil, func(r *rig) {
 		end := r.establish()
 		go end.discard()
-		good := AppendPayload(nil, 1, 2, ProtocolRaw, []byte("x"))
+		valid := AppendPayload(nil, 1, 2, ProtocolRaw, []byte("x"))
 		end.conn.Write([]byte{0, 0, 0, 1, 200, 9})                        // unknown type
-		end.send(MessagePayload{testSession + 1, 1, good})                // another session
+		end.send(MessagePayload{testSession + 1, 1, valid})               // another session
 		end.send(SessionStatus{testSession, SessionCreated})              // duplicate
-		end.send(MessagePayload{testSession, 1, good[:20]})               // truncated payload
+		end.send(MessagePayload{testSession, 1, valid[:20]})              // truncated payload
 		end.conn.Write([]byte{0, 0, 0, 1, byte(TypeMessagePayload), 0})   // truncated header
 		end.conn.Write([]byte{0, 0, 0, 0, byte(TypeSessionStatus)})       // empty
 		end.send(HostReply{Session: testSession, Request: 99, Result: 1}) // unsolicited
 		end.send(SessionStatus{testSession, SessionInvalid})              // unsolicited
-		end.send(MessagePayload{testSession, 1, good})
+		end.send(MessagePayload{testSession, 1, valid})
 		next[Payload](r)
 		if s := r.Stats(); s.Ignored != 3 || s.Malformed != 3 || s.Received != 1 {
 			r.Errorf("Stats = %+v, want 3 ignored, 3 malformed and 1 received", s)

@@ -146,8 +146,8 @@ func checkDates(ls *i2p.LeaseSet2, now time.Time) error {
 		return fmt.Errorf("expires in %v, routers accept %v", left, maxAhead)
 	}
 	for i, lease := range ls.Leases {
-		if ahead := lease.End.Sub(now); ahead > maxAhead {
-			return fmt.Errorf("lease %d expires in %v, routers accept %v", i, ahead, maxAhead)
+		if remaining := lease.End.Sub(now); remaining > maxAhead {
+			return fmt.Errorf("lease %d expires in %v, routers accept %v", i, remaining, maxAhead)
 		}
 	}
 	return nil

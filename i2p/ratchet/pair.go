@@ -221,15 +221,15 @@ func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair 
 	return p
 }
 
-// listen adds an inbound tag set to a pair, and listens for its first ahead messages.
-func (x *Session) listen(p *pair, in *inbound, ahead int, now time.Time) {
+// listen adds an inbound tag set to a pair, and listens for its first lookahead messages.
+func (x *Session) listen(p *pair, in *inbound, lookahead int, now time.Time) {
 	in.session, in.pair, in.receivedAt = x, p, now
 	if p.in = append(p.in, in); len(p.in) > maxSets {
 		p.in[0].stop(&x.all.index)
 		p.in = slices.Delete(p.in, 0, 1)
 	}
 	x.all.index.enter(in)
-	in.listen(&x.all.index, ahead)
+	in.listen(&x.all.index, lookahead)
 }
 
 func (p *pair) stop(index *tagIndex) {

@@ -315,11 +315,11 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 	x.dropPairs(func(p *pair) bool { return p.state != proposed && !used[p] })
 	for _, p := range pairs {
 		for _, in := range p.in {
-			ahead := window(in.id, in.next())
+			lookahead := window(in.id, in.next())
 			if now.Sub(x.receivedAt) > busyThreshold { // few messages can be in flight
-				ahead = min(ahead, restartWindow)
+				lookahead = min(lookahead, restartWindow)
 			}
-			in.listen(&x.all.index, ahead)
+			in.listen(&x.all.index, lookahead)
 		}
 	}
 	return nil

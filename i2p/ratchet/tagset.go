@@ -71,9 +71,9 @@ func window(set, n int) int {
 
 func (in *inbound) next() int { return int(in.chain.NextKey) }
 
-// listen extends the window to that many messages after the last one.
-func (in *inbound) listen(index *tagIndex, ahead int) {
-	for end := min(in.next()+ahead, maxMessages); int(in.chain.NextTag) < end; {
+// listen extends the window to lookahead messages after the last received message.
+func (in *inbound) listen(index *tagIndex, lookahead int) {
+	for end := min(in.next()+lookahead, maxMessages); int(in.chain.NextTag) < end; {
 		number := int(in.chain.NextTag)
 		if len(in.marks) == 0 || number%markSpacing == 0 {
 			in.marks = append(in.marks, mark{in.chain.NextTag, in.chain.Tag})
@@ -84,18 +84,18 @@ func (in *inbound) listen(index *tagIndex, ahead int) {
 	}
 }
 
-// shrink drops the tags of all but the next ahead messages, which are the ones that an idle peer
-// resumes with. listen derives the others again.
-func (in *inbound) shrink(index *tagIndex, ahead int) {
+// shrink drops the tags of all but the next lookahead messages, with which an idle peer would
+// resume. listen derives the dropped tags again.
+func (in *inbound) shrink(index *tagIndex, lookahead int) {
 	tags := in.ahead.tags()
-	if len(tags) <= ahead {
+	if len(tags) <= lookahead {
 		return
 	}
-	for _, tag := range tags[ahead:] {
+	for _, tag := range tags[lookahead:] {
 		index.remove(in, tag)
 	}
-	end := in.next() + ahead
-	in.ahead = tagQueue{all: slices.Clone(tags[:ahead])}
+	end := in.next() + lookahead
+	in.ahead = tagQueue{all: slices.Clone(tags[:lookahead])}
 	at := len(in.marks) - 1
 	for int(in.marks[at].number) > end {
 		at--

@@ -28,14 +28,14 @@ const (
 )
 
 // record records a peer's time. It returns our clock's error if a warning is due, and otherwise 0.
-func (c *clock) record(peer i2p.Hash, ahead time.Duration) time.Duration {
+func (c *clock) record(peer i2p.Hash, offset time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.peers == nil {
 		c.peers = map[i2p.Hash]time.Duration{}
 	}
 	evict(c.peers, clockPeers)
-	c.peers[peer] = ahead
+	c.peers[peer] = offset
 	c.median = c.medianLocked()
 	if len(c.peers) < clockAgreement || c.median.Abs() < clockWarnOffset || time.Since(c.warned) < clockWarnInterval {
 		return 0
@@ -64,8 +64,8 @@ func (c *clock) medianLocked() time.Duration {
 }
 
 // compareClock warns the operator if our clock is wrong.
-func (r *Router) compareClock(peer i2p.Hash, ahead time.Duration) {
-	if wrong := r.clock.record(peer, ahead); wrong != 0 {
+func (r *Router) compareClock(peer i2p.Hash, offset time.Duration) {
+	if wrong := r.clock.record(peer, offset); wrong != 0 {
 		r.log.Warn("this machine's clock is wrong: run NTP; other routers reject this one once it is a minute off", "behind", wrong.Round(time.Second))
 	}
 }

@@ -109,8 +109,8 @@ const (
 // second. Closing with unread input would reset the connection, and the client might lose the final
 // reply.
 func (c *Control) Linger() {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		half.CloseWrite()
+	if closer, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		closer.CloseWrite()
 	}
 	c.Conn.SetReadDeadline(time.Now().Add(lingerTimeout))
 	io.CopyN(io.Discard, c.Conn, lingerBytes)

@@ -69,8 +69,8 @@ func TestUDP(t *testing.T) {
 
 	bad := []string{"", "x", "3.0 a\n", "3.0 a " + h.peer.Base64() + "\n", "2.0 a " + h.peer.Base64() + "\nx", "3.0 b " + h.peer.Base64() + "\nx",
 		"3.3 a " + h.peer.Base64() + " TO_PORT=x\nx", "3.3 a " + strings.Repeat("A", 300) + "\nx"}
-	good := []string{"3.0 a " + h.peer.Base64() + "\nout", "3.3 a " + h.peer.Base32() + " TO_PORT=9 PROTOCOL=6 SEND_LEASESET=false\r\nout"}
-	for _, datagram := range append(bad, good...) {
+	valid := []string{"3.0 a " + h.peer.Base64() + "\nout", "3.3 a " + h.peer.Base32() + " TO_PORT=9 PROTOCOL=6 SEND_LEASESET=false\r\nout"}
+	for _, datagram := range append(bad, valid...) {
 		if _, err := clientUDP.WriteTo([]byte(datagram), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}); err != nil {
 			t.Fatal(err)
 		}

@@ -246,8 +246,8 @@ func (s *session) checkConfig(config *i2cp.SessionConfig) error {
 	if _, offline := config.Options[optionTransient]; offline && !rules.Offline {
 		return errors.New("session configuration is not signed by the Destination's key")
 	}
-	within := rules.DateWithin
-	if off := time.Since(config.Date).Abs(); within > 0 && off > within {
+	tolerance := rules.DateWithin
+	if off := time.Since(config.Date).Abs(); tolerance > 0 && off > tolerance {
 		return fmt.Errorf("session configuration's date is off by %v", off)
 	}
 	return nil

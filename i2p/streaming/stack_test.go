@@ -17,7 +17,7 @@ import (
 )
 
 func TestConfigErrors(t *testing.T) {
-	good := Config{Origin: newOrigin(t, i2p.SigEd25519), Link: &capture{}}
+	valid := Config{Origin: newOrigin(t, i2p.SigEd25519), Link: &capture{}}
 	for name, corrupt := range map[string]func(c *Config){
 		"Origin":     func(c *Config) { c.Origin = datagram.Origin{} },
 		"Link":       func(c *Config) { c.Link = nil },
@@ -25,7 +25,7 @@ func TestConfigErrors(t *testing.T) {
 		"buffers":    func(c *Config) { c.ReceiveBuffer = 1 },
 		"GiveUp":     func(c *Config) { c.GiveUp = -1 },
 	} {
-		cfg := good
+		cfg := valid
 		corrupt(&cfg)
 		if _, err := New(cfg); !errors.Is(err, ErrConfig) {
 			t.Errorf("New with bad %s = %v, want ErrConfig", name, err)

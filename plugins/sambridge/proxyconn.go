@@ -104,8 +104,8 @@ func (j *proxyConn) finishInbound(err error) {
 		return
 	}
 	j.halfOpen()
-	if half, ok := j.nc.(interface{ CloseWrite() error }); ok {
-		half.CloseWrite()
+	if closer, ok := j.nc.(interface{ CloseWrite() error }); ok {
+		closer.CloseWrite()
 	} else {
 		j.nc.Close()
 	}

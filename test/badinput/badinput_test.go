@@ -122,8 +122,8 @@ func TestManyConnections(t *testing.T) {
 
 // TestBadKeyFiles checks that a key file error names the file, the reason and the fix.
 func TestBadKeyFiles(t *testing.T) {
-	good := testkit.Keys(t).Bytes()
-	flipped := bytes.Clone(good)
+	valid := testkit.Keys(t).Bytes()
+	flipped := bytes.Clone(valid)
 	flipped[len(flipped)-1] ^= 1
 	dir := t.TempDir()
 	for name, test := range map[string]struct {
@@ -131,12 +131,12 @@ func TestBadKeyFiles(t *testing.T) {
 		want    []string
 	}{
 		"empty":     {nil, []string{"want a private key file"}},
-		"truncated": {good[:len(good)-7], []string{"bytes after the Destination", "want a private key file"}},
-		"public":    {good[:391], []string{"public part", "want a private key file"}},
+		"truncated": {valid[:len(valid)-7], []string{"bytes after the Destination", "want a private key file"}},
+		"public":    {valid[:391], []string{"public part", "want a private key file"}},
 		"flipped":   {flipped, []string{"does not match", "want a private key file"}},
-		"longer":    {append(bytes.Clone(good), 0), []string{"1 trailing bytes"}},
+		"longer":    {append(bytes.Clone(valid), 0), []string{"1 trailing bytes"}},
 		"text":      {[]byte("my keys are in the other file\n"), []string{"want a private key file"}},
-		"half PRIV": {[]byte(i2p.Base64.EncodeToString(good)[:700]), []string{"want a private key file"}},
+		"half PRIV": {[]byte(i2p.Base64.EncodeToString(valid)[:700]), []string{"want a private key file"}},
 		"huge":      {make([]byte, 1<<20), []string{"key file is larger than"}},
 	} {
 		path := filepath.Join(dir, name)
@@ -153,7 +153,7 @@ func TestBadKeyFiles(t *testing.T) {
 				t.Errorf("%s: error = %q, want it to contain %q", name, err, word)
 			}
 		}
-		if secret := i2p.Base64.EncodeToString(good[len(good)-32:])[:20]; strings.Contains(err.Error(), secret) {
+		if secret := i2p.Base64.EncodeToString(valid[len(valid)-32:])[:20]; strings.Contains(err.Error(), secret) {
 			t.Errorf("%s: error contains the private key", name)
 		}
 	}

@@ -103,8 +103,8 @@ func (p *process) read(cmd *exec.Cmd, stdout io.Reader, exited chan struct{}) {
 var errNoAnswer = errors.New("balancer does not answer")
 
 // state queries the balancer's state. A stopped or exited process does not reply.
-func (p *process) state(barrier bool, within time.Duration) (nodeState, error) {
-	return p.send(query{Barrier: barrier}, within)
+func (p *process) state(barrier bool, timeout time.Duration) (nodeState, error) {
+	return p.send(query{Barrier: barrier}, timeout)
 }
 
 // send sends q and waits for the reply.

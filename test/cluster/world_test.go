@@ -177,9 +177,9 @@ func (w *world) showLogs() {
 
 // until waits until ok returns true and returns the time that took. It polls, because the events
 // happen in other processes.
-func (w *world) until(within time.Duration, what string, ok func() bool) time.Duration {
+func (w *world) until(timeout time.Duration, what string, ok func() bool) time.Duration {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), within)
+	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond) // frequent queries would take CPU time from the balancers
 	defer tick.Stop()
@@ -190,7 +190,7 @@ func (w *world) until(within time.Duration, what string, ok func() bool) time.Du
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			w.t.Fatalf("timed out after %v waiting until %s", within, what)
+			w.t.Fatalf("timed out after %v waiting until %s", timeout, what)
 		}
 	}
 }

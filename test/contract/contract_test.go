@@ -60,8 +60,8 @@ func checkLeaseSet(t *testing.T, k *kind, d *deployment) {
 		ls = k.lookup(d.dest.Hash())
 		return ls != nil && (d.listed == nil || len(ls.Leases) == leases)
 	})
-	if ahead := time.Until(ls.Published); ahead > time.Minute {
-		t.Errorf("LeaseSet is dated %v in the future, want at most a minute", ahead)
+	if clockLead := time.Until(ls.Published); clockLead > time.Minute {
+		t.Errorf("LeaseSet is dated %v in the future, want at most a minute", clockLead)
 	}
 	if !maps.Equal(ls.Options, d.options) || d.options != nil && len(ls.Keys) != 1 {
 		t.Errorf("LeaseSet has %d keys and options %v, want %v", len(ls.Keys), ls.Options, d.options)

@@ -82,13 +82,13 @@ func (w *world) injectFault(random *rand.Rand) string {
 		}
 		return fmt.Sprint("block ", group, " to ", a)
 	}
-	name, ahead := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
+	name, offset := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
 	if w.Leader() == nil || w.Node(name).Store().Leader().Self {
 		return "none"
 	}
-	w.SetClock(name, ahead)
+	w.SetClock(name, offset)
 	_ = w.change(clusterpb.ChangeRequest_KIND_TRANSFER, name) // the balancer may be dead
-	return fmt.Sprint("clock of ", name, " ", ahead)
+	return fmt.Sprint("clock of ", name, " ", offset)
 }
 
 func (w *world) repair() {

@@ -33,14 +33,14 @@ func TestHostingDatesBroughtKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		given := w.untilPublished(w.open(onelease.Opening{Keys: generated, Fresh: true, Publish: true}))
-		if ahead := time.Until(given.Published); ahead > 10*time.Second {
-			t.Errorf("keys marked Fresh: LeaseSet dated %v ahead, want at most 10s", ahead)
+		if clockLead := time.Until(given.Published); clockLead > 10*time.Second {
+			t.Errorf("keys marked Fresh: LeaseSet dated %v ahead, want at most 10s", clockLead)
 		}
-		if ahead := imported.Published.Sub(began); ahead < 40*time.Second || ahead > time.Minute {
-			t.Errorf("imported keys: LeaseSet dated %v ahead, want 40s to 1m", ahead)
+		if clockLead := imported.Published.Sub(began); clockLead < 40*time.Second || clockLead > time.Minute {
+			t.Errorf("imported keys: LeaseSet dated %v ahead, want 40s to 1m", clockLead)
 		}
-		if ahead := time.Until(fresh.Published); ahead > 10*time.Second {
-			t.Errorf("new keys: LeaseSet dated %v ahead, want at most 10s", ahead)
+		if clockLead := time.Until(fresh.Published); clockLead > 10*time.Second {
+			t.Errorf("new keys: LeaseSet dated %v ahead, want at most 10s", clockLead)
 		}
 	})
 }

@@ -338,7 +338,7 @@ func (w *hostingWorld) until(what string, ok func() bool) {
 
 // TestHostingFrontendsConfig checks that a configuration error names the invalid setting.
 func TestHostingFrontendsConfig(t *testing.T) {
-	good := onelease.RemoteFrontend{Name: "router-1", Addr: "127.0.0.1:1", Member: true, Publisher: true}
+	valid := onelease.RemoteFrontend{Name: "router-1", Addr: "127.0.0.1:1", Member: true, Publisher: true}
 	for want, change := range map[string]func(*onelease.HostingConfig){
 		"no Addr":           func(c *onelease.HostingConfig) { c.Frontends[0].Addr = "" },
 		"no TLS, and Dir":   func(*onelease.HostingConfig) {},
@@ -350,7 +350,7 @@ func TestHostingFrontendsConfig(t *testing.T) {
 		`two Routers are named "r`:  func(c *onelease.HostingConfig) { c.Frontends = slices.Repeat(c.Frontends, 2) },
 		"neither Member nor Publis": func(c *onelease.HostingConfig) { c.Frontends[0].Member, c.Frontends[0].Publisher = false, false },
 	} {
-		cfg := onelease.HostingConfig{Frontends: []onelease.RemoteFrontend{good}}
+		cfg := onelease.HostingConfig{Frontends: []onelease.RemoteFrontend{valid}}
 		change(&cfg)
 		if _, err := onelease.NewHosting(cfg); !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), want) {
 			t.Errorf("NewHosting = %v, want ErrConfig containing %q", err, want)

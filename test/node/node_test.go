@@ -453,7 +453,7 @@ func (s *reachability) couldSurvive(r *streamRun) bool {
 // duringStall returns those of times that lie between the stream's last progress and its failure.
 // Data that arrived through a router that failed before the ACK does not count as progress, because
 // the sender keeps waiting and fails senderTimeout after the last ACK.
-func (r *streamRun) duringStall(times []time.Time) (within []time.Time) {
+func (r *streamRun) duringStall(times []time.Time) (matching []time.Time) {
 	const senderTimeout = 280 * time.Second
 	last := r.last()
 	if r.mu.Lock(); !r.failed.IsZero() && r.failed.Add(-senderTimeout).Before(last) {
@@ -462,10 +462,10 @@ func (r *streamRun) duringStall(times []time.Time) (within []time.Time) {
 	r.mu.Unlock()
 	for _, at := range times {
 		if at.After(last) && !r.failedBefore(at) {
-			within = append(within, at)
+			matching = append(matching, at)
 		}
 	}
-	return within
+	return matching
 }
 
 // failedBefore reports whether the stream failed before at.

@@ -23,8 +23,8 @@ const (
 func (n *network) javaSite() (stored history) {
 	var fast [3][javaQuarter]*netsim.Peer
 	choose := func(now time.Time) (hops []*netsim.Peer) {
-		for place := range fast {
-			p := &fast[place][n.rng.IntN(javaQuarter)]
+		for position := range fast {
+			p := &fast[position][n.rng.IntN(javaQuarter)]
 			if *p == nil || !(*p).Running(now) {
 				*p = n.pick(n.hops, (*netsim.Peer).Running, now)
 			}

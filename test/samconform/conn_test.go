@@ -126,7 +126,7 @@ func (d *conn) expectClose(why string) {
 // closeAndWait closes the connection and briefly waits for the bridge to notice, so that the next
 // row using this session finds nothing pending on it.
 func (d *conn) closeAndWait() {
-	if half, ok := d.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+	if closer, ok := d.Conn.(interface{ CloseWrite() error }); ok && closer.CloseWrite() == nil {
 		_ = d.SetReadDeadline(time.Now().Add(time.Second))
 		_, _ = io.Copy(io.Discard, d.in)
 	}

@@ -101,11 +101,11 @@ func (h *host) wantNoLeases() {
 	}
 }
 
-func wrongClockAtBoot(ahead time.Duration, text string) func(*host) {
+func wrongClockAtBoot(offset time.Duration, text string) func(*host) {
 	return func(h *host) {
 		h.runBefore()
 		h.Config.Network.Reseed = nil // the saved netDB must survive
-		h.SetClock(ahead)
+		h.SetClock(offset)
 		h.start()
 		time.Sleep(12 * time.Minute)
 		if text != "" {

@@ -155,7 +155,7 @@ ntpservers = 127.0.0.1
 
 // serveTime answers SNTP requests (RFC 4330) with a time that is ahead by the given offset, until
 // stop is called.
-func (o *operator) serveTime(ahead time.Duration) (stop func()) {
+func (o *operator) serveTime(offset time.Duration) (stop func()) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:123")
 	if err != nil {
 		o.t.Error(err)
@@ -170,7 +170,7 @@ func (o *operator) serveTime(ahead time.Duration) (stop func()) {
 			}
 			const since1900 = 2208988800
 			answer := make([]byte, 48)
-			binary.BigEndian.PutUint32(answer[32:], uint32(time.Now().Add(ahead).Unix()+since1900))
+			binary.BigEndian.PutUint32(answer[32:], uint32(time.Now().Add(offset).Unix()+since1900))
 			copy(answer[40:], answer[32:40])
 			_, _ = conn.WriteTo(answer, from)
 		}

@@ -152,16 +152,16 @@ func TestPeerThatDoesNotWantUs(t *testing.T) {
 // is aborted.
 func TestClockOfResponder(t *testing.T) {
 	inBubble(t, func(t *testing.T, a, b *node) {
-		var ahead time.Duration
-		a.cfg.Skew = func(_ i2p.Hash, d time.Duration) { ahead = d }
+		var offset time.Duration
+		a.cfg.Skew = func(_ i2p.Hash, d time.Duration) { offset = d }
 		refused := make(chan error, 1)
 		a.connect = func(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) {
 			client, server := memconn.Pair("stock")
 			go func() { refused <- (&stock{node: b}).respond(server, time.Now().Add(5*time.Minute)) }()
 			return client, nil
 		}
-		if err := a.Connect(t.Context(), b.info); !errors.Is(err, errClock) || ahead.Round(time.Minute) != 5*time.Minute {
-			t.Errorf("Connect = %v with skew %v, want errClock and 5m", err, ahead)
+		if err := a.Connect(t.Context(), b.info); !errors.Is(err, errClock) || offset.Round(time.Minute) != 5*time.Minute {
+			t.Errorf("Connect = %v with skew %v, want errClock and 5m", err, offset)
 		}
 		if err := <-refused; !errors.Is(err, io.EOF) {
 			t.Errorf("responder's read of message 3 = %v, want EOF", err)

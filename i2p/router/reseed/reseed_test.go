@@ -112,14 +112,14 @@ func TestFetch(t *testing.T) {
 	common, one, two := routerInfo(t, 99), routerInfo(t, 99), routerInfo(t, 99)
 	forged := bytes.Clone(two.Bytes())
 	forged[len(forged)-1]++
-	good, _ := serve(t, seal(t, archive(t, common.Bytes(), one.Bytes(), forged, make([]byte, 10_000_000), routerInfo(t, 2).Bytes()), time.Now()), 200)
+	valid, _ := serve(t, seal(t, archive(t, common.Bytes(), one.Bytes(), forged, make([]byte, 10_000_000), routerInfo(t, 2).Bytes()), time.Now()), 200)
 	other, _ := serve(t, seal(t, archive(t, common.Bytes(), two.Bytes()), time.Now()), 200)
 	broken, requests := serve(t, nil, 503)
-	client := good.Client()
+	client := valid.Client()
 	client.Transport.(*http.Transport).DisableCompression = true
 	cfg := Config{
 		Network: 99, Signers: testSigners, Client: client, Logger: slog.New(slog.DiscardHandler),
-		Servers: []string{good.URL + "/", broken.URL + "/", other.URL + "/"},
+		Servers: []string{valid.URL + "/", broken.URL + "/", other.URL + "/"},
 	}
 	infos, err := Fetch(t.Context(), cfg)
 	if err != nil || len(infos) != 3 || *requests != 1 {

@@ -271,9 +271,9 @@ func TestRequestsTellNothing(t *testing.T) {
 				t.Errorf("request lifetime = %v, want %v", lifetime, i2np.Lifetime)
 			}
 			r := records(bytes.Clone(m.Body))
-			if place := r.find(to.Hash()); from == self && place >= 0 {
+			if position := r.find(to.Hash()); from == self && position >= 0 {
 				direct.Add(1)
-				q, _, err := r.open(place, to.keys.Encryption)
+				q, _, err := r.open(position, to.keys.Encryption)
 				if err != nil || q.gateway && q.nextRouter != self.Hash() { // a startup tunnel has one hop
 					t.Errorf("%v received a gateway request directly from the tunnel's creator (error: %v)", to.name, err)
 				}

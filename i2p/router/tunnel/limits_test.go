@@ -45,8 +45,8 @@ func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, dela
 		return 1, 0
 	}
 	r := records(bytes.Clone(m.Body))
-	place := r.find(to.Hash())
-	if place < 0 {
+	position := r.find(to.Hash())
+	if position < 0 {
 		return 1, 0
 	}
 	j.mu.Lock()
@@ -55,7 +55,7 @@ func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, dela
 		j.exceeded["requests"]++
 		return 0, 0
 	}
-	q, _, err := r.open(place, to.keys.Encryption)
+	q, _, err := r.open(position, to.keys.Encryption)
 	adjacent := from == j.subject && !q.gateway || q.nextRouter == j.subject.Hash() && !q.endpoint
 	if err == nil && adjacent && !allow(j.tunnels, to.Hash(), 4, 220*time.Second) {
 		if from == j.subject { // otherwise other routers requested too many tunnels through it

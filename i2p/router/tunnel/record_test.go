@@ -76,11 +76,11 @@ func TestPlan(t *testing.T) {
 			r, refuses := records(bytes.Clone(p.records)), hops/2
 			next := p.first
 			for i, hop := range path {
-				place := r.find(hop.Router)
-				if place < 0 {
+				position := r.find(hop.Router)
+				if position < 0 {
 					t.Fatalf("hop %d of %d finds no record", i, hops)
 				}
-				q, k, err := r.open(place, keys[i].Encryption)
+				q, k, err := r.open(position, keys[i].Encryption)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -92,7 +92,7 @@ func TestPlan(t *testing.T) {
 				if i == refuses {
 					code = refused
 				}
-				r.answer(place, &k, code)
+				r.answer(position, &k, code)
 			}
 			if next != 99 || inbound != (r.find(self) >= 0) {
 				t.Errorf("%d hops, inbound %v: the last hop sends to tunnel %d, own record present: %v; want 99, and present only if inbound",

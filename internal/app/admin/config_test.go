@@ -40,18 +40,18 @@ func TestConfigRefused(t *testing.T) {
 }
 
 func TestReadToken(t *testing.T) {
-	good := strings.Repeat("x", MinToken)
-	if got, err := ReadToken(testkit.TempFile(t, "file", good+"\n", 0o600)); got != good || err != nil {
-		t.Errorf("ReadToken = %q, %v; want %q", got, err, good)
+	valid := strings.Repeat("x", MinToken)
+	if got, err := ReadToken(testkit.TempFile(t, "file", valid+"\n", 0o600)); got != valid || err != nil {
+		t.Errorf("ReadToken = %q, %v; want %q", got, err, valid)
 	}
 	for name, path := range map[string]string{
-		"short":          testkit.TempFile(t, "file", good[1:]+"\n", 0o600),
-		"two lines":      testkit.TempFile(t, "file", good+"\n"+good+"\n", 0o600),
-		"world-readable": testkit.TempFile(t, "file", good, 0o644),
+		"short":          testkit.TempFile(t, "file", valid[1:]+"\n", 0o600),
+		"two lines":      testkit.TempFile(t, "file", valid+"\n"+valid+"\n", 0o600),
+		"world-readable": testkit.TempFile(t, "file", valid, 0o644),
 		"long":           testkit.TempFile(t, "file", strings.Repeat("x", 4096+1), 0o600),
 		"missing":        filepath.Join(t.TempDir(), "none"),
 	} {
-		if token, err := ReadToken(path); err == nil || strings.Contains(err.Error(), good[1:]) {
+		if token, err := ReadToken(path); err == nil || strings.Contains(err.Error(), valid[1:]) {
 			t.Errorf("%s: ReadToken = %q, %v; want an error that does not reveal the token", name, token, err)
 		}
 	}

@@ -291,20 +291,20 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 			running++
 		}
 	}
-	good, bad := fmt.Sprintf("%d running", running), "no process is running"
+	okText, failText := fmt.Sprintf("%d running", running), "no process is running"
 	if service.NextStart != nil {
-		bad += ", next start at " + service.NextStart.Format(time.RFC3339)
+		failText += ", next start at " + service.NextStart.Format(time.RFC3339)
 	}
 	if last := service.LastExit; last != nil {
-		bad += "; last exit: " + last.Reason
+		failText += "; last exit: " + last.Reason
 	}
 	healthy := running > 0
 	if service.Kind == "builtin" {
-		healthy, good, bad = service.Error == "", "built in", service.Error
+		healthy, okText, failText = service.Error == "", "built in", service.Error
 	} else if service.Error != "" {
-		healthy, bad = false, service.Error
+		healthy, failText = false, service.Error
 	}
-	s.Need("service "+service.Name, healthy, good, bad)
+	s.Need("service "+service.Name, healthy, okText, failText)
 }
 
 func measureHost(s *admin.Snapshot, stats backend.Stats) {

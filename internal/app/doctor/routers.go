@@ -117,14 +117,14 @@ func clock(m *checkedRouter) []Result {
 }
 
 // describeOffset describes how far a clock is ahead of ours.
-func describeOffset(ahead time.Duration) string {
-	if ahead.Abs() < time.Second {
+func describeOffset(offset time.Duration) string {
+	if offset.Abs() < time.Second {
 		return "less than a second off"
 	}
-	if ahead < 0 {
-		return fmt.Sprintf("%v behind this machine", -ahead.Round(time.Second))
+	if offset < 0 {
+		return fmt.Sprintf("%v behind this machine", -offset.Round(time.Second))
 	}
-	return fmt.Sprintf("%v ahead of this machine", ahead.Round(time.Second))
+	return fmt.Sprintf("%v ahead of this machine", offset.Round(time.Second))
 }
 
 // config returns the configuration of an I2CP client of the router.

@@ -69,8 +69,8 @@ func (v *ClusterStatus) add(name string, s *controlpb.Status, now time.Time) adm
 
 // summarize combines the checks of an added Destination. The result is advisory unless a required
 // check has failed.
-func summarize(name string, checks []admin.Check, good string) admin.Check {
-	summary := admin.Check{Name: "destination " + name, OK: true, Advisory: true, Text: good}
+func summarize(name string, checks []admin.Check, okText string) admin.Check {
+	summary := admin.Check{Name: "destination " + name, OK: true, Advisory: true, Text: okText}
 	var problems []string
 	for _, c := range checks {
 		if !c.OK {

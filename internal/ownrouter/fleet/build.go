@@ -122,8 +122,8 @@ func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 	}
 	length, key := shortest+rand.IntN(longest-shortest+1), hoporder.NewKey(r.key, inbound)
 	var hops []i2p.Hash // the far end first
-	for place := length - 1; place >= 0; place-- {
-		peers := candidates(r.tier, hops, key, place, length)
+	for position := length - 1; position >= 0; position-- {
+		peers := candidates(r.tier, hops, key, position, length)
 		if inbound && hops == nil && f.config.Gateways > 0 {
 			peers = f.gatewaysLocked(r, peers)
 		}

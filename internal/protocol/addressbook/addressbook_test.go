@@ -246,19 +246,19 @@ func TestSubscriptions(t *testing.T) {
 }
 
 func TestBadFeeds(t *testing.T) {
-	good := line("one.i2p", testkit.Keys(t).Destination)
+	valid := line("one.i2p", testkit.Keys(t).Destination)
 	for want, handler := range map[string]http.HandlerFunc{
 		"larger than 16 MiB": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Encoding", "gzip")
 			z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)
-			_, err := io.WriteString(z, good)
+			_, err := io.WriteString(z, valid)
 			for blank := []byte(strings.Repeat("\n", 1<<16)); err == nil; {
 				_, err = z.Write(blank)
 			}
 		},
 		"unexpected EOF": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100000")
-			io.WriteString(w, good)
+			io.WriteString(w, valid)
 		},
 		"not a hosts.txt": func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<html>") },
 		"deadline":        func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },

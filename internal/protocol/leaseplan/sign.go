@@ -91,11 +91,11 @@ func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
 	if p.retired || p.dated.IsZero() {
 		return 0
 	}
-	ahead, since := p.dated.Add(time.Second).Sub(now), time.Since(p.signedAt)
+	clockLead, since := p.dated.Add(time.Second).Sub(now), time.Since(p.signedAt)
 	if urgent {
-		return min(ahead-maxAhead, 2*time.Second-since)
+		return min(clockLead-maxAhead, 2*time.Second-since)
 	}
-	return min(ahead, maxAhead-since)
+	return min(clockLead, maxAhead-since)
 }
 
 // draftLocked returns an unsigned LeaseSet with the leases of all routers except those for which

@@ -113,8 +113,8 @@ func (c *Cluster) configureBalancer(name string, config *cluster.Config) {
 	dial := config.Dial
 	c.LAN.Serve(name, func(ctx context.Context) (net.Conn, error) { return dial(ctx, name+":7660") })
 	config.Now = func() time.Time {
-		ahead, _ := c.clocks.LoadOrStore(name, time.Duration(0))
-		return time.Now().Add(ahead.(time.Duration))
+		offset, _ := c.clocks.LoadOrStore(name, time.Duration(0))
+		return time.Now().Add(offset.(time.Duration))
 	}
 	config.Dial = c.boot(name, func() { c.Node(name).Kill() })
 	c.start[name] = func() { Check(c.Local.Restart(name)) }
@@ -166,7 +166,7 @@ func (c *Cluster) Revive(name string) {
 // SetClock sets how far a balancer's clock is ahead. A real clock step does not affect the
 // monotonic clock, so it takes effect only when the balancer next becomes the leader. Call SetClock
 // only for a follower.
-func (c *Cluster) SetClock(name string, ahead time.Duration) { c.clocks.Store(name, ahead) }
+func (c *Cluster) SetClock(name string, offset time.Duration) { c.clocks.Store(name, offset) }
 
 // Dir returns the directory of a frontend or backend. The first call joins the node to the cluster.
 func (c *Cluster) Dir(role pki.Role, name string) string {

@@ -66,10 +66,10 @@ func (m *Machine) SetUnplugged(unplugged bool) {
 
 // SetClock sets how far the wall clock is ahead. That affects handshakes, RouterInfos and routing
 // keys, but not the dates in tunnel messages and LeaseSets.
-func (m *Machine) SetClock(ahead time.Duration) {
+func (m *Machine) SetClock(offset time.Duration) {
 	m.n.mu.Lock()
 	defer m.n.mu.Unlock()
-	m.clock = ahead
+	m.clock = offset
 }
 
 func (m *Machine) onlineLocked() bool { return m.address.IsValid() && !m.unplugged }
