@@ -160,11 +160,19 @@ func (e *edge) checkBuilds() {
 
 // identities returns the router's identities that the edge has saved.
 func (e *edge) identities() (all []i2p.Hash) {
-	files, _ := filepath.Glob(filepath.Join(e.Dir(), "netDb", "*", "routerInfo-*.dat"))
+	for _, ri := range savedIdentities(e.Dir()) {
+		all = append(all, ri.Hash())
+	}
+	return all
+}
+
+// savedIdentities returns the RouterInfos of Onelease routers in an edge's netDb.
+func savedIdentities(dir string) (all []*i2p.RouterInfo) {
+	files, _ := filepath.Glob(filepath.Join(dir, "netDb", "*", "routerInfo-*.dat"))
 	for _, file := range files {
 		b, _ := os.ReadFile(file)
 		if ri, err := i2p.ParseRouterInfo(b); err == nil && ri.Options["caps"] == "LHUG" {
-			all = append(all, ri.Hash())
+			all = append(all, ri)
 		}
 	}
 	return all
