@@ -265,7 +265,7 @@ func (b *Balancer) Drain(name string, on bool) error {
 	if _, err := b.apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
 		return fmt.Errorf("drain %.80q: %w", name, err)
 	}
-	b.log.Info("drain", "drain state changed", name, "draining", on)
+	b.log.Info("drain state changed", "frontend", name, "draining", on)
 	b.setDrain(name, on)
 	return nil
 }

@@ -184,7 +184,7 @@ func (b *Balancer) commitOwnDrain(ctx context.Context, name string, on bool) err
 	}
 	_, err := b.apply(ctx, command)
 	if err == nil {
-		b.log.Info("drain", "drain state changed", name, "draining", on)
+		b.log.Info("drain state changed", "frontend", name, "draining", on)
 	}
 	return err
 }

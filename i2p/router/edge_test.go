@@ -154,6 +154,12 @@ func TestEdgeFailures(t *testing.T) {
 				if !w.hasProblem(router.ProblemEdge, "") && !w.hasProblem(router.ProblemOffline, "") {
 					w.Errorf("problems = %v, want one about the edge or the network", w.router.Status().Problems)
 				}
+				for range 60 { // the router reconnects repeatedly, and builds startup tunnels
+					if s := w.router.Status(); s.Inbound+s.Outbound > 0 {
+						w.Fatalf("status reports %d inbound and %d outbound tunnels, want none", s.Inbound, s.Outbound)
+					}
+					time.Sleep(time.Second)
+				}
 				if got := len(w.router.FastTier()); got < fastPeers-1 { // the edge itself may have been replaced
 					w.Errorf("fast tier shrank from %d to %d, want no peer blamed", fastPeers, got)
 				}

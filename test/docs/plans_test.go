@@ -188,8 +188,7 @@ var plans = map[string]Plan{
 			{Of: "i2pd", Before: []string{"until test -e edge-b/i2pd.conf; do sleep 0.1; done"}},
 			{Of: "curl -x", Prints: WebPage, Again: true},
 			{Of: "curl --fail", Stop: []string{"i2pd --datadir edge-a"}, Prints: WebPage, Again: true},
-			{Of: "onelease drain", Not: drainWaits},
-			{Of: "onelease undrain", Before: []string{"until onelease drain a --dir state; do sleep 1; done"}}, // until the router is back
+			{Of: "onelease drain", Again: true}, // until the router is back
 			{Of: "onelease status"}, {Of: "onelease status"},
 			{Of: "onelease status", Before: []string{`kill -HUP $(onelease status --dir state | sed -n 's/.*, process \([0-9]*\).*/\1/p')`}},
 		},

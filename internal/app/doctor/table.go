@@ -124,7 +124,7 @@ var Table = []Check{
 	{checkEdge, "An i2pd is suitable as an edge, and listens", 10 * time.Second, []Fault{
 		{"edge-refused", Fail, "The edge is unreadable, Java I2P, too old, a floodfill, uses Yggdrasil, or has no usable NTCP2 address",
 			"Apply the reported line of i2pd.conf or command; onelease config example i2pd prints all settings"},
-		{"edge-limited", Warn, "The edge refuses transit, is too slow or congested, has a stale router.info, or has reservedrange off",
+		{"edge-limited", Warn, "The edge refuses transit, is too slow, congested or unreachable, has a stale router.info, or has reservedrange off",
 			"Apply the reported line of i2pd.conf or command; onelease config example i2pd prints all settings"},
 		{"edge-down", Fail, "The edge's NTCP2 port is closed",
 			"Run systemctl start i2pd, or correct --edge-address"},

@@ -34,6 +34,7 @@ func TestFindings(t *testing.T) {
 		{func(ri *i2p.RouterInfo) { ri.Addresses[0].Style = "SSU2" }, "", edgedir.NoNTCP2, true, "[ntcp2]"},
 		{nil, "[ntcp2]\npublished = false # no listener", edgedir.NoNTCP2, true, "published = true"},
 		{option("caps", "XRG"), "", edgedir.NoTransit, false, "notransit = false"},
+		{option("caps", "XU"), "", edgedir.Unreachable, false, "[ssu2]"},
 		{option("caps", "LR"), "", edgedir.LowBandwidth, false, "bandwidth = X"},
 		{option("caps", "XRD"), "", edgedir.Congested, false, "transittunnels"},
 		{func(ri *i2p.RouterInfo) { ri.Published = ri.Published.Add(-2 * time.Hour) }, "", edgedir.Stale, false, "systemctl start i2pd"},

@@ -36,6 +36,7 @@ const (
 	NoNTCP2       Kind = "no-ntcp2"
 	NoAddress     Kind = "no-address"
 	NoTransit     Kind = "no-transit"
+	Unreachable   Kind = "unreachable"
 	LowBandwidth  Kind = "low-bandwidth"
 	Congested     Kind = "congested"
 	Stale         Kind = "stale"
@@ -81,6 +82,9 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 	}
 	add(strings.Contains(caps, "G") || e.config["notransit"] == "true", NoTransit, false,
 		"the edge accepts no transit tunnels, or is shutting down, so it builds none of ours", "set notransit = false"+restart)
+	hasSSU2 := slices.ContainsFunc(e.Info.Addresses, func(a i2p.RouterAddress) bool { return a.Style == "SSU2" })
+	add(strings.Contains(caps, "U") && !hasSSU2, Unreachable, false,
+		"the edge is firewalled and has SSU2 switched off, so inbound tunnels cannot reach it", "set enabled = true under [ssu2]"+restart)
 	add(!strings.Contains(caps, "X"), LowBandwidth, false,
 		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy", "set bandwidth = X and share = 100"+restart)
 	add(strings.ContainsAny(caps, "DE"), Congested, false,
