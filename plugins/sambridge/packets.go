@@ -64,9 +64,9 @@ func (s *session) checkPackets() error {
 	reserved := s.Protocol == 17 || s.Protocol == 19 || s.Protocol == 20
 	switch {
 	case s.Style == styleRaw && reserved:
-		return sam.Refusef(sam.ResultI2PError, "PROTOCOL=%d is for datagrams with a sender; choose another, or another STYLE", s.Protocol)
+		return sam.Refusef(sam.ResultI2PError, "PROTOCOL=%d is reserved for repliable datagrams; use another protocol number, or a DATAGRAM style", s.Protocol)
 	case s.primary != nil && s.ForwardPort == 0:
-		return sam.Refusef(sam.ResultI2PError, "%v subsession must specify PORT: on the control connection several subsessions would mix", s.Style)
+		return sam.Refusef(sam.ResultI2PError, "%v subsession must specify PORT: subsessions cannot receive datagrams on the control connection", s.Style)
 	case s.ForwardPort != 0:
 		_, err := s.forwardIP()
 		return err
@@ -175,7 +175,7 @@ func (c *conn) packetSession(raw bool) (*session, error) {
 	case s.Style == stylePrimary:
 		return nil, sam.Refusef(sam.ResultI2PError, "this is a PRIMARY session; send by UDP with the ID of a subsession")
 	case !s.Style.isDatagram() || (s.Style == styleRaw) != raw:
-		return nil, sam.Refusef(sam.ResultI2PError, "this is a session with STYLE=%v", s.Style)
+		return nil, sam.Refusef(sam.ResultI2PError, "this SEND command does not match the session's STYLE=%v", s.Style)
 	}
 	return s, nil
 }
@@ -201,7 +201,7 @@ func (s *session) readPacket(cmd *sam.Command, to []byte) (out outgoingPacket, e
 // Later errors are passed to report, if that is set.
 func (s *session) sendPacket(out outgoingPacket, payload []byte, report func(error)) error {
 	if limit := s.Style.maxSize(); len(payload) > limit {
-		return sam.Refusef(sam.ResultI2PError, "%d bytes are too many: the maximum with STYLE=%v is %d", len(payload), s.Style, limit)
+		return sam.Refusef(sam.ResultI2PError, "payload of %d bytes is too large: the maximum with STYLE=%v is %d", len(payload), s.Style, limit)
 	}
 	if out.name != "" {
 		return s.sendLater(out, payload, report)

@@ -329,8 +329,8 @@ func TestDatagramsRefused(t *testing.T) {
 		line, want string
 	}{
 		"no session":    {sessionless, "DATAGRAM SEND SIZE=1" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE="no session*`},
-		"raw":           {clients["d"], "RAW SEND SIZE=1" + to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="this is a session with STYLE=DATAGRAM"`},
-		"not raw":       {clients["r"], "DATAGRAM SEND SIZE=1" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE="this is a session with STYLE=RAW"`},
+		"raw":           {clients["d"], "RAW SEND SIZE=1" + to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="this SEND command does not match the session's STYLE=DATAGRAM"`},
+		"not raw":       {clients["r"], "DATAGRAM SEND SIZE=1" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE="this SEND command does not match the session's STYLE=RAW"`},
 		"no receiver":   {clients["d"], "DATAGRAM SEND SIZE=1", `DATAGRAM STATUS RESULT=INVALID_KEY MESSAGE="DESTINATION is missing"`},
 		"bad base64":    {clients["d"], "DATAGRAM SEND SIZE=1 DESTINATION=" + strings.Repeat("!", 516), "DATAGRAM STATUS RESULT=INVALID_KEY*"},
 		"bad b32":       {clients["d"], "DATAGRAM SEND SIZE=1 DESTINATION=a.b32.i2p", "DATAGRAM STATUS RESULT=INVALID_KEY*"},
@@ -341,7 +341,7 @@ func TestDatagramsRefused(t *testing.T) {
 		"a datagram2":   {clients["r"], "RAW SEND SIZE=1 PROTOCOL=19" + to, "RAW STATUS RESULT=I2P_ERROR*"},
 		"protocol 256":  {clients["r"], "RAW SEND SIZE=1 PROTOCOL=256" + to, "RAW STATUS RESULT=I2P_ERROR*"},
 		"too large":     {clients["d"], "DATAGRAM SEND SIZE=40000" + to, `DATAGRAM STATUS RESULT=I2P_ERROR MESSAGE=*`},
-		"raw too large": {clients["r"], "RAW SEND SIZE=65536" + to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="65536 bytes are too many*`},
+		"raw too large": {clients["r"], "RAW SEND SIZE=65536" + to, `RAW STATUS RESULT=I2P_ERROR MESSAGE="payload of 65536 bytes is too large*`},
 	} {
 		var size int
 		fmt.Sscanf(c.line[strings.Index(c.line, "SIZE="):], "SIZE=%d", &size)

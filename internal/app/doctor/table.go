@@ -62,7 +62,7 @@ var Table = []Check{
 			"Use a directory created by onelease cluster init or join. Restore a damaged one, or join again"},
 	}},
 	{checkCertificate, "Certificates are valid and not about to expire", fileTimeout, []Fault{
-		{"certificate-unusable", Fail, "A certificate is unreadable, or mismatches its key or node",
+		{"certificate-unusable", Fail, "A certificate is unreadable, or does not match its key or node",
 			"Restore node.crt, node.key and ca.crt from one backup, or join again. Server certificates must be PEM"},
 		{"certificate-expired", Fail, "A certificate has expired",
 			"Join again with a new token and directory, or renew the server certificate"},
@@ -101,7 +101,7 @@ var Table = []Check{
 		{"balancer-stranger", Fail, "The peer is not one of this cluster's balancers",
 			"Check the address, and the clocks of both machines"},
 	}},
-	{checkCluster, "The cluster has a leader, or onelease up answers, all frontends and backends are up, and visitors can be served", 15 * time.Second, []Fault{
+	{checkCluster, "The site can serve visitors: its leader (or onelease up) responds, and all frontends and backends are up", 15 * time.Second, []Fault{
 		{"no-leader", Fail, "There is no leader",
 			"Start a majority of the voters. If they are lost, see onelease cluster recover --help"},
 		{"site-away", Fail, "onelease up does not respond",
@@ -122,10 +122,10 @@ var Table = []Check{
 			"Start onelease router, and copy its router.access again"},
 	}},
 	{checkEdge, "An i2pd is suitable as an edge, and listens", 10 * time.Second, []Fault{
-		{"edge-refused", Fail, "The edge is unreadable, Java I2P, too old, a floodfill, uses Yggdrasil, or has no usable NTCP2 address",
-			"Apply the reported line of i2pd.conf or command; onelease config example i2pd prints all settings"},
+		{"edge-refused", Fail, "The edge's directory is unreadable, or the edge is Java I2P, is too old, is a floodfill, uses Yggdrasil, or has no usable NTCP2 address",
+			"Apply the fix in the report; onelease config example i2pd prints all settings"},
 		{"edge-limited", Warn, "The edge refuses transit, is too slow, congested or unreachable, has a stale router.info, or has reservedrange off",
-			"Apply the reported line of i2pd.conf or command; onelease config example i2pd prints all settings"},
+			"Apply the fix in the report; onelease config example i2pd prints all settings"},
 		{"edge-down", Fail, "The edge's NTCP2 port is closed",
 			"Run systemctl start i2pd, or correct --edge-address"},
 	}},
@@ -181,7 +181,7 @@ var Table = []Check{
 		{"option-inverted", Fail, "The router inverts i2cp.dontPublishLeaseSet",
 			"Set the reported value or auto: --router NAME=ADDR,ROLE,inverted, or a frontend's --dont-publish"},
 	}},
-	{checkLoopback, "The clients of a router that only publishes reach the Destination", 15 * time.Second, []Fault{
+	{checkLoopback, "Clients of a publish-only router can reach the Destination", 15 * time.Second, []Fault{
 		{"router-loopback", Warn, "Clients of a publish-only Java I2P cannot reach the site",
 			"Set i2cp.disableLoopback=true in router.config and restart it, make it a member, or publish through i2pd"},
 	}},
@@ -201,7 +201,7 @@ var Table = []Check{
 		{"leases-own", Fail, "A member publishes its per-router LeaseSet",
 			"Run onelease doctor --router there, and set --dont-publish as publish-option reports"},
 	}},
-	{checkOwnRouter, "An Onelease router has peers, is as reachable as it is set up to be, has bandwidth left, and builds tunnels", 10 * time.Second, []Fault{
+	{checkOwnRouter, "An Onelease router has peers and spare bandwidth, is reachable as configured, and builds tunnels", 10 * time.Second, []Fault{
 		{"own-router-down", Fail, "The Onelease router is down or cannot serve",
 			"Start it, or fix the first problem it reports. A new router needs about a minute"},
 		{"own-router-degraded", Warn, "The Onelease router reports a problem",
@@ -220,10 +220,10 @@ var Table = []Check{
 			"Correct the reported setting; see docs/services.md"},
 		{"root-secret", Fail, "A key, state directory, token or configuration file is inside the site's root",
 			"Move it out of root. It is not served now, but if an earlier release served it, treat it as leaked"},
-		{"root-repository", Fail, "The setting hidden exposes a Git repository",
+		{"root-repository", Fail, "A Git repository is served, because hidden = true",
 			"Move .git out of root, or set hidden = false"},
 		{"target-down", Fail, "The proxy's target gives no valid HTTP response",
-			"Start the server, or correct the setting target"},
+			"Start the server, or correct the proxy's target setting"},
 		{"status-page", Fail, "Visitors can read a status page that is meant for local clients",
 			"Disable it (Apache: a2dismod status info; nginx: remove stub_status), or move it to a port that is not the target"},
 		{"machine-named", Fail, "A response contains the machine's name or address",
