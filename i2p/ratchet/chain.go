@@ -21,12 +21,12 @@ type chain struct {
 	Tag      [32]byte
 	Constant [32]byte
 	Key      [32]byte
-	// NextTag and NextKey are the message numbers that nextTag and nextKey belong to.
+	// NextTag and NextKey are the numbers of the messages whose tag and key will be derived next.
 	NextTag, NextKey uint16
 }
 
-// newChain starts a tag set from the root key of the one before it and a new
-// secret. It also returns the root key for the tag set after it.
+// newChain starts a tag set from the previous tag set's root key and a new secret. It also returns
+// the root key for the following tag set.
 func newChain(root, secret [32]byte) (c chain, next [32]byte) {
 	next, start := noise.HKDF(root[:], secret[:], "KDFDHRatchetStep")
 	c.Tag, c.Key = noise.HKDF(start[:], nil, "TagAndKeyGenKeys")

@@ -121,8 +121,8 @@ func (s *CopyStore) ChangeAll() {
 }
 
 // Changes returns up to about size bytes of the changes since the last call; a nil value is a
-// deletion. whole means that all values have been returned since ChangeAll, so a copy must drop any
-// others.
+// deletion. whole reports that all values have been returned since ChangeAll, so a copy must delete
+// every value that was not returned.
 func (s *CopyStore) Changes(size int) (changes map[uint64][]byte, whole bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

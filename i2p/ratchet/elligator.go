@@ -17,8 +17,8 @@ var (
 	curveA   = new(field.Element).Mult32(fieldOne, 486662)
 )
 
-// represent returns a 254-bit representative of a public key; high selects one of the two. About
-// half of all keys have no representative.
+// represent returns a 254-bit representative of a public key; high selects one of the key's two
+// representatives. About half of all keys have no representative.
 func represent(public []byte, high bool) (rep [32]byte, ok bool) {
 	u, err := new(field.Element).SetBytes(public)
 	if err != nil {
@@ -48,7 +48,7 @@ func represent(public []byte, high bool) (rep [32]byte, ok bool) {
 func publicOf(rep []byte) (public [32]byte) {
 	copy(public[:], rep)
 	public[31] &= 0x3f
-	r, _ := new(field.Element).SetBytes(public[:]) // fails for other sizes only
+	r, _ := new(field.Element).SetBytes(public[:]) // SetBytes fails only if the input is not 32 bytes long
 	d := new(field.Element).Square(r)
 	d.Add(d, d)
 	d.Add(d, fieldOne)
@@ -63,10 +63,10 @@ func publicOf(rep []byte) (public [32]byte) {
 	return public
 }
 
-// hiddenKey generates a key pair whose public key has a representative, which is
-// random in all 256 bits.
+// hiddenKey generates a key pair whose public key has a representative. All 256 bits of the
+// returned representative are random.
 func hiddenKey() (*ecdh.PrivateKey, [32]byte, error) {
-	for range 128 { // each fails with a probability of one half
+	for range 128 { // each attempt fails with probability 1/2
 		key, err := ecdh.X25519().GenerateKey(rand.Reader)
 		if err != nil {
 			return nil, [32]byte{}, err

@@ -20,9 +20,9 @@ type FileStore struct {
 	dir string
 	key [32]byte
 
-	// syncing is held while waiting for the disk. It is acquired before mu.
-	syncing sync.Mutex
-	synced  uint64 // the value of written at the last sync
+	// syncMu is held while waiting for the disk. It is acquired before mu.
+	syncMu sync.Mutex
+	synced uint64 // the value of written at the last sync
 
 	mu        sync.Mutex
 	taken     bool
@@ -52,8 +52,8 @@ func NewFileStore(dir string, key [32]byte) (*FileStore, error) {
 // Take locks out the previous holder, even a hung one, and returns its values. A damaged file is
 // treated as empty, so all sessions start again.
 func (s *FileStore) Take() (map[uint64][]byte, error) {
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.taken { // the first user would not notice the takeover
@@ -64,8 +64,8 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 		return nil, err
 	}
 	for _, number := range older {
-		// A missing file was removed by a later holder, whose file is either among the older ones
-		// or has locked us out in the meantime.
+		// If a file is missing, a later holder has removed it. That holder either has its own file
+		// in older, or has locked this process out in the meantime.
 		if err := os.Chmod(filePath(s.dir, number), 0o400); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, errors.Join(err, file.Close())
 		}
@@ -96,15 +96,15 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 	return values, nil
 }
 
-// Discarded returns why Take did not return the previous holder's values, or nil.
+// Discarded returns the reason why Take discarded the previous holder's values, or nil.
 func (s *FileStore) Discarded() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.discarded
 }
 
-// create creates a file with a higher number than all existing ones, and also returns the numbers
-// of those.
+// create creates a file with a higher number than all existing files. It also returns the existing
+// files' numbers.
 func (s *FileStore) create() (*valueFile, []uint64, error) {
 	for {
 		older, err := s.files()
@@ -216,10 +216,11 @@ func (s *FileStore) write(key uint64, value []byte) error {
 	return s.file.check()
 }
 
-// sync waits until the first written values are on disk. One fsync serves all concurrent callers.
+// sync waits until the number of values on disk has reached written. One fsync serves all
+// concurrent callers.
 func (s *FileStore) sync(written uint64) error {
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	if s.synced >= written {
 		return nil
 	}
@@ -279,8 +280,8 @@ func (s *FileStore) replace() error {
 
 // Close releases the store. Its values remain for the next holder, even after a reboot.
 func (s *FileStore) Close() error {
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file == nil {

@@ -21,8 +21,8 @@ import (
 type suite struct {
 	kind         i2p.CryptoType
 	start        noise.State
-	keySize      int // of the encapsulation key, 0 without ML-KEM
-	textSize     int // of the ciphertext
+	keySize      int // size of the encapsulation key, or 0 without ML-KEM
+	textSize     int // size of the ciphertext
 	generate     func() (crypto.Decapsulator, error)
 	encapsulator func([]byte) (crypto.Encapsulator, error)
 }
@@ -66,8 +66,8 @@ func sealedSize(n int) int {
 
 const keySize = 32
 
-// staticKeyInfo separates the keys of encryption types from other uses of Config.Key. The number
-// of the type follows. All versions must agree on it.
+// staticKeyInfo separates the per-type encryption keys from other uses of Config.Key. The
+// encryption type's number is appended to it. It must be the same in all versions.
 const staticKeyInfo = "onelease: X25519 key of an encryption type, version 1: "
 
 // staticKeys returns our static key for each encryption type. The first type uses key itself; the
@@ -129,7 +129,7 @@ func (s *suite) begin(responder, ephemeral []byte) noise.State {
 type initiator struct {
 	suite     *suite
 	state     noise.State
-	own       *ecdh.PrivateKey // the static key that the message names
+	own       *ecdh.PrivateKey // our static key, as sent in the message
 	ephemeral *ecdh.PrivateKey
 	kem       crypto.Decapsulator
 	// request is the acknowledgement request that a reply answers.
@@ -179,7 +179,7 @@ type responder struct {
 	ephemeral [keySize]byte
 	kem       []byte        // encapsulation key, kept encoded because the parsed form is five times as large
 	static    [keySize]byte // zero if the message is unbound
-	tags      chain         // of the replies
+	tags      chain         // generates the reply tags
 	expires   time.Time
 	first     uint32 // number of the pair that the first reply proposed, or 0 before it is sent
 	leaseSet  uint64 // version of our LeaseSet when the message arrived

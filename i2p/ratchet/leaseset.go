@@ -8,14 +8,14 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// These bound the memory that a peer's LeaseSet takes. i2pd has the same size limit.
+// These constants limit the memory used by a peer's LeaseSet. i2pd has the same size limit.
 const (
 	maxLeaseSetSize    = 4 << 10
 	maxLeaseSetOptions = 64
 )
 
-// readLeaseSet stores and returns the LeaseSet in a DatabaseStore message, if it is the peer's own
-// and newer than the current one.
+// readLeaseSet stores and returns the LeaseSet in a DatabaseStore message, if it belongs to the
+// peer and is newer than the current LeaseSet.
 func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 	const header = i2p.HashSize + 1 + 4 // key, type, reply token
 	if len(store) < header || len(store) > header+maxLeaseSetSize ||
@@ -45,8 +45,8 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 	return ls
 }
 
-// replaces reports whether ls is newer than old, or old was dated by a clock that has since been
-// corrected.
+// replaces reports whether ls is newer than old, or whether old is dated in the future by a clock
+// that has since been corrected.
 func replaces(ls, old *i2p.LeaseSet2) bool {
 	return ls.Published.After(old.Published) || time.Until(old.Published) > maxAhead && time.Until(ls.Published) <= maxAhead
 }

@@ -55,7 +55,8 @@ func (l *limiter) chargeWith(q quota) {
 	}
 }
 
-// A quota is the part of a limiter's rate that is guaranteed to a tunnel. The zero value is none.
+// A quota is the part of a limiter's rate that is guaranteed to a tunnel. The zero value guarantees
+// nothing.
 type quota struct{ router, tunnel *limiter }
 
 // A Source holds the state that OpenFrom keeps for one router. The zero value is ready to use.
@@ -63,7 +64,7 @@ type Source struct {
 	mu      sync.Mutex
 	router  limiter
 	tunnels *[32]tunnelLimiter // nil until used: a Destination that only dials gets no handshakes
-	next    int                // the entry to reuse
+	next    int                // index of the next entry to reuse
 }
 
 type tunnelLimiter struct {

@@ -31,8 +31,8 @@ func (m *marker) create(file string) ([identitySize]byte, error) {
 	return identity, f.Close()
 }
 
-// advance records the number of values. It need not survive a power cut, after which an open file is
-// discarded anyway.
+// advance records the number of values. The record need not survive a power cut, because a file
+// that was open during a power cut is discarded anyway.
 func (m *marker) advance(count uint64) error {
 	path := m.prefix + strconv.FormatUint(count, 10)
 	if err := os.Rename(m.path, path); err != nil {

@@ -85,7 +85,7 @@ func parseNextKey(b []byte) (k nextKey, err error) {
 // An exchange holds the keys for the tag sets of one direction.
 type exchange struct {
 	own    *ecdh.PrivateKey
-	share  share // of the tag sets that follow from own
+	share  share // our share of the tag sets derived from own
 	remote [32]byte
 	// part is the NextKey block that our messages carry while pending is set.
 	part    nextKey

@@ -96,7 +96,7 @@ func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now t
 	}
 	err = x.read(payload, in, number, m, now)
 	if x.all.persistent && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
-		x.save(x.pair) // overlaps with the preparation of the answer
+		x.save(x.pair) // store the session while the caller prepares its answer
 	}
 	return err
 }

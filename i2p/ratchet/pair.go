@@ -26,7 +26,7 @@ type pair struct {
 	state            pairState
 	created          time.Time
 	initiated        bool      // we initiated; our first message lets the peer switch to short messages
-	begun            time.Time // if initiated, when our New Session message was sent
+	begun            time.Time // if initiated is set, the time when our New Session message was sent
 	sent, receivedAt time.Time
 	out              *outbound
 	in               []*inbound // the newest last
@@ -38,7 +38,7 @@ type pair struct {
 	keyRequested bool
 
 	// While proposed:
-	proposal  ackRequest // the reply that the pair came from
+	proposal  ackRequest // the reply that proposed this pair
 	handshake uint32     // the same for all replies to one New Session message
 	secret    [32]byte
 }
@@ -144,7 +144,7 @@ func (x *Session) end() {
 	x.known.Store(false)
 }
 
-// keep adds a pair that is not the current one.
+// keep adds p to the session's non-current pairs.
 func (x *Session) keep(p *pair) {
 	x.others = append(x.others, p)
 	x.evict()

@@ -38,9 +38,9 @@ const cloveLifetime = 8 * time.Second
 // A Clove is one I2NP message within a garlic message.
 type Clove struct {
 	Delivery Delivery
-	// To is the hash of the Destination or the router; not for Local.
+	// To is the hash of the Destination or the router. It is unused for Local delivery.
 	To i2p.Hash
-	// Tunnel is for ToTunnel only.
+	// Tunnel is used only for ToTunnel delivery.
 	Tunnel uint32
 	// Type is the I2NP message type: TypeData for application data.
 	Type byte
@@ -135,7 +135,7 @@ func parseClove(b []byte) (c Clove, err error) {
 		return c, fmt.Errorf("%w: empty clove", errPayload)
 	}
 	c.Delivery = Delivery(b[0] >> 5 & 3)
-	head := c.size() // of a clove without a body
+	head := c.size() // c has no body yet, so this is the header size
 	if len(b) < head {
 		return c, fmt.Errorf("%w: clove of %d bytes", errPayload, len(b))
 	}

@@ -10,7 +10,8 @@ const (
 	// maxAge and maxAhead bound the clock skew that a peer's New Session messages may show.
 	maxAge   = 5 * time.Minute
 	maxAhead = 2 * time.Minute
-	// replayBatchSize is how many messages share a stored value, which is rewritten for each.
+	// replayBatchSize is the number of messages per stored value. The value is rewritten for each
+	// new message.
 	replayBatchSize = 16
 )
 

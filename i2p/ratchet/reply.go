@@ -39,7 +39,8 @@ func (x *Session) unanswered(now time.Time) *responder {
 	return nil
 }
 
-// stopReplying is called when the peer uses a pair. Each handshake still gets its first reply.
+// stopReplying is called when the peer uses a pair. It drops the answered handshakes; unanswered
+// ones still get their first reply.
 func (x *Session) stopReplying() {
 	x.superseded = false
 	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.unanswered() })
@@ -72,8 +73,8 @@ func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, n
 	at := len(b)
 	b = append(b, make([]byte, a.suite.replySize())...)
 	request := ackRequest{sent: now, token: o.Token}
-	// The peer found us, so it has a LeaseSet. The first message after the replies carries the
-	// newest one in any case.
+	// The peer reached us, so it already has one of our LeaseSets. The first message after the
+	// replies carries the newest LeaseSet in any case.
 	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.ackedVersion && (o.LeaseSet || ours.version != a.leaseSet) {
 		request.leaseSet = ours.version
 		b = appendLeaseSet(b, ours, now)

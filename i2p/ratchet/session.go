@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// These durations match those of stock routers. Those that wait for the peer are minimums; see
-// Session.timeout.
+// These durations match those of stock routers. The timeouts for a response from the peer are
+// minimums; see Session.timeout.
 const (
 	// silenceTimeout is how long a peer may be silent before we start a new handshake, since it may
 	// have forgotten the session. It applies only to sessions older than minSilenceAge.
@@ -63,10 +63,10 @@ const (
 
 const (
 	maxInitiators  = 8
-	maxHandshakes  = 16 // that the peer may have open at a time
+	maxHandshakes  = 16 // handshakes that the peer may have open at a time
 	maxOthers      = 16 // siblings and retired pairs
 	maxProposals   = 2*maxReplies + maxHandshakes
-	maxReplies     = 24 // to one New Session message
+	maxReplies     = 24 // replies to one New Session message
 	maxSets        = 4  // inbound tag sets per pair
 	maxAcks        = 32
 	maxAckRequests = 32
@@ -78,7 +78,7 @@ const (
 // valid: if the peer has forgotten or terminated it, the next message starts a new handshake.
 type Session struct {
 	all    *Sessions
-	number uint64 // in the store
+	number uint64 // identifies the session in the store
 	remote [keySize]byte
 	suite  *suite
 	// used is when a message was last sent or received, in Unix nanoseconds.
@@ -91,10 +91,10 @@ type Session struct {
 	pair      *pair  // carries our messages; nil before the first answer
 	pairs     uint32 // number of pairs created so far
 	saver     saver
-	positions []byte // in their stored encoding
+	positions []byte // the receive positions, encoded for the store
 	// superseded is set if the peer has started another handshake and has not used pair since.
 	superseded bool
-	others     []*pair // in all other states, oldest first
+	others     []*pair // all pairs except the current one, oldest first
 	initiators []*inbound
 	responders []*responder // oldest first
 	rtt        rtt.Estimator
@@ -304,8 +304,8 @@ func (x *Session) ackOverdue(now time.Time, urgent bool) bool {
 	return waited > x.timeout(ackTimeout, 6) || urgent && waited > x.timeout(urgentAckTimeout, 4)
 }
 
-// requestKeys starts the change to the next tag set when it is due. It is due immediately if the
-// message numbers are shared with earlier processes.
+// requestKeys starts the change to the next tag set if the change is due. It is due immediately if
+// the message numbers are shared with earlier processes.
 func (x *Session) requestKeys() error {
 	p := x.pair
 	if p.sending.pending || p.out.share <= creatorShare && p.out.number() < x.all.newKeysAfter {

@@ -20,7 +20,7 @@ var (
 	ErrUnknown = errors.New("garlic message matches no session or key")
 	// ErrReplay means that a message was opened before, or is too old to check.
 	ErrReplay = errors.New("garlic message was opened before")
-	// ErrBusy means that a new session was refused to leave room for the others.
+	// ErrBusy means that a new session was refused to leave room for the existing sessions.
 	ErrBusy = errors.New("too many new sessions")
 	// ErrNoKey means that a peer supports none of the local encryption types.
 	ErrNoKey = errors.New("no encryption type in common with the LeaseSet")
@@ -65,8 +65,8 @@ type Config struct {
 
 // Sessions are the encrypted sessions of one Destination. They are safe for concurrent use.
 type Sessions struct {
-	key          *ecdh.PrivateKey            // of suites[0]
-	keys         map[*suite]*ecdh.PrivateKey // of all suites
+	key          *ecdh.PrivateKey            // static key of suites[0]
+	keys         map[*suite]*ecdh.PrivateKey // static key of each suite
 	suites       []*suite
 	max          int
 	newKeysAfter int
@@ -82,19 +82,19 @@ type Sessions struct {
 	costly      limiter // limits messages that are cheap for a known peer to send but cost us a millisecond
 	replays     replayFilter
 	records     atomic.Pointer[map[uint32][]byte]
-	begun       time.Time
-	checked     atomic.Int64 // when Store.Check last succeeded, relative to begun
+	createdAt   time.Time
+	checked     atomic.Int64 // time of the last successful Store.Check, relative to createdAt
 
 	mu       sync.Mutex
 	sessions map[[keySize]byte]*Session // by the peer's static key
-	number   uint64                     // of the newest session
+	number   uint64                     // number of the newest session
 	sweeping bool
 }
 
 type ownLeaseSet struct {
 	version uint64
-	store   []byte // as a DatabaseStore message
-	oneKey  bool   // it lists one key for several types
+	store   []byte // the LeaseSet, encoded as a DatabaseStore message
+	oneKey  bool   // the LeaseSet lists one key for several encryption types
 }
 
 // New returns the sessions of a Destination.
@@ -105,7 +105,7 @@ func New(config Config) (*Sessions, error) {
 		owner:        config.Owner,
 		newKeysAfter: cmp.Or(config.NewKeysAfter, defaultNewKeysAfter),
 		store:        &watchedStore{Store: noStore{}},
-		begun:        time.Now(),
+		createdAt:    time.Now(),
 		sessions:     map[[keySize]byte]*Session{},
 	}
 	if s.max == 0 {
@@ -163,7 +163,7 @@ func (s *Sessions) Keys() []i2p.EncryptionKey {
 
 // staticKey returns our key for messages of a type. Peers reject a LeaseSet that does not list it.
 func (s *Sessions) staticKey(suite *suite) *ecdh.PrivateKey {
-	key, offered := s.keys[suite] // a stored session may be of another type
+	key, offered := s.keys[suite] // a stored session may use a type that is not offered
 	if ours := s.leaseSet.Load(); !offered || ours != nil && ours.oneKey {
 		return s.key
 	}
@@ -269,7 +269,8 @@ func (s *Sessions) choose(ls *i2p.LeaseSet2) (static [keySize]byte, _ *suite) {
 	return static, nil
 }
 
-// sessionOf returns the session with the owner of a static key, locked.
+// sessionOf returns the session with the peer that has the given static key, creating it if
+// necessary. The session is returned locked.
 func (s *Sessions) sessionOf(static [keySize]byte, suite *suite) (*Session, error) {
 	for {
 		s.mu.Lock()

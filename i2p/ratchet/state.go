@@ -32,7 +32,7 @@ const stateVersion = 1
 
 const (
 	// busyThreshold is how recently before a restart a peer must have sent a message to count as
-	// busy. The restart may have lost hundreds of a busy peer's messages.
+	// busy. Hundreds of a busy peer's messages may be lost during the restart.
 	busyThreshold = 15 * time.Second
 	// restartWindow is how far ahead we listen for other peers until they send again, so that
 	// thousands of sessions do not delay a restart.
@@ -46,7 +46,7 @@ type savedSession struct {
 	Type        i2p.CryptoType
 	Remote      [keySize]byte
 	Heard, Used int64 // Unix seconds
-	Sets        byte  // of the pair, 0 without one
+	Sets        byte  // number of inbound tag sets in the current pair, or 0 if there is no pair
 	Proposals   byte
 }
 
@@ -64,7 +64,7 @@ type savedSet struct {
 	Chain chain
 }
 
-// zeroRoots are the root keys that follow from a secret of zeros.
+// zeroRoots are the root keys derived from an all-zero secret.
 var zeroRoots = sync.OnceValue(func() [2][32]byte {
 	_, _, roots := split([32]byte{})
 	return roots
@@ -94,8 +94,8 @@ type savedExtension struct {
 	Siblings   byte
 }
 
-// A position is a tag set that the peer has used, and the first number that may still arrive in it.
-// All positions of a session are stored whenever a message is opened.
+// A position identifies a tag set that the peer has used, and the lowest message number that may
+// still arrive in it. All positions of a session are stored whenever a message is opened.
 type position struct {
 	Pair      uint32
 	Set, Next uint16
@@ -103,7 +103,7 @@ type position struct {
 }
 
 // appendPositions appends the session's positions. It starts with the current pair's newest tag
-// set, because the first releases read only one.
+// set, because the first releases read only the first position.
 func (x *Session) appendPositions(b []byte, now time.Time) []byte {
 	add := func(p *pair) {
 		for _, in := range slices.Backward(p.in) {
@@ -127,7 +127,7 @@ func (x *Session) appendPositions(b []byte, now time.Time) []byte {
 func encode(b []byte, value any) []byte {
 	b, err := binary.Append(b, binary.BigEndian, value)
 	if err != nil {
-		panic(err) // a type that has no fixed size
+		panic(err) // value's type has no fixed size
 	}
 	return b
 }
@@ -142,7 +142,8 @@ func decode(b *[]byte, value any) error {
 	return nil
 }
 
-// state encodes a session. If reserving is not nil, its outbound chain is encoded as next.
+// state encodes a session. If reserving is not nil, next is encoded instead of that pair's outbound
+// chain.
 func (x *Session) state(reserving *pair, next chain) []byte {
 	s := savedSession{Version: stateVersion, Type: x.suite.kind, Remote: x.remote,
 		Heard: x.receivedAt.Unix(), Used: time.Unix(0, x.used.Load()).Unix()}
@@ -444,7 +445,8 @@ func (s *Sessions) loadSession(v savedValue, now time.Time) {
 	x.forget()
 }
 
-// resume adds a session that was taken over, unless there is a new one already.
+// resume adds a session that was taken over, unless a new session with the same peer already
+// exists.
 func (s *Sessions) resume(x *Session) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

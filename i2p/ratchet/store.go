@@ -30,8 +30,8 @@ type Store interface {
 	Check() error
 }
 
-// Kinds of values. A key is the number of a session, or of a replayBatch for
-// seenValue, times four, plus the kind.
+// Kinds of stored values. A key is number*4 + kind, where number is a session number or, for
+// seenValue, a replayBatch number.
 const (
 	sessionValue = iota
 	positionValue
@@ -41,8 +41,9 @@ const (
 
 func storeKey(number uint64, kind uint64) uint64 { return number<<2 | kind }
 
-// recordNumber is larger than any session number. Records passed to Save are stored as the
-// LeaseSets of sessions from this number on, so versions without support for records ignore them.
+// recordNumber is larger than any session number. Records passed to Save are stored under the
+// LeaseSet keys of session numbers from recordNumber upwards, so that versions without support for
+// records ignore them.
 const recordNumber = 1 << 61
 
 // Save stores a record for the next process that holds the sessions; an empty record deletes it. It

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// firstWindow and maxWindow are how far ahead of the last message we listen
-	// at first and at most, as i2pd does.
+	// firstWindow and maxWindow are the initial and maximum number of messages that we listen for
+	// beyond the last received message, as in i2pd.
 	firstWindow = 24
 	maxWindow   = 800
 	// idleWindow is how far ahead we listen for a peer that has been silent for idleAfter. It is
@@ -31,12 +31,12 @@ const (
 // guards it.
 type inbound struct {
 	session   *Session
-	pair      *pair      // nil for replies
+	pair      *pair      // nil if this set receives New Session Replies
 	initiator *initiator // for replies: the New Session message that they answer
 
-	slot  uint32 // in the tagIndex
+	slot  uint32 // index in tagIndex.sets
 	id    int
-	root  [32]byte // for the next tag set
+	root  [32]byte // root key for the next tag set
 	chain chain    // NextKey is the number after the highest one received
 	// ahead has the tags of the messages from chain.NextKey to chain.NextTag.
 	ahead      tagQueue

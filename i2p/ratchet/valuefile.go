@@ -30,7 +30,7 @@ type valueFile struct {
 	*os.File
 	number uint64
 	cipher cipher.AEAD
-	count  uint64 // of sealed values, the nonce of the next
+	count  uint64 // number of values sealed so far, which is also the next nonce
 	size   int64
 	limit  int64 // size at which the file is compacted
 	buffer []byte
@@ -73,7 +73,7 @@ func createFile(dir string, number uint64, key [32]byte) (*valueFile, error) {
 
 func fileCipher(key [32]byte, salt []byte) cipher.AEAD {
 	sealing, _ := noise.HKDF(salt, key[:], "onelease-sessions")
-	aead, _ := chacha20poly1305.New(sealing[:]) // fails for other sizes only
+	aead, _ := chacha20poly1305.New(sealing[:]) // New fails only if the key has the wrong size
 	return aead
 }
 
@@ -133,7 +133,7 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 		return nil, err
 	}
 	defer f.Close()
-	markers := readMarkers(f.Name()) // first, since the holder may still be writing
+	markers := readMarkers(f.Name()) // read the markers before the file, since the holder may still be writing
 	content, err := os.ReadFile(f.Name())
 	if err != nil || len(content) < headerSize {
 		return nil, err
@@ -181,10 +181,11 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 		// The last values may not have reached the disk.
 		return nil, fmt.Errorf("%w: the machine stopped while %s was in use", errDamaged, f.Name())
 	}
-	if len(markers) == 0 { // the holder was creating or renaming it
+	if len(markers) == 0 { // the holder may have been creating or renaming the marker
 		markers = readMarkers(f.Name())
 	}
-	// Nothing is added to a closed file, so it cannot be an earlier version of itself.
+	// Nothing is appended to a closed file, so restoring it from a backup cannot lose values. Only
+	// an unclosed file is checked against its marker.
 	if reserved, ok := markers[marker]; !closed && (!ok || count < reserved) {
 		return nil, fmt.Errorf("%w: %s may have been restored from a backup", errDamaged, f.Name())
 	}

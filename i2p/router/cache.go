@@ -9,7 +9,7 @@ import (
 
 // The netDB and the profiles in Config.Dir are caches: the router works without them.
 
-// loadCache reads the saved RouterInfos, as far as the file is intact.
+// loadCache reads the saved RouterInfos, up to the first damaged part of the file.
 func (r *Router) loadCache() {
 	if _, err := r.db.Load(filepath.Join(r.config.Dir, netDBName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.log.Warn("ignoring the saved netDB", "err", err)

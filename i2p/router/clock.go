@@ -12,7 +12,7 @@ import (
 // A clock compares our time with the times that peers send in handshakes.
 type clock struct {
 	mu     sync.Mutex
-	peers  map[i2p.Hash]time.Duration // how far each is ahead
+	peers  map[i2p.Hash]time.Duration // how far each peer's clock is ahead of ours
 	median time.Duration
 	warned time.Time
 }
@@ -20,7 +20,7 @@ type clock struct {
 const (
 	clockPeers = 64
 	// clockWarnOffset is the offset that several peers must agree on before the operator is warned.
-	// Routers reject each other from 60 s.
+	// Routers reject each other at an offset of 60 s or more.
 	clockWarnOffset   = 20 * time.Second
 	clockRejectOffset = time.Minute
 	clockAgreement    = 3
