@@ -27,8 +27,8 @@ func (r *Router) save() error {
 	if known, _ := r.db.Len(); known == 0 || r.health.has(ProblemClock) {
 		return nil // a wrong clock may have kept good entries from being loaded
 	}
-	r.saving.Lock()
-	defer r.saving.Unlock()
+	r.saveMu.Lock()
+	defer r.saveMu.Unlock()
 	err := errors.Join(r.db.Save(filepath.Join(r.config.Dir, netDBName)), r.peers.Save(filepath.Join(r.config.Dir, profilesName)))
 	problem := ""
 	if err != nil {

@@ -38,17 +38,18 @@ type Config struct {
 	// Network is nil for the public network. Tests must name a private one.
 	Network *Network
 
-	// Seeds are reseed files (su3) or stock routers' netDb folders with the first RouterInfos. They
-	// replace the public reseed servers, which a new router otherwise queries over HTTPS.
+	// Seeds are reseed files (su3) or stock routers' netDb folders that provide the initial
+	// RouterInfos. They replace the public reseed servers, which a new router otherwise queries
+	// over HTTPS.
 	Seeds []string
 
 	// Addresses are published and listened on, for TCP and UDP. Without any, the router behaves as
 	// a firewalled one.
 	Addresses []netip.AddrPort
 
-	// AutoAddress publishes the IP address that peers see, while tests show that it is reachable, and
-	// follows its changes. Ports and IP versions are those of Listen. By default the port is random,
-	// and stays the same for Dir.
+	// AutoAddress publishes the IP address that peers see, as long as tests show that it is
+	// reachable, and updates it when it changes. Listen determines the ports and IP versions. By
+	// default the port is chosen at random, and stays the same for a given Dir.
 	AutoAddress bool
 
 	// SSU2 selects how the UDP transport is used. Together with Addresses and AutoAddress it
@@ -63,15 +64,16 @@ type Config struct {
 	// behind an edge.
 	Bandwidth int
 
-	// Share is the percentage of Bandwidth that transit tunnels may use; they are cover for our
-	// traffic. 0 means 80. A negative value refuses all, which other routers can see.
+	// Share is the percentage of Bandwidth that transit tunnels may use; they provide cover
+	// traffic. 0 means 80. A negative value refuses all transit tunnels, which other routers can
+	// see.
 	Share int
 
-	// Siblings are the other routers of the same operator. None is ever a hop or a
-	// gateway for another.
+	// Siblings are the other routers of the same operator. A router never uses a sibling as a hop
+	// or a gateway.
 	Siblings []i2p.Hash
 
-	// Log defaults to slog.Default(). Peers are named only at debug level.
+	// Log defaults to slog.Default(). Peer hashes are logged only at debug level.
 	Log *slog.Logger
 }
 
@@ -82,8 +84,8 @@ type Network struct {
 	// Routers are files and folders with the first RouterInfos: a stock router's router.info or
 	// netDb, or an Onelease router's netdb file.
 	Routers []string
-	// Reseed has the network's reseed servers and signers, which a router uses while it knows few
-	// others.
+	// Reseed lists the network's reseed servers and signers. A router uses them while it knows few
+	// other routers.
 	Reseed *reseed.Config
 	// Infos are initial RouterInfos in addition to those of Routers.
 	Infos []*i2p.RouterInfo

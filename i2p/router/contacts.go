@@ -27,7 +27,7 @@ func (r *Router) addressOf(router i2p.Hash) *i2p.RouterInfo {
 
 // addContact stores the RouterInfo of a router that we did not select ourselves.
 func (r *Router) addContact(ri *i2p.RouterInfo) {
-	_ = r.contacts.Add(ri) // the database counts those it rejects
+	_ = r.contacts.Add(ri) // the database counts rejected RouterInfos
 }
 
 // findContact is like addressOf, with a lookup if the router is unknown.

@@ -166,10 +166,10 @@ func TestSiblingIsNoHelper(t *testing.T) {
 func TestStrangerIsNoHelper(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, _ *recorder) {
 		peer := newPeer(t)
-		if r.addContact(peer); len(r.helpers()) != 0 {
+		if r.addContact(peer); len(r.candidatePeers()) != 0 {
 			t.Error("a mere contact is offered as an introducer")
 		}
-		if err := r.db.Add(peer); err != nil || len(r.helpers()) != 1 {
+		if err := r.db.Add(peer); err != nil || len(r.candidatePeers()) != 1 {
 			t.Errorf("a router in the netDB is not offered as an introducer (Add: %v)", err)
 		}
 	})

@@ -41,7 +41,7 @@ func ProblemKinds() []ProblemKind {
 type health struct {
 	mu        sync.Mutex
 	problems  map[ProblemKind]string
-	recovered time.Time // the start, or the end of the last local outage
+	recovered time.Time // time of the router's start, or of the end of the last local outage
 }
 
 func (h *health) list() (all []Problem) {
@@ -82,8 +82,8 @@ func (r *Router) report(kind ProblemKind, text string) {
 // The monitor counts ticks rather than time, so a stalled process is not taken for an outage.
 const (
 	monitorInterval = time.Second
-	// Tunnel tests cause traffic every 10 to 15 s. After probeTicks without any, the router causes
-	// some. After offlineTicks it gives up its tunnels.
+	// Tunnel tests cause traffic every 10 to 15 s. After probeTicks without traffic, the router
+	// sends a probe. After offlineTicks it discards its tunnels.
 	probeTicks   = 16
 	offlineTicks = 25
 	// addressTicks is how often the machine's addresses are read.
@@ -105,7 +105,7 @@ type monitor struct {
 	meter
 	tick, wall    time.Time       // monotonic and wall time of the previous tick
 	silent        int             // ticks since a message arrived
-	atLastMessage transport.Stats // as of that message
+	atLastMessage transport.Stats // statistics when the last message arrived
 	missing       netip.Addr      // an address of Config.Listen that the machine does not have
 }
 
@@ -132,7 +132,8 @@ func (r *Router) monitor() {
 	}
 }
 
-// clockStepped replaces everything that was dated by the old time. A suspend looks the same.
+// clockStepped replaces all state that was dated before a clock step. A system suspend looks like a
+// clock step too.
 func (m *monitor) clockStepped(step time.Duration) {
 	m.log.Info("clock jumped; reconnecting", "duration", step.Round(time.Second))
 	m.clock.reset()
@@ -150,7 +151,7 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 			m.exploreNow.signal()
 		case offlineTicks:
 			m.report(ProblemOffline, "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP and UDP")
-			if m.edge == nil { // the link to an edge has its own, faster watch
+			if m.edge == nil { // an edge link has its own, faster failure detection
 				m.disconnect()
 			}
 		}
@@ -186,7 +187,7 @@ func (r *Router) endOutage() {
 func (m *monitor) checkAddresses() {
 	local, err := m.machine.Addresses()
 	if err != nil {
-		return // a sandbox may hide them
+		return // a sandbox may hide the addresses
 	}
 	m.missing = netip.Addr{}
 	for _, listen := range m.config.Listen {

@@ -31,7 +31,7 @@ const ipv6MTU = 1280
 type facts struct {
 	ssu2      SSU2Mode // never ""
 	ipv6Only  bool
-	mtu       [2]int // like i2pd, we publish none for IPv4 unless bound to an interface
+	mtu       [2]int // like i2pd, we publish no IPv4 MTU unless bound to an interface
 	reach     [2]ssu2.Reachability
 	tcpSilent bool // no recent incoming NTCP2 session
 	load      float64
@@ -153,9 +153,10 @@ func (r *Router) renewInfo() {
 // signLocked makes next the current RouterInfo and triggers its publication.
 func (r *Router) signLocked(next i2p.RouterInfo) {
 	if r.edge != nil {
-		return // r.info is the edge's
+		return // r.info holds the edge's RouterInfo
 	}
-	// Peers ignore a RouterInfo that is not newer. A larger step back is a corrected clock.
+	// Peers ignore a RouterInfo that is not newer than the previous one. A step back of a second or
+	// more means that the clock was corrected, so that date is kept.
 	if earliest := r.Info().Published.Add(time.Millisecond); next.Published.Before(earliest) && earliest.Sub(next.Published) < time.Second {
 		next.Published = earliest
 	}

@@ -36,7 +36,7 @@ type keyFile struct {
 	Version    int
 	Encryption []byte // X25519
 	Signing    []byte // the seed of an Ed25519 key
-	Padding    []byte // pads the identity; public, but part of it
+	Padding    []byte // pads the identity; it is public, but must not change
 	NTCP2      []byte // X25519
 	IV         []byte
 	Pool       []byte
@@ -45,7 +45,7 @@ type keyFile struct {
 const keyFileVersion = 1
 
 // openDir creates the router's directory if necessary, and reads its keys. A router behind an edge
-// neither reads nor saves any.
+// generates temporary keys instead.
 func (c *Config) openDir() (*keys, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("router: %w", err)
@@ -128,7 +128,8 @@ func (f keyFile) keys() (*keys, error) {
 	}
 	k := &keys{router: identity, ntcp2: ntcp2.Keys{Static: static, IV: [16]byte(f.IV)}, pool: [32]byte(f.Pool)}
 
-	// The rest is derived, so that the file never changes and earlier versions still read it.
+	// The remaining keys and the port are derived, so that the file never changes and earlier
+	// versions can still read it.
 	const firstPort, lastPort = 9111, 30777 // i2pd's range
 	port, _ := noise.HKDF(nil, f.NTCP2, "onelease port")
 	k.port = firstPort + uint16(binary.BigEndian.Uint32(port[:])%(lastPort-firstPort))

@@ -26,13 +26,13 @@ const (
 	tcpOpenTimeout = 30 * time.Minute
 )
 
-// A meter has the monitor's measurements of traffic.
+// A meter holds the monitor's traffic measurements.
 type meter struct {
 	last          transport.Stats
 	in, out       float64 // bytes per second
 	load          float64
 	congestionDue time.Time
-	accepted      uint64 // NTCP2 sessions
+	accepted      uint64 // number of accepted NTCP2 sessions
 	acceptedAt    time.Time
 	tcpSilent     bool
 }

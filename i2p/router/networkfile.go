@@ -54,7 +54,7 @@ func ReadNetwork(path string) (*Network, error) {
 
 const maxCertificate = 64 << 10
 
-// readSigner reads a certificate as stock routers ship them.
+// readSigner reads a reseed signer's certificate, in the format that stock routers ship.
 func readSigner(path string) (name string, key *rsa.PublicKey, err error) {
 	text, err := userfile.Read(path, maxCertificate, "certificate")
 	if err != nil {

@@ -33,7 +33,8 @@ func (r *Router) closed(peer i2p.Hash, cause error) {
 }
 
 // neighbours are the peers with which we exchanged a tunnel build message within the lifetime of a
-// tunnel. Membership depends only on what the peer has seen itself, not on whose tunnel it is.
+// tunnel. Membership depends only on messages that the peer has seen itself, not on whether the
+// tunnel is ours or a transit tunnel.
 type neighbours struct {
 	mu    sync.Mutex
 	last  map[i2p.Hash]time.Time

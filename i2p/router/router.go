@@ -77,10 +77,10 @@ type Router struct {
 	serving chan struct{} // closed once all fields are set
 	running sync.WaitGroup
 	lookups pendingLookups
-	saving  sync.Mutex
+	saveMu  sync.Mutex
 
-	closing  sync.Once
-	closeErr error
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Files in Config.Dir.
@@ -185,7 +185,7 @@ const exploratoryLength, exploratoryQuantity = 2, 3
 // Close closes the router's tunnels and connections, and saves its caches. Peers are not
 // notified, so move its Destinations to other routers before a planned stop.
 func (r *Router) Close() error {
-	r.closing.Do(func() {
+	r.closeOnce.Do(func() {
 		r.cancel()
 		r.tunnels.Close()
 		err := r.transport.Close()
@@ -220,8 +220,9 @@ func (r *Router) hasTunnels() bool {
 }
 
 // reachable reports whether a router can be our neighbour. The diversity rules use published
-// addresses, so a peer that is connected from a different network is excluded. So is a peer that we
-// might dial through introducers, which could lead to any address.
+// addresses, so a peer that is connected from a different network than it publishes is excluded. A
+// peer that we might dial through introducers is excluded too, since they could lead to any
+// address.
 func (r *Router) reachable(ri *i2p.RouterInfo) bool {
 	if remote, connected := r.transport.Remote(ri.Hash()); connected {
 		return !r.config.strict() || slices.Contains(traits.Of(ri).Networks, traits.Network(remote))
@@ -255,7 +256,8 @@ func (r *Router) handle(from i2p.Hash, m i2np.Message) {
 	}
 }
 
-// sendTo sends a message to a router, or to the gateway of a tunnel if that is not 0.
+// sendTo sends a message to a router. If number is not 0, the message is wrapped for the tunnel
+// with that ID, of which the router is the gateway.
 func (r *Router) sendTo(to i2p.Hash, number uint32, m i2np.Message) {
 	if number != 0 {
 		m = tunnel.GatewayMessage(number, m)
@@ -346,7 +348,7 @@ func (t *tunnelRouter) Choose(q tunnel.Request) ([]tunnel.Hop, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.Inbound { // messages pass the hop next to us last
+	if q.Inbound { // in an inbound tunnel, our neighbour is the last hop
 		slices.Reverse(chosen)
 	}
 	hops := make([]tunnel.Hop, len(chosen))

@@ -79,7 +79,7 @@ func (r *Router) loadInfos(path string) error {
 
 func (r *Router) seed(infos []*i2p.RouterInfo) {
 	for _, ri := range infos {
-		_ = r.db.Seed(ri) // the database counts those it rejects
+		_ = r.db.Seed(ri) // the database counts rejected RouterInfos
 	}
 	r.peers.Reload()
 }
@@ -97,12 +97,12 @@ func (c *Config) reseedServers() *reseed.Config {
 	return &reseed.Config{}
 }
 
-// reseed fetches RouterInfos whenever the known ones do not suffice.
+// reseed fetches RouterInfos whenever the router knows too few working peers.
 func (r *Router) reseed() {
 	var (
 		next                    time.Time // earliest next attempt
 		retryDelay, repeatDelay time.Duration
-		failure                 error // of the last attempt
+		failure                 error // error of the last attempt
 		working                 = time.Now()
 	)
 	if r.config.reseedServers() == nil {

@@ -25,7 +25,7 @@ type Status struct {
 	Known, Floodfills, Fast int
 	// Connected counts the peers with a session.
 	Connected int
-	// NTCP2Peers and SSU2Peers count them by transport. A peer may use both.
+	// NTCP2Peers and SSU2Peers count the connected peers by transport. A peer may use both.
 	NTCP2Peers, SSU2Peers int
 	// SSU2 is the mode in effect, and Flags the capabilities in the RouterInfo, such as "OR".
 	SSU2     SSU2Mode
@@ -33,8 +33,8 @@ type Status struct {
 	Flags    string
 	// Reachability has an entry for each IP version that is measured.
 	Reachability []Reachability
-	// RateIn and RateOut are the traffic of about the last ten seconds, and Bandwidth the limit of
-	// each, in bytes per second.
+	// RateIn and RateOut are the traffic rates over about the last ten seconds, and Bandwidth is
+	// the limit for each direction, all in bytes per second.
 	RateIn, RateOut, Bandwidth int
 	// Inbound and Outbound count the exploratory tunnels, which carry netDB queries. Without them
 	// no Destination gets tunnels.
@@ -52,7 +52,7 @@ type Status struct {
 	// Problems are the conditions that need the operator, the most likely cause first.
 	Problems []Problem
 
-	// The remaining fields count since Start.
+	// The remaining fields are counters since Start.
 	Builds                 BuildStats
 	NetDB                  netdb.Stats
 	Drops                  DropStats
@@ -60,12 +60,12 @@ type Status struct {
 	Reseeds, ReseedsFailed uint64
 }
 
-// Reachability is what peers have measured of the router's UDP port. It has no IP address, since a
-// status is often shown to others.
+// Reachability is the state of the router's UDP port, as measured by peers. It omits the IP
+// address, since a status is often shown to others.
 type Reachability struct {
 	Family ssu2.Family
 	State  ssu2.State
-	// Port is the one to open or forward. It is 0 until the external address is known.
+	// Port is the UDP port to open or forward. It is 0 until the external address is known.
 	Port uint16
 	// Symmetric means that the NAT maps a different port for each peer.
 	Symmetric   bool

@@ -109,7 +109,7 @@ func (r *Router) openSSU2(early bool, in, out *transport.Limiter) error {
 		r.udp, err = ssu2.New(ssu2.Config{
 			Network: byte(c.networkID()), Private: !c.strict(), Router: r.keys.router, Keys: r.keys.ssu2, Info: r.info.Load,
 			Conns: conns, OutboundOnly: r.own.ssu2 == SSU2Outbound, Fixed: byFamily(c.Addresses), In: in, Out: out,
-			Candidates: r.helpers, Find: r.findIntroducer, Changed: r.reachabilityChanged,
+			Candidates: r.candidatePeers, Find: r.findIntroducer, Changed: r.reachabilityChanged,
 			Receive: r.handle, Learned: r.addContact, Closed: r.closed, Skew: r.compareClock, Logger: r.log,
 		})
 	}
@@ -121,8 +121,8 @@ func (r *Router) openSSU2(early bool, in, out *transport.Limiter) error {
 	return err
 }
 
-// listenUDP opens the ports of Config.Listen, or else any port for each IP version that the machine
-// has. After an error the caller closes the result.
+// listenUDP opens the ports of Config.Listen or, if there are none, any port for each IP version
+// that the machine has. After an error the caller must close the returned connections.
 func (r *Router) listenUDP(early bool) (conns []ssu2.PacketConn, err error) {
 	listen := func(at netip.AddrPort) (ssu2.PacketConn, error) { return ssu2.Listen(at, early) }
 	if sockets, ok := r.config.sockets().(PacketSockets); ok {
@@ -142,7 +142,7 @@ func (r *Router) listenUDP(early bool) (conns []ssu2.PacketConn, err error) {
 	}
 	ports := []uint16{r.keys.port, 0}
 	if !r.config.strict() {
-		ports = ports[1:] // other routers on this machine may be about to open ours
+		ports = ports[1:] // other routers on this machine may be about to open our default port
 	}
 	for _, ip := range wildcards {
 		for _, port := range ports {
@@ -173,9 +173,10 @@ func interfaceMTU(ip netip.Addr) int {
 	return 0
 }
 
-// helpers returns the routers that may test or introduce this one. They see its address as
-// neighbours do, so the same rules apply: from db only, no sibling, and no crowded network.
-func (r *Router) helpers() (all []*i2p.RouterInfo) {
+// candidatePeers returns the routers that may act as peer testers or introducers for this router.
+// They see its address as neighbours do, so the same rules apply: they must come from db, and must
+// be neither siblings nor in a crowded network.
+func (r *Router) candidatePeers() (all []*i2p.RouterInfo) {
 	routers, census := r.db.Routers(), traits.Census{}
 	for _, ri := range routers {
 		census.Add(traits.Of(ri), 1)

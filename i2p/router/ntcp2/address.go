@@ -129,7 +129,7 @@ func parseTarget(a i2p.RouterAddress) (target, bool) {
 }
 
 // versions returns the IP versions that ri's router dials with. Stock routers close a session that
-// arrives over another.
+// arrives over any other IP version.
 func versions(ri *i2p.RouterInfo) (ipv4, ipv6 bool) {
 	for _, a := range ri.Addresses {
 		if a.Style != Style {

@@ -41,8 +41,8 @@ func (t *Transport) reachable(ri *i2p.RouterInfo) (to []target) {
 	return to
 }
 
-// source returns our local address for a connection to that address, or zero to let the system
-// choose.
+// source returns the local address from which to dial the address to, or the zero address to let
+// the system choose.
 func (t *Transport) source(to netip.Addr) netip.Addr {
 	for _, a := range t.cfg.Source {
 		if a.Unmap().Is4() == to.Is4() {
@@ -113,7 +113,8 @@ func (t *Transport) dialAddress(to *i2p.RouterInfo, a target) (*session, error) 
 	return s, nil
 }
 
-// connect opens a connection from one address, which may be zero, to another.
+// connect opens a TCP connection. If from is the zero address, the system chooses the local
+// address.
 func connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
 	d := net.Dialer{Timeout: dialTimeout, KeepAlive: -1} // see listen
 	if from.IsValid() {

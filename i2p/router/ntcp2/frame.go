@@ -42,7 +42,7 @@ type direction struct {
 
 func newDirection(key, lengths [32]byte) direction {
 	d := direction{mask: binary.LittleEndian.Uint64(lengths[16:])}
-	d.aead, _ = chacha20poly1305.New(key[:]) // fails for other key sizes only
+	d.aead, _ = chacha20poly1305.New(key[:]) // New fails only if the key has the wrong size
 	d.key[0], d.key[1] = binary.LittleEndian.Uint64(lengths[:]), binary.LittleEndian.Uint64(lengths[8:])
 	return d
 }
@@ -59,8 +59,7 @@ func (d *direction) nextNonce() []byte {
 	return d.nonce[:]
 }
 
-// seal encrypts into a frame the blocks after b's first two bytes, in place if b has room for the
-// tag.
+// seal encrypts the blocks in b[2:] into a frame, in place if b has room for the tag.
 func (d *direction) seal(b []byte) []byte {
 	b = d.aead.Seal(b[:lengthSize], d.nextNonce(), b[lengthSize:], nil)
 	binary.BigEndian.PutUint16(b, d.maskLength(uint16(len(b)-lengthSize)))

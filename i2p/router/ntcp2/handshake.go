@@ -29,7 +29,8 @@ const (
 	maxPeerPadding = 880
 	// staticSize is the size of the first part of message 3, the encrypted static key.
 	staticSize = keySize + noise.TagSize
-	// maxPayload bounds the second part, which has a RouterInfo. Java I2P accepts as much.
+	// maxPayload limits the second part of message 3, which contains a RouterInfo. Java I2P has the
+	// same limit.
 	maxPayload = 6000
 
 	protocolVersion = 2
@@ -59,7 +60,7 @@ type handshake struct {
 // side's key for this handshake.
 func newHandshake(responder i2p.Hash, static []byte, iv [aes.BlockSize]byte, ephemeral *ecdh.PrivateKey) *handshake {
 	h := &handshake{noise: noise.New(noise.XK), iv: iv, ephemeral: ephemeral}
-	h.block, _ = aes.NewCipher(responder[:]) // fails for other key sizes only
+	h.block, _ = aes.NewCipher(responder[:]) // NewCipher fails only if the key has the wrong size
 	h.noise.MixHash(static)
 	return h
 }

@@ -10,18 +10,18 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
-// A connTracker counts incoming connections by site.
+// A connTracker counts incoming connections by source network (see transport.Site).
 type connTracker struct {
 	mu         sync.Mutex
 	sites      map[netip.Prefix]int
 	total      int
-	handshakes map[net.Conn]time.Time // with their start times
+	handshakes map[net.Conn]time.Time // connections in a handshake, with their start times
 	failures   recent[netip.Prefix]
 }
 
 const (
-	// maxFailures is how many handshakes from one site may fail within failureWindow before we
-	// refuse the site.
+	// maxFailures is how many handshakes from one source network may fail within failureWindow
+	// before we refuse that network.
 	maxFailures   = 50
 	failureWindow = 5 * time.Minute
 	maxSites      = 1 << 16
@@ -108,7 +108,8 @@ const (
 	maxReplays = 1 << 17
 )
 
-// A replayFilter remembers the first keys of handshakes. They are random, so 8 bytes identify them.
+// A replayFilter remembers the initiators' ephemeral keys. The keys are random, so their first 8
+// bytes identify them.
 type replayFilter struct {
 	mu   sync.Mutex
 	keys recent[uint64]
