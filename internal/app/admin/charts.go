@@ -15,7 +15,7 @@ const (
 	Changes Kind = "changes"
 )
 
-// A Chart is a row of the table of charts, which the page plots for roles that have the
+// A Chart is an entry of Charts. The status page shows a chart if the node's role reports its
 // metrics.
 type Chart struct {
 	// Name identifies the chart, and Title is its heading. Unit names what is counted.

@@ -36,8 +36,8 @@ type lineKey struct {
 	name         string
 }
 
-// A line is one metric with one value for each label. Time is counted in steps, so that a given
-// step has the same index in the rings of all lines.
+// A line is the time series of one metric with one set of label values. Its points are stored in
+// ring buffers indexed by step number, so a given step has the same index in all lines.
 type line struct {
 	fine, coarse         [points]float32
 	value                float64

@@ -111,27 +111,27 @@ func (s *Snapshot) common() []sample {
 // descriptions holds the Prometheus descriptions of the metrics in Groups.
 var descriptions = describeAll()
 
-// A family identifies a metric by its name and number of labels. A node with several frontends has
-// each frontend's metrics with one additional label.
+// A family identifies a metric by its name and number of labels. The name alone is not enough,
+// because a node with several frontends reports the frontend metrics with an additional label.
 type family struct {
 	name   string
 	labels int
 }
 
-type described struct {
+type metricDesc struct {
 	desc, ofSite *prometheus.Desc
 	kind         prometheus.ValueType
 }
 
-func describeAll() map[family]described {
-	all := map[family]described{}
+func describeAll() map[family]metricDesc {
+	all := map[family]metricDesc{}
 	for _, g := range Groups {
 		for _, m := range g.Metrics {
 			kind := prometheus.GaugeValue
 			if m.Counter {
 				kind = prometheus.CounterValue
 			}
-			all[family{m.Name, len(m.Labels)}] = described{
+			all[family{m.Name, len(m.Labels)}] = metricDesc{
 				prometheus.NewDesc(m.Name, m.Help, m.Labels, nil), prometheus.NewDesc(m.Name, m.Help, append([]string{siteLabel}, m.Labels...), nil), kind,
 			}
 		}

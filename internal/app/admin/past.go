@@ -57,7 +57,8 @@ func (p Points) MarshalJSON() ([]byte, error) {
 	return append(b, ']'), nil
 }
 
-// past returns the history for the span "hour" or "day". It reports false for any other span.
+// past returns the History for a span, which is "hour" or "day". It reports false for any other
+// span.
 func (h *history) past(s *Snapshot, span string, now time.Time) (History, bool) {
 	step, steps, ring := fineStep, h.steps, func(l *line) *[points]float32 { return &l.fine }
 	switch span {

@@ -65,9 +65,10 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 	}
 }
 
-// guard rejects clients without the token, if one is configured. Without a token the address is on
-// the loopback, and any local program may connect. A web page in a local browser may not, even if
-// its host name resolves to this address: guard rejects that name in the Host header.
+// guard rejects clients that do not present the token, if one is configured. Without a token, the
+// server listens on the loopback and any local program may connect. To keep out web pages in a
+// local browser whose host name resolves to this address, guard then requires a loopback address in
+// the Host header.
 func (e *Endpoint) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -128,7 +129,7 @@ func StatusHandler(source Source) http.Handler {
 	return mux
 }
 
-func plain(w http.ResponseWriter, code int, text string) {
+func writeText(w http.ResponseWriter, code int, text string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -140,7 +141,7 @@ func plain(w http.ResponseWriter, code int, text string) {
 func (o *Watcher) serveStatus(w http.ResponseWriter, r *http.Request) {
 	s, err := o.snapshot(r.Context())
 	if err != nil {
-		plain(w, http.StatusServiceUnavailable, err.Error()+"\n")
+		writeText(w, http.StatusServiceUnavailable, err.Error()+"\n")
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -153,14 +154,14 @@ func (o *Watcher) serveStatus(w http.ResponseWriter, r *http.Request) {
 func (o *Watcher) serveHistory(w http.ResponseWriter, r *http.Request) {
 	s, err := o.snapshot(r.Context())
 	if err != nil {
-		plain(w, http.StatusServiceUnavailable, err.Error()+"\n")
+		writeText(w, http.StatusServiceUnavailable, err.Error()+"\n")
 		return
 	}
 	o.mu.Lock()
 	h, ok := o.historyLocked(r.FormValue("site")).past(s, r.FormValue("span"), time.Now())
 	o.mu.Unlock()
 	if !ok {
-		plain(w, http.StatusBadRequest, "no such span: want /history.json?span=hour or ?span=day\n")
+		writeText(w, http.StatusBadRequest, "no such span: want /history.json?span=hour or ?span=day\n")
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -179,7 +180,7 @@ func (o *Watcher) serveHistory(w http.ResponseWriter, r *http.Request) {
 func (o *Watcher) serveReady(w http.ResponseWriter, r *http.Request) {
 	s, err := o.snapshot(r.Context())
 	if err != nil {
-		plain(w, http.StatusServiceUnavailable, Check{Name: "process", Text: err.Error()}.Line(time.Now())+"\n")
+		writeText(w, http.StatusServiceUnavailable, Check{Name: "process", Text: err.Error()}.Line(time.Now())+"\n")
 		return
 	}
 	code := http.StatusOK
@@ -190,7 +191,7 @@ func (o *Watcher) serveReady(w http.ResponseWriter, r *http.Request) {
 	for _, c := range s.Checks {
 		b.WriteString(c.Line(s.at) + "\n")
 	}
-	plain(w, code, b.String())
+	writeText(w, code, b.String())
 }
 
 // serveLive waits for a Snapshot, because a deadlocked process could otherwise still respond.
@@ -199,5 +200,5 @@ func (o *Watcher) serveLive(w http.ResponseWriter, r *http.Request) {
 	if _, err := o.snapshot(r.Context()); err != nil && !errors.Is(err, context.Canceled) {
 		code, c = http.StatusServiceUnavailable, Check{Name: "process", Text: err.Error()}
 	}
-	plain(w, code, c.Line(time.Now())+"\n")
+	writeText(w, code, c.Line(time.Now())+"\n")
 }

@@ -30,7 +30,8 @@ func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 	}
 }
 
-// OfSite returns r with only the checks that JoinSite added under that name, and their verdict.
+// OfSite returns a copy of r that contains only the checks that JoinSite added for the named site.
+// Its readiness is computed from those checks.
 func (r Report) OfSite(name string) Report {
 	all := r.Checks
 	r.Checks, r.Ready, r.NotReadySince = nil, true, nil
@@ -72,7 +73,8 @@ func (o *Watcher) recordLocked(now time.Time, samples []sample) {
 	}
 }
 
-// historyLocked returns the history of a site, or else the node's.
+// historyLocked returns the history of a site. If there is no such site, it returns the node's
+// history.
 func (o *Watcher) historyLocked(site string) *history {
 	if h := o.sites[site]; h != nil {
 		return h

@@ -18,7 +18,8 @@ type Snapshot struct {
 	Status any
 
 	samples []sample
-	// The Watcher sets when the Snapshot was taken, and since when the node has not been ready.
+	// at is when the Snapshot was taken, and notReadySince is when the node stopped being ready.
+	// The Watcher sets both.
 	at            time.Time
 	notReadySince *time.Time
 }

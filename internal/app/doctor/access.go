@@ -6,7 +6,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 )
 
-// access connects to Onelease routers. It opens no session, so no tunnels are built.
+// access checks that each Onelease router accepts its access file. It opens no session, so no
+// tunnels are built.
 func (r *run) access() {
 	for _, file := range r.cfg.Access {
 		r.start(checkAccess, file, func(ctx context.Context) []Result {

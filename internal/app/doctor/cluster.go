@@ -140,7 +140,7 @@ const (
 // judgeLeases matches the leases that a floodfill stores to the frontends that own them.
 func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, now time.Time) []Result {
 	frontendOf := map[Tunnel]string{}
-	members := map[string]bool{} // true for those with tunnels that floodfills should know by now
+	members := map[string]bool{} // true for members whose tunnels are old enough for floodfills to list them
 	for _, f := range frontends {
 		for _, t := range f.Tunnels {
 			frontendOf[Tunnel{t.Gateway, t.Tunnel}] = f.Name
@@ -190,8 +190,8 @@ func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel
 	return leases, nil
 }
 
-// judgeHosted returns the result for a router, depending on whether it hosts the Destination apart
-// from our session.
+// judgeHosted returns the result of the duplicate check for a router. The hosted argument reports
+// whether the router hosts the Destination in addition to our session.
 func judgeHosted(on, address string, hosted bool) []Result {
 	if hosted {
 		return bad("duplicate-here", on, "one of its tunnels, or a SAM program, hosts "+address)

@@ -21,7 +21,8 @@ type Config struct {
 	Dir, Site string
 	// Balancers are the host:port addresses to query instead of those in Dir.
 	Balancers []string
-	// Keys are key files of Destinations, and Destinations the hashes of others to look for.
+	// Keys are the paths of Destination key files. Destinations are the hashes of further
+	// Destinations to look up.
 	Keys         []string
 	Destinations []i2p.Hash
 	// Secrets are other files that only their owner may read.
@@ -43,8 +44,8 @@ type Config struct {
 	// Cluster queries the leader of Dir's cluster, or the Site, for its status. It is nil if there
 	// is neither.
 	Cluster func(ctx context.Context) (watch.ClusterStatus, error)
-	// RouterDir is the directory of onelease router. Status queries that process, or else the Site,
-	// for its checks. It is nil if there is neither.
+	// RouterDir is the directory of onelease router. Status returns the checks of that process or,
+	// if RouterDir is empty, of the Site. Status is nil if neither directory is set.
 	RouterDir string
 	Status    func(ctx context.Context) ([]admin.Check, error)
 	// Consoles are the host:port addresses of i2pd web consoles on this machine. They show the
@@ -79,8 +80,8 @@ type Router struct {
 	// Own means that it is an Onelease router, which can be both member and publisher without
 	// losing visitors.
 	Own bool
-	// DontPublish is the configured way in which the router reads i2cp.dontPublishLeaseSet; Normal
-	// if empty.
+	// DontPublish is the configured interpretation of i2cp.dontPublishLeaseSet by this router. The
+	// default is Normal.
 	DontPublish frontend.Quirk
 	// User and Password are for Java I2P with i2cp.auth.
 	User, Password string
@@ -97,8 +98,8 @@ type Listener struct {
 // A Life states whether the setup is running while it is checked.
 type Life int
 
-// A LeaseSet in the netDB is expected if the setup is Running, and a fault if it is Stopped. With
-// MayRun it proves nothing.
+// Values of Life. A LeaseSet in the netDB is expected if the setup is Running, and is a fault if
+// the setup is Stopped. With MayRun, its presence is inconclusive.
 const (
 	MayRun Life = iota
 	Running

@@ -28,17 +28,17 @@ func (r *run) edges() {
 func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 	edge, err := edgedir.Read(e.Dir)
 	if err != nil {
-		return unsuitable(e.Dir, err)
+		return edgeFault(e.Dir, err)
 	}
 	for _, f := range edge.Findings(time.Now()) {
-		results = append(results, unsuitable(e.Dir, f)...)
+		results = append(results, edgeFault(e.Dir, f)...)
 	}
-	local, _ := r.cfg.EdgeSources() // without any, Target reports that there is no address
+	local, _ := r.cfg.EdgeSources() // if there are no local addresses, Target reports the problem
 	target, err := edge.Target(e.Address, local)
 	if f, ok := errors.AsType[*edgedir.Finding](err); ok && f.Kind == edgedir.NoNTCP2 {
 		return results // Findings has reported it
 	} else if err != nil {
-		return append(results, unsuitable(e.Dir, err)...)
+		return append(results, edgeFault(e.Dir, err)...)
 	}
 	options := target.Addresses[0].Options
 	addr := net.JoinHostPort(options["host"], options["port"])
@@ -53,8 +53,8 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 	return results
 }
 
-// unsuitable returns the Result for an edgedir.Finding, whose text includes the exact fix.
-func unsuitable(dir string, err error) []Result {
+// edgeFault returns the Result for an edgedir.Finding, whose text includes the exact fix.
+func edgeFault(dir string, err error) []Result {
 	if f, ok := errors.AsType[*edgedir.Finding](err); ok && !f.Refused {
 		return bad("edge-limited", dir, err.Error())
 	}

@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	// handshakeTimeout is how long a router may take to respond. detectTimeout is the same for a
-	// server that speaks another protocol.
+	// handshakeTimeout is how long a router may take to respond. detectTimeout is the timeout for
+	// probing whether a server speaks another protocol.
 	handshakeTimeout = 5 * time.Second
 	detectTimeout    = 3 * time.Second
 
-	// ourVersion is the version that we send to a router. Older i2pd echoes it instead of sending
-	// its own. The echo is recognisable because no router that reports its own version has this
-	// one.
+	// ourVersion is the I2CP version that we send to a router. Older versions of i2pd echo it
+	// instead of sending their own. The echo is recognisable, because routers that report their own
+	// version never report this value.
 	ourVersion = "0.9.50"
 )
 
@@ -107,8 +107,7 @@ func refusal(body []byte) error {
 	return fmt.Errorf("%w: received %.80q", errNoI2CP, m.Reason)
 }
 
-// handshakeFault returns the fault of Table for an error of handshake, and the text of the
-// finding.
+// handshakeFault maps a handshake error to a fault ID in Table and a description of the finding.
 func handshakeFault(ctx context.Context, dial dialFunc, err error) (fault, found string) {
 	found = err.Error()
 	switch {
@@ -143,7 +142,7 @@ func otherProtocol(ctx context.Context, dial dialFunc) protocol {
 	matched := make([]bool, len(otherProtocols))
 	var wg sync.WaitGroup
 	for i, p := range otherProtocols {
-		wg.Go(func() { matched[i] = answers(ctx, dial, p.request, p.prefix) })
+		wg.Go(func() { matched[i] = respondsWith(ctx, dial, p.request, p.prefix) })
 	}
 	wg.Wait()
 	for i, p := range otherProtocols {
@@ -154,8 +153,8 @@ func otherProtocol(ctx context.Context, dial dialFunc) protocol {
 	return protocol{}
 }
 
-// answers reports whether the server's response to request begins with prefix.
-func answers(ctx context.Context, dial dialFunc, request, prefix string) bool {
+// respondsWith reports whether the server's response to request begins with prefix.
+func respondsWith(ctx context.Context, dial dialFunc, request, prefix string) bool {
 	ctx, cancel := context.WithTimeout(ctx, detectTimeout)
 	defer cancel()
 	conn, err := dial(ctx)
@@ -170,6 +169,6 @@ func answers(ctx context.Context, dial dialFunc, request, prefix string) bool {
 	return err == nil && bytes.EqualFold(got, []byte(prefix))
 }
 
-// isPassword reports whether err means that the server speaks I2CP, but rejects the user or
+// isAuthError reports whether err means that the server speaks I2CP, but rejects the user or
 // password.
-func isPassword(err error) bool { return errors.Is(err, errPassword) }
+func isAuthError(err error) bool { return errors.Is(err, errPassword) }

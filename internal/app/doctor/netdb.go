@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// maxLookups is how often a Destination is looked up, time permitting, before it counts as
-	// absent. lookupRetryDelay is the time between lookups. i2pd finds nothing while it has no
-	// tunnels of its own.
+	// maxLookups is the number of failed lookups after which a Destination counts as absent, unless
+	// the check times out first. lookupRetryDelay is the time between lookups. Retries are needed
+	// because i2pd's lookups fail until it has built its own tunnels.
 	maxLookups       = 3
 	lookupRetryDelay = 5 * time.Second
 )
@@ -49,8 +49,9 @@ func (r *run) netDB(m *checkedRouter, hash i2p.Hash) func(context.Context) []Res
 // evidence only if the same router finds another Destination.
 func (r *run) probesNetDB() bool { return r.cfg.Life == Stopped && !r.cfg.Quick }
 
-// checkDuplicate checks whether another machine hosts the Destination, using the results of the
-// self-test. If the self-test did not get that far, it falls back to a plain lookup.
+// checkDuplicate checks whether another machine hosts the Destination, using the lookup results of
+// the self-test. If the self-test ended before it looked up this Destination, checkDuplicate makes
+// a plain lookup.
 func (m *checkedRouter) checkDuplicate(ctx context.Context, hash i2p.Hash, tested map[i2p.Hash]bool) []Result {
 	found, ok := tested[hash]
 	if ok && !found {

@@ -20,8 +20,8 @@ import (
 // balancerTimeout is how long a balancer may take to respond.
 const balancerTimeout = 5 * time.Second
 
-// nodeSecrets are the files of package pki that only their owner may read. A balancer also has one
-// of the CA key files.
+// nodeSecrets lists the files written by package pki that only their owner may read. The CA key
+// files exist only on balancers, each of which has one of the two.
 var nodeSecrets = []string{"node.key", "ca.key.sealed", "ca.key"}
 
 // node checks the files in Config.Dir, and the balancers that the node connects to.
@@ -79,7 +79,7 @@ func nodeCertificate(dir string, info nodedir.Info, creds *pki.Credentials, err 
 	return validity(dir, time.Time{}, creds.Expires())
 }
 
-// balancers connects to each balancer that is not the node itself.
+// balancers checks the connection to each balancer, except to this node itself.
 func (r *run) balancers(info nodedir.Info, creds *pki.Credentials) {
 	addrs := r.cfg.Balancers
 	if len(addrs) == 0 {

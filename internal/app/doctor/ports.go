@@ -61,7 +61,7 @@ func (r *run) withI2CP(ctx context.Context, hosts []string, port string) (open [
 		addr := net.JoinHostPort(host, port)
 		wg.Go(func() {
 			_, err := handshake(ctx, func(ctx context.Context) (net.Conn, error) { return r.cfg.Dial(ctx, addr) }, "", "")
-			if err == nil || isPassword(err) {
+			if err == nil || isAuthError(err) {
 				mu.Lock()
 				defer mu.Unlock()
 				open = append(open, addr)

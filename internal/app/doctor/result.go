@@ -50,7 +50,8 @@ func (r *Report) add(results []Result) {
 	}
 }
 
-// good, unknown and bad each return a single Result, in a slice as tasks return it.
+// good, unknown and bad each return a slice with a single Result, since check functions return
+// slices.
 func good(check, on, found string) []Result {
 	return []Result{{Check: check, On: on, State: OK, Found: found}}
 }

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// clockFail is the specification's limit for a session's date ("Session Config"). clockWarn is
-	// far more than the offset of a machine that runs NTP.
+	// clockFail is the largest clock offset that the I2CP specification allows in a session's date
+	// ("Session Config"). clockWarn is the offset that causes a warning; it far exceeds the offset
+	// of a machine that runs NTP.
 	clockFail = 30 * time.Second
 	clockWarn = 5 * time.Second
 )

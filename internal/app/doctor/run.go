@@ -25,7 +25,7 @@ type run struct {
 	tasks sync.WaitGroup
 
 	mu      sync.Mutex
-	results [][]Result // of each task, in the order in which they were started
+	results [][]Result // indexed by task, in the order in which the tasks were started
 	pending map[int]pendingTask
 }
 

@@ -46,7 +46,7 @@ type throwaway struct {
 	cancel   context.CancelFunc
 	runErr   chan error       // Run's result
 	opened   chan error       // result of the first attempt to get the session
-	statuses chan i2cp.Status // of messages
+	statuses chan i2cp.Status // receives message statuses
 }
 
 // openThrowaway opens a session for a new Destination.
@@ -109,8 +109,9 @@ func (t *throwaway) Message(i2cp.Payload)        {}
 
 var _ i2cp.Handler = (*throwaway)(nil)
 
-// loopback sends a message from one client of the router to another. If the router delivers it
-// locally, without tunnels, it would do the same with its clients' messages to our Destination.
+// loopback sends a message from one client of the router to another. If the router delivers the
+// message locally, without tunnels, it would also deliver its clients' messages to our Destination
+// locally.
 func (m *checkedRouter) loopback(ctx context.Context) []Result {
 	from, err := m.openThrowaway(ctx)
 	if err != nil {
@@ -181,8 +182,8 @@ func (m *checkedRouter) version(ctx context.Context) (router i2cp.Router) {
 
 func (m *checkedRouter) sharesStore(ctx context.Context) bool { return m.version(ctx).SharesStore() }
 
-// byVersion returns how the router reads the option, if that is known from its version. A frontend
-// decides the same way.
+// byVersion returns how the router interprets i2cp.dontPublishLeaseSet, if the router's version
+// determines that. Frontends use the same rule.
 func (m *checkedRouter) byVersion(ctx context.Context) (quirk frontend.Quirk, known bool) {
 	inverts, known := m.version(ctx).InvertsDontPublish()
 	if inverts {

@@ -29,11 +29,12 @@ const (
 	missingPath = "/onelease-doctor-missing"
 )
 
-// statusPaths are pages that servers restrict to local clients, which visitors seem to be.
+// statusPaths are the paths of pages that servers restrict to local clients. Visitors can reach
+// them, because the proxy connects from a local address.
 var statusPaths = []string{"/server-status", "/server-info", "/nginx_status", "/metrics", "/debug/pprof/"}
 
-// A visitor sends requests through a private instance of a proxy service, so it receives what real
-// visitors do, without using the network.
+// A visitor sends requests through a private instance of a proxy service. It receives the same
+// responses as real visitors, without using the I2P network.
 type visitor struct {
 	backend.Node // the proxy calls only the methods below
 	destination  i2p.Destination
@@ -150,7 +151,8 @@ func (v *visitor) findStatusPages(ctx context.Context, name string, missing page
 	return results
 }
 
-// similar reports whether two pages differ only in something like a nonce.
+// similar reports whether two pages have the same length and prefix, as they do if they differ only
+// in a nonce.
 func similar(a, b page) bool {
 	const prefix = 32
 	return len(a.body) == len(b.body) && len(a.body) > prefix && a.body[:prefix] == b.body[:prefix]
@@ -199,8 +201,9 @@ func (v *visitor) findRedirect(ctx context.Context, home page) page {
 	return page{}
 }
 
-// findVirtualHosts checks whether the target serves other content under the machine's own names.
-// Visitors cannot select those, but a server that has a public site too can confuse the two.
+// findVirtualHosts checks whether the target serves different content for the machine's own host
+// names. Visitors cannot send those names, but a server that also hosts a public site can confuse
+// the two sites.
 func (r *run) findVirtualHosts(ctx context.Context, name string, s proxy.Service, home page) (results []Result) {
 	own := s.SpoofHost
 	for _, host := range append([]string{"localhost"}, r.cfg.Hostnames()...) {
