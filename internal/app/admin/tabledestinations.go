@@ -1,7 +1,8 @@
 package admin
 
-// These metrics cover each Destination of a cluster, the first as "default". Frontend and balancer
-// metrics without the label describe the first Destination.
+// These metrics are reported for each Destination of a cluster; the first Destination is labelled
+// "default". Frontend and balancer metrics without a "destination" label describe only the first
+// Destination.
 
 var frontendDestinationMetrics = []Metric{
 	gauge("onelease_frontend_destination_ready", "1 while the frontend serves the Destination.", "destination"),

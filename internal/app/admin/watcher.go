@@ -82,7 +82,7 @@ func (o *Watcher) Close() {
 	o.done.Wait()
 }
 
-// tick takes Snapshots until Close, with longer pauses if they take long.
+// tick takes Snapshots until Close is called. The interval grows if Snapshots are slow.
 func (o *Watcher) tick() {
 	for {
 		start := time.Now()
@@ -154,11 +154,11 @@ func (o *Watcher) noteLocked(s *Snapshot, now time.Time) *Snapshot {
 
 // faultTimes records when each current failure began.
 type faultTimes struct {
-	checks map[string]time.Time // by name
-	ready  *time.Time           // nil if the node is ready
+	checks        map[string]time.Time // by name
+	notReadySince *time.Time           // when the node stopped being ready; nil while it is ready
 }
 
-// note adds these times to s, and forgets the failures that have cleared.
+// note records in s when each of its failures began, and forgets the failures that have cleared.
 func (l *faultTimes) note(s *Snapshot) {
 	before := l.checks
 	l.checks = map[string]time.Time{}
@@ -175,10 +175,10 @@ func (l *faultTimes) note(s *Snapshot) {
 	}
 	switch {
 	case s.Ready():
-		l.ready = nil
-	case l.ready == nil:
+		l.notReadySince = nil
+	case l.notReadySince == nil:
 		since := s.at
-		l.ready = &since
+		l.notReadySince = &since
 	}
-	s.notReadySince = l.ready
+	s.notReadySince = l.notReadySince
 }

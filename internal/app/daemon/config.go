@@ -41,9 +41,10 @@ type Config struct {
 	Standby     bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
 	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
 	Advertise   string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
-	// Hosts resolve host names for the services. A backend has no router to fetch subscriptions with.
+	// Hosts are hosts.txt files that resolve host names for the services. Subscriptions are not
+	// supported, because a backend has no router to fetch them through.
 	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
-	// Plugins is the directory of the catalog of plugins.
+	// Plugins is the plugin catalog's directory.
 	Plugins string `toml:"plugins" value:"directory" example:"/var/lib/onelease/plugins" comment:"directory of registered plugins: by default the catalog of onelease plugin"`
 	// DrainLimit is how long streams may continue during a shutdown; 5 min by default.
 	DrainLimit backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long streams may continue after SIGTERM"`
@@ -133,8 +134,8 @@ func CompleteServices(all []Service, plugins bool) error {
 	return nil
 }
 
-// settingsError annotates an error in a service's settings with the key that it concerns: one of
-// the settings, or the key that names their file.
+// settingsError annotates an error in a service's settings with its configuration key. That is
+// either the invalid setting, or settings-file if the error is in that file.
 func settingsError(err error, i int, s *Service) error {
 	if errors.Is(err, errFile) || s.SettingsFile != "" && len(s.Settings) == 0 {
 		// Line numbers in the text refer to the settings file, not to the configuration.
@@ -176,7 +177,7 @@ func (s *Service) checkSettings() error {
 	if err := s.checkFile(); err != nil {
 		return err
 	}
-	settings, err := s.edit("")
+	settings, err := s.mergeSettings("")
 	if err != nil {
 		return err
 	}

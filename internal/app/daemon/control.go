@@ -89,8 +89,8 @@ func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	return mux
 }
 
-// A problem is the response to a failed request.
-type problem struct {
+// An errorResponse is the response to a failed request.
+type errorResponse struct {
 	Error string `json:"error"`
 }
 
@@ -102,9 +102,9 @@ func Answer(w http.ResponseWriter, v any, err error) {
 	code := http.StatusOK
 	switch {
 	case errors.Is(err, errUnknownService):
-		code, v = http.StatusNotFound, problem{err.Error()}
+		code, v = http.StatusNotFound, errorResponse{err.Error()}
 	case err != nil:
-		code, v = http.StatusConflict, problem{err.Error()}
+		code, v = http.StatusConflict, errorResponse{err.Error()}
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
@@ -164,15 +164,15 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 		return fmt.Errorf("query the backend: %w", err)
 	}
 	defer response.Body.Close()
-	return read(response, into)
+	return decodeResponse(response, into)
 }
 
-func read(response *http.Response, into any) error {
+func decodeResponse(response *http.Response, into any) error {
 	decoder := json.NewDecoder(io.LimitReader(response.Body, maxResponse))
 	if response.StatusCode == http.StatusOK {
 		return decoder.Decode(into)
 	}
-	var p problem
+	var p errorResponse
 	if err := decoder.Decode(&p); err != nil || p.Error == "" {
 		if response.StatusCode == http.StatusNotFound {
 			return errors.New("the process does not support this command: it has another role, or is from an earlier release")

@@ -56,7 +56,7 @@ func New(c Config) (*Daemon, error) {
 		return nil, err
 	}
 	d := &Daemon{cfg: c, log: c.Logger, since: time.Now()}
-	if err := d.describe(); err != nil {
+	if err := d.buildSpec(); err != nil {
 		return nil, err
 	}
 	if err := d.prepare(); err != nil {
@@ -140,11 +140,12 @@ func (d *Daemon) frontends() (names []string) {
 	return names
 }
 
-// stopMargin is how much longer than its services a site may take to stop.
+// stopMargin is added to the DrainLimit to get the timeout for stopping the site.
 const stopMargin = 20 * time.Second
 
-// describe translates the configuration into a site.Spec, and reads the files that it names.
-func (d *Daemon) describe() error {
+// buildSpec translates the configuration into a site.Spec, and reads the files that the
+// configuration names.
+func (d *Daemon) buildSpec() error {
 	c := d.cfg
 	d.spec = site.Spec{Visitors: site.Visitors(c.Visitors), Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
 	if d.spec.Backends = []site.Backend{{}}; len(c.Frontends) > 0 {
@@ -153,7 +154,7 @@ func (d *Daemon) describe() error {
 	for _, f := range c.Frontends {
 		d.spec.Frontends = append(d.spec.Frontends, backend.Frontend{Name: f.Name, Addr: f.Address})
 	}
-	if err := d.identify(); err != nil {
+	if err := d.loadIdentity(); err != nil {
 		return err
 	}
 	for _, r := range c.OwnRouters {
@@ -182,8 +183,8 @@ func (c *Config) checkSAM() error {
 	return nil
 }
 
-// identify reads the Destination's keys, or the backend's directory.
-func (d *Daemon) identify() (err error) {
+// loadIdentity reads the Destination's keys, or the backend's directory.
+func (d *Daemon) loadIdentity() (err error) {
 	c := d.cfg
 	if c.Dir == "" {
 		if d.spec.Keys, err = i2p.ReadKeyFile(c.Keys); err != nil {
@@ -263,8 +264,8 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	}
 }
 
-// result returns the result of Run after serve has returned. A service that used all of the Limit
-// has closed the remaining streams.
+// result returns the result of Run after serve has returned. If the Limit was reached, the services
+// have closed their remaining streams, so the result includes ErrCut.
 func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
 	select {
 	case <-atLimit:

@@ -11,7 +11,8 @@ import (
 
 const healthInterval = 200 * time.Millisecond
 
-// reportHealth keeps reporting the first failed service, since all of a visitor's streams go to one
+// reportHealth periodically reports the error of the first failed service as the health of the
+// whole backend. One failed service is enough, because all of a visitor's streams go to the same
 // backend.
 func (set *Set) reportHealth(ctx context.Context, node backend.Node) {
 	for retry.Sleep(ctx, healthInterval) {
@@ -34,7 +35,7 @@ func (u *unit) health() error {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.problem
+	return u.healthErr
 }
 
 // A healthNode is the Node of a built-in service, and receives its health reports.
@@ -47,7 +48,7 @@ type healthNode struct {
 func (n healthNode) ReportHealth(err error) {
 	n.unit.mu.Lock()
 	defer n.unit.mu.Unlock()
-	n.unit.problem = err
+	n.unit.healthErr = err
 }
 
 // HasFailover implements the method that backend.HasFailover calls.

@@ -23,7 +23,7 @@ func (c *Config) checkOwnRouters() error {
 }
 
 // checkOwner adds the checks of a backend on Onelease routers. The backend is ready if it is a
-// standby for another one, or can serve new visitors.
+// standby for another backend, or if it can serve new visitors.
 func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	if own.StandsBy {
 		state := "is a standby"
@@ -68,7 +68,8 @@ func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 		case r.Suspected:
 			s.Advise("serving "+r.Name, false, "", "the router is connected but unresponsive")
 		default:
-			// Serving outlasts the last lease, which is harmless only while others serve.
+			// Serving stays true after the router's last lease has gone. That is harmless only
+			// while other routers keep the site reachable.
 			serving := r.Serving && (len(r.Leases) > 0 || own.Unreachable == nil)
 			s.Advise("serving "+r.Name, serving, "the router has tunnels", "the router has no tunnels for this Destination: see the router's status")
 		}

@@ -21,15 +21,15 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// A Set runs the services of a Destination, plugins and built-in ones, concurrently. It is a
-// backend.Service. servicesreload.go changes them while they run.
+// A Set runs a Destination's plugins and built-in services concurrently. It implements
+// backend.Service. The code that changes the services while they run is in servicesreload.go.
 type Set struct {
 	log    *slog.Logger
-	config Config // Plugins and DrainLimit
+	config Config // only Plugins and DrainLimit are used
 	ports  portTable
 
-	// changing is held while services are started, replaced or removed. It is taken before mu.
-	changing sync.Mutex
+	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
+	changeMu sync.Mutex
 	group    *group // nil before Serve
 	stopped  bool   // Serve has returned, or is about to
 
@@ -39,7 +39,7 @@ type Set struct {
 	stopErr error   // errors of services that did not stop cleanly
 }
 
-// A group is one call of Serve.
+// A group holds the state of one call of Serve.
 type group struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
@@ -98,7 +98,8 @@ func makeTemp() (string, error) {
 	return os.MkdirTemp("/tmp", "onelease-backend-")
 }
 
-// Close removes the files of the Set. Its services have returned, or the process is about to exit.
+// Close removes the Set's temporary files. It must be called only after the services have returned,
+// or when the process is about to exit.
 func (set *Set) Close() {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -111,12 +112,12 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	g := &group{node: node, exited: make(chan struct{}, 1)}
 	g.ctx, g.cancel = context.WithCancelCause(ctx)
 	defer g.cancel(nil)
-	set.changing.Lock()
+	set.changeMu.Lock()
 	set.group = g
 	for _, u := range set.current() {
 		set.start(u)
 	}
-	set.changing.Unlock()
+	set.changeMu.Unlock()
 	go set.reportHealth(g.ctx, node)
 	for !set.finish() {
 		<-g.exited
@@ -126,15 +127,16 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	return g.err
 }
 
-// finish reports whether no service runs, and then prevents new ones.
+// finish reports whether all services have returned. If they have, it marks the Set as stopped, so
+// that no new service starts.
 func (set *Set) finish() bool {
-	set.changing.Lock()
-	defer set.changing.Unlock()
+	set.changeMu.Lock()
+	defer set.changeMu.Unlock()
 	set.stopped = set.group.running.Load() == 0
 	return set.stopped
 }
 
-// start runs a service. The caller holds set.changing.
+// start runs a service. The caller must hold set.changeMu.
 func (set *Set) start(u *unit) {
 	g := set.group
 	ctx, stop := context.WithCancelCause(g.ctx)
@@ -215,18 +217,18 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 
 var _ backend.Service = (*Set)(nil)
 
-// errBuiltin is why "onelease plugin reload" refuses a service.
+// errBuiltin is returned when "onelease plugin reload" names a built-in service.
 var errBuiltin = errors.New("built-in services have no process to reload: SIGHUP applies changed settings without a restart")
 
 // A unit is one service of a Set.
 type unit struct {
-	Service                   // mu guards its Settings and SettingsFile
-	catalog  *catalog.Catalog // nil unless the plugin is from a catalog
-	serve    backend.Service
-	plugin   *plugin.Supervisor // nil for a built-in service
-	finished atomic.Bool        // the service returned without an error
-	replaces bool               // the service was added by a reload
-	released bool               // the service may not open more ports; guarded by portTable.mu
+	Service                        // mu guards its Settings and SettingsFile
+	catalog       *catalog.Catalog // nil unless the plugin is from a catalog
+	serve         backend.Service
+	plugin        *plugin.Supervisor // nil for a built-in service
+	finished      atomic.Bool        // the service returned without an error
+	addedByReload bool               // the service may be replacing one that still holds its ports
+	released      bool               // the service may not open more ports; guarded by portTable.mu
 
 	// Set.start sets these. err is the result once done is closed.
 	stop context.CancelCauseFunc
@@ -236,8 +238,8 @@ type unit struct {
 	mu sync.Mutex
 	// active is the fingerprint of the running program and settings.
 	active string
-	// problem is the error that a built-in service reports, or nil.
-	problem error
+	// healthErr is the error that a built-in service has reported, or nil.
+	healthErr error
 }
 
 // newUnit prepares a service. It creates plugin sockets in the directory temp.
@@ -247,7 +249,7 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 		return u, u.initBuiltin()
 	}
 	cfg := plugin.Config{
-		Name: s.Name, Path: s.Path, Edit: func(text string) (string, error) { s := u.snapshot(); return s.edit(text) }, MustStart: true,
+		Name: s.Name, Path: s.Path, Edit: func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) }, MustStart: true,
 		DrainLimit: time.Duration(c.DrainLimit), TempDir: temp,
 	}
 	if s.Plugin != "" {
@@ -282,7 +284,7 @@ func (u *unit) snapshot() Service {
 }
 
 func (u *unit) initBuiltin() error {
-	settings, err := u.Service.edit("")
+	settings, err := u.Service.mergeSettings("")
 	if err != nil {
 		return err
 	}
@@ -293,9 +295,9 @@ func (u *unit) initBuiltin() error {
 	return nil
 }
 
-// edit returns the service's settings: those of its file, or else the given ones, overridden by its
-// Settings.
-func (s *Service) edit(settings string) (string, error) {
+// mergeSettings returns the service's effective settings. It starts from the settings file or, if
+// there is none, from the settings argument, and overrides them with s.Settings.
+func (s *Service) mergeSettings(settings string) (string, error) {
 	if s.SettingsFile != "" {
 		text, err := s.readFile()
 		if err != nil {
@@ -325,7 +327,7 @@ func (s *Service) readFile() (string, error) {
 // differs from u.active, the service has changed.
 func (u *unit) fingerprint(s *Service) (string, error) {
 	if u.plugin == nil {
-		settings, err := s.edit("")
+		settings, err := s.mergeSettings("")
 		return settings + fileContents(u.Builtin, settings), err
 	}
 	if u.catalog == nil {
@@ -333,7 +335,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		settings, err := s.edit("")
+		settings, err := s.mergeSettings("")
 		return sum + settings, err
 	}
 	entry, err := u.catalog.Info(u.Plugin)
@@ -344,7 +346,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	settings, err = s.edit(settings)
+	settings, err = s.mergeSettings(settings)
 	return fmt.Sprint(entry.SHA256, entry.NoTLS, entry.Limits, settings), err
 }
 
@@ -367,7 +369,8 @@ func (u *unit) reload(ctx context.Context) error {
 	return nil
 }
 
-// changed reports whether a reload with the settings of s would start anything new.
+// changed reports whether the program, or the settings in s, differ from those that u is running
+// with.
 func (u *unit) changed(s *Service) (bool, error) {
 	next, err := u.fingerprint(s)
 	u.mu.Lock()

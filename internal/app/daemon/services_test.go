@@ -63,14 +63,14 @@ func TestChanged(t *testing.T) {
 // unchanged without them.
 func TestEdit(t *testing.T) {
 	s := Service{Name: "site"}
-	if got, err := s.edit("# mine\nport = 1\n"); got != "# mine\nport = 1\n" || err != nil {
+	if got, err := s.mergeSettings("# mine\nport = 1\n"); got != "# mine\nport = 1\n" || err != nil {
 		t.Errorf("edit without overrides = %q, %v; want the text unchanged", got, err)
 	}
 	s.Settings = tomlconf.Table{"port": int64(2)}
-	if got, err := s.edit("# mine\nport = 1\nroot = '/srv'\n"); !strings.Contains(got, "port = 2") || !strings.Contains(got, "root = '/srv'") || err != nil {
+	if got, err := s.mergeSettings("# mine\nport = 1\nroot = '/srv'\n"); !strings.Contains(got, "port = 2") || !strings.Contains(got, "root = '/srv'") || err != nil {
 		t.Errorf("edit = %q, %v; want port overridden and root kept", got, err)
 	}
-	if _, err := s.edit("port = "); err == nil || !strings.Contains(err.Error(), "service site: line 1") {
+	if _, err := s.mergeSettings("port = "); err == nil || !strings.Contains(err.Error(), "service site: line 1") {
 		t.Errorf("edit of invalid TOML: error = %v, want the service and line", err)
 	}
 }

@@ -26,7 +26,7 @@ func (s *Service) Describe() (d Description, err error) {
 	d = Description{Name: s.Called(), Builtin: s.Builtin}
 	d.WorkDir, _ = filepath.Abs(".")
 	if s.Builtin != "" {
-		d.Settings, err = s.edit("")
+		d.Settings, err = s.mergeSettings("")
 	}
 	return d, err
 }

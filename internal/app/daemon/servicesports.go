@@ -19,7 +19,7 @@ import (
 // A claim is a port that a built-in service will open.
 type claim struct {
 	port     uint16
-	datagram string // the kind; empty for streams
+	datagram string // the datagram kind; empty for streams
 }
 
 // claims returns the ports of a built-in service. It returns none for a plugin.
@@ -76,14 +76,16 @@ func checkServicePorts(all []Service) error {
 	return checkPorts(units)
 }
 
-// A portTable keeps the stream ports of built-in services open while one replaces another. If a port
-// closed even briefly, its visitors would be refused, or would reach the service on port 0.
+// A portTable keeps the stream ports of built-in services open while one service replaces another.
+// If a port closed even briefly, its visitors would be refused, or would reach the service on port
+// 0.
 type portTable struct {
 	mu    sync.Mutex
 	ports map[uint16]*port
 }
 
-// A port is open for as long as it has holders: one, or two during a reload.
+// A port is a listener that stays open while any service holds it. It has one holder, or two during
+// a reload.
 type port struct {
 	net.Listener
 	conns   chan net.Conn // closed when the Listener is
@@ -226,7 +228,8 @@ func (n builtinNode) Listen(port uint16) (net.Listener, error) {
 	return n.ports.listen(n.Node, port, n.unit)
 }
 
-// A replaced service closes its datagram ports just after its successor has started.
+// A replaced service closes its datagram ports just after its successor has started. The successor
+// therefore retries every handoverPollInterval, for up to handoverTimeout.
 const (
 	handoverTimeout      = 5 * time.Second
 	handoverPollInterval = 5 * time.Millisecond
@@ -235,7 +238,7 @@ const (
 func (n builtinNode) ListenPacket(kind backend.Kind, port uint16) (net.PacketConn, error) {
 	for start := time.Now(); ; time.Sleep(handoverPollInterval) {
 		conn, err := n.Node.ListenPacket(kind, port)
-		if !n.unit.replaces || !errors.Is(err, backend.ErrPortInUse) || time.Since(start) > handoverTimeout {
+		if !n.unit.addedByReload || !errors.Is(err, backend.ErrPortInUse) || time.Since(start) > handoverTimeout {
 			return conn, err
 		}
 	}

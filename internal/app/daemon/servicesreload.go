@@ -64,16 +64,16 @@ var errStopping = errors.New("the services are stopping")
 
 // Plan compares next, which has been completed, with the running services. It changes nothing.
 func (set *Set) Plan(next []Service) (*Change, error) {
-	set.changing.Lock()
+	set.changeMu.Lock()
 	c := &Change{set: set}
 	for i, s := range next {
 		if err := c.plan(s); err != nil {
-			set.changing.Unlock()
+			set.changeMu.Unlock()
 			return nil, settingsError(err, i, &s)
 		}
 	}
 	if err := checkPorts(c.next); err != nil {
-		set.changing.Unlock()
+		set.changeMu.Unlock()
 		return nil, err
 	}
 	return c, nil
@@ -99,7 +99,7 @@ func (c *Change) plan(s Service) error {
 	}
 	u, err := c.set.newUnit(s)
 	if err == nil {
-		u.replaces = true
+		u.addedByReload = true
 		c.next, c.added = append(c.next, u), append(c.added, u)
 	}
 	return err
@@ -170,7 +170,7 @@ func (r pluginChange) apply(ctx context.Context) error {
 
 // Abort undoes Prepare.
 func (c *Change) Abort(ctx context.Context) error {
-	defer c.set.changing.Unlock()
+	defer c.set.changeMu.Unlock()
 	for _, u := range c.added {
 		c.set.retire(u)
 	}
@@ -187,7 +187,7 @@ func (c *Change) Abort(ctx context.Context) error {
 // continue until the drain limit expires.
 func (c *Change) Commit() {
 	set := c.set
-	defer set.changing.Unlock()
+	defer set.changeMu.Unlock()
 	set.mu.Lock()
 	old := set.units
 	set.units = c.next

@@ -186,8 +186,8 @@ func (u *unit) status() ServiceStatus {
 	if u.plugin == nil {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		if u.problem != nil {
-			s.Error = u.problem.Error()
+		if u.healthErr != nil {
+			s.Error = u.healthErr.Error()
 		}
 		return s
 	}

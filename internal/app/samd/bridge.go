@@ -163,11 +163,11 @@ func (b *Bridge) UDPAddr() string {
 
 // Run serves until ctx is canceled, which is not an error. It may be called only once.
 func (b *Bridge) Run(ctx context.Context) error {
-	var renewing sync.WaitGroup
-	defer renewing.Wait()
+	var renewal sync.WaitGroup
+	defer renewal.Wait()
 	renew, stop := context.WithCancel(ctx)
 	defer stop()
-	renewing.Go(func() { b.keepRenewed(renew) })
+	renewal.Go(func() { b.keepRenewed(renew) })
 	unwatch := b.admin.Serve(b.Watch)
 	err := b.bridge.Run(ctx)
 	unwatch()

@@ -56,15 +56,16 @@ type Config struct {
 	// Apart makes the sessions of this bridge reach each other through the network, as they reach
 	// others, instead of within the process.
 	Apart bool `toml:"apart" default:"false" comment:"sessions of this bridge reach each other through the network, not within the process"`
-	// MaxSessions limits the number of Destinations, and MaxSessionsPerUser those of one user; if 0
-	// it equals MaxSessions. MaxConnections limits client connections, including streams, and
-	// MaxStreams the streams of one session. Zero means the default.
+	// MaxSessions limits the total number of Destinations. MaxSessionsPerUser limits the
+	// Destinations of one user, and defaults to MaxSessions. MaxConnections limits client
+	// connections, including streams. MaxStreams limits the streams of one session. Zero means the
+	// default.
 	MaxSessions        int `toml:"max-sessions" default:"1000" comment:"maximum number of sessions"`
 	MaxSessionsPerUser int `toml:"max-sessions-per-user" example:"10" comment:"maximum sessions per user; max-sessions by default"`
 	MaxConnections     int `toml:"max-connections" default:"16384" comment:"maximum client connections, including streams"`
 	MaxStreams         int `toml:"max-streams" default:"4096" comment:"maximum streams per session"`
-	// Dir is the directory with the certificate of a guest of the Frontends' cluster. Balancers, if
-	// set, replace the addresses stored in Dir.
+	// Dir is a guest directory, which holds the certificate for the cluster that the Frontends
+	// belong to. Balancers, if set, replace the addresses stored in Dir.
 	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"guest directory for the frontends' cluster, created by onelease cluster join"`
 	Balancers []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those recorded in dir"`
 	// Address configures monitoring.

@@ -81,7 +81,8 @@ func measureBalancer(snap *admin.Snapshot, s cluster.Status) {
 func MeasureLeader(snap *admin.Snapshot, s *controlpb.Status) { measureLeader(snap, s, nil) }
 
 func measureLeader(snap *admin.Snapshot, s *controlpb.Status, added []cluster.DestinationStatus) {
-	// Alerts that predate added Destinations must fire for those too.
+	// onelease_balancer_reachable covers all Destinations, so that alerts written for a single
+	// Destination also fire for added ones.
 	unreachable := slices.ContainsFunc(added, func(d cluster.DestinationStatus) bool { return d.Working.GetUnreachable() != "" })
 	admin.Measure(snap, "onelease_balancer_publishes_total", s.GetPublishes())
 	admin.MeasureIf(snap, "onelease_balancer_reachable", s.GetUnreachable() == "" && !unreachable)
@@ -169,7 +170,7 @@ func checkLeaseSet(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 		return
 	}
 	expires := time.Unix(m.GetExpires(), 0)
-	snap.Advise("leaseset", now.Before(expires), fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), left(expires, now)),
+	snap.Advise("leaseset", now.Before(expires), fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), timeLeft(expires, now)),
 		"the published LeaseSet has expired, and no new one could be signed")
 }
 
@@ -186,8 +187,8 @@ func unsignedReason(frontends []*controlpb.FrontendStatus) string {
 	return "one is due within half a minute"
 }
 
-// checkPublication checks that each publisher's router holds the last LeaseSet. No router reports
-// whether it has published it.
+// checkPublication checks that each publisher's router has installed the last LeaseSet. Routers do
+// not report whether they have published it.
 func checkPublication(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	p := s.GetPublication()
 	if p == nil {

@@ -21,14 +21,16 @@ type ClusterStatus struct {
 	LeaseSet      *LeaseSet    `json:"leaseset"`    // null if this leader has signed none
 	Publication   *Publication `json:"publication"` // of that LeaseSet; null if there is none
 	NetDB         *NetDB       `json:"netdb"`       // null before the first lookup
-	// RefugeUntil is until when a standby router, if one has tunnels, is listed instead of the
-	// members. It is null unless a member was lost recently.
+	// RefugeUntil is the time until which the published LeaseSet lists a standby router instead of
+	// the members, provided that a standby router has tunnels. It is null unless a member was lost
+	// recently.
 	RefugeUntil *time.Time        `json:"refuge_until"`
 	Frontends   []ClusterFrontend `json:"frontends"`
 	Backends    []ClusterBackend  `json:"backends"`    // only backends with names
 	Owner       string            `json:"owner"`       // the backend with the sessions on Onelease routers, or empty
 	Unreachable string            `json:"unreachable"` // why new visitors cannot be served; empty if they can
-	// Checks omit the times of failures, which the leader's own /readyz includes.
+	// Checks are the results of LeaderChecks. Unlike the leader's /readyz, they do not say when a
+	// failure began.
 	Checks []CheckResult `json:"checks"`
 	// Destinations are the added Destinations. All other fields except Checks describe the first.
 	Destinations []DestinationSummary `json:"destinations,omitempty"`
@@ -56,8 +58,8 @@ type LeaseSet struct {
 // A Publication describes the progress of publishing the last LeaseSet.
 type Publication struct {
 	At         time.Time  `json:"at"`         // when it was sent to the publishers
-	Publishers []string   `json:"publishers"` // those that are connected with a working router
-	GivenTo    []string   `json:"given_to"`   // frontends whose routers hold it
+	Publishers []string   `json:"publishers"` // publishers that are connected and have a working router
+	GivenTo    []string   `json:"given_to"`   // frontends whose routers have installed the LeaseSet
 	Given      *time.Time `json:"given"`      // when the first router installed it; null if none has
 }
 
@@ -93,8 +95,8 @@ type ClusterFrontend struct {
 	Pools        *Pools         `json:"pools,omitempty"` // only for an Onelease router
 }
 
-// Pools are the sizes of a router's fast tier and tunnel pools, and the results of the builds whose
-// hops this leader selected.
+// Pools holds the sizes of a router's fast tier and tunnel pools, and counts the tunnel builds for
+// which this leader selected the hops.
 type Pools struct {
 	FastPeers    uint32 `json:"fast_peers"`
 	Inbound      uint32 `json:"inbound"`

@@ -37,7 +37,7 @@ type FrontendStatus struct {
 	PacketsOut  uint64     `json:"packets_out"`
 	Dropped     uint64     `json:"dropped"`
 	Orphaned    uint64     `json:"orphaned"`             // packets dropped because their stream's backend is not attached
-	Unserved    uint64     `json:"unserved"`             // new streams dropped because no backend accepted any
+	Unserved    uint64     `json:"unserved"`             // new streams dropped because no backend was accepting streams
 	Guests      *int       `json:"guests"`               // null if guests are not accepted
 	OwnRouter   bool       `json:"own_router,omitempty"` // the router is an Onelease router
 	Owner       string     `json:"owner,omitempty"`      // the backend that may use the router
@@ -45,14 +45,14 @@ type FrontendStatus struct {
 	Destinations []AddedFrontend `json:"destinations,omitempty"`
 }
 
-// A Backend is one of several that share the Destination.
+// A Backend is the status of one of several backends that share the Destination.
 type Backend struct {
 	Name    string `json:"name"`
 	Weight  int    `json:"weight"` // its share of new visitors; 0 means none
 	Standby bool   `json:"standby"`
-	Quiet   bool   `json:"quiet"` // it is silent, and gets no new visitors unless all backends are
+	Quiet   bool   `json:"quiet"` // the backend is silent; it gets new visitors only if all backends are silent
 	Begun   uint64 `json:"begun"` // streams assigned to it
-	// Unhealthy means that it reports a failed service.
+	// Unhealthy means that the backend reports a failed service.
 	Unhealthy bool `json:"unhealthy"`
 }
 
@@ -108,8 +108,9 @@ func OutOfService(end time.Time) string {
 	return "taken out of service, until " + end.UTC().Format(time.RFC3339)
 }
 
-// checkFrontend adds the checks of a frontend, which is ready while its router serves. The balancer
-// check is advisory, because a frontend keeps serving for minutes without one.
+// checkFrontend adds the checks of a frontend, which is ready while its router serves the
+// Destination. The balancer check is advisory, because a frontend keeps serving for minutes without
+// a balancer.
 func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 	snap.Need("router", s.RouterUp, "session held", "no session: "+orElse(s.RouterError, "still connecting"))
 	own := s.Mode == frontend.ModeOwnRouter
@@ -123,8 +124,8 @@ func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 		snap.Need("leaseset", false, "", "the router has none in this session yet")
 	default:
 		valid := now.Before(s.Expires)
-		snap.Brief = fmt.Sprintf("inbound tunnels: %d, LeaseSet expires in %s", len(s.Pool), left(s.Expires, now))
-		snap.Need("leaseset", valid, fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, left(s.Expires, now)),
+		snap.Brief = fmt.Sprintf("inbound tunnels: %d, LeaseSet expires in %s", len(s.Pool), timeLeft(s.Expires, now))
+		snap.Need("leaseset", valid, fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, timeLeft(s.Expires, now)),
 			fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq))
 	}
 	snap.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
@@ -159,8 +160,8 @@ func measureFrontend(snap *admin.Snapshot, s frontend.Status) {
 	admin.MeasureTime(snap, "onelease_frontend_leaseset_expires_timestamp_seconds", s.Expires)
 }
 
-// left formats the time remaining until a deadline.
-func left(until, now time.Time) string { return until.Sub(now).Round(time.Second).String() }
+// timeLeft formats the time remaining until a deadline.
+func timeLeft(until, now time.Time) string { return until.Sub(now).Round(time.Second).String() }
 
 func orElse(text, otherwise string) string {
 	if text == "" {

@@ -1,13 +1,13 @@
-// Package webconsole reads two pages of i2pd's web console. One lists the LeaseSets in its netDB; a
-// floodfill's are the only LeaseSets that a stock router shows with their leases. The other lists
-// the Destinations that the router hosts apart from those of I2CP clients.
+// Package webconsole reads two pages of i2pd's web console. The first lists the LeaseSets in the
+// router's netDB; a stock router shows leases only there, and only if it is a floodfill. The second
+// lists the Destinations that the router hosts, except those of I2CP clients.
 //
 //	page, err := webconsole.Get(ctx, "127.0.0.1:7070", time.Local)
 //	ls, ok := page.LeaseSets[hash]
 //	hosted, err := webconsole.GetHosted(ctx, "127.0.0.1:7070")
 //
-// It supports only i2pd, in English. Hashes are plain arrays rather than package i2p's type,
-// because tests use them as an independent reference for the project's own results.
+// The package supports only i2pd's English console. Hashes are plain arrays rather than i2p.Hash,
+// because tests use this package as an independent reference for the project's own results.
 package webconsole
 
 import (
@@ -67,8 +67,8 @@ var (
 	countLine = regexp.MustCompile(`^<b>Non Expired Leases: (\d+)</b><br>$`)
 )
 
-// notFloodfill matches the text after the heading with which 2.45.1 and 2.58 report that they are
-// not floodfills.
+// notFloodfill matches the text that i2pd 2.45.1 and 2.58 print after the heading if the router is
+// not a floodfill.
 var notFloodfill = regexp.MustCompile(`^[^<]*(not floodfill|floodfill mode is disabled)`)
 
 // Parse parses the LeaseSets page of a router whose times are in zone. The error is ErrPage.
@@ -102,7 +102,7 @@ func parseLeaseSet(div string, zone *time.Location) (LeaseSet, error) {
 	for line := range strings.Lines(div) {
 		line = strings.TrimSpace(line)
 		if m := countLine.FindStringSubmatch(line); m != nil {
-			announced, _ = strconv.Atoi(m[1]) // digits
+			announced, _ = strconv.Atoi(m[1]) // the pattern matches only digits
 		} else if m := fieldLine.FindStringSubmatch(line); m != nil {
 			if err := ls.set(m[1], m[2], zone); err != nil {
 				return LeaseSet{}, fmt.Errorf("%s: %w", m[1], err)
@@ -157,7 +157,8 @@ func decodeHash(hash *[32]byte, decode func(string) ([]byte, error), text string
 // maxPage bounds a page of the webconsole, in bytes.
 const maxPage = 16 << 20
 
-// ErrAsks means that the web console requires a password, or another host name.
+// ErrAsks means that the web console denied access, because it requires a password or a different
+// Host header.
 var ErrAsks = errors.New("access to the webconsole is restricted")
 
 // Get fetches and parses the LeaseSets page of the web console at addr, "host:port". The router's
@@ -207,8 +208,8 @@ func fetch(ctx context.Context, addr, page string) (string, error) {
 	return string(body), nil
 }
 
-// Hosted is the set of hashes of the Destinations that a router hosts itself, or for SAM or BOB
-// programs: those of tunnels.conf, its proxies and sessions. It excludes the Destinations of I2CP
+// Hosted is a set of Destination hashes. It contains the Destinations that a router hosts for
+// tunnels.conf, for its proxies, and for SAM or BOB sessions. It excludes the Destinations of I2CP
 // clients.
 type Hosted map[[32]byte]bool
 
