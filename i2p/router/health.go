@@ -10,7 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
-// A Problem is a condition that the router cannot fix by itself. It disappears with its cause.
+// A Problem is a condition that the router cannot fix by itself. It is cleared when its cause
+// disappears.
 type Problem struct {
 	Kind ProblemKind
 	// Text states the cause and the fix.

@@ -161,7 +161,7 @@ func (r *Router) listenUDP(early bool) (conns []ssu2.PacketConn, err error) {
 
 // interfaceMTU returns the MTU of the interface with an address, or 0.
 func interfaceMTU(ip netip.Addr) int {
-	interfaces, _ := net.Interfaces() // a sandbox may hide them
+	interfaces, _ := net.Interfaces() // a sandbox may hide the interfaces
 	for _, i := range interfaces {
 		addresses, _ := i.Addrs()
 		for _, a := range addresses {
