@@ -91,7 +91,7 @@ reset by the limit or a second signal; 2 invalid usage.`,
 	return cmd
 }
 
-// serve runs d until it has drained after the first signal, or until the second.
+// serve runs d. The first SIGINT or SIGTERM drains d, and the second stops it immediately.
 func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Config) error {
 	abort, stop := onSecondSignal()
 	defer stop()
@@ -353,7 +353,7 @@ type backendView daemon.Status
 func (v backendView) text(w io.Writer) {
 	fmt.Fprintf(w, "%s, process %d for %s, %s\n", v.Destination, v.PID, span(time.Since(v.Since)), either(v.Draining, "DRAINING", "running"))
 	if v.Name != "" {
-		fmt.Fprintf(w, "backend %s, %s%s\n", v.Name, v.part(), either(v.Standby, ", on standby", ""))
+		fmt.Fprintf(w, "backend %s, %s%s\n", v.Name, v.roleText(), either(v.Standby, ", on standby", ""))
 	}
 	fmt.Fprintf(w, "%d streams open, %d visitors known, %d moved to another frontend so far\n", v.Streams, v.Remotes, v.Moved)
 	v.lossText(w)
@@ -383,8 +383,8 @@ func (v backendView) text(w io.Writer) {
 	}
 }
 
-// part describes the backend's role and its share of the visitors.
-func (v backendView) part() string {
+// roleText describes the backend's role and its share of the visitors.
+func (v backendView) roleText() string {
 	switch {
 	case v.Owner == "":
 		return fmt.Sprintf("weight %d", v.Weight)

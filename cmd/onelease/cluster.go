@@ -60,7 +60,7 @@ type accessFlags struct {
 	balancers []string
 	timeout   time.Duration
 
-	destination string // see addDestination
+	destination string // value of --destination; see addDestination
 }
 
 func (a *accessFlags) add(cmd *cobra.Command) {
@@ -133,8 +133,8 @@ func (a *accessFlags) withLeader(cmd *cobra.Command, identity func(context.Conte
 	return nil
 }
 
-// upkeep renews an operator's certificate and stores the current addresses of the balancers, as
-// other nodes do while they run. If that fails, the next command retries.
+// upkeep renews an operator's certificate and stores the balancers' current addresses. Other nodes
+// do this in the background while they run. If it fails, the next command retries.
 func upkeep(ctx context.Context, client *cluster.Client) {
 	if client.Credentials().Credentials().Identity().Role == pki.Operator {
 		_ = client.Upkeep(ctx)
@@ -151,10 +151,10 @@ func (a *accessFlags) hint(err error) error {
 
 func initCommand() *cobra.Command {
 	var (
-		cfg      cluster.InitConfig
-		keys     string
-		secret   secretFlags
-		unstored bool
+		cfg          cluster.InitConfig
+		keys         string
+		secret       secretFlags
+		noStoredKeys bool
 	)
 	cmd := &cobra.Command{
 		Use:   "init --dir DIR --name NAME --address HOST:PORT --keys FILE",
@@ -186,7 +186,7 @@ signed until three balancers have a vote.`,
 			if err := cfg.Check(); err != nil {
 				return misuse(cmd, err, cluster.ErrInvalid)
 			}
-			if cfg.Secret, err = newSecret(cmd, secret, unstored); err != nil {
+			if cfg.Secret, err = newSecret(cmd, secret, noStoredKeys); err != nil {
 				return err
 			}
 			if err := cluster.Init(cfg); err != nil {
@@ -201,7 +201,7 @@ signed until three balancers have a vote.`,
 	flags.StringVar(&cfg.ID, "name", "", "the balancer's `name`: 1 to 64 of a-z 0-9 . - _")
 	flags.StringVar(&cfg.Address, "address", "", "`host:port` at which other nodes reach it")
 	flags.StringVar(&keys, "keys", "", "the Destination's private key `file`")
-	flags.BoolVar(&unstored, "no-stored-keys", false, "do not store the keys: unlock each balancer after each start")
+	flags.BoolVar(&noStoredKeys, "no-stored-keys", false, "do not store the keys: unlock each balancer after each start")
 	flags.IntVar(&cfg.Expect, "expect", 1, "number of voters to wait for before the first LeaseSet")
 	secret.add(cmd)
 	return cmd
@@ -226,14 +226,14 @@ func readKeys(path string) (*i2p.Keys, error) {
 }
 
 // newSecret returns the secret with which to encrypt the keys, or nil if they will not be stored.
-func newSecret(cmd *cobra.Command, flags secretFlags, unstored bool) (*keystore.Secret, error) {
+func newSecret(cmd *cobra.Command, flags secretFlags, noStoredKeys bool) (*keystore.Secret, error) {
 	secret, err := flags.read(cmd)
 	switch {
 	case err != nil:
 		return nil, err
-	case secret != nil && unstored:
+	case secret != nil && noStoredKeys:
 		return nil, wrongUse(cmd, errors.New("--no-stored-keys conflicts with a passphrase or identity: give one of them"))
-	case secret != nil || unstored:
+	case secret != nil || noStoredKeys:
 		return secret, nil
 	case !atTerminal():
 		return nil, wrongUse(cmd, errors.New("no passphrase for the keys, and no terminal to prompt at: give --passphrase-file, --passphrase-fd, --identity-file or --no-stored-keys"))

@@ -119,7 +119,7 @@ func readBackup(path string) (*raftstate.Backup, error) {
 	return backup, nil
 }
 
-const restored = "Restored the backup that balancer %s made at %s.\n"
+const restoredFormat = "Restored the backup that balancer %s made at %s.\n"
 
 func restore(cmd *cobra.Command, access *accessFlags, path string, backup *raftstate.Backup) error {
 	file, err := os.ReadFile(path)
@@ -133,7 +133,7 @@ func restore(cmd *cobra.Command, access *accessFlags, path string, backup *rafts
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), restored, backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"))
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), restoredFormat, backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"))
 	return err
 }
 
@@ -141,7 +141,7 @@ func restoreOffline(cmd *cobra.Command, dir string, backup *raftstate.Backup) er
 	if err := cluster.RestoreDir(dir, backup); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), restored+"Next:\n  onelease balancer --dir %s\n",
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), restoredFormat+"Next:\n  onelease balancer --dir %s\n",
 		backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"), userfile.Quote(dir))
 	return err
 }
@@ -193,8 +193,8 @@ for some minutes.`,
 	return cmd
 }
 
-// printRecovered prints the next command to run, and the flag needed by nodes that know only the
-// old address.
+// printRecovered prints the next command to run. If the balancer's address has changed, it also
+// prints the --balancer flag for nodes that know only the old address.
 func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raftstate.Member) error {
 	var names []string
 	for _, m := range members {

@@ -31,13 +31,13 @@ Destinations that share routers fail together. An observer can use this to link 
 	}, destinationAddCommand(), destinationListCommand(), destinationRemoveCommand())
 }
 
-// addDestination adds --destination. purpose completes its usage text.
+// addDestination adds the --destination flag. The purpose is appended to the flag's usage text.
 func (a *accessFlags) addDestination(cmd *cobra.Command, purpose string) {
 	cmd.Flags().StringVar(&a.destination, "destination", "", "`name` or b32 address of the Destination "+purpose)
 }
 
-// checkDestination verifies --destination before it is used, since the leader of an earlier release
-// would ignore it and act on the first Destination.
+// checkDestination verifies that the cluster serves the Destination named by --destination. A
+// leader running an earlier release would ignore the flag and act on the first Destination.
 func (a *accessFlags) checkDestination(ctx context.Context, leader *cluster.Conn) error {
 	if a.destination == "" {
 		return nil
@@ -182,7 +182,7 @@ func destinationListCommand() *cobra.Command {
 				}
 				all, err := watch.AskCluster(ctx, leader)
 				if list = destinationsOf(statusView(all)); len(visible) > 0 {
-					list[0].Name = visible[0].GetName() // a backend sees only its own
+					list[0].Name = visible[0].GetName() // a backend sees only its own Destination
 				}
 				return err
 			})

@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// maxSilence is how long a balancer may be silent and still count as up. With any preset, the
-// leader receives a message from each balancer several times a second.
+// maxSilence is how long the leader may receive nothing from a balancer and still report it as up.
+// With any preset, the leader receives a message from each balancer several times a second.
 const maxSilence = 2 * time.Second
 
 func membersCommand() *cobra.Command {
@@ -64,18 +64,18 @@ version that the cluster writes.`,
 
 // A membersView lists the members of the cluster as one balancer sees them.
 type membersView struct {
-	Cluster       string       `json:"cluster"`
-	Destination   string       `json:"destination"` // b32
-	Leader        string       `json:"leader"`      // ID, empty if none is known
-	LeaderAddress string       `json:"leader_address"`
-	Format        uint32       `json:"format"`
-	Generation    uint64       `json:"generation"`
-	Asked         askedView    `json:"asked"`
-	Members       []memberView `json:"members"`
+	Cluster       string        `json:"cluster"`
+	Destination   string        `json:"destination"` // b32
+	Leader        string        `json:"leader"`      // ID, empty if none is known
+	LeaderAddress string        `json:"leader_address"`
+	Format        uint32        `json:"format"`
+	Generation    uint64        `json:"generation"`
+	Asked         responderView `json:"asked"`
+	Members       []memberView  `json:"members"`
 }
 
-// An askedView describes the balancer that responded.
-type askedView struct {
+// A responderView describes the balancer that responded.
+type responderView struct {
 	ID       string `json:"id"`
 	Unlocked bool   `json:"unlocked"`
 	Office   string `json:"office"` // its leadership state
@@ -95,7 +95,7 @@ func membersOf(r *clusterpb.MembersReply) membersView {
 	v := membersView{
 		Cluster: r.GetCluster(), Destination: r.GetDestination(), Leader: r.GetLeader(), LeaderAddress: r.GetLeaderAddress(),
 		Format: r.GetFormat(), Generation: r.GetGeneration(),
-		Asked: askedView{ID: r.GetSelf(), Unlocked: r.GetUnlocked(), Office: r.GetOffice()},
+		Asked: responderView{ID: r.GetSelf(), Unlocked: r.GetUnlocked(), Office: r.GetOffice()},
 	}
 	for _, m := range r.GetMembers() {
 		v.Members = append(v.Members, memberView{
@@ -107,7 +107,7 @@ func membersOf(r *clusterpb.MembersReply) membersView {
 }
 
 // memberState describes a member's state as the responding balancer sees it. Only the leader knows
-// which members are silent.
+// which members are not responding.
 //
 // The texts appear in JSON output that released programs may match, so they must not change.
 func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
@@ -143,8 +143,8 @@ func (v membersView) text(w io.Writer) {
 
 var _ view = membersView{}
 
-// changeCommand completes a command that requests one membership change from the leader. On success
-// the command prints done, a format with a %s for the ID.
+// changeCommand sets up cmd to request one membership change from the leader. On success the
+// command prints done, which is a format string with a %s for the balancer's ID.
 func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, done string) *cobra.Command {
 	var access accessFlags
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -242,9 +242,9 @@ expire.`,
 	return cmd
 }
 
-// findRole asks the leader for the role of a node. The leader lists only balancers and frontends.
-// If both have a node with that name, findRole returns the balancer, for compatibility with earlier
-// releases.
+// findRole asks the leader for a node's role. The leader lists only balancers and frontends. If a
+// balancer and a frontend have the same name, findRole returns the balancer role, for compatibility
+// with earlier releases.
 func findRole(ctx context.Context, leader *cluster.Conn, name string) (pki.Role, error) {
 	members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
 	if err != nil {
@@ -502,8 +502,8 @@ func policyDurationOf(ms int64) policyDuration {
 	return policyDuration(time.Duration(ms) * time.Millisecond)
 }
 
-// flags adds a flag for each field of v. It returns, by flag name, functions that copy the flag's
-// field to another policyView.
+// flags adds a flag for each field of v. It returns a map from each flag's name to a function that
+// copies the corresponding field to another policyView.
 func (v *policyView) flags(cmd *cobra.Command) map[string]func(*policyView) {
 	f := cmd.Flags()
 	duration := func(l *policyDuration, name, usage string) { f.DurationVar((*time.Duration)(l), name, 0, usage) }

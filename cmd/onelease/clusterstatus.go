@@ -59,7 +59,7 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 		return err // retrying would not help
 	}
 	return f.watch.run(cmd, f.json, func() error {
-		status, err := f.ask(cmd)
+		status, err := f.query(cmd)
 		if err == nil {
 			status.Checks = append(status.Checks, failedReload(cmd.Context(), f.access.dir)...)
 			err = f.json.show(cmd, status)
@@ -71,7 +71,7 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 	})
 }
 
-func (f *clusterStatus) ask(cmd *cobra.Command) (status statusView, err error) {
+func (f *clusterStatus) query(cmd *cobra.Command) (status statusView, err error) {
 	err = f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
 		if err != nil {
@@ -106,7 +106,7 @@ func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) 
 }
 
 // balancerProblems returns a failed check if the leader has lost contact with any balancer.
-// Visitors do not notice such a loss, but the next one may cost the majority.
+// Visitors do not notice one lost balancer, but the cluster may lose its majority if another fails.
 func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
 	var down []string
 	for _, m := range r.GetMembers() {
@@ -122,8 +122,8 @@ func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
 		"%d of %d up; no response from %s: see onelease cluster members", total-len(down), total, strings.Join(down, ", "))}}
 }
 
-// clusterDrained returns the progress of a drain over all Destinations that use the router. The
-// leader does not count visitors.
+// clusterDrained returns the progress of a router's drain across all Destinations that use the
+// router. The result has no visitor count, because the leader does not count visitors.
 func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainProgress, err error) {
 	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		all, err := watch.AskCluster(ctx, leader)
@@ -184,7 +184,7 @@ func (v statusView) writeSummary(w io.Writer) {
 		}()
 	}
 	defer v.writeBackends(w)
-	if v.Owner != "" && len(v.Frontends) == 0 && v.Unreachable == "" { // an owner of an earlier release
+	if v.Owner != "" && len(v.Frontends) == 0 && v.Unreachable == "" { // the owner runs an earlier release
 		return
 	}
 	fmt.Fprintf(w, "LeaseSet     %s\n", leaseSetText(v.LeaseSet))

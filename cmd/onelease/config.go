@@ -51,7 +51,7 @@ The role i2pd prints the settings of i2pd.conf that make an i2pd suitable as an 
 	}
 }
 
-// example returns a file with all keys.
+// example returns an example configuration file that lists all keys of the role.
 func (r *role) example() string {
 	return fmt.Sprintf(`# Settings of onelease %s: %s.
 #   onelease %s --config FILE
@@ -96,7 +96,7 @@ Exit codes: 0 all files are valid; 2 a file is invalid, or invalid usage.`,
 		if err := out.show(cmd, view); err != nil {
 			return err
 		}
-		return view.verdict()
+		return view.err()
 	}
 	return cmd
 }
@@ -132,8 +132,8 @@ func (v configView) text(w io.Writer) {
 	}
 }
 
-// verdict returns an error if a file is invalid.
-func (v configView) verdict() error {
+// err returns an error if any file is invalid.
+func (v configView) err() error {
 	bad := 0
 	for _, f := range v {
 		if !f.OK {

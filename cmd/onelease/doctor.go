@@ -156,7 +156,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	switch {
 	case cfg.Dir != "":
 		cfg.Cluster = func(ctx context.Context) (watch.ClusterStatus, error) {
-			return askLeader(ctx, cfg.Dir, cfg.Balancers)
+			return queryLeaderStatus(ctx, cfg.Dir, cfg.Balancers)
 		}
 	case cfg.Site != "" && userfile.Exists(cfg.Site):
 		addSite(cmd.Context(), &cfg, cmp.Or(f.control, daemon.ControlPath(cfg.Site)))
@@ -218,7 +218,7 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 		return misuse(cmd, err, samd.ErrConfig)
 	}
 	for _, r := range written {
-		cfg.Routers = append(cfg.Routers, checkedRouter(r))
+		cfg.Routers = append(cfg.Routers, toDoctorRouter(r))
 		cfg.Secrets = appendNonEmpty(cfg.Secrets, r.PasswordFile)
 	}
 	return nil
@@ -241,8 +241,8 @@ func addOwnRouters(cfg *doctor.Config, all []samd.OwnRouter) (err error) {
 	return nil
 }
 
-// readRole reads a configuration file for the role that its name begins with, or else for a SAM
-// bridge.
+// readRole reads a configuration file. The file name's prefix selects the role; without a known
+// prefix, the file is read as a SAM bridge's configuration.
 func readRole(path string) (config any, err error) {
 	r, roleErr := roleOf(path)
 	if roleErr != nil {
@@ -258,7 +258,8 @@ func readRole(path string) (config any, err error) {
 	return config, err
 }
 
-// addRole adds the settings from a role's file, except a SAM bridge's routers.
+// addRole adds the settings from a role's configuration file to cfg. It does not add a SAM bridge's
+// routers.
 func addRole(cfg *doctor.Config, config any) {
 	dir, balancers := "", []string(nil)
 	switch c := config.(type) {
@@ -275,7 +276,7 @@ func addRole(cfg *doctor.Config, config any) {
 			cfg.Access = appendNonEmpty(cfg.Access, r.Access)
 			break
 		}
-		cfg.Routers = append(cfg.Routers, c.checked())
+		cfg.Routers = append(cfg.Routers, c.doctorRouter())
 		cfg.Secrets = appendNonEmpty(cfg.Secrets, c.RouterPasswordFile)
 	case *balancerFile:
 		dir = c.Dir
@@ -301,8 +302,8 @@ func addRole(cfg *doctor.Config, config any) {
 	}
 }
 
-// checked returns the frontend's router as a doctor.Router.
-func (f *frontendFile) checked() doctor.Router {
+// doctorRouter returns the frontend's router as a doctor.Router.
+func (f *frontendFile) doctorRouter() doctor.Router {
 	return doctor.Router{
 		Name: filepath.Base(f.Dir), Addr: f.Router, Publisher: f.Publisher, Refuge: f.Refuge,
 		Member: f.Member || !f.Publisher && !f.Refuge, DontPublish: frontend.Quirk(f.DontPublish),
@@ -322,17 +323,17 @@ func appendNonEmpty(to []string, paths ...string) []string {
 	return append(to, slices.DeleteFunc(paths, func(p string) bool { return p == "" })...)
 }
 
-// checkedRouter converts r to a doctor.Router.
-func checkedRouter(r routers.Router) doctor.Router {
+// toDoctorRouter converts r to a doctor.Router.
+func toDoctorRouter(r routers.Router) doctor.Router {
 	return doctor.Router{
 		Name: r.Name, Addr: r.Address, Member: r.Has(routers.Member), Publisher: r.Has(routers.Publisher), Refuge: r.Has(routers.Refuge),
 		DontPublish: frontend.Quirk(r.DontPublish), User: r.User, Password: passwordFromFile(r.PasswordFile),
 	}
 }
 
-// askLeader queries the leader of a node's cluster for its status. All nodes except guests may do
-// so.
-func askLeader(ctx context.Context, dir string, balancers []string) (zero watch.ClusterStatus, err error) {
+// queryLeaderStatus returns the leader's status, using the node credentials in dir. All nodes
+// except guests may request it.
+func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zero watch.ClusterStatus, err error) {
 	client, err := cluster.NewClient(dir, balancers...)
 	if err != nil {
 		return zero, err
@@ -407,8 +408,8 @@ func checksAt(control string) func(context.Context) ([]admin.Check, error) {
 	}
 }
 
-// frontendsOf returns the frontends of a site. It takes the reason why a router is down from the
-// frontend, which knows more than the balancer.
+// frontendsOf returns a site's frontends as the balancer reports them. If a router is down, it uses
+// the error from the frontend's own status, which is more detailed.
 func frontendsOf(site upd.Status) []watch.ClusterFrontend {
 	all := site.Balancer.Frontends
 	for i := range all {

@@ -9,7 +9,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// addConfigured adds the services of a configuration file. prefix precedes their names.
+// addConfigured adds the services from a configuration file to cfg, and prepends prefix to their
+// names.
 func addConfigured(cfg *doctor.Config, prefix string, services []daemon.Service) {
 	for _, s := range services {
 		d, err := s.Describe()
@@ -26,8 +27,9 @@ func addDescribed(cfg *doctor.Config, d daemon.Description, err error) {
 	cfg.Services = append(cfg.Services, s)
 }
 
-// addServices adds the services given by --proxy and --site. If neither these flags nor a file name
-// a service, it queries the process that runs in the directory.
+// addServices adds the services given by --proxy and --site. If neither these flags nor a
+// configuration file specify a service, it requests the list from the process that runs in the
+// directory.
 func (f *doctorFlags) addServices(ctx context.Context, cfg *doctor.Config) {
 	if f.proxy != "" {
 		addConfigured(cfg, "", []daemon.Service{{Builtin: "proxy", Settings: tomlconf.Table{"target": f.proxy}}})

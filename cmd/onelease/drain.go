@@ -210,7 +210,7 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 	}
 }
 
-// slowestDrain returns the progress of the Destination that is furthest behind.
+// slowestDrain returns the drain progress of the Destination that is furthest behind.
 func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
 	d, known := drainProgress{visitors: -1}, false
 	for _, s := range all {
@@ -222,7 +222,7 @@ func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
 	return d
 }
 
-// siteDrained returns the progress of a drain of onelease up, for all of its sites together.
+// siteDrained queries onelease up for the progress of a router's drain across all of its sites.
 func siteDrained(ctx context.Context, socket, name string) (drainProgress, error) {
 	status, err := upd.Ask(ctx, socket)
 	return upDrain(status, name), err

@@ -44,7 +44,8 @@ func (f *edgeAddressFlag) add(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&f.values, "edge-address", nil, "`name=ip:port` at which an edge accepts NTCP2, if not its port at a public address of this machine; the name is optional with one edge; repeatable")
 }
 
-// apply sets the addresses of edges, which are given by router name.
+// apply stores each --edge-address value through edges, which maps a router's name to its edge
+// address field.
 func (f *edgeAddressFlag) apply(edges map[string]*string) error {
 	for _, text := range f.values {
 		name, address, named := strings.Cut(text, "=")
