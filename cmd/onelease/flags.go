@@ -95,14 +95,14 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})), nil
 }
 
-// operatorErrors are the errors of services and routers that an operator must fix. They cause exit
-// code 2, which keeps a service manager from restarting the process.
+// operatorErrors are the service and router errors that an operator must fix. They cause exit code
+// 2, which keeps a service manager from restarting the process.
 var operatorErrors = []error{
 	daemon.ErrConfig, admin.ErrConfig, onelease.ErrConfig, plugin.ErrSettings, plugin.ErrVersion,
 	catalog.ErrNotFound, catalog.ErrUnsafe, catalog.ErrChecksum, catalog.ErrInvalid,
 }
 
-// misuse returns a usageError if err is one of kinds.
+// misuse returns a usageError if err matches one of kinds, and err unchanged otherwise.
 func misuse(cmd *cobra.Command, err error, kinds ...error) error {
 	for _, kind := range kinds {
 		if errors.Is(err, kind) {
@@ -121,9 +121,9 @@ var fileErrors = []error{
 	cluster.ErrInvalid, pki.ErrInvalid, pki.ErrNoIdentity, pki.ErrCluster, pki.ErrUntrusted,
 }
 
-// startError classifies an error that occurred while a role was starting. Exit code 2 means that an
-// operator must fix it, and stops a service manager's restarts. Temporary errors, such as an
-// address in use, give 1.
+// startError classifies an error that occurred while a role was starting. Errors that an operator
+// must fix cause exit code 2, which keeps a service manager from restarting the process. Temporary
+// errors, such as an address in use, cause exit code 1.
 func startError(cmd *cobra.Command, err error) error {
 	if errors.As(err, new(usageError)) {
 		return err
@@ -167,8 +167,8 @@ func checkAddresses(cmd *cobra.Command) (err error) {
 	return err
 }
 
-// pathValues are the placeholders in flag usages for values that are a path, or that end in a path
-// after "=".
+// pathValues lists the placeholders in flag usage texts that mark a value as a path or as
+// name=path.
 var pathValues = []string{"file", "directory", "path", "name=file", "name=path"}
 
 // expandPaths expands a leading ~/ in flag values to the home directory. A shell does so for --dir
@@ -249,8 +249,8 @@ func (s *secretFlags) read(cmd *cobra.Command) (*keystore.Secret, error) {
 	return nil, nil
 }
 
-// args returns the flags with which another command reads the same secret, or "" if the secret was
-// typed.
+// args returns the command-line flags that make another command read the same secret, or "" if the
+// secret was entered at a prompt.
 func (s *secretFlags) args() string {
 	switch {
 	case s.passphraseFile != "":

@@ -120,7 +120,7 @@ func (f *frontendFlags) run(cmd *cobra.Command, _ []string) error {
 	return runFrontend(cmd.Context(), cfg, client, &guestServer{file}, endpoint, reload)
 }
 
-// configure completes the frontend's Config from the directory.
+// configure builds the frontend's Config from its settings and its node directory.
 func (f *frontendFlags) configure(cmd *cobra.Command, file *frontendFile) (cfg frontend.Config, client *cluster.Client, err error) {
 	if client, err = cluster.NewClient(file.Dir, file.Balancers...); err != nil {
 		return cfg, nil, err
@@ -356,7 +356,7 @@ func guestName(cert *x509.Certificate) (string, error) {
 	return id.Name, err
 }
 
-// guestTemplate returns the configuration for the frontends of guests. They inherit the router
+// guestTemplate returns the configuration template for guests' frontends, which inherit the router
 // compatibility settings that this frontend has detected.
 func guestTemplate(own frontend.Status, cfg frontend.Config) (frontend.Config, error) {
 	if own.Quirk == frontend.Auto {

@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-// ownRouter returns the Onelease router that --router names, and whether it names one.
+// ownRouter parses --router as an Onelease router, and reports whether the flag names one.
 func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
 	r, own := upd.ParseOwnRouter(routers.Inside + "=" + f.Router)
 	r.Addresses, r.SSU2, r.Bandwidth, r.Network = f.Addresses, f.SSU2, f.Bandwidth, f.Network

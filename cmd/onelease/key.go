@@ -61,8 +61,8 @@ func (f *typeFlag) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.name, "type", i2p.SigEd25519.Code(), "signature `type` of the new key, as an I2P name or number, such as ECDSA_SHA256_P256")
 }
 
-// get returns the type, which must be valid for a Destination. Ed25519ph is not: it is for signing
-// files.
+// get returns the signature type. It rejects Ed25519ph, which is meant for signing files and is not
+// valid for a Destination.
 func (f *typeFlag) get(cmd *cobra.Command) (i2p.SigType, error) {
 	t, err := i2p.ParseSigType(f.name)
 	if err != nil || t == i2p.SigEd25519ph {
@@ -71,7 +71,7 @@ func (f *typeFlag) get(cmd *cobra.Command) (i2p.SigType, error) {
 	return t, nil
 }
 
-// twoArgs requires exactly two arguments. Errors refer to them as first and second.
+// twoArgs requires exactly two arguments. The strings first and second name them in error messages.
 func twoArgs(first, second string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch len(args) {
@@ -95,8 +95,8 @@ func readMasterKeys(path string) (*i2p.Keys, error) {
 	return keys, err
 }
 
-// checkCreatable returns an error if path exists or its directory is not writable. It is called
-// before work whose result would otherwise be lost.
+// checkCreatable returns an error if path exists or its directory is not writable. Callers use it
+// before slow work, whose result would be lost if the file could not be created.
 func checkCreatable(path string) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s already exists: choose another name, or move that file first", path)
@@ -143,7 +143,8 @@ type keyView struct {
 	Destination   string       `json:"destination"` // base64
 	SignatureType string       `json:"signature_type"`
 	Offline       *offlineView `json:"offline"` // null if the file holds the master key
-	// NotInCluster is the reason why a cluster cannot serve the Destination, or empty if it can.
+	// NotInCluster explains why a cluster cannot serve the Destination. It is empty if a cluster
+	// can serve it.
 	NotInCluster string `json:"not_in_cluster"`
 }
 
@@ -302,8 +303,8 @@ func (f *generateFlags) run(cmd *cobra.Command, path string) error {
 	return err
 }
 
-// Progress is shown every terminalInterval in a line that is overwritten, or every logInterval in a
-// new line if stderr is not a terminal.
+// Progress update intervals. On a terminal, one line is overwritten every terminalInterval.
+// Otherwise a new line is printed every logInterval.
 const (
 	terminalInterval = time.Second
 	logInterval      = 10 * time.Second

@@ -90,8 +90,8 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
 	defer cancel()
-	v.askRouters(ctx, f.routers)
-	v.askConsoles(ctx, f.consoles)
+	v.queryRouters(ctx, f.routers)
+	v.queryConsoles(ctx, f.consoles)
 	v.matchTunnels(ours)
 	if err := f.json.show(cmd, v); err != nil {
 		return err
@@ -153,13 +153,13 @@ func (v *lookupView) parse(cmd *cobra.Command) error {
 	return nil
 }
 
-// askRouters looks up the name on all routers concurrently.
-func (v *lookupView) askRouters(ctx context.Context, addrs []string) {
-	v.Routers = make([]routerFound, len(addrs))
+// queryRouters looks up the name on all routers concurrently.
+func (v *lookupView) queryRouters(ctx context.Context, addrs []string) {
+	v.Routers = make([]routerResult, len(addrs))
 	dests := make([]i2p.Destination, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { v.Routers[i], dests[i] = askRouter(ctx, addr, v.Name) })
+		wg.Go(func() { v.Routers[i], dests[i] = queryRouter(ctx, addr, v.Name) })
 	}
 	wg.Wait()
 	for _, dest := range dests {
@@ -169,12 +169,12 @@ func (v *lookupView) askRouters(ctx context.Context, addrs []string) {
 	}
 }
 
-// askRouter looks up the name on one router.
-func askRouter(ctx context.Context, addr, name string) (r routerFound, dest i2p.Destination) {
+// queryRouter looks up the name on one router.
+func queryRouter(ctx context.Context, addr, name string) (r routerResult, dest i2p.Destination) {
 	start := time.Now()
 	var err error
 	if isAccessFile(addr) {
-		dest, err = r.askOwn(ctx, addr, name)
+		dest, err = r.lookupOwn(ctx, addr, name)
 	} else {
 		err = i2cp.Visit(ctx, i2cp.Config{Addr: addr}, func(ctx context.Context, c *i2cp.Client) error {
 			return retryLookup(ctx, func() (err error) {
@@ -224,11 +224,11 @@ func retryLookup(ctx context.Context, lookup func() error) error {
 	}
 }
 
-// askConsoles looks for the LeaseSet in all web consoles concurrently. It needs the Destination's
-// hash, so askRouters must run first.
-func (v *lookupView) askConsoles(ctx context.Context, addrs []string) {
+// queryConsoles looks for the LeaseSet in all web consoles concurrently. It needs the Destination's
+// hash, so queryRouters must run first.
+func (v *lookupView) queryConsoles(ctx context.Context, addrs []string) {
 	hash, err := i2p.ParseBase32(v.Address)
-	v.Floodfills = make([]floodfillFound, len(addrs))
+	v.Floodfills = make([]floodfillResult, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		f := &v.Floodfills[i]
@@ -237,13 +237,13 @@ func (v *lookupView) askConsoles(ctx context.Context, addrs []string) {
 			f.Error = "not queried: no router can resolve " + v.Name
 			continue
 		}
-		wg.Go(func() { f.ask(ctx, hash) })
+		wg.Go(func() { f.query(ctx, hash) })
 	}
 	wg.Wait()
 }
 
-// ask looks for the LeaseSet in the webconsole.
-func (f *floodfillFound) ask(ctx context.Context, hash i2p.Hash) {
+// query looks for the LeaseSet in the web console.
+func (f *floodfillResult) query(ctx context.Context, hash i2p.Hash) {
 	page, err := webconsole.Get(ctx, f.Console, time.Local)
 	if err != nil {
 		f.Error = err.Error()
@@ -297,7 +297,7 @@ func (v *lookupView) matchTunnels(ours *clusterTunnels) {
 	if ours == nil {
 		return
 	}
-	v.Cluster = &clusterFound{Destination: ours.address, Ours: strings.EqualFold(ours.address, v.Address)}
+	v.Cluster = &clusterResult{Destination: ours.address, Ours: strings.EqualFold(ours.address, v.Address)}
 	var found []*storedView
 	for _, r := range v.Routers {
 		found = append(found, r.LeaseSet)
@@ -329,28 +329,28 @@ const (
 
 // A lookupView is the result of a lookup.
 type lookupView struct {
-	Name          string           `json:"name"`        // as given, but a full Destination is replaced by its b32 address
-	Address       string           `json:"address"`     // b32; empty if no router knows the name
-	Destination   string           `json:"destination"` // base64; empty if not found
-	SignatureType string           `json:"signature_type"`
-	Routers       []routerFound    `json:"routers"`
-	Floodfills    []floodfillFound `json:"floodfills"`
-	Cluster       *clusterFound    `json:"cluster"` // null if no cluster was queried
+	Name          string            `json:"name"`        // as given, but a full Destination is replaced by its b32 address
+	Address       string            `json:"address"`     // b32; empty if no router knows the name
+	Destination   string            `json:"destination"` // base64; empty if not found
+	SignatureType string            `json:"signature_type"`
+	Routers       []routerResult    `json:"routers"`
+	Floodfills    []floodfillResult `json:"floodfills"`
+	Cluster       *clusterResult    `json:"cluster"` // null if no cluster was queried
 }
 
-// A routerFound is one router's result.
-type routerFound struct {
+// A routerResult is one router's lookup result.
+type routerResult struct {
 	Router   string      `json:"router"`
 	Result   string      `json:"result"`             // found, no_leaseset, not_found or failed
-	Address  string      `json:"address"`            // b32: address books may differ
-	Options  i2p.Mapping `json:"options"`            // of the LeaseSet; null if the router does not report them
-	LeaseSet *storedView `json:"leaseset,omitempty"` // from an Onelease router
+	Address  string      `json:"address"`            // b32 address; routers with different address books may disagree
+	Options  i2p.Mapping `json:"options"`            // LeaseSet options; null if the router does not report them
+	LeaseSet *storedView `json:"leaseset,omitempty"` // set only for an Onelease router
 	TookMS   int64       `json:"took_ms"`
 	Error    string      `json:"error"`
 }
 
-// A floodfillFound is one web console's result.
-type floodfillFound struct {
+// A floodfillResult is one web console's lookup result.
+type floodfillResult struct {
 	Console   string      `json:"console"`
 	Floodfill bool        `json:"floodfill"`
 	LeaseSet  *storedView `json:"leaseset"` // null if the router does not store it
@@ -374,8 +374,8 @@ type storedLease struct {
 	tunnel tunnel
 }
 
-// A clusterFound compares the LeaseSet in the netDB with a cluster's tunnels.
-type clusterFound struct {
+// A clusterResult is the result of comparing the LeaseSet in the netDB with a cluster's tunnels.
+type clusterResult struct {
 	Destination string `json:"destination"` // b32
 	Ours        bool   `json:"ours"`
 	Strange     int    `json:"strange"` // leases that belong to no frontend
@@ -426,7 +426,7 @@ func (v lookupView) text(w io.Writer) {
 			fmt.Fprintf(w, "%s: %s\n", r.Router, r.Error)
 		}
 		if r.LeaseSet != nil {
-			fmt.Fprintf(w, "\nRouter %s: %s\n", r.Router, floodfillFound{LeaseSet: r.LeaseSet}.describe(time.Now()))
+			fmt.Fprintf(w, "\nRouter %s: %s\n", r.Router, floodfillResult{LeaseSet: r.LeaseSet}.describe(time.Now()))
 			r.LeaseSet.leases(w, v.Cluster != nil, time.Now())
 		}
 	}
@@ -438,7 +438,7 @@ func (v lookupView) text(w io.Writer) {
 	}
 }
 
-func (r routerFound) describe(address string) string {
+func (r routerResult) describe(address string) string {
 	switch r.Result {
 	case resultFailed:
 		return "failed"
@@ -449,7 +449,7 @@ func (r routerFound) describe(address string) string {
 	return words + either(r.Address == address, "", ", with a different address: "+r.Address)
 }
 
-func describeOptions(r routerFound) string {
+func describeOptions(r routerResult) string {
 	if r.Options == nil {
 		return either(r.Result == resultFound, "not reported", "")
 	}
@@ -460,7 +460,7 @@ func describeOptions(r routerFound) string {
 	return either(len(all) == 0, "none", strings.Join(all, " "))
 }
 
-func (f floodfillFound) describe(now time.Time) string {
+func (f floodfillResult) describe(now time.Time) string {
 	switch {
 	case f.Error != "":
 		return f.Error
@@ -490,7 +490,7 @@ func expiryText(at, now time.Time) string {
 	return "expired " + span(now.Sub(at)) + " ago"
 }
 
-func (c *clusterFound) describe() string {
+func (c *clusterResult) describe() string {
 	switch {
 	case !c.Ours:
 		return "serves a different Destination, " + c.Destination

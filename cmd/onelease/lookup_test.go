@@ -198,7 +198,7 @@ func consolePage(t *testing.T, raw []byte) string {
 
 // TestLookupOutcome checks that a lookup succeeds if only a floodfill has the LeaseSet.
 func TestLookupOutcome(t *testing.T) {
-	v := lookupView{Name: "x", Routers: []routerFound{{Result: resultNoLeaseSet}}, Floodfills: []floodfillFound{{}}}
+	v := lookupView{Name: "x", Routers: []routerResult{{Result: resultNoLeaseSet}}, Floodfills: []floodfillResult{{}}}
 	if err := v.outcome(t.Context()); err == nil {
 		t.Error("outcome without a LeaseSet = nil, want an error")
 	}
@@ -206,11 +206,11 @@ func TestLookupOutcome(t *testing.T) {
 	if err := v.outcome(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := (routerFound{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
+	if got := (routerResult{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
 		t.Errorf("describe = %q, want no LeaseSet and a different address", got)
 	}
 	options := i2p.Mapping{"b": "\x1b[2J", "a": "1"}
-	if got := describeOptions(routerFound{Result: resultFound, Options: options}); got != `"a=1" "b=\x1b[2J"` {
+	if got := describeOptions(routerResult{Result: resultFound, Options: options}); got != `"a=1" "b=\x1b[2J"` {
 		t.Errorf("describeOptions = %q, want sorted, escaped options", got)
 	}
 	if got := expiryText(time.Unix(0, 0), time.Unix(60, 0)); got != "expired 60 s ago" {

@@ -19,9 +19,9 @@ func isAccessFile(text string) bool {
 	return own && r.Access != ""
 }
 
-// askOwn looks an address up through new tunnels of an Onelease router, so that the floodfill cannot
-// link the lookup to a site.
-func (r *routerFound) askOwn(ctx context.Context, accessFile, name string) (dest i2p.Destination, err error) {
+// lookupOwn looks up an address through an Onelease router. It builds new tunnels, so that the
+// floodfill cannot link the lookup to a site.
+func (r *routerResult) lookupOwn(ctx context.Context, accessFile, name string) (dest i2p.Destination, err error) {
 	hash, err := i2p.ParseBase32(name)
 	if err != nil {
 		return dest, errors.New("an Onelease router has no address book: give a b32 address")

@@ -120,7 +120,7 @@ func group(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// oneArg requires exactly one argument. Errors refer to it as name.
+// oneArg requires exactly one argument. The name describes it in error messages.
 func oneArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch len(args) {

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/app/manpage"
 )
 
-// envEpoch names the variable with the date of a build, in seconds since 1970: see
+// envEpoch is the environment variable that holds the build date, in seconds since 1970. See
 // https://reproducible-builds.org/specs/source-date-epoch/.
 const envEpoch = "SOURCE_DATE_EPOCH"
 

@@ -46,7 +46,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 	)
 }
 
-// systemPlugins is root's catalog.
+// systemPlugins is the default plugin catalog of the root user.
 const systemPlugins = "/var/lib/onelease/plugins"
 
 const pluginsUsage = "`directory` of the plugin catalog: for root " + systemPlugins + ", else onelease/plugins in $XDG_DATA_HOME"
@@ -226,7 +226,7 @@ func addPlugin(c *catalog.Catalog, e catalog.Entry, path string) (v addedView, e
 	return v, err
 }
 
-// An addedView is a plugin that was registered.
+// An addedView describes a newly registered plugin.
 type addedView struct {
 	pluginView
 	Replaced bool   `json:"replaced"`         // it replaced a plugin of that name
@@ -376,7 +376,8 @@ commented TOML that you can use as a --settings file.`,
 	return cmd
 }
 
-// An infoView is a plugin with its own description.
+// An infoView is a plugin's catalog entry together with the example settings that the plugin
+// reports.
 type infoView struct {
 	pluginView
 	Example string `json:"settings_example"` // TOML
@@ -463,19 +464,19 @@ func namesOf(c *catalog.Catalog, given []string) ([]string, error) {
 	return names, err
 }
 
-// A verdict reports whether a plugin could be started.
-type verdict struct {
+// A verifyResult reports whether a plugin passed verification.
+type verifyResult struct {
 	Name  string `json:"name"`
 	OK    bool   `json:"ok"`
 	Error string `json:"error"` // why verification failed
 }
 
-type verdictsView []verdict
+type verifyResultsView []verifyResult
 
-func verify(c *catalog.Catalog, names []string) (all verdictsView, failed []string) {
-	all = verdictsView{}
+func verify(c *catalog.Catalog, names []string) (all verifyResultsView, failed []string) {
+	all = verifyResultsView{}
 	for _, name := range names {
-		v := verdict{Name: name, OK: true}
+		v := verifyResult{Name: name, OK: true}
 		if err := c.Verify(name); err != nil {
 			v.OK, v.Error = false, err.Error()
 			failed = append(failed, name)
@@ -485,7 +486,7 @@ func verify(c *catalog.Catalog, names []string) (all verdictsView, failed []stri
 	return all, failed
 }
 
-func (v verdictsView) text(w io.Writer) {
+func (v verifyResultsView) text(w io.Writer) {
 	for _, p := range v {
 		fmt.Fprintf(w, "%s: %s\n", p.Name, cmp.Or(p.Error, "as registered"))
 	}
@@ -550,7 +551,7 @@ Exit codes: 0 the new process took over; 1 it did not; 2 invalid usage.`,
 	return cmd
 }
 
-// A reloadedView is a service after a reload.
+// A reloadedView is a service's status after a reload.
 type reloadedView daemon.ServiceStatus
 
 func (v reloadedView) text(w io.Writer) {
@@ -566,6 +567,6 @@ func (v reloadedView) text(w io.Writer) {
 }
 
 var (
-	_ view = verdictsView{}
+	_ view = verifyResultsView{}
 	_ view = reloadedView{}
 )

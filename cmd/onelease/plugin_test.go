@@ -65,7 +65,7 @@ func checkVerify(t *testing.T, dir string, v addedView) {
 		t.Fatal(err)
 	}
 	r := try(t, "", "plugin", "verify", "--plugins", dir, "--json")
-	verdicts := decode[[]verdict](t, r.stdout)
+	verdicts := decode[[]verifyResult](t, r.stdout)
 	if r.code != exitFailed || len(verdicts) != 2 || !verdicts[0].OK || verdicts[1].OK || !strings.Contains(verdicts[1].Error, v.SHA256) {
 		t.Errorf("plugin verify: exit code %d, verdicts %+v; want only the second to fail", r.code, verdicts)
 	}

@@ -39,7 +39,7 @@ var jsonOutputs = map[string]any{
 	"backend status": backendView{}, "cluster invite": invitation{}, "cluster members": membersView{}, "cluster policy": policyView{},
 	"cluster status": statusView{}, "config check": configView{}, "demo": demo.Report{}, "doctor": doctorView{}, "key": keyView{},
 	"lookup": lookupView{}, "plugin add": addedView{}, "plugin info": infoView{}, "plugin list": pluginsView{},
-	"plugin reload": reloadedView{}, "plugin verify": verdictsView{}, "sam": samView{}, "status": nodeView{}, "up": upView{}, "version": versionView{},
+	"plugin reload": reloadedView{}, "plugin verify": verifyResultsView{}, "sam": samView{}, "status": nodeView{}, "up": upView{}, "version": versionView{},
 	"/history.json": admin.History{}, "/status.json of a balancer": watch.BalancerStatus{}, "/status.json of a frontend": watch.FrontendStatus{},
 	"/status.json of a backend": daemon.Status{}, "/status.json of sam": samd.Status{}, "/status.json of up": upd.Status{},
 	"/status.json of a router": routerd.Status{},

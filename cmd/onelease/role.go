@@ -33,8 +33,8 @@ import (
 type role struct {
 	name  string
 	short string
-	// empty returns a pointer to the file's struct with its defaults. check validates it beyond the
-	// types of its keys.
+	// empty returns a pointer to the role's configuration struct, filled with defaults. check
+	// validates the values in such a struct; parsing checks only their types.
 	empty func() any
 	check func(config any) error
 }
@@ -118,8 +118,8 @@ type configFile struct {
 	doc  *tomlconf.Document // nil without a file
 }
 
-// add adds --config and a flag for each key. As in keyFlags.add, values points to the file's
-// struct.
+// add adds --config and a flag for each key. As in keyFlags.add, values points to the role's
+// configuration struct.
 func (c *configFile) add(cmd *cobra.Command, values any) {
 	cmd.Flags().StringVar(&c.path, "config", "", "TOML `file` with the same settings as the flags, which override it; see onelease config example "+cmd.Name())
 	c.keyFlags.add(cmd, values)
@@ -142,7 +142,7 @@ func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 	return nil
 }
 
-// A checkedFile is a pointer to a file's struct that can validate itself.
+// A checkedFile is a pointer to a configuration struct that can validate itself.
 type checkedFile interface{ check() error }
 
 // readChecked is like read, but also validates the result.
@@ -200,8 +200,8 @@ func (c *configFile) locate(cmd *cobra.Command, err error) error {
 	return inFile(c.path, c.doc.Locate(err))
 }
 
-// changed returns an error that names the changed keys that need a restart. Both prev and next
-// point to the file's struct.
+// changed returns an error if prev and next differ in keys that need a restart. The error lists
+// those keys. Both arguments point to the role's configuration struct.
 func (c *configFile) changed(prev, next any) error {
 	keys := tomlconf.Changed(c.keys, reflect.ValueOf(prev).Elem(), reflect.ValueOf(next).Elem())
 	if len(keys) == 0 {
@@ -210,15 +210,15 @@ func (c *configFile) changed(prev, next any) error {
 	return fmt.Errorf("%s: %s: %w", c.path, strings.Join(keys, ", "), upd.ErrRestart)
 }
 
-// keyFlags has a flag for each key of a role's file that is not a table, with the same name,
-// description and default.
+// keyFlags defines a flag for each non-table key in a role's configuration file. The flag has the
+// key's name, description and default.
 type keyFlags struct {
 	keys   []tomlconf.Key
 	values reflect.Value // the struct that receives the flags' values
 }
 
-// add adds the flags. The values argument points to the file's struct, whose fields hold the
-// defaults that --help shows.
+// add adds the flags. The values argument points to the role's configuration struct, whose fields
+// hold the defaults that --help shows.
 func (k *keyFlags) add(cmd *cobra.Command, values any) {
 	k.keys, k.values = tomlconf.Keys(values), reflect.ValueOf(values).Elem()
 	for _, key := range k.keys {
@@ -287,9 +287,9 @@ func (k *keyFlags) flagOf(name string) string {
 	return name
 }
 
-// serveManager runs until stop is called. It calls reload on each SIGHUP and records the result in
-// last, and reports the status and the shutdown to the service manager, if there is one. The log
-// refers to the reloaded items as subject.
+// serveManager handles reloads and service manager notifications until stop is called. It calls
+// reload on each SIGHUP and records the result in last. If there is a service manager, it reports
+// the status and the shutdown to it. The subject names the reloaded items in log messages.
 func serveManager(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger) (stop func()) {
 	return serveManagerDraining(ctx, source, last, subject, reload, log, 0)
 }
@@ -325,7 +325,8 @@ func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.
 	}
 }
 
-// earlyHangups catches a SIGHUP that arrives before reloadOnHangup, and would kill the process.
+// earlyHangups catches any SIGHUP that arrives before reloadOnHangup is called, which would
+// otherwise kill the process.
 var earlyHangups = make(chan os.Signal, 1)
 
 // reloadOnHangup calls reload on each SIGHUP, until stop is called.

@@ -161,7 +161,7 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 type samView struct {
 	SAM []string `json:"sam"`
 	UDP string   `json:"udp,omitempty"`
-	// Names are host names of an embedded network, with their b32 addresses.
+	// Names maps the host names in an embedded network to their b32 addresses.
 	Names map[string]string `json:"names,omitempty"`
 }
 
@@ -264,7 +264,7 @@ func readPassword(cmd *cobra.Command, path string) ([]byte, error) {
 		}
 		return []byte(text), nil
 	case atTerminal():
-		return askTwice(cmd)
+		return promptNewPassword(cmd)
 	}
 	text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxPassword))
 	if err != nil {
@@ -273,7 +273,7 @@ func readPassword(cmd *cobra.Command, path string) ([]byte, error) {
 	return userfile.TrimNewlines(userfile.Text(text)), nil
 }
 
-func askTwice(cmd *cobra.Command) ([]byte, error) {
+func promptNewPassword(cmd *cobra.Command) ([]byte, error) {
 	text, err := prompt(cmd, "Password: ")
 	if err != nil {
 		return nil, err

@@ -60,7 +60,7 @@ func checkEdgeDir(dir string) error {
 // routers. Each edge must have a different number.
 func writeEdgeDir(dir string, number int, routers []*router.Router) error {
 	netDB := filepath.Join(dir, edgedir.NetDB)
-	if err := os.RemoveAll(netDB); err != nil { // it has the routers of an earlier run
+	if err := os.RemoveAll(netDB); err != nil { // remove the RouterInfos of an earlier run
 		return err
 	}
 	for _, r := range routers {
