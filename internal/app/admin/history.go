@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// The history covers an hour in points of 5 s, and a day in points of 2 min. A line takes 6 KiB. A
-// site on three routers has about 50 lines, and no node has more than maxLines.
+// The history covers the last hour at a resolution of 5 s, and the last day at a resolution of 2
+// min. Each time series (a line) takes 6 KiB. A site on three routers has about 50 lines, and a
+// node keeps at most maxLines.
 const (
 	points   = 720
 	fineStep = 5 * time.Second
