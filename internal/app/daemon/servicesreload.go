@@ -21,10 +21,10 @@ func (d *Daemon) Reload(ctx context.Context, next Config) error {
 	return d.set.Reload(ctx, next.Services, d.reloadCertificate)
 }
 
-// Reload adds, removes and replaces services so that they match next, which has been completed.
-// Services are identified by name, and unchanged ones are not disturbed. Reload calls onValid once
-// the new settings are known to be valid. After an error nothing has changed, except that a plugin
-// whose program changed keeps the new one.
+// Reload adds, removes and replaces services so that they match next, which must have been passed
+// to CompleteServices. Services are identified by name, and unchanged ones are not disturbed.
+// Reload calls onValid once the new settings are known to be valid. After an error nothing has
+// changed, except that a plugin whose program changed keeps running the new program.
 func (set *Set) Reload(ctx context.Context, next []Service, onValid func() error) error {
 	c, err := set.Plan(next)
 	if err != nil {
@@ -40,7 +40,12 @@ func (set *Set) Reload(ctx context.Context, next []Service, onValid func() error
 	return nil
 }
 
-// A Change is a Reload in steps, so that several Sets can change together or not at all:
+// A Change splits a Reload into steps, so that several Sets can change together or not at all:
+//
+//	Set.Plan --> Prepare --> Commit
+//	    \___________\______> Abort
+//
+// The Set accepts no other Change until Commit or Abort is called.
 //
 //	Set.Plan --> Prepare --> Commit
 //	    \___________\______> Abort
