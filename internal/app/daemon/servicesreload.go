@@ -67,7 +67,8 @@ type pluginChange struct {
 
 var errStopping = errors.New("the services are stopping")
 
-// Plan compares next, which has been completed, with the running services. It changes nothing.
+// Plan compares next with the running services, without changing anything. The caller must have
+// passed next to CompleteServices.
 func (set *Set) Plan(next []Service) (*Change, error) {
 	set.changeMu.Lock()
 	c := &Change{set: set}

@@ -34,9 +34,9 @@ type Status struct {
 	Streams   int              `json:"streams"` // open streams
 	Remotes   int              `json:"remotes"` // known visitors
 	// Stranded counts the visitors that lost their frontend and have sent nothing since. Lost
-	// counts all that ever lost it, and Stalled those of them that sent nothing in time. Moved
-	// counts those that arrived through a different frontend than before, whether or not theirs was
-	// lost.
+	// counts all visitors that ever lost their frontend, and Stalled counts those among them that
+	// did not respond in time. Moved counts the visitors that arrived through a different frontend
+	// than before, whether or not their previous frontend was lost.
 	Stranded int    `json:"stranded"`
 	Lost     uint64 `json:"lost"`
 	Stalled  uint64 `json:"stalled"`
@@ -53,10 +53,10 @@ type Status struct {
 // Stalls mirrors backend.StallStats. It covers visitors that had streams when their frontend was
 // lost.
 type Stalls struct {
-	Resumed     uint64 `json:"resumed"`     // their streams continued
-	Unreachable uint64 `json:"unreachable"` // nothing more was received from them
-	Broken      uint64 `json:"broken"`      // they returned, but a stream did not resume
-	MedianMS    int64  `json:"median_ms"`   // stall duration over the last 100; 0 if none resumed
+	Resumed     uint64 `json:"resumed"`     // the visitor's streams continued
+	Unreachable uint64 `json:"unreachable"` // nothing more was received from the visitor
+	Broken      uint64 `json:"broken"`      // the visitor returned, but a stream did not resume
+	MedianMS    int64  `json:"median_ms"`   // median of the last 100 stalls; 0 if none resumed
 	MaxMS       int64  `json:"max_ms"`
 }
 
@@ -76,7 +76,8 @@ type FrontendStatus struct {
 	Dropped    uint64    `json:"dropped"` // packets that the link did not accept
 }
 
-// A ServiceStatus is the status of a service. Built-in ones have a name, a kind and Error only.
+// A ServiceStatus is the status of a service. For a built-in service, only Name, Kind and Error are
+// set.
 type ServiceStatus struct {
 	Name string `json:"name"`
 	Kind string `json:"kind"` // plugin, program or builtin
@@ -88,8 +89,8 @@ type ServiceStatus struct {
 	NextStart *time.Time `json:"next_start"`
 	// LastExit describes the last exit of a process; null if there was none.
 	LastExit *ExitStatus `json:"last_exit"`
-	// Waiting counts the streams that no process has accepted yet, and Unaccepted those that were
-	// reset because none did in time.
+	// Waiting counts the streams that no process has accepted yet. Unaccepted counts the streams
+	// that were reset because no process accepted them in time.
 	Waiting    int     `json:"waiting"`
 	Unaccepted uint64  `json:"unaccepted"`
 	Traffic    Traffic `json:"traffic"` // of all processes
@@ -129,11 +130,11 @@ type Traffic struct {
 }
 
 // Status returns the current status. It is meaningful only during Run.
-func (d *Daemon) Status() Status { return d.statusOf(d.parts()) }
+func (d *Daemon) Status() Status { return d.statusOf(d.siteStatus()) }
 
-// parts returns the status of the site. It is empty until Run has started the site; a service
-// manager may ask earlier.
-func (d *Daemon) parts() site.Status {
+// siteStatus returns the status of the site. The status is empty until Run has started the site,
+// since a service manager may query it earlier.
+func (d *Daemon) siteStatus() site.Status {
 	if running := d.site.Load(); running != nil {
 		return running.Status()
 	}
@@ -224,9 +225,9 @@ func (u *unit) kind() string {
 }
 
 // Watch returns the backend's checks, metrics and status.
-func (d *Daemon) Watch() *admin.Snapshot { return d.LastReload.AddTo(d.show(d.parts())) }
+func (d *Daemon) Watch() *admin.Snapshot { return d.LastReload.AddTo(d.snapshotOf(d.siteStatus())) }
 
-func (d *Daemon) show(parts site.Status) *admin.Snapshot {
+func (d *Daemon) snapshotOf(parts site.Status) *admin.Snapshot {
 	stats, status := parts.Backend, d.statusOf(parts)
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Brief = fmt.Sprintf("%d streams, %d visitors", status.Streams, status.Remotes)

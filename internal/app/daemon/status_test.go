@@ -36,12 +36,12 @@ func TestWatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()}))
+	code, text := admintest.Readiness(d.snapshotOf(site.Status{Backend: host.Stats()}))
 	if code != 503 || !strings.Contains(text, "[-] frontends: 0 of 1 up; router-1 is connecting\n") || !strings.Contains(text, "[+] drain: none\n") || !strings.Contains(text, "[+] service echo: built in\n") {
 		t.Errorf("readiness at startup: status %d, want 503 with the frontend connecting:\n%s", code, text)
 	}
 	d.draining.Store(true)
-	if _, text := admintest.Readiness(d.show(site.Status{Backend: host.Stats()})); !strings.Contains(text, "[-] drain: shutting down") {
+	if _, text := admintest.Readiness(d.snapshotOf(site.Status{Backend: host.Stats()})); !strings.Contains(text, "[-] drain: shutting down") {
 		t.Errorf("readiness while draining:\n%s\nwant a failed drain check", text)
 	}
 }

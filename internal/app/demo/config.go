@@ -66,9 +66,9 @@ type Config struct {
 	Out      io.Writer // the table or the JSON object
 	Progress io.Writer // progress messages
 
-	// opening, if set, is how soon routers have their first tunnels. It is for tests that cannot
-	// use virtual time.
-	opening time.Duration
+	// firstTunnelDelay, if set, is how long routers take to build their first tunnels. It is for
+	// tests that cannot use virtual time.
+	firstTunnelDelay time.Duration
 }
 
 // Check returns an error for the first invalid setting.

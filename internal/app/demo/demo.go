@@ -110,10 +110,10 @@ func (r *run) traffic(ctx context.Context) error {
 
 // requests has all visitors send requests while parts are killed.
 func (r *run) requests(ctx context.Context) error {
-	asking, stop := context.WithCancel(ctx)
+	requestCtx, stop := context.WithCancel(ctx)
 	var clients sync.WaitGroup
 	for _, c := range r.world.clients {
-		clients.Go(func() { c.sendRequests(asking) })
+		clients.Go(func() { c.sendRequests(requestCtx) })
 	}
 	defer clients.Wait()
 	defer stop()
@@ -137,7 +137,7 @@ const netDBTimeout = 25 * time.Second
 
 func (r *run) pending() bool {
 	for _, e := range r.events {
-		if e.report.LeasesGoneMS == nil && takesLeases(e.report.Kind) {
+		if e.report.LeasesGoneMS == nil && removesLeases(e.report.Kind) {
 			return true
 		}
 	}

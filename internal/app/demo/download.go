@@ -34,15 +34,15 @@ type download struct {
 	corrupt bool
 	err     error // why it failed before completing
 	done    bool
-	// routerLost is set if the member that served it was lost. unreachable is set if no stock
-	// router can reach its visitor after that.
+	// routerLost is set if the member that served the download was lost. unreachable is set if,
+	// after that loss, no stock router can reach the visitor.
 	routerLost, unreachable bool
 	// backendLost is set if the backend that served it was killed.
 	backendLost bool
 }
 
-// run waits until its visitor is served, and then downloads until all data has arrived, the stream
-// breaks or ctx is canceled.
+// run waits until the visitor has received its first response. It then downloads until all data has
+// arrived, the stream breaks or ctx is canceled.
 func (d *download) run(ctx context.Context, served <-chan struct{}) {
 	select {
 	case <-ctx.Done():
@@ -115,7 +115,7 @@ func (d *download) noteLoss(unreachable bool) {
 	}
 }
 
-// loseBackend records that the backend that serves the download was lost, and the stream with it.
+// loseBackend records that the download's backend was killed, which also breaks the stream.
 func (d *download) loseBackend() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -62,8 +62,8 @@ func (r *run) begin(kind, target string) *event {
 	return e
 }
 
-// takesLeases reports whether an event of that kind should remove leases from the netDB.
-func takesLeases(kind string) bool {
+// removesLeases reports whether an event of that kind should remove leases from the netDB.
+func removesLeases(kind string) bool {
 	return kind == killRouter || kind == killFrontend || kind == killDrain
 }
 
@@ -111,11 +111,11 @@ func (r *run) print(now time.Time, line string) {
 	r.display.print(fmt.Sprintf("%5.1f s  %s", now.Sub(r.start).Seconds(), line))
 }
 
-// victim returns the member to kill next: the one that took over the fewest visitors from members
-// killed before. A visitor that has just moved cannot move again for two minutes, because stock
-// routers keep its young session, and the demo avoids that case. Ties go to the member that serves
-// the fewest visitors, since those cannot move to all of the other members. Members without
-// visitors are avoided.
+// victim returns the member to kill next. It prefers the member that took over the fewest visitors
+// from members killed earlier: a visitor that has just moved cannot move again for two minutes,
+// because stock routers do not replace a recent session. Among equal members it prefers the one
+// that serves the fewest visitors, since those visitors cannot spread over all other members. It
+// avoids members without visitors.
 func (r *run) victim() string {
 	remotes := r.remotesByMember()
 	if r.initial == nil {
@@ -176,7 +176,7 @@ func (r *run) checkEvents(now time.Time) {
 			r.checkPlugin(e, now)
 			continue
 		}
-		if takesLeases(e.report.Kind) && e.report.LeasesGoneMS == nil && r.gone(e) {
+		if removesLeases(e.report.Kind) && e.report.LeasesGoneMS == nil && r.gone(e) {
 			e.report.LeasesGoneMS = milliseconds(now.Sub(e.at))
 			r.print(now, fmt.Sprintf("the leases of %s have left the netDB", e.report.Target))
 		}

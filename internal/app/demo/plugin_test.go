@@ -40,7 +40,7 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 	// A stock router reports no new tunnel until its previous report is answered. On a busy
 	// machine, a pool whose tunnels are built simultaneously would therefore stay incomplete for
 	// minutes.
-	cfg.opening, cfg.Tunnels = 200*time.Millisecond, 1
+	cfg.firstTunnelDelay, cfg.Tunnels = 200*time.Millisecond, 1
 	if err := os.WriteFile(cfg.Settings, []byte(settings), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,8 @@ func Health(r router.Status) *admin.Snapshot {
 	return s
 }
 
-// check lists the router's problems first, since they are the causes of the other failures.
+// check adds the router's main checks to s. It adds the router's own problems first, since they
+// cause the other failures.
 func check(s *admin.Snapshot, r router.Status) {
 	tunnels := r.Inbound > 0 && r.Outbound > 0
 	for _, p := range r.Problems {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// As in i2pd, a build success rate below lowBuildPercent is low. The rate is not judged before
-	// minBuilds builds.
+	// As in i2pd, a tunnel build success rate below lowBuildPercent is reported as low. The rate is
+	// not checked until there have been minBuilds builds.
 	lowBuildPercent = 10
 	minBuilds       = 100
 	// busyShare is the fraction of the bandwidth limit above which messages start to queue.
@@ -22,7 +22,8 @@ func totalBuilds(b router.BuildStats) uint64 {
 	return b.Succeeded + b.Refused + b.TimedOut + b.NoConnection + b.Failed
 }
 
-// checkTransports adds advisory checks only: a site is served from behind a firewall too.
+// checkTransports adds the checks of reachability, bandwidth and tunnel builds. They are all
+// advisory, because a site can be served from behind a firewall.
 func checkTransports(s *admin.Snapshot, r router.Status) {
 	if r.Exposure != router.ExposureEdge { // only the edge needs to be reachable
 		text, ok := reachability(r)
@@ -38,7 +39,8 @@ func checkTransports(s *admin.Snapshot, r router.Status) {
 	s.Advise("builds", builds < minBuilds || percent >= lowBuildPercent, text, text+": the network may be congested, or this machine's connection unreliable")
 }
 
-// reachability describes the peer tests, and reports false if a port that should be open is not.
+// reachability describes the results of the SSU2 peer tests. It reports false if a port that should
+// be open is firewalled.
 func reachability(r router.Status) (text string, ok bool) {
 	switch r.SSU2 {
 	case router.SSU2Off:

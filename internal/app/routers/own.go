@@ -20,7 +20,8 @@ type Own struct {
 	Access string `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" shown:"yes" comment:"access file that onelease router has written"`
 }
 
-// Inside is a flag's value for an embedded Onelease router, and that router's name.
+// Inside is the --router value that selects an embedded Onelease router. It is also that router's
+// default name.
 const Inside = "own"
 
 // ParseOwn parses "NAME=FILE" with the path of an access file, or "own" or "NAME=own", which leave
@@ -62,8 +63,8 @@ func CheckOwn(all []Own) error {
 	return nil
 }
 
-// Open returns r for onelease.Config. Each connection reads the access file again, so that its key
-// can be replaced without a restart.
+// Open converts r to a router for onelease.Config. The access file is read again for each
+// connection, so that the router's key can be replaced without a restart.
 func (r *Own) Open() (onelease.Router, error) {
 	access, err := link.ReadAccess(r.Access)
 	if err != nil {

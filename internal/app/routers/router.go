@@ -62,8 +62,9 @@ func Parse(text string) (Router, error) {
 	return r, nil
 }
 
-// Complete fills in the roles and validates each router. If others is set, the setup has further
-// routers, so a single one need not have every role. Errors name a key: see tomlconf.At.
+// Complete fills in the default roles and validates each router. If others is set, the setup has
+// further routers, so a lone router in all does not get both roles by default. Errors carry the
+// invalid configuration key; see tomlconf.At.
 func Complete(all []Router, others bool) error {
 	if len(all) == 1 && !others && len(all[0].Roles) == 0 {
 		all[0].Roles = []string{Member, Publisher}
@@ -147,7 +148,7 @@ func (r *Router) check() (key string, err error) {
 // Has reports whether r has the role.
 func (r *Router) Has(role string) bool { return slices.Contains(r.Roles, role) }
 
-// Open returns r for onelease.Config, and reads its password file.
+// Open reads r's password file, and converts r to a router for onelease.Config.
 func (r *Router) Open() (onelease.Router, error) {
 	opened := onelease.Router{
 		Name: r.Name, Addr: r.Address, Member: r.Has(Member), Publisher: r.Has(Publisher), Refuge: r.Has(Refuge),

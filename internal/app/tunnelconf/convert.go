@@ -23,7 +23,7 @@ type converter struct {
 	hosts    string // the content of /etc/hosts
 
 	sites   []*site
-	clients map[string]*section // i2pd's first client tunnel for each identity
+	clients map[string]*section // the first i2pd client tunnel that uses each Destination, by identity
 	router  upd.Router          // the source router
 	notes   []string
 	errs    []error

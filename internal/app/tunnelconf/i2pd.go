@@ -48,7 +48,7 @@ func (t tunnel) convertI2pd() {
 	case !t.require("host", "port", "keys"):
 		return
 	case kind.value == "irc":
-		t.cannotKeep(kind, "irc", plainIRC)
+		t.unsupported(kind, "irc", plainIRC)
 	}
 	host, port := t.text("host"), t.number("port", 1, 1, 65535)
 	s.address, s.port = net.JoinHostPort(host, strconv.Itoa(port)), t.number("inport", port, 0, 65535)
@@ -86,7 +86,7 @@ func (t tunnel) i2pdSource(s *service, host string) {
 	case source.value == "0.0.0.0" || source.value == "::": // any address
 		unique = false
 	default:
-		t.cannotKeep(source, source.key, "Onelease cannot connect from a fixed address, by which the target may recognize visitors")
+		t.unsupported(source, source.key, "Onelease cannot connect from a fixed address, by which the target may recognize visitors")
 	}
 	if unique {
 		t.uniqueLocal(s, t.find("enableuniquelocal"))

@@ -47,7 +47,7 @@ func (t tunnel) convertJava() {
 	case !t.require("targetHost", "targetPort", "privKeyFile"):
 		return
 	case kind.value == "ircserver":
-		t.cannotKeep(kind, "irc", plainIRC)
+		t.unsupported(kind, "irc", plainIRC)
 	case kind.value == "httpbidirserver":
 		t.notef("its client proxy is not imported")
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
-// A protection is an option without which a site is more exposed.
+// A protection is an option that restricts access to a site or hides it, so that dropping the
+// option would expose the site.
 type protection struct {
 	off    []string // values that disable the option, besides the empty string
 	reason string
@@ -68,19 +69,19 @@ func (t tunnel) checkProtections() {
 		case o.value == "" || slices.Contains(p.off, strings.ToLower(o.value)):
 			o.used = true
 		case o.misplaced:
-			t.cannotKeep(o, o.key, misplaced)
+			t.unsupported(o, o.key, misplaced)
 		case p.reason == encrypted:
 			o.used = true
 			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.reason, userfile.Quote(t.name))
 		default:
-			t.cannotKeep(o, o.key, p.reason)
+			t.unsupported(o, o.key, p.reason)
 		}
 	}
 }
 
-// cannotKeep reports a protection that cannot be converted. It records an error, unless the
+// unsupported reports a protection that cannot be converted. It records an error, unless the
 // operator has accepted the loss with --drop name.
-func (t tunnel) cannotKeep(o *option, name, reason string) {
+func (t tunnel) unsupported(o *option, name, reason string) {
 	if o.used = true; slices.Contains(t.Drop, name) {
 		t.notef("%s was dropped: %s", name, reason)
 	} else {
@@ -125,8 +126,8 @@ func (t tunnel) allow(o *option) setting {
 	return setting{"allow", list}
 }
 
-// A rate is a limit on the rate of new streams. Its field java is the default for Java I2P's server
-// tunnels (see TunnelController.java).
+// A rate is a limit on the rate of new streams. Its java field is the default limit of Java I2P's
+// server tunnels (see TunnelController.java).
 type rate struct {
 	option, setting string
 	java            int
@@ -163,7 +164,7 @@ func (t tunnel) uniqueLocal(s *service, o *option) {
 	case err != nil && isLoopbackName(host, t.hosts):
 		t.notef("%s is a loopback name, so all visitors now come from 127.0.0.1: write its address instead, and set unique-local", host)
 	case ip.IsLoopback() && o != nil:
-		t.cannotKeep(o, o.key, "unique-local needs an IPv4 loopback target")
+		t.unsupported(o, o.key, "unique-local needs an IPv4 loopback target")
 	}
 }
 

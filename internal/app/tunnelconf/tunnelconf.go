@@ -3,9 +3,9 @@
 //
 //	result, err := tunnelconf.Import(tunnelconf.Options{Dir: "state"}, "/etc/i2pd/tunnels.conf")
 //
-// Every section and option is carried over, named in a note, or reported as an error. It is an
-// error if a site would be less protected without it. No message contains the value of an option
-// that may be a secret.
+// Every section and option is either converted, mentioned in a note, or reported as an error. An
+// option that cannot be converted is an error if the site would be less protected without it. No
+// message contains the value of an option that may be a secret.
 package tunnelconf
 
 import (
@@ -139,7 +139,8 @@ type keyFile struct {
 	private bool // only its owner can read it
 }
 
-// packagedData is where i2pd's packages, whose configuration is in /etc/i2pd, store keys.
+// packagedData is the directory in which packaged versions of i2pd store keys. Their configuration
+// is in /etc/i2pd.
 const packagedData = "/var/lib/i2pd"
 
 // findKeys reads the key file that a section names. The import must never substitute another

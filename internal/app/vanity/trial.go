@@ -17,8 +17,8 @@ const (
 	signingField = 128
 )
 
-// A trial is a Destination with a counter in otherwise unused bytes. The SHA-256 blocks before the
-// counter's block are hashed only once.
+// A trial is a candidate Destination, with a counter stored in otherwise unused bytes. The SHA-256
+// blocks before the counter's block are hashed only once.
 type trial struct {
 	destination []byte
 	counter     []byte // eight bytes of destination
@@ -28,8 +28,8 @@ type trial struct {
 	sum         []byte
 }
 
-// newTrial starts at a random count, XORed with offset so that the ranges of several workers do not
-// overlap.
+// newTrial returns a trial whose counter starts at a random value. The value is XORed with offset,
+// so that the ranges of several workers do not overlap.
 func newTrial(dest i2p.Destination, offset uint64) *trial {
 	raw := dest.Bytes()
 	end := keysSize - min(dest.SigType().PublicSize(), signingField)

@@ -41,7 +41,7 @@ const batch = 1 << 12
 
 // A Search is a search for one prefix. It can be run only once.
 type Search struct {
-	want, mask uint64 // of the hash's first eight bytes
+	want, mask uint64 // wanted value and mask for the first eight bytes of the hash
 	expected   float64
 	tried      atomic.Uint64
 }
