@@ -126,7 +126,7 @@ func (d *ownDemo) printf(format string, args ...any) {
 }
 
 // pause returns the longest time without data after the kill.
-func (d *ownDemo) pause() string { return span(d.report.Events[0].RecoveredMS) }
+func (d *ownDemo) pause() string { return formatMS(d.report.Events[0].RecoveredMS) }
 
 // close stops the visitor first, so that the site does not wait for its streams.
 func (d *ownDemo) close() error {
@@ -294,7 +294,7 @@ func (d *ownDemo) page(ctx context.Context) error {
 		return fmt.Errorf("the page after the loss is %.80q: %w", text, ErrBroken)
 	}
 	d.report.Requests.Answered++
-	d.printf("The visitor loads a page, in %s.", span(milliseconds(time.Since(start))))
+	d.printf("The visitor loads a page, in %s.", formatMS(milliseconds(time.Since(start))))
 	return nil
 }
 
@@ -421,8 +421,8 @@ func newVisitor(ctx context.Context, network *privatenet.Network, quiet *slog.Lo
 	}
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
 	v := &visitor{client: http.Client{Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true}}}
-	route := &struct{ *router.Pool }{}
-	l := ep.Connect("visitor", route)
+	poolRef := &struct{ *router.Pool }{}
+	l := ep.Connect("visitor", poolRef)
 	v.pool = r.NewPool(router.PoolConfig{
 		Key: [32]byte(keys.Destination.Hash()), Inbound: 3, Outbound: 3,
 		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
@@ -432,7 +432,7 @@ func newVisitor(ctx context.Context, network *privatenet.Network, quiet *slog.Lo
 		},
 		Changed: func(leases []i2p.Lease) { publisher.Report(l, leases, nil) },
 	})
-	route.Pool = v.pool // must be set before the first stream
+	poolRef.Pool = v.pool // must be set before the first stream
 	ctx, v.stop = context.WithCancel(ctx)
 	v.running.Go(func() { publisher.Run(ctx) })
 	v.running.Go(func() { _ = host.Run(ctx) })

@@ -60,7 +60,8 @@ func (p *probes) failed(err error) {
 	}
 }
 
-// check returns errNotHTTP if further requests are pointless. Without a plugin p is nil.
+// check returns errNotHTTP if the plugin has sent a response that was not HTTP. The receiver is nil
+// if the demo runs without a plugin.
 func (p *probes) check() error {
 	if p == nil {
 		return nil

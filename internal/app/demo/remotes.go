@@ -21,7 +21,7 @@ const (
 	// remotesPerRouter is the number of visitors for each member.
 	remotesPerRouter = 2
 	// requestInterval is the time between one visitor's requests. With a merged LeaseSet, real
-	// visitors were seen to lose more than half of a hundred messages.
+	// visitors were measured to lose more than 50 of 100 messages.
 	requestInterval = 100 * time.Millisecond
 	// firstRetryDelay is the delay before a first request is sent again.
 	firstRetryDelay = 2 * time.Second

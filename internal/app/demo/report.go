@@ -149,11 +149,11 @@ func (p PluginReport) writeText(w io.Writer) {
 }
 
 func (e EventReport) writeText(w io.Writer) {
-	gone, recovered := span(e.LeasesGoneMS), span(e.RecoveredMS)
+	gone, recovered := formatMS(e.LeasesGoneMS), formatMS(e.RecoveredMS)
 	subject, outcome := e.Target+" killed", "all visitors served again after "+recovered
 	switch e.Kind {
 	case killDrain:
-		subject, outcome = e.Target, fmt.Sprintf("its leases left the netDB after %s, its last visitor left after %s", gone, span(e.EmptiedMS))
+		subject, outcome = e.Target, fmt.Sprintf("its leases left the netDB after %s, its last visitor left after %s", gone, formatMS(e.EmptiedMS))
 	case killLeader:
 		subject, outcome = "balancer "+subject, "the next leader signed after "+recovered
 	case killPlugin:
@@ -164,7 +164,7 @@ func (e EventReport) writeText(w io.Writer) {
 	fmt.Fprintf(w, "  %-10s %s at %.1f s: %s\n", e.Kind, subject, float64(e.AtMS)/1000, outcome)
 }
 
-func span(ms *int64) string {
+func formatMS(ms *int64) string {
 	if ms == nil {
 		return "(not yet)"
 	}

@@ -15,7 +15,8 @@ type StreamsReport struct {
 	// Survived counts the downloads that completed although their router or frontend was lost or
 	// drained.
 	Survived int `json:"survived"`
-	// Broken counts the downloads that failed although they could have survived, or lost nothing.
+	// Broken counts the downloads that failed although they could have survived a loss, or were not
+	// affected by one.
 	Broken int `json:"broken"`
 	// Unreachable counts the downloads that lost their router and cannot continue on stock routers,
 	// because their visitor's LeaseSet is not in the netDB.
@@ -77,8 +78,8 @@ func (w *world) downloadsFinished() bool {
 	return true
 }
 
-// noteLosses records which downloads lose their member in e. After a drain they continue to be
-// served.
+// noteLosses marks the downloads whose member is the target of e. If e is a drain, those downloads
+// continue to be served.
 func (r *run) noteLosses(e *event) {
 	for _, c := range r.world.downloading() {
 		if !c.servedBy(e.leases) {
@@ -89,8 +90,8 @@ func (r *run) noteLosses(e *event) {
 	}
 }
 
-// servedBy reports whether those leases make up most of the LeaseSet that the visitor sends to. A
-// per-router LeaseSet has no others.
+// servedBy reports whether the given leases make up most of the LeaseSet that the visitor sends to.
+// For a per-router LeaseSet, they make up all of it.
 func (c *client) servedBy(leases []i2p.Lease) bool {
 	raw, _ := c.remote.LeaseSet(c.hash)
 	ls, _, err := i2p.ParseLeaseSet2(raw)

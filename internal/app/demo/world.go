@@ -32,7 +32,7 @@ type world struct {
 	plugins []*plugin.Supervisor // of the backends, if they run one
 	probes  *probes              // nil without a plugin
 
-	// The balancers' last status, which is kept while there is no leader.
+	// These fields cache the leader's last status, which is used while there is no leader.
 	status    *controlpb.Status
 	merged    *controlpb.LeaseSetStatus
 	publishes uint64
@@ -126,7 +126,7 @@ func (w *world) routers(cfg Config) []onelease.Router {
 	return append(routers, onelease.Router{Name: publisherName, Dial: r.DialI2CP, Publisher: true})
 }
 
-// view returns the node's status view, as for "onelease up".
+// view returns a status view of the node, like the one that "onelease up" uses.
 func (w *world) view() *upd.View {
 	return &upd.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
 }

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// A Look returns the state of the process in one line. It fails within a few seconds if the state
-// cannot be determined, for example because of a deadlock.
+// A Look is a function that returns the state of the process in one line. It fails within a few
+// seconds if the state cannot be determined, for example because of a deadlock.
 type Look func(ctx context.Context) (string, error)
 
-// statusInterval is the time between two Looks. A third of the watchdog's timeout is used if that
-// is shorter, so that a single failure on a busy machine does no harm.
+// statusInterval is the time between two calls of a Look. If a third of the watchdog timeout is
+// shorter, that is used instead, so that a single failure on a busy machine does not trigger the
+// watchdog.
 const statusInterval = 10 * time.Second
 
 // Watch notifies the manager that the process has started, and then reports its state until stop is

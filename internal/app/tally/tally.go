@@ -75,8 +75,8 @@ type Requests struct {
 	Answered int `json:"answered"`
 	// Lost counts the requests that should have been answered but were not.
 	Lost int `json:"lost"`
-	// Cut counts the requests that were in flight during a kill, or were sent within 30 s after it
-	// by a visitor that had not yet been answered again.
+	// Cut counts the unanswered requests that a kill explains: those in flight during the kill, and
+	// those sent within 30 s after it, before the visitor was served again.
 	Cut int `json:"cut"`
 }
 

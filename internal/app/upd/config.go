@@ -63,7 +63,8 @@ type SiteConfig struct {
 const MainSite = "main"
 
 // A Router is like routers.Router, but its handling of i2cp.dontPublishLeaseSet is detected by
-// default: after a wrong guess each member would overwrite the published LeaseSet with its own.
+// default. With a wrong setting, each member would overwrite the published LeaseSet with its
+// per-router LeaseSet.
 type Router struct {
 	Name         string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Address      string   `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`
@@ -153,7 +154,7 @@ func (c *Config) checkSites() error {
 	return nil
 }
 
-// inSite relocates the error of a key to that key in the i-th [[site]].
+// inSite wraps a configuration error so that its key path refers to the i-th [[site]] table.
 func inSite(err error, i int, name string) error {
 	return tomlconf.Under(fmt.Errorf("site %s: %w", name, err), "site", i)
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 )
 
-// handler serves the control socket: a backend's requests, drains, and the takeover in replaces.go.
-// The query parameter "site" selects a site, and defaults to the first site.
+// handler returns the handler for the control socket. It serves the same requests as a backend's
+// socket, plus drains and the takeover protocol in replaces.go. The query parameter "site" selects
+// a site, and defaults to the first site.
 func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, s.status().Backend, nil) }))
@@ -36,7 +37,8 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	return mux
 }
 
-// errNoSite is matched by its text in the response of another process.
+// errNoSite means that the requested site does not exist. Its text must not change, because other
+// processes match it in responses.
 var errNoSite = errors.New("no such site")
 
 func (p *Process) site(name string) (*Site, error) {
@@ -110,11 +112,11 @@ func (p *Process) serveDrain(on bool) http.HandlerFunc {
 	}
 }
 
-// drain drains a router for all sites or for none. If on is false, it returns the router to service
-// for all sites where that succeeds.
+// drain drains a router atomically: either all sites drain it, or none does. If on is false, drain
+// returns the router to service in every site that allows it.
 func (p *Process) drain(router string, on bool) (err error) {
-	p.changing.Lock()
-	defer p.changing.Unlock()
+	p.changeMu.Lock()
+	defer p.changeMu.Unlock()
 	var changed []*Site
 	for _, s := range p.Sites() {
 		if s.stopped() {
@@ -160,7 +162,8 @@ func (p *Process) drainedRouters() map[string]bool {
 	return all
 }
 
-// inheritDrains applies s.drains. A new site can drain a router only once another has its tunnels.
+// inheritDrains tries to drain the routers in s.drains, and removes those for which it succeeds. A
+// new site can drain a router only after another router has built tunnels for it.
 func (s *Site) inheritDrains() {
 	maps.DeleteFunc(s.drains, func(router string, _ bool) bool { return s.node.Drain(router, true) == nil })
 }

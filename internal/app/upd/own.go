@@ -106,7 +106,7 @@ func (r *OwnRouter) Check() error {
 	return c.checkOwnRouters()
 }
 
-// Open returns r for onelease.Config.
+// Open converts r to a router for onelease.Config.
 func (r *OwnRouter) Open() (onelease.Router, error) {
 	if r.Access != "" {
 		return (&routers.Own{Name: r.Name, Access: r.Access}).Open()

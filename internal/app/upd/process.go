@@ -41,8 +41,8 @@ type Process struct {
 	running    chan struct{}
 	wake       chan struct{} // signaled after a site has stopped
 
-	// changing serializes reloads, drains and the end of Run. It is taken before mu.
-	changing sync.Mutex
+	// changeMu serializes reloads, drains and the end of Run. It is acquired before mu.
+	changeMu sync.Mutex
 	finished bool
 
 	mu      sync.Mutex
@@ -68,7 +68,8 @@ func Start(c Config) (*Process, error) {
 	return p, nil
 }
 
-// open creates the directory as late as possible, so that a mistyped flag leaves none behind.
+// open prepares and starts the routers, sockets and sites. It creates the directory as late as
+// possible, so that a mistyped flag does not leave a directory behind.
 func (p *Process) open() error {
 	c := &p.cfg
 	if err := c.checkDir(); err != nil {
@@ -141,7 +142,7 @@ func makeDir(dir string) error {
 	return nil
 }
 
-// Close stops what Start has started. It is an alternative to Run.
+// Close stops everything that Start has started. Call it only if Run is not called.
 func (p *Process) Close() (err error) {
 	p.control.Close()
 	p.admin.Close()
@@ -212,10 +213,10 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 
 // step applies inherited drains, and reports whether all sites have stopped.
 func (p *Process) step() bool {
-	if !p.changing.TryLock() { // a slow reload must not delay an abort
+	if !p.changeMu.TryLock() { // a slow reload must not delay an abort
 		return false
 	}
-	defer p.changing.Unlock()
+	defer p.changeMu.Unlock()
 	p.finished = len(p.removedSites()) == 0
 	for _, s := range p.Sites() {
 		if !s.stopped() {

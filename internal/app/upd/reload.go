@@ -47,8 +47,8 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	p.changing.Lock()
-	defer p.changing.Unlock()
+	p.changeMu.Lock()
+	defer p.changeMu.Unlock()
 	if p.finished || p.ctx.Err() != nil {
 		return errStopping
 	}

@@ -25,17 +25,17 @@ import (
 )
 
 // A site moves to other routers by starting a second process, whose Config.Replaces is the
-// directory of the first. The second process uses the first one's control socket:
+// directory of the first. The new process sends these requests to the old process's control socket:
 //
-//	GET /site              reports the Destination, and whether the first still publishes it
-//	POST /retire/SECONDS   stops the first from publishing. SECONDS is the date of the second's next
-//	                       LeaseSet; the response has that date or a later one
+//	GET /site              reports the Destination, and whether the old process still publishes it
+//	POST /retire/SECONDS   stops the old process from publishing. SECONDS is the date of the new
+//	                       process's next LeaseSet; the response has that date or a later one
 
 // retireTimeout bounds a request to the replaced site.
 const retireTimeout = 2 * time.Second
 
-// replaced is the site that this process takes over. Its process may have exited.
-type replaced struct {
+// A predecessorSite is the site that this process takes over. Its process may have exited.
+type predecessorSite struct {
 	dir         string // its state directory
 	control     string // its process's control socket
 	query       string // selects the site in requests
@@ -48,28 +48,28 @@ type replaced struct {
 	exited  bool
 }
 
-// replaced finds the site of the same name in another process's directory. That site must have the
-// given Destination.
-func (s *Site) replaced(dir string, destination i2p.Hash) (*replaced, error) {
-	r := &replaced{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, log: s.log}
+// openPredecessor finds the site of the same name in another process's directory. That site must
+// have the given Destination.
+func (s *Site) openPredecessor(dir string, destination i2p.Hash) (*predecessorSite, error) {
+	r := &predecessorSite{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, log: s.log}
 	if _, err := os.Stat(r.dir); err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the running site, or omit the flag if that site is gone", err))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
-	site, err := r.ask(ctx)
+	site, err := r.fetchStatus(ctx)
 	switch {
 	case errors.Is(err, daemon.ErrNotRunning):
 		return r, r.readState()
 	case err != nil:
 		return nil, fmt.Errorf("--replaces %s: %w", r.dir, err)
 	case site.Destination != destination.Base32():
-		return nil, r.otherKeys()
+		return nil, r.wrongKeysError()
 	}
 	return r, nil
 }
 
-func (r *replaced) ask(ctx context.Context) (s Status, err error) {
+func (r *predecessorSite) fetchStatus(ctx context.Context) (s Status, err error) {
 	err = daemon.Command(ctx, r.control, http.MethodGet, "/site"+r.query, &s)
 	return s, notRunningIfRemoved(err)
 }
@@ -83,13 +83,13 @@ func notRunningIfRemoved(err error) error {
 	return err
 }
 
-func (r *replaced) otherKeys() error {
+func (r *predecessorSite) wrongKeysError() error {
 	return userfile.Mistake(fmt.Errorf("--replaces %s: that site is not %s, whose keys are here: give its keys with --keys", r.dir, r.destination.Base32()))
 }
 
 // readState reads the date of the last LeaseSet of a site that is not running. That site cannot
 // start while this process has its directory open.
-func (r *replaced) readState() error {
+func (r *predecessorSite) readState() error {
 	store, err := solo.Open(r.dir)
 	if errors.Is(err, ledger.ErrLocked) {
 		return fmt.Errorf("--replaces %s: a process has the directory open but does not respond at %s: stop it, or move its control socket there", r.dir, r.control)
@@ -100,7 +100,7 @@ func (r *replaced) readState() error {
 	defer store.Close()
 	last, known := store.State().Destinations[r.destination]
 	if !known && len(store.State().Destinations) > 0 {
-		return r.otherKeys()
+		return r.wrongKeysError()
 	}
 	r.last, r.exited = time.Unix(int64(last.LastPublished), 0), true
 	r.log.Info("replaced site is not running", "dir", r.dir, "hint", "--replaces can be omitted from now on")
@@ -108,8 +108,8 @@ func (r *replaced) readState() error {
 }
 
 // Publishes implements onelease.Predecessor.
-func (r *replaced) Publishes(ctx context.Context) (bool, error) {
-	site, err := r.ask(ctx)
+func (r *predecessorSite) Publishes(ctx context.Context) (bool, error) {
+	site, err := r.fetchStatus(ctx)
 	if errors.Is(err, daemon.ErrNotRunning) {
 		return false, nil
 	}
@@ -117,12 +117,12 @@ func (r *replaced) Publishes(ctx context.Context) (bool, error) {
 }
 
 // Retire implements onelease.Predecessor.
-func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, error) {
+func (r *predecessorSite) Retire(ctx context.Context, published time.Time) (time.Time, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, retireTimeout)
 	defer cancel()
-	var answer retireAnswer
+	var answer retireResponse
 	err := daemon.Command(ctx, r.control, http.MethodPost, "/retire/"+strconv.FormatInt(published.Unix(), 10)+r.query, &answer)
 	switch err = notRunningIfRemoved(err); {
 	case errors.Is(err, daemon.ErrNotRunning):
@@ -145,7 +145,7 @@ func (r *replaced) Retire(ctx context.Context, published time.Time) (time.Time, 
 	return r.last, nil
 }
 
-type retireAnswer struct {
+type retireResponse struct {
 	Published int64 `json:"published"` // seconds since 1970
 }
 
@@ -164,16 +164,16 @@ func (s *Site) findPredecessor(dir string) error {
 
 // predecessor returns the site that s replaces. It copies generated keys from that site's
 // directory, which will eventually be removed.
-func (s *Site) predecessor(dir string) (*replaced, error) {
+func (s *Site) predecessor(dir string) (*predecessorSite, error) {
 	if s.keys != nil {
-		return s.replaced(dir, s.keys.Destination.Hash())
+		return s.openPredecessor(dir, s.keys.Destination.Hash())
 	}
 	keys, err := i2p.ReadKeyFile(s.keysFile())
 	if !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return nil, err
 		}
-		return s.replaced(dir, keys.Destination.Hash())
+		return s.openPredecessor(dir, keys.Destination.Hash())
 	}
 	keys, err = i2p.ReadKeyFile(filepath.Join(SiteDir(dir, s.name), onelease.KeysFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -182,7 +182,7 @@ func (s *Site) predecessor(dir string) (*replaced, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.replaced(dir, keys.Destination.Hash())
+	r, err := s.openPredecessor(dir, keys.Destination.Hash())
 	if err == nil {
 		err = makeDir(s.dir)
 	}
@@ -205,7 +205,8 @@ type Retirement struct {
 // both a LeaseSet and an idle session.
 const idleTimeout = 11 * time.Minute
 
-// A retirement begins with the first request to retire.
+// A retirement tracks a site that another process has taken over. It begins with the first retire
+// request.
 type retirement struct {
 	mu                sync.Mutex
 	since, lastPacket time.Time
@@ -257,7 +258,7 @@ func (s *Site) retire(w http.ResponseWriter, r *http.Request) {
 	if err == nil && s.retirement.begin(time.Now()) {
 		s.log.Info("site taken over by another process; serving the remaining visitors until idle", "destination", s.b32, "timeout", idleTimeout.String())
 	}
-	daemon.Answer(w, retireAnswer{published.Unix()}, err)
+	daemon.Answer(w, retireResponse{published.Unix()}, err)
 }
 
 // idleCheckInterval is how often a site checks for traffic.
@@ -288,8 +289,8 @@ func (s *Site) watchVisitors(ctx context.Context) {
 // publishingChecks names the checks that have no meaning for a site that does not publish.
 var publishingChecks = []string{"leaseset", "publication", "netdb", "publishers"}
 
-// show replaces the publishingChecks with one check about the remaining visitors.
-func (r *Retirement) show(snap *admin.Snapshot, now time.Time) {
+// addCheck replaces the publishingChecks in snap with one check about the remaining visitors.
+func (r *Retirement) addCheck(snap *admin.Snapshot, now time.Time) {
 	if r == nil {
 		return
 	}
@@ -299,4 +300,4 @@ func (r *Retirement) show(snap *admin.Snapshot, now time.Time) {
 		r.Since.UTC().Format(time.RFC3339), quiet, idleTimeout), "")
 }
 
-var _ onelease.Predecessor = (*replaced)(nil)
+var _ onelease.Predecessor = (*predecessorSite)(nil)

@@ -34,7 +34,7 @@ type Site struct {
 	view       View
 	newKeys    bool // this start generates the keys
 
-	// These are inputs of start.
+	// keys and replaces are passed to onelease.Start.
 	keys     *i2p.Keys // nil to use the keys in dir
 	replaces onelease.Predecessor
 
@@ -50,14 +50,15 @@ type Site struct {
 	done chan struct{}
 	err  error
 
-	// drains are routers that were drained before the site was added. Process.changing guards it.
+	// drains holds the routers that were drained before the site was added, and that the site has
+	// yet to drain. Process.changeMu guards it.
 	drains map[string]bool
 
 	mu  sync.Mutex
 	cfg SiteConfig
 }
 
-// stopTimeout is how much longer than its services a site may take to stop.
+// stopTimeout is added to the drain limit to get the timeout for stopping a site.
 const stopTimeout = 20 * time.Second
 
 // newSite reads a site's keys and prepares its services, without starting anything. The caller must
@@ -189,9 +190,10 @@ func (s *Site) MadeKeys() string {
 	return s.keysFile()
 }
 
-// serve runs the services with a context that carries the drain limit. Once that is canceled, run
-// cancels the Node's context too, which gives the streams' last data as long to arrive. serve must
-// not return earlier, because a service that returns on its own gets only 5 s for that.
+// serve runs the services with a context that carries the drain limit. Once that context is
+// canceled, run cancels the Node's context too, which gives the streams' remaining data the same
+// time limit to arrive. serve must not return before that, because the Node allows only 5 s for the
+// remaining data if a service returns on its own.
 func (s *Site) serve(ctx context.Context, node backend.Node) error {
 	defer close(s.served)
 	select {
@@ -208,7 +210,7 @@ func (s *Site) serve(ctx context.Context, node backend.Node) error {
 	}
 }
 
-// run is Process.Run for one site.
+// run serves one site until it stops. Its arguments are those of Process.Run.
 func (s *Site) run(ctx, abort context.Context) error {
 	defer s.set.Close()
 	defer s.logProgress(ctx)()

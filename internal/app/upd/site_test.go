@@ -115,7 +115,7 @@ func TestWatch(t *testing.T) {
 func TestNoLeader(t *testing.T) {
 	v := View{Name: "site"}
 	for _, leads := range []bool{true, false} {
-		snapshot := v.show(&state{at: time.Now(), Status: onelease.Status{Leader: &controlpb.Status{Leader: leads, Publishes: 3}}}, &daemon.Set{})
+		snapshot := v.snapshotOf(&state{at: time.Now(), Status: onelease.Status{Leader: &controlpb.Status{Leader: leads, Publishes: 3}}}, &daemon.Set{})
 		if lines := strings.Join(admintest.Lines(t, snapshot), "\n"); strings.Contains(lines, "onelease_balancer_") != leads {
 			t.Errorf("Leader = %v; want balancer metrics only from a leader:\n%s", leads, lines)
 		}
@@ -209,7 +209,7 @@ func TestWatchChecks(t *testing.T) {
 
 func TestReachableOnStockRouters(t *testing.T) {
 	for reason, want := range map[string]string{"": "[+] reachable", "no tunnels": "[-] reachable: no tunnels"} {
-		snapshot := (&View{}).show(&state{Status: onelease.Status{Leader: &controlpb.Status{Leader: true, Unreachable: reason}}}, &daemon.Set{})
+		snapshot := (&View{}).snapshotOf(&state{Status: onelease.Status{Leader: &controlpb.Status{Leader: true, Unreachable: reason}}}, &daemon.Set{})
 		if _, text := admintest.Readiness(snapshot); !strings.Contains(text, want) {
 			t.Errorf("want %q in\n%s", want, text)
 		}

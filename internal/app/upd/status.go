@@ -66,10 +66,11 @@ type View struct {
 	Since       time.Time // when it was started
 }
 
-// Snapshot returns the Node's current state, with its first backend and without services.
+// Snapshot returns the Node's checks, metrics and status. It covers only the first backend, and
+// omits services.
 func (v *View) Snapshot() *admin.Snapshot {
 	state := v.state()
-	snap := v.show(state, &daemon.Set{})
+	snap := v.snapshotOf(state, &daemon.Set{})
 	if state.Own != nil {
 		for _, r := range state.Own.Routers {
 			routerd.AddEmbedded(snap, r.Name, r.Embedded)
@@ -107,9 +108,9 @@ func (v *View) status(st *state, set *daemon.Set) Parts {
 	return status
 }
 
-// show returns the metrics of all parts, and checks whether a visitor would find the Destination and
-// be served.
-func (v *View) show(st *state, set *daemon.Set) *admin.Snapshot {
+// snapshotOf returns a Snapshot with the metrics of all parts, and with checks of whether a visitor
+// would find the Destination and be served.
+func (v *View) snapshotOf(st *state, set *daemon.Set) *admin.Snapshot {
 	status := v.status(st, set)
 	snap := &admin.Snapshot{Role: admin.RoleUp, Name: v.Name, Status: Status{Parts: status}}
 	if isDraining := func(f frontend.Status) bool { return f.Draining }; st.draining || !slices.ContainsFunc(st.Frontends, isDraining) {
@@ -126,7 +127,7 @@ func (v *View) show(st *state, set *daemon.Set) *admin.Snapshot {
 	}
 	checkLeader(snap, st.Leader, st.at)
 	checkRoles(snap, st.Frontends)
-	st.retired.show(snap, st.at)
+	st.retired.addCheck(snap, st.at)
 	daemon.CheckFrontends(snap, st.Backend.Frontends)
 	set.Watch(snap, status.Backend.Services)
 	daemon.Measure(snap, st.Backend, st.draining)
@@ -140,7 +141,7 @@ func (v *View) show(st *state, set *daemon.Set) *admin.Snapshot {
 }
 
 func (s *Site) watch() *admin.Snapshot {
-	snap := s.view.show(s.state(), s.set)
+	snap := s.view.snapshotOf(s.state(), s.set)
 	if s.stopped() {
 		snap.Checks = nil
 		snap.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))
@@ -235,15 +236,15 @@ func orConnecting(text string) string {
 	return text
 }
 
-// The progress of a start is checked every fastPollInterval during fastPollPeriod, and then every
-// slowPollInterval, since a router may be unreachable for days.
+// Startup progress is polled every fastPollInterval for the first fastPollPeriod, and every
+// slowPollInterval after that, since a router may be unreachable for days.
 const (
 	fastPollInterval = 200 * time.Millisecond
 	fastPollPeriod   = 2 * time.Minute
 	slowPollInterval = 5 * time.Second
 )
 
-// A progress remembers which steps of the start have been logged.
+// A progress records which startup steps have been logged.
 type progress struct {
 	site       *Site
 	routers    map[string]routerProgress
@@ -254,8 +255,8 @@ type progress struct {
 
 type routerProgress struct{ up, tunnels bool }
 
-// logProgress logs the steps of the start, until all members serve or ctx is canceled. The returned
-// function stops it and waits.
+// logProgress logs each startup step, until all members serve or ctx is canceled. The returned
+// function stops the logging and waits for it to finish.
 func (s *Site) logProgress(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var done sync.WaitGroup

@@ -27,8 +27,9 @@ type TunnelSettings struct {
 	Gateways   int  `toml:"gateways" example:"8" comment:"with select-hops, restrict inbound gateways to this many peers"`
 }
 
-// inherit completes a site's settings. The site's values win: its hops override an inherited
-// length, and a length of its own is not varied by an inherited variance.
+// inherit returns t with its unset values taken from the process-wide settings. The site's own
+// values take precedence: Hops overrides an inherited length, and a site that sets its own length
+// does not inherit a variance.
 func (t TunnelSettings) inherit(from TunnelSettings) TunnelSettings {
 	if t.Hops == 0 && t.InboundLength == 0 {
 		t.InboundLength, t.InboundVariance = from.InboundLength, cmp.Or(t.InboundVariance, from.InboundVariance)

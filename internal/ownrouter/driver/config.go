@@ -26,18 +26,20 @@ type Config struct {
 	Options         i2p.Mapping
 	// DefaultHops and DefaultTunnels apply where the leader's policy sets nothing.
 	DefaultHops, DefaultTunnels int
-	// AllowShorterTunnels confirms a policy or option that shortens tunnels.
+	// AllowShorterTunnels allows a policy or an I2CP option to shorten tunnels.
 	AllowShorterTunnels bool
 
-	// HasEdge declares that Link leads to a router behind an edge. It counts until that router responds.
+	// HasEdge declares that Link leads to a router behind an edge. It is used only until the router
+	// responds and reports this itself.
 	HasEdge bool
-	// AllowDirect confirms that the router may serve without an edge, although others have one.
+	// AllowDirect allows the router to serve without an edge, even if the site's other routers are
+	// behind edges.
 	AllowDirect bool
 }
 
 const defaultHops = 3
 
-// ShorterTunnelsWarning is logged when Spec has overridden a length.
+// ShorterTunnelsWarning is logged when Spec has raised a requested tunnel length.
 const ShorterTunnelsWarning = "ignoring a lower tunnel length: confirm it with --allow-shorter-tunnels or " +
 	"AllowShorterTunnels; Onelease routers never use zero hops"
 
@@ -48,9 +50,9 @@ func (c *Config) requested(tunnels, hops int) i2p.TunnelSpec {
 
 // Spec returns the tunnels to build under a policy.
 //
-// Earlier releases ignored all lengths but Length and inbound.length. So that an upgrade does not
-// shorten tunnels, the other settings lower a length only with AllowShorterTunnels; raised reports
-// whether one was overridden.
+// Earlier releases ignored all length settings except Length and inbound.length. To keep an upgrade
+// from shortening tunnels, the other settings can lower a length only if AllowShorterTunnels is
+// set. The result raised reports whether such a setting was overridden.
 func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
 	spec = c.requested(cmp.Or(tunnels, c.DefaultTunnels), cmp.Or(hops, c.DefaultHops))
 	for _, side := range []*i2p.TunnelSide{&spec.Inbound, &spec.Outbound} {
@@ -65,7 +67,7 @@ func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
 	return spec, raised
 }
 
-// CheckTunnels returns why the router cannot build the configured tunnels, or nil.
+// CheckTunnels returns an error if the router cannot build the configured tunnels.
 func (c *Config) CheckTunnels() error {
 	if want := c.requested(0, 0); min(want.Inbound.Length, want.Outbound.Length) == 0 || c.AllowShorterTunnels && c.DefaultHops < 0 {
 		return tunnel.ErrZeroHops
