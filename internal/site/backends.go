@@ -85,9 +85,9 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 		defer close(w.served)
 		defer onExit()
 		if b.Service == nil {
-			s.note("backend", w.host.Run(w.ctx))
+			s.recordExit("backend", w.host.Run(w.ctx))
 		} else {
-			s.note("backend", backend.Run(w.ctx, w.host, b.Service))
+			s.recordExit("backend", backend.Run(w.ctx, w.host, b.Service))
 		}
 	}()
 	return nil
@@ -190,8 +190,9 @@ const (
 	flushTimeout = 15 * time.Second
 )
 
-// stopCause returns a cause that carries the services' time limit, if Config.Patience exceeds the
-// default. Otherwise it returns nil, and the default limit applies.
+// stopCause returns the cancellation cause for the services. If Config.Patience exceeds the
+// default, the cause carries the services' time limit. Otherwise it is nil, and the default limit
+// applies.
 func (s *Site) stopCause() error {
 	if s.spec.Patience <= defaultShutdownTimeout {
 		return nil
@@ -213,7 +214,7 @@ func (s *Site) stopBackends(cause error) {
 		select {
 		case <-w.served:
 		case <-timer.C:
-			s.note("service", ErrPatience)
+			s.recordExit("service", ErrPatience)
 			return
 		}
 	}

@@ -26,7 +26,7 @@ type Router struct {
 	Own               *OwnRouter
 	Dir               string
 	Embedded          bool
-	Edge              string // package onelease has moved it into Own
+	Edge              string // unused here; package onelease copies it into Own
 }
 
 // OwnRouter mirrors onelease.OwnRouter.

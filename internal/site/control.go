@@ -53,12 +53,13 @@ func (s *Site) startBalancer() error {
 	}
 	b, err := balancer.New(config)
 	if err == nil {
-		s.lead = startLead(b, s.note)
+		s.lead = startLead(b, s.recordExit)
 	}
 	return err
 }
 
-// controlFor returns how the frontend of a stock router reaches the balancers.
+// controlFor returns the configuration with which a stock router's frontend connects to the
+// balancers.
 func (s *Site) controlFor(r Router) (frontend.ControlConfig, error) {
 	switch {
 	case s.lead != nil:
@@ -86,8 +87,8 @@ func (s *Site) Balancer() *balancer.Balancer {
 	return nil
 }
 
-// A lead is a Balancer that runs in this process, with its control service. Frontends in this
-// process call the service directly, and those in other processes use gRPC over an in-memory
+// A lead is a Balancer that runs in this process, together with its control service. Frontends in
+// this process call the service directly. Frontends in other processes use gRPC over an in-memory
 // connection. The gRPC server is created on first use.
 type lead struct {
 	balancer *balancer.Balancer
@@ -108,7 +109,8 @@ func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
 	return l
 }
 
-// config returns how frontends reach l: through Conn in this process, and through Dial from others.
+// config returns the configuration with which frontends connect to l. Frontends in this process use
+// its Conn, and frontends in other processes use its Dial.
 func (l *lead) config() frontend.ControlConfig {
 	return frontend.ControlConfig{Balancers: []string{"local"}, Conn: l.local, Dial: l.dial}
 }

@@ -19,14 +19,16 @@ type dataPath interface {
 	leave()
 	close() error
 
-	// newPort returns a backend's backend.Config.Owner, or nil. attachPort connects one that is not nil.
+	// newPort returns the Port to use as a backend's backend.Config.Owner, or nil if this kind of
+	// router needs none. attachPort connects a non-nil Port.
 	newPort(Backend) *dispatch.Port
 	attachPort(*dispatch.Port) error
 
 	addRouter(Router) error
 	// removeRouter is called after the router's frontend has stopped.
 	removeRouter(name string) error
-	// shareRouter returns the router as another Destination in this process can use it.
+	// shareRouter returns a Router with which another Destination in this process can use the same
+	// router.
 	shareRouter(Router) Router
 
 	publish()
@@ -35,7 +37,8 @@ type dataPath interface {
 	drain(name string, on bool) error
 	leader() *controlpb.Status
 
-	// awaitRouter waits until the Destination can dial, and awaitReady until visitors can find it.
+	// awaitRouter waits until the Destination can dial. awaitReady waits until visitors can find
+	// the Destination.
 	awaitRouter(context.Context) error
 	awaitReady(context.Context) error
 	// atPublisher reports whether a publishing router has the LeaseSet.

@@ -17,8 +17,8 @@ type routerFrontend interface {
 	Status() frontend.Status
 }
 
-// running is a frontend with the goroutine that runs it.
-type running struct {
+// A runningFrontend is a frontend together with the goroutine that runs it.
+type runningFrontend struct {
 	routerFrontend
 	part
 }
@@ -44,15 +44,15 @@ func (s *Site) startFrontend(r Router) (f routerFrontend, err error) {
 }
 
 func (s *Site) runFrontend(name string, f routerFrontend) {
-	r := &running{routerFrontend: f}
+	r := &runningFrontend{routerFrontend: f}
 	r.init()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.frontends[name] = r
-	r.Go(func() { s.note("frontend "+name, f.Run(r.ctx)) })
+	r.Go(func() { s.recordExit("frontend "+name, f.Run(r.ctx)) })
 }
 
-func (s *Site) running() map[string]*running {
+func (s *Site) running() map[string]*runningFrontend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.frontends)

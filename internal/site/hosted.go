@@ -143,7 +143,7 @@ func (d *Hosted) start(o Opening) error {
 		d.publishLocked()
 	}
 	if offline := d.keys.Offline; offline != nil {
-		d.expiry = time.AfterFunc(time.Until(offline.Expires), func() { d.site.note("keys", errExpired) })
+		d.expiry = time.AfterFunc(time.Until(offline.Expires), func() { d.site.recordExit("keys", errExpired) })
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func (s *Site) joinCluster() (err error) {
 		b := &s.spec.Backends[0] // frontends and the owner compare its name with the certificate
 		b.Name, b.Weight, b.Standby = m.info.Name, cmp.Or(b.Weight, s.spec.Cluster.Weight), b.Standby || s.spec.Cluster.Standby
 	}
-	s.upkeep.Go(func() { s.note("delegation", m.delegate.Run(s.upkeep.ctx)) })
+	s.upkeep.Go(func() { s.recordExit("delegation", m.delegate.Run(s.upkeep.ctx)) })
 	return nil
 }
 

@@ -61,7 +61,7 @@ func (c *candidate) start() {
 		}
 	})
 	if c.sharing != nil {
-		c.running.Go(func() { c.site.note("SAM listener", c.serveBackends(ctx)) })
+		c.running.Go(func() { c.site.recordExit("SAM listener", c.serveBackends(ctx)) })
 		c.running.Go(func() { c.followOwners(ctx) })
 	}
 	c.running.Go(func() {
@@ -84,12 +84,12 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 		own, err = c.begin(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
 	}
 	if err != nil {
-		c.site.note("take over the Destination", err)
+		c.site.recordExit("take over the Destination", err)
 		return
 	}
 	owning.Go(func() {
 		defer store.Close()
-		c.site.note("session replication", c.client.Copy(owning.ctx, o, store))
+		c.site.recordExit("session replication", c.client.Copy(owning.ctx, o, store))
 	})
 	owning.Go(func() { c.followLeaders(owning.ctx, o, own) })
 }

@@ -93,7 +93,7 @@ type Site struct {
 
 	mu        sync.Mutex
 	routers   []Router // replaced, never modified
-	frontends map[string]*running
+	frontends map[string]*runningFrontend
 	host      *backend.Host // the first
 	workers   map[string]*worker
 	failed    error
@@ -127,7 +127,7 @@ func Start(spec Spec) (*Site, error) {
 }
 
 func newSite() *Site {
-	s := &Site{frontends: map[string]*running{}, workers: map[string]*worker{}, served: make(chan struct{}), done: make(chan struct{})}
+	s := &Site{frontends: map[string]*runningFrontend{}, workers: map[string]*worker{}, served: make(chan struct{}), done: make(chan struct{})}
 	s.path = &stockPath{s}
 	s.upkeep.init()
 	return s
@@ -151,8 +151,8 @@ func (s *Site) start(spec Spec) error {
 	return nil
 }
 
-// note logs the error of a part that stopped unexpectedly, and records it if it is the first.
-func (s *Site) note(part string, err error) {
+// recordExit logs the error of a part that stopped unexpectedly, and records it if it is the first.
+func (s *Site) recordExit(part string, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		s.log.Error("component failed", "component", part, "err", err)
 		s.fail(fmt.Errorf("%s: %w", part, err))
@@ -216,14 +216,14 @@ func (s *Site) Stop(cause error) error {
 		s.changing.Lock()
 		s.stopped = true
 		s.changing.Unlock()
-		s.note("routers", s.path.close())
+		s.recordExit("routers", s.path.close())
 		s.stopFrontends()
 		s.upkeep.end()
 		if s.lead != nil {
 			s.lead.end()
 		}
 		if s.store != nil {
-			s.note("balancers", s.store.Close())
+			s.recordExit("balancers", s.store.Close())
 		}
 	})
 	return s.Err()

@@ -20,12 +20,14 @@ const (
 	Down       = controlpb.ConnState_CONN_STATE_DOWN
 )
 
-// ErrDirect is why a directly connected router is not used beside routers that are behind edges.
+// ErrDirect means that a directly connected router is not used, because the site's other routers
+// are behind edges.
 var ErrDirect = errors.New("the router connects to the network directly, which exposes a site that otherwise hides behind edges: " +
 	"give it an edge, or confirm it with --allow-direct or AllowDirect")
 
-// Text returns an error's text for a message, or "" for nil. A router's text may be long or invalid
-// UTF-8, and would then break the whole connection.
+// Text returns an error's text for use in a control message, or "" for nil. It truncates the text
+// and replaces invalid UTF-8, because an oversized or invalid string from a router would break the
+// whole connection.
 func Text(err error) string {
 	if err == nil {
 		return ""

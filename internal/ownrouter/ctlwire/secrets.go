@@ -17,12 +17,14 @@ func Derive(keys *i2p.Keys, purpose string) [32]byte {
 	return must(hkdf.Key(sha256.New, keys.Signing, hash[:], purpose, 32))
 }
 
-// OwnerSecret returns the secret that all owners of a cluster get.
+// OwnerSecret returns the secret that is shared by every backend that becomes the owner in a
+// cluster.
 func OwnerSecret(keys *i2p.Keys) [32]byte {
 	return Derive(keys, "onelease: backends above the same routers, version 1")
 }
 
-// PoolPurpose, followed by a router's name, derives fleet.Config.Key from the OwnerSecret.
+// PoolPurpose is the prefix of the HKDF label that derives fleet.Config.Key from the OwnerSecret.
+// The router's name is appended to it.
 const PoolPurpose = "tunnels at router: "
 
 // PoolKey returns the value of fleet.Config.Key for a router, in a cluster or with a single

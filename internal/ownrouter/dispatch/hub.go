@@ -34,7 +34,7 @@ type Config struct {
 	// Endpoint holds the encrypted sessions, which must already be restored.
 	Endpoint    *endpoint.Endpoint
 	Destination i2p.Destination
-	// IDKey is the key of stream IDs, the same for all owners.
+	// IDKey is the key from which stream IDs are derived. All owners use the same key.
 	IDKey []byte
 	// BackendName has the same meaning as in sam.ServerConfig.
 	BackendName func(net.Conn) (string, error)
@@ -66,7 +66,8 @@ type Hub struct {
 
 	mu     sync.Mutex
 	locals map[string]*Port // by session
-	// Sessions whose Destination is unknown get numbers, by which backends identify them.
+	// A session whose Destination is unknown is assigned a number, which backends use to refer to
+	// it.
 	anonymous     lru.Cache[uint32, *endpoint.Peer]
 	lastAnonymous uint32
 }
@@ -143,8 +144,8 @@ func (h *Hub) ports() []*Port {
 	return slices.Collect(maps.Values(h.locals))
 }
 
-// sweep has a local backend reset the streams of lost backends. Their visitors would otherwise wait
-// for minutes.
+// sweep asks a local backend to reset the streams of lost backends. The visitors of those streams
+// would otherwise wait for minutes.
 func (h *Hub) sweep(now time.Time) {
 	h.pacer.sweep(now)
 	attached := map[string]bool{}

@@ -12,19 +12,22 @@ import (
 )
 
 const (
-	// The first burstPackets after a pause of burstGap count as the beginning of a response.
+	// The first burstPackets packets after a pause of burstGap are treated as the beginning of a
+	// response.
 	burstPackets = 12
 	burstGap     = 500 * time.Millisecond
 	// smallPacket is the size in bytes below which a packet, such as an ack, is not paced.
 	smallPacket = 256
-	// maxQueued bounds the packets that wait for one peer, and maxQueuedBytes those for all.
+	// maxQueued limits the number of packets queued for one peer. maxQueuedBytes limits the total
+	// size of the packets queued for all peers.
 	maxQueued      = 128
 	maxQueuedBytes = 32 << 20
 )
 
 // A pacer paces the streams of remote backends, so that they share the routers fairly. Local
-// streams ask the Endpoint for admission before each packet, which would cost remote ones a round
-// trip. Without pacing, remote streams would starve the local ones and fill the routers' queues.
+// streams ask the Endpoint for admission before each packet; for remote streams that would cost a
+// round trip, so the pacer asks on their behalf. Without pacing, remote streams would starve the
+// local ones and fill the routers' queues.
 type pacer struct {
 	link interface {
 		Admit(peer i2p.Hash, burst bool) time.Duration
@@ -39,7 +42,7 @@ type pacer struct {
 
 type queue struct {
 	mu      sync.Mutex
-	waiting []payload.Payload // a timer runs while there are any
+	waiting []payload.Payload // a flush timer is running whenever this is not empty
 	sent    int               // packets sent since the last pause
 	sentAt  time.Time
 }

@@ -47,7 +47,8 @@ type Port struct {
 	records  map[uint32][]byte // records of the open streams
 }
 
-// An attachment is a Port's connection to a Hub. It has either a hub and a local, or a client.
+// An attachment is a Port's connection to a Hub. For a Hub in this process, hub and local are set.
+// For a remote Hub, client is set.
 type attachment struct {
 	hub    *Hub
 	local  *sam.Local
@@ -67,7 +68,8 @@ func (p *Port) Bind(name string, standby bool, user User) {
 	p.name, p.standby, p.user = name, standby, user
 }
 
-// pingInterval is well below the 2 s after which a Hub sends no new visitors to a silent backend.
+// pingInterval is the interval between pings to a remote Hub. It is well below 2 s, the silence
+// after which a Hub stops sending new visitors to a backend.
 const pingInterval = 500 * time.Millisecond
 
 // Connect attaches to a remote Hub, until ctx is canceled or the connection fails.
@@ -101,8 +103,8 @@ func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn
 
 var errReplaced = errors.New("the backend is attached to another owner")
 
-// attach claims the open streams at a new Hub, and makes the streams retransmit. A local Hub takes
-// precedence.
+// attach registers the backend's open streams with a new Hub, and makes the streams retransmit. It
+// fails if the Port is attached to a local Hub, which takes precedence.
 func (p *Port) attach(a *attachment, idKey []byte) error {
 	if err := p.user.SetIDKey(idKey); err != nil {
 		return err
@@ -125,10 +127,10 @@ func (p *Port) attach(a *attachment, idKey []byte) error {
 	close(p.attached)
 	p.attached = make(chan struct{})
 	p.mu.Unlock()
-	now, nudged := time.Now(), map[i2p.Hash]bool{}
+	now, notified := time.Now(), map[i2p.Hash]bool{}
 	for _, record := range records {
-		if peer, err := streaming.RecordPeer(record); err == nil && !nudged[peer] {
-			nudged[peer] = true
+		if peer, err := streaming.RecordPeer(record); err == nil && !notified[peer] {
+			notified[peer] = true
 			p.user.Moved(peer, now)
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
-// A streamTable holds the open streams of all backends. Their records are stored with the sessions,
-// and so reach the next owner. A backend claims its streams whenever it attaches; unclaimed ones
-// are orphans.
+// A streamTable holds the open streams of all backends. Their records are stored with the encrypted
+// sessions, so the next owner receives them too. A backend claims its streams whenever it attaches.
+// A stream that no backend claims is an orphan.
 type streamTable struct {
 	endpoint *endpoint.Endpoint
 
@@ -76,8 +76,8 @@ func (t *streamTable) has(peer i2p.Hash) bool {
 	return t.byPeer[peer] > 0
 }
 
-// adopt assigns the streams whose sessions have been missing for the timeout to adopter and its
-// session, and returns their records.
+// adopt finds the streams whose session has been detached for at least timeout. It reassigns them
+// to adopter, whose session ID is session, and returns their records.
 func (t *streamTable) adopt(attached map[string]bool, now time.Time, timeout time.Duration, session string, adopter User) map[uint32][]byte {
 	orphans := map[uint32][]byte{}
 	t.mu.Lock()

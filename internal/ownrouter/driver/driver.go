@@ -1,6 +1,7 @@
-// Package driver is the part of a frontend that runs an Onelease router: it keeps the Destination's
-// session there, carries out the leader's orders and requests, and passes packets between the router
-// and the owner. It has no key that decrypts them.
+// Package driver is the part of a frontend that runs an Onelease router. It maintains the
+// Destination's session on the router, carries out the leader's orders and requests, and passes
+// packets between the router and the owner (the backend that holds the encrypted sessions). The
+// driver has no key that decrypts the packets.
 //
 //	d := driver.New(config, accept, log)
 //	go d.Run(ctx)
@@ -68,10 +69,10 @@ type Driver struct {
 	relay
 
 	mu       sync.Mutex
-	changed  chan struct{}               // closed and replaced with new orders or a new session
+	changed  chan struct{}               // closed and replaced when the orders or the session change
 	leader   func(*controlpb.FromRouter) // nil while there is none
 	requests map[uint64]context.CancelFunc
-	orders   *controlpb.RouterOrders // nil before the first
+	orders   *controlpb.RouterOrders // nil until the first orders arrive
 	siblings []i2p.Hash
 	status   Status
 	edges    edgeState
@@ -79,7 +80,7 @@ type Driver struct {
 
 // Status is a snapshot of a Driver.
 type Status struct {
-	// Err is why the router is down, or nil.
+	// Err is the reason why the router is down, or nil if it is up.
 	Err    error
 	Leases []i2p.Lease
 	Spec   i2p.TunnelSpec
@@ -150,8 +151,8 @@ func (d *Driver) await(ctx context.Context, check func() error) error {
 	}
 }
 
-// Run maintains a session on the router until ctx is canceled. It needs a leader only for the first
-// orders.
+// Run maintains a session on the router until ctx is canceled. It waits for the first orders from a
+// leader, and keeps running without a leader after that.
 func (d *Driver) Run(ctx context.Context) {
 	_ = d.await(ctx, func() error {
 		if d.orders == nil {
@@ -163,7 +164,7 @@ func (d *Driver) Run(ctx context.Context) {
 		s, config, err := d.open(ctx)
 		wasUp := err == nil
 		if wasUp {
-			err = d.use(ctx, s, config)
+			err = d.maintain(ctx, s, config)
 			d.session.Store(nil)
 			s.Close()
 			wasUp = err != ctlwire.ErrDirect
@@ -178,14 +179,14 @@ func (d *Driver) Run(ctx context.Context) {
 			d.log.Warn("router unavailable; retrying", "err", err)
 		}
 		d.update(func() { d.status.Err, d.status.Leases = err, nil })
-		d.routerDown(err) // first, so that the owner notifies visitors only once
+		d.routerDown(err) // before the report, so that the owner notifies visitors only once
 		d.report()
 		return wasUp
 	})
 }
 
-// wanted returns the session that the orders call for, and the delay before a session with
-// different tunnels is replaced.
+// wanted returns the session configuration that the orders require. It also returns how long to
+// wait before replacing a session whose tunnel settings differ.
 func (d *Driver) wanted() (link.Config, time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -225,8 +226,9 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 	return s, config, nil
 }
 
-// use maintains a session until it must be closed, and returns the reason.
-func (d *Driver) use(ctx context.Context, s session, config link.Config) error {
+// maintain keeps a session in line with the orders until it must be closed, and returns the reason
+// for closing it.
+func (d *Driver) maintain(ctx context.Context, s session, config link.Config) error {
 	if err := d.admit(s); err != nil {
 		return err
 	}

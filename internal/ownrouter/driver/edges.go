@@ -12,14 +12,14 @@ import (
 // expose a site whose other routers are behind edges, so such a router carries no traffic unless
 // the operator has confirmed it.
 type edgeState struct {
-	own  bool // this router, when it was last seen
-	site bool // any router of the Destination
+	own  bool // this router had an edge when it was last seen
+	site bool // at least one of the Destination's routers has an edge
 	// inherited means that only an earlier leader has reported an edge.
 	inherited bool
 }
 
-// follow applies a leader's orders. A new leader learns of the routers one at a time, so its report
-// that no router has an edge is trusted only after it has signed a LeaseSet.
+// follow updates e from a leader's orders. A new leader discovers the routers one at a time, so its
+// claim that no router has an edge is trusted only after it has signed a LeaseSet.
 func (e *edgeState) follow(o *controlpb.RouterOrders) {
 	e.inherited = e.inherited && !o.GetEdges() && o.GetLeaseSet() == nil
 	e.site = o.GetEdges() || e.inherited
@@ -29,7 +29,8 @@ func (e *edgeState) follow(o *controlpb.RouterOrders) {
 // before a failure is reported.
 const firstEdgeTimeout = time.Second
 
-// awaitEdge returns why the embedded router is not connected to its edge, or nil.
+// awaitEdge returns an error if the embedded router is not connected to its edge. At startup it
+// first waits up to firstEdgeTimeout for the connection.
 func (d *Driver) awaitEdge(ctx context.Context) error {
 	state, changed := d.config.Embedded.Availability()
 	if state.Err != nil && d.Status().Err == errConnecting {

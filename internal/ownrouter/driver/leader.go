@@ -59,9 +59,9 @@ func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 		if bytes.Compare(o.GetFence(), d.status.Fence) > 0 {
 			d.status.Owner, d.status.Fence = o.GetOwner(), o.GetFence()
 		}
-		// A new leader learns of the routers one by one, so the list of siblings shrinks only once
-		// it has signed a LeaseSet. It must shrink then, or a hostile frontend could exclude any
-		// number of peers.
+		// A new leader discovers the routers one at a time, so siblings are removed from the list
+		// only after the leader has signed a LeaseSet. They must be removed then; otherwise a
+		// hostile frontend could exclude any number of peers by reporting them as siblings.
 		siblings := ctlwire.ParseHashes(o.GetSiblings())
 		for _, known := range d.siblings {
 			if ls == nil && !slices.Contains(siblings, known) {
@@ -128,7 +128,8 @@ func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply 
 	return fmt.Errorf("request %v: %w", q.GetMethod(), i2p.ErrInvalid)
 }
 
-// maxTunnels keeps a faulty router's list within the size of a message.
+// maxTunnels limits the number of tunnels in a reply, so that a faulty router's list still fits in
+// a message.
 const maxTunnels = 64
 
 func tunnelMessages(tunnels []link.Tunnel) (messages []*controlpb.RouterReply_Tunnel) {

@@ -19,9 +19,10 @@ var (
 )
 
 const (
-	// attachTimeout is how long an owner waits for the leader's orders and the router.
+	// attachTimeout is how long Attach waits for the leader's orders and for the router to connect.
 	attachTimeout = 2 * time.Second
-	// Packets wait for the next owner within these limits.
+	// While no owner is attached, packets are buffered for the next owner, up to this total size
+	// and age.
 	maxHeldBytes = 2 << 20
 	maxHeldAge   = 30 * time.Second
 )
@@ -29,7 +30,7 @@ const (
 // A relay passes packets and the router's state to the owner.
 type relay struct {
 	in, out, dropped atomic.Uint64
-	active           atomic.Pointer[attachment] // between the sink's Up and Down
+	active           atomic.Pointer[attachment] // non-nil between the calls of the sink's Up and Down
 
 	notifyMu         sync.Mutex // held during the sink's Up, Health and Down; taken before Driver.mu
 	local            *attachment
@@ -55,8 +56,9 @@ type heldPacket struct {
 // SetSink permanently connects an owner in this process. Call it before Run.
 func (d *Driver) SetSink(sink sealed.Sink) { d.local = &attachment{Sink: sink} }
 
-// Attach connects an authenticated backend, if it is the owner that the leader has named most
-// recently. The backend stays connected until detach is called, or the sink's Down.
+// Attach connects an authenticated backend, if the leader's most recent orders name it as the
+// owner. The backend stays connected until the caller calls detach, or until the Driver calls
+// sink.Down.
 func (d *Driver) Attach(ctx context.Context, backend string, fence []byte, sink sealed.Sink) (detach func(), err error) {
 	check := func() error {
 		if !d.ownerLocked(backend, fence) {
@@ -101,7 +103,8 @@ func (d *Driver) dropFormerOwner() {
 	}
 }
 
-// activate connects a to the router, and delivers the held packets. The caller holds notifyMu.
+// activate connects a to the router, and delivers the buffered packets. The caller must hold
+// notifyMu.
 func (r *relay) activate(router sealed.Router, a *attachment) {
 	a.Up(router)
 	a.Health(r.sends, r.suspected)
@@ -150,7 +153,8 @@ func (r *relay) receive(tunnel uint32, garlic []byte) {
 	}
 }
 
-// hold keeps a packet for the next owner, or returns the one that has just attached.
+// hold buffers a packet for the next owner, and returns nil. If an owner has attached in the
+// meantime, hold returns that owner instead.
 func (r *relay) hold(tunnel uint32, garlic []byte) *attachment {
 	const overhead = 64 // approximate size of a heldPacket
 	r.holdMu.Lock()

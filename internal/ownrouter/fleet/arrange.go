@@ -18,7 +18,7 @@ import (
 // ErrLastRouter means that a drain would leave visitors without a router.
 var ErrLastRouter = errors.New("no other member could take this router's place: add one, or just stop the router")
 
-// An allotment is a router's part of the LeaseSet.
+// An allotment holds a router's share of the leases in the LeaseSet.
 type allotment struct {
 	drained   bool
 	inService bool // the router carries replies
@@ -26,8 +26,8 @@ type allotment struct {
 	// share is the number of inbound tunnels that the router keeps. An unlisted router keeps one,
 	// so that it can replace a listed router immediately.
 	share          int
-	inheritedShare int // from the previous leader
-	// formerShare is an earlier, greater share, whose tunnels may live until formerUntil.
+	inheritedShare int // the share that the previous leader assigned
+	// formerShare is an earlier, larger share. Tunnels built for it may exist until formerUntil.
 	formerShare int
 	formerUntil time.Time
 	offered     []i2p.Lease // the leases last reported to the plan
@@ -41,8 +41,8 @@ func (a *allotment) setShare(share int) {
 	a.share = share
 }
 
-// allowance returns the maximum number of a router's leases that are listed, so that a faulty
-// router cannot attract the others' visitors.
+// allowance returns how many of a router's leases may be listed. The limit keeps a faulty router
+// from attracting the other routers' visitors.
 func (a *allotment) allowance() int {
 	if time.Now().Before(a.formerUntil) {
 		return max(a.share, a.formerShare)
@@ -89,8 +89,8 @@ func (r *router) listable() []i2p.Lease {
 	return r.leases[:min(len(r.leases), r.allowance())]
 }
 
-// inServiceLocked returns the routers that should serve. Drained routers stand in once all others
-// are lost, until one of the others has tunnels again.
+// inServiceLocked returns the routers that should serve. If all routers that are not drained are
+// lost, the drained routers serve instead, until one of the lost routers has tunnels again.
 func (f *Fleet) inServiceLocked() (all []*router) {
 	others, tunnels := false, false
 	for _, r := range f.routers {
@@ -144,7 +144,7 @@ func (f *Fleet) Drain(name string, on bool, commit func() error) error {
 	return nil
 }
 
-// CheckDrain returns why a router cannot be drained or returned to service, or nil.
+// CheckDrain returns an error if a router cannot be drained or returned to service.
 func CheckDrain(s *controlpb.Status, name string, on bool) error {
 	var names []string
 	others := false

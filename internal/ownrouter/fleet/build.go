@@ -15,9 +15,10 @@ import (
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
-// The leader reads each router's fast tier and pools. With SelectHops it also keeps Create Tunnel
-// requests open, which the router carries out whenever it needs a tunnel. A tunnel uses only peers
-// that its own router has named, so that a hostile router cannot choose another's neighbours.
+// The leader periodically surveys each router's fast tier and tunnel pools. With SelectHops it also
+// keeps Create Tunnel requests pending, which the router carries out whenever it needs a tunnel.
+// The hops of a tunnel are chosen only from the fast tier of the router that builds it, so that a
+// hostile router cannot influence another router's hops.
 
 const (
 	surveyInterval = time.Minute
@@ -28,9 +29,9 @@ const (
 	// public network, so a router attempts several concurrently.
 	openBuilds      = 6
 	buildRetryDelay = 500 * time.Millisecond
-	// maxGatewayFailures is the number of consecutive failures after which a gateway of the
-	// restricted set is replaced. At a success rate of 25 %, this replaces a working gateway in 0.3
-	// % of its tunnels.
+	// maxGatewayFailures is the number of consecutive failed builds after which a gateway is
+	// removed from the restricted gateway set (see Config.Gateways). At a build success rate of
+	// 25%, a working gateway is removed by mistake for 0.3% of its tunnels.
 	maxGatewayFailures = 20
 )
 
@@ -39,7 +40,7 @@ type survey struct {
 	nextSurvey        time.Time
 	tier              []i2p.Hash
 	inbound, outbound []*controlpb.RouterReply_Tunnel
-	gateways          map[i2p.Hash]int // the restricted set, with consecutive failures
+	gateways          map[i2p.Hash]int // the restricted gateway set, with each gateway's consecutive failures
 	built, failed     uint64
 }
 
@@ -138,9 +139,9 @@ func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 	return hops
 }
 
-// candidates returns the unused peers whose quarter (see package hoporder) allows them at the given
-// place. If there are none it returns all unused peers, which only a router in a private network
-// accepts.
+// candidates returns the unused peers that the hop ordering (see package hoporder) allows at the
+// given position. If there are none, it returns all unused peers; only a router in a private
+// network accepts such hops.
 func candidates(tier, used []i2p.Hash, key hoporder.Key, place, length int) []i2p.Hash {
 	unused := slices.DeleteFunc(slices.Clone(tier), func(peer i2p.Hash) bool { return slices.Contains(used, peer) })
 	if allowed := slices.DeleteFunc(slices.Clone(unused), func(peer i2p.Hash) bool { return !key.Allows(peer, place, length) }); len(allowed) > 0 {
@@ -149,8 +150,8 @@ func candidates(tier, used []i2p.Hash, key hoporder.Key, place, length int) []i2
 	return unused
 }
 
-// gatewaysLocked returns a router's share of the restricted set. A new leader starts with the
-// gateways that the router already uses, and adds random peers.
+// gatewaysLocked returns a router's share of the restricted gateway set. A new leader starts with
+// the gateways that the router already uses, and adds random peers.
 func (f *Fleet) gatewaysLocked(r *router, peers []i2p.Hash) []i2p.Hash {
 	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	if r.gateways == nil {

@@ -24,8 +24,8 @@ func (r *router) trackListed(leases []i2p.Lease, now time.Time) {
 	}
 }
 
-// drainUntilMsLocked returns until when visitors may hold a lease of a drained router, in Unix
-// milliseconds. It returns 0 if the router is not drained, or can be stopped.
+// drainUntilMsLocked returns the time until which visitors may hold a lease of a drained router, in
+// Unix milliseconds. It returns 0 if the router is not drained, or can already be stopped.
 func (f *Fleet) drainUntilMsLocked(r *router, now time.Time) int64 {
 	until := r.listedUntil
 	if until.IsZero() { // the router has not reported its leases to this leader yet

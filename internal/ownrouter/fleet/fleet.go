@@ -7,8 +7,8 @@
 //	owner := f.AttachOwner(identity, toOwner)              // then owner.Handle
 //	delay := f.Step()                                      // again after delay, or when woken
 //
-// A Fleet lasts for one leadership. Its successor learns everything from reports, except for
-// drains and the policy, which are replicated.
+// A Fleet exists for one leadership term. The next leader's Fleet rebuilds its state from reports,
+// except for drains and the policy, which are replicated.
 package fleet
 
 import (
@@ -29,7 +29,7 @@ var errNoOwner = errors.New("no backend owns the Destination")
 
 // Config connects a Fleet to its balancer. All functions are required, and must not call the Fleet.
 type Config struct {
-	// Sign commits and signs a draft with leases, keys and flags.
+	// Sign commits and signs a draft LeaseSet, whose leases, keys and flags are already set.
 	Sign func(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error)
 	// Now returns the corrected time. Clock receives a router's time in Unix milliseconds, or 0 if
 	// the router is down.
@@ -138,8 +138,9 @@ func (f *Fleet) update(change func()) {
 	f.config.Wake()
 }
 
-// canSignLocked reports whether the owner can serve visitors, and no frontend that it uses is still
-// looking for this leader. A LeaseSet without that frontend would move its visitors needlessly.
+// canSignLocked reports whether a LeaseSet can be signed. The owner must be able to serve visitors,
+// and every frontend that it uses must have reported to this leader. A LeaseSet that omitted a
+// frontend that is still reconnecting would move that frontend's visitors needlessly.
 func (f *Fleet) canSignLocked() (usable bool) {
 	for _, r := range f.routers {
 		hosted := r.conn != nil && r.conn.hosted // its first report tells whether it has an edge

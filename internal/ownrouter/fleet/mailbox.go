@@ -13,7 +13,8 @@ type mailbox[M any] struct {
 	running bool
 }
 
-// maxQueued is far more than a leader sends before it drops a silent receiver.
+// maxQueued is the capacity of a mailbox. It far exceeds the number of messages that a leader sends
+// before it disconnects an unresponsive receiver.
 const maxQueued = 1 << 14
 
 // post queues m for delivery, and reports whether there was room.

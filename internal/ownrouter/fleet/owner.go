@@ -19,7 +19,7 @@ type Identity struct {
 	Fence []byte
 	// Keys returns the public keys of the owner's sessions for the given encryption types.
 	Keys func([]i2p.CryptoType) ([]i2p.EncryptionKey, error)
-	// Check returns why the owner cannot serve, or nil.
+	// Check returns an error if the owner cannot serve.
 	Check func() error
 }
 
@@ -148,7 +148,8 @@ func (o *Owner) handleReportLocked(report *controlpb.OwnerReport) {
 			f.connectLocked(r, f.config.TakeoverTime, func(m *controlpb.ToRouter) { o.send(&controlpb.ToOwner{Router: m}) }).hosted = true
 		}
 	}
-	// A router that only an earlier owner had an access file for is no longer part of the site.
+	// Remove routers that only an earlier owner could reach, through an access file. They are no
+	// longer part of the site.
 	f.removeLocked(func(r *router) bool { return r.address == "" && r.route == nil && (r.conn == nil || r.conn.hosted) })
 }
 

@@ -25,13 +25,13 @@ type router struct {
 	key     [32]byte
 	address string // its frontend's address; empty if the owner runs the frontend
 	conn    *Router
-	// Without a connection the last report counts until graceUntil.
+	// While there is no connection, the last report remains valid until graceUntil.
 	graceUntil   time.Time
 	report       *controlpb.RouterReport // nil before the first
 	hash         []byte
 	leases       []i2p.Lease
-	servingUntil time.Time                    // it counts as serving until then, even without another lease
-	route        *controlpb.OwnerReport_Route // nil if the owner has not named it
+	servingUntil time.Time                    // the router counts as serving until then, even without a new lease
+	route        *controlpb.OwnerReport_Route // nil if the owner's report does not include this router
 	suspected    atomic.Bool
 	edge         bool // it was behind an edge when last seen
 
@@ -224,7 +224,8 @@ func (f *Fleet) refuseDirectLocked() {
 	}
 }
 
-// rebuildInterval staggers the routers when a new policy replaces their tunnels.
+// rebuildInterval is the delay between successive routers when a new policy makes them replace
+// their tunnels.
 const rebuildInterval = time.Minute
 
 // orderRoutersLocked sends the orders that have changed.
@@ -243,7 +244,7 @@ func (f *Fleet) orderRoutersLocked() {
 			RebuildDelayMs: int64(i) * rebuildInterval.Milliseconds(), Share: uint32(r.share), Rhythm: f.rhythm, Draining: r.drained,
 			Edges: edges,
 		}
-		if r.inheritedShare > 0 && time.Since(f.began) < c.TakeoverTime { // the others are still attaching
+		if r.inheritedShare > 0 && time.Since(f.began) < c.TakeoverTime { // the other routers are still attaching
 			orders.Share = uint32(r.inheritedShare)
 		}
 		for _, other := range f.routers {

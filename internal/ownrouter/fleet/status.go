@@ -19,8 +19,8 @@ var (
 )
 
 const (
-	// inheritedGrace is how long the previous leader's LeaseSet counts as valid until this leader
-	// has one.
+	// inheritedGrace is how long the previous leader's LeaseSet is assumed to be valid while this
+	// leader has not signed its own.
 	inheritedGrace = 45 * time.Second
 	// startGrace is how long after a start an unreachable Destination is not logged.
 	startGrace  = time.Minute
@@ -84,7 +84,7 @@ func (r *router) problem() string {
 	return ""
 }
 
-// check returns why new visitors cannot be served, or nil.
+// check returns an error if new visitors cannot be served.
 func (f *Fleet) check() error {
 	planErr := f.plan.Check()
 	f.mu.Lock()

@@ -27,7 +27,8 @@ import (
 
 var errNoLeader = errors.New("no leader answers")
 
-// renewTimeout bounds the wait for a LeaseSet after a loss. Visitors are then notified without one.
+// renewTimeout is how long to wait for a new LeaseSet after a router is lost. After the timeout,
+// visitors are notified without a new LeaseSet.
 const renewTimeout = 2 * time.Second
 
 // Config describes an Owner.
@@ -59,7 +60,7 @@ type Owner struct {
 	mu            sync.Mutex
 	leader        func(*controlpb.FromOwner) // nil while there is none
 	routes        map[string]*route
-	losses        int // routes that are about to notify visitors
+	losses        int // number of lost routes whose visitors are about to be notified
 	lastRequestID uint64
 	waiting       map[uint64]chan *controlpb.Renewed
 }
@@ -108,8 +109,8 @@ func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
 // Publish requests that the LeaseSet be published from now on.
 func (o *Owner) Publish() { o.update(func() { o.config.Publish = true }) }
 
-// Drain asks the leader to drain a router, or to return it to service, for as long as this Owner
-// lasts.
+// Drain asks the leader to drain a router, or to return it to service. The request stays in effect
+// for the lifetime of this Owner.
 func (o *Owner) Drain(name string, on bool) {
 	o.update(func() {
 		if r := o.routes[name]; r != nil {
@@ -118,7 +119,7 @@ func (o *Owner) Drain(name string, on bool) {
 	})
 }
 
-// update applies a change and reports the result.
+// update applies a change, and reports the new state to the leader.
 func (o *Owner) update(change func()) {
 	o.sendMu.Lock()
 	defer o.sendMu.Unlock()
@@ -197,8 +198,8 @@ func (o *Owner) apply(orders *controlpb.OwnerOrders) {
 	}
 }
 
-// setRoutesLocked connects to new frontends. It returns the remaining changes, and whether they
-// will notify visitors.
+// setRoutesLocked connects to the frontends that are new in ordered. It returns functions that
+// apply the other route changes, and reports whether those functions will notify visitors.
 func (o *Owner) setRoutesLocked(ordered []*controlpb.OwnerOrders_Route) (moves []func(), notifies bool) {
 	for name, r := range o.routes {
 		same := func(m *controlpb.OwnerOrders_Route) bool { return m.GetName() == name && m.GetAddress() == r.address }

@@ -21,7 +21,7 @@ var errConnecting = errors.New("still connecting")
 // RouteStatus is the state of the connection to one frontend.
 type RouteStatus struct {
 	Name string
-	// Err is why the router cannot be used, or nil.
+	// Err is the reason why the router cannot be used, or nil.
 	Err                       error
 	Sends, Suspected, Drained bool
 	// Suspicions and Losses count how often the router became unresponsive, and how often it was
@@ -35,8 +35,8 @@ type route struct {
 	address string // empty if the frontend is in this process
 	stop    context.CancelFunc
 	link    atomic.Pointer[endpoint.Link] // nil while the route is down
-	// confirm makes the next packet request its status. It is set for the first packet, and after a
-	// failure.
+	// confirm makes the next packet request a send status. It is set for the first packet, and
+	// after a failure. failing records whether the last status was a failure.
 	confirm, failing atomic.Bool
 
 	// Owner.mu guards the rest.

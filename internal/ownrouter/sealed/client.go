@@ -30,10 +30,10 @@ type client struct {
 
 	mu      sync.Mutex
 	lastID  uint32
-	lookups map[uint32]chan answer
+	lookups map[uint32]chan lookupResult
 }
 
-type answer struct {
+type lookupResult struct {
 	signed []byte
 	err    error
 }
@@ -59,7 +59,7 @@ func (w *wire) expectOK() error {
 // It then closes conn, calls Down, and reports whether the session was up.
 func Run(ctx context.Context, conn net.Conn, fence []byte, sink Sink) (wasUp bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	c := &client{wire: newWire(conn), sink: sink, ctx: ctx, changed: make(chan struct{}, 1), lookups: map[uint32]chan answer{}}
+	c := &client{wire: newWire(conn), sink: sink, ctx: ctx, changed: make(chan struct{}, 1), lookups: map[uint32]chan lookupResult{}}
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer func() { sink.Down(context.Cause(ctx)) }()
@@ -126,7 +126,7 @@ func (c *client) read() (err error) {
 		case sam.KindPong:
 			c.pulse.Answered()
 		case sam.KindNamingReply:
-			err = c.readAnswer()
+			err = c.readLookupReply()
 		case sam.KindSessionStatus:
 			err = c.readStatus()
 		}
@@ -160,7 +160,7 @@ func (c *client) readPacket() (err error) {
 	return err
 }
 
-func (c *client) readAnswer() (err error) {
+func (c *client) readLookupReply() (err error) {
 	id, result := uint32(c.number("ID", 32, &err)), c.result()
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ func (c *client) readAnswer() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if waiting := c.lookups[id]; waiting != nil && err == nil {
-		waiting <- answer{bytes.Clone(signed), result}
+		waiting <- lookupResult{bytes.Clone(signed), result}
 		delete(c.lookups, id)
 	}
 	return err
@@ -192,7 +192,7 @@ func (c *client) SendPacket(p link.Packet) error {
 }
 
 func (c *client) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
-	result := make(chan answer, 1)
+	result := make(chan lookupResult, 1)
 	c.mu.Lock()
 	c.lastID++
 	id := c.lastID

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// DialTimeout bounds an attempt to reach a router or frontend, since the operating system's own
-	// retries become too infrequent.
+	// DialTimeout is the timeout for connecting to a router or frontend. It is short because the
+	// operating system's own connection retries soon become too infrequent.
 	DialTimeout = 5 * time.Second
 
 	retryDelay   = 500 * time.Millisecond
@@ -17,7 +17,8 @@ const (
 )
 
 // Keep calls use repeatedly until ctx is canceled. The delay between calls doubles while
-// connections are short-lived, since each one changes the LeaseSet twice.
+// connections are short-lived, since each connection changes the LeaseSet twice: when it is
+// established, and when it is lost.
 func Keep(ctx context.Context, use func() (wasUp bool)) {
 	flapping := retry.Backoff{Min: retryDelay, Max: maxFlapDelay}
 	for ctx.Err() == nil {

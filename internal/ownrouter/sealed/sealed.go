@@ -47,10 +47,10 @@ type Sink interface {
 	Status(id uint32, err error)
 }
 
-// maxQueued limits the bytes that wait to be written.
+// maxQueued is the maximum number of bytes waiting to be written.
 const maxQueued = 4 << 20
 
-// A wire reads and writes lines. Any goroutine may write.
+// A wire reads and writes SAM lines on a connection. Any goroutine may write.
 type wire struct {
 	conn    net.Conn
 	in      *sam.Reader
