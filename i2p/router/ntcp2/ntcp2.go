@@ -36,7 +36,7 @@ var (
 	// ErrRefused means that the peer closed our last session immediately. It is not dialed again
 	// for refusalBackoff.
 	ErrRefused = transport.ErrRefused
-	// ErrNotConnected means that there is no session with the peer, nor an attempt at one.
+	// ErrNotConnected means that there is no session with the peer, and no dial in progress.
 	ErrNotConnected = transport.ErrNotConnected
 )
 
@@ -53,13 +53,13 @@ type Config struct {
 	Keys   Keys
 	// Info returns our current RouterInfo. We dial with the IP versions of its addresses.
 	Info func() *i2p.RouterInfo
-	// Listen has the addresses to accept connections on. Without any, the router only dials.
+	// Listen lists the addresses to accept connections on. If it is empty, the router only dials.
 	Listen []netip.AddrPort
 	// ListenEarly allows addresses in Listen that the machine does not have yet. It only has an
 	// effect on Linux.
 	ListenEarly bool
-	// Source has the addresses to dial from, at most one per IP version. Peers close a session that
-	// comes from an address other than the published one. The default is Listen, or else the
+	// Source lists the addresses to dial from, at most one per IP version. Peers close a session
+	// that comes from an address other than the published one. The default is Listen, or else the
 	// system's choice.
 	Source []netip.Addr
 	// Sockets, if set, replaces TCP.
@@ -80,14 +80,14 @@ type Config struct {
 	BytesIn, BytesOut int
 	// In and Out, if set, replace BytesIn and BytesOut with limits that other transports share.
 	In, Out *transport.Limiter
-	// MaxIncoming is the number of sessions up to which new ones are accepted; 0 means 2,000.
+	// MaxIncoming limits the number of incoming sessions; 0 means 2,000.
 	MaxIncoming int
 	// MaxHandshakes limits concurrent handshakes in each direction; 0 means 200.
 	MaxHandshakes int
 	// MaxPerAddress bounds the connections from one IPv4 address or IPv6 /64; 0 means 16.
 	MaxPerAddress int
-	// MaxMessages and MaxBytes limit a peer's queue; 0 means 249 and 300,000. Beyond that i2pd
-	// drops messages or closes the session.
+	// MaxMessages and MaxBytes limit a peer's queue; 0 means 249 and 300,000. Beyond those limits
+	// i2pd drops messages or closes the session.
 	MaxMessages, MaxBytes int
 	// Logger defaults to slog.Default(). Peers appear at debug level only.
 	Logger *slog.Logger
@@ -167,7 +167,7 @@ type Transport struct {
 type peer struct {
 	hash  i2p.Hash
 	queue queue
-	info  *i2p.RouterInfo // where to connect to
+	info  *i2p.RouterInfo // the RouterInfo to dial
 	// sessions has more than one entry only after both sides connected simultaneously, or when the
 	// peer has connected again. The last is the current one, on which we send; the others are read
 	// until the peer closes them.
@@ -212,8 +212,8 @@ func New(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// Serve starts accepting connections, and returns. Until then they wait in the kernel, so the state
-// that Config's functions need can be set up after New.
+// Serve starts accepting connections, and returns. Until it is called, connections wait in the
+// kernel's backlog, so the caller can set up the state for Config's functions after New.
 func (t *Transport) Serve() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -302,7 +302,8 @@ func (p *peer) send(m i2np.Message) error {
 	return err
 }
 
-// Connect returns nil as soon as there is a session with the peer. The attempt outlives ctx.
+// Connect returns nil as soon as there is a session with the peer. The dial continues even if ctx
+// is canceled.
 func (t *Transport) Connect(ctx context.Context, to *i2p.RouterInfo) error {
 	t.mu.Lock()
 	_, a, err := t.connectLocked(to)
@@ -318,7 +319,8 @@ func (t *Transport) Connect(ctx context.Context, to *i2p.RouterInfo) error {
 	}
 }
 
-// connectLocked returns the peer, and an attempt if there is no session.
+// connectLocked returns the peer. If there is no session, it also returns the dial in progress,
+// starting one if necessary.
 func (t *Transport) connectLocked(to *i2p.RouterInfo) (*peer, *attempt, error) {
 	if t.ctx.Err() != nil {
 		return nil, nil, ErrClosed
@@ -380,7 +382,7 @@ func (t *Transport) attemptLocked(p *peer) {
 // joinLocked adds a session, which becomes the current one.
 //
 // When both sides have connected simultaneously, stock routers keep their incoming session and
-// close their outgoing one. So ours is the one to send on.
+// close their outgoing one. Our outgoing session therefore stays the current one.
 func (t *Transport) joinLocked(p *peer, s *session) {
 	s.peer = p
 	at := len(p.sessions)
@@ -397,7 +399,8 @@ func (t *Transport) joinLocked(p *peer, s *session) {
 	p.choose()
 }
 
-// simultaneousWindow is how long after ours a peer's session counts as a simultaneous open.
+// simultaneousWindow is how long after our outgoing session an incoming one counts as a
+// simultaneous open.
 const simultaneousWindow = 3 * time.Second
 
 // maxSessions is how many sessions there may be with one peer.
@@ -457,8 +460,8 @@ func (t *Transport) refuseLocked(peer i2p.Hash) {
 	}
 }
 
-// forgetLocked removes a peer without a session, and returns how many messages
-// waited for it.
+// forgetLocked removes a peer that has no session, and returns the number of queued messages that
+// were dropped.
 func (t *Transport) forgetLocked(p *peer) int {
 	delete(t.peers, p.hash)
 	dropped := p.queue.clear()

@@ -138,7 +138,7 @@ func (s *session) refused(err error) bool {
 	return !s.incoming && !ours && !errors.Is(err, net.ErrClosed) && !s.gotMessage && time.Since(s.since) < 5*time.Second
 }
 
-// errStopped means that the writer has stopped because the reader has.
+// errStopped means that the writer has stopped because the reader has stopped.
 var errStopped = errors.New("reader stopped")
 
 // write sends the peer's queued messages, until an error occurs.
@@ -148,8 +148,8 @@ func (s *session) write() error {
 	defer timer.Stop()
 	nextInfo := time.Now().Add(infoInterval())
 	if s.incoming {
-		// The peer may have dialed us with an old RouterInfo. i2pd sends its first one this way,
-		// and later ones as sendInfo does.
+		// The peer may have dialed us with an old RouterInfo. i2pd sends its first RouterInfo in a
+		// DatabaseStore message, and later ones in RouterInfo blocks, as sendInfo does.
 		m := i2np.New(i2np.TypeDatabaseStore, storeBody(s.t.cfg.Info()))
 		f := newFrame(messageHeader + len(m.Body))
 		defer f.free()
@@ -197,7 +197,7 @@ func storeBody(ri *i2p.RouterInfo) []byte {
 	return i2np.DatabaseStore{Key: ri.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(ri)}.Body()
 }
 
-// infoInterval returns the time until a session gets our RouterInfo again.
+// infoInterval returns the delay until our RouterInfo is next sent on a session.
 func infoInterval() time.Duration { return between(25*time.Minute, 50*time.Minute) }
 
 func (s *session) sendInfo() error {
@@ -207,8 +207,8 @@ func (s *session) sendInfo() error {
 	return s.send(f.b)
 }
 
-// send encrypts a frame in place and writes it. If the reader has stopped meanwhile it does
-// neither, so another frame may follow.
+// send encrypts a frame in place and writes it. If the reader has stopped meanwhile, send returns
+// without encrypting, so the cipher state stays valid for another frame.
 func (s *session) send(b []byte) error {
 	if s.t.out.Wait(s.stop, len(b)+noise.TagSize) != nil {
 		return errStopped
@@ -230,8 +230,8 @@ func (s *session) terminate(r reason) {
 	b = appendPadding(appendTermination(b, r, s.frames.Load()))
 	s.conn.SetWriteDeadline(time.Now().Add(time.Second))
 	if _, err := s.conn.Write(s.tx.seal(b)); err == nil {
-		// Close resets the connection if something is unread, and a reset overtakes
-		// the frame.
+		// Close resets the connection if there is unread data, and the reset would overtake the
+		// termination frame.
 		discard(s.conn, maxFrame, terminationDelay)
 	}
 }

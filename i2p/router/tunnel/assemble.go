@@ -27,9 +27,9 @@ type assembler struct {
 	// incomplete, if not nil, counts the messages that are abandoned.
 	incomplete *atomic.Uint64
 
-	kept     int
-	partials map[uint32]*partial // by message ID
-	expired  time.Time           // when expire last ran
+	kept       int
+	partials   map[uint32]*partial // by message ID
+	lastExpiry time.Time           // when expire last ran
 }
 
 type partial struct {
@@ -41,7 +41,7 @@ type partial struct {
 	}
 	received int // fragments received
 	size     int // total fragments; 0 until the last has arrived
-	high     int // the highest number received
+	high     int // highest fragment number received
 }
 
 // Buffers for stored fragments, and for a message during delivery.
@@ -95,7 +95,7 @@ func (a *assembler) parse(to target, b []byte) error {
 }
 
 type fragment struct {
-	to         target // of a first fragment
+	to         target // set only in a first fragment
 	fragmented bool
 	id         uint32
 	number     int
@@ -158,7 +158,7 @@ func (a *assembler) put(f fragment) error {
 	p := a.partials[f.id]
 	if p == nil {
 		now := time.Now()
-		if now.Sub(a.expired) > assembleTimeout {
+		if now.Sub(a.lastExpiry) > assembleTimeout {
 			a.expire(now)
 		}
 		if a.partials == nil {
@@ -224,8 +224,8 @@ func (a *assembler) drop(id uint32, p *partial) {
 	delete(a.partials, id)
 }
 
-// makeRoom drops random unfinished messages while there are too many, sparing the newest if
-// possible. In a flood, chance decides which messages survive, but some do.
+// makeRoom drops random unfinished messages while too many fragments are stored, sparing the newest
+// message if possible. During a flood, a random subset of the messages still completes.
 func (a *assembler) makeRoom(newest uint32) {
 	tooMany := func() bool { return a.kept > a.limit || a.shared != nil && a.shared.Load() < 0 }
 	for id, p := range a.partials {
@@ -243,7 +243,7 @@ func (a *assembler) makeRoom(newest uint32) {
 
 // expire drops messages whose remaining fragments have not arrived in time.
 func (a *assembler) expire(now time.Time) {
-	a.expired = now
+	a.lastExpiry = now
 	for id, p := range a.partials {
 		if now.Sub(p.since) > assembleTimeout {
 			a.abandon(id, p)

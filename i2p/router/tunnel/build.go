@@ -38,7 +38,7 @@ func (e *RefusedError) Error() string {
 type pendingBuild struct {
 	inbound   bool
 	neighbour i2p.Hash
-	pool      *Pool // whose tunnels carry an outbound tunnel's reply; may be nil
+	pool      *Pool // the pool whose tunnels carry an outbound tunnel's reply; may be nil
 	answers   chan []byte
 	failed    chan error
 }
@@ -67,8 +67,8 @@ type plan struct {
 	reply   uint32   // ID of the reply message
 	records records  // as sent to the first hop
 	own     []byte   // our record of an inbound tunnel, as it must come back
-	end     i2p.Hash // where the last hop sends to: us, or the gateway for the reply
-	number  uint32   // the tunnel's number there
+	end     i2p.Hash // the router that the last hop sends to: this router, or the reply gateway
+	number  uint32   // the tunnel's ID at that router
 }
 
 // planTunnel encrypts the build requests for a tunnel through hops. The request for an inbound
@@ -78,7 +78,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 	last, known := len(hops)-1, len(hops)
 	ownRecord := inbound && self != i2p.Hash{}
 	if ownRecord {
-		known++ // and one for us
+		known++ // add a record for this router
 	}
 	if last < 0 || known > maxRecords {
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
@@ -113,7 +113,8 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 		}
 		p.own = bytes.Clone(p.records.at(p.places[last+1]))
 	}
-	// Each hop masks the records of later hops. Undo that in advance, so that they find theirs.
+	// Each hop masks the records of later hops. Undo that in advance, so that each hop can find its
+	// own record.
 	for i := range hops {
 		for _, later := range p.places[i+1:] {
 			p.records.mask(&p.keys[i].reply, later)
@@ -122,7 +123,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 	return p, nil
 }
 
-// check reads the hops' replies; failed is the index of the one that refused, or -1.
+// check reads the hops' replies. failed is the index of the hop that refused, or -1.
 func (p *plan) check(body []byte) (failed int, err error) {
 	answers, err := parseRecords(body)
 	if err != nil {
@@ -131,8 +132,8 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	if answers.len() != p.records.len() {
 		return -1, fmt.Errorf("build reply of %d records, want %d: %w", answers.len(), p.records.len(), i2p.ErrInvalid)
 	}
-	// A transit hop fails on a modified record. If we did not, the previous hop could tell that
-	// the tunnel ends here.
+	// A transit hop fails if its record was modified. This router must fail too, or the previous
+	// hop could tell that the tunnel ends here.
 	if p.own != nil && !bytes.Equal(answers.at(p.places[len(p.hops)]), p.own) {
 		return -1, fmt.Errorf("build reply with our own record modified: %w", i2p.ErrInvalid)
 	}
@@ -182,9 +183,9 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 // tryBuild builds a tunnel along route, which consists of hops and the edge, if any. failed is an
 // index into route, or -1.
 func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbound bool, requestedAt time.Time) (_ *path, failed int, err error) {
-	// The request for an inbound tunnel goes through an outbound one, so that the gateway does not
-	// see us. The reply for an outbound tunnel comes through an inbound one. Only the router's
-	// one-hop startup tunnels do without.
+	// The request for an inbound tunnel goes through an outbound tunnel, so that the gateway does
+	// not see us. The reply for an outbound tunnel comes through an inbound tunnel. Only the
+	// router's one-hop startup tunnels are built without such a companion tunnel.
 	other, err := p.companion(inbound, hops)
 	if err != nil {
 		return nil, -1, err
@@ -311,7 +312,7 @@ type path struct {
 	out               *Outbound
 	requestedAt, ends time.Time
 	buildRTT          time.Duration
-	mu                sync.Mutex // for the parts of in or out that messages change
+	mu                sync.Mutex // guards the fields of in or out that change with each message
 
 	// The pool's mutex guards the rest.
 	renew time.Time // when its successor is built
@@ -319,16 +320,16 @@ type path struct {
 	given bool      // built by Pool.Build; fills no slot
 	dead  bool
 
-	rtt     rtt.Estimator // of the tests through it
+	rtt     rtt.Estimator // round-trip times of the tunnel's tests
 	passed  bool          // a test came back during the current round
-	fastest time.Duration // of those tests
+	fastest time.Duration // shortest test round trip in the current round
 	slow    bool          // an outbound tunnel that is only used if there is no other
 	excused int           // consecutive failed rounds that congestion may explain
 
-	listed   bool      // for a LeaseSet; the following fields apply only then
+	listed   bool      // the tunnel is for a LeaseSet; the following fields apply only if this is set
 	vacant   time.Time // when it stops filling its slot, without a successor
 	renewed  bool      // its successor was requested
-	surplus  bool      // there were too many, so it gets no successor
+	surplus  bool      // the pool had too many listed tunnels, so this one is not renewed
 	replaced bool      // its successor exists
 }
 

@@ -2,8 +2,8 @@ package tunnel
 
 import "sync/atomic"
 
-// Drops counts discarded messages by reason, for own and transit tunnels together. Errors of
-// Router.Send are not included: the router counts those.
+// Drops counts discarded messages by reason, for own and transit tunnels together. Errors from
+// Router.Send are not included, because the router counts them.
 type Drops struct {
 	// UnknownTunnel messages named no tunnel that accepts them from their sender.
 	UnknownTunnel uint64
@@ -17,7 +17,7 @@ type Drops struct {
 	Incomplete uint64
 	// TransitLimit messages exceeded Transit.Bandwidth.
 	TransitLimit uint64
-	// BuildLimit counts build requests over a neighbour's rate limit or the length of the queue.
+	// BuildLimit counts build requests that exceeded a neighbour's rate limit or the queue length.
 	BuildLimit uint64
 }
 

@@ -72,10 +72,10 @@ func (in *Inbound) deliver(to target, m i2np.Message) {
 type Outbound struct {
 	*path
 	t      *Tunnels
-	number uint32 // at the first hop
+	number uint32 // the tunnel's ID at the first hop
 	layers layers
 	packer *packer
-	urgent bool // of the messages being sent
+	urgent bool // the messages being sent are urgent
 }
 
 func newOutbound(t *Tunnels, p *path, number uint32, ls layers) *Outbound {

@@ -32,7 +32,7 @@ type blockMode interface {
 }
 
 func newBlock(key *[32]byte) cipher.Block {
-	b, _ := aes.NewCipher(key[:]) // fails for other sizes only
+	b, _ := aes.NewCipher(key[:]) // NewCipher fails only if the key has the wrong size
 	return b
 }
 

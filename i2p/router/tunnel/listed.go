@@ -38,8 +38,8 @@ func (p *Pool) SetRhythm(rhythm uint64) {
 	p.wake()
 }
 
-// listLocked sets the number of listed tunnels. A single one gets a spare, since the router needs
-// an inbound tunnel for replies while the listed one is replaced.
+// listLocked sets the number of listed tunnels. If there is only one, the pool also keeps a spare,
+// since the router needs an inbound tunnel for replies while the listed tunnel is replaced.
 func (p *Pool) listLocked(tunnels int) {
 	p.listed.quantity, p.inbound.quantity = tunnels, 0
 	if tunnels == 1 {
@@ -59,8 +59,8 @@ func (p *Pool) urgentLocked(now time.Time) bool {
 	return !slices.ContainsFunc(p.listed.paths, func(path *path) bool { return !path.dead && path.isListed(now) })
 }
 
-// placeLocked returns the side that gets a tunnel built for s. The listed side gets the next tunnel
-// if it needs one, and its surplus becomes an ordinary tunnel.
+// placeLocked returns the side to which a tunnel built for s is added. A new inbound tunnel is
+// listed if no listed tunnel is alive, and becomes an ordinary tunnel if enough are listed already.
 func (p *Pool) placeLocked(s *side) *side {
 	if s == &p.outbound || p.cfg.Exploratory {
 		return s
@@ -86,7 +86,7 @@ func (p *Pool) requestTime(s *side) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if s.inbound && !p.cfg.Exploratory { // a spare is listed too if the LeaseSet needs one by then
+	if s.inbound && !p.cfg.Exploratory { // a spare tunnel may end up listed, if the LeaseSet needs one when it is built
 		return p.rhythm.Replaced(now)
 	}
 	return now

@@ -11,8 +11,8 @@ import (
 )
 
 // A balancer can select a pool's hops. It offers them in advance, and the pool takes an offer
-// whenever it would otherwise choose. The pool thus stays in control of timing, quotas and
-// diversity rules, and keeps building if its balancer is gone.
+// whenever it would otherwise choose hops itself. The pool thus stays in control of timing, quotas
+// and diversity rules, and keeps building if its balancer is gone.
 
 // ErrNotNeeded means that the pool needed no tunnel while an offer was open.
 var ErrNotNeeded = errors.New("no tunnel was needed")

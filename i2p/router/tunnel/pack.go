@@ -22,7 +22,7 @@ const (
 	flagFragmented = 0x08 // a first fragment with more to come
 	deliveryShift  = 5
 
-	followingSize = 1 + 4 + 2 // of the instructions of a following fragment
+	followingSize = 1 + 4 + 2 // size of a following fragment's instructions
 	maxFragments  = 64
 	minFragment   = 64 // a smaller first fragment is moved to the next tunnel message
 )
@@ -38,14 +38,14 @@ type target struct {
 type delivery byte
 
 const (
-	toEnd    delivery = 0 // the end itself
+	toEnd    delivery = 0 // for the router at the end of the tunnel
 	toTunnel delivery = 1
 	toRouter delivery = 2
 )
 
-// A packer packs I2NP messages into tunnel messages. Messages that are added together share one,
-// and a long message is fragmented. Fragments are never interleaved, since i2pd would lose the
-// first message. It is not safe for concurrent use.
+// A packer packs I2NP messages into tunnel messages. I2NP messages that are added together share a
+// tunnel message, and a long one is fragmented. Fragments of different messages are never
+// interleaved, since i2pd would lose the first message. A packer is not safe for concurrent use.
 type packer struct {
 	// emit receives each finished message, complete except for its tunnel number. The buffer is
 	// reused.

@@ -22,8 +22,8 @@ const (
 	defaultLength   = 3
 	defaultQuantity = 5
 
-	// A tunnel that no LeaseSet lists is replaced at a random time between these before it expires,
-	// so that neither the tunnels of a pool nor those of two pools change together.
+	// An unlisted tunnel is replaced at a random time between renewEarliest and renewLatest before
+	// it expires, so that neither the tunnels of a pool nor those of two pools change together.
 	renewEarliest = 4*time.Minute + 30*time.Second
 	renewLatest   = 2 * time.Minute
 	// No new traffic uses a tunnel that expires within lastUseMargin.
@@ -37,7 +37,7 @@ const (
 	minRetryDelay = 200 * time.Millisecond
 	maxRetryDelay = 5 * time.Second
 
-	maxLeases = 16 // in a LeaseSet
+	maxLeases = 16 // maximum number of leases in a LeaseSet
 )
 
 // PoolConfig describes a pool's tunnels.
@@ -45,8 +45,8 @@ type PoolConfig struct {
 	// Exploratory marks the router's pool, which sends netDB lookups and helps other pools build
 	// their first tunnels. There is only one, and it must be created first.
 	Exploratory bool
-	// InboundLength and OutboundLength are the hops of a tunnel; 0 means 3. A tunnel has up to
-	// Variance more, at random.
+	// InboundLength and OutboundLength are the numbers of hops in a tunnel; 0 means 3. A tunnel has
+	// up to Variance additional hops, chosen at random.
 	InboundLength, OutboundLength int
 	Variance                      int
 	// Inbound and Outbound are the numbers of tunnels; 0 means 5.
@@ -54,9 +54,9 @@ type PoolConfig struct {
 	// Listed, if not 0, replaces Inbound with the number of this pool's tunnels in the
 	// Destination's LeaseSet. Pool.List changes it.
 	Listed int
-	// Rhythm is the schedule seed. The pools of one Destination on several routers share it, and no
-	// others, so that their listed tunnels are maintained at the same times, as if on one router.
-	// It is 0 if there is only one pool.
+	// Rhythm is the schedule seed. The pools of one Destination on several routers share it, so
+	// that their listed tunnels are maintained at the same times, as if on one router. No other
+	// pool may share it. It is 0 if the Destination has only one pool.
 	Rhythm uint64
 	// Key is the secret that determines the order of peers. It must be unique to the pool and last
 	// as long as its Destination, since a changing order exposes us to more routers. Zero means a
@@ -89,15 +89,15 @@ type Pool struct {
 	suspect chan struct{}        // test the tunnels now
 	offers  map[bool]chan *offer // true: inbound
 
-	choosing sync.Mutex // makes concurrent builds see each other's hops; taken before mu
+	chooseMu sync.Mutex // makes concurrent builds see each other's hops; acquired before mu
 
 	mu       sync.Mutex
 	rhythm   mimic.Rhythm
 	alone    bool // no other pool has tunnels of the Destination
 	listed   side // inbound tunnels in the LeaseSet
-	inbound  side // others
+	inbound  side // inbound tunnels that are not in the LeaseSet
 	outbound side
-	changed  bool             // since the last call of Changed
+	changed  bool             // the leases have changed since the last call of Changed
 	byKey    map[uint64]*path // the outbound tunnels that Outbound has returned
 	// retired holds inbound tunnels that were declared dead. They keep receiving until they expire,
 	// since they may still work and peers still have their leases.
@@ -107,7 +107,7 @@ type Pool struct {
 	avoid             []i2p.Hash
 }
 
-// A side has the tunnels of one direction and purpose.
+// A side holds a pool's tunnels of one direction and purpose.
 type side struct {
 	inbound   bool
 	listed    bool
@@ -116,9 +116,9 @@ type side struct {
 	key       [32]byte // for the order of peers
 	given     []Hop
 	paths     []*path
-	chosen    [][]Hop     // of the builds in progress
-	started   []time.Time // the builds that have no result yet
-	failures  int         // consecutive
+	chosen    [][]Hop     // hops of the builds in progress
+	started   []time.Time // start times of the builds in progress
+	failures  int         // consecutive failed builds
 	retry     time.Time   // no build starts before this
 	lastTick  time.Time   // the last tick at which builds started
 	hadListed bool        // the side has had a listed tunnel
@@ -296,7 +296,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		if first { // one tunnel is enough to build the others
 			missing = min(missing, 1-pending)
 			if p.t.cfg.Edge != nil && p.pickLocked(s.inbound, nil) != nil {
-				missing = 0 // an edge has no quota that would end the repetition
+				missing = 0 // no neighbour quota applies to an edge, so nothing else would stop repeated builds
 			}
 		}
 		for ; missing > 0 && len(s.started) < 2*s.quantity; missing-- {
@@ -324,7 +324,7 @@ func (p *Pool) expireRetiredLocked(now time.Time) {
 	})
 }
 
-// attempt builds one tunnel. Its request leaves at tick, or immediately if that is zero.
+// attempt builds one tunnel. The request is sent at tick, or immediately if tick is zero.
 func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 	path, err := p.buildOne(s, tick, first)
 	p.mu.Lock()
@@ -336,7 +336,7 @@ func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 			wait := min(minRetryDelay<<min(s.failures, 10), maxRetryDelay)
 			s.retry = time.Now().Add(between(wait/2, wait*3/2))
 			if s.failures++; s.failures%manyFailures == 0 {
-				p.Doubt() // the tunnels that builds need may be dead
+				p.Doubt() // the tunnels that carry the builds may be dead
 			}
 		}
 		if p.ctx.Err() == nil {
@@ -400,10 +400,10 @@ func (s *side) neighbour(hops []Hop) i2p.Hash {
 	return hops[0].Router
 }
 
-// choose asks the router for hops, and counts the one next to us.
+// choose asks the router for hops, and charges the tunnel to our neighbour's quota.
 func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
-	p.choosing.Lock()
-	defer p.choosing.Unlock()
+	p.chooseMu.Lock()
+	defer p.chooseMu.Unlock()
 	r := Request{
 		Inbound: s.inbound, Exploratory: p.cfg.Exploratory, Length: min(length, maxRecords-1),
 		Key:  s.key,
@@ -541,8 +541,8 @@ func (p *Pool) mayUse(other *path, length int) bool {
 	return !other.first || p.cfg.Exploratory || length == 1
 }
 
-// canBuildLocked reports whether a build for s would find a companion. One that does not would
-// only use up a neighbour's quota and lengthen the backoff.
+// canBuildLocked reports whether a build for s would find a companion tunnel. A build without one
+// would only use up a neighbour's quota and lengthen the backoff.
 func (p *Pool) canBuildLocked(s *side) bool {
 	if p.cfg.Exploratory || p.pickLocked(!s.inbound, nil) != nil {
 		return true
@@ -552,12 +552,13 @@ func (p *Pool) canBuildLocked(s *side) bool {
 	return exploratory != nil && exploratory.pick(!s.inbound, usable) != nil
 }
 
-// companion returns the tunnel of the other direction that a build needs. It prefers one of this
-// pool's, which cannot link two pools, and otherwise takes an exploratory one. It returns nil
-// without an error if the build must proceed without one.
+// companion returns the tunnel of the opposite direction that carries a build's request or reply.
+// It prefers one of this pool's tunnels, which cannot link two pools, and otherwise takes an
+// exploratory tunnel. It returns nil without an error if the build must proceed without a
+// companion.
 func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 	usable := func(path *path) bool { return p.mayUse(path, len(hops)) }
-	fits := func(path *path) bool { // i2pd 2.45 often holds back a reply that is for a tunnel on itself
+	fits := func(path *path) bool { // i2pd 2.45 often delays a reply if it is both the endpoint and the reply gateway
 		return usable(path) && (inbound || path.end().Router != hops[len(hops)-1].Router)
 	}
 	p.mu.Lock()
@@ -589,7 +590,7 @@ func (p *Pool) lost(peer i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.sides() {
-		if p.t.cfg.Edge != nil { // the failures were the edge's
+		if p.t.cfg.Edge != nil { // the failures were caused by the edge
 			s.failures, s.retry = 0, time.Time{}
 		}
 		for _, path := range s.paths {
@@ -613,9 +614,10 @@ func (p *Pool) Inbound() *Inbound {
 }
 
 // Outbound returns the outbound tunnel for a key, such as the start of a peer's hash, or nil if
-// there is none. A key keeps its tunnel while that lasts, so that messages keep their order. If
-// possible the tunnel does not end at a router in avoid, which should contain the target gateway:
-// i2pd often holds back the end of a message for a tunnel on itself until more data arrives.
+// there is none. A key keeps its tunnel as long as the tunnel lasts, so that messages stay in
+// order. If possible, the tunnel does not end at a router in avoid, which should contain the target
+// gateway: if i2pd is both the endpoint and the gateway, it often delays the end of a message until
+// more data arrives.
 func (p *Pool) Outbound(key uint64, avoid ...i2p.Hash) *Outbound {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,12 +17,12 @@ import (
 // Sizes of the short build records, in bytes ("Tunnel Creation ECIES").
 const (
 	recordSize  = 218
-	hashPrefix  = 16 // of a record: the start of the hash of the hop that it is for
+	hashPrefix  = 16 // a record starts with this many bytes of its hop's hash
 	requestSize = recordSize - hashPrefix - 32 - noise.TagSize
 	answerSize  = recordSize - noise.TagSize
 
-	// A build message has four records, or eight for more than four hops: their number reveals
-	// nothing about the length of a common tunnel.
+	// A build message has four records, or eight for more than four hops, so that the number of
+	// records reveals nothing about the length of a typical tunnel.
 	fewRecords  = 4
 	maxRecords  = 8
 	flagGateway = 0x80
@@ -36,7 +36,7 @@ const (
 // A hop's reply codes.
 const (
 	accepted = 0
-	refused  = 30 // for any reason
+	refused  = 30 // sent for every kind of refusal
 )
 
 // A request is the plaintext of one record: the part of a tunnel that one hop gets.
@@ -44,10 +44,10 @@ type request struct {
 	receive    uint32   // the tunnel's number at this hop
 	next       uint32   // the tunnel's number at the next hop
 	nextRouter i2p.Hash // for an endpoint, the gateway that receives the reply
-	gateway    bool     // of an inbound tunnel
-	endpoint   bool     // of an outbound tunnel
+	gateway    bool     // the hop is the gateway of an inbound tunnel
+	endpoint   bool     // the hop is the endpoint of an outbound tunnel
 	at         time.Time
-	messageID  uint32 // of the build message that goes to nextRouter
+	messageID  uint32 // ID of the build message that is sent to nextRouter
 }
 
 func (r request) encode() []byte {
@@ -66,7 +66,7 @@ func (r request) encode() []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(r.at.Unix()/60))
 	b = binary.BigEndian.AppendUint32(b, uint32(tunnelLifetime/time.Second))
 	b = binary.BigEndian.AppendUint32(b, r.messageID)
-	return b[:requestSize] // no options, and zeros
+	return b[:requestSize] // an empty options list, followed by zero padding
 }
 
 func parseRequest(b []byte) (request, error) {
@@ -94,9 +94,9 @@ func parseRequest(b []byte) (request, error) {
 // hopKeys are the keys that the creator of a tunnel shares with one of its hops.
 type hopKeys struct {
 	reply     [32]byte // encrypts the hop's reply
-	hash      [32]byte // its associated data
+	hash      [32]byte // associated data of the hop's reply
 	layer, iv [32]byte
-	garlic    i2np.ReplyKey // an endpoint's, for the reply as a whole
+	garlic    i2np.ReplyKey // encrypts the whole reply message; only an endpoint has it
 }
 
 // deriveKeys derives the keys from the handshake that encrypted the request.
@@ -137,7 +137,7 @@ func (r records) at(i int) []byte { return r[1+i*recordSize:][:recordSize] }
 // mask applies or removes the mask that the hop with that reply key puts on other hops' records.
 func (r records) mask(key *[32]byte, i int) {
 	nonce := noise.Nonce(uint64(i))
-	c, _ := chacha20.NewUnauthenticatedCipher(key[:], nonce[:]) // fails for other sizes only
+	c, _ := chacha20.NewUnauthenticatedCipher(key[:], nonce[:]) // fails only if the key or nonce has the wrong size
 	c.SetCounter(1)
 	record := r.at(i)
 	c.XORKeyStream(record, record)
@@ -154,8 +154,8 @@ func (r records) seal(i int, hop Hop, q request) (hopKeys, error) {
 	return deriveKeys(state, q.endpoint), nil
 }
 
-// fake makes record i look like one for the router itself. The last hop of an inbound tunnel sees
-// it after its own, and so cannot tell that the tunnel ends at this router.
+// fake makes record i look like a record for the router itself. The last hop of an inbound tunnel
+// sees a record for the next router, and so cannot tell that the tunnel ends there.
 func (r records) fake(i int, self i2p.Hash) error {
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// A replayFilter remembers the values of the last window, or as many as fit into its memory. Its
-// false positive rate is below one in a million. It is a sequence of Bloom filters, each twice the
-// size of the previous one while the load requires. The hash is secret, so that an attacker cannot
-// choose values that fill it.
+// A replayFilter remembers the values seen within the last window, or as many of them as fit into
+// its memory. Its false positive rate is below one in a million. It is a sequence of Bloom filters,
+// each twice the size of the previous one while the load requires. The hash is secret, so that an
+// attacker cannot choose values that fill the filter.
 type replayFilter struct {
 	window   time.Duration
 	capacity int // in values, of 8 bytes each

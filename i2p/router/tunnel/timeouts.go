@@ -10,7 +10,8 @@ const (
 	// towards the build timeout.
 	connectTimeout = 10 * time.Second
 
-	// The lower bounds are generous because any hop may first have to look up and dial the next.
+	// The lower bounds are generous because any hop may first have to look up and dial the next
+	// hop.
 	minBuildTimeout = 10 * time.Second
 	maxBuildTimeout = 30 * time.Second
 	minHedgeDelay   = 4 * time.Second

@@ -31,26 +31,28 @@ const (
 
 	transitLifetime = tunnelLifetime + time.Minute
 	buildQueue      = 128
-	maxBuildCost    = 2 * time.Millisecond // on a slow machine
+	maxBuildCost    = 2 * time.Millisecond // duration of one build on a slow machine
 	gatewayQueue    = 128
-	endFragments    = 256     // of unfinished messages, for each endpoint
-	allFragments    = 32_768  // for all endpoints together
+	endFragments    = 256     // fragments of unfinished messages, for each endpoint
+	allFragments    = 32_768  // fragments for all endpoints together
 	replayMemory    = 1 << 20 // values of 8 bytes in each filter
 	maxRequestAge   = 8 * time.Minute
 	maxRequestAhead = 5 * time.Minute
-	skew            = time.Minute // of clocks, for the expiration of messages
+	skew            = time.Minute // clock skew tolerated when checking message expiration
 
-	// Java's limits for one neighbour: requests in 110 seconds, tunnels in 220.
+	// These are Java I2P's limits for one neighbour, on requests per 110 seconds and tunnels per
+	// 220 seconds.
 	minRequests, maxRequests, requestsPercent = 7, 27, 2
 	minTunnels, maxTunnels, tunnelsPercent    = defaultPerNeighbour, 22, 1
 	requestsWindow                            = 110 * time.Second
-	// ownShare is the number of tunnels per neighbour that are reserved for our own.
+	// ownShare is the number of tunnels per neighbour that are reserved for this router's own
+	// tunnels.
 	ownShare = 2
 )
 
-// transits holds the tunnels that we are a hop of. Their messages are forwarded immediately, within
-// their bandwidth. Builds are expensive, so they wait in a short queue and are dropped when it is
-// full; a flood of them cannot delay our builds.
+// transits holds the transit tunnels, in which this router is a hop. Their messages are forwarded
+// immediately, within the transit bandwidth. Build requests are expensive, so they wait in a short
+// queue and are dropped when it is full; a flood of requests cannot delay our own builds.
 type transits struct {
 	t       *Tunnels
 	cfg     Transit
@@ -95,8 +97,9 @@ func (x *transits) request(from i2p.Hash, m i2np.Message) {
 	}
 }
 
-// answer handles the requests one by one. Each costs a key exchange, so it pauses afterwards, to
-// use at most a fifth of one core. Time during which it was descheduled does not count.
+// answer handles the queued build requests one at a time. Each request costs a key exchange, so
+// answer pauses afterwards, to use at most a fifth of one core. Time during which the goroutine was
+// descheduled does not count.
 func (x *transits) answer() {
 	for {
 		select {
@@ -140,7 +143,7 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	}
 	age := now.Sub(q.at)
 	switch {
-	case age > maxRequestAge+time.Minute || age < -maxRequestAhead: // in whole minutes
+	case age > maxRequestAge+time.Minute || age < -maxRequestAhead: // request times are truncated to whole minutes
 		t.drops.expired.Add(1)
 		return
 	case !q.gateway && !known, // only a gateway is asked through a tunnel
@@ -203,8 +206,8 @@ func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
 	return true
 }
 
-// flush sends gateways' partly filled tunnel messages. Messages that arrive before it runs share
-// one.
+// flush sends gateways' partly filled tunnel messages. I2NP messages that arrive before it runs
+// share a tunnel message.
 func (x *transits) flush() {
 	for {
 		select {
@@ -212,7 +215,7 @@ func (x *transits) flush() {
 			return
 		case hop := <-x.waiting:
 			hop.mu.Lock()
-			hop.waits = false
+			hop.flushQueued = false
 			_ = hop.packer.flush()
 			hop.mu.Unlock()
 		}
@@ -242,14 +245,14 @@ type transit struct {
 	x      *transits
 	from   i2p.Hash // the previous hop; zero for a gateway
 	next   i2p.Hash
-	number uint32 // at next
+	number uint32 // the tunnel's ID at the next hop
 
-	mu     sync.Mutex
-	layer  layer
-	packer *packer    // a gateway's
-	waits  bool       // for flush
-	end    *assembler // an endpoint's
-	decoy  time.Time  // the next message after this time is marked urgent
+	mu          sync.Mutex
+	layer       layer
+	packer      *packer    // nil unless this hop is a gateway
+	flushQueued bool       // the hop is queued for flush
+	end         *assembler // nil unless this hop is an endpoint
+	decoy       time.Time  // the next message after this time is marked urgent
 }
 
 // data adds our layer to a tunnel message and forwards it. At an endpoint that is the last layer.
@@ -259,7 +262,7 @@ func (hop *transit) data(from i2p.Hash, b []byte) {
 		t.drops.unknownTunnel.Add(1)
 		return
 	}
-	// The filter comes before the limit, which own tunnels do not have.
+	// Check the replay filter before the bandwidth limit, since our own tunnels have no such limit.
 	if !t.admit(from, hop.from, b) || !hop.x.take(len(b)) {
 		return
 	}
@@ -286,12 +289,12 @@ func (hop *transit) gateway(m i2np.Message) {
 	}
 	hop.mu.Lock()
 	defer hop.mu.Unlock()
-	if hop.packer.add(target{}, m) != nil || hop.waits {
+	if hop.packer.add(target{}, m) != nil || hop.flushQueued {
 		return
 	}
 	select {
 	case hop.x.waiting <- hop:
-		hop.waits = true
+		hop.flushQueued = true
 	default:
 		_ = hop.packer.flush()
 	}

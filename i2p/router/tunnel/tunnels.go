@@ -35,7 +35,7 @@ import (
 var (
 	// ErrNoTunnel means that there is no tunnel to send through, or to build another with.
 	ErrNoTunnel = errors.New("no tunnel")
-	// ErrNoReply means that an unknown hop is dead, slow or full.
+	// ErrNoReply means that a build got no reply, because some hop is dead, slow or full.
 	ErrNoReply = errors.New("no reply to a tunnel build")
 	// ErrNeighbour means that the hop next to us is unreachable or has disconnected.
 	ErrNeighbour = errors.New("no connection to the first hop")
@@ -82,7 +82,8 @@ type Request struct {
 	Length int
 	// Key is the secret that determines the order of a pool's peers.
 	Key [32]byte
-	// Used counts the pool's Tunnels in this direction that each router is a hop of.
+	// Used counts, for each router, the pool's tunnels in this direction in which it is a hop.
+	// Tunnels is the total number of those tunnels.
 	Used    map[i2p.Hash]int
 	Tunnels int
 	// Busy are routers that cannot be our neighbour now, because they were asked too often recently
@@ -116,8 +117,8 @@ type Tunnels struct {
 	self       i2p.Hash
 	neighbours peerCounter // tunnels requested from each neighbour
 	transits   transits
-	pacer      pacer        // of requests to Config.Edge
-	repeated   replayFilter // of tunnel messages: see admit
+	pacer      pacer        // paces build requests to Config.Edge
+	repeated   replayFilter // filters replayed tunnel messages; see admit
 	drops      dropCounters
 	ctx        context.Context // canceled by Close
 	close      context.CancelFunc
@@ -234,9 +235,9 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 	return false
 }
 
-// admit checks the sender of a tunnel message, and that it is not a replay. Own and transit tunnels
-// share the filter: with two, a neighbour could tell them apart by repeating a message of one
-// tunnel in another.
+// admit checks that a tunnel message comes from the previous hop and is not a replay. Own and
+// transit tunnels share one replay filter. With separate filters, a neighbour could tell them apart
+// by repeating one tunnel's message in another tunnel.
 func (t *Tunnels) admit(from, previous i2p.Hash, b []byte) bool {
 	if from != previous {
 		t.drops.unknownTunnel.Add(1)
@@ -272,7 +273,7 @@ func (t *Tunnels) building(reply uint32) *pendingBuild {
 	return t.builds[reply]
 }
 
-const gatewayHeader = 4 + 2 // of a TunnelGateway: the tunnel, the message's size
+const gatewayHeader = 4 + 2 // header of a TunnelGateway message: tunnel ID and message size
 
 // GatewayMessage wraps m for the gateway of an inbound tunnel, to be sent there directly.
 func GatewayMessage(tunnel uint32, m i2np.Message) i2np.Message {

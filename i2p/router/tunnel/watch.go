@@ -52,10 +52,10 @@ func (p *Pool) watch() {
 	}
 }
 
-// test runs one round: it sends a message to ourselves through each tunnel, out through one and
-// back through another. A tunnel that fails is tested once more, with one that passed if there is
-// any, and declared dead if it fails again. Any valid message on an inbound tunnel counts as a
-// pass.
+// test runs one round of tunnel tests. Each test sends a message to this router, out through one
+// tunnel and back through another. A tunnel that fails is tested once more, with a partner that
+// passed if there is one, and is declared dead if it fails again. Any valid message on an inbound
+// tunnel counts as a pass.
 func (p *Pool) test() {
 	p.mu.Lock()
 	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
@@ -80,7 +80,7 @@ func (p *Pool) test() {
 		if one.in != nil {
 			others = outs
 		}
-		// It had a partner in the first test, so it finds one again.
+		// The tunnel had a partner in the first test, so match finds one again.
 		retests[one] = match([]*path{one}, bestFirstLocked(others), map[*path]bool{})[0]
 	}
 	p.mu.Unlock()
@@ -153,8 +153,9 @@ func bestFirstLocked(partners []*path) []*path {
 // A pair is an inbound and an outbound tunnel that are tested together.
 type pair struct{ in, out *path }
 
-// match finds a partner for each tunnel that is not in done, and adds both to it. One router is
-// never the far end of both: i2pd would often hold the message back.
+// match finds a partner for each tunnel that is not in done, and adds both tunnels to done. The two
+// tunnels of a pair never have the same router at their far ends, because i2pd would often delay
+// the message.
 func match(tunnels, partners []*path, done map[*path]bool) (pairs []pair) {
 	for i, one := range tunnels {
 		for j := range partners {
@@ -184,9 +185,10 @@ func (p *Pool) roundTrips(pairs []pair) {
 	running.Wait()
 }
 
-// roundTrip sends a message out and in again. It is garlic under a one-time key, so that the
-// tunnels' far ends cannot tell it from other messages. It still counts if it returns after the
-// timeout, which could otherwise never grow.
+// roundTrip sends a test message out through one tunnel of a pair and back through the other. The
+// message is garlic under a one-time key, so that the tunnels' far ends cannot tell it from other
+// messages. A message that returns after the timeout is still measured; otherwise the timeout could
+// never grow.
 func (p *Pool) roundTrip(pair pair) {
 	var key i2np.ReplyKey
 	rand.Read(key.Key[:])
