@@ -14,10 +14,11 @@ import (
 // A Request describes the tunnel that peers are chosen for.
 type Request struct {
 	Length int
-	// Key is the pool's secret: it fixes the quarters and the order.
+	// Key is the pool's secret, which determines each peer's quarter (see the package comment) and
+	// the order of hops.
 	Key [32]byte
 	// Exploratory tunnels belong to the router itself. They use any reliable peer, and so discover
-	// the fast ones.
+	// which peers are fast.
 	Exploratory bool
 	// Used counts the live tunnels that each peer is part of, out of Tunnels.
 	Used    map[i2p.Hash]int
@@ -33,8 +34,9 @@ type Request struct {
 	// listed gateway may serve any number of tunnels, because a restricted set of gateways is
 	// deliberately small.
 	Given []i2p.Hash
-	// Edge, if set, is the router that the first hop is connected to instead of us. The rules between
-	// hops apply to it too. Inbound says whether that hop must connect to it.
+	// Edge, if set, is the router that the first hop connects to instead of us. The diversity rules
+	// between hops apply to the edge too. Inbound is true if that hop must connect to the edge, and
+	// false if the edge connects to the hop.
 	Edge    *i2p.RouterInfo
 	Inbound bool
 }
@@ -45,8 +47,8 @@ type rules struct{ share, quarters, networks bool }
 // relaxations lists the order in which the rules are dropped, unless Config.Strict is set.
 var relaxations = []rules{{share: true, quarters: true, networks: true}, {quarters: true, networks: true}, {networks: true}, {}}
 
-// maxAttempts is how often a choice starts over when its first hops leave no candidate for a later
-// one.
+// maxAttempts is how often the selection starts over when the first hops leave no candidate for a
+// later position.
 const maxAttempts = 3
 
 // Choose returns the peers of a tunnel, starting with our neighbour.
@@ -89,7 +91,7 @@ type chooser struct {
 	fallback [][]*peer // tried after the usable peers
 }
 
-// extend fills the positions beyond the neighbour. It returns nil if one has no candidate.
+// extend fills the positions beyond the neighbour. It returns nil if a position has no candidate.
 func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
 	hops := []*peer{neighbour}
 	for len(hops) < c.Length {
@@ -99,7 +101,7 @@ func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
 		}
 		hops = append(hops, p)
 	}
-	// Between the ends the key decides the order.
+	// The pool's key determines the order of the middle hops.
 	if len(hops) > 3 {
 		slices.SortFunc(hops[1:len(hops)-1], func(a, b *peer) int {
 			x, y := hoporder.Key(c.Key).Rank(a.hash), hoporder.Key(c.Key).Rank(b.hash)

@@ -170,7 +170,7 @@ func (t *Table) Unreachable(router i2p.Hash) {
 	t.tiers.drop(router)
 }
 
-// A checkpoint is a profile as it was before failures that may have had a local cause.
+// A checkpoint is a copy of a profile from before failures that a local outage may have caused.
 type checkpoint struct {
 	profile profile
 	at      time.Time
@@ -195,15 +195,17 @@ func (t *Table) blameLocked(router i2p.Hash) *profile {
 	return p
 }
 
-// Confirm finalises the calls of Silent and Unreachable before the given time, because our own
-// network is known to have worked after them. Until then they affect Choose, but are not saved.
+// Confirm makes the failures that Silent and Unreachable recorded before the given time permanent,
+// because our own network is known to have worked after them. Unconfirmed failures affect Choose,
+// but are not saved.
 func (t *Table) Confirm(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.provisional, func(_ i2p.Hash, c checkpoint) bool { return c.at.Before(before) })
 }
 
-// Forgive undoes the calls of Silent and Unreachable that are not confirmed, after a local outage.
+// Forgive undoes the unconfirmed failures that Silent and Unreachable recorded. It is called after
+// a local outage.
 func (t *Table) Forgive() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

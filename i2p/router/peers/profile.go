@@ -40,13 +40,13 @@ type profile struct {
 	Updated     time.Time
 }
 
-// within reports whether t lies in the last d. A future time, saved by a clock that was ahead, does
-// not.
+// within reports whether t lies within the duration d before now. It returns false for a future
+// time, which a clock that was ahead may have saved.
 func within(t time.Time, d time.Duration, now time.Time) bool {
 	return !t.IsZero() && !t.After(now) && now.Sub(t) <= d
 }
 
-// counts returns Accepted and Refused, decayed until now. A nil profile has none.
+// counts returns Accepted and Refused, decayed until now. It returns zeros for a nil profile.
 func (p *profile) counts(now time.Time) (accepted, refused float64) {
 	if p == nil {
 		return 0, 0

@@ -15,9 +15,9 @@ const (
 	maxFast     = 40
 	maxReliable = 100
 
-	// One network has at most usablePerNetwork usable peers, and one reliable peer. A crowded
-	// network has no reliable peer and never provides our neighbour: a pool has about ten
-	// neighbours, so a single one would see a tenth of its tunnels.
+	// A network has at most usablePerNetwork usable peers, and one reliable peer. A crowded network
+	// has no reliable peer and never provides our neighbour: a pool has about ten neighbours, so a
+	// single neighbour would see a tenth of the pool's tunnels.
 	usablePerNetwork = 2
 
 	// The tiers are rebuilt after tiersLifetime, or after shortLifetime while there are few peers.
@@ -55,8 +55,9 @@ func newPeer(ri *i2p.RouterInfo, ssu2 bool) *peer {
 	}
 }
 
-// eligible reports whether a router can be a hop by what it publishes: an X25519 key, short build
-// records, no severe congestion, and an address of a transport by which we can check it.
+// eligible reports whether a router's RouterInfo qualifies it as a hop. It needs an X25519 key,
+// support for short build records, no severe congestion flag, and an address for a transport over
+// which we can check it.
 func eligible(ri *i2p.RouterInfo, ssu2 bool) bool {
 	if _, ok := ri.Identity.EncryptionKey(); !ok || strings.ContainsAny(ri.Options["caps"], "KUHEG") {
 		return false
@@ -103,7 +104,7 @@ type ranked struct {
 	profile  *profile
 	capacity float64
 	cost     float64
-	age      time.Duration // of its RouterInfo, in whole hours
+	age      time.Duration // age of the peer's RouterInfo, in whole hours
 }
 
 // rankLocked returns the eligible peers, the most likely to accept a tunnel first.
@@ -203,7 +204,7 @@ func (t *Table) tiersLocked() tiers {
 	return next
 }
 
-// shuffle is rand.Shuffle with another source of numbers.
+// shuffle is like rand.Shuffle, but takes its random numbers from intN.
 func shuffle[E any](all []E, intN func(int) int) {
 	for i := len(all) - 1; i > 0; i-- {
 		j := intN(i + 1)

@@ -41,7 +41,8 @@ const (
 	newTokenLifetime = 52 * time.Minute
 )
 
-// A quota limits a rate of events, and allows a burst of quotaBurst's worth.
+// A quota limits the rate of events. It allows a burst of as many events as the rate permits in
+// quotaBurst.
 type quota struct{ paid time.Time }
 
 const quotaBurst = 4 * time.Second
@@ -63,10 +64,10 @@ type token struct {
 	expires time.Time
 }
 
-// A listener has the state for accepting sessions.
+// A listener holds the state for accepting sessions.
 type listener struct {
 	secret  key
-	issued  lru.Cache[netip.AddrPort, token] // in New Token blocks; each works once
+	issued  lru.Cache[netip.AddrPort, token] // tokens sent in New Token blocks; each is valid once
 	replays lru.Cache[uint64, struct{}]      // ephemeral keys
 	pending map[uint64]*inbound
 	total   int
@@ -97,7 +98,8 @@ func newListener() listener {
 	return l
 }
 
-// retryToken is derived rather than stored, so that requests from forged addresses take no memory.
+// retryToken returns the Retry token for an address. It is derived rather than stored, so that
+// requests from forged addresses take no memory.
 func (l *listener) retryToken(from netip.AddrPort, now time.Time) uint64 {
 	mac, _ := noise.HKDF(l.secret[:], be.AppendUint64(endpointBytes(from), uint64(now.UnixNano()/int64(tokenEpoch))), "")
 	return max(be.Uint64(mac[:]), 1)
@@ -223,7 +225,8 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 	return true
 }
 
-// confirmLocked handles a packet of a pending handshake. A forged one cannot abort it.
+// confirmLocked handles a packet of a pending handshake. A forged packet cannot abort the
+// handshake.
 func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
 	if tagOf(p) == in.request && in.repeats < maxRepeats {
 		in.repeats++
@@ -269,7 +272,7 @@ func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
 		t.cfg.Learned(ri)
 		t.cfg.Skew(ri.Hash(), in.skew)
 	})
-	// i2pd acknowledges packet 0 even if it was lost, so it carries nothing else.
+	// i2pd acknowledges packet 0 even if it was lost, so that packet carries only the ACK.
 	s.transmit(s.remote, 0, pad(s.appendAck(nil, maxPayload), maxPayload))
 	s.peer.forward(t.cfg.Info(), nil) // the peer may have dialed with an old RouterInfo
 	s.handleBlocks(payload[blockHeader+int(be.Uint16(payload[1:])):], in.from, now)

@@ -21,7 +21,7 @@ type history struct {
 	floor int64  // lower numbers are forgotten, and count as duplicates
 }
 
-// highest returns -1 if the history is empty.
+// highest returns the highest packet number received, or -1 if the history is empty.
 func (h *history) highest() int64 {
 	if len(h.spans) == 0 {
 		return -1

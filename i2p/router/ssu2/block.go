@@ -130,7 +130,7 @@ func endpointBytes(a netip.AddrPort) []byte {
 	return append(be.AppendUint16(nil, a.Port()), a.Addr().AsSlice()...)
 }
 
-// parseEndpoint returns the zero value if b is invalid.
+// parseEndpoint decodes a port and an IP address. It returns the zero value if b is invalid.
 func parseEndpoint(b []byte) netip.AddrPort {
 	if len(b) != 2+4 && len(b) != 2+16 {
 		return netip.AddrPort{}
@@ -139,7 +139,8 @@ func parseEndpoint(b []byte) netip.AddrPort {
 	return netip.AddrPortFrom(ip.Unmap(), be.Uint16(b))
 }
 
-// greeting returns the blocks that give a peer our time and its address.
+// greeting returns the DateTime and Address blocks, which report our time and the peer's observed
+// address.
 func greeting(to netip.AddrPort) []byte {
 	return appendBlock(dateTimeBlock(), blockAddress, endpointBytes(to))
 }

@@ -37,7 +37,7 @@ type congestion struct {
 	latest time.Duration
 	// Minimum RTTs over a minute, a round trip, and a quarter of one.
 	base, standing, recent rtt.WindowedMin
-	first                  time.Time // of the first sample
+	first                  time.Time // time of the first sample
 }
 
 func newCongestion() congestion { return congestion{window: initialWindow, threshold: maxWindow} }
@@ -55,7 +55,8 @@ func (c *congestion) sample(d time.Duration, now time.Time) {
 	c.recent.Add(d, c.rtt.Smoothed()/4, at)
 }
 
-// queueing reports whether the RTT has been raised for a whole round trip, which jitter rarely does.
+// queueing reports whether the RTT has been above its base for a whole round trip, which jitter
+// rarely causes.
 func (c *congestion) queueing() bool { return c.raised(c.standing.Get(), 4) }
 
 // raised reports whether an RTT exceeds the base by more than a fraction of it.

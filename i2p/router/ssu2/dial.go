@@ -18,7 +18,7 @@ const (
 	// A handshake packet is sent every resendInterval until stepTimeout, as i2pd does.
 	resendInterval = time.Second
 	stepTimeout    = 5 * time.Second
-	// routeDelay is the head start of an address or introducer over the next.
+	// routeDelay is the delay before the next address or introducer is tried concurrently.
 	routeDelay = 1500 * time.Millisecond
 	// maxRetries allows for a Retry token that expires in transit.
 	maxRetries = 2
@@ -51,8 +51,8 @@ type dial struct {
 	packets    chan []byte
 }
 
-// routes returns the addresses at which we can dial a router: its open ports, or else the addresses
-// with introducers.
+// routes returns the addresses at which we can dial a router: those with an open port or, if there
+// are none, those with introducers.
 func (t *Transport) routes(ri *i2p.RouterInfo) []*address {
 	var direct, introduced []*address
 	for _, f := range []Family{IPv4, IPv6} {

@@ -57,7 +57,8 @@ func (hs *handshake) sealHello(h header, remote key, payload []byte) (p []byte, 
 	return hs.state.Seal(p, payload), nil
 }
 
-// openHello returns the payload of such a packet from unprotectLong.
+// openHello decrypts a Session Request or Session Created packet, as returned by unprotectLong, and
+// returns its payload.
 func (hs *handshake) openHello(p []byte, own *ecdh.PrivateKey) (blocks, error) {
 	state, remote := hs.state, key(p[longHeader:])
 	state.MixHash(p[:longHeader])
@@ -111,11 +112,11 @@ func (hs *handshake) openConfirmed(p []byte) (static []byte, payload blocks, err
 	return static, payload, err
 }
 
-// A direction has the keys for the data packets of one sender.
+// A direction holds the keys for the data packets of one sender.
 type direction struct {
 	aead   cipher.AEAD
 	header key
-	nonce  [chacha20poly1305.NonceSize]byte // scratch space: a local variable would escape
+	nonce  [chacha20poly1305.NonceSize]byte // scratch space; a local variable would escape to the heap
 }
 
 // split returns the keys of the data phase.

@@ -28,21 +28,21 @@ const (
 	minPort = 1024
 )
 
-// A helper holds the state for serving other routers as Bob or Charlie.
-type helper struct {
+// A helperState holds the state for serving other routers as Bob or Charlie.
+type helperState struct {
 	tags   map[uint32]*session
-	served lru.Cache[uint32, struct{}] // nonces
+	served lru.Cache[uint32, struct{}] // nonces of requests that were already served
 	rate   quota
 }
 
 // An exchange collects the answers of one introduction or peer test.
 type exchange struct {
-	kind    byte     // of the blocks
+	kind    byte     // type of the expected blocks
 	via     i2p.Hash // the only peer that may answer within a session
 	answers chan answer
 }
 
-// An answer is the data of a block.
+// An answer is a block that was received for an exchange.
 type answer struct {
 	data []byte
 	from netip.AddrPort // zero if it came within a session
@@ -113,7 +113,7 @@ type party struct {
 
 func (s *session) party() party { return party{s.t, s.info.Hash(), s.info, s.remote, s.observed} }
 
-// send sends a block, after the RouterInfo that it refers to unless that is nil.
+// send sends a block to the peer. If about is not nil, that RouterInfo is sent first.
 func (p party) send(about *i2p.RouterInfo, block []byte) {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
@@ -201,9 +201,9 @@ func (s *session) handleInfo(data []byte) bool {
 	return true
 }
 
-// takeInfo returns the verified RouterInfo of a router that p has forwarded, or nil. It waits
+// takeInfo returns the verified RouterInfo that p has forwarded for a router, or nil. It waits
 // briefly, since packets may be reordered. Each RouterInfo can be taken only once, so a request
-// costs its sender more bytes than we send to the address in it.
+// costs its sender more bytes than we send to the address in the request.
 func (p party) takeInfo(ctx context.Context, router i2p.Hash) *i2p.RouterInfo {
 	for range 10 {
 		var found forwardedInfo
@@ -235,7 +235,7 @@ type statement struct {
 	endpoint netip.AddrPort
 }
 
-// A layout has the prologue of a statement's signature and the offsets of its fields.
+// A layout describes a kind of statement: its signature prologue and its field offsets.
 type layout struct {
 	prologue                       string
 	nonce, time, version, endpoint int

@@ -30,7 +30,7 @@ type introducerSet struct {
 	family     Family
 	sessions   []*session
 	nextSearch time.Time
-	failures   int // consecutive searches that found none
+	failures   int // consecutive searches that found no introducer
 }
 
 // update replaces introducers that are lost or old.
@@ -92,7 +92,8 @@ func (set *introducerSet) search() {
 	}
 }
 
-// enlist starts the term of a connected candidate. It returns nil if we have no tag from it.
+// enlist starts using a connected candidate as an introducer. It returns nil if the candidate has
+// not granted us a relay tag.
 func (set *introducerSet) enlist(c candidate) *session {
 	set.t.mu.Lock()
 	defer set.t.mu.Unlock()

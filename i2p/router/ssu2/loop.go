@@ -30,7 +30,7 @@ type delivery struct {
 	message i2np.Message
 }
 
-// An outbox has the packets for the next write, by family. It reuses their buffers.
+// An outbox holds the packets for the next write, by family. It reuses their buffers.
 type outbox [2][]datagram
 
 // add returns a new entry with an empty buffer.
@@ -87,8 +87,8 @@ func (t *Transport) unlockAndCall() {
 	}
 }
 
-// readLoop handles the packets of one socket. It also writes the ACKs and forwarded messages that
-// they cause, which batches those and saves waking another goroutine.
+// readLoop handles the packets of one socket. It also writes the resulting ACKs and forwarded
+// messages, which batches them and avoids waking another goroutine.
 func (t *Transport) readLoop(s *socket) {
 	var inbox []delivery
 	for failures := 0; ; {

@@ -122,8 +122,8 @@ func protect(p []byte, k1, k2 *key) []byte {
 	return p
 }
 
-// unprotectLong returns a copy of p with its long header decrypted, or nil if it has none under k2.
-// The header is not authenticated yet.
+// unprotectLong returns a copy of p with its long header decrypted, or nil if k2 does not yield a
+// valid long header. The header is not authenticated yet.
 func unprotectLong(p []byte, id uint64, k2 *key, network byte) (header, []byte) {
 	masked := [shortHeader]byte(p)
 	defer copy(p, masked[:])
@@ -144,7 +144,7 @@ func sealIntro(h header, intro *key, payload []byte) []byte {
 	return protect(noise.Seal(h.appendLong(nil), intro, uint64(h.number), payload, h.appendLong(nil)), intro, intro)
 }
 
-// openIntro returns the payload of such a packet, given the results of unprotectLong.
+// openIntro returns the payload of a packet built by sealIntro, given the results of unprotectLong.
 func openIntro(h header, intro *key, p []byte) (blocks, bool) {
 	payload, err := noise.Open(nil, intro, uint64(h.number), p[longHeader:], p[:longHeader])
 	return payload, err == nil

@@ -9,7 +9,8 @@ import (
 
 const challengeInterval = 500 * time.Millisecond
 
-// A pathProbe validates a peer's new address. Until it succeeds, data goes to the old one.
+// A pathProbe validates a peer's new address. Until validation succeeds, data is sent to the old
+// address.
 type pathProbe struct {
 	to        netip.AddrPort
 	challenge uint64
@@ -17,8 +18,9 @@ type pathProbe struct {
 	credit    int // bytes received from the address, less those sent to it
 }
 
-// checkPath answers the challenge in an authenticated packet, and challenges a new source address.
-// Only the newest packet can start that: a delayed one may come from a previous address.
+// checkPath answers the path challenge in an authenticated packet, and challenges a new source
+// address. Only the newest packet can trigger a challenge, because a delayed packet may come from a
+// previous address.
 func (s *session) checkPath(payload blocks, from netip.AddrPort, newest bool, now time.Time) {
 	const overhead = shortHeader + noise.TagSize
 	var response []byte

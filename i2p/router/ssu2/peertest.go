@@ -61,8 +61,8 @@ func (t *Transport) testPacket(number byte, nonce uint32, to netip.AddrPort, int
 	return sealIntro(newLongHeader(typePeerTest, t.cfg.Network, id, ^id, randomID()), intro, pad(payload, maxPayload))
 }
 
-// uncontacted reports whether we have not sent to an address recently enough to have opened a
-// firewall for it.
+// uncontacted reports whether we have sent nothing to ip recently, so that our firewall cannot have
+// a pinhole open for it.
 func (t *Transport) uncontacted(ip netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,7 +85,7 @@ func (t *Transport) test(bob party, own netip.AddrPort) State {
 
 	var (
 		reply  testMessage    // message 4
-		source netip.AddrPort // of message 5, which may come first
+		source netip.AddrPort // source of message 5, which may arrive before message 4
 		result State
 	)
 	until := func(number byte) func(answer) bool {

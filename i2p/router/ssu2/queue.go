@@ -25,7 +25,7 @@ type chunk struct {
 	expires  int64 // the latest expiration of its blocks, in Unix seconds
 	control  bool
 
-	number int64     // of the packet that carried it last
+	number int64     // number of the packet that last carried the chunk
 	sent   time.Time // zero before the first transmission
 
 	data *[chunkSize]byte
@@ -56,7 +56,8 @@ func (l *list) push(c *chunk) {
 	l.len++
 }
 
-// remove unlinks the successor of prev, or the head if prev is nil. It must exist.
+// remove unlinks and returns the successor of prev, or the head if prev is nil. That chunk must
+// exist.
 func (l *list) remove(prev *chunk) *chunk {
 	link := &l.head
 	if prev != nil {
@@ -70,7 +71,8 @@ func (l *list) remove(prev *chunk) *chunk {
 	return c
 }
 
-// reserve returns the last chunk, which is new unless it had room for size bytes.
+// reserve returns a chunk with room for size bytes: the last chunk if it has room, and otherwise a
+// new one.
 func (l *list) reserve(size int, expires time.Time) *chunk {
 	if l.tail == nil || l.tail.size+size > chunkSize {
 		l.push(chunks.Get().(*chunk))
@@ -86,7 +88,7 @@ func (q *queue) lists() [3]*list { return [...]*list{&q.lost, &q.urgent, &q.norm
 
 func (q *queue) len() int { return q.lost.len + q.urgent.len + q.normal.len }
 
-// pop returns nil if the queue is empty.
+// pop removes and returns the chunk with the highest priority, or nil if the queue is empty.
 func (q *queue) pop() *chunk {
 	for _, l := range q.lists() {
 		if l.len > 0 {

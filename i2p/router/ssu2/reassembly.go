@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	// Limits on the memory for incomplete messages, in bytes. Beyond a peer's limit its oldest message
-	// is dropped. While the total is exceeded, the limit is minPeerReassembly.
+	// These constants limit the memory for incomplete messages, in bytes. When a peer exceeds its
+	// limit, its oldest message is dropped. While the total exceeds maxReassembly, the limit per
+	// peer is minPeerReassembly.
 	maxPeerReassembly = 512 << 10
 	minPeerReassembly = 8 << 10
 	maxReassembly     = 16 << 20
@@ -21,7 +22,7 @@ const (
 // A reassemblyBudget is shared by all peers.
 type reassemblyBudget struct {
 	used      int
-	abandoned uint64 // messages
+	abandoned uint64 // number of incomplete messages dropped
 }
 
 // A reassembly holds the incomplete messages from one peer.

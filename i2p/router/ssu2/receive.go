@@ -119,7 +119,7 @@ func (s *session) appendAck(b []byte, room int) []byte {
 	return b
 }
 
-// handleBlocks reports whether the packet must be acknowledged.
+// handleBlocks handles the blocks of a packet, and reports whether the packet must be acknowledged.
 func (s *session) handleBlocks(payload blocks, from netip.AddrPort, now time.Time) (needsAck bool) {
 	for kind, data := range payload.all {
 		switch kind {

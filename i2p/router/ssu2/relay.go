@@ -21,7 +21,7 @@ import (
 //	  | <--------------- Hole Punch ------------- |
 //	  | ------------- Session Request ----------> |
 
-// Result codes of introductions and peer tests. Those from 64 on are Charlie's.
+// Result codes of introductions and peer tests. Codes of 64 and above are sent by Charlie.
 const (
 	codeAccepted         = 0
 	codeBobRefuses       = 1
@@ -204,7 +204,8 @@ func (t *Transport) invite(bob party, router i2p.Hash, request statement) bool {
 	if a == nil || !own.IsValid() || !t.targetable(to) {
 		return refuse(codeBadAddress)
 	}
-	// Bob sees this token, so it does not prove Alice's address to us as a Retry does. It works once.
+	// Bob sees this token, so unlike a Retry token it does not prove Alice's address. It is valid
+	// once.
 	invited := token{randomID(), time.Now().Add(handshakeTimeout)}
 	t.mu.Lock()
 	t.listener.issued.Put(to, invited)

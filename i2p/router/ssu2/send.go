@@ -24,8 +24,8 @@ type sender struct {
 	nextNumber   int64
 	highestAcked int64
 	inFlight     list      // by packet number
-	lastSent     time.Time // of a chunk
-	timeouts     int       // since the last ACK
+	lastSent     time.Time // when a chunk was last sent
+	timeouts     int       // consecutive timeouts since the last ACK
 	overdraft    int       // packets that may exceed the window after a timeout
 	backlogged   bool      // the last burst left chunks in the queue
 	paced        time.Time // when the next chunk is due by the congestion window
@@ -47,8 +47,8 @@ func (s *session) transmit(to netip.AddrPort, flags byte, payload []byte) {
 	s.t.wakeLocked()
 }
 
-// payForSent charges the bandwidth limit. ACKs are sent during a pause too, and are charged after
-// it, or they would prolong it indefinitely.
+// payForSent charges the sent bytes to the bandwidth limit. ACKs are sent even while the limit
+// pauses the session. They are charged after the pause, or they would prolong it indefinitely.
 func (s *session) payForSent(now time.Time) {
 	turnOver := s.unpaidSent >= turnSize || s.unpaidSent > 0 && s.peer.queue.len() == 0
 	if turnOver && !now.Before(s.limited) {
@@ -153,8 +153,8 @@ func (s *session) handleAck(data []byte, now time.Time) {
 	}
 }
 
-// detectLoss queues lost chunks again. After a timeout it repeats only the oldest two: their ACK
-// shows what else is missing.
+// detectLoss requeues lost chunks. After a timeout it requeues only the oldest two, because their
+// ACK shows which other chunks are missing.
 func (s *session) detectLoss(now time.Time) {
 	lost := &s.peer.queue.lost
 	for c := s.inFlight.head; c != nil && c.number < s.highestAcked && s.due(c.sent.Add(s.lossDelay()), now); c = s.inFlight.head {

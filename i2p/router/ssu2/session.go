@@ -46,12 +46,12 @@ type peer struct {
 	// open the two sides may disagree on which is newer, so closing it could close both.
 	current, previous *session
 
-	used       bool // for a message, or as an introducer
+	used       bool // the peer has carried a message, or has served as an introducer
 	queue      queue
 	reassembly reassembly
 	delivered  lru.Cache[uint64, struct{}]
 	forwarded  []forwardedInfo
-	requests   quota // for blocks that cost a signature check
+	requests   quota // limits the blocks that require a signature check
 }
 
 // A state is the phase of a session. Incoming sessions start as established.
@@ -72,7 +72,7 @@ type session struct {
 	t          *Transport
 	peer       *peer // set once established
 	info       *i2p.RouterInfo
-	addr       *address // from info
+	addr       *address // our parsed view of the peer's address in info
 	remote     netip.AddrPort
 	id, peerID uint64
 	tx, rx     direction

@@ -13,7 +13,7 @@ const (
 	socketBuffer = 4 << 20
 )
 
-// A PacketConn has the methods of *net.UDPConn that a Transport uses.
+// A PacketConn is the subset of *net.UDPConn's methods that a Transport uses.
 type PacketConn interface {
 	ReadFromUDPAddrPort([]byte) (int, netip.AddrPort, error)
 	WriteToUDPAddrPort([]byte, netip.AddrPort) (int, error)

@@ -23,7 +23,7 @@ type mmsg struct {
 	results [batchSize]datagram
 }
 
-// A vector has the arguments and results of one of the two system calls.
+// A vector holds the arguments and results of a recvmmsg or sendmmsg call.
 type vector struct {
 	headers [batchSize]struct {
 		unix.Msghdr

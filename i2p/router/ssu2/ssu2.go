@@ -135,7 +135,7 @@ type Transport struct {
 	contacted lru.Cache[netip.Addr, time.Time] // a firewall may let these through
 	listener  listener
 	exchanges map[uint64]*exchange // by connection ID
-	helper    helper
+	helper    helperState
 	surveys   [2]survey
 }
 
@@ -171,7 +171,7 @@ func New(cfg Config) (*Transport, error) {
 		cfg: cfg, hash: cfg.Router.Identity.Hash(), wake: newSignal(),
 		peers: map[i2p.Hash]*peer{}, sessions: map[uint64]*session{}, attempts: map[i2p.Hash]*attempt{},
 		dials: map[netip.AddrPort][]*dial{}, exchanges: map[uint64]*exchange{},
-		listener: newListener(), helper: helper{tags: map[uint32]*session{}},
+		listener: newListener(), helper: helperState{tags: map[uint32]*session{}},
 	}
 	for _, conn := range cfg.Conns {
 		local := conn.LocalAddr().(*net.UDPAddr).AddrPort()
