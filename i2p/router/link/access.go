@@ -29,8 +29,8 @@ import (
 // shared key. The router writes it to a file, which the operator copies to other machines; anyone
 // who has the file can use the router.
 type Access struct {
-	// Address is "unix:" and the path of a socket that only the router's user may open, or
-	// host:port for TLS, where both sides prove that they have the key.
+	// Address is either "unix:" followed by the path of a socket that only the router's user may
+	// open, or a host:port for TLS, over which both sides prove that they have the key.
 	Address string
 	// HasEdge means that the router was behind an edge when it wrote the file.
 	HasEdge bool

@@ -24,8 +24,8 @@ type Config struct {
 	// Key is a secret of the Destination, different for each router. It fixes the order of peers,
 	// and identifies the tunnels after a restart.
 	Key [32]byte
-	// Inbound and Outbound are numbers of tunnels, Length their hops; 0 is the router's
-	// default.
+	// Inbound and Outbound are the numbers of tunnels, and Length is the number of hops in each. 0
+	// selects the router's default.
 	Inbound, Outbound, Length int
 	// Tunnels, if not zero, overrides Inbound, Outbound and Length. If the router has kept tunnels
 	// that differ from it, it builds new ones.
@@ -40,20 +40,21 @@ type Config struct {
 	Directed bool
 	Siblings []i2p.Hash
 	// Program distinguishes processes that serve the Destination concurrently, while one replaces
-	// the other. Each has separate tunnels.
+	// the other. Each process has separate tunnels.
 	Program uint64
 	// Fence is a fencing token, for clients that use the tunnels in succession. A client with a
-	// lower one, by bytes.Compare, is refused with ErrTakenOver.
+	// lower token, according to bytes.Compare, is refused with ErrTakenOver.
 	Fence []byte
 	// Receive handles a garlic message, without its length prefix. It may modify the message, but
 	// must not retain it.
 	Receive func(garlic []byte)
-	// ReceiveFrom, if set, is called instead, with the tunnel number of the lease.
+	// ReceiveFrom, if set, is called instead of Receive, and also gets the tunnel ID of the lease
+	// that the message arrived through.
 	ReceiveFrom func(tunnel uint32, garlic []byte)
 	// Changed receives the leases of the listed tunnels whenever they change.
 	Changed func([]i2p.Lease)
-	// Status receives the result of each Packet with an ID, and with ID 0 the failures of the others.
-	// Success means that the packet has entered a tunnel.
+	// Status receives the result of each Packet that has an ID. Failures of packets without an ID
+	// are reported with ID 0. Success means that the packet has entered a tunnel.
 	Status func(id uint32, err error)
 }
 
@@ -387,7 +388,8 @@ func (s *Session) Configure(settings Settings) {
 // A clockReading holds the router's time and the local time at which it was received.
 type clockReading struct{ theirs, ours time.Time }
 
-// Now returns the time by which the router dates its leases, or ours if it has not reported it.
+// Now returns the router's time, by which it dates its leases, or the local time if the router has
+// not reported its time.
 func (s *Session) Now() time.Time {
 	if c := s.clock.Load(); c != nil {
 		return c.theirs.Add(time.Since(c.ours))
@@ -467,7 +469,8 @@ func (s *Session) BuildTunnel(ctx context.Context, hops []i2p.Hash, inbound bool
 }
 
 // BuildNext is like BuildTunnel, for a Directed session. The router waits until it needs a tunnel,
-// and refuses hops that break its rules. It returns ErrNotNeeded after 30 s without need.
+// and refuses hops that break its rules. BuildNext returns ErrNotNeeded if the router needs no
+// tunnel within 30 s.
 func (s *Session) BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error {
 	_, err := s.roundTrip(ctx, request{Method: methodNext, Hops: hashes(hops), Inbound: inbound})
 	return err

@@ -35,8 +35,9 @@ import (
 // version is the protocol version. Both sides send theirs, and the lower one applies.
 const version = 1
 
-// A frame is its length in 4 bytes, which counts the rest, then its kind, the session number in 4
-// bytes, and a body. The client chooses the session number.
+// A frame consists of a 4-byte length of the remainder, the frame kind, a 4-byte session number,
+// and a body. The client chooses the session number. In the body layouts below, the number after a
+// field is its size in bytes.
 const (
 	// From the client.
 	frameOpen = 'O' // "Create Session": openRequest in JSON; answered by frameOpened
@@ -62,7 +63,7 @@ const (
 	// Sent periodically by both sides, with session 0. The router's frame carries its send and
 	// receive capacities in bytes per second, 4 bytes each; in the first release it is empty.
 	frameAlive = '.'
-	// From the client with session 0, and back with the same body. Earlier versions of the router
+	// Sent by the client with session 0, and echoed by the router. Earlier versions of the router
 	// do not answer.
 	framePing = '?'
 )
@@ -99,7 +100,7 @@ type openRequest struct {
 	Program           uint64 `json:",omitempty"`
 	Inbound, Outbound int
 	Length            int
-	// Tunnels replaces the three above, which remain for routers of the first release.
+	// Tunnels replaces Inbound, Outbound and Length, which remain for routers of the first release.
 	Tunnels i2p.TunnelSpec `json:",omitzero"`
 	settingsRequest
 	// Fence is Config.Fence.
@@ -141,7 +142,8 @@ type openReply struct {
 type request struct {
 	ID     uint32
 	Method string
-	// Hash is for find, LeaseSet for publish, Hops and Inbound for build.
+	// Hash is used by methodFind, LeaseSet by methodPublish, and Hops and Inbound by methodBuild
+	// and methodNext.
 	Hash     []byte   `json:",omitempty"`
 	LeaseSet []byte   `json:",omitempty"`
 	Hops     [][]byte `json:",omitempty"`
@@ -152,7 +154,7 @@ type request struct {
 const (
 	methodFastTier = "fast-tier"  // "Get Fast Tier": Peers
 	methodBuild    = "build"      // "Create Tunnel": Error, or none
-	methodNext     = "build-next" // the same, once the pool needs a tunnel
+	methodNext     = "build-next" // like methodBuild, but waits until the pool needs a tunnel
 	methodPool     = "pool"       // "Get Tunnel Pool": In and Out
 	methodPublish  = "publish"    // "Publish LeaseSet"
 	methodFind     = "find"       // a LeaseSet by the Destination's hash
@@ -187,7 +189,7 @@ type wire struct {
 	in      *bufio.Reader
 	out     *coalesce.Writer
 	buffer  []byte
-	timeout atomic.Int64 // of a read, as a time.Duration
+	timeout atomic.Int64 // read timeout, as a time.Duration
 }
 
 func newWire(conn net.Conn) *wire {

@@ -20,8 +20,8 @@ type Packet struct {
 }
 
 const (
-	sendHead    = i2p.Lease2Size + 8 // of frameSend
-	optionsHead = 4 + 4              // the fields that frameSendVia has before that
+	sendHead    = i2p.Lease2Size + 8 // size of frameSend's fields before the garlic
+	optionsHead = 4 + 4              // size of frameSendVia's additional leading fields
 )
 
 var errOldRouter = errors.New("the router runs an earlier release: upgrade it")

@@ -22,7 +22,8 @@ const (
 	// maxEndedPools bounds the tunnel pools that are kept for sessions that their client has
 	// closed.
 	maxEndedPools = 64
-	// maxHeld bounds the bytes that are kept for an absent client, and maxHeldTotal those for all.
+	// maxHeld limits the bytes that are buffered for a disconnected client, and maxHeldTotal the
+	// bytes for all such clients together.
 	maxHeld      = 2 << 20
 	maxHeldTotal = 64 << 20
 	// maxRequests bounds the open requests of a session, and maxBuilds the builds among them.

@@ -32,16 +32,16 @@ type Server struct {
 	// Log defaults to slog.Default().
 	Log *slog.Logger
 
-	held                          atomic.Int64 // bytes, for all absent clients
+	held                          atomic.Int64 // bytes buffered for all disconnected clients
 	slow, absent, unsent, invalid atomic.Uint64
 
 	mu    sync.Mutex // acquired before servedPool.mu
 	pools map[sessionName]*servedPool
-	ended []*servedPool // closed by their clients, oldest first
+	ended []*servedPool // pools whose clients closed their sessions, oldest first
 }
 
-// Drops returns the number of dropped messages by reason: "client_slow" and "client_absent" for
-// received ones, "client_unsent" and "client_invalid" for those of clients.
+// Drops returns the number of dropped messages by reason. "client_slow" and "client_absent" count
+// messages from the network; "client_unsent" and "client_invalid" count messages from clients.
 func (s *Server) Drops() map[string]uint64 {
 	return map[string]uint64{
 		"client_slow": s.slow.Load(), "client_absent": s.absent.Load(), "client_unsent": s.unsent.Load(), "client_invalid": s.invalid.Load(),
@@ -172,7 +172,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	return c
 }
 
-// find returns the Destination's part of the router, a new one if there is none with the requested
+// find returns the Destination's pool. It creates a new pool if there is none with the requested
 // tunnels.
 func (s *Server) find(q openRequest) (d *servedPool, resumed bool, err error) {
 	name := sessionName{[32]byte(q.Key), q.Program}
@@ -229,7 +229,7 @@ func (s *Server) forgetLocked(d *servedPool) {
 }
 
 // admit reports whether fence is at least the current fencing token. If so, it locks out all
-// clients with an earlier one.
+// clients with a lower token.
 func (d *servedPool) admit(fence []byte) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -240,7 +240,8 @@ func (d *servedPool) admit(fence []byte) bool {
 	return true
 }
 
-// join attaches a client to d, unless a later one already has. An earlier client is disconnected.
+// join attaches a client to d, unless a client with a later fencing token has been admitted. The
+// previous client is disconnected.
 func (d *servedPool) join(c *client) bool {
 	d.mu.Lock()
 	if d.closed || !bytes.Equal(c.fence, d.fence) {
@@ -280,7 +281,8 @@ func (d *servedPool) serves(c *client) bool {
 	return d.client == c && bytes.Equal(c.fence, d.fence)
 }
 
-// leave keeps the tunnels for the next client, and reports whether c was the current one.
+// leave detaches c and keeps the tunnels for the next client. It reports whether c was the current
+// client.
 func (d *servedPool) leave(c *client) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -57,13 +57,14 @@ func (db *Database) Floodfills(key i2p.Hash, except map[i2p.Hash]bool) []*i2p.Ro
 // A record tracks how a floodfill has responded to us.
 type record struct {
 	answered  time.Time
-	failures  int       // consecutive timeouts
+	failures  int       // time of the last timeout
 	failed    time.Time // the last of them
 	lostStore time.Time // when it acknowledged a store that no other floodfill received
 }
 
 const (
-	// A floodfill is avoided for failurePenalty after a timeout, doubled with each further one.
+	// A floodfill is avoided for failurePenalty after a timeout. The penalty doubles with each
+	// further timeout.
 	failurePenalty = 2 * time.Minute
 	maxDoublings   = 6
 	// Fewer than manyFailures timeouts may be the fault of our tunnels.
@@ -108,7 +109,7 @@ func (db *Database) maintainFork() {
 	}
 }
 
-// A standing groups floodfills. Distance decides within a group.
+// A standing is a floodfill's preference class. Within a class, the closest floodfill is preferred.
 type standing int
 
 const (
@@ -126,7 +127,7 @@ type selection struct {
 	// networks counts the networks of the used floodfills. Only one floodfill per network is used,
 	// so that one operator cannot occupy all positions around a key.
 	networks traits.Census
-	// named are floodfills that replies pointed to, including those that db had no room for.
+	// named holds the floodfills that replies referred to, including those that db had no room for.
 	named map[i2p.Hash]*entry
 }
 
@@ -143,7 +144,7 @@ func (s *selection) use(ri *i2p.RouterInfo) {
 	s.networks.Add(s.db.newEntry(ri).Addresses, 1)
 }
 
-// name adds a router that a reply pointed to, and reports whether it is worth asking.
+// name adds a router that a reply referred to, and reports whether it is worth querying.
 func (s *selection) name(ri *i2p.RouterInfo) bool {
 	e := s.db.newEntry(ri)
 	if e.eligible {

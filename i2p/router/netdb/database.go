@@ -115,9 +115,9 @@ func New(c Config) *Database {
 	}
 }
 
-// Fork returns a database for one Destination's Client. It copies db's floodfills on first use, and
-// again only when few of its own still work. Nothing that it learns reaches db or another fork. It
-// expires its entries by itself.
+// Fork returns a database for one Destination's Client. The fork copies db's floodfills on first
+// use, and again only when few of its own floodfills still work. Nothing that the fork learns
+// reaches db or another fork. It expires its entries by itself.
 func (db *Database) Fork() *Database {
 	// Self stays unset: a Destination that ignored one router would reveal where it runs.
 	fork := New(Config{Network: db.config.Network, Private: db.config.Private, Now: db.config.Now})

@@ -13,7 +13,7 @@ import (
 // defenses that a public floodfill needs.
 type Floodfill struct {
 	db *Database
-	// send sends a message to a router, or to the gateway of a tunnel if that is not 0.
+	// send sends a message to a router or, if tunnel is not 0, into that tunnel at the router.
 	send func(to i2p.Hash, tunnel uint32, m i2np.Message)
 
 	mu        sync.Mutex

@@ -97,8 +97,8 @@ func (c *Client) count(err error) error {
 	return err
 }
 
-// Explore asks a floodfill for routers near a random key, and fetches those that are new. It
-// returns how many were added. Floodfills name no floodfills in such replies.
+// Explore asks a floodfill for routers near a random key, and fetches the RouterInfos of those that
+// are new. It returns how many were added. Replies to an exploration never include floodfills.
 func (c *Client) Explore(ctx context.Context, route func() (Route, error)) (int, error) {
 	return c.sample(ctx, i2np.LookupExploration, route)
 }
@@ -133,7 +133,7 @@ type lookup struct {
 	// attributedOnly ignores replies that may be from a floodfill that was not asked.
 	attributedOnly bool
 
-	excluded []i2p.Hash // not to be named again
+	excluded []i2p.Hash // routers that later replies must not refer to
 	awaited  []*query   // the next floodfill is asked once these are answered or overdue
 	added    int        // number of RouterInfos added to the database
 	source   i2p.Hash   // the floodfill that had the entry
@@ -238,7 +238,7 @@ func (l *lookup) handle(r reply) bool {
 	return false
 }
 
-// handleEntry processes the wanted entry, or the RouterInfo of a router that was named.
+// handleEntry processes the wanted entry, or the RouterInfo of a router that a reply referred to.
 func (l *lookup) handleEntry(r reply) error {
 	s, err := i2np.ParseDatabaseStore(r.Body)
 	switch {
@@ -251,7 +251,7 @@ func (l *lookup) handleEntry(r reply) error {
 	}
 	ri, err := l.learn(s)
 	if err == nil && l.consider(ri) {
-		// Ask it without waiting for the other RouterInfos.
+		// Query this floodfill without waiting for the other RouterInfos.
 		l.awaited = slices.DeleteFunc(l.awaited, func(q *query) bool { return q.key != l.key })
 	}
 	return err
@@ -272,7 +272,8 @@ func (l *lookup) learn(s i2np.DatabaseStore) (*i2p.RouterInfo, error) {
 	return ri, nil
 }
 
-// consider reports whether a named router is worth asking. If not, later replies must name others.
+// consider reports whether a router that a reply referred to is worth querying. If not, the router
+// is excluded from later replies.
 func (l *lookup) consider(ri *i2p.RouterInfo) bool {
 	ok := l.floodfills.name(ri)
 	if !ok && len(l.excluded) < maxAsked*(1+maxNamed) {
@@ -281,7 +282,7 @@ func (l *lookup) consider(ri *i2p.RouterInfo) bool {
 	return ok
 }
 
-// follow fetches the RouterInfos of unknown routers from the floodfill that named them.
+// follow fetches the RouterInfos of unknown routers from the floodfill that referred to them.
 func (l *lookup) follow(q *query, named []i2p.Hash) {
 	var fetches []*query
 	ready := false // a named floodfill can be asked immediately

@@ -20,8 +20,8 @@ const (
 	maxVerifyDelay = 80 * time.Second
 )
 
-// Store sends an entry to the closest floodfill, and to the next ones until one acknowledges it.
-// It returns the one that did.
+// Store sends an entry to the closest floodfill, and then to the next closest ones until one
+// acknowledges it. It returns the floodfill that acknowledged the entry.
 func (c *Client) Store(ctx context.Context, key i2p.Hash, kind i2p.StoreType, data []byte, route func() (Route, error)) (i2p.Hash, error) {
 	holder, err := c.store(ctx, i2np.DatabaseStore{Key: key, Type: kind, Data: data}, route)
 	if err != nil {
@@ -124,8 +124,8 @@ func (c *Client) verify(ctx context.Context, ls *i2p.LeaseSet2, holder *i2p.Rout
 	if err := l.run(ctx); err != nil {
 		return err
 	}
-	// If the source was penalised as an earlier holder, it is honest: the floodfills that it floods
-	// to lost the store.
+	// If the source was penalised for losing an earlier store, it has now proved honest: the
+	// floodfills that it flooded to must have lost that store.
 	c.db.update(l.source, (*record).noteServed)
 	return nil
 }

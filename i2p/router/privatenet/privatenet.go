@@ -143,8 +143,8 @@ func (n *Network) Routers() []*router.Router {
 	return n.routers[:n.config.Routers:n.config.Routers]
 }
 
-// Join starts one more router. Unset fields of config get defaults; Dir defaults to the
-// subdirectory name of the network's directory.
+// Join starts one more router. Unset fields of config get defaults; Dir defaults to a subdirectory
+// with the given name in the network's directory.
 func (n *Network) Join(ctx context.Context, name string, config router.Config) (*router.Router, error) {
 	if err := n.start(ctx, n.complete(config, name)); err != nil {
 		return nil, err

@@ -29,8 +29,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// publicServers are the reseed servers that both stock routers use, whose signers Debian's i2pd
-// knows, and whose certificates the system can verify.
+// publicServers are the reseed servers that both stock routers use. Debian's i2pd knows their
+// signers, and the system can verify their certificates.
 var publicServers = []string{
 	"https://coconut.incognet.io/",
 	"https://i2p.novg.net/",
@@ -112,8 +112,8 @@ func (c *Config) checkRedirect(next *http.Request, earlier []*http.Request) erro
 	return nil
 }
 
-// Fetch asks servers in random order until it has enough RouterInfos from more than
-// one of them. It fails only if none had any.
+// Fetch queries servers in random order until it has enough RouterInfos from more than one of them.
+// It fails only if no server returned any.
 func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 	cfg.complete()
 	if cfg.Network != publicNetwork || testing.Testing() {

@@ -92,9 +92,10 @@ func Parse(file []byte, signers Signers, network int) ([]*i2p.RouterInfo, error)
 
 // open returns the content of a su3 file that was signed by one of signers.
 //
-// The header is: magic 8, signature's type 2 and size 2, 0 1, size of the version 1,
-// 0 1, size of the signer's name 1, size of the content 8, 0 1, file type 1, 0 1,
-// content type 1, 0 12. Version, name, content and signature follow.
+// The header has these fields, with their sizes in bytes: magic (8), signature type (2), signature
+// size (2), zero (1), version size (1), zero (1), signer name size (1), content size (8), zero (1),
+// file type (1), zero (1), content type (1), zeros (12). The version, signer name, content and
+// signature follow.
 func open(b []byte, signers Signers) ([]byte, error) {
 	if len(b) < headerSize || string(b[:len(magic)]) != magic {
 		return nil, ErrFormat

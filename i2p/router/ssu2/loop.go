@@ -185,8 +185,8 @@ func (t *Transport) writeLoop() {
 
 // flush polls the ready sessions in turn and writes one batch. It leaves the rest to writeLoop.
 func (t *Transport) flush() {
-	t.flushing.Lock()
-	defer t.flushing.Unlock()
+	t.flushMu.Lock()
+	defer t.flushMu.Unlock()
 	t.mu.Lock()
 	t.delivering++
 	now, polled := time.Now(), 0

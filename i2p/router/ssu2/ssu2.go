@@ -43,13 +43,13 @@ type Config struct {
 	// SSU2 addresses are used. For an address with a host the Transport serves peer tests and
 	// introductions; for one without, it keeps introducers.
 	Info func() *i2p.RouterInfo
-	// Conns has at most one socket per family. Close closes them.
+	// Conns holds at most one socket per family. Close closes them.
 	Conns []PacketConn
 	// OutboundOnly hides our IP address from all routers that we do not dial: the Transport answers
 	// no request, has no introducers, and takes no part in peer tests.
 	OutboundOnly bool
-	// Fixed has the external addresses that the operator has set. They are tested instead of those
-	// that peers report.
+	// Fixed holds the external addresses that the operator has configured. They are tested instead
+	// of the addresses that peers report.
 	Fixed [2]netip.AddrPort
 	// In and Out limit the bandwidth.
 	In, Out *transport.Limiter
@@ -110,12 +110,12 @@ type Transport struct {
 	group   sync.WaitGroup
 	wake    signal // for writeLoop
 
-	// flushing is held, before mu, while packets are built and written.
-	flushing sync.Mutex
-	writing  outbox
+	// flushMu is held while packets are built and written. It is acquired before mu.
+	flushMu sync.Mutex
+	writing outbox
 
-	// mu guards the rest, and all peers and sessions: their methods expect it to be held. It is never
-	// held during a system call or a callback.
+	// mu guards the remaining fields, and all peers and sessions, whose methods must be called with
+	// mu held. It is never held during a system call or a callback.
 	mu         sync.Mutex
 	peers      map[i2p.Hash]*peer
 	sessions   map[uint64]*session // by our connection ID
@@ -131,8 +131,8 @@ type Transport struct {
 
 	attempts  map[i2p.Hash]*attempt
 	dials     map[netip.AddrPort][]*dial
-	tokens    lru.Cache[netip.AddrPort, token] // from peers
-	contacted lru.Cache[netip.Addr, time.Time] // a firewall may let these through
+	tokens    lru.Cache[netip.AddrPort, token] // tokens received from peers
+	contacted lru.Cache[netip.Addr, time.Time] // addresses that we have sent to, which a firewall may therefore admit
 	listener  listener
 	exchanges map[uint64]*exchange // by connection ID
 	helper    helperState
@@ -145,7 +145,7 @@ type self struct {
 	addresses [2]*address
 }
 
-// Counters are the statistics that only SSU2 has, since New.
+// Counters are the SSU2-specific statistics since New.
 type Counters struct {
 	// These fields count packets. Invalid packets failed to authenticate or were unsolicited,
 	// Throttled packets exceeded the bandwidth limit, and Unsent packets were refused by the

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// A survey dials panelSize routers in different networks, and up to maxPanel if too few answer.
-	// It accepts the address that a majority of them, and at least addressQuorum, report.
+	// A survey measures our external address and reachability. It dials panelSize routers in
+	// different networks, and up to maxPanel if too few answer. It accepts the address that a
+	// majority of them, and at least addressQuorum, report.
 	panelSize     = 5
 	maxPanel      = 15
 	addressQuorum = 3
@@ -27,8 +28,8 @@ const (
 	surveyDelay      = 2 * time.Second
 	surveyInterval   = 68 * time.Minute
 	surveyJitter     = 3 * time.Minute
-	// Surveys are at least minSurveyPause apart. After inconclusive ones the pause doubles, but
-	// stays short while our address is unknown.
+	// Surveys are at least minSurveyPause apart. The pause doubles after each inconclusive survey,
+	// but stays short while our address is unknown.
 	minSurveyPause  = 10 * time.Second
 	maxAddressPause = 40 * time.Second
 	maxSurveyPause  = 10 * time.Minute
@@ -65,7 +66,7 @@ type survey struct {
 	stale     bool           // the address may have changed
 	moving    bool           // peers in two networks have seen another address, and no vote has followed yet
 	unsettled bool           // the last vote had no majority
-	dissenter netip.Prefix   // the network of the last peer that saw us elsewhere
+	dissenter netip.Prefix   // network of the last peer that reported a different address for us
 	wake      signal
 }
 
@@ -108,7 +109,7 @@ func (t *Transport) endpoint(f Family, bob party) netip.AddrPort {
 }
 
 // observedLocked records the address at which a peer sees us. Any router can become a peer, so a
-// report can only trigger a survey.
+// report can trigger a survey but never changes the address directly.
 func (t *Transport) observedLocked(peer, observed netip.AddrPort) {
 	if known := t.surveys[FamilyOf(peer)].External; known.IsValid() && observed.IsValid() && observed.Addr() != known.Addr() {
 		t.disagreeLocked(peer)
@@ -205,7 +206,8 @@ func (t *Transport) candidates(f Family, suits func(*address) bool) (all []candi
 	return all
 }
 
-// redial performs a handshake even if there is a session, and returns where the peer sees us.
+// redial performs a handshake even if there is a session, and returns our address as the peer
+// observes it.
 func (t *Transport) redial(c candidate) netip.AddrPort {
 	t.mu.Lock()
 	a, err := t.attemptLocked(c.info, []*address{c.addr})
@@ -257,8 +259,8 @@ func (t *Transport) survey(f Family) (located, tested bool) {
 	return true, true
 }
 
-// dismiss closes the unused sessions that a survey has opened. If this router crashed, its peers
-// would prefer them to new NTCP2 sessions until they time out.
+// dismiss closes the unused sessions that a survey has opened. Otherwise, if this router crashed,
+// its peers would prefer those dead sessions to new NTCP2 sessions until they time out.
 func (t *Transport) dismiss(all []candidate, start time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -269,7 +271,8 @@ func (t *Transport) dismiss(all []candidate, start time.Time) {
 	}
 }
 
-// locate asks routers for our address. It returns those that answered, and whether they agree.
+// locate asks routers for our external address. It returns the routers that answered, and reports
+// whether they agree.
 func (t *Transport) locate(f Family, all []candidate) (panel []candidate, agreed bool) {
 	defer func() { // after Config.Changed has published the result
 		t.mu.Lock()
