@@ -5,7 +5,8 @@ import "sync/atomic"
 // Drops counts discarded messages by reason, for own and transit tunnels together. Errors from
 // Router.Send are not included, because the router counts them.
 type Drops struct {
-	// UnknownTunnel messages named no tunnel that accepts them from their sender.
+	// UnknownTunnel messages had a tunnel ID that is unknown, or that does not accept messages from
+	// their sender.
 	UnknownTunnel uint64
 	// Invalid messages were malformed, failed a checksum or broke a rule of the protocol.
 	Invalid uint64
