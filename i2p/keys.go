@@ -19,8 +19,8 @@ import (
 // as long as they are not modified.
 type Keys struct {
 	Destination Destination
-	// Encryption is the private key of the encryption key in the Destination, which is unused; it
-	// is kept so that a key file is written as it was read.
+	// Encryption is the private key for the Destination's encryption key. It is unused, and is kept
+	// only so that a key file is written as it was read.
 	Encryption []byte
 	// Signing is the private signing key: the Destination's, or the transient one if Offline is
 	// set. For Ed25519 it is the 32-byte seed, for RSA the modulus and the private exponent.

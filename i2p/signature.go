@@ -155,7 +155,8 @@ func dsaSigner(private []byte) (signFunc, error) {
 	}, nil
 }
 
-// joinHalves encodes two numbers; splitHalves reads them.
+// joinHalves encodes r and s as the two halves of size bytes. It is the inverse of splitHalves. If
+// err is not nil, it returns err.
 func joinHalves(r, s *big.Int, size int, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -237,7 +238,8 @@ func splitHalves(signature []byte) (r, s *big.Int) {
 	return new(big.Int).SetBytes(signature[:half]), new(big.Int).SetBytes(signature[half:])
 }
 
-// derivePublic returns the public key of a private one. With RSA it is the first half.
+// derivePublic returns the public key for a private key. For RSA, that is the first half of the
+// private key.
 func derivePublic(t SigType, private []byte) ([]byte, error) {
 	switch t {
 	case SigDSASHA1:
@@ -398,7 +400,7 @@ func (o *OfflineSignature) checkSigned() error {
 	return nil
 }
 
-// appendSigned appends the signed bytes: expires 4, type 2, key.
+// appendSigned appends the signed bytes: the expiry (4 bytes), the key type (2 bytes) and the key.
 func (o *OfflineSignature) appendSigned(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(o.Expires.Unix()))
 	b = binary.BigEndian.AppendUint16(b, uint16(o.Key.Type))

@@ -132,7 +132,7 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// credentials returns the options of GetDate by which Java I2P authenticates a client.
+// credentials returns the GetDate options with which Java I2P authenticates a client.
 func (c *Config) credentials() i2p.Mapping {
 	if c.User == "" && c.Password == "" {
 		return nil
@@ -193,11 +193,11 @@ type Client struct {
 	// hadSession is set after the first session. Only Run's goroutine accesses it.
 	hadSession bool
 
-	// install is held while a LeaseSet is checked and sent, so that LeaseSets are sent in the
+	// installMu is held while a LeaseSet is checked and sent, so that LeaseSets are sent in the
 	// order of their dates.
-	install   sync.Mutex
+	installMu sync.Mutex
 	published time.Time // date of the newest LeaseSet of all sessions
-	installed []byte    // that LeaseSet
+	installed []byte    // the newest LeaseSet, encoded
 }
 
 // New returns a Client. Run connects it.
@@ -266,8 +266,8 @@ func (c *Client) isFinal(err error) bool {
 // LeaseSet must be dated later than all previous ones, including those of earlier sessions. The
 // newest may be sent again unchanged.
 func (c *Client) InstallLeaseSet(leaseSet []byte, keys []PrivateKey) error {
-	c.install.Lock()
-	defer c.install.Unlock()
+	c.installMu.Lock()
+	defer c.installMu.Unlock()
 	s := c.current.Load()
 	switch {
 	case s == nil:

@@ -29,7 +29,7 @@ type session struct {
 	conn        net.Conn
 	out         *coalesce.Writer
 	in          *FrameReader
-	inflater    Inflater // for the reading goroutine
+	inflater    Inflater // used only by the reading goroutine
 	id          uint16
 	destination i2p.Destination
 	router      Router        // from the handshake
@@ -39,10 +39,10 @@ type session struct {
 	alive        atomic.Bool  // the router has answered since the last keep-alive
 	unresponsive atomic.Bool  // keepAlive has closed the connection
 	skew         atomic.Int64 // the router's clock minus ours, in nanoseconds
-	roundTrip    atomic.Int64 // of the first GetDate, in nanoseconds
+	roundTrip    atomic.Int64 // round-trip time of the first GetDate, in nanoseconds
 
-	reconfiguring sync.Mutex        // held by Reconfigure
-	changed       chan SessionState // the router's answer to it
+	reconfigureMu sync.Mutex        // held by Reconfigure
+	changed       chan SessionState // receives the router's answer to Reconfigure
 	lookups       lookups
 }
 
@@ -116,8 +116,8 @@ func (s *session) routerNow() time.Time {
 
 // reconfigure sends a configuration and waits for the router's answer.
 func (s *session) reconfigure(ctx context.Context, signed []byte) error {
-	s.reconfiguring.Lock()
-	defer s.reconfiguring.Unlock()
+	s.reconfigureMu.Lock()
+	defer s.reconfigureMu.Unlock()
 	select {
 	case <-s.changed: // a late answer to the previous call
 	default:

@@ -19,6 +19,6 @@
 // know.
 //
 // The formats are those of the I2CP specification and of its overview page, to which the section
-// names in comments refer. Behaviour beyond that was read in i2pd 2.45.1 and 2.58 and in
-// Java I2P.
+// names in comments refer. Behaviour beyond the specification was taken from the source code of
+// i2pd 2.45.1, i2pd 2.58 and Java I2P.
 package i2cp

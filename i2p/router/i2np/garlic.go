@@ -26,8 +26,8 @@ const (
 // A Clove is a message inside garlic, with its delivery instructions.
 type Clove struct {
 	Delivery Delivery
-	To       i2p.Hash // not for ToReceiver
-	Tunnel   uint32   // for ToTunnel: its number at the gateway To
+	To       i2p.Hash // the recipient's hash; unused for ToReceiver
+	Tunnel   uint32   // for ToTunnel: the tunnel ID at the gateway router To
 	Message  Message
 }
 

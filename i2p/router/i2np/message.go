@@ -37,8 +37,8 @@ const (
 	shortHeaderSize          = 9
 )
 
-// Lifetime is the lifetime of all messages, ours and forwarded ones. It equals i2pd's, since every
-// neighbour can read it.
+// Lifetime is the lifetime of all messages, both our own and forwarded ones. It equals i2pd's
+// value, since every neighbour can read a message's expiration.
 const Lifetime = 8 * time.Second
 
 // A Message is one I2NP message. Its ID is never 0.
@@ -70,7 +70,7 @@ func RandomID() uint32 {
 // Size returns the number of bytes that AppendTo appends.
 func (m Message) Size() int { return headerSize + len(m.Body) }
 
-// AppendTo appends m with the standard header, which it has within tunnels.
+// AppendTo appends m with the standard header, which is used within tunnels.
 func (m Message) AppendTo(b []byte) []byte { return append(m.AppendHeader(b), m.Body...) }
 
 // AppendHeader appends the standard header alone, for a caller that puts the body
@@ -100,8 +100,7 @@ func Parse(b []byte) (Message, error) {
 	return m, nil
 }
 
-// AppendShort appends m with the short header, which it has in NTCP2's blocks and
-// in garlic cloves.
+// AppendShort appends m with the short header, which is used in NTCP2 blocks and in garlic cloves.
 func (m Message) AppendShort(b []byte) []byte {
 	b = append(b, byte(m.Type))
 	b = binary.BigEndian.AppendUint32(b, m.ID)

@@ -58,7 +58,7 @@ func ParseDatabaseStore(b []byte) (DatabaseStore, error) {
 }
 
 // StoredRouterInfo encodes ri for a DatabaseStore: gzipped, and prefixed with its size. Like i2pd,
-// it does not compress one that fits into a tunnel message anyway.
+// it does not compress a RouterInfo that fits into a tunnel message anyway.
 func StoredRouterInfo(ri *i2p.RouterInfo) []byte {
 	const maxUncompressed = 901
 	raw := ri.Bytes()

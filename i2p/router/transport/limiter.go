@@ -10,10 +10,10 @@ type Limiter struct {
 	rate int // bytes per second
 
 	mu   sync.Mutex
-	next time.Time // when all reservations are paid for
+	next time.Time // the time at which all reserved bytes will have passed at the rate
 }
 
-// burst is how much unused time a Limiter saves up.
+// burst is how much idle time a Limiter accumulates as credit for a burst.
 const burst = 100 * time.Millisecond
 
 // NewLimiter returns a Limiter for a rate in bytes per second, or nil if the rate is not positive.

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// fallbackDelay is the head start of a transport over the next. It allows for one lost SYN, and
-	// leaves most of a message's lifetime to the fallback.
+	// fallbackDelay is the delay before the next transport is dialed concurrently. It allows for
+	// one lost SYN, and leaves most of a message's lifetime for the fallback transport.
 	fallbackDelay = 2 * time.Second
 
 	// Limits on the messages that wait for one connection.

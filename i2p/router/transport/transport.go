@@ -37,7 +37,8 @@ type Transport interface {
 	Close() error
 	// Reset closes all sessions after a change of the machine's network or clock.
 	Reset()
-	// Connect returns nil once there is a session. The attempt outlives the context.
+	// Connect returns nil once there is a session. The dial continues even if the context is
+	// canceled.
 	Connect(context.Context, *i2p.RouterInfo) error
 	// SendConnected queues a copy of a message without blocking, or returns ErrNotConnected.
 	SendConnected(i2p.Hash, i2np.Message) error
@@ -65,7 +66,8 @@ type Peer struct {
 type Stats struct {
 	BytesReceived, BytesSent       uint64
 	MessagesReceived, MessagesSent uint64
-	// Expired messages waited too long for a peer; Dropped ones waited for one that was lost.
+	// Expired counts messages that expired in a peer's queue, and Dropped counts queued messages
+	// whose peer was lost.
 	Expired, Dropped uint64
 	// Accepted and Connected count incoming and outgoing sessions, and FailedIn and FailedOut
 	// failed handshakes. Refused counts connections over the limit.

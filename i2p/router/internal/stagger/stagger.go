@@ -9,8 +9,8 @@ import (
 )
 
 // First calls try for each option in turn, and returns the first success or all errors. The next
-// call starts when one fails, or after delay. All calls are canceled and have returned when First
-// returns. options must not be empty.
+// call starts when an earlier call fails, or after delay. Before First returns, it cancels all
+// calls and waits for them. options must not be empty.
 func First[O, R any](ctx context.Context, delay time.Duration, options []O, try func(context.Context, O) (R, error)) (R, error) {
 	if len(options) == 1 {
 		return try(ctx, options[0])
