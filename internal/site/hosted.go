@@ -34,7 +34,7 @@ type Hosted struct {
 	supplied    bool // the caller supplied the keys, which may have been used before
 
 	// Set by Hosting.claim.
-	published  uint32        // the first LeaseSet must be dated later than this
+	published  uint32        // the first LeaseSet's published date must be later than this
 	members    []*assignment // some may also publish
 	publishers []*assignment
 
@@ -114,7 +114,7 @@ func (d *Hosted) Close() error {
 			d.published = s.store.State().Destination(d.hash).LastPublished
 		}
 		d.hosting.drops.remove(s.path)
-		d.hosting.forget(d, d.published)
+		d.hosting.release(d, d.published)
 		s.fail(net.ErrClosed)
 	}
 	if err := d.site.Err(); !errors.Is(err, net.ErrClosed) {
@@ -151,11 +151,12 @@ func (d *Hosted) start(o Opening) error {
 // errExpired stops a Destination whose delegation has expired.
 var errExpired = errors.New("the transient key's delegation has expired: open the Destination with a newer key")
 
-// spec returns the Site's Spec, with a new key epoch. Otherwise peers that already know the
-// Destination would continue sessions that its routers do not have.
+// spec returns the Site's Spec. The Spec has a new key epoch, because peers that already know the
+// Destination would otherwise continue sessions that its routers do not have.
 //
-// The LeaseSets of a Destination that only dials are flagged as unpublished, unless the caller
-// supplied its keys: those may be published elsewhere, or may have been until just now.
+// The LeaseSets of a Destination that only dials are flagged as unpublished. The exception is a
+// Destination whose keys the caller supplied, since it may be published elsewhere, or may have been
+// published until just now.
 func (d *Hosted) spec(o Opening) (Spec, error) {
 	h, now, published := d.hosting, time.Now(), d.published
 	if d.supplied {
@@ -182,8 +183,8 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		b.Session = d.options.divide(&b.Policy, len(spec.Routers))
 		return spec, nil
 	}
-	// The first release listed a lease of each router. That still applies to supplied keys, and to
-	// clients that request fewer tunnels than there are routers.
+	// The first release listed at least one lease of each router. That rule still applies to
+	// supplied keys, and to clients that request fewer tunnels than there are routers.
 	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // validated by parseOptions
 	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.supplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
 	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
@@ -215,7 +216,7 @@ func (d *Hosted) openFrontend(cfg frontend.Config, lead *lead) (routerFrontend, 
 	return routers[slices.IndexFunc(routers, func(r *sharedRouter) bool { return r.Name == cfg.Name })].open(cfg, lead)
 }
 
-// awaitReady waits for the first router, or until all have refused.
+// awaitReady waits until one router is ready, or until all routers have refused the Destination.
 func (d *Hosted) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -274,9 +275,10 @@ func (d *Hosted) AwaitPublished(ctx context.Context) error {
 // publishedPollInterval is how often the frontends are polled, since they send no notification.
 const publishedPollInterval = 50 * time.Millisecond
 
-// lastPublished holds the last `published` date of closed Destinations, in Unix seconds, for as
-// long as anyone may hold their LeaseSets. The date must keep increasing when a Destination is
-// opened again (balancer/DESIGN.md, "Dates rise over all LeaseSets").
+// lastPublished holds the last LeaseSet `published` date of each closed Destination, in Unix
+// seconds. An entry is kept for as long as anyone may hold that LeaseSet, because the date must
+// keep increasing when the Destination is opened again (balancer/DESIGN.md, "Dates rise over all
+// LeaseSets").
 type lastPublished map[i2p.Hash]uint32
 
 // Expired entries are pruned whenever the number of entries is a multiple of pruneBatch.
@@ -303,9 +305,9 @@ func (p lastPublished) record(hash i2p.Hash, published uint32, now time.Time) {
 // balancer.MaxAhead for an ordinary LeaseSet, and a few seconds more for an urgent one.
 const maxExitLead = balancer.MaxAhead + 10*time.Second
 
-// publishedBefore returns the date that the first LeaseSet of supplied keys must be later than. An
-// earlier run of this program may have used the same keys and exited just before this Hosting
-// started, with `published` ahead of the clock.
+// publishedBefore returns a lower bound for the date of the first LeaseSet signed with supplied
+// keys. An earlier run of this program may have used the same keys and exited just before this
+// Hosting started, with `published` ahead of the clock.
 func publishedBefore(started, now time.Time) uint32 {
 	if until := started.Add(maxExitLead); now.Before(until) {
 		return uint32(until.Unix())

@@ -157,7 +157,7 @@ func (h *Hosting) Open(ctx context.Context, o Opening) (*Hosted, error) {
 	return d, nil
 }
 
-// claim reserves d's Destination and routers until forget is called.
+// claim reserves d's Destination and routers until release is called.
 func (h *Hosting) claim(d *Hosted) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -178,8 +178,8 @@ func (h *Hosting) claim(d *Hosted) error {
 	return nil
 }
 
-// forget releases what claim reserved for d, which is closed.
-func (h *Hosting) forget(d *Hosted, published uint32) {
+// release releases what claim reserved for d, which is closed.
+func (h *Hosting) release(d *Hosted, published uint32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.hosted[d.hash] != d { // d is h.visitor, which is never claimed

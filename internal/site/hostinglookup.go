@@ -21,31 +21,31 @@ const lookupTimeout = 20 * time.Second
 
 // Lookup implements onelease.Hosting.Lookup.
 func (h *Hosting) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
-	a := h.lookup(ctx, question{name: name})
+	a := h.lookup(ctx, lookupRequest{name: name})
 	return a.dest, a.err
 }
 
 // LookupOptions implements onelease.Hosting.LookupOptions.
 func (h *Hosting) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
-	a := h.lookup(ctx, question{name, true})
+	a := h.lookup(ctx, lookupRequest{name, true})
 	return a.dest, a.options, a.err
 }
 
-// An answer is a router's reply to a question.
-type answer struct {
+// A lookupResult is a router's reply to a lookupRequest.
+type lookupResult struct {
 	dest    i2p.Destination
 	options i2p.Mapping
 	err     error
 }
 
-// A question is a lookup request.
-type question struct {
+// A lookupRequest holds the name to look up, and whether the LeaseSet's options are wanted too.
+type lookupRequest struct {
 	name    string
 	options bool
 }
 
-// ask sends the lookup to the router that c is connected to.
-func (q question) ask(ctx context.Context, c *i2cp.Client) (a answer) {
+// send sends the lookup to the router that c is connected to.
+func (q lookupRequest) send(ctx context.Context, c *i2cp.Client) (a lookupResult) {
 	if q.options {
 		a.dest, a.options, a.err = c.LookupOptions(ctx, q.name)
 	} else {
@@ -55,11 +55,11 @@ func (q question) ask(ctx context.Context, c *i2cp.Client) (a answer) {
 }
 
 // lookup consults the address book, and then the routers.
-func (h *Hosting) lookup(ctx context.Context, q question) answer {
+func (h *Hosting) lookup(ctx context.Context, q lookupRequest) lookupResult {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	if dest, ok := h.names.Lookup(ctx, q.name); ok && !q.options {
-		return answer{dest: dest}
+		return lookupResult{dest: dest}
 	} else if ok {
 		q.name = dest.Base32()
 	}
@@ -67,10 +67,10 @@ func (h *Hosting) lookup(ctx context.Context, q question) answer {
 		return h.lookupOwn(ctx, q)
 	}
 	defer context.AfterFunc(h.ctx, cancel)()
-	answers, order := make(chan answer, len(h.routers)), rand.Perm(len(h.routers))
+	answers, order := make(chan lookupResult, len(h.routers)), rand.Perm(len(h.routers))
 	next := time.NewTimer(0)
 	defer next.Stop()
-	var last answer // with a Destination, if there is one
+	var last lookupResult // the last failure; it keeps the Destination if any router returned one
 	for failed := 0; failed < len(h.routers); {
 		select {
 		case <-next.C:
@@ -100,20 +100,20 @@ func (h *Hosting) lookup(ctx context.Context, q question) answer {
 }
 
 // lookup queries one router.
-func (s *sharedRouter) lookup(ctx context.Context, q question) (a answer) {
+func (s *sharedRouter) lookup(ctx context.Context, q lookupRequest) (a lookupResult) {
 	if s.guests != nil {
 		found, err := s.guests.Lookup(ctx, q.name, q.options)
-		return answer{found.Destination, found.Options, err}
+		return lookupResult{found.Destination, found.Options, err}
 	}
-	ask := func(ctx context.Context, c *i2cp.Client) error {
-		a = q.ask(ctx, c)
+	query := func(ctx context.Context, c *i2cp.Client) error {
+		a = q.send(ctx, c)
 		return a.err
 	}
 	var err error
 	if c := s.client.Load(); c != nil {
-		err = ask(ctx, c)
+		err = query(ctx, c)
 	} else {
-		err = i2cp.Visit(ctx, s.i2cp(), ask)
+		err = i2cp.Visit(ctx, s.i2cp(), query)
 	}
 	if err != nil {
 		a.err = fmt.Errorf("router %s: %w", s.Name, err)
@@ -137,8 +137,9 @@ func (h *Hosting) openVisitor() (err error) {
 	return h.visitor.start(o)
 }
 
-// lookupOwn queries the netDB through the visitor's tunnels.
-func (h *Hosting) lookupOwn(ctx context.Context, q question) (a answer) {
+// lookupOwn queries the netDB through the tunnels of h.visitor, the Hosting's own lookup
+// Destination.
+func (h *Hosting) lookupOwn(ctx context.Context, q lookupRequest) (a lookupResult) {
 	if a.err = h.visitor.awaitReady(ctx); a.err != nil {
 		return a
 	}

@@ -36,8 +36,8 @@ var optionRules = map[string]rule{
 	"i2cp.leaseSetAuthType": refuse, "i2cp.leaseSetBlindedType": refuse, "i2cp.leaseSetType": refuse,
 }
 
-// harmless lists the accepted values of options that are otherwise refused.
-var harmless = map[string][]string{
+// allowedValues lists the accepted values of options that are otherwise refused.
+var allowedValues = map[string][]string{
 	"i2cp.encryptLeaseSet":  {"false"},
 	"i2cp.leaseSetAuthType": {"0"},
 	"i2cp.leaseSetType":     {"1", "3"},
@@ -80,7 +80,7 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 				err = fmt.Errorf("%w %s is %.40q, want a record's key, \"=\" and its value", ErrOption, name, value)
 			}
 			s.leaseSet[key] = record
-		case strings.HasPrefix(name, "i2p.streaming."), known && action == drop, known && slices.Contains(harmless[name], value):
+		case strings.HasPrefix(name, "i2p.streaming."), known && action == drop, known && slices.Contains(allowedValues[name], value):
 		case known || strings.HasPrefix(name, "i2cp.leaseSetClient."):
 			return s, fmt.Errorf("%w %s: encrypted LeaseSets are not supported; without this option, anyone who knows the address can find the Destination", ErrOption, name)
 		default:
@@ -99,9 +99,9 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 	return s, nil
 }
 
-// hybridTypes returns the client's encryption types to list beside X25519 where the routers support
-// them: only the first of types 5 to 7, because Java I2P accepts no more. Older types are never
-// listed.
+// hybridTypes parses the client's i2cp.leaseSetEncType option, and returns the hybrid encryption
+// types to list beside X25519 on routers that support them. It returns only the first of types 5 to
+// 7, because Java I2P accepts only one. Older types are never listed.
 func hybridTypes(value string) []i2p.CryptoType {
 	if strings.TrimSpace(value) == "" {
 		return nil // the default
@@ -134,9 +134,9 @@ func checkOption(name, value string) error {
 	return nil
 }
 
-// divide returns the options of each member's session. Tunnel quantities are divided among the
-// members and rounded up, to at least hostedTunnels each if that many were requested. divide also
-// stores the inbound quantity in policy.
+// divide returns the I2CP options for each member's session. It divides the tunnel quantities among
+// the members, rounding up. Each member gets at least hostedTunnels tunnels if that many were
+// requested in total. divide also stores the inbound quantity in policy.
 func (s sessionOptions) divide(policy *balancer.Policy, members int) i2p.Mapping {
 	session := maps.Clone(s.session)
 	for _, direction := range []string{"inbound", "outbound"} {

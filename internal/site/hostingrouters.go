@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// hostedTunnels is the default number of inbound tunnels per member. A visitor uses one member, so
-// that member needs a spare.
+// hostedTunnels is the default number of inbound tunnels per member. A visitor uses only one
+// member, so each member needs a spare tunnel.
 const hostedTunnels = 2
 
 // A sharedRouter is a router of a Hosting.
@@ -30,7 +30,7 @@ type sharedRouter struct {
 
 	guests *guest.Client // nil unless its frontends run in another process
 
-	// For a router of this process; see run.
+	// These fields are used only if the router's frontends run in this process; see run.
 	log    *slog.Logger
 	client atomic.Pointer[i2cp.Client] // nil while the router is disconnected
 	tested quirkTest
@@ -68,10 +68,10 @@ type assignment struct {
 // maxPublishers is the number of routers that publish a Destination, including one spare.
 const maxPublishers = 2
 
-// choose assigns routers to a Destination, preferring reachable ones with the least load. Its
-// publishers are routers that do not serve it, and open no session until it is published. Members
-// publish only if there is no other router, because that makes visitors switch routers; they then
-// publish from the start.
+// choose assigns routers to a Destination, preferring reachable routers with the least load. The
+// publishers are routers that do not serve the Destination, and they open no session until it is
+// published. Members publish only if there is no other router, because a publishing member makes
+// visitors switch routers. In that case the members publish from the start.
 func choose(routers []*sharedRouter, members int, unpublished bool) (serve, publish []*assignment) {
 	routers = slices.Clone(routers)
 	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })

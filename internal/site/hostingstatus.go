@@ -45,7 +45,8 @@ func (h *Hosting) OwnRouters() *OwnStatus {
 	return s
 }
 
-// dropTotals sums the drop counters of Destinations that come and go. No total ever falls.
+// dropTotals sums the drop counters of open and closed Destinations, so that the totals never
+// decrease.
 type dropTotals struct {
 	mu     sync.Mutex
 	open   map[dataPath]bool

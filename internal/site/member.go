@@ -18,7 +18,7 @@ import (
 type member struct {
 	renew.Node
 	info     nodedir.Info
-	delegate *delegate.Client // of a backend
+	delegate *delegate.Client // nil unless the node is a backend
 }
 
 // openMember reads the directory of a node, and keeps its certificate renewed. The node must have
@@ -77,8 +77,9 @@ func (m *member) dialFrontend(address string) func(context.Context) (net.Conn, e
 	return func(ctx context.Context) (net.Conn, error) { return dialer.Secure(ctx, address, m.Dial, secure) }
 }
 
-// dialSealed connects to a frontend that the leader has named. It uses TLS even for a loopback
-// address, because the address comes from that frontend and not from the operator.
+// dialSealed connects to a frontend at the address received from the leader. It uses TLS even for a
+// loopback address, because the address was reported by that frontend and not configured by the
+// operator.
 func (m *member) dialSealed(ctx context.Context, name, address string) (net.Conn, error) {
 	return dialer.Secure(ctx, address, m.Dial, pki.ClientTLS(m.Credentials, pki.Frontend, name))
 }

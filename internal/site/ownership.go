@@ -16,12 +16,12 @@ import (
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
-// A candidate is a backend of a cluster on Onelease routers. It is the Destination's owner while
-// the leader has appointed it, and is on standby otherwise.
+// A candidate is a cluster backend on Onelease routers. It is the Destination's owner while the
+// leader has appointed it, and is on standby otherwise.
 type candidate struct {
 	*ownPath
 	client  *ownership.Client
-	sharing *sharing // nil without Cluster.SAM
+	sharing *sharingState // nil without Cluster.SAM
 	running part
 	left    chan struct{} // closed by leave
 	owning  *part         // the goroutines of the current ownership; only the client's callbacks use it
@@ -117,8 +117,8 @@ func (c *candidate) followLeaders(ctx context.Context, o ownership.Ownership, ow
 	}
 }
 
-// planLocally runs the planner in this process while the leader runs the first release, which only
-// signs.
+// planLocally runs the planner in this process. That is needed while the leader runs the first
+// release of Onelease, which signs LeaseSets but has no planner.
 func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own *owner.Owner) {
 	wake, never := make(chan struct{}, 1), func(string) bool { return false }
 	planner := fleet.New(fleet.Config{
@@ -155,14 +155,14 @@ func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own 
 }
 
 const (
-	// idleTimeout is how long the owner waits for a moment without streams before it hands the
-	// Destination over, and resignTimeout how long the handover may take.
+	// idleTimeout is how long the owner waits for a moment without open streams before it hands the
+	// Destination over. resignTimeout is how long the handover may take.
 	idleTimeout      = 5 * time.Second
 	resignTimeout    = time.Second
 	idlePollInterval = 20 * time.Millisecond
 )
 
-// leave sends new visitors and the ownership elsewhere.
+// leave redirects new visitors to other backends, and hands the ownership over to one of them.
 func (c *candidate) leave() {
 	if host := c.site.Host(); c.sharing != nil {
 		_ = host.SetWeight(0) // fails only for a backend without a name
@@ -174,7 +174,8 @@ func (c *candidate) leave() {
 	close(c.left)
 }
 
-// keepResigning repeats the resignation of a stopping owner, which a new leader does not know of.
+// keepResigning periodically repeats the resignation of a stopping owner, because a new leader does
+// not know that the owner has resigned.
 func (c *candidate) keepResigning(ctx context.Context) {
 	for retry.Sleep(ctx, resignTimeout) {
 		c.resign(ctx)
@@ -187,7 +188,8 @@ func (c *candidate) resign(ctx context.Context) {
 	c.client.Resign(ctx)
 }
 
-// dropDeadStreams keeps a stopping backend from waiting for streams that another owner has reset.
+// dropDeadStreams resets the local streams that another owner has already reset, so that a stopping
+// backend does not wait for them.
 func (c *candidate) dropDeadStreams(ctx context.Context) {
 	for connected := time.Now(); retry.Sleep(ctx, ownerPollInterval); {
 		if own, _ := c.current(); own != nil || c.sharing != nil && c.sharing.port.Attached() {

@@ -17,7 +17,8 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/sealed"
 )
 
-// A standby must know whether it could take over, so it keeps checking that it reaches a router.
+// A standby must know whether it could take over, so it periodically probes whether it can reach a
+// router.
 
 var (
 	errNotProbed = errors.New("no router has responded yet")
@@ -38,7 +39,8 @@ func (c *candidate) health() *controlpb.Health {
 	return h
 }
 
-// routersErr returns why this backend reaches no router that the leader can list, or nil.
+// routersErr returns an error if this backend cannot reach any router that the leader can list in
+// the LeaseSet.
 func (c *candidate) routersErr() error {
 	own, _ := c.current()
 	if own == nil {

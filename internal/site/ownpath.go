@@ -30,7 +30,7 @@ import (
 type ownPath struct {
 	site     *Site
 	endpoint *endpoint.Endpoint
-	routers  map[string]*driver.Config // those whose frontends the owner runs
+	routers  map[string]*driver.Config // the routers whose frontends the owner runs in this process
 	closers  []io.Closer
 	cluster  *candidate                   // nil without a Cluster
 	hub      atomic.Pointer[dispatch.Hub] // nil unless this is the owner, and backends have names
@@ -88,7 +88,8 @@ func (o *ownPath) startHub(config dispatch.Config) (*dispatch.Hub, error) {
 	return dispatch.NewHub(config)
 }
 
-// newPort returns the backend.Config.Owner of a backend, which is nil unless it is one of several.
+// newPort returns the Port to use as a backend's backend.Config.Owner. It returns nil if the
+// backend is the only one.
 func (o *ownPath) newPort(b Backend) *dispatch.Port {
 	switch {
 	case b.Name == "":

@@ -23,11 +23,11 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
-// sharing is the state of a candidate with Cluster.SAM. As the owner it serves the other backends,
-// and otherwise it attaches to the owner.
-type sharing struct {
+// A sharingState holds the state of a candidate that has Cluster.SAM set. While the candidate is
+// the owner, it serves the other backends. Otherwise it attaches to the owner.
+type sharingState struct {
 	listener       net.Listener
-	address        string // as announced
+	address        string // the address announced to other backends
 	port           *dispatch.Port
 	revoked        revoke.List
 	hasRevocations atomic.Bool           // a leader has sent the revocation list
@@ -35,8 +35,8 @@ type sharing struct {
 }
 
 const (
-	// orphanTimeout is how long backends have to attach to a new owner, or to attach again, before it
-	// resets their streams. Visitors of a dead backend wait that long.
+	// orphanTimeout is how long a backend has to attach to a new owner, or to reattach, before the
+	// owner resets its streams. The visitors of a dead backend wait that long.
 	orphanTimeout    = 5 * time.Second
 	handshakeTimeout = 10 * time.Second
 	// ownerPollInterval is how often a backend checks for a new owner, and maxRedialDelay limits
@@ -54,8 +54,8 @@ func CheckAdvertised(address string) error {
 	return cmp.Or(hostport.Check(address), err)
 }
 
-func listenForBackends(c *Cluster) (s *sharing, err error) {
-	s = &sharing{address: cmp.Or(c.Advertise, c.SAM)}
+func listenForBackends(c *Cluster) (s *sharingState, err error) {
+	s = &sharingState{address: cmp.Or(c.Advertise, c.SAM)}
 	s.failure.Store(&dispatch.ErrDetached)
 	if c.Listen != nil {
 		s.listener, err = c.Listen(c.SAM)
@@ -74,12 +74,12 @@ func listenForBackends(c *Cluster) (s *sharing, err error) {
 
 // Close closes the listener. This matters only if the Site failed to start; otherwise serveBackends
 // has closed it.
-func (s *sharing) Close() error {
+func (s *sharingState) Close() error {
 	s.listener.Close()
 	return nil
 }
 
-func (s *sharing) setRevocations(r *controlpb.Revocations) {
+func (s *sharingState) setRevocations(r *controlpb.Revocations) {
 	s.revoked.Set(r.GetNodes())
 	s.hasRevocations.Store(true)
 }
@@ -94,7 +94,7 @@ func (c *candidate) beginSharing(o ownership.Ownership) error {
 	if err != nil {
 		return err
 	}
-	defer c.hub.Store(hub) // afterwards, so that no other backend can take the name
+	defer c.hub.Store(hub) // store it last, so that no other backend can take this backend's name first
 	return hub.Attach(c.sharing.port)
 }
 
@@ -166,7 +166,7 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 	}
 }
 
-// addressOf returns the address at which a backend serves the others, or "".
+// addressOf returns the SAM address at which the named backend serves other backends, or "".
 func (c *candidate) addressOf(name string) string {
 	for _, b := range c.site.Leader().GetBackends() {
 		if b.GetName() == name {
@@ -184,7 +184,7 @@ func (c *candidate) detached() error {
 	return *c.sharing.failure.Load()
 }
 
-// attaching reports whether the backend should be attached to the owner, and is not.
+// attaching reports whether the backend should be attached to the owner but is not attached yet.
 func (c *candidate) attaching() bool {
 	return c.detached() != nil && (c.site.Leader() == nil || c.addressOf(c.client.Status().Owner) != "")
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A Destination moves to other routers, of either kind, by a second Node that Replaces the first:
+// To move a Destination to other routers of either kind, a second Node is started that Replaces the
+// first:
 //
 //	old Node:  publishing --------Retire--> serving its visitors --they are gone--> Close
 //	new Node:       building tunnels --/--> publishing
@@ -40,8 +41,9 @@ func (s *Site) Retire(published time.Time) (time.Time, error) {
 	return date, nil
 }
 
-// takeKey begins a new key epoch if another program currently publishes the Destination. Visitors
-// may still have sessions with an earlier Node under the last key, which this Node does not know.
+// takeKey begins a new key epoch if another program currently publishes the Destination. The
+// current key cannot be reused: visitors may still have sessions with an earlier Node under that
+// key, and this Node does not have those sessions.
 func (s *Site) takeKey() error {
 	c, store := &s.spec, s.store
 	if c.Replaces == nil {

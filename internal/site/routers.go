@@ -23,15 +23,15 @@ func (s *Site) setRouters(routers []Router) {
 // SetRouters removes the routers named in remove, and adds the routers in add. The caller must have
 // validated the resulting set. A router that is both removed and added is replaced.
 func (s *Site) SetRouters(add []Router, remove []string) error {
-	s.changing.Lock()
-	defer s.changing.Unlock()
+	s.changeMu.Lock()
+	defer s.changeMu.Unlock()
 	switch {
 	case s.lead == nil:
 		return fmt.Errorf("%w: with a Cluster or Balancers the routers cannot be changed here", ErrConfig)
 	case s.stopped:
 		return net.ErrClosed
 	}
-	// New routers come first, so that there is always one.
+	// Add new routers first, so that the site is never without a router.
 	var errs []error
 	var replacements []Router
 	for _, r := range add {
@@ -68,7 +68,8 @@ func (s *Site) allWorkers() (all []*worker) {
 	return all
 }
 
-// removeRouter stops a router's frontend. Its visitors move to the others, as after a loss.
+// removeRouter stops a router's frontend. Its visitors move to the other routers, as they do when a
+// router is lost.
 func (s *Site) removeRouter(name string) error {
 	s.KillFrontend(name)
 	s.mu.Lock()

@@ -1,6 +1,6 @@
-// Package site is the one place that wires frontends, a balancer and backends into a running
-// Destination, on either kind of router. Package onelease, a Hosting and the daemons translate their
-// configuration into a Spec, and a Site's Status into what they show.
+// Package site wires frontends, a balancer and backends into a running Destination, on either kind
+// of router. It is the only package that does so. Package onelease, a Hosting and the daemons
+// translate their configuration into a Spec, and derive their own status from the Site's Status.
 //
 //	s, err := site.Start(site.Spec{Dir: dir, Routers: routers, Backends: backends, Logger: log})
 //	defer s.Close()
@@ -41,8 +41,9 @@ type Spec struct {
 	Cluster   *Cluster
 
 	Routers []Router
-	// Frontends are stock routers' frontends that run elsewhere, by Name and Addr. The leader names
-	// those of Onelease routers.
+	// Frontends lists, by Name and Addr, the frontends of stock routers that run in other
+	// processes. The frontends of Onelease routers are not listed here, because the leader sends
+	// their addresses.
 	Frontends           []backend.Frontend
 	AllowShorterTunnels bool
 	// Unpublished keeps a LeaseSet on Onelease routers out of the netDB until Publish.
@@ -79,22 +80,22 @@ type Site struct {
 	once    sync.Once
 
 	store  *solo.Store // nil unless the Site has a balancer of its own
-	lead   *lead       // likewise
+	lead   *lead       // nil unless the Site has a balancer of its own
 	member *member     // nil without a Cluster
 	path   dataPath
 	names  *addressbook.Book // nil without Spec.Names
-	upkeep part              // certificates and delegations
+	upkeep part              // renews certificates and delegations
 
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when failed is set
 
-	changing sync.Mutex // held by SetRouters; taken before mu
-	stopped  bool       // guarded by changing
+	changeMu sync.Mutex // held by SetRouters; acquired before mu
+	stopped  bool       // guarded by changeMu
 
 	mu        sync.Mutex
 	routers   []Router // replaced, never modified
 	frontends map[string]*runningFrontend
-	host      *backend.Host // the first
+	host      *backend.Host // the first backend's host
 	workers   map[string]*worker
 	failed    error
 }
@@ -188,7 +189,7 @@ func (s *Site) Logger() *slog.Logger { return s.log }
 func (s *Site) Publish() { s.path.publish() }
 
 // HandOver lets another backend take over. If that would reset streams, it first waits for a moment
-// without any.
+// when no streams are open.
 func (s *Site) HandOver() { s.path.handOver() }
 
 // Drain takes a router out of service, or puts it back.
@@ -202,20 +203,20 @@ func (s *Site) Drain(name string, on bool) error {
 	return nil
 }
 
-// Close is Stop with the time limit that Spec.Patience allows the services.
+// Close calls Stop, with the services' time limit derived from Spec.Patience.
 func (s *Site) Close() error { return s.Stop(s.stopCause()) }
 
 // Stop stops all parts, and returns Err. The cause, nil or a *backend.Ending, becomes the
-// cancellation cause of the services' contexts. Backends stop first, so that their last packets can
-// still be sent, then the frontends, then the balancer that those report to.
+// cancellation cause of the services' contexts. The backends stop first, so that their last packets
+// can still be sent. The frontends stop next, and the balancer that they report to stops last.
 func (s *Site) Stop(cause error) error {
 	s.once.Do(func() {
 		s.Leave()
 		s.stopBackends(cause)
 		s.names.Close()
-		s.changing.Lock()
+		s.changeMu.Lock()
 		s.stopped = true
-		s.changing.Unlock()
+		s.changeMu.Unlock()
 		s.recordExit("routers", s.path.close())
 		s.stopFrontends()
 		s.upkeep.end()

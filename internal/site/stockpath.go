@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A stockPath is the dataPath of stock routers. The routers decrypt, so each backend attaches
-// directly to each frontend, and the path has no state of its own.
+// A stockPath is the dataPath for stock routers. Stock routers decrypt messages themselves, so each
+// backend attaches directly to each frontend, and the path has no state of its own.
 type stockPath struct{ site *Site }
 
 // open starts a frontend for each router, and lists all frontends for the backends.

@@ -42,10 +42,10 @@ func (s *Site) openStore() (err error) {
 	return err
 }
 
-// fiveLeasesFile marks a site that lists five leases by default, however many routers it has. A
-// site created by the first release lists a lease of each router, and a change would be visible in
-// the netDB. The mark is not in the balancer's state, so that the first release can still read
-// that.
+// fiveLeasesFile is a marker file for a site that lists five leases by default, however many
+// routers it has. A site created by the first release has no marker and keeps listing a lease of
+// each router, because a change would be visible in the netDB. The marker is kept outside the
+// balancer's state, so that the first release can still read that state.
 const fiveLeasesFile = "five-leases"
 
 func defaultLeases(dir string) int {
@@ -55,7 +55,7 @@ func defaultLeases(dir string) int {
 	return mimic.Tunnels
 }
 
-// clearStaleDrains returns the routers to service if all that are still configured were drained.
+// clearStaleDrains returns the configured routers to service if all of them are drained.
 func (s *Site) clearStaleDrains() {
 	for _, r := range s.spec.Routers {
 		if f, known := s.store.State().Frontends[r.Name]; !known || f.Roles != (ledger.Roles{}) {
@@ -69,8 +69,8 @@ func (s *Site) clearStaleDrains() {
 	}
 }
 
-// KeysFile is the file in Config.Dir with the keys of a Node without Config.Keys. i2p.ReadKeyFile
-// reads it.
+// KeysFile is the name of the file in Config.Dir that holds the generated keys if Config.Keys is
+// not set. It can be read with i2p.ReadKeyFile.
 const KeysFile = "destination.dat"
 
 // ErrKeysLost is an ErrConfig: Config.Dir has the state of a Destination but not its keys, and none

@@ -23,9 +23,9 @@ func (ca *CA) SaveSealed(dir string, s Seal) error {
 	return nil
 }
 
-// SaveAuthority writes the result of another balancer's MarshalSealed to dir. An earlier version
-// sends the key unsealed; it is then written as ca.key, for SealFiles to seal. The errors are
-// ErrInvalid, fs.ErrExist and those of the file system.
+// SaveAuthority writes the result of another balancer's MarshalSealed to dir. A balancer of an
+// earlier version sends the key unsealed; the key is then written as ca.key, for SealFiles to seal
+// later. It returns ErrInvalid, fs.ErrExist or a file system error.
 func SaveAuthority(dir string, b []byte) error {
 	cert, key, ok := cutCerts(b)
 	if !ok {
@@ -44,8 +44,8 @@ func SaveAuthority(dir string, b []byte) error {
 	return nil
 }
 
-// LoadSealed reads what SaveSealed writes. The errors are ErrInvalid, ErrSealed,
-// ErrPermissions and those of the file system.
+// LoadSealed reads the files that SaveSealed writes. It returns ErrInvalid, ErrSealed,
+// ErrPermissions or a file system error.
 func LoadSealed(dir string, s Seal) (*CA, error) {
 	cert, err := readSmall(filepath.Join(dir, caCertFile))
 	if err != nil {
@@ -68,8 +68,8 @@ func HasSealed(dir string) bool { return userfile.Exists(filepath.Join(dir, caSe
 // HasOpen reports whether dir has an unsealed CA key, as written by earlier versions.
 func HasOpen(dir string) bool { return userfile.Exists(filepath.Join(dir, caKeyFile)) }
 
-// LoadOpen reads a CA of an earlier version, ca.crt and ca.key. The errors are
-// ErrInvalid, ErrPermissions and those of the file system.
+// LoadOpen reads a CA with an unsealed key (ca.crt and ca.key), as written by earlier versions. It
+// returns ErrInvalid, ErrPermissions or a file system error.
 func LoadOpen(dir string) (*CA, error) {
 	cert, err := readSmall(filepath.Join(dir, caCertFile))
 	if err != nil {

@@ -106,8 +106,8 @@ func (c Credentials) GoString() string { return "pki.Credentials{" + c.String() 
 // MarshalText keeps the key out of JSON and of structured logs.
 func (c Credentials) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// Load reads a node's files. The errors are those of NewCredentials,
-// ErrPermissions, and those of the file system.
+// Load reads a node's certificate, key and CA files. It returns the errors of NewCredentials,
+// ErrPermissions, or a file system error.
 func Load(dir string) (*Credentials, error) {
 	var public [2][]byte
 	for i, name := range []string{nodeCertFile, caCertFile} {
@@ -156,9 +156,9 @@ func (c *Credentials) Save(dir string) error {
 	return nil
 }
 
-// Replace renews the files in dir, which must have c's identity and key (ErrChanged). A renewal
-// keeps the key, so that key and certificate match at all times. A running node's Reloader picks
-// the new files up.
+// Replace writes renewed credentials to dir. It returns ErrChanged unless the existing files have
+// c's identity and key. A renewal keeps the key, so that the key and the certificate match at all
+// times. A running node's Reloader picks up the new files.
 func (c *Credentials) Replace(dir string) error {
 	old, err := Load(dir)
 	if err != nil {

@@ -27,10 +27,10 @@
 // # Joining
 //
 // A node joins with a Token, which carries a secret and pins the CA's public key. The new node
-// connects to a balancer with JoinTLS, which authenticates the server by that pin alone, proves
-// with the secret that the CSR is its own, and has it signed. The replicated state needs only the
-// secret's digest. The secret is derived from the CA's key, so write access to that state is not
-// enough to create a token.
+// connects to a balancer with JoinTLS, which authenticates the server by that pin alone. The node
+// then uses the secret to prove that the CSR is its own, and the balancer signs the CSR. The
+// replicated state needs only the secret's digest. The secret is derived from the CA's key, so
+// write access to that state is not enough to create a token.
 //
 // # Files
 //

@@ -17,7 +17,7 @@ import (
 type Role string
 
 // The roles. A Guest hosts its own Destinations on the routers of the cluster's frontends, and has
-// no access to the cluster's. Operator is for people who use the command line.
+// no access to the cluster's Destinations. Operator is for people who use the command line.
 const (
 	Balancer Role = "balancer"
 	Frontend Role = "frontend"
@@ -39,9 +39,10 @@ const (
 	scheme      = "onelease"
 )
 
-// An Identity names the owner of a certificate. In a certificate it is the only
-// URI: onelease://<cluster>/<role>/<name>, followed by /<destination> if that is set. Earlier
-// releases reject the longer form, so they cannot mistake such a backend for one of theirs.
+// An Identity names the owner of a certificate. It is encoded as the certificate's only URI:
+// onelease://<cluster>/<role>/<name>, followed by /<destination> if Destination is set. Earlier
+// releases reject the longer form, so they cannot mistake a backend of an added Destination for a
+// backend of the first.
 type Identity struct {
 	// Cluster is the cluster's ID: 32 hex digits, lower case.
 	Cluster string
@@ -120,8 +121,8 @@ func validName(field, name string) error {
 	return nil
 }
 
-// IdentityOf returns the identity in a certificate. It does not verify the chain, which alone
-// proves the identity. The error is ErrNoIdentity.
+// IdentityOf returns the identity in a certificate. It does not verify the certificate chain, so
+// the identity is only a claim until the caller has done that. The error is ErrNoIdentity.
 func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	if n := len(cert.URIs); n != 1 {
 		return Identity{}, fmt.Errorf("certificate %.80q has %d URIs, want 1: %w", cert.Subject.CommonName, n, ErrNoIdentity)

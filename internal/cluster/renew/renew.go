@@ -46,7 +46,7 @@ func (n Node) Stored() []string {
 	return info.Balancers
 }
 
-// addressInterval bounds how long a node is unaware of a new balancer.
+// addressInterval is how often the balancers' addresses are refreshed.
 const addressInterval = 30 * time.Second
 
 // Maintain calls Upkeep every hour, and updates the addresses more often, until ctx is canceled.
