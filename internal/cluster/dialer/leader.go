@@ -15,8 +15,9 @@ import (
 var ErrNoLeader = errors.New("no balancer leads now")
 
 const (
-	// maxRedirects is the number of consecutive redirects that are followed without a delay:
-	// balancers that have just lost their leader may name each other.
+	// maxRedirects is the number of consecutive redirects that are followed without a delay. The
+	// limit is needed because balancers that have just lost their leader may redirect to each
+	// other.
 	maxRedirects = 3
 	// minUptime is how long a connection to a leader must have lasted for the other balancers to be
 	// tried without a delay. Otherwise a leader that closes each connection immediately would cause
@@ -49,7 +50,7 @@ type LeaderSearch struct {
 	balancers  []string // configured and discovered
 	next       int
 	lost       string // the most recently lost leader, which is tried last
-	redirect   string // the balancer to try next, if another named it
+	redirect   string // the balancer to try next, after a redirect
 	redirects  int    // consecutive redirects
 	skips      int    // remaining attempts that need no delay
 	minPause   time.Duration
@@ -92,8 +93,8 @@ func Union(known, more []string) []string {
 	return all
 }
 
-// Follow makes the next call to Next return leader, which a balancer has named. If the redirect
-// cannot be followed, it returns an error that matches ErrNoLeader.
+// Follow records a redirect, so that the next call to Next returns leader. If the redirect cannot
+// be followed, it returns an error that matches ErrNoLeader.
 func (s *LeaderSearch) Follow(leader string) error {
 	switch {
 	case !s.dialer.Reaches(leader):
@@ -107,8 +108,8 @@ func (s *LeaderSearch) Follow(leader string) error {
 }
 
 // Lost records the loss of a leader that was connected for the given uptime. The other balancers
-// are then tried immediately, since they may know the next leader. If the old one vanished without
-// closing the connection, seconds have already passed.
+// are then tried immediately, since they may know the next leader: if the old leader vanished
+// without closing the connection, seconds have already passed.
 func (s *LeaderSearch) Lost(leader string, uptime time.Duration) {
 	s.lost = leader
 	if uptime > minUptime {

@@ -53,8 +53,7 @@ type Info struct {
 	Expect int `json:"expect,omitempty"`
 }
 
-// Read reads a node's directory. The errors are ErrInvalid and those of the file
-// system.
+// Read reads node.json from a node's directory. It returns ErrInvalid or a file system error.
 func Read(dir string) (Info, error) {
 	var info Info
 	path := filepath.Join(dir, FileName)

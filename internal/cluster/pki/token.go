@@ -155,8 +155,8 @@ func (t *Token) Secret() []byte {
 func (t *Token) Digest() [sha256.Size]byte { return sha256.Sum256(t.Secret()) }
 
 // verify checks a balancer's certificates for a joining node: the chain must end in the pinned CA.
-// The CA's self-signature is checked too, or the owner of a leaf could put the CA's key into a
-// certificate with other content.
+// The CA's self-signature is checked too. Otherwise the holder of a leaf certificate could forge a
+// CA certificate that has the pinned key but other content.
 func (t *Token) verify(certs []*x509.Certificate) error {
 	at := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return pinOf(c) == t.CA })
 	if at < 1 || certs[at].CheckSignatureFrom(certs[at]) != nil {

@@ -58,7 +58,7 @@ type Book struct {
 	running sync.WaitGroup
 	fetched chan struct{} // closed once each subscription has been tried
 
-	saving sync.Mutex // held while the cache is written
+	saveMu sync.Mutex // held while the cache is written
 
 	mu         sync.Mutex
 	files      []*hostsFile

@@ -29,15 +29,15 @@ func checkName(name string) error {
 	return nil
 }
 
-// reserved reports whether routers keep a name for themselves, so that no feed may list it.
+// reserved reports whether routers reserve a name for their own use, so that no feed may list it.
 func reserved(name string) bool {
 	return slices.ContainsFunc([]string{"proxy", "router", "console", "mail"}, func(r string) bool {
 		return strings.HasSuffix("."+name, "."+r+".i2p")
 	})
 }
 
-// Registration returns the signed line by which a name service registers name for the Destination:
-// the Add command of "Addressbook Subscription Feed Commands".
+// Registration returns the signed line that a name service needs to register name for the
+// Destination. The line is the Add command of "Addressbook Subscription Feed Commands".
 func Registration(name string, keys *i2p.Keys) (string, error) {
 	name = i2p.HostName(name)
 	if err := checkName(name); err != nil {
@@ -66,7 +66,8 @@ func Registration(name string, keys *i2p.Keys) (string, error) {
 type entry struct {
 	name string
 	dest i2p.Destination
-	// replaces is the Destination that has signed the name over to dest, or zero.
+	// replaces is the name's previous Destination, if that has signed the change to dest. Otherwise
+	// it is zero.
 	replaces i2p.Destination
 }
 
@@ -102,7 +103,7 @@ func (e *entry) verify(head, command string) error {
 		options[key] = value
 	}
 	if _, signed := options["sig"]; !signed {
-		return nil // the options claim nothing that a plain line does not
+		return nil // an unsigned command is treated like a plain line
 	}
 	if err := takeSignature(head, options, "sig", e.dest); err != nil {
 		return err

@@ -23,11 +23,12 @@ import (
 )
 
 const (
-	// maxFeed bounds a feed after decompression. The largest public ones have a few megabytes.
+	// maxFeed is the maximum size of a feed after decompression. The largest public feeds have a
+	// few megabytes.
 	maxFeed = 16 << 20
-	// maxSubscribed bounds the names from all feeds together.
+	// maxSubscribed is the maximum number of names from all feeds together.
 	maxSubscribed = 50_000
-	// maxFile bounds a local file. It has room for maxSubscribed names.
+	// maxFile is the maximum size of a local file. It leaves room for maxSubscribed names.
 	maxFile = 64 << 20
 
 	fetchTimeout  = 10 * time.Minute
@@ -41,12 +42,13 @@ type Dialer interface {
 	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Connect opens a new, unpublished Destination for one fetch, so that a feed's server learns none
-// of the operator's Destinations. The Book calls release when it is done.
+// Connect opens a new, unpublished Destination for one fetch, so that a feed's server does not
+// learn any of the operator's Destinations. The Book calls release when it is done.
 type Connect func(ctx context.Context) (d Dialer, release func(), err error)
 
-// subscribe fetches the subscriptions until ctx is canceled. The first round is sequential: the
-// first feed to list a name wins, and one feed may name the host of the next.
+// subscribe fetches the subscriptions until ctx is canceled. The first round is sequential, because
+// the first feed to list a name wins, and because one feed may provide the host name of the next
+// feed.
 func (b *Book) subscribe(ctx context.Context) {
 	var feeds sync.WaitGroup
 	defer feeds.Wait()
@@ -182,8 +184,8 @@ func (b *Book) saveCache() error {
 	if b.config.HostsCache == "" {
 		return nil
 	}
-	b.saving.Lock()
-	defer b.saving.Unlock()
+	b.saveMu.Lock()
+	defer b.saveMu.Unlock()
 	b.mu.Lock()
 	names := maps.Clone(b.subscribed)
 	b.mu.Unlock()

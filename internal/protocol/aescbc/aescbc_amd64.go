@@ -52,7 +52,8 @@ func (k *roundKeys) Decrypt(iv *[aes.BlockSize]byte, data []byte) {
 	}
 }
 
-// These use the processor's instructions and no tables, so they take constant time.
+// These functions use the processor's AES instructions instead of lookup tables, so they run in
+// constant time.
 
 func subWord(w uint32) uint32
 

@@ -13,8 +13,8 @@ import (
 // A Key orders the peers for one direction of one pool.
 type Key [32]byte
 
-// NewKey derives a Key from a pool's secret. The directions differ, or else the far ends of both
-// would be the same few routers.
+// NewKey derives a Key from a pool's secret. The inbound and outbound keys differ; otherwise the
+// same few routers would be at the far end of the tunnels in both directions.
 func NewKey(secret [32]byte, inbound bool) Key {
 	direction := "outbound"
 	if inbound {

@@ -9,8 +9,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// publishGrace is how long the netDB may lack all current leases before Check fails. Leases that
-// were renewed together keep working for that long while their successors are published.
+// publishGrace is how long the LeaseSet in the netDB may contain no live lease before Check fails.
+// Leases that were renewed together keep working for that long while their successors are
+// published.
 const publishGrace = 45 * time.Second
 
 var (

@@ -26,9 +26,11 @@ var ErrTooSoon = errors.New("the previous LeaseSet is too recent")
 type Config struct {
 	// Sign signs a draft, which has only leases and flags. It must return within seconds.
 	Sign func(draft *i2p.LeaseSet2) (*Signed, error)
-	// Install receives each new LeaseSet, except detours. urgent is set if Renew caused it.
+	// Install receives each new LeaseSet, except those signed by Detour. urgent is set if Renew
+	// caused the LeaseSet.
 	Install func(ls *Signed, urgent bool) error
-	// Find looks up the Destination in the netDB, avoiding the router except if possible.
+	// Find looks up the Destination in the netDB. If possible, it uses a router other than the one
+	// passed as except.
 	Find func(ctx context.Context, destination i2p.Hash, except any) (ls *i2p.LeaseSet2, by any, err error)
 	// Suspected reports whether a router is unresponsive. It is called with a lock held.
 	Suspected func(router any) bool
@@ -68,8 +70,8 @@ type PublishFunc func(context.Context, *Signed) error
 // A Plan schedules the LeaseSets of one Destination. It is safe for concurrent use, except that
 // calls of Step must not overlap.
 type Plan struct {
-	config  Config
-	signing syncutil.Mutex // held while a LeaseSet is signed, and taken before mu
+	config Config
+	signMu syncutil.Mutex // held while a LeaseSet is signed, and taken before mu
 
 	// These fields are owned by Step.
 	publication    publication
@@ -84,8 +86,8 @@ type Plan struct {
 	next    time.Time // when Step has work; zero if it has none
 	current *Signed
 	listed  []i2p.Lease // leases in current
-	// The last LeaseSet, which may be a detour, was signed at signedAt by the machine's clock and at
-	// signedDate by Config.Now. dated is its Published.
+	// signedAt and signedDate are when the last LeaseSet or detour was signed, by the machine's
+	// clock and by Config.Now respectively. dated is that LeaseSet's Published field.
 	signedAt, signedDate, dated time.Time
 	signErr                     error
 	// confirmed holds the leases last seen in the netDB. findable is the last time that one of them
@@ -102,18 +104,20 @@ type routerState struct {
 	leases   []i2p.Lease
 	publish  PublishFunc
 	order    int  // keeps the choice stable if there are more leases than fit
-	misdated bool // no lease was valid when they were reported
+	misdated bool // none of the leases was valid when the router reported them
 }
 
 const (
-	// settleDelay is how long a change waits for related ones.
+	// settleDelay is how long to wait after a change for related changes, so that they share one
+	// LeaseSet.
 	settleDelay = 200 * time.Millisecond
 	// recheckInterval is how often the leases are re-evaluated, so that those made valid by a clock
 	// correction are listed.
 	recheckInterval = 10 * time.Second
 	signRetryDelay  = time.Second
-	// retiredLifetime is how long a visitor of a retired Destination may be silent and still return
-	// to it. i2pd looks a Destination up 51 s before its LeaseSet expires.
+	// retiredLifetime is the lease lifetime of a retired Destination, and so how long a visitor may
+	// be idle and still return to it. i2pd looks a Destination up again 51 s before its LeaseSet
+	// expires.
 	retiredLifetime = 150 * time.Second
 	retiredRefresh  = 30 * time.Second
 )
@@ -138,7 +142,7 @@ func (p *Plan) scheduleLocked(delay time.Duration) {
 	}
 }
 
-// Report sets a router's live inbound tunnels. Without any, the router is removed.
+// Report sets a router's live inbound tunnels. If leases is empty, the router is removed.
 func (p *Plan) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 	now := p.config.Now()
 	p.change(func() {

@@ -23,16 +23,17 @@ const (
 	// verifyInterval is how often a lookup checks that the netDB still has the LeaseSet, as in
 	// i2pd.
 	verifyInterval = 100 * time.Second
-	// crossCheckDelay replaces the first of these intervals if the netDB's previous LeaseSet would not
-	// last that long: a faulty router may have confirmed the new one falsely.
+	// crossCheckDelay is used instead of verifyInterval for the first lookup, if the previous
+	// LeaseSet in the netDB would expire before verifyInterval has passed. The early check guards
+	// against a faulty router that falsely confirms the new LeaseSet.
 	crossCheckDelay = 10 * time.Second
-	// publishTimeout is how long one router may try before another one does.
+	// publishTimeout is how long one router may try to publish before the next router is used.
 	publishTimeout = time.Minute
 	lookupTimeout  = time.Minute
 )
 
-// A publication schedules the stores to floodfills. Storing each LeaseSet immediately would
-// distinguish the site from those on i2pd.
+// A publication schedules when LeaseSets are stored at floodfills. Storing each LeaseSet
+// immediately would distinguish the site from sites on i2pd.
 type publication struct {
 	last, next *Signed // the last published LeaseSet and the pending one
 	sent, at   time.Time

@@ -13,15 +13,15 @@ const (
 	// maxAhead is how far in the future an urgent LeaseSet may be dated.
 	maxAhead = 5 * time.Second
 	// RefusedAhead is how far in the future a LeaseSet must be dated for floodfills to refuse it.
-	// Later LeaseSets need not be newer than such a LeaseSet.
+	// Since floodfills never stored such a LeaseSet, its successors may have earlier dates.
 	RefusedAhead = 2 * time.Minute
 )
 
 // sign signs a LeaseSet with the live tunnels if they have changed. If the rate limit does not
 // allow one yet, it returns how long to wait.
 func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
-	p.signing.Lock()
-	defer p.signing.Unlock()
+	p.signMu.Lock()
+	defer p.signMu.Unlock()
 	now := p.config.Now()
 	p.mu.Lock()
 	draft := p.draftLocked(now, nil)
@@ -53,8 +53,8 @@ func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
 // never published. Detour returns nil if the rate limit does not allow a LeaseSet, or if no lease
 // would remain.
 func (p *Plan) Detour() ([]byte, error) {
-	p.signing.Lock()
-	defer p.signing.Unlock()
+	p.signMu.Lock()
+	defer p.signMu.Unlock()
 	now := p.config.Now()
 	p.mu.Lock()
 	draft, allowed := p.draftLocked(now, p.config.Suspected), p.delayLocked(now, true) <= 0
@@ -142,7 +142,7 @@ func validLeases(leases []i2p.Lease, limit int, now time.Time) (valid []i2p.Leas
 	return valid
 }
 
-// signDraft signs draft and records the time. The caller must hold p.signing.
+// signDraft signs draft and records the time. The caller must hold p.signMu.
 func (p *Plan) signDraft(draft *i2p.LeaseSet2) (*Signed, error) {
 	ls, err := p.config.Sign(draft)
 	if err != nil {

@@ -29,8 +29,8 @@ func Share(tunnels, router, routers int) int {
 const (
 	// tick is the interval of i2pd's tunnel maintenance.
 	tick = 15 * time.Second
-	// poolTick is how often the same loop checks whether a pool is due for maintenance, which it is
-	// on every third check.
+	// poolTick is how often i2pd's maintenance loop checks its tunnel pools. A pool is due for
+	// maintenance on every third check.
 	poolTick = 5 * time.Second
 	// renewAge is the age after which i2pd builds a tunnel's successor, at the next tick.
 	renewAge = 570 * time.Second
@@ -90,7 +90,8 @@ func PublishIn(last, now time.Time) time.Duration {
 	case since < 0:
 		return 0 // the clock was set back
 	case since < roundTrip:
-		// i2pd ignores a change while a store is pending. It notices at the lookup, and then pauses.
+		// i2pd ignores a change while a store is pending. It notices the change at the verifying
+		// lookup, and then waits for publishDelay.
 		return verifyDelay + publishDelay - since
 	case since < publishDelay:
 		return publishDelay
