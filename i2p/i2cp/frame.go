@@ -16,7 +16,7 @@ const (
 	// MaxFrame is the largest frame with its header. i2pd accepts a body of that size but sends
 	// no larger frame; this package uses the smaller limit in both directions.
 	MaxFrame = 65535
-	// HeaderSize is the size of a frame's header: length of the body 4, type 1.
+	// HeaderSize is the size of a frame's header: the body length (4 bytes) and the type (1 byte).
 	HeaderSize = 5
 	// maxBody is the largest body that a FrameReader accepts.
 	maxBody = 65535
@@ -49,13 +49,13 @@ const (
 	TypeCreateLeaseSet2         MessageType = 41
 )
 
-// beginFrame appends a header without a length; endFrame sets that.
+// beginFrame appends a frame header with a zero length, which endFrame fills in.
 func beginFrame(b []byte, t MessageType) []byte {
 	return append(b, 0, 0, 0, 0, byte(t))
 }
 
-// endFrame completes the frame that begins at start of b. If err is set or the frame too large
-// it removes the frame, so that b never contains a part of one.
+// endFrame completes the frame that begins at b[start]. If err is set or the frame is too large, it
+// removes the frame, so that b never contains a partial frame.
 func endFrame(b []byte, start int, err error) ([]byte, error) {
 	size := len(b) - start
 	if err == nil && size > MaxFrame {
@@ -251,7 +251,7 @@ func millis(t time.Time) uint64 {
 func (c *cursor) sized() []byte {
 	n := c.uint32()
 	if n > maxBody {
-		n = maxBody + 1 // more than any body: take fails
+		n = maxBody + 1 // larger than any body, so that take fails
 	}
 	return c.take(int(n))
 }

@@ -64,7 +64,7 @@ type CreateLeaseSet2 struct {
 	Session uint16
 	// LeaseSet is signed and encoded, without the netDB's type byte.
 	LeaseSet []byte
-	// Keys belong to the LeaseSet's keys, in the same order.
+	// Keys are the private keys for the LeaseSet's encryption keys, in the same order.
 	Keys []PrivateKey
 }
 

@@ -169,9 +169,9 @@ func (l *lookups) deliver(m HostReply) {
 // A LookupKind selects the value by which a HostLookup searches ("HostLookupMessage").
 type LookupKind uint8
 
-// Kinds of lookup. i2pd knows the first two. The others also ask for the options of the
-// LeaseSet (proposal 167), and may be sent only if Router.LooksUpOptions returns true. The
-// fifth kind, by a whole Destination, is not needed here, since its hash is enough.
+// Kinds of lookup. i2pd supports the first two. The others also request the LeaseSet's options
+// (proposal 167), and may be sent only if Router.LooksUpOptions returns true. The specification's
+// fifth kind, a lookup by full Destination, is not needed here, since the hash is enough.
 const (
 	LookupByHash        LookupKind = 0
 	LookupByName        LookupKind = 1
@@ -231,7 +231,7 @@ func ParseHostLookup(body []byte) (HostLookup, error) {
 // A HostResult is the result of a lookup ("HostReplyMessage").
 type HostResult uint8
 
-// The results of lookups. i2pd knows the first two.
+// The results of lookups. i2pd sends only the first two.
 const (
 	HostFound             HostResult = 0
 	HostFailure           HostResult = 1

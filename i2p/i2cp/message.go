@@ -231,7 +231,8 @@ func (s Status) Failed() bool {
 	return true
 }
 
-// nameIn returns the name of a code, or for one without a name its kind and number.
+// nameIn returns the name of a code. For a code without a name, it returns kind followed by the
+// number.
 func nameIn[C ~uint8](names map[C]string, code C, kind string) string {
 	if name, ok := names[code]; ok {
 		return name

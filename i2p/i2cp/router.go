@@ -13,7 +13,8 @@ type Router struct {
 	// API is the router's I2CP version. i2pd up to 2.57 echoes the client's version, so API equals
 	// Version for those routers.
 	API string
-	// Make is known from API 0.9.62 on; for older routers it makes no difference.
+	// Make is the router's implementation. It is known from API 0.9.62 on; for older routers it
+	// makes no difference.
 	Make Make
 }
 
@@ -29,7 +30,7 @@ const (
 
 // API versions at which the behaviour of routers changed.
 const (
-	// apiX25519 is the first that accepts a LeaseSet2 with an X25519 key.
+	// apiX25519 is the first version that accepts a LeaseSet2 with an X25519 key.
 	apiX25519 = 9_046
 	// apiOwnStores is Java I2P 2.4, which stores LeaseSets separately for each client.
 	apiOwnStores = 9_061

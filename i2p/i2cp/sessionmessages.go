@@ -163,8 +163,8 @@ func ParseDisconnect(body []byte) (Disconnect, error) {
 	return m, c.done(TypeDisconnect)
 }
 
-// A SessionConfig has the Destination of a session and its options, signed with the
-// Destination's key ("Session Config").
+// A SessionConfig holds a session's Destination and options, signed with the Destination's key
+// ("Session Config").
 type SessionConfig struct {
 	Destination i2p.Destination
 	Options     i2p.Mapping
@@ -243,9 +243,9 @@ const (
 	optionOfflineSignature = "i2cp.leaseSetOfflineSignature"
 )
 
-// OfflineOptions returns the options of a session configuration that a transient key signs,
-// none if o is nil. Java I2P supports them; i2pd does not and refuses the configuration, in all
-// versions.
+// OfflineOptions returns the options for a session configuration that is signed by a transient key,
+// or nil if o is nil. Java I2P supports these options. No version of i2pd does, so it refuses the
+// configuration.
 func OfflineOptions(o *i2p.OfflineSignature) i2p.Mapping {
 	if o == nil {
 		return nil

@@ -49,7 +49,7 @@ func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
 }
 
 const (
-	// bulkAfter is how many packets of a stream are acked promptly.
+	// bulkAfter is the number of initial packets of a stream that are acked promptly.
 	bulkAfter = 8
 	// Bounds of the interval between the acks of a long transfer. A shorter interval has no
 	// benefit.

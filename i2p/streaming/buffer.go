@@ -30,8 +30,8 @@ type receiver struct {
 type outcome uint8
 
 const (
-	accepted   outcome = iota // the next in order
-	outOfOrder                // kept: earlier packets are missing
+	accepted   outcome = iota // the packet was the next in sequence
+	outOfOrder                // the packet was stored, because earlier packets are missing
 	duplicate
 	noRoom
 )
@@ -87,7 +87,7 @@ func (r *receiver) mergeReady(pool *segmentPool) {
 	}
 }
 
-// append adds the payload of the next number.
+// append adds the payload of the packet with the next sequence number.
 func (r *receiver) append(b []byte, flags Flags, pool *segmentPool) {
 	r.next++
 	if flags&FlagClose != 0 {
@@ -196,7 +196,7 @@ func (g *segment) add(b []byte, limit int) int {
 	return n
 }
 
-// A segmentPool has segments for payloads of size bytes.
+// A segmentPool recycles segments for payloads of up to size bytes.
 type segmentPool struct {
 	size int
 	pool sync.Pool

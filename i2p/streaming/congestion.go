@@ -9,20 +9,24 @@ import (
 
 // Windows are in packets.
 const (
-	// initialWindow is the window that the tags of a new session allow; see Stream.windowLocked.
+	// initialWindow is the window that the session tags of a new encrypted session allow; see
+	// Stream.windowLocked.
 	initialWindow = 20
 	// largeWindow is about 100 kB/s through six hops.
 	largeWindow = 4 * initialWindow
-	// minWindow is the smallest window after loss, and minDelayWindow the smallest because of delay.
+	// minWindow is the smallest window after a loss, and minDelayWindow is the smallest window
+	// after a reduction due to delay.
 	minWindow      = 2
 	minDelayWindow = 16
-	// maxWindow is the largest number of unacked packets. An ack has 255 NACKs at most; if more
-	// packets are missing, i2pd 2.45.1 acks one that it does not have (libi2pd/Streaming.cpp,
-	// SendQuickAck).
+	// maxWindow is the largest number of unacked packets. An ack has at most 255 NACKs; if more
+	// packets are missing, i2pd 2.45.1 acks a packet that it has not received
+	// (libi2pd/Streaming.cpp, SendQuickAck).
 	maxWindow = 255
-	// wideWindow replaces it for i2pd 2.54 and later, which has no such bug and listens for 800 tags.
+	// wideWindow replaces maxWindow for i2pd 2.54 and later, which has no such bug and listens for
+	// 800 session tags.
 	wideWindow = 512
-	// javaWindow is for Java I2P once it has asked for a pause. It drops many packets beyond that.
+	// javaWindow is the maximum window for a Java I2P peer that has asked for a pause. Java I2P
+	// drops many packets beyond that window.
 	javaWindow = 64
 )
 
@@ -57,17 +61,17 @@ type congestion struct {
 	growth        float64                          // added for each acked packet while there is no queue
 	beforeCut     struct{ window, growth float64 } // zero unless a cut can be undone
 
-	since time.Duration // packets sent earlier describe another path
-	cutAt time.Duration // packets sent earlier describe another window
-	lost  int           // in this round
+	since time.Duration // when the path last changed; packets sent earlier are ignored
+	cutAt time.Duration // when the window was last cut; packets sent earlier do not make it grow
+	lost  int           // packets lost in this round
 
 	srtt  time.Duration
 	base  time.Duration // round trip without our own queue
-	delay time.Duration // beyond base, in the last period
+	delay time.Duration // queueing delay beyond base, in the last period
 	floor rtt.WindowedMin
 
-	// A period is half a round trip. Its fastest packet counts, since a retransmission between two
-	// hops delays many packets without any congestion.
+	// A period is half a round trip. Only its fastest packet is used as a sample, since a
+	// retransmission between two hops delays many packets without any congestion.
 	periodStart time.Duration
 	fastest     delivery
 	queued      int // consecutive periods with a queue
@@ -147,8 +151,9 @@ func (c *congestion) sample(now time.Duration, d delivery) {
 	c.srtt += (d.rtt - c.srtt) / 8
 	floor := c.floor.Add(d.rtt, floorPeriod, now)
 	if c.draining && d.sentAt >= c.drainedAt {
-		// The delay that remains is a longer route or the traffic of others. The bound keeps senders
-		// from outbidding each other.
+		// Any delay that remains after draining is due to a longer route or to other senders'
+		// traffic. The upper bound keeps competing senders from raising each other's base
+		// indefinitely.
 		c.base, c.draining = floor*3/2+100*time.Millisecond, false
 	}
 	c.base = max(min(c.base, d.rtt), floor)
@@ -208,8 +213,8 @@ func (c *congestion) newPath(now time.Duration) {
 	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, since: now, srtt: c.srtt, floor: c.floor}
 }
 
-// leavePath is like newPath, for leaving a path that works. It lets that path's queue drain first,
-// so that few packets are overtaken.
+// leavePath is like newPath, for switching away from a path that still works. It lets the old
+// path's queue drain first, so that few packets are overtaken.
 func (c *congestion) leavePath(now time.Duration) {
 	pause := min(c.srtt-c.floor.Get(), maxDrain)
 	// A large window restarts at half its previous rate. The connections between the hops begin in
@@ -220,8 +225,8 @@ func (c *congestion) leavePath(now time.Duration) {
 	c.nextSend = now + pause
 }
 
-// restart begins slow start from a small window, up to a little less than before. It is for a
-// path that was silent for more than one timeout.
+// restart begins slow start from a small window, with a threshold a little below the previous
+// window. It is used for a path that was silent for more than one timeout.
 func (c *congestion) restart(now time.Duration) {
 	c.newPath(now)
 	c.floor = rtt.WindowedMin{}

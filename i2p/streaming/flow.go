@@ -28,8 +28,8 @@ type Round struct {
 }
 
 const (
-	// maxBursts is how many streams may exceed the window with their first packets while the path has
-	// no queue. More overrun slow hops.
+	// maxBursts is how many streams may exceed the window with their first packets while the path
+	// has no queue. More bursts would overrun slow hops.
 	maxBursts = 4
 	// maxPage is the length in packets beyond which a response is a download, and gets no burst.
 	maxPage = 3 * initialWindow
@@ -59,13 +59,13 @@ type flow struct {
 	openedAt                 time.Duration // when a stream last sent its SYN
 
 	// Packets sent before switchedAt are on a path that we have left. They may be overtaken until
-	// overtakenUntil, unless that path has delivered a later packet. arrivedThrough is when the
-	// last such packet was sent.
+	// overtakenUntil, unless that path has delivered a later packet. arrivedThrough is the send
+	// time of the latest packet that the old path has delivered.
 	switchedAt, arrivedThrough, overtakenUntil time.Duration
 }
 
-// countLocked updates the stream's part of inFlight. A stream that gets no acks does not hold up the
-// others: its reader may have paused or gone.
+// countLocked updates the stream's contribution to inFlight. A stream that gets no acks is not
+// counted, so that it does not hold up the others: its reader may have paused or disconnected.
 func (f *flow) countLocked(st *Stream) {
 	n := st.inFlight
 	if st.timing.backoff > 0 || st.choked {
@@ -186,7 +186,8 @@ func (st *Stream) takeTurn() {
 	st.outputLocked(st.stack.now())
 }
 
-// acked handles the arrival of packets, of which the first was sent at oldest and the last is d.
+// acked handles an ack for the given numbers of packets and bytes. oldest is the send time of the
+// earliest of those packets, and d describes the latest.
 func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

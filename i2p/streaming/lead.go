@@ -36,7 +36,8 @@ const (
 	// It covers one retransmission between two hops: i2pd also drops a stream whose first or second
 	// packet is overtaken by 200 ms. An ack ends the wait.
 	lossyLead = 700 * time.Millisecond
-	// lossMemory is the lifetime of a tunnel.
+	// lossMemory is how long a peer's path counts as lossy after a loss. It equals the lifetime of
+	// a tunnel.
 	lossMemory = 10 * time.Minute
 )
 

@@ -75,11 +75,11 @@ func parseRecord(b []byte) (*orphan, error) {
 // asynchronously.
 type records struct {
 	save    func(id uint32, record []byte) // nil if records are disabled
-	writing sync.Mutex                     // taken before mu
+	writeMu sync.Mutex                     // acquired before mu
 
 	mu      sync.Mutex
 	saved   map[uint32]bool
-	changes map[uint32]*orphan // to be saved; nil: to be deleted
+	changes map[uint32]*orphan // records to save; a nil value deletes the record
 	closed  bool
 }
 
@@ -123,8 +123,8 @@ func (r *records) changeLocked(id uint32, o *orphan) {
 
 // write saves the pending changes.
 func (r *records) write() {
-	r.writing.Lock()
-	defer r.writing.Unlock()
+	r.writeMu.Lock()
+	defer r.writeMu.Unlock()
 	r.mu.Lock()
 	changes := r.changes
 	r.changes = nil
@@ -181,11 +181,11 @@ type orphanReset struct {
 	id uint32
 
 	mu      sync.Mutex
-	probes  int // remaining
+	probes  int // probes still to be sent
 	pause   time.Duration
 	resets  int
 	resetAt time.Duration
-	next    uint32 // number of the last reset
+	next    uint32 // sequence number of the last reset
 }
 
 // EndOrphans resets the streams that an earlier process has left open, given the records passed to
@@ -220,7 +220,7 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 	}
 }
 
-// adopt counts records of an earlier process as ours.
+// adopt registers the records of an earlier process as saved, so that they can be deleted later.
 func (r *records) adopt(saved map[uint32][]byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

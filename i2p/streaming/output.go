@@ -51,11 +51,12 @@ func (st *Stream) windowLocked() int {
 	if st.state == dialling || !st.validated {
 		return 1 // the SYN, or the SYN reply
 	}
-	if st.timing.backoff > 0 { // the flow does not count them
+	if st.timing.backoff > 0 { // during backoff, the flow does not count this stream's packets
 		return st.timeoutWindow
 	}
-	// A router that misses too many consecutive messages of a session cannot read any later one for
-	// minutes. i2pd and Java I2P listen this far ahead, growing to more than maxWindow.
+	// A router that misses too many consecutive messages of a session cannot read any later message
+	// for minutes. i2pd and Java I2P initially listen for the next 24 messages, and that number
+	// grows to more than maxWindow.
 	const first, reserve = 24, 4
 	return first - reserve + int(st.una)/2
 }
@@ -103,7 +104,7 @@ const (
 // some time later, unless the peer has closed its side and reads nothing.
 func (st *Stream) mayCloseLocked(now time.Duration) bool {
 	if st.sent > 0 {
-		return false // called again when their acks arrive
+		return false // mayCloseLocked is called again when the outstanding segments are acked
 	}
 	if st.lastAck == 0 || st.receiver.closed {
 		return true
@@ -244,9 +245,9 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 	}
 }
 
-// markNACKedLocked marks the segments in the NACKs of a packet. Those that should have arrived long
-// ago are lost. A peer whose path to us broke reports them in its first packet through another
-// router, together with some that it merely expects.
+// markNACKedLocked marks the segments that a packet NACKs. Segments that should have arrived long
+// ago count as lost. A peer whose path to us broke NACKs them in its first packet through another
+// router, together with some sequence numbers that it merely expects.
 func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 	inAck := p.AckThrough-st.una < uint32(st.sent)
 	for i := range p.NACKCount() {
@@ -380,7 +381,7 @@ func (st *Stream) restartLocked(now time.Duration) {
 }
 
 const (
-	// maxSyncs is how often a SYN reply is sent to a peer that may not have asked for it; see
+	// maxSyncs is how often a SYN reply is sent to a peer whose SYN may be a replay; see
 	// Stream.validated.
 	maxSyncs = 3
 	// maxProbes is how many keep-alives an idle peer gets, at least probeInterval apart.

@@ -205,7 +205,7 @@ func (p *Packet) SigningKey(sender *datagram.Sender, now time.Time) (i2p.Signing
 	return key, nil
 }
 
-// keyRecorder returns the expected signing key and the offset of the signature.
+// signedBy returns the expected signing key and the offset of the signature.
 func (p *Packet) signedBy(sender *datagram.Sender, now time.Time) (i2p.SigningPublicKey, int, error) {
 	if p.Flags&FlagSigned == 0 {
 		return i2p.SigningPublicKey{}, 0, errNoSignature
