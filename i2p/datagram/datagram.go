@@ -48,8 +48,8 @@ func ParseSender(from []byte) (*Sender, error) {
 	return NewSender(dest), nil
 }
 
-// Layout of a Destination ("KeysAndCert"): the keys, then a certificate of
-// type 1, length 2, and for a key certificate the signing key's type 2.
+// A Destination ("KeysAndCert") consists of the keys, followed by a certificate: its type (1 byte),
+// its length (2 bytes) and, in a key certificate, the signing key type (2 bytes).
 const (
 	keysSize   = 384
 	headSize   = keysSize + 3
@@ -58,9 +58,9 @@ const (
 	certKeyMin = 4
 )
 
-// splitSender splits b after the Destination at its start. It repeats a part of
-// i2p.ParseDestination, which has to allocate: a receiver needs only the size and the type of
-// the key before it can look for a known Sender.
+// splitSender splits b after the Destination at its start. It duplicates part of
+// i2p.ParseDestination, which has to allocate: a receiver needs only the Destination's size and key
+// type before it can look for a known Sender.
 func splitSender(b []byte) (from []byte, sig i2p.SigType, rest []byte, err error) {
 	if len(b) < headSize {
 		return nil, 0, nil, fmt.Errorf("sender of %d bytes: %w", len(b), i2p.ErrTruncated)
@@ -145,7 +145,7 @@ func sign1(signer i2p.Signer, payload []byte) ([]byte, error) {
 	return signer.Sign(sum[:])
 }
 
-// ParseDatagram1 reads all of b; it checks the form only.
+// ParseDatagram1 parses all of b. It does not verify the signature.
 func ParseDatagram1(b []byte) (Datagram1, error) {
 	from, sig, rest, err := splitSender(b)
 	if err != nil {
@@ -158,7 +158,7 @@ func ParseDatagram1(b []byte) (Datagram1, error) {
 	return Datagram1{From: from, Signature: signature, Payload: payload}, nil
 }
 
-// Verify returns nil if sender, whose Destination is d.From, has signed it.
+// Verify returns nil if sender, whose Destination is d.From, has signed d.
 func (d Datagram1) Verify(sender *Sender) error {
 	message := d.Payload
 	if sender.Key.Type == i2p.SigDSASHA1 {
@@ -260,8 +260,8 @@ func appendFlags(b []byte, flags uint16, options i2p.Mapping) ([]byte, error) {
 	return options.AppendTo(binary.BigEndian.AppendUint16(b, flags|flagOptions))
 }
 
-// ParseDatagram2 reads all of b; it checks the form only. It allocates only for an offline
-// signature.
+// ParseDatagram2 parses all of b. It does not verify the signature, and allocates only for an
+// offline signature.
 func ParseDatagram2(b []byte) (Datagram2, error) {
 	from, sig, signed, err := splitSender(b)
 	if err != nil {
@@ -314,8 +314,8 @@ func parseFlags(b []byte, version uint16) (flags uint16, options, rest []byte, e
 // a datagram.
 var signedPool = sync.Pool{New: func() any { b := make([]byte, 0, i2p.HashSize+MaxSize); return &b }}
 
-// Verify returns nil if sender, whose Destination is d.From, has signed it for the receiver
-// with the hash target. An offline signature must not have expired by now.
+// Verify returns nil if sender, whose Destination is d.From, has signed d for the receiver with the
+// hash target. An offline signature must still be valid at now.
 func (d *Datagram2) Verify(sender *Sender, target i2p.Hash, now time.Time) error {
 	key := sender.Key
 	if d.Offline != nil {

@@ -20,7 +20,7 @@ import (
 // defaultWeight is the weight of a backend that sets none.
 const defaultWeight = 1
 
-// A sessionTable has the attached sessions.
+// A sessionTable holds the attached sessions.
 type sessionTable struct {
 	plain    []*session // each gets every packet that matches its filter
 	backends []*session // named backends: each packet goes to one of them
@@ -40,7 +40,7 @@ type backend struct {
 	weight    atomic.Int32
 	unhealthy atomic.Bool
 	// dedicated is set for a session with a LISTEN_PORT on a PeerHost. Its port is not shared with
-	// sessions that listen on all ports, as the owner always does.
+	// sessions that listen on all ports, such as the owner backend's session.
 	dedicated bool
 	// lastRead is when the backend last sent something, relative to the Server's start. quiet is
 	// set once that is more than silenceTimeout ago.
@@ -52,8 +52,8 @@ type backend struct {
 // A BackendInfo describes a backend that has a name.
 type BackendInfo struct {
 	Name string
-	// Weight is the backend's share of new streams, 0 while it accepts none. A Standby backend gets
-	// them only while no other accepts any.
+	// Weight is the backend's share of new streams, or 0 while it accepts none. A Standby backend
+	// gets new streams only while no other backend accepts any.
 	Weight  int
 	Standby bool
 	// Quiet means that the backend has been silent for 2 s or more. It then gets no new streams,
@@ -108,8 +108,8 @@ func (s *Server) SetIDKey(key []byte) error {
 	return err
 }
 
-// newBackend reads BACKEND, WEIGHT and STANDBY of a SESSION CREATE. It returns nil if there is
-// no name, or no key of stream IDs.
+// newBackend reads the BACKEND, WEIGHT and STANDBY options of a SESSION CREATE. It returns nil if
+// the command names no backend, or if the stream ID key is not set.
 func (c *conn) newBackend(cmd *Command) (*backend, error) {
 	name := cmd.Value("BACKEND")
 	if name == "" {
@@ -153,8 +153,8 @@ func (c *conn) checkName(name string) error {
 	return nil
 }
 
-// reserveNameLocked ensures that no two backends have the same name or tag. A silent one is
-// replaced: the new session may be the same backend after a restart.
+// reserveNameLocked ensures that no two backends have the same name or tag. A silent backend with
+// the same name is replaced, since the new session may be that backend after a restart.
 func (s *Server) reserveNameLocked(ss *session) error {
 	if ss.backend == nil {
 		return nil
@@ -197,7 +197,7 @@ func (s *Server) deliverToBackend(live *sessionTable, p Packet, taken bool) int 
 		to = live.byTag(s.ids.Load().Tag(c.ID))
 	case affinity.EarlyData:
 		b, ok := s.syns.get(c.ID)
-		if !ok { // the packet has overtaken its SYN, which may go to any of them
+		if !ok { // the packet has overtaken its SYN, which may go to any backend
 			return live.deliverAll(p)
 		}
 		to = live.byTag(b.tag)
@@ -238,8 +238,8 @@ func (r *sessionTable) byTag(tag uint16) *session {
 	return nil
 }
 
-// chooseForSYN returns the backend for a SYN: for a repeated one, the backend that got it
-// before.
+// chooseForSYN returns the backend for a SYN. A retransmitted SYN goes to the backend that got the
+// original.
 func (s *Server) chooseForSYN(live *sessionTable, p *Packet, c *affinity.Affinity) *session {
 	key := c.Key()
 	if b, ok := s.syns.get(c.ID); ok && b.peer == key {
@@ -265,13 +265,14 @@ const (
 
 // synOwners remembers which backends got the latest SYNs, by the peer's stream ID, so that a
 // retransmitted SYN goes to the same backend even if the set of backends has changed. All frontends
-// have this information, because the backend notifies those that the SYN did not arrive through.
+// have this information, because the backend notifies the other frontends of each SYN.
 type synOwners struct {
 	mu     sync.Mutex
 	recent lru.Cache[uint32, synOwner]
 }
 
-// A synOwner has the sender of a SYN, as affinity.SenderKey, and the tag of the backend that got it.
+// A synOwner holds a SYN's sender, as an affinity.SenderKey, and the tag of the backend that got
+// the SYN.
 type synOwner struct {
 	peer uint64
 	tag  uint16
@@ -326,7 +327,7 @@ func (n *backend) priority() (priority int) {
 }
 
 // silenceTimeout is how long a named backend may send nothing, not even PING, before new streams go
-// to others.
+// to other backends.
 const silenceTimeout = 2 * time.Second
 
 // peerSilenceTimeout is how long a session with SEND_PEERS may be silent before it is closed, so

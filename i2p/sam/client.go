@@ -62,14 +62,15 @@ type ClientConfig struct {
 	// Backend is the backend's name, if it is one of several; see "Several backends" in
 	// docs/sam-extension.md.
 	Backend string
-	// Weight is the backend's share of new streams, 0 for none. A Standby backend gets them
-	// only while no other does.
+	// Weight is the backend's share of new streams, or 0 for none. A Standby backend gets new
+	// streams only while no other backend accepts any.
 	Weight  int
 	Standby bool
 	// OnHeard, if set, is called when another backend first receives from a peer through this
 	// server.
 	OnHeard func(remote i2p.Hash)
-	// OnPeer, if set, receives the events of a PeerHost, and makes packets name their Sender.
+	// OnPeer, if set, receives the events of a PeerHost. Setting it also makes the server fill in
+	// Packet.Sender.
 	OnPeer func(PeerEvent)
 	// OnPacket is called for each received packet; Data is valid during the call.
 	OnPacket func(Packet)
@@ -113,15 +114,15 @@ func (c ClientConfig) withDefaults() ClientConfig {
 	return c
 }
 
-// A PacketClient is a backend's session on one server. It does not reconnect: after Done closes,
-// dial again, here or elsewhere. It is safe for concurrent use.
+// A PacketClient is a backend's session on one server. It does not reconnect: after Done is closed,
+// the caller must dial this or another server again. It is safe for concurrent use.
 type PacketClient struct {
 	cfg     ClientConfig
 	nc      net.Conn
 	r       *Reader
 	w       *coalesce.Writer
 	names   NameCache
-	senders lru.Cache[string, i2p.Hash] // by b32; only readLoop uses it
+	senders lru.Cache[string, i2p.Hash] // cache keyed by b32 address; only readLoop uses it
 	dest    i2p.Destination
 	refuge  bool
 	// frontend, idKey and weight are set for a session with a Backend.
@@ -131,7 +132,7 @@ type PacketClient struct {
 	unhealthy atomic.Bool
 	ctx       context.Context // canceled with the error that Err returns
 	cancel    context.CancelCauseFunc
-	read      chan struct{} // closed when readLoop has returned
+	readDone  chan struct{} // closed when readLoop has returned
 	closed    chan struct{} // closed when teardown has finished
 
 	start    time.Time
@@ -141,8 +142,8 @@ type PacketClient struct {
 	lookups map[lookupKey][]chan lookupResult // lookups in progress
 }
 
-// Dial connects and attaches a session; ctx limits only that. An error wraps the server's
-// Result, if there was one.
+// Dial connects to a server and attaches a session. ctx applies only until Dial returns. An error
+// wraps the server's Result, if there was one.
 func Dial(ctx context.Context, cfg ClientConfig) (*PacketClient, error) {
 	cfg = cfg.withDefaults()
 	ctx, stop := context.WithTimeout(ctx, cfg.HandshakeTimeout)
@@ -153,7 +154,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*PacketClient, error) {
 	}
 	c := &PacketClient{
 		cfg: cfg, nc: nc, start: time.Now(), lookups: make(map[lookupKey][]chan lookupResult),
-		read: make(chan struct{}), closed: make(chan struct{}),
+		readDone: make(chan struct{}), closed: make(chan struct{}),
 	}
 	c.r = NewReader(clientReader{c})
 	if err := c.handshake(ctx); err != nil {
@@ -205,8 +206,8 @@ func (c *PacketClient) SetShare(weight int, healthy bool) error {
 // Healthy returns the last health that the server has confirmed.
 func (c *PacketClient) Healthy() bool { return !c.unhealthy.Load() }
 
-// Weight returns the last weight that the server has confirmed: packets that OnPacket gets
-// later were assigned by it, or belong to older streams.
+// Weight returns the last weight that the server has confirmed. Packets that OnPacket receives
+// afterwards were assigned with that weight, or belong to older streams.
 func (c *PacketClient) Weight() int { return int(c.weight.Load()) }
 
 // Heard makes the server notify its other backends that this one has received from a peer.
@@ -349,7 +350,7 @@ func publicPart(keys string) (i2p.Destination, error) {
 
 // readLoop handles the server's commands until the connection closes.
 func (c *PacketClient) readLoop() {
-	defer close(c.read)
+	defer close(c.readDone)
 	var cmd Command
 	for {
 		line, err := c.r.Line()
@@ -635,11 +636,11 @@ func (c *PacketClient) teardown() {
 		c.w.Append(func(b []byte) []byte { return append(AppendCommand(b, KindQuit), '\n') })
 		c.w.Close()
 		select {
-		case <-c.read:
+		case <-c.readDone:
 		case <-time.After(time.Until(deadline)):
 		}
 	}
 	c.nc.Close()
 	c.w.Close()
-	<-c.read
+	<-c.readDone
 }

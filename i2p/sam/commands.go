@@ -84,8 +84,8 @@ func (k Kind) Own(key string) bool {
 	return false
 }
 
-// ReplyKind returns the kind of the reply to c. The reply to an unknown command is that of its
-// verb, or SESSION STATUS.
+// ReplyKind returns the kind of the reply to c. For an unknown command it returns the reply kind of
+// the command's verb, or else SESSION STATUS.
 func (c *Command) ReplyKind() Kind {
 	if reply := c.Kind.Row().Reply; reply != KindUnknown {
 		return reply
@@ -96,8 +96,8 @@ func (c *Command) ReplyKind() Kind {
 	return KindSessionStatus
 }
 
-// words are the first words of a line, as the key of its row. The parser must not allocate, so
-// it looks them up as a struct of two converted byte slices.
+// words holds the first two words of a line, which identify its row. The parser must not allocate,
+// so it looks them up as a struct of two converted byte slices.
 type words struct{ verb, action string }
 
 var (

@@ -76,7 +76,7 @@ func (c *Control) Negotiate() (int, error) {
 	return Negotiate(c.Command.Value("MIN"), c.Command.Value("MAX"))
 }
 
-// HelpTopic returns the word after HELP, which reads as an option without a value.
+// HelpTopic returns the word after HELP, which the parser treats as an option without a value.
 func (c *Control) HelpTopic() string {
 	for topic := range c.Command.Options() {
 		return topic

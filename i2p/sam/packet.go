@@ -16,15 +16,15 @@ const (
 
 // A Packet is one I2CP message between the hosted Destination and a peer.
 type Packet struct {
-	// Peer is the recipient of an outgoing packet. An incoming one has none: SAM's raw packets do
-	// not name their sender.
+	// Peer is the recipient of an outgoing packet. It is zero in an incoming packet, because SAM's
+	// raw packets do not identify their sender.
 	Peer i2p.Destination
 	// FromPort and ToPort are I2CP ports; 0 is unspecified.
 	FromPort, ToPort uint16
 	// Protocol is the I2CP protocol number.
 	Protocol uint8
-	// ID, if not 0, asks for the status of an outgoing packet. A Host gets the Server's own
-	// IDs, for Server.Status.
+	// ID, if not 0, requests the status of an outgoing packet. In packets passed to a Host, the
+	// Server substitutes its own IDs, which the Host passes to Server.Status.
 	ID uint32
 	// Anonymous is set instead of Sender if no Destination has claimed the session: see PeerIdentified.
 	Anonymous uint32

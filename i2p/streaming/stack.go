@@ -213,7 +213,7 @@ func withinLimit(n, limit int) bool { return limit < 0 || n < limit }
 type Stack struct {
 	cfg      Config
 	paths    PathLink    // nil unless cfg.Link implements it
-	metered  MeteredLink // likewise
+	metered  MeteredLink // nil unless cfg.Link implements it
 	self     *Remote
 	epoch    time.Time
 	segments segmentPool
@@ -431,7 +431,7 @@ func (s *Stack) add(st *Stream) error {
 	return nil
 }
 
-// addLocked returns false if there is no ID left.
+// addLocked assigns an ID to st and adds it to the tables. It returns false if no free ID is found.
 func (s *Stack) addLocked(st *Stream) bool {
 	const tries = 1000 // sufficient if one ID in a hundred is free
 	for n := 0; st.id == 0 || s.streams[st.id] != nil; n++ {

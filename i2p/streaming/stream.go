@@ -57,7 +57,7 @@ type Stream struct {
 	// Sending:
 	queue         ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
 	sent          int
-	una           uint32 // sequence number of the first in queue
+	una           uint32 // sequence number of the first segment in queue
 	buffered      int    // bytes in queue
 	inFlight      int    // segments sent and neither acked nor lost
 	lost          int    // segments awaiting retransmission
@@ -69,7 +69,7 @@ type Stream struct {
 	timing        timing
 	notBefore     time.Duration // the SYN reply waits for data until this time
 	burst         int           // packets that may be sent without pacing
-	timeoutWindow int           // replaces the window from a timeout until the next ack
+	timeoutWindow int           // replaces the window between a timeout and the next ack
 
 	flow    *flow // set when the Stack adds the stream
 	counted int   // segments counted in flow.inFlight
@@ -89,7 +89,7 @@ type Stream struct {
 	ackedAt                         time.Duration // time of the last ack
 	heldAck                         uint32        // if not 0, the highest number that the pending ack covers
 	holdsNextAck                    bool
-	nudgedAt                        time.Duration // first nudge since the peer's last packet
+	nudgedAt                        time.Duration // time of the first nudge since the peer's last packet
 	nudges, probes                  int
 	lateAnswers                     int // replies sent since the stream ended
 }
