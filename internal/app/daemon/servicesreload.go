@@ -46,11 +46,6 @@ func (set *Set) Reload(ctx context.Context, next []Service, onValid func() error
 //	    \___________\______> Abort
 //
 // The Set accepts no other Change until Commit or Abort is called.
-//
-//	Set.Plan --> Prepare --> Commit
-//	    \___________\______> Abort
-//
-// The Set accepts no other Change until Commit or Abort.
 type Change struct {
 	set     *Set
 	next    []*unit
