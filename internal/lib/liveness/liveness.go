@@ -1,11 +1,12 @@
 // Package liveness detects that the other end of a connection hangs.
 //
 // A hung router or a cut cable leaves the connection open and silent. So does a lost TCP segment,
-// until it is retransmitted. The client therefore measures the round trip with pings, and expresses
-// its two timeouts in retransmissions of one segment:
+// until it is retransmitted. The client therefore measures the round-trip time with pings. It
+// suspects the peer after a silence long enough for two retransmissions of a segment, and considers
+// the peer lost after four:
 //
-//	responsive --two would have arrived--> suspected --four would have--> lost
-//	     ^------------- a ping is answered -----'
+//	responsive --2 retransmissions--> suspected --4 retransmissions--> lost
+//	     ^------- a ping is answered -----'
 package liveness
 
 import (
@@ -20,14 +21,16 @@ const (
 	// CheckInterval is the unit in which silence is counted. A pause of this process counts as a
 	// single interval.
 	CheckInterval = time.Second / 16
-	// Pings are pingInterval apart while the client sends, and otherwise idlePingInterval.
+	// pingInterval is the time between pings while the client is sending. idlePingInterval applies
+	// otherwise.
 	pingInterval     = 2 * CheckInterval
 	idlePingInterval = time.Second
 	// MinRetransmission is the minimum that TCP adds to the round trip before it retransmits.
 	MinRetransmission = 200 * time.Millisecond
-	// maxSuspectTimeout applies when pings queue behind data.
+	// maxSuspectTimeout caps the silence after which the peer is suspected. The cap matters when
+	// pings queue behind data.
 	maxSuspectTimeout = 3 * time.Second
-	// A silence between MinLossTimeout and MaxLossTimeout ends the connection.
+	// MinLossTimeout and MaxLossTimeout bound the silence after which the connection is closed.
 	MinLossTimeout = 5 * time.Second
 	MaxLossTimeout = 10 * time.Second
 	// decayChecks is the approximate number of checks (5 s) for which a long silence is remembered.

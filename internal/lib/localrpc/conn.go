@@ -20,8 +20,8 @@ type Conn struct {
 	ctx  context.Context // canceled by Close
 	stop context.CancelFunc
 
-	mu      sync.Mutex
-	serving sync.WaitGroup // Add must not be called after stop
+	mu       sync.Mutex
+	handlers sync.WaitGroup // Add must not be called after stop
 }
 
 // New returns a Conn to service, which must implement desc.
@@ -37,7 +37,7 @@ func (c *Conn) Close() {
 	c.mu.Lock()
 	c.stop()
 	c.mu.Unlock()
-	c.serving.Wait()
+	c.handlers.Wait()
 }
 
 // serve runs f in a new goroutine, unless c is closed.
@@ -47,7 +47,7 @@ func (c *Conn) serve(f func()) error {
 	if c.ctx.Err() != nil {
 		return errClosed
 	}
-	c.serving.Go(f)
+	c.handlers.Go(f)
 	return nil
 }
 

@@ -20,10 +20,10 @@ type stream struct {
 	cancel   context.CancelFunc
 	up, down chan []byte
 
-	closing sync.Once
-	closed  chan struct{} // closed by CloseSend
-	done    chan struct{} // closed when the handler returns
-	err     error         // the handler's result, set before done is closed
+	closeOnce sync.Once
+	closed    chan struct{} // closed by CloseSend
+	done      chan struct{} // closed when the handler returns
+	err       error         // the handler's result, set before done is closed
 }
 
 func newStream(ctx, conn context.Context) *stream {
@@ -94,7 +94,7 @@ func (s clientStream) RecvMsg(m any) error {
 }
 
 func (s clientStream) CloseSend() error {
-	s.closing.Do(func() { close(s.closed) })
+	s.closeOnce.Do(func() { close(s.closed) })
 	return nil
 }
 

@@ -16,7 +16,7 @@ import (
 // DefaultSize is used if a Cache's Size is zero.
 const DefaultSize = 2048
 
-// A Cache keeps the Size most recently used entries, and up to as many older ones. The zero value
+// A Cache keeps the Size most recently used entries, and up to Size older entries. The zero value
 // is an empty cache. It is not safe for concurrent use.
 type Cache[K comparable, V any] struct {
 	// Size is the number of entries in a generation.

@@ -13,10 +13,10 @@ const backlog = 128
 
 // A Listener accepts the connections created by its Dial method.
 type Listener struct {
-	name    Addr
-	waiting chan net.Conn
-	closing sync.Once
-	closed  chan struct{}
+	name      Addr
+	waiting   chan net.Conn
+	closeOnce sync.Once
+	closed    chan struct{}
 }
 
 // Listen returns a Listener. The name is used only in messages.
@@ -70,7 +70,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 // Close closes the Listener and resets the connections in the backlog. Accepted connections are
 // unaffected.
 func (l *Listener) Close() error {
-	l.closing.Do(func() { close(l.closed) })
+	l.closeOnce.Do(func() { close(l.closed) })
 	l.resetIfClosed()
 	return nil
 }

@@ -14,9 +14,9 @@ func Silence(base, roundTrip time.Duration) time.Duration {
 	return base + 8*min(roundTrip, maxRoundTrip)
 }
 
-// Reconnect returns how long a peer may take to replace a broken connection, given the time for a
-// round trip of zero. It allows one round trip each for detecting the failure, TCP, TLS, HTTP/2 and
-// the first message.
+// Reconnect returns how long a peer may take to replace a broken connection. base is the timeout
+// for a round-trip time of zero. It adds one round trip each for detecting the failure, TCP, TLS,
+// HTTP/2 and the first message.
 func Reconnect(base, roundTrip time.Duration) time.Duration {
 	return base + 5*min(roundTrip, maxRoundTrip)
 }

@@ -2,9 +2,9 @@ package syncutil
 
 import "sync"
 
-// A Mutex is a lock that may be held while waiting for the network. A goroutine that waits for a
-// sync.Mutex stops the clock of testing/synctest, so the holder would wait forever.
-// The zero value is unlocked.
+// A Mutex is a lock that may be held while waiting for the network. A sync.Mutex cannot be used for
+// that in tests: a goroutine that waits for one stops the clock of testing/synctest, so the holder
+// would wait forever. The zero value is unlocked.
 type Mutex struct {
 	once sync.Once
 	held chan struct{}

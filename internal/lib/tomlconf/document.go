@@ -26,9 +26,9 @@ type Document struct {
 	warnings  []string
 }
 
-// Warnings returns a warning for each path that begins with ~ and resolves to a directory of that
-// name, as in earlier versions (see userfile.Expand), and for each explicitly empty value of a key
-// with a Key.Empty.
+// Warnings returns the document's warnings. There is one for each path that begins with ~ and
+// resolves to a directory literally named ~, as in earlier versions (see userfile.Expand). There is
+// also one for each key that has a Key.Empty and is explicitly set to an empty value.
 func (d *Document) Warnings() []string { return d.warnings }
 
 // warnEmpty adds the warning of Key.Empty if the document has the key.
@@ -73,7 +73,8 @@ func (d *Document) Locate(err error) error {
 	return &Problem{Line: d.line(at.path), Key: dotted(at.path), Err: err}
 }
 
-// line returns the line of the key, or else of the table that lacks it, or 0 if there is neither.
+// line returns the line of the key. If the key is missing, it returns the line of the enclosing
+// table, or 0 if that is missing too.
 func (d *Document) line(path []string) int {
 	for ; len(path) > 0; path = path[:len(path)-1] {
 		if p, found := d.positions[join(path)]; found {
@@ -169,7 +170,8 @@ func (x *indexer) put(path []string, e, value *unstable.Node) {
 	}
 }
 
-// resolve returns the path of a header, with the indexes of the array tables that it continues.
+// resolve returns the path of a table header. After each enclosing array of tables, it inserts the
+// index of that array's latest table.
 func (x *indexer) resolve(names []string) (path []string) {
 	for i, name := range names {
 		path = append(path, name)

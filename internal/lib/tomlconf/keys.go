@@ -28,8 +28,8 @@ type Key struct {
 	Shown bool
 	// Reload means that SIGHUP applies a change of the value, or of the file that it names.
 	Reload bool
-	// Empty, if set, is what an empty value means. Giving one explicitly draws a warning, since it
-	// is often an unset variable in a template.
+	// Empty, if set, describes what an empty value means. An explicitly empty value causes a
+	// warning, since it is often an unset variable in a template.
 	Empty string
 	// Type is the field's type. If the field is a list of tables, Table holds their keys.
 	Type  reflect.Type

@@ -103,8 +103,9 @@ func TopKey(err error) string {
 	return at.path[0]
 }
 
-// Within is like At for an error of Decode, when the decoded document is a table of another one.
-// The path is extended by the invalid key, and the line within the table is dropped.
+// Within is like At for an error from Decode, when the decoded document is a table inside another
+// document. It appends the invalid key to path, and drops the line number, which refers to the
+// inner document.
 func Within(err error, path ...any) error {
 	var p *Problem
 	if !errors.As(err, &p) || p.Key == "" {

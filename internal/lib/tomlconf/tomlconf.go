@@ -97,7 +97,8 @@ func isSecret(key string) bool {
 	return false
 }
 
-// fileFor returns a hint that names the key for the file that a secret belongs in, or "".
+// fileFor returns a hint that names the key through which the secret can be given as a file. It
+// returns "" if there is no such key.
 func fileFor(key string, known []string) string {
 	for _, name := range append([]string{strings.ToLower(key) + "-file"}, known...) {
 		matches := strings.HasSuffix(name, "password-file") || strings.HasSuffix(name, "passphrase-file") || strings.HasPrefix(name, strings.ToLower(key))

@@ -23,15 +23,17 @@ var (
 // ErrText means that a file is not readable text.
 var ErrText = errors.New("save it as UTF-8")
 
-// errZeroed is not ErrText: no editor can repair such a file.
+// errZeroed is returned for a file that has only zero bytes. It does not wrap ErrText, because
+// saving the file in another encoding cannot repair it.
 var errZeroed = errors.New("the file has only zero bytes, as after a power cut or a disk fault: restore it from a backup")
 
 func isZeroed(content []byte) bool {
 	return len(content) > 0 && len(bytes.TrimLeft(content, "\x00")) == 0
 }
 
-// Text returns content without a byte-order mark, converted to UTF-8 if the mark is UTF-16's. Lines
-// that end only in carriage returns, as old Mac programs write them, get newlines instead.
+// Text returns content without its byte-order mark, converted to UTF-8 if the mark indicates
+// UTF-16. If lines end only in carriage returns, as old Mac programs write them, those are replaced
+// with newlines.
 func Text(content []byte) []byte {
 	text := decode(content)
 	if bytes.IndexByte(text, '\n') < 0 && bytes.IndexByte(text, '\r') >= 0 {
@@ -59,8 +61,9 @@ func decode(content []byte) []byte {
 	return []byte(string(utf16.Decode(units)))
 }
 
-// CheckText returns ErrText and the line if text is not UTF-8, or has zero bytes as UTF-16 without
-// a byte-order mark does. A text of only zero bytes is reported as damaged.
+// CheckText returns ErrText and the line number if text is not valid UTF-8, or if it contains zero
+// bytes, as UTF-16 without a byte-order mark does. A text of only zero bytes is reported as
+// damaged.
 func CheckText(text []byte) (line int, err error) {
 	if utf8.Valid(text) && bytes.IndexByte(text, 0) < 0 {
 		return 0, nil

@@ -170,9 +170,10 @@ func TrimNewlines(text []byte) []byte {
 // Expand replaces a leading ~/ in path with the home directory, as a shell does. Other paths are
 // returned unchanged.
 //
-// Earlier versions treated ~ as a directory of that name in dir, which is the directory of the file
-// that contains the path, or the working directory. If such a directory exists, Expand returns the
-// path in it, and moved is a warning with the command that moves it to the home directory.
+// Earlier versions treated ~ as a literal directory name inside dir, which is the directory of the
+// file that contains the path, or the working directory. If such a directory exists, Expand returns
+// the path inside it. In that case moved is a warning, with the command that moves the file to the
+// home directory.
 func Expand(path, dir string) (expanded, moved string, err error) {
 	first, rest, _ := strings.Cut(filepath.ToSlash(path), "/")
 	if !strings.HasPrefix(first, "~") {

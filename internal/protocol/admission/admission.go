@@ -39,16 +39,17 @@ func parseHash(name string) (i2p.Hash, error) {
 	return i2p.Hash(raw), nil
 }
 
-// Rates are numbers of streams per minute, hour and day. Zero or less is no limit.
+// Rates are the maximum numbers of new streams per minute, hour and day. Zero or less means no
+// limit.
 type Rates [3]int
 
 var periods = [len(Rates{})]time.Duration{time.Minute, time.Hour, 24 * time.Hour}
 
-// maxVisitors is the number of most recent visitors whose counts are certain to be kept.
+// maxVisitors is the number of recent visitors whose counts are guaranteed to be kept.
 const maxVisitors = 8192
 
-// A Limiter counts new streams in fixed periods. The zero value admits all. It is not safe for
-// concurrent use.
+// A Limiter counts new streams in fixed periods. The zero value admits every stream. It is not safe
+// for concurrent use.
 type Limiter struct {
 	// Each limits each visitor, and Total all visitors together.
 	Each, Total Rates
@@ -58,12 +59,13 @@ type Limiter struct {
 	visitors lru.Cache[i2p.Hash, *counts]
 }
 
-// Allow counts a new stream and returns true, unless it would exceed a limit. The current time,
-// now, is measured from any fixed moment.
+// Allow counts a new stream and returns true, unless the stream would exceed a limit. The argument
+// now is the time elapsed since an arbitrary fixed instant.
 func (l *Limiter) Allow(visitor i2p.Hash, now time.Duration) bool {
 	if !l.started {
-		// On a busy site the periods follow one another, so their ends would reveal when the process
-		// started. A longer first period shifts them, and never admits more than the limit.
+		// On a busy site each period starts when the previous one ends, so the period boundaries
+		// would reveal when the process started. A first period of random extra length shifts the
+		// boundaries, and never admits more than the limit.
 		l.started = true
 		for i, length := range periods {
 			l.total.end[i] = now + length + rand.N(length)
@@ -88,14 +90,14 @@ func (l *Limiter) Allow(visitor i2p.Hash, now time.Duration) bool {
 	return true
 }
 
-// counts are the streams of the current minute, hour and day.
+// counts holds the numbers of streams in the current minute, hour and day.
 type counts struct {
 	end   [len(periods)]time.Duration
 	count Rates
 }
 
-// within reports whether the counts are below limits. A period begins with the first
-// stream after the previous one has ended.
+// within reports whether the counts are below limits. A new period begins with the first stream
+// after the previous period has ended.
 func (c *counts) within(limits Rates, now time.Duration) bool {
 	ok := true
 	for i, length := range periods {

@@ -148,8 +148,8 @@ func SenderKey(hash i2p.Hash) uint64 { return binary.BigEndian.Uint64(hash[:]) }
 const KeySize = 32
 
 // rounds is the number of rounds of the Feistel network. Four rounds give a pseudorandom
-// permutation only for fewer than 256 IDs, after which halves begin to collide, and a peer may see
-// more than that.
+// permutation only while an observer has seen fewer than 256 IDs, after which the 16-bit halves
+// begin to collide. A peer may see more IDs than that.
 const rounds = 6
 
 // Tag returns the tag of a backend's name: the first 16 bits of its SHA-256.

@@ -45,8 +45,9 @@ func (m *Meter) Rate(now time.Time) float64 {
 type Divider[User comparable] struct {
 	mu    sync.Mutex
 	since time.Time
-	used  map[User]int // bytes since then
-	// Results for the last interval:
+	used  map[User]int // bytes that each user has used in the current interval
+	// These fields hold the results of the last interval. A heavy user used at least three quarters
+	// as much as the largest user.
 	users, heavy int
 	lightRate    float64 // total rate of the users that were not heavy
 }
