@@ -163,9 +163,9 @@ func (c *Cluster) Revive(name string) {
 	}
 }
 
-// SetClock sets how far a balancer's clock is ahead. A real clock step does not affect the
-// monotonic clock, so it takes effect only when the balancer next becomes the leader. Call SetClock
-// only for a follower.
+// SetClock sets how far a balancer's clock is ahead. Call it only for a follower: a real clock step
+// does not affect the monotonic clock, so the step takes effect only when the balancer next becomes
+// the leader.
 func (c *Cluster) SetClock(name string, offset time.Duration) { c.clocks.Store(name, offset) }
 
 // Dir returns the directory of a frontend or backend. The first call joins the node to the cluster.

@@ -16,17 +16,19 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// These constants describe an edge. DESIGN.md lists which of them are assumed.
+// These constants describe the model of an edge. DESIGN.md lists which values are assumptions.
 const (
 	// localDelay is the delay between an edge and the router on its machine.
 	localDelay = 100 * time.Microsecond
-	// edgePerNeighbour is never reached, since i2pd has no limit for the tunnels of one neighbour.
+	// edgePerNeighbour is an edge's limit on transit tunnels per neighbour. It is too high to be
+	// reached, since i2pd has no such limit.
 	edgePerNeighbour = 100_000
-	// The edge's netDb has one in netDbStride peers, and is saved every netDbInterval.
+	// The edge's netDb contains one of every netDbStride peers, and is saved every netDbInterval.
 	netDbStride   = 15
 	netDbInterval = 12 * time.Hour
-	// A new connection to a firewalled router needs an introducer, which takes introductionTrips one-way
-	// delays and fails with this probability. If both routers are firewalled, it fails twice as often.
+	// A new connection to a firewalled router needs an introducer. The introduction takes
+	// introductionTrips one-way delays, and fails with probability introductionFailure. If both
+	// routers are firewalled, it fails twice as often.
 	introductionFailure = 0.25
 	introductionTrips   = 4
 )

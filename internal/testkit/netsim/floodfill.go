@@ -16,7 +16,8 @@ import (
 
 // These constants model the behaviour of stock floodfills.
 const (
-	// A new entry is flooded to the closest floodfills, and shortly before midnight also to tomorrow's.
+	// A new entry is flooded to the floodfills closest to its routing key. Shortly before midnight
+	// it is also flooded to those closest to the next day's routing key.
 	copies, copiesForTomorrow = 3, 2
 	handover                  = 10 * time.Minute
 	// listedFor is how long floodfills keep listing a router after it has stopped.
@@ -143,7 +144,7 @@ func (p *peer) answerLocked(l i2np.DatabaseLookup) {
 	} else if other := n.peers[l.Key]; other != nil && p.hasLocked(other) {
 		m = i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: l.Key, Data: i2np.StoredRouterInfo(other.info(time.Now()))}.Body())
 	} else {
-		m = i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, From: p.hash, Peers: p.nameLocked(l)}.Body())
+		m = i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, From: p.hash, Peers: p.searchReplyPeersLocked(l)}.Body())
 	}
 	if l.Reply != nil && l.Gateway != p.hash { // Java replies in clear if it is the gateway
 		m = i2np.SealTagged(*l.Reply, i2np.Clove{Message: m})
@@ -156,9 +157,9 @@ func (p *peer) hasLocked(other *peer) bool {
 	return p.knows(other) || !p.crowd && other.listed() && slices.Contains(p.n.closestLocked(other.hash, time.Now(), 1+copies, (*peer).running), p)
 }
 
-// nameLocked returns the peers for a search reply: the closest floodfills or, for an exploration,
-// routers that are not floodfills.
-func (p *peer) nameLocked(l i2np.DatabaseLookup) (named []i2p.Hash) {
+// searchReplyPeersLocked returns the peers for a search reply: the closest floodfills or, for an
+// exploration, routers that are not floodfills.
+func (p *peer) searchReplyPeersLocked(l i2np.DatabaseLookup) (named []i2p.Hash) {
 	n := p.n
 	if ordinary := len(n.slots) - len(n.floodfills); l.Kind == i2np.LookupExploration && !p.crowd {
 		for try := 0; try < min(100, ordinary) && len(named) < copies; try++ {
@@ -195,7 +196,7 @@ func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 			if ls, ok := p.heldLocked(destination); ok {
 				return ls.LeaseSet2
 			}
-			named = append(named, p.nameLocked(l)...)
+			named = append(named, p.searchReplyPeersLocked(l)...)
 		}
 	}
 	return nil

@@ -91,9 +91,9 @@ func (m *Machine) Addresses() ([]netip.Addr, error) {
 	return []netip.Addr{m.address}, nil
 }
 
-// Introduce makes unknown routers send their RouterInfos to a running router. They are fast
-// floodfills in many networks, and no honest router lists them. The returned function counts the
-// messages that they have received since.
+// Introduce creates the given number of unknown routers, which send their RouterInfos to a running
+// router. They are fast floodfills in many different IP networks, and no honest router lists them.
+// The returned function counts the messages that they have received since.
 func (n *Network) Introduce(to i2p.Hash, strangers int) (received func() int) {
 	n.mu.Lock()
 	t, all := n.transports[to], make([]*peer, strangers)

@@ -100,9 +100,9 @@ func newNetwork(c Config, start time.Time) *Network {
 	return n
 }
 
-// selectionGain is how much more often a router's builds succeed than those through three average
-// peers, since it prefers good peers and some of its tunnels are shorter. Published success rates
-// include that gain.
+// selectionGain is how much more often a router's builds succeed than builds through three average
+// peers. A router does better because it prefers good peers and some of its tunnels are shorter.
+// Published success rates include that gain.
 const selectionGain = 1.4
 
 // SetBuildSuccess changes Config.BuildSuccess.

@@ -168,7 +168,8 @@ func (p *peer) drawDelay(r *rand.Rand) time.Duration {
 	return time.Duration(float64(p.delay) * (1 + r.ExpFloat64()/4))
 }
 
-// drawDecision draws the response to a build request. Half of all failures are silent.
+// drawDecision randomly chooses the response to a build request. In half of all failures the peer
+// does not reply.
 func (p *peer) drawDecision(r *rand.Rand) (accept, reply bool) {
 	accept = r.Float64() < p.n.acceptance*p.quality
 	return accept, accept || r.IntN(2) != 0

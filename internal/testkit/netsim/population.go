@@ -7,8 +7,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// A Peer describes a simulated router to models of other implementations, which exchange no
-// messages but must face the same conditions as real routers.
+// A Peer describes a simulated router. It is for models of other I2P implementations, which
+// exchange no messages but must face the same conditions as real routers.
 type Peer struct {
 	Hash i2p.Hash
 	Caps string
@@ -38,8 +38,9 @@ func (p *Peer) Known(at time.Time) bool {
 // Running reports whether the peer is running at the given time.
 func (p *Peer) Running(at time.Time) bool { return p.peer.lastSeen(at).Equal(at) }
 
-// Forward draws how long the peer takes to forward a message, and whether it forwards it at all.
-// Set connect for builds and for netDB messages outside a tunnel, which need a new connection.
+// Forward returns a random delay that the peer takes to forward a message, and whether it forwards
+// the message at all. Set connect for builds and for netDB messages outside a tunnel, which need a
+// new connection.
 func (p *Peer) Forward(r *rand.Rand, at time.Time, connect bool) (delay time.Duration, ok bool) {
 	if delay = p.peer.drawDelay(r); connect {
 		delay *= connectFactor
@@ -47,5 +48,5 @@ func (p *Peer) Forward(r *rand.Rand, at time.Time, connect bool) (delay time.Dur
 	return delay, p.Running(at) && r.Float64() >= lossRate
 }
 
-// Decide draws the peer's response to a build request.
+// Decide returns the peer's randomly chosen response to a build request.
 func (p *Peer) Decide(r *rand.Rand) (accept, reply bool) { return p.peer.drawDecision(r) }
