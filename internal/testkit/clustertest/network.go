@@ -120,7 +120,7 @@ func (r *Router) Seize(t testing.TB, outbound int) (in, out []link.Tunnel) {
 	conn := link.NewConn(Must(r.ln.Dial(t.Context())))
 	defer conn.Close()
 	s := Must(conn.Open(t.Context(), link.Config{Key: [32]byte(q.Key), Program: q.Program, Fence: append(slices.Clone(q.Fence), 1)}))
-	Await(t, "tunnels", func() bool {
+	Await(t, "the session's inbound and outbound tunnels", func() bool {
 		in, out, _ = s.Tunnels(t.Context())
 		return len(in) > 0 && len(out) >= outbound
 	})
