@@ -20,9 +20,9 @@ var (
 
 // An Inflater unframes payloads. The zero value is ready to use. It is not safe for concurrent use.
 //
-// Uncompressed payloads, which i2pd and Append write, cause no allocation. Compressed ones, which
-// Java I2P writes, cause only those of compress/flate: one table for each prefix of a code longer
-// than nine bits.
+// Parsing an uncompressed payload, as written by i2pd and Append, does not allocate. Parsing a
+// compressed payload, as written by Java I2P, causes only the allocations of compress/flate: one
+// table for each prefix of a code longer than nine bits.
 type Inflater struct {
 	// These fields are initialised for the first compressed payload, and then reused.
 	packed bytes.Reader

@@ -21,7 +21,7 @@ const (
 	storedHeaderSize    = 5
 	payloadOverhead     = gzipHeaderSize + storedHeaderSize + gzipTrailerSize
 	gzipExtraFlagsByte  = 2 // as Java I2P writes it
-	deflateStoredAndEnd = 1 // a block that is stored and the last
+	deflateStoredAndEnd = 1 // header of a final, uncompressed deflate block
 )
 
 // MaxData is the maximum data size of one message. An I2NP message holds 62,708 bytes; the rest is

@@ -67,8 +67,8 @@ func (r *Reader) Line() ([]byte, error) {
 	}
 }
 
-// Payload returns the next n bytes, valid until the next call. The caller has checked that n is
-// at most MaxPayload.
+// Payload returns the next n bytes, which are valid until the next call. n must be at most
+// MaxPayload.
 func (r *Reader) Payload(n int) ([]byte, error) {
 	r.payloads = true
 	for r.to-r.from < n {
@@ -181,8 +181,8 @@ func (c *Command) Value(key string) string {
 // was given.
 func (c *Command) Bytes(key string) ([]byte, bool) { return c.find(key) }
 
-// Options yields copies of all options, in the order of the line. A key without a value has an
-// empty one.
+// Options yields copies of all options, in the order of the line. A key without a value yields an
+// empty value.
 func (c *Command) Options() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, o := range c.options {
@@ -225,8 +225,9 @@ func (c *Command) Bool(key string, fallback bool) (bool, error) {
 	return b, nil
 }
 
-// Flag returns the option as routers' bridges read it: "true", in upper or lower case, and a
-// key without a value are true, and all other values are false. "1" and "t" are true here too.
+// Flag returns the option as stock routers' SAM bridges interpret it: "true" in any case and a key
+// without a value are true, and other values are false. Unlike those bridges, Flag also treats "1"
+// and "t" as true.
 func (c *Command) Flag(key string, fallback bool) bool {
 	v, ok := c.find(key)
 	if !ok {

@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// A PeerHost is a Host that holds the encrypted sessions itself. It names the sender of each packet,
-// and exchanges PeerEvents with the sessions that have SEND_PEERS=true.
+// A PeerHost is a Host that holds the encrypted sessions itself. It identifies the sender of each
+// packet, and exchanges PeerEvents with the sessions that have SEND_PEERS=true.
 type PeerHost interface {
 	// PeerEvent handles an event from a named backend's session. It must not block.
 	PeerEvent(session, backend string, e PeerEvent)

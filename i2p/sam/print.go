@@ -101,9 +101,9 @@ func AppendText(b []byte, k Kind, text []byte) []byte {
 	return append(b, '\n')
 }
 
-// A Result is the value of RESULT in a reply ("RESULT Values"). All but ResultOK are errors: a
-// Host wraps them to choose a backend's reply, and the PacketClient's errors wrap the one in
-// the reply.
+// A Result is the value of RESULT in a reply ("RESULT Values"). All results except ResultOK are
+// errors. A Host wraps a Result to choose the reply that a backend gets, and a PacketClient's
+// errors wrap the Result of the server's reply.
 type Result string
 
 // The results of SAM 3.3. ResultInvalidID and ResultAlreadyAccepting are missing from the
@@ -180,7 +180,7 @@ var _ error = ResultI2PError
 
 // The versions of SAM 3 that are served, by their minor numbers.
 const (
-	// NewestMinor is the newest of them: 3.3.
+	// NewestMinor is the minor number of the newest version, 3.3.
 	NewestMinor = 3
 
 	major    = 3

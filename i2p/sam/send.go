@@ -142,13 +142,14 @@ type statusRing struct {
 	slots []statusRequest
 }
 
-// A statusRequest is a packet that the Host knows by id, and its client by clientID.
+// A statusRequest is a packet that awaits its status. The Host identifies it by id, and the client
+// by clientID.
 type statusRequest struct {
 	id, clientID uint32
 	c            *conn
 }
 
-// put returns the id for a packet, and the request that it replaces.
+// put stores a request, and returns the packet's new id and the request that it overwrote.
 func (r *statusRing) put(c *conn, clientID uint32) (id uint32, replaced statusRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,7 +208,7 @@ func (s *Server) Status(id uint32, err error) {
 }
 
 const (
-	// pingTimeout is how long a ping may take: a router looks for a LeaseSet for 12 s at most.
+	// pingTimeout is how long a ping may take. A router's LeaseSet lookup takes at most 12 s.
 	pingTimeout = 15 * time.Second
 	// maxPings is how many pings may be in flight before timed-out ones are dropped.
 	maxPings = 1024
@@ -330,9 +331,10 @@ type datagram struct {
 // A datagram is "3.x ID DESTINATION [options]", a newline and the payload. Received packets are
 // forwarded to the session's PORT.
 //
-// With UDP, NewRawSession of github.com/eyedeekay/sam3 works. It compares the reply's
-// Destination with its keys, so pass it i2pkeys.NewKeys(address, publicBase64) of the hosted one.
-// Its v0.33.8 appends "PORT=" to the last option without a space, so end the options with "".
+// UDP makes NewRawSession of github.com/eyedeekay/sam3 work. That function compares the reply's
+// Destination with its keys, so pass it i2pkeys.NewKeys(address, publicBase64) for the hosted
+// Destination. Version v0.33.8 appends "PORT=" to the last option without a space, so end the
+// options with "".
 func (s *Server) StartUDP(conn *net.UDPConn) error {
 	if addr, ok := conn.LocalAddr().(*net.UDPAddr); !ok || !addr.IP.IsLoopback() {
 		return fmt.Errorf("serve SAM over UDP on %v: not a loopback address, bind 127.0.0.1 or ::1", conn.LocalAddr())

@@ -106,7 +106,7 @@ type Server struct {
 	conns    map[*conn]struct{}
 	sessions map[string]*session // by ID
 	draining bool                // see SetDraining
-	serving  sync.WaitGroup      // no Add after ctx is canceled
+	serving  sync.WaitGroup      // Add must not be called after ctx is canceled
 }
 
 // NewServer returns a Server without connections.
@@ -191,18 +191,18 @@ const flushTimeout = time.Second
 // need w), the last reply is sent, and the connection is closed.
 type conn struct {
 	Control
-	s         *Server
-	w         *coalesce.Writer
-	timeout   atomic.Int64 // of a write
-	lastReply sync.Mutex   // held by sendLastReply
-	closing   atomic.Bool  // the last reply is queued, so run stops reading
+	s           *Server
+	w           *coalesce.Writer
+	timeout     atomic.Int64 // write timeout, as a time.Duration
+	lastReplyMu sync.Mutex   // held by sendLastReply
+	closing     atomic.Bool  // the last reply is queued, so run stops reading
 
 	ctx         context.Context // canceled when run returns
 	cancel      context.CancelFunc
 	lookupSlots chan struct{} // has an element for each running lookup
 
 	dests      destCache
-	gotCommand bool // after HELLO
+	gotCommand bool // a command has been received after HELLO
 	session    *session
 	// pendingCreate is the SESSION CREATE that waits for the Host, or nil.
 	pendingCreate *Command
@@ -255,7 +255,7 @@ func (c *conn) TimedOut() error {
 }
 
 // explain sends the client the reason why its connection is closing, unless a reason was already
-// sent or the client closed it. It reports whether the client has been sent one.
+// sent or the client closed the connection. It reports whether the client has been sent a reason.
 func (c *conn) explain(err error) bool {
 	if c.closing.Load() {
 		return true
@@ -270,8 +270,8 @@ func (c *conn) explain(err error) bool {
 // sendLastReply sends the client the reason why the connection is closing, at most once. closing is
 // set only after the reply is queued, since run then stops.
 func (c *conn) sendLastReply(kind Kind, err error) {
-	c.lastReply.Lock()
-	defer c.lastReply.Unlock()
+	c.lastReplyMu.Lock()
+	defer c.lastReplyMu.Unlock()
 	if !c.closing.Load() {
 		c.reply(kind, err)
 		c.closing.Store(true)

@@ -20,15 +20,15 @@ const createTimeout = 8 * time.Second
 // errHostDown is the reply to a SESSION CREATE that has waited for createTimeout.
 var errHostDown = Refusef(ResultI2PError, "the router is down; use another frontend or try again")
 
-// pendingCreates are the connections whose SESSION CREATE waits for the Host. No method of the
-// Host is called with its lock held.
+// pendingCreates are the connections whose SESSION CREATE waits for the Host. No Host method is
+// called while mu is held.
 type pendingCreates struct {
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 }
 
-// HostUp reports that Host.Destination may have become true, so that waiting sessions start. It
-// does not block, and a Host may call it with its own locks held.
+// HostUp reports that Host.Destination may now succeed, so that waiting sessions can start. It does
+// not block, and a Host may call it with its own locks held.
 func (s *Server) HostUp() {
 	s.creates.mu.Lock()
 	defer s.creates.mu.Unlock()
@@ -37,7 +37,7 @@ func (s *Server) HostUp() {
 	}
 }
 
-// add is called before Host.Destination, so that no HostUp is missed.
+// add registers c. It must be called before Host.Destination, so that no HostUp call is missed.
 func (w *pendingCreates) add(c *conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -110,7 +110,7 @@ type session struct {
 	conn *conn
 	// local is set instead of conn for a Local.
 	local func(Packet)
-	// defaults has the ports and the protocol of packets that set none.
+	// defaults holds the default ports and protocol for outgoing packets.
 	defaults Packet
 	// listenProtocol and listenPort choose the packets to deliver; 0 is all.
 	listenProtocol uint8
@@ -333,8 +333,8 @@ func (s *Server) find(id []byte) *session {
 }
 
 // CloseSessions closes every session with a reason, so that backends move to another frontend
-// immediately. A frontend calls it when its router is lost, after Host.Destination has become
-// false. It does not wait.
+// immediately. A frontend calls it when its router is lost, once Host.Destination reports false. It
+// does not wait.
 func (s *Server) CloseSessions(reason string) {
 	for _, ss := range s.live.Load().all() {
 		if ss.local == nil {

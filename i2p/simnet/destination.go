@@ -47,9 +47,9 @@ type destination struct {
 	rng    *rand.Rand
 	closed bool
 
-	options  i2p.Mapping // of the session, nil for a Remote
+	options  i2p.Mapping // the session's options; nil for a Remote
 	public   bool        // its LeaseSet is published
-	quantity int         // of inbound tunnels
+	quantity int         // number of inbound tunnels
 	explicit []*peer     // the only permitted gateways; nil for the fast tier
 	tunnels  []*tunnel
 	building int
@@ -67,11 +67,11 @@ type destination struct {
 	tags      map[uint64]*ratchet    // for receiving, by tag
 	lastUsed  map[i2p.Hash]*ratchet  // last used, by Destination
 	kept      map[i2p.Hash]*ratchet  // nil unless RemoteConfig.KeepsSession
-	streams   map[uint32]*streamPath // of the client's streams, by its stream ID
+	streams   map[uint32]*streamPath // paths of the client's streams, by the client's stream ID
 	lastNew   time.Time              // time of the last incoming new session
 }
 
-// newDestinationLocked opens a Destination on r. startLocked must follow.
+// newDestinationLocked opens a Destination on r. The caller must then call startLocked.
 func (r *Router) newDestinationLocked(c client, dest i2p.Destination, quantity int, public bool) *destination {
 	r.destinationsMade++
 	d := &destination{
@@ -256,15 +256,14 @@ type TunnelTimes struct {
 	Opening time.Duration
 	// Life is a tunnel's lifetime; 660 s if 0 (i2pd Tunnel.h, TUNNEL_EXPIRATION_TIMEOUT).
 	Life time.Duration
-	// Margin is how long before the tunnel its lease expires; 60 s if 0 (i2pd Tunnel.h,
+	// Margin is how much earlier than the tunnel its lease expires; 60 s if 0 (i2pd Tunnel.h,
 	// TUNNEL_EXPIRATION_THRESHOLD).
 	Margin time.Duration
 	// Rebuild is the age at which a successor is built; 510 s if 0 (observed with
 	// i2pd: a request about every 8.5 minutes for each tunnel).
 	Rebuild time.Duration
-	// Replace is the time to a successor of a tunnel that failed, and to more
-	// tunnels after a Reconfigure; 10 s if 0 (i2pd TunnelPool.h,
-	// TUNNEL_POOL_MANAGE_INTERVAL).
+	// Replace is the time to replace a failed tunnel, and to build additional tunnels after a
+	// Reconfigure; 10 s if 0 (i2pd TunnelPool.h, TUNNEL_POOL_MANAGE_INTERVAL).
 	Replace time.Duration
 }
 
@@ -294,7 +293,7 @@ type tunnel struct {
 	key     tunnelKey
 	gateway *peer
 	owner   *destination
-	end     time.Time // of the lease
+	end     time.Time // expiry of the lease
 	built   time.Time
 	spent   bool // its successor is built or being built
 }
@@ -309,8 +308,8 @@ func (d *destination) openPoolLocked() {
 	d.fillPoolLocked(first, rest)
 }
 
-// fillPoolLocked builds the missing tunnels of the pool: one after the delay first, and all of them
-// before within.
+// fillPoolLocked builds the pool's missing tunnels. The first is ready after about the delay first,
+// and the others by the delay within.
 func (d *destination) fillPoolLocked(first, within time.Duration) {
 	missing := d.quantity - d.building
 	for _, t := range d.tunnels {
@@ -356,8 +355,8 @@ func (d *destination) tunnelBuiltLocked() {
 	d.requestLeasesLocked()
 }
 
-// chooseGatewayLocked returns a random peer of the fast tier, if possible one without another
-// tunnel of the pool.
+// chooseGatewayLocked returns a random peer of the fast tier. It prefers a peer that is not yet the
+// gateway of one of the pool's tunnels.
 func (d *destination) chooseGatewayLocked() *peer {
 	tier := d.explicit
 	if tier == nil {

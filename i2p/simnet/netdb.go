@@ -84,8 +84,8 @@ func (d *destination) publishDelayLocked() time.Duration {
 	return 0
 }
 
-// floodfillToPublishLocked returns the closest floodfill that has not failed to confirm; nil if
-// all have, after which they are tried again.
+// floodfillToPublishLocked returns the closest floodfill that has not failed to confirm a store. If
+// all have failed, it returns nil and makes them all eligible again.
 func (d *destination) floodfillToPublishLocked() *Floodfill {
 	for _, f := range d.net.closestLocked(d.hash) {
 		if !d.publisher.excluded[f] {
@@ -173,7 +173,7 @@ func (d *destination) verifyAfterLocked(delay time.Duration) {
 	})
 }
 
-// verifiedLocked publishes again if the netDB has another LeaseSet.
+// verifiedLocked publishes again if the netDB's LeaseSet differs from the wanted one.
 func (d *destination) verifiedLocked(wanted, raw []byte) {
 	rules := &d.profile().Publish
 	same := bytes.Equal(wanted, raw)
@@ -430,8 +430,8 @@ func (f *Floodfill) storeLocked(raw []byte) (i2p.Hash, error) {
 	return hash, nil
 }
 
-// acceptLocked stores a LeaseSet that was verified. One with the "unpublished" flag removes the
-// entry instead (i2pd NetDb.cpp, AddLeaseSet2).
+// acceptLocked stores a verified LeaseSet. A LeaseSet with the "unpublished" flag removes the entry
+// instead (i2pd NetDb.cpp, AddLeaseSet2).
 func (f *Floodfill) acceptLocked(hash i2p.Hash, raw []byte, ls *i2p.LeaseSet2) error {
 	now := time.Now()
 	old, have := f.entries[hash]

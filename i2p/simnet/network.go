@@ -262,7 +262,7 @@ type event struct {
 	seq    uint64
 	router *Router // nil for events of the network itself
 	run    func()
-	index  int // in the queue, -1 when it is no longer there
+	index  int // position in the queue, or -1 once removed
 }
 
 // An eventQueue is a heap of events by time, then by order of their creation.
@@ -347,7 +347,7 @@ func (n *Network) run() {
 	}
 }
 
-// runDue runs all events that are due and returns the time to the next.
+// runDue runs all events that are due, and returns the time until the next event.
 func (n *Network) runDue() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()

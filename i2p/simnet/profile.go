@@ -26,14 +26,15 @@ type Profile struct {
 
 // I2CPRules are a router's rules for its I2CP clients.
 type I2CPRules struct {
-	// AnswerWithin is how long a client may take for a LeaseSet.
+	// AnswerWithin is how long a client may take to answer a LeaseSet request.
 	AnswerWithin time.Duration
 	// Unanswered is how many consecutive requests may stay unanswered; one more closes the session.
 	Unanswered int
 	// InvalidEnds closes a session that installs an invalid LeaseSet. Otherwise the LeaseSet is
 	// silently dropped, and the timer for the answer keeps running.
 	InvalidEnds bool
-	// DateWithin is how much a session configuration's date may differ; 0 is any.
+	// DateWithin is how much a session configuration's date may differ from the router's clock; 0
+	// means no limit.
 	DateWithin time.Duration
 	// DontPublishInverted publishes with "i2cp.dontPublishLeaseSet=true", and does not with
 	// "false".
@@ -41,7 +42,7 @@ type I2CPRules struct {
 	// LooksUpOptions returns the options of a LeaseSet to clients that ask for them (proposal 167).
 	// Otherwise such lookups fail, or close the connection if LookupEnds is set.
 	LooksUpOptions, LookupEnds bool
-	// Limits is the answer to GetBandwidthLimits; zero is no answer.
+	// Limits is the answer to GetBandwidthLimits. If it is zero, the router does not answer.
 	Limits i2cp.BandwidthLimits
 	// SharedStore lets all clients of the router find each other's LeaseSets, published or not, and
 	// those that other clients have looked up.
@@ -145,8 +146,8 @@ type LeaseRules struct {
 // KeptRules describe when a client that keeps its session (RemoteConfig.KeepsSession) abandons a
 // lease. The rules for abandoning the session are the same for all implementations.
 type KeptRules struct {
-	// Silence is the time without a received message after which a lease is drawn for each
-	// message; 0 is never.
+	// Silence is the time without a received message after which a random lease is chosen for each
+	// message; 0 means never.
 	Silence time.Duration
 	// AckInterval replaces RatchetRules.AckInterval if it is not 0.
 	AckInterval time.Duration
@@ -159,8 +160,8 @@ type StreamRules struct {
 	// it has left the LeaseSet or is about to expire. Otherwise stream packets are sent like any
 	// message.
 	OwnPath bool
-	// Reselect are the times without an ack after which a retransmission goes to another lease,
-	// ReselectSYN those for a SYN.
+	// Reselect lists the times without an ack after which a retransmission goes to another lease.
+	// ReselectSYN is the same list for a SYN.
 	Reselect, ReselectSYN []time.Duration
 	// Handover is how long a lease that is about to expire is still used while there are others,
 	// except for one packet; 0 means not at all.
@@ -170,8 +171,8 @@ type StreamRules struct {
 	Unconfirmed time.Duration
 	// DuplicatesReselect chooses another lease when a packet is received twice.
 	DuplicatesReselect bool
-	// SharesAlways lets new streams use every lease that brought an ack. Otherwise they use only
-	// the SYN's.
+	// SharesAlways lets new streams use every lease through which an ack arrived. Otherwise they
+	// use only the lease that the SYN was sent to.
 	SharesAlways bool
 	// NeedsLeaseSet closes a stream if the peer's LeaseSet is not found.
 	NeedsLeaseSet bool
@@ -193,7 +194,7 @@ type PingRules struct {
 	LooksUp bool
 	// KeepsPorts answers from and to the ports of the ping. Otherwise both are 0.
 	KeepsPorts bool
-	// MaxPayload is how much of the payload is returned; 0 is all.
+	// MaxPayload is how many bytes of the payload are echoed; 0 means all.
 	MaxPayload int
 }
 
