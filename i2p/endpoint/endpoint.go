@@ -101,22 +101,22 @@ type Endpoint struct {
 
 	ready        chan struct{} // closed when the first LeaseSet is set
 	readyOnce    sync.Once
-	listed       atomic.Pointer[[]i2p.Lease] // in our LeaseSet
+	listed       atomic.Pointer[[]i2p.Lease] // the leases in our LeaseSet
 	announceNext atomic.Bool                 // announce the next LeaseSet immediately
 
 	// links are the routers. The slice is replaced, never modified.
 	links atomic.Pointer[[]*Link]
 
-	expires    atomic.Int64 // of our LeaseSet, in Unix seconds
+	expires    atomic.Int64 // expiry of our LeaseSet, in Unix seconds
 	lookups    lookups
 	notices    noticeQueue
-	noticeCost atomic.Int64 // bytes of a router's bandwidth
+	noticeCost atomic.Int64 // bandwidth cost of one notice, in bytes; see notice
 	drops      drops
 
 	selectPaths       bool
 	trials, trialsWon atomic.Uint64
-	handshakes        atomic.Int32 // goroutines of Dispatch
-	refusedAt         atomic.Int64 // Unix seconds
+	handshakes        atomic.Int32 // number of goroutines that Dispatch has running
+	refusedAt         atomic.Int64 // when a session limit last caused a drop, in Unix seconds
 
 	mu    sync.RWMutex // acquired before Peer.mu
 	peers map[i2p.Hash]*Peer
@@ -334,7 +334,7 @@ func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 // remote. Replying then requires the Destination's LeaseSet from the netDB.
 func (e *Endpoint) Identify(p *Peer, remote i2p.Hash) {
 	if p == nil || p.name() != (i2p.Hash{}) {
-		return // already known, by a LeaseSet's key
+		return // a LeaseSet with the session's key has already identified the peer
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -373,7 +373,8 @@ func (e *Endpoint) send(remote i2p.Hash, framed []byte) error {
 	return p.send(framed)
 }
 
-// others returns all routers but one in random order, with leaving and suspected ones last.
+// others returns all routers other than except, in random order, with leaving and suspected routers
+// last.
 func (e *Endpoint) others(except *Link) []*Link {
 	links := slices.DeleteFunc(slices.Clone(*e.links.Load()), func(l *Link) bool { return l == except })
 	rand.Shuffle(len(links), func(i, j int) { links[i], links[j] = links[j], links[i] })

@@ -27,7 +27,8 @@ const (
 	// bandwidth limit.
 	assumedCapacity  = 256 << 10
 	capacityInterval = 250 * time.Millisecond
-	// turnSlack is how early or late a turn may be used, so that fast routers get batches.
+	// A turn is a time slot in which one peer may send a packet through a router. turnSlack is how
+	// early or late a turn may be used, so that fast routers get batches.
 	turnSlack = 10 * time.Millisecond
 	// Bursts need not wait for their turn while the router's backlog is below maxBurstBacklog.
 	// Beyond maxBacklog, which only datagrams can reach, messages are rejected because they would
@@ -54,7 +55,7 @@ type load struct {
 	send, receive float64 // capacity in bytes per second, 0 if unknown
 	polledAt      time.Time
 	out, in       capacity.Meter
-	expected      capacity.Meter // from peers that have just moved to this router
+	expected      capacity.Meter // expected traffic of peers that have just moved to this router
 	busyUntil     time.Time      // when the router will have sent what it was given
 	nextTurn      time.Time      // like busyUntil, but including reserved turns
 	transfers     map[*Peer]time.Time
@@ -88,7 +89,8 @@ func (l *load) capacityLocked() float64 {
 	return l.send
 }
 
-// sent records a sent message. A turn has already covered prepaid bytes of its cost.
+// sent records a sent message. prepaid is the part of its cost, in bytes, that was already charged
+// when its turn was reserved.
 func (l *load) sent(now time.Time, size, prepaid int) {
 	l.lock(now)
 	defer l.mu.Unlock()
@@ -135,8 +137,8 @@ func (l *load) offer(now time.Time) offer {
 	return offer{len(l.transfers), all, all / max(n, 1), max(all-l.out.Rate(now)-l.expected.Rate(now), all/(n+1))}
 }
 
-// moveTo accounts a transfer to another router immediately, so that the other transfers do not all
-// move there too.
+// moveTo attributes p's transfer to another router immediately, so that the other transfers do not
+// all move there too.
 func (l *load) moveTo(to *load, p *Peer, rate float64, now time.Time) {
 	l.mu.Lock()
 	delete(l.transfers, p)

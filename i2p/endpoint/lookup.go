@@ -15,8 +15,8 @@ import (
 const (
 	// lookupRouters is the number of routers that look up a peer concurrently.
 	lookupRouters = 2
-	// After one router reports "not found", the other is given the same time again, and at least
-	// minSecondAnswerTimeout, because it may still be waiting for tunnels.
+	// After one router reports "not found", the other router gets as much time again as has
+	// elapsed, and at least minSecondAnswerTimeout, because it may still be waiting for tunnels.
 	minSecondAnswerTimeout = 5 * time.Second
 	lookupTimeout          = time.Minute
 	// Background lookups are repeated at intervals that double between these bounds, for at most

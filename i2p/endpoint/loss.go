@@ -33,13 +33,14 @@ type notice struct {
 	lost    time.Time
 	moved   bool // data in flight may be lost
 	repeats int
-	// detour, if set, is sent instead of the Destination's LeaseSet while suspect is suspected.
+	// detour, if set, is a LeaseSet without the tunnels of the router suspect. It is sent instead
+	// of the Destination's LeaseSet while that router is suspected.
 	detour  []ratchet.Clove
 	suspect *Link
 
 	priority   priority
 	id, copies int
-	sentAt     time.Time // of the last copy
+	sentAt     time.Time // when the last copy was sent
 }
 
 // Close removes a router that is lost or leaving, and sends the current LeaseSet to peers. The

@@ -12,7 +12,7 @@ const (
 	affectedActive priority = iota
 	affectedIdle
 	affectedAgain
-	otherActive // this and later priorities leave half of the bandwidth to data
+	otherActive // this and lower priorities leave half of the bandwidth for data
 	otherIdle
 	otherAgain
 	priorities

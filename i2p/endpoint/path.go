@@ -38,7 +38,7 @@ func (c course) same(d course) bool {
 type path struct {
 	course
 
-	waitingSince time.Time // first unanswered data, zero if there is none
+	waitingSince time.Time // when the first unanswered data was sent, or zero
 	changedAt    time.Time
 	failed       bool // see Endpoint.Reroute
 
@@ -141,7 +141,8 @@ func (p *Peer) leasesEnd() (end time.Time) {
 	return end
 }
 
-// passLocked gives an encrypted message to the path's router, or to another if that has no tunnel.
+// passLocked passes an encrypted message to the path's router, or to another router if the path's
+// router has no tunnel.
 func (p *Peer) passLocked(garlic []byte, now time.Time) error {
 	err := p.path.pass(p.path.link, garlic, now)
 	if err == nil {

@@ -41,7 +41,7 @@ type Peer struct {
 	notices            int // identifies the notice that is being repeated
 
 	handshakeAt time.Time // when our unanswered handshake began
-	held        holdQueue // until the handshake completes
+	held        holdQueue // messages that wait for the handshake to complete
 	retrying    bool      // flushLocked has a timer
 	answering   bool      // answerSoon has a timer
 }
@@ -189,7 +189,7 @@ func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute boo
 	if err := p.chooseLocked(&p.path, now, reroute && !p.fallBackLocked(now)); err != nil {
 		return err
 	}
-	if p.path.link.load.backlog(now) > maxBacklog { // before a message number is spent
+	if p.path.link.load.backlog(now) > maxBacklog { // check before sealing, which consumes a message number
 		other := p.endpoint.pickRouter(p.path.link, now)
 		if other == nil || rank(other) > rank(p.path.link) || other.load.backlog(now) > maxBacklog {
 			return routerError{ErrBusy}

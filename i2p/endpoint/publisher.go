@@ -135,16 +135,16 @@ func (p *Publisher) Status() PublisherStatus {
 // for a Destination that is unpublished or retired.
 func (p *Publisher) Check() error { return cmp.Or(p.config.Endpoint.CheckStore(), p.plan.Check()) }
 
-// Retire hands publishing over to another process, which intends to date its next LeaseSet
-// published. It returns that date, or a later one that the LeaseSet must have instead. Call it
-// again before each such LeaseSet, so that ours stay newer: a peer with an open stream then keeps
-// using our tunnels after a lookup.
+// Retire hands publishing over to another process. published is the date that the other process
+// intends to give its next LeaseSet. Retire returns that date, or a later date that the LeaseSet
+// must have instead. Call it again before each such LeaseSet, so that our LeaseSets stay newer: a
+// peer with an open stream then keeps using our tunnels after a lookup.
 func (p *Publisher) Retire(published time.Time) time.Time {
 	defer p.plan.Retire()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	published = later(published, p.version.Add(time.Second)).Truncate(time.Second)
-	p.minDate = published.Add(2 * time.Second) // its fallback may be one second newer
+	p.minDate = published.Add(2 * time.Second) // the other process's fallback LeaseSet may be one second newer
 	return published
 }
 

@@ -31,11 +31,11 @@ const (
 // selects the first candidate whose long probe returns within the round-trip time of the saturated
 // path.
 type search struct {
-	probes    []probe       // unanswered
-	limit     time.Duration // for the round trip of a long probe
+	probes    []probe       // probes that have not been acknowledged
+	limit     time.Duration // maximum round-trip time of a long probe
 	found     *course
 	ends      time.Time // when the search or its result expires
-	paidUntil time.Time // each search adds searchInterval
+	paidUntil time.Time // rate-limit state; each search advances it by searchInterval
 }
 
 type probe struct {

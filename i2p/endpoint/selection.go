@@ -49,7 +49,7 @@ func (m *measurement) add(r Round) {
 //	   ^------------------------- slower, or silent ---'
 type selection struct {
 	current  measurement
-	fallback *measurement // during a trial
+	fallback *measurement // the path to return to; nil unless a trial is in progress
 	search   search
 	reported time.Time
 }
@@ -111,7 +111,7 @@ func (p *Peer) selectLocked(now time.Time) bool {
 		if minGain*s.current.rate < s.fallback.rate {
 			return p.tryFoundLocked(now) || p.fallBackLocked(now)
 		}
-		s.fallback = nil // returning would cost more than it gains
+		s.fallback = nil // switching back would cost more than it gains
 	}
 	if !s.current.known || !slow || !p.tryFoundLocked(now) {
 		return false
@@ -131,7 +131,8 @@ func (p *Peer) tryFoundLocked(now time.Time) bool {
 	return ok
 }
 
-// fallBackLocked ends a trial by returning to the path before it, and reports whether there was one.
+// fallBackLocked ends a trial by returning to the previous path. It reports whether a trial was in
+// progress.
 func (p *Peer) fallBackLocked(now time.Time) bool {
 	s := p.selection
 	if s == nil || s.fallback == nil {

@@ -22,7 +22,8 @@ func (e *Endpoint) allPeers() []*Peer {
 
 func (e *Endpoint) active(p *Peer) bool { return (*e.user.Load()).Active(p.name()) }
 
-// addLocked adds a peer. Peers are removed with their sessions, so MaxSessions bounds both.
+// addLocked adds a peer. Peers are removed with their sessions, so MaxSessions limits the number of
+// peers too.
 func (e *Endpoint) addLocked(p *Peer) {
 	if sessions := e.sessions.Load(); sessions != nil && len(e.bySession) > sessions.Len()*5/4+8 {
 		e.pruneLocked()
@@ -45,7 +46,8 @@ func (e *Endpoint) pruneLocked() {
 	}
 }
 
-// upkeep runs for as long as there are peers.
+// upkeep triggers keep-alives and prunes forgotten peers. It reschedules itself as long as there
+// are peers.
 func (e *Endpoint) upkeep() {
 	now := time.Now()
 	for _, p := range e.allPeers() {

@@ -7,7 +7,8 @@ import (
 )
 
 // A ratchet is one side of an end-to-end session, which real routers encrypt with
-// ECIES-X25519-AEAD-Ratchet. Here its number, which only the two sides know, replaces the tags.
+// ECIES-X25519-AEAD-Ratchet. In the simulation a session number, which only the two sides know,
+// replaces the session tags.
 //
 //	sends first:   new -> newSent -> established
 //	receives first: received -> replied -> established
@@ -27,13 +28,13 @@ type ratchet struct {
 
 	// These fields track the bundling of the owner's LeaseSet.
 	leaseSetState leaseSetState
-	leaseSetMsg   uint32 // the first message with it, whose acknowledgement confirms it
+	leaseSetMsg   uint32 // number of the first message that bundled it; that message's acknowledgement confirms it
 	leaseSetSent  time.Time
 
 	// messages counts sent messages, for acknowledgements.
 	messages    uint32
 	acksDue     []uint32 // to be sent with the next message
-	ackWanted   uint32   // requested but not received; 0 means none
+	ackWanted   uint32   // number of the message whose acknowledgement is outstanding, or 0
 	ackAsked    time.Time
 	ackAttempts int
 }
@@ -68,13 +69,13 @@ type path struct {
 
 // A message is the content of a tunnel message: a garlic message in a real network.
 type message struct {
-	by        *Router // of the sender, for the statistics
+	by        *Router // the sender's router, for the statistics
 	kind      messageKind
 	session   uint64
 	duplicate bool
 	// to and from are static keys, in the first message of a session.
 	to, from staticKey
-	hybrid   bool // encrypted by one of types 5 to 7
+	hybrid   bool // encrypted with one of the post-quantum types 5 to 7
 	leaseSet []byte
 	number   uint32
 	wantsAck bool
@@ -262,8 +263,8 @@ type peerLeaseSet struct {
 	leases    []*peerLease
 }
 
-// A peerLease outlives its LeaseSet while a path uses it; its end is then zero (i2pd
-// LeaseSet.cpp, UpdateLeasesEnd).
+// A peerLease is a lease of a peer's LeaseSet. It outlives the LeaseSet while a path uses it, and
+// its end is then zero (i2pd LeaseSet.cpp, UpdateLeasesEnd).
 type peerLease struct {
 	key tunnelKey
 	end time.Time
@@ -415,9 +416,9 @@ func (d *destination) ratchetsLocked() map[*ratchet]bool {
 	return all
 }
 
-// SessionAge returns the age of the youngest session that the Remote's streams with a
-// Destination use, or will use for their next packet. It returns false if there is none, or
-// none that was answered.
+// SessionAge returns the age of the youngest session that the Remote's streams with a Destination
+// use, or will use for their next packet. It returns false if there is no such session, or if none
+// has been answered.
 func (r *Remote) SessionAge(to i2p.Hash) (age time.Duration, ok bool) {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()

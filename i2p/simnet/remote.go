@@ -350,9 +350,10 @@ func (r *Remote) receiveStream(m i2cp.Payload) {
 
 var _ streaming.Link = streamLink{}
 
-// A packet of the streaming protocol ("Streaming Library Specification", Packet Format): send
-// stream ID 4, receive stream ID 4, sequence number 4, ack through 4, NACK count 1, NACKs 4
-// each, resend delay 1, flags 2, option size 2, options, payload.
+// These constants describe a packet of the streaming protocol ("Streaming Library Specification",
+// Packet Format). Its fields, with their sizes in bytes, are: send stream ID (4), receive stream ID
+// (4), sequence number (4), ack through (4), NACK count (1), NACKs (4 each), resend delay (1),
+// flags (2), option size (2), options and payload.
 const (
 	pongHeader  = 22
 	nacksAt     = 17
@@ -376,8 +377,8 @@ type ping struct {
 	verified bool // it has a valid signature
 }
 
-// parsePing returns false if b is not a ping with a sender. With verify it checks the
-// signature.
+// parsePing parses a ping, and returns false if b is not a ping with a sender. If verify is set, it
+// also checks the signature.
 func parsePing(b []byte, verify bool) (p ping, ok bool) {
 	if verify {
 		b = bytes.Clone(b) // verifySignature writes to it
@@ -407,8 +408,9 @@ func parsePing(b []byte, verify bool) (p ping, ok bool) {
 	return p, true
 }
 
-// verifySignature checks the signature of a packet. options is the part of it after the sender.
-// It clears the signature, since the packet is signed with zeros there.
+// verifySignature checks the signature of a packet. options holds the packet's options after the
+// sender's Destination. The function clears the signature in place, since the packet is signed with
+// zeros there.
 func verifySignature(packet []byte, flags uint16, options []byte, from i2p.Destination) bool {
 	key := from.SigningKey()
 	if flags&flagMaxSize != 0 {

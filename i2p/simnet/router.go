@@ -386,8 +386,9 @@ func (t *Tap) intercept(kind i2cp.MessageType, body []byte) bool {
 	return true
 }
 
-// sentPayload returns the payload in a SendMessage without parsing the receiver's Destination:
-// session 2, Destination of 387 bytes and its certificate's size, size 4, payload.
+// sentPayload returns the payload of a SendMessage without parsing the receiver's Destination. The
+// body consists of the session ID (2 bytes), the Destination (387 bytes plus its certificate), the
+// payload size (4 bytes) and the payload.
 func sentPayload(body []byte) ([]byte, bool) {
 	const certSizeAt = 2 + 384 + 1
 	if len(body) < certSizeAt+2 {

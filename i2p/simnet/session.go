@@ -130,7 +130,7 @@ func (s *session) inject(id uint32, payload []byte) error {
 	})
 }
 
-// status implements client. Nonce 0 asks for none (i2pd I2CP.cpp,
+// status implements client. No status is sent for nonce 0 (i2pd I2CP.cpp,
 // SendMessageStatusMessage).
 func (s *session) status(nonce uint32, status i2cp.Status) {
 	if nonce == 0 {

@@ -26,14 +26,14 @@ type streamPath struct {
 	ended   bool          // the stream failed because there was no LeaseSet
 	used    time.Time
 
-	// Sent packets: the highest number, the highest acked one (-1 is none), when the wait for
-	// the next ack began, and how many leases were given up since.
+	// These fields track sent packets: the highest sequence number, the highest acked number (-1 if
+	// none), when the wait for the next ack began, and how many leases were abandoned since then.
 	highest, acked int64
 	waiting        time.Time
 	reselected     int
 
-	// Received packets: the last in order, the last duplicate (-1 is none), and those after a
-	// gap.
+	// These fields track received packets: the last in-order sequence number, the last duplicate
+	// (-1 if none), and the numbers received after a gap.
 	received, repeated int64
 	ahead              map[int64]bool
 }
@@ -297,10 +297,10 @@ func (s *streamPath) onDataLocked(seq int64) {
 	}
 }
 
-// StuckStreams counts the Remote's streams with a Destination whose session the router would not
-// use for another stream. That happens when streams start together before there is a session, each
-// with its own, and more than one is answered. Such a session is never replaced, so the stream
-// fails with the router that knows it.
+// StuckStreams counts the Remote's streams with a Destination that use a session which the router
+// would not use for a new stream. That happens when several streams start before there is a
+// session, each starts its own session, and more than one is answered. Such a session is never
+// replaced, so the stream fails when the router that knows the session fails.
 func (r *Remote) StuckStreams(to i2p.Hash) int {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
