@@ -22,13 +22,13 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// errNotReady makes the command fail after it has shown why.
+// errNotReady makes the command fail after it has printed the reasons why the node is not ready.
 var errNotReady = errors.New("node is not ready")
 
-// statusFlags select the node to ask.
+// statusFlags holds the flags of the status command.
 type statusFlags struct {
 	client admin.Client
-	access accessFlags // its dir may belong to any node, not only a cluster's
+	access accessFlags // --dir may name any node's directory, even outside a cluster
 	site   string
 	check  bool
 	watch  watchFlags
@@ -162,7 +162,7 @@ func sitesOf(report admin.Report) []upd.SiteStatus {
 	return status.Sites
 }
 
-// reportOfSite narrows the report of "onelease up" to one site.
+// reportOfSite filters a report from "onelease up" so that it covers only the named site.
 func reportOfSite(report admin.Report, name string) (_ admin.Report, err error) {
 	sites, names := sitesOf(report), []string{}
 	switch {
@@ -205,7 +205,7 @@ func (v nodeView) text(w io.Writer) {
 	}
 }
 
-// writeDetails writes the details of the role.
+// writeDetails writes the role-specific part of the status.
 func (v nodeView) writeDetails(w io.Writer) error {
 	raw, _ := v.Status.(json.RawMessage)
 	switch v.Role {
@@ -308,7 +308,8 @@ func (f *watchFlags) add(cmd *cobra.Command) {
 	flags.DurationVar(&f.interval, "every", 2*time.Second, "interval of --watch")
 }
 
-// run calls show once, or repeatedly with --watch, even while the node does not answer.
+// run calls show once or, with --watch, repeatedly. It keeps repeating while the node does not
+// respond.
 func (f *watchFlags) run(cmd *cobra.Command, json jsonFlag, show func() error) error {
 	switch {
 	case f.interval <= 0:

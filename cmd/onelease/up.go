@@ -228,7 +228,7 @@ type upSiteView struct {
 	Name        string `json:"name,omitempty"`
 	Destination string `json:"destination"` // b32
 	URL         string `json:"url"`
-	// MadeKeys is the file of newly generated keys.
+	// MadeKeys is the path of the key file, if the keys were generated at this start.
 	MadeKeys string   `json:"made_keys,omitempty"`
 	Services []string `json:"services"`
 }

@@ -46,7 +46,7 @@ func addVersionFlag(root *cobra.Command) {
 
 // A versionView identifies the program.
 type versionView struct {
-	Version string `json:"version"` // "devel" if it has none
+	Version string `json:"version"` // "devel" if the build has no version
 	Commit  string `json:"commit"`  // "" if unknown; ends in "-dirty" if the working tree was modified
 	Go      string `json:"go"`
 	System  string `json:"system"` // GOOS/GOARCH

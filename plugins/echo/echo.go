@@ -78,7 +78,8 @@ func (s Service) Serve(ctx context.Context, node backend.Node) error {
 }
 
 // unlessTransient wraps service so that it is skipped if the key cannot sign Datagrams. A backend
-// in a cluster signs with a transient key, for which a Datagram has no room.
+// in a cluster signs with a transient key, and the Datagram format has no field for the offline
+// signature that such a key needs.
 func unlessTransient(service backend.Service, log *slog.Logger) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		err := service.Serve(ctx, node)

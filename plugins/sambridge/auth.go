@@ -27,8 +27,8 @@ func (c *conn) authorize(name, password string) error {
 	return c.authorizeUncached(name, password)
 }
 
-// authorizeUncached checks a password that is not cached. Only a few checks run concurrently, and a
-// source of wrong passwords is delayed.
+// authorizeUncached checks a password that is not cached. Only a few checks run concurrently, and
+// logins are delayed if their source address has sent wrong passwords.
 func (c *conn) authorizeUncached(name, password string) error {
 	wait, ok := c.b.logins.begin(c.network, time.Now())
 	if !ok {
@@ -52,29 +52,30 @@ func (c *conn) authorizeUncached(name, password string) error {
 	return nil
 }
 
-// checkPassword waits for a free slot, and then checks a password. Another connection may have
-// verified and cached it meanwhile.
+// checkPassword waits for a free slot, and then checks a password. It checks the cache again first,
+// because another connection may have verified the same password during the wait.
 func (c *conn) checkPassword(name, password string) (admin bool, err error) {
 	select {
-	case c.b.checking <- struct{}{}:
+	case c.b.checkSlots <- struct{}{}:
 	case <-c.b.ctx.Done():
 		return false, ErrPassword
 	}
-	defer func() { <-c.b.checking }()
+	defer func() { <-c.b.checkSlots }()
 	if valid, admin, _ := c.b.cfg.Users.checkCached(name, password); valid {
 		return admin, nil
 	}
 	return c.b.cfg.Users.check(name, password)
 }
 
-// warnAfter is the number of wrong passwords from a source after which a warning is logged.
+// warnAfter is the number of wrong passwords from one source address that triggers a warning in the
+// log.
 const warnAfter = 10
 
 // maxChecks limits concurrent password checks: each uses a CPU for a tenth of a second.
 const maxChecks = 2
 
-// onAuth serves AUTH to administrators, and to all clients on the loopback while no password is
-// required there.
+// onAuth handles the AUTH commands. Administrators may use them, and so may all loopback clients as
+// long as no password is required on the loopback.
 func (c *conn) onAuth() error {
 	if !c.admin && (!c.local || c.b.auth.Load()) {
 		return c.reply(sam.KindAuthStatus, sam.Refusef(sam.ResultI2PError, "AUTH is for administrators: log in as one"))
@@ -110,8 +111,8 @@ func (c *conn) addUser(name, password string) error {
 	if name == "" || password == "" {
 		return sam.Refusef(sam.ResultI2PError, "USER and PASSWORD required")
 	}
-	c.b.checking <- struct{}{}
-	defer func() { <-c.b.checking }()
+	c.b.checkSlots <- struct{}{}
+	defer func() { <-c.b.checkSlots }()
 	return c.b.cfg.Users.Add(name, password)
 }
 
@@ -122,8 +123,8 @@ func (c *conn) removeUser(name string) error {
 	return c.b.cfg.Users.Remove(name)
 }
 
-// listUsers replies with USERS: the names, separated by spaces. Names with a space are escaped
-// as in a URL. The specification has no such command.
+// listUsers replies with a USERS option that lists the user names, separated by spaces. The names
+// are URL-escaped, since they may contain spaces. This command is not in the SAM specification.
 func (c *conn) listUsers() error {
 	names := c.b.cfg.Users.Names()
 	for i := range names {
@@ -135,8 +136,9 @@ func (c *conn) listUsers() error {
 	})
 }
 
-// A loginLimiter throttles wrong passwords by source. After the third in a row, the source's next
-// login waits for 200 ms, and the delay doubles with each further one, up to 10 s.
+// A loginLimiter throttles logins by source address. After three consecutive wrong passwords, the
+// source's next login is delayed by 200 ms. The delay doubles with each further wrong password, up
+// to 10 s.
 type loginLimiter struct {
 	mu       sync.Mutex
 	bySource map[string]loginRecord
@@ -166,8 +168,8 @@ func (f *loginRecord) delay() time.Duration {
 	return min(failureDelay<<min(f.count-freeFailures, maxDoublings), maxDelay)
 }
 
-// begin returns how long a login has to wait, or false if the source has too many logins. If it
-// returns true, the caller must call finish.
+// begin returns how long a login has to wait. It reports false if the source has too many pending
+// logins. If it reports true, the caller must call finish.
 func (f *loginLimiter) begin(source string, now time.Time) (wait time.Duration, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,17 +12,17 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
-// A backlog passes the incoming streams of a session to its STREAM ACCEPTs, or to its STREAM
-// FORWARD. Before the first of these commands the port is closed, and streams are refused.
-// Afterwards, streams wait for a while if no ACCEPT is pending, so that a client that accepts in a
-// loop misses none.
+// A backlog passes a session's incoming streams to its STREAM ACCEPT commands, or to its STREAM
+// FORWARD. Until the client sends one of these commands, the port is closed and streams are
+// refused. Afterwards, streams are queued for a limited time if no ACCEPT is pending, so that a
+// client that accepts in a loop misses no stream.
 type backlog struct {
 	s *session
 
 	mu      sync.Mutex
 	closed  bool
 	ln      net.Listener     // nil while the port is closed
-	accepts []*pendingAccept // the first one gets the next stream
+	accepts []*pendingAccept // in arrival order; the first gets the next stream
 	forward *forward
 	streams []*pendingStream
 }
@@ -36,8 +36,9 @@ type pendingStream struct {
 	timer *time.Timer
 }
 
-// addAccept adds an ACCEPT, which gets the next stream. Several may wait, even from clients before
-// SAM 3.2: the routers' bridges allow it, and programs rely on it.
+// addAccept registers an ACCEPT that waits for a stream. Several ACCEPTs may be pending, even for
+// clients older than SAM 3.2, because the bridges of stock routers allow that and programs rely on
+// it.
 func (d *backlog) addAccept() (*pendingAccept, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -267,11 +268,11 @@ func (c *conn) newForward() (*forward, error) {
 		return nil, err
 	}
 	f.addr = net.JoinHostPort(host, strconv.Itoa(port))
-	f.readSSL(c, host)
+	f.configureTLS(c, host)
 	return f, nil
 }
 
-func (f *forward) readSSL(c *conn, host string) {
+func (f *forward) configureTLS(c *conn, host string) {
 	if !c.Command.Flag("SSL", false) {
 		return
 	}
@@ -284,8 +285,8 @@ func (f *forward) readSSL(c *conn, host string) {
 	}
 }
 
-// forwardHost checks HOST: it must be the client's own machine, unless Config.ForwardAnywhere is
-// set.
+// forwardHost validates the HOST option and returns the host to forward to. It must be the client's
+// own machine, unless Config.ForwardAnywhere is set.
 func (c *conn) forwardHost(host string) (string, error) {
 	own := c.source
 	if own == "" {

@@ -38,14 +38,15 @@ type Config struct {
 	AllowPlain bool
 	// Users holds the users and their passwords. If nil, an empty list in memory is used.
 	Users *Users
-	// Auth requires a password on the loopback too, as AUTH ENABLE does. From other machines
-	// one is always required.
+	// Auth requires a password on the loopback too, as AUTH ENABLE does. Clients on other machines
+	// always need a password.
 	Auth bool
 	// ForwardAnywhere lets sessions without a user forward streams to any host. By default only the
 	// client's own machine is allowed: a web page that can reach the bridge must not reach other
 	// machines behind its firewall.
 	ForwardAnywhere bool
-	// ForwardTLS configures STREAM FORWARD with SSL=true; nil trusts the system's authorities.
+	// ForwardTLS configures STREAM FORWARD with SSL=true. If nil, the system's root certificates
+	// are trusted.
 	ForwardTLS *tls.Config
 	// Limits restrict the resources of clients.
 	Limits Limits
@@ -57,9 +58,9 @@ type Config struct {
 type Limits struct {
 	// Conns limits the control connections and streams. The default is 16,384.
 	Conns int
-	// Young limits the connections that have not sent HELLO and a command yet. Beyond the limit,
-	// the oldest connection from the address that has the most is closed, so that one client cannot
-	// lock others out. The default is 1,024.
+	// Young limits the connections that have not yet sent both HELLO and a command. Beyond the
+	// limit, the bridge finds the address with the most such connections and closes its oldest, so
+	// that one client cannot lock others out. The default is 1,024.
 	Young int
 	// Streams limits the streams of a session. The default is 4,096.
 	Streams int
@@ -69,11 +70,12 @@ type Limits struct {
 	// BacklogTime are reset. The defaults are 64 and 1 min.
 	Backlog     int
 	BacklogTime time.Duration
-	// HelloTime is how long a client may take to send HELLO, and again to send the next command.
+	// HelloTime is the timeout for a client's HELLO, and also for its first command after HELLO.
 	// The default is 1 min.
 	HelloTime time.Duration
-	// PingTime is how long a connection may be silent before it gets a PING, and again before it is
-	// closed. Clients before SAM 3.2 do not support PING. The default is 3 min, as in Java I2P.
+	// PingTime is how long a connection may be idle before the bridge sends a PING, and how long
+	// the bridge then waits before closing it. Clients older than SAM 3.2 do not support PING. The
+	// default is 3 min, as in Java I2P.
 	PingTime time.Duration
 	// OpenTime is how long SESSION CREATE may wait for a router. The default is 3 min.
 	OpenTime time.Duration
@@ -86,11 +88,12 @@ type Limits struct {
 	// min.
 	HalfOpenTime time.Duration
 	// KeepTime is how long a published Destination stays on the routers after its session has
-	// closed, for the next session with the same keys. The default is 2 min; a negative value
-	// disables this.
+	// closed, so that a new session with the same keys can take it over. The default is 2 min; a
+	// negative value disables this.
 	KeepTime time.Duration
-	// QueueBytes limits the bytes queued for a session's connection, in addition to as many that
-	// are being written. Further datagrams are dropped and counted. The default is 1 MiB.
+	// QueueBytes limits the bytes queued for a session's connection. Up to the same number of bytes
+	// may be in the write that is in progress. Further datagrams are dropped and counted. The
+	// default is 1 MiB.
 	QueueBytes int
 }
 
@@ -151,16 +154,16 @@ func onLoopback(addr net.Addr) bool {
 
 // A Bridge serves SAM clients. It is safe for concurrent use.
 type Bridge struct {
-	cfg      Config
-	log      *slog.Logger
-	sessions *registry
-	conns    connLimiter
-	udp      udpSockets
-	peers    peerCache
-	names    sam.NameCache
-	stats    counters
-	logins   loginLimiter
-	checking chan struct{} // semaphore for concurrent password checks
+	cfg        Config
+	log        *slog.Logger
+	sessions   *registry
+	conns      connLimiter
+	udp        udpSockets
+	peers      peerCache
+	names      sam.NameCache
+	stats      counters
+	logins     loginLimiter
+	checkSlots chan struct{} // semaphore for concurrent password checks
 	// auth requires a password on the loopback too.
 	auth atomic.Bool
 	// dialServer connects to the servers named in STREAM FORWARD.
@@ -182,7 +185,7 @@ func New(cfg Config) (*Bridge, error) {
 	b.udp.b = b
 	b.conns = newConnLimiter(cfg.Limits.Conns, cfg.Limits.Young)
 	b.dialServer = new(net.Dialer).DialContext
-	b.checking = make(chan struct{}, maxChecks)
+	b.checkSlots = make(chan struct{}, maxChecks)
 	b.auth.Store(cfg.Auth)
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b, nil
@@ -236,7 +239,8 @@ func (b *Bridge) accept(ln net.Listener) error {
 	}
 }
 
-// maxTries is the number of consecutive times that Accept may fail, which takes 25 s in total.
+// maxTries is the number of consecutive Accept failures after which the bridge gives up. The
+// retries take 25 s in total.
 const maxTries = 50
 
 // serve serves one connection until it closes.
@@ -258,10 +262,10 @@ func (b *Bridge) serve(nc net.Conn, local bool) {
 // pastDeadline is a read deadline that interrupts a blocked read.
 var pastDeadline = time.Unix(1, 0)
 
-// A connLimiter counts all connections, and limits new ones, which have not sent HELLO and a
-// command yet. When there are too many, it closes the oldest connection from the address that has
-// the most, preferring one that has not sent HELLO. A new client is therefore always served,
-// however many idle connections there are.
+// A connLimiter limits the total number of connections, and the number of new connections, which
+// have not yet sent both HELLO and a command. When there are too many new connections, it finds the
+// address with the most and closes its oldest, preferring a connection that has not sent HELLO. A
+// new client is therefore always served, however many idle connections there are.
 type connLimiter struct {
 	max, maxNew int
 
@@ -342,8 +346,8 @@ func (w *connLimiter) len() int {
 	return w.count
 }
 
-// networkOf returns the address whose connections are counted together: an IPv4 address, or the
-// /64 network of an IPv6 address, since one machine often has all of it.
+// networkOf returns the key under which a client's connections are counted. It is the IPv4 address,
+// or the /64 network of an IPv6 address, since one machine often owns a whole /64.
 func networkOf(addr net.Addr) string {
 	a, ok := addr.(*net.TCPAddr)
 	switch {
@@ -436,21 +440,21 @@ type Status struct {
 	// Created counts sessions. Connected counts streams that clients opened, and Accepted those
 	// that peers opened.
 	Created, Connected, Accepted uint64
-	// RefusedConns counts connections above Limits.Conns, Evicted those that were closed
-	// because of Limits.Young.
+	// RefusedConns counts connections that exceeded Limits.Conns. Evicted counts connections that
+	// were closed because of Limits.Young.
 	RefusedConns, Evicted uint64
-	// RefusedStreams counts streams above a limit or without an ACCEPT, ForwardsFailed those
-	// whose server could not be reached.
+	// RefusedStreams counts streams that exceeded a limit or found no ACCEPT. ForwardsFailed counts
+	// streams whose forwarding server could not be reached.
 	RefusedStreams, ForwardsFailed uint64
 	// WrongPasswords counts HELLOs with a wrong password, or without a required one.
 	WrongPasswords uint64
-	// DeliveredDatagrams counts datagrams to clients, DroppedDatagrams those that a client did
-	// not read in time.
+	// DeliveredDatagrams counts datagrams delivered to clients. DroppedDatagrams counts datagrams
+	// that a client did not read in time.
 	DeliveredDatagrams, DroppedDatagrams uint64
-	// SentDatagrams counts datagrams that were sent for clients. UnsentDatagrams counts those that
-	// were not, because no router was ready or fast enough, or the recipient was not found.
-	// BadDatagrams counts UDP packets that were malformed, or named no session that their sender
-	// may use.
+	// SentDatagrams counts datagrams that were sent for clients. UnsentDatagrams counts datagrams
+	// that could not be sent, because no router was ready or fast enough, or the recipient was not
+	// found. BadDatagrams counts UDP packets that were malformed, or that did not name a session
+	// that their sender may use.
 	SentDatagrams, UnsentDatagrams, BadDatagrams uint64
 }
 

@@ -39,7 +39,7 @@ type conn struct {
 	unwatch    func() bool // stops the bridge's shutdown from interrupting reads
 	pingSent   time.Time   // time of the unanswered PING; zero if there is none
 	usesPing   bool        // the client has sent PING or PONG
-	// lookups is a semaphore for running lookups. It is nil before the first.
+	// lookups is a semaphore for running lookups. It is nil until the first lookup.
 	lookups chan struct{}
 	evicted atomic.Bool
 	// closeReason is set when the connection has to close.
@@ -55,8 +55,8 @@ func newConn(b *Bridge, nc net.Conn, local bool) *conn {
 	return c
 }
 
-// refuse closes a connection above the limit. A TLS client gets no reason, since that would
-// take a handshake.
+// refuse closes a connection that exceeds the connection limit. A TLS client is not sent the
+// reason, since that would require a handshake.
 func (c *conn) refuse() {
 	c.b.stats.refused.Add(1)
 	if c.b.cfg.TLS == nil {
@@ -130,7 +130,8 @@ func (c *conn) sendCloseReason(err error) bool {
 	return ok
 }
 
-// reply sends a reply whose result corresponds to err. It fails if the client has disconnected.
+// reply sends a reply with the RESULT that corresponds to err. It fails if the client has
+// disconnected.
 func (c *conn) reply(kind sam.Kind, err error) error {
 	return c.send(func(b []byte) []byte { return sam.AppendReply(b, kind, err) })
 }
@@ -139,7 +140,8 @@ func (c *conn) reply(kind sam.Kind, err error) error {
 func (c *conn) send(frame func(b []byte) []byte) error { return c.out.send(frame) }
 
 // whileConnected runs work, which may take a long time. If the client closes the connection, it
-// cancels work and returns false. The client's further commands wait meanwhile.
+// cancels work and returns false. Further commands from the client are not handled until work
+// returns.
 func (c *conn) whileConnected(work func(ctx context.Context)) (connected bool) {
 	ctx, cancel := context.WithCancel(c.b.ctx)
 	defer cancel()
@@ -181,8 +183,8 @@ func (c *conn) setDeadline() {
 	}
 }
 
-// interrupt interrupts the next read of a connection that has to close, since setDeadline may have
-// replaced the deadline that was meant to do so.
+// interrupt makes the next read fail if the connection has to close. This is necessary because
+// setDeadline may have overwritten the past deadline that was set to interrupt the read.
 func (c *conn) interrupt() {
 	if c.closeReason.Load() != nil || c.b.ctx.Err() != nil || c.evicted.Load() {
 		c.Conn.SetReadDeadline(pastDeadline)
@@ -207,9 +209,9 @@ func (c *conn) TimedOut() error {
 	return c.ping()
 }
 
-// ping sends a PING. Java I2P closes all connections that do not answer. Here a connection with a
-// session or a forward stays open if the client has never used PING, since not all client libraries
-// support it.
+// ping sends a PING. Java I2P closes every connection that does not answer. This bridge keeps a
+// connection with a session or a forward open if the client has never used PING, since not all
+// client libraries support it.
 func (c *conn) ping() error {
 	c.pingSent = time.Now()
 	err := c.send(func(b []byte) []byte {
@@ -223,9 +225,9 @@ func (c *conn) ping() error {
 	return err
 }
 
-// An output writes to a control connection. Most connections get a line or two, which are written
-// directly. One that receives datagrams has a queue, so that a slow client never blocks their
-// delivery.
+// An output writes to a control connection. Most connections receive only a line or two, which are
+// written directly. A connection that receives datagrams has a queue, so that a slow client never
+// blocks datagram delivery.
 type output struct {
 	nc      net.Conn
 	timeout time.Duration
@@ -235,8 +237,8 @@ type output struct {
 	queue *coalesce.Writer
 }
 
-// send writes the bytes that frame appends, or queues them. If the queue is full the error is
-// coalesce.ErrFull; others mean that the connection is broken.
+// send writes the bytes that frame appends, or queues them. It returns coalesce.ErrFull if the
+// queue is full. Any other error means that the connection is broken.
 func (o *output) send(frame func(b []byte) []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -248,7 +250,7 @@ func (o *output) send(frame func(b []byte) []byte) error {
 }
 
 // Write writes to the connection with a timeout. It closes the connection if the write fails, since
-// the reader would not notice.
+// the reading goroutine would not otherwise notice the failure.
 func (o *output) Write(b []byte) (int, error) {
 	limit := o.timeout
 	if o.closing.Load() {
@@ -373,16 +375,17 @@ func (c *conn) onHello() error {
 	return c.send(func(b []byte) []byte { return sam.AppendHello(b, minor) })
 }
 
-// slowKeys limits concurrent RSA key generation, which uses a CPU for up to several seconds.
-var slowKeys = make(chan struct{}, 1)
+// rsaKeygenSlots is a semaphore that limits concurrent RSA key generation, which uses a CPU for up
+// to several seconds.
+var rsaKeygenSlots = make(chan struct{}, 1)
 
-// makeKeys generates keys of a SIGNATURE_TYPE. It fails if ctx is canceled while it waits for
-// slowKeys.
+// makeKeys generates keys of the given SIGNATURE_TYPE. It fails if ctx is canceled while it waits
+// for rsaKeygenSlots.
 func makeKeys(ctx context.Context, signatureType string) (*i2p.Keys, error) {
 	if t, err := i2p.ParseSigType(signatureType); err == nil && t >= i2p.SigRSA2048 && t <= i2p.SigRSA4096 {
 		select {
-		case slowKeys <- struct{}{}:
-			defer func() { <-slowKeys }()
+		case rsaKeygenSlots <- struct{}{}:
+			defer func() { <-rsaKeygenSlots }()
 		case <-ctx.Done():
 			return nil, sam.Refusef(sam.ResultI2PError, "SIGNATURE_TYPE=%.40s: too many clients are requesting such keys; try again, or use 7 (Ed25519)", signatureType)
 		}

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// An idleReader reads from a client into chunks that it borrows only when there is
-// data to read.
+// An idleReader reads from a client. It takes a buffer from the chunks pool only when there is data
+// to read, so that idle connections hold no buffer.
 type idleReader struct {
 	waitingReader
 	raw syscall.RawConn // nil if the connection is not a socket

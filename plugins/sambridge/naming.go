@@ -16,9 +16,10 @@ import (
 // maxLookups limits a connection's concurrent lookups.
 const maxLookups = 32
 
-// onNamingLookup replies immediately if no router is needed. Other replies are sent as their
-// lookups finish, in any order, while the connection handles further commands. On a connection
-// without a session, which may become a stream, later commands wait.
+// onNamingLookup handles NAMING LOOKUP. It replies immediately if no router is needed. Otherwise
+// the lookup runs in the background while the connection handles further commands, and replies may
+// be sent out of order. A connection without a session may still become a stream, so it waits for
+// the lookup before it handles the next command.
 func (c *conn) onNamingLookup() error {
 	name := c.Command.Value("NAME")
 	options := c.Command.Flag("OPTIONS", false)
@@ -57,8 +58,9 @@ func (c *conn) startLookup(s *session, name string, options bool) error {
 	return nil
 }
 
-// lookupLocal resolves names that need no router: ME, other sessions of the bridge, which may
-// not be in the netDB, and base64 without options.
+// lookupLocal resolves the names that need no router: ME, the addresses of the bridge's other
+// sessions (which may not be in the netDB), and base64 Destinations if no LeaseSet options are
+// requested. It reports known as false if a router must be queried.
 func (c *conn) lookupLocal(name string, options bool) (found sam.Named, err error, known bool) {
 	switch {
 	case name == "":
@@ -163,8 +165,8 @@ const (
 	noExpiry = time.Duration(0)
 )
 
-// A peerCache holds the Destinations that clients send to, keyed by the name that they use: base64,
-// b32 or host name. Its zero value is empty.
+// A peerCache holds the Destinations that clients send to, keyed by the name that the client used:
+// base64, a b32 address or a host name. Its zero value is an empty cache.
 type peerCache struct {
 	mu     sync.Mutex
 	recent lru.Cache[string, peerEntry]

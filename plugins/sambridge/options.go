@@ -12,7 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
-// An optionRow is an I2CP or streaming option that the bridge handles itself.
+// An optionRow is an I2CP or streaming option that the bridge handles itself, with the function
+// that applies it.
 type optionRow struct {
 	name string
 	set  func(s *settings, value string)
@@ -53,8 +54,8 @@ var optionRows = []optionRow{
 	{"i2cp.accessList", func(s *settings, v string) { s.access.err = s.access.read(v) }},
 }
 
-// readOptions applies the options that are not SAM's own to the session and its streams, and
-// passes the others to the routers.
+// readOptions applies the I2CP and streaming options in cmd to the session and its streams, and
+// passes the remaining non-SAM options to the routers.
 func (s *session) readOptions(cmd *sam.Command, o *onelease.Opening) error {
 	set := settings{session: s, streams: &o.Backend.Streams}
 	o.Options = i2p.Mapping{}
@@ -98,7 +99,7 @@ func optionOf(name string) *optionRow {
 type accessList struct {
 	allow, block bool
 	hashes       admission.List
-	err          error // set if the list is malformed, which must not admit all peers
+	err          error // set if the list is malformed; the session then fails rather than admit all peers
 }
 
 // read parses hashes of Destinations, in base64 or as b32 addresses, separated by commas or spaces.
@@ -107,8 +108,8 @@ func (a *accessList) read(value string) (err error) {
 	return err
 }
 
-// filter returns a function for streaming.Limits.Allow. If both options are set, the list holds the
-// allowed peers, as in Java I2P.
+// filter returns a function for streaming.Limits.Allow. If both allow and block are set, the list
+// is an allowlist, as in Java I2P.
 func (a *accessList) filter() func(i2p.Hash) bool {
 	hashes := a.hashes
 	switch {
@@ -126,8 +127,8 @@ func number(value string) (n int, ok bool) {
 	return int(n64), err == nil
 }
 
-// setTime parses milliseconds, and clamps them to the given range. In Java I2P, zero or less means
-// no limit; here the default stays.
+// setTime parses a number of milliseconds, and clamps it to the given range. For zero or less,
+// which Java I2P reads as no limit, it keeps the default.
 func setTime(to *time.Duration, value string, lo, hi time.Duration) {
 	if ms, ok := number(value); ok && ms > 0 {
 		*to = min(max(time.Duration(ms)*time.Millisecond, lo), hi)
@@ -195,8 +196,8 @@ type ports struct {
 	FromPort, ToPort uint16
 	// Protocol is the I2CP protocol of sent messages.
 	Protocol uint8
-	// ListenPort and ListenProtocol select the received messages and streams. 0 matches everything
-	// that no other subsession listens for.
+	// ListenPort and ListenProtocol select the messages and streams that the session receives. A
+	// value of 0 matches everything that no other subsession listens for.
 	ListenPort     uint16
 	ListenProtocol uint8
 	// ForwardHost and ForwardPort are the UDP address for received datagrams. With port 0 they
@@ -263,12 +264,12 @@ var optionStyles = map[string]func(style) bool{
 func (s style) isRaw() bool      { return s == styleRaw }
 func (s style) notPrimary() bool { return s != stylePrimary }
 
-// uses reports whether an option applies to the session. Others are ignored, as on other
-// bridges.
+// uses reports whether an option applies to the session's style. Options that do not apply are
+// ignored, as on other bridges.
 func (s *session) uses(option string) bool { return optionStyles[option](s.Style) }
 
-// checkPrimary refuses options on a PRIMARY session that are meant for its subsessions, as Java I2P
-// does: the client would wait for messages that never arrive.
+// checkPrimary refuses subsession options on a PRIMARY session, as Java I2P does. Otherwise the
+// client would wait for messages that never arrive.
 func (s *session) checkPrimary(cmd *sam.Command) error {
 	for option := range cmd.Options() {
 		if s.Style == stylePrimary && optionStyles[option] != nil {
@@ -298,16 +299,17 @@ func (s style) maxSize() int {
 	return 31744
 }
 
-// tunnelOptions holds the ranges that routers' bridges apply to the "inbound." and "outbound."
-// options.
+// tunnelOptions holds the ranges to which the bridges of stock routers clamp the "inbound." and
+// "outbound." options.
 var tunnelOptions = map[string]struct{ lo, hi int }{
 	"quantity": {1, i2p.MaxLeases}, "backupQuantity": {0, i2p.MaxLeases}, "length": {0, 7}, "lengthVariance": {-7, 7},
 	"priority": {-25, 25}, "IPRestriction": {0, 4},
 }
 
-// routerOption returns the value of an option for the routers' sessions. Programs request
-// impossible or malformed values, and routers' bridges accept them. A number is therefore clamped
-// to its range, and a malformed one is omitted, so that the default stays.
+// routerOption returns the value of an option to pass to the routers' sessions, or false if the
+// option is to be omitted. Programs request impossible or malformed values, and the bridges of
+// stock routers accept them. A number is therefore clamped to its range, and a malformed number is
+// omitted, so that the default applies.
 func routerOption(name, value string) (string, bool) {
 	if strings.HasPrefix(name, "i2p.streaming.") || name == "i2cp.leaseSetEncType" && value == "true" { // the option had no value
 		return "", false

@@ -21,10 +21,10 @@ type packets struct {
 	kind backend.Kind
 	// stop stops the delivery of messages. It is nil for other styles.
 	stop func()
-	// ports adds the ports to received messages, as in SAM 3.2.
-	ports bool
-	// forward, if valid, is the UDP address to which socket sends received messages. Otherwise they
-	// go to the control connection.
+	// withPorts adds the port numbers to received messages, as in SAM 3.2.
+	withPorts bool
+	// forward, if valid, is the UDP address to which received messages are forwarded through
+	// socket. Otherwise messages go to the control connection.
 	forward netip.AddrPort
 	socket  *net.UDPConn
 	lookups lookupQueue
@@ -36,7 +36,7 @@ func (s *session) beginPackets() error {
 		return nil
 	}
 	p := &s.packets
-	p.kind, p.ports = backend.Kind(styleRows[s.Style].protocol), s.control.Minor >= 2
+	p.kind, p.withPorts = backend.Kind(styleRows[s.Style].protocol), s.control.Minor >= 2
 	if err := s.beginForward(); err != nil {
 		return err
 	}
@@ -98,9 +98,9 @@ func (s *session) endPackets() {
 func (s *session) deliver(m backend.Message) {
 	err := s.control.send(func(b []byte) []byte {
 		if m.Kind == backend.Raw {
-			return sam.AppendRawReceived(b, packetOf(&m), s.packets.ports)
+			return sam.AppendRawReceived(b, packetOf(&m), s.packets.withPorts)
 		}
-		return sam.AppendDatagramReceived(b, s.b.senderName(&m), packetOf(&m), s.packets.ports)
+		return sam.AppendDatagramReceived(b, s.b.senderName(&m), packetOf(&m), s.packets.withPorts)
 	})
 	if err != nil {
 		s.b.stats.droppedDatagrams.Add(1)
@@ -113,8 +113,9 @@ func packetOf(m *backend.Message) sam.Packet {
 	return sam.Packet{FromPort: m.FromPort, ToPort: m.ToPort, Protocol: m.Protocol, Data: m.Data}
 }
 
-// senderName returns the sender of a message as a client sees it: the Destination in base64. A
-// Datagram3 carries only an unverified hash, so the client gets only that.
+// senderName returns a message's sender in the form that is sent to clients, which is the
+// Destination in base64. A Datagram3 carries only an unverified hash, so for it senderName returns
+// the hash.
 func (b *Bridge) senderName(m *backend.Message) string {
 	if m.Kind == backend.Datagram3 || m.Peer.Destination.IsZero() {
 		return i2p.Base64.EncodeToString(m.Peer.Hash[:])
@@ -196,9 +197,9 @@ func (s *session) readPacket(cmd *sam.Command, to []byte) (out outgoingPacket, e
 	return out, err
 }
 
-// sendPacket sends payload, immediately or after the lookup of its recipient. It returns only
+// sendPacket sends payload, immediately or after its recipient has been looked up. It returns only
 // errors that the client caused. Temporary errors are only counted, since datagrams may be lost.
-// Later errors are passed to report, if that is set.
+// Errors that occur after sendPacket has returned are passed to report, if it is not nil.
 func (s *session) sendPacket(out outgoingPacket, payload []byte, report func(error)) error {
 	if limit := s.Style.maxSize(); len(payload) > limit {
 		return sam.Refusef(sam.ResultI2PError, "payload of %d bytes is too large: the maximum with STYLE=%v is %d", len(payload), s.Style, limit)
@@ -219,7 +220,8 @@ func (s *session) sendPacket(out outgoingPacket, payload []byte, report func(err
 	return sam.Refusef(sam.ResultI2PError, "%v", err)
 }
 
-// resolve returns the peer that a client names, or the name to look up.
+// resolve returns the peer that a client has named. If the peer is not known yet, it returns the
+// name to look up instead.
 func (c *peerCache) resolve(to []byte) (peer *i2p.Addr, name string, err error) {
 	if peer := c.find(to); peer != nil {
 		return peer, "", nil
@@ -258,11 +260,11 @@ func checkName(name string) error {
 
 const (
 	// A session may look up maxWaitingNames recipients concurrently. Up to maxWaitingPackets
-	// datagrams may wait for each, and maxWaitingBytes bytes in total.
+	// datagrams may be queued for each recipient, and up to maxWaitingBytes bytes in total.
 	maxWaitingNames   = 16
 	maxWaitingPackets = 16
 	maxWaitingBytes   = 256 << 10
-	// lookupTimeout limits a lookup.
+	// lookupTimeout is the timeout of one lookup.
 	lookupTimeout = time.Minute
 )
 
@@ -329,8 +331,8 @@ func (w *lookupQueue) take(name string) []queuedPacket {
 	return queue
 }
 
-// sendFound sends a datagram after the lookup. If the lookup failed it reports the error, once per
-// lookup.
+// sendFound sends a queued datagram after its recipient has been looked up. If the lookup failed,
+// it reports the error only for the first datagram in the queue.
 func (s *session) sendFound(p queuedPacket, peer *i2p.Addr, err error, first bool) {
 	if err != nil {
 		err = lookupError(err, formOf(p.out.name) != byName)
@@ -422,7 +424,7 @@ func (s *session) deliverByUDP(m backend.Message) {
 	if m.Kind == backend.Raw {
 		b = sam.AppendForwarded(b, packetOf(&m), s.Header)
 	} else {
-		b = sam.AppendDatagramForwarded(b, s.b.senderName(&m), packetOf(&m), p.ports)
+		b = sam.AppendDatagramForwarded(b, s.b.senderName(&m), packetOf(&m), p.withPorts)
 	}
 	*buffer = b
 	if _, err := p.socket.WriteToUDPAddrPort(b, p.forward); err != nil {
@@ -432,13 +434,14 @@ func (s *session) deliverByUDP(m backend.Message) {
 	s.b.stats.deliveredDatagrams.Add(1)
 }
 
-// udpSockets are the bridge's UDP sockets: clients send datagrams to its port, and it forwards
-// datagrams to sessions with PORT.
+// udpSockets holds the bridge's UDP sockets. Clients send datagrams to the bridge's port, and the
+// bridge forwards received datagrams to sessions that have a PORT option.
 //
 // SAM has no authorization for UDP, but each datagram names a session, and its source address shows
-// whether the sender may use that session. Any program on this machine may use a session of the
-// unnamed user, as on other bridges. A session of a user with a password accepts datagrams only
-// from its own forwarding address, since no other program can send from there.
+// whether the sender may use that session. Any program on this machine may use a session that was
+// created without a user, as on other bridges. A session whose user has a password accepts
+// datagrams only from its own forwarding address, since no other program can send from that
+// address.
 type udpSockets struct {
 	b *Bridge
 
@@ -446,7 +449,7 @@ type udpSockets struct {
 	port    *net.UDPConn // Config.Packets, or nil
 	sockets [3]*net.UDPConn
 	closed  bool
-	// forwards holds the named users' sessions that have a PORT.
+	// forwards holds the sessions that have both a user and a PORT.
 	forwards map[forwardKey]*session
 
 	cmd sam.Command // used only by read
@@ -510,8 +513,8 @@ func (u *udpSockets) close() {
 	}
 }
 
-// socketFor returns the socket for forwarding to ip. If possible that is the port to which clients
-// send, since some clients accept datagrams from no other.
+// socketFor returns the socket for forwarding to ip. If possible it returns the socket that clients
+// send to, since some clients accept datagrams only from that port.
 func (u *udpSockets) socketFor(ip netip.Addr) (*net.UDPConn, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -37,7 +37,7 @@ func pathSession(t testing.TB, style style, nc net.Conn, limit int) *session {
 	c := &conn{b: b, Control: sam.Control{Conn: nc, Minor: 3}, out: &output{nc: nc, timeout: time.Second}}
 	c.out.startQueue(limit)
 	s := &session{b: b, ID: "a", Style: style, control: c}
-	s.packets.kind, s.packets.ports = backend.Kind(styleRows[style].protocol), true
+	s.packets.kind, s.packets.withPorts = backend.Kind(styleRows[style].protocol), true
 	t.Cleanup(func() { b.udp.close() })
 	return s
 }

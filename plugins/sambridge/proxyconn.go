@@ -27,17 +27,17 @@ type proxyConn struct {
 	halfClosed   atomic.Bool
 	outboundDone atomic.Bool // the client has closed its side
 	once         sync.Once
-	// answeredAt is the time of the reply to CONNECT, or zero if there was none. clientSent is
-	// closed when the client has sent data since.
+	// answeredAt is the time of the reply to CONNECT, or zero if no reply was sent. clientSent is
+	// closed when the client first sends data after that reply.
 	answeredAt time.Time
 	clientSent chan struct{}
 	hasSent    bool // clientSent is closed; used only by the goroutine that reads from the client
 }
 
 // firstBytesDelay is how long the peer's first bytes are held back after the reply to a CONNECT,
-// unless the client sends data itself. Some libraries read that reply with a single read, and drop
-// any further bytes that it returns (sam3, @diva.exchange/i2p-sam). A peer whose protocol begins
-// with the server's greeting may send it along with its SYN reply.
+// unless the client sends data first. Some libraries (sam3, @diva.exchange/i2p-sam) read that reply
+// with a single read, and drop any bytes that follow it. Such bytes can arrive immediately, because
+// a server that speaks first may send its greeting with its SYN reply.
 const firstBytesDelay = 100 * time.Millisecond
 
 // startDelay starts the firstBytesDelay.
@@ -143,7 +143,8 @@ func (j *proxyConn) abort() {
 	})
 }
 
-// reset closes a connection so that the client does not mistake the data so far for complete.
+// reset closes a connection abortively, so that the client does not mistake truncated data for
+// complete data.
 func reset(nc net.Conn) {
 	switch c := nc.(type) {
 	case *net.TCPConn:
@@ -216,7 +217,8 @@ const chunkSize = 32 << 10
 var chunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 
 // A waitingReader reads from a connection that cannot report whether data is available, such as a
-// TLS connection. It waits with a small buffer, and borrows a chunk once that has been filled.
+// TLS connection. It blocks on a small buffer, and takes a chunk from the pool only after a read
+// has filled that buffer.
 type waitingReader struct {
 	nc    net.Conn
 	chunk *[chunkSize]byte // nil unless borrowed

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
-// A key names a session: each user has its own IDs.
+// A key identifies a session. Each user has a separate namespace of session IDs.
 type key struct{ user, id string }
 
 // A registry holds all sessions and subsessions.
@@ -23,7 +23,8 @@ type registry struct {
 	byKey map[key]*session
 	// byHash holds the sessions that have a Destination.
 	byHash map[i2p.Hash]*session
-	// closing holds the Destinations of closed sessions, until they are removed from the routers.
+	// closing holds a channel for each Destination whose session has closed. The channel is closed
+	// once the Destination is removed from the routers or kept.
 	closing map[i2p.Hash]chan struct{}
 	// kept holds the Destinations that the next session may take over; see keep.
 	kept map[i2p.Hash]*keptDestination
@@ -84,7 +85,8 @@ func (r *registry) removeLocked(s *session) {
 	}
 }
 
-// release frees the ID of s. awaitClosed then waits for its Destination until close has run.
+// release frees the ID of s, and marks its Destination as closing, so that awaitClosed waits until
+// close has run.
 func (r *registry) release(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,12 +167,13 @@ func (r *registry) awaitClosed(ctx context.Context, hash i2p.Hash) bool {
 }
 
 // A program that restarts, or has lost its connection, reconnects with the same keys. If its
-// Destination were new on the routers, earlier peers could not reach it for one and a half minutes,
-// since they keep using sessions and tunnels that no longer exist. A published Destination
-// therefore stays on the routers for a while after its session closes (Limits.KeepTime). It refuses
-// streams meanwhile, and the next session takes it over immediately.
+// Destination had to be opened again on the routers, its existing peers could not reach it for one
+// and a half minutes, since they keep using sessions and tunnels that no longer exist. A published
+// Destination therefore stays on the routers for Limits.KeepTime after its session closes. It
+// refuses streams during that time, and the next session with the same keys takes it over
+// immediately.
 
-// maxKept limits the kept Destinations; a further one replaces the oldest.
+// maxKept limits the number of kept Destinations. At the limit, the oldest is closed to make room.
 const maxKept = 32
 
 // A keptDestination is a Destination that is served without a session.
@@ -203,8 +206,9 @@ func (r *registry) keep(s *session) bool {
 	return true
 }
 
-// reuse returns the kept Destination with the given hash for s, or nil. If its options differ from
-// those of s, reuse closes it; it can be opened again after awaitClosed.
+// reuse returns the kept Destination with the given hash for s to take over, or nil. If the
+// Destination was opened with different options, reuse closes it and returns nil; the caller can
+// open it again after awaitClosed.
 func (r *registry) reuse(s *session, hash i2p.Hash) *onelease.Hosted {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -239,8 +243,8 @@ func (r *registry) dropLocked(k *keptDestination) {
 	go r.close(k.hosted)
 }
 
-// retireTimeout is how long a new session waits for one with the same ID or Destination, whose
-// client may have closed its connection before the bridge has noticed.
+// retireTimeout is how long a new session waits for an existing session with the same ID or
+// Destination to close. The old client may have disconnected without the bridge having noticed yet.
 const retireTimeout = 300 * time.Millisecond
 
 // awaitRetired waits for a session to close, and returns false if it does not.
@@ -273,8 +277,8 @@ func (r *registry) closeKept() (found bool) {
 // isStopped reports whether a Destination is no longer served.
 func isStopped(h *onelease.Hosted) bool { return syncutil.IsClosed(h.Done()) }
 
-// noteOption records an option that changes how a Destination is served. Nicknames do not, and may
-// contain the ID.
+// noteOption records an option that changes how a Destination is served. It skips nicknames, which
+// have no such effect and may contain the session ID.
 func (s *session) noteOption(name, value string) {
 	if !strings.HasSuffix(name, ".nickname") {
 		s.options[name] = value

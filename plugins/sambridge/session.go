@@ -108,7 +108,8 @@ func (s *session) readName(cmd *sam.Command) error {
 // maxID is the maximum length of an ID in bytes.
 const maxID = 255
 
-// readKeys parses DESTINATION. It returns nil for new keys, which open generates.
+// readKeys parses the DESTINATION option. For TRANSIENT it returns nil, and open generates the keys
+// later.
 func readKeys(cmd *sam.Command) (*i2p.Keys, error) {
 	switch value := cmd.Value("DESTINATION"); value {
 	case "":
@@ -124,8 +125,9 @@ func readKeys(cmd *sam.Command) (*i2p.Keys, error) {
 	}
 }
 
-// open starts serving the Destination on the routers, unless it is still there from another session
-// of this bridge. It waits for a session that is closing.
+// open starts serving the Destination on the routers, or takes it over if it was kept from an
+// earlier session of this bridge. If another session with that Destination is closing, open waits
+// for it.
 func (s *session) open(ctx context.Context, o onelease.Opening) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.cfg.Limits.OpenTime)
 	defer cancel()
@@ -169,7 +171,7 @@ func openError(err error) error {
 	return sam.Refusef(sam.ResultI2PError, "%v", err)
 }
 
-// begin starts a session whose Destination is served.
+// begin makes the session ready. The routers must already serve its Destination.
 func (s *session) begin() error {
 	if err := s.beginPackets(); err != nil {
 		return err
@@ -203,7 +205,7 @@ type session struct {
 	primary *session
 	ports
 
-	// ready is set once Hosted is served.
+	// ready is set once the routers serve the session's Destination.
 	ready atomic.Bool
 	// published is set once the LeaseSet is published, or the wait for that has timed out.
 	published atomic.Bool
@@ -238,7 +240,8 @@ func newSession(ctx context.Context, c *conn) *session {
 	return s
 }
 
-// root returns the session that has the Destination.
+// root returns the session that owns the Destination: the PRIMARY session of a subsession, and
+// otherwise s itself.
 func (s *session) root() *session {
 	if s.primary != nil {
 		return s.primary
@@ -246,7 +249,8 @@ func (s *session) root() *session {
 	return s
 }
 
-// addStream counts a stream, or returns why the session accepts no more.
+// addStream counts a new stream. It returns an error if the session is closed or has reached its
+// stream limit.
 func (s *session) addStream() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -269,11 +273,11 @@ func (s *session) removeStream() {
 	s.running.Done()
 }
 
-// close closes the session and everything that belongs to it. Data that its client has written to
-// closed streams is still sent.
+// close closes the session and everything that belongs to it. Data that the client wrote to a
+// stream before closing that stream is still sent.
 //
-// It first refuses new streams and datagrams (retire), then waits briefly for streams that the
-// client is closing, resets the other streams, and finally releases the Destination.
+// close first calls retire to refuse new streams and datagrams, then waits briefly for streams that
+// the client is closing, resets the other streams, and finally releases the Destination.
 func (s *session) close() {
 	s.retire()
 	s.once.Do(func() {
@@ -341,7 +345,8 @@ func (c *conn) onSessionAdd() error { return c.replySubsession("ADD", c.createSu
 // onSessionRemove closes a subsession.
 func (c *conn) onSessionRemove() error { return c.replySubsession("REMOVE", c.closeSubsession()) }
 
-// replySubsession replies with the ID, as Java I2P does.
+// replySubsession replies to SESSION ADD or SESSION REMOVE. The reply includes the ID, as in Java
+// I2P.
 func (c *conn) replySubsession(action string, err error) error {
 	id := c.Command.Value("ID")
 	return c.send(func(b []byte) []byte {

@@ -303,8 +303,8 @@ func (c hookConn) Write(line []byte) (int, error) {
 // TestMakeKeysInTurn checks that RSA key generation is serialised and that a waiting client can
 // cancel, while other key types do not wait.
 func TestMakeKeysInTurn(t *testing.T) {
-	slowKeys <- struct{}{}
-	defer func() { <-slowKeys }()
+	rsaKeygenSlots <- struct{}{}
+	defer func() { <-rsaKeygenSlots }()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, name := range []string{"4", "rsa_sha512_4096"} {
