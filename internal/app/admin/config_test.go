@@ -95,6 +95,6 @@ func TestLimit(t *testing.T) {
 	(<-accepted).Close()
 	l.Close()
 	if _, open := <-accepted; open {
-		t.Error("accepted after Close")
+		t.Error("the listener accepted a connection after Close")
 	}
 }

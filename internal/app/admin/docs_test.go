@@ -43,7 +43,8 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// docsTables lists each role's metrics. Those of RoleUp that other roles have too are left out.
+// docsTables returns a Markdown table of each role's metrics. It omits the RoleUp metrics that
+// another role also has.
 func docsTables() string {
 	var b strings.Builder
 	elsewhere := map[string]bool{}

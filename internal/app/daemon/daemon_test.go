@@ -25,7 +25,7 @@ func TestHostsResolveNames(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	stopped := make(chan error)
 	go func() { stopped <- d.Run(ctx, context.Background()) }()
-	ct.Await(t, "the start", func() bool { return d.site.Load() != nil })
+	ct.Await(t, "the daemon to start its site", func() bool { return d.site.Load() != nil })
 	if got, err := d.site.Load().Host().Lookup(ctx, "friend.i2p"); got != friend || err != nil {
 		t.Errorf("Lookup = %s, %v; want %s", got.Base32(), err, friend.Base32())
 	}

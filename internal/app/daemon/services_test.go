@@ -64,14 +64,14 @@ func TestChanged(t *testing.T) {
 func TestEdit(t *testing.T) {
 	s := Service{Name: "site"}
 	if got, err := s.mergeSettings("# mine\nport = 1\n"); got != "# mine\nport = 1\n" || err != nil {
-		t.Errorf("edit without overrides = %q, %v; want the text unchanged", got, err)
+		t.Errorf("mergeSettings without overrides = %q, %v; want the text unchanged", got, err)
 	}
 	s.Settings = tomlconf.Table{"port": int64(2)}
 	if got, err := s.mergeSettings("# mine\nport = 1\nroot = '/srv'\n"); !strings.Contains(got, "port = 2") || !strings.Contains(got, "root = '/srv'") || err != nil {
-		t.Errorf("edit = %q, %v; want port overridden and root kept", got, err)
+		t.Errorf("mergeSettings = %q, %v; want port overridden and root kept", got, err)
 	}
 	if _, err := s.mergeSettings("port = "); err == nil || !strings.Contains(err.Error(), "service site: line 1") {
-		t.Errorf("edit of invalid TOML: error = %v, want the service and line", err)
+		t.Errorf("mergeSettings of invalid TOML: error = %v, want the service and line", err)
 	}
 }
 

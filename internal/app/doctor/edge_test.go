@@ -18,7 +18,7 @@ func acceptAny(context.Context, string) (net.Conn, error) {
 	return conn, nil
 }
 
-// withEdge adds an edge with the given flags.
+// withEdge returns a function that adds an edge with the given RouterInfo capabilities to a setup.
 func withEdge(caps string, listens bool) func(*setup) {
 	return func(s *setup) {
 		s.cfg.Edges = []Edge{{Dir: edgetest.WriteDir(s.t, func(ri *i2p.RouterInfo) { ri.Options["caps"] = caps })}}

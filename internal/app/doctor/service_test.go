@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/plugins/site"
 )
 
-// plantedInService has the faults of services. Their targets are real sockets, so they cannot run on
-// the virtual clock of the other faults.
+// plantedInService is like planted, for the faults of services. Their targets are real sockets, so
+// these tests cannot use the virtual clock.
 var plantedInService = map[string]func(t *testing.T, cfg *Config){
 	"service-invalid": func(_ *testing.T, cfg *Config) { cfg.Services[0].Err = new(proxy.Service).Check() },
 	"root-secret": func(t *testing.T, cfg *Config) {
@@ -68,7 +68,8 @@ func listeningAt(addr string) func(string, uint16) ([]netip.Addr, error) {
 	return func(string, uint16) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(addr)}, nil }
 }
 
-// answerWith starts a target that is harmless, except for the requests that fault handles.
+// answerWith returns a function that starts a proxy target. The target behaves correctly, except
+// for the requests that fault handles.
 func answerWith(fault func(http.ResponseWriter, *http.Request) bool) func(*testing.T, *Config) {
 	return func(t *testing.T, cfg *Config) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -86,7 +87,7 @@ func answerWith(fault func(http.ResponseWriter, *http.Request) bool) func(*testi
 	}
 }
 
-// withService runs the doctor on a harmless service, after plant has changed it.
+// withService runs the doctor on a correctly configured service, after plant has changed it.
 func withService(t *testing.T, plant func(*testing.T, *Config)) Report {
 	cfg := Config{
 		Services:  []Service{{Name: "web"}},

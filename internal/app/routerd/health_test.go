@@ -44,7 +44,7 @@ func TestChecks(t *testing.T) {
 		change(&r)
 		s := Health(r)
 		if _, text := admintest.Readiness(s); !strings.Contains(text, line) || s.Ready() == strings.HasPrefix(line, "[-]") {
-			t.Errorf("want %q; Ready() = %v:\n%s", line, s.Ready(), text)
+			t.Errorf("want the line %q and a matching readiness; Ready() = %v, checks:\n%s", line, s.Ready(), text)
 		}
 		admin.Measure(s, "onelease_router_clients", 0)
 		admintest.Complete(t, s)

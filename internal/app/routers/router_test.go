@@ -41,7 +41,7 @@ func TestComplete(t *testing.T) {
 	for _, c := range []struct {
 		all    []Router
 		others bool
-		want   []string // roles of the first
+		want   []string // expected roles of the first router
 	}{
 		{[]Router{{Name: "a", Address: "127.0.0.1:1"}}, false, []string{Member, Publisher}},
 		{[]Router{{Name: "a", Address: "127.0.0.1:1"}}, true, []string{Member}},

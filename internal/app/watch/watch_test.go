@@ -27,7 +27,7 @@ func serving() frontend.Status {
 	}
 }
 
-// A readinessCase is a change to the status, with the expected code and line of /readyz.
+// A readinessCase is a change to the status, with the expected status code and line of /readyz.
 type readinessCase struct {
 	name string
 	edit func(s *frontend.Status)
