@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// Errors that callers can test for. A service in a plugin gets the same ones, through package
-// pluginwire.
+// Errors that callers can test for. A service that runs as a plugin receives the same errors
+// through package pluginwire.
 var (
 	// ErrConfig means that a Config is invalid; the message names the field.
 	ErrConfig = pluginwire.ErrConfig
@@ -27,8 +27,8 @@ var (
 	// lost and no other is ready for it. The error is temporary.
 	ErrNoFrontend = pluginwire.ErrNoFrontend
 	// ErrNoSigner means that there is no signing key: Config has neither Signer nor Credentials, or
-	// the Credentials have no valid delegation. The latter is temporary, and also matches
-	// datagram.ErrExpired if a delegation has expired.
+	// the Credentials have no valid delegation. A missing delegation is temporary. If the
+	// delegation has expired, the error also matches datagram.ErrExpired.
 	ErrNoSigner    = pluginwire.ErrNoSigner
 	errSignerUnset = fmt.Errorf("set Config.Signer or Config.Credentials: %w", ErrNoSigner)
 	// ErrPortInUse means that the port is already open, for streams or that kind of datagram.
@@ -57,11 +57,12 @@ type Config struct {
 	// sessions. It requires Destination and Signer. Its creator connects the routers and signs the
 	// LeaseSets, as package onelease does.
 	Endpoint *endpoint.Endpoint
-	// Owner connects one of several backends to the one that holds the sessions. It requires
-	// Endpoint and Name. Package onelease sets it.
+	// Owner connects this backend to the owner, which is the backend that holds the encrypted
+	// sessions when several share a Destination. It requires Endpoint and Name. Package onelease
+	// sets it.
 	Owner *dispatch.Port
-	// Failover means that another backend can take over the visitors, even though this one has no
-	// Name.
+	// Failover reports that another backend can take over the visitors, even though this backend
+	// has no Name.
 	Failover bool
 	// Name identifies one of several backends of a Destination. It must be unique among them, and
 	// consist of 1 to 64 characters from a-z, 0-9, ".", "_" and "-". Frontends then deliver each
@@ -82,16 +83,16 @@ type Config struct {
 	// streams, only Raw and Datagram3 ports can be opened, and visitors are not migrated when their
 	// frontend is lost.
 	Signer i2p.Signer
-	// Offline is the Destination's delegation, if Signer's key is transient. Datagram ports cannot
-	// be opened then, since that format has no room for it. Once it has expired nothing new is
-	// signed; use Credentials to renew it.
+	// Offline is the Destination's delegation, if Signer's key is transient. Ports of kind Datagram
+	// then cannot be opened, since that format has no field for an offline signature. Nothing new
+	// is signed after the delegation has expired; use Credentials if it needs to be renewed.
 	Offline *i2p.OfflineSignature
 	// Credentials replace Signer and Offline with keys that change. New traffic uses the newest
 	// key, and a stream keeps the key that it started with. Until the first key arrives Listen
 	// works, but anything that needs a signature fails with ErrNoSigner.
 	Credentials Credentials
-	// Neighbors, if set, are the other Hosts of this process, with which this one exchanges packets
-	// directly. It requires Destination, and excludes Name.
+	// Neighbors, if set, holds the other Hosts in this process. This Host exchanges packets with
+	// them directly. It requires Destination, and cannot be combined with Name.
 	Neighbors *Neighbors
 	// Logger defaults to slog.Default(). Visitors are logged only at debug level.
 	Logger *slog.Logger
@@ -114,14 +115,15 @@ type Config struct {
 	// LeaseSet lookup and about a millisecond of encryption. The default is 50.
 	HelloRate int
 	// HangTimeout is how long a frontend may leave pings unanswered before it counts as lost. Eight
-	// measured round trips are added for TCP retransmissions. The default is 2 s.
+	// times the measured round-trip time is added to allow for TCP retransmissions. The default is
+	// 2 s.
 	HangTimeout time.Duration
 	// ReceiveBuffer is the size in bytes of each PacketConn's queue. Datagrams that arrive while it
 	// is full are dropped and counted. The default is 1 MiB.
 	ReceiveBuffer int
-	// SenderTarget also accepts a Datagram2 that is signed over its sender's hash instead of ours,
-	// as i2pd up to 2.58 does. This gives up Datagram2's protection: any receiver of such a
-	// datagram can replay it.
+	// SenderTarget makes the Host also accept a Datagram2 that is signed over the sender's hash
+	// instead of the receiver's, as i2pd up to 2.58 sends it. This gives up Datagram2's replay
+	// protection: any receiver of such a datagram can replay it.
 	SenderTarget bool
 	// Resolve, if set, resolves host names before the routers are queried. Package onelease sets it
 	// from its Config.Names.
@@ -179,7 +181,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// checkSigner reports whether there is, or will be, a key to sign with.
+// canSign reports whether there is, or will be, a signing key.
 func (c *Config) canSign() bool { return c.Signer != nil || c.Credentials != nil }
 
 func (f Frontend) name() string { return cmp.Or(f.Name, f.Addr) }
@@ -309,8 +311,8 @@ type self struct {
 	stack       *streaming.Stack // nil without credentials
 }
 
-// adopt sets the Host's Destination to dest. If it is already set, adopt checks that it equals
-// dest.
+// adopt sets the Host's Destination to dest. If the Host already has a Destination, adopt checks
+// that it equals dest.
 func (h *Host) adopt(dest i2p.Destination) error {
 	if s := h.self.Load(); s != nil {
 		return sameDestination(s.Destination, dest)

@@ -37,9 +37,9 @@ type SendOptions = sam.SendOptions
 // A Match selects the messages that a Tap receives.
 type Match struct {
 	Kind Kind
-	// Protocol is the protocol number for Raw, or 0 for everything but streams that no other Tap
-	// matches. With 17, 19 or 20 the payload is the whole unverified packet, including sender and
-	// signature.
+	// Protocol is the protocol number for Raw. A value of 0 matches all messages that no other Tap
+	// matches, except stream packets. With 17, 19 or 20 the payload is the whole unverified packet,
+	// including sender and signature.
 	Protocol uint8
 	// Port is the local port, or 0 for all ports that no other Tap matches.
 	Port uint16
@@ -96,7 +96,7 @@ type tap struct {
 	onStop  func() // called when the Host stops; may be nil
 }
 
-// A portKey is a protocol and a port; 0 stands for all of them.
+// A portKey is a protocol and a port. In either field, 0 is a wildcard.
 type portKey struct {
 	protocol uint8
 	port     uint16
@@ -126,8 +126,8 @@ func (t *portTable) open(p *tap) error {
 	return nil
 }
 
-// find returns the tap for a protocol and port, or nil. An exact match precedes one for all ports,
-// which precedes one for all protocols.
+// find returns the tap for a protocol and port, or nil. It prefers an exact match, then a tap for
+// all ports, and then a tap for all protocols.
 func (t *portTable) find(protocol uint8, port uint16) *tap {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -154,7 +154,7 @@ func (t *portTable) has(protocol uint8) bool {
 func (t *portTable) close(p *tap) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.taps[p.key()] == p { // it may have been reopened
+	if t.taps[p.key()] == p { // the port may have been reopened by another tap
 		delete(t.taps, p.key())
 	}
 }
@@ -168,7 +168,7 @@ func (t *portTable) closeAll() {
 	t.mu.Unlock()
 	for _, p := range open {
 		if p.onStop != nil {
-			p.onStop() // takes the lock
+			p.onStop() // onStop acquires t.mu
 		}
 	}
 }
@@ -337,7 +337,7 @@ func hashOf(a *Addr) i2p.Hash {
 // transport copies from it.
 var encodePool = sync.Pool{New: func() any { b := make([]byte, 0, datagram.MaxSize); return &b }}
 
-// send encodes and sends a payload. p is complete except for Data.
+// send encodes and sends a payload. The caller must fill in all fields of p except Data.
 func (h *Host) send(kind Kind, p sam.Packet, payload []byte, to i2p.Hash) error {
 	if kind == Raw {
 		if err := checkRaw(p.Protocol, len(payload)); err != nil {

@@ -27,8 +27,8 @@ func restoreCookies(h http.Header) {
 }
 
 // setCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it
-// contains no absolute date. The argument now is the target's current time. The cookie's value is
-// not changed.
+// contains no absolute date. The argument now is the current time on the target's clock. The
+// cookie's value is not changed.
 func (v *visit) setCookie(header string, now time.Time) string {
 	parts := strings.Split(header, ";")
 	if secureCookie.MatchString(parts[0]) {

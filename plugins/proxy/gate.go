@@ -24,7 +24,7 @@ type gate struct {
 
 	mu      sync.Mutex
 	limiter admission.Limiter
-	refused int // since the last log entry
+	refused int // streams refused since the last log entry
 	nextLog time.Duration
 }
 
@@ -75,7 +75,7 @@ func (g *gate) admit(visitor *i2p.Addr, log *slog.Logger) bool {
 	return false
 }
 
-// A gatedNode's listeners reset the streams that its gate refuses.
+// A gatedNode is a backend.Node whose listeners reset the streams that the gate refuses.
 type gatedNode struct {
 	backend.Node
 	gate *gate

@@ -62,7 +62,8 @@ func (h *handler) pool(visitor *i2p.Addr) string {
 	return "target"
 }
 
-// dialPool opens a connection for a host that pool has returned.
+// dialPool opens a connection to the target. The argument pool is a URL host that the pool method
+// has returned.
 func (h *handler) dialPool(ctx context.Context, _, pool string) (net.Conn, error) {
 	source, _ := netip.ParseAddrPort(pool) // zero for "target"
 	return h.dial(ctx, source.Addr())
@@ -108,7 +109,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // the visitor.
 var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
 
-// An exchange is the state of one request, which the hooks of ReverseProxy find in its context.
+// An exchange is the state of one request. The ReverseProxy hooks get it from the request's
+// context.
 type exchange struct {
 	*visit
 	url  *url.URL // the URL to request from the target, without a host

@@ -37,7 +37,7 @@ func (h *health) recordFailure(err error) {
 	h.log.Log(context.Background(), level, explain(err), "err", err)
 }
 
-// explain returns the cause of a target's failure and its fix.
+// explain returns a message that states the likely cause of a target's failure and suggests a fix.
 func explain(err error) string {
 	var (
 		certificate *tls.CertificateVerificationError
@@ -77,7 +77,8 @@ func (h *health) recordSuccess() {
 	}
 }
 
-// Health checks are rare, because some servers, such as SSH, log every silent connection.
+// Health checks are infrequent, because some servers, such as SSH, log every connection that sends
+// no data.
 const (
 	httpCheckInterval = time.Minute
 	tcpCheckInterval  = 10 * time.Minute

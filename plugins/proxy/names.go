@@ -53,13 +53,14 @@ func (s *Service) checkNames() error {
 	return nil
 }
 
-// A visit holds the names of the site in one request.
+// A visit holds the host names that apply to one request.
 type visit struct {
 	*proxy
 	// requested is the visitor's Host header, unchecked. It is compared only with other request
 	// headers.
 	requested string
-	// host is the site's name for this visitor, and targetHost the Host header for the target.
+	// host is the site's host name for this visitor. targetHost is the Host header that is sent to
+	// the target.
 	host, targetHost string
 }
 

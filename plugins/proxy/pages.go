@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// explanations are the texts for the statuses that the proxy itself responds with.
+// explanations holds the page text for each error status that the proxy itself generates.
 var explanations = map[int]string{
 	http.StatusBadRequest:            "The request was incomplete or malformed.",
 	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",

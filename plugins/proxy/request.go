@@ -155,9 +155,9 @@ func escapeInvalid(path string) string {
 	return b.String()
 }
 
-// foreignOrigin replaces any origin outside I2P in a request. Otherwise a visitor could guess the
-// target's real host name, and the result of the target's CSRF or CORS check would confirm the
-// guess.
+// foreignOrigin is substituted for any origin outside I2P in a request. Otherwise a visitor could
+// guess the target's real host name, and the result of the target's CSRF or CORS check would
+// confirm the guess.
 const foreignOrigin = "http://foreign.invalid"
 
 // rewriteOrigins rewrites the site's URLs in the headers Origin, Referer and Destination (WebDAV)

@@ -76,7 +76,7 @@ func (v *visit) filterValue(name, value string, now time.Time) string {
 	if opaqueHeaders[name] {
 		return value
 	}
-	return v.rename(value)
+	return v.rewriteURLs(value)
 }
 
 // replaceExpires converts Expires, which reveals the target's clock, to Cache-Control.

@@ -25,8 +25,8 @@ func (p *proxy) checkUniqueLocal() error {
 	return nil
 }
 
-// trusted holds the addresses that servers treat as their own host: 127.0.0.1 and its neighbours,
-// and Debian's 127.0.1.1.
+// trusted holds the addresses that servers treat as local: 127.0.0.1 and its neighbours, and
+// Debian's 127.0.1.1.
 var trusted = netip.MustParsePrefix("127.0.0.0/23")
 
 // source returns the address from which a visitor reaches the target, or zero without UniqueLocal.

@@ -19,8 +19,8 @@ import (
 // because sites link to the console on the visitor's own machine.
 var consoles = setOf("127.0.0.1:7657", "localhost:7657", "127.0.0.1:7070", "localhost:7070")
 
-// replaces reports whether the site's name replaces an authority in a response.
-func (v *visit) replaces(authority string) bool {
+// shouldReplace reports whether an authority in a response must be replaced by the site's name.
+func (v *visit) shouldReplace(authority string) bool {
 	name, _ := splitHost(authority)
 	visited, _ := splitHost(v.host)
 	sent, _ := splitHost(v.targetHost)
@@ -40,8 +40,8 @@ func (v *visit) replaces(authority string) bool {
 func (v *visit) location(value string) string {
 	value = strings.TrimSpace(value)
 	m := origins.FindStringSubmatchIndex(value)
-	if m == nil || m[0] != 0 || value[m[4]:m[5]] != "//" || !v.replaces(value[m[6]:m[7]]) {
-		return v.rename(value)
+	if m == nil || m[0] != 0 || value[m[4]:m[5]] != "//" || !v.shouldReplace(value[m[6]:m[7]]) {
+		return v.rewriteURLs(value)
 	}
 	v.noteRedirect(value[m[6]:m[7]])
 	// Browsers would read a second slash or a backslash as the start of another host.
@@ -49,7 +49,7 @@ func (v *visit) location(value string) string {
 	if rest, ok := strings.CutPrefix(path, `\`); ok {
 		path = "%5C" + rest
 	}
-	return v.rename("/" + path)
+	return v.rewriteURLs("/" + path)
 }
 
 // noteRedirect logs the first rewritten redirect to a host outside I2P, since the operator may want
@@ -67,15 +67,15 @@ func (v *visit) noteRedirect(authority string) {
 var origins = regexp.MustCompile(`(?i)(?:(?:http|ws)s?(:|%3A)|^)(//|%2F%2F)(?:[^/?#@&\s"<>]*@)?` +
 	`((?:[a-z0-9._*-]|\[[0-9a-z:.%]+\]|%5B[0-9a-f:.%]+?%5D)+(?:(?::|%3A)(?:[0-9]+|\*))?)`)
 
-// rename rewrites all URLs in a header value.
-func (v *visit) rename(value string) string {
+// rewriteURLs rewrites all URLs in a header value.
+func (v *visit) rewriteURLs(value string) string {
 	if !strings.Contains(value, "//") && !strings.Contains(strings.ToLower(value), "%2f%2f") {
 		return value
 	}
 	return origins.ReplaceAllStringFunc(value, func(origin string) string {
 		m := origins.FindStringSubmatch(origin)
 		colon, slashes, authority := m[1], m[2], m[3]
-		if plain, err := url.PathUnescape(authority); err == nil && !v.replaces(plain) {
+		if plain, err := url.PathUnescape(authority); err == nil && !v.shouldReplace(plain) {
 			return origin
 		}
 		host := v.host
@@ -97,7 +97,7 @@ var linkTarget = regexp.MustCompile(`<[^>]*>`)
 // links rewrites a Link header. URLs outside angle brackets identify relation types, and are left
 // unchanged.
 func (v *visit) links(value string) string {
-	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + v.rename(link[1:]) })
+	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + v.rewriteURLs(link[1:]) })
 }
 
 var refreshDelay = regexp.MustCompile(`(?i)^[0-9.\s]*[;,]?\s*(?:url\s*=\s*)?['"]?`)
@@ -105,7 +105,7 @@ var refreshDelay = regexp.MustCompile(`(?i)^[0-9.\s]*[;,]?\s*(?:url\s*=\s*)?['"]
 // refresh rewrites a Refresh header.
 func (v *visit) refresh(value string) string {
 	delay := refreshDelay.FindString(value)
-	return delay + v.rename(value[len(delay):])
+	return delay + v.rewriteURLs(value[len(delay):])
 }
 
 // droppedDirectives are the Content-Security-Policy directives that are removed. They make a
@@ -140,13 +140,13 @@ func (v *visit) policySource(directive, word string) string {
 	hasSources := strings.Contains(directive, "-src") || directive == "frame-ancestors" || directive == "form-action" || directive == "base-uri"
 	switch lower := strings.ToLower(word); {
 	case !hasSources:
-		return v.rename(word)
+		return v.rewriteURLs(word)
 	case lower == "https:", lower == "wss:", lower == "https://*":
 		return "'self'"
 	case strings.Contains(word, "//"):
-		return v.rename(word)
+		return v.rewriteURLs(word)
 	case word == "*", strings.HasPrefix(word, "'"), strings.HasSuffix(word, ":"):
 		return word
 	}
-	return strings.TrimPrefix(v.rename("//"+word), "//") // a host without a scheme
+	return strings.TrimPrefix(v.rewriteURLs("//"+word), "//") // a host without a scheme
 }

@@ -94,15 +94,16 @@ func (c *conn) connect(s *session) (*streaming.Stream, error) {
 	return st, nil
 }
 
-// connectTimeout names an option of sessions and, as in Java I2P, of STREAM CONNECT.
+// connectTimeout is the name of an option that applies to sessions and, as in Java I2P, to STREAM
+// CONNECT.
 const connectTimeout = "i2p.streaming.connectTimeout"
 
 func setConnectTime(to *time.Duration, value string) {
 	setTime(to, value, time.Second, 10*time.Minute)
 }
 
-// dial opens a stream. It retries if the netDB does not have the peer, which may still be
-// publishing its LeaseSet, as when a program creates two sessions together.
+// dial opens a stream. It retries if the netDB has no LeaseSet for the peer, which may still be
+// publishing it. This happens when a program creates two sessions at the same time.
 func (s *session) dial(ctx context.Context, name string, from, to uint16) (*streaming.Stream, error) {
 	began := time.Now()
 	for {
@@ -172,8 +173,8 @@ func dialError(err error, form destinationForm) error {
 }
 
 // proxy copies between the connection and a stream until both have closed. The connection cannot be
-// used for anything else afterwards. answered means that the client has just received the reply to
-// its CONNECT.
+// used for anything else afterwards. The answered argument reports whether the client was just sent
+// the reply to its CONNECT.
 func (c *conn) proxy(s *session, st *streaming.Stream, answered bool) error {
 	early := c.Reader.Detach()
 	c.Reader, c.Command = nil, sam.Command{}
@@ -219,9 +220,9 @@ func (c *conn) onStreamAccept() error {
 	return c.accept(s, st, silent)
 }
 
-// awaitPublished waits until peers can find the session, since a client takes OK to mean that. The
-// first ACCEPT or FORWARD publishes the session. awaitPublished returns false if the client has
-// disconnected.
+// awaitPublished waits until the session's LeaseSet is published, since a client assumes that peers
+// can find the session once it gets OK. The first ACCEPT or FORWARD starts the publication.
+// awaitPublished returns false if the client has disconnected.
 func (c *conn) awaitPublished(s *session) (connected bool) {
 	if s.published.Load() {
 		return true
@@ -241,8 +242,8 @@ func (s *session) awaitPublished(ctx context.Context) {
 	s.published.Store(true)
 }
 
-// publishTimeout is how long a client waits for the LeaseSet to be published. A publishing router
-// takes as long to build its tunnels as a serving one.
+// publishTimeout is how long a client waits for the LeaseSet to be published. A publisher needs as
+// long to build its tunnels as a serving router.
 const publishTimeout = 20 * time.Second
 
 // awaitStream waits for a stream. It returns nil if the session closes or the client disconnects. A

@@ -41,7 +41,8 @@ type user struct {
 	cachedHash []byte // the fast hash of the password, after a login
 }
 
-// iterations is chosen so that a check takes a tenth of a second. Tests lower it.
+// iterations is the PBKDF2 iteration count, chosen so that a check takes a tenth of a second. Tests
+// lower it.
 var iterations = 200_000
 
 const (
@@ -61,7 +62,7 @@ var (
 	ErrPassword = errors.New("authorization failed")
 )
 
-// Add adds a user. The first one is an administrator, who may use AUTH.
+// Add adds a user. The first user becomes an administrator, who may use the AUTH commands.
 func (u *Users) Add(name, password string) error {
 	switch {
 	case name == "" || len(name) > maxName:
@@ -190,11 +191,12 @@ func (u *Users) cacheHashLocked(account *user, password string) []byte {
 	return mac.Sum(nil)
 }
 
-// maxIterations limits a check to a few seconds.
+// maxIterations limits the iteration count in a users file, so that a password check takes at most
+// a few seconds.
 const maxIterations = 10_000_000
 
-// usersFormat is the format of a users file, which its first line names. Files without that line
-// have format 1.
+// usersFormat is the format version of a users file, which is stated in the file's first line.
+// Files without that line have version 1.
 const usersFormat = 1
 
 // usersHeader is the first line of a users file.
@@ -233,9 +235,9 @@ func OpenUsers(path string) (*Users, error) {
 	return u, nil
 }
 
-// Reload rereads the file of OpenUsers after another program has changed it. commit is called once
-// the file is known to be valid. If reading or commit fails, the users are unchanged. Sessions of
-// removed users continue.
+// Reload rereads the users file after another program has changed it. It calls commit once the file
+// is known to be valid. If reading or commit fails, the users are unchanged. Sessions of removed
+// users continue.
 func (u *Users) Reload(commit func() error) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 // support ranges, and a long download may have to be resumed.
 const maxToGzip = 10 << 20
 
-// encodings are the precompressed forms that may exist beside a file, best first.
+// encodings lists the precompressed variants that may exist next to a file, in order of preference.
 var encodings = []struct{ suffix, name string }{{".br", "br"}, {".gz", "gzip"}}
 
 // serveFile responds with a file, in the best encoding that the browser accepts.
@@ -29,7 +29,7 @@ func (h *handler) serveFile(w http.ResponseWriter, r *http.Request, root *os.Roo
 		return
 	}
 	f.Close() // a precompressed file may be sent instead
-	kind := tag.kind
+	kind := tag.mimeType
 	w.Header().Set("Cache-Control", h.cacheControl())
 	w.Header().Set("Content-Type", kind)
 	if compressible(kind) {
@@ -68,14 +68,14 @@ func (h *handler) send(w http.ResponseWriter, r *http.Request, root *os.Root, na
 	}
 	defer f.Close()
 	if compressible(kind) && h.worthGzip(r, info.Size()) {
-		sendGzip(w, r, f, tag.text)
+		sendGzip(w, r, f, tag.hash)
 		return
 	}
 	if encoding != "" {
 		w.Header().Set("Content-Encoding", encoding)
 		w.Header().Set("Content-Length", strconv.FormatInt(info.Size(), 10)) // ServeContent does not set it for encoded content
 	}
-	w.Header().Set("ETag", `"`+tag.text+`"`)
+	w.Header().Set("ETag", `"`+tag.hash+`"`)
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
 

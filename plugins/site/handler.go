@@ -21,7 +21,7 @@ type handler struct {
 	tags tags
 }
 
-// newHandler returns a handler for s, which must have been checked.
+// newHandler returns a handler for s. The caller must have validated s with Check.
 func newHandler(s Service, log *slog.Logger) *handler {
 	s.SetDefaults()
 	return &handler{Service: s, log: log, tags: tags{known: make(map[string]*tag)}}
@@ -160,7 +160,7 @@ func (h *handler) notFound(w http.ResponseWriter, r *http.Request, root *os.Root
 		return
 	}
 	defer page.Close()
-	w.Header().Set("Content-Type", tag.kind)
+	w.Header().Set("Content-Type", tag.mimeType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(http.StatusNotFound)
 	if r.Method != http.MethodHead {

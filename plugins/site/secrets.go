@@ -55,7 +55,7 @@ func statPublic(root *os.Root, name string) (fs.FileInfo, error) {
 	return info, nil // the caller reports an unreadable file when it opens it
 }
 
-// secretKind returns why the open file f is secret, or "" if it is not.
+// secretKind returns the kind of secret that the open file f holds, or "" if it is not a secret.
 func secretKind(root *os.Root, name string, f *os.File, info fs.FileInfo) string {
 	switch {
 	case inStateDir(root.Name(), name):
@@ -74,8 +74,8 @@ func secretKind(root *os.Root, name string, f *os.File, info fs.FileInfo) string
 	return ""
 }
 
-// inStateDir reports whether name, with its links resolved, is a state directory in root or lies in
-// one.
+// inStateDir reports whether name, after resolving symbolic links, is a state directory below root
+// or lies inside such a directory.
 func inStateDir(root, name string) bool {
 	top, err := filepath.EvalSymlinks(root)
 	if err != nil {
@@ -100,11 +100,12 @@ type Secret struct {
 	Name string
 	// Kind describes it, for example "key file" or "state directory".
 	Kind string
-	// Served is true for a Git repository that Hidden exposes. All other secrets are refused.
+	// Served is true for a Git repository that Service.Hidden exposes. All other secrets are never
+	// served.
 	Served bool
 }
 
-// maxExamined is the number of files after which Secrets stops.
+// maxExamined is the maximum number of files that Secrets examines.
 const maxExamined = 100_000
 
 // Secrets lists the keys, state, access files, tokens and configuration files that visitors could
@@ -157,7 +158,7 @@ func kindAt(root *os.Root, name string) string {
 	return secretKind(root, name, f, info)
 }
 
-// maxLogged is the number of secrets that logSecrets names.
+// maxLogged is the maximum number of secrets that logSecrets logs.
 const maxLogged = 20
 
 // logSecrets warns of the secrets in Root.

@@ -46,9 +46,10 @@ type Service struct {
 	MinToGzip backend.Size     `toml:"min-to-gzip" zero:"1" comment:"minimum size of text to compress"`
 }
 
-// defaultCSP keeps other sites from framing the pages, and keeps the pages from loading anything
-// from other origins, which would reveal the site's readers to those origins. Inline scripts and
-// styles are allowed, because the site's author wrote them.
+// defaultCSP is the default Content-Security-Policy. It keeps other sites from framing the pages,
+// and keeps the pages from loading anything from other origins, which would reveal the site's
+// readers to those origins. Inline scripts and styles are allowed, because the site's author wrote
+// them.
 const defaultCSP = "default-src 'self' 'unsafe-inline' data: blob:; frame-ancestors 'self'"
 
 // noCSP, as the value of Service.CSP, disables the header.

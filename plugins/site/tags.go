@@ -12,30 +12,30 @@ import (
 // maxTags is the number of files whose tags are cached. When it is reached, the cache is cleared.
 const maxTags = 4096
 
-// tags caches the values derived from files' contents, by file name.
+// tags caches each file's content hash and content type, by file name.
 type tags struct {
 	mu    sync.Mutex
 	known map[string]*tag
 }
 
-// A tag holds the values derived from one version of a file.
+// A tag holds the content hash and content type of one version of a file.
 type tag struct {
-	info fs.FileInfo
-	once sync.Once
-	text string // the content hash, for ETag
-	kind string // the content type
-	err  error
+	info     fs.FileInfo
+	once     sync.Once
+	hash     string // the content hash, for ETag
+	mimeType string // the content type
+	err      error
 }
 
-// get returns the tag of f, which has the given name. It reads f only if the file was replaced or
-// changed since the last call.
+// get returns the tag of the open file f with the given name. It reads f only if the file was
+// replaced or changed since the last call.
 func (t *tags) get(name string, f io.ReaderAt, info fs.FileInfo) (*tag, error) {
 	entry := t.entry(name, info)
 	entry.once.Do(func() {
 		hash := sha256.New()
 		_, entry.err = io.Copy(hash, io.NewSectionReader(f, 0, info.Size()))
-		entry.text = base64.RawURLEncoding.EncodeToString(hash.Sum(nil)[:16])
-		entry.kind = contentType(name, f, info.Size())
+		entry.hash = base64.RawURLEncoding.EncodeToString(hash.Sum(nil)[:16])
+		entry.mimeType = contentType(name, f, info.Size())
 	})
 	if entry.err != nil {
 		t.forget(name)
