@@ -31,13 +31,13 @@ func TestChoose(t *testing.T) {
 		{"mmb", 2, false, "MMp"},
 		{"bbp", 2, false, "MMp"},
 	} {
-		sites := sitesOf(test.routers)
-		serve, publish := choose(sites, test.members, test.unpublished)
+		shared := sharedRoutersOf(test.routers)
+		serve, publish := choose(shared, test.members, test.unpublished)
 		if got := describe(serve, publish); got != test.want {
 			t.Errorf("choose(%s, %d, %v) = %s, want %s", test.routers, test.members, test.unpublished, got, test.want)
 		}
 		load := 0
-		for _, s := range sites {
+		for _, s := range shared {
 			load += s.load
 		}
 		if load != len(test.want) {
@@ -46,11 +46,11 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-func sitesOf(routers string) (sites []*sharedRouter) {
+func sharedRoutersOf(routers string) (shared []*sharedRouter) {
 	for _, r := range routers {
-		sites = append(sites, &sharedRouter{Router: Router{Member: r != 'p', Publisher: r != 'm'}})
+		shared = append(shared, &sharedRouter{Router: Router{Member: r != 'p', Publisher: r != 'm'}})
 	}
-	return sites
+	return shared
 }
 
 func describe(serve, publish []*assignment) string {

@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// pluginDemo configures a demo of that plugin. It must run in real time, because the plugin is a
-// separate process.
+// pluginDemo configures a demo that uses the test binary as its plugin. The demo must run in real
+// time, because the plugin is a separate process.
 func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.Buffer) {
 	t.Helper()
 	self, err := os.Executable()

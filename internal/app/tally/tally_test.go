@@ -18,7 +18,7 @@ func TestTallyTellsCutFromLost(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name       string
-		kill       int // second, 0: none
+		kill       int // time of the kill in seconds, or 0 for none
 		unanswered []int
 		want       Requests
 	}{

@@ -89,7 +89,7 @@ func TestInherit(t *testing.T) {
 		{InboundQuantity: 2}: {Tunnels: 3, Hops: 3, InboundLength: 2, InboundVariance: 1, InboundQuantity: 2, OutboundQuantity: 6},
 	} {
 		if got := site.inherit(top); got != want {
-			t.Errorf("%+v inherits %+v, want %+v", site, got, want)
+			t.Errorf("inherit with site settings %+v = %+v, want %+v", site, got, want)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func TestReplacingTheCA(t *testing.T) {
 	path := filepath.Join(dir, "ca.crt")
 	os.WriteFile(path, append(first.CertPEM(), second.CertPEM()...), 0o600)
 	if err := errors.Join(files.Reload(), connect()); err != nil {
-		t.Fatal("with both CAs:", err)
+		t.Fatal("reload and handshake with both CAs trusted:", err)
 	}
 	os.WriteFile(path, second.CertPEM(), 0o600)
 	if err := files.Reload(); !errors.Is(err, ErrUntrusted) {
@@ -82,7 +82,7 @@ func TestReplacingTheCA(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := errors.Join(next.Replace(dir), files.Reload(), connect()); err != nil {
-		t.Error("with the second CA alone:", err)
+		t.Error("reload and handshake with only the second CA trusted:", err)
 	}
 	server, _ := handshake(t, serverConfig, insecureConfig(node(t, first, Frontend, "f2")))
 	if !errors.Is(server.err, ErrUntrusted) {

@@ -150,7 +150,7 @@ func TestClientWithoutCertificate(t *testing.T) {
 		t.Errorf("PeerIdentity = %v for a client without a certificate, want none", id)
 	}
 	if server, _ := handshake(t, MutualTLS(b, []Role{Balancer}), bare); !errors.Is(server.err, ErrNoCertificate) {
-		t.Errorf("MutualTLS: %v, want ErrNoCertificate", server.err)
+		t.Errorf("MutualTLS handshake without a client certificate = %v, want ErrNoCertificate", server.err)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestTokenRoundTrip(t *testing.T) {
 	} {
 		parsed, err := ParseToken(s)
 		if err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: ParseToken: %v", name, err)
 			continue
 		}
 		if !equal(parsed, token) || parsed.Text() != text {

@@ -16,9 +16,9 @@ func TestRefusalOutlastsLeader(t *testing.T) {
 		}
 	}
 	order("an edge joins", &controlpb.RouterOrders{Edges: true}, true)
-	order("it is removed", &controlpb.RouterOrders{}, false)
-	order("it joins again", &controlpb.RouterOrders{Edges: true}, true)
+	order("the edge is removed", &controlpb.RouterOrders{}, false)
+	order("the edge joins again", &controlpb.RouterOrders{Edges: true}, true)
 	d.SetLeader(func(*controlpb.FromRouter) {})
-	order("a new leader has not met it yet", &controlpb.RouterOrders{}, true)
-	order("that leader has signed without it", &controlpb.RouterOrders{LeaseSet: &controlpb.LeaseSetStatus{}}, false)
+	order("a new leader does not know the edge yet", &controlpb.RouterOrders{}, true)
+	order("the new leader has signed a LeaseSet without the edge", &controlpb.RouterOrders{LeaseSet: &controlpb.LeaseSetStatus{}}, false)
 }

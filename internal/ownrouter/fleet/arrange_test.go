@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
-// A fixture is a Fleet whose owner and frontends are played by the test.
+// A fixture is a Fleet whose owner and frontends are simulated by the test.
 type fixture struct {
 	*Fleet
 	conns   map[string]*Router
@@ -108,8 +108,8 @@ func TestDrainNotCommitted(t *testing.T) {
 	b.checkLeases(t, "a:3 b:2")
 }
 
-// TestRoutersInAnyOrder checks that after any sequence of events five leases are listed, all of
-// routers that are in service.
+// TestRoutersInAnyOrder checks that after any sequence of events five leases are listed, and that
+// they all belong to routers that are in service.
 func TestRoutersInAnyOrder(t *testing.T) {
 	names, random := strings.Fields("a b c d e f g"), rand.New(rand.NewPCG(1, 2))
 	b, down := newFixture(t, names...), map[string]bool{}

@@ -29,7 +29,7 @@ func TestDirectRouterBesideEdge(t *testing.T) {
 		t.Errorf("status of the direct router = %v, want it down with the reason", s)
 	}
 
-	// It is no substitute for an edge that is down.
+	// The direct router is not used even while the edge is down.
 	report("a", func(r *controlpb.RouterReport) { r.State = ctlwire.Down })
 	report("b", func(*controlpb.RouterReport) {})
 	b.checkLeases(t, "")

@@ -25,7 +25,7 @@ import (
 
 func line(name string, dest i2p.Destination) string { return name + "=" + dest.Base64() + "\n" }
 
-func wantName(t *testing.T, b *Book, name string, want i2p.Destination) {
+func checkLookup(t *testing.T, b *Book, name string, want i2p.Destination) {
 	t.Helper()
 	if got, ok := b.Lookup(t.Context(), name); got != want || ok == want.IsZero() {
 		t.Errorf("Lookup(%s) = %v, %v; want %v", name, got, ok, want)
@@ -97,20 +97,20 @@ func TestHostsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer book.Close()
-	wantName(t, book, "ONE.i2p.alt", a)
-	wantName(t, book, "two.i2p", b)
-	wantName(t, book, "three.i2p", i2p.Destination{})
+	checkLookup(t, book, "ONE.i2p.alt", a)
+	checkLookup(t, book, "two.i2p", b)
+	checkLookup(t, book, "three.i2p", i2p.Destination{})
 	if !strings.Contains(log.String(), "line 3") {
 		t.Errorf("the invalid line is not logged:\n%s", log.String())
 	}
 
 	testkit.WriteFile(t, first, line("three.i2p", a), 0o600)
-	wantName(t, book, "three.i2p", a)
-	wantName(t, book, "one.i2p", b)
+	checkLookup(t, book, "three.i2p", a)
+	checkLookup(t, book, "one.i2p", b)
 	testkit.WriteFile(t, first, "<html>", 0o600)
-	wantName(t, book, "three.i2p", a)
+	checkLookup(t, book, "three.i2p", a)
 	os.Remove(first)
-	wantName(t, book, "three.i2p", a)
+	checkLookup(t, book, "three.i2p", a)
 	if n := strings.Count(log.String(), "cannot read hosts file"); n != 1 {
 		t.Errorf("logged %d warnings about the unreadable file, want 1:\n%s", n, log.String())
 	}
@@ -201,7 +201,7 @@ func TestFeedWithByteOrderMark(t *testing.T) {
 		f.serve("\ufeff" + line("first.i2p", dest) + line("second.i2p", dest))
 		book := f.open(t, Names{Subscriptions: []string{"http://" + dest.Base32() + "/hosts.txt"}})
 		defer book.Close()
-		wantName(t, book, "first.i2p", dest)
+		checkLookup(t, book, "first.i2p", dest)
 	})
 }
 
@@ -215,17 +215,17 @@ func TestSubscriptions(t *testing.T) {
 		f := newFeeds(t)
 		f.serve(line("one.i2p", a) + line("mine.i2p", b) + line("router.i2p", b))
 		book := f.open(t, config)
-		wantName(t, book, "one.i2p", a) // waits for the first fetch
-		wantName(t, book, "mine.i2p", a)
-		wantName(t, book, "router.i2p", i2p.Destination{})
+		checkLookup(t, book, "one.i2p", a) // waits for the first fetch
+		checkLookup(t, book, "mine.i2p", a)
+		checkLookup(t, book, "router.i2p", i2p.Destination{})
 		if f.dialed[0] != server.Base32()+":80" {
 			t.Errorf("dialed %v, want the feed's b32 address first", f.dialed)
 		}
 
 		f.serve(line("one.i2p", b) + line("two.i2p", b))
 		time.Sleep(16 * time.Hour)
-		wantName(t, book, "one.i2p", a) // a feed cannot redirect a known name
-		wantName(t, book, "two.i2p", b)
+		checkLookup(t, book, "one.i2p", a) // a feed cannot redirect a known name
+		checkLookup(t, book, "two.i2p", b)
 		if opened, alive := f.count(0, 0); opened != 2 || alive != 0 {
 			t.Errorf("opened %d Destinations and %d are still open, want 2 and 0", opened, alive)
 		}
@@ -234,14 +234,14 @@ func TestSubscriptions(t *testing.T) {
 		// After a restart the cache answers, and a failing feed is retried with backoff.
 		f.handle(http.NotFound)
 		book = f.open(t, config)
-		wantName(t, book, "two.i2p", b)
+		checkLookup(t, book, "two.i2p", b)
 		time.Sleep(time.Hour)
 		if opened, _ := f.count(0, 0); opened < 2+5 || opened > 2+9 {
 			t.Errorf("%d attempts in an hour, want 5 to 9", opened-2)
 		}
 		f.serve(line("three.i2p", a))
 		time.Sleep(2 * time.Hour)
-		wantName(t, book, "three.i2p", a)
+		checkLookup(t, book, "three.i2p", a)
 	})
 }
 
@@ -266,7 +266,7 @@ func TestBadFeeds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFeeds(t)
 			f.handle(handler)
-			wantName(t, f.open(t, Names{Subscriptions: []string{"http://feed.i2p/secret"}}), "one.i2p", i2p.Destination{})
+			checkLookup(t, f.open(t, Names{Subscriptions: []string{"http://feed.i2p/secret"}}), "one.i2p", i2p.Destination{})
 			if log := f.log.String(); !strings.Contains(log, want) || strings.Contains(log, "secret") {
 				t.Errorf("want %q in the log:\n%s", want, log)
 			}
