@@ -16,9 +16,9 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// frontends is the transport for stock routers, which hold the encrypted sessions with peers. A
-// peer must be answered through the right frontend, since only the router that has its session can
-// decrypt what it sends next.
+// frontends is the transport for stock routers, which hold the encrypted sessions with peers. Each
+// peer must be answered through the frontend whose router has its session, since only that router
+// can decrypt the peer's next messages.
 //
 //	packet in:   frontendConn.receive -> Host.receiveStream, receiveDatagram -> noteStream, noteDatagram
 //	packet out:  sendStream, sendDatagram -> routeLocked -> frontendConn.send
@@ -27,14 +27,14 @@ import (
 // frontends, pings.go sends the pings for that, and tasks.go runs all timed work.
 type frontends struct {
 	host         *Host
-	pingInterval time.Duration // between two pings through one frontend
+	pingInterval time.Duration // minimum time between pings through one frontend
 	wake         chan struct{} // signaled when a task moves to the head of the queue
 
 	running sync.WaitGroup
 
 	mu        sync.Mutex
 	conns     []*frontendConn // see current
-	sending   context.Context // nil unless the transport runs
+	sending   context.Context // nil unless the transport is running
 	someUp    chan struct{}   // closed, and replaced, when a frontend comes up
 	weight    int             // announced to frontends; see Config.Weight
 	unhealthy bool            // also announced to frontends; see ReportHealth
@@ -42,7 +42,7 @@ type frontends struct {
 	// unsigned datagrams or the netDB. The tables are separate so that an attacker cannot evict or
 	// redirect a peer by forging its hash.
 	peers, unverified    *peerTable
-	migrations           map[uint32]*migration // by the ID in the token
+	migrations           map[uint32]*migration // by ping token ID
 	searches             searches
 	keepAlives           pingLimiter
 	queue                taskQueue
@@ -158,13 +158,13 @@ type frontendConn struct {
 
 	// The fields below are guarded by frontends.mu.
 
-	index   int                // in frontends.conns; -1 once it is removed
+	index   int                // position in frontends.conns; -1 after removal
 	stop    context.CancelFunc // nil until the connection is started
 	state   LinkState
 	since   time.Time
-	reason  error // why it was last lost or refused
+	lastErr error // why the connection was last lost or refused
 	limiter pingLimiter
-	seed    uint64 // for rank
+	seed    uint64 // rendezvous hashing seed; see rank
 	// draining is set while the frontend reports that its router is being drained.
 	draining bool
 	// standby is set if the router is a standby router ("refuge"). It serves the peers that arrive
@@ -178,9 +178,9 @@ func newFrontendConn(f *frontends, index int, config Frontend) *frontendConn {
 	return &frontendConn{frontends: f, index: index, config: config, seed: seedOf(config.name()), since: time.Now()}
 }
 
-// seedOf derives a rendezvous hashing seed from a frontend's name: the name that the frontend
-// reports or, until it has connected, the one in Config. All backends of a Destination therefore
-// choose the same frontend for a peer, even after a restart.
+// seedOf derives a rendezvous hashing seed from a frontend's name. Callers pass the name that the
+// frontend reports or, until it has connected, the name in Config. All backends of a Destination
+// therefore choose the same frontend for a peer, even after a restart.
 func seedOf(name string) uint64 {
 	seed := fnv.New64a()
 	seed.Write([]byte(name))
@@ -321,8 +321,8 @@ func (c *frontendConn) failed(err error) {
 		state = LinkRefused
 	}
 	f.mu.Lock()
-	changed := c.reason == nil || c.reason.Error() != err.Error()
-	c.reason = err
+	changed := c.lastErr == nil || c.lastErr.Error() != err.Error()
+	c.lastErr = err
 	c.setStateLocked(state)
 	f.mu.Unlock()
 	if changed {
@@ -353,7 +353,7 @@ func (c *frontendConn) receive(p sam.Packet) {
 	}
 }
 
-// send sends p through the frontend. A nil c means that there is none.
+// send sends p through the frontend. If c is nil, it returns ErrNoFrontend.
 func (c *frontendConn) send(p sam.Packet) error {
 	if c == nil {
 		return ErrNoFrontend
@@ -386,8 +386,8 @@ func (c *frontendConn) statsLocked() FrontendStats {
 	if client := c.client.Load(); client != nil {
 		s.TellsApart = len(client.IDKey()) > 0
 	}
-	if c.reason != nil {
-		s.Error = c.reason.Error()
+	if c.lastErr != nil {
+		s.Error = c.lastErr.Error()
 	}
 	return s
 }
@@ -425,10 +425,11 @@ func lookUpOnce(ctx context.Context, client *sam.PacketClient, name string, with
 	return dest, nil, err
 }
 
-// reach has the router that will carry a stream look up the LeaseSet of an unknown peer. A dial to
-// a peer without a LeaseSet then fails immediately, and the SYN is not retransmitted during the
-// lookup, which would block i2pd 2.58 (see migration). reach then waits for the Host's turn among
-// neighbors that also start sessions with the peer.
+// reach prepares for a new stream to an unknown peer, by making the router that will carry the
+// stream look up the peer's LeaseSet. A dial to a peer without a LeaseSet then fails immediately.
+// It also keeps the SYN from being retransmitted during the lookup, which would stall i2pd 2.58
+// (see migration). Finally, reach waits for this Host's turn if its neighbors are also starting
+// sessions with the peer.
 func (f *frontends) reach(ctx context.Context, to *streaming.Remote) error {
 	if err := f.waitUp(ctx); err != nil {
 		return err

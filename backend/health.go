@@ -26,7 +26,8 @@ func HasFailover(node Node) bool {
 }
 
 // A service that fails within relapseWindow of a recovery must then stay healthy for recoveryDelay
-// before it counts as healthy. Otherwise one that keeps crashing would move visitors back and forth.
+// before it counts as healthy. Otherwise a service that keeps crashing would move visitors back and
+// forth.
 const (
 	relapseWindow = time.Minute
 	recoveryDelay = 15 * time.Second

@@ -36,7 +36,7 @@ type Host struct {
 	mu        sync.Mutex
 	running   bool
 	weight    int  // see SetWeight
-	listening bool // a port was opened
+	listening bool // at least one port has been opened
 	health    health
 
 	ports    portTable
@@ -44,12 +44,12 @@ type Host struct {
 	tunnels  udpTunnels
 }
 
-// A transport carries packets between a Host and its peers. There are three: frontends, whose stock
-// routers hold the encrypted sessions; ownRouters, where this Host holds them; and viaOwner, where
-// it shares them with other backends.
+// A transport carries packets between a Host and its peers. There are three implementations, which
+// differ in where the encrypted sessions are held: in stock routers (frontends), in this Host
+// (ownRouters), or in whichever backend is the owner (viaOwner).
 type transport interface {
-	// run keeps the transport up. After serving is canceled it starts nothing new, but sends the
-	// Host's last packets until sending is canceled.
+	// run keeps the transport connected. After serving is canceled it starts no new work, but it
+	// keeps sending the Host's last packets until sending is canceled.
 	run(serving, sending context.Context)
 	// waitUp waits until packets can be sent.
 	waitUp(ctx context.Context) error
@@ -58,15 +58,15 @@ type transport interface {
 	// prepared.
 	sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error
 	sendDatagram(p sam.Packet, to i2p.Hash) error
-	// noteStream, noteDatagram and noteRaw are called for each received packet, with the via that
-	// the transport passed to Host.receiveStream or receiveDatagram. The sender is nil for an
-	// unauthenticated datagram.
+	// noteStream, noteDatagram and noteRaw are called for each received packet. The via argument is
+	// the value that the transport passed to Host.receiveStream or receiveDatagram. The sender is
+	// nil for an unauthenticated datagram.
 	noteStream(from *streaming.Remote, via any)
 	noteDatagram(via any, from i2p.Hash, sender *datagram.Sender, port uint16) *Addr
 	noteRaw(via any)
 
-	// sender returns the cached Destination for a hash, or nil. With verified set, it returns only
-	// one that has signed a packet. remember caches one that was looked up.
+	// sender returns the cached Destination for a hash, or nil. If verified is set, it returns only
+	// a Destination that has signed a packet. remember caches a Destination that was looked up.
 	sender(hash i2p.Hash, verified bool) *datagram.Sender
 	remember(*datagram.Sender)
 	// lookup resolves a b32 address or host name, with the LeaseSet's options if they are requested
@@ -75,8 +75,8 @@ type transport interface {
 	// reach prepares for sending the first packet to a peer.
 	reach(ctx context.Context, to *streaming.Remote) error
 
-	// setShare sets the Host's share of new streams, and hasWeight reports whether that is in
-	// effect: see Config.Weight.
+	// setShare sets the Host's share of new streams. hasWeight reports whether the given weight has
+	// taken effect. See Config.Weight.
 	setShare(weight int, healthy bool)
 	hasWeight(weight int) bool
 	// stats adds the statistics of routers and peers.
@@ -156,7 +156,8 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	}
 }
 
-// waitDelegation waits until Credentials can sign. The Destination must be known.
+// waitDelegation waits until Config.Credentials can sign. It must be called only after the
+// Destination is known.
 func (h *Host) waitDelegation(ctx context.Context) error {
 	if h.cfg.Credentials == nil {
 		return nil
@@ -177,11 +178,12 @@ func (h *Host) waitDelegation(ctx context.Context) error {
 	}
 }
 
-// recoverPanic recovers from a panic and logs it together with its effect. It is deferred wherever
-// a peer can trigger work in a Host: through its packets, frontends' reports about it, or its
-// timers. A panic there is a bug, but it should affect only that one action, not the process or
-// other peers. (streaming.Stats.Faults counts panics within streams.) Locks on these paths must
-// therefore be released by defer, unless they guard a plain assignment.
+// recoverPanic recovers from a panic and logs it together with effect, which describes the
+// consequence. It is deferred wherever a peer can trigger work in a Host: through the peer's
+// packets, through frontends' reports about the peer, or through its timers. A panic there is a
+// bug, but it should affect only that one action, not the process or other peers.
+// (streaming.Stats.Faults counts panics within streams.) Locks on these paths must therefore be
+// released by defer, unless they guard a plain assignment.
 func (h *Host) recoverPanic(effect string) {
 	if v := recover(); v != nil {
 		h.faults.Note(h.log, v, effect)
@@ -257,7 +259,7 @@ type Stats struct {
 	// Destination is zero until it is known.
 	Destination i2p.Destination
 	// Name and Standby are copied from Config. Weight is the weight announced to frontends, or 0
-	// while the Host accepts nothing new. It is meaningless without a Name.
+	// while the Host accepts no new visitors. Weight is meaningless without a Name.
 	Name      string
 	Weight    int
 	Standby   bool
@@ -266,22 +268,22 @@ type Stats struct {
 	Remotes int
 	// Stranded is the number of visitors that have been silent since they lost their frontend.
 	Stranded int
-	// Lost counts visitors that lost their frontend, Moved those that changed frontend for any
-	// reason, and Stalled those that did not respond in time after a loss.
+	// Lost counts visitors that lost their frontend. Moved counts visitors that changed frontend
+	// for any reason. Stalled counts visitors that did not respond in time after a loss.
 	Lost, Moved, Stalled uint64
 	// Streams holds the stream statistics; zero if the Host cannot sign.
 	Streams streaming.Stats
 	// Stalls describes how long streams stalled when their visitor's frontend was lost.
 	Stalls StallStats
-	// SignsUntil is when the newest signing key's delegation expires or expired. It is zero if
-	// there is none, or if the master key signs.
+	// SignsUntil is the expiry time of the newest signing key's delegation. It is zero if there is
+	// no delegation, or if the Host signs with the master key.
 	SignsUntil time.Time
 	// Unsigned counts failures for lack of a valid delegation: streams that were not opened, not
 	// accepted or aborted, and datagrams and pings that were not sent.
 	Unsigned uint64
-	// Unclaimed counts packets without a PacketConn or stream, and Invalid those that are malformed
-	// or badly signed. Overflow counts those dropped because a PacketConn's buffer was full, and
-	// outgoing datagrams that were dropped during the search for their recipient's frontend.
+	// Unclaimed counts packets that matched no PacketConn or stream. Invalid counts packets that
+	// were malformed or badly signed. Overflow counts packets dropped because a PacketConn's buffer
+	// was full, and outgoing datagrams dropped during the search for their recipient's frontend.
 	Unclaimed, Invalid, Overflow uint64
 	// Faults counts recovered panics outside of streams, which are bugs. Each one dropped a packet,
 	// or aborted one action for one visitor. Streams.Faults counts the panics within streams.
@@ -296,7 +298,7 @@ type FrontendStats struct {
 	Since time.Time
 	// Error is why the link was last lost or refused; empty if it never was.
 	Error string
-	// In and Out count packets, and Dropped the outgoing ones that the link refused.
+	// In and Out count packets. Dropped counts outgoing packets that the link refused.
 	In, Out, Dropped uint64
 	// Hellos counts the session pings sent through this frontend.
 	Hellos uint64

@@ -105,7 +105,7 @@ func (s *httpService) server(requests context.Context, log *slog.Logger) *httpSe
 		},
 		// The general handler would add a Date.
 		DisableGeneralOptionsHandler: true,
-		// Its messages name remotes.
+		// net/http's log messages contain visitors' addresses, so they are logged at debug level.
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	return server
@@ -137,7 +137,7 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.handler.ServeHTTP(w, r)
 }
 
-// logPanic logs a panic without the remote's name, which net/http would add.
+// logPanic logs a handler's panic without the visitor's address, which net/http would add.
 func (g guard) logPanic() {
 	switch v := recover(); v {
 	case nil:
@@ -182,7 +182,8 @@ const (
 	refusedBodyTimeout = 5 * time.Second
 )
 
-// A stallBody is a request body with a timeout for each pause, but none for the whole.
+// A stallBody is a request body with a timeout for each read, but no timeout for the body as a
+// whole.
 type stallBody struct {
 	io.ReadCloser
 	control *http.ResponseController
@@ -194,7 +195,7 @@ func (b *stallBody) wait(pause time.Duration) { _ = b.control.SetReadDeadline(ti
 
 func (b *stallBody) Read(p []byte) (int, error) {
 	b.begun.Store(true)
-	if !b.ended.Load() { // afterwards net/http waits for the connection to close
+	if !b.ended.Load() { // after the body has ended, net/http reads only to detect a closed connection
 		b.wait(bodyStallTimeout)
 	}
 	n, err := b.ReadCloser.Read(p)
@@ -204,25 +205,25 @@ func (b *stallBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// An earlyAnswer responds to a request whose body may not have arrived. net/http reads up to 256 KB
-// of the body before it responds, unless the connection is closing, and a client that sent "Expect:
-// 100-continue" would wait as long. So the response closes the connection if the rest of the body
-// is not worth waiting for.
+// An earlyAnswer is a ResponseWriter for a request whose body may not have arrived yet. Unless the
+// connection is closing, net/http reads up to 256 KB of the body before it responds, and a client
+// that sent "Expect: 100-continue" would be kept waiting all that time. An earlyAnswer therefore
+// sets "Connection: close" if the rest of the body is not worth waiting for.
 type earlyAnswer struct {
 	http.ResponseWriter
-	body    *stallBody
-	size    int64 // of the body; negative if unknown
-	expects bool  // the client sent "Expect: 100-continue"
-	began   bool
+	body            *stallBody
+	size            int64 // length of the body; negative if unknown
+	expectsContinue bool  // the client sent "Expect: 100-continue"
+	began           bool
 }
 
-// answerEarly gives r a stallBody, and returns its ResponseWriter.
+// answerEarly wraps r.Body in a stallBody, and returns the ResponseWriter to use for r.
 func answerEarly(w http.ResponseWriter, r *http.Request) *earlyAnswer {
 	body := &stallBody{ReadCloser: r.Body, control: http.NewResponseController(w)}
 	body.wait(bodyStallTimeout) // net/http reads what the handler does not
 	r.Body = body
 	return &earlyAnswer{
-		ResponseWriter: w, body: body, size: r.ContentLength, expects: strings.EqualFold(r.Header.Get("Expect"), "100-continue"),
+		ResponseWriter: w, body: body, size: r.ContentLength, expectsContinue: strings.EqualFold(r.Header.Get("Expect"), "100-continue"),
 	}
 }
 
@@ -231,9 +232,9 @@ func (w *earlyAnswer) begin(status int) {
 		return
 	}
 	w.began = true
-	unasked := w.expects && !w.body.begun.Load()
+	continueNotSent := w.expectsContinue && !w.body.begun.Load()
 	refused := status >= 400 && w.size < 0
-	if !w.body.ended.Load() && (unasked || refused || w.size > smallBody) {
+	if !w.body.ended.Load() && (continueNotSent || refused || w.size > smallBody) {
 		w.Header().Set("Connection", "close")
 		w.body.wait(refusedBodyTimeout)
 	}
@@ -282,25 +283,26 @@ var (
 // before shutdown.
 const firstRequestTimeout = 5 * time.Second
 
-// firstRequests tracks the connections of an http.Server whose first request has not reached the
-// handler. Shutdown would drop them without a response, even after reading the request, because
-// net/http checks for shutdown again at that point. So the Service waits for them first.
+// firstRequests tracks an http.Server's connections whose first request has not reached the handler
+// yet. Shutdown would drop them without a response, even after reading the request, because
+// net/http checks for shutdown again at that point. The Service therefore waits for these requests
+// before it calls Shutdown.
 type firstRequests struct {
 	mu      sync.Mutex
-	awaited map[net.Conn]struct{}
-	none    chan struct{} // created by wait, and closed when awaited is empty
+	pending map[net.Conn]struct{}
+	none    chan struct{} // created by wait, and closed when pending is empty
 }
 
 type connKey struct{}
 
-// await is the server's ConnContext.
+// await is the server's ConnContext hook. It marks conn as pending.
 func (f *firstRequests) await(ctx context.Context, conn net.Conn) context.Context {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.awaited == nil {
-		f.awaited = make(map[net.Conn]struct{})
+	if f.pending == nil {
+		f.pending = make(map[net.Conn]struct{})
 	}
-	f.awaited[conn] = struct{}{}
+	f.pending[conn] = struct{}{}
 	return context.WithValue(withRemote(ctx, conn), connKey{}, conn)
 }
 
@@ -311,7 +313,7 @@ func (f *firstRequests) arrived(ctx context.Context) {
 	}
 }
 
-// note is the server's ConnState.
+// note is the server's ConnState hook. It stops tracking a closed or hijacked connection.
 func (f *firstRequests) note(conn net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
 		f.forget(conn)
@@ -321,18 +323,18 @@ func (f *firstRequests) note(conn net.Conn, state http.ConnState) {
 func (f *firstRequests) forget(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.awaited, conn)
-	if len(f.awaited) == 0 && f.none != nil {
+	delete(f.pending, conn)
+	if len(f.pending) == 0 && f.none != nil {
 		close(f.none)
 		f.none = nil
 	}
 }
 
-// wait waits until no connection is awaited, or firstRequestTimeout has passed. The server must have
-// stopped accepting.
+// wait waits until no connection is pending, or firstRequestTimeout has passed. It must be called
+// only after the server has stopped accepting connections.
 func (f *firstRequests) wait() {
 	f.mu.Lock()
-	if len(f.awaited) == 0 {
+	if len(f.pending) == 0 {
 		f.mu.Unlock()
 		return
 	}

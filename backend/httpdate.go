@@ -85,8 +85,8 @@ func (l httpListener) Accept() (net.Conn, error) {
 	return &httpConn{Conn: conn}, nil
 }
 
-// An httpConn removes the Date from the response to an unknown Expect header, which net/http writes
-// in one piece.
+// An httpConn removes the Date header from the response that net/http itself sends for an unknown
+// Expect header. net/http sends that response in a single write.
 type httpConn struct {
 	net.Conn
 	handled atomic.Bool // the current request has reached the handler

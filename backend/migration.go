@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// firstPingDelay is the delay from a loss to the first ping. It gives the new router time to
-	// get a LeaseSet that is newer than the lost router's. The peer rejects an older one, and i2pd
-	// 2.58 drops all further pings until the first is answered.
+	// firstPingDelay is the delay between the loss of a frontend and the first ping. It gives the
+	// new router time to get a LeaseSet that is newer than the lost router's. The peer rejects an
+	// older LeaseSet, and i2pd 2.58 drops all further pings until the first ping is answered.
 	firstPingDelay = 100 * time.Millisecond
 	// migrationTimeout is how long a peer of a lost frontend is pinged. i2pd and Java I2P replace a
 	// session only once it is 120 s old.
@@ -24,16 +24,16 @@ const (
 	// drainPingJitter is the random jitter added to maxPingInterval during a drain, when there may
 	// be many peers and migration is not urgent.
 	drainPingJitter = 7 * time.Second
-	// leaseSetTimeout is how long a ping waits for its router to get a LeaseSet that is newer than
-	// the peer's; they are renewed every 10 s. If another router already has one, the ping switches
-	// to it after leaseSetSwitchDelay.
+	// leaseSetTimeout is how long a ping waits for its router to get a newer LeaseSet than the peer
+	// holds. LeaseSets are renewed every 10 s. If another router already has a newer LeaseSet, the
+	// ping switches to that router after leaseSetSwitchDelay.
 	leaseSetTimeout     = 12 * time.Second
 	leaseSetSwitchDelay = time.Second
 	// pingStatusTimeout is how long the router may take to report a ping as sent. i2pd needs up to
 	// 12 s to look up the peer's LeaseSet.
 	pingStatusTimeout = 15 * time.Second
-	// resumeCheckDelay is the delay before checking the streams of a peer that left a draining frontend.
-	// They usually continue without a nudge.
+	// resumeCheckDelay is the delay before checking the streams of a peer that has left a draining
+	// frontend. These streams usually continue without being nudged (see frontends.nudge).
 	resumeCheckDelay = time.Second
 )
 
@@ -44,8 +44,9 @@ var pingIntervals = [...]time.Duration{
 	time.Second, 2 * time.Second, 4 * time.Second,
 }
 
-// pingBackoff returns the interval after the given number of pings. It is at least a round trip,
-// since no reply can arrive sooner and each repetition retransmits data.
+// pingBackoff returns the interval to wait after the given number of pings. It is at least one
+// round-trip time, since no reply can arrive sooner and each repeated ping also retransmits stream
+// data.
 func pingBackoff(pings int, roundTrip time.Duration) time.Duration {
 	if pings <= len(pingIntervals) {
 		return min(max(pingIntervals[pings-1], roundTrip), maxPingInterval)
@@ -58,22 +59,24 @@ func pingBackoff(pings int, roundTrip time.Duration) time.Duration {
 //
 //	pinging --a packet arrives via another frontend--> resuming --all streams respond--> done
 //
-// In the first phase the peer is pinged until it responds or times out. No other packet may
-// accompany the first ping. A router without the peer's LeaseSet queues messages during the lookup,
-// and then starts a session for each. i2pd 2.58 continues with the last of those sessions although
-// the peer has answered the first, so nothing gets through until that path expires, 120 s later
-// (libi2pd_client/I2CP.cpp, SendMsgTo, AddRoutingSession). Nothing else is therefore sent until the
-// router reports the ping as sent. After that, each ping to a peer whose frontend is lost is
-// followed by a nudge to its streams, in case the peer does not answer pings.
+// In the first phase the peer is pinged until it responds or the migration times out. No other
+// packet may accompany the first ping, for the following reason. A router without the peer's
+// LeaseSet queues messages during the lookup, and then starts a session for each message. i2pd 2.58
+// continues with the last of those sessions although the peer has answered the first, so nothing
+// gets through until that path expires, 120 s later (libi2pd_client/I2CP.cpp, SendMsgTo,
+// AddRoutingSession). Nothing else is therefore sent until the router reports the ping as sent.
+// After that, if the peer's frontend is lost, each ping is followed by a nudge, which makes each
+// stream send a packet, in case the peer does not answer pings.
 //
-// A peer that responds may still have silent streams, since each keeps its session until it notices
-// that the session is dead. The second phase nudges them, immediately and then repeatedly.
+// A peer that responds may still have silent streams, since each stream keeps using its old session
+// until it notices that the session is dead. The second phase nudges those streams, immediately and
+// then repeatedly.
 //
 // While no frontend is up, a migration waits for one. frontends.mu guards all fields.
 type migration struct {
 	peer *peer
-	// from is the peer's previous frontend. If draining is set, that frontend is not lost, and
-	// serves the peer until the peer's packets arrive through another.
+	// from is the peer's previous frontend. If draining is set, that frontend is not lost, and it
+	// serves the peer until the peer's packets arrive through another frontend.
 	from     *frontendConn
 	draining bool
 	// to is the frontend whose router sends the pings, or nil if there is none.
@@ -84,17 +87,18 @@ type migration struct {
 	pinged         bool // a ping was sent through the frontend in the to field
 	everPinged     bool // a ping was sent since the loss, through any frontend
 	arrived        bool // in the second phase
-	// lostAt is when the peer's streams began to stall. A stream counts as resumed if it has
-	// received a packet after the time in since, which a second loss resets.
+	// lostAt is when the peer's streams began to stall. A stream counts as resumed once it has
+	// received a packet after the time in the since field. Losing a second frontend resets since.
 	lostAt, since time.Time
-	streams       int // at the time of the loss
+	streams       int // number of streams at the time of the loss
 	// silent counts the streams that have not resumed; -1 before the first count.
 	silent          int
 	gotStreamPacket bool // a stream packet arrived, possibly of a new stream
 	resumed         bool // a silent stream has resumed
 
-	// newest is the date of our newest LeaseSet that the peer may hold; it accepts only newer ones.
-	// leaseSetDeadline is when a ping stops waiting for a newer one, or zero if no ping is waiting.
+	// newest is the date of our newest LeaseSet that the peer may hold. The peer accepts only newer
+	// LeaseSets. leaseSetDeadline is when a ping stops waiting for a newer LeaseSet, or zero if no
+	// ping is waiting.
 	newest           uint32
 	leaseSetDeadline time.Time
 
@@ -102,15 +106,16 @@ type migration struct {
 	notBefore time.Time
 
 	task     task
-	pings    int // in this phase
+	pings    int // number of pings or nudges in the current phase
 	deadline time.Time
 }
 
 // blocksStreams reports whether only pings may be sent to the peer.
 func (m *migration) blocksStreams() bool { return !m.draining && !m.arrived && !m.pinged }
 
-// blocksDatagrams is like blocksStreams, but for datagrams. They may pass while the session is too
-// young for a ping, since they still reach the peer and would never be retransmitted.
+// blocksDatagrams is like blocksStreams, but for datagrams. Datagrams may be sent while the session
+// is too young to be replaced by a ping, since they still reach the peer and would never be
+// retransmitted.
 func (m *migration) blocksDatagrams() bool {
 	return m.blocksStreams() && (m.awaitingStatus || time.Since(m.since) < firstPingDelay)
 }
@@ -171,8 +176,8 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	return all
 }
 
-// shouldMigrateLocked reports whether a peer should migrate. One that has no streams and has long
-// been silent will start a new session by itself.
+// shouldMigrateLocked reports whether a peer should migrate. A peer that has no streams and has
+// long been idle need not, because it will start a new session by itself.
 func (f *frontends) shouldMigrateLocked(p connectedPeer, now time.Time) bool {
 	recent := !p.lastSeen.Before(now.Add(-f.host.cfg.StrandWindow))
 	return p.sender != nil && f.host.cfg.canSign() && (recent || p.streams > 0 || p.migration != nil)
@@ -261,9 +266,10 @@ func (f *frontends) offerLocked(c *frontendConn) {
 	}
 }
 
-// A frontend drains before its router is stopped. Pings migrate its peers to other frontends.
-// It keeps serving each peer until that arrives elsewhere, or for the whole drain if the peer
-// cannot migrate, for example because it publishes no LeaseSet.
+// A frontend drains before its router is stopped, and pings migrate its peers to other frontends.
+// The draining frontend keeps serving each peer until the peer's packets arrive through another
+// frontend. If the peer cannot migrate, for example because it publishes no LeaseSet, it is served
+// there for the whole drain.
 //
 // In i2pd 2.45.1 and 2.58, the effect of another router's ping depends on the age of the peer's
 // session with the draining router (libi2pd/Garlic.cpp, AddECIESx25519Session):
@@ -283,11 +289,11 @@ const (
 	// minSessionAge is how long a peer must have used a frontend before it can migrate: 120 s, plus
 	// a margin for clocks that count whole seconds.
 	minSessionAge = 123 * time.Second
-	// drainPingDelay is the delay from the start of a drain to the first ping. By then all other
-	// routers have newer LeaseSets than the draining one; otherwise the peer would keep sending to
-	// the draining router, with a session that this router does not know. The leader, or its
-	// successor, issues those LeaseSets immediately. The delay is harmless, since the draining
-	// router keeps serving.
+	// drainPingDelay is the delay between the start of a drain and the first ping. By then all
+	// other routers have newer LeaseSets than the draining router. Without a newer LeaseSet, the
+	// peer would keep sending to the draining router, using a session that this router does not
+	// know. The leader, or its successor, issues those LeaseSets immediately. The delay is
+	// harmless, since the draining router keeps serving.
 	drainPingDelay = 10 * time.Second
 	// stragglerWindow is how long a migrated peer's packets may still arrive through the draining
 	// frontend without moving the peer back.
@@ -430,10 +436,11 @@ func (m *migration) decide(now time.Time) decision {
 	return sendPing
 }
 
-// A peer accepts a ping's LeaseSet only if it is newer than the one that it holds, which is the
-// lost router's last or one from an earlier ping. Otherwise the peer combines one router's session
-// with another's leases, and no traffic passes until it can migrate again, 120 s later. A ping
-// therefore waits until its router has a newer LeaseSet, or uses another router that has one.
+// A peer accepts the LeaseSet bundled with a ping only if it is newer than the LeaseSet that the
+// peer holds, which came from the lost router or from an earlier ping. If the peer rejects it, the
+// peer combines one router's session with another router's leases, and no traffic passes until it
+// can migrate again, 120 s later. A ping therefore waits until its router has a newer LeaseSet, or
+// uses another router that has one.
 
 // setPublished records the date of the LeaseSet that the frontend's router has.
 func (c *frontendConn) setPublished(published uint32) {
@@ -460,8 +467,8 @@ func (m *migration) lacksLeaseSet(now time.Time) bool {
 	return !m.draining && !m.pinged && !m.to.hasNewer(m) && (m.leaseSetDeadline.IsZero() || now.Before(m.leaseSetDeadline))
 }
 
-// awaitLeaseSetLocked schedules a ping that is waiting for a newer LeaseSet, through another
-// frontend if that has one.
+// awaitLeaseSetLocked reschedules a ping that is waiting for a newer LeaseSet. If another
+// frontend's router already has a newer LeaseSet, it switches the ping to that frontend.
 func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 	if m.leaseSetDeadline.IsZero() {
 		m.leaseSetDeadline = now.Add(leaseSetTimeout)
@@ -475,9 +482,10 @@ func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 	f.scheduleLocked(&m.task, now.Add(firstPingDelay))
 }
 
-// nextTargetLocked returns the frontend to try after m's target has failed, or nil. It cycles by
-// descending rank through those that accept new peers and satisfy fits. Each is tried in turn,
-// since i2pd 2.58 sends nothing for two minutes after an unanswered ping.
+// nextTargetLocked returns the frontend to try after m's target has failed, or nil. It cycles, in
+// order of descending rank, through the frontends that accept new peers and satisfy fits. Trying
+// each in turn is necessary because i2pd 2.58 sends nothing for two minutes after an unanswered
+// ping.
 func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool) *frontendConn {
 	var next *frontendConn
 	hash := m.peer.hash
@@ -496,7 +504,8 @@ func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool
 
 func anyFrontend(*frontendConn) bool { return true }
 
-// retargetLocked sends further pings through c. Again, no other packet may accompany the first one.
+// retargetLocked sends further pings through c. As at the start of a migration, no other packet may
+// accompany the first ping through c.
 func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time) {
 	due := later(m.task.due, now)
 	if m.awaitingStatus {
@@ -576,9 +585,9 @@ func (c *frontendConn) pingStatus(id uint32, err error) {
 	f.pingSentLocked(m, err == nil, time.Now())
 }
 
-// pingSentLocked records a ping's outcome. A peer of a lost frontend is pinged through another
-// router if this one failed, for example in the lookup, or has used up its attempts: i2pd 2.58
-// sends only one ping, which may be lost.
+// pingSentLocked records a ping's outcome. If the peer's frontend is lost, it switches to another
+// router when the current router has failed, for example in the lookup, or has used up its
+// attempts. Switching is necessary because i2pd 2.58 sends only one ping, which may be lost.
 func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
 	m.awaitingStatus, m.pinged, m.everPinged = false, m.pinged || ok, m.everPinged || ok
 	f.scheduleNextLocked(m, now)
@@ -613,9 +622,9 @@ type StallStats struct {
 	// P50 and Max are the median and maximum time from the loss to a stream's first packet, over
 	// the last 100 resumed visitors.
 	P50, Max time.Duration
-	// Unreachable counts visitors that did not respond within 5 min; on stock routers, those that
-	// publish no LeaseSet or have left. Broken counts those that responded, but had a stream that
-	// did not.
+	// Unreachable counts visitors that did not respond within 5 min. On stock routers, these are
+	// visitors that publish no LeaseSet or have left. Broken counts visitors that responded, but
+	// had a stream that did not resume.
 	Unreachable, Broken uint64
 }
 

@@ -27,13 +27,13 @@ type Neighbors struct {
 	turns   map[i2p.Hash]time.Time // when the next session with a peer may begin
 }
 
-// sessionInterval separates two sessions that neighbors start with one peer. Recent i2pd accepts
-// one new session per 200 ms and Destination, and drops the rest; a dial then fails, and pings are
-// useless for two minutes. Tunnel delays vary, so with an interval of 250 ms, two of eight sessions
-// still collided.
+// sessionInterval is the minimum time between two sessions that neighbors start with the same peer.
+// Recent i2pd accepts one new session per 200 ms for each Destination, and drops the rest. The dial
+// then fails, and pings have no effect for two minutes. Tunnel delays vary, so with an interval of
+// 250 ms, two of eight sessions still collided.
 const sessionInterval = 500 * time.Millisecond
 
-// maxTurns is the number of turns at which expired ones are purged.
+// maxTurns is the size of the turns map at which its expired entries are purged.
 const maxTurns = 1024
 
 // join makes h reachable by its neighbors, until leave is called.
@@ -109,10 +109,11 @@ func (h *Host) localHost(to i2p.Hash) *Host {
 // maxLoopbackBytes limits the bytes queued in a loopback.
 const maxLoopbackBytes = 4 << 20
 
-// A loopback queues packets that a Host of this process sends to the Destination. The sender is a
+// A loopback queues the packets that a Host receives from within this process. The sender is a
 // neighbor or the Host itself: some programs have several sessions on one Destination, or test
-// whether they can reach themselves. No router could carry the latter, since each serves the
-// Destination and would start a session with itself or a sibling.
+// whether they can reach themselves. No router could carry a Host's packets to itself, since every
+// router serves that Destination and would start a session with itself or with another of the
+// Destination's routers.
 type loopback struct {
 	mu      sync.Mutex
 	waiting []sam.Packet

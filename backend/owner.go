@@ -22,11 +22,11 @@ type viaOwner struct {
 	port *dispatch.Port
 
 	mu    sync.Mutex
-	found lru.Cache[i2p.Hash, *datagram.Sender] // saves a lookup for each reply to a Datagram3
+	found lru.Cache[i2p.Hash, *datagram.Sender] // Destinations that were looked up; avoids a lookup for each reply to a Datagram3
 }
 
-// A remoteSession is the via value of a packet from an owner in another process. It holds the
-// packet's sam.Packet.Anonymous.
+// A remoteSession is the via value for a packet that was forwarded by an owner in another process.
+// It holds the packet's sam.Packet.Anonymous field.
 type remoteSession uint32
 
 func newViaOwner(h *Host) *viaOwner {

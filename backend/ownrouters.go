@@ -36,8 +36,8 @@ func (r ownRouters) run(serving, sending context.Context) {
 	<-sending.Done()
 }
 
-// endOrphans resets the streams of a killed predecessor or a lost backend. Their visitors would
-// otherwise wait for minutes.
+// endOrphans resets the streams left behind by a killed earlier process or a lost backend. Their
+// visitors would otherwise wait for minutes.
 func (r ownRouters) endOrphans() {
 	if stack := r.host.stack(); stack != nil {
 		if left := r.endpoint.SavedStreams(); len(left) > 0 {
@@ -62,7 +62,8 @@ func (r ownRouters) receive(via any, p sam.Packet) {
 	}
 }
 
-// A pathLink passes the streams' observations about a path to the Endpoint.
+// A pathLink forwards the streams' path feedback, such as failures and round measurements, to the
+// Endpoint.
 type pathLink struct{ streamLink }
 
 func (l pathLink) PathFailed(to *streaming.Remote) { l.cfg.Endpoint.Reroute(to.Hash) }
@@ -81,7 +82,8 @@ var (
 	_ streaming.MeteredLink = pathLink{}
 )
 
-// senderOf returns the peer whose session a packet arrived through. Stock routers do not report it.
+// senderOf returns the peer whose encrypted session a packet arrived through. For stock routers,
+// which do not report the session, it returns the zero Sender.
 func senderOf(via any, p *sam.Packet) streaming.Sender {
 	switch via := via.(type) {
 	case *endpoint.Peer:

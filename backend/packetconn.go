@@ -75,7 +75,8 @@ func (c *packetConn) signal() {
 	}
 }
 
-// rawAddr returns the address of a Raw sender. Most use few ports, so it is cached.
+// rawAddr returns the address of a Raw sender. Addresses are cached, since most senders use few
+// ports.
 func (c *packetConn) rawAddr(port uint16) *Addr {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -186,7 +187,7 @@ func (c *packetConn) Close() error {
 	c.closeOnce.Do(func() {
 		c.host.ports.close(c.tap)
 		close(c.closed)
-		c.read.set(time.Time{}) // stops their timers
+		c.read.set(time.Time{}) // stop the deadline timers
 		c.write.set(time.Time{})
 		err = nil
 	})
@@ -290,7 +291,7 @@ func (k *Kind) UnmarshalText(text []byte) error {
 
 var errKind = errors.New("no such kind of datagram: want raw, datagram, datagram2, datagram3 or udp")
 
-// index returns k's index in tables by kind, and whether k is one of the four.
+// index returns k's index in per-kind tables, and whether k is one of the four I2CP datagram kinds.
 func (k Kind) index() (int, bool) { return int(k - Datagram), k >= Datagram && k <= Datagram3 }
 
 // An Addr is the sender or receiver of a datagram, or an end of a stream. The sender of a Datagram3
@@ -347,7 +348,8 @@ func (h *Host) checkKind(kind Kind) error {
 	return nil
 }
 
-// errTransient means that a Datagram cannot be sent, since it has no room for an offline signature.
+// errTransient means that a Datagram cannot be sent, since its format has no field for an offline
+// signature.
 var errTransient = fmt.Errorf("%w: a transient key cannot sign this kind, use Datagram2", ErrConfig)
 
 // transient reports whether the signing key is a transient one, as far as is known.
@@ -363,7 +365,7 @@ func (h *Host) transient() bool {
 // bounded, and it stops allocating once it has been full. It is not safe for concurrent use.
 type queue struct {
 	data       []byte
-	start, len int // of the bytes in use, which may wrap around
+	start, len int // offset and length of the bytes in use, which may wrap around
 
 	entries []entry // also a ring buffer, which grows as needed
 	first   int
@@ -375,8 +377,8 @@ type entry struct {
 	from *Addr
 }
 
-// entryCost counts against the limit for each payload, so that empty ones
-// cannot pile up.
+// entryCost is charged against the queue's limit for each payload, so that empty payloads cannot
+// accumulate without bound.
 const entryCost = 64
 
 func newQueue(limit int) queue { return queue{data: make([]byte, limit)} }

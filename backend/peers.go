@@ -26,35 +26,38 @@ type peer struct {
 	// router is at least as old.
 	joined time.Time
 	// arrived equals joined, or is when the peer returned after a long silence. lastOnConn is when
-	// its last packet arrived through conn.
+	// the peer's last packet arrived through conn.
 	arrived, lastOnConn time.Time
-	// youngUntil is the time before which that session is certainly too young for another router to
-	// replace. It is zero if the session may predate joined, because the frontend had only recently
-	// come up. The session cannot predate joined if the peer came from another frontend, or was
-	// pinged since the loss.
+	// youngUntil is the time before which the peer's session with conn's router is certainly too
+	// young for another router to replace. It is zero if the session may be older than joined,
+	// because the frontend had only recently come up. The session cannot be older than joined if
+	// the peer came from another frontend, or was pinged after its frontend was lost.
 	youngUntil time.Time
 	migration  *migration // nil unless the peer has to change frontends
 	// roundTrip is the round-trip time of the peer's streams when its frontend was last lost or
 	// drained, or 0 if unknown.
 	roundTrip time.Duration
-	// leftUntil is the time until which packets through the draining frontend that the peer has
-	// left are ignored for routing.
+	// leftUntil applies after the peer has left a draining frontend. Until that time, packets that
+	// arrive through the draining frontend do not affect routing.
 	leftUntil time.Time
 
-	// addr caches the address of the peer's last datagram, for the next one from the same port.
+	// addr caches the source address of the peer's last datagram, for reuse if the next datagram
+	// comes from the same port.
 	addr *Addr
-	// sentAt is when a datagram was last sent to the peer, ackedAt when an ack was due.
+	// sentAt is when a datagram was last sent to the peer. ackedAt is when an ack was last
+	// scheduled.
 	sentAt, ackedAt time.Time
 	ack             task
-	// search is the latest search, started at searchedAt through searchedBy.
+	// search is the latest search for the peer's frontend. It was started at searchedAt, through
+	// the frontend searchedBy.
 	search     *search
 	searchedAt time.Time
 	searchedBy *frontendConn
 	// keepAlive is due when the session is keepAliveAge old, counted from keepAliveSince.
 	keepAlive      task
 	keepAliveSince time.Time
-	// leaseSetAt is when a LeaseSet was last sent to the peer despite NoLeaseSet, and leaseSetDeadline
-	// through which frontend. See needsLeaseSetLocked.
+	// leaseSetAt is when a LeaseSet was last sent to the peer despite NoLeaseSet, and leaseSetBy is
+	// the frontend that sent it. See needsLeaseSetLocked.
 	leaseSetAt time.Time
 	leaseSetBy *frontendConn
 
@@ -65,7 +68,7 @@ type peer struct {
 type peerTable struct {
 	limit  int
 	byHash map[i2p.Hash]*peer
-	root   peer // sentinel of the ring: newer is the oldest peer, older the newest
+	root   peer // sentinel of the circular list: root.newer is the oldest peer, and root.older the newest
 }
 
 func newPeerTable(limit int) *peerTable {
@@ -74,8 +77,8 @@ func newPeerTable(limit int) *peerTable {
 	return t
 }
 
-// touch returns the peer with that hash, and marks it as the most recently active. Adding one may
-// evict the oldest, for which removed is called.
+// touch returns the peer with the given hash, adding it if necessary, and marks it as the most
+// recently active. Adding a peer may evict the oldest peer, for which removed is called.
 func (t *peerTable) touch(hash i2p.Hash, now time.Time, removed func(*peer)) *peer {
 	p := t.byHash[hash]
 	if p != nil {
@@ -119,8 +122,8 @@ func (t *peerTable) remove(p *peer, removed func(*peer)) {
 
 func (p *peer) unlink() { p.older.newer, p.newer.older = p.newer, p.older }
 
-// noteStream records the frontend that a stream packet arrived through. The first one after a loss
-// triggers an immediate check of the peer's other streams.
+// noteStream records the frontend that a stream packet arrived through. The first stream packet
+// after a frontend is lost triggers an immediate check of the peer's other streams.
 func (f *frontends) noteStream(from *streaming.Remote, via any) {
 	now := time.Now()
 	f.mu.Lock()
@@ -172,8 +175,9 @@ func (f *frontends) notePacketLocked(c *frontendConn, from i2p.Hash, sender *dat
 	return p
 }
 
-// followLocked makes c the frontend of a peer whose packet arrived through it, unless the peer has
-// just left c or is settling elsewhere, or c has been lost meanwhile.
+// followLocked makes c the frontend of a peer whose packet arrived through c. It does nothing if
+// the peer has just left c, is pinned to another frontend (see settleDuration), or if c has been
+// lost in the meantime.
 func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	if !c.up() || (c.draining && now.Before(p.leftUntil)) || p.isPinnedLocked(c, now) {
 		return
@@ -203,15 +207,15 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	}
 }
 
-// settleDuration is how long a peer is answered through its new frontend, even if packets arrive
-// through others. A peer that opens several streams together starts a session for each, possibly
-// with different routers. It replaces the unanswered sessions with the answered one (i2pd
-// Streaming.cpp, SendPackets: IsReadyToSend). If a second one were answered, its stream would keep
-// it forever, and no ping could replace it.
+// settleDuration is how long a peer is answered through its new frontend, even if its packets
+// arrive through other frontends. A peer that opens several streams together starts a session for
+// each stream, possibly with different routers. It later replaces the unanswered sessions with the
+// session that was answered (i2pd Streaming.cpp, SendPackets: IsReadyToSend). If a second session
+// were answered too, its stream would keep that session forever, and no ping could replace it.
 const settleDuration = 10 * time.Second
 
-// resettleTimeout is the idle time after which a peer settles again, even on the same frontend:
-// i2pd starts new sessions after 90 s without a message.
+// resettleTimeout is the idle time after which a peer's settleDuration starts again, even on the
+// same frontend. This is because i2pd starts new sessions after 90 s without a message.
 const resettleTimeout = time.Minute
 
 // isPinnedLocked reports whether p keeps its frontend although a packet arrived through c.
@@ -231,8 +235,8 @@ func (f *frontends) removedLocked(p *peer) {
 	f.unscheduleLocked(&p.keepAlive)
 }
 
-// sender returns the cached Destination for a hash, or nil. With verified set, it returns only one
-// that has signed a packet.
+// sender returns the cached Destination for a hash, or nil. If verified is set, it returns only a
+// Destination that has signed a packet.
 func (f *frontends) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -313,9 +317,10 @@ func (f *frontends) datagramRoute(p *sam.Packet, to i2p.Hash) *frontendConn {
 const leaseSetInterval = 20 * time.Second
 
 // needsLeaseSetLocked reports whether a message must bundle our LeaseSet despite NoLeaseSet. A peer
-// that has never sent anything needs none, and perhaps must not learn ours. Any other peer stays on
-// its router only because of the per-router LeaseSet, which lasts about a minute. Without the next
-// one it would use another router's lease, and its messages would be lost.
+// that has never sent anything needs no LeaseSet, and perhaps must not learn ours. Any other peer
+// stays on its router only because of the per-router LeaseSet, which lasts about a minute. If the
+// peer did not receive the renewed LeaseSet, it would use another router's lease, and its messages
+// would be lost.
 func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
 		p := t.byHash[hash]
@@ -332,9 +337,9 @@ func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 	return false
 }
 
-// routeLocked returns the frontend for packets to a peer: the one that its packets last arrived
-// through, once it has settled (see settleDuration). Only that router can decrypt their shared
-// session, and a reply through another would break it.
+// routeLocked returns the frontend for packets to a peer. That is the frontend that the peer's
+// packets last arrived through, subject to settleDuration. Only that frontend's router can decrypt
+// the session with the peer, and a reply through another router would break the session.
 func (f *frontends) routeLocked(hash i2p.Hash) *frontendConn {
 	for _, t := range [...]*peerTable{f.peers, f.unverified} {
 		if p := t.byHash[hash]; p != nil && p.conn != nil {

@@ -32,8 +32,9 @@ import (
 // proves that the peer has migrated, and stops the pings.
 const HelloProtocol = ProtocolStreaming
 
-// A pingToken is random, and known only to us and to the receiver of the ping. Its first
-// four bytes are the ping's stream ID (newID), the others its payload; a pong returns both.
+// A pingToken is random, and known only to us and to the receiver of the ping. Its first four bytes
+// are the ping's stream ID (see newID), and the remaining bytes are the ping's payload. A pong
+// echoes both.
 type pingToken [4 + 16]byte
 
 func (t *pingToken) id() uint32      { return binary.BigEndian.Uint32(t[:4]) }
@@ -48,9 +49,9 @@ func newPingToken(newID func() uint32) (t pingToken) {
 	return t
 }
 
-// ping sends a ping. Only pings whose pong matters carry the token; the others have no payload, so
-// their pongs are never mistaken for one that does. Only a migration's ping requests a status,
-// which is delivered to frontendConn.pingStatus.
+// ping sends a ping. Only migration and search pings carry the token. Acks and keep-alives have no
+// payload, so their pongs are never mistaken for a reply to a token. Only a migration ping requests
+// a send status, which is delivered to frontendConn.pingStatus.
 func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reason, token pingToken) error {
 	if client == nil {
 		return ErrNoFrontend // lost just now
@@ -111,15 +112,15 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 }
 
 // A search finds the frontend for a peer that has never sent us a signed packet, before raw
-// datagrams are sent to it. Received raw datagrams do not name their sender, so the peer's
-// frontend, if it has one, is unknown. It cannot be answered through another (see routeLocked), and
-// if it has no session, i2pd 2.58 sends only the first message until a reply arrives. The peer's
-// pong arrives through the right frontend, completes the session and proves its identity. From then
-// on it is an ordinary peer.
+// datagrams are sent to that peer. Received raw datagrams do not name their sender, so the peer's
+// frontend, if it has one, is unknown. The peer cannot be answered through a different frontend
+// (see routeLocked), and if it has no session, i2pd 2.58 sends only the first message until a reply
+// arrives. The search therefore pings the peer. The pong arrives through the right frontend,
+// completes the session and proves the peer's identity. From then on it is an ordinary peer.
 //
-// Datagrams are held until the pong arrives or is overdue. They are sent in either case, since a
-// peer that does not support streams, like some Java I2P clients, answers no pings. Datagrams that
-// are sent searchRetryDelay later try the next frontend.
+// Datagrams are queued until the pong arrives or times out. They are sent in either case, since a
+// peer that does not support streams, like some Java I2P clients, answers no pings. A datagram that
+// is sent after searchRetryDelay starts a new search through the next frontend.
 type search struct {
 	peer    *peer
 	dest    i2p.Destination
@@ -131,14 +132,16 @@ type search struct {
 }
 
 const (
-	// minSearchTimeout is the minimum wait for a pong. It also applies until a pong has been timed.
+	// minSearchTimeout is the minimum wait for a pong. It is also the timeout until the first
+	// pong's round-trip time has been measured.
 	minSearchTimeout = 1500 * time.Millisecond
 	// searchRetryDelay is the delay before searching again for a peer that did not answer.
 	searchRetryDelay = 20 * time.Second
-	// rawRequestWindow is how long a received raw datagram counts as the likely request for an
-	// outgoing one.
+	// rawRequestWindow is how long after receiving a raw datagram an outgoing raw datagram is
+	// assumed to be the reply to it.
 	rawRequestWindow = 5 * time.Second
-	// maxSearches limits concurrent searches. The other two limit the datagrams that wait for each.
+	// maxSearches limits concurrent searches. maxSearchPackets and maxSearchBytes limit the
+	// datagrams queued for each search.
 	maxSearches      = 64
 	maxSearchPackets = 32
 	maxSearchBytes   = 32 << 10
@@ -146,9 +149,10 @@ const (
 
 // searches holds the searches in progress.
 type searches struct {
-	byHash map[i2p.Hash]*search // while datagrams wait
-	byID   map[uint32]*search   // by the ID in the token, while a pong is accepted
-	// rawBy is the frontend that a raw datagram last arrived through, at rawAt.
+	byHash map[i2p.Hash]*search // searches that are still queueing datagrams
+	byID   map[uint32]*search   // searches that still accept a pong, by ping token ID
+	// rawBy is the frontend that the last raw datagram arrived through, and rawAt is its arrival
+	// time.
 	rawBy *frontendConn
 	rawAt time.Time
 	// pongs estimates the time until a pong, including late pongs and the router's lookup.
@@ -320,14 +324,15 @@ func (f *frontends) ackLocked(p *peer, now time.Time) {
 // expired by then, the visitor gets all routers' leases from the netDB, sends to one that cannot
 // decrypt the session, and waits for half a minute.
 //
-// LeaseSets outlast the 90 s, but not the 120 s of a visitor that fell silent in its first seconds.
-// One ping closes that gap. It goes to silent visitors when their session is keepAliveAge old,
-// delivers the newest LeaseSet, and resets the silence. With a standby router LeaseSets do not
-// outlast the 90 s, so pings continue for keepAliveDuration.
+// Per-router LeaseSets outlast those 90 s. But they expire before the session is 120 s old if the
+// visitor fell silent in the session's first seconds. One keep-alive ping closes that gap. It goes
+// to a silent visitor when its session is keepAliveAge old, delivers the newest LeaseSet, and
+// restarts the 90 s. With a standby router, LeaseSets last less than 90 s, so pings continue for
+// keepAliveDuration.
 
 const (
-	// keepAliveAge is the session age after which 90 s of silence outlast the session's first 120
-	// s, plus a margin for a slow first reply.
+	// keepAliveAge is the session age at which a silent peer is pinged. From this age on, 90 s of
+	// silence end after the session is 120 s old, with a margin for a slow first reply.
 	keepAliveAge = 45 * time.Second
 	// keepAliveSkipAge is the session age from which a packet from the peer makes the ping
 	// unnecessary. Per-router LeaseSets are renewed every 10 s.

@@ -156,8 +156,8 @@ func indent(text string) string {
 	return "    " + strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n    ") + "\n"
 }
 
-// runPlugin serves the protocol until the service or the host has stopped, and returns the exit
-// code.
+// runPlugin serves the plugin protocol until the service or the host process has stopped, and
+// returns the exit code.
 func (s *pluginProgram) runPlugin() int {
 	level := new(slog.LevelVar)
 	log := newPluginLog(os.Stderr, level) // create it first, since go-plugin is about to replace os.Stderr
@@ -211,8 +211,8 @@ func (p *pluginServer) stopAfter(server *grpc.Server) {
 	server.GracefulStop()
 }
 
-// watchParent exits the program if its parent exits before calling Run. After that, the canceled
-// call has the same effect.
+// watchParent exits the program if its parent process exits before calling Run. Once Run has been
+// called, the parent's exit cancels that call, which also stops the program.
 func (p *pluginServer) watchParent(parent int) {
 	for os.Getppid() == parent {
 		time.Sleep(time.Second)
@@ -242,8 +242,8 @@ func (grpcPlugin) GRPCClient(context.Context, *plugin.GRPCBroker, *grpc.ClientCo
 
 var _ plugin.GRPCPlugin = grpcPlugin{}
 
-// stopTimeout is how long a service may take to stop after the host has exited, and how long its
-// streams may take after it has returned by itself.
+// stopTimeout is how long a service may take to stop after the host process has exited. It is also
+// how long the service's streams may take to finish after the service has returned by itself.
 const stopTimeout = 5 * time.Second
 
 var errNoHost = errors.New("the program that started this plugin has exited")
@@ -462,8 +462,8 @@ func asHclog(groups []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// levelName returns hclog's name for a level. hclog has no levels between slog's, and one, trace,
-// below them.
+// levelName returns hclog's name for a level. Unlike slog, hclog has no intermediate levels, and it
+// has a trace level below debug.
 func levelName(level slog.Level) string {
 	if level < slog.LevelDebug {
 		return "trace"
