@@ -123,19 +123,19 @@ func TestPatient(t *testing.T) {
 			ln.steps = append(ln.steps, full)
 		}
 		ln.steps = append(ln.steps, serverConn, errFull)
-		patient := WithRetry(ln, slog.New(slog.NewTextHandler(&log, nil)))
-		if nc, err := patient.Accept(); nc != serverConn || err != nil {
+		retrying := WithRetry(ln, slog.New(slog.NewTextHandler(&log, nil)))
+		if nc, err := retrying.Accept(); nc != serverConn || err != nil {
 			t.Errorf("Accept = %v, %v; want the connection", nc, err)
 		}
 		if s := log.String(); strings.Count(s, "LimitNOFILE=") != 2 {
 			t.Errorf("log after 90 s, want two warnings with LimitNOFILE:\n%s", s)
 		}
-		if _, err := patient.Accept(); err != errFull {
+		if _, err := retrying.Accept(); err != errFull {
 			t.Errorf("Accept = %v, want errFull passed through", err)
 		}
 		ln.steps = []any{full}
-		time.AfterFunc(time.Millisecond, func() { patient.Close() })
-		if _, err := patient.Accept(); !errors.Is(err, net.ErrClosed) {
+		time.AfterFunc(time.Millisecond, func() { retrying.Close() })
+		if _, err := retrying.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("Accept closed while retrying = %v, want net.ErrClosed", err)
 		}
 	})

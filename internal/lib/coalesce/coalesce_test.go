@@ -84,7 +84,7 @@ func TestBurstIsForgotten(t *testing.T) {
 		w := New(g, 1<<20)
 		held := func() int { return cap(w.pending) + cap(w.spare) }
 		write := func(size int) {
-			w.Append(put(string(make([]byte, size)))) // is written while the next frame is buffered
+			w.Append(put(string(make([]byte, size)))) // this frame is written while the next one is buffered
 			synctest.Wait()
 			w.Append(put(string(make([]byte, size))))
 			g.open <- nil

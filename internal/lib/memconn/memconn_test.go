@@ -51,10 +51,10 @@ func TestDeadlines(t *testing.T) {
 		start := time.Now()
 		client.SetDeadline(start.Add(time.Second))
 		if _, err := client.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("read: %v, want a timeout", err)
+			t.Errorf("Read with a deadline and no data: %v, want a timeout", err)
 		}
 		if _, err := client.Write(make([]byte, 2*bufferSize)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("write: %v, want a timeout", err)
+			t.Errorf("Write after the deadline: %v, want a timeout", err)
 		}
 		if d := time.Since(start); d != time.Second {
 			t.Errorf("calls timed out after %v, want 1s", d)
@@ -76,10 +76,10 @@ func TestResetEndsBothEnds(t *testing.T) {
 	server.Reset()
 	for _, c := range []*Conn{client, server} {
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("read: %v, want ECONNRESET", err)
+			t.Errorf("Read after Reset: %v, want ECONNRESET", err)
 		}
 		if _, err := c.Write([]byte("x")); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("write: %v, want ECONNRESET", err)
+			t.Errorf("Write after Reset: %v, want ECONNRESET", err)
 		}
 	}
 }

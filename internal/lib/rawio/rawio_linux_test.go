@@ -10,7 +10,7 @@ func TestSocketsAreWrapped(t *testing.T) {
 	plain, accepted := pair(t)
 	for _, conn := range []any{Conn(plain), accepted} {
 		if _, ok := conn.(*socket); !ok {
-			t.Errorf("got %T, want *socket", conn)
+			t.Errorf("wrapped TCP connection has type %T, want *socket", conn)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func TestLongWrite(t *testing.T) {
 		}
 	}()
 	if got, err := io.ReadAll(Conn(plain)); err != nil || !bytes.Equal(got, sent) {
-		t.Errorf("read %d of %d bytes: %v", len(got), len(sent), err)
+		t.Errorf("read %d of %d bytes, error %v; want all data intact", len(got), len(sent), err)
 	}
 }
 

@@ -60,7 +60,7 @@ func TestTransport(t *testing.T) {
 		return response.Body.Close()
 	}
 	if err := get(path); !IsUnreachable(err) {
-		t.Errorf("request before Listen = %v, want a IsUnreachable error", err)
+		t.Errorf("request before Listen = %v, want an error that satisfies IsUnreachable", err)
 	}
 	ln, err := Listen(path)
 	if err != nil {
@@ -73,7 +73,7 @@ func TestTransport(t *testing.T) {
 	}
 	server.Close()
 	if err := get(path); !IsUnreachable(err) {
-		t.Errorf("request after Close = %v, want a IsUnreachable error", err)
+		t.Errorf("request after Close = %v, want an error that satisfies IsUnreachable", err)
 	}
 	if err := get(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) || IsUnreachable(err) {
 		t.Errorf("request with a long path = %v, want ErrLongPath", err)

@@ -31,7 +31,7 @@ func TestText(t *testing.T) {
 			t.Errorf("%s: Text = %q, want %q", name, got, want)
 		}
 		if line, err := CheckText(got); err != nil {
-			t.Errorf("%s: line %d: %v", name, line, err)
+			t.Errorf("%s: CheckText = line %d, %v; want no error", name, line, err)
 		}
 	}
 	if got := Text([]byte("\ufeffa\rb\r")); string(got) != "a\nb\n" {

@@ -20,7 +20,7 @@ func TestDivider(t *testing.T) {
 				time.Sleep(divideInterval)
 			}
 			if got := d.Share(1000); got != c.want {
-				t.Errorf("demands %v: share %d, want %d", c.demands, got, c.want)
+				t.Errorf("Share with demands %v = %d, want %d", c.demands, got, c.want)
 			}
 		}
 	})

@@ -31,7 +31,7 @@ func TestStreamBothWaysAtOnce(t *testing.T) {
 				sent.Write(b)
 				left -= len(b)
 				if n, err := ends[0].Write(b); n != len(b) || err != nil {
-					t.Errorf("wrote %d of %d bytes: %v", n, len(b), err)
+					t.Errorf("Write wrote %d of %d bytes, error %v; want all", n, len(b), err)
 					return
 				}
 			}
@@ -55,11 +55,11 @@ func TestStreamBothWaysAtOnce(t *testing.T) {
 			t.Errorf("Read after the end of the stream = %d, %v; want 0, EOF", n, err)
 		}
 		_, err := c.Write([]byte("x"))
-		wantError(t, "Write after CloseWrite", err, net.ErrClosed)
+		checkError(t, "Write after CloseWrite", err, net.ErrClosed)
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
-		wantError(t, "second Close", c.Close(), net.ErrClosed)
+		checkError(t, "second Close", c.Close(), net.ErrClosed)
 	}
 }
 
@@ -79,7 +79,7 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 		if err == nil {
 			break
 		}
-		wantError(t, "Write to a full socket", err, os.ErrDeadlineExceeded)
+		checkError(t, "Write to a full socket", err, os.ErrDeadlineExceeded)
 		if plugin.payloadLeft > 0 {
 			partialFrames++
 		}
@@ -88,7 +88,7 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 			n, err := host.Read(buffer)
 			got.Write(buffer[:n])
 			if err != nil {
-				wantError(t, "Read from an empty socket", err, os.ErrDeadlineExceeded)
+				checkError(t, "Read from an empty socket", err, os.ErrDeadlineExceeded)
 				break
 			}
 		}
@@ -135,8 +135,8 @@ func TestCallsThatWaitAreEnded(t *testing.T) {
 		}()
 		io.ReadFull(host, make([]byte, 1)) // wait until the writer has started
 		test.interrupt(host, plugin)
-		wantError(t, name, <-errs, test.want)
-		wantError(t, name, <-errs, test.want)
+		checkError(t, name, <-errs, test.want)
+		checkError(t, name, <-errs, test.want)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestPastReadDeadlineWinsOverWhatIsThere(t *testing.T) {
 	}
 	plugin.SetReadDeadline(time.Unix(1, 0))
 	_, err := plugin.Read(buffer)
-	wantError(t, "Read after the deadline", err, os.ErrDeadlineExceeded)
+	checkError(t, "Read after the deadline", err, os.ErrDeadlineExceeded)
 	plugin.SetReadDeadline(time.Time{})
 	if _, err := plugin.Read(buffer); err != nil || buffer[0] != 'b' {
 		t.Errorf("Read after clearing the deadline = %q, %v; want \"b\"", buffer, err)

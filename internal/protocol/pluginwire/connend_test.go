@@ -29,19 +29,19 @@ func TestCloseSendsWhatWasWritten(t *testing.T) {
 	}
 	got, err := io.ReadAll(host)
 	if len(got) != sent || err != nil {
-		t.Errorf("read %d bytes of %d: %v", len(got), sent, err)
+		t.Errorf("after Close, read %d of %d bytes, error %v; want all", len(got), sent, err)
 	}
 	await(t, "the plugin's connection to end", plugin.Done())
 	if err := host.AwaitClose(); err != nil {
 		t.Errorf("AwaitClose after the plugin closed = %v, want nil", err)
 	}
 	_, err = host.Write(data)
-	wantError(t, "Write to a closed peer", err, net.ErrClosed)
+	checkError(t, "Write to a closed peer", err, net.ErrClosed)
 	_, err = plugin.Write(data)
-	wantError(t, "Write after Close", err, net.ErrClosed)
+	checkError(t, "Write after Close", err, net.ErrClosed)
 	_, err = plugin.Read(make([]byte, 1))
-	wantError(t, "Read after Close", err, net.ErrClosed)
-	wantError(t, "SetDeadline after Close", plugin.SetDeadline(time.Time{}), net.ErrClosed)
+	checkError(t, "Read after Close", err, net.ErrClosed)
+	checkError(t, "SetDeadline after Close", plugin.SetDeadline(time.Time{}), net.ErrClosed)
 }
 
 func TestEndInTheMiddleOfAFrameIsAReset(t *testing.T) {
@@ -57,7 +57,7 @@ func TestEndInTheMiddleOfAFrameIsAReset(t *testing.T) {
 		}
 		end(plugin)
 		_, err := io.Copy(io.Discard, host)
-		wantError(t, name, err, streaming.ErrReset)
+		checkError(t, name, err, streaming.ErrReset)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestLastWord(t *testing.T) {
 		"packet frame":       {[]byte{1, 2, 6, 0, 0, 0}, ErrProtocol},
 		"unknown frame type": {[]byte{1, 2, 200, 0, 0, 0}, ErrProtocol},
 	} {
-		wantError(t, name, resetError(test.received, 2, nil), test.want)
+		checkError(t, name, resetError(test.received, 2, nil), test.want)
 	}
 }
 
@@ -87,17 +87,17 @@ func TestReset(t *testing.T) {
 	await(t, "the host's connection to end", host.Done())
 	// A writer learns the reason without consuming the reader's data.
 	_, err := plugin.Write([]byte("x"))
-	wantError(t, "Write after a reset", err, streaming.ErrTimeout)
+	checkError(t, "Write after a reset", err, streaming.ErrTimeout)
 	got, err := io.ReadAll(plugin)
-	wantError(t, "Read after a reset", err, streaming.ErrTimeout)
+	checkError(t, "Read after a reset", err, streaming.ErrTimeout)
 	if string(got) != "last words" {
 		t.Errorf("read %q before the reset, want \"last words\"", got)
 	}
 	_, err = plugin.Write([]byte("x"))
-	wantError(t, "second Write", err, streaming.ErrTimeout)
-	wantError(t, "CloseWrite", plugin.CloseWrite(), streaming.ErrTimeout)
+	checkError(t, "second Write", err, streaming.ErrTimeout)
+	checkError(t, "CloseWrite", plugin.CloseWrite(), streaming.ErrTimeout)
 	_, err = host.Read(make([]byte, 1))
-	wantError(t, "Read after a local reset", err, net.ErrClosed)
+	checkError(t, "Read after a local reset", err, net.ErrClosed)
 }
 
 func TestResetAfterEnd(t *testing.T) {
@@ -109,13 +109,13 @@ func TestResetAfterEnd(t *testing.T) {
 	host.Reset()
 	await(t, "the host's connection to end", host.Done())
 	_, err := plugin.Write([]byte("x"))
-	wantError(t, "Write after a reset", err, streaming.ErrReset)
+	checkError(t, "Write after a reset", err, streaming.ErrReset)
 
 	host, plugin = conns(t)
 	plugin.CloseWrite()
 	io.ReadAll(host)
 	plugin.Abort(streaming.ErrRefused)
-	wantError(t, "AwaitClose", host.AwaitClose(), streaming.ErrRefused)
+	checkError(t, "AwaitClose", host.AwaitClose(), streaming.ErrRefused)
 }
 
 // TestBroken checks the errors after the process at the other end has died.
@@ -125,13 +125,13 @@ func TestBroken(t *testing.T) {
 	plugin.raw.Close()
 	got, err := io.ReadAll(host)
 	if string(got) != "half" {
-		t.Errorf("read %q, want \"half\"", got)
+		t.Errorf("data read before the peer died = %q, want \"half\"", got)
 	}
 	for _, target := range []error{ErrBroken, streaming.ErrReset} {
-		wantError(t, "Read", err, target)
+		checkError(t, "Read", err, target)
 	}
 	_, err = host.Write([]byte("x"))
-	wantError(t, "Write", err, ErrBroken)
+	checkError(t, "Write", err, ErrBroken)
 }
 
 // fill writes frames until the socket buffer is full, and returns the number of bytes written.
@@ -142,7 +142,7 @@ func fill(t *testing.T, c *Conn, frame []byte) (sent int) {
 		n, err := c.Write(frame)
 		sent += n
 		if err != nil {
-			wantError(t, "Write to a full socket", err, os.ErrDeadlineExceeded)
+			checkError(t, "Write to a full socket", err, os.ErrDeadlineExceeded)
 			return sent
 		}
 	}

@@ -51,7 +51,7 @@ func newAddr(t testing.TB, port uint16) *i2p.Addr {
 	return i2p.NewAddr(keys.Destination, port)
 }
 
-func wantError(t *testing.T, op string, err, target error) {
+func checkError(t *testing.T, op string, err, target error) {
 	t.Helper()
 	if !errors.Is(err, target) {
 		t.Errorf("%s: error = %v, want %v", op, err, target)

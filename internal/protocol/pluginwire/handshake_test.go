@@ -78,13 +78,13 @@ func TestAcceptStreamRefused(t *testing.T) {
 		}
 		NewConn(raw).Refuse(streaming.ErrReset)
 	}), secret, 7)
-	wantError(t, "refused AcceptStream", err, streaming.ErrReset)
+	checkError(t, "refused AcceptStream", err, streaming.ErrReset)
 	_, err = AcceptStream(t.Context(), serveOne(t, func(_ Preface, raw net.Conn) { raw.Close() }), secret, 7)
-	wantError(t, "AcceptStream from a host that exits", err, ErrBroken)
+	checkError(t, "AcceptStream from a host that exits", err, ErrBroken)
 	_, err = DialStream(t.Context(), "nowhere", secret, strings.Repeat("x", maxControl))
-	wantError(t, "DialStream to an overlong name", err, i2p.ErrInvalid)
+	checkError(t, "DialStream to an overlong name", err, i2p.ErrInvalid)
 	_, err = AcceptStream(t.Context(), t.TempDir()+"/none", secret, 7)
-	wantError(t, "AcceptStream without a socket", err, os.ErrNotExist)
+	checkError(t, "AcceptStream without a socket", err, os.ErrNotExist)
 }
 
 // TestDialGivenUp checks that a plugin that cancels a dial also cancels the dial on the host.
@@ -100,8 +100,8 @@ func TestDialGivenUp(t *testing.T) {
 		cancel(errCanceled)
 		await(t, "the host's dial to be canceled", dial.Done())
 		stop()
-		wantError(t, "cause of the host's dial context", context.Cause(dial), ErrBroken)
+		checkError(t, "cause of the host's dial context", context.Cause(dial), ErrBroken)
 		raw.Close()
 	}), secret, "a.i2p")
-	wantError(t, "DialStream", err, errCanceled)
+	checkError(t, "DialStream", err, errCanceled)
 }

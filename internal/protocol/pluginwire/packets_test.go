@@ -56,24 +56,24 @@ func TestPacketConnErrors(t *testing.T) {
 	host, plugin := packetConns(t)
 	to := newAddr(t, 1)
 	_, err := plugin.WriteTo(make([]byte, datagram.MaxSize+1), to)
-	wantError(t, "WriteTo with an oversized datagram", err, datagram.ErrTooLarge)
+	checkError(t, "WriteTo with an oversized datagram", err, datagram.ErrTooLarge)
 	if _, err := plugin.WriteTo(nil, &net.UDPAddr{}); err == nil || !strings.Contains(err.Error(), "*i2p.Addr") {
 		t.Errorf("WriteTo a UDP address = %v, want an error that names *i2p.Addr", err)
 	}
 	plugin.SetDeadline(time.Unix(1, 0))
 	_, err = plugin.WriteTo(nil, to)
-	wantError(t, "WriteTo after the deadline", err, os.ErrDeadlineExceeded)
+	checkError(t, "WriteTo after the deadline", err, os.ErrDeadlineExceeded)
 	_, _, err = plugin.ReadFrom(nil)
-	wantError(t, "ReadFrom after the deadline", err, os.ErrDeadlineExceeded)
+	checkError(t, "ReadFrom after the deadline", err, os.ErrDeadlineExceeded)
 	plugin.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 	_, _, err = plugin.ReadFrom(nil)
-	wantError(t, "ReadFrom blocked until the deadline", err, os.ErrDeadlineExceeded)
+	checkError(t, "ReadFrom blocked until the deadline", err, os.ErrDeadlineExceeded)
 	plugin.SetDeadline(time.Time{})
 
 	for err = nil; err == nil; { // the host does not read
 		_, err = plugin.WriteTo(make([]byte, 10_000), to)
 	}
-	wantError(t, "WriteTo a peer that does not read", err, coalesce.ErrFull)
+	checkError(t, "WriteTo a peer that does not read", err, coalesce.ErrFull)
 
 	readErr := make(chan error)
 	go func() {
@@ -89,14 +89,14 @@ func TestPacketConnErrors(t *testing.T) {
 		readErr <- err
 	}()
 	host.Close()
-	wantError(t, "ReadFrom after the peer closed", <-readErr, net.ErrClosed)
+	checkError(t, "ReadFrom after the peer closed", <-readErr, net.ErrClosed)
 	if err := plugin.Close(); err != nil {
 		t.Error(err)
 	}
-	wantError(t, "second Close", plugin.Close(), net.ErrClosed)
+	checkError(t, "second Close", plugin.Close(), net.ErrClosed)
 	_, err = plugin.WriteTo(nil, to)
-	wantError(t, "WriteTo after Close", err, net.ErrClosed)
-	wantError(t, "SetDeadline after Close", plugin.SetDeadline(time.Time{}), net.ErrClosed)
+	checkError(t, "WriteTo after Close", err, net.ErrClosed)
+	checkError(t, "SetDeadline after Close", plugin.SetDeadline(time.Time{}), net.ErrClosed)
 }
 
 func TestClosedPacketConnHasSentItAll(t *testing.T) {
@@ -135,7 +135,7 @@ func TestOpenPackets(t *testing.T) {
 	_, err = OpenPackets(t.Context(), serveOne(t, func(_ Preface, raw net.Conn) {
 		NewPacketConn(raw, nil).Refuse(streaming.ErrPortInUse)
 	}), secret, 9, local)
-	wantError(t, "OpenPackets on a refused port", err, streaming.ErrPortInUse)
+	checkError(t, "OpenPackets on a refused port", err, streaming.ErrPortInUse)
 }
 
 func TestPacketAllocations(t *testing.T) {
