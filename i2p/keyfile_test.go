@@ -109,7 +109,7 @@ func TestWriteKeyFileNeverOverwrites(t *testing.T) {
 	}
 	err := WriteKeyFile(path, second, KeyBinary)
 	if !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), path) {
-		t.Errorf("error %v, want fs.ErrExist that names %s", err, path)
+		t.Errorf("WriteKeyFile over an existing file = %v, want fs.ErrExist that names %s", err, path)
 	}
 	if k, err := ReadKeyFile(path); err != nil || k.Destination != first.Destination {
 		t.Errorf("ReadKeyFile after the refused write = %v, %v; want the first keys", k, err)
@@ -124,7 +124,7 @@ func TestWriteKeyFileRefusesBrokenKeys(t *testing.T) {
 	k := mustGenerate(t)
 	k.Signing = k.Signing[:31]
 	if err := WriteKeyFile(path, k, KeyBinary); !errors.Is(err, ErrTruncated) {
-		t.Errorf("error %v, want ErrTruncated", err)
+		t.Errorf("WriteKeyFile with a truncated signing key = %v, want ErrTruncated", err)
 	}
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("key file exists after WriteKeyFile failed")
@@ -164,7 +164,7 @@ func TestReadKeyFileErrors(t *testing.T) {
 		}
 	}
 	if _, err := ReadKeyFile(filepath.Join(t.TempDir(), "none")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("error %v, want fs.ErrNotExist", err)
+		t.Errorf("ReadKeyFile of a missing file = %v, want fs.ErrNotExist", err)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestCheckKeyFile(t *testing.T) {
 	}
 	err := CheckKeyFile(path)
 	if !errors.Is(err, ErrPermissions) || !strings.Contains(err.Error(), "chmod 600 "+path) {
-		t.Errorf("error %v, want ErrPermissions with the chmod command", err)
+		t.Errorf("CheckKeyFile of a group-readable file = %v, want ErrPermissions with the chmod command", err)
 	}
 }
 

@@ -313,15 +313,15 @@ func TestLeaseRoundTrip(t *testing.T) {
 
 func TestParseLeaseRefuses(t *testing.T) {
 	if _, err := ParseLease(make([]byte, LeaseSize-1)); !errors.Is(err, ErrTruncated) {
-		t.Errorf("error %v, want ErrTruncated", err)
+		t.Errorf("ParseLease of short input = %v, want ErrTruncated", err)
 	}
 	if _, err := ParseLease2(make([]byte, Lease2Size-1)); !errors.Is(err, ErrTruncated) {
-		t.Errorf("error %v, want ErrTruncated", err)
+		t.Errorf("ParseLease2 of short input = %v, want ErrTruncated", err)
 	}
 	late := make([]byte, LeaseSize)
 	late[HashSize+4] = 0x80
 	if _, err := ParseLease(late); !errors.Is(err, ErrInvalid) {
-		t.Errorf("error %v, want ErrInvalid", err)
+		t.Errorf("ParseLease with an out-of-range expiry = %v, want ErrInvalid", err)
 	}
 }
 
@@ -380,7 +380,7 @@ func TestMappingTooLarge(t *testing.T) {
 		m[strings.Repeat("k", i)] = strings.Repeat("v", 255)
 	}
 	if _, err := m.AppendTo(nil); !errors.Is(err, ErrInvalid) {
-		t.Errorf("error %v, want ErrInvalid", err)
+		t.Errorf("AppendTo of an oversized mapping = %v, want ErrInvalid", err)
 	}
 }
 

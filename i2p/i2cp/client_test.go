@@ -21,7 +21,7 @@ func TestSession(t *testing.T) {
 		if err != nil || got.Session != testSession || !bytes.Equal(got.LeaseSet, signed) || !bytes.Equal(got.Keys[0].Key, keys[0].Key) {
 			t.Errorf("CreateLeaseSet2 = %+v, %v; want the session, LeaseSet and keys that were installed", got, err)
 		}
-		exchange(r, end)
+		checkMessagesBothWays(r, end)
 		destroyed := make(chan error)
 		go func() {
 			body := end.expect(TypeDestroySession)
@@ -40,8 +40,8 @@ func TestSession(t *testing.T) {
 	})
 }
 
-// exchange passes one message in each direction, and a message status.
-func exchange(r *rig, end *routerEnd) {
+// checkMessagesBothWays passes one message in each direction, and a message status.
+func checkMessagesBothWays(r *rig, end *routerEnd) {
 	expires := time.UnixMilli(time.Now().UnixMilli() + 500)
 	err := r.Send(testKeys.Destination, 1, 2, ProtocolDatagram, []byte("out"), SendOptions{Nonce: 9, Expires: expires})
 	if err != nil {

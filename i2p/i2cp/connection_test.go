@@ -268,7 +268,7 @@ func TestNothingListens(t *testing.T) {
 	l := listener(t)
 	l.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	h := &quitter{cancel: cancel}
+	h := &cancelingHandler{cancel: cancel}
 	if err := New(Config{Addr: l.Addr().String()}, h).Run(ctx); err != context.Canceled {
 		t.Errorf("Run = %v, want context.Canceled", err)
 	}
@@ -277,14 +277,14 @@ func TestNothingListens(t *testing.T) {
 	}
 }
 
-// A quitter is a Handler that cancels Run when the session goes down.
-type quitter struct {
+// A cancelingHandler is a Handler that cancels Run when the session goes down.
+type cancelingHandler struct {
 	counter
 	cancel context.CancelFunc
 	err    error
 }
 
-func (q *quitter) SessionDown(err error) { q.err = err; q.cancel() }
+func (q *cancelingHandler) SessionDown(err error) { q.err = err; q.cancel() }
 
 // certificate returns a self-signed certificate like those that routers generate.
 func certificate(t *testing.T, host string) (tls.Certificate, *x509.CertPool) {

@@ -76,8 +76,8 @@ func liveLookups(t *testing.T, a, b *party) {
 	}
 }
 
-// liveMessages lets b reply first, because i2pd 2.58 sends nothing between the first message of a
-// new session and its reply, although it reports success.
+// liveMessages sends messages of several sizes. It lets b reply first, because i2pd 2.58 sends
+// nothing between the first message of a new session and its reply, although it reports success.
 func liveMessages(t *testing.T, a, b *party) {
 	a.deliver(t, b, []byte("there"))
 	b.deliver(t, a, []byte("back"))

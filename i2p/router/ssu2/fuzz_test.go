@@ -81,7 +81,7 @@ func FuzzPacket(f *testing.F) {
 				w.Inject(udpsim.Packet{From: from, To: n.at, Data: data})
 			}
 			if sleep(time.Second); n.footprint() != 0 || bytesTo(from, stop()) > max(len(data), 64) {
-				t.Error("the packet left state or was amplified")
+				t.Error("an unsolicited packet left state in the transport or got a larger reply, want neither")
 			}
 		})
 	})
@@ -98,13 +98,13 @@ func FuzzPayload(f *testing.F) {
 			a, b := w.pair()
 			_, _, _ = b.identify(first, nil, a.at)
 			b.send(a.hash, message(3000))
-			b.with(a.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Minute) })
-			a.with(b.hash, func(s *session) {
+			b.withSession(a.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Minute) })
+			a.withSession(b.hash, func(s *session) {
 				s.transmit(s.remote, 0, pad(slices.Clip(first), 0))
 				s.transmit(s.remote, 0, pad(slices.Clip(second), 0))
 			})
 			if sleep(10 * time.Minute); b.footprint() != 0 {
-				t.Error("state is left behind")
+				t.Error("transport still holds session state 10 minutes after the payloads, want none")
 			}
 		})
 	})

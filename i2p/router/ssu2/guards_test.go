@@ -37,7 +37,7 @@ func TestForgeriesHaveNoEffect(t *testing.T) {
 			return false
 		})
 		a.dial(b.info())
-		talk(a, b)
+		checkDelivery(a, b)
 		if s := b.Stats(); s.Accepted != 1 || s.FailedIn != 0 || b.Counters().Invalid == 0 {
 			t.Errorf("Stats = %+v, Counters = %+v; want 1 accepted, no failures, and invalid packets counted", s, b.Counters())
 		}
@@ -48,7 +48,7 @@ func TestReplayHasNoEffect(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		stop := w.capture()
 		a, b := w.pair()
-		talk(a, b)
+		checkDelivery(a, b)
 		recorded := stop()
 		for range 3 { // during the session, while the token is valid, and later
 			for _, p := range recorded {
@@ -58,7 +58,7 @@ func TestReplayHasNoEffect(t *testing.T) {
 			b.Reset()
 			sleep(closingTimeout + time.Second)
 			if len(a.take())+len(b.take())+b.footprint() != 0 {
-				t.Error("a replay delivered a message or left state")
+				t.Error("replayed packets delivered a message or left state, want no effect")
 			}
 		}
 	})
@@ -78,7 +78,7 @@ func TestUnvalidatedAddressGetsOneShortAnswer(t *testing.T) {
 			}
 		}
 		if l := &b.listener; b.footprint()+l.issued.Len()+l.replays.Len()+l.rates.Len()+b.contacted.Len() != 0 {
-			t.Error("unvalidated requests left state")
+			t.Error("requests from unvalidated addresses left state in the listener, want none")
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestForgedMigration(t *testing.T) {
 		})
 		for range 10 {
 			b.send(a.hash, message(5000))
-			a.with(b.hash, func(s *session) {
+			a.withSession(b.hash, func(s *session) {
 				s.transmit(s.remote, 0, appendBlock(nil, blockPathResponse, make([]byte, 8)))
 				s.transmit(s.remote, 0, appendBlock(nil, blockPathChallenge, make([]byte, 1000)))
 			})

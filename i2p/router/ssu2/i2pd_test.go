@@ -78,7 +78,7 @@ func startI2PD(t *testing.T, version string, f Family, floodfill bool) *i2p.Rout
 	return info
 }
 
-// A probe surrounds a stock router with nodes.
+// A probe tests a stock router with nodes that connect to it.
 type probe struct {
 	world
 	t     *testing.T
@@ -108,7 +108,7 @@ func (p *probe) addIntroduced(by *i2p.RouterInfo) *node {
 }
 
 func (p *probe) serverRoles() {
-	large := p.add(spec{hidden: true, edit: bloat(1400)})
+	large := p.add(spec{hidden: true, edit: padInfo(1400)})
 	eventually(p.t, "the stock router accepts a compressed RouterInfo in fragments", func() bool { return large.Connect(p.t.Context(), p.stock) == nil })
 	for role, via := range map[string]*i2p.RouterInfo{"Charlie": p.open.info(), "Bob": p.stock} {
 		eventually(p.t, "the stock router is "+role+" in a peer test", func() bool {
@@ -129,7 +129,8 @@ func (p *probe) clientRoles() {
 	p.answerTo("the stock router is Alice in an introduction", p.addIntroduced(p.open.info()))
 }
 
-// answerTo makes the stock router send its RouterInfo to a node. The request takes three fragments.
+// answerTo makes the stock router send its RouterInfo to n, and waits for it. The request takes
+// three fragments.
 func (p *probe) answerTo(what string, n *node) {
 	stock := p.stock.Hash()
 	store := i2np.DatabaseStore{Key: n.hash, Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(n.info())}

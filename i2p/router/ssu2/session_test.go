@@ -68,7 +68,7 @@ func TestRealSockets(t *testing.T) {
 		}
 	}
 	if a.Close(); a.Counters().Unsent == 0 {
-		t.Error("the refused packet was not counted")
+		t.Error("Counters.Unsent = 0 after the system refused a packet, want at least 1")
 	}
 }
 
@@ -85,9 +85,9 @@ func TestHandshakeSurvivesAnyLoss(t *testing.T) {
 					return sent-1 != lost
 				})
 				var learned atomic.Pointer[i2p.RouterInfo]
-				a, b := w.start(spec{edit: bloat(size)}), w.start(spec{configure: func(c *Config) { c.Learned = learned.Store }})
+				a, b := w.start(spec{edit: padInfo(size)}), w.start(spec{configure: func(c *Config) { c.Learned = learned.Store }})
 				a.dial(b.info())
-				talk(a, b)
+				checkDelivery(a, b)
 				if !bytes.Equal(learned.Load().Bytes(), a.info().Bytes()) || b.Stats().Accepted != 1 {
 					t.Errorf("size %d, packet %d lost: Stats = %+v, want 1 accepted and the RouterInfo intact", size, lost, b.Stats())
 				}
@@ -165,7 +165,7 @@ func TestSimultaneousOpen(t *testing.T) {
 			b.dial(a.info())
 			for range 5 { // a spare session expires meanwhile
 				sleep(time.Minute)
-				talk(a, b)
+				checkDelivery(a, b)
 			}
 		})
 	}
@@ -203,7 +203,7 @@ func TestClosing(t *testing.T) {
 			a.send(b.hash, message(10))
 		}, ms, []error{terminatedError(reasonNormal)}},
 		"packet numbers": {func(_ *world, a, b *node) {
-			b.with(a.hash, func(s *session) { s.nextNumber = maxPacketNumber })
+			b.withSession(a.hash, func(s *session) { s.nextNumber = maxPacketNumber })
 			b.send(a.hash, message(10))
 		}, 30 * ms, []error{terminatedError(reasonNormal)}},
 	} {
@@ -216,7 +216,7 @@ func TestClosing(t *testing.T) {
 					t.Errorf("closed with %v, want one of %v", got, test.want)
 				}
 				if s := a.Stats(); s.Expired+s.Dropped != s.MessagesSent {
-					t.Errorf("an undelivered message was not counted: %+v", s)
+					t.Errorf("Stats = %+v, want Expired + Dropped to equal MessagesSent", s)
 				}
 				if sleep(5 * time.Minute); a.footprint()+b.footprint() != 0 {
 					t.Error("state is left behind 5 minutes after the session closed")
@@ -240,7 +240,7 @@ func TestMigration(t *testing.T) {
 		a, b := w.pair()
 		moved := w.newAddr().Addr()
 		a.conn.Move(moved, udpsim.Symmetric)
-		talk(a, b)
+		checkDelivery(a, b)
 		if got, _ := b.Remote(a.hash); got != moved || b.Counters().Migrated != 1 {
 			t.Errorf("the peer is at %v, want %v", got, moved)
 		}

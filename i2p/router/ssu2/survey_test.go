@@ -10,12 +10,13 @@ import (
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
-// helpers starts routers that each keep a session with their own tester.
-func (w *world) helpers(n int) (nodes []*node, infos []*i2p.RouterInfo) {
+// startIntroducers starts n routers that can act as introducers or as Bob in a peer test. Each
+// keeps a session with its own tester.
+func (w *world) startIntroducers(n int) (nodes []*node, infos []*i2p.RouterInfo) {
 	for range n {
 		bob, charlie := w.start(spec{}), w.start(spec{})
 		charlie.dial(bob.info())
-		charlie.with(bob.hash, func(s *session) {
+		charlie.withSession(bob.hash, func(s *session) {
 			s.keepUntil, s.keepDue = time.Now().Add(10*time.Minute), time.Now()
 			s.schedule()
 		})
@@ -26,7 +27,7 @@ func (w *world) helpers(n int) (nodes []*node, infos []*i2p.RouterInfo) {
 
 func TestSurvey(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, w *world) {
-		_, helpers := w.helpers(5)
+		_, helpers := w.startIntroducers(5)
 		for firewall, want := range map[udpsim.Firewall]State{udpsim.Open: Reachable, udpsim.Stateful: Firewalled, udpsim.Symmetric: Firewalled} {
 			n := w.start(spec{hidden: true, firewall: firewall, helpers: helpers})
 			sleep(10 * time.Second)
@@ -55,7 +56,7 @@ func TestKnownTesterProvesNothing(t *testing.T) {
 func TestAddressNeedsIndependentPeers(t *testing.T) {
 	for _, honest := range []int{0, 2, 3} {
 		simulate(t, func(t *testing.T, w *world) {
-			_, helpers := w.helpers(honest)
+			_, helpers := w.startIntroducers(honest)
 			for i := range byte(12) {
 				helpers = append(helpers, w.start(spec{at: netip.AddrPortFrom(netip.AddrFrom4([4]byte{40, i % 2, i, 1}), 9000)}).info())
 			}
@@ -83,13 +84,13 @@ func TestAddressNeedsIndependentPeers(t *testing.T) {
 
 func TestIntroduction(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, w *world) {
-		_, helpers := w.helpers(3)
+		_, helpers := w.startIntroducers(3)
 		for name, pair := range map[string][2]spec{
 			"open to firewalled": {{}, {firewall: udpsim.Stateful}},
 			"open to symmetric":  {{}, {firewall: udpsim.Symmetric}},
 			"both firewalled":    {{hidden: true, firewall: udpsim.Stateful}, {firewall: udpsim.Stateful}},
 			"outbound only":      {{hidden: true, configure: func(c *Config) { c.OutboundOnly = true }}, {firewall: udpsim.Stateful}},
-			"large RouterInfo":   {{edit: bloat(2000)}, {firewall: udpsim.Stateful}},
+			"large RouterInfo":   {{edit: padInfo(2000)}, {firewall: udpsim.Stateful}},
 		} {
 			pair[1].hidden, pair[1].helpers = true, helpers
 			alice, charlie := w.start(pair[0]), w.start(pair[1])
@@ -97,7 +98,7 @@ func TestIntroduction(t *testing.T) {
 			if err := alice.Connect(t.Context(), charlie.info()); err != nil || alice.Counters().Introduced != 1 {
 				t.Fatalf("%s: Connect = %v, want success through 1 introduction", name, err)
 			}
-			talk(alice, charlie)
+			checkDelivery(alice, charlie)
 			alice.Close()
 			charlie.Close()
 		}
@@ -106,7 +107,7 @@ func TestIntroduction(t *testing.T) {
 
 func TestIntroducersAreReplaced(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		nodes, helpers := w.helpers(5)
+		nodes, helpers := w.startIntroducers(5)
 		charlie := w.start(spec{hidden: true, firewall: udpsim.Stateful, helpers: helpers})
 		sleep(time.Minute)
 		old, lost := charlie.info(), charlie.Reachability(IPv4).Introducers[0].Router
@@ -121,14 +122,14 @@ func TestIntroducersAreReplaced(t *testing.T) {
 			w.start(spec{}).dial(charlie.info())
 		}
 		if !Lapsed(old) || Lapsed(charlie.info()) {
-			t.Error("only the first RouterInfo should have lapsed")
+			t.Error("Lapsed is false for the first RouterInfo or true for the current one, want true only for the first")
 		}
 	})
 }
 
 func TestAddressChangeBehindNAT(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		_, helpers := w.helpers(5)
+		_, helpers := w.startIntroducers(5)
 		charlie := w.start(spec{hidden: true, firewall: udpsim.Stateful, helpers: helpers})
 		sleep(time.Minute)
 		moved := w.newAddr()
@@ -152,7 +153,7 @@ func TestAddressChangeBehindNAT(t *testing.T) {
 // connected peer can make the node send to an address that it has not dialed.
 func TestOutboundOnlyStaysSilent(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		_, helpers := w.helpers(3)
+		_, helpers := w.startIntroducers(3)
 		n := w.start(spec{hidden: true, helpers: helpers, configure: func(c *Config) { c.OutboundOnly = true }})
 		alice, bob := w.start(spec{}), w.start(spec{})
 		stop := w.capture()
@@ -186,7 +187,7 @@ func TestHelpersDoNotAmplify(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		alice, bob, charlie, victim := w.start(spec{}), w.start(spec{}), w.start(spec{}), w.newAddr()
 		charlie.dial(bob.info())
-		charlie.with(bob.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Hour) })
+		charlie.withSession(bob.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Hour) })
 		stop := w.capture()
 		if alice.test(alice.dial(bob.info()), victim); bytesTo(victim, stop()) != 0 {
 			t.Error("Bob arranged a test of an address other than Alice's")

@@ -27,7 +27,7 @@ const (
 	testNetwork = 99
 )
 
-// A world has nodes that can look each other up.
+// A world is a test network of nodes that can look each other up.
 type world struct {
 	tb              testing.TB
 	*udpsim.Network // nil with real sockets
@@ -86,9 +86,9 @@ type node struct {
 	conn    *udpsim.Conn
 	current atomic.Pointer[i2p.RouterInfo]
 
-	log      sync.Mutex
-	messages []i2np.Message
-	closures []error
+	receivedMu  sync.Mutex
+	messages    []i2np.Message
+	closeErrors []error
 }
 
 func (w *world) start(s spec) *node {
@@ -116,15 +116,15 @@ func (w *world) start(s spec) *node {
 			return nil, transport.ErrNoAddress
 		},
 		Receive: func(_ i2p.Hash, m i2np.Message) {
-			n.log.Lock()
-			defer n.log.Unlock()
+			n.receivedMu.Lock()
+			defer n.receivedMu.Unlock()
 			m.Body = slices.Clone(m.Body)
 			n.messages = append(n.messages, m)
 		},
 		Closed: func(_ i2p.Hash, err error) {
-			n.log.Lock()
-			defer n.log.Unlock()
-			n.closures = append(n.closures, err)
+			n.receivedMu.Lock()
+			defer n.receivedMu.Unlock()
+			n.closeErrors = append(n.closeErrors, err)
 		},
 	}
 	if s.helpers != nil {
@@ -166,8 +166,9 @@ func (n *node) publish() {
 	n.w.netDB.Store(n.hash, n.info())
 }
 
-// bloat adds about size bytes to a RouterInfo, which compress to three quarters.
-func bloat(size int) func(*i2p.RouterInfo) {
+// padInfo returns a function that adds about size bytes of options to a RouterInfo. The options
+// compress to three quarters of their size.
+func padInfo(size int) func(*i2p.RouterInfo) {
 	return func(ri *i2p.RouterInfo) {
 		for i := range size / 200 {
 			ri.Options["x"+strconv.Itoa(i)] = i2p.Base64.EncodeToString(randomBytes(147))
@@ -193,27 +194,27 @@ func (n *node) send(to i2p.Hash, m i2np.Message) {
 
 // take returns the messages received since the last call.
 func (n *node) take() (all []i2np.Message) {
-	n.log.Lock()
-	defer n.log.Unlock()
+	n.receivedMu.Lock()
+	defer n.receivedMu.Unlock()
 	all, n.messages = n.messages, nil
 	return all
 }
 
 func (n *node) closed() []error {
-	n.log.Lock()
-	defer n.log.Unlock()
-	return slices.Clone(n.closures)
+	n.receivedMu.Lock()
+	defer n.receivedMu.Unlock()
+	return slices.Clone(n.closeErrors)
 }
 
-// with calls f with the current session to a peer, under the lock.
-func (n *node) with(peer i2p.Hash, f func(*session)) {
+// withSession calls f with the current session to a peer, while holding the lock.
+func (n *node) withSession(peer i2p.Hash, f func(*session)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f(n.peers[peer].current)
 }
 
-// talk checks that one message arrives in each direction.
-func talk(a, b *node) {
+// checkDelivery checks that one message arrives in each direction.
+func checkDelivery(a, b *node) {
 	a.w.tb.Helper()
 	a.take()
 	b.take()
