@@ -177,7 +177,7 @@ func liveUnsolicited(t *testing.T, a, b *party) {
 // liveUnanswered ignores a LeaseSet request, and measures the router's timeout.
 func liveUnanswered(t *testing.T, addr string) {
 	mute := newParty(t, addr, "")
-	mute.mute.Store(true)
+	mute.ignoreRequests.Store(true)
 	mute.start()
 	asked := <-mute.requested
 	err := <-mute.downs

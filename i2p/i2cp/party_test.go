@@ -23,12 +23,12 @@ import (
 // A party is a Client with its own keys that immediately answers each request for a LeaseSet.
 type party struct {
 	*i2cp.Client
-	t       *testing.T
-	addr    string
-	record  string
-	keys    *i2p.Keys
-	private *ecdh.PrivateKey // encryption key of the LeaseSets
-	mute    atomic.Bool      // set to ignore requests
+	t              *testing.T
+	addr           string
+	record         string
+	keys           *i2p.Keys
+	private        *ecdh.PrivateKey // encryption key of the LeaseSets
+	ignoreRequests atomic.Bool      // set to ignore requests
 
 	mu        sync.Mutex
 	leases    []i2p.Lease
@@ -97,7 +97,7 @@ func (p *party) LeasesRequested(leases []i2p.Lease) {
 	p.mu.Lock()
 	p.leases = leases
 	p.mu.Unlock()
-	if p.mute.Load() {
+	if p.ignoreRequests.Load() {
 		return
 	}
 	if err := p.install(); err != nil {
@@ -150,7 +150,7 @@ func (p *party) waitUp() {
 	select {
 	case <-p.ups:
 	case <-time.After(time.Minute):
-		p.t.Fatal("no session within a minute")
+		p.t.Fatal("timed out after 1m waiting for a session with a LeaseSet")
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// farBubble is like bubble, with a round-trip time of 1.4 s.
-func farBubble(t *testing.T, test func(t *testing.T, w *wire, a, b *end)) {
+// highLatencyBubble is like bubble, with a round-trip time of 1.4 s.
+func highLatencyBubble(t *testing.T, test func(t *testing.T, w *wire, a, b *end)) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.delay, w.rate, w.queue = 700*time.Millisecond, 2<<20, time.Minute })
 		test(t, w, a, b)
@@ -30,10 +30,10 @@ func bytesDuring(e *end, d time.Duration) int {
 	return int(e.Stats().BytesIn - before)
 }
 
-// TestAcksOfALongTransfer checks that the acks of a long transfer are spaced further apart than for
-// i2pd's first packets, and that this causes no retransmissions.
+// TestAcksOfALongTransfer checks that the acks of a long transfer are spaced further apart than
+// i2pd's initial pacing interval, and that this causes no retransmissions.
 func TestAcksOfALongTransfer(t *testing.T) {
-	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		startDownload(t, a, b)
 		time.Sleep(5 * time.Second)
 		before := a.packets()
@@ -48,7 +48,7 @@ func TestAcksOfALongTransfer(t *testing.T) {
 // peer's router can still decrypt after a loss.
 func TestWindowIsShared(t *testing.T) {
 	for delays, want := range map[[2]uint16]int{{1, 1}: maxWindow, {1, 0}: wideWindow, {61000, 0}: javaWindow} {
-		farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 			startDownload(t, a, b)
 			dialled, accepted := startDownload(t, a, b)
 			for _, delay := range delays {
@@ -68,7 +68,7 @@ func TestWindowIsShared(t *testing.T) {
 // TestSilentStreamLeavesTheWindow checks that a stream that gets no acks does not stall the others.
 // i2pd stops acknowledging a download when its client aborts it.
 func TestSilentStreamLeavesTheWindow(t *testing.T) {
-	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.rate = 100_000 })
 		_, aborted := startDownload(t, a, b)
 		startDownload(t, a, b)
@@ -84,13 +84,13 @@ func TestSilentStreamLeavesTheWindow(t *testing.T) {
 // TestLongerPath checks that a longer path is only briefly mistaken for congestion. Routers replace
 // tunnels without notice.
 func TestLongerPath(t *testing.T) {
-	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.rate = 100_000 })
 		startDownload(t, a, b)
 		time.Sleep(20 * time.Second)
 		w.set(func() { w.delay = time.Second })
 		if rate := bytesDuring(a, 30*time.Second) / 30; rate < 70_000 {
-			t.Errorf("rate = %d B/s, want at least 70,000 of 100,000", rate)
+			t.Errorf("rate after the path became longer = %d B/s, want at least 70,000 of 100,000", rate)
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestLongerPath(t *testing.T) {
 // behind it. i2pd drops a stream whose data arrives without the SYN reply, and a busy path is
 // likely to lose the reply.
 func TestReplyOnABusyPathGoesAlone(t *testing.T) {
-	farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 		ln, err := b.Listen(80)
 		if err != nil {
 			t.Fatal(err)
@@ -130,7 +130,7 @@ func TestBusyMachine(t *testing.T) {
 		time.Sleep(time.Second)
 		w.set(func() { w.delay = 125 * time.Millisecond })
 		if rate := bytesDuring(a, 10*time.Second) / 10; rate < 350_000 {
-			t.Errorf("rate = %d B/s, want at least 350,000 of 500,000", rate)
+			t.Errorf("rate after the delay increased = %d B/s, want at least 350,000 of 500,000", rate)
 		}
 	})
 }
@@ -147,7 +147,7 @@ func (c *failureCounter) PeerDone(*Remote)   {}
 // but not a path that carries a large window.
 func TestFastPathSurvivesRepeatedLoss(t *testing.T) {
 	for rate, want := range map[int]int32{30_000: 1, 2 << 20: 0} {
-		farBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 			link := &failureCounter{Link: b}
 			b.paths = link
 			w.set(func() { w.rate = rate })

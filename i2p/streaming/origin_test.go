@@ -58,9 +58,9 @@ func (c *rotatingOrigin) config() Config {
 
 // A keyRecorder records the transient keys of the signed packets that one end sends.
 type keyRecorder struct {
-	from *end
-	keys [][]byte
-	bare int // signed packets without an offline signature or without FROM
+	from       *end
+	keys       [][]byte
+	incomplete int // signed packets without an offline signature or without FROM
 }
 
 // watch records the keys that from uses. It observes packets through the wire's drop function, and
@@ -76,7 +76,7 @@ func (s *keyRecorder) record(from *end, p *Packet) bool {
 		return false
 	}
 	if p.Flags&FlagOffline == 0 || p.Flags&FlagFrom == 0 {
-		s.bare++
+		s.incomplete++
 		return false
 	}
 	offline, _, err := i2p.ParseOfflineSignature(p.raw[p.proofAt:p.proofEnd], i2p.SigEd25519)
@@ -92,8 +92,8 @@ func (s *keyRecorder) checkAllSignedBy(t *testing.T, o *datagram.Origin, n int) 
 	t.Helper()
 	s.from.wire.mu.Lock()
 	defer s.from.wire.mu.Unlock()
-	if s.bare > 0 || len(s.keys) < n {
-		t.Errorf("recorded %d signed packets and %d more without FROM or OFFLINE_SIGNATURE; want at least %d and 0", len(s.keys), s.bare, n)
+	if s.incomplete > 0 || len(s.keys) < n {
+		t.Errorf("recorded %d signed packets and %d more without FROM or OFFLINE_SIGNATURE; want at least %d and 0", len(s.keys), s.incomplete, n)
 	}
 	for i, key := range s.keys {
 		if !bytes.Equal(key, o.Offline.Key.Key) {

@@ -68,8 +68,8 @@ func (s *site) restart() {
 	s.EndOrphans(s.saved())
 }
 
-// loseFirst makes the wire drop the first duplicate, the first ack of it and the first reset of
-// each stream.
+// loseFirst makes the wire drop, for each stream, the first duplicate packet, the first ack of that
+// duplicate, and the first reset.
 func (w *wire) loseFirst() {
 	type kind struct {
 		id    uint32 // the receiver's stream ID
@@ -183,8 +183,8 @@ func TestOrphansThatJustBegan(t *testing.T) {
 	}
 }
 
-// TestRecords checks that streams that have ended leave no record, and that streams that a Stack
-// resets when it closes do.
+// TestRecords checks that a stream that has ended leaves no record, and that a stream that is reset
+// by Stack.Close keeps its record.
 func TestRecords(t *testing.T) {
 	siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
 		connect(t, visitor, s.end)
@@ -223,7 +223,7 @@ func TestOrphansOfNobody(t *testing.T) {
 			t.Errorf("%d records remain, want 0", len(left))
 		}
 		if n := s.packets(); n > orphanProbes {
-			t.Errorf("sent %d packets, want at most %d", n, orphanProbes)
+			t.Errorf("site sent %d packets to reset the orphans, want at most %d", n, orphanProbes)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestTransfers(t *testing.T) {
 				took := time.Since(start)
 				t.Logf("%v, %.1f MB/s each way, %+v", took, float64(c.size)/took.Seconds()/1e6, a.Stats())
 				if took > c.maxTime {
-					t.Errorf("took %v, want at most %v", took, c.maxTime)
+					t.Errorf("transfer took %v, want at most %v", took, c.maxTime)
 				}
 				dialled.Close()
 				accepted.Close()
