@@ -289,8 +289,8 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// TestEveryTypeOfKey checks that datagrams verify for every type of Destination key and of
-// transient key.
+// TestEveryTypeOfKey checks that datagrams verify for every Destination key type and every
+// transient key type.
 func TestEveryTypeOfKey(t *testing.T) {
 	own := testKeys(t)
 	for _, kind := range []i2p.SigType{
@@ -376,7 +376,7 @@ func parseVector(t *testing.T, fields []string) vector {
 func TestDatagramsOfI2PD(t *testing.T) {
 	vectors := i2pdVectors(t)
 	if len(vectors) != 36 {
-		t.Fatalf("%d vectors, want 36", len(vectors))
+		t.Fatalf("testdata has %d vectors, want 36", len(vectors))
 	}
 	for _, v := range vectors {
 		name := "i2pd " + v.version + ", datagram" + v.form + ", signature type " + v.sigType

@@ -45,13 +45,13 @@ func TestRoundTrips(t *testing.T) {
 func checkOptions(t *rapid.T, encoded []byte, want i2p.Mapping) {
 	if len(want) == 0 {
 		if encoded != nil {
-			t.Fatalf("options %x, want none", encoded)
+			t.Fatalf("parsed options = %x, want none", encoded)
 		}
 		return
 	}
 	got, n, err := i2p.ParseMapping(encoded)
 	if err != nil || n != len(encoded) || len(got) != len(want) {
-		t.Fatalf("options %v, %v, want %v", got, err, want)
+		t.Fatalf("ParseMapping of the options = %v, %v; want %v", got, err, want)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
-// A recorder is a machine whose transport only records the router's calls.
+// A recorder is a simulated host whose transport only records the router's calls.
 type recorder struct {
 	routerenv.Host
 	*ntcp2.Transport
@@ -109,10 +109,10 @@ func TestDirectNetDBMessages(t *testing.T) {
 		lookUp(peer.Hash(), peer.Hash())
 		lookUp(r.Hash(), i2p.Hash{1})
 		if len(m.sent) != 1 || i2p.Hash(m.sent[0].Body) != r.Hash() || r.Status().Drops.Unexpected != 2 {
-			t.Errorf("%d replies, drops %+v; want the router's RouterInfo and 2 unexpected messages", len(m.sent), r.Status().Drops)
+			t.Errorf("router sent %d replies with drops %+v; want one reply with its own RouterInfo, and 2 unexpected messages", len(m.sent), r.Status().Drops)
 		}
 		if r.addressOf(peer.Hash()) == nil || r.Status().Known != 0 {
-			t.Error("want the peer to be a contact, but not in the netDB")
+			t.Error("after a direct DatabaseStore the peer is not a contact or is in the netDB, want a contact outside the netDB")
 		}
 	})
 }

@@ -81,7 +81,7 @@ func runBehindEdge(t *testing.T, test func(*edgeWorld)) {
 // awaitService checks that the Destination has leases and can send within 30 s.
 func (w *edgeWorld) awaitService() {
 	w.Helper()
-	testkit.Within(w, 30*time.Second, "tunnels through the edge", func() bool {
+	testkit.Within(w, 30*time.Second, "the Destination has tunnels through the edge", func() bool {
 		state, _ := w.router.Availability()
 		return state == router.Availability{} && len(w.pool.Leases()) > 0 && w.pool.Outbound(0) != nil
 	})
@@ -142,7 +142,7 @@ func TestEdgeFailures(t *testing.T) {
 				time.Sleep(time.Minute)
 				fastPeers := len(w.router.FastTier())
 				test.fail(w.edge)
-				testkit.Within(w, test.detectTimeout, "the failure is noticed", func() bool {
+				testkit.Within(w, test.detectTimeout, "the router detects the edge's failure", func() bool {
 					for _, lease := range w.pool.Leases() {
 						_ = w.pool.Send(lease, 0, []byte("data")) // fails once the tunnels are closed
 					}

@@ -96,9 +96,9 @@ func receiverOf(s *Server, p Packet) string {
 }
 
 // attachBackend attaches a client whose received bytes are discarded.
-func attachBackend(t testing.TB, s *Server, name, options string) *talker {
+func attachBackend(t testing.TB, s *Server, name, options string) *lineClient {
 	t.Helper()
-	return attachTalker(t, dial(s), "session-"+name, "LISTEN_PROTOCOL=0 BACKEND="+name+" "+options)
+	return attachLineClient(t, dial(s), "session-"+name, "LISTEN_PROTOCOL=0 BACKEND="+name+" "+options)
 }
 
 func TestPacketsGoToTheirOwner(t *testing.T) {
@@ -128,7 +128,7 @@ func TestPacketsGoToTheirOwner(t *testing.T) {
 		if s.Deliver(Packet{Protocol: ProtocolStreaming, Data: []byte("x")}) != 0 || s.Stats().Unmatched != 1 {
 			t.Errorf("after a malformed packet, Stats = %+v, want 1 unmatched and none delivered", s.Stats())
 		}
-		attachTalker(t, dial(s), "plain", "LISTEN_PROTOCOL=0") // a plain session also receives orphaned packets
+		attachLineClient(t, dial(s), "plain", "LISTEN_PROTOCOL=0") // a plain session also receives orphaned packets
 		if n := s.Deliver(data(ids.Join(affinity.Tag("a"), 1), 6)); n != 1 || s.Stats().Orphaned != 1 {
 			t.Errorf("with a plain session: delivered to %d, stats %+v; want 1 and no new orphan", n, s.Stats())
 		}
@@ -190,8 +190,8 @@ var backendDialogues = map[string]string{
 	"tag collision": "NAMED> PING\n< PONG\n= SESSION CREATE STYLE=RAW ID=b DESTINATION=TRANSIENT BACKEND={TWIN}\n< SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"BACKEND={TWIN}: its stream IDs would look like those of web-1*",
 }
 
-// twin returns another name with the same tag.
-func twin(name string) string {
+// nameWithSameTag returns another backend name that has the same tag as name.
+func nameWithSameTag(name string) string {
 	for i := 0; ; i++ {
 		if other := fmt.Sprint("w", i); affinity.Tag(other) == affinity.Tag(name) {
 			return other
@@ -200,7 +200,7 @@ func twin(name string) string {
 }
 
 func TestBackendDialogues(t *testing.T) {
-	other := twin("web-1")
+	other := nameWithSameTag("web-1")
 	for name, script := range backendDialogues {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -209,14 +209,14 @@ func TestBackendDialogues(t *testing.T) {
 				script = strings.NewReplacer("{PUB}", h.dest.Base64(), "{B32}", h.dest.Base32(), "{KEY}", hexKey(idKey), "{TWIN}", other).Replace(script)
 				script = strings.Replace(script, "NAMED>", "HELLO> SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT BACKEND=web-1\n< SESSION STATUS RESULT=OK*\n>", 1)
 				script = strings.Replace(script, "HELLO>", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n>", 1)
-				k := newTalker(t, dial(s))
+				k := newLineClient(t, dial(s))
 				for line := range strings.SplitSeq(script, "\n") {
 					if want, reply := strings.CutPrefix(line, "< "); reply {
 						k.expect(want)
 						continue
 					}
 					if strings.HasPrefix(line, "= ") { // on another connection
-						k = newTalker(t, dial(s))
+						k = newLineClient(t, dial(s))
 						k.send("HELLO VERSION\n")
 						k.expect("HELLO REPLY*")
 					}
@@ -227,8 +227,8 @@ func TestBackendDialogues(t *testing.T) {
 	}
 }
 
-// TestNamesWithoutAKey checks that, without a key, all backends receive all packets, as with a
-// frontend of an earlier version.
+// TestNamesWithoutAKey checks that, without a stream ID key, all backends receive all packets, as
+// they do from an older frontend.
 func TestNamesWithoutAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -273,7 +273,7 @@ func TestWeights(t *testing.T) {
 }
 
 // TestStandby checks that a standby backend gets streams while no other backend accepts any. If no
-// backend does, a SYN is dropped and counted, and the peer retransmits it.
+// backend accepts streams, a SYN is dropped and counted, and the peer retransmits it.
 func TestStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newNamedServer(t, newFakeHost(t))
@@ -332,11 +332,11 @@ func TestSilentBackend(t *testing.T) {
 			t.Errorf("after the silent backend sent a line, SYN went to %q, want silent", got)
 		}
 		keepActive(3 * time.Second)
-		next := attachTalker(t, dial(s), "next", "BACKEND=silent LISTEN_PROTOCOL=0 WEIGHT=65535")
+		next := attachLineClient(t, dial(s), "next", "BACKEND=silent LISTEN_PROTOCOL=0 WEIGHT=65535")
 		next.send("PONG\n")
 		synctest.Wait()
 		if got := len(s.Sessions()); got != 2 {
-			t.Errorf("%d sessions, want 2, with the new one replacing the silent one", got)
+			t.Errorf("server has %d sessions, want 2 because the new session replaces the silent one", got)
 		}
 		time.Sleep(3 * time.Second)
 		if got := receiverOf(s, c.syn(t, 4)); got == "" {

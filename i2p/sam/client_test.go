@@ -178,8 +178,9 @@ func TestIdle(t *testing.T) {
 	})
 }
 
-// TestHangDetected makes the server hang after the session has started. The client must notice
-// between PingTimeout and PingTimeout + PingInterval, even when its writes block.
+// TestHangDetected checks that the client detects a server that hangs after the session has
+// started. Detection must take between PingTimeout and PingTimeout + PingInterval, even when the
+// client's writes block.
 func TestHangDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clientConn, serverConn := net.Pipe()

@@ -91,22 +91,22 @@ func dial(s *Server) net.Conn {
 	return clientConn
 }
 
-// A talker is a SAM client that sends and reads lines.
-type talker struct {
+// A lineClient is a SAM client that sends and reads lines.
+type lineClient struct {
 	t  testing.TB
 	nc net.Conn
 	r  *Reader
 }
 
-func newTalker(t testing.TB, nc net.Conn) *talker {
+func newLineClient(t testing.TB, nc net.Conn) *lineClient {
 	t.Cleanup(func() { nc.Close() })
-	return &talker{t: t, nc: nc, r: NewReader(nc)}
+	return &lineClient{t: t, nc: nc, r: NewReader(nc)}
 }
 
-// attachTalker sends HELLO and creates a session with id and options.
-func attachTalker(t testing.TB, nc net.Conn, id, options string) *talker {
+// attachLineClient sends HELLO and creates a session with id and options.
+func attachLineClient(t testing.TB, nc net.Conn, id, options string) *lineClient {
 	t.Helper()
-	k := newTalker(t, nc)
+	k := newLineClient(t, nc)
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK VERSION=3.3")
 	k.send("SESSION CREATE STYLE=RAW ID=" + id + " DESTINATION=TRANSIENT " + options + "\n")
@@ -114,7 +114,7 @@ func attachTalker(t testing.TB, nc net.Conn, id, options string) *talker {
 	return k
 }
 
-func (k *talker) send(text string) {
+func (k *lineClient) send(text string) {
 	k.t.Helper()
 	k.nc.SetWriteDeadline(time.Now().Add(time.Minute))
 	if _, err := io.WriteString(k.nc, text); err != nil {
@@ -123,7 +123,7 @@ func (k *talker) send(text string) {
 }
 
 // expect reads a line and compares it with want, in which a star at the end matches any text.
-func (k *talker) expect(want string) string {
+func (k *lineClient) expect(want string) string {
 	k.t.Helper()
 	k.nc.SetReadDeadline(time.Now().Add(time.Minute))
 	line, err := k.r.Line()
@@ -137,7 +137,7 @@ func (k *talker) expect(want string) string {
 	return got
 }
 
-func (k *talker) expectPacket(header, data string) {
+func (k *lineClient) expectPacket(header, data string) {
 	k.t.Helper()
 	k.expect(header)
 	b, err := k.r.Payload(len(data))
@@ -146,7 +146,7 @@ func (k *talker) expectPacket(header, data string) {
 	}
 }
 
-func (k *talker) expectClosed() {
+func (k *lineClient) expectClosed() {
 	k.t.Helper()
 	k.nc.SetReadDeadline(time.Now().Add(time.Minute))
 	if line, err := k.r.Line(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {

@@ -48,8 +48,8 @@ func TestRealLines(t *testing.T) {
 	}
 }
 
-// printAgain returns c as the printer writes it.
-func printAgain(c *Command) []byte {
+// printCommand returns c as the printer writes it.
+func printCommand(c *Command) []byte {
 	printed := append([]byte(c.Verb), ' ')
 	printed = append(printed, c.Action...)
 	if c.Text != nil {
@@ -71,7 +71,7 @@ func FuzzParse(f *testing.F) {
 		if c.Parse(bytes.Clone(line)) != nil || bytes.ContainsAny(line, "\n\r") {
 			return
 		}
-		if err := again.Parse(printAgain(&c)); err != nil || formatCommand(&again) != formatCommand(&c) {
+		if err := again.Parse(printCommand(&c)); err != nil || formatCommand(&again) != formatCommand(&c) {
 			t.Fatalf("round trip of %q differs (error: %v)\n%s\n%s", line, err, formatCommand(&c), formatCommand(&again))
 		}
 	})

@@ -156,7 +156,7 @@ func BenchmarkClientReceive(b *testing.B) {
 	}
 }
 
-// An echoHost delivers every packet that it is asked to send back to the server.
+// An echoHost delivers every packet that it is asked to send straight back to the server.
 type echoHost struct {
 	dest i2p.Destination
 	s    *Server

@@ -36,7 +36,7 @@ func TestNamingReplyWithOptions(t *testing.T) {
 		for i := range 60 {
 			h.options[fmt.Sprintf("z%02d", i)] = strings.Repeat("z", 250)
 		}
-		k := attachTalker(t, dial(newTestServer(t, h)), "a", "")
+		k := attachLineClient(t, dial(newTestServer(t, h)), "a", "")
 		k.send("NAMING LOOKUP NAME=peer.i2p OPTIONS=true\n")
 		got := k.expect("NAMING REPLY RESULT=OK NAME=peer.i2p OPTIONS=true VALUE=" + h.peer.Base64() + " OPTION:long=*")
 		if len(got) > MaxLine || !strings.Contains(got, ` OPTION:q="say \"x\""`) || !strings.Contains(got, " OPTION:z05=zz") || strings.Count(got, "OPTION:") < 10 {

@@ -48,7 +48,7 @@ func TestUDP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer clientUDP.Close()
-	k := newTalker(t, tcpDial(t, addr))
+	k := newLineClient(t, tcpDial(t, addr))
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO*")
 	k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT HOST=192.0.2.1 PORT=9\n")
@@ -123,7 +123,7 @@ func tcpDial(t testing.TB, addr string) net.Conn {
 // the TCP connection with unread input.
 func TestRefusalArrives(t *testing.T) {
 	addr, _ := listen(t, newTestServer(t, newFakeHost(t)))
-	k := newTalker(t, tcpDial(t, addr))
+	k := newLineClient(t, tcpDial(t, addr))
 	k.send("STREAM CONNECT\n" + strings.Repeat("more to come\n", 100000))
 	k.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=*")
 	k.expectClosed()
@@ -221,7 +221,7 @@ func TestServeRidesOutErrors(t *testing.T) {
 	}
 	served := make(chan error)
 	go func() { served <- s.Serve(t.Context(), &failingListener{ln, 2}) }()
-	attachTalker(t, tcpDial(t, ln.Addr().String()), "a", "").nc.Close()
+	attachLineClient(t, tcpDial(t, ln.Addr().String()), "a", "").nc.Close()
 	s.Close()
 	if err := <-served; err != nil {
 		t.Error(err)

@@ -36,7 +36,7 @@ func TestHeardIsToldToOthers(t *testing.T) {
 }
 
 // TestPingsAreShared checks that while one backend's ping to a peer is in flight, another backend's
-// ping waits for the same status instead of being sent.
+// ping is not sent and waits for the status of the first.
 func TestPingsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
@@ -93,7 +93,7 @@ func TestPingsWaitNotForEver(t *testing.T) {
 			synctest.Wait()
 			time.Sleep(8 * time.Second)
 		}
-		if n := len(h.sent); n != 2 { // the second waits, the third does not
+		if n := len(h.sent); n != 2 { // the second ping waits for the first, and the third is sent
 			t.Errorf("%d pings were sent, want 2", n)
 		}
 	})

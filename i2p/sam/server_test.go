@@ -13,7 +13,7 @@ import (
 func TestRawSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
-		k := attachTalker(t, dial(newTestServer(t, h)), "a", "PROTOCOL=6 FROM_PORT=1 TO_PORT=2")
+		k := attachLineClient(t, dial(newTestServer(t, h)), "a", "PROTOCOL=6 FROM_PORT=1 TO_PORT=2")
 		for _, test := range []struct {
 			line string
 			want Packet
@@ -40,7 +40,7 @@ func TestSendStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		s := newTestServer(t, h)
-		k := attachTalker(t, dial(s), "a", "SEND_STATUS=true")
+		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
 		for id := range uint32(3) {
 			k.send(rawSend(Packet{Peer: h.peer, ID: id, Data: []byte("x")})) // ID 0 requests no status
 		}
@@ -74,7 +74,7 @@ func TestStatusOverrun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		s := newTestServer(t, h)
-		k := attachTalker(t, dial(s), "a", "SEND_STATUS=true")
+		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
 		k.send(rawSend(Packet{Peer: h.peer, ID: 5, Data: []byte("x")}))
 		id := (<-h.sent).ID
 		s.pending.last = id + pendingSize - 1
@@ -89,9 +89,9 @@ func TestStatusOverrun(t *testing.T) {
 func TestDeliver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		all := attachTalker(t, dial(s), "all", "LISTEN_PROTOCOL=0")
-		streams := attachTalker(t, dial(s), "streams", "PROTOCOL=6 LISTEN_PORT=80")
-		legacy := newTalker(t, dial(s))
+		all := attachLineClient(t, dial(s), "all", "LISTEN_PROTOCOL=0")
+		streams := attachLineClient(t, dial(s), "streams", "PROTOCOL=6 LISTEN_PORT=80")
+		legacy := newLineClient(t, dial(s))
 		legacy.send("HELLO VERSION MAX=3.1\n")
 		legacy.expect("HELLO*")
 		legacy.send("SESSION CREATE STYLE=RAW ID=all DESTINATION=TRANSIENT\n")
@@ -136,8 +136,8 @@ func TestDeliver(t *testing.T) {
 func TestSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		slow := attachTalker(t, dial(s), "slow", "")
-		quick := attachTalker(t, dial(s), "quick", "")
+		slow := attachLineClient(t, dial(s), "slow", "")
+		quick := attachLineClient(t, dial(s), "quick", "")
 		data := strings.Repeat("x", MaxPayload)
 		started := time.Now()
 		for range 200 {
@@ -232,7 +232,7 @@ func runDialogue(t *testing.T, script string) {
 		"{OTHER}", keylessBase64(other.Destination), "{KEYS}", h.keys, "{PEER}", h.peer.Base64()).Replace(script)
 	script = strings.Replace(script, "SESSION>", "HELLO> SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n< SESSION STATUS RESULT=OK*\n>", 1)
 	script = strings.Replace(script, "HELLO>", "> HELLO VERSION\n< HELLO REPLY RESULT=OK*\n>", 1)
-	k := newTalker(t, dial(newTestServer(t, h)))
+	k := newLineClient(t, dial(newTestServer(t, h)))
 	for line := range strings.SplitSeq(script, "\n") {
 		switch want, reply := strings.CutPrefix(line, "< "); {
 		case line == ".":

@@ -14,14 +14,14 @@ func TestCloseSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		s := newTestServer(t, h)
-		a, b := attachTalker(t, dial(s), "a", ""), attachTalker(t, dial(s), "b", "")
+		a, b := attachLineClient(t, dial(s), "a", ""), attachLineClient(t, dial(s), "b", "")
 		h.down.Store(true)
 		s.CloseSessions("the router died")
-		for _, k := range []*talker{a, b} {
+		for _, k := range []*lineClient{a, b} {
 			k.expect(`SESSION STATUS RESULT=I2P_ERROR MESSAGE="the router died"`)
 		}
 		a.expectClosed() // although the client keeps its end open
-		k := newTalker(t, dial(s))
+		k := newLineClient(t, dial(s))
 		k.send("HELLO VERSION\n")
 		k.expect("HELLO REPLY RESULT=OK*")
 		k.send("SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n")
@@ -37,11 +37,11 @@ func TestCloseSessions(t *testing.T) {
 func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		silent := newTalker(t, dial(s))
-		helloOnly := newTalker(t, dial(s))
+		silent := newLineClient(t, dial(s))
+		helloOnly := newLineClient(t, dial(s))
 		helloOnly.send("HELLO VERSION\n")
 		helloOnly.expect("HELLO REPLY RESULT=OK*")
-		idle := attachTalker(t, dial(s), "idle", "")
+		idle := attachLineClient(t, dial(s), "idle", "")
 		time.Sleep(time.Minute)
 		silent.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
 		helloOnly.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"no command in 1m0s\"")
@@ -57,23 +57,23 @@ func TestTooManyConns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(ServerConfig{Host: newFakeHost(t), MaxConns: 1})
 		defer s.Close()
-		first := attachTalker(t, dial(s), "a", "")
-		second := newTalker(t, dial(s))
+		first := attachLineClient(t, dial(s), "a", "")
+		second := newLineClient(t, dial(s))
 		second.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=\"all 1 connections*")
 		first.nc.Close()
 		synctest.Wait()
-		attachTalker(t, dial(s), "b", "")
+		attachLineClient(t, dial(s), "b", "")
 	})
 }
 
 func TestShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		k := attachTalker(t, dial(s), "a", "")
+		k := attachLineClient(t, dial(s), "a", "")
 		go s.Close()
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
 		k.expectClosed()
-		late := newTalker(t, dial(s))
+		late := newLineClient(t, dial(s))
 		late.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
 	})
 }
@@ -85,7 +85,7 @@ func TestLookupsUnderWay(t *testing.T) {
 		h := newFakeHost(t)
 		h.gate = make(chan struct{})
 		s := newTestServer(t, h)
-		k := attachTalker(t, dial(s), "a", "SEND_STATUS=true")
+		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
 		for range maxLookups {
 			k.send("NAMING LOOKUP NAME=peer.i2p\n")
 		}
@@ -104,7 +104,7 @@ func TestLookupsUnderWay(t *testing.T) {
 // TestLongLine checks that a 10 MB line is refused with a message and is not buffered.
 func TestLongLine(t *testing.T) {
 	s := newTestServer(t, newFakeHost(t))
-	k := newTalker(t, dial(s))
+	k := newLineClient(t, dial(s))
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK*")
 	chunk := bytes.Repeat([]byte{'x'}, 1<<20)
@@ -162,19 +162,19 @@ func FuzzServer(f *testing.F) {
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		subscribed := attachTalker(t, dial(s), "asked", "SEND_DRAIN=true")
-		unsubscribed := attachTalker(t, dial(s), "deaf", "")
+		subscribed := attachLineClient(t, dial(s), "asked", "SEND_DRAIN=true")
+		unsubscribed := attachLineClient(t, dial(s), "deaf", "")
 		s.SetDraining(true)
 		subscribed.expect("SESSION DRAIN ACTIVE=true")
 		s.SetDraining(true) // not reported again
-		late := attachTalker(t, dial(s), "late", "SEND_DRAIN=true")
+		late := attachLineClient(t, dial(s), "late", "SEND_DRAIN=true")
 		late.expect("SESSION DRAIN ACTIVE=true")
 		s.SetDraining(false)
-		for _, k := range []*talker{subscribed, late} {
+		for _, k := range []*lineClient{subscribed, late} {
 			k.expect("SESSION DRAIN ACTIVE=false")
 		}
-		after := attachTalker(t, dial(s), "after", "SEND_DRAIN=true")
-		for _, k := range []*talker{subscribed, unsubscribed, late, after} {
+		after := attachLineClient(t, dial(s), "after", "SEND_DRAIN=true")
+		for _, k := range []*lineClient{subscribed, unsubscribed, late, after} {
 			k.send("PING\n")
 			k.expect("PONG") // no other line precedes it
 		}
@@ -187,7 +187,7 @@ func TestDrainOfSlowBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(ServerConfig{Host: newFakeHost(t), QueueLimit: 4096})
 		defer s.Close()
-		k := attachTalker(t, dial(s), "a", "SEND_DRAIN=true LISTEN_PROTOCOL=0")
+		k := attachLineClient(t, dial(s), "a", "SEND_DRAIN=true LISTEN_PROTOCOL=0")
 		queue := s.sessions["a"].conn.w
 		pong := func(b []byte) []byte { return append(b, "PONG\n"...) }
 		queue.Append(pong)
@@ -248,18 +248,18 @@ func TestClientDrain(t *testing.T) {
 func TestPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, newFakeHost(t))
-		subscribed := attachTalker(t, dial(s), "asked", "SEND_LEASESETS=true")
-		unsubscribed := attachTalker(t, dial(s), "deaf", "")
+		subscribed := attachLineClient(t, dial(s), "asked", "SEND_LEASESETS=true")
+		unsubscribed := attachLineClient(t, dial(s), "deaf", "")
 		s.SetPublished(7)
 		subscribed.expect("SESSION LEASESET PUBLISHED=7")
 		s.SetPublished(7) // not reported again
-		late := attachTalker(t, dial(s), "late", "SEND_LEASESETS=true")
+		late := attachLineClient(t, dial(s), "late", "SEND_LEASESETS=true")
 		late.expect("SESSION LEASESET PUBLISHED=7")
 		s.SetPublished(4294967295)
-		for _, k := range []*talker{subscribed, late} {
+		for _, k := range []*lineClient{subscribed, late} {
 			k.expect("SESSION LEASESET PUBLISHED=4294967295")
 		}
-		for _, k := range []*talker{subscribed, unsubscribed, late} {
+		for _, k := range []*lineClient{subscribed, unsubscribed, late} {
 			k.send("PING\n")
 			k.expect("PONG") // no other line precedes it
 		}
@@ -293,8 +293,8 @@ func serverWithoutRouter(t *testing.T) (*fakeHost, *Server) {
 }
 
 // dialAndHello returns a client that has completed the HELLO exchange.
-func dialAndHello(t *testing.T, s *Server) *talker {
-	k := newTalker(t, dial(s))
+func dialAndHello(t *testing.T, s *Server) *lineClient {
+	k := newLineClient(t, dial(s))
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK*")
 	return k
