@@ -65,8 +65,9 @@ func startPublished(t *testing.T, network *udpsim.Network, n byte, known ...*i2p
 	return udpHost{network: network, at: hostAddress(n)}.start(t, Config{Addresses: []netip.AddrPort{hostAddress(n)}}, known...)
 }
 
-// startHelpers returns routers that are each connected to a tester that no other router knows.
-func startHelpers(t *testing.T, network *udpsim.Network, count byte) (infos []*i2p.RouterInfo) {
+// startIntroducers starts routers that can act as introducers, and returns their RouterInfos. Each
+// is connected to its own peer tester, which no other router knows.
+func startIntroducers(t *testing.T, network *udpsim.Network, count byte) (infos []*i2p.RouterInfo) {
 	for n := range count {
 		bob, charlie := startPublished(t, network, 10+n), startPublished(t, network, 20+n)
 		infos = append(infos, bob.Info())
@@ -123,18 +124,18 @@ func TestExposure(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := udpsim.New(1, udpsim.Link{Delay: 10 * time.Millisecond})
-				host, helpers := udpHost{network, at, test.firewall}, startHelpers(t, network, 3)
+				host, introducers := udpHost{network, at, test.firewall}, startIntroducers(t, network, 3)
 				first := host.start(t, test.config)
 				first.Close() // the second start must not mistake the directory for a new one
 				test.config.Dir = first.config.Dir
-				r := host.start(t, test.config, helpers...)
+				r := host.start(t, test.config, introducers...)
 				// NTCP2 fails here, so Connect falls back to SSU2.
-				if err := r.transport.Connect(t.Context(), helpers[0]); (err != nil) != (test.config.SSU2 == SSU2Off) {
+				if err := r.transport.Connect(t.Context(), introducers[0]); (err != nil) != (test.config.SSU2 == SSU2Off) {
 					t.Errorf("Connect = %v, want an error only with SSU2Off", err)
 				}
 				time.Sleep(70 * time.Second)
 
-				stranger := startPublished(t, network, 2, helpers...)
+				stranger := startPublished(t, network, 2, introducers...)
 				_ = stranger.transport.Connect(t.Context(), r.Info())
 				_, dialable := stranger.transport.Remote(r.Hash())
 				listed := bytes.Contains(r.Info().Bytes(), []byte(at.Addr().String()))
@@ -149,8 +150,8 @@ func TestExposure(t *testing.T) {
 func TestSiblingIsNoHelper(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := udpsim.New(1, udpsim.Link{})
-		helpers := startHelpers(t, network, 4)
-		r := udpHost{network, hostAddress(1), udpsim.Stateful}.start(t, Config{Siblings: []i2p.Hash{helpers[0].Hash()}}, helpers...)
+		introducers := startIntroducers(t, network, 4)
+		r := udpHost{network, hostAddress(1), udpsim.Stateful}.start(t, Config{Siblings: []i2p.Hash{introducers[0].Hash()}}, introducers...)
 		network.SetFilter(func(p udpsim.Packet) bool {
 			if p.From == hostAddress(1) && p.To == hostAddress(10) {
 				t.Error("the router dialed its sibling")
@@ -167,7 +168,7 @@ func TestStrangerIsNoHelper(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, _ *recorder) {
 		peer := newPeer(t)
 		if r.addContact(peer); len(r.candidatePeers()) != 0 {
-			t.Error("a mere contact is offered as an introducer")
+			t.Error("a contact that is not in the netDB is offered as an introducer")
 		}
 		if err := r.db.Add(peer); err != nil || len(r.candidatePeers()) != 1 {
 			t.Errorf("a router in the netDB is not offered as an introducer (Add: %v)", err)
@@ -201,7 +202,7 @@ func TestIntroducersDoNotHideANetwork(t *testing.T) {
 func TestClosedPortsAreFlaggedUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, at := udpsim.New(1, udpsim.Link{}), hostAddress(1)
-		r := udpHost{network, at, udpsim.Stateful}.start(t, Config{Addresses: []netip.AddrPort{at}}, startHelpers(t, network, 2)...)
+		r := udpHost{network, at, udpsim.Stateful}.start(t, Config{Addresses: []netip.AddrPort{at}}, startIntroducers(t, network, 2)...)
 		if time.Sleep(tcpOpenTimeout + time.Minute); r.Status().Flags != "OUG" {
 			t.Errorf("flags = %s, want OUG; reachability: %+v", r.Status().Flags, r.Status().Reachability)
 		}
@@ -220,7 +221,7 @@ func TestCongestionFlags(t *testing.T) {
 				m.measureLoad(step.transit, now)
 			}
 			if got := r.Status().Flags; got != step.want {
-				t.Errorf("%+v: flags %s, want %s", step.transit, got, step.want)
+				t.Errorf("with transit load %+v: flags = %s, want %s", step.transit, got, step.want)
 			}
 		}
 	})

@@ -19,7 +19,7 @@ func TestPortsThatJavaRefusesAreRefused(t *testing.T) {
 			t.Errorf("port %d: CheckAddress = %v, with AutoAddress %v; want an error = %v", port, fixed, auto, want)
 		}
 		if err := CheckAddress(at, true); err != nil {
-			t.Errorf("port %d in a private network: %v, want no error", port, err)
+			t.Errorf("CheckAddress of port %d in a private network = %v, want no error", port, err)
 		}
 	}
 }
@@ -42,6 +42,6 @@ func TestNoDialsWhileTheAddressMoves(t *testing.T) {
 	}
 	moving = false
 	if err := guarded.Connect(t.Context(), nil); err != nil || tcp.dials != 1 {
-		t.Errorf("Connect afterwards = %v with %d dials, want nil and one", err, tcp.dials)
+		t.Errorf("Connect after the address has moved = %v with %d dials, want nil and one", err, tcp.dials)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
-// TestFaults breaks connections in many ways and orders. Afterwards, every pair of routers must be
-// able to communicate again, and no state may be left behind.
+// TestFaults checks that, after connections are broken in many ways and orders, every pair of
+// routers can communicate again and no state is left behind.
 func TestFaults(t *testing.T) {
 	for seed := range uint64(5) {
 		synctest.Test(t, func(t *testing.T) {

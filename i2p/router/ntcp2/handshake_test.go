@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
-// TestSipHash uses the SipHash authors' test vector for 8 bytes.
+// TestSipHash checks sipHash against the SipHash authors' test vector for 8 bytes.
 func TestSipHash(t *testing.T) {
 	key := [2]uint64{0x0706050403020100, 0x0f0e0d0c0b0a0908}
 	if got := sipHash(key, 0x0706050403020100); got != 0x93f5f5799a932462 {
@@ -59,7 +59,7 @@ func TestRecordedHandshake(t *testing.T) {
 		t.Fatalf("message 3 = %x, %v; want the recorded bytes", confirm, err)
 	}
 	_, rx := h.directions()
-	reader := frameReader{conn: newFeed(r.Frame), rx: rx, beforeRead: func() {}, afterRead: func(int) error { return nil }}
+	reader := frameReader{conn: newCannedConn(r.Frame), rx: rx, beforeRead: func() {}, afterRead: func(int) error { return nil }}
 	blocks, err := reader.next()
 	if err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func FuzzResponder(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn := newFeed(append(hello, rest...))
+		conn := newCannedConn(append(hello, rest...))
 		if s, _, err := b.respond(conn, loopback.Addr()); err == nil {
 			t.Errorf("respond established a session: %+v", s)
 		}
@@ -138,7 +138,7 @@ func FuzzInitiator(f *testing.F) {
 	a, b := start(f, hidden), start(f, nil)
 	a.cfg.Skew = func(i2p.Hash, time.Duration) {}
 	f.Fuzz(func(t *testing.T, created, rest []byte) {
-		conn := newFeed(nil)
+		conn := newCannedConn(nil)
 		conn.answer = func(hello []byte) []byte {
 			ephemeral, err := newEphemeral()
 			if err != nil {
@@ -183,7 +183,7 @@ func FuzzBlocks(f *testing.F) {
 		}
 		var keys [2][32]byte
 		tx, rx := newDirection(keys[0], keys[1]), newDirection(keys[0], keys[1])
-		s := n.newSession(newFeed(tx.seal(append(make([]byte, lengthSize), blocks...))))
+		s := n.newSession(newCannedConn(tx.seal(append(make([]byte, lengthSize), blocks...))))
 		s.peer, s.reader.rx = &peer{hash: n.info.Hash()}, rx
 		if err := s.read(); err == nil || err == errFrame {
 			t.Errorf("read = %v, want an error other than errFrame", err)

@@ -30,7 +30,7 @@ func TestI2PD(t *testing.T) {
 	if *record {
 		recordHandshake(t, stock)
 	}
-	exchange(t, stock, func(asker, answer *node) chan i2np.Message {
+	checkStockReplies(t, stock, func(asker, answer *node) chan i2np.Message {
 		store := i2np.DatabaseStore{
 			Key: asker.info.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(asker.info),
 			Token: i2np.RandomID(), Gateway: answer.info.Hash(),
@@ -65,17 +65,17 @@ func TestJavaI2P(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	exchange(t, stock, func(asker, answer *node) chan i2np.Message {
+	checkStockReplies(t, stock, func(asker, answer *node) chan i2np.Message {
 		lookup := i2np.DatabaseLookup{Key: stock.Hash(), Kind: i2np.LookupRouterInfo, Gateway: answer.info.Hash()}
 		asker.Send(stock, i2np.New(i2np.TypeDatabaseLookup, lookup.Body()))
 		return answer.hellos
 	})
 }
 
-// exchange checks that a stock router replies on a session that a node dialed, and on one that the
-// router dials itself. ask makes asker send a request whose reply goes to answer, and returns the
-// channel on which that reply arrives.
-func exchange(t *testing.T, stock *i2p.RouterInfo, ask func(asker, answer *node) chan i2np.Message) {
+// checkStockReplies checks that a stock router replies on a session that a node dialed, and on one
+// that the router dials itself. sendRequest makes its first node send a request whose reply goes to
+// its second node, and returns the channel on which that reply arrives.
+func checkStockReplies(t *testing.T, stock *i2p.RouterInfo, sendRequest func(requester, replyTo *node) chan i2np.Message) {
 	at := netip.AddrPortFrom(i2pd.NewAddr(t), 0) // an address that looks public
 	asker, open := start(t, hidden), start(t, func(c *Config) { c.Listen = []netip.AddrPort{at} })
 	open.connectTo(stock)
@@ -83,7 +83,7 @@ func exchange(t *testing.T, stock *i2p.RouterInfo, ask func(asker, answer *node)
 		t.Helper()
 		for range 10 { // the first reply may be sent on a session that has just closed
 			select {
-			case <-ask(asker, answer):
+			case <-sendRequest(asker, answer):
 				return
 			case <-time.After(3 * time.Second):
 			}

@@ -91,7 +91,7 @@ func next[T any](t testing.TB, c chan T) (v T) {
 	select {
 	case v = <-c:
 	case <-time.After(time.Minute):
-		t.Fatal("no value received within a minute")
+		t.Fatal("timed out after 1m waiting for a value on the channel")
 	}
 	return v
 }

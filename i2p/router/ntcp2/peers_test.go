@@ -105,7 +105,7 @@ func TestMessageAtTheEndOfASession(t *testing.T) {
 			t.Errorf("received %q, want %q", m.Body, "second")
 		}
 		if len(a.closed) > 0 {
-			t.Error("Closed was called, want a seamless reconnect")
+			t.Error("Closed was called although a queued message reopened the session, want no call")
 		}
 	})
 }
@@ -238,7 +238,7 @@ func TestFlood(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if b.incoming.total != 1 || len(b.incoming.handshakes) != 0 || len(b.incoming.sites) != 1 {
-			t.Errorf("%d connections are left, want 1 and no handshakes", b.incoming.total)
+			t.Errorf("%d incoming connections are left a minute after the flood, want 1 and no handshakes", b.incoming.total)
 		}
 	})
 }
@@ -269,12 +269,13 @@ func TestHalfHandshakes(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if b.incoming.total != 1 || len(b.incoming.handshakes) != 0 {
-			t.Errorf("%d connections are left, want 1 and no handshakes", b.incoming.total)
+			t.Errorf("%d incoming connections are left a minute after the incomplete handshakes, want 1 and no handshakes", b.incoming.total)
 		}
 	})
 }
 
-// TestManySessions opens as many sessions as a busy router has, on real sockets.
+// TestManySessions checks that a transport accepts as many sessions as a busy router has, on real
+// sockets.
 func TestManySessions(t *testing.T) {
 	const clients = 50
 	b := start(t, nil)
@@ -292,7 +293,7 @@ func TestManySessions(t *testing.T) {
 		next(t, b.got)
 	}
 	if n := len(b.Peers()); n != clients {
-		t.Errorf("%d sessions, want %d", n, clients)
+		t.Errorf("listener has %d sessions, want %d", n, clients)
 	}
 }
 
@@ -376,13 +377,13 @@ func TestAdmit(t *testing.T) {
 	for range maxFailures {
 		established, ok := tr.admit(&memconn.Conn{}, one)
 		if !ok {
-			t.Fatal("refused before maxFailures failed handshakes")
+			t.Fatal("a connection was refused before maxFailures failed handshakes")
 		}
 		established(errHandshake)
 		tr.incoming.leave(one)
 	}
 	if _, ok := tr.admit(&memconn.Conn{}, same); ok {
-		t.Error("admitted after maxFailures failed handshakes")
+		t.Error("a connection from the same site was admitted after maxFailures failed handshakes")
 	}
 }
 

@@ -42,8 +42,8 @@ func (n *node) dialled() *memconn.Conn {
 	return client
 }
 
-// A stock is a stock router simulated by the test, byte for byte. Like i2pd, it rejects anything
-// invalid, but with an error that the test can see.
+// A stock is a byte-level simulation of a stock router. Like i2pd, it rejects anything invalid, but
+// it returns an error that the test can check.
 type stock struct {
 	*node      // used only for its keys
 	conn       net.Conn

@@ -30,9 +30,9 @@ type subject struct {
 	info    func() *i2p.RouterInfo // returns nil until the router has a RouterInfo
 }
 
-// TestSoakBesideI2PD gives an Onelease router and the newest i2pd the same work, one after the
-// other, among identical peers. The figures are meaningful only on a quiet machine, so it logs the
-// load.
+// TestSoakBesideI2PD compares an Onelease router with the newest i2pd by giving them the same work,
+// one after the other, among identical peers. The figures are meaningful only on a quiet machine,
+// so the test logs the machine's load.
 func TestSoakBesideI2PD(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("measures for minutes: set ONELEASE_SOAK=1 to run it")
@@ -48,7 +48,7 @@ func TestSoakBesideI2PD(t *testing.T) {
 }
 
 func stockProcess(t *testing.T, binary string) *subject {
-	v := surround(t)
+	v := startWitnesses(t)
 	dir := stockDir(t, v, 1_000_000)
 	return &subject{name: "i2pd", view: v, command: stockCommand(binary, dir), info: func() *i2p.RouterInfo {
 		b, err := os.ReadFile(filepath.Join(dir, "router.info"))
@@ -71,7 +71,7 @@ func processConfig(dir, address string) router.Config {
 }
 
 func ourProcess(t *testing.T) *subject {
-	v := surround(t)
+	v := startWitnesses(t)
 	dir, address := stockDir(t, v, 0), netip.AddrPortFrom(i2pd.NewAddr(t), 20000).String()
 	info, err := router.Describe(processConfig(dir, address))
 	if err != nil {

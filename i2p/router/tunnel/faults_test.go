@@ -36,8 +36,8 @@ func waitFull(t testing.TB, p *Pool, limit time.Duration) {
 	})
 }
 
-// TestBadLine drops, delays and duplicates messages on the links. Only losses may be visible at the
-// end of the tunnel: no message may arrive modified or twice.
+// TestBadLine checks that no message arrives modified or twice when the links drop, delay and
+// duplicate messages.
 func TestBadLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 20, nil)
@@ -151,7 +151,7 @@ func TestBadHops(t *testing.T) {
 		}
 		tunnels := net.order[0].tunnels
 		tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
-		p := tunnels.NewPool(PoolConfig{Inbound: 10, Outbound: 10}) // enough builds to meet all of them
+		p := tunnels.NewPool(PoolConfig{Inbound: 10, Outbound: 10}) // enough builds to meet every kind of bad hop
 		// With random hops about one build in five succeeds, and the last listed tunnel gets one
 		// attempt every 15 s. By chance that can take longer than the lifetime of the first
 		// tunnels.
@@ -231,7 +231,7 @@ func TestBuildFlood(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if n := victim.tunnels.transits.count.Load() - before; n > defaultPerNeighbour {
-			t.Errorf("%d tunnels for one neighbour in 2 s, want at most defaultPerNeighbour", n)
+			t.Errorf("router accepted %d transit tunnels from one neighbour in 2 s, want at most defaultPerNeighbour", n)
 		}
 		before = victim.tunnels.transits.count.Load()
 		busy := victim.tunnels.neighbours.atLimit(1)
@@ -240,10 +240,10 @@ func TestBuildFlood(t *testing.T) {
 		send(quiet[1])
 		time.Sleep(time.Second)
 		if n := victim.tunnels.transits.count.Load() - before; n != 1 {
-			t.Errorf("%d tunnels for another neighbour, want 1", n)
+			t.Errorf("router accepted %d transit tunnels from another neighbour after the flood, want 1", n)
 		}
 		if in, out := p.Tunnels(); len(in) < defaultQuantity || len(out) < defaultQuantity {
-			t.Errorf("%d inbound and %d outbound tunnels of the router's own are left, want a full pool", len(in), len(out))
+			t.Errorf("the router's own pool has %d inbound and %d outbound tunnels after the flood, want a full pool", len(in), len(out))
 		}
 		time.Sleep(transitLifetime)
 		synctest.Wait()
@@ -282,7 +282,7 @@ func TestRequestsTellNothing(t *testing.T) {
 		}
 		startPool(t, net, PoolConfig{})
 		if direct.Load() < defaultQuantity {
-			t.Errorf("saw %d requests, want at least %d", direct.Load(), defaultQuantity)
+			t.Errorf("router sent %d build requests directly to a hop, want at least %d", direct.Load(), defaultQuantity)
 		}
 	})
 }
@@ -312,7 +312,7 @@ func TestJunk(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if in, out := p.Tunnels(); len(in) < defaultQuantity || len(out) < defaultQuantity {
-			t.Errorf("%d inbound and %d outbound tunnels are left, want a full pool", len(in), len(out))
+			t.Errorf("%d inbound and %d outbound tunnels are left after the junk messages, want a full pool", len(in), len(out))
 		}
 	})
 }
@@ -326,7 +326,8 @@ func (discard) Connect(context.Context, i2p.Hash) error { return nil }
 func (discard) Choose(Request) ([]Hop, error)           { return nil, ErrNoTunnel }
 func (discard) Built([]Hop, time.Duration, int, error)  {}
 
-// FuzzHandle lets a neighbour send any messages, in any order, to tunnels that it really has.
+// FuzzHandle checks that Handle survives any sequence of messages that a neighbour sends to its
+// existing tunnels.
 func FuzzHandle(f *testing.F) {
 	keys, err := i2p.GenerateRouterKeys()
 	if err != nil {
@@ -396,7 +397,7 @@ func TestNoLinkBetweenPools(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			if int(got.Load()) != i {
-				t.Errorf("after %d messages, %d were accepted, want %d", i+1, got.Load(), i)
+				t.Errorf("after %d replies, the waiting pool had accepted %d, want %d", i+1, got.Load(), i)
 			}
 		}
 	})

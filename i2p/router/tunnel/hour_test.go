@@ -26,7 +26,7 @@ func TestHour(t *testing.T) {
 				t.Log(n.built(), n.tunnels.transits.count.Load())
 			}
 		}()
-		waitFor(t, "tunnels everywhere", time.Minute, func() bool {
+		waitFor(t, "full set of tunnels in every pool", time.Minute, func() bool {
 			for _, p := range pools {
 				if in, out := p.Tunnels(); len(in) < defaultQuantity || len(out) < defaultQuantity {
 					return false

@@ -52,7 +52,7 @@ func joinI2PD(t *testing.T, version string, others ...func(*i2pd.Network) string
 func TestI2PD(t *testing.T) {
 	_, r := joinI2PD(t, "")
 	for length := 1; length <= 3; length++ {
-		exchange(t, r, router.PoolConfig{InboundLength: length, OutboundLength: length})
+		checkRoundTrips(t, r, router.PoolConfig{InboundLength: length, OutboundLength: length})
 	}
 	start := time.Now()
 	for r.TunnelStats().Transit == 0 {
@@ -90,13 +90,13 @@ func TestSoakJavaI2P(t *testing.T) {
 		}
 		return dir
 	})
-	exchange(t, r, router.PoolConfig{InboundHops: hops[:1], OutboundHops: hops[1:2]})
-	exchange(t, r, router.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
+	checkRoundTrips(t, r, router.PoolConfig{InboundHops: hops[:1], OutboundHops: hops[1:2]})
+	checkRoundTrips(t, r, router.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
 }
 
-// exchange sends messages out through a pool's outbound tunnels and back in through its inbound
-// ones.
-func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
+// checkRoundTrips sends messages out through a pool's outbound tunnels, and checks that they come
+// back through its inbound ones.
+func checkRoundTrips(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 	var mu sync.Mutex
 	missing := map[uint32]bool{}
 	back := make(chan struct{}, 1)
@@ -150,8 +150,8 @@ func exchange(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 	}
 }
 
-// TestSoakI2PD runs for two renewals of all tunnels, and periodically kills and restarts a stock
-// router. Nearly all messages must come back, and no pool may ever be empty.
+// TestSoakI2PD checks that nearly all messages come back and that the pool is never empty, while a
+// stock router is periodically killed and restarted. It runs for two renewals of all tunnels.
 func TestSoakI2PD(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("takes 15 minutes: set ONELEASE_SOAK=1 to run it")

@@ -39,7 +39,7 @@ func allow(times map[i2p.Hash][]time.Time, at i2p.Hash, limit int, window time.D
 	return true
 }
 
-// intercept is a network's intercept function.
+// intercept applies the limits. It is used as network.intercept.
 func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, delay time.Duration) {
 	if m.Type != i2np.TypeShortBuild || to == j.subject || from == to {
 		return 1, 0
@@ -143,7 +143,7 @@ func TestQuotaAfterOutage(t *testing.T) {
 		for _, n := range net.order {
 			n.down.Store(false)
 		}
-		waitFor(t, "tunnel", 20*time.Second, func() bool {
+		waitFor(t, "new tunnel after the outage", 20*time.Second, func() bool {
 			in, out := pool.Tunnels()
 			return len(in)+len(out) > 0
 		})

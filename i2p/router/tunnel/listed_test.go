@@ -29,7 +29,7 @@ func TestListedTunnels(t *testing.T) {
 			pools = append(pools, n.tunnels.NewPool(PoolConfig{Listed: mimic.Share(mimic.Tunnels, i, 2), Rhythm: replacement*15 + renewal}))
 		}
 		leases := func() []i2p.Lease { return slices.Concat(pools[0].Leases(), pools[1].Leases()) }
-		waitFor(t, "all tunnels", time.Minute, func() bool { return len(leases()) == mimic.Tunnels })
+		waitFor(t, "full set of listed tunnels", time.Minute, func() bool { return len(leases()) == mimic.Tunnels })
 		first := time.Now()
 		kept, others, fewer := 0, 0, 0 // new leases with and without the previous gateway, and seconds with leases missing
 		before := leases()
@@ -44,7 +44,7 @@ func TestListedTunnels(t *testing.T) {
 					t.Errorf("a new lease expires in %v, want nearly the full tunnel lifetime", left)
 				}
 				if step := l.End.Unix() % 15; time.Since(first) > tunnelLifetime && step != renewal && step != replacement {
-					t.Errorf("a lease expires at %v, out of step", l.End)
+					t.Errorf("a lease expires at %v, want the renewal or replacement phase of the 15 s schedule", l.End)
 				}
 				if slices.ContainsFunc(before, func(old i2p.Lease) bool { return old.Gateway == l.Gateway }) {
 					kept++
@@ -58,7 +58,7 @@ func TestListedTunnels(t *testing.T) {
 				}
 			}
 			if len(now) == 0 || len(now) > mimic.Tunnels {
-				t.Errorf("%d leases, want %d", len(now), mimic.Tunnels)
+				t.Errorf("the two pools list %d leases, want %d", len(now), mimic.Tunnels)
 			}
 			if len(now) < mimic.Tunnels {
 				fewer++
@@ -73,9 +73,9 @@ func TestListedTunnels(t *testing.T) {
 		}
 
 		pools[1].List(mimic.Tunnels) // the other router is lost
-		waitFor(t, "larger share", time.Minute, func() bool { return len(pools[1].Leases()) == mimic.Tunnels })
+		waitFor(t, "full set of leases in the remaining pool", time.Minute, func() bool { return len(pools[1].Leases()) == mimic.Tunnels })
 		pools[1].List(2)
-		waitFor(t, "return to the former share", 11*time.Minute, func() bool { return len(pools[1].Leases()) == 2 })
+		waitFor(t, "return to a share of 2 leases", 11*time.Minute, func() bool { return len(pools[1].Leases()) == 2 })
 	})
 }
 
@@ -188,12 +188,12 @@ func TestListFewer(t *testing.T) {
 		p := startPool(t, net, PoolConfig{Listed: share, Rhythm: 1 + rand.Uint64N(224)})
 		time.Sleep(20*time.Second + rand.N(20*time.Second))
 		p.List(5) // the other router is lost
-		waitFor(t, "five leases", 5*time.Minute, func() bool { return len(p.Leases()) == 5 })
+		waitFor(t, "growth to five leases", 5*time.Minute, func() bool { return len(p.Leases()) == 5 })
 		p.List(share)
 		for range 900 {
 			time.Sleep(time.Second)
 			if l := len(p.Leases()); l < share {
-				t.Fatalf("%d leases, want at least %d", l, share)
+				t.Fatalf("pool lists %d leases after its share shrank, want at least %d", l, share)
 			}
 		}
 	})
@@ -214,7 +214,7 @@ func TestSetRhythm(t *testing.T) {
 	})
 }
 
-// A dialingRouter needs a new connection for every build.
+// A dialingRouter is a Router that needs a new connection for every build.
 type dialingRouter struct{ Router }
 
 func (r dialingRouter) Connect(ctx context.Context, to i2p.Hash) error {

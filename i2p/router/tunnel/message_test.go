@@ -198,6 +198,6 @@ func benchmarkTunnel(b *testing.B, hops int) {
 		}
 	}
 	if received == 0 {
-		b.Fatal("nothing arrived")
+		b.Fatal("no message reached the end of the tunnel")
 	}
 }

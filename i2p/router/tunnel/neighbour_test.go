@@ -84,7 +84,7 @@ func TestNoClientBuildsThroughStartupTunnels(t *testing.T) {
 		p := us.NewPool(PoolConfig{})
 		time.Sleep(time.Minute)
 		if in, out := own.Tunnels(); len(in)+len(out) == 0 {
-			t.Fatal("no startup tunnel")
+			t.Fatal("the router built no startup tunnel within a minute")
 		}
 		if in, out := p.Tunnels(); len(in)+len(out) > 0 {
 			t.Fatalf("%d tunnels were built through startup tunnels", len(in)+len(out))

@@ -29,7 +29,7 @@ import (
 // and floodfills, even across a restart. docs/security.md lists the remaining differences.
 func TestSeenByOthers(t *testing.T) {
 	binary := i2pd.BinaryOf(t, i2pd.Newest)
-	ours, stock := surround(t), surround(t)
+	ours, stock := startWitnesses(t), startWitnesses(t)
 	stock.quick = true
 	var both sync.WaitGroup
 	both.Go(func() { ours.observe(t, startOurs(t, ours)) })
@@ -258,8 +258,8 @@ type witness struct {
 	floodfill *netdb.Floodfill
 }
 
-// surround starts the routers that will surround an observed router.
-func surround(t *testing.T) *view {
+// startWitnesses starts the routers that will surround an observed router.
+func startWitnesses(t *testing.T) *view {
 	const size = 8
 	v := &view{ring: map[i2p.Hash]bool{}, changed: make(chan struct{}, 1), data: make(chan int, 1000)}
 	ring, configs := make([]*witness, size), make([]ntcp2.Config, size)
