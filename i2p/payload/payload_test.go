@@ -144,7 +144,7 @@ func TestStoredDoesNotAllocate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n > 0 {
-		t.Errorf("%v allocations, want 0", n)
+		t.Errorf("Append and Parse of a stored payload made %v allocations, want 0", n)
 	}
 }
 

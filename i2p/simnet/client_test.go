@@ -203,9 +203,9 @@ func signLeases(t *testing.T, keys *i2p.Keys, key *ecdh.PrivateKey, published ti
 	return raw
 }
 
-// answerAlone makes c answer every lease request immediately with a LeaseSet of exactly the
+// answerLeaseRequests makes c answer every lease request immediately with a LeaseSet of exactly the
 // requested leases.
-func (c *testClient) answerAlone(key *ecdh.PrivateKey) {
+func (c *testClient) answerLeaseRequests(key *ecdh.PrivateKey) {
 	var last time.Time
 	c.onLeases = func(leases []i2p.Lease) {
 		published := time.Now().Truncate(time.Second)

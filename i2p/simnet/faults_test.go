@@ -23,7 +23,7 @@ func newPair(t *testing.T, n *simnet.Network, r *simnet.Router) (*testClient, *s
 	got := new(int)
 	remote := n.NewRemote(simnet.RemoteConfig{Published: true, OnMessage: func(i2cp.Payload) { *got++ }})
 	c := dial(t, r, testkit.Keys(t))
-	c.answerAlone(newX25519())
+	c.answerLeaseRequests(newX25519())
 	c.onMessage = func(p i2cp.Payload) { c.send(remote.Destination(), p.Data, 0) }
 	c.start()
 	c.create(i2p.Mapping{"inbound.quantity": "3", "i2cp.dontPublishLeaseSet": "true"})
@@ -100,7 +100,7 @@ func TestFailTunnel(t *testing.T) {
 		c, _, _ := newPair(t, n, r)
 		before := len(c.requests)
 		if r.FailTunnel(c.keys.Destination.Hash(), 3) || !r.FailTunnel(c.keys.Destination.Hash(), 0) {
-			t.Error("FailTunnel with three tunnels: want false for index 3 and true for index 0")
+			t.Error("FailTunnel gave the wrong result with three tunnels, want false for index 3 and true for index 0")
 		}
 		time.Sleep(30 * time.Second)
 		c.inspect(func() {
@@ -117,7 +117,7 @@ func TestChurn(t *testing.T) {
 		defer n.Close()
 		r := n.NewRouter(simnet.RouterConfig{})
 		c := dial(t, r, testkit.Keys(t))
-		c.answerAlone(newX25519())
+		c.answerLeaseRequests(newX25519())
 		c.start()
 		c.create(i2p.Mapping{"inbound.quantity": "3"})
 		tier := r.FastTier()
@@ -213,7 +213,7 @@ func TestTCP(t *testing.T) {
 	c := &testClient{t: t, conn: conn, keys: testkit.Keys(t)}
 	conn.Write([]byte{i2cp.ProtocolByte})
 	installed := make(chan struct{}, 10)
-	c.answerAlone(newX25519())
+	c.answerLeaseRequests(newX25519())
 	answer := c.onLeases
 	c.onLeases = func(leases []i2p.Lease) { answer(leases); installed <- struct{}{} }
 	ended := make(chan struct{})

@@ -90,8 +90,8 @@ func TestLoopback(t *testing.T) {
 	}
 }
 
-// TestBundledUntilAcknowledged loses the first message that carries a new LeaseSet, and checks
-// whether the second message carries it again.
+// TestBundledUntilAcknowledged checks that, when the first message with a new LeaseSet is lost,
+// Java I2P bundles the LeaseSet again with the second message and i2pd does not.
 func TestBundledUntilAcknowledged(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile

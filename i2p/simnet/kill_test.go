@@ -89,8 +89,9 @@ var killCases = []killCase{
 		120 * time.Second, 130 * time.Second, "not measured"},
 }
 
-// TestKill kills the member with the most remotes, and checks and logs how long those remotes go
-// unanswered. With ONELEASE_SOAK=1 it also runs the cases that differ only in the router profile.
+// TestKill checks and logs how long remotes go unanswered after their member is killed. It kills
+// the member with the most remotes. With ONELEASE_SOAK=1 it also runs the cases that differ only in
+// the router profile.
 func TestKill(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")

@@ -405,7 +405,7 @@ func TestOpening(t *testing.T) {
 		r, keys := n.NewRouter(simnet.RouterConfig{Name: "r"}), testkit.Keys(t)
 		countRequests := func() int { // returns the number of lease requests in the first second
 			c := dial(t, r, keys)
-			c.answerAlone(newX25519())
+			c.answerLeaseRequests(newX25519())
 			c.start()
 			c.create(i2p.Mapping{"inbound.quantity": "3"})
 			time.Sleep(time.Second)

@@ -75,7 +75,7 @@ func TestUnansweredRequestEndsSession(t *testing.T) {
 func TestRequests(t *testing.T) {
 	inNetwork(t, simnet.I2PD245, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		c := dial(t, r, testkit.Keys(t))
-		c.answerAlone(newX25519())
+		c.answerLeaseRequests(newX25519())
 		c.start()
 		c.create(i2p.Mapping{"inbound.quantity": "3", "inbound.length": "0"})
 		time.Sleep(20 * time.Second)
@@ -268,7 +268,7 @@ func TestJavaChecksDate(t *testing.T) {
 func TestMalformedEndsOnlyItsSession(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		good := dial(t, r, testkit.Keys(t))
-		good.answerAlone(newX25519())
+		good.answerLeaseRequests(newX25519())
 		good.start()
 		good.create(nil)
 		for name, bad := range map[string][]byte{
@@ -410,7 +410,7 @@ func TestStatuses(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		remote := n.NewRemote(simnet.RemoteConfig{Published: true})
 		c := dial(t, r, testkit.Keys(t))
-		c.answerAlone(newX25519())
+		c.answerLeaseRequests(newX25519())
 		c.start()
 		c.create(nil)
 		c.inspect(func() {})
@@ -440,7 +440,7 @@ func TestReconfigure(t *testing.T) {
 	inNetwork(t, simnet.I2PD258, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 		gateway := r.FastTier()[3]
 		c := dial(t, r, testkit.Keys(t))
-		c.answerAlone(newX25519())
+		c.answerLeaseRequests(newX25519())
 		c.start()
 		c.create(i2p.Mapping{"explicitPeers": i2p.Base64.EncodeToString(gateway[:]), "inbound.quantity": "4"})
 		time.Sleep(time.Minute)

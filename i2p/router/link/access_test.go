@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// exchange sends "hello" from the client to the server, and returns what arrived.
-func exchange(t *testing.T, server, client *Access) (string, error) {
+// sendHello sends "hello" from the client to the server, and returns the text that the server
+// received.
+func sendHello(t *testing.T, server, client *Access) (string, error) {
 	t.Helper()
 	ln, err := server.Listen()
 	if err != nil {
@@ -42,8 +43,8 @@ func exchange(t *testing.T, server, client *Access) (string, error) {
 	return <-got, err
 }
 
-// TestAccess checks that an access file admits its holder over a unix socket and over TLS, and that
-// another key does not.
+// TestAccess checks that a client with the access file can connect over a unix socket and over TLS,
+// and that a client with another key cannot.
 func TestAccess(t *testing.T) {
 	dir := t.TempDir()
 	for _, address := range []string{Unix + filepath.Join(dir, "s"), "127.0.0.1:0"} {
@@ -56,7 +57,7 @@ func TestAccess(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := exchange(t, server, client); got != "hello" || err != nil {
+		if got, err := sendHello(t, server, client); got != "hello" || err != nil {
 			t.Errorf("%s: received %q, %v; want %q", address, got, err, "hello")
 		}
 	}
@@ -68,7 +69,7 @@ func TestAccess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := exchange(t, server, other); got != "" || err == nil || !strings.Contains(err.Error(), "access file") {
+	if got, err := sendHello(t, server, other); got != "" || err == nil || !strings.Contains(err.Error(), "access file") {
 		t.Errorf("client with another key: received %q, %v; want an error that mentions the access file", got, err)
 	}
 }

@@ -71,7 +71,7 @@ func (c *client) expect(ctx context.Context, t *testing.T, want string) {
 				return
 			}
 		case <-ctx.Done():
-			t.Fatalf("%q did not arrive", want)
+			t.Fatalf("timed out waiting for message %q", want)
 		}
 	}
 }

@@ -13,23 +13,23 @@ import (
 	"github.com/onelease/onelease/internal/lib/liveness"
 )
 
-// A rig is a session with a fake router that only serves its end of the connection. It runs on
-// virtual time.
+// A rig is a session with a fake router that implements only the router's end of the link protocol.
+// It runs on virtual time.
 type rig struct {
 	*Session
-	wire *wire
-	runs chan struct{} // empty while the router hangs
-	done chan struct{}
-	slow time.Duration // maximum delay of a reply
-	old  bool          // whether the router is an earlier version, which ignores pings
+	wire     *wire
+	runs     chan struct{} // empty while the router hangs
+	done     chan struct{}
+	maxDelay time.Duration // maximum delay of a reply
+	old      bool          // whether the router is an earlier version, which ignores pings
 }
 
 func newRig(t *testing.T, slow time.Duration, old bool) *rig {
 	clientConn, routerConn := net.Pipe()
-	r := &rig{wire: newWire(routerConn), runs: make(chan struct{}, 1), done: make(chan struct{}), slow: slow, old: old}
+	r := &rig{wire: newWire(routerConn), runs: make(chan struct{}, 1), done: make(chan struct{}), maxDelay: slow, old: old}
 	r.runs <- struct{}{}
 	go r.serve()
-	go r.beat()
+	go r.sendKeepalives()
 	conn := NewConn(clientConn)
 	t.Cleanup(func() {
 		close(r.done)
@@ -55,14 +55,14 @@ func (r *rig) serve() {
 			_ = r.wire.writeJSON(frameOpened, number, openReply{Version: version, Router: make([]byte, i2p.HashSize)})
 			_ = r.wire.write(frameTunnels, number, []byte{1})
 		case kind == framePing && !r.old:
-			r.sleep(r.slow/2 + rand.N(r.slow/2+1))
+			r.sleep(r.maxDelay/2 + rand.N(r.maxDelay/2+1))
 			_ = r.wire.write(framePing, 0, body)
 		}
 		r.runs <- struct{}{}
 	}
 }
 
-func (r *rig) beat() {
+func (r *rig) sendKeepalives() {
 	for r.sleep(aliveInterval) {
 		<-r.runs
 		_ = r.wire.write(frameAlive, 0)
@@ -144,8 +144,8 @@ func TestNoDoubtWithoutAnswers(t *testing.T) {
 	})
 }
 
-// TestRetransmissionIsNoFailure checks that one or two TCP retransmissions of a segment raise no
-// suspicion, and that four do not lose the router.
+// TestRetransmissionIsNoFailure checks that the router is not suspected after one or two TCP
+// retransmissions of a segment, and is not declared lost after four.
 func TestRetransmissionIsNoFailure(t *testing.T) {
 	for _, roundTrip := range []time.Duration{time.Millisecond, 60 * time.Millisecond, 160 * time.Millisecond, 400 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
@@ -159,7 +159,7 @@ func TestRetransmissionIsNoFailure(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 				for ctx.Err() == nil {
 					if suspected, _ := r.send(ctx); suspected && losses <= 2 || r.Err() != nil {
-						t.Fatalf("round trip %v, %d losses in a row: suspected %v, error %v", roundTrip, losses, suspected, r.Err())
+						t.Fatalf("round trip %v, %d losses in a row: suspected = %v, error %v; want no error, and no suspicion for up to 2 losses", roundTrip, losses, suspected, r.Err())
 					}
 				}
 				cancel()

@@ -20,14 +20,14 @@ import (
 
 // A router is a fake peer. As a floodfill, it answers queries in memory.
 type router struct {
-	keys     *i2p.RouterKeys
-	info     *i2p.RouterInfo
-	mu       sync.Mutex
-	entries  map[i2p.Hash]i2np.DatabaseStore
-	names    []i2p.Hash // peers to list in search replies when it has no entry
-	silent   bool
-	discards bool // acknowledges stores without keeping them
-	clear    bool // replies without garlic, as Java I2P does when it is the gateway
+	keys      *i2p.RouterKeys
+	info      *i2p.RouterInfo
+	mu        sync.Mutex
+	entries   map[i2p.Hash]i2np.DatabaseStore
+	names     []i2p.Hash // peers to list in search replies when it has no entry
+	silent    bool
+	discards  bool // acknowledges stores without keeping them
+	cleartext bool // replies without garlic, as Java I2P does when it is the gateway
 }
 
 func newRouter(t testing.TB, caps string, published time.Time) *router {
@@ -137,7 +137,7 @@ func (r *router) answer(n *network, m i2np.Message) {
 	if s, ok := r.entries[l.Key]; ok {
 		reply = i2np.New(i2np.TypeDatabaseStore, s.Body())
 	}
-	if r.clear {
+	if r.cleartext {
 		n.client.Handle(reply)
 		return
 	}
@@ -205,7 +205,7 @@ func TestFloodfills(t *testing.T) {
 	key := i2p.Hash{1}
 	today := db.Floodfills(key, nil)
 	if len(today) != 20 {
-		t.Fatalf("%d floodfills, want 20", len(today))
+		t.Fatalf("Floodfills returned %d routers, want 20", len(today))
 	}
 	for i, ri := range today[1:] {
 		target := RoutingKey(key, now)
@@ -280,10 +280,10 @@ func TestPublish(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(start); took < 10*time.Second {
-			t.Errorf("published after %v, before another floodfill had it", took)
+			t.Errorf("PublishLeaseSet returned after %v, before another floodfill had the LeaseSet", took)
 		}
 		for _, clear := range []bool{false, true} {
-			n.all[near[1].Hash()].clear = clear
+			n.all[near[1].Hash()].cleartext = clear
 			ls, err := n.client.FindLeaseSet(t.Context(), key, n.route)
 			if err != nil || ls.Destination.Hash() != key {
 				t.Errorf("FindLeaseSet = %v, %v; want the LeaseSet (cleartext reply: %v)", ls, err, clear)
@@ -314,8 +314,8 @@ func TestFindFollowsNames(t *testing.T) {
 	})
 }
 
-// TestLies checks that lying floodfills only cost time: the next one is queried, and no forged
-// entry is kept.
+// TestLies checks that false replies from floodfills only delay a lookup: the next floodfill is
+// queried, and no forged entry is kept.
 func TestLies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 6)

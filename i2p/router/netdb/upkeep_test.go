@@ -26,8 +26,8 @@ func (r *router) holdLeaseSet(key i2p.Hash, signed []byte) {
 	r.entries[key] = i2np.DatabaseStore{Key: key, Type: i2p.StoreLeaseSet2, Data: signed}
 }
 
-// name makes r list others in its search replies, and serve their RouterInfos.
-func (r *router) name(others ...*router) {
+// referTo makes r list others in its search replies, and serve their RouterInfos.
+func (r *router) referTo(others ...*router) {
 	for _, other := range others {
 		hash := other.info.Hash()
 		r.names, r.entries[hash] = append(r.names, hash), i2np.DatabaseStore{Key: hash, Data: i2np.StoredRouterInfo(other.info)}
@@ -82,7 +82,7 @@ func TestPublishWithFewKnown(t *testing.T) {
 		signed, key := newLeaseSet(t)
 		unknown := n.add(t, newRouter(t, "XfR", time.Now()), false)
 		unknown.holdLeaseSet(key, signed)
-		n.closest(key)[1].name(unknown)
+		n.closest(key)[1].referTo(unknown)
 		if err := n.client.PublishLeaseSet(t.Context(), signed, n.route); err != nil || n.db.Stats().StoresConfirmed != 1 {
 			t.Errorf("PublishLeaseSet = %v with stats %+v, want success after one store", err, n.db.Stats())
 		}
@@ -156,7 +156,7 @@ func TestForkIsIsolated(t *testing.T) {
 		n.db.config.Self = self.info.Hash()
 		n.add(t, known, true)
 		n.add(t, unknown, false)
-		n.closest(key)[0].name(self, known, unknown)
+		n.closest(key)[0].referTo(self, known, unknown)
 		n.delay = time.Second
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
 			t.Fatal(err)
@@ -183,7 +183,7 @@ func TestRefreshRouter(t *testing.T) {
 		n := newNetwork(t, 1)
 		peer := n.add(t, newRouter(t, "XR", time.Now().Add(-2*time.Hour)), true)
 		peer.sign(t, "XRG", time.Now(), nextHost())
-		n.closest(i2p.Hash{})[0].name(peer)
+		n.closest(i2p.Hash{})[0].referTo(peer)
 		if _, err := n.client.RefreshRouter(t.Context(), peer.info.Hash(), n.route); err != nil || n.db.Get(peer.info.Hash()).Options["caps"] != "XRG" {
 			t.Errorf("the old RouterInfo was not replaced: %v", err)
 		}
@@ -194,7 +194,7 @@ func TestFindOwnRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, self := newNetwork(t, 1), newRouter(t, "XR", time.Now())
 		n.db.config.Self = self.info.Hash()
-		n.closest(i2p.Hash{})[0].name(self)
+		n.closest(i2p.Hash{})[0].referTo(self)
 		if ri, err := n.client.FindRouter(t.Context(), self.info.Hash(), n.route); ri == nil || err != nil {
 			t.Errorf("FindRouter of the own router = %v, %v; want its RouterInfo", ri, err)
 		}
@@ -213,7 +213,7 @@ func TestUnsupportedLeaseSet(t *testing.T) {
 		}
 		n.closest(key)[4].holdLeaseSet(key, signed)
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); err != nil {
-			t.Errorf("one floodfill's claim hid a LeaseSet2: %v", err)
+			t.Errorf("FindLeaseSet failed although another floodfill has a LeaseSet2: %v", err)
 		}
 	})
 }
@@ -233,10 +233,10 @@ func TestExpiredOfflineSignature(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
-			t.Errorf("FindLeaseSet = %v, want ErrNotFound", err)
+			t.Errorf("FindLeaseSet with an expired offline signature = %v, want ErrNotFound", err)
 		}
 		if err := n.client.PublishLeaseSet(t.Context(), signed, n.route); !errors.Is(err, i2p.ErrSignature) {
-			t.Errorf("PublishLeaseSet = %v, want ErrSignature", err)
+			t.Errorf("PublishLeaseSet with an expired offline signature = %v, want ErrSignature", err)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func TestUnsuitableHops(t *testing.T) {
 func TestUncheckedAddress(t *testing.T) {
 	ri := newRouter(t, "1.2.3.4", nil)
 	if ri.Addresses[0].Style = "SSU2"; eligible(ri, false) || !eligible(ri, true) {
-		t.Error("a router with only an SSU2 address must be eligible if and only if SSU2 is enabled")
+		t.Error("eligible gave the wrong result for a router with only an SSU2 address, want true only when SSU2 is enabled")
 	}
 }
 
@@ -107,7 +107,7 @@ func TestStrictNeverRelaxes(t *testing.T) {
 		w.config.Strict = true
 		w.Reload()
 		if _, err := w.Choose(Request{Length: 3}); !errors.Is(err, ErrTooFew) {
-			t.Errorf("Choose = %v, want ErrTooFew", err)
+			t.Errorf("strict Choose among related routers = %v, want ErrTooFew", err)
 		}
 	}
 }
@@ -137,7 +137,7 @@ func TestProfilesAge(t *testing.T) {
 		w.Declined(refuser)
 	}
 	if p := w.profiles[refuser]; p.usable(w.clock.Add(time.Hour)) || !p.usable(w.clock.Add(3*time.Hour)) {
-		t.Error("ten refusals should exclude a peer for more than one hour, and less than three")
+		t.Error("a peer with ten refusals is usable after 1h or unusable after 3h, want its exclusion to end in between")
 	}
 	w.clock = w.clock.Add(profileLifetime)
 	if w.Declined(i2p.Hash{2}); w.profiles[refuser] != nil {

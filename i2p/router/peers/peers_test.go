@@ -185,7 +185,7 @@ func TestFailures(t *testing.T) {
 		t.Errorf("%d fast peers, want both that failed long ago, and not the sibling", len(fast))
 	}
 	if _, err := w.Choose(Request{Length: 3}); !errors.Is(err, ErrTooFew) {
-		t.Errorf("Choose = %v, want ErrTooFew", err)
+		t.Errorf("Choose of 3 hops from 2 usable peers = %v, want ErrTooFew", err)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestTiers(t *testing.T) {
 	w.tiers.builtAt = time.Time{}
 	fast := w.Fast()
 	if !slices.Contains(fast, w.routers[0].Hash()) || slices.Contains(fast, w.routers[99].Hash()) {
-		t.Error("want the quickest peer in the fast tier, and not the slowest")
+		t.Error("the fast tier lacks the quickest peer or contains the slowest")
 	}
 }
 
@@ -305,7 +305,7 @@ func TestRulesApplyToTheEdge(t *testing.T) {
 			}
 		}
 	}
-	// Only SSU2 reaches a firewalled edge, and these peers have none.
+	// A firewalled edge is reachable only over SSU2, which these peers do not have.
 	firewalled := &i2p.RouterInfo{Addresses: []i2p.RouterAddress{{Style: "NTCP2", Options: i2p.Mapping{"caps": "4"}}, {Style: "SSU2", Options: i2p.Mapping{"caps": "4"}}}, Identity: edge.Identity}
 	for _, inbound := range []bool{false, true} {
 		if _, err := w.Choose(Request{Length: 3, Edge: firewalled, Inbound: inbound}); (err != nil) != inbound {

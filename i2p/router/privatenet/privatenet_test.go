@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
-// TestStart checks that no router dials another before that one listens. It would not retry for
-// minutes, and on a busy machine most routers would lose each other.
+// TestStart checks that no router dials another before that one listens. A refused router does not
+// retry for minutes, so on a busy machine most routers would stay disconnected.
 func TestStart(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

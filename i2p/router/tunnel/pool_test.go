@@ -10,8 +10,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// TestThereAndBack sends messages of all sizes from one Destination to another and back, through
-// tunnels of one to three hops.
+// TestThereAndBack checks that messages of all sizes travel from one Destination to another and
+// back, through tunnels of one to three hops.
 func TestThereAndBack(t *testing.T) {
 	for length := 1; length <= 3; length++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestThereAndBack(t *testing.T) {
 				in, out := p.Tunnels()
 				for _, path := range append(p.inbound.paths, p.outbound.paths...) {
 					if len(path.hops) != length {
-						t.Errorf("a tunnel of %d hops, want %d", len(path.hops), length)
+						t.Errorf("a tunnel has %d hops, want %d", len(path.hops), length)
 					}
 				}
 				t.Log(len(in), len(out))

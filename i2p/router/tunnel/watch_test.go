@@ -9,7 +9,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// TestLostTests drops all tunnel tests while data keeps arriving on one inbound tunnel.
+// TestLostTests checks that, when all tunnel tests are lost, the pool keeps an inbound tunnel on
+// which data still arrives and removes the others.
 func TestLostTests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
@@ -35,11 +36,11 @@ func TestLostTests(t *testing.T) {
 		lose.Store(true)
 		send(busy, 35*time.Second)
 		if in, out := p.Tunnels(); len(in) != 1 || in[0] != busy || len(out) != 1 {
-			t.Fatalf("%d inbound and %d outbound tunnels, want the busy one and its partner", len(in), len(out))
+			t.Fatalf("after 35s of lost tests the pool has %d inbound and %d outbound tunnels, want the busy inbound tunnel and one outbound tunnel", len(in), len(out))
 		}
 		send(busy, time.Minute)
 		if in, out := p.Tunnels(); len(in) != 1 || len(out) != 0 {
-			t.Errorf("%d inbound and %d outbound tunnels, want only the busy one", len(in), len(out))
+			t.Errorf("after another minute of lost tests the pool has %d inbound and %d outbound tunnels, want only the busy inbound tunnel", len(in), len(out))
 		}
 		received.Store(0)
 		if send(idle, time.Second); received.Load() != 20 {
@@ -52,8 +53,8 @@ func TestLostTests(t *testing.T) {
 	})
 }
 
-// TestSlowNetwork uses a network in which builds and tests take 12 s, which exceeds the initial
-// timeouts.
+// TestSlowNetwork checks that the timeouts adapt to a network in which builds and tests take 12 s,
+// which exceeds their initial values.
 func TestSlowNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 20, unlimited)
@@ -84,7 +85,7 @@ func TestFullSendQueue(t *testing.T) {
 		time.Sleep(tunnelLifetime)
 		waitFull(t, p, time.Minute)
 		if results := net.order[0].built(); len(results) != 1 {
-			t.Errorf("results %v, want only successes", results)
+			t.Errorf("build results with a full send queue = %v, want only successes", results)
 		}
 	})
 }
@@ -111,7 +112,7 @@ func TestCongestedOutbound(t *testing.T) {
 			}
 		}
 		if _, out := p.Tunnels(); len(out) < 5 || net.order[0].built()[ErrSlow.Error()] != 1 {
-			t.Errorf("%d tunnels, results %v; want one replacement", len(out), net.order[0].built())
+			t.Errorf("pool has %d outbound tunnels with build results %v; want one replacement for the congested tunnel", len(out), net.order[0].built())
 		}
 	})
 }
