@@ -36,12 +36,12 @@ type pluginNode struct {
 	streams     streamSet
 	lookupCache destinationCache
 
-	mu        sync.Mutex
-	lastID    uint64
-	opening   map[uint64]chan *pluginpb.Opened
-	lookups   map[uint64]chan *pluginpb.LookedUp
-	listeners map[uint64]*pluginListener
-	packets   map[uint64]*pluginPackets
+	mu           sync.Mutex
+	lastID       uint64
+	pendingOpens map[uint64]chan *pluginpb.Opened
+	lookups      map[uint64]chan *pluginpb.LookedUp
+	listeners    map[uint64]*pluginListener
+	packets      map[uint64]*pluginPackets
 }
 
 func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.FromPlugin) error) (*pluginNode, error) {
@@ -52,15 +52,15 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 	if err != nil {
 		return nil, fmt.Errorf("message Start: %w", err)
 	}
-	ctx, end := context.WithCancelCause(context.Background())
+	ctx, cancel := context.WithCancelCause(context.Background())
 	return &pluginNode{
-		ctx: ctx, cancel: end,
+		ctx: ctx, cancel: cancel,
 		self: i2p.NewAddr(dest, 0), socket: start.GetDataSocket(), token: pluginwire.Token(start.GetToken()),
 		log: log, send: send, failover: start.GetFailover(),
-		opening:   make(map[uint64]chan *pluginpb.Opened),
-		lookups:   make(map[uint64]chan *pluginpb.LookedUp),
-		listeners: make(map[uint64]*pluginListener),
-		packets:   make(map[uint64]*pluginPackets),
+		pendingOpens: make(map[uint64]chan *pluginpb.Opened),
+		lookups:      make(map[uint64]chan *pluginpb.LookedUp),
+		listeners:    make(map[uint64]*pluginListener),
+		packets:      make(map[uint64]*pluginPackets),
 	}, nil
 }
 
@@ -95,7 +95,7 @@ func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	defer n.mu.Unlock()
 	switch m := m.GetMessage().(type) {
 	case *pluginpb.ToPlugin_Opened:
-		deliverReply(n.opening, m.Opened.GetId(), m.Opened)
+		deliverReply(n.pendingOpens, m.Opened.GetId(), m.Opened)
 	case *pluginpb.ToPlugin_LookedUp:
 		deliverReply(n.lookups, m.LookedUp.GetId(), m.LookedUp)
 	case *pluginpb.ToPlugin_Incoming:
@@ -113,8 +113,8 @@ func deliverReply[T any](waiting map[uint64]chan T, id uint64, a T) {
 	}
 }
 
-// callHost sends a request and waits for its reply. newRequest builds the request for an ID, and is
-// called with the lock held.
+// callHost sends a request to the host and waits for the reply. newRequest builds the request with
+// the given ID, and is called with n.mu held.
 func callHost[T any](ctx context.Context, n *pluginNode, waiting map[uint64]chan T, newRequest func(id uint64) *pluginpb.FromPlugin) (reply T, err error) {
 	c := make(chan T, 1)
 	n.mu.Lock()
@@ -219,8 +219,8 @@ func (n *pluginNode) close() {
 
 var _ Node = (*pluginNode)(nil)
 
-// A pluginListener is a port for streams. The streams wait at the host until they are accepted; the
-// listener holds their IDs.
+// A pluginListener is a port for streams. Incoming streams wait at the host until they are
+// accepted. The listener holds only their IDs.
 type pluginListener struct {
 	node *pluginNode
 	id   uint64
@@ -253,7 +253,7 @@ func (n *pluginNode) Listen(port uint16) (net.Listener, error) {
 // open opens a port. register is called with the lock held, before a stream or datagram can arrive
 // on the port.
 func (n *pluginNode) open(protocol uint8, port uint16, register func(id uint64)) error {
-	a, err := callHost(n.ctx, n, n.opening, func(id uint64) *pluginpb.FromPlugin {
+	a, err := callHost(n.ctx, n, n.pendingOpens, func(id uint64) *pluginpb.FromPlugin {
 		register(id)
 		return &pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Open{
 			Open: &pluginpb.Open{Id: id, Kind: uint32(protocol), Port: uint32(port)},
@@ -309,8 +309,8 @@ func (l *pluginListener) Accept() (net.Conn, error) {
 	}
 }
 
-// isGone reports whether the host no longer has the stream, or has exited, which closes the
-// listener.
+// isGone reports whether err means that the host no longer has the stream, or that the host has
+// exited. The host's exit also closes the listener.
 func isGone(err error) bool { return isHostError(err) || errors.Is(err, pluginwire.ErrBroken) }
 
 func (l *pluginListener) next() (uint64, error) {
@@ -396,15 +396,15 @@ const resetTimeout = time.Second
 // finish waits until no stream is open or expired is closed, and then resets the remaining streams.
 // It must be called only once.
 func (s *streamSet) finish(expired <-chan struct{}) {
-	none := s.close()
+	empty := s.close()
 	select {
-	case <-none:
+	case <-empty:
 		return
 	case <-expired:
 	}
 	s.reset()
 	select {
-	case <-none:
+	case <-empty:
 	case <-time.After(resetTimeout):
 	}
 }
@@ -428,7 +428,8 @@ type pluginPackets struct {
 	write *deadline
 }
 
-// openTimeout limits how long the host may take to connect a port that it has opened.
+// openTimeout is the timeout for connecting to the data socket for a datagram port that the host
+// has opened.
 const openTimeout = 30 * time.Second
 
 // ListenPacket implements Node.

@@ -18,7 +18,7 @@ import (
 // A Service is an application that runs on a Node.
 type Service interface {
 	// Serve runs until ctx is canceled, in which case its error is ignored. If Serve returns
-	// earlier, the Host stops too, and Run returns Serve's error. Ports and connections that it
+	// earlier, the Host stops too, and Run returns Serve's error. Ports and connections that Serve
 	// opened through node are closed after it returns.
 	Serve(ctx context.Context, node Node) error
 }
@@ -50,10 +50,11 @@ func (f ServiceFunc) Serve(ctx context.Context, node Node) error { return f(ctx,
 // more. About 100 KB of a response may still be buffered when its handler returns.
 const flushTimeout = 5 * time.Second
 
-// Run runs host, and runs service once the host knows its Destination, until ctx is canceled or
-// either returns. It returns nil if ctx was canceled or the service finished, and otherwise the
-// first error. The service stops first, so its connections work until its Serve returns. Streams
-// that it has closed may then deliver their data for 5 s, or until the limit of an Ending.
+// Run runs host, and starts service once the host knows its Destination. It returns when ctx is
+// canceled or when the host or the service returns. The result is nil if ctx was canceled or the
+// service finished, and otherwise the first error. The service is stopped before the host, so its
+// connections work until its Serve method returns. Streams that it has closed may then deliver
+// their data for 5 s, or until the limit of an Ending.
 func Run(ctx context.Context, host *Host, service Service) error {
 	hostCtx, stopHost := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopHost()
@@ -152,9 +153,9 @@ func Reset(conn net.Conn) {
 
 // Services combines several Services on one Destination. They must open different ports.
 //
-// The combined Service returns when all of them have returned, or immediately if there are none.
-// The first error stops all of them and is returned, because a Destination with half of its
-// services would look healthy, and would never be restarted.
+// The combined Service returns when all services have returned, or immediately if there are none.
+// The first error stops all services and is returned, because a Destination with only some of its
+// services running would look healthy, and would never be restarted.
 func Services(services ...Service) Service {
 	return ServiceFunc(func(ctx context.Context, node Node) error {
 		group, ctx := errgroup.WithContext(ctx)
@@ -187,8 +188,9 @@ func (e *Ending) Error() string { return fmt.Sprintf("shutting down within %v", 
 // defaultShutdownTimeout is the limit that applies without an Ending.
 const defaultShutdownTimeout = 30 * time.Second
 
-// TimeToEnd returns how long a Service may take to finish open connections once its context, or a
-// derived one, is canceled: the Limit of its Ending, or 30 s.
+// TimeToEnd returns how long a Service may take to finish open connections after its context has
+// been canceled. That is the Limit of the Ending that caused the cancellation, or 30 s if there is
+// none. The ctx argument may also be derived from the Service's context.
 func TimeToEnd(ctx context.Context) time.Duration {
 	var e *Ending
 	if errors.As(context.Cause(ctx), &e) {
@@ -207,10 +209,10 @@ var _ error = (*Ending)(nil)
 //		MaxAge backend.Duration `toml:"max-age" comment:"how long browsers keep a file"`
 //	}
 //
-// A zero field means its default, which Serve fills in by calling SetDefaults on a copy. The
-// example that an operator sees is a zero Service after SetDefaults. Fields that could publish
-// files or ports by accident have no default. They are empty in the example, and their comments
-// state that they must be set.
+// A zero field selects its default, which Serve fills in by calling SetDefaults on a copy. The
+// example settings that are shown to an operator come from a zero Service after SetDefaults. Fields
+// that could publish files or ports by accident have no default. They are empty in the example, and
+// their comments state that they must be set.
 type Settings interface {
 	Service
 	// SetDefaults sets zero fields to their defaults.

@@ -16,19 +16,20 @@ import (
 )
 
 // A Host with a Name shares its Destination with other backends behind the same frontends, which
-// give each packet to one backend. A stream's packet goes to the backend that chose the stream ID,
-// which encodes its name. A SYN or datagram is assigned by its sender, so a peer stays with one
-// backend while that accepts new streams.
+// deliver each packet to one backend. A stream's packet goes to the backend that chose the stream
+// ID, because the ID encodes that backend's name. A SYN or datagram is assigned according to its
+// sender, so a peer stays with one backend as long as that backend accepts new streams.
 //
-// A peer may still have streams with several backends, for example from before one joined or left,
-// but it has only one session, with one router. All backends must therefore answer it through the
-// same frontend. They make the same choice (frontendConn.rank), and notify each other through a
-// peer's new frontend when it changes (SESSION HEARD).
+// A peer may still have streams with several backends, for example if a backend has joined or left
+// since its first stream. But it has only one session, with one router, so all backends must answer
+// it through the same frontend. They choose the same frontend initially (see frontendConn.rank).
+// When a peer changes its frontend, they notify each other through the new frontend with SESSION
+// HEARD.
 
 // maxWeight is the largest Config.Weight.
 const maxWeight = affinity.MaxWeight
 
-// checkName checks Name, and the fields that need one.
+// checkName validates Name, and the fields that require a Name.
 func (c *Config) checkName() error {
 	switch {
 	case c.Name == "" && (c.Weight != 0 || c.Standby):
@@ -41,11 +42,13 @@ func (c *Config) checkName() error {
 	return nil
 }
 
-// errOtherKey means that a frontend would deliver our packets to other backends.
+// errOtherKey means that a frontend has a different stream ID key, so it would deliver our packets
+// to other backends.
 var errOtherKey = errors.New("the frontend's stream ID key differs from the others': restart it")
 
-// adoptKey takes the stream ID key from the first frontend that has one, and checks that the others
-// have the same key. A frontend without one delivers all packets to every backend.
+// adoptKey takes the stream ID key from the first frontend that has a key, and checks that the
+// other frontends have the same key. A frontend without a key delivers all packets to every
+// backend.
 func (h *Host) adoptKey(key []byte) error {
 	if h.cfg.Name == "" || len(key) == 0 {
 		return nil
@@ -152,8 +155,8 @@ func (f *frontends) setShare(weight int, healthy bool) {
 	}
 }
 
-// resendWeight resends the weight to frontends that have not confirmed it, since a connection may
-// have been full when it changed.
+// resendWeight resends the weight to frontends that have not confirmed it, since a connection's
+// send queue may have been full when the weight changed.
 func (f *frontends) resendWeight() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -189,8 +192,8 @@ func (f *frontends) announceWeightLocked(client *sam.PacketClient) {
 // routesByBackend reports whether a frontend delivers each packet to only one of the backends.
 func routesByBackend(client *sam.PacketClient) bool { return len(client.IDKey()) > 0 }
 
-// announceSYN notifies the other frontends of a SYN that was accepted through c, so that a
-// retransmission through one of them reaches us too.
+// announceSYN notifies the other frontends of a SYN that was accepted through c, so that they
+// deliver a retransmitted SYN to this backend too.
 func (f *frontends) announceSYN(c *frontendConn, p sam.Packet) {
 	if f.host.cfg.Name == "" {
 		return
@@ -233,8 +236,9 @@ func (c *frontendConn) noteOtherBackend(hash i2p.Hash) {
 	}
 }
 
-// followOtherLocked makes p settle on the same frontend as for the other backends. If two backends
-// first see a peer on different frontends simultaneously, both choose the one of higher rank.
+// followOtherLocked assigns p the frontend c, which another backend has reported for it. If two
+// backends first see a peer on different frontends simultaneously, both choose the frontend of
+// higher rank.
 func (f *frontends) followOtherLocked(p *peer, c *frontendConn, now time.Time) {
 	if p.isPinnedLocked(c, now) {
 		if c.rank(p.hash) < p.conn.rank(p.hash) {

@@ -40,9 +40,9 @@ func (h *Host) newStack(s *self) error {
 	return nil
 }
 
-// stack returns the streaming stack. It is nil until the Destination is known, and always without a
-// signing key. Its methods must not be called with a lock of the Host or its transport held,
-// because the Stack calls streamLink with its locks held.
+// stack returns the streaming stack. It is nil until the Destination is known, and stays nil if the
+// Host has no signing key. The Stack's methods must not be called while a Host or transport lock is
+// held, because the Stack calls streamLink with its own locks held.
 func (h *Host) stack() *streaming.Stack {
 	if s := h.self.Load(); s != nil {
 		return s.stack
@@ -64,11 +64,11 @@ func (h *Host) requireStack() (*streaming.Stack, error) {
 // Listen opens a port for streams. Port 0 matches every port that is not opened explicitly.
 // Accepted connections are *streaming.Stream, and survive the loss of their frontend.
 //
-// The Destination must be known, which it is with Config.Destination, after WaitReady, and in
-// Service.Serve; otherwise Listen fails with ErrNoFrontend. It also fails with
-// streaming.ErrPortInUse, and with ErrNoSigner if Config has neither Signer nor Credentials. While
-// Credentials have no delegation it succeeds, and streams are accepted once there is one. When the
-// Host stops, the listener is closed and the streams are reset.
+// The Destination must be known, or Listen fails with ErrNoFrontend. It is known if
+// Config.Destination is set, after WaitReady has returned, and in Service.Serve. Listen also fails
+// with streaming.ErrPortInUse, and with ErrNoSigner if Config has neither Signer nor Credentials.
+// If Credentials have no delegation yet, Listen succeeds, and streams are accepted once a
+// delegation arrives. When the Host stops, the listener is closed and the streams are reset.
 func (h *Host) Listen(port uint16) (net.Listener, error) {
 	stack, err := h.requireStack()
 	if err != nil {
@@ -106,8 +106,9 @@ func (h *Host) settle(timeout time.Duration) {
 	}
 }
 
-// receiveStream delivers a packet to its stream, and reports whether there is one. via identifies
-// the path that the packet arrived on, and is nil if it was sent from this process.
+// receiveStream delivers a packet to its stream, and reports whether such a stream exists. The via
+// argument identifies the path that the packet arrived on, and is nil if the packet was sent from
+// this process.
 func (h *Host) receiveStream(via any, p sam.Packet) bool {
 	stack := h.stack()
 	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via, &p)}) {
@@ -269,8 +270,8 @@ func (h *Host) resolveHash(ctx context.Context, hash i2p.Hash, lookup lookupFunc
 
 type lookupFunc func(ctx context.Context, name string) (i2p.Destination, error)
 
-// lookupWaiting is like Lookup, but waits for a frontend, and retries if that is lost during the
-// lookup.
+// lookupWaiting is like Lookup, but waits for a frontend, and retries if the frontend is lost
+// during the lookup.
 func (h *Host) lookupWaiting(ctx context.Context, name string) (i2p.Destination, error) {
 	for {
 		if err := h.transport.waitUp(ctx); err != nil {

@@ -9,7 +9,8 @@ import (
 // All timed work for peers is a task in one queue, run by one goroutine: next takes the task that
 // is due, decideLocked chooses an action, and doLocked performs it.
 
-// A reason is why a task is due, and why a peer is pinged. A peer has at most one task for each.
+// A reason states why a task is scheduled, and why a peer is pinged. A peer has at most one task
+// for each reason.
 type reason uint8
 
 const (
@@ -74,7 +75,7 @@ func (f *frontends) scheduleLocked(t *task, due time.Time) {
 	} else {
 		heap.Push(&f.queue, t)
 	}
-	if t.position == 1 { // runTasks may be waiting for a later one
+	if t.position == 1 { // runTasks may be waiting for a later task
 		select {
 		case f.wake <- struct{}{}:
 		default:
@@ -115,8 +116,8 @@ func (f *frontends) runRecovering(do func()) {
 	do()
 }
 
-// next runs due tasks under the lock, until one has work to do without it. It returns that work, or
-// the time until the next task.
+// next runs due tasks with f.mu held, until a task returns work that must be done without the lock.
+// It returns that work, or the time until the next task is due.
 func (f *frontends) next(now time.Time) (do func(), wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -133,8 +134,8 @@ func (f *frontends) next(now time.Time) (do func(), wait time.Duration) {
 	return nil, time.Hour // or until a task is scheduled
 }
 
-// recoverTaskLocked is like Host.recoverPanic, for the task that is due. It drops the task, so that
-// it does not block the others.
+// recoverTaskLocked is like Host.recoverPanic, for the task at the head of the queue. It removes
+// that task, so that it does not block the other tasks.
 func (f *frontends) recoverTaskLocked() {
 	v := recover()
 	if v == nil {
@@ -250,8 +251,8 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	return nil
 }
 
-// reserveLocked returns when a task's ping may be sent. This spreads out pings to many peers, and
-// queues second pings behind all first ones.
+// reserveLocked reserves and returns a send time for a task's ping. Reserving spreads out the pings
+// to many peers, and queues repeated pings behind all first pings.
 func (f *frontends) reserveLocked(t *task, now time.Time) time.Time {
 	if t.reason == toKeepAlive {
 		return f.keepAlives.reserve(now, f.pingInterval)

@@ -15,9 +15,10 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// i2pd's UDP tunnels put sequence numbers in the options of their Datagram3s, and request acks with
-// the last number received (libi2pd_client/UDPTunnel.cpp). Without an ack they stop sending, and
-// repeat the request every 8 s with an empty packet that has no number or ports.
+// i2pd's UDP tunnels put sequence numbers in the options of their Datagram3s, and request acks that
+// carry the last sequence number received (libi2pd_client/UDPTunnel.cpp). Without an ack they stop
+// sending, and repeat the request every 8 s with an empty packet that has no sequence number or
+// ports.
 const (
 	optionSeqn  = "seqn"
 	optionFlags = "flags"
@@ -71,8 +72,8 @@ func (t *udpTunnels) lastNumber(tunnel i2p.Hash, seqn string) string {
 	return cmp.Or(last, "0")
 }
 
-// unclaimedTunnel handles a tunnel's ack request to a port that is not open, provided that some
-// port accepts tunnels.
+// unclaimedTunnel handles a UDP tunnel's ack request that is addressed to a port that is not open,
+// provided that some other port accepts Datagram3. It reports whether it handled the packet.
 func (h *Host) unclaimedTunnel(via any, p *sam.Packet) bool {
 	if Kind(p.Protocol) != Datagram3 || p.ToPort != 0 || !h.ports.has(p.Protocol) {
 		return false
@@ -117,12 +118,12 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 type udpPort struct {
 	*packetConn
 	taps []*tap
-	// signed is the kind for unknown peers.
-	signed Kind
+	// defaultKind is the kind of datagram that is sent to unknown peers.
+	defaultKind Kind
 
 	mu sync.Mutex
-	// peers holds the last sender from each port, to which the following raw datagrams are
-	// attributed.
+	// peers holds the last known sender for each source port. Later raw datagrams from that port
+	// are attributed to this sender.
 	peers map[uint16]udpPeer
 }
 
@@ -133,21 +134,21 @@ type udpPeer struct {
 }
 
 const (
-	// maxUDPPeers bounds udpPort.peers. Those that have been silent for udpPeerTimeout are removed
-	// first.
+	// maxUDPPeers limits the size of udpPort.peers. Peers that have been idle for udpPeerTimeout
+	// are evicted first.
 	maxUDPPeers    = 4096
 	udpPeerTimeout = 2 * time.Minute
 )
 
 // listenUDP is ListenPacket for UDP.
 func (h *Host) listenUDP(port uint16) (*udpPort, error) {
-	u := &udpPort{packetConn: newPacketConn(h, Datagram, port), signed: Datagram, peers: map[uint16]udpPeer{}}
+	u := &udpPort{packetConn: newPacketConn(h, Datagram, port), defaultKind: Datagram, peers: map[uint16]udpPeer{}}
 	u.packetConn.kindOf = u.kindOf
 	for _, kind := range []Kind{Datagram, Datagram2, Datagram3, Raw} {
 		t := &tap{match: Match{Kind: kind, Protocol: uint8(kind), Port: port}, deliver: u.receive}
 		switch err := h.openTap(t); {
 		case errors.Is(err, errTransient):
-			u.signed = Datagram2
+			u.defaultKind = Datagram2
 		case err != nil:
 			u.Close()
 			return nil, err
@@ -210,7 +211,7 @@ func (u *udpPort) kindOf(to *Addr) Kind {
 	if peer := u.peers[to.Port]; peer.addr != nil && peer.addr.Hash == hashOf(to) {
 		return peer.kind
 	}
-	return u.signed
+	return u.defaultKind
 }
 
 // Close frees the port.

@@ -14,14 +14,15 @@ import (
 const (
 	// Latency is how long a packet takes through a Net, one way.
 	Latency = 20 * time.Millisecond
-	// SessionAge is how old a peer's session must be for another frontend's router to take it over,
-	// as in i2pd and Java I2P.
+	// SessionAge is how old a peer's session must be before another frontend's router can replace
+	// it, as in i2pd and Java I2P.
 	SessionAge = 120 * time.Second
 )
 
 // A Net is a network of frontends and peers that follows simplified rules of stock routers. A peer
-// sends through the frontend that has its session. It switches to another frontend only if that one
-// sends it a packet once the session is old enough. Package simnet has the full rules.
+// sends through the frontend that has its session. It switches to another frontend only if it
+// receives a packet from that frontend after its session has reached SessionAge. Package simnet
+// implements the full rules.
 type Net struct {
 	t         testing.TB
 	frontends []*Frontend
@@ -94,7 +95,8 @@ func (n *Net) Close() {
 	n.group.Wait()
 }
 
-// A wire runs functions in order, each after Latency.
+// A wire simulates one direction of a network link. It runs the queued delivery functions in order,
+// each after Latency.
 type wire struct{ queue chan delivery }
 
 type delivery struct {

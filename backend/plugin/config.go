@@ -19,8 +19,8 @@ type Config struct {
 	// to 64 characters from a-z, 0-9, dot, dash and underscore.
 	Name string
 
-	// Catalog holds the plugin, with its checksum, settings and limits, under Entry. Entry defaults
-	// to Name.
+	// Catalog is the catalog that holds the plugin, with its checksum, settings and limits. Entry
+	// is the plugin's name in the catalog, and defaults to Name.
 	Catalog *catalog.Catalog
 	Entry   string
 
@@ -91,7 +91,8 @@ func (c *Config) setDefaults() {
 	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrainLimit)
 }
 
-// logger returns Logger, or else the node's, with the service's name.
+// logger returns c.Logger, or the node's logger if that is nil, with the service's name as an
+// attribute.
 func (c *Config) logger(node *slog.Logger) *slog.Logger {
 	return cmp.Or(c.Logger, node).With("service", c.Name)
 }

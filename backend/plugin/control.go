@@ -149,9 +149,9 @@ func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.Health
 	return err == nil && answer.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING
 }
 
-// problem returns InstanceStats.Problem.
+// problem returns the value for InstanceStats.Problem.
 func (i *instance) problem() string {
-	if asked := i.checkSentAt.Load(); asked != nil && time.Since(*asked) > i.s.timing.health*3/4 {
+	if sentAt := i.checkSentAt.Load(); sentAt != nil && time.Since(*sentAt) > i.s.timing.health*3/4 {
 		return "plugin is not responding to health checks"
 	}
 	return shorten(i.reported.Load().GetError(), 500)

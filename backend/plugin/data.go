@@ -19,7 +19,7 @@ type dataSocket struct {
 	i     *instance
 	path  string
 	ln    net.Listener
-	slots chan struct{} // one for each connection
+	slots chan struct{} // semaphore that limits the number of connections
 
 	loggedAt time.Time // when the limit was last logged; owned by accept
 
@@ -44,8 +44,8 @@ func (i *instance) listenData() (*dataSocket, error) {
 	}, nil
 }
 
-// accept accepts connections until the socket is closed. It closes those over the limit, so that a
-// plugin cannot exhaust the host's files.
+// accept accepts connections until the socket is closed. It closes connections that exceed the
+// limit, so that a plugin cannot exhaust the host's file descriptors.
 func (d *dataSocket) accept() {
 	for {
 		conn, err := d.ln.Accept()
@@ -132,8 +132,8 @@ func (i *instance) logMisuse(err error) {
 	}
 }
 
-// close stops accepting, and closes the remaining connections after limit. A plugin's last bytes
-// may still be in transit.
+// close stops accepting, and waits for the open connections to finish, since a plugin's last bytes
+// may still be in transit. It closes any connections that remain after limit.
 func (d *dataSocket) close(limit time.Duration) {
 	if d.ln == nil {
 		return

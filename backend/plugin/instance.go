@@ -55,7 +55,8 @@ type instance struct {
 	state   State
 }
 
-// newInstance prepares an instance of spec, which it uses until it has exited.
+// newInstance prepares an instance for spec. The instance holds a reference to spec until it has
+// exited.
 func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 	dir, err := makeSocketDir(s.cfg.TempDir)
 	if err != nil {

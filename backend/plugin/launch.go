@@ -60,14 +60,15 @@ func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) 
 	return i, nil
 }
 
-// startWithin starts the process and calls then, all within the StartLimit.
-func (i *instance) startWithin(ctx context.Context, then func() error) error {
+// startWithin starts the process and then calls setup. Both steps together must finish within
+// Config.StartLimit.
+func (i *instance) startWithin(ctx context.Context, setup func() error) error {
 	timer := time.AfterFunc(i.s.cfg.StartLimit, func() { i.kill(ErrStartLimit) })
 	defer timer.Stop()
 	defer context.AfterFunc(ctx, func() { i.kill(errStopped) })()
 	err := i.start()
 	if err == nil {
-		err = then()
+		err = setup()
 	}
 	if err != nil && context.Cause(i.ctx) == nil {
 		i.awaitExitBriefly() // err may be the first sign that the process is exiting

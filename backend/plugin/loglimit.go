@@ -20,8 +20,8 @@ const (
 type logLimit struct {
 	mu         sync.Mutex
 	tokens     float64
-	filled     time.Time
-	suppressed uint64    // since the last report
+	lastRefill time.Time
+	suppressed uint64    // lines suppressed since the last report
 	reportedAt time.Time // time of the last report
 	total      uint64
 }
@@ -31,12 +31,12 @@ type logLimit struct {
 func (l *logLimit) allow(now time.Time) (ok bool, report uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.filled.IsZero() {
+	if l.lastRefill.IsZero() {
 		l.tokens = logBurst
 	} else {
-		l.tokens = min(logBurst, l.tokens+now.Sub(l.filled).Seconds()*logRate)
+		l.tokens = min(logBurst, l.tokens+now.Sub(l.lastRefill).Seconds()*logRate)
 	}
-	l.filled = now
+	l.lastRefill = now
 	if ok = l.tokens >= 1; ok {
 		l.tokens--
 	} else {

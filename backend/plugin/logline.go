@@ -25,8 +25,9 @@ type logLine struct {
 	attrs []slog.Attr
 }
 
-// parseLine parses a line of hclog's JSON, or else treats it as plain text at level Info, since
-// many languages write everything to standard error. A truncated line counts as plain text.
+// parseLine parses a log line in hclog's JSON format. Any other line is treated as plain text at
+// level Info, since many languages write everything to standard error. The argument cut is the
+// number of bytes that were truncated; a truncated line always counts as plain text.
 func parseLine(line []byte, cut int) logLine {
 	if cut == 0 && len(line) > 0 && line[0] == '{' {
 		if l, ok := parseJSON(line); ok {
@@ -111,7 +112,8 @@ func shorten(text string, n int) string {
 	return text[:n] + "..."
 }
 
-// throttle returns how long to pause after reading that many bytes of a flood.
+// throttle returns how long to pause after reading the given number of bytes from a log that is
+// over its rate limit.
 func throttle(bytes int) time.Duration {
 	return time.Duration(bytes) * time.Second / floodRate
 }

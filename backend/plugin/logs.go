@@ -105,7 +105,8 @@ func (l *logs) keep(line logLine) {
 	l.tail = append(l.tail, text)
 }
 
-// last returns the last lines, with the first line of a panic if that is not among them.
+// last returns the last log lines. If the process panicked and the panic's first line is not among
+// them, that line is prepended.
 func (l *logs) last() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

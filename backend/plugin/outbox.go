@@ -7,7 +7,7 @@ import (
 )
 
 // maxOutbox limits the messages queued for a plugin. A plugin that reads its control stream has far
-// fewer: at most 128 streams on each of 64 ports.
+// fewer queued: at most 128 stream announcements for each of 64 ports.
 const maxOutbox = 16 << 10
 
 // An outbox queues messages for a plugin, so that senders never block.

@@ -113,7 +113,7 @@ func (p *packetPort) run(s *Supervisor) {
 	}
 }
 
-// await returns the sink for datagrams, waiting for one, or nil if the port was closed.
+// await waits until the port has a sink and returns it. It returns nil if the port was closed.
 func (p *packetPort) await() *packetSink {
 	for {
 		if sink := p.sink.Load(); sink != nil {
@@ -163,7 +163,8 @@ func (t *portTable) packetsOf(i *instance, id uint64) *binding {
 	return nil
 }
 
-// sendAll sends what the plugin writes until it closes the connection, and returns the reason.
+// sendAll sends the datagrams that the plugin writes, until the plugin closes the connection. It
+// returns the read error.
 func (s *packetSink) sendAll(to net.PacketConn) error {
 	buffer := make([]byte, datagram.MaxSize+1)
 	for {

@@ -86,7 +86,7 @@ func (p *pipe) toPlugin(count *atomic.Uint64) {
 	case readErr != nil:
 		p.conn.Abort(readErr)
 		p.markBroken()
-	case !errors.Is(writeErr, net.ErrClosed): // otherwise it was closed, which fromPlugin sees
+	case !errors.Is(writeErr, net.ErrClosed): // if the connection was closed, fromPlugin handles that
 		reset(p.stream)
 		p.markBroken()
 	}

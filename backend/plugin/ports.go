@@ -16,8 +16,8 @@ import (
 const maxPorts = 64
 
 // A portTable holds the Node's ports that are open for the plugin. A port stays open while no
-// instance runs, and streams and datagrams wait for the next one. A single lock guards the table,
-// and is never held during I/O.
+// instance runs, and its streams and datagrams wait for the next instance. A single lock guards the
+// table, and is never held during I/O.
 type portTable struct {
 	s      *Supervisor
 	openMu sync.Mutex // held throughout open
@@ -25,7 +25,7 @@ type portTable struct {
 	mu         sync.Mutex
 	closed     bool
 	ports      map[portKey]*port
-	waiting    map[uint64]*incoming // by the ID that the plugin accepts it with
+	waiting    map[uint64]*incoming // by the stream ID that is announced to the plugin
 	lastID     uint64               // the most recently assigned ID
 	unaccepted uint64
 }
@@ -61,8 +61,8 @@ func newPortTable(s *Supervisor) *portTable {
 	return &portTable{s: s, ports: make(map[portKey]*port), waiting: make(map[uint64]*incoming)}
 }
 
-// open opens a port for an instance, or binds the instance to a port that is already open for
-// another.
+// open opens a port for an instance. If another instance already has the port open, it binds the
+// new instance to the same port.
 func (t *portTable) open(i *instance, id uint64, key portKey) error {
 	t.openMu.Lock()
 	defer t.openMu.Unlock()
@@ -99,7 +99,7 @@ func (t *portTable) serve(p *port) {
 }
 
 // find returns the port for key, or nil if it is not open. It fails if i already has that port
-// open, or has too many.
+// open, or has too many ports open.
 func (t *portTable) find(i *instance, key portKey) (*port, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -23,10 +23,11 @@ const outputDrainTimeout = 500 * time.Millisecond
 type process struct {
 	cmd  *exec.Cmd
 	logs *logs
-	// hello holds the first line of output, which go-plugin reads. The rest is logged.
-	hello   firstLine
-	out, in [2]*os.File // standard output and error: our ends, and the process's ends
-	readers sync.WaitGroup
+	// handshake holds the first line of output, which go-plugin reads. The remaining output is
+	// logged.
+	handshake firstLine
+	out, in   [2]*os.File // pipes for standard output and error: out holds our read ends, and in the process's write ends
+	readers   sync.WaitGroup
 
 	exited chan struct{} // closed when the process has exited, its group is killed and its output is read
 	err    error         // exit error, valid after exited is closed
@@ -35,10 +36,11 @@ type process struct {
 	reaped bool // the PID may have been reused
 }
 
-// startProcess runs cmd. The process does not outlive this one, and its children do not outlive it
-// unless they leave its process group. Limits are set before its service starts.
+// startProcess runs cmd. The new process is killed when the current process exits, and its children
+// are killed when it exits, unless they leave its process group. The limits are set before its
+// service starts.
 func startProcess(cmd *exec.Cmd, limits Limits, logs *logs) (*process, error) {
-	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), hello: firstLine{ready: make(chan struct{})}}
+	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), handshake: firstLine{ready: make(chan struct{})}}
 	if err := isolate(cmd); err != nil {
 		return nil, err
 	}
@@ -123,7 +125,7 @@ func (p *process) readOutput() {
 	if errors.Is(err, bufio.ErrBufferFull) {
 		line = append(bytes.Clone(line[:100]), "..."...)
 	}
-	p.hello.set(append(bytes.Clone(line), '\n'))
+	p.handshake.set(append(bytes.Clone(line), '\n'))
 	if err == nil || errors.Is(err, bufio.ErrBufferFull) {
 		p.logs.readFrom(in)
 	}

@@ -13,10 +13,11 @@ type reload struct {
 }
 
 // Reload rereads the program and settings that the Config names, and replaces the running instance
-// even if nothing has changed. The new instance starts alongside the old one. Once it is ready and
-// has opened the same ports, or after a grace period, it receives new and unaccepted streams, and
-// the old one drains. If it does not become ready, the old one keeps serving and the error gives
-// the reason. If no instance is running, Reload starts one immediately.
+// even if nothing has changed. The new instance starts alongside the old one. Once the new instance
+// is ready and has opened the same ports, or after a grace period, it receives new and unaccepted
+// streams, and the old instance drains. If the new instance does not become ready, the old instance
+// keeps serving and the error gives the reason. If no instance is running, Reload starts one
+// immediately.
 //
 // Reload returns once the new instance serves; the old one may still be draining. It fails with
 // ErrNotServing unless Serve is running.
@@ -38,7 +39,8 @@ func (s *Supervisor) Reload(ctx context.Context) error {
 	return <-r.result
 }
 
-// replace returns a new instance that has replaced old, or old and an error.
+// replace starts a new instance to replace old, and returns it. On failure it returns old and an
+// error.
 func (s *Supervisor) replace(ctx context.Context, old *instance, current **spec) (*instance, error) {
 	next, err := s.cfg.resolve()
 	if err != nil {
