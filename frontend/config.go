@@ -24,8 +24,8 @@ var (
 )
 
 // A Quirk describes how a router interprets the option i2cp.dontPublishLeaseSet. A Frontend derives
-// it from the router's version on each connection. The setting applies only if the version is
-// inconclusive.
+// it from the router's version on each connection. Config.DontPublish applies only if the version
+// is inconclusive.
 type Quirk string
 
 // The ways in which a router can interpret the option.
@@ -55,15 +55,15 @@ type Config struct {
 	Router RouterConfig
 	// DontPublish is the router's quirk if its version is inconclusive; Normal if empty.
 	DontPublish Quirk
-	// Quirk, if set, replaces the test of Auto. It may take as long as that test, and returns Auto
-	// if its context is canceled first.
+	// Quirk, if set, is called instead of the router test that Auto runs. It may take as long as
+	// that test, and must return Auto if its context is canceled first.
 	Quirk func(context.Context) Quirk
 	// Hybrid, if set, reports whether the router supports encryption types 5 to 7; see ReadsHybrid.
 	// It is called for each session, once the router has tunnels. LeaseSets list the types if all
 	// routers support them.
 	Hybrid func(context.Context) bool
-	// ProbeOptions are I2CP options, such as tunnel lengths, for the test sessions of Auto and
-	// of a balancer's probe; nil leaves them to the router.
+	// ProbeOptions are I2CP options, such as tunnel lengths, for the test sessions that Auto and a
+	// balancer's probe open. If nil, the router chooses.
 	ProbeOptions i2p.Mapping
 	// Control specifies how to reach the balancers.
 	Control ControlConfig
@@ -77,12 +77,13 @@ type Config struct {
 	// SAMTLS secures TCP listeners that are not on the loopback. It must require client
 	// certificates.
 	SAMTLS *tls.Config
-	// BackendName, if set, returns the name that a backend's certificate requires, under
-	// SAMTLS. An error refuses the backend.
+	// BackendName, if set, returns the name that a backend must use, given its certificate. It
+	// applies to connections under SAMTLS. An error refuses the backend.
 	BackendName func(*x509.Certificate) (string, error)
-	// AllDestinations makes the Frontend also serve the Destinations that were added to its cluster,
-	// on the same router and SAM listeners. A backend's certificate selects its Destination, so
-	// backends without TLS reach only the first. Status describes the first, and Added the others.
+	// AllDestinations makes the Frontend also serve the Destinations that were added to its
+	// cluster, on the same router and SAM listeners. A backend's certificate selects its
+	// Destination, so backends without TLS reach only the cluster's first Destination. Status
+	// describes the first Destination, and Added describes the others.
 	AllDestinations bool
 	// Refused, if set, is called when the router refuses the session for a reason that an operator
 	// must fix: the keys, the password, or another program that uses the Destination. The frontend
@@ -129,7 +130,7 @@ type UpstreamConfig struct {
 // ControlConfig specifies how to reach the balancers.
 type ControlConfig = control.Config
 
-// ValidName reports whether a frontend can have that name.
+// ValidName reports whether name is a valid frontend name.
 func ValidName(name string) bool { return nodename.Valid(name) }
 
 // withDefaults fills in the defaults and checks the result.

@@ -37,10 +37,10 @@ var errLeaderLost = errors.New("leader lost")
 //	run: search --> attach --> controlStream: handshake, then sendLoop and receiveLoop
 //	  ^--------------- the leader is lost ---------------/
 type controlClient struct {
-	frontend *Frontend
-	log      *slog.Logger
-	wake     chan struct{} // signaled when a message is pending
-	backends chan struct{} // signaled when the backends have changed
+	frontend     *Frontend
+	log          *slog.Logger
+	wake         chan struct{} // signaled when a message is pending
+	backendsWake chan struct{} // signaled when the backends have changed
 
 	unreachable string // the last balancer that could not be reached; used only by run
 
@@ -49,12 +49,12 @@ type controlClient struct {
 	poolPending    bool   // the pool needs to be reported
 	request        *controlpb.SessionRequest
 	requestPending bool // request needs to be sent
-	answer         chan []byte
+	sessionConfig  chan []byte
 	replies        []*controlpb.FrontendMessage
 }
 
 func newControlClient(f *Frontend) *controlClient {
-	return &controlClient{frontend: f, log: newLogger(&f.cfg), wake: make(chan struct{}, 1), backends: make(chan struct{}, 1), answer: make(chan []byte, 1)}
+	return &controlClient{frontend: f, log: newLogger(&f.cfg), wake: make(chan struct{}, 1), backendsWake: make(chan struct{}, 1), sessionConfig: make(chan []byte, 1)}
 }
 
 // helloMessage identifies this frontend.
@@ -154,16 +154,17 @@ func connect(c *ControlConfig, target string) (grpc.ClientConnInterface, func(),
 func dialerFor(c *ControlConfig) dialer.Dialer { return dialer.Dialer{Dial: c.Dial, TLS: c.TLS} }
 
 const (
-	// handshakeTimeout bounds the connection, and then the first answer, for which a
-	// balancer may take a second. It is short because a new leader waits only four
-	// seconds for this frontend.
+	// handshakeTimeout is the timeout for connecting, and also for the balancer's first reply,
+	// which may take a second. It is short because a new leader waits only four seconds for this
+	// frontend.
 	handshakeTimeout = 2500 * time.Millisecond
 	// heartbeatInterval is the time between heartbeats to the leader.
 	heartbeatInterval = 500 * time.Millisecond
-	// silenceTimeout is how long the leader, which sends two heartbeats a second, may be silent. A
-	// hung process keeps its connections open.
+	// silenceTimeout is how long the leader may be silent before it counts as lost. The leader
+	// sends two heartbeats a second. The timeout is needed because a hung process keeps its
+	// connections open.
 	silenceTimeout = 2 * time.Second
-	// closeTimeout bounds the final messages when the frontend stops.
+	// closeTimeout is how long the final messages may take when the frontend stops.
 	closeTimeout = time.Second
 )
 
@@ -272,7 +273,7 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 		case <-s.c.wake:
 		case <-beat.C:
 			s.sendHeartbeat()
-		case <-s.c.backends:
+		case <-s.c.backendsWake:
 			s.sendHeartbeat()
 		}
 	}
@@ -370,11 +371,11 @@ func (c *controlClient) reply(m *controlpb.FrontendMessage) {
 	c.wakeSender()
 }
 
-// backendsChanged notifies the leader immediately, so that its status does not lag behind a
-// backend's.
+// backendsChanged notifies the leader immediately that the attached backends have changed, so that
+// the leader's status does not lag behind the backends' own status.
 func (c *controlClient) backendsChanged() {
 	select {
-	case c.backends <- struct{}{}:
+	case c.backendsWake <- struct{}{}:
 	default:
 	}
 }
@@ -386,18 +387,19 @@ func (c *controlClient) wakeSender() {
 	}
 }
 
-// requestSession requests a signed session configuration from the current leader and each later
-// one, until cancelSessionRequest is called. The returned channel delivers the configuration.
+// requestSession requests a signed session configuration from the current leader, and repeats the
+// request to each new leader until cancelSessionRequest is called. The returned channel delivers
+// the configuration.
 func (c *controlClient) requestSession(m *controlpb.SessionRequest) <-chan []byte {
 	c.mu.Lock()
 	select {
-	case <-c.answer: // discard the answer to an earlier request
+	case <-c.sessionConfig: // discard the answer to an earlier request
 	default:
 	}
 	c.request, c.requestPending = m, true
 	c.mu.Unlock()
 	c.wakeSender()
-	return c.answer
+	return c.sessionConfig
 }
 
 func (c *controlClient) cancelSessionRequest() {
@@ -412,7 +414,7 @@ func (c *controlClient) deliverSession(config []byte) {
 	defer c.mu.Unlock()
 	if c.request != nil {
 		c.request = nil
-		c.answer <- config // does not block, since requestSession has emptied the channel
+		c.sessionConfig <- config // does not block, since requestSession has emptied the channel
 	}
 }
 
@@ -444,7 +446,8 @@ func installedReply(term, seq uint64, err error) *controlpb.FrontendMessage {
 	return &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Installed{Installed: m}}
 }
 
-// welcome handles the leader's Welcome: the Destination, and the key of its stream IDs.
+// welcome handles the leader's Welcome message, which carries the Destination and its stream ID
+// key.
 func (c *controlClient) welcome(dest i2p.Destination, idKey []byte) error {
 	f := c.frontend
 	if f.cfg.isAdded() && dest.Hash() != f.cfg.added {

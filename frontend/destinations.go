@@ -85,7 +85,7 @@ func (f *Frontend) runAdded(ctx context.Context) {
 		f.added.running = running
 		f.added.mu.Unlock()
 	}
-	for _, a := range f.added.running { // only this goroutine writes it
+	for _, a := range f.added.running { // only this goroutine writes f.added.running
 		a.stop()
 	}
 }
@@ -117,9 +117,11 @@ func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *
 }
 
 const (
-	// testPollInterval is how often an added Destination checks the first one's router tests.
+	// testPollInterval is how often an added Destination's Frontend polls the first Frontend for
+	// the results of its router tests.
 	testPollInterval = 250 * time.Millisecond
-	// hybridWaitTimeout is longer than the test of ReadsHybrid takes.
+	// hybridWaitTimeout limits the wait for the result of ReadsHybrid. It is longer than that test
+	// takes.
 	hybridWaitTimeout = 5 * time.Minute
 )
 

@@ -28,9 +28,9 @@
 //
 // # Without the balancers
 //
-// Traffic does not need the balancers. While none responds, the frontend answers a stock router's
-// requests with the last LeaseSet for as long as that is valid. It reopens a lost session with the
-// last signed configuration, whose date i2pd does not check.
+// Traffic does not need the balancers. While no balancer responds, the frontend answers a stock
+// router's requests with the last LeaseSet for as long as that LeaseSet is valid. It reopens a lost
+// session with the last signed configuration, whose date i2pd does not check.
 //
 // # Upstream SAM
 //

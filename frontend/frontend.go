@@ -99,11 +99,11 @@ func New(cfg Config) (*Frontend, error) {
 var errAlreadyRan = errors.New("frontend: Run was already called: create a new Frontend")
 
 // Run serves until ctx is canceled, and then returns nil. It retries while the router or the
-// balancers are unreachable or refuse it. Only a SAM listener makes it fail. Run may be called
-// once.
+// balancers are unreachable or refuse the frontend. It returns an error only if a SAM listener
+// fails. Run may be called only once.
 //
-// On shutdown it disconnects the backends and the router before the balancers, so that those learn
-// immediately that the router's tunnels are gone.
+// On shutdown it disconnects from the backends and the router before the balancers, so that the
+// balancers learn immediately that the router's tunnels are gone.
 func (f *Frontend) Run(ctx context.Context) error {
 	if f.ran.Swap(true) {
 		return errAlreadyRan
@@ -239,29 +239,30 @@ type Status struct {
 	// Balancer is the address of the leader, empty while the frontend has none.
 	Balancer string
 	// Generation, Term and Seq identify the newest LeaseSet, and Expires is its expiry. They are
-	// zero before the first.
+	// zero until the first LeaseSet arrives.
 	Generation, Term, Seq uint64
 	Expires               time.Time
-	// OnReserve means that no balancer has sent a recent LeaseSet, so the router uses the fallback.
-	// It has no LeaseSet after Expires.
+	// OnReserve means that no balancer has sent a recent LeaseSet, so the router uses the fallback
+	// LeaseSet. The router has no LeaseSet after Expires.
 	OnReserve bool
 	// FenceError explains why a restarted frontend might accept an older LeaseSet.
 	FenceError string
 
 	// Owner is the backend that may use an Onelease router, if a leader has named one.
 	Owner string
-	// Outbound means that an Onelease router has outbound tunnels. A spare router has those, but no
-	// leases.
+	// Outbound means that an Onelease router has outbound tunnels. A spare router has outbound
+	// tunnels, but no leases.
 	Outbound bool
-	// Backends counts the SAM sessions. Named lists those with a name; each packet goes to one of
-	// them.
+	// Backends counts the SAM sessions. Named lists the sessions of named backends. Each packet
+	// goes to only one named backend.
 	Backends int
 	Named    []sam.BackendInfo
 	// PacketsIn counts packets from the router, and PacketsOut packets to it. Dropped counts
 	// incoming packets that no backend accepted, and outgoing ones that could not be sent.
 	PacketsIn, PacketsOut, Dropped uint64
-	// Orphaned counts dropped packets of streams whose backend is gone, Unserved those that
-	// would have opened a stream when no backend accepts any.
+	// Orphaned counts packets that were dropped because their stream's backend is gone. Unserved
+	// counts packets that would have opened a stream, but arrived while no backend accepted new
+	// streams.
 	Orphaned, Unserved uint64
 }
 
@@ -326,8 +327,8 @@ const maxSeen = 64
 
 // dedupHandler is a slog.Handler that drops repeated warnings: while a router or balancer is
 // unreachable, every attempt fails in the same way. Warnings are equal if their messages and "err"
-// attributes differ only in digits, which are often ports and times. An Info or Error record resets
-// it.
+// attributes differ only in digits, which are often ports and times. An Info or Error record clears
+// the set of seen warnings.
 type dedupHandler struct {
 	slog.Handler
 	seen *seenWarnings // shared with handlers made by WithAttrs

@@ -95,10 +95,10 @@ func (c Config) check() error {
 func (c *Config) dialer() dialer.Dialer { return dialer.Dialer{Dial: c.Dial, TLS: c.TLS} }
 
 const (
-	// minRetryDelay and retryDelayLimit bound the delay before the next balancer is tried.
+	// minRetryDelay and maxRetryDelay bound the delay before the next balancer is tried.
 	minRetryDelay = 100 * time.Millisecond
 	maxRetryDelay = 5 * time.Second
-	// slowRetryDelay replaces retryDelayLimit while the current delegation is valid for at least
+	// slowRetryDelay replaces maxRetryDelay while the current delegation is valid for at least
 	// slowRetryMargin.
 	slowRetryDelay  = time.Minute
 	slowRetryMargin = time.Hour
@@ -256,7 +256,7 @@ type Status struct {
 	HandedOver bool
 	// Renewed counts the delegations obtained so far.
 	Renewed uint64
-	// Error is the error of the last attempt to obtain one; empty if it succeeded.
+	// Error is the error of the last attempt to obtain a delegation, or empty if it succeeded.
 	Error string
 }
 
@@ -285,8 +285,8 @@ const (
 	requestTimeout = 10 * time.Second
 )
 
-// obtainFrom requests a delegation for a new transient key from one balancer. leader is set if the
-// balancer redirects to another.
+// obtainFrom requests a delegation for a new transient key from one balancer. If the balancer
+// redirects to another, obtainFrom returns the other's address as leader.
 func (c *Client) obtainFrom(ctx context.Context, target string) (origin *datagram.Origin, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -350,8 +350,8 @@ func (c *Client) withHint(err error) error {
 }
 
 const (
-	// minLifetime is the minimum lifetime of a delegation. A shorter one could not be renewed in
-	// time, and peers' clocks may be a minute ahead.
+	// minLifetime is the minimum lifetime of a delegation. A shorter delegation could not be
+	// renewed in time, and peers' clocks may be a minute ahead.
 	minLifetime = 5 * time.Minute
 	// maxLifetime is the maximum lifetime. A delegation cannot be revoked, so a longer one is a
 	// mistake or an attack.

@@ -4,9 +4,9 @@
 //	client, err := ownership.New(ownership.Config{Name: name, Balancers: addrs, TLS: tls, Begin: begin, End: end})
 //	err = client.Run(ctx)
 //
-// The owner presents Ownership.Fence to frontends and routers, which locks its predecessor out. It
-// lets the leader plan the LeaseSets (Client.Attach), or plans them itself and has them signed
-// (Client.Sign).
+// The owner presents its fencing token (Ownership.Fence) to frontends and routers, which then
+// refuse the previous owner. The owner either lets the leader plan the LeaseSets (Client.Attach),
+// or plans them itself and asks the leader to sign them (Client.Sign).
 package ownership
 
 import (
@@ -73,11 +73,11 @@ type Config struct {
 // An Ownership holds the keys and state that a backend receives when it becomes the owner of a
 // Destination.
 type Ownership struct {
-	// Generation and Number order the owners: see Fence.
+	// Generation and Number order successive owners. See Fence.
 	Generation, Number uint64
 	// Key is the private encryption key for sessions with visitors. It is the same for all owners.
 	Key *ecdh.PrivateKey
-	// Sessions holds those of the previous owner's sessions that were copied to this backend. See
+	// Sessions holds the previous owner's sessions that were copied to this backend. See
 	// Client.Copy.
 	Sessions map[uint64][]byte
 
@@ -101,7 +101,8 @@ func (o Ownership) Secret(purpose string) ([32]byte, error) {
 
 // Status is a snapshot of a Client.
 type Status struct {
-	// Owner is the last known owner of the Destination. Owns means that it is this backend.
+	// Owner is the name of the Destination's last known owner. Owns reports whether this backend is
+	// the owner.
 	Owner string
 	Owns  bool
 	// Leader is the leader's address. It is empty while the leader is unreachable, and Err is the
@@ -116,11 +117,12 @@ type Status struct {
 
 const (
 	version = 1
-	// aliveInterval is the maximum interval between two messages of either side. silenceTimeout is
-	// how long a side may be silent before it is considered lost; rtt.Silence extends it.
+	// aliveInterval is the maximum interval between two messages from either side. silenceTimeout
+	// is how long a side may be silent before it is considered lost. rtt.Silence extends that
+	// timeout on slow connections.
 	aliveInterval  = 500 * time.Millisecond
 	silenceTimeout = 2 * time.Second
-	// signTimeout limits the wait for a leader, and then the wait for its signature.
+	// signTimeout is the timeout for finding a leader, and also for receiving its signature.
 	signTimeout = 2 * time.Second
 	// minRetryDelay and maxRetryDelay bound the delay before the next balancer is tried.
 	minRetryDelay = 20 * time.Millisecond
@@ -146,12 +148,12 @@ type leaderConn struct {
 	done      <-chan struct{}
 	roundTrip time.Duration // measured while connecting
 
-	plans       bool // the leader plans LeaseSets; set before Client.conn is
+	leaderPlans bool // the leader plans LeaseSets; set before this connection is stored in Client.conn
 	planHandler atomic.Pointer[func(*controlpb.ToOwner)]
 
 	hasStandbys bool          // guarded by Client.mu
-	copied      uint64        // number of the ownership whose sessions are being sent; used only by Copy
-	copyAll     chan struct{} // signals a new standby
+	copied      uint64        // Ownership.Number whose sessions are being sent; used only by Copy
+	copyAll     chan struct{} // signals that a new standby needs all sessions
 	forwarded   chan struct{} // signals that the last sessions sent were forwarded
 
 	sendMu  syncutil.Mutex
@@ -205,11 +207,12 @@ func (c *Client) await(ctx context.Context, ok func() bool) bool {
 	}
 }
 
-// Run maintains a connection to the leader until ctx is canceled. The ownership outlives the
-// connection: if a replaced owner cannot be notified, the routers lock it out.
+// Run maintains a connection to the leader until ctx is canceled. A backend remains the owner while
+// it is disconnected. If the leader replaces it and cannot notify it, the routers refuse its
+// fencing token.
 func (c *Client) Run(ctx context.Context) {
 	var following sync.WaitGroup
-	following.Go(func() { c.follow(ctx) })
+	following.Go(func() { c.watchOwnership(ctx) })
 	defer following.Wait()
 	search := dialer.NewLeaderSearch(c.dialer(), c.config.Balancers, minRetryDelay)
 	search.Discover = c.config.Discover
@@ -247,8 +250,8 @@ func (c *Client) recordFailure(balancer string, err error) {
 	}
 }
 
-// connect exchanges messages with a balancer for as long as it leads. leader is set if the balancer
-// redirects to another.
+// connect exchanges messages with a balancer for as long as that balancer is the leader. If the
+// balancer redirects to another, connect returns the other's address as leader.
 func (c *Client) connect(ctx context.Context, target string) (leader string, connected bool, err error) {
 	conn, err := c.dialer().Connect(target)
 	if err != nil {
@@ -299,9 +302,9 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 			return "", connected, err
 		}
 		if !connected && m.GetOwner() != nil {
-			connected, l.plans = true, m.GetOwner().GetPlans()
+			connected, l.leaderPlans = true, m.GetOwner().GetPlans()
 			c.update(func() {
-				if c.conn, c.status.Leader, c.status.Err = l, target, nil; !l.plans {
+				if c.conn, c.status.Leader, c.status.Err = l, target, nil; !l.leaderPlans {
 					c.status.Site = nil
 				}
 			})
@@ -389,8 +392,8 @@ func (c *Client) handleOwner(m *clusterpb.Owner) error {
 	return nil
 }
 
-// follow calls Begin and End as the ownership changes, until ctx is canceled.
-func (c *Client) follow(ctx context.Context) {
+// watchOwnership calls Config.Begin and Config.End as the ownership changes, until ctx is canceled.
+func (c *Client) watchOwnership(ctx context.Context) {
 	var current Ownership
 	for {
 		next := current
@@ -427,8 +430,8 @@ func (o Ownership) same(other Ownership) bool {
 	return o.Generation == other.Generation && o.Number == other.Number
 }
 
-// Resign asks the leader to appoint another backend, and returns when it has or ctx is canceled.
-// Call it before a planned shutdown. It does nothing unless this backend is the owner.
+// Resign asks the leader to appoint another owner, and returns when the leader has done so or ctx
+// is canceled. Call it before a planned shutdown. It does nothing unless this backend is the owner.
 func (c *Client) Resign(ctx context.Context) {
 	c.mu.Lock()
 	l, owns := c.conn, c.status.Owns
@@ -439,9 +442,10 @@ func (c *Client) Resign(ctx context.Context) {
 	c.await(ctx, func() bool { return !c.status.Owns })
 }
 
-// Attach waits for a leader, and connects the owner to the leader's planner. Until attached is
-// canceled, handle receives the planner's messages and send sends the owner's; after that, call
-// Attach again. send is nil if the leader runs Onelease's first release, which supports only Sign.
+// Attach waits for a leader, and connects the owner to the leader's planner. Until the attached
+// context is canceled, handle receives the planner's messages, and send sends messages to the
+// planner. After that, the caller must call Attach again. The send function is nil if the leader
+// runs Onelease's first release, which supports only Sign.
 func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (attached context.Context, send func(*controlpb.FromOwner)) {
 	var l *leaderConn
 	if !c.await(ctx, func() bool { l = c.conn; return l != nil }) {
@@ -455,7 +459,7 @@ func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (a
 		case <-attached.Done():
 		}
 	}()
-	if !l.plans {
+	if !l.leaderPlans {
 		return attached, nil
 	}
 	receive := func(m *controlpb.ToOwner) {

@@ -13,13 +13,13 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 )
 
-// The owner sends its sessions with visitors to all standbys as they change. They pass through the
-// leader, which has the Destination's key anyway. They are encrypted, and a standby cannot decrypt
-// them until it becomes the owner and receives the key.
+// The owner sends its sessions with visitors to all standby backends as they change. The copies
+// pass through the leader, which has the Destination's key anyway. They are encrypted, and a
+// standby cannot decrypt them until it becomes the owner and receives the key.
 
 const (
-	// batchDelay is how long a change waits for related changes. A copy lags by this much plus its
-	// transit time.
+	// batchDelay is how long a change waits to be batched with related changes. A standby's copy
+	// lags behind the owner by this delay plus the transit time.
 	batchDelay = 5 * time.Millisecond
 	// maxBatchBytes is the maximum size of one batch.
 	maxBatchBytes = 64 << 10
@@ -28,7 +28,7 @@ const (
 // A sealedValue is an encrypted value received from the owner.
 type sealedValue struct {
 	value []byte
-	fresh bool // received since the copies were last complete
+	fresh bool // received since the end of the last full copy
 }
 
 // copies holds the values that a standby has received.
@@ -77,8 +77,9 @@ func (o Ownership) cipher() (cipher.AEAD, error) {
 	return chacha20poly1305.NewX(key[:])
 }
 
-// open decrypts the previous owner's values. It discards copies from another generation of the
-// cluster's state, since owner numbers restart with it, and values that cannot be decrypted.
+// open decrypts the previous owner's values. It discards values that cannot be decrypted. It also
+// discards all copies from another generation of the cluster's state, since owner numbers restart
+// with each generation.
 func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	aead, err := o.cipher()
 	if err != nil || c.generation != o.Generation {

@@ -64,8 +64,8 @@ func (s *Supervisor) run(ctx context.Context) error {
 // errStart wraps the errors of a failed start.
 var errStart = errors.New("the plugin was not started")
 
-// runOnce runs one instance and its replacements. It resolves the spec again if there is none or a
-// reload was requested, and replies to that request.
+// runOnce runs one instance and any instances that replace it by a reload. It resolves the spec
+// again if there is no current spec or request is not nil, and it replies to request.
 func (s *Supervisor) runOnce(ctx context.Context, current **spec, request *reload) error {
 	i, err := s.startOnce(ctx, current, request != nil)
 	if request != nil {

@@ -33,7 +33,7 @@ var handshake = goplugin.HandshakeConfig{
 }
 
 // newClient creates an instance's go-plugin client, which handles certificates, the handshake line
-// and the gRPC connection. We manage the process; see processRunner.
+// and the gRPC connection. This package manages the process itself; see processRunner.
 func (i *instance) newClient() *goplugin.Client {
 	return goplugin.NewClient(&goplugin.ClientConfig{
 		HandshakeConfig:  handshake,
@@ -78,7 +78,7 @@ func (s *spec) check() error {
 	return err
 }
 
-// connOnly makes go-plugin return its bare connection.
+// connOnly is a go-plugin Plugin whose client is the bare gRPC connection.
 type connOnly struct {
 	goplugin.NetRPCUnsupportedPlugin
 }
@@ -140,7 +140,8 @@ func (r *processRunner) HostToPlugin(network, address string) (string, string, e
 	return network, address, nil
 }
 
-// debugOnly logs everything at debug level. We report go-plugin's warnings ourselves.
+// debugOnly is a slog.Handler that logs every record at debug level. It is used for go-plugin's
+// log, since this package reports the same problems itself.
 type debugOnly struct{ slog.Handler }
 
 func (h debugOnly) Enabled(ctx context.Context, _ slog.Level) bool {

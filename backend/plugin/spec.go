@@ -20,11 +20,12 @@ type spec struct {
 	noTLS               bool
 	limits              Limits
 
-	users atomic.Int32  // instances and reloads that use it
+	users atomic.Int32  // reference count, held by instances and reloads
 	held  *catalog.Held // nil if it is not from a catalog
 }
 
-// resolve determines what to run now. The caller must release the result.
+// resolve reads the current program and settings, and returns them as a spec. The caller must
+// release the spec.
 func (c Config) resolve() (*spec, error) {
 	s, err := c.find()
 	if err != nil {

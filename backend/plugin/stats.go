@@ -27,7 +27,7 @@ type Stats struct {
 	// Instances are the running processes, newest first. There are several during a Reload, and
 	// none while a restart is pending.
 	Instances []InstanceStats
-	// Restarts counts starts other than the first and those of Reload.
+	// Restarts counts process starts, except the first start and those caused by Reload.
 	Restarts uint64
 	// Reloads counts successful reloads.
 	Reloads uint64
@@ -69,8 +69,9 @@ type Traffic struct {
 	Broken uint64
 	// BytesIn counts stream bytes to the plugin, and BytesOut those from it.
 	BytesIn, BytesOut uint64
-	// PacketsIn counts datagrams to the plugin, and PacketsOut those from it. DroppedIn counts
-	// those that it did not read in time, and DroppedOut those that could not be sent.
+	// PacketsIn counts datagrams to the plugin, and PacketsOut datagrams from it. DroppedIn counts
+	// datagrams that the plugin did not read in time, and DroppedOut datagrams that could not be
+	// sent.
 	PacketsIn, PacketsOut, DroppedIn, DroppedOut uint64
 }
 

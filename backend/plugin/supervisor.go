@@ -44,13 +44,13 @@ type Supervisor struct {
 	ports    *portTable
 	logLimit logLimit
 	work     sync.WaitGroup  // the ports' goroutines
-	closing  context.Context // canceled when shutdown stops waiting
+	closing  context.Context // canceled when shutdown gives up waiting for remaining data
 	closeNow context.CancelFunc
 
 	mu        sync.Mutex
 	serving   bool
 	instances []*instance // running, or with open streams; oldest first
-	past      Traffic     // total of the removed instances
+	past      Traffic     // total traffic of the removed instances
 	restarts  uint64
 	reloaded  uint64
 	nextStart time.Time

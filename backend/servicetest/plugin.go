@@ -94,9 +94,9 @@ func supervise(t *testing.T, cfg plugin.Config) *plugin.Supervisor {
 	return s
 }
 
-// running reports whether a process other than before is serving.
-func running(st plugin.Stats, before int) bool {
-	return len(st.Instances) > 0 && st.Instances[0].State == plugin.Running && st.Instances[0].PID != before
+// running reports whether a process is serving whose PID differs from oldPID.
+func running(st plugin.Stats, oldPID int) bool {
+	return len(st.Instances) > 0 && st.Instances[0].State == plugin.Running && st.Instances[0].PID != oldPID
 }
 
 func waitForStats(t *testing.T, s *plugin.Supervisor, what string, ok func(plugin.Stats) bool) {

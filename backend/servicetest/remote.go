@@ -16,8 +16,8 @@ type Remote struct {
 	At *backendtest.HostRemote
 }
 
-// Remote adds a visitor that publishes its LeaseSet. Visitors are assigned to the frontends in
-// turn.
+// Remote adds a visitor that publishes its LeaseSet. Visitors are assigned to the frontends
+// round-robin.
 func (w *World) Remote() *Remote { return w.remote(false) }
 
 // Unpublished adds a visitor without a published LeaseSet, like a browser behind a proxy. It cannot
@@ -35,8 +35,8 @@ func (w *World) remote(unpublished bool) *Remote {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.hosts.Go(func() { _ = host.Run(w.remotes) })
-	if err := host.WaitReady(w.remotes); err != nil {
+	w.hosts.Go(func() { _ = host.Run(w.remotesCtx) })
+	if err := host.WaitReady(w.remotesCtx); err != nil {
 		w.t.Fatal(err)
 	}
 	return &Remote{host, at}

@@ -60,7 +60,7 @@ type World struct {
 	stop       context.CancelFunc
 	done       chan struct{} // closed when the service has returned
 	err        error         // the service's result
-	remotes    context.Context
+	remotesCtx context.Context
 	hosts      sync.WaitGroup
 	stopHosts  context.CancelFunc
 	numRemotes int
@@ -96,7 +96,7 @@ func Start(t testing.TB, service backend.Service, options Options) *World {
 func (w *World) run(service backend.Service) {
 	var ctx context.Context
 	ctx, w.stop = context.WithCancel(context.Background())
-	w.remotes, w.stopHosts = context.WithCancel(context.Background())
+	w.remotesCtx, w.stopHosts = context.WithCancel(context.Background())
 	go func() {
 		defer close(w.done)
 		w.err = backend.Run(ctx, w.host, service)

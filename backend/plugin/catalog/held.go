@@ -22,8 +22,8 @@ type Held struct {
 	release sync.Once
 }
 
-// Acquire holds a plugin's program for as long as it may be run, restarts included. It does not
-// verify the checksum; each start does.
+// Acquire keeps a plugin's program from being deleted until Release is called, so that it can be
+// run and restarted. It does not verify the checksum, which is checked at each start.
 func (c *Catalog) Acquire(name string) (*Held, error) {
 	for {
 		e, err := c.Info(name)
