@@ -68,7 +68,7 @@ type Config struct {
 	// Status. Zero disables lookups. A failed lookup is retried sooner.
 	LookEvery time.Duration
 	// Predecessor, if set, calls Retire on the program that previously served the Destination. It
-	// is called before each published LeaseSet.
+	// is called before each published LeaseSet is signed.
 	Predecessor func(ctx context.Context, published time.Time) (time.Time, error)
 	// OwnRouters means that this is the only balancer, and that its process runs the frontends of
 	// Onelease routers. If ListAll is also set, the LeaseSet lists a lease of every router, even if
@@ -112,7 +112,7 @@ type Balancer struct {
 	issueMu syncutil.Mutex
 
 	mu               sync.Mutex
-	leading          bool          // after takeOver, until stepDown
+	leading          bool          // true from takeOver until stepDown
 	leadership       chan struct{} // closed and replaced when leading changes
 	storeErr         error         // see StoreError
 	clock            clock
@@ -123,7 +123,7 @@ type Balancer struct {
 	merged           *signedLeaseSet // the last published LeaseSet of this leadership
 	mergedAt         time.Time       // when the last LeaseSet was published, by any leader; zero if never
 	takeoverDeadline time.Time       // deadline for an earlier leader's frontends to attach
-	tunnelsKept      bool            // such a frontend has attached and still has tunnels recorded in the state
+	tunnelsKept      bool            // a frontend of an earlier leader has attached and still has tunnels that are recorded in the state
 	generation       uint64          // the state's generation at takeOver
 	firstPool        time.Time       // when a serving router first reported a tunnel
 	rotateAt         time.Time       // when the next key rotation is due; zero if none is planned
@@ -132,13 +132,13 @@ type Balancer struct {
 	// serving routers. stepDown does not reset it, because a policy change also calls stepDown.
 	refugeUntil       time.Time
 	publishes         uint64
-	published         bool      // a publisher has attached
+	hadPublisher      bool      // a publisher has attached
 	mergedInstalledAt time.Time // when a publisher's router first installed merged; zero if none has
 	netDB             netDB
 	probes            uint64
 	lookups           uint64    // number of netDB lookups
-	successor         time.Time // date of the newest LeaseSet of another program; zero while this one publishes
-	granted           time.Time // earliest date for the next published LeaseSet, granted by the Predecessor
+	successorDate     time.Time // date of the newest LeaseSet from another program; zero while this balancer publishes
+	grantedDate       time.Time // earliest date for the next published LeaseSet, granted by the Predecessor
 }
 
 // New validates cfg and returns a Balancer that is idle until Run.
@@ -273,7 +273,7 @@ func (b *Balancer) apply(ctx context.Context, command *statepb.Command) (ledger.
 	return result, err
 }
 
-// StoreError returns why the last commit failed, such as a full disk, or nil if it succeeded. No
+// StoreError returns the error of the last commit, such as a full disk, or nil if it succeeded. No
 // LeaseSet is signed without a commit.
 func (b *Balancer) StoreError() error {
 	b.mu.Lock()
@@ -281,7 +281,7 @@ func (b *Balancer) StoreError() error {
 	return b.storeErr
 }
 
-// issued returns the Destination's last LeaseSets as committed.
+// issued returns the Destination's committed state, which records its last LeaseSets.
 func (b *Balancer) issued() ledger.Destination {
 	return b.cfg.Store.State().Destination(b.hash)
 }
@@ -338,8 +338,8 @@ func (b *Balancer) publishLocked(s *signedLeaseSet, now time.Time) {
 //
 //	following --elected--> taking over --Barrier--> leading --deposed--> following
 //
-// Only a leading Balancer serves frontends. It begins with the frontends in the replicated
-// state, so that it can sign for all of them while only some have attached.
+// Only a leading Balancer serves frontends. It starts from the frontends recorded in the replicated
+// state, so that it can sign for all frontends even before all of them have attached.
 
 // leaderTimeout is how long a request waits for a leader. Elections take half a second.
 const leaderTimeout = time.Second
@@ -375,8 +375,8 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	b.merged, b.mergedAt, b.netDB = nil, time.Time{}, netDB{}
 	if last := state.Destination(b.hash).Merged; last.Seq != 0 {
 		b.mergedAt = earlier(b.localLocked(time.Unix(int64(last.Published), 0), now), now)
-		// An earlier leader published the LeaseSet, and there may be no publisher to publish
-		// another, so schedule the lookup here.
+		// An earlier leader published the LeaseSet, and there may be no publisher for a new
+		// LeaseSet, so schedule the lookup here.
 		b.scheduleLookupLocked(now)
 	}
 	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
@@ -446,8 +446,8 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 	}
 }
 
-// restoreFrontends returns the frontends recorded in the replicated state. A drained frontend has
-// no role there, and reports its role when it attaches.
+// restoreFrontends returns the frontends recorded in the replicated state. The state records no
+// role for a drained frontend, which reports its role when it attaches.
 func restoreFrontends(state *ledger.State, hash [32]byte, now time.Time, policy Policy) map[string]*frontend {
 	frontends := map[string]*frontend{}
 	for name, known := range state.Frontends {

@@ -219,8 +219,8 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 		f.stream.close()
 	}
 	f.member, f.publisher, f.refuge = hello.GetMember() || hello.GetRefuge(), hello.GetPublisher(), hello.GetRefuge()
-	if f.publisher && !b.published {
-		b.published = true
+	if f.publisher && !b.hadPublisher {
+		b.hadPublisher = true
 		if b.cfg.Unpublished {
 			b.renewAllLocked() // the current LeaseSets are marked unpublished
 		}

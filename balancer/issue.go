@@ -76,7 +76,7 @@ const (
 // records for all of them.
 func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, []ledger.Record, error) {
 	b.mu.Lock()
-	earliest, retired := b.earliestDateLocked(now), !b.successor.IsZero()
+	earliest, retired := b.earliestDateLocked(now), !b.successorDate.IsZero()
 	now = b.dateLocked(now)
 	flags := b.flagsLocked()
 	b.mu.Unlock()
@@ -147,7 +147,7 @@ func (o *batch) record(d pendingLeaseSet, key *ecdh.PrivateKey) (*i2p.LeaseSet2,
 
 // flagsLocked returns the flags for new LeaseSets.
 func (b *Balancer) flagsLocked() uint16 {
-	if b.cfg.Unpublished && !b.published {
+	if b.cfg.Unpublished && !b.hadPublisher {
 		return i2p.FlagUnpublished
 	}
 	return 0

@@ -114,7 +114,7 @@ func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.D
 	var pending []pendingLeaseSet
 	for _, name := range b.drainingFirstLocked() {
 		f := b.frontends[name]
-		if !f.hasVisitors() || f.publisher && b.successor.IsZero() {
+		if !f.hasVisitors() || f.publisher && b.successorDate.IsZero() {
 			continue
 		}
 		epoch, types := f.epoch(issued), b.typesOf(f.hybrid)
@@ -148,7 +148,7 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	}
 	leases := choose(pools, b.minLeaseEndLocked(now, issued), minLeaseLifetime, turn)
 	leases = leases[:min(len(leases), b.maxLeasesLocked())]
-	if publishers == 0 || len(leases) == 0 || !b.successor.IsZero() {
+	if publishers == 0 || len(leases) == 0 || !b.successorDate.IsZero() {
 		return pendingLeaseSet{}, false
 	}
 	// The published LeaseSet is issued rarely, so it always comes with a fallback.

@@ -30,7 +30,7 @@ func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) s
 		return "no member has an inbound tunnel"
 	case b.countLocked(serves) == 0:
 		return "no working backend is attached to a member"
-	case !b.successor.IsZero(): // another process publishes
+	case !b.successorDate.IsZero(): // another process publishes
 	case int64(issued.Merged.Expires) <= date.Unix():
 		return "no valid LeaseSet is published"
 	case b.netDB.misses >= MissesUntilGone:

@@ -48,23 +48,23 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 	if older {
 		next = next.Add(retiredDateLag)
 	}
-	if b.successor.IsZero() {
+	if b.successorDate.IsZero() {
 		b.log.Info("successor took over publishing; still serving current visitors")
 	}
-	if b.successor.IsZero() || !older {
+	if b.successorDate.IsZero() || !older {
 		b.renewAllLocked()
 	}
-	b.successor = later(published.Truncate(time.Second), next)
+	b.successorDate = later(published.Truncate(time.Second), next)
 	b.merged, b.netDB = nil, netDB{}
 	b.wake()
-	return b.successor
+	return b.successorDate
 }
 
 // Retired reports whether another program publishes the Destination's LeaseSets: see Retire.
 func (b *Balancer) Retired() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !b.successor.IsZero()
+	return !b.successorDate.IsZero()
 }
 
 // publishesAnywayLocked reports whether a serving router publishes every LeaseSet that it gets.
@@ -77,12 +77,12 @@ func (b *Balancer) publishesAnywayLocked() bool {
 func (b *Balancer) earliestDateLocked(now time.Time) time.Time {
 	date := b.dateLocked(now)
 	switch {
-	case b.successor.IsZero():
-		return later(date, b.granted)
+	case b.successorDate.IsZero():
+		return later(date, b.grantedDate)
 	case b.publishesAnywayLocked():
-		return earlier(date, b.successor.Add(-retiredDateLag))
+		return earlier(date, b.successorDate.Add(-retiredDateLag))
 	}
-	return later(date, b.successor.Add(2*time.Second)) // the successor's fallback is one second newer
+	return later(date, b.successorDate.Add(2*time.Second)) // the successor's fallback is one second newer
 }
 
 // retirePredecessor asks the program that previously served the Destination to stop publishing, if
@@ -102,5 +102,5 @@ func (b *Balancer) retirePredecessor(ctx context.Context, pending []pendingLease
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.granted = granted
+	b.grantedDate = granted
 }

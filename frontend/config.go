@@ -203,7 +203,7 @@ func checkControl(c *Config) error {
 		}
 		return nil
 	}
-	if len(c.Control.Balancers) == 0 && !c.hosted() {
+	if len(c.Control.Balancers) == 0 && !c.runsInOwner() {
 		return errors.New("Control.Balancers is empty: name at least one balancer")
 	}
 	for _, addr := range c.Control.Balancers {

@@ -28,8 +28,8 @@ const (
 	answerTimeout = 8 * time.Second
 )
 
-// ErrOlder means that a LeaseSet precedes one that the frontend has accepted: a deposed leader
-// signed it.
+// ErrOlder means that a LeaseSet is older than a LeaseSet that the frontend has already accepted,
+// because a deposed leader signed it.
 var ErrOlder = errors.New("LeaseSet is older than the current one")
 
 // leaseSets holds the router's tunnels and its newest LeaseSet. It answers each of the router's
@@ -43,27 +43,27 @@ type leaseSets struct {
 	server  *sam.Server           // lets backends attach once the router has a LeaseSet
 	give    func(*leaseSet) error // installs a LeaseSet on the router
 
-	mu        sync.Mutex
-	dest      i2p.Destination // zero until a balancer has named it
-	up        bool            // the router has a session
-	requested bool            // the router is waiting for a LeaseSet
-	served    bool            // the router has received a LeaseSet in this session
-	pool      []i2p.Lease
-	own       map[tunnel]time.Time // every tunnel that was in the pool, and its expiry
-	held      *leaseSet            // the newest accepted LeaseSet, or nil
-	deadline  *time.Timer          // fires after answerTimeout; set while requested
+	mu           sync.Mutex
+	dest         i2p.Destination // zero until a balancer has named it
+	up           bool            // the router has a session
+	requested    bool            // the router is waiting for a LeaseSet
+	served       bool            // the router has received a LeaseSet in this session
+	pool         []i2p.Lease
+	knownTunnels map[tunnel]time.Time // expiry of every tunnel that has been in the pool
+	held         *leaseSet            // the newest accepted LeaseSet, or nil
+	deadline     *time.Timer          // fires after answerTimeout; set while requested
 
-	dir        string       // stores highest across restarts, if set
-	saved      tokenFile    // from an earlier run
+	dir        string       // directory in which highest is saved across restarts; may be empty
+	saved      tokenFile    // the token file left by an earlier run
 	highest    fencingToken // the highest token of all accepted LeaseSets
 	tokenError string       // why highest was not saved
 
-	fallbackTimer *time.Timer // fires when held's fallback is to replace it; may be nil
+	fallbackTimer *time.Timer // fires when held is to be replaced by its fallback; may be nil
 	onFallback    bool        // held is a fallback
 	stopped       bool
 
 	resendTimer   *time.Timer // runs for resendInterval after each resend; may be nil
-	resendPending bool        // resend was called meanwhile
+	resendPending bool        // resend was called while resendTimer was running
 }
 
 // A tunnel is a lease without its expiry.
@@ -75,7 +75,7 @@ type tunnel struct {
 func tunnelOf(l i2p.Lease) tunnel { return tunnel{l.Gateway, l.Tunnel} }
 
 func newLeaseSets(f *Frontend) *leaseSets {
-	return &leaseSets{log: f.log, control: f.control, server: f.server, give: f.give, own: make(map[tunnel]time.Time)}
+	return &leaseSets{log: f.log, control: f.control, server: f.server, give: f.give, knownTunnels: make(map[tunnel]time.Time)}
 }
 
 // setDestination sets the Destination, which cannot change later.
@@ -146,13 +146,13 @@ func (s *leaseSets) request(leases []i2p.Lease) {
 
 func (s *leaseSets) rememberLocked(leases []i2p.Lease, now time.Time) {
 	s.pool = append(s.pool[:0:0], leases...)
-	for t, end := range s.own {
+	for t, end := range s.knownTunnels {
 		if end.Before(now) {
-			delete(s.own, t)
+			delete(s.knownTunnels, t)
 		}
 	}
 	for _, l := range leases {
-		s.own[tunnelOf(l)] = l.End
+		s.knownTunnels[tunnelOf(l)] = l.End
 	}
 }
 
@@ -173,7 +173,7 @@ func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
 	for _, l := range s.held.parsed.Leases {
 		if pool[tunnelOf(l)] {
 			alive++
-		} else if _, wasOwn := s.own[tunnelOf(l)]; wasOwn {
+		} else if _, wasOwn := s.knownTunnels[tunnelOf(l)]; wasOwn {
 			gone++
 		}
 	}
@@ -181,7 +181,8 @@ func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
 }
 
 // answerWithHeld gives the router the held LeaseSet again to keep the session open, even if some of
-// its tunnels have expired. If all have, the LeaseSet would only mislead visitors.
+// its tunnels have expired. If all of them have expired, it does not, since the LeaseSet would only
+// mislead visitors.
 func (s *leaseSets) answerWithHeld() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -206,8 +207,8 @@ type leaseSet struct {
 	raw      []byte
 	keys     []i2cp.PrivateKey
 	parsed   *i2p.LeaseSet2
-	reported bool      // the leader knows that the router has it
-	fallback *leaseSet // replaces it if no balancer sends a newer one in time; may be nil
+	reported bool      // the leader has been notified that the router installed it
+	fallback *leaseSet // replaces this LeaseSet if no balancer sends a newer one in time; may be nil
 }
 
 // parseInstall reads and verifies a LeaseSet from the leader.
@@ -258,7 +259,7 @@ func (s *leaseSets) install(l *leaseSet) error {
 	return err
 }
 
-// acceptLocked holds l, and gives it to the router if that has a session.
+// acceptLocked makes l the held LeaseSet, and gives it to the router if the router has a session.
 func (s *leaseSets) acceptLocked(l *leaseSet) error {
 	if err := s.raiseTokenLocked(l.token); err != nil {
 		return err
@@ -356,7 +357,8 @@ func (t fencingToken) String() string {
 	return fmt.Sprintf("generation %d, term %d, seq %d", t.Generation, t.Term, t.Seq)
 }
 
-// tokenFormat is the file's newest format. A file that names none has format 1.
+// tokenFormat is the newest format version of the token file. A file without a version has format
+// 1.
 const tokenFormat = 1
 
 // A tokenFile stores the highest fencing token across restarts.
@@ -368,7 +370,8 @@ type tokenFile struct {
 
 const tokenFileName = "fence.json"
 
-// readToken reads the file of an earlier run in dir; the result is zero if there is none.
+// readToken reads the token file that an earlier run left in dir. It returns the zero value if
+// there is no such file.
 func readToken(dir string) (tokenFile, error) {
 	var f tokenFile
 	path := filepath.Join(dir, tokenFileName)
@@ -418,8 +421,9 @@ func (s *leaseSets) resumeTokenLocked(dest i2p.Destination) {
 	}
 }
 
-// raiseTokenLocked records the token of a LeaseSet before that is accepted. A full disk does not
-// stop the service: the token then holds until the process exits, and the status reports it.
+// raiseTokenLocked records a LeaseSet's token before the LeaseSet is accepted. A failure to save
+// the token, such as a full disk, does not stop the service. The token is then kept only in memory,
+// and the status reports the error.
 func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 	if token.before(s.highest) {
 		return fmt.Errorf("%w: %v, after %v", ErrOlder, token, s.highest)
@@ -440,9 +444,9 @@ func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 // other leases, and queries the netDB, 51 s before expiry.
 const fallbackMargin = 55 * time.Second
 
-// While no balancer can be reached, the router continues with a fallback LeaseSet. It was signed
-// together with the held one, is newer, and lists the same tunnels for as long as they live, up to
-// ten minutes.
+// While no balancer can be reached, the router continues with a fallback LeaseSet. The fallback was
+// signed together with the held LeaseSet, has a later date, and lists the same tunnels for their
+// full lifetime, up to ten minutes.
 //
 //	held is renewed by a leader --fallbackMargin before expiry--> fallback --Install--> renewed
 //
@@ -497,11 +501,12 @@ const resendInterval = 200 * time.Millisecond
 // resend gives the router its LeaseSet again, so that the router sends it to a new
 // visitor with the first reply.
 //
-// i2pd bundles its LeaseSet with the first reply of a session that it began, but not of one that
-// the visitor began (ECIESX25519AEADRatchetSession's attachLeaseSetNS is false there). It waits for
-// the next LeaseSet, up to Policy.OwnRefresh. Until then the visitor knows only the published
-// LeaseSet, and if it retransmits, it picks a new lease, usually that of another router, which does
-// not know the session. i2pd treats the same LeaseSet, installed again, as the next one.
+// i2pd bundles its LeaseSet with the first reply of a session that it began, but not of a session
+// that the visitor began (ECIESX25519AEADRatchetSession's attachLeaseSetNS is false there). In that
+// case it sends no LeaseSet until the next one is installed, up to Policy.OwnRefresh later. Until
+// then the visitor knows only the published LeaseSet, and if it retransmits, it picks a new lease,
+// usually of another router, which does not know the session. i2pd treats a reinstalled LeaseSet as
+// a new one.
 func (s *leaseSets) resend() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -60,7 +60,7 @@ func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
 }
 
 // authenticate completes the TLS handshake. With allowPlain it also accepts a client that does not
-// start one.
+// use TLS.
 func (f *Frontend) authenticate(ctx context.Context, raw net.Conn, config *tls.Config, allowPlain bool) (net.Conn, error) {
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
 	raw.SetDeadline(time.Now().Add(tlsTimeout))
@@ -129,12 +129,13 @@ func destinationOf(conn net.Conn) string {
 	if !ok {
 		return ""
 	}
-	id, _ := pki.PeerIdentity(secured.ConnectionState()) // zero for a program's own CA
+	id, _ := pki.PeerIdentity(secured.ConnectionState()) // zero if the certificate is from a program's own CA
 	return id.Destination
 }
 
-// backendName returns the name that the backend's certificate requires. It is empty if the backend
-// may choose any: a connection without TLS comes from this machine.
+// backendName returns the name that a backend must use according to its certificate. It returns ""
+// if the backend may choose any name, as on a connection without TLS, which comes from this
+// machine.
 func (c *Config) backendName(nc net.Conn) (string, error) {
 	if b32 := destinationOf(nc); b32 != "" && b32 != c.added.Base32() {
 		return "", errUnknownDestination

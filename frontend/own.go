@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/sealed"
 )
 
-// OwnConfig describes an Onelease router. Its frontend passes packets on still encrypted, to the one
-// backend that the leader has made the owner, and never gets a key that decrypts them.
+// OwnConfig describes an Onelease router. Its frontend forwards packets without decrypting them to
+// the backend that the leader has made the owner. The frontend never gets a key that decrypts them.
 //
 // Set Embedded to a running *router.Router, or Link to link.Share(access.Dial), and Address to the
 // host:port at which backends reach Config.SAM.
@@ -25,8 +25,9 @@ var errSealed = errors.New("packets of an Onelease router are encrypted, and onl
 // this module.
 func (f *Frontend) Driver() *driver.Driver { return f.own }
 
-// hosted reports whether the owner runs this frontend, and relays the leader's messages.
-func (c *Config) hosted() bool { return c.Router.Own != nil && len(c.Control.Balancers) == 0 }
+// runsInOwner reports whether this frontend runs in the owner's process, which relays the leader's
+// messages to it.
+func (c *Config) runsInOwner() bool { return c.Router.Own != nil && len(c.Control.Balancers) == 0 }
 
 func checkOwn(c *Config) error {
 	r, own := &c.Router, c.Router.Own
@@ -35,9 +36,9 @@ func checkOwn(c *Config) error {
 		return errors.New("Router.Own is set together with settings of a stock router: choose one")
 	case (own.Embedded == nil) == (own.Link == nil):
 		return errors.New("Router.Own needs either Embedded or Link")
-	case c.hosted() && (len(c.SAM) > 0 || own.Address != ""):
+	case c.runsInOwner() && (len(c.SAM) > 0 || own.Address != ""):
 		return errors.New("Control.Balancers is empty: name at least one balancer")
-	case !c.hosted() && (len(c.SAM) == 0 && !c.isAdded() || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
+	case !c.runsInOwner() && (len(c.SAM) == 0 && !c.isAdded() || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
 		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects with TLS, even on the loopback")
 	}
 	c.Member, c.Publisher = true, true
@@ -49,7 +50,7 @@ func (f *Frontend) acceptToken(generation, term, seq uint64) error {
 	token := fencingToken{generation, term, seq}
 	f.leases.mu.Lock()
 	defer f.leases.mu.Unlock()
-	if token == f.leases.highest || seq == 0 && f.cfg.hosted() { // a leader of Onelease's first release sends no token
+	if token == f.leases.highest || seq == 0 && f.cfg.runsInOwner() { // a leader of Onelease's first release sends no token
 		return nil
 	}
 	return f.leases.raiseTokenLocked(token)
@@ -77,7 +78,7 @@ func (f *Frontend) describeOwn(s *Status) {
 	if own.Owned {
 		s.Backends = 1
 	}
-	if f.cfg.hosted() && own.Attached {
+	if f.cfg.runsInOwner() && own.Attached {
 		s.Balancer = "local"
 	}
 	if ls := own.LeaseSet; ls != nil {

@@ -30,7 +30,7 @@ var (
 	errQueueFull  = &sendError{sam.ResultI2PError, "the router does not accept packets fast enough; send more slowly"}
 )
 
-// sendResults holds the errors for the router's statuses. A status that is missing here is either
+// sendResults maps the router's I2CP statuses to errors. A status that is missing here is either
 // not final or unknown.
 var sendResults = [...]*sendError{
 	i2cp.StatusBestEffortFailure:     {sam.ResultCantReachPeer, "the router could not send the packet"},
@@ -156,8 +156,8 @@ func (f *Frontend) deliver(p sam.Packet) {
 }
 
 const (
-	// maxSenders is the number of datagram senders remembered per generation. Two generations are
-	// kept.
+	// maxSenders is the number of datagram senders in each generation of the sender cache. The
+	// cache keeps two generations.
 	maxSenders = 4096
 	// senderLifetime is the lifetime of a generation. Routers keep an idle session for ten minutes.
 	senderLifetime = 5 * time.Minute

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// sessionTimeout is how long the router may take to open the sessions, and probeTimeout bounds
-	// the rest. A balancer waits for two minutes.
+	// sessionTimeout is how long the router may take to open the test sessions, and probeTimeout
+	// limits the rest of the test. A balancer waits two minutes for the result.
 	sessionTimeout = 15 * time.Second
 	probeTimeout   = 90 * time.Second
 	// lookupDelay is the delay before each lookup of the same Destination.
@@ -43,9 +43,9 @@ var (
 
 // A probeResult is the result of a self-test.
 type probeResult struct {
-	inverted bool              // dontPublishLeaseSet=true publishes
-	found    map[i2p.Hash]bool // whether each is in the netDB; missing if the lookup was not possible
-	failed   error             // why a lookup failed
+	inverted  bool              // dontPublishLeaseSet=true publishes
+	found     map[i2p.Hash]bool // whether each Destination is in the netDB; no entry if the lookup was not possible
+	lookupErr error             // why a lookup failed
 }
 
 // A prober tests a router.
@@ -59,9 +59,10 @@ func (f *Frontend) prober() *prober {
 	return &prober{&f.cfg.Router, f.cfg.ProbeOptions, f.log}
 }
 
-// selfTest opens two sessions with new Destinations on the router, one of them unpublished. Each
-// then looks up the other. The one that is found shows how the router interprets the option, unless
-// its version already does. If neither is found there is no result, since a router may also fail to
+// selfTest opens two sessions with new Destinations on the router, one with
+// i2cp.dontPublishLeaseSet set and one without. Each session then looks up the other. The
+// Destination that is found shows how the router interprets the option, unless the router's version
+// already determines that. If neither is found there is no result, since a router may also fail to
 // publish. Finally the test looks up dests.
 func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(error)) (probeResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -83,8 +84,8 @@ func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(err
 			}
 		})
 	}
-	// explain replaces err with the reason why there is no session, if there is one: a router that
-	// was lost during the test proves nothing.
+	// explain replaces err with the session error if either session is down, because a test during
+	// which the router was lost proves nothing.
 	explain := func(err error) error {
 		if lost := errors.Join(hidden.sessionError(), open.sessionError()); err != nil && lost != nil {
 			return fmt.Errorf("%w: %w", ErrProbeSession, lost)
@@ -114,8 +115,8 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 	}
 }
 
-// testLookups has each session look up the other, and then dests. If the router's version
-// determines which of the two it publishes, only that one is looked up.
+// testLookups has each session look up the other, and then looks up dests. If the router's version
+// determines which of the two Destinations it publishes, only that Destination is looked up.
 func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Hash) (probeResult, error) {
 	router, _ := open.client.Router()
 	inverts, known := router.InvertsDontPublish()
@@ -158,7 +159,7 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 		if found, err := exists(ctx, client, hash); err == nil {
 			result.found[hash] = found
 		} else {
-			result.failed = err
+			result.lookupErr = err
 		}
 	}
 	return result, nil
@@ -167,10 +168,11 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 // errSharedStore means that a lookup by this router also finds the LeaseSets of its own clients.
 var errSharedStore = errors.New("this router cannot test the netDB: Java I2P up to 2.3 also finds unpublished LeaseSets of its own clients")
 
-// lookInStore looks up dests through such a router. Only a LeaseSet that is found counts: one that
-// is not found may still be in the netDB, since the router may search only its own store.
+// lookInStore looks up dests through a router whose lookups share a store with its clients (see
+// errSharedStore). It records only the LeaseSets that are found. A LeaseSet that is not found may
+// still be in the netDB, since the router may search only its own store.
 func lookInStore(ctx context.Context, client *i2cp.Client, dests []i2p.Hash) probeResult {
-	result := probeResult{found: map[i2p.Hash]bool{}, failed: errSharedStore}
+	result := probeResult{found: map[i2p.Hash]bool{}, lookupErr: errSharedStore}
 	for _, hash := range dests {
 		if found, err := exists(ctx, client, hash); found && err == nil {
 			result.found[hash] = true
@@ -210,7 +212,8 @@ func exists(ctx context.Context, client *i2cp.Client, hash i2p.Hash) (bool, erro
 	return false, err
 }
 
-// startProbe starts a self-test for a balancer, and replies later.
+// startProbe starts a self-test that a balancer has requested. The result is sent to the balancer
+// when the test finishes.
 func (f *Frontend) startProbe(id uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -230,7 +233,7 @@ func (f *Frontend) replyProbe(id uint64) {
 	}
 	reply := &controlpb.ProbeReply{Id: id}
 	result, err := f.prober().selfTest(f.running, dests, func(error) {})
-	if err = cmp.Or(err, result.failed); err != nil {
+	if err = cmp.Or(err, result.lookupErr); err != nil {
 		reply.Error = err.Error()
 	}
 	reply.DontPublishInverted, reply.DestinationFound = result.inverted, result.found[dest.Hash()]
@@ -267,9 +270,10 @@ const (
 	renewInterval   = 22 * time.Second
 )
 
-// probeTunnels are short, since a test needs no anonymity: they are built sooner and fail less
-// often. With one tunnel of three hops each way, two of three i2pd 2.45.1 routers gave no result in
-// 90 s; with these the test took 4 to 14 s.
+// probeTunnels holds the tunnel options for test sessions. The tunnels have one hop, since a test
+// needs no anonymity, and short tunnels are built sooner and fail less often. With one three-hop
+// tunnel in each direction, two of three i2pd 2.45.1 routers gave no result in 90 s. With these
+// options the test took 4 to 14 s.
 var probeTunnels = i2p.Mapping{"inbound.length": "1", "outbound.length": "1", "inbound.quantity": "2", "outbound.quantity": "2"}
 
 // newProbeSession returns a session for a new Destination, with i2cp.dontPublishLeaseSet set to
@@ -370,7 +374,7 @@ func (t *probeSession) renew(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		t.install() // a session that is down installs another when it is up again
+		t.install() // if the session is down, it installs a LeaseSet when it comes up again
 	}
 }
 
@@ -414,11 +418,12 @@ func (t *probeSession) MessageStatus(_ uint32, s i2cp.Status) {
 // to find nothing.
 const lookupTimeout = 45 * time.Second
 
-// startLookup looks up the Destination in the netDB for a balancer, and replies later.
+// startLookup starts a netDB lookup of the Destination that a balancer has requested. The result is
+// sent to the balancer when the lookup finishes.
 func (f *Frontend) startLookup(id uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running.Err() == nil && f.lookupMu.TryLock() { // a running lookup was requested by an earlier leader; the new one will retry
+	if f.running.Err() == nil && f.lookupMu.TryLock() { // a running lookup was requested by an earlier leader; the new leader will retry
 		f.probing.Go(func() {
 			defer f.lookupMu.Unlock()
 			f.control.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_LookReply{LookReply: f.lookUpDestination(id)}})

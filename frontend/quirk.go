@@ -24,10 +24,10 @@ func FindQuirk(ctx context.Context, router RouterConfig, options i2p.Mapping, lo
 }
 
 // TestNetDB builds tunnels for two new Destinations, and determines how the router interprets
-// i2cp.dontPublishLeaseSet: by its version, or by which of the two it publishes. It then reports
-// which of dests are in the netDB. The test takes until the router has built tunnels, plus up to 90
-// s. The errors are ErrProbeSession, ErrProbeTunnels and ErrProbeNetDB, also if ctx is canceled;
-// the Quirk is then Auto.
+// i2cp.dontPublishLeaseSet, either from its version or from which of the two Destinations it
+// publishes. It then reports which of dests are in the netDB. The test takes until the router has
+// built tunnels, plus up to 90 s. It fails with ErrProbeSession, ErrProbeTunnels or ErrProbeNetDB,
+// even if the cause is a canceled ctx. The Quirk is then Auto.
 //
 // A session looks up dests only after it has found another Destination, so that a failure is
 // meaningful. The map has no entry for a Destination that could not be looked up, or that was not
@@ -159,8 +159,8 @@ func (p *prober) version(ctx context.Context) (router i2cp.Router, err error) {
 	return router, err
 }
 
-// hybridTimeout bounds the test once the router has tunnels: its LeaseSet must reach the netDB, and
-// one message must arrive.
+// hybridTimeout limits the ReadsHybrid test once the router has tunnels. Within that time the
+// receiver's LeaseSet must reach the netDB, and one message must arrive.
 const hybridTimeout = 90 * time.Second
 
 // hybridInterval is the time between the test's messages. Each may cause a lookup of a LeaseSet
@@ -168,7 +168,7 @@ const hybridTimeout = 90 * time.Second
 const hybridInterval = 3 * time.Second
 
 // hybridReplies is the number of replies that the test sends during the handshake, and
-// hybridReplyTimeout is how long it waits for two of them.
+// hybridReplyTimeout is how long it waits for two of those replies to arrive.
 const (
 	hybridReplies      = 4
 	hybridReplyTimeout = 5 * time.Second
@@ -184,10 +184,11 @@ var (
 )
 
 // ReadsHybrid tests whether a router supports encryption types 5 to 7, which combine X25519 with a
-// post-quantum key exchange. One new Destination lists only such a type, and must receive a message
-// from another. The version is not enough: i2pd supports the types since 2.58, but only if built
-// with OpenSSL 3.5. The test takes about 20 s once the router has built tunnels. The error explains
-// why support was not confirmed.
+// post-quantum key exchange. The test creates a Destination that lists only such a type, and checks
+// that it receives a message from a second Destination. The router's version is not enough to
+// decide this: i2pd supports the types since 2.58, but only if built with OpenSSL 3.5. The test
+// takes about 20 s once the router has built tunnels. The error explains why support was not
+// confirmed.
 //
 // More than one reply must arrive too. Of the replies that i2pd 2.59 sends before the handshake is
 // complete, only the first can be decrypted, which stalls new visitors when there is latency.
@@ -285,7 +286,8 @@ func (p *prober) hybrid(ctx context.Context) error {
 	return receiver.sendReplies(ctx, sender)
 }
 
-// sendReplies answers a session that has stopped sending, so the handshake stays incomplete.
+// sendReplies sends replies to a session that has stopped sending, so that the handshake stays
+// incomplete. It checks that at least two replies arrive.
 func (t *probeSession) sendReplies(ctx context.Context, to *probeSession) error {
 	ctx, cancel := context.WithTimeout(ctx, hybridReplyTimeout)
 	defer cancel()

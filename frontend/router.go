@@ -76,9 +76,9 @@ func refusalAdvice(err error) string {
 		"each Destination can be open once per router"
 }
 
-// signedConfig gets the session configuration for a new session from the leader. While
-// no balancer answers, a serving router uses its last one again, which i2pd accepts. So
-// does a publisher that still has a valid LeaseSet.
+// signedConfig requests the signed configuration for a new session from the leader. While no
+// balancer answers, a serving router reuses its last configuration, which i2pd accepts. A publisher
+// does the same if it still has a valid LeaseSet.
 func (f *Frontend) signedConfig(ctx context.Context) ([]byte, error) {
 	inverted := f.updateQuirk(ctx)
 	if ctx.Err() != nil {
@@ -206,8 +206,8 @@ func (h routerHandler) MessageStatus(nonce uint32, s i2cp.Status) {
 
 var errDrained = errors.New("the router was drained and its session is closed: undo the drain to open it again")
 
-// A drain takes the router out of service on the leader's order. From the time limit
-// until the drain is undone, the router has no session.
+// A drain takes the router out of service at the leader's request. The router has no session from
+// the drain's deadline until the drain is undone.
 //
 //	serving --Drain--> draining --limit--> closed
 //	   \<--------------undone-------------/
@@ -217,8 +217,8 @@ type drain struct {
 	wake chan struct{} // signaled when open is replaced
 
 	mu     sync.Mutex
-	until  time.Time          // the limit; zero if there is no drain
-	timer  *time.Timer        // cancels open at the limit
+	until  time.Time          // the deadline; zero if there is no drain
+	timer  *time.Timer        // cancels open at the deadline
 	open   context.Context    // canceled while no session is allowed
 	cancel context.CancelFunc // cancels open
 }
@@ -229,7 +229,7 @@ func newDrain() *drain {
 	return d
 }
 
-// set begins a drain with that time limit, or undoes it if until is zero.
+// set starts a drain with the deadline until, or undoes the drain if until is zero.
 func (d *drain) set(until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -131,9 +131,9 @@ func (u *upstream) dial(ctx context.Context) (*sam3.SAM, error) {
 	return nil, err
 }
 
-// options returns the session's options. i2pd forwards over UDP only with HOST, which sam3
-// does not send. Later versions of sam3 append PORT to the last option without a space, so an
-// empty option is the last.
+// options returns the session's options. i2pd forwards over UDP only if HOST is set, and sam3 does
+// not send it. Later versions of sam3 append PORT to the last option without a space, so the list
+// ends with an empty option.
 func (u *upstream) options() []string {
 	host, _, _ := net.SplitHostPort(u.cfg.Addr)
 	if host == "localhost" {
@@ -178,8 +178,8 @@ func (u *upstream) serve(ctx context.Context, s *upstreamSession) error {
 	}
 }
 
-// watch returns when the bridge is lost, which a session over UDP does not reveal. It periodically
-// looks up a name that the bridge can resolve by itself.
+// watch returns when the bridge is lost. A session over UDP does not reveal that, so watch
+// periodically looks up a name that the bridge can resolve by itself.
 func (u *upstream) watch(ctx context.Context, s *upstreamSession) error {
 	for {
 		retry.Sleep(ctx, bridgeCheckInterval)
@@ -262,8 +262,8 @@ func (u *upstream) Lookup(ctx context.Context, name string) (i2p.Destination, er
 	return i2p.ParseDestinationBase64(string(addr))
 }
 
-// enableBackendNames lets named backends share the datagrams. In other modes a balancer provides
-// the key for that.
+// enableBackendNames sets the stream ID key, so that named backends can share the incoming
+// datagrams. In other modes a balancer provides that key.
 func (u *upstream) enableBackendNames() {
 	key, err := u.cfg.Keys.StreamIDKey()
 	if err == nil {

@@ -174,7 +174,7 @@ func (c *Client) serve(ctx context.Context, session *yamux.Session) {
 	}
 }
 
-// control connects a guest's frontend to its balancer.
+// control connects a guest's frontend to its balancer over st.
 func (c *Client) control(ctx context.Context, st stream) {
 	if err := c.tryControl(ctx, st); err != nil {
 		c.log.Debug("cannot connect guest to its balancer", "err", err)
@@ -231,9 +231,9 @@ func (c *Client) Status() ClientStatus {
 	return s
 }
 
-// request opens a stream, sends h followed by more, and reads the reply. It fails after timeout, or
-// when ctx is canceled.
-func (c *Client) request(ctx context.Context, session *yamux.Session, h header, more []byte, timeout time.Duration) (stream, []byte, error) {
+// request opens a stream, sends the header h followed by body, and reads the reply. It fails after
+// timeout, or when ctx is canceled.
+func (c *Client) request(ctx context.Context, session *yamux.Session, h header, body []byte, timeout time.Duration) (stream, []byte, error) {
 	opened, err := session.OpenStream()
 	if err != nil {
 		return stream{}, nil, fmt.Errorf("frontend %s: %w", c.cfg.Name, err)
@@ -243,7 +243,7 @@ func (c *Client) request(ctx context.Context, session *yamux.Session, h header, 
 	st.SetDeadline(time.Now().Add(timeout))
 	h.instance = c.instance
 	var text []byte
-	if _, err = st.Write(append(h.append(nil), more...)); err == nil {
+	if _, err = st.Write(append(h.append(nil), body...)); err == nil {
 		text, err = readReply(st)
 	}
 	if !stop() {
@@ -278,7 +278,7 @@ type Guest struct {
 
 	// Guarded by Client.mu.
 	session *yamux.Session // the connection on which the frontend accepted the guest, or nil
-	reason  error          // why it has not been accepted despite a connection
+	reason  error          // why the frontend has not accepted the guest although there is a connection
 	stopped bool
 	changed chan struct{} // closed and replaced when one of these fields is set
 }
@@ -410,8 +410,8 @@ func (g *Guest) state() (session *yamux.Session, changed <-chan struct{}, stoppe
 	return g.session, g.changed, g.stopped, cmp.Or(c.reason, g.reason)
 }
 
-// Open reports whether the frontend has accepted the guest. The error is the reason why it has not,
-// or the router's last refusal.
+// Open reports whether the frontend has accepted the guest. The error explains why the guest has
+// not been accepted, or is the router's last refusal.
 func (g *Guest) Open() (bool, error) {
 	session, _, _, reason := g.state()
 	return session != nil, reason
@@ -433,9 +433,9 @@ func (g *Guest) Status() frontend.Status {
 // attachTimeout is how long DialSAM waits for the frontend to accept the guest.
 const attachTimeout = 5 * time.Second
 
-// DialSAM attaches a backend: it returns a connection to the SAM server of the guest's frontend. It
-// fails with frontend.ErrPublisherOnly, with net.ErrClosed once Run has returned, and with the
-// reason if the frontend does not accept the guest within 5 s.
+// DialSAM returns a connection to the SAM server of the guest's frontend, for a backend to attach
+// to. It fails with frontend.ErrPublisherOnly, or with net.ErrClosed once Run has returned. If the
+// frontend does not accept the guest within 5 s, the error explains why.
 func (g *Guest) DialSAM(ctx context.Context) (net.Conn, error) {
 	if !g.cfg.Member && !g.cfg.Refuge {
 		return nil, fmt.Errorf("frontend %s: %w", g.client.cfg.Name, frontend.ErrPublisherOnly)

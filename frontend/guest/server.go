@@ -154,8 +154,9 @@ func (s *Server) countRefused() {
 	s.refused++
 }
 
-// maxConns limits the connections of one backend: a live one, and broken ones that this side has
-// not yet detected. A new connection beyond the limit closes the oldest.
+// maxConns limits the connections of one backend. It allows for the live connection, and for broken
+// connections that this side has not yet detected. A new connection beyond the limit closes the
+// oldest.
 const maxConns = 4
 
 // A backendConn is a backend's connection, with a stream for each request.
@@ -218,7 +219,8 @@ func (s *Server) leave(b *backendConn) {
 	s.running.Done()
 }
 
-// serve accepts the backend's streams. Each guest has three, and more for short requests.
+// serve accepts the backend's streams. Each guest uses three long-lived streams, plus further
+// streams for short requests.
 func (b *backendConn) serve() {
 	maxStreams := 64 + 4*b.server.cfg.MaxPerBackend
 	for {
@@ -409,9 +411,9 @@ func (s *Server) reattachLocked(g *guest, b *backendConn, h header) error {
 	return nil
 }
 
-// stopStaleLocked stops the guests of an earlier process of k's backend. It returns one that is
-// still running, since that may hold a session of the same Destination, and a router allows only
-// one.
+// stopStaleLocked stops the guests that belong to an earlier process of k's backend. It returns a
+// stale guest that is still running, if any. The caller must wait for that guest, since it may hold
+// a session for the same Destination, and a router allows only one such session.
 func (s *Server) stopStaleLocked(k key) (stale *guest) {
 	for other, g := range s.guests {
 		if other.backend == k.backend && other.instance != k.instance && g.conn == nil {
@@ -558,7 +560,7 @@ func (s *Server) stopGuestLocked(g *guest) {
 
 // Status is a snapshot of a Server.
 type Status struct {
-	// Guests counts all guests, Lingering those whose backend is not connected.
+	// Guests counts all guests. Lingering counts the guests whose backend is not connected.
 	Guests, Lingering int
 	// Backends holds the number of guests of each backend that is connected or has guests.
 	Backends map[string]int

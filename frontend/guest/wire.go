@@ -142,7 +142,7 @@ func appendReply(b []byte, r result, text string) []byte {
 // errReply means that the peer sent an invalid reply.
 var errReply = errors.New("invalid reply from frontend")
 
-// readReply reads a reply. A negative one is a *Refusal.
+// readReply reads a reply. It returns a negative reply as a *Refusal error.
 func readReply(r io.Reader) (text []byte, err error) {
 	var head [3]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
