@@ -37,7 +37,7 @@ type crowdSite struct {
 	sent func(to i2p.Hash, garlic []byte, leaves time.Time)
 }
 
-// A narrowRouter has the default bandwidth.
+// A narrowRouter is a fake router that is limited to the default bandwidth.
 type narrowRouter struct {
 	sink
 	site *crowdSite
@@ -84,7 +84,8 @@ func (s *crowdSite) onSend(sent func(i2p.Hash, []byte, time.Time)) {
 }
 
 // admit makes 400 new visitors per second complete a handshake, through each router in turn. The
-// first streams visitors open a stream. They then stay silent for eight minutes, like an idle i2pd.
+// streams parameter is the number of visitors that also open a stream. The visitors then stay
+// silent for eight minutes, like an idle i2pd.
 func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Hash) {
 	replies := make(chan []byte, 1)
 	for i := range visitors {
@@ -187,7 +188,7 @@ func TestNoticesInACrowd(t *testing.T) {
 		t.Logf("lost router's visitors notified after %v (among the first %d), %d of %d visitors after %v; longest queue %v", affected, last+1, len(notified), visitors, all, queue)
 		// Some other visitors were also answered through the lost router, hence the factor of 2.
 		if affected > 3*time.Second || last > 2*visitors/routers || len(notified) != visitors || queue > 2*time.Second {
-			t.Errorf("want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", 2*visitors/routers, visitors)
+			t.Errorf("notices were too slow or incomplete, want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", 2*visitors/routers, visitors)
 		}
 	})
 }
@@ -224,8 +225,8 @@ func (a answerer) Receive(p endpoint.Packet) {
 	a.done.Done()
 }
 
-// BenchmarkHandshake answers new ML-KEM visitors that all arrive through one router. Run it with
-// -cpu 1,2.
+// BenchmarkHandshake measures answering new ML-KEM visitors that all arrive through one router. Run
+// it with -cpu 1,2.
 func BenchmarkHandshake(b *testing.B) {
 	s := newCrowdSite(b, ratchet.Config{MaxNewPerSecond: 1 << 30}, 0)
 	var done sync.WaitGroup

@@ -155,8 +155,8 @@ func TestPublishSeldom(t *testing.T) {
 	})
 }
 
-// TestLostWithoutLeader loses a router while the cluster's leader is briefly unavailable. As soon
-// as the leader is back, a LeaseSet without that router's tunnels must be published.
+// TestLostWithoutLeader checks that, if a router is lost while the cluster's leader is briefly
+// unavailable, a LeaseSet without that router's tunnels is published as soon as the leader is back.
 func TestLostWithoutLeader(t *testing.T) {
 	withNetwork(t, func(ctx context.Context, t *testing.T, _ *fakeNetwork) {
 		site := newHost(ctx, t, false)

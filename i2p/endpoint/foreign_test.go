@@ -9,8 +9,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// TestForeignKey makes the site look up another Destination's LeaseSet that contains a visitor's
-// encryption key. The visitor must still receive its replies at its own tunnels.
+// TestForeignKey checks that a visitor still receives replies at its own tunnels after the site has
+// looked up another Destination's LeaseSet that contains the visitor's encryption key.
 func TestForeignKey(t *testing.T) {
 	for name, early := range map[string]bool{"before the first visit": true, "after the first visit": false} {
 		t.Run(name, func(t *testing.T) {

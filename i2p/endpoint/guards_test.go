@@ -83,7 +83,7 @@ func TestPeersAreBounded(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		if n := e.Stats()[0].Remotes; n > 21 {
-			t.Errorf("%d peers for 10 sessions, want at most 21", n)
+			t.Errorf("endpoint tracks %d peers with MaxSessions 10, want at most 21", n)
 		}
 		options := i2p.Mapping{}
 		for i := range 400 {
@@ -141,7 +141,7 @@ func TestFaultyRouter(t *testing.T) {
 			p.Report("faulty", leases, w.publish)
 			time.Sleep(time.Minute)
 			if ls, _ := w.routers[0].FindLeaseSet(w.ctx, w.site.keys.Destination.Hash()); len(ls.Leases) != want {
-				t.Errorf("16 leases of %v: %d are published, want %d", lifetime, len(ls.Leases), want)
+				t.Errorf("after a router reported 16 leases with lifetime %v, the LeaseSet has %d leases, want %d", lifetime, len(ls.Leases), want)
 			}
 		}
 		for i := range uint32(1000) {

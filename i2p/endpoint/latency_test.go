@@ -167,7 +167,7 @@ func TestFailoverPause(t *testing.T) {
 }
 
 // watchFlows returns a function that counts the site's outbound tunnels that carry data. The first
-// tunnel loses the given number of messages in ten.
+// tunnel loses tenths out of every ten messages.
 func (w *wan) watchFlows(tenths int) (count func() int) {
 	random, flows, first := rand.New(rand.NewPCG(1, 2)), map[uint64]int{}, uint64(0)
 	w.mu.Lock()
@@ -261,7 +261,7 @@ func TestSuspicionIsCheap(t *testing.T) {
 			t.Errorf("visitor still has the suspected router's lease: %v, %d retransmissions; want false and at most 2", w.knows(visitor, serving), n)
 		}
 		if n := w.stores.Load() - stores; n != 0 {
-			t.Errorf("%d LeaseSets were published, want 0", n)
+			t.Errorf("%d LeaseSets were published because of suspicions, want 0", n)
 		}
 	})
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 )
 
-// TestLostWithLeader loses a router together with the cluster's leader, as when both run on one
-// machine. Idle visitors must be notified once the next leader has signed a LeaseSet.
+// TestLostWithLeader checks that idle visitors are notified once the next leader has signed a
+// LeaseSet, when a router is lost together with the cluster's leader. That happens when both run on
+// one machine.
 func TestLostWithLeader(t *testing.T) {
 	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		site, visitor := newHost(ctx, t, false), newHost(ctx, t, true)

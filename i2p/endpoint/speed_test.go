@@ -31,10 +31,10 @@ type download struct {
 	probed       int     // paths that were only probed
 }
 
-// downloadBy runs the given number of streams to one visitor. The site's nth path has the bandwidth
-// rate(n) and an unbounded queue, like hops that are connected by TCP. A rate of 0 makes the path
-// dead.
-func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n int) int) (d download) {
+// runDownload runs the given number of streams to one visitor. The site's nth path has the
+// bandwidth rate(n) and an unbounded queue, like hops that are connected by TCP. A rate of 0 makes
+// the path dead.
+func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n int) int) (d download) {
 	if testing.Short() {
 		t.Skip("a minute of downloads")
 	}
@@ -99,7 +99,7 @@ func downloadBy(t *testing.T, config endpoint.Config, streams int, rate func(n i
 // for a better path is bounded.
 func TestAllPathsSlow(t *testing.T) {
 	for _, streams := range []int{1, 8} {
-		d := downloadBy(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
+		d := runDownload(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
 		if d.rate < 55_000 || d.pause >= 2*roundTrip || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 || d.paths+d.probed > 13 {
 			t.Errorf("%d streams: download = %+v; want at least 55000 B/s, short pauses and queues, few retransmissions, and at most 5 paths used of 13 tried", streams, d)
 		}
@@ -108,8 +108,8 @@ func TestAllPathsSlow(t *testing.T) {
 
 func TestSlowPathIsLeft(t *testing.T) {
 	thirdIsFast := func(n int) int { return []int{48_000, 32_000, 1_000_000}[n%3] }
-	kept := downloadBy(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
-	left := downloadBy(t, endpoint.Config{}, 1, thirdIsFast)
+	kept := runDownload(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
+	left := runDownload(t, endpoint.Config{}, 1, thirdIsFast)
 	if kept.paths != 1 || kept.probed != 0 || left.paths != 2 || left.rate < 3*kept.rate || left.repeated > 0.01 {
 		t.Errorf("download without path selection = %+v, with it = %+v; want 1 path without, and 2 paths at three times the rate with it", kept, left)
 	}
@@ -118,7 +118,7 @@ func TestSlowPathIsLeft(t *testing.T) {
 // TestBestPathIsKept checks that a transfer returns to its path if another path passes the probes
 // but is slower.
 func TestBestPathIsKept(t *testing.T) {
-	d := downloadBy(t, endpoint.Config{}, 1, func(n int) int { return []int{128_000, 32_000}[min(n, 1)] })
+	d := runDownload(t, endpoint.Config{}, 1, func(n int) int { return []int{128_000, 32_000}[min(n, 1)] })
 	if d.rate < 45_000 || d.pause > 2*roundTrip || d.paths < 2 || d.paths > 5 {
 		t.Errorf("download = %+v, want at least 45000 B/s, pauses of at most two round trips, and 2 to 5 paths", d)
 	}
@@ -128,7 +128,7 @@ func TestBestPathIsKept(t *testing.T) {
 // for a better one does not slow the transfer.
 func TestProbesRejectBadPaths(t *testing.T) {
 	for _, others := range []int{0, 5_000} {
-		d := downloadBy(t, endpoint.Config{}, 8, func(n int) int { return []int{128_000, others}[min(n, 1)] })
+		d := runDownload(t, endpoint.Config{}, 8, func(n int) int { return []int{128_000, others}[min(n, 1)] })
 		if d.paths != 1 || d.probed == 0 || d.probed > 12 || d.repeated > 0 || d.rate < 85_000 {
 			t.Errorf("other paths at %d B/s: download = %+v, want 1 path, 1 to 12 probed, no retransmissions, and at least 85000 B/s", others, d)
 		}

@@ -11,11 +11,11 @@ import (
 // established returns two sides that have completed a handshake.
 func established(t tester, config Config) (a, b *side) {
 	a, b = newSide(t, config), newSide(t, config)
-	meet(t, a, b)
+	completeHandshake(t, a, b)
 	return a, b
 }
 
-func meet(t tester, a, b *side) {
+func completeHandshake(t tester, a, b *side) {
 	t.Helper()
 	a.dial(t, b)
 	b.open(t, a.seal(t, 1, Options{}))
@@ -42,7 +42,7 @@ func BenchmarkSealOpenStored(b *testing.B) {
 }
 
 func benchmarkSealOpen(b *testing.B, a, c *side) {
-	meet(b, a, c)
+	completeHandshake(b, a, c)
 	cloves := []Clove{{Delivery: ToDestination, Type: TypeData, Body: make([]byte, 1800)}}
 	buffer := make([]byte, 0, 4096)
 	b.SetBytes(1800)

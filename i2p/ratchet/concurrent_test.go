@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// TestConcurrentUse makes streams of several peers use the sessions concurrently, across key
-// changes and with a FileStore. Every message must be opened once, and no tag sent twice.
+// TestConcurrentUse checks that every message is opened once and that no tag is sent twice, when
+// the streams of several peers use the sessions concurrently. It covers key changes and a
+// FileStore.
 func TestConcurrentUse(t *testing.T) {
 	const peers, streams, messages = 3, 4, 150
 	server := newSide(t, Config{Store: openStore(t, t.TempDir())})

@@ -41,9 +41,9 @@ func (s *side) takeOver(t tester, copy replica) *CopyStore {
 	return store
 }
 
-// TestNextOwner checks that the peer immediately understands a new owner, however young the session
-// is and even if the last messages were not replicated. After one or two replies the new owner has
-// its own tag set.
+// TestNextOwner checks that the peer can immediately open a new owner's messages, however young the
+// session is and even if the last messages were not replicated. After one or two replies the new
+// owner has its own tag set.
 func TestNextOwner(t *testing.T) {
 	for _, messages := range []uint32{0, 1, 2, 3, 5, 8, 13, 40} {
 		for _, late := range []uint32{0, 5} {
@@ -93,8 +93,8 @@ func TestNextOwner(t *testing.T) {
 }
 
 // TestOldCopies checks that no key and nonce are used twice, however old each process's replica is
-// and even if earlier processes keep sending, and that the peer and the last process eventually
-// understand each other.
+// and even if earlier processes keep sending. It also checks that the peer and the last process can
+// eventually open each other's messages.
 func TestOldCopies(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		var stopped any // rapid ends a run with a panic, which must not leave the bubble

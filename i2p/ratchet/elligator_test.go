@@ -14,8 +14,8 @@ func unhex(t *testing.T, s string) []byte {
 	return b
 }
 
-// TestElligatorVectors uses the values of i2pd's Elligator2 tests. i2pd treats the first key as a
-// 256-bit number; here it is reduced modulo the prime.
+// TestElligatorVectors checks the encoding against the values in i2pd's Elligator2 tests. i2pd
+// treats the first key as a 256-bit number, but here it is reduced modulo the prime.
 func TestElligatorVectors(t *testing.T) {
 	key := unhex(t, "46951964003c940878063ccfd0348af42150ca16d2646f2c5856e8338377d800")
 	for high, want := range map[bool]string{

@@ -104,7 +104,7 @@ func TestFileStoreTakenAtOnce(t *testing.T) {
 		}
 	}
 	if holders != 1 {
-		t.Errorf("%d holders, want 1", holders)
+		t.Errorf("%d stores can still write after concurrent takeovers, want 1", holders)
 	}
 }
 
@@ -161,7 +161,7 @@ func TestFileStoreDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, found := take(t, dir); len(found) != test.want {
-				t.Errorf("%d values, want %d", len(found), test.want)
+				t.Errorf("Take returned %d values, want %d", len(found), test.want)
 			}
 		})
 	}

@@ -53,7 +53,7 @@ func TestCheckStore(t *testing.T) {
 	}
 	defer store.Close()
 	a, b := newSide(t, Config{}), newSide(t, Config{Store: store})
-	meet(t, a, b)
+	completeHandshake(t, a, b)
 	a.open(t, b.seal(t, 3, Options{}))
 	limitFiles(t, 0)
 	opened, full := b.Open(a.seal(t, 4, Options{}), &b.m), b.CheckStore()

@@ -166,7 +166,7 @@ func TestDelayedHandshake(t *testing.T) {
 		site := newSide(t, Config{})
 		streams := parallelStreams(t, site, 2)
 		delayed := streams[1].seal(t, 1, Options{})
-		meet(t, streams[0], site)
+		completeHandshake(t, streams[0], site)
 		time.Sleep(siblingAge + time.Second)
 		site.open(t, delayed)
 		site.seal(t, 2, Options{})

@@ -85,7 +85,7 @@ func TestGuardsSurviveTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, copy := NewCopyStore(nil), replica{}
 		visitor, site, other := newSide(t, Config{}), newSide(t, Config{Store: store, Owner: 1}), newSide(t, Config{})
-		meet(t, visitor, site)
+		completeHandshake(t, visitor, site)
 		var first [][]byte
 		for range 2*replayBatchSize + 1 {
 			garlic, err := other.SealOnce(nil, site.signed, nil)
@@ -122,11 +122,11 @@ func TestExpiredOfflineSignature(t *testing.T) {
 		}
 		holder.keys.Signing, holder.keys.Offline = transient.Signing, offline
 		holder.publish(t)
-		if meet(t, holder, early); early.session.LeaseSet() == nil {
+		if completeHandshake(t, holder, early); early.session.LeaseSet() == nil {
 			t.Fatal("a valid offline signature is rejected")
 		}
 		time.Sleep(2 * time.Minute)
-		meet(t, holder, late)
+		completeHandshake(t, holder, late)
 		if _, err := late.To(holder.signed); err == nil || late.session.leaseSet != nil || early.session.LeaseSet() != nil {
 			t.Error("an expired offline signature is accepted")
 		}

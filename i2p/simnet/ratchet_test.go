@@ -187,14 +187,14 @@ func newSessionPair(t *testing.T, n *simnet.Network, r *simnet.Router, keepsSess
 	k.remote = n.NewRemote(simnet.RemoteConfig{Profile: r.Profile(), Published: true, KeepsSession: keepsSession})
 	time.Sleep(30 * time.Second)
 	for range 2 {
-		k.ask()
-		k.answer(i2cp.ProtocolRaw, []byte("x"))
+		k.sendFromRemote()
+		k.sendFromHolder(i2cp.ProtocolRaw, []byte("x"))
 	}
 	return k
 }
 
-// ask sends a message from the remote to the holder and reports whether it arrives.
-func (k *sessionPair) ask() bool {
+// sendFromRemote sends a message from the remote to the holder and reports whether it arrives.
+func (k *sessionPair) sendFromRemote() bool {
 	k.t.Helper()
 	before := k.received.Load()
 	if err := k.remote.Send(k.h.hash(), 0, 0, i2cp.ProtocolRaw, []byte("x")); err != nil {
@@ -205,7 +205,7 @@ func (k *sessionPair) ask() bool {
 	return k.received.Load() > before
 }
 
-func (k *sessionPair) answer(protocol uint8, data []byte) {
+func (k *sessionPair) sendFromHolder(protocol uint8, data []byte) {
 	payload := i2cp.AppendPayload(nil, 0, 0, protocol, data)
 	k.h.write(i2cp.SendMessage{Session: k.h.session(), To: k.remote.Destination(), Payload: payload}.AppendFrame(nil))
 	time.Sleep(250 * time.Millisecond)
@@ -214,23 +214,23 @@ func (k *sessionPair) answer(protocol uint8, data []byte) {
 // newSessions returns the number of sessions that the remote has started.
 func (k *sessionPair) newSessions() uint64 { return k.remote.Router().Stats().NewSessions }
 
-// TestKeptSession rotates the key and sends the new LeaseSet to the remote. A remote that keeps its
-// session starts a new one only to answer a ping. Other remotes start one with each message,
-// because the holder replies on its old session.
+// TestKeptSession checks when a remote starts new sessions after it receives a LeaseSet with a
+// rotated key. A remote that keeps its session starts a new one only to answer a ping. Other
+// remotes start one with each message, because the holder replies on its old session.
 func TestKeptSession(t *testing.T) {
 	for keepsSession, want := range map[bool][3]uint64{false: {1, 2, 3}, true: {0, 1, 1}} {
 		inNetwork(t, simnet.I2PD245, func(t *testing.T, n *simnet.Network, r *simnet.Router) {
 			k := newSessionPair(t, n, r, keepsSession)
 			before := k.newSessions()
 			k.h.push(time.Now())
-			k.answer(i2cp.ProtocolRaw, []byte("x")) // carries the LeaseSet
+			k.sendFromHolder(i2cp.ProtocolRaw, []byte("x")) // carries the LeaseSet
 			var got [3]uint64
-			arrived := k.ask()
+			arrived := k.sendFromRemote()
 			got[0] = k.newSessions() - before
-			k.answer(i2cp.ProtocolStreaming, newPing(t, k.h.keys))
+			k.sendFromHolder(i2cp.ProtocolStreaming, newPing(t, k.h.keys))
 			got[1] = k.newSessions() - before
-			k.answer(i2cp.ProtocolRaw, []byte("x"))
-			arrived = k.ask() && arrived
+			k.sendFromHolder(i2cp.ProtocolRaw, []byte("x"))
+			arrived = k.sendFromRemote() && arrived
 			got[2] = k.newSessions() - before
 			if got != want || !arrived {
 				t.Errorf("KeepsSession %v: new sessions after a message, a ping and a message = %v, want %v; messages arrived = %v", keepsSession, got, want, arrived)
@@ -239,7 +239,7 @@ func TestKeptSession(t *testing.T) {
 	}
 }
 
-// TestKeptLease leaves the remote's messages unanswered and measures when the remote switches to
+// TestKeptLease checks how long a remote whose messages go unanswered waits before it switches to
 // another lease. All the other leases are dead.
 func TestKeptLease(t *testing.T) {
 	for _, c := range []struct {
@@ -258,9 +258,9 @@ func TestKeptLease(t *testing.T) {
 				k.h.leases = append(k.h.leases, i2p.Lease{Gateway: i2p.Hash{byte(i)}, Tunnel: 1, End: k.h.leases[0].End})
 			}
 			k.h.install(signLeases(t, k.h.keys, k.h.key, time.Now(), k.h.leases), k.h.key)
-			k.answer(i2cp.ProtocolRaw, []byte("x"))
+			k.sendFromHolder(i2cp.ProtocolRaw, []byte("x"))
 			begin := time.Now()
-			for k.ask() && time.Since(begin) < time.Minute {
+			for k.sendFromRemote() && time.Since(begin) < time.Minute {
 			}
 			after := time.Since(begin)
 			t.Logf("%s, KeepsSession %v: switched lease after %v", c.profile.Name, c.keepsSession, after)
@@ -351,7 +351,7 @@ func TestPlainMergedLoses(t *testing.T) {
 				loss := r.loss(r.begin.Add(2*time.Minute), r.end)
 				t.Logf("%s: lost %.0f %%; %v", c.profile.Name, 100*loss, lossTable(r.n.Stats()))
 				if loss < c.minLoss || loss > c.maxLoss {
-					t.Errorf("lost %.0f %%, want %.0f to %.0f", 100*loss, 100*c.minLoss, 100*c.maxLoss)
+					t.Errorf("%.0f %% of round trips were lost, want %.0f to %.0f", 100*loss, 100*c.minLoss, 100*c.maxLoss)
 				}
 			})
 		})
@@ -378,7 +378,7 @@ func TestStickyLosesNothing(t *testing.T) {
 					loss := r.loss(r.begin.Add(time.Minute), r.end)
 					t.Logf("%s, own lease lifetime %v: lost %.2f %%; %v", profile.Name, lifetime, 100*loss, lossTable(r.n.Stats()))
 					if loss > 0 {
-						t.Errorf("lost %.2f %%, want none", 100*loss)
+						t.Errorf("%.2f %% of round trips were lost, want none", 100*loss)
 					}
 				})
 			})

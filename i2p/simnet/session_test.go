@@ -48,7 +48,7 @@ func (c *testClient) waitRequest(n int) []i2p.Lease {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	c.t.Fatal("no lease request within a minute")
+	c.t.Fatal("timed out after 1m waiting for a lease request")
 	return nil
 }
 
@@ -354,7 +354,7 @@ func TestDateLookupAndNames(t *testing.T) {
 				t.Errorf("SetDate messages = %v, want one with the time of the request", c.dates)
 			}
 			if len(c.replies) != 5 {
-				t.Fatalf("%d replies, want 5", len(c.replies))
+				t.Fatalf("router sent %d lookup replies, want 5", len(c.replies))
 			}
 			for _, m := range c.replies {
 				if found := m.Result == i2cp.HostFound && m.Destination == remote.Destination(); found != (m.Request < 3) {
@@ -398,7 +398,7 @@ func TestLookupWithOptions(t *testing.T) {
 						}
 					}
 					if len(client.replies) != 3 {
-						t.Errorf("%d replies, want 3", len(client.replies))
+						t.Errorf("router sent %d lookup replies, want 3", len(client.replies))
 					}
 				})
 			})

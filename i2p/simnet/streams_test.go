@@ -57,7 +57,7 @@ var streamCases = []streamCase{
 		minOutage: never, maxOutage: never, measured: "lost"},
 }
 
-// TestStreamSurvives kills the member that serves a stream and measures when data flows again. The
+// TestStreamSurvives checks when a stream resumes after the member that serves it is killed. The
 // simulation must not recover faster than stock routers were measured to.
 func TestStreamSurvives(t *testing.T) {
 	if testing.Short() {
@@ -272,8 +272,8 @@ func checkPong(t *testing.T, m i2cp.Payload, java bool) {
 	}
 }
 
-// TestPingForAnother sends a ping whose sender field differs from the session's sender. i2pd 2.45.1
-// replies to the Destination in the sender field.
+// TestPingForAnother checks who gets the pong when a ping's sender field differs from the session's
+// sender. i2pd 2.45.1 replies to the Destination in the sender field.
 func TestPingForAnother(t *testing.T) {
 	for _, c := range []struct {
 		profile simnet.Profile
