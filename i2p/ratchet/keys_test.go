@@ -192,7 +192,7 @@ func TestOneKeyIsRefusedAfterAnOrdinaryStart(t *testing.T) {
 		prober.dial(t, forged)
 		for _, when := range []string{"start", "restart"} {
 			if err := site.Open(prober.seal(t, 1, Options{}), &site.m); !errors.Is(err, ErrUnknown) {
-				t.Errorf("type 4 with the key of type 6 after a %s: err = %v, want ErrUnknown", when, err)
+				t.Errorf("Open of a type 4 handshake to the type 6 key after a %s = %v, want ErrUnknown", when, err)
 			}
 			site.restart(t, &disk)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// TestFlood checks that junk and a crowd of new peers do not affect existing sessions, which lose
-// no messages while newcomers are refused.
+// TestFlood checks that existing sessions lose no messages while junk and a crowd of new peers are
+// being refused.
 func TestFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := established(t, Config{MaxSessions: 40, MaxNewPerSecond: 50})
@@ -40,7 +40,7 @@ func TestFlood(t *testing.T) {
 			time.Sleep(30 * time.Millisecond)
 		}
 		if n := len(b.All()); n > 40 {
-			t.Errorf("%d sessions, want at most 40", n)
+			t.Errorf("%d sessions exist after 100 new peers, want at most MaxSessions (40)", n)
 		}
 		b.open(t, a.seal(t, 1000, Options{}))
 		a.open(t, b.seal(t, 1000, Options{}))
@@ -98,7 +98,7 @@ func TestLeaseSetIsRepeated(t *testing.T) {
 		}
 		b.publish(t)
 		if !bundled(Options{}) || bundled(Options{}) || !bundled(Options{LeaseSet: true}) {
-			t.Error("want the new LeaseSet bundled once, and again when Options.LeaseSet is set")
+			t.Error("the new LeaseSet was bundled with the wrong messages, want it bundled once, and again when Options.LeaseSet is set")
 		}
 		time.Sleep(leaseSetAckTimeout + time.Second)
 		garlic := b.seal(t, 4, Options{Token: 5})
@@ -177,9 +177,9 @@ func TestForeignLeaseSet(t *testing.T) {
 	}
 }
 
-// TestLostInARow loses so many messages in a row that the peer can no longer open any, although it
-// keeps sending. The peer must be reached again soon, and sooner by a message that has to carry a
-// LeaseSet.
+// TestLostInARow checks recovery after so many consecutive losses that the peer can no longer open
+// any message, although it keeps sending. The peer must be reached again soon, and sooner by a
+// message that has to carry a LeaseSet.
 func TestLostInARow(t *testing.T) {
 	for _, test := range []struct {
 		options Options
@@ -218,7 +218,7 @@ func TestPadding(t *testing.T) {
 		t.Fatalf("Seal returned %d bytes, error %v; want 12000 to 12100 bytes", len(garlic), err)
 	}
 	if m := b.open(t, garlic); len(m.Cloves) != 0 {
-		t.Errorf("%d cloves, want 0", len(m.Cloves))
+		t.Errorf("a padding-only message has %d cloves, want 0", len(m.Cloves))
 	}
 	if m := a.open(t, b.sealEmpty(t)); !slices.Contains(m.Acked, 7) {
 		t.Errorf("Acked = %v, want it to contain 7", m.Acked)

@@ -137,7 +137,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 			site.open(t, s.seal(t, 2, Options{}))
 		}
 		if len(x.others) != maxOthers {
-			t.Errorf("%d siblings, want %d", len(x.others), maxOthers)
+			t.Errorf("session has %d sibling pairs, want %d", len(x.others), maxOthers)
 		}
 	})
 }

@@ -34,7 +34,7 @@ func TestHandshake(t *testing.T) {
 			}
 			r1, r2, r3 := b.seal(t, 1, Options{}), b.seal(t, 2, Options{Token: 22}), b.seal(t, 3, Options{})
 			if a.session.Ready() || !b.session.Due() {
-				t.Error("before a reply arrived: want the initiator not Ready, and the responder Due")
+				t.Error("before a reply arrived, the initiator is Ready or the responder is not Due")
 			}
 			if m := a.open(t, r2); len(m.Acked) != 1 || m.Acked[0] != 11 || !a.session.Ready() || !a.session.Due() {
 				t.Errorf("after the reply: Acked = %v, Ready = %v, Due = %v; want [11], true, true", m.Acked, a.session.Ready(), a.session.Due())

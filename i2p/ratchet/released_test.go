@@ -52,7 +52,7 @@ func TestReleasedStore(t *testing.T) {
 		check(err)
 		check(sessions.SetLeaseSet(recorded.LeaseSet))
 		if len(recorded.InFlight) != 8 {
-			t.Fatalf("%d messages, want 8", len(recorded.InFlight))
+			t.Fatalf("the recording has %d messages in flight, want 8", len(recorded.InFlight))
 		}
 		for stage, garlic := range recorded.InFlight {
 			var m Message

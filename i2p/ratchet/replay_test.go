@@ -39,7 +39,7 @@ func TestReplayFilterClockStep(t *testing.T) {
 	now := time.Now().Round(0)
 	for i, clock := range []time.Time{now.Add(2 * time.Hour), now} {
 		if err := f.take(ephemeralKey(i), clock, clock); err != nil {
-			t.Errorf("message %d: %v", i, err)
+			t.Errorf("replay filter refused message %d: %v", i, err)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A memory is shared by the simulated processes of a test, instead of a disk. A memoryStore is one
+// A memory replaces the disk that the simulated processes of a test share. A memoryStore is one
 // process's access to it.
 type memory struct {
 	mu     sync.Mutex
@@ -145,9 +145,9 @@ func TestRestartOfSlowSession(t *testing.T) {
 	})
 }
 
-// TestUnusedAnswer covers a peer that discards the tag sets that its reply proposed, because the
-// reply was late or there was nothing to send. The next message must then start a new session
-// instead of being lost.
+// TestUnusedAnswer checks that the next message starts a new session instead of being lost, when a
+// peer has discarded the tag sets that its reply proposed. A peer does so if the reply was late or
+// there was nothing to send.
 func TestUnusedAnswer(t *testing.T) {
 	for late, wait := range map[time.Duration]time.Duration{proposalLifetime + sweepInterval: time.Second, 0: proposalLifetime + sweepInterval + time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -164,9 +164,9 @@ func TestUnusedAnswer(t *testing.T) {
 	}
 }
 
-// TestRestarts loses, delays and repeats messages, and restarts processes at any time. No key and
-// nonce may be used twice, no message may be opened twice, and both sides must still understand
-// each other at the end.
+// TestRestarts checks the sessions while messages are lost, delayed and repeated, and processes
+// restart at any time. No key and nonce may be used twice, no message may be opened twice, and each
+// side must still be able to open the other's messages at the end.
 func TestRestarts(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		var stopped any // rapid ends a run with a panic, which must not leave the bubble

@@ -23,13 +23,13 @@ func checkRoundTrip(t tester, s *Sessions) {
 			t.Fatalf("load: %v", err)
 		}
 		if again := loaded.state(nil, chain{}); !bytes.Equal(saved, again) {
-			t.Fatalf("saved\n%x\nand after loading it\n%x", saved, again)
+			t.Fatalf("state differs after a save and load; saved:\n%x\nreloaded:\n%x", saved, again)
 		}
 	}
 }
 
-// TestStateRoundTrip checks that session states round-trip. TestRestarts checks the same for the
-// states that time and restarts lead to.
+// TestStateRoundTrip checks that session states round-trip. TestRestarts checks the same for states
+// that arise over time and across restarts.
 func TestStateRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		site := newSide(t, Config{Owner: rapid.Uint64Range(0, 1).Draw(t, "owner"), NewKeysAfter: 3, MaxNewPerSecond: 1 << 20})

@@ -13,9 +13,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// TestStockRouters opens messages that stock routers sent to Onelease sessions, with the recorded
-// time and key. Messages within a session come with its stored state, which every later version
-// must be able to load.
+// TestStockRouters checks that messages that stock routers sent to Onelease sessions can be opened,
+// with the recorded time and key. Messages within a session come with its stored state, which every
+// later version must be able to load.
 func TestStockRouters(t *testing.T) {
 	content, err := os.ReadFile("testdata/stock.json")
 	if err != nil {

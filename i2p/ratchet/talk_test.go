@@ -54,11 +54,11 @@ func (n *network) deliver(t *rapid.T, to, i int) {
 
 // TestTalk checks that messages may arrive in any order. If few enough are lost, each is opened
 // exactly once, across key changes in both directions.
-func TestTalk(t *testing.T) { rapid.Check(t, talk) }
+func TestTalk(t *testing.T) { rapid.Check(t, exchangeRandomly) }
 
-func FuzzTalk(f *testing.F) { f.Fuzz(rapid.MakeFuzz(talk)) }
+func FuzzTalk(f *testing.F) { f.Fuzz(rapid.MakeFuzz(exchangeRandomly)) }
 
-func talk(t *rapid.T) {
+func exchangeRandomly(t *rapid.T) {
 	a, b := established(t, Config{})
 	a.newKeysAfter, b.newKeysAfter = 40, 60
 	n := &network{sides: [2]*side{a, b}, tags: map[[tagSize]byte]bool{}, next: 2}
@@ -116,7 +116,7 @@ func talk(t *rapid.T) {
 	})
 }
 
-// TestManyKeys runs 25 key changes in each direction.
+// TestManyKeys checks that a session survives 25 key changes in each direction.
 func TestManyKeys(t *testing.T) {
 	a, b := established(t, Config{})
 	a.newKeysAfter, b.newKeysAfter = 30, 50
