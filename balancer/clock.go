@@ -27,7 +27,7 @@ type clock struct {
 
 func newClock(now time.Time) clock { return clock{base: now} }
 
-// steady returns the time at now without the correction.
+// steady returns the clock's time at now, without the correction from the frontends' clocks.
 func (c clock) steady(now time.Time) time.Time { return c.base.Round(0).Add(now.Sub(c.base)) }
 
 // at returns the date of a LeaseSet that is signed at now.
@@ -41,7 +41,8 @@ func (b *Balancer) localLocked(date, now time.Time) time.Time {
 	return now.Add(date.Sub(b.dateLocked(now)))
 }
 
-// noteClockLocked records a frontend's clock, which appears to lag by the message's transit time.
+// noteClockLocked records a frontend's clock reading. The reading lags behind the frontend's real
+// clock by the message's transit time.
 func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	if clockMs == 0 {
 		return
@@ -50,7 +51,8 @@ func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	b.correctClockLocked()
 }
 
-// noteRouterClock is like noteClockLocked, for an Onelease router. Zero clears the router's clock.
+// noteRouterClock is like noteClockLocked, for an Onelease router. A clockMs of zero removes the
+// router's recorded clock.
 func (b *Balancer) noteRouterClock(name string, clockMs int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -93,7 +95,8 @@ func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool 
 	return b.dateLocked(now).Sub(time.Unix(int64(issued.LastPublished), 0)).Abs() < unconfirmedTolerance
 }
 
-// rewind recovers from a committed date far in the future, once a frontend has confirmed the clock.
+// rewind resets the last committed LeaseSet date if it lies far in the future. It does so only
+// after a frontend has confirmed the clock.
 func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 	b.mu.Lock()
 	date := b.earliestDateLocked(now)

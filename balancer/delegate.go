@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// maxDelegationLifetime bounds Policy.DelegationLife, since a delegation cannot be revoked before
-// it expires.
+// maxDelegationLifetime is the upper limit of Policy.DelegationLife. A limit is needed because a
+// delegation cannot be revoked before it expires.
 const maxDelegationLifetime = 30 * 24 * time.Hour
 
 // Delegate lets a backend sign for the Destination for a limited time, by issuing an offline

@@ -8,8 +8,9 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// Forget removes a router whose frontend has stopped permanently, along with any drain of it. Its
-// tunnels leave the published LeaseSet as after a loss. Only the leader can do this.
+// Forget removes a router whose frontend has stopped permanently, and clears any drain of that
+// router. Its tunnels are removed from the published LeaseSet, as if the router had been lost. Only
+// the leader can do this.
 func (b *Balancer) Forget(name string) error {
 	b.rolesMu.Lock()
 	defer b.rolesMu.Unlock()

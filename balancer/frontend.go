@@ -44,7 +44,7 @@ type frontend struct {
 	roundTrip       time.Duration // as measured by the frontend
 	hybrid          bool          // the router supports encryption types 5 to 7
 	publishesLatest bool          // the router needs no delay between two LeaseSets
-	drainUntil      time.Time     // when its session is to be closed; zero if it is not draining
+	drainUntil      time.Time     // when the router's session is to be closed; zero if it is not draining
 
 	own          *signedLeaseSet // the per-router LeaseSet
 	ownAt        time.Time
@@ -52,7 +52,7 @@ type frontend struct {
 	fallbackAt   time.Time // when the router last got a fallback
 	sentSeq      uint64    // sequence number of the last LeaseSet sent on the stream
 	installedSeq uint64
-	failure      string // the error in its last Installed reply
+	failure      string // the error in the frontend's last Installed reply
 
 	probe   chan *controlpb.ProbeReply // buffered; delivers the reply to the caller of Probe
 	probeID uint64
@@ -277,7 +277,7 @@ func (b *Balancer) drained(name string) bool {
 	return known && f.Destination == b.hash && f.Roles == ledger.Roles{}
 }
 
-// rolesAfter checks a Drain and returns the roles to commit.
+// rolesAfter validates a Drain request, and returns the roles to commit for the frontend.
 func (b *Balancer) rolesAfter(name string, on bool) (ledger.Roles, error) {
 	var none ledger.Roles
 	if !b.cfg.Store.Leader().Self {

@@ -77,7 +77,8 @@ func (b *Balancer) closeFleetLocked() {
 	b.routerClocks = nil
 }
 
-// claimForStock closes a Fleet that has no working router, so that a stock frontend can attach.
+// claimForStock closes the Fleet if none of its frontends is attached, so that a stock router's
+// frontend can attach.
 func (b *Balancer) claimForStock() error {
 	if own := b.own.Load(); b.cfg.OwnRouters || own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached) {
 		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)

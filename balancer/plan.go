@@ -47,8 +47,9 @@ func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	return append(pending, b.planOwnLocked(now, &next, issued, ok && b.merged == nil)...), next
 }
 
-// typesOf returns the key types of a LeaseSet. hybrid reports whether all its routers support types
-// 5 to 7: a visitor uses the first type that it knows, whichever router it reaches.
+// typesOf returns the key types for a LeaseSet. The hybrid argument reports whether all of the
+// LeaseSet's routers support types 5 to 7. All must support them, because a visitor uses the first
+// type that it knows, whichever router it reaches.
 func (b *Balancer) typesOf(hybrid bool) []i2p.CryptoType {
 	if !hybrid {
 		return []i2p.CryptoType{i2p.CryptoX25519}
@@ -230,8 +231,8 @@ type tunnelKey struct {
 
 func keyOf(l i2p.Lease) tunnelKey { return tunnelKey{l.Gateway, l.Tunnel} }
 
-// readyLocked reports whether all expected serving routers have all their tunnels. Drained ones
-// do not count.
+// readyLocked reports whether all expected serving routers have all their tunnels. Drained routers
+// need no tunnels to count as ready.
 func (b *Balancer) readyLocked() bool {
 	full := b.countLocked(func(f *frontend) bool {
 		return f.isMember() && (f.isDraining() || f.up && len(f.leases) >= b.policy.Tunnels)

@@ -14,7 +14,8 @@ import (
 
 // On stock routers, the leader learns about backends and tunnels only from its frontends.
 
-// unreachableLocked returns why new visitors cannot be served, as far as I2CP reveals, or "".
+// unreachableLocked returns the reason why new visitors cannot be served, as far as I2CP reveals
+// it, or "" if they can be served.
 func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) string {
 	date := b.dateLocked(now)
 	receives := func(f *frontend) bool {

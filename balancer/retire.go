@@ -44,14 +44,14 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	next := time.Unix(int64(b.issued().LastPublished), 0).Add(time.Second)
-	older := b.publishesAnywayLocked()
-	if older {
+	mustBeOlder := b.publishesAnywayLocked()
+	if mustBeOlder {
 		next = next.Add(retiredDateLag)
 	}
 	if b.successorDate.IsZero() {
 		b.log.Info("successor took over publishing; still serving current visitors")
 	}
-	if b.successorDate.IsZero() || !older {
+	if b.successorDate.IsZero() || !mustBeOlder {
 		b.renewAllLocked()
 	}
 	b.successorDate = later(published.Truncate(time.Second), next)

@@ -118,7 +118,7 @@ func (b *Balancer) listedLocked(f *frontend) (count int) {
 	return count
 }
 
-// status describes s. It counts the routers in s by their pools.
+// status returns the status of s, including the number of pools that have a lease in s.
 func (s *signedLeaseSet) status(pools []pool) *controlpb.LeaseSetStatus {
 	listed := tunnelsOf(s.leaseSet.Leases)
 	routers := 0
@@ -226,21 +226,21 @@ const MissesUntilGone = 3
 //
 //	idle --due--> a frontend is asked --answer, detached or lookupTimeout--> idle
 type netDB struct {
-	due     time.Time // time of the next lookup, or the deadline for its answer; zero if nothing is published yet
-	asked   string    // the frontend that is doing the lookup; empty while idle
-	id      uint64    // ID of the lookup
-	by      string    // the frontend that answered last
-	at      time.Time // time of that answer; zero if none
-	foundAt time.Time // time of the last successful lookup; zero if none
-	found   bool
-	failure string // why the last lookup was not possible
-	misses  uint32 // consecutive failed lookups
+	due             time.Time // time of the next lookup, or the deadline for its answer; zero if nothing is published yet
+	pendingFrontend string    // the frontend that is doing the lookup; empty while idle
+	id              uint64    // ID of the lookup
+	by              string    // the frontend that answered last
+	at              time.Time // time of that answer; zero if none
+	foundAt         time.Time // time of the last successful lookup; zero if none
+	found           bool
+	failure         string // why the last lookup was not possible
+	misses          uint32 // consecutive failed lookups
 }
 
 // scheduleLookupLocked plans a lookup for when the new LeaseSet should be in the netDB.
 func (b *Balancer) scheduleLookupLocked(now time.Time) {
 	n := &b.netDB
-	if b.cfg.LookEvery > 0 && n.asked == "" {
+	if b.cfg.LookEvery > 0 && n.pendingFrontend == "" {
 		n.due = later(n.due, now.Add(lookupDelay))
 	}
 }
@@ -254,7 +254,7 @@ func (b *Balancer) startLookup(now time.Time) {
 	if n.due.IsZero() || now.Before(n.due) {
 		return
 	}
-	if n.asked != "" {
+	if n.pendingFrontend != "" {
 		b.finishLookupLocked(&controlpb.LookReply{Error: "no answer in " + lookupTimeout.String() + ": the frontend may run an earlier version"}, now)
 		return
 	}
@@ -264,7 +264,7 @@ func (b *Balancer) startLookup(now time.Time) {
 		return
 	}
 	b.lookups++
-	n.id, n.asked, n.due = b.lookups, f.name, now.Add(lookupTimeout)
+	n.id, n.pendingFrontend, n.due = b.lookups, f.name, now.Add(lookupTimeout)
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: n.id}}})
 }
 
@@ -293,7 +293,7 @@ func (b *Balancer) nextLookupFrontendLocked() *frontend {
 func (b *Balancer) handleLookup(f *frontend, reply *controlpb.LookReply) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if n := &b.netDB; n.asked == f.name && n.id == reply.GetId() {
+	if n := &b.netDB; n.pendingFrontend == f.name && n.id == reply.GetId() {
 		b.finishLookupLocked(reply, b.cfg.Now())
 		b.wake()
 	}
@@ -301,7 +301,7 @@ func (b *Balancer) handleLookup(f *frontend, reply *controlpb.LookReply) {
 
 func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time) {
 	n := &b.netDB
-	n.by, n.at, n.asked = n.asked, now, ""
+	n.by, n.at, n.pendingFrontend = n.pendingFrontend, now, ""
 	n.found, n.failure = reply.GetFound(), reply.GetError()
 	n.due = now.Add(lookupRetryDelay)
 	switch {
@@ -325,12 +325,12 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 
 // frontendLeft lets another frontend take over the lookup of f, which has detached.
 func (n *netDB) frontendLeft(f *frontend, now time.Time) {
-	if n.asked == f.name {
-		n.asked, n.due = "", now.Add(lookupRetryDelay)
+	if n.pendingFrontend == f.name {
+		n.pendingFrontend, n.due = "", now.Add(lookupRetryDelay)
 	}
 }
 
-// netDBStatusLocked returns the lookup results for a Status, or nil before the first.
+// netDBStatusLocked returns the lookup results for a Status, or nil if no lookup has finished yet.
 func (b *Balancer) netDBStatusLocked() *controlpb.NetDB {
 	n := &b.netDB
 	if n.at.IsZero() {

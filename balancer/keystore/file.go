@@ -166,8 +166,8 @@ func decrypt(sealed []byte, open func() (age.Identity, error)) (io.Reader, error
 	return age.Decrypt(bytes.NewReader(sealed), identity)
 }
 
-// openError distinguishes a wrong secret from a damaged file if possible. Damage in the few bytes
-// that the secret opens looks like a wrong secret.
+// openError distinguishes a wrong secret from a damaged file if possible. Damage in the few header
+// bytes that the secret decrypts looks like a wrong secret.
 func openError(err error, s *Secret) error {
 	var mismatch *age.NoIdentityMatchError
 	if !errors.As(err, &mismatch) {

@@ -28,8 +28,9 @@ const (
 type Secret struct {
 	kind   string // passphrase or identity
 	source string
-	// seal and open return age's values. They are functions because fmt prints the value behind a
-	// pointer if the verb does not match its type.
+	// seal and open return the age recipient and the age identity. They are functions rather than
+	// fields that hold the secret, because fmt prints the value behind a pointer if the verb does
+	// not match its type.
 	seal func() (age.Recipient, error)
 	open func() (age.Identity, error)
 	// openLegacy is like open, but with the passphrase as earlier versions read it from the same

@@ -24,8 +24,8 @@ const (
 )
 
 // restartHint tells the operator when it is safe to restart without the last state. New LeaseSets
-// are then dated by the clock, and earlier ones are dated less than two minutes ahead of it
-// (balancer.MaxAhead, plus a margin for urgent ones).
+// are then dated by the clock, and earlier LeaseSets are dated less than two minutes ahead of the
+// clock (balancer.MaxAhead, plus a margin for urgent LeaseSets).
 const restartHint = "no sooner than two minutes after the last program that signed for this Destination has exited"
 
 // encode returns the content of the file.

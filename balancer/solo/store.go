@@ -103,8 +103,8 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 }
 
 // commit replaces the state with the result of cmd. If the write fails, the disk may hold either
-// state, and the Store continues with the old one. No number is issued twice, since no caller has
-// seen the new state.
+// state, and the Store continues with the old state. No sequence number is issued twice, since no
+// caller has seen the new state.
 func (s *Store) commit(cmd *statepb.Command) (ledger.Result, error) {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
