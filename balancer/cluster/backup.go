@@ -117,8 +117,8 @@ func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clus
 	return stream.SendAndClose(&clusterpb.RestoreReply{Generation: generation})
 }
 
-// marks returns the entries that mark removed nodes. A restore drops them along with all
-// invitations.
+// marks returns the invitation entries that record removed nodes (see markPrefix). A restore drops
+// them along with all other invitations.
 func (n *Node) marks() (marks []ledger.Invite) {
 	for id, invite := range n.store.State().Invites {
 		if isMark(id) {
@@ -243,8 +243,9 @@ func saveMembers(dir string, info nodedir.Info, members []raftstate.Member) erro
 	return nil
 }
 
-// applyPeers calls saveMembers for a peers.json that an operator has put into the state's
-// directory. raftstate applies the file when it opens the state, and rejects an invalid one then.
+// applyPeers saves the member addresses from a peers.json file, if an operator has put one into the
+// state directory. Package raftstate applies the file when it opens the state, and rejects an
+// invalid file at that point.
 func applyPeers(dir string, info nodedir.Info) (nodedir.Info, error) {
 	members, err := raftstate.ReadPeers(filepath.Join(dir, stateName))
 	if err != nil || !slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == info.Name }) {

@@ -86,7 +86,7 @@ func connect(addr string, dial DialFunc, secure *tls.Config) (*Conn, error) {
 }
 
 // Members returns the cluster's members. It prefers the leader's view, since only the leader knows
-// which are unreachable.
+// which members are unreachable.
 func (c *Client) Members(ctx context.Context) (*clusterpb.MembersReply, error) {
 	reply, err := c.anyMembers(ctx)
 	if err != nil || reply.GetLeaderAddress() == "" || reply.GetLeader() == reply.GetSelf() {
@@ -145,7 +145,8 @@ func (c *Client) Leader(ctx context.Context) (*Conn, error) {
 	return c.To(reply.GetLeaderAddress())
 }
 
-// enterTimeout includes the transfer of the state, a few megabytes at most.
+// enterTimeout is the timeout for becoming a member. It allows for the transfer of the state, which
+// is a few megabytes at most.
 const enterTimeout = 30 * time.Second
 
 // becomeMember asks the leader to make this balancer a member.
@@ -271,8 +272,8 @@ func (n *Node) renew() {
 	})
 }
 
-// sign signs the balancer's own certificate. No other balancer does, so that a copy of the
-// directory cannot be used to get a new one.
+// sign signs the balancer's own certificate request. No other balancer will sign it, so a copy of
+// this balancer's directory cannot be used to get a new certificate.
 func (n *Node) sign(csr []byte) ([]byte, error) {
 	ca, err := n.unlockedCA()
 	if err != nil {

@@ -140,8 +140,9 @@ func (n *Node) followDestinations() {
 	}
 }
 
-// reconcileLocked starts and stops Destinations. It returns those that lack a usable key file, and
-// the key files that the state does not list. The caller holds n.changeMu.
+// reconcileLocked starts and stops Destinations to match the replicated state. It returns the
+// Destinations that lack a usable key file, and the key files that the state does not list. The
+// caller must hold n.changeMu.
 func (n *Node) reconcileLocked() (missing, unused []i2p.Hash) {
 	state, files := n.store.State(), n.keyDir.list()
 	first, unlocked := n.memory.Keys()

@@ -87,8 +87,8 @@ const (
 	copyPollInterval = 25 * time.Millisecond
 )
 
-// awaitCopies waits until the other balancers have a Destination's keys, and returns those that do
-// not.
+// awaitCopies waits until the other balancers have a Destination's keys, and returns the names of
+// the balancers that still lack them.
 func (n *Node) awaitCopies(ctx context.Context, hash i2p.Hash) []string {
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()

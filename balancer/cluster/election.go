@@ -21,8 +21,8 @@ const (
 	// before it is replaced. A fault that affects all backends shows on all of them within this
 	// time.
 	unfitTimeout = 4 * time.Second
-	// probationDuration is how long a backend may not displace an owner after it looked healthy as
-	// a standby, but then never served as the owner.
+	// probationDuration is how long a backend may not displace an owner if it looked healthy as a
+	// standby, but was never able to serve once it became the owner.
 	probationDuration = time.Minute
 )
 
@@ -55,7 +55,7 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 			return nil, wait
 		}
 	}
-	if current == nil || current.holds != last || current.resigned { // holds differs for a new process, which lacks the sessions
+	if current == nil || current.heldOwnership != last || current.resigned { // holds differs if the backend has restarted and lost its sessions
 		return next, aliveInterval
 	}
 	o.lostAt, o.ownerRoundTrip = time.Time{}, current.roundTrip
@@ -78,8 +78,9 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 	return nil, aliveInterval
 }
 
-// successorLocked returns the best backend that is not stopping, or nil. Among equals it prefers
-// the one connected longest, since that has copied the most sessions.
+// successorLocked returns the best backend that is not stopping, or nil. Among equally good
+// backends it prefers the one that has been connected longest, since that backend has copied the
+// most sessions.
 func (o *owners) successorLocked(now time.Time) (best *backendConn) {
 	rank := func(l *backendConn) (rank int) {
 		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.canServe(), now.Before(l.probationUntil), l.standby, l.health.GetSam() == ""} {

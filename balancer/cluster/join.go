@@ -88,8 +88,8 @@ func (c InitConfig) Check() error {
 	return c.check(pki.Identity{Cluster: pki.NewCluster(), Role: pki.Balancer, Name: c.ID})
 }
 
-// errTransient is returned for transient signing keys, which would derive different encryption
-// keys.
+// errTransient is returned for transient signing keys. They are refused because different
+// encryption keys would be derived from them.
 var errTransient = errors.New("transient keys cannot delegate signing to backends: use the Destination's master key")
 
 func (c *InitConfig) check(id pki.Identity) error {

@@ -48,7 +48,8 @@ func sealOf(keys *i2p.Keys) (seal pki.Seal, err error) {
 	return seal, nil
 }
 
-// findCA checks that the CA exists, and loads it if an earlier version left it unsealed.
+// findCA checks that the CA's key file exists, and loads the CA if an earlier version left the key
+// unsealed.
 func (n *Node) findCA() error {
 	if !pki.HasOpen(n.cfg.Dir) {
 		if !pki.HasSealed(n.cfg.Dir) {
@@ -380,8 +381,9 @@ func (n *Node) revokeIdentity(ctx context.Context, id pki.Identity) error {
 	return nil
 }
 
-// removeBalancer revokes the balancer's certificates first, since a leader that removes itself
-// cannot do so afterwards. That has no effect while the balancer is a member.
+// removeBalancer removes a balancer from the cluster. It revokes the balancer's certificates first,
+// since a leader that removes itself cannot do so afterwards. The revocation has no effect while
+// the balancer is still a member.
 func (n *Node) removeBalancer(ctx context.Context, name string, force bool) error {
 	if !n.isMember(name) {
 		return fmt.Errorf("remove balancer %.80q: %w", name, raftstate.ErrUnknownMember)
@@ -404,12 +406,12 @@ func (n *Node) removeBalancer(ctx context.Context, name string, force bool) erro
 // removeFrontend removes a frontend from all Destinations. With force, it may be one that has never
 // attached.
 func (n *Node) removeFrontend(ctx context.Context, name string, force bool) error {
-	var planned []*destination // on Onelease routers, whose frontends are not in the state
+	var fleetDestinations []*destination // on Onelease routers, whose frontends are not in the state
 	for _, d := range n.destinations() {
 		if s := d.leaderStatus(); s.GetOwnRouters() && slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool {
 			return f.GetName() == name && f.GetAddress() != ""
 		}) {
-			planned = append(planned, d)
+			fleetDestinations = append(fleetDestinations, d)
 		}
 	}
 	var commands []*statepb.Command
@@ -419,13 +421,13 @@ func (n *Node) removeFrontend(ctx context.Context, name string, force bool) erro
 			commands = append(commands, ledger.InScope(hash, ledger.RemoveFrontend(name)))
 		}
 	}
-	if _, known := state.Frontends[name]; !known && len(planned)+len(commands) == 0 && !force {
+	if _, known := state.Frontends[name]; !known && len(fleetDestinations)+len(commands) == 0 && !force {
 		return fmt.Errorf("remove frontend %.80q: %w; force it if it has a certificate", name, ledger.ErrUnknownFrontend)
 	}
 	if err := n.revoke(ctx, pki.Frontend, name); err != nil {
 		return err
 	}
-	for _, d := range planned {
+	for _, d := range fleetDestinations {
 		if planner, err := d.fleet(); err == nil {
 			planner.Remove(name)
 		}
@@ -529,7 +531,8 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 	return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)
 }
 
-// revocations returns the marks. If only is not nil, it omits the backends of other Destinations.
+// revocations returns the removed nodes, as recorded by their marks. If only is not nil, it omits
+// the backends of other Destinations.
 func (n *Node) revocations(only *destination) *controlpb.Revocations {
 	all, invites := &controlpb.Revocations{}, n.store.State().Invites
 	for _, id := range slices.Sorted(maps.Keys(invites)) {

@@ -461,8 +461,9 @@ func (n *Node) becomeMember() {
 }
 
 const (
-	// isolationTimeout is how long a leader that knows frontends may have none attached. It is
-	// longer than they need to find a leader, and shorter than the lifetime of their LeaseSets.
+	// isolationTimeout is how long a leader may have no frontend attached although it knows of
+	// some. It is longer than frontends need to find a leader, and shorter than the lifetime of
+	// their LeaseSets.
 	isolationTimeout = 10 * time.Second
 	// maxIsolationTimeout caps the timeout, which doubles each time because the frontends may be
 	// unable to reach any balancer.
@@ -514,7 +515,7 @@ func (l *isolation) exceeded(known, attached int, now time.Time) bool {
 }
 
 // frontendCounts returns how many frontends this balancer knows as the leader, and how many are
-// attached. On Onelease routers none counts as attached unless a backend is too.
+// attached. On Onelease routers, frontends count as attached only if a backend is attached too.
 func (n *Node) frontendCounts() (known, attached int) {
 	for _, d := range n.destinations() {
 		k, a := d.frontendCounts()

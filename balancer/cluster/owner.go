@@ -104,7 +104,7 @@ type backendConn struct {
 	forwardMu syncutil.Mutex // held while the backend's sessions are forwarded
 
 	// Guarded by owners.mu.
-	holds          ownership         // as claimed by the backend, or as appointed
+	heldOwnership  ownership         // as claimed by the backend, or as appointed
 	health         *controlpb.Health // nil if the backend plans its LeaseSets itself
 	signed         *leaseplan.Signed // the last LeaseSet that it planned itself
 	plan           *fleet.Owner      // nil unless it is attached to the planner
@@ -193,7 +193,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.dest.log.Info("owner appointed", "backend", l.name, "number", next.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	l.holds, o.lostAt, o.ownerRoundTrip = next, time.Time{}, l.roundTrip
+	l.heldOwnership, o.lostAt, o.ownerRoundTrip = next, time.Time{}, l.roundTrip
 	o.unfitSince, o.appointedAt = time.Time{}, time.Now()
 	for _, other := range o.conns {
 		other.detachPlanLocked()
@@ -205,7 +205,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 // notifyLocked notifies a backend of the current owner. The owner also receives its keys.
 func (o *owners) notifyLocked(l *backendConn, current ownership) {
 	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true}
-	if l.holds == current {
+	if l.heldOwnership == current {
 		if err := o.dest.addOwnerKeys(m); err != nil {
 			o.dest.log.Error("cannot derive the owner's keys", "err", err)
 			o.dropLocked(l)
@@ -213,7 +213,7 @@ func (o *owners) notifyLocked(l *backendConn, current ownership) {
 		}
 	}
 	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Owner{Owner: m}})
-	if owner := o.conns[current.backend]; owner != nil && owner.holds == current && len(o.conns) > 1 {
+	if owner := o.conns[current.backend]; owner != nil && owner.heldOwnership == current && len(o.conns) > 1 {
 		o.sendLocked(owner, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_SendAll{SendAll: &clusterpb.SendAll{}}})
 	}
 }
@@ -271,7 +271,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {
-		l.holds = ownership{name, hello.GetGeneration(), hello.GetNumber()}
+		l.heldOwnership = ownership{name, hello.GetGeneration(), hello.GetNumber()}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -317,7 +317,7 @@ func (o *owners) describe(s *controlpb.Status) {
 		s.Backends = append(s.Backends, status)
 	}
 	l := o.conns[last.backend]
-	if l == nil || l.holds != last {
+	if l == nil || l.heldOwnership != last {
 		return
 	}
 	s.Owner = l.name
@@ -357,8 +357,8 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 	return problem
 }
 
-// plansItself reports whether the connected owner runs Onelease's first release, whose routers the
-// planner does not know.
+// plansItself reports whether the connected owner plans its own LeaseSets, as backends of
+// Onelease's first release do. The leader's planner does not know such an owner's routers.
 func (o *owners) plansItself() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -61,7 +61,7 @@ func TestSignsAfterAFutureDate(t *testing.T) {
 	}
 	lease := i2p.Lease{Gateway: i2p.Hash{1}, Tunnel: 2, End: time.Now().Add(10 * time.Minute)}
 	request := &clusterpb.SignLeaseSet{Leases: lease.AppendLease2(nil), KeyTypes: []uint32{uint32(i2p.CryptoX25519)}}
-	signed, err := n.first.owners.sign(&backendConn{holds: n.first.ownership()}, request)
+	signed, err := n.first.owners.sign(&backendConn{heldOwnership: n.first.ownership()}, request)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,12 +52,12 @@ var detached = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: &contr
 func (o *owners) attachPlanLocked(l *backendConn) {
 	l.detachPlanLocked()
 	planner, err := o.dest.fleet()
-	if err != nil || l.holds != o.dest.ownership() || o.conns[l.name] != l {
+	if err != nil || l.heldOwnership != o.dest.ownership() || o.conns[l.name] != l {
 		o.sendLocked(l, detached)
 		return
 	}
 	plan := planner.AttachOwner(fleet.Identity{
-		Name: l.name, Fence: ctlwire.Fence(l.holds.generation, l.holds.number), Check: func() error { return nil },
+		Name: l.name, Fence: ctlwire.Fence(l.heldOwnership.generation, l.heldOwnership.number), Check: func() error { return nil },
 		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.dest.sessionKeys(types, true) },
 	}, func(m *controlpb.ToOwner) {
 		select {
@@ -129,7 +129,7 @@ func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err 
 	defer o.decideMu.Unlock()
 	d := o.dest
 	o.mu.Lock()
-	owns := l.holds == d.ownership()
+	owns := l.heldOwnership == d.ownership()
 	o.mu.Unlock()
 	b := d.balancer.Load()
 	switch {

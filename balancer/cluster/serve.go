@@ -136,7 +136,7 @@ func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 	o.mu.Lock()
 	var others []*backendConn
 	for _, other := range o.conns {
-		if other != l && l.holds == last && m.GetNumber() == last.number && m.GetGeneration() == last.generation {
+		if other != l && l.heldOwnership == last && m.GetNumber() == last.number && m.GetGeneration() == last.generation {
 			others = append(others, other)
 		}
 	}
