@@ -89,8 +89,8 @@ func (s *Store) takeBackup() (*Backup, error) {
 	}}, nil
 }
 
-// newestSnapshot takes a snapshot. It opens the last one if nothing was applied since the node's
-// start.
+// newestSnapshot takes a snapshot and opens it. If nothing was applied since the node started, it
+// opens the last stored snapshot instead.
 func (s *Store) newestSnapshot() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	future := s.raft.Snapshot()
 	err := future.Error()
@@ -271,8 +271,9 @@ func RestoreDir(dir, id, addr string, b *Backup) error {
 	return wrap(err, "restore backup to %s", dir)
 }
 
-// writeRestored writes the backup as a snapshot, and the term last. If the term is missing, the
-// snapshot's later term shows that the directory is incomplete.
+// writeRestored writes the backup as a snapshot, and then writes the term. If it is interrupted in
+// between, the snapshot's term is later than the stored term, which shows that the directory is
+// incomplete.
 func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) error {
 	exists, err := raft.HasExistingState(f.logs, f.stable, f.snapshots)
 	if err != nil {

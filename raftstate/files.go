@@ -151,8 +151,9 @@ func (p privateSnapshots) Create(version raft.SnapshotVersion, index, term uint6
 }
 
 // checkHistory detects files that are damaged, missing or replaced. Raft uses the newest readable
-// snapshot and the log after it. It would panic on a gap between them, ignore that an unreadable
-// snapshot held more, and reuse terms with an older raft.db.
+// snapshot and the log after it. Without this check, raft would panic on a gap between the snapshot
+// and the log, silently lose the entries that only an unreadable snapshot held, and reuse terms if
+// raft.db was replaced by an older copy.
 func checkHistory(logs raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore, maxVersion uint32) error {
 	newest, readable, err := findSnapshots(snapshots, maxVersion)
 	if err != nil {

@@ -360,8 +360,8 @@ func (s *Store) change(ctx context.Context, submit func() raft.IndexFuture) erro
 
 // awaitReplication waits up to contactTimeout until all reachable members have the whole log. With
 // raft v1.7.3, members do not vote for a node that they do not know as a voter. If only this node
-// and a new voter had the promotion and this node died, the others would reject the only electable
-// node until this one returned.
+// and a new voter had the log entry with the promotion and this node died, the other members would
+// reject the only electable node until this node returned.
 func (s *Store) awaitReplication(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()

@@ -134,9 +134,9 @@ func (c *Config) raftConfig(logger hclog.Logger) *raft.Config {
 	rc.NoLegacyTelemetry = true
 	// A removed node becomes idle. Only Close shuts it down, in the right order.
 	rc.ShutdownOnRemove = false
-	// A snapshot is typically a few hundred KB, and a long log slows the start. The log that is
-	// kept after a snapshot lets a node catch up after downtime without one, and replaces the last
-	// snapshot if that is damaged.
+	// A snapshot is typically a few hundred KB, and a long log slows the start. The log entries
+	// that are kept after a snapshot let a node catch up after downtime without receiving a
+	// snapshot. They also make up for the last snapshot if that is damaged.
 	rc.SnapshotThreshold, rc.TrailingLogs = 1024, 4096
 	c.Preset.configure(rc)
 	return rc
@@ -236,7 +236,7 @@ type Preset struct {
 	Heartbeat time.Duration
 	// LeaderLease is how long a leader continues without a majority; at most Heartbeat.
 	LeaderLease time.Duration
-	// Commit is how soon followers learn of a commit if no other one follows.
+	// Commit is how soon followers learn of a commit if no further command follows it.
 	Commit time.Duration
 }
 

@@ -29,12 +29,12 @@ type Store struct {
 	transport *Transport // nil if Config.Transport is not a *Transport
 	close     func() error
 
-	observed chan raft.Observation
-	closing  chan struct{}
-	watched  chan struct{} // closed when watch has returned
+	observed  chan raft.Observation
+	closing   chan struct{}
+	watchDone chan struct{} // closed when watch has returned
 
 	mu        sync.Mutex
-	stopped   error          // why new commands are rejected
+	stopErr   error          // why new commands are rejected
 	inFlight  sync.WaitGroup // grows only while stopped is nil
 	changed   chan struct{}  // closed at the next change of the leader
 	wasMember bool           // at the last call to notify
@@ -43,7 +43,7 @@ type Store struct {
 func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
 	s := &Store{
 		id: c.ID, cluster: c.Cluster, heartbeat: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f,
-		observed: make(chan raft.Observation, 16), closing: make(chan struct{}), watched: make(chan struct{}),
+		observed: make(chan raft.Observation, 16), closing: make(chan struct{}), watchDone: make(chan struct{}),
 		changed: make(chan struct{}),
 	}
 	s.close = sync.OnceValue(s.shutdown)
@@ -142,7 +142,7 @@ func (s *Store) Close() error { return s.close() }
 // writes to them.
 func (s *Store) shutdown() error {
 	close(s.closing)
-	<-s.watched
+	<-s.watchDone
 	err := s.halt(ledger.ErrClosed)
 	return errors.Join(err, s.files.close())
 }
@@ -161,7 +161,7 @@ func (s *Store) halt(reason error) error {
 // drain rejects new commands, and waits for those in progress.
 func (s *Store) drain(reason error) {
 	s.mu.Lock()
-	s.stopped = reason
+	s.stopErr = reason
 	s.mu.Unlock()
 	s.inFlight.Wait()
 }
@@ -169,11 +169,11 @@ func (s *Store) drain(reason error) {
 // pause is like drain, but lasts only until resume is called. It fails if the Store is stopped.
 func (s *Store) pause(reason error) error {
 	s.mu.Lock()
-	if s.stopped != nil {
+	if s.stopErr != nil {
 		defer s.mu.Unlock()
-		return s.stopped
+		return s.stopErr
 	}
-	s.stopped = reason
+	s.stopErr = reason
 	s.mu.Unlock()
 	s.inFlight.Wait()
 	return nil
@@ -183,8 +183,8 @@ func (s *Store) pause(reason error) error {
 func (s *Store) resume(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopped == reason {
-		s.stopped = nil
+	if s.stopErr == reason {
+		s.stopErr = nil
 	}
 }
 
@@ -192,8 +192,8 @@ func (s *Store) resume(reason error) {
 func (s *Store) enter() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopped != nil {
-		return s.stopped
+	if s.stopErr != nil {
+		return s.stopErr
 	}
 	s.inFlight.Add(1)
 	return nil
@@ -258,7 +258,7 @@ func (s *Store) Err() error { return s.replica.failure() }
 // watch reports changes of the leader until Close. If the node fails, watch shuts raft down,
 // since a node that applies nothing must not vote, lead, or count for a majority.
 func (s *Store) watch() {
-	defer close(s.watched)
+	defer close(s.watchDone)
 	for {
 		select {
 		case <-s.observed: // notify also covers observations that were dropped
@@ -378,8 +378,8 @@ func newReplica(maxVersion uint32) *replica {
 	return r
 }
 
-// fail stops the replica from applying commands. Other nodes have applied the one that this node
-// cannot read, so later ones would make the states diverge.
+// fail stops the replica from applying commands. Other nodes have applied the command that this
+// node cannot read, so applying later commands would make the states diverge.
 func (r *replica) fail(err error) error {
 	r.once.Do(func() {
 		r.err = fmt.Errorf("this node has stopped at its last good state: %w; upgrade this program, or raise its MaxVersion", err)

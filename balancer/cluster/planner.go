@@ -24,8 +24,9 @@ func (d *destination) fleet() (*fleet.Fleet, error) {
 	return nil, ledger.ErrNotLeader
 }
 
-// onStockRouters reports whether stock frontends have joined. Otherwise it starts the planner of a
-// cluster that has had an owner, so that its status shows the outage before anything attaches.
+// onStockRouters reports whether stock routers' frontends have joined. If none has, and the cluster
+// has had an owner, it starts the planner as a side effect, so that the status shows the outage
+// before any frontend or backend attaches.
 func (o *owners) onStockRouters(last ownership) bool {
 	if last.backend == "" && o.count() == 0 {
 		return false

@@ -159,8 +159,8 @@ func (p *port) forget(conn net.Conn) {
 	delete(p.conns, conn)
 }
 
-// closeRefused closes the connections authenticated before the given time whose certificates are no
-// longer accepted.
+// closeRefused closes every connection that was authenticated before the given time and whose
+// certificate is no longer accepted.
 func (p *port) closeRefused(check func(*x509.Certificate) error, before time.Time) {
 	for conn, client := range p.authenticatedClients() {
 		if client.since.After(before) {
@@ -404,9 +404,9 @@ func (n *Node) authorizePeer(conn net.Conn, id string) error {
 	return n.checkPeer(id, secure.ConnectionState().PeerCertificates[0])
 }
 
-// checkPeer refuses raft connections from non-members. It accepts them while there is no leader:
-// this balancer may have been down when they were added, and could not learn of it otherwise. Raft
-// itself grants no vote to non-members.
+// checkPeer refuses raft connections from non-members. It accepts them while there is no leader,
+// because this balancer may have been down when they were added, and would have no other way to
+// learn of the change. Raft itself grants no vote to non-members.
 func (n *Node) checkPeer(id string, cert *x509.Certificate) error {
 	select {
 	case <-n.opened:

@@ -128,8 +128,8 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 	}
 }
 
-// forward sends the owner's sessions to all standbys. It waits for slow ones, which applies
-// backpressure to the owner.
+// forward sends the owner's sessions to all standby backends. It waits for slow standbys, which
+// applies backpressure to the owner.
 func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 	defer l.forwardMu.Unlock()
 	last := o.dest.ownership()
