@@ -17,19 +17,21 @@ type Cluster struct {
 	// Balancers are the balancers' addresses. If empty, the addresses stored in the directories are
 	// used.
 	Balancers []string
-	// Standby means that this backend gets new visitors, and on Onelease routers owns the Destination,
-	// only while no other can.
+	// Standby means that this backend gets new visitors only while no other backend can take them.
+	// On Onelease routers, it also becomes the owner only while no other backend can.
 	Standby bool
 	// Weight is this backend's share of new visitors, 1 to 65535; 0 means 1. On Onelease routers it
 	// requires SAM.
 	Weight int
-	// SAM, on Onelease routers, lets this backend serve together with all others that set it. It is
-	// the host:port at which they attach, with mutual TLS, while this one owns the Destination. If
-	// it is empty no port is opened, and the backend serves only as the owner.
+	// SAM, on Onelease routers, lets this backend serve together with all other backends that set
+	// it. It is the host:port at which the other backends attach, with mutual TLS, while this
+	// backend owns the Destination. If it is empty, no port is opened, and the backend serves only
+	// while it is the owner.
 	SAM string
-	// Advertise is the host:port at which the others reach SAM, if that differs.
+	// Advertise is the host:port at which other backends reach the SAM port, if that differs from
+	// SAM.
 	Advertise string
-	// Listen, if set, opens SAM instead of TCP.
+	// Listen, if set, is used instead of a TCP listener to open the SAM port.
 	Listen func(addr string) (net.Listener, error)
 	// Dial connects to balancers, frontends and the owner instead of TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -44,9 +46,9 @@ type Balancers interface {
 	Balancer() *balancer.Balancer
 }
 
-// A Backend is one of several that serve the Destination concurrently. Each new visitor goes to one
-// of them, and the loss of one affects only its own streams. Within one process this is useful only
-// to demonstrate failover.
+// A Backend is one of several backends that serve the Destination concurrently. Each new visitor
+// goes to one backend, and the loss of a backend affects only its own streams. Within one process
+// this is useful only to demonstrate failover.
 type Backend struct {
 	// Name, Weight and Standby are as in backend.Config.
 	Name    string

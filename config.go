@@ -32,8 +32,9 @@ type Config struct {
 	// Cluster, if set, selects balancers that run elsewhere. Without Routers and Frontends the Node
 	// is a backend on Onelease routers, whose frontends the leader names.
 	Cluster *Cluster
-	// Frontends are the SAM addresses, host:port, of a Cluster's frontends on stock routers. With
-	// them, instead of Routers, the Node is only a backend. It uses TLS, except on loopback.
+	// Frontends are the SAM addresses, host:port, of a Cluster's frontends on stock routers. If
+	// Frontends is set instead of Routers, the Node is only a backend. It connects with TLS, except
+	// on loopback.
 	Frontends []string
 	// Routers must include a member and a publisher, which may be the same router. In a Cluster the
 	// publisher may be elsewhere.
@@ -55,8 +56,9 @@ type Config struct {
 	// Quantities are per router, but Onelease routers share the inbound tunnels. Tunnels cannot be
 	// combined with Balancers or a Cluster.
 	Tunnels *i2p.TunnelSpec
-	// AllowShorterTunnels confirms a policy, this one or the Cluster's, of fewer than 3 hops on Onelease
-	// routers. Earlier releases ignored it there, so without confirmation it only causes a warning.
+	// AllowShorterTunnels confirms that Onelease routers may use fewer than 3 hops, as set in
+	// Policy or in the Cluster's policy. Earlier releases ignored the number of hops on Onelease
+	// routers, so without confirmation such a policy only causes a warning.
 	AllowShorterTunnels bool
 	// Visitors limits streams, sessions and handshakes.
 	Visitors Visitors
@@ -69,8 +71,9 @@ type Config struct {
 	// with a Cluster, where each backend is a Node.
 	Backends []Backend
 	// Patience is the timeout for the Service to stop. Zero means 45 s, because backend.HTTP takes
-	// up to 30 s to stop, and its last data up to 5 s to arrive. If Patience exceeds 45 s, these
-	// two steps may use all of it but 15 s: see backend.TimeToEnd.
+	// up to 30 s to stop, and its last data takes up to 5 s to arrive. If Patience exceeds 45 s,
+	// stopping and delivering the last data may together take Patience minus 15 s: see
+	// backend.TimeToEnd.
 	Patience time.Duration
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.
@@ -187,7 +190,7 @@ func untilClosed(ctx context.Context, _ backend.Node) error {
 	return nil
 }
 
-// checkOwnRouter checks what applies only to an Onelease router.
+// checkOwnRouter validates the settings that apply only to an Onelease router.
 func (c Config) checkOwnRouter(r Router) error {
 	spec := c.spec()
 	switch err := spec.Driver((*site.OwnRouter)(r.Own)).CheckTunnels(); {

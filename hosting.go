@@ -60,8 +60,8 @@ type RemoteFrontend struct {
 	// TLS has a client certificate, and must verify the frontend. If it is nil, the certificate in
 	// HostingConfig.Dir is used. Without that, Dial must return secured connections.
 	TLS *tls.Config
-	// Member and Publisher are the router's roles. It must have them for the frontend's own Destination
-	// too.
+	// Member and Publisher are the router's roles. The router must have the same roles for the
+	// frontend's own Destination.
 	Member, Publisher bool
 }
 
@@ -141,9 +141,10 @@ type RouterStatus struct {
 // Routers returns a snapshot in the order of HostingConfig, remote routers first.
 func (h *Hosting) Routers() []RouterStatus { return mirror.Copy[[]RouterStatus](h.hosting.Routers()) }
 
-// OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. Drops
-// covers all Destinations, closed ones too. The rest is as seen by the unpublished Destination
-// that the Hosting keeps for lookups, which shares each router's connection with the others.
+// OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. The
+// Drops field covers all Destinations, including closed ones. The other fields describe the
+// unpublished Destination that the Hosting keeps for lookups, which shares each router's connection
+// with the other Destinations.
 func (h *Hosting) OwnRouters() *OwnStatus { return mirror.Copy[*OwnStatus](h.hosting.OwnRouters()) }
 
 // Close closes all Destinations and waits for them. Open then fails with net.ErrClosed.

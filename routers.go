@@ -46,7 +46,7 @@ type Router struct {
 	// sets it. If all Routers are Embedded, Config.Dir is optional.
 	Embedded bool
 	// Edge, instead of Addr, is the data directory of an i2pd on this machine, such as /var/lib/i2pd.
-	// The Node embeds an Onelease router whose only peer is that i2pd, so the network meets only
+	// The Node embeds an Onelease router whose only peer is that i2pd, so the network sees only
 	// i2pd. This is the recommended kind of router. It is short for Own.Config.Edge; Own may hold
 	// further settings, such as Config.EdgeAddress.
 	Edge string

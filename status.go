@@ -15,11 +15,11 @@ type Status struct {
 	// Leader is the leading balancer's status, or nil if it is unknown. A backend of a cluster has
 	// it only on Onelease routers, as last received. It must not be modified.
 	Leader *controlpb.Status
-	// StoreErr is why a balancer in this process could not commit, or nil.
+	// StoreErr is the error of the last failed commit by a balancer in this process, or nil.
 	StoreErr error
-	// Frontends are those in this process, in the order of their routers.
+	// Frontends holds the status of the frontends in this process, in the order of their routers.
 	Frontends []frontend.Status
-	// Backend is the first backend. Routers that it cannot reach are included.
+	// Backend holds the first backend's statistics. They include the routers that it cannot reach.
 	Backend backend.Stats
 	// Delegation is nil without a Cluster. Own is nil on stock routers.
 	Delegation *delegate.Status
@@ -39,16 +39,18 @@ type OwnStatus struct {
 	StandsBy bool
 	// Copies is the number of the owner's sessions with visitors that this Node holds as a standby.
 	Copies int
-	// Unreachable is why new visitors cannot be served. It is nil if they can, or if the Node is a
-	// standby.
+	// Unreachable explains why new visitors cannot be served. It is nil if they can be served, or
+	// if the Node is a standby.
 	Unreachable error
-	// Unfit is why a standby Node could not take over, or nil.
+	// Unfit explains why a standby Node would be unable to take over. It is nil if the Node can
+	// take over.
 	Unfit error
 	// Shares means that the Node has Cluster.SAM, and so serves visitors even while it is not the
-	// owner. Detached is why it is not attached to the owner, or nil.
+	// owner. Detached explains why the Node is not attached to the owner, or is nil.
 	Shares   bool
 	Detached error
-	// LeaderErr is why the leader of the Cluster cannot be reached, or nil. Owner may be outdated then.
+	// LeaderErr is the error from connecting to the Cluster's leader, or nil. While it is set,
+	// Owner may be outdated.
 	LeaderErr error
 	// Drops counts dropped messages by reason: see endpoint.Endpoint.Drops.
 	Drops map[string]uint64
@@ -63,10 +65,10 @@ type OwnRouterStatus struct {
 	// later.
 	Up     bool
 	Leases []i2p.Lease
-	// Serving means that visitors can arrive through it. It may briefly have no lease, because a
-	// lost one is replaced as slowly as on i2pd.
+	// Serving means that visitors can arrive through the router. The router may briefly have no
+	// lease, because a lost lease is replaced as slowly as on i2pd.
 	Serving bool
-	// Err is why the router is not Up.
+	// Err explains why the router is not Up.
 	Err error
 	// Draining means that Node.Drain has taken the router out of service.
 	Draining bool

@@ -294,8 +294,9 @@ func (s *State) removeInvite(id string) error {
 
 // A restored state differs from its backup in three ways. It begins a new generation, so that
 // frontends accept its LeaseSets although seq and term may restart. It reuses no number: LastSeq,
-// LastPublished and Epoch are the maximum of the backup's and the replaced state's. And it has no
-// invites, since one that was used after the backup would be valid again.
+// LastPublished and Epoch are each the maximum of the values in the backup and in the replaced
+// state. And it has no invites, since an invite that was used after the backup would be valid
+// again.
 
 // Restored returns the state that replaces current when the backup s is restored at time now.
 func (s *State) Restored(current *State, now time.Time) *State {

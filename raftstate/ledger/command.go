@@ -25,8 +25,8 @@ func PutFrontend(name string, destination i2p.Hash, roles Roles) *statepb.Comman
 	}}
 }
 
-// RemoveFrontend returns the command that removes a frontend with its pool and its own record. The
-// Destination's counters are kept.
+// RemoveFrontend returns the command that removes a frontend, with its pool and the record of its
+// per-router LeaseSet. The Destination's counters are kept.
 func RemoveFrontend(name string) *statepb.Command {
 	return &statepb.Command{Version: 1, Op: &statepb.Command_RemoveFrontend{
 		RemoveFrontend: &statepb.RemoveFrontend{Name: name},
