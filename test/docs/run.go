@@ -85,9 +85,9 @@ func (r *Runner) address(ctx context.Context, command string) (string, error) {
 	return shortened.ReplaceAllString(command, string(found)), nil
 }
 
-// converse sends every second line to addr, starting with the first, and returns a transcript of
-// the requests and replies.
-func converse(ctx context.Context, addr string, lines []string) (transcript string, err error) {
+// exchangeLines sends every second line to addr, starting with the first, and returns a transcript
+// of the requests and replies.
+func exchangeLines(ctx context.Context, addr string, lines []string) (transcript string, err error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return "", err

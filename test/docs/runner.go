@@ -112,7 +112,7 @@ func (r *Runner) command(ctx context.Context, command string, note Note, next ex
 		return err
 	}
 	if addr, ok := strings.CutPrefix(command, "nc "); ok {
-		r.printed, err = converse(ctx, strings.Replace(addr, " ", ":", 1), next.lines)
+		r.printed, err = exchangeLines(ctx, strings.Replace(addr, " ", ":", 1), next.lines)
 		return err
 	}
 	retry, began := note.Again || statusCommand.MatchString(command), time.Now()

@@ -145,7 +145,8 @@ func (m *Module) Run(name string, args ...string) string {
 	return string(out)
 }
 
-// Join makes an example use the private network that Know describes, unless it already does.
+// Join makes an example use the private network whose network file Know writes, unless it already
+// does.
 func (m *Module) Join(example string) {
 	m.t.Helper()
 	const own, private = "OwnRouter: true", `, Network: "network.toml"`

@@ -22,15 +22,15 @@ func enter() error {
 	return netdevice(unix.SIOCSIFFLAGS, request)
 }
 
-// addressing is held until a new address has been given its /32 mask. Until then the address has
-// the mask of its class, so other addresses would become secondary to it, and would be removed when
-// its mask changes.
-var addressing sync.Mutex
+// addressMu is held until a new address has been given its /32 mask. Until then the address has the
+// mask of its class, so other addresses would become secondary to it, and would be removed when its
+// mask changes.
+var addressMu sync.Mutex
 
 // addAddress adds the address to lo as a /32, with the label lo:index.
 func addAddress(index int, addr netip.Addr) error {
-	addressing.Lock()
-	defer addressing.Unlock()
+	addressMu.Lock()
+	defer addressMu.Unlock()
 	ip, mask := addr.As4(), []byte{255, 255, 255, 255}
 	if err := setInet4(index, unix.SIOCSIFADDR, ip[:]); err != nil {
 		return err

@@ -124,7 +124,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// releases returns the i2pd of each router.
+// releases returns the i2pd binary and version for each router.
 func (c Config) releases() ([]release, error) {
 	all := make([]release, c.Routers)
 	known := make(map[string]release)

@@ -21,7 +21,7 @@ func (c *conn) Read(b []byte) (int, error) { return c.lines.Read(b) }
 // RemoteAddr returns the peer's Destination as an Addr.
 func (c *conn) RemoteAddr() net.Addr { return Addr(c.to) }
 
-// An accepted is an incoming stream. It begins with a line that holds the peer's Destination.
+// An accepted is an incoming stream. Its first line holds the peer's Destination.
 type accepted struct {
 	net.Conn
 	once  sync.Once

@@ -35,7 +35,7 @@ func dial(ctx context.Context, bridge string) (c *control, release func() bool, 
 	if _, err := c.roundTrip("HELLO VERSION MIN=3.1 MAX=3.1", "HELLO REPLY"); err != nil {
 		release()
 		conn.Close()
-		return nil, nil, firstOf(context.Cause(ctx), err)
+		return nil, nil, firstError(context.Cause(ctx), err)
 	}
 	return c, release, nil
 }
@@ -88,12 +88,12 @@ func GenerateOf(ctx context.Context, bridge, signatureType string) (destination,
 	defer release()
 	values, err := c.roundTrip("DEST GENERATE SIGNATURE_TYPE="+signatureType, "DEST REPLY")
 	if err != nil {
-		return "", "", firstOf(context.Cause(ctx), err)
+		return "", "", firstError(context.Cause(ctx), err)
 	}
 	return values["PUB"], values["PRIV"], nil
 }
 
-func firstOf(errs ...error) error {
+func firstError(errs ...error) error {
 	for _, err := range errs {
 		if err != nil {
 			return err

@@ -28,7 +28,7 @@ func (s *session) create(ctx context.Context, bridge, style string, o Options, m
 	}
 	if !release() || err != nil {
 		c.conn.Close()
-		return firstOf(context.Cause(ctx), err)
+		return firstError(context.Cause(ctx), err)
 	}
 	s.control = c
 	return nil

@@ -39,7 +39,7 @@ func (s *Streams) Dial(ctx context.Context, destination string) (net.Conn, error
 	_, err = c.roundTrip("STREAM CONNECT ID="+s.id+" DESTINATION="+destination, "STREAM STATUS")
 	if !release() || err != nil {
 		c.conn.Close()
-		return nil, firstOf(context.Cause(ctx), err)
+		return nil, firstError(context.Cause(ctx), err)
 	}
 	return &conn{c.conn, c.lines, destination}, nil
 }
@@ -51,7 +51,7 @@ func (s *Streams) Lookup(ctx context.Context, name string) error {
 	release := context.AfterFunc(ctx, func() { s.Close() })
 	defer release()
 	_, err := s.control.roundTrip("NAMING LOOKUP NAME="+name, "NAMING REPLY")
-	return firstOf(context.Cause(ctx), err)
+	return firstError(context.Cause(ctx), err)
 }
 
 // Listen makes the bridge forward incoming streams to a local TCP port, until the listener is
@@ -72,7 +72,7 @@ func (s *Streams) Listen(ctx context.Context) (net.Listener, error) {
 	if !release() || err != nil {
 		c.conn.Close()
 		ln.Close()
-		return nil, firstOf(context.Cause(ctx), err)
+		return nil, firstError(context.Cause(ctx), err)
 	}
 	return &listener{Listener: ln, forward: c.conn}, nil
 }

@@ -50,7 +50,7 @@ func (f Frame) Bytes() []byte {
 	return append(binary.BigEndian.AppendUint32(b, f.Session), f.Body...)
 }
 
-// IsKeepalive reports whether the frame is sent by a timer. Transcripts omit those.
+// IsKeepalive reports whether the frame is sent by a timer. Transcripts omit such frames.
 func (f Frame) IsKeepalive() bool { return f.Kind == "." || f.Kind == "?" }
 
 // ServerKey returns the TLS key that the router at the other end of conn derived from its access

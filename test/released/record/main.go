@@ -109,8 +109,8 @@ func recordLink() {
 	writeJSON("link/transcript.json", t)
 }
 
-// recordSessions stops conversations at several stages, each with a message to the site in flight.
-// The message's body is the name of its stage.
+// recordSessions records sessions at several stages, each with a message to the site in flight. The
+// message's body is the name of its stage.
 func recordSessions() {
 	key := must(ecdh.X25519().GenerateKey(rand.Reader))
 	store := must(ratchet.NewFileStore("sessions", [32]byte{}))

@@ -67,7 +67,7 @@ func (p *port) pathTo(to *port) *path {
 type packet struct {
 	to       *port
 	due      time.Duration
-	received bool // whether the packet has passed the receiver's link
+	received bool // whether the packet has passed through the receiver's link
 	size     int
 	data     [mtu]byte
 }
