@@ -11,8 +11,8 @@ var (
 	number  = regexp.MustCompile(`[+-]?\d+`)
 )
 
-// shape returns a pattern that matches line with any numbers, any b32 address and any spacing
-// between words.
+// shape returns a pattern that matches line, but accepts any numbers, any b32 address and any
+// spacing between words.
 func shape(line string) *regexp.Regexp {
 	var words []string
 	for _, word := range strings.Fields(line) {
@@ -35,8 +35,8 @@ type expected struct {
 	except string // lines with this prefix are not compared; empty for none
 }
 
-// match returns nil if output contains lines with the shapes of the shown ones, in the same order.
-// Other lines may come between them, and a shown line "..." stands for such lines.
+// match returns nil if output contains lines that match the shown lines (see shape), in the same
+// order. Other lines may come between them, and a shown line "..." stands for such lines.
 func (e expected) match(output string) error {
 	remaining := strings.Split(output, "\n")
 next:
