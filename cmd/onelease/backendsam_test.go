@@ -95,10 +95,10 @@ func TestBackendsServeTogether(t *testing.T) {
 	s.awaitPage("2.0")
 	one.kill()
 	s.awaitPage("2.0")
-	testkit.Until(t, "three has the session", func() bool { status := s.status("three"); return status.Owner == "two" && status.Copies > 0 })
+	testkit.Until(t, "backend three has a copy of the session", func() bool { status := s.status("three"); return status.Owner == "two" && status.Copies > 0 })
 	two.cmd.Process.Signal(syscall.SIGTERM)
 	s.awaitPage("three")
-	testkit.Until(t, "two has handed over", func() bool { return s.status("two").Owner == "three" })
+	testkit.Until(t, "backend two has handed over to backend three", func() bool { return s.status("two").Owner == "three" })
 	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
 		t.Errorf("download = %d bytes, %v; want 2 MiB", n, err)
 	}
@@ -127,8 +127,8 @@ func TestPythonBackend(t *testing.T) {
 		t.Log(log.String())
 	})
 	conn := ct.Must(s.visitor.ListenPacket(backend.Raw, 5000))
-	ask := func(word string) {
-		testkit.Until(t, "the answer to "+word, func() bool {
+	awaitEcho := func(word string) {
+		testkit.Until(t, "the Python backend answers "+word, func() bool {
 			conn.WriteTo([]byte(word), i2p.NewAddr(s.dest, 7))
 			conn.SetReadDeadline(time.Now().Add(time.Second))
 			answer := make([]byte, 100)
@@ -136,10 +136,10 @@ func TestPythonBackend(t *testing.T) {
 			return string(answer[:n]) == strings.ToUpper(word)
 		})
 	}
-	ask("hello")
-	testkit.Until(t, "two has the session", func() bool { return s.status("two").Copies > 0 })
+	awaitEcho("hello")
+	testkit.Until(t, "backend two has a copy of the session", func() bool { return s.status("two").Copies > 0 })
 	one.kill()
-	ask("again")
+	awaitEcho("again")
 	s.awaitPage("two")
 }
 

@@ -221,7 +221,7 @@ func TestRecover(t *testing.T) {
 	do(t, "cluster", "members", "--dir", s.nodeDir("alice"))
 	// The balancer's own directory already has the new address.
 	if m := decode[membersView](t, do(t, "cluster", "members", "--dir", s.nodeDir("b1"), "--json")); m.Members[0].Address != s.addrs["b1"] {
-		t.Errorf("want b1 at %s, got %+v", s.addrs["b1"], m)
+		t.Errorf("address of b1 after recovery: want %s, got members %+v", s.addrs["b1"], m)
 	}
 
 	fails(t, exitFailed, []string{"in use"}, "", "cluster", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))

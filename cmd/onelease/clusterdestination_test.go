@@ -43,7 +43,7 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	client := http.Client{Timeout: 4 * time.Minute, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 	awaitPage := func(address, want string) {
 		t.Helper()
-		ct.Await(t, "the page of "+want, func() bool {
+		ct.Await(t, "a visitor to get the page of "+want, func() bool {
 			quick := client
 			quick.Timeout = 10 * time.Second
 			response, err := quick.Get("http://" + address)
@@ -87,13 +87,13 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	}
 	serve("shop")
 	awaitPage(shop, "shop")
-	ct.Await(t, "both Destinations", func() bool { return command("status", "--check").code == 0 })
+	ct.Await(t, "both Destinations to pass status --check", func() bool { return command("status", "--check").code == 0 })
 
 	before := decode[statusView](t, command("status", "--destination", "shop", "--json").stdout)
 	s.kill(before.Leader)
-	ct.Await(t, "an election", func() bool { return command("status").code == 0 })
+	ct.Await(t, "a new leader to be elected", func() bool { return command("status").code == 0 })
 	s.start(before.Leader) // the frontends joined before the other balancers, and know only this one
-	ct.Await(t, "the next leader", func() bool {
+	ct.Await(t, "shop to be healthy under the new leader", func() bool {
 		r := command("status", "--destination", shop, "--json", "--check")
 		return r.code == 0 && decode[statusView](t, r.stdout).Term > before.Term
 	})
@@ -101,7 +101,7 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	awaitPage(first, "default")
 
 	do(t, append([]string{"cluster", "destination", "remove", "shop"}, s.access("operator")...)...)
-	ct.Await(t, "the backend to notice", func() bool { return try(t, "", "status", "--dir", s.nodeDir("shop")).code != 0 })
+	ct.Await(t, "the backend to notice that its Destination was removed", func() bool { return try(t, "", "status", "--dir", s.nodeDir("shop")).code != 0 })
 	for name := range s.running {
 		ct.Await(t, name+" to delete the keys", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.nodeDir(name), "destinations")))) == 0 })
 	}

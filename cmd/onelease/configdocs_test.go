@@ -45,8 +45,8 @@ func TestConfigDocs(t *testing.T) {
 	}
 }
 
-// docsTables lists each key once, in a table headed by the roles that have it. Each role's
-// table comes first, then the shared ones.
+// docsTables lists each key once, in a table headed by the roles that have it. The tables for
+// single roles come first, then the shared tables.
 func docsTables(t *testing.T) string {
 	t.Helper()
 	var rows []string
@@ -89,8 +89,8 @@ func docsTables(t *testing.T) string {
 	return b.String()
 }
 
-// docsRows returns a row for each key, including those of nested tables. A nested key that
-// repeats one of the top level is only named, in the row of its table.
+// docsRows returns a row for each key, including those of nested tables. A nested key that repeats
+// a top-level key gets no row, and is only named in its table's row.
 func docsRows(prefix string, keys, top []tomlconf.Key) (rows []string) {
 	if prefix == "" {
 		top = keys

@@ -18,7 +18,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit/edgetest"
 )
 
-// idleEdge returns the directory of an edge in a private network that does not run.
+// idleEdge returns the data directory of an edge that belongs to a private network and is not
+// running.
 func idleEdge(t *testing.T, caps string) string {
 	return edgetest.WriteDir(t, func(ri *i2p.RouterInfo) { ri.Options["netId"], ri.Options["caps"] = "99", caps })
 }
@@ -52,7 +53,7 @@ func TestEdgeSettingsRefused(t *testing.T) {
 		fails(t, exitUsage, []string{want}, "", strings.Fields(paths.Replace(command))...)
 	}
 	if r := try(t, "", "doctor", "--router", paths.Replace("a=FLOODFILL")); r.code != 1 || !strings.Contains(r.stdout, "set floodfill = false") {
-		t.Errorf("doctor of a floodfill = %+v, want exit code 1 and the line of i2pd.conf", r)
+		t.Errorf("doctor with a floodfill as the edge = %+v, want exit code 1 and the setting to change in i2pd.conf", r)
 	}
 	if out := do(t, "config", "example", "i2pd"); !strings.Contains(out, "\nbandwidth = X\n") {
 		t.Errorf("config example i2pd printed %q, want bandwidth = X", out)
@@ -135,7 +136,7 @@ func newEdgeWorld(t *testing.T) *edgeWorld {
 func (w *edgeWorld) awaitPage(keys, want string) {
 	w.Helper()
 	dest := ct.Must(i2p.ReadKeyFile(keys)).Destination
-	ct.Await(w.T, "the page "+want, func() bool {
+	ct.Await(w.T, "a new visitor to get the page "+want, func() bool {
 		visitor := ct.Must(w.hosting.Open(w.Context(), onelease.Opening{}))
 		defer visitor.Close()
 		got, _ := ct.Get(visitor.Host(), dest, 15*time.Second)
@@ -167,7 +168,7 @@ func TestUpBehindEdges(t *testing.T) {
 	up.awaitLog("the same edge")
 	reload(map[string]*edgetest.Edge{"a": w.a, "b": w.b})
 	awaitStatus(t, dir, "edge b: connected")
-	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", dir).code == 0 })
+	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--dir", dir).code == 0 })
 	reload(map[string]*edgetest.Edge{"b": w.b})
 	up.awaitLog("router removed")
 	w.awaitPage(keys, "old")
@@ -181,8 +182,8 @@ func TestUpBehindEdges(t *testing.T) {
 	}
 }
 
-// TestDirectRouterByAccessFile checks that a directly connected router is refused even if the
-// router behind the edge has never responded.
+// TestDirectRouterByAccessFile checks that a directly connected router is refused, even if the
+// site's other router, which is behind an edge, has never responded.
 func TestDirectRouterByAccessFile(t *testing.T) {
 	w := newEdgeWorld(t)
 	routerDir, dir, keys := t.TempDir(), t.TempDir(), keyFile(t)
@@ -225,7 +226,7 @@ func TestClusterBehindEdges(t *testing.T) {
 	direct := frontend("direct", access)
 	awaitStatus(t, s.nodeDir("b1"), "--allow-direct")
 	frontend("b", w.b.Dir)
-	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
+	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
 	a.stop()
 	w.awaitPage(s.keys, "hello")
 	if router.Seen("Publish LeaseSet") || router.Seen("Send Packet") || router.Seen("Packet Received") {

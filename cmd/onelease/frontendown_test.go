@@ -28,7 +28,7 @@ func TestProposal140(t *testing.T) {
 	s.join("backend", "web")
 	a := start(t, "frontend", "--dir", s.nodeDir("a"), "--sam", "127.0.0.1:0", "--router", r.AccessFile(t))
 	start(t, "backend", "--dir", s.nodeDir("web"), "--builtin", "site", "--set", `site.root="`+page(t, "hello")+`"`)
-	ct.Await(t, "the backend", func() bool { return try(t, "", "status", "--dir", s.nodeDir("web")).code == 0 })
+	ct.Await(t, "the backend to be ready", func() bool { return try(t, "", "status", "--dir", s.nodeDir("web")).code == 0 })
 	visitor, dest := ct.Must(network.NewHosting().Open(t.Context(), onelease.Opening{})), ct.Must(i2p.ReadKeyFile(s.keys)).Destination
 	visit := func() {
 		t.Helper()
@@ -41,11 +41,11 @@ func TestProposal140(t *testing.T) {
 		"Create Session", "Session Status", "Get Fast Tier", "Peer List", "Create Tunnel", "Tunnel Status",
 		"Get Tunnel Pool", "Tunnel List", "Publish LeaseSet", "Send Packet", "Send Status", "Packet Received",
 	} {
-		ct.Await(t, message, func() bool { return r.Seen(message) })
+		ct.Await(t, "the router to see "+message, func() bool { return r.Seen(message) })
 	}
 
 	start(t, "frontend", "--dir", s.nodeDir("b"), "--sam", "127.0.0.1:0", "--router", "own", "--network", file)
-	ct.Await(t, "the drain", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
+	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
 	waiting := start(t, "drain", "a", "--dir", s.nodeDir("b1"), "--wait")
 	waiting.awaitLog("a is draining: idle visitors may use its leases for another ")
 	a.stop()

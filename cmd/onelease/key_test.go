@@ -47,7 +47,7 @@ func TestKeyGenerate(t *testing.T) {
 		t.Errorf("second key generate = %+v, want an error that the file exists", r)
 	}
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
-		t.Errorf("the file was changed: %v", err)
+		t.Errorf("the second key generate changed the existing file (read error: %v)", err)
 	}
 	dir := filepath.Join(t.TempDir(), "b1")
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", "127.0.0.1:1", "--keys", path, "--no-stored-keys")
@@ -112,7 +112,7 @@ func TestKeyMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(again); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("the keys were changed: %v", err)
+		t.Errorf("the keys differ after export and import (read error: %v)", err)
 	}
 	for path, format := range map[string]string{dat: "dat", b64: "base64", again: "dat"} {
 		if v := showKey(t, path); v.Address != goldenB32 || v.Mode != "0600" || v.Format != format {
@@ -301,6 +301,6 @@ func TestKeyBadInput(t *testing.T) {
 		t.Errorf("failed commands wrote %v, want no files", left)
 	}
 	if after, _ := os.ReadFile(transient); string(after) != string(before) {
-		t.Error("the transient key's file was changed")
+		t.Error("a failed command changed the transient key's file")
 	}
 }
