@@ -40,7 +40,7 @@ func routerOn(t *testing.T, profile simnet.Profile) (addr string, network *embed
 // second.
 func lookUp(t *testing.T, args ...string) (v lookupView) {
 	t.Helper()
-	testkit.Until(t, "found: "+strings.Join(args, " "), func() bool {
+	testkit.Until(t, "lookup succeeds with "+strings.Join(args, " "), func() bool {
 		r := runInProcess(t.Context(), "", append([]string{"lookup", "--json", "--timeout", "10s"}, args...)...)
 		v = decode[lookupView](t, r.stdout)
 		return r.code == 0
@@ -94,7 +94,7 @@ func TestLookupNothing(t *testing.T) {
 	}
 }
 
-// console serves a floodfill's page.
+// console starts a mock floodfill web console that serves page, and returns its address.
 func console(t *testing.T, status int, page string) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -122,7 +122,7 @@ func TestLookupInConsole(t *testing.T) {
 	r := runInProcess(t.Context(), "", args...)
 	for _, want := range []string{"LeaseSet2 of 1 lease, expired", "oM2ZmraKspSInp~gozS51j7zpV22N0fZQ0DmmKtwCTQ=", "421657795", "not stored here", "not a floodfill", "strictheaders"} {
 		if r.code != 0 || !strings.Contains(r.stdout, want) {
-			t.Errorf("want success with %q, got %+v", want, r)
+			t.Errorf("lookup in the consoles: want success with %q, got %+v", want, r)
 		}
 	}
 	v := decode[lookupView](t, runInProcess(t.Context(), "", append(args, "--json")...).stdout)
@@ -167,7 +167,7 @@ func (d *deployment) wantLookup() {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	testkit.Until(d.t, "all leases in the netDB are a frontend's", func() bool {
+	testkit.Until(d.t, "all leases in the netDB belong to a frontend", func() bool {
 		raw, _ := d.network.Lookup(hash)
 		addr := console(d.t, 200, consolePage(d.t, raw))
 		v := lookUp(d.t, append(d.access("b1"), d.b32, "--router", d.i2cp, "--console", addr)...)

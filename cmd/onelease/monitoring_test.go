@@ -51,7 +51,7 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	status, doctor := []string{"status", "--check", "--dir", s.nodeDir("b1")}, []string{"doctor", "--running", "--dir", s.nodeDir("b1")}
 	wantMetrics := func(lines ...string) {
 		t.Helper()
-		ct.Await(t, fmt.Sprint(lines), func() bool {
+		ct.Await(t, fmt.Sprint("the metrics to contain ", lines), func() bool {
 			response := ct.Must(http.Get("http://" + address + "/metrics"))
 			defer response.Body.Close()
 			text := string(ct.Must(io.ReadAll(response.Body)))

@@ -109,7 +109,7 @@ func newPageWorld(t *testing.T) *pageWorld {
 	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
 	t.Cleanup(w.network.Close)
 	w.kill("b1") // a browser cannot connect to its Unix socket
-	w.running["b1"] = w.watch("balancer", "3 of 3", "1 of 3 routers is down: member-1", []string{"Routers up", "Publishes", "Failovers"},
+	w.running["b1"] = w.startWatched("balancer", "3 of 3", "1 of 3 routers is down: member-1", []string{"Routers up", "Publishes", "Failovers"},
 		"--dir", w.nodeDir("b1"), "--identity-file", w.identity)
 	w.running["b1"].awaitLog("this balancer leads")
 	var links, routers []string
@@ -118,11 +118,11 @@ func newPageWorld(t *testing.T) *pageWorld {
 	}
 	w.join("backend", "worker")
 	root := page(t, "hello")
-	w.watch("backend", "2 of 2", "1 of 2 routers is down: member-1", []string{"Traffic", "Visitors", "Stalls", "Packets per frontend"},
+	w.startWatched("backend", "2 of 2", "1 of 2 routers is down: member-1", []string{"Traffic", "Visitors", "Stalls", "Packets per frontend"},
 		append(links, "--dir", w.nodeDir("worker"), "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", root))...)
-	w.watch("sam", "3 of 3", "1 of 3 routers is down: member-1", []string{"Destinations per router"},
+	w.startWatched("sam", "3 of 3", "1 of 3 routers is down: member-1", []string{"Destinations per router"},
 		append(routers, "--listen", "127.0.0.1:0", "--udp", "none")...)
-	w.watch("up", "3 of 3", "1 of 3 routers is down: member-1", []string{"Traffic", "Visitors", "Routers up", "Leases per router", "Publishes", "Failovers", "Stalls"},
+	w.startWatched("up", "3 of 3", "1 of 3 routers is down: member-1", []string{"Traffic", "Visitors", "Routers up", "Leases per router", "Publishes", "Failovers", "Stalls"},
 		append(routers, "--dir", w.nodeDir("site-1"), "--site", root)...)
 	w.startIsolatedRouter()
 	return w
@@ -134,7 +134,7 @@ func (w *pageWorld) startIsolatedRouter() {
 	if err := os.WriteFile(network, []byte("id = 99\n"), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
-	w.watch("router", "of 0 known", "", []string{"Traffic", "Peers", "Tunnels for others"}, "--dir", w.nodeDir("router"), "--network", network)
+	w.startWatched("router", "of 0 known", "", []string{"Traffic", "Peers", "Tunnels for others"}, "--dir", w.nodeDir("router"), "--network", network)
 	page := w.pages["router"]
 	// Until its first reseed attempt the router reports that it has no peers, so wait for the
 	// status that follows.
@@ -163,9 +163,9 @@ func (w *pageWorld) visit(role string) {
 	}()
 }
 
-// watch starts a node and records the expectations for its page: a figure at the top while it is
-// healthy, and the summary line after the router is lost.
-func (w *pageWorld) watch(role, figure, lost string, charts []string, args ...string) *process {
+// startWatched starts a node and records the expectations for its page: a figure at the top while
+// it is healthy, and the summary line after the router is lost.
+func (w *pageWorld) startWatched(role, figure, lost string, charts []string, args ...string) *process {
 	addr := freeAddr(w.t)
 	p := start(w.t, append([]string{role, "--admin", addr}, args...)...)
 	kind := "warn"
@@ -193,7 +193,7 @@ func (w *pageWorld) startFrontend(name string, links, routers []string) (_, _ []
 	switch name {
 	case "member-1":
 		sam := freeAddr(w.t)
-		w.watch("frontend", "tunnel", "Not serving: its router is down", []string{"Tunnels", "Packets"}, append(args, "--sam", sam)...)
+		w.startWatched("frontend", "tunnel", "Not serving: its router is down", []string{"Tunnels", "Packets"}, append(args, "--sam", sam)...)
 		return append(links, "--frontend", name+"="+sam), routers
 	case "member-2":
 		sam := freeAddr(w.t)

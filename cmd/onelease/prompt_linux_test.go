@@ -24,9 +24,9 @@ func openTerminal(t *testing.T) (user, program *os.File) {
 	return user, program
 }
 
-// enter waits until echo is disabled, which happens just after the prompt is printed, and then
+// typeLine waits until echo is disabled, which happens just after the prompt is printed, and then
 // types a line.
-func enter(t *testing.T, user, terminal *os.File, line string) {
+func typeLine(t *testing.T, user, terminal *os.File, line string) {
 	t.Helper()
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		state, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
@@ -65,9 +65,9 @@ func TestPrompt(t *testing.T) {
 	initArgs := []string{"cluster", "init", "--dir", filepath.Join(t.TempDir(), "b1"), "--name", "b1", "--address", "127.0.0.1:1", "--keys", keyFile(t)}
 	d := startOnTerminal(t, terminal, initArgs...)
 	d.awaitLog("New passphrase for the Destination's keys: ")
-	enter(t, user, terminal, "correct horse")
+	typeLine(t, user, terminal, "correct horse")
 	d.awaitLog("Repeat the passphrase: ")
-	enter(t, user, terminal, "battery staple")
+	typeLine(t, user, terminal, "battery staple")
 	d.wantFailure("differ: nothing was created")
 
 	d = startOnTerminal(t, terminal, initArgs...)
@@ -77,7 +77,7 @@ func TestPrompt(t *testing.T) {
 
 	d = startOnTerminal(t, terminal, "cluster", "join", "--dir", filepath.Join(t.TempDir(), "b2"))
 	d.awaitLog("Token: ")
-	enter(t, user, terminal, strings.Repeat("horse", 99))
+	typeLine(t, user, terminal, strings.Repeat("horse", 99))
 	d.wantFailure("not a join token")
 
 	shown := make([]byte, 4096)

@@ -70,7 +70,7 @@ func TestZeroedFiles(t *testing.T) {
 			t.Errorf("zeroed %s: got %+v, want an error that names the file", name, r)
 		}
 		if after, _ := os.ReadFile(path); string(after) != zeros {
-			t.Errorf("%s was changed", name)
+			t.Errorf("zeroed %s was overwritten, want it left unchanged", name)
 		}
 	}
 }

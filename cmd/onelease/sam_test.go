@@ -40,8 +40,8 @@ func dialSAM(t *testing.T, addr string) *samClient {
 	return &samClient{t, conn, bufio.NewReader(conn)}
 }
 
-// ask sends a line and checks that the reply starts with want.
-func (d *samClient) ask(line, want string) {
+// wantReply sends a line and checks that the reply starts with want.
+func (d *samClient) wantReply(line, want string) {
 	d.t.Helper()
 	fmt.Fprintf(d.conn, "%s\n", line)
 	if got, err := d.lines.ReadString('\n'); err != nil || !strings.HasPrefix(got, want) {
@@ -82,11 +82,11 @@ func TestDemoSAM(t *testing.T) {
 		t.Errorf("demo printed %+v, want a SAM address, a UDP address and zzz.i2p", view)
 	}
 	control, stream := dialSAM(t, view.SAM[0]), dialSAM(t, view.SAM[0])
-	control.ask("HELLO VERSION", "HELLO REPLY RESULT=OK VERSION=3.3")
-	control.ask("SESSION CREATE STYLE=STREAM ID=it DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK DESTINATION=")
-	stream.ask("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
-	stream.ask("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
-	stream.ask("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
+	control.wantReply("HELLO VERSION", "HELLO REPLY RESULT=OK VERSION=3.3")
+	control.wantReply("SESSION CREATE STYLE=STREAM ID=it DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK DESTINATION=")
+	stream.wantReply("HELLO VERSION MIN=3.0 MAX=3.1", "HELLO REPLY RESULT=OK VERSION=3.1")
+	stream.wantReply("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
+	stream.wantReply("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
 	p.cmd.Process.Signal(syscall.SIGINT)
 	if got := code(t, p.cmd.Wait()); got != 0 || p.log() != "" {
 		t.Errorf("exit code = %d, want 0 and an empty log; log:\n%s", got, p.log())
@@ -124,13 +124,13 @@ func TestSAM(t *testing.T) {
 	admin := freeAddr(t)
 	p, view := startSAM(t, "sam", "--config", file, "--json", "--admin", admin)
 	stranger, control := dialSAM(t, view.SAM[0]), dialSAM(t, view.SAM[0])
-	stranger.ask("HELLO VERSION USER=alice PASSWORD=wrong", "HELLO REPLY RESULT=I2P_ERROR")
-	control.ask(`HELLO VERSION USER=alice PASSWORD="correct horse"`, "HELLO REPLY RESULT=OK")
-	control.ask("SESSION CREATE STYLE=STREAM ID=it DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK")
+	stranger.wantReply("HELLO VERSION USER=alice PASSWORD=wrong", "HELLO REPLY RESULT=I2P_ERROR")
+	control.wantReply(`HELLO VERSION USER=alice PASSWORD="correct horse"`, "HELLO REPLY RESULT=OK")
+	control.wantReply("SESSION CREATE STYLE=STREAM ID=it DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK")
 	stream := dialSAM(t, view.SAM[0])
-	stream.ask(`HELLO VERSION USER=alice PASSWORD="correct horse"`, "HELLO REPLY RESULT=OK")
-	stream.ask("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
-	stream.ask("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
+	stream.wantReply(`HELLO VERSION USER=alice PASSWORD="correct horse"`, "HELLO REPLY RESULT=OK")
+	stream.wantReply("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
+	stream.wantReply("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
 	if text := do(t, "status", "--admin", admin); !strings.HasPrefix(text, "sam is ready\n") || !strings.Contains(text, "1 Destination, ") || strings.Contains(text, "alice") {
 		t.Errorf("status:\n%s\nwant a ready bridge with 1 Destination and no user name", text)
 	}
@@ -150,10 +150,10 @@ func TestSAM(t *testing.T) {
 	}
 	reload("max-streems = 3\n"+text, `line 1: unknown key \"max-streems\"`)
 	reload("max-streams = 3\n"+text, "max-streams: nothing was changed")
-	dialSAM(t, view.SAM[0]).ask("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=I2P_ERROR")
+	dialSAM(t, view.SAM[0]).wantReply("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=I2P_ERROR")
 	reload(text, "certificates and users reloaded")
-	dialSAM(t, view.SAM[0]).ask("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=OK")
-	control.ask("PING still", "PONG still")
+	dialSAM(t, view.SAM[0]).wantReply("HELLO VERSION USER=bob PASSWORD=another", "HELLO REPLY RESULT=OK")
+	control.wantReply("PING still", "PONG still")
 	p.stop()
 	for _, secret := range []string{"correct horse", "wrong", "alice", "another", "bob"} {
 		if strings.Contains(p.log(), secret) {
@@ -199,26 +199,26 @@ func TestSAMOnFrontends(t *testing.T) {
 		frontend.awaitLog("guest backend connected")
 	}
 	control := dialSAM(t, view.SAM[0])
-	control.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
-	control.ask("NAMING LOOKUP NAME=zzz.i2p", "NAMING REPLY RESULT=OK NAME=zzz.i2p VALUE=")
+	control.wantReply("HELLO VERSION", "HELLO REPLY RESULT=OK")
+	control.wantReply("NAMING LOOKUP NAME=zzz.i2p", "NAMING REPLY RESULT=OK NAME=zzz.i2p VALUE=")
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
-	control.ask("SESSION CREATE STYLE=STREAM ID=it DESTINATION="+keys.Base64(), "SESSION STATUS RESULT=OK")
+	control.wantReply("SESSION CREATE STYLE=STREAM ID=it DESTINATION="+keys.Base64(), "SESSION STATUS RESULT=OK")
 	fetch := func(session string) {
 		t.Helper()
 		stream := dialSAM(t, view.SAM[0])
-		stream.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
-		stream.ask("STREAM CONNECT ID="+session+" DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
-		stream.ask("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
+		stream.wantReply("HELLO VERSION", "HELLO REPLY RESULT=OK")
+		stream.wantReply("STREAM CONNECT ID="+session+" DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
+		stream.wantReply("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
 	}
 	fetch("it")
 	processes["member-1"].kill()
 	p.awaitLog("frontend unavailable")
 	second := dialSAM(t, view.SAM[0])
-	second.ask("HELLO VERSION", "HELLO REPLY RESULT=OK")
-	second.ask("SESSION CREATE STYLE=STREAM ID=second DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK")
+	second.wantReply("HELLO VERSION", "HELLO REPLY RESULT=OK")
+	second.wantReply("SESSION CREATE STYLE=STREAM ID=second DESTINATION=TRANSIENT", "SESSION STATUS RESULT=OK")
 	fetch("second")
 	p.stop()
 	processes["member-2"].awaitLog("guest backend disconnected")

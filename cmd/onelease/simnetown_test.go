@@ -25,7 +25,7 @@ func TestSimnetLatency(t *testing.T) {
 	dir, proxy, keys := t.TempDir(), freeAddr(t), keyFile(t)
 	network, config := filepath.Join(dir, "network.toml"), filepath.Join(dir, "up.toml")
 	simnet := start(t, "simnet", "--network", network, "--http-proxy", proxy, "--latency", latency.String())
-	testkit.Until(t, "the network file", func() bool { _, err := os.Stat(network); return err == nil })
+	testkit.Until(t, "simnet has written the network file", func() bool { _, err := os.Stat(network); return err == nil })
 	testkit.WriteFile(t, config, fmt.Sprintf("[[own-router]]\nname = 'a'\nnetwork = %q\n", network), 0o644)
 	start(t, "up", "--config", config, "--keys", keys, "--dir", filepath.Join(dir, "site"), "--site", page(t, "hello"))
 
@@ -42,7 +42,7 @@ func TestSimnetLatency(t *testing.T) {
 	}
 	for deadline := time.Now().Add(3 * time.Minute); !get(); time.Sleep(time.Second) {
 		if time.Now().After(deadline) {
-			t.Fatal("the site was not served")
+			t.Fatal("the site was not served through the HTTP proxy within 3 minutes")
 		}
 	}
 	// A busy machine can only increase the time. A router that is in both tunnels shortens the path
@@ -62,13 +62,13 @@ func TestSimnetBadInput(t *testing.T) {
 	fails(t, exitUsage, []string{"want 0s to 3s"}, "", "simnet", "--network", existing, "--latency", "1m")
 	fails(t, exitFailed, []string{"exists: give another name"}, "", "simnet", "--network", existing)
 	if text, _ := os.ReadFile(existing); string(text) != "mine" {
-		t.Errorf("the file was changed to %q", text)
+		t.Errorf("simnet --network changed the existing file to %q", text)
 	}
 	// The directory of a real i2pd must keep its settings and its netDb.
 	config := filepath.Join(t.TempDir(), "i2pd.conf")
 	testkit.Check(t, os.WriteFile(config, []byte("port = 1"), 0o600))
 	fails(t, exitUsage, []string{"was not created by simnet"}, "", "simnet", "--edge", filepath.Dir(config))
 	if text, _ := os.ReadFile(config); string(text) != "port = 1" {
-		t.Errorf("i2pd.conf was changed to %q", text)
+		t.Errorf("simnet --edge changed the existing i2pd.conf to %q", text)
 	}
 }

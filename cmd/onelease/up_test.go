@@ -249,7 +249,7 @@ func TestUpProxy(t *testing.T) {
 	}
 	w.wantPage(v.Destination, "behind")
 	// The proxy receives the port's streams until the plugin has opened it.
-	testkit.Until(t, "the plugin has its port", func() bool {
+	testkit.Until(t, "the plugin serves on port 81", func() bool {
 		got, _ := w.get(v.Destination+":81", "/")
 		return got == "one"
 	})
@@ -271,7 +271,7 @@ func TestUpProxy(t *testing.T) {
 	}
 	reload(text(two, "")+"[[service]]\nname = \"bad\"\npath = \""+program+"\"\nsettings = { port = 82, rot = 1 }\n", "service bad: ")
 	reload(text(one, "")+"[[service]]\nname = \"more\"\npath = \""+program+"\"\nsettings = { port = 82, root = \""+two+"\" }\n", "service=more")
-	testkit.Until(t, "the added plugin has its port", func() bool {
+	testkit.Until(t, "the added plugin serves on port 82", func() bool {
 		got, _ := w.get(v.Destination+":82", "/")
 		return got == "two"
 	})

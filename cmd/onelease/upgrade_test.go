@@ -44,7 +44,7 @@ func (r *rollout) path(name string) string { return filepath.Join(r.dir, name) }
 
 // command runs the old program until it succeeds.
 func (r *rollout) command(stdin string, args ...string) (out string) {
-	ct.Await(r.t, fmt.Sprint(args), func() bool {
+	ct.Await(r.t, fmt.Sprint("the released program to succeed with ", args), func() bool {
 		cmd := exec.Command(r.old, args...)
 		cmd.Stdin = strings.NewReader(stdin)
 		text, err := cmd.Output()
@@ -79,7 +79,7 @@ func (r *rollout) upgrade(name string) {
 	}
 	r.awaitReady(name)
 	enough := r.fetched.Load() + 10
-	ct.Await(r.t, "pages", func() bool { return r.fetched.Load() >= enough })
+	ct.Await(r.t, "ten more pages to be fetched after the upgrade", func() bool { return r.fetched.Load() >= enough })
 }
 
 // visit fetches pages until stop is called. After the first success, every request must succeed.
@@ -96,7 +96,7 @@ func (r *rollout) visit() (stop func()) {
 		}
 		return nil
 	}
-	ct.Await(r.t, "the first page", func() bool {
+	ct.Await(r.t, "the first page to be fetched", func() bool {
 		err := get()
 		if err != nil {
 			r.t.Log("first page:", err)
@@ -126,7 +126,7 @@ func (r *rollout) startRouters(own bool) (flags []string) {
 	simnet := []string{"simnet", "--http-proxy", r.proxy}
 	if own {
 		start(r.t, append(simnet, "--network", r.path("network.toml"))...)
-		ct.Await(r.t, "the network", func() bool { return userfile.Exists(r.path("network.toml")) })
+		ct.Await(r.t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 		for _, name := range []string{"r1", "r2"} {
 			r.start("router", name, "--network", r.path("network.toml"), "--address", freeAddr(r.t), "--share", "-1")
 			r.awaitReady(name)
@@ -178,7 +178,7 @@ func TestSoakUpgrade(t *testing.T) {
 				r.start("balancer", name, "--identity-file", identity)
 				r.awaitReady(name)
 			}
-			ct.Await(t, "three voters", func() bool {
+			ct.Await(t, "all three balancers to become voters", func() bool {
 				return strings.Count(r.command("", "cluster", "members", "--dir", r.path("b1"), "--json"), `"voter": true`) == 3
 			})
 			flags := append(r.startRouters(kind != "stock"), "--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello")))

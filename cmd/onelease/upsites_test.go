@@ -183,7 +183,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		edited + "[[site]]\nname = \"x\"\ninbound-length = 9\n" + files("site.service", "x", ""):                 "inbound-length = 9",
 	} {
 		if line := w.reload(text); !strings.Contains(line, "not reloaded") || !strings.Contains(line, want) {
-			t.Errorf("want a refusal with %q: %s", want, line)
+			t.Errorf("reload of an invalid file: want a refusal with %q, got: %s", want, line)
 		}
 	}
 	if s := w.status(); len(s.Sites) != 2 || len(s.Backend.Frontends) != 1 {
@@ -292,7 +292,7 @@ func TestUpSiteFails(t *testing.T) {
 	w.mustReload(text("root"))
 	testkit.Until(t, "the site runs again", func() bool { return w.site("bad").Ready })
 	if got := do(t, "plugin", "reload", "bad/"+w.site("bad").Backend.Services[0].Name, "--dir", w.dir); got == "" {
-		t.Error("plugin reload prints nothing")
+		t.Error("plugin reload printed nothing, want a confirmation")
 	}
 	w.process.stop()
 }
