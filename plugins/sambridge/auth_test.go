@@ -138,7 +138,7 @@ func TestUsersFile(t *testing.T) {
 	}
 	text, _ := os.ReadFile(path)
 	if strings.Contains(string(text), "hush") {
-		t.Error("the file contains the password")
+		t.Error("the users file contains the password in plain text")
 	}
 	if u, err = OpenUsers(path); err != nil {
 		t.Fatal(err)

@@ -99,7 +99,7 @@ func TestDialogues(t *testing.T) {
 		})
 	}
 	if n := len(w.bridge.sessions.all()); n != 0 {
-		t.Errorf("got %d sessions, want 0", n)
+		t.Errorf("got %d sessions after the dialogues, want 0", n)
 	}
 }
 

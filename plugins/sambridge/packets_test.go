@@ -22,14 +22,14 @@ func withPackets(c *Config) {
 	c.Packets = port
 }
 
-// A mailbox is a client's UDP socket.
-type mailbox struct {
+// A udpClient is a client's UDP socket.
+type udpClient struct {
 	t testing.TB
 	*net.UDPConn
 	bridge net.Addr
 }
 
-func (w *world) mailbox() *mailbox {
+func (w *world) mailbox() *udpClient {
 	w.t.Helper()
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -37,19 +37,19 @@ func (w *world) mailbox() *mailbox {
 	}
 	w.t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(5 * time.Minute))
-	return &mailbox{w.t, conn, w.bridge.cfg.Packets.LocalAddr()}
+	return &udpClient{w.t, conn, w.bridge.cfg.Packets.LocalAddr()}
 }
 
-func (m *mailbox) port() int { return m.LocalAddr().(*net.UDPAddr).Port }
+func (m *udpClient) port() int { return m.LocalAddr().(*net.UDPAddr).Port }
 
-func (m *mailbox) send(datagram string) {
+func (m *udpClient) send(datagram string) {
 	m.t.Helper()
 	if _, err := m.WriteTo([]byte(datagram), m.bridge); err != nil {
 		m.t.Fatal(err)
 	}
 }
 
-func (m *mailbox) receive() string {
+func (m *udpClient) receive() string {
 	m.t.Helper()
 	b := make([]byte, 1<<16)
 	n, _, err := m.ReadFrom(b)
@@ -200,7 +200,7 @@ func TestDatagramsOfOldVersions(t *testing.T) {
 // TestDatagramsByUDP checks that datagrams of each style can be sent and forwarded over UDP.
 func TestDatagramsByUDP(t *testing.T) {
 	w := newWorld(t, withPackets)
-	boxes := map[string]*mailbox{"b1": w.mailbox(), "b2": w.mailbox(), "b3": w.mailbox(), "b4": w.mailbox(), "b5": w.mailbox()}
+	boxes := map[string]*udpClient{"b1": w.mailbox(), "b2": w.mailbox(), "b3": w.mailbox(), "b4": w.mailbox(), "b5": w.mailbox()}
 	forward := func(id string) string { return fmt.Sprint(" ID=", id, " PORT=", boxes[id].port()) }
 	w.sessions(
 		"STYLE=DATAGRAM ID=a1 FROM_PORT=3 TO_PORT=4", "STYLE=DATAGRAM"+forward("b1"),
@@ -247,7 +247,7 @@ func TestSubsessionsOfDatagrams(t *testing.T) {
 	var all, exact, datagram = w.mailbox(), w.mailbox(), w.mailbox()
 	clients := w.sessions("STYLE=PRIMARY ID=p", "STYLE=DATAGRAM ID=d", "STYLE=RAW ID=r")
 	p := clients["p"]
-	add := func(words string, box *mailbox) {
+	add := func(words string, box *udpClient) {
 		p.roundTrip(fmt.Sprint("SESSION ADD ", words, " PORT=", box.port()), "SESSION STATUS RESULT=OK*")
 	}
 	add("STYLE=RAW ID=all LISTEN_PROTOCOL=0 HEADER=true", all)
@@ -261,14 +261,14 @@ func TestSubsessionsOfDatagrams(t *testing.T) {
 
 	to := w.destOf("p")
 	w.establishRatchets([2]string{"r", "p"}, [2]string{"d", "p"})
-	raw := func(ports string, box *mailbox) {
+	raw := func(ports string, box *udpClient) {
 		t.Helper()
 		clients["r"].send("RAW SEND SIZE=1 DESTINATION=" + to + " " + ports + "\nx")
 		if got := box.receive(); got != ports+"\nx" {
 			t.Errorf("%s: got %q, want the same header and the payload", ports, got)
 		}
 	}
-	for ports, box := range map[string]*mailbox{
+	for ports, box := range map[string]*udpClient{
 		"FROM_PORT=1 TO_PORT=8 PROTOCOL=51": exact, "FROM_PORT=1 TO_PORT=8 PROTOCOL=50": all,
 		"FROM_PORT=1 TO_PORT=9 PROTOCOL=51": all, "FROM_PORT=1 TO_PORT=0 PROTOCOL=18": all,
 	} {

@@ -39,12 +39,12 @@ func benchDatagrams(b *testing.B, style string, byUDP bool) {
 	}
 	b.SetBytes(int64(len(payload)))
 	b.ResetTimer()
-	b.ReportMetric(float64(pump(b, box, send)), "lost")
+	b.ReportMetric(float64(sendAndCountLost(b, box, send)), "lost")
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "datagrams/s")
 }
 
-// pump sends b.N datagrams, inFlight at a time, and returns how many were lost.
-func pump(b *testing.B, box *mailbox, send func() error) (lost int) {
+// sendAndCountLost sends b.N datagrams, inFlight at a time, and returns how many were lost.
+func sendAndCountLost(b *testing.B, box *udpClient, send func() error) (lost int) {
 	slots := make(chan struct{}, inFlight)
 	go func() {
 		for range b.N {

@@ -28,7 +28,7 @@ func TestSessionNames(t *testing.T) {
 		second.roundTrip("SESSION CREATE STYLE=STREAM ID=b DESTINATION="+keys, "SESSION STATUS RESULT=DUPLICATED_DEST MESSAGE=*")
 		first.roundTrip("QUIT", "QUIT STATUS RESULT=OK MESSAGE=bye")
 		if got := second.session("STYLE=STREAM ID=a DESTINATION=" + keys); got != keys {
-			t.Error("the reply contains a different private key")
+			t.Error("SESSION CREATE with existing keys replied with a different private key")
 		}
 		second.roundTrip("STREAM CONNECT ID=a DESTINATION=x.i2p", "STREAM STATUS RESULT=I2P_ERROR MESSAGE=*")
 		second.expectEOF()
@@ -113,7 +113,7 @@ func TestSessionLost(t *testing.T) {
 		c := w.session("STYLE=STREAM ID=a")
 		w.hosting.Close()
 		if line := c.line(); !strings.HasPrefix(line, "SESSION STATUS RESULT=I2P_ERROR MESSAGE=") {
-			t.Errorf("got %q, want SESSION STATUS with I2P_ERROR", line)
+			t.Errorf("after the session was lost: got %q, want SESSION STATUS with I2P_ERROR", line)
 		}
 		c.expectEOF()
 	})
@@ -389,7 +389,7 @@ func TestDestinationIsKept(t *testing.T) {
 		openAndQuit()
 		time.Sleep(130 * time.Second)
 		if n := w.hosting.Destinations(); n != 1 {
-			t.Errorf("got %d Destinations, want 1", n)
+			t.Errorf("got %d Destinations after the kept one should have expired, want 1", n)
 		}
 	})
 }

@@ -202,7 +202,7 @@ func TestStreamConnectFails(t *testing.T) {
 			silent.expectEOF()
 		}
 		if n := w.bridge.Status().Streams; n != 0 {
-			t.Errorf("Streams = %d, want 0", n)
+			t.Errorf("Streams = %d after failed CONNECTs, want 0", n)
 		}
 	})
 }
