@@ -244,7 +244,7 @@ func BenchmarkStream(b *testing.B) {
 	}
 	near.Close()
 	if n := <-read; n != int64(b.N*len(chunk)) {
-		b.Fatalf("received %d bytes, want %d", n, b.N*len(chunk))
+		b.Fatalf("the peer received %d bytes, want %d", n, b.N*len(chunk))
 	}
 	b.ReportMetric(float64(packets(host)-before)/float64(b.N), "packets/op")
 }

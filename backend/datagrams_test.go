@@ -150,7 +150,7 @@ func TestSendMessageRefuses(t *testing.T) {
 			}
 		}
 		if sent := r.sentBy()[0]; len(sent) != 0 {
-			t.Errorf("sent %+v, want nothing", sent)
+			t.Errorf("sent %+v after invalid messages, want nothing", sent)
 		}
 	})
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// chat periodically sends a word in each direction for the given duration, and fails the test if
-// one takes longer than a round trip.
-func chat(t *testing.T, near, far net.Conn, duration time.Duration) {
+// keepEchoing periodically sends a word in each direction for the given duration, and fails the
+// test if one takes longer than a round trip.
+func keepEchoing(t *testing.T, near, far net.Conn, duration time.Duration) {
 	t.Helper()
 	for start := time.Now(); time.Since(start) < duration; time.Sleep(100 * time.Millisecond) {
 		for _, ends := range [][2]net.Conn{{near, far}, {far, near}} {
@@ -36,16 +36,16 @@ func TestDrainMovesStreams(t *testing.T) {
 		remote := r.net.NewRemote(0, false)
 		near, far := r.open(remote, 80)
 		idleNear, idleFar := r.open(remote, 81)
-		chat(t, near, far, 20*time.Second)
+		keepEchoing(t, near, far, 20*time.Second)
 		r.frontends[0].SetDraining(true)
-		chat(t, near, far, 90*time.Second)
+		keepEchoing(t, near, far, 90*time.Second)
 		if remote.Frontend() != 0 || r.host.Stats().Frontends[0].Remotes != 1 {
 			t.Fatal("peer migrated before its session was old enough")
 		}
 		if s := r.host.Stats(); !s.Frontends[0].Draining || s.Frontends[1].Hellos+s.Frontends[2].Hellos != 0 {
 			t.Errorf("stats = %+v, want frontend 0 draining and no pings yet", s)
 		}
-		chat(t, near, far, 20*time.Second)
+		keepEchoing(t, near, far, 20*time.Second)
 		if remote.Frontend() == 0 {
 			t.Fatal("peer did not migrate although its session is old enough")
 		}
@@ -53,8 +53,8 @@ func TestDrainMovesStreams(t *testing.T) {
 			t.Errorf("stats after the migration = %+v, want 1 peer moved and none lost or stalled", s)
 		}
 		r.frontends[0].Kill()
-		chat(t, near, far, 10*time.Second)
-		chat(t, idleNear, idleFar, time.Second)
+		keepEchoing(t, near, far, 10*time.Second)
+		keepEchoing(t, idleNear, idleFar, time.Second)
 		if s := r.host.Stats(); s.Lost != 0 || s.Stalls != (StallStats{}) || s.Streams.Resets != 0 {
 			t.Errorf("stats after killing the drained frontend = %+v, want no losses, stalls or resets", s)
 		}
@@ -70,15 +70,15 @@ func TestDrainBeforeAnotherIsUp(t *testing.T) {
 		r.frontends[1].Kill()
 		remote := r.net.NewRemote(0, false)
 		near, far := r.open(remote, 80)
-		chat(t, near, far, 20*time.Second)
+		keepEchoing(t, near, far, 20*time.Second)
 		r.frontends[0].SetDraining(true)
-		chat(t, near, far, time.Second)
+		keepEchoing(t, near, far, time.Second)
 		r.frontends[1].Up()
-		chat(t, near, far, 90*time.Second)
+		keepEchoing(t, near, far, 90*time.Second)
 		if s := r.host.Stats(); s.Frontends[1].State != LinkUp || s.Frontends[1].Hellos != 0 || remote.Frontend() != 0 {
 			t.Errorf("stats while the session is young = %+v, want frontend 1 up, no pings and no migration", s)
 		}
-		chat(t, near, far, 30*time.Second)
+		keepEchoing(t, near, far, 30*time.Second)
 		if s := r.host.Stats(); remote.Frontend() != 1 || s.Lost+s.Stalled != 0 {
 			t.Errorf("stats once the session is old = %+v, want the peer migrated without loss", s)
 		}
@@ -92,13 +92,13 @@ func TestDrainServesUnpublishedPeersToTheEnd(t *testing.T) {
 		near, far := r.open(r.net.NewRemote(0, true), 80)
 		time.Sleep(3 * time.Minute)
 		r.frontends[0].SetDraining(true)
-		chat(t, near, far, 5*time.Minute)
+		keepEchoing(t, near, far, 5*time.Minute)
 		pings := r.host.Stats().Frontends[1].Hellos
 		if pings < 20 || pings > 38 { // one every 8 to 15 s
 			t.Errorf("%d pings in 5 minutes, want 20 to 38", pings)
 		}
 		r.frontends[0].SetDraining(false)
-		chat(t, near, far, time.Minute)
+		keepEchoing(t, near, far, time.Minute)
 		if s := r.host.Stats(); s.Frontends[0].Draining || s.Frontends[1].Hellos != pings || s.Frontends[0].Remotes != 1 {
 			t.Errorf("stats after the drain was canceled = %+v, want no more pings and the peer on frontend 0", s)
 		}
@@ -157,7 +157,7 @@ func TestLossesDuringADrain(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				if remote.Frontend() != 1 {
-					t.Errorf("peer uses frontend %d, want 1", remote.Frontend())
+					t.Errorf("peer uses frontend %d after the loss, want 1", remote.Frontend())
 				}
 			})
 		})
@@ -173,15 +173,15 @@ func TestDrainPingsLater(t *testing.T) {
 		defer r.stop()
 		remote := r.net.NewRemote(0, false)
 		near, far := r.open(remote, 80)
-		chat(t, near, far, 3*time.Minute)
+		keepEchoing(t, near, far, 3*time.Minute)
 		for range 3 {
 			r.frontends[0].SetDraining(true)
-			chat(t, near, far, drainPingDelay-2*time.Second)
+			keepEchoing(t, near, far, drainPingDelay-2*time.Second)
 			r.frontends[0].SetDraining(false)
-			chat(t, near, far, time.Second)
+			keepEchoing(t, near, far, time.Second)
 		}
 		if s := r.host.Stats(); s.Frontends[1].Hellos != 0 || remote.Frontend() != 0 {
-			t.Errorf("%d pings, peer on frontend %d; want 0 and 0", s.Frontends[1].Hellos, remote.Frontend())
+			t.Errorf("after short, canceled drains: %d pings, peer on frontend %d; want 0 and 0", s.Frontends[1].Hellos, remote.Frontend())
 		}
 	})
 }
@@ -197,7 +197,7 @@ func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		r.frontends[0].SetDraining(true)
 		time.Sleep(drainPingDelay + 3*backendtest.Latency)
-		served := func() int {
+		servingFrontend := func() int {
 			for i, f := range r.host.Stats().Frontends {
 				if f.Remotes > 0 {
 					return i
@@ -205,7 +205,7 @@ func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 			}
 			return -1
 		}
-		if served() != 1 {
+		if servingFrontend() != 1 {
 			t.Fatal("peer did not migrate to frontend 1")
 		}
 		sendWord := func() {
@@ -214,16 +214,16 @@ func TestStragglersDoNotMoveAPeerBack(t *testing.T) {
 		}
 		remote.Use(0)
 		sendWord()
-		if served() != 1 {
+		if servingFrontend() != 1 {
 			t.Error("a late packet moved the peer back to the draining frontend")
 		}
 		time.Sleep(settleDuration)
 		sendWord()
-		if served() != 0 {
+		if servingFrontend() != 0 {
 			t.Error("peer with a new session at the draining frontend is still served by the other")
 		}
-		chat(t, near, far, minSessionAge+15*time.Second)
-		if served() != 1 {
+		keepEchoing(t, near, far, minSessionAge+15*time.Second)
+		if servingFrontend() != 1 {
 			t.Error("peer did not migrate to frontend 1 again")
 		}
 	})

@@ -79,7 +79,7 @@ func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
 			t.Error(err)
 		}
 		if RemoteOf(t.Context()) != nil {
-			t.Error("RemoteOf a context without a request is non-nil, want nil")
+			t.Error("RemoteOf returned non-nil for a context without a request, want nil")
 		}
 	})
 }

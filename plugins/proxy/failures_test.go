@@ -36,7 +36,7 @@ func TestTargetFails(t *testing.T) {
 		checkNoLeak(t, resp, body)
 	}
 	if s := w.log.String(); strings.Count(s, "start it, or correct the setting target") != 1 || !strings.Contains(s, addr) {
-		t.Errorf("want one log entry with the address and a hint:\n%s", s)
+		t.Errorf("while the target is down: want one log entry with its address and a hint; log:\n%s", s)
 	}
 	if ln, err = net.Listen("tcp", addr); err != nil {
 		t.Skip("another process has taken the port: ", err)
@@ -46,7 +46,7 @@ func TestTargetFails(t *testing.T) {
 	defer server.Close()
 	w.get("/")
 	if s := w.log.String(); strings.Count(s, "target recovered") != 1 {
-		t.Errorf("want one log entry about the recovery:\n%s", s)
+		t.Errorf("after the target started: want one log entry about the recovery; log:\n%s", s)
 	}
 }
 
@@ -125,13 +125,13 @@ func TestTargetIsWatched(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * downCheckInterval)
-		if err := latest(r.reports); err != nil {
+		if err := lastReport(r.reports); err != nil {
 			t.Errorf("health after the target started = %v, want nil", err)
 		}
 		ln.Close()
 		p.health.recordFailure(errors.New("a visitor was not served"))
 		synctest.Wait()
-		if latest(r.reports) == nil {
+		if lastReport(r.reports) == nil {
 			t.Error("health after a failed request = nil, want an error")
 		}
 		cancel()
@@ -169,7 +169,7 @@ func TestCheckInterval(t *testing.T) {
 	}
 }
 
-func latest(reports <-chan error) (err error) {
+func lastReport(reports <-chan error) (err error) {
 	for {
 		select {
 		case err = <-reports:

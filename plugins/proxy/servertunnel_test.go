@@ -127,7 +127,7 @@ func TestAccessListsAndRates(t *testing.T) {
 	w.want("refused refused ok", w.read(w.bob, 5), w.read(w.bob, 5), w.read(w.alice, 5))
 	log := w.log.String()
 	if n := strings.Count(log, "streams refused"); n != 5 || strings.Contains(log, w.bob.Destination().Base32()) {
-		t.Errorf("want one log entry for each service, without the visitor's address:\n%s", log)
+		t.Errorf("after refused streams: want one log entry for each service, without the visitor's address:\n%s", log)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestDefaultPort(t *testing.T) {
 	w.serve(1, &Service{Target: greeter(t, "xmpp"), Port: 5222})
 	w.want("xmpp refused refused", w.read(w.alice, 5222), w.read(w.alice, 0), w.read(w.alice, 80))
 	if log := w.log.String(); strings.Count(log, "without a service") != 1 || !strings.Contains(log, "port=0") {
-		t.Errorf("want one warning about port 0:\n%s", log)
+		t.Errorf("after a stream to a port without a service: want one warning about port 0; log:\n%s", log)
 	}
 }
 

@@ -112,7 +112,7 @@ func TestTCPTargetIsDown(t *testing.T) {
 	ln.Close() // closing it earlier could let newWorld take the same port
 	wantReset(t, w)
 	if !w.log.Await("start it, or correct the setting target") || !w.log.Await(target) {
-		t.Errorf("want the target and a hint in the log:\n%s", w.log.String())
+		t.Errorf("while the target is down: want the target and a hint in the log:\n%s", w.log.String())
 	}
 }
 
