@@ -55,7 +55,7 @@ func TestPeersOfALostFrontendArePinged(t *testing.T) {
 				time.Sleep(loss.detectDelay + firstPingDelay)
 				pings := slices.Concat(r.pingsBy()...)
 				if len(pings) == 0 {
-					t.Fatalf("no ping was sent; stats = %+v", r.host.Stats())
+					t.Fatalf("no ping was sent after the frontend was lost; stats = %+v", r.host.Stats())
 				}
 				for _, p := range pings {
 					if p.Peer != affected.Destination {
@@ -375,7 +375,7 @@ func TestUnreachablePeersAreCounted(t *testing.T) {
 		}
 		_, err := near.Read(make([]byte, 1))
 		if !errors.Is(err, streaming.ErrTimeout) {
-			t.Errorf("Read = %v, want ErrTimeout", err)
+			t.Errorf("Read from an unreachable peer = %v, want ErrTimeout", err)
 		}
 	})
 }
@@ -434,7 +434,7 @@ func TestNothingIsSentBeforeThePing(t *testing.T) {
 		r.frontends[0].Kill()
 		for _, want := range []sent{{firstPingDelay, true}, {firstPingDelay + pingIntervals[0], true}, {firstPingDelay + pingIntervals[0], false}} {
 			if got := <-first; got != want {
-				t.Errorf("sent %+v, want %+v", got, want)
+				t.Errorf("packet through the other frontend after the loss = %+v, want %+v", got, want)
 			}
 		}
 	})
@@ -493,7 +493,7 @@ func TestPingsTryAnotherFrontend(t *testing.T) {
 					t.Errorf("received %d of %d bytes with a stall of %v, want all with at most 10s", len(got), len(want), gap)
 				}
 				if remote.Frontend() != 3-next {
-					t.Errorf("peer uses frontend %d, want %d", remote.Frontend(), 3-next)
+					t.Errorf("peer uses frontend %d after the migration, want %d", remote.Frontend(), 3-next)
 				}
 			})
 		})
@@ -603,7 +603,7 @@ func TestAPingWaitsForANewerLeaseSet(t *testing.T) {
 				time.Sleep(15 * time.Second)
 				synctest.Wait()
 				if len(*pings) == 0 {
-					t.Fatal("no ping was sent")
+					t.Fatal("no ping was sent within 15 s of the loss")
 				}
 				first := (*pings)[0]
 				if first.frontend != order[test.sender] || first.at < test.at || first.at > test.at+2*firstPingDelay {

@@ -101,7 +101,7 @@ func TestHealthDoesNotFlap(t *testing.T) {
 			t.Helper()
 			ReportHealth(host, err)
 			if time.Sleep(wait); owner.Sessions()[0].Backend.Unhealthy == wantHealthy {
-				t.Fatalf("%v after reporting %v: healthy is not %v", wait, err, wantHealthy)
+				t.Fatalf("%v after reporting %v: the owner sees the wrong health, want healthy = %v", wait, err, wantHealthy)
 			}
 		}
 		for i := range 10 {

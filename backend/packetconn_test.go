@@ -265,7 +265,7 @@ func TestReceiveBufferIsBounded(t *testing.T) {
 			}
 		}
 		if s := r.host.Stats(); s.Overflow != uint64(packets-fit) {
-			t.Errorf("%d dropped, want %d", s.Overflow, packets-fit)
+			t.Errorf("%d packets dropped by the full receive buffer, want %d", s.Overflow, packets-fit)
 		}
 	})
 }

@@ -119,7 +119,7 @@ type fuzzRig struct {
 	closeApp    func()     // closes the application's listeners and streams
 }
 
-// A fuzzRemote is a peer that builds its packets by hand, based on those it has received.
+// A fuzzRemote is a peer that builds its packets by hand, based on the packets it has received.
 type fuzzRemote struct {
 	origin datagram.Origin
 
@@ -245,7 +245,7 @@ func (w *fuzzRig) step(action, a, b byte) {
 		}
 	case doUse:
 		if n := len(w.conns); n > 0 {
-			use(w.conns[n-1-int(a/8)%n].(*streaming.Stream), a%8, b)
+			applyStreamOp(w.conns[n-1-int(a/8)%n].(*streaming.Stream), a%8, b)
 		}
 	case doFrontend:
 		w.frontend(w.frontends[b%2], a, b)
@@ -330,8 +330,8 @@ func (w *fuzzRig) deliver(via byte, p sam.Packet) {
 	w.frontends[via/4%2].Deliver(p)
 }
 
-// use performs one application operation on a stream.
-func use(c *streaming.Stream, op, size byte) {
+// applyStreamOp performs one application operation on a stream.
+func applyStreamOp(c *streaming.Stream, op, size byte) {
 	c.SetDeadline(time.Now().Add(time.Millisecond))
 	switch op {
 	case 0:

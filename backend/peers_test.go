@@ -166,12 +166,12 @@ func TestIdlePeersAreForgotten(t *testing.T) {
 		}
 		known := func(i int) bool { return r.host.transport.sender(remotes[i].Destination.Hash(), false) != nil }
 		if known(0) || !known(1) || !known(3) {
-			t.Error("want only the oldest of four peers evicted")
+			t.Error("with four peers and MaxRemotes 3, the wrong peers are known; want only the oldest evicted")
 		}
 		r.deliverFrom(0, remotes[1]) // makes 2 the oldest
 		r.deliverFrom(0, remotes[0])
 		if known(2) || !known(1) {
-			t.Error("want the least recently seen peer evicted")
+			t.Error("after a peer returned, the wrong peers are known; want the least recently seen one evicted")
 		}
 		time.Sleep(9 * time.Minute)
 		r.deliverFrom(0, remotes[1])
@@ -261,7 +261,7 @@ func TestPeersOfALostStandbyRouterMigrate(t *testing.T) {
 		r.frontends[1].Kill()
 		time.Sleep(2 * firstPingDelay)
 		if pings := r.pingsBy(); len(pings[0]) == 0 {
-			t.Error("no ping was sent through the serving router")
+			t.Error("no ping was sent through the serving router after the standby router was lost")
 		}
 	})
 }

@@ -334,7 +334,7 @@ func TestNoAckWithoutSigner(t *testing.T) {
 		r.listen(Datagram3, 7)
 		r.frontends[0].Deliver(backendtest.NewRemote(t, r.keys.Destination).Datagram3(7, "x"))
 		if got := r.acks(); got != 0 {
-			t.Errorf("%d acks, want 0", got)
+			t.Errorf("%d acks from a Host without a signer, want 0", got)
 		}
 	})
 }

@@ -201,7 +201,7 @@ func (h *fakeHost) exit() int {
 // testTimeout is how long a test waits for events that should happen immediately.
 const testTimeout = time.Minute
 
-func within[T any](t *testing.T, what string, c <-chan T) T {
+func receiveWithin[T any](t *testing.T, what string, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
@@ -263,7 +263,7 @@ func (h *fakeHost) offer(port *pluginpb.Open) chan *pluginwire.Conn {
 // stream returns the peer's end of a stream that the plugin has accepted on port.
 func (h *fakeHost) stream(port *pluginpb.Open) *pluginwire.Conn {
 	h.t.Helper()
-	c := within(h.t, "a stream is accepted", h.offer(port))
+	c := receiveWithin(h.t, "a stream is accepted", h.offer(port))
 	remote := i2p.NewAddr(testkit.Keys(h.t).Destination, 99)
 	if err := c.Begin(&i2p.Addr{Destination: h.dest, Hash: h.dest.Hash(), Port: uint16(port.Port)}, remote); err != nil {
 		h.t.Fatal(err)

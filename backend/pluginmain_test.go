@@ -34,7 +34,7 @@ func startProbe(t *testing.T, settings string) (*fakeHost, *pluginpb.Open) {
 	if err := h.begin(settings); err != nil {
 		t.Fatalf("%v; log: %s", err, h.log)
 	}
-	return h, within(t, "the port is open", h.opened)
+	return h, receiveWithin(t, "the port is open", h.opened)
 }
 
 // command sends a command to the probe and returns the whole reply.
@@ -131,7 +131,7 @@ func TestPluginStreams(t *testing.T) {
 		}()
 	}
 	for range 8 {
-		within(t, "a stream is done", done)
+		receiveWithin(t, "a stream is done", done)
 	}
 	for want, abort := range map[string]func(*pluginwire.Conn){
 		"[reset]":   func(c *pluginwire.Conn) { c.Reset() },
@@ -160,7 +160,7 @@ func TestPluginDials(t *testing.T) {
 	c := h.stream(port)
 	io.WriteString(c, "dial example.i2p:25\nhello there")
 	c.CloseWrite()
-	d := within(t, "the plugin dials", h.dials)
+	d := receiveWithin(t, "the plugin dials", h.dials)
 	if d.address != "example.i2p:25" || d.limit <= 0 || d.limit > testTimeout {
 		t.Errorf("dial address = %q, limit = %v; want example.i2p:25 and the probe's timeout", d.address, d.limit)
 	}
@@ -197,11 +197,11 @@ func TestPluginPackets(t *testing.T) {
 	h, port := startProbe(t, "")
 	c := h.stream(port)
 	io.WriteString(c, "packets\n")
-	open := within(t, "the port is open", h.opened)
+	open := receiveWithin(t, "the port is open", h.opened)
 	if open.Kind != uint32(Datagram) || open.Port != 7 {
 		t.Fatalf("plugin opened %v, want Datagram port 7", open)
 	}
-	conn := within(t, "the port is connected", h.packets)
+	conn := receiveWithin(t, "the port is connected", h.packets)
 	conn.Begin()
 	remote := i2p.NewAddr(testkit.Keys(t).Destination, 3)
 	buffer := make([]byte, 2000)
@@ -229,7 +229,7 @@ func TestPluginPackets(t *testing.T) {
 		t.Errorf("reply to an oversized write = %q, %v; want ErrTooLarge", buffer[:n], err)
 	}
 	roundTrip("close", remote)
-	if id := within(t, "the port is closed", h.closed); id != open.Id {
+	if id := receiveWithin(t, "the port is closed", h.closed); id != open.Id {
 		t.Errorf("closed port ID = %d, want %d", id, open.Id)
 	}
 }
@@ -245,7 +245,7 @@ func TestPluginDrains(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.drain(testTimeout)
-	if id := within(t, "the port is closed", h.closed); id != port.Id {
+	if id := receiveWithin(t, "the port is closed", h.closed); id != port.Id {
 		t.Errorf("closed port ID = %d, want %d", id, port.Id)
 	}
 	io.WriteString(c, "again")
@@ -256,7 +256,7 @@ func TestPluginDrains(t *testing.T) {
 	if rest, err := io.ReadAll(c); len(rest) > 0 || err != nil {
 		t.Errorf("read %q, %v after CloseWrite; want EOF", rest, err)
 	}
-	if err := within(t, "Run returns", h.runErr); err != nil {
+	if err := receiveWithin(t, "Run returns", h.runErr); err != nil {
 		t.Error(err)
 	}
 	if code := h.exit(); code != 0 {
@@ -274,7 +274,7 @@ func TestPluginIsCutOffAtDrainsLimit(t *testing.T) {
 		if _, err := io.Copy(io.Discard, c); !errors.Is(err, streaming.ErrReset) {
 			t.Errorf("settings %q: read on the open stream = %v, want ErrReset", settings, err)
 		}
-		if err := within(t, "Run returns", h.runErr); status.Code(err) != code {
+		if err := receiveWithin(t, "Run returns", h.runErr); status.Code(err) != code {
 			t.Errorf("settings %q: Run = %v, want code %v", settings, err, code)
 		}
 		h.exit()
@@ -290,7 +290,7 @@ func TestPluginEnds(t *testing.T) {
 		h, port := startProbe(t, "")
 		c := h.stream(port)
 		io.WriteString(c, command+"\n")
-		err := within(t, "Run returns", h.runErr)
+		err := receiveWithin(t, "Run returns", h.runErr)
 		if status.Convert(err).Message() != want.err {
 			t.Errorf("%s: Run = %v, want message %q", command, err, want.err)
 		}
@@ -313,7 +313,7 @@ func TestPluginPanics(t *testing.T) {
 		t.Errorf("exit code = %d, want 2", code)
 	}
 	wantAll(t, h.log.String(), "panic: a bug", "pluginhost_test.go")
-	if err := within(t, "Run returns", h.runErr); status.Code(err) != codes.Unavailable {
+	if err := receiveWithin(t, "Run returns", h.runErr); status.Code(err) != codes.Unavailable {
 		t.Errorf("Run = %v, want Unavailable", err)
 	}
 }
@@ -336,7 +336,7 @@ func TestPluginEndsWithItsHost(t *testing.T) {
 	h.stream(port)
 	h.cancel()
 	h.exit()
-	if err := within(t, "Run returns", h.runErr); status.Code(err) != codes.Canceled {
+	if err := receiveWithin(t, "Run returns", h.runErr); status.Code(err) != codes.Canceled {
 		t.Errorf("Run = %v, want Canceled", err)
 	}
 }
@@ -365,7 +365,7 @@ func TestPluginEndsWithItsParent(t *testing.T) {
 	in.Close() // makes the shell exit
 	done := make(chan error)
 	go func() { _, err := io.ReadAll(lines); done <- err }()
-	if err := within(t, "the plugin exits", done); err != nil {
+	if err := receiveWithin(t, "the plugin exits", done); err != nil {
 		t.Error(err)
 	}
 	cmd.Wait()

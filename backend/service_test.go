@@ -104,7 +104,7 @@ func TestServicesEndTogether(t *testing.T) {
 			}), net.ErrClosed},
 		} {
 			if err := test.service.Serve(t.Context(), r.host); !errors.Is(err, test.want) {
-				t.Errorf("%s: %v, want %v", name, err, test.want)
+				t.Errorf("%s: Serve = %v, want %v", name, err, test.want)
 			}
 		}
 	})

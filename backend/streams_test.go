@@ -187,17 +187,17 @@ func TestStreamsEndWithTheHost(t *testing.T) {
 		}
 		r.stop()
 		if _, err := far.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
-			t.Errorf("peer's Read = %v, want ErrReset", err)
+			t.Errorf("peer's Read after the Host stopped = %v, want ErrReset", err)
 		}
 		network.Close()
 		if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("Accept = %v, want ErrClosed", err)
+			t.Errorf("Accept after the Host stopped = %v, want ErrClosed", err)
 		}
 		if _, err := r.host.Listen(82); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("Listen = %v, want ErrClosed", err)
+			t.Errorf("Listen after the Host stopped = %v, want ErrClosed", err)
 		}
 		if _, err := r.host.DialContext(context.Background(), "", r.keys.Destination.Base64()); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("DialContext = %v, want ErrClosed", err)
+			t.Errorf("DialContext after the Host stopped = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -208,10 +208,10 @@ func TestStreamsNeedASigner(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := host.Listen(1); !errors.Is(err, ErrNoSigner) {
-		t.Errorf("Listen = %v, want ErrNoSigner", err)
+		t.Errorf("Listen without a signer = %v, want ErrNoSigner", err)
 	}
 	if _, err := host.DialContext(t.Context(), "", "x.i2p"); !errors.Is(err, ErrNoSigner) {
-		t.Errorf("DialContext = %v, want ErrNoSigner", err)
+		t.Errorf("DialContext without a signer = %v, want ErrNoSigner", err)
 	}
 	host, err = NewHost(Config{Frontends: []Frontend{{Addr: "x"}}, Signer: testkit.Keys(t)})
 	if err != nil {
