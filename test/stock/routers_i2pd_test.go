@@ -10,10 +10,12 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -38,6 +40,7 @@ func TestRouters(t *testing.T) {
 	})
 	java := javai2p.Start(t, routers, javai2p.Config{Routers: 2})
 	p, web := buildProgram(t), startWeb(t)
+	prioritize(t, routers.Router(oldest).Pid(), routers.Router(newest).Pid(), java[0].Pid())
 	publishing := router{"p", routers.Router(publisher), "publisher"}
 	sites := []*site{
 		p.startSite("i2pd", "http://"+web.addr, router{"a", routers.Router(oldest), "member"}, router{"b", routers.Router(newest), "member"}, publishing),
@@ -60,6 +63,22 @@ func TestRouters(t *testing.T) {
 	visiting.Wait()
 	for _, s := range sites {
 		s.up.stop() // while the visitor can still confirm that its streams have closed
+	}
+}
+
+// prioritize raises the scheduling priority of all threads of the serving routers. Other tests run
+// concurrently and can starve a router for two seconds, for example during a Java garbage
+// collection. The frontend then closes its session, which locks out a Java browser for minutes.
+func prioritize(t *testing.T, pids ...int) {
+	t.Helper()
+	for _, pid := range pids {
+		for _, thread := range testkit.Must(os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))) {
+			err := syscall.Setpriority(syscall.PRIO_PROCESS, testkit.Must(strconv.Atoi(thread.Name())), -10)
+			if err != nil && err != syscall.ESRCH { // a container may lack CAP_SYS_NICE
+				t.Logf("cannot raise the priority of router process %d: %v", pid, err)
+				break
+			}
+		}
 	}
 }
 
