@@ -101,6 +101,6 @@ func TestWarningsAreNotRepeated(t *testing.T) {
 	log.Error("broken")
 	log.Error("broken")
 	if n := out.count("broken"); n != 2 {
-		t.Errorf("%d errors logged, want 2", n)
+		t.Errorf("the same error was logged %d times, want 2", n)
 	}
 }

@@ -16,7 +16,7 @@ import (
 func TestReportsPoolAndInstallsLeaseSet(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.until("three leases are reported", func() bool { return len(w.leader.lastPool().GetLeases()) == 3 })
-		w.until("the router has the LeaseSet with them", func() bool {
+		w.until("the router has the LeaseSet with the three leases", func() bool {
 			seq := w.leader.lastSeq()
 			return w.frontend.Status().Seq == seq && w.leader.lastInstalled().GetSeq() == seq
 		})

@@ -120,7 +120,7 @@ func TestRedirectIsFollowed(t *testing.T) {
 		defer leader.stop()
 		r.leader.set(func() { r.leader.redirect = &controlpb.Redirect{Leader: "b9"} })
 		r.run(func() {
-			r.within(time.Second, "a delegation", func() bool { return r.Origin() != nil })
+			r.within(time.Second, "a delegation from the redirect's target", func() bool { return r.Origin() != nil })
 			r.wantOrigin()
 			if n := len(leader.requests()); n != 1 {
 				t.Errorf("leader got %d requests, want 1", n)
@@ -153,7 +153,7 @@ func TestRedirectsInACircle(t *testing.T) {
 				t.Errorf("status = %+v, want an error that there is no leader", s)
 			}
 			r.leader.set(func() { r.leader.redirect = nil })
-			r.within(20*time.Second, "a delegation", func() bool { return r.Origin() != nil })
+			r.within(20*time.Second, "a delegation once there is a leader", func() bool { return r.Origin() != nil })
 		})
 	})
 }
@@ -166,7 +166,7 @@ func TestBalancersAway(t *testing.T) {
 	}
 	inBubble(t, nil, func(t *testing.T, r *fixture) {
 		r.run(func() {
-			r.within(time.Second, "a delegation", func() bool { return r.Origin() != nil })
+			r.within(time.Second, "the first delegation", func() bool { return r.Origin() != nil })
 			first := r.wantOrigin()
 			r.leader.stop()
 			time.Sleep(20 * time.Hour)
@@ -241,7 +241,7 @@ func TestBadReplies(t *testing.T) {
 						t.Errorf("status = %+v, want no delegation and an error containing %q", s, c.message)
 					}
 					r.leader.set(func() { r.leader.corrupt = nil })
-					r.within(10*time.Second, "a delegation", func() bool { return r.Origin() != nil })
+					r.within(10*time.Second, "a delegation once the replies are valid", func() bool { return r.Origin() != nil })
 				})
 			})
 		})
@@ -252,7 +252,7 @@ func TestBadReplies(t *testing.T) {
 func TestFirstReplyDecidesTheDestination(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, r *fixture) {
 		r.run(func() {
-			r.within(time.Second, "a delegation", func() bool { return r.Origin() != nil })
+			r.within(time.Second, "the first delegation", func() bool { return r.Origin() != nil })
 			first := r.wantOrigin()
 			r.leader.set(func() { r.leader.keys = testkit.Keys(t) })
 			time.Sleep(20 * time.Hour)
@@ -286,7 +286,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 						t.Errorf("%d requests in 10 min, want 15 to 45", n)
 					}
 					r.leader.set(func() { r.leader.err = nil; r.leader.handOver = true })
-					r.within(time.Minute, "a delegation", func() bool { return r.Origin() != nil })
+					r.within(time.Minute, "a delegation once the balancer stops refusing", func() bool { return r.Origin() != nil })
 				})
 			})
 		})
@@ -297,7 +297,7 @@ func TestHandOver(t *testing.T) {
 	inBubble(t, func(c *Config) { c.HandOver = true }, func(t *testing.T, r *fixture) {
 		r.leader.set(func() { r.leader.handOver = true })
 		r.run(func() {
-			r.within(time.Second, "the master key", func() bool { return r.Origin() != nil })
+			r.within(time.Second, "the master key to be handed over", func() bool { return r.Origin() != nil })
 			o := r.Origin()
 			signature, err := o.Signer.Sign([]byte("x"))
 			if err == nil {
@@ -348,7 +348,7 @@ func TestHostWithAClient(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.run(func() {
-			r.within(time.Second, "a delegation", func() bool { return r.Origin() != nil })
+			r.within(time.Second, "the first delegation", func() bool { return r.Origin() != nil })
 			if s := host.Stats(); !s.SignsUntil.Equal(r.Status().Expires) {
 				t.Errorf("SignsUntil = %v, want %v", s.SignsUntil, r.Status().Expires)
 			}

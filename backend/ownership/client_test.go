@@ -121,8 +121,8 @@ func (m *member) requestFor(lifetime time.Duration) (*i2p.LeaseSet2, error) {
 	return ls, nil
 }
 
-// sign calls request and checks that the LeaseSet is valid and lists the public keys of sessions
-// that use key.
+// sign calls request, and checks that the LeaseSet is valid and lists the same public keys as
+// sessions that use key.
 func (m *member) sign(key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
 	ls, err := m.request()
 	if err != nil {
@@ -259,7 +259,7 @@ func TestOwner(t *testing.T) {
 		t.Fatalf("LeaseSet after losing the owner = %+v, %v; want one later than %v", third, err, second.Published)
 	}
 	if bytes.Compare(ownedByB.Fence(), ownedByA.Fence()) <= 0 || !ownedByA.Key.Equal(ownedByB.Key) {
-		t.Error("successor must have a later fencing token and the same session key")
+		t.Error("the successor's fencing token is not later or its session key differs; want a later token and the same key")
 	}
 	if len(a.ended) > 0 {
 		t.Error("disconnected owner gave up the Destination without being notified")

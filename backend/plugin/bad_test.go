@@ -19,7 +19,7 @@ import (
 func TestServicesThatFail(t *testing.T) {
 	r := start(t, Config{Path: program(t, "fails")}, fast)
 	n := startNeighbour(t, r.node)
-	testkit.Until(t, "restarts", func() bool { return r.sup.Stats().Restarts >= 3 })
+	testkit.Until(t, "the plugin to be restarted 3 times", func() bool { return r.sup.Stats().Restarts >= 3 })
 	n.check(t)
 	r.stop()
 	r.untilLogged("the database is away")
@@ -39,7 +39,7 @@ func TestALogThatFloods(t *testing.T) {
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
 	r.untilLogged("log rate limit exceeded")
-	testkit.Until(t, "repeated rate limit warnings", func() bool { return strings.Count(r.logs.String(), "log rate limit exceeded") >= 3 })
+	testkit.Until(t, "the rate limit warning to be logged 3 times", func() bool { return strings.Count(r.logs.String(), "log rate limit exceeded") >= 3 })
 	echo(t, c, "still here")
 	c.Close()
 	n.check(t)
@@ -132,7 +132,7 @@ func TestAStoppedPluginIsKilled(t *testing.T) {
 	echo(t, again, "again")
 	again.Close()
 	if r.untilRunning() == pid {
-		t.Error("plugin has the same PID, want a new process")
+		t.Error("plugin has the same PID after it hung, want a new process")
 	}
 	n.check(t)
 }
@@ -143,7 +143,7 @@ func TestStreamsThatAreRefused(t *testing.T) {
 	for range 50 {
 		c := r.node.await(t, echoPort)
 		if b, err := io.ReadAll(c); err == nil {
-			t.Fatalf("read %q, want an error", b)
+			t.Fatalf("read %q from a stream that the plugin resets, want an error", b)
 		}
 	}
 	n.check(t)

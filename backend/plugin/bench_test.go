@@ -140,7 +140,7 @@ func BenchmarkLaunch(b *testing.B) {
 			var took []time.Duration
 			for b.Loop() {
 				r := start(b, Config{Path: path, NoTLS: noTLS})
-				firstByte(b, r.node)
+				awaitFirstByte(b, r.node)
 				took = append(took, time.Since(r.began))
 				b.StopTimer()
 				r.stop()
@@ -158,7 +158,7 @@ func BenchmarkRestart(b *testing.B) {
 	var took []time.Duration
 	for b.Loop() {
 		b.StopTimer()
-		firstByte(b, r.node)
+		awaitFirstByte(b, r.node)
 		open := r.node.await(b, echoPort)
 		echo(b, open, "x")
 		b.StartTimer()
@@ -167,13 +167,13 @@ func BenchmarkRestart(b *testing.B) {
 		if _, err := io.ReadAll(open); err == nil {
 			b.Fatal("stream of a killed plugin ended with EOF, want a reset")
 		}
-		firstByte(b, r.node)
+		awaitFirstByte(b, r.node)
 		took = append(took, time.Since(began))
 	}
 	percentiles(b, took)
 }
 
-func firstByte(b *testing.B, node *memNode) {
+func awaitFirstByte(b *testing.B, node *memNode) {
 	var c net.Conn
 	for c == nil {
 		c, _ = node.dial(b.Context(), echoPort)

@@ -186,7 +186,7 @@ func (f *fake) echoPackets(id uint64) {
 	}
 }
 
-// served is like work but built on backend.Serve. It only echoes streams and raw datagrams.
+// served is like work, but is built on backend.Serve. It only echoes streams and raw datagrams.
 func served(ctx context.Context, node backend.Node) error {
 	ln, err := node.Listen(echoPort)
 	if err != nil {

@@ -139,7 +139,7 @@ func (r *rig) pid() int {
 
 func (r *rig) untilRunning() (pid int) {
 	r.t.Helper()
-	testkit.Until(r.t, "a running plugin", func() bool { pid = r.pid(); return pid != 0 })
+	testkit.Until(r.t, "the plugin to be running", func() bool { pid = r.pid(); return pid != 0 })
 	return pid
 }
 

@@ -84,7 +84,7 @@ func TestOnAHost(t *testing.T) {
 
 func dialHost(t *testing.T, host *backend.Host, remote *streaming.Stack) (c net.Conn) {
 	t.Helper()
-	testkit.Until(t, "a stream", func() bool {
+	testkit.Until(t, "the plugin to accept a stream", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		s, err := remote.Dial(ctx, streaming.NewRemote(host.Destination()), 0, echoPort)

@@ -53,7 +53,7 @@ func (r *rig) proxyRequest(line string) string {
 func (r *rig) packets() *memPackets {
 	r.t.Helper()
 	var p *memPackets
-	testkit.Until(r.t, "the datagram port", func() bool {
+	testkit.Until(r.t, "the plugin to open its datagram port", func() bool {
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
 		p = r.node.packets[portKey{18, echoPort}]
@@ -87,7 +87,7 @@ func testDatagrams(t *testing.T, kind string) {
 			}
 		}
 		r.sup.killAll()
-		testkit.Until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
+		testkit.Until(t, "the killed plugin to be restarted", func() bool { now := r.pid(); return now != 0 && now != pid })
 	}
 	if s := r.sup.Stats(); s.PacketsIn != 300 || s.PacketsOut != 300 || s.DroppedIn != 0 || s.DroppedOut != 0 {
 		t.Errorf("stats = %+v, want 300 packets each way and no drops", s)
@@ -101,10 +101,10 @@ func TestDatagramsThatAreNotRead(t *testing.T) {
 	n := startNeighbour(t, r.node)
 	p := r.packets()
 	p.in <- []byte("one")
-	testkit.Until(t, "an answer", func() bool { return len(p.out) == 1 })
+	testkit.Until(t, "the plugin to echo the first datagram", func() bool { return len(p.out) == 1 })
 	syscall.Kill(r.untilRunning(), syscall.SIGSTOP)
 	packet := make([]byte, 10_000)
-	testkit.Until(t, "drops", func() bool {
+	testkit.Until(t, "datagrams for the suspended plugin to be dropped", func() bool {
 		for range 100 {
 			p.in <- packet
 		}
@@ -131,9 +131,9 @@ func testKills(t *testing.T, kind string) {
 	load := r.load(8)
 	for round := range 3 {
 		pid := r.untilRunning()
-		testkit.Until(t, "streams", func() bool { return r.sup.Stats().Streams > uint64(100*(round+1)) })
+		testkit.Until(t, "the plugin to serve 100 more streams", func() bool { return r.sup.Stats().Streams > uint64(100*(round+1)) })
 		syscall.Kill(pid, syscall.SIGKILL)
-		testkit.Until(t, "a restart", func() bool { now := r.pid(); return now != 0 && now != pid })
+		testkit.Until(t, "the killed plugin to be restarted", func() bool { now := r.pid(); return now != 0 && now != pid })
 	}
 	streams, errs := load.finish()
 	t.Logf("%d streams, %d broke", streams, len(errs))

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// installed is a path at which different fakes are installed in turn.
+// An installed is a path at which different fake plugins are installed in turn.
 type installed struct {
 	t    *testing.T
 	path string
@@ -91,7 +91,7 @@ func TestReloads(t *testing.T) {
 		if err := r.sup.Reload(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		testkit.Until(t, "streams", func() bool { return r.sup.Stats().Streams > before+50 })
+		testkit.Until(t, "the reloaded plugin to serve 50 streams", func() bool { return r.sup.Stats().Streams > before+50 })
 	}
 	load.stop(t)
 	if s := r.sup.Stats(); s.Broken != 0 || s.Unaccepted != 0 || s.Restarts != 0 || s.Reloads != 3 {
@@ -133,7 +133,7 @@ func TestReloadTakesStreamsAlong(t *testing.T) {
 	p := install(t, "sleeps-1")
 	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.accept = time.Minute })
 	c := r.node.await(t, echoPort)
-	testkit.Until(t, "the stream", func() bool { return r.sup.Stats().Waiting == 1 })
+	testkit.Until(t, "the stream to be announced to the old instance", func() bool { return r.sup.Stats().Waiting == 1 })
 	p.put("good-2")
 	if err := r.sup.Reload(t.Context()); err != nil {
 		t.Fatal(err)
@@ -163,7 +163,7 @@ func TestReloadWhenTheOldOneDies(t *testing.T) {
 	r.untilRunning()
 	p.put("late-2")
 	go func() {
-		testkit.Until(t, "both instances", func() bool { return len(r.sup.Stats().Instances) == 2 })
+		testkit.Until(t, "the old and the new instance to exist together", func() bool { return len(r.sup.Stats().Instances) == 2 })
 		r.sup.mu.Lock()
 		r.sup.instances[0].killProcess()
 		r.sup.mu.Unlock()
@@ -172,7 +172,7 @@ func TestReloadWhenTheOldOneDies(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := r.version(); v != "2" {
-		t.Errorf("version = %q, want 2", v)
+		t.Errorf("version after the old instance died during Reload = %q, want 2", v)
 	}
 }
 
@@ -205,7 +205,7 @@ func TestReloadFromTheCatalog(t *testing.T) {
 	r.untilRunning()
 	add("good-2")
 	r.sup.killAll()
-	testkit.Until(t, "a restart", func() bool { return r.sup.Stats().Restarts == 1 && r.pid() != 0 })
+	testkit.Until(t, "the killed plugin to be restarted", func() bool { return r.sup.Stats().Restarts == 1 && r.pid() != 0 })
 	if v := r.version(); v != "1" {
 		t.Errorf("version after a restart = %q, want the old one until Reload", v)
 	}

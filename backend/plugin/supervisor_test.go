@@ -49,7 +49,7 @@ func TestKilledPluginIsBackWithinASecond(t *testing.T) {
 	if _, err := io.ReadAll(open); err == nil {
 		t.Error("stream of a killed plugin ended with EOF, want an error")
 	}
-	testkit.Until(t, "another process", func() bool { pid := r.pid(); return pid != 0 && pid != killed })
+	testkit.Until(t, "a new process to replace the killed plugin", func() bool { pid := r.pid(); return pid != 0 && pid != killed })
 	c := r.node.await(t, echoPort)
 	echo(t, c, "again")
 	c.Close()

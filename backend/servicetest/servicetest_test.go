@@ -177,26 +177,28 @@ func TestStop(t *testing.T) {
 	})
 	broken := errors.New("no disk space")
 	synctest.Test(t, func(t *testing.T) {
-		failed := &failures{TB: t}
-		world := servicetest.Start(failed, backend.ServiceFunc(func(context.Context, backend.Node) error { return broken }), servicetest.Options{})
+		recorder := &failureRecorder{TB: t}
+		world := servicetest.Start(recorder, backend.ServiceFunc(func(context.Context, backend.Node) error { return broken }), servicetest.Options{})
 		<-world.Done()
 		if err := world.Stop(); !errors.Is(err, broken) {
 			t.Errorf("Stop = %v, want %v", err, broken)
 		}
-		failed.cleanup()
-		if !strings.Contains(failed.message, broken.Error()) {
-			t.Errorf("reported failure = %q, want the service's error", failed.message)
+		recorder.cleanup()
+		if !strings.Contains(recorder.message, broken.Error()) {
+			t.Errorf("reported failure = %q, want the service's error", recorder.message)
 		}
 	})
 }
 
-// failures is a testing.TB that records failures instead of failing the test.
-type failures struct {
+// A failureRecorder is a testing.TB that records failures instead of failing the test.
+type failureRecorder struct {
 	testing.TB
 	cleanup func()
 	message string
 }
 
-func (f *failures) Cleanup(do func()) { f.cleanup = do }
+func (f *failureRecorder) Cleanup(do func()) { f.cleanup = do }
 
-func (f *failures) Errorf(format string, args ...any) { f.message = fmt.Sprintf(format, args...) }
+func (f *failureRecorder) Errorf(format string, args ...any) {
+	f.message = fmt.Sprintf(format, args...)
+}

@@ -240,6 +240,6 @@ func TestChangesAtOnce(t *testing.T) {
 	}
 	all.Wait()
 	if list, err := c.List(); err != nil || len(list) != 8 {
-		t.Errorf("%d plugins, %v; want 8", len(list), err)
+		t.Errorf("List after concurrent Adds = %d plugins, %v; want 8", len(list), err)
 	}
 }
