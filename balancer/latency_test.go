@@ -15,7 +15,7 @@ func TestDistantFrontendHasTimeToReattach(t *testing.T) {
 		for i, want := range []bool{true, false} {
 			time.Sleep(1500 * time.Millisecond)
 			if up := w.store.State().Frontends["far"].Pool.Up; up != want {
-				t.Errorf("up is %t after %d round trips, want %t", up, 5*(i+1), want)
+				t.Errorf("detached frontend's pool is up = %t after %d round trips, want %t", up, 5*(i+1), want)
 			}
 		}
 	})

@@ -143,7 +143,8 @@ func (c *testFrontend) routerDown() {
 	}
 }
 
-// gateways counts a LeaseSet's leases by the router numbers of leaseOf.
+// gateways counts a LeaseSet's leases for each router, using the router numbers that leaseOf
+// assigns.
 func gateways(ls *i2p.LeaseSet2) map[byte]int {
 	count := map[byte]int{}
 	for _, l := range ls.Leases {

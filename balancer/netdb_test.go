@@ -43,7 +43,7 @@ func (c *testFrontend) awaitLookup(timeout time.Duration) uint64 {
 	return 0
 }
 
-func (c *testFrontend) answer(reply *controlpb.LookReply) *controlpb.NetDB {
+func (c *testFrontend) replyToLookup(reply *controlpb.LookReply) *controlpb.NetDB {
 	c.t.Helper()
 	c.b.handleLookup(c.f, reply)
 	return c.b.Status().GetNetDb()
@@ -57,13 +57,13 @@ func TestLookupsInTheNetDB(t *testing.T) {
 			t.Errorf("lookup started too early; netDB status = %v", s.GetNetDb())
 		}
 		id := m1.awaitLookup(lookupDelay + time.Second)
-		if got := m2.answer(&controlpb.LookReply{Id: id, Found: true}); got != nil {
+		if got := m2.replyToLookup(&controlpb.LookReply{Id: id, Found: true}); got != nil {
 			t.Errorf("netDB status after another frontend's reply = %v, want nil", got)
 		}
-		if got := m1.answer(&controlpb.LookReply{Id: id + 7}); got != nil {
+		if got := m1.replyToLookup(&controlpb.LookReply{Id: id + 7}); got != nil {
 			t.Errorf("netDB status after a reply to another lookup = %v, want nil", got)
 		}
-		got := m1.answer(&controlpb.LookReply{Id: id, Found: true})
+		got := m1.replyToLookup(&controlpb.LookReply{Id: id, Found: true})
 		if !got.GetFound() || got.GetBy() != "m1" || got.GetFoundMs() != got.GetAtMs() || got.GetMisses() != 0 {
 			t.Errorf("netDB status = %v, want found by m1 with no misses", got)
 		}
@@ -72,7 +72,7 @@ func TestLookupsInTheNetDB(t *testing.T) {
 		if interval := time.Since(start); interval < LookEvery-time.Second {
 			t.Errorf("next lookup after %v, want at least LookEvery", interval)
 		}
-		if got := m2.answer(&controlpb.LookReply{Id: id, Error: "no tunnels"}); got.GetFound() || got.GetMisses() != 0 || got.GetFoundMs() == 0 || got.GetError() != "no tunnels" {
+		if got := m2.replyToLookup(&controlpb.LookReply{Id: id, Error: "no tunnels"}); got.GetFound() || got.GetMisses() != 0 || got.GetFoundMs() == 0 || got.GetError() != "no tunnels" {
 			t.Errorf("netDB status after a lookup error = %v, want the error and no miss", got)
 		}
 		if publisher.lookupID() != 0 {
@@ -88,12 +88,12 @@ func TestMissesAreCounted(t *testing.T) {
 		for i, c := range []*testFrontend{m1, m2, m1} {
 			start := time.Now()
 			id := c.awaitLookup(lookupDelay + lookupRetryDelay + time.Second)
-			if got := c.answer(&controlpb.LookReply{Id: id}); got.GetFound() || got.GetMisses() != uint32(i+1) || got.GetFoundMs() != 0 {
+			if got := c.replyToLookup(&controlpb.LookReply{Id: id}); got.GetFound() || got.GetMisses() != uint32(i+1) || got.GetFoundMs() != 0 {
 				t.Errorf("miss %d after %v: netDB status = %v, want it counted", i, time.Since(start), got)
 			}
 		}
 		id := m2.awaitLookup(2 * LookEvery)
-		if got := m2.answer(&controlpb.LookReply{Id: id, Found: true}); !got.GetFound() || got.GetMisses() != 0 {
+		if got := m2.replyToLookup(&controlpb.LookReply{Id: id, Found: true}); !got.GetFound() || got.GetMisses() != 0 {
 			t.Errorf("netDB status = %v, want found with the misses reset", got)
 		}
 	})
@@ -109,7 +109,7 @@ func TestSilentFrontendIsSkipped(t *testing.T) {
 			t.Errorf("netDB status = %v, want a timeout error for m1", got)
 		}
 		w.b.detach(m2.f, m2.l)
-		if got := m2.answer(&controlpb.LookReply{Id: id, Found: true}); got.GetFound() {
+		if got := m2.replyToLookup(&controlpb.LookReply{Id: id, Found: true}); got.GetFound() {
 			t.Errorf("netDB status after a detached frontend's reply = %v, want it ignored", got)
 		}
 		m1.awaitLookup(lookupRetryDelay + DefaultPolicy().PublishGap + lookupDelay)

@@ -75,7 +75,7 @@ func TestAnswersBeforeTheLimitWithoutBalancer(t *testing.T) {
 
 // sessionRequests returns the number of requests to sign a session.
 func (w *world) sessionRequests() int {
-	return w.leader.count(func() int { return len(w.leader.asked) })
+	return w.leader.count(func() int { return len(w.leader.sessionRequests) })
 }
 
 // checkSessionSurvives checks that the session still exists after d.

@@ -19,9 +19,9 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// sign makes the leader send one LeaseSet with the given fencing token. If fallback is positive, it
-// includes a fallback LeaseSet with that lifetime.
-func (w *world) sign(generation, term, seq uint64, lifetime, fallback time.Duration) {
+// sendLeaseSet makes the leader send one LeaseSet with the given fencing token. If fallback is
+// positive, it includes a fallback LeaseSet with that lifetime.
+func (w *world) sendLeaseSet(generation, term, seq uint64, lifetime, fallback time.Duration) {
 	w.t.Helper()
 	w.leader.set(func() {
 		leases := w.leader.pools[len(w.leader.pools)-1].GetLeases()
@@ -53,7 +53,7 @@ func TestFencingTokenOutlivesTheFrontend(t *testing.T) {
 	inWorld(t, simnet.I2PD258, func(c *Config) { c.Dir = dir }, func(w *world) {
 		w.untilServing()
 		w.leader.set(func() { w.leader.noInstall = true })
-		w.sign(5, 7, 100, time.Minute, 0)
+		w.sendLeaseSet(5, 7, 100, time.Minute, 0)
 		if e := w.untilAnswered(7, 100); e != "" {
 			t.Fatal(e)
 		}
@@ -66,12 +66,12 @@ func TestFencingTokenOutlivesTheFrontend(t *testing.T) {
 			return w.frontend.Status().Balancer != "" && len(w.frontend.Status().Pool) > 0
 		})
 		for _, old := range []fencingToken{{5, 7, 99}, {5, 6, 1000}, {4, 9, 1000}} {
-			w.sign(old.Generation, old.Term, old.Seq, time.Minute, 0)
+			w.sendLeaseSet(old.Generation, old.Term, old.Seq, time.Minute, 0)
 			if e := w.untilAnswered(old.Term, old.Seq); !strings.Contains(e, ErrOlder.Error()) {
 				t.Errorf("reply to token %v = %q, want ErrOlder", old, e)
 			}
 		}
-		w.sign(6, 1, 1, time.Minute, 0) // as from a cluster restored from a backup
+		w.sendLeaseSet(6, 1, 1, time.Minute, 0) // as from a cluster restored from a backup
 		if e := w.untilAnswered(1, 1); e != "" {
 			t.Errorf("LeaseSet of a new generation was refused: %s", e)
 		}
@@ -96,7 +96,7 @@ func TestStatusShowsAnUnsavedToken(t *testing.T) {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
 		}
-		w.sign(0, 9, 9, time.Minute, 0)
+		w.sendLeaseSet(0, 9, 9, time.Minute, 0)
 		if e := w.untilAnswered(9, 9); e != "" {
 			t.Errorf("LeaseSet was refused: %s", e)
 		}
@@ -112,7 +112,7 @@ func TestFallbackBridgesAnOutage(t *testing.T) {
 	inWorld(t, simnet.I2PD258, nil, func(w *world) {
 		w.until("all tunnels are listed", func() bool { return len(w.frontend.Status().Pool) == 3 })
 		w.leader.set(func() { w.leader.noInstall = true })
-		w.sign(0, 2, 100, 90*time.Second, 8*time.Minute)
+		w.sendLeaseSet(0, 2, 100, 90*time.Second, 8*time.Minute)
 		w.untilAnswered(2, 100)
 		w.leader.stop()
 		time.Sleep(90*time.Second - fallbackMargin - 2*time.Second)
@@ -134,7 +134,7 @@ func TestFallbackIsNotUsedWithALeader(t *testing.T) {
 		w.until("all tunnels are listed", func() bool { return len(w.frontend.Status().Pool) == 3 })
 		w.leader.set(func() { w.leader.noInstall = true })
 		for seq := range uint64(6) {
-			w.sign(0, 2, 100+2*seq, 90*time.Second, 8*time.Minute)
+			w.sendLeaseSet(0, 2, 100+2*seq, 90*time.Second, 8*time.Minute)
 			time.Sleep(20 * time.Second)
 			if s := w.frontend.Status(); s.OnReserve || s.Seq != 100+2*seq {
 				t.Errorf("status = %+v, want the newest regular LeaseSet", s)
@@ -193,7 +193,7 @@ func TestOpensStream(t *testing.T) {
 	first, reply, second, datagram := packet(0, 0, 6), packet(5, 0, 6), packet(0, 1, 6), packet(0, 0, 17)
 	short := sam.Packet{Protocol: 6, Data: make([]byte, 11)}
 	if !opensStream(&first) || opensStream(&reply) || opensStream(&second) || opensStream(&datagram) || opensStream(&short) {
-		t.Error("opensStream must be true only for the first packet of a stream")
+		t.Error("opensStream misjudged a packet, want true only for the first packet of a stream")
 	}
 }
 
@@ -254,7 +254,7 @@ func TestBackendsKnowTheLeaseSetsDate(t *testing.T) {
 			}
 		}
 		first := next()
-		w.sign(0, 7, 100, time.Minute, 0)
+		w.sendLeaseSet(0, 7, 100, time.Minute, 0)
 		if e := w.untilAnswered(7, 100); e != "" {
 			t.Fatal(e)
 		}

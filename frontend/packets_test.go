@@ -96,14 +96,14 @@ func TestTwoBackends(t *testing.T) {
 		if err := remote.Send(w.keys.Destination.Hash(), 7, 8, 6, []byte("in")); err != nil {
 			w.t.Fatal(err)
 		}
-		w.until("both have the packet", func() bool { return one.has("7>8/6 in") && two.has("7>8/6 in") })
+		w.until("both backends have the visitor's packet", func() bool { return one.has("7>8/6 in") && two.has("7>8/6 in") })
 		for i, backend := range []*sam.PacketClient{a, b} {
 			p := sam.Packet{Peer: remote.Destination(), FromPort: 1, ToPort: 2, Protocol: 18, Data: fmt.Append(nil, "out ", i)}
 			if err := backend.Send(p); err != nil {
 				w.t.Fatal(err)
 			}
 		}
-		w.until("the visitor has both", func() bool { return mail.has("1>2/18 out 0") && mail.has("1>2/18 out 1") })
+		w.until("the visitor has the packets of both backends", func() bool { return mail.has("1>2/18 out 0") && mail.has("1>2/18 out 1") })
 		if s := w.frontend.Status(); s.Backends != 2 || s.PacketsIn != 1 || s.PacketsOut != 2 || s.Dropped != 0 {
 			t.Errorf("status = %+v, want 2 backends, 1 packet in, 2 out and none dropped", s)
 		}

@@ -55,7 +55,7 @@ func TestHowTheRouterReadsDontPublish(t *testing.T) {
 					t.Errorf("quirk = %s, probed = %v; want %s, %v", s.Quirk, s.QuirkProbed, test.want, test.probed)
 				}
 				var asked *controlpb.SessionRequest
-				w.leader.set(func() { asked = w.leader.asked[0] })
+				w.leader.set(func() { asked = w.leader.sessionRequests[0] })
 				if asked.GetDontPublishInverted() != (test.want == Inverted) {
 					t.Errorf("session request = %v, want one for quirk %s", asked, test.want)
 				}
@@ -75,7 +75,7 @@ func TestUpgradeOfTheRouter(t *testing.T) {
 			w.router.Upgrade(simnet.I2PD260)
 			w.until("another session is requested", func() bool { return w.sessionRequests() > requests })
 			var last *controlpb.SessionRequest
-			w.leader.set(func() { last = w.leader.asked[requests] })
+			w.leader.set(func() { last = w.leader.sessionRequests[requests] })
 			if s := w.frontend.Status(); last.GetDontPublishInverted() || s.Quirk != Normal {
 				t.Errorf("configured as %s: session request = %v, quirk = %q; want normal", set, last, s.Quirk)
 			}
@@ -230,8 +230,8 @@ func TestHybridIsReported(t *testing.T) {
 	})
 }
 
-// look sends a balancer's lookup request and returns the reply.
-func (w *world) look(id uint64) *controlpb.LookReply {
+// requestLookup sends a balancer's lookup request and returns the reply.
+func (w *world) requestLookup(id uint64) *controlpb.LookReply {
 	w.t.Helper()
 	before := w.leader.count(func() int { return len(w.leader.looks) })
 	w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: id}}})
@@ -253,7 +253,7 @@ func TestLookupInTheNetDB(t *testing.T) {
 				w.publishes(cfg, published)
 			}, func(w *world) {
 				w.untilPublished(published)
-				if got := w.look(3); got.GetFound() != published || got.GetError() != "" {
+				if got := w.requestLookup(3); got.GetFound() != published || got.GetError() != "" {
 					t.Errorf("%s, published %v: reply = %v, want found only if published", profile.Name, published, got)
 				}
 			})
@@ -268,7 +268,7 @@ func TestLookupByARouterThatSharesItsStore(t *testing.T) {
 		w.publishes(cfg, false)
 	}, func(w *world) {
 		w.untilServing()
-		if got := w.look(3); got.GetFound() || got.GetError() == "" {
+		if got := w.requestLookup(3); got.GetFound() || got.GetError() == "" {
 			t.Errorf("lookup reply = %v, want an error", got)
 		}
 		w.leader.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Probe{Probe: &controlpb.Probe{Id: 4}}})
@@ -296,13 +296,13 @@ func TestLookupWithoutARouter(t *testing.T) {
 	}, func(w *world) {
 		w.untilServing()
 		w.router.Kill()
-		if got := w.look(4); got.GetFound() || got.GetError() == "" {
+		if got := w.requestLookup(4); got.GetFound() || got.GetError() == "" {
 			t.Errorf("reply without a router = %v, want an error", got)
 		}
 		w.router.Restart()
 		w.untilServing()
 		hangs.Store(true)
-		if got := w.look(5); got.GetFound() || got.GetError() == "" || strings.Contains(got.GetError(), w.keys.Destination.Base32()) {
+		if got := w.requestLookup(5); got.GetFound() || got.GetError() == "" || strings.Contains(got.GetError(), w.keys.Destination.Base32()) {
 			t.Errorf("reply with a hung router = %v, want an error that does not name the Destination", got)
 		}
 	})

@@ -249,25 +249,25 @@ type fakeBalancer struct {
 	options       i2p.Mapping
 	serverOptions []grpc.ServerOption
 
-	mu        sync.Mutex
-	listener  *memconn.Listener // nil while the balancer is down
-	server    *grpc.Server
-	leads     bool
-	redirect  string // the leader that it redirects to while it is not the leader
-	mute      bool   // if set, it sends no heartbeats
-	noSession bool   // if set, it signs no session configurations
-	noInstall bool   // if set, it signs no LeaseSets
-	term, seq uint64
-	published time.Time
-	stream    controlpb.Control_AttachServer // the stream of the frontend that attached last
-	hellos    []*controlpb.Hello
-	pools     []*controlpb.Pool
-	asked     []*controlpb.SessionRequest
-	installed []*controlpb.Installed
-	probes    []*controlpb.ProbeReply
-	looks     []*controlpb.LookReply
-	beats     int
-	attaches  int
+	mu              sync.Mutex
+	listener        *memconn.Listener // nil while the balancer is down
+	server          *grpc.Server
+	leads           bool
+	redirect        string // the leader that it redirects to while it is not the leader
+	mute            bool   // if set, it sends no heartbeats
+	noSession       bool   // if set, it signs no session configurations
+	noInstall       bool   // if set, it signs no LeaseSets
+	term, seq       uint64
+	published       time.Time
+	stream          controlpb.Control_AttachServer // the stream of the frontend that attached last
+	hellos          []*controlpb.Hello
+	pools           []*controlpb.Pool
+	sessionRequests []*controlpb.SessionRequest
+	installed       []*controlpb.Installed
+	probes          []*controlpb.ProbeReply
+	looks           []*controlpb.LookReply
+	beats           int
+	attaches        int
 }
 
 // startBalancer starts a fake balancer that is the leader.
@@ -374,7 +374,7 @@ func (b *fakeBalancer) handle(stream controlpb.Control_AttachServer, m *controlp
 	defer b.mu.Unlock()
 	switch kind := m.GetKind().(type) {
 	case *controlpb.FrontendMessage_SessionRequest:
-		b.asked = append(b.asked, kind.SessionRequest)
+		b.sessionRequests = append(b.sessionRequests, kind.SessionRequest)
 		if !b.noSession {
 			stream.Send(b.session())
 		}

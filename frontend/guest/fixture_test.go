@@ -126,16 +126,16 @@ func (s *site) start(f func(context.Context)) (stop func()) {
 // balancer.
 type testGuest struct {
 	*Guest
-	stop  func()
-	calls chan net.Conn
+	stop         func()
+	controlConns chan net.Conn
 }
 
 func (s *site) startGuest(c *Client, cfg Config) *testGuest {
-	v := &testGuest{calls: make(chan net.Conn, 16)}
+	v := &testGuest{controlConns: make(chan net.Conn, 16)}
 	if cfg.Control == nil {
 		cfg.Control = func(ctx context.Context, conn net.Conn) error {
 			select {
-			case v.calls <- conn:
+			case v.controlConns <- conn:
 				return nil
 			case <-ctx.Done():
 				return ctx.Err()

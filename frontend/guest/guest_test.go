@@ -31,7 +31,7 @@ func TestGuest(t *testing.T) {
 	for _, v := range []*testGuest{first, second} {
 		v.checkHello(t)
 		preface := make([]byte, 3)
-		if _, err := (<-v.calls).Read(preface); err != nil || string(preface) != "PRI" {
+		if _, err := (<-v.controlConns).Read(preface); err != nil || string(preface) != "PRI" {
 			t.Errorf("the balancer read %q, %v; want the HTTP/2 preface", preface, err)
 		}
 	}
@@ -103,11 +103,11 @@ func TestReconnect(t *testing.T) {
 	defer stop()
 	v := s.startGuest(c, Config{Member: true})
 	v.checkHello(t)
-	<-v.calls
+	<-v.controlConns
 	before := s.onlyGuest()
 	s.cut("sam-1", false)
 	testkit.Until(t, "the guest is open again", func() bool { return v.isOpen() && s.server.Status().Lingering == 0 })
-	<-v.calls // the frontend reconnects to the balancer
+	<-v.controlConns // the frontend reconnects to the balancer
 	v.checkHello(t)
 	if after := s.onlyGuest(); after != before {
 		t.Error("the guest was replaced after reconnecting, want the same one")
