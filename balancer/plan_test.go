@@ -39,7 +39,7 @@ func TestChooseFourRoutersThreeTunnels(t *testing.T) {
 		pools = append(pools, poolOf(router, 3, 5*time.Minute))
 	}
 	if got := choose(pools, epochStart, time.Minute, 0); len(got) != 12 {
-		t.Errorf("%d leases, want all 12 of 4 routers with 3 tunnels", len(got))
+		t.Errorf("chose %d leases, want all 12 of 4 routers with 3 tunnels", len(got))
 	}
 }
 
@@ -171,7 +171,7 @@ func (publisher *testFrontend) checkListed(epoch uint64, routers ...byte) {
 	publisher.t.Helper()
 	ls := publisher.installed()
 	if ls == nil {
-		publisher.t.Fatal("nothing was published")
+		publisher.t.Fatal("nothing was published, want a new published LeaseSet")
 	}
 	publisher.checkKey(ls, epoch)
 	listed := gateways(ls)

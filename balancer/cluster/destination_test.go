@@ -54,7 +54,7 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 		conn, address := r.leaderFor(r.joinBackend(c.name, "web")), c.keys.Destination.Base32()
 		conns[c.name] = conn
 		var delegation *controlpb.DelegateReply
-		r.until("a delegation", func() bool {
+		r.until("the backend gets a delegation", func() bool {
 			delegation, _ = conn.Control.Delegate(ctx, request)
 			return delegation.GetDestination() != nil
 		})
@@ -107,7 +107,7 @@ func TestBackendsAreConfinedToTheirDestination(t *testing.T) {
 func TestBalancerFetchesKeys(t *testing.T) {
 	r := newRig(t)
 	r.form(3)
-	r.follow(r.nodes[2])
+	r.makeFollower(r.nodes[2])
 	r.addDestination("early") // every balancer must have confirmed version 4
 	address := r.nodes[2].Address()
 	r.nodes[2].Kill()

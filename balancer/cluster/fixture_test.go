@@ -195,7 +195,7 @@ func (r *rig) leader() *Conn {
 func (r *rig) invite(role, name string) *pki.Token {
 	r.t.Helper()
 	var reply *clusterpb.InviteReply
-	r.until("an invitation", func() (ok bool) {
+	r.until("the leader issues an invitation", func() (ok bool) {
 		var err error
 		reply, err = r.leader().Invite(r.t.Context(), &clusterpb.InviteRequest{Role: role, Name: name})
 		return r.passed(err)
@@ -279,8 +279,8 @@ func (r *rig) awaitLeader() *Node {
 	return leader
 }
 
-// follow transfers leadership away from n, which may have won an election on a busy machine.
-func (r *rig) follow(n *Node) {
+// makeFollower transfers leadership away from n, which may have won an election on a busy machine.
+func (r *rig) makeFollower(n *Node) {
 	r.t.Helper()
 	r.until(n.Name()+" follows", func() bool {
 		if r.awaitLeader() != n {
@@ -351,8 +351,8 @@ func (r *rig) lockedLeader() *Node {
 	return leader
 }
 
-// touch returns a harmless command.
-func touch(r *rig) *statepb.Command {
+// harmlessCommand returns a command that has no effect on the test.
+func harmlessCommand(r *rig) *statepb.Command {
 	return ledger.RemoveDelegation(r.keys.Destination.Hash(), "nobody")
 }
 

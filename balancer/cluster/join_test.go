@@ -121,12 +121,12 @@ func TestBalancerGetsTheKeys(t *testing.T) {
 		t.Errorf("Join returned %d bytes of authority, %d bytes of keys, voter %v, error %v; want both and a vote",
 			len(reply.GetAuthority()), len(reply.GetSealedKeys()), reply.GetVoter(), err)
 	}
-	_, err = r.sendJoin(r.marked(), nil)
+	_, err = r.sendJoin(r.removalMarkToken(), nil)
 	wantCode(t, "a removal mark used as a token", err, codes.PermissionDenied)
 }
 
-// marked returns a token with the ID of a removal mark, which matches no secret.
-func (r *rig) marked() *pki.Token {
+// removalMarkToken returns a token with the ID of a removal mark, which matches no secret.
+func (r *rig) removalMarkToken() *pki.Token {
 	r.t.Helper()
 	token := r.invite("operator", "eve")
 	if err := r.awaitLeader().mark(r.t.Context(), token.Node); err != nil {

@@ -118,7 +118,7 @@ func TestLockedLeaderStays(t *testing.T) {
 	r.form(2)
 	r.lockAll()
 	term := func() uint64 {
-		result, err := r.lockedLeader().store.Apply(t.Context(), touch(r))
+		result, err := r.lockedLeader().store.Apply(t.Context(), harmlessCommand(r))
 		if err != nil {
 			t.Logf("Apply failed, probably during an election: %v", err) // happens on a busy machine
 		}
@@ -198,8 +198,8 @@ func (l *bufferLog) String() string {
 	return l.b.String()
 }
 
-// forms returns the common text encodings of secret.
-func forms(secret []byte) []string {
+// encodingsOf returns the common text encodings of secret.
+func encodingsOf(secret []byte) []string {
 	return []string{
 		string(secret), hex.EncodeToString(secret), strings.ToUpper(hex.EncodeToString(secret)),
 		strings.TrimRight(base64.RawStdEncoding.EncodeToString(secret), "="), base64.RawURLEncoding.EncodeToString(secret),
@@ -255,7 +255,7 @@ func TestSecretsStaySecret(t *testing.T) {
 		"the token": []byte(token.Text()), "the seal of the CA's key": seal[:],
 	}
 	for name, secret := range secrets {
-		for _, form := range forms(secret) {
+		for _, form := range encodingsOf(secret) {
 			if strings.Contains(all, form) {
 				t.Errorf("%s was leaked", name)
 			}

@@ -162,7 +162,7 @@ func (r *rig) awaitTerm() uint64 {
 		r.t.Fatal(err)
 	}
 	r.start(1, ln)
-	result, err := r.awaitLeader().store.Apply(r.t.Context(), touch(r))
+	result, err := r.awaitLeader().store.Apply(r.t.Context(), harmlessCommand(r))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestExpect(t *testing.T) {
 	}
 	defer conn.Close()
 	var reply *clusterpb.InviteReply
-	r.until("an invitation", func() bool {
+	r.until("the waiting balancer issues an invitation", func() bool {
 		reply, err = conn.Invite(t.Context(), &clusterpb.InviteRequest{Role: "balancer", Name: "b2"})
 		return r.passed(err)
 	})
@@ -256,7 +256,7 @@ func TestBackAfterTheMembersChanged(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
-	r.follow(r.nodes[2])
+	r.makeFollower(r.nodes[2])
 	addr := r.nodes[2].Address()
 	r.nodes[2].Kill()
 	r.add(3)

@@ -42,7 +42,7 @@ func TestSessionsAtOnce(t *testing.T) {
 			t.Errorf("message to the owner = %v, want Passed", m)
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("timed out waiting for Passed")
+		t.Error("timed out waiting for the Passed message that confirms the sessions to the owner")
 	}
 }
 

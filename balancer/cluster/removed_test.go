@@ -48,7 +48,7 @@ func TestRemovedBalancer(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
-	r.follow(r.nodes[2])
+	r.makeFollower(r.nodes[2])
 	r.remove(clusterpb.ChangeRequest_KIND_REMOVE, "b3", false)
 	r.checkRights("removed balancer", r.leaderFor(r.nodeDir(2)), "")
 	_, err := r.leaderFor(r.nodeDir(2)).Members(t.Context(), &clusterpb.MembersRequest{})

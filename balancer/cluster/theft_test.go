@@ -95,7 +95,7 @@ func (r *rig) checkNoKeys(dir string) {
 			return err
 		}
 		content, err := os.ReadFile(path)
-		for _, form := range forms(r.keys.Signing) {
+		for _, form := range encodingsOf(r.keys.Signing) {
 			if bytes.Contains(content, []byte(form)) {
 				t.Errorf("the signing key is in %s", path)
 			}

@@ -37,7 +37,7 @@ func TestCreateAndOpen(t *testing.T) {
 			t.Errorf("%s: mode = %v, %v; want 0600", kind, info.Mode(), err)
 		}
 		if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 1 {
-			t.Errorf("%s: %d files, want 1", kind, len(files))
+			t.Errorf("%s: %d files in the directory after Create, want 1", kind, len(files))
 		}
 		if b, _ := os.ReadFile(path); bytes.Contains(b, keys.Signing) || bytes.Contains(b, keys.Destination.Bytes()) {
 			t.Errorf("%s: file contains the keys in plaintext", kind)
@@ -58,7 +58,7 @@ func TestNeverOverwritten(t *testing.T) {
 		t.Errorf("Open = %v, %v; want the original keys", got, err)
 	}
 	if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 1 {
-		t.Errorf("%d files left, want 1", len(files))
+		t.Errorf("%d files in the directory after the refused writes, want 1", len(files))
 	}
 }
 
