@@ -89,7 +89,7 @@ func FuzzBackup(f *testing.F) {
 		b, err := decodeBackup(body)
 		if err != nil {
 			if !errors.Is(err, ledger.ErrCorrupt) && !errors.Is(err, ledger.ErrVersion) {
-				t.Fatalf("error %v, want ErrCorrupt or ErrVersion", err)
+				t.Fatalf("decodeBackup = %v, want ErrCorrupt or ErrVersion", err)
 			}
 			return
 		}
@@ -145,7 +145,7 @@ func TestBackupOfNothing(t *testing.T) {
 		defer c.close()
 		c.add(false, 0)
 		if _, err := c.nodes[0].store.Backup(t.Context(), new(bytes.Buffer)); !errors.Is(err, ErrNoState) {
-			t.Errorf("error %v, want ErrNoState", err)
+			t.Errorf("Backup of a node without state = %v, want ErrNoState", err)
 		}
 	})
 }
@@ -201,7 +201,7 @@ func TestRestoreOnRunningCluster(t *testing.T) {
 			}
 		}
 		if n := len(members(t, lead)); n != 3 {
-			t.Errorf("got %d members, want 3", n)
+			t.Errorf("got %d members after the restore, want 3", n)
 		}
 	})
 }
@@ -241,7 +241,7 @@ func TestRestoreAmidCommands(t *testing.T) {
 				if err == nil {
 					acks = append(acks, r)
 				} else if !errors.Is(err, ledger.ErrNotLeader) {
-					t.Errorf("error %v, want none or ErrNotLeader", err)
+					t.Errorf("Apply during restores = %v, want none or ErrNotLeader", err)
 				}
 				time.Sleep(time.Millisecond) // in virtual time
 			}

@@ -268,7 +268,7 @@ func TestApplyOfCutOffLeaderEndsWithContext(t *testing.T) {
 		start := time.Now()
 		_, err := c.nodes[i].store.Apply(ctx, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
 		if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("error %v, want both ErrUncertain and context.DeadlineExceeded", err)
+			t.Errorf("Apply on an isolated leader = %v, want both ErrUncertain and context.DeadlineExceeded", err)
 		}
 		if took := time.Since(start); took != time.Millisecond {
 			t.Errorf("Apply took %v, want the context's timeout of 1ms", took)
@@ -284,10 +284,10 @@ func TestFollowerNamesLeader(t *testing.T) {
 		time.Sleep(time.Second) // virtual time, until all nodes know the leader
 		follower := c.nodes[(i+1)%3].store
 		if got, want := follower.Leader(), (ledger.Leader{ID: nodeID(i), Addr: nodeAddr(i)}); got != want {
-			t.Errorf("leader %+v, want %+v", got, want)
+			t.Errorf("the follower's Leader() = %+v, want %+v", got, want)
 		}
 		if _, err := follower.Apply(t.Context(), ledger.RemoveFrontend("x")); !errors.Is(err, ledger.ErrNotLeader) {
-			t.Errorf("error %v, want ErrNotLeader", err)
+			t.Errorf("Apply on a follower = %v, want ErrNotLeader", err)
 		}
 	})
 }

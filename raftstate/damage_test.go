@@ -132,7 +132,7 @@ func TestDamagedStateIsRefused(t *testing.T) {
 					s.Close()
 				}
 				if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), dir) {
-					t.Errorf("error %v, want %v naming the directory", err, c.want)
+					t.Errorf("Open of the damaged state = %v, want %v naming the directory", err, c.want)
 				}
 			})
 		})
@@ -172,7 +172,7 @@ func TestOlderSnapshotIsUsedIfTheLogIsComplete(t *testing.T) {
 					s.Close()
 				}
 				if !errors.Is(err, ledger.ErrCorrupt) {
-					t.Errorf("error %v, want ErrCorrupt", err)
+					t.Errorf("Open with a damaged snapshot and missing log entries = %v, want ErrCorrupt", err)
 				}
 			})
 		})
@@ -186,7 +186,7 @@ func TestOpenTwice(t *testing.T) {
 		defer s.Close()
 		_, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger})
 		if !errors.Is(err, ledger.ErrLocked) || !strings.Contains(err.Error(), filepath.Join(dir, dbName)) {
-			t.Errorf("error %v, want ErrLocked naming the file", err)
+			t.Errorf("second Open = %v, want ErrLocked naming the file", err)
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestOpenStateOfAnotherNode(t *testing.T) {
 		dir := makeState(t)
 		_, err := Open(Config{ID: "node-2", Dir: dir, Logger: discardLogger})
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), "node-1") {
-			t.Errorf("error %v, want ErrNotMember naming node-1", err)
+			t.Errorf("Open of another node's state = %v, want ErrNotMember naming node-1", err)
 		}
 	})
 }
@@ -206,7 +206,7 @@ func TestOpenAfterInterruptedFirstStart(t *testing.T) {
 		dir := t.TempDir()
 		editLog(t, dir, func(db *raftboltdb.BoltStore) error { return db.SetUint64([]byte("CurrentTerm"), 1) })
 		if _, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger}); !errors.Is(err, ledger.ErrCorrupt) {
-			t.Errorf("error %v, want ErrCorrupt", err)
+			t.Errorf("Open after an interrupted first start = %v, want ErrCorrupt", err)
 		}
 	})
 }
@@ -384,7 +384,7 @@ func TestLeaderWithFullDiskIsReplaced(t *testing.T) {
 		disks[old].full.Store(true)
 		_, err := c.nodes[old].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, "")))
 		if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("error %v, want ErrUncertain wrapping ENOSPC", err)
+			t.Errorf("Apply with a full disk = %v, want ErrUncertain wrapping ENOSPC", err)
 		}
 		next := c.nodes[c.leader(old)].store
 		if err := next.Barrier(t.Context()); err != nil {

@@ -125,7 +125,7 @@ func TestAddMemberRefusesANodeWithState(t *testing.T) {
 		apply(t, c.nodes[1].store, ledgertest.Records(1, 3)...)
 		err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), "empty directory") {
-			t.Errorf("error %v, want ErrNotMember with a hint", err)
+			t.Errorf("AddMember of a node with state = %v, want ErrNotMember with a hint", err)
 		}
 		c.settle()
 		if d := c.nodes[1].store.State().Destination(ledgertest.Hash(1)); d.LastSeq != 3 || !c.nodes[1].store.Leader().Self {
@@ -146,7 +146,7 @@ func TestDeadNodeGetsNoVote(t *testing.T) {
 		defer cancel()
 		err := c.nodes[0].store.AddMember(ctx, nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ErrUnreachable) {
-			t.Errorf("error %v, want ErrUnreachable", err)
+			t.Errorf("AddMember of an unresponsive node = %v, want ErrUnreachable", err)
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 		if m, ok := members(t, c.nodes[0].store)[nodeID(1)]; ok && m.Voter {
@@ -173,7 +173,7 @@ func TestPromoteAndDemote(t *testing.T) {
 			t.Errorf("Promote = %v, member = %+v; want nil and a voter", err, members(t, lead)[nodeID(2)])
 		}
 		if err := lead.Promote(t.Context(), "nobody"); !errors.Is(err, ErrUnknownMember) {
-			t.Errorf("error %v, want ErrUnknownMember", err)
+			t.Errorf("Promote of an unknown member = %v, want ErrUnknownMember", err)
 		}
 	})
 }
@@ -242,7 +242,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 		next := c.leader(0)
 		apply(t, c.nodes[next].store, ledgertest.Record(1, ""))
 		if n := len(members(t, c.nodes[next].store)); n != 2 {
-			t.Errorf("got %d members, want 2", n)
+			t.Errorf("got %d members after the leader removed itself, want 2", n)
 		}
 	})
 }
@@ -256,7 +256,7 @@ func TestTransfer(t *testing.T) {
 			t.Fatal(err)
 		}
 		if l := c.nodes[0].store.Leader(); l.ID != nodeID(2) {
-			t.Errorf("leader %+v, want node-2", l)
+			t.Errorf("leader after Transfer = %+v, want node-2", l)
 		}
 		if took := time.Since(start); took > LAN().Heartbeat {
 			t.Errorf("Transfer took %v, want at most the %v that an election takes", took, LAN().Heartbeat)
@@ -284,7 +284,7 @@ func TestTransferToADeadNode(t *testing.T) {
 		c.settle()
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 		if err := c.nodes[0].store.Transfer(t.Context(), nodeID(1)); !errors.Is(err, ErrUnreachable) {
-			t.Errorf("error %v, want ErrUnreachable", err)
+			t.Errorf("Transfer to a dead node = %v, want ErrUnreachable", err)
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(2, "")) // the leader still commits
 		if err := c.nodes[0].store.StepDown(t.Context()); err != nil || c.leader(0) != 2 {
@@ -298,7 +298,7 @@ func TestTransferOfTheOnlyVoter(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
 		if err := c.nodes[0].store.Transfer(t.Context(), ""); !errors.Is(err, ErrQuorum) {
-			t.Errorf("error %v, want ErrQuorum", err)
+			t.Errorf("Transfer by the only voter = %v, want ErrQuorum", err)
 		}
 		if err := c.nodes[0].store.StepDown(t.Context()); err != nil || !c.nodes[0].store.Leader().Self {
 			t.Errorf("StepDown = %v, leader = %+v; want nil and the same leader", err, c.nodes[0].store.Leader())

@@ -41,7 +41,7 @@ func checkRecovered(t *testing.T, c *cluster) {
 	}
 	apply(t, s, ledgertest.Record(6, ""))
 	if n := len(members(t, s)); n != 1 {
-		t.Errorf("got %d members, want 1", n)
+		t.Errorf("got %d members after recovery, want 1", n)
 	}
 	c.add(false, 0)
 	if err := s.AddMember(t.Context(), nodeID(3), nodeAddr(3), true); err != nil {

@@ -25,7 +25,7 @@ func TestClusterOfOneLeadsAndCommits(t *testing.T) {
 			t.Errorf("became the leader after %v, want at most two heartbeats", took)
 		}
 		if got, want := s.Leader(), (ledger.Leader{ID: "node-1", Addr: "node-1", Self: true}); got != want {
-			t.Errorf("leader %+v, want %+v", got, want)
+			t.Errorf("Leader() = %+v, want %+v", got, want)
 		}
 		before := s.State()
 		r, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""), ledgertest.Record(2, "")))
@@ -91,7 +91,7 @@ func TestApplyBeforeElection(t *testing.T) {
 			t.Errorf("Barrier: error %v, want ErrNotLeader", err)
 		}
 		if got := s.Leader(); got != (ledger.Leader{}) {
-			t.Errorf("leader %+v, want none", got)
+			t.Errorf("leader before the election = %+v, want none", got)
 		}
 	})
 }
@@ -104,7 +104,7 @@ func TestApplyWithContextThatHasEnded(t *testing.T) {
 		cancel()
 		_, err := s.Apply(ctx, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
 		if !errors.Is(err, context.Canceled) || errors.Is(err, ledger.ErrUncertain) {
-			t.Errorf("error %v, want context.Canceled without ErrUncertain", err)
+			t.Errorf("Apply with a canceled context = %v, want context.Canceled without ErrUncertain", err)
 		}
 		if err := s.Barrier(t.Context()); err != nil {
 			t.Fatal(err)
@@ -127,16 +127,16 @@ func TestClosed(t *testing.T) {
 			}
 		}
 		if _, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, ""))); !errors.Is(err, ledger.ErrClosed) {
-			t.Errorf("Apply: error %v, want ErrClosed", err)
+			t.Errorf("Apply after Close: error %v, want ErrClosed", err)
 		}
 		if err := s.Barrier(t.Context()); !errors.Is(err, ledger.ErrClosed) {
-			t.Errorf("Barrier: error %v, want ErrClosed", err)
+			t.Errorf("Barrier after Close: error %v, want ErrClosed", err)
 		}
 		if _, err := s.Members(); !errors.Is(err, ledger.ErrClosed) {
-			t.Errorf("Members: error %v, want ErrClosed", err)
+			t.Errorf("Members after Close: error %v, want ErrClosed", err)
 		}
 		if err := s.Snapshot(); !errors.Is(err, ledger.ErrClosed) {
-			t.Errorf("Snapshot: error %v, want ErrClosed", err)
+			t.Errorf("Snapshot after Close: error %v, want ErrClosed", err)
 		}
 		if s.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
 			t.Error("State after Close does not have the last committed record")
@@ -160,7 +160,7 @@ func TestCloseAmidCommands(t *testing.T) {
 			go s.Close()
 			for range 50 {
 				if err := <-errs; err != nil && !errors.Is(err, ledger.ErrClosed) {
-					t.Errorf("error %v, want none or ErrClosed", err)
+					t.Errorf("Apply during Close = %v, want none or ErrClosed", err)
 				}
 			}
 		})

@@ -66,7 +66,7 @@ func TestAnotherClusterIsRefusedInPlainWords(t *testing.T) {
 		a.Close()
 		b.Close()
 		if !errors.Is(err, ErrNotMember) {
-			t.Errorf("error %v, want ErrNotMember", err)
+			t.Errorf("Probe of another cluster's node = %v, want ErrNotMember", err)
 		}
 		for _, text := range []string{err.Error(), log.String()} {
 			if !strings.Contains(text, `cluster`) || !strings.Contains(text, "one") || !strings.Contains(text, "two") {
@@ -121,7 +121,7 @@ func TestAnotherNodeAtAMembersAddress(t *testing.T) {
 		a.serve(func(string) string { return "c" }, func() bool { return false })
 		err := a.RequestVote("c", "b:1", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), `"b"`) {
-			t.Errorf("error %v, want ErrNotMember naming b", err)
+			t.Errorf("RequestVote to another node at a member's address = %v, want ErrNotMember naming b", err)
 		}
 	})
 }
@@ -244,7 +244,7 @@ func FuzzHello(f *testing.F) {
 		h, err := readHello(bytes.NewReader(data))
 		if err != nil {
 			if !errors.Is(err, errHello) && !errors.Is(err, ledger.ErrVersion) && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-				t.Fatalf("error %v, want errHello, ErrVersion or an EOF error", err)
+				t.Fatalf("readHello = %v, want errHello, ErrVersion or an EOF error", err)
 			}
 			return
 		}

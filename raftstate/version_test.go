@@ -157,7 +157,7 @@ func TestMaxVersionKeepsTheOldFormat(t *testing.T) {
 		apply(t, lead, ledgertest.Records(1, 5)...)
 		_, err := lead.Apply(t.Context(), ledger.RemoveInvite("x"))
 		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), `"node-0"`) && !strings.Contains(err.Error(), `"node-1"`) {
-			t.Errorf("error %v, want ErrVersion naming a node that is limited to version 1", err)
+			t.Errorf("Apply of a version 2 command = %v, want ErrVersion naming a node that is limited to version 1", err)
 		}
 		if err := lead.Snapshot(); err != nil {
 			t.Fatal(err)
@@ -234,7 +234,7 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 		}
 		c.kill(2) // leaves only node 0, which is not a majority
 		if _, err := c.nodes[0].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(3, ""))); !errors.Is(err, ledger.ErrUncertain) {
-			t.Errorf("error %v, want ErrUncertain: the stopped node must not count towards the majority", err)
+			t.Errorf("Apply with only the stopped node as a follower = %v, want ErrUncertain: the stopped node must not count towards the majority", err)
 		}
 		c.settle()
 		if old.Leader().Self {
@@ -262,7 +262,7 @@ func TestFailedLeaderIsReplaced(t *testing.T) {
 			t.Errorf("leading = %v, Leader() = %+v; want false and no leader", leading, s.Leader())
 		}
 		if _, err := s.Apply(t.Context(), ledger.RemoveFrontend("x")); !errors.Is(err, ledger.ErrVersion) {
-			t.Errorf("error %v, want ErrVersion", err)
+			t.Errorf("Apply on the failed leader = %v, want ErrVersion", err)
 		}
 	})
 }
@@ -311,7 +311,7 @@ func TestNewMemberThatCannotReadTheState(t *testing.T) {
 		c.add(false, 1)
 		err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ledger.ErrVersion) || len(members(t, c.nodes[0].store)) != 1 {
-			t.Errorf("error %v, members %+v; want ErrVersion and 1 member", err, members(t, c.nodes[0].store))
+			t.Errorf("AddMember of a node that cannot read the state = %v, members %+v; want ErrVersion and 1 member", err, members(t, c.nodes[0].store))
 		}
 	})
 }

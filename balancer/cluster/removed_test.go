@@ -173,7 +173,7 @@ func TestExpiredWhileConnected(t *testing.T) {
 			break
 		}
 		if lifetime > time.Minute {
-			t.Fatalf("%d connections, want 1; %v", n, err)
+			t.Fatalf("%d connections with the short-lived certificate, want 1; Members = %v", n, err)
 		}
 	}
 	r.until("the connection is closed", func() bool { return r.numConns("op") == 0 })
@@ -218,7 +218,7 @@ func TestUpkeep(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.add(1)
-	old := shorten(t, r.nodes[0].ca.Load(), dir)
+	old := issueShortLivedCert(t, r.nodes[0].ca.Load(), dir)
 	client, err := NewClient(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -248,7 +248,7 @@ func TestBalancerRenewsItself(t *testing.T) {
 	r.form(1)
 	first := r.nodes[0]
 	first.Kill()
-	shorten(t, first.ca.Load(), r.nodeDir(0))
+	issueShortLivedCert(t, first.ca.Load(), r.nodeDir(0))
 	ln, err := net.Listen("tcp", first.Address())
 	if err != nil {
 		t.Fatal(err)
@@ -262,8 +262,8 @@ func TestBalancerRenewsItself(t *testing.T) {
 	}
 }
 
-// shorten gives the node in dir a certificate that expires in an hour.
-func shorten(t *testing.T, ca *pki.CA, dir string) *pki.Credentials {
+// issueShortLivedCert gives the node in dir a certificate that expires in an hour.
+func issueShortLivedCert(t *testing.T, ca *pki.CA, dir string) *pki.Credentials {
 	t.Helper()
 	c, err := pki.Load(dir)
 	if err != nil {

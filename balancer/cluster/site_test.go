@@ -156,7 +156,7 @@ func (p *tap) visit(ctx context.Context, addr string) {
 	beating := make(chan struct{})
 	go func() {
 		defer close(beating)
-		beat(ctx, stream)
+		reportAndHeartbeat(ctx, stream)
 	}()
 	defer func() { <-beating }()
 	defer cancel()
@@ -171,8 +171,8 @@ func (p *tap) visit(ctx context.Context, addr string) {
 	}
 }
 
-// beat reports a pool and sends heartbeats.
-func beat(ctx context.Context, stream controlpb.Control_AttachClient) {
+// reportAndHeartbeat reports a pool and sends heartbeats.
+func reportAndHeartbeat(ctx context.Context, stream controlpb.Control_AttachClient) {
 	pool := &controlpb.Pool{Up: true, Requested: true}
 	for i := range byte(3) {
 		gateway := i2p.Hash{9, i}

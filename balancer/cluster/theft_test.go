@@ -306,7 +306,7 @@ func TestOpenKeyIsSealed(t *testing.T) {
 	r.start(0, ln)
 	r.join("frontend", "f2")
 	if pki.HasOpen(r.nodeDir(0)) || !pki.HasSealed(r.nodeDir(0)) {
-		t.Error("after unlocking, want only the sealed CA key on disk")
+		t.Error("after unlocking, the unsealed CA key still exists or the sealed one is missing; want only the sealed key on disk")
 	}
 }
 
