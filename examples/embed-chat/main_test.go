@@ -62,18 +62,18 @@ func TestTalk(t *testing.T) {
 			defer c.conn.Close()
 			all = append(all, c)
 		}
-		var talking sync.WaitGroup
+		var clients sync.WaitGroup
 		for i, c := range all {
-			talking.Go(func() {
+			clients.Go(func() {
 				for n := range lines {
 					if err := c.send(fmt.Sprint(n)); err != nil {
 						t.Error(err)
 					}
 				}
 			})
-			talking.Go(func() { c.checkReceived(t, i+1, numClients, lines) })
+			clients.Go(func() { c.checkReceived(t, i+1, numClients, lines) })
 		}
-		talking.Wait()
+		clients.Wait()
 	})
 }
 

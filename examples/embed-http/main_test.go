@@ -36,6 +36,6 @@ func TestRun(t *testing.T) {
 func TestRealRoutersNeedADirectory(t *testing.T) {
 	err := run(t.Context(), []string{"--member", "127.0.0.1:1", "--publisher", "127.0.0.1:2"}, nil)
 	if !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), "Dir") {
-		t.Errorf("error %v, want one that asks for Dir", err)
+		t.Errorf("run with real routers and no directory = %v, want an error that asks for Dir", err)
 	}
 }

@@ -33,7 +33,7 @@ func checkRefused(t *testing.T, s *ledger.State, term uint64, cmd *statepb.Comma
 	before, _ := s.Encode()
 	next, result, err := s.Apply(term, cmd)
 	if !errors.Is(err, want) {
-		t.Errorf("error %v, want %v", err, want)
+		t.Errorf("Apply = %v, want it refused with %v", err, want)
 	}
 	after, _ := s.Encode()
 	if next != s || !bytes.Equal(before, after) || result != (ledger.Result{}) {
@@ -79,7 +79,7 @@ func TestIssue(t *testing.T) {
 	s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("other", ledgertest.Hash(2), ledger.Roles{}))
 	s, result, err := s.Apply(7, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""), ledgertest.Record(2, "a")))
 	if want := (ledger.Result{Term: 7, Seq: 2, Published: ledgertest.Record(2, "").Published}); err != nil || result != want {
-		t.Fatalf("result %+v, %v, want %+v", result, err, want)
+		t.Fatalf("Apply = %+v, %v; want %+v", result, err, want)
 	}
 	own := ledgertest.Record(2, "a")
 	own.Term = 7

@@ -196,7 +196,7 @@ func FuzzSnapshot(f *testing.F) {
 		s, err := ledger.Read(bytes.NewReader(data))
 		if err != nil {
 			if !errors.Is(err, ledger.ErrInvalid) {
-				t.Fatalf("error %v, want ErrInvalid", err)
+				t.Fatalf("Read = %v, want ErrInvalid", err)
 			}
 			return
 		}
