@@ -89,7 +89,7 @@ func (s *streamRuns) untilServed(runs []*streamRun) {
 	})
 }
 
-// setServer returns those of runs that the named backend serves.
+// servedBy returns those of runs that the named backend serves.
 func servedBy(backend string, runs []*streamRun) (served []*streamRun) {
 	for _, r := range runs {
 		if r.server() == backend {
@@ -131,7 +131,7 @@ func TestBackendKilled(t *testing.T) {
 				lost := time.Now()
 				w.node.KillBackend(webOne)
 				newer := s.addEach(1, 0)
-				time.Sleep(20 * time.Second) // after this some streams finish, which takes a while
+				time.Sleep(20 * time.Second) // after this, some streams start to close, which is slow
 				stall := longestStall(others, lost)
 				s.w.until(2*time.Minute, "the other backend's streams have finished", func() bool { return allDone(others) && allDone(newer) })
 				t.Logf("%d streams lost; the other %d stalled for %v (%v before the kill); new streams waited %v",

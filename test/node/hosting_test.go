@@ -150,7 +150,7 @@ func TestHostingPublish(t *testing.T) {
 // and that it issues newer LeaseSets when it is reopened with the same keys.
 func TestHostingAgain(t *testing.T) {
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{MaxPerOwner: 1}, func(w *hostingWorld) {
-		time.Sleep(time.Minute) // until dates from a previous run no longer matter
+		time.Sleep(time.Minute) // until the dates of a previous run's LeaseSets no longer matter
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)

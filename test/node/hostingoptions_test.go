@@ -202,7 +202,7 @@ func TestHostingEncryptionTypes(t *testing.T) {
 					types = append(types, key.Type)
 				}
 				if got := i2cp.EncryptionTypes(types); got != test.want {
-					t.Errorf("the netDB has types %s, want %s", got, test.want)
+					t.Errorf("LeaseSet in the netDB has encryption types %s, want %s", got, test.want)
 				}
 			})
 		})

@@ -619,7 +619,7 @@ func TestDontPublishQuirk(t *testing.T) {
 			t.Logf("publications by router: %v", publishers)
 			members := publishers[memberA] + publishers[memberB]
 			if test.works != (members == 0 && publishers[publish] > 0) {
-				t.Errorf("publications by router = %v, want only the publisher = %v", publishers, test.works)
+				t.Errorf("publications by router = %v, want publisher-only to be %v", publishers, test.works)
 			}
 		})
 	}

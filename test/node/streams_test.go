@@ -192,9 +192,9 @@ func (w *world) remotesOf(member string) int {
 	return 0
 }
 
-// fault calls do to fail a serving router, and waits until its leases have left the netDB and all
+// failRouter calls do to fail a serving router, and waits until its leases have left the netDB and all
 // visitors receive replies. It returns the time until each.
-func (w *world) fault(member string, do func()) (removed, recovered time.Duration) {
+func (w *world) failRouter(member string, do func()) (removed, recovered time.Duration) {
 	w.t.Helper()
 	remotes := w.remotesOf(member)
 	if remotes == 0 {
@@ -227,7 +227,7 @@ func (w *world) fault(member string, do func()) (removed, recovered time.Duratio
 // restarted router takes over its visitors.
 func TestRouterRestarts(t *testing.T) {
 	inService(t, func(w *world, finish func() tally.Requests) {
-		if _, recovered := w.fault(memberA, w.network.Router(memberA).Kill); recovered > 5*time.Second {
+		if _, recovered := w.failRouter(memberA, w.network.Router(memberA).Kill); recovered > 5*time.Second {
 			t.Errorf("recovery took %v, want at most 5s", recovered)
 		}
 		w.network.Router(memberA).Restart()
@@ -237,14 +237,14 @@ func TestRouterRestarts(t *testing.T) {
 			t.Errorf("status after restart = %+v, want up and serving", s)
 		}
 		time.Sleep(130 * time.Second) // let sessions age, so that the next key rotation may start
-		if _, recovered := w.fault(memberB, w.network.Router(memberB).Kill); recovered > 5*time.Second {
+		if _, recovered := w.failRouter(memberB, w.network.Router(memberB).Kill); recovered > 5*time.Second {
 			t.Errorf("recovery on the restarted router took %v, want at most 5s", recovered)
 		}
 		time.Sleep(30 * time.Second)
 		q := finish()
 		t.Logf("requests: %+v", q)
 		if q.Lost > 0 {
-			t.Errorf("%d of %d requests lost apart from the kills, want 0", q.Lost, q.Sent)
+			t.Errorf("%d of %d requests lost, not counting those around the kills, want 0", q.Lost, q.Sent)
 		}
 		if served := w.remotesOf(memberA); served != 4 {
 			t.Errorf("restarted router serves %d visitors, want 4", served)
@@ -256,7 +256,7 @@ func TestRouterRestarts(t *testing.T) {
 // responding.
 func TestRouterHangs(t *testing.T) {
 	inService(t, func(w *world, finish func() tally.Requests) {
-		if _, recovered := w.fault(memberA, w.network.Router(memberA).Freeze); recovered > 15*time.Second {
+		if _, recovered := w.failRouter(memberA, w.network.Router(memberA).Freeze); recovered > 15*time.Second {
 			t.Errorf("recovery took %v, want at most 15s", recovered)
 		}
 		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
@@ -267,7 +267,7 @@ func TestRouterHangs(t *testing.T) {
 		q := finish()
 		t.Logf("requests: %+v", q)
 		if q.Lost > 0 {
-			t.Errorf("%d of %d requests lost apart from the freeze, want 0", q.Lost, q.Sent)
+			t.Errorf("%d of %d requests lost, not counting those around the freeze, want 0", q.Lost, q.Sent)
 		}
 	})
 }
@@ -369,7 +369,7 @@ type streamRun struct {
 // send writes all chunks and closes the write side. It keeps its pace even if the stream stalls, so
 // the backlog is sent in a burst when the stream resumes.
 func (r *streamRun) send(conn net.Conn) error {
-	bytes, b := r.bytes(), make([]byte, streamChunk)
+	bytes, b := r.dataSource(), make([]byte, streamChunk)
 	for range r.chunks {
 		bytes.Read(b)
 		if _, err := conn.Write(b); err != nil {
@@ -382,7 +382,7 @@ func (r *streamRun) send(conn net.Conn) error {
 
 // receive reads until EOF and verifies the data.
 func (r *streamRun) receive(conn net.Conn) error {
-	expected := r.bytes()
+	expected := r.dataSource()
 	got, want := make([]byte, 16*streamChunk), make([]byte, 16*streamChunk)
 	for left := r.chunks * streamChunk; ; {
 		n, err := conn.Read(got)
@@ -423,7 +423,7 @@ func (r *streamRun) failLocked() {
 	}
 }
 
-func (r *streamRun) bytes() *rand.ChaCha8 {
+func (r *streamRun) dataSource() *rand.ChaCha8 {
 	var seed [32]byte
 	binary.BigEndian.PutUint32(seed[:], r.number)
 	return rand.NewChaCha8(seed)
