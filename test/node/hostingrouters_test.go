@@ -130,7 +130,7 @@ func TestHostingSpreads(t *testing.T) {
 }
 
 // TestHostingBothRoles checks that if every router both serves and publishes, a Destination is
-// published from the start and can be dialled and dial.
+// published from the start and can both accept and dial streams.
 func TestHostingBothRoles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{})
