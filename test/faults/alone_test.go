@@ -59,7 +59,7 @@ func (a *standalone) restart(routers ...string) {
 
 func (a *standalone) awaitListed(want string) {
 	a.t.Helper()
-	ct.Await(a.t, "the leases "+want, func() bool {
+	ct.Await(a.t, "the lease counts to be "+want, func() bool {
 		var got []string
 		for _, f := range a.Status().Leader.GetFrontends() {
 			got = append(got, fmt.Sprint(f.GetName(), ":", f.GetListed()))

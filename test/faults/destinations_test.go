@@ -58,7 +58,7 @@ func TestDestinationsShareRouters(t *testing.T) {
 			t.Error("the owner refused a backend of its own Destination")
 		}
 
-		ct.Await(t, "the drain", func() bool {
+		ct.Await(t, "the drain to be accepted", func() bool {
 			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1"}) == nil
 		})
 		w.AddDestination("blog")
@@ -70,7 +70,7 @@ func TestDestinationsShareRouters(t *testing.T) {
 			}
 			return n
 		}
-		ct.Await(t, "three drains", func() bool { return draining() == 3 })
+		ct.Await(t, "all three Destinations to be draining", func() bool { return draining() == 3 })
 		if page, err := ct.Get(w.visitor().Host(), shop.Destination, time.Minute); page != "s1" || err != nil {
 			t.Errorf("got page %q, %v; want %q", page, err, "s1")
 		}
@@ -149,7 +149,7 @@ func measureDestinations(t *testing.T, configureFrontend func(*frontend.Config),
 	index := func() uint64 {
 		return ct.Must(c.Leader().Store().Apply(context.Background(), ledger.RemoveDelegation(i2p.Hash{}, "nobody"))).Index
 	}
-	awaitAll(1, "the first Destination", published)
+	awaitAll(1, "the first Destination to be published", published)
 	base, start := memory(), time.Now()
 
 	for i := 1; i < count; i++ {
@@ -157,7 +157,7 @@ func measureDestinations(t *testing.T, configureFrontend func(*frontend.Config),
 		c.AddBackendOf(fmt.Sprint("site-", i), fmt.Sprint("w", i), configureBackend)
 	}
 	t.Logf("%d Destinations added after %v", count-1, time.Since(start))
-	awaitAll(count, "all Destinations", published)
+	awaitAll(count, "all Destinations to be published", published)
 	t.Logf("all published and reachable after %v", time.Since(start))
 
 	time.Sleep(idle / 2)
@@ -168,9 +168,9 @@ func measureDestinations(t *testing.T, configureFrontend func(*frontend.Config),
 
 	start = time.Now()
 	c.Kill(c.Leader().Name())
-	ct.Await(t, "an election", func() bool { return c.Leader() != nil })
+	ct.Await(t, "a new leader to be elected", func() bool { return c.Leader() != nil })
 	t.Logf("next leader elected after %v", time.Since(start))
-	awaitAll(count, "the failover", func(s *controlpb.Status) bool {
+	awaitAll(count, "all frontends to reattach to the new leader", func(s *controlpb.Status) bool {
 		return reachable(s) && len(s.GetFrontends()) == 3 && !slices.ContainsFunc(s.GetFrontends(), func(f *controlpb.FrontendStatus) bool { return !f.GetAttached() })
 	})
 	t.Logf("all reattached and reachable after %v", time.Since(start))

@@ -184,7 +184,7 @@ func (w *world) untilPublished(members ...string) {
 	w.t.Logf("%s: in the netDB after %.1f s", members, took.Seconds())
 }
 
-// refused simulates a router that is not running, and hangs one behind a firewall.
+// refused simulates a router that is not running. hangs simulates one behind a firewall.
 func refused(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 
 func hangs(ctx context.Context) (net.Conn, error) {

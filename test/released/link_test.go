@@ -150,7 +150,7 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 				copy(f.Body[:4], got.Body) // the tunnel's number
 			case "o":
 				if f.Session != 1 {
-					varying = append(varying, "Resumed") // clients ignore it beside an error
+					varying = append(varying, "Resumed") // clients ignore it if the frame has an error
 				}
 			case "a":
 				varying = append(varying, "Error") // clients compare the error text only in "o" frames

@@ -73,9 +73,9 @@ func run(t *testing.T, dir, name string, args ...string) []byte {
 	return out
 }
 
-// needs runs a command to check for a tool. If the command fails, it skips the test, or fails it if
+// requireTool runs a command to check for a tool. If the command fails, it skips the test, or fails it if
 // tools are required.
-func needs(t *testing.T, hint, name string, args ...string) {
+func requireTool(t *testing.T, hint, name string, args ...string) {
 	t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	switch {

@@ -57,13 +57,13 @@ func runSAM3(t *testing.T) {
 
 // runNode installs the library into a temporary directory and runs the program that uses it.
 func runNode(t *testing.T, args ...string) {
-	needs(t, "install Node and npm", "npm", "--version")
+	requireTool(t, "install Node and npm", "npm", "--version")
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("node")); err != nil {
 		t.Fatal(err)
 	}
 	install := []string{"ci", "--prefix", dir, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline"}
-	needs(t, "npm could not install the library; is there a network?", "npm", install...)
+	requireTool(t, "npm could not install the library; is there a network?", "npm", install...)
 	run(t, dir, "node", append([]string{"clients.mjs"}, args...)...)
 }
 
@@ -71,7 +71,7 @@ func runNode(t *testing.T, args ...string) {
 // another one earlier in PATH would not see the package's modules.
 func runPython(t *testing.T, module, debian, program string, args ...string) {
 	const python = "/usr/bin/python3"
-	needs(t, "install python3-"+debian, python, "-c", "import "+module)
+	requireTool(t, "install python3-"+debian, python, "-c", "import "+module)
 	run(t, "", python, append([]string{program}, args...)...)
 }
 

@@ -73,7 +73,7 @@ func (w *world) awaitLeases(s *site, router *node) error {
 	})
 }
 
-// scrape returns a node's metrics, and keeps a copy beside its log.
+// scrape returns a node's metrics, and keeps a copy next to its log.
 func (w *world) scrape(n *node) (string, error) {
 	ctx, cancel := context.WithTimeout(w.tb.Context(), pageTimeout)
 	defer cancel()

@@ -159,7 +159,7 @@ func (t *trial) six() {
 			kind = sixWarm
 			t.page(v, unreported, kB)
 		}
-		times(6, func(int) { t.page(v, kind, 60*kB) })
+		runConcurrently(6, func(int) { t.page(v, kind, 60*kB) })
 	})
 }
 
@@ -176,7 +176,7 @@ func (t *trial) bulk(d direction, streams int) {
 		ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
 		defer cancel()
 		begin, meters := time.Now(), make([]meter, streams)
-		times(streams, func(i int) { t.timed(ctx, v, unreported, d, source{size: size}, &meters[i]) })
+		runConcurrently(streams, func(i int) { t.timed(ctx, v, unreported, d, source{size: size}, &meters[i]) })
 		total := 0
 		for i := range meters {
 			total += meters[i].received()
@@ -249,7 +249,7 @@ func (t *trial) back() {
 		t.restore(t.site.routers[0], killed)
 	}
 	each(t.readers, func(_ int, v *visitor) {
-		times(3, func(i int) {
+		runConcurrently(3, func(i int) {
 			time.Sleep(time.Until(returnAt) + time.Duration(i)*8*time.Second)
 			t.page(v, pageAfter, kB)
 		})

@@ -211,7 +211,7 @@ func (w *world) listen(host *netem.Host, addr string) net.Listener {
 // startSite starts a site's processes.
 func (w *world) startSite(ctx context.Context, s *site) error {
 	for _, r := range s.routers {
-		// In so small a network, visitors that knew an edge from the beginning would build their own
+		// Start the edge late. In so small a network, visitors that knew it earlier would build their own
 		// tunnels through it, and lose those too when it fails.
 		if r.edge != nil {
 			if err := r.edge.start(); err != nil {

@@ -128,7 +128,8 @@ func rows() []row {
 	)
 }
 
-// unexplained returns the kind for the part of a counter that injected faults do not explain.
+// unexplained returns the sample kind for the part of a counter that injected faults do not
+// explain.
 func unexplained(counter string) string { return counter + " (false)" }
 
 // table formats a column for each site, without the rows that have no samples.

@@ -285,11 +285,11 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // each calls f for all elements concurrently, and waits.
 func each[T any](all []T, f func(int, T)) {
-	times(len(all), func(i int) { f(i, all[i]) })
+	runConcurrently(len(all), func(i int) { f(i, all[i]) })
 }
 
-// times calls f n times concurrently, and waits.
-func times(n int, f func(int)) {
+// runConcurrently calls f n times concurrently, and waits.
+func runConcurrently(n int, f func(int)) {
 	var calls sync.WaitGroup
 	for i := range n {
 		calls.Go(func() { f(i) })
