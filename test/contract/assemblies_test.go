@@ -144,7 +144,7 @@ func bySAM(t *testing.T, k *kind) *deployment {
 		}
 		return up
 	}}
-	ct.Await(t, "the routers", func() bool { return d.routers()[k.routers[0].Name] && d.routers()[k.routers[1].Name] })
+	ct.Await(t, "both routers to be up", func() bool { return d.routers()[k.routers[0].Name] && d.routers()[k.routers[1].Name] })
 	command := func(format string, args ...any) error {
 		conn := ct.Must(net.Dial("tcp", bridge.Addrs()[0]))
 		t.Cleanup(func() { conn.Close() })

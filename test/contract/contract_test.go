@@ -55,7 +55,7 @@ func checkLeaseSet(t *testing.T, k *kind, d *deployment) {
 			t.Logf("the netDB has %d leases", len(ls.Leases))
 		}
 	}()
-	ct.Await(t, "the LeaseSet", func() bool {
+	ct.Await(t, "the LeaseSet to reach the netDB", func() bool {
 		time.Sleep(time.Second)
 		ls = k.lookup(d.dest.Hash())
 		return ls != nil && (d.listed == nil || len(ls.Leases) == leases)
@@ -78,7 +78,7 @@ func checkLookup(t *testing.T, k *kind, d *deployment) {
 	if d.resolve == nil {
 		return
 	}
-	ct.Await(t, "the visitor's address", func() bool { return d.resolve(k.visitor.Destination().Base32()) == nil })
+	ct.Await(t, "the visitor's address to resolve", func() bool { return d.resolve(k.visitor.Destination().Base32()) == nil })
 	if d.resolve(i2p.Hash{1}.Base32()) == nil {
 		t.Error("an unused address was resolved, want an error")
 	}
@@ -90,7 +90,7 @@ func checkHostNames(t *testing.T, k *kind, d *deployment) {
 	if !d.subscribes {
 		return
 	}
-	ct.Await(t, "the subscribed name", func() bool { return d.resolve("listed.i2p") == nil })
+	ct.Await(t, "the subscribed name to resolve", func() bool { return d.resolve("listed.i2p") == nil })
 	if d.resolve("unlisted.i2p") == nil {
 		t.Error("an unlisted name was resolved, want an error")
 	}
@@ -114,7 +114,7 @@ func checkCertificate(t *testing.T, _ *kind, d *deployment) {
 	if d.certificate == "" {
 		return
 	}
-	ct.Await(t, "a renewed certificate", func() bool {
+	ct.Await(t, "the certificate to be renewed", func() bool {
 		c, err := pki.Load(d.certificate)
 		return err == nil && time.Until(c.Expires()) > pki.DefaultLife/2
 	})
@@ -126,19 +126,19 @@ func checkDrain(t *testing.T, k *kind, d *deployment) {
 	}
 	first, second := k.routers[0].Name, k.routers[1].Name
 	both := func() bool { return d.listed(first) > 0 && d.listed(second) > 0 }
-	ct.Await(t, "both routers", both)
+	ct.Await(t, "both routers to be listed", both)
 	if err := d.drain(first, true); err != nil {
 		t.Fatal(err)
 	}
 	if d.drain(second, true) == nil || d.drain("nobody", true) == nil {
 		t.Error("draining the last router or an unknown one succeeded, want an error")
 	}
-	ct.Await(t, "the drain", func() bool { return d.listed(first) == 0 && d.listed(second) > 0 })
+	ct.Await(t, "the drained router to leave the LeaseSet", func() bool { return d.listed(first) == 0 && d.listed(second) > 0 })
 	checkVisit(t, k, d)
 	if err := d.drain(first, false); err != nil {
 		t.Fatal(err)
 	}
-	ct.Await(t, "the end of the drain", both)
+	ct.Await(t, "both routers to be listed again", both)
 }
 
 // checkStatus checks that a killed router remains in the status and is shown as down.
@@ -147,10 +147,10 @@ func checkStatus(t *testing.T, k *kind, d *deployment) {
 	for _, r := range k.routers {
 		want[r.Name] = true
 	}
-	ct.Await(t, "all routers", func() bool { return maps.Equal(d.routers(), want) })
+	ct.Await(t, "all routers to be shown as up", func() bool { return maps.Equal(d.routers(), want) })
 	k.kill(0)
 	want[k.routers[0].Name] = false
-	ct.Await(t, "the dead router", func() bool { return maps.Equal(d.routers(), want) })
+	ct.Await(t, "the killed router to be shown as down", func() bool { return maps.Equal(d.routers(), want) })
 }
 
 func checkTunnelSettings(t *testing.T, k *kind, d *deployment) {

@@ -43,7 +43,7 @@ func (k *kind) serveFeed(t *testing.T) {
 		fmt.Fprintf(w, "listed.i2p=%s\n", dest.Base64())
 	}))
 	inBackground(t, func(ctx context.Context) error { return feed.Serve(ctx, k.visitor) })
-	ct.Await(t, "the feed's LeaseSet", func() bool { return k.lookup(dest.Hash()) != nil })
+	ct.Await(t, "the feed's LeaseSet to reach the netDB", func() bool { return k.lookup(dest.Hash()) != nil })
 }
 
 func stockRouters(t *testing.T) *kind {

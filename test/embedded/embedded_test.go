@@ -120,7 +120,7 @@ func TestInBubble(t *testing.T) {
 					}
 					t.Logf("the first request took %v", time.Since(began))
 					if took := time.Since(began); slow != (took > 10*time.Second) {
-						t.Errorf("first request took %v, want more than 10s = %v", took, slow)
+						t.Errorf("first request took %v, want over 10s if and only if Slow is set (Slow = %v)", took, slow)
 					}
 				})
 			})

@@ -79,7 +79,7 @@ func TestPacketFields(t *testing.T) {
 			Status:      func(id uint32, err error) { sink.Load().(sealed.Sink).Status(id, err) },
 		}))
 		var in, out []link.Tunnel
-		ct.Await(t, "tunnels", func() bool {
+		ct.Await(t, "inbound and outbound tunnels to be built", func() bool {
 			in, out, _ = session.Tunnels(t.Context())
 			return len(in) > 0 && len(out) > 0 && session.CanSend()
 		})

@@ -23,7 +23,8 @@ var (
 	machines  = slices.Concat(balancers, frontends, backends)
 )
 
-// recoveryLimit allows for two hand-overs of a leader that is cut off, and a publication.
+// recoveryLimit allows time for two hand-overs away from a leader that is cut off, and for a
+// publication.
 const recoveryLimit = 2 * time.Minute
 
 func TestFaults(t *testing.T) { runSeeds(t, 3) }

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// run starts a program that runs until the end of the test.
+// runIn starts a program in ns that runs until the end of the test.
 func runIn(tb testing.TB, ns i2pd.Namespace, args ...string) *i2pd.Process {
 	p := i2pd.NewProcess(filepath.Base(args[0]), filepath.Join(tb.TempDir(), "log"))
 	testkit.Check(tb, p.Launch(ns.Command(args...)))

@@ -39,8 +39,8 @@ httpproxy.enabled = false
 socksproxy.enabled = false
 `
 
-// A panel provides peer tests and introductions for one router. That router knows only the Bobs, so
-// that the Charlies are unknown to it.
+// A panel provides peer tests and introductions for one router, in the SSU2 roles of Bob and
+// Charlie. That router knows only the Bobs, so that the Charlies are unknown to it.
 type panel struct {
 	bobs []*i2p.RouterInfo
 	seen sync.Map // i2p.Hash to the last *i2p.RouterInfo that a Bob received
