@@ -164,7 +164,7 @@ func serverTunnel(b *testing.B, to net.Addr) (*i2p.Keys, string) {
 	return keys, conf
 }
 
-// limitCPU restricts the processes to cpuShare with a control group.
+// limitCPU uses a cgroup to restrict the processes to cpuShare.
 func limitCPU(b *testing.B, name string, processes []*i2pd.Process) {
 	b.Helper()
 	const period = 50_000 // µs

@@ -66,7 +66,7 @@ func TestBuildThroughEdgeGetsNoAnswer(t *testing.T) {
 		_, _, err := pool.Build(ctx, hops, false)
 		return err
 	}
-	testkit.Within(t, 2*time.Minute, "a tunnel through the edge to a public router", func() bool { return buildTo(infos[0]) == nil })
+	testkit.Within(t, 2*time.Minute, "a tunnel is built through the edge to a public router", func() bool { return buildTo(infos[0]) == nil })
 	testkit.Within(t, 2*time.Minute, "i2pd saves the secret identity", func() bool { return len(savedIdentities(edge.Dir())) > 0 })
 
 	dropped := func() uint64 { return hidden.TunnelStats().Drops.Expired }

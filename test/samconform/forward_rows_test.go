@@ -92,7 +92,7 @@ var forwardRows = []row{
 		two := c.pair(newest, "STREAM")
 		c.forward(two.b, c.listen(), "").Close()
 		var far *conn
-		c.until("an ACCEPT after a FORWARD", func() bool {
+		c.until("ACCEPT to succeed after FORWARD has stopped", func() bool {
 			far = c.hello(newest)
 			return far.requestLocal("STREAM ACCEPT ID=%s", two.b.id).has("RESULT=OK")
 		})

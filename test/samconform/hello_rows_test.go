@@ -39,18 +39,18 @@ var helloRows = []row{
 		d.requestLocal("HELLO VERSION MIN=3.3 MAX=3.3").errorOrClosed()
 	}, java + ": it closes the connection"},
 	{handshake, "3.0", "a missing HELLO times out with I2P_ERROR, and the connection is closed", func(c *check) {
-		d := c.dialTo(c.needs(c.shortTimeoutAddr, "takes minutes if the timeout cannot be configured"))
+		d := c.dialTo(c.requireAddr(c.shortTimeoutAddr, "takes minutes if the timeout cannot be configured"))
 		d.readReply().is("HELLO REPLY", "RESULT=I2P_ERROR")
 		d.expectClose("after the HELLO timeout")
 	}, "optional in the specification"},
 	{handshake, "3.2", "a missing command after HELLO times out with SESSION STATUS I2P_ERROR, and the connection is closed", func(c *check) {
-		d := c.dialTo(c.needs(c.shortTimeoutAddr, "takes minutes if the timeout cannot be configured"))
+		d := c.dialTo(c.requireAddr(c.shortTimeoutAddr, "takes minutes if the timeout cannot be configured"))
 		d.requestLocal("HELLO VERSION").is("HELLO REPLY", "RESULT=OK")
 		d.readReply().is("SESSION STATUS", "RESULT=I2P_ERROR")
 		d.expectClose("after the first-command timeout")
 	}, "optional in the specification"},
 	{"SSL", "3.2", "the control socket may be TLS", func(c *check) {
-		d := c.dialTLS(c.needs(c.tls, "TLS is not available"))
+		d := c.dialTLS(c.requireAddr(c.tls, "TLS is not available"))
 		d.requestLocal("HELLO VERSION MIN=3.2 MAX=3.2").is("HELLO REPLY", "RESULT=OK", "VERSION=3.2")
 		d.requestLocal("DEST GENERATE SIGNATURE_TYPE=7").is("DEST REPLY", "PUB", "PRIV")
 	}, "optional in the specification"},
@@ -69,9 +69,9 @@ func noVersion(options string) func(c *check) {
 	}
 }
 
-// needs returns addr, or fails the row with why if addr is empty. An optional feature that the
+// requireAddr returns addr, or fails the row with why if addr is empty. An optional feature that the
 // target lacks counts as unsupported.
-func (c *check) needs(addr, why string) string {
+func (c *check) requireAddr(addr, why string) string {
 	if addr == "" {
 		c.fail("%s", why)
 	}
@@ -156,7 +156,7 @@ var lineRows = []row{
 // pause waits briefly, so that the preceding write is usually sent in its own packet.
 func (d *conn) pause() { <-time.After(5 * time.Millisecond) }
 
-// echo looks up an unknown name and checks how the bridge parsed it, from the name in the reply.
+// echo checks how the bridge parses a name. It looks up an unknown name, which the reply repeats.
 func (c *check) echo(spelled, want string) {
 	r := c.hello(newest).request("NAMING LOOKUP NAME=%s", spelled)
 	r.is("NAMING REPLY", "RESULT=KEY_NOT_FOUND|INVALID_KEY")

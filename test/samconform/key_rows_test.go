@@ -140,7 +140,7 @@ var lifetimeRows = []row{
 	{lifetime, "3.0", "when the socket is closed its ID is INVALID_ID", func(c *check) {
 		s := c.create(newest, "STREAM", "")
 		s.Close()
-		c.until("INVALID_ID", func() bool { return c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", s.id).has("RESULT=INVALID_ID") })
+		c.until("the closed session's ID to become invalid", func() bool { return c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", s.id).has("RESULT=INVALID_ID") })
 	}, ""},
 }
 

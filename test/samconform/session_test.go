@@ -124,8 +124,8 @@ func (c *check) newPair(version, style string) pair {
 	return two
 }
 
-// awaitReachable waits until from can look up to. A bridge may publish a STREAM session only once
-// it accepts.
+// awaitReachable waits until the session from can look up the session to. A bridge may publish a
+// STREAM session only after a STREAM ACCEPT.
 func (c *check) awaitReachable(style string, from, to *session) {
 	if style == "STREAM" {
 		defer c.accept(to, "").closeAndWait()

@@ -28,7 +28,7 @@ var utilityRows = []row{
 		s := c.create(newest, "STREAM", "")
 		s.sendLine("QUIT")
 		s.expectClose("QUIT")
-		c.until("INVALID_ID", func() bool { return c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", s.id).has("RESULT=INVALID_ID") })
+		c.until("the closed session's ID to become invalid", func() bool { return c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", s.id).has("RESULT=INVALID_ID") })
 	}, "optional in the specification"},
 	{"HELP", "3.2", "HELP is answered, and the connection stays open", func(c *check) {
 		d := c.hello(newest)
