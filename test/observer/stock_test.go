@@ -5,7 +5,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// clusterSite models a site on four i2pd, whose balancer publishes one LeaseSet for all.
+// clusterSite models a site on four i2pd routers, whose balancer publishes one LeaseSet for all.
 func (n *network) clusterSite() (stored history) {
 	policy, header, routers := balancer.DefaultPolicy(), n.newHeader(), many(4, n.i2pdSite)
 	for now := n.begin; now.Before(n.end); now = now.Add(policy.MergedRefresh) {

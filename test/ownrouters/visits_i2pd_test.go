@@ -173,7 +173,7 @@ func (w *world) busiest(before, after *onelease.OwnStatus) *ownRouter {
 	return w.routers[busiest]
 }
 
-// awaitTunnels returns once all routers have tunnels of the site.
+// awaitTunnels waits until every router has tunnels for the site.
 func (w *world) awaitTunnels(ctx context.Context, node *onelease.Node) {
 	w.t.Helper()
 	for {
