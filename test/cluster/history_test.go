@@ -168,7 +168,7 @@ func (h *history) awaitTerm(t *testing.T, after fencingToken, within time.Durati
 	}
 }
 
-// publishedSince returns the number of published LeaseSets that floodfills stored after then.
+// publishedSince returns the number of LeaseSets that floodfills stored after the given time.
 func (h *history) publishedSince(then time.Time) (count int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

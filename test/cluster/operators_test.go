@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
-// operators makes changes to the cluster while faults are injected, and records which ones were
-// acknowledged.
+// operators simulates cluster operators. It makes changes while faults are injected, and records
+// which ones were acknowledged.
 type operators struct {
 	w       *world
 	stop    context.CancelFunc

@@ -72,7 +72,7 @@ func concat(scripts ...[]string) (all []string) {
 
 const joinsPublic = "it would join the public network; test/ownrouters runs such commands on a private one"
 
-// drainWaits is why "onelease drain --wait" is not run on Onelease routers.
+// drainWaits is the reason for skipping "onelease drain --wait" on Onelease routers.
 const drainWaits = "waits ten minutes, covered by TestDrainWaitsForIdleVisitors"
 
 // plans maps pages to their plans. If a page has no plan, all of its blocks are run or compared.

@@ -75,7 +75,8 @@ func (h *host) warmUp() {
 	time.Sleep(3 * time.Minute)
 }
 
-// runBefore runs and closes a router, so that its directory holds saved state.
+// runBefore simulates an earlier run: it starts and closes a router, so that its directory holds
+// saved state.
 func (h *host) runBefore() {
 	r := h.Start()
 	r.NewPool(router.PoolConfig{})

@@ -79,7 +79,7 @@ func TestSoakAfterLoss(t *testing.T) {
 	}
 	for began := time.Now(); time.Since(began) < ageTime; time.Sleep(5 * time.Second) {
 		for _, k := range kinds[:2] {
-			k.talk(t)
+			k.echoAll(t)
 		}
 	}
 	for _, k := range kinds[2:4] {
@@ -147,8 +147,8 @@ func (k *visitors) begin(s *survival) {
 	}
 }
 
-// talk sends one echo request on each stream.
-func (k *visitors) talk(t *testing.T) {
+// echoAll sends one echo request on each stream.
+func (k *visitors) echoAll(t *testing.T) {
 	for i, v := range k.all {
 		if took, err := v.echo.Ask("still there?"); err != nil || took > streamservice.StallTime {
 			t.Logf("%s: visitor %d, before the loss: echo after %v: %v", k.name, i, took, err)
