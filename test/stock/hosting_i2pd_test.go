@@ -38,16 +38,16 @@ func TestHosting(t *testing.T) {
 	x.serve(t, server)
 	x.checkLookup(t, server)
 	conn := x.dial(t, client, server)
-	x.ask(t, conn, "the first")
+	x.echoLine(t, conn, "the first")
 	for began := time.Now(); time.Since(began) < ageTime; time.Sleep(5 * time.Second) {
-		x.ask(t, conn, "more") // let the sessions age
+		x.echoLine(t, conn, "more") // let the sessions age
 	}
 	if held := x.routers.LookupLeaseSet(t.Context(), client.Keys().Destination.Hash()); len(held) > 0 {
 		t.Errorf("a dial-only Destination is in the netDB of %d routers, want 0", len(held))
 	}
 	victim := busiest(client)
 	x.routers.Router(victim).Kill()
-	if took := x.ask(t, conn, "after the loss"); took > 20*time.Second {
+	if took := x.echoLine(t, conn, "after the loss"); took > 20*time.Second {
 		t.Errorf("the stream stalled for %v, want at most 20s", took)
 	} else {
 		t.Logf("killed %s: the stream resumed after %.2f s", routerName(victim), took.Seconds())
@@ -163,8 +163,8 @@ func (x *hostingOnI2PD) dial(t *testing.T, from, to *onelease.Hosted) net.Conn {
 	return conn
 }
 
-// ask sends a line, checks that it is echoed, and returns how long that took.
-func (x *hostingOnI2PD) ask(t *testing.T, conn net.Conn, line string) time.Duration {
+// echoLine sends a line, checks that it is echoed, and returns how long that took.
+func (x *hostingOnI2PD) echoLine(t *testing.T, conn net.Conn, line string) time.Duration {
 	t.Helper()
 	began := time.Now()
 	if err := conn.SetDeadline(began.Add(3 * time.Minute)); err != nil {

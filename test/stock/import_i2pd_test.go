@@ -109,7 +109,7 @@ func TestImport(t *testing.T) {
 	}
 	defer up.Kill()
 	for _, site := range []string{"blog", "shop"} {
-		testkit.Within(t, 3*time.Minute, "a new LeaseSet of "+site, func() bool {
+		testkit.Within(t, 3*time.Minute, "the floodfills have a new LeaseSet for "+site, func() bool {
 			current, outdated := leaseSets(site), 0
 			for i, ls := range current {
 				if ls.Expires.Equal(old[site][i].Expires) {

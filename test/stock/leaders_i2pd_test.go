@@ -15,13 +15,13 @@ func TestSoakLeaders(t *testing.T) {
 	soakOnly(t)
 	j := startJob(t, balancer.Policy{Tunnels: 3, Hops: 1})
 	j.checkLeaseSet(members)
-	j.addRemotes()
-	j.ask(warmUpTime, nil)
+	j.addVisitors()
+	j.runRequests(warmUpTime, nil)
 	warm := time.Now()
 	watch := j.watchNetDB()
 	streams := j.download(600 * time.Second)
 	for range 3 {
-		j.ask(200*time.Second, j.killLeader)
+		j.runRequests(200*time.Second, j.killLeader)
 	}
 	watch()
 	for _, run := range streams {

@@ -61,13 +61,13 @@ func steadyTime() time.Duration {
 func TestMainJob(t *testing.T) {
 	j := startJob(t, testPolicy)
 	j.checkLeaseSet(members)
-	j.addRemotes()
+	j.addVisitors()
 
-	j.ask(warmUpTime, nil)
+	j.runRequests(warmUpTime, nil)
 	warm := time.Now()
 	t.Logf("the first %v: %+v", warmUpTime, j.tally.Requests(warm, 0))
 	watch := j.watchNetDB()
-	j.ask(steadyTime(), j.killLeader)
+	j.runRequests(steadyTime(), j.killLeader)
 	watch()
 	j.checkLookedUp()
 	steady := j.tally.Since(warm)
@@ -79,7 +79,7 @@ func TestMainJob(t *testing.T) {
 
 	victim, stranded := j.busiestMember()
 	var killed time.Time
-	j.ask(tally.RecoverTime+10*time.Second, func() {
+	j.runRequests(tally.RecoverTime+10*time.Second, func() {
 		killed = time.Now()
 		j.tally.Kill(killed)
 		j.net.Router(victim).Kill()
@@ -225,10 +225,10 @@ func (j *job) pause(d time.Duration) {
 	}
 }
 
-// addRemotes opens the visitors' sessions, and lets each send requests until it gets a reply. The
+// addVisitors opens the visitors' sessions, and lets each send requests until it gets a reply. The
 // first message of a session may be lost, since a stock router accepts only one new session per 200
 // ms.
-func (j *job) addRemotes() {
+func (j *job) addVisitors() {
 	j.t.Helper()
 	j.tally = tally.New(len(visitorRouters) * remotesEach)
 	opened := make([]*samclient.Remote, len(visitorRouters)*remotesEach)
@@ -241,7 +241,7 @@ func (j *job) addRemotes() {
 		if remote == nil {
 			j.t.FailNow()
 		}
-		j.greet(n, remote)
+		j.awaitFirstReply(n, remote)
 	}
 	j.remotes = opened
 	for n, remote := range opened {
@@ -262,8 +262,8 @@ func (j *job) openRemote(router *i2pd.Router) *samclient.Remote {
 	return remote
 }
 
-// greet sends requests until the first reply arrives.
-func (j *job) greet(n int, remote *samclient.Remote) {
+// awaitFirstReply sends requests until the first reply arrives.
+func (j *job) awaitFirstReply(n int, remote *samclient.Remote) {
 	j.t.Helper()
 	hello := []byte("hello")
 	for began := time.Now(); time.Since(began) < 90*time.Second; {
@@ -291,15 +291,15 @@ func (j *job) countReplies(n int, remote *samclient.Remote) {
 	}
 }
 
-// ask makes all visitors send requests for the given duration, calls act after a second, and waits
+// runRequests makes all visitors send requests for the given duration, calls act after a second, and waits
 // for the last replies.
-func (j *job) ask(duration time.Duration, act func()) {
+func (j *job) runRequests(duration time.Duration, act func()) {
 	j.t.Helper()
 	began := time.Now()
 	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
 	for time.Since(began) < duration {
-		j.askAll()
+		j.sendRequests()
 		if act != nil && time.Since(began) > time.Second {
 			act()
 			act = nil
@@ -309,7 +309,7 @@ func (j *job) ask(duration time.Duration, act func()) {
 	j.pause(finalReplyTimeout)
 }
 
-func (j *job) askAll() {
+func (j *job) sendRequests() {
 	for n, remote := range j.remotes {
 		number := j.tally.Send(n, time.Now())
 		body := binary.BigEndian.AppendUint64(nil, uint64(number))

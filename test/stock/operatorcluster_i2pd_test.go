@@ -20,7 +20,7 @@ func (o *operator) startCluster() {
 	sealed := []string{"--dir", o.path("b1"), "--identity-file", o.path("identity")}
 	o.must("", append([]string{"cluster", "init", "--name", "b1", "--address", freeAddr(o.t), "--keys", o.path("site.dat")}, sealed...)...)
 	o.start(append([]string{"balancer"}, sealed...)...)
-	o.until(20*time.Second, "a leader", func() bool { return o.run("cluster", "status", "--dir", o.path("b1")).code == 0 })
+	o.until(20*time.Second, "a leader to be elected", func() bool { return o.run("cluster", "status", "--dir", o.path("b1")).code == 0 })
 	for _, name := range []string{"a", "b", "c"} {
 		token := o.must("", "cluster", "invite", "--dir", o.path("b1"), "--role", "frontend", "--name", name)
 		o.must(token, "cluster", "join", "--dir", o.path(name))
@@ -55,7 +55,7 @@ func (o *operator) running(args ...string) *diagnosis {
 // checkNoPublisher checks the diagnosis for healthy serving routers without a publisher.
 func (o *operator) checkNoPublisher() {
 	var d *diagnosis
-	o.until(time.Minute, "two serving routers", func() bool {
+	o.until(time.Minute, "both serving routers to attach", func() bool {
 		d = o.running(o.router("a", operatorMember, "member"))
 		return !d.has("frontend-away", "a") && !d.has("frontend-away", "b")
 	})
@@ -150,7 +150,7 @@ func (o *operator) checkStranger() {
 	}()
 	var d *diagnosis
 	strange := false
-	o.until(30*time.Second, "a SAM program with the same key", func() bool {
+	o.until(30*time.Second, "doctor to find the SAM session with the same key", func() bool {
 		d = o.running(append(o.consoles(), "--console="+r.HTTPAddr())...)
 		strange = strange || d.hasAnywhere("leases-strange")
 		return d.has("duplicate-here", r.HTTPAddr())
@@ -190,7 +190,7 @@ func (o *operator) checkMemberAway() {
 		return !d.has("frontend-away", "a")
 	})
 	o.net.Router(operatorMember).Kill()
-	o.until(30*time.Second, "the loss of router a", func() bool {
+	o.until(30*time.Second, "doctor to report the loss of router a", func() bool {
 		d = o.running(o.router("a", operatorMember, "member"))
 		return d.has("frontend-away", "a")
 	})

@@ -66,7 +66,7 @@ func (o *operator) keyFile(dir, name string) string {
 // netDB and on that router's web console. It then kills the router, and checks that diagnosis too.
 func (o *operator) checkDuplicate() {
 	r, key := o.net.Router(tunnelRouter), "--keys="+o.path("taken.dat")
-	o.until(time.Minute, "the LeaseSet of the tunnel", func() bool {
+	o.until(time.Minute, "the tunnel's LeaseSet to reach the netDB", func() bool {
 		return len(o.net.LookupLeaseSet(o.t.Context(), o.taken.Destination.Hash())) > 0
 	})
 	d := o.doctor("--stopped", key, o.router("b", operatorOther, "member,"+o.right()), "--console="+r.HTTPAddr())
@@ -107,7 +107,7 @@ func (o *operator) checkDisk() {
 }
 
 // checkClock checks the diagnosis for a router whose time server sets its clock two minutes ahead.
-// No other router talks to such a router.
+// Other routers refuse to connect to such a router.
 func (o *operator) checkClock() {
 	const addr = "127.0.0.1:24002"
 	dir := o.t.TempDir()
@@ -148,7 +148,7 @@ ntpservers = 127.0.0.1
 	}
 	defer router.Wait()
 	defer router.Process.Kill()
-	o.until(30*time.Second, "a router with the wrong time", func() bool {
+	o.until(30*time.Second, "doctor to report the router's wrong clock", func() bool {
 		return o.doctor("--quick", "--router=late="+addr).has("clock-router", "late")
 	})
 }

@@ -312,7 +312,7 @@ func (m *matrix) duringDownloads(visits []*visit, t streamservice.Transfer, act 
 			*pause(v) = max(meters[i].Report().Gap, time.Millisecond)
 		})
 	}
-	testkit.Within(m.t, time.Minute, "a quarter of each download", func() bool {
+	testkit.Within(m.t, time.Minute, "each download is a quarter done", func() bool {
 		for i := range meters {
 			if meters[i].Bytes() < t.Size/4 {
 				return false

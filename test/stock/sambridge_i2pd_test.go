@@ -31,9 +31,9 @@ func TestSAMBridgeSurvives(t *testing.T) {
 	apps := startApps(t, i2pd.Start(t, i2pd.Config{Routers: 12, Floodfills: floodfills, Killable: bridgeMembers}))
 	apps.begin()
 	for began := time.Now(); time.Since(began) < ageTime; {
-		apps.keepTalking()
+		apps.keepActive()
 	}
-	before := apps.talkAll()
+	before := apps.roundTripAll()
 	runs := apps.transferAll()
 	awaitHalf(t, runs)
 	victim := apps.busiest()
@@ -44,18 +44,18 @@ func TestSAMBridgeSurvives(t *testing.T) {
 	killed := time.Now()
 	var checking sync.WaitGroup
 	checking.Go(func() { apps.checkTransfers(runs) })
-	checking.Go(func() { apps.checkTalks(before, killed) })
+	checking.Go(func() { apps.checkExchanges(before, killed) })
 	checking.Go(func() { apps.checkNew(killed) })
 	checking.Wait()
 }
 
 // samApps holds the SAM programs of the test.
 type samApps struct {
-	t       *testing.T
-	net     *i2pd.Network
-	carried map[int]*atomic.Int64 // bytes carried, by serving router
-	pairs   []*samPair
-	talks   []*samTalk
+	t         *testing.T
+	net       *i2pd.Network
+	carried   map[int]*atomic.Int64 // bytes carried, by serving router
+	pairs     []*samPair
+	exchanges []*samExchange
 }
 
 // A samPair is a client in one program and a host in another.
@@ -93,7 +93,7 @@ func startApps(t *testing.T, net *i2pd.Network) *samApps {
 		name := places[p[0]].name + " to " + places[p[1]].name
 		a.pairs = append(a.pairs, &samPair{name: name, client: streams[p[0]], host: hosts[p[1]]})
 	}
-	a.openTalks(places, datagrams)
+	a.openExchanges(places, datagrams)
 	return a
 }
 
@@ -246,9 +246,9 @@ func (a *samApps) begin() {
 			}
 		})
 	}
-	for _, talk := range a.talks {
+	for _, talk := range a.exchanges {
 		beginning.Go(func() {
-			if err := samclient.Until(a.t.Context(), 2*time.Minute, talk.ask); err != nil {
+			if err := samclient.Until(a.t.Context(), 2*time.Minute, talk.roundTrip); err != nil {
 				a.t.Errorf("%s was never answered: %v", talk.name, err)
 			}
 		})
@@ -264,9 +264,9 @@ func (p *samPair) dialEcho(t *testing.T) (*streamservice.Echo, error) {
 	return (&survival{t: t, host: p.host}).tryEcho(p.client)
 }
 
-// keepTalking uses every stream and datagram session once, and takes about half a second. Routers
+// keepActive uses every stream and datagram session once, and takes about half a second. Routers
 // would start new sessions after 90 s of silence.
-func (a *samApps) keepTalking() {
+func (a *samApps) keepActive() {
 	var talking sync.WaitGroup
 	for _, p := range a.pairs {
 		talking.Go(func() {
@@ -275,7 +275,7 @@ func (a *samApps) keepTalking() {
 			}
 		})
 	}
-	a.talkAll()
+	a.roundTripAll()
 	talking.Wait()
 	time.Sleep(500 * time.Millisecond) // the pace of a mostly idle program
 }
@@ -298,7 +298,7 @@ func (a *samApps) transferAll() (runs []*streamRun) {
 func awaitHalf(t *testing.T, runs []*streamRun) {
 	t.Helper()
 	half := runs[0].transfer.Size / 2
-	testkit.Within(t, time.Minute, "half of the transfers", func() bool {
+	testkit.Within(t, time.Minute, "each transfer is half done", func() bool {
 		return !slices.ContainsFunc(runs, func(r *streamRun) bool { return r.meter.Bytes() < half })
 	})
 }

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// talkSize is the payload size of a datagram, in bytes. talkTimeout is how long a datagram may
+	// exchangeSize is the payload size of a datagram, in bytes. exchangeTimeout is how long a datagram may
 	// go unanswered before it counts as lost.
-	talkSize    = 800
-	talkTimeout = 2 * time.Second
+	exchangeSize    = 800
+	exchangeTimeout = 2 * time.Second
 )
 
-// A samTalk is a datagram exchange in which one program sends datagrams and another echoes them.
-type samTalk struct {
+// A samExchange is a datagram exchange in which one program sends datagrams and another echoes them.
+type samExchange struct {
 	name string
 	from *samclient.Remote
 	to   string // I2P base64
@@ -26,17 +26,17 @@ type samTalk struct {
 	asked, answered int
 }
 
-// openTalks sets up exchanges from the second program to the other two, and from the stock program
+// openExchanges sets up exchanges from the second program to the other two, and from the stock program
 // to the first. Each uses its own session.
-func (a *samApps) openTalks(places []samPlace, returning []*samclient.Remote) {
+func (a *samApps) openExchanges(places []samPlace, returning []*samclient.Remote) {
 	a.t.Helper()
-	a.talks = []*samTalk{
+	a.exchanges = []*samExchange{
 		{name: "dialling to accepting by datagrams", to: returning[0].Destination()},
 		{name: "dialling to stock by datagrams", to: returning[2].Destination()},
 		{name: "stock to accepting by datagrams", to: returning[0].Destination()},
 	}
 	var opening sync.WaitGroup
-	for i, talk := range a.talks {
+	for i, talk := range a.exchanges {
 		opening.Go(func() {
 			from := places[1]
 			if i == 2 {
@@ -60,15 +60,15 @@ func returnDatagrams(r *samclient.Remote) {
 
 var errUnanswered = errors.New("a datagram was not answered")
 
-// ask sends random bytes and waits for their echo.
-func (s *samTalk) ask() error {
-	payload := make([]byte, talkSize)
+// roundTrip sends random bytes and waits for their echo.
+func (s *samExchange) roundTrip() error {
+	payload := make([]byte, exchangeSize)
 	_, _ = rand.Read(payload) // never fails
 	s.asked++
 	if err := s.from.Send(s.to, payload); err != nil {
 		return err
 	}
-	timeout := time.NewTimer(talkTimeout)
+	timeout := time.NewTimer(exchangeTimeout)
 	defer timeout.Stop()
 	for {
 		select {
@@ -83,29 +83,29 @@ func (s *samTalk) ask() error {
 	}
 }
 
-// talkAll sends one datagram in each exchange, and returns the total number of unanswered datagrams
+// roundTripAll sends one datagram in each exchange, and returns the total number of unanswered datagrams
 // so far.
-func (a *samApps) talkAll() (lost int) {
+func (a *samApps) roundTripAll() (lost int) {
 	var talking sync.WaitGroup
-	for _, talk := range a.talks {
-		talking.Go(func() { _ = talk.ask() }) // ask updates the counters
+	for _, talk := range a.exchanges {
+		talking.Go(func() { _ = talk.roundTrip() }) // roundTrip updates the counters
 	}
 	talking.Wait()
-	for _, talk := range a.talks {
+	for _, talk := range a.exchanges {
 		lost += talk.asked - talk.answered
 	}
 	return lost
 }
 
-// checkTalks checks that all exchanges recover soon after the kill. lost is the number of datagrams
+// checkExchanges checks that all exchanges recover soon after the kill. lost is the number of datagrams
 // that went unanswered before it.
-func (a *samApps) checkTalks(lost int, killed time.Time) {
+func (a *samApps) checkExchanges(lost int, killed time.Time) {
 	a.t.Helper()
 	var recovering sync.WaitGroup
-	for _, talk := range a.talks {
+	for _, talk := range a.exchanges {
 		recovering.Go(func() {
 			asked := talk.asked
-			if err := samclient.Until(a.t.Context(), time.Minute, talk.ask); err != nil {
+			if err := samclient.Until(a.t.Context(), time.Minute, talk.roundTrip); err != nil {
 				a.t.Errorf("%s: not answered after the kill: %v", talk.name, err)
 			}
 			a.t.Logf("%s: recovered %.1f s after the kill, with %d attempts; %d of %d answered in total",
@@ -114,7 +114,7 @@ func (a *samApps) checkTalks(lost int, killed time.Time) {
 	}
 	recovering.Wait()
 	asked := 0
-	for _, talk := range a.talks {
+	for _, talk := range a.exchanges {
 		asked += talk.asked
 	}
 	if 10*lost > asked {

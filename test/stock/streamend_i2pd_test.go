@@ -73,7 +73,7 @@ func (x *interop) checkRefused(t *testing.T) {
 	closer := openStreams(t, x.routers.Router(visitorRouters[1]), i2pd.StreamOptions{})
 	t.Run("by Onelease", func(t *testing.T) {
 		var conn net.Conn
-		testkit.Within(t, 2*time.Minute, "the LeaseSet of the silent service", func() (ok bool) {
+		testkit.Within(t, 2*time.Minute, "a dial to the service without a listener finds its LeaseSet", func() (ok bool) {
 			var err error
 			conn, err = x.stock.Dial(t.Context(), silent.dest)
 			return err == nil

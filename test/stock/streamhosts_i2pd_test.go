@@ -50,7 +50,7 @@ func (hosts streamHosts) await(tb testing.TB, client *samclient.Streams) {
 	tb.Helper()
 	for _, h := range hosts {
 		var last *streamRun
-		took := testkit.Within(tb, 3*time.Minute, "a first download of "+h.name, func() bool {
+		took := testkit.Within(tb, 3*time.Minute, "a first download succeeds from "+h.name, func() bool {
 			last = h.start(tb.Context(), client, false, streamservice.Transfer{Size: 1000, Seed: 1}, 20*time.Second)
 			<-last.done
 			return last.err == nil

@@ -90,7 +90,7 @@ func keepAllTalking(all []*survival) (stop func()) {
 	}
 }
 
-// keepTalking uses each stream once, and takes about a second.
+// keepActive uses each stream once, and takes about a second.
 func (s *survival) keepTalking() {
 	for i, echo := range s.echoes {
 		if took, err := echo.AskUntil("still there?", time.Now().Add(time.Minute)); err != nil || took > streamservice.StallTime {
