@@ -175,7 +175,7 @@ func (x *offline) checkClose(t *testing.T, change func()) {
 		t.Logf("%s: the stock end saw the close after %.2f s", name, time.Since(began).Seconds())
 	}
 	// An earlier subtest may have left a stream that i2pd closed first and has since forgotten.
-	testkit.Within(t, 10*time.Second, "acks of both closes", func() bool { return x.open() <= before })
+	testkit.Within(t, 10*time.Second, "both closes are acknowledged", func() bool { return x.open() <= before })
 }
 
 // open returns the number of open streams at the Onelease Destination.

@@ -104,7 +104,7 @@ func surviveAll(t *testing.T, results map[string]*survivalResult) string {
 	addAllClients(t, all)
 	for began := time.Now(); time.Since(began) < ageTime; {
 		for _, s := range all {
-			s.keepTalking()
+			s.keepActive()
 		}
 	}
 	for i, s := range all {
@@ -113,7 +113,7 @@ func surviveAll(t *testing.T, results map[string]*survivalResult) string {
 			r = &survivalResult{}
 			results[s.loss.name] = r
 		}
-		stop := keepAllTalking(all[i+1:])
+		stop := keepAllActive(all[i+1:])
 		s.run(r)
 		stop()
 	}
@@ -139,7 +139,7 @@ func startSurvival(t *testing.T, net *i2pd.Network, l loss) *survival {
 func (s *survival) run(result *survivalResult) {
 	runs := s.startTransfers()
 	half := runs[0].transfer.Size / 2
-	testkit.Within(s.t, time.Minute, "half of the transfers", func() bool {
+	testkit.Within(s.t, time.Minute, "each transfer is half done", func() bool {
 		return !slices.ContainsFunc(runs, func(r *streamRun) bool { return r.meter.Bytes() < half })
 	})
 	victim, remotes := s.busiest()

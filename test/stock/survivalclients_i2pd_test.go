@@ -66,10 +66,10 @@ func (s *survival) tryEcho(client *samclient.Streams) (*streamservice.Echo, erro
 	return echo, conn.SetDeadline(time.Time{})
 }
 
-// keepAllTalking keeps the clients of the given survivals active until stop is called. After 90 s
+// keepAllActive keeps the clients of the given survivals active until stop is called. After 90 s
 // of silence their routers would start new sessions, which would be too young to be taken over when
 // their serving router is lost.
-func keepAllTalking(all []*survival) (stop func()) {
+func keepAllActive(all []*survival) (stop func()) {
 	var talking sync.WaitGroup
 	done := make(chan struct{})
 	for _, s := range all {
@@ -79,7 +79,7 @@ func keepAllTalking(all []*survival) (stop func()) {
 				case <-done:
 					return
 				case <-time.After(time.Second):
-					s.keepTalking()
+					s.keepActive()
 				}
 			}
 		})
@@ -91,7 +91,7 @@ func keepAllTalking(all []*survival) (stop func()) {
 }
 
 // keepActive uses each stream once, and takes about a second.
-func (s *survival) keepTalking() {
+func (s *survival) keepActive() {
 	for i, echo := range s.echoes {
 		if took, err := echo.AskUntil("still there?", time.Now().Add(time.Minute)); err != nil || took > streamservice.StallTime {
 			s.t.Logf("client %d of %q, before the loss: echo after %v: %v", i, s.loss.name, took, err)

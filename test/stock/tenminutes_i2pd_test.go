@@ -159,7 +159,7 @@ func (p *tenMinutes) before() {
 		p.t.Fatalf("output of key show = %q, want a b32 address", address)
 	}
 	p.address = address[at]
-	p.until(2*time.Minute, "the old site", func() error { return p.fetch(readerPort, p.address) })
+	p.until(2*time.Minute, "fetch from the old site", func() error { return p.fetch(readerPort, p.address) })
 	for t := range p.listed() {
 		p.old[t] = true
 	}

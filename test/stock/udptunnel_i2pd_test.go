@@ -64,7 +64,7 @@ func udpTunnel(t *testing.T, version string) {
 		t.Fatal(err)
 	}
 	defer node.Close()
-	took := testkit.Within(t, 2*time.Minute, "the service in the netDB", func() bool {
+	took := testkit.Within(t, 2*time.Minute, "the service's LeaseSet reaches the netDB", func() bool {
 		return len(routers.LookupLeaseSet(t.Context(), keys.Destination.Hash())) > 0
 	})
 	t.Logf("published after %.1f s", took.Seconds())

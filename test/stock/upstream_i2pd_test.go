@@ -41,13 +41,13 @@ func checkUpstream(t *testing.T, routers *i2pd.Network) {
 	first.attach()
 	early.attach()
 	took := testkit.Within(t, time.Minute, "a reply from the first host", func() bool {
-		early.ask(keys.Destination)
+		early.sendRequest(keys.Destination)
 		return early.answers[0].Load() > 0
 	})
 	t.Logf("upstream SAM on one router: answered after %.1f s", took.Seconds())
 
 	var old map[tunnel]bool
-	testkit.Within(t, time.Minute, "the first host's LeaseSet", func() bool {
+	testkit.Within(t, time.Minute, "the first host's LeaseSet reaches the netDB", func() bool {
 		old = tunnels(t, routers, keys)
 		return len(old) > 0
 	})
@@ -97,7 +97,7 @@ type classic struct {
 // last publisher gets the new visitor.
 func (c *classic) checkLastWins() {
 	c.t.Helper()
-	asked, answers := c.ask(5 * time.Second)
+	asked, answers := c.runRequests(5 * time.Second)
 	for r, remote := range c.remotes {
 		c.t.Logf("the %s visitor sent %d requests: %d replies from the first host, %d from the second, which published last",
 			remote.name, asked, answers[r][0], answers[r][1])
@@ -112,24 +112,24 @@ func (c *classic) checkLastWins() {
 func (c *classic) checkNoTakeover(router *i2pd.Router, host *fallback) {
 	c.t.Helper()
 	router.Kill()
-	asked, answers := c.ask(baselineTime())
+	asked, answers := c.runRequests(baselineTime())
 	for r, remote := range c.remotes {
 		c.t.Logf("kill -9 of the last publisher's router: %d of %d requests of the %s visitor answered in the next %v",
 			answers[r][0]+answers[r][1], asked, remote.name, baselineTime())
 	}
-	testkit.Within(c.t, 10*time.Second, "the loss in the frontend's status", func() bool { return !host.frontend.Status().RouterUp })
+	testkit.Within(c.t, 10*time.Second, "the frontend reports the loss of its router", func() bool { return !host.frontend.Status().RouterUp })
 	c.t.Logf("status of the second frontend: %s", host.frontend.Status().RouterError)
 }
 
-// ask makes the visitors send requests for the given duration. It returns the number of requests
+// runRequests makes the visitors send requests for the given duration. It returns the number of requests
 // per visitor, and the reply counts as answers[visitor][host].
-func (c *classic) ask(duration time.Duration) (asked int, answers [2][2]int) {
+func (c *classic) runRequests(duration time.Duration) (asked int, answers [2][2]int) {
 	before := c.answers()
 	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
 	for began := time.Now(); time.Since(began) < duration; asked++ {
 		for _, remote := range c.remotes {
-			remote.ask(c.dest)
+			remote.sendRequest(c.dest)
 		}
 		<-ticker.C
 	}
@@ -186,7 +186,7 @@ func startFallback(t *testing.T, name string, number byte, router *i2pd.Router, 
 // attach waits for the session on the router and attaches the backend.
 func (f *fallback) attach() {
 	f.t.Helper()
-	took := testkit.Within(f.t, time.Minute, "a SAM session of "+f.name, func() bool { return f.frontend.Status().RouterUp })
+	took := testkit.Within(f.t, time.Minute, "a SAM session is open for "+f.name, func() bool { return f.frontend.Status().RouterUp })
 	client, err := sam.Dial(f.t.Context(), sam.ClientConfig{Dial: f.frontend.DialSAM, OnPacket: f.handle})
 	if err != nil {
 		f.t.Fatal(err)
@@ -209,7 +209,7 @@ func (f *fallback) handle(p sam.Packet) {
 	}
 }
 
-func (f *fallback) ask(host i2p.Destination) { f.send(host, f.keys.Destination.Bytes()) }
+func (f *fallback) sendRequest(host i2p.Destination) { f.send(host, f.keys.Destination.Bytes()) }
 
 // send sends a raw datagram, which is dropped if the router is gone.
 func (f *fallback) send(to i2p.Destination, data []byte) {
