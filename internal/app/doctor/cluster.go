@@ -37,15 +37,15 @@ func (r *run) cluster() {
 	if r.cfg.Cluster == nil {
 		close(queried)
 	} else {
-		on := cmp.Or(r.cfg.Dir, r.cfg.Site)
-		r.start(checkCluster, on, func(ctx context.Context) []Result {
+		target := cmp.Or(r.cfg.Dir, r.cfg.Site)
+		r.start(checkCluster, target, func(ctx context.Context) []Result {
 			defer close(queried)
 			status, err := r.cfg.Cluster(ctx)
 			if err != nil {
-				return r.noLeader(on, err)
+				return r.noLeader(target, err)
 			}
 			frontends = status.Frontends
-			return judgeSite(on, status)
+			return evaluateSite(target, status)
 		})
 	}
 	for hash := range r.destinations() {
@@ -55,40 +55,40 @@ func (r *run) cluster() {
 				if err != nil {
 					return unknown(checkLeases, console, err.Error())
 				}
-				return judgeLeases(console, leases, frontends, time.Now())
+				return evaluateLeases(console, leases, frontends, time.Now())
 			}, queried)
 			r.start(checkDuplicate, console, func(ctx context.Context) []Result {
 				hosted, err := r.cfg.Hosted(ctx, console, hash)
 				if err != nil {
 					return unknown(checkDuplicate, console, err.Error())
 				}
-				return judgeHosted(console, hash.Base32(), hosted)
+				return evaluateHosted(console, hash.Base32(), hosted)
 			})
 		}
 	}
 }
 
 // noLeader returns the result of the cluster check if no leader has responded.
-func (r *run) noLeader(on string, err error) []Result {
+func (r *run) noLeader(target string, err error) []Result {
 	switch {
 	case errors.Is(err, ErrNotTold), errors.Is(err, ErrRetired):
-		return unknown(checkCluster, on, err.Error())
+		return unknown(checkCluster, target, err.Error())
 	case r.cfg.Life == Running && r.cfg.Site != "":
-		return bad("site-away", on, err.Error())
+		return bad("site-away", target, err.Error())
 	case r.cfg.Life == Running:
-		return bad("no-leader", on, err.Error())
+		return bad("no-leader", target, err.Error())
 	}
-	return unknown(checkCluster, on, "no leader responds, as expected while the cluster is stopped: "+err.Error())
+	return unknown(checkCluster, target, "no leader responds, as expected while the cluster is stopped: "+err.Error())
 }
 
-// judgeSite checks the leader's status.
-func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
+// evaluateSite checks the leader's status.
+func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
 	// Visitors may find a first LeaseSet some seconds before a lookup has confirmed it.
 	confirming := s.Publication == nil && s.LeaseSet != nil && s.LeaseSet.Routers > 0 && s.LeaseSet.AgeMS < 30_000
 	if confirming && strings.HasPrefix(s.Unreachable, "the netDB") {
-		results = unknown(checkCluster, on, "the first LeaseSet is being published: check again in half a minute")
+		results = unknown(checkCluster, target, "the first LeaseSet is being published: check again in half a minute")
 	} else if s.Unreachable != "" {
-		results = bad("unreachable", on, s.Unreachable)
+		results = bad("unreachable", target, s.Unreachable)
 	}
 	for _, b := range s.Backends {
 		if !b.Works() {
@@ -101,17 +101,17 @@ func judgeSite(on string, s watch.ClusterStatus) (results []Result) {
 		case added:
 			results = append(results, bad("destination-problem", name, c.Text)...)
 		case c.Name == "balancers":
-			results = append(results, bad("balancer-down", on, c.Text)...)
+			results = append(results, bad("balancer-down", target, c.Text)...)
 		}
 	}
 	if s.Owner != "" && len(s.Frontends) == 0 {
-		return append(results, unknown(checkCluster, on, "backend "+s.Owner+" reports no routers to the leader: see its status")...)
+		return append(results, unknown(checkCluster, target, "backend "+s.Owner+" reports no routers to the leader: see its status")...)
 	}
-	return append(results, judgeCluster(on, s.Frontends)...)
+	return append(results, evaluateCluster(target, s.Frontends)...)
 }
 
-// judgeCluster checks the frontends that the leader knows, and their roles.
-func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
+// evaluateCluster checks the frontends that the leader knows, and their roles.
+func evaluateCluster(target string, all []watch.ClusterFrontend) (results []Result) {
 	var routers []Router
 	for _, f := range all {
 		routers = append(routers, Router{Name: f.Name, Addr: f.Name, Member: f.Member, Publisher: f.Publisher, Refuge: f.Refuge, Own: f.OwnRouter})
@@ -124,7 +124,7 @@ func judgeCluster(on string, all []watch.ClusterFrontend) (results []Result) {
 		}
 	}
 	if len(results) == 0 {
-		results = good(checkCluster, on, fmt.Sprintf("the leader responds; frontends: %d, all with a session", len(all)))
+		results = good(checkCluster, target, fmt.Sprintf("the leader responds; frontends: %d, all with a session", len(all)))
 	}
 	return append(results, judgeRoles(routers, false)...)
 }
@@ -137,8 +137,8 @@ const (
 	listingDelay = 90 * time.Second
 )
 
-// judgeLeases matches the leases that a floodfill stores to the frontends that own them.
-func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, now time.Time) []Result {
+// evaluateLeases matches the leases that a floodfill stores to the frontends that own them.
+func evaluateLeases(target string, leases []Tunnel, frontends []watch.ClusterFrontend, now time.Time) []Result {
 	frontendOf := map[Tunnel]string{}
 	members := map[string]bool{} // true for members whose tunnels are old enough for floodfills to list them
 	for _, f := range frontends {
@@ -149,7 +149,7 @@ func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, 
 		}
 	}
 	if len(frontendOf) == 0 {
-		return unknown(checkLeases, on, fmt.Sprintf("leases: %d; pass --dir to compare them with the running site's", len(leases)))
+		return unknown(checkLeases, target, fmt.Sprintf("leases: %d; pass --dir to compare them with the running site's", len(leases)))
 	}
 	unmatched, owners := 0, map[string]bool{}
 	for _, t := range leases {
@@ -164,15 +164,15 @@ func judgeLeases(on string, leases []Tunnel, frontends []watch.ClusterFrontend, 
 	found := fmt.Sprintf("leases: %d, of %s; unknown: %d", len(leases), names, unmatched)
 	switch {
 	case len(leases) > 0 && unmatched == len(leases):
-		return bad("leases-strange", on, fmt.Sprintf("none of the %d leases belongs to a frontend", len(leases)))
+		return bad("leases-strange", target, fmt.Sprintf("none of the %d leases belongs to a frontend", len(leases)))
 	case len(owners) == 1 && len(members) > 1:
-		return bad("leases-own", on, found)
+		return bad("leases-own", target, found)
 	}
-	return good(checkLeases, on, found)
+	return good(checkLeases, target, found)
 }
 
-// stored returns the Destination's leases from the web console of an i2pd on this machine.
-func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel, err error) {
+// fetchStoredLeases returns the Destination's leases from the web console of an i2pd on this machine.
+func fetchStoredLeases(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel, err error) {
 	page, err := webconsole.Get(ctx, console, time.Local)
 	if err != nil {
 		return nil, err
@@ -190,18 +190,18 @@ func stored(ctx context.Context, console string, hash i2p.Hash) (leases []Tunnel
 	return leases, nil
 }
 
-// judgeHosted returns the result of the duplicate check for a router. The hosted argument reports
+// evaluateHosted returns the result of the duplicate check for a router. The hosted argument reports
 // whether the router hosts the Destination in addition to our session.
-func judgeHosted(on, address string, hosted bool) []Result {
+func evaluateHosted(target, address string, hosted bool) []Result {
 	if hosted {
-		return bad("duplicate-here", on, "one of its tunnels, or a SAM program, hosts "+address)
+		return bad("duplicate-here", target, "one of its tunnels, or a SAM program, hosts "+address)
 	}
-	return good(checkDuplicate, on, "none of its tunnels or SAM programs hosts "+address)
+	return good(checkDuplicate, target, "none of its tunnels or SAM programs hosts "+address)
 }
 
-// hosted reports whether an i2pd on this machine hosts the Destination, according to its web
+// isHosted reports whether an i2pd on this machine hosts the Destination, according to its web
 // console.
-func hosted(ctx context.Context, console string, hash i2p.Hash) (bool, error) {
+func isHosted(ctx context.Context, console string, hash i2p.Hash) (bool, error) {
 	all, err := webconsole.GetHosted(ctx, console)
 	return all[hash], err
 }

@@ -115,10 +115,10 @@ type Pending struct {
 
 func (c Config) withDefaults() Config {
 	if c.Stored == nil {
-		c.Stored = stored
+		c.Stored = fetchStoredLeases
 	}
 	if c.Hosted == nil {
-		c.Hosted = hosted
+		c.Hosted = isHosted
 	}
 	if c.Space == nil {
 		c.Space = space

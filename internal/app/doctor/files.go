@@ -27,8 +27,8 @@ type Space struct {
 }
 
 const (
-	diskFull = 16 << 20  // bytes: enough for a Raft snapshot and some log
-	diskLow  = 256 << 20 // bytes
+	diskFullThreshold = 16 << 20  // bytes: enough for a Raft snapshot and some log
+	diskLowThreshold  = 256 << 20 // bytes
 
 	// expiryWarning is how long before its expiry a certificate is reported.
 	expiryWarning = 30 * 24 * time.Hour
@@ -78,11 +78,11 @@ func keyFile(path string) []Result {
 	if keys.Offline == nil {
 		return good(checkKeys, path, found)
 	}
-	found += ", offline signature until " + date(keys.Offline.Expires)
-	switch left := time.Until(keys.Offline.Expires); {
-	case left <= 0:
+	found += ", offline signature until " + formatDate(keys.Offline.Expires)
+	switch remaining := time.Until(keys.Offline.Expires); {
+	case remaining <= 0:
 		return bad("keys-expired", path, found)
-	case left < expiryWarning:
+	case remaining < expiryWarning:
 		return bad("keys-expiring", path, found)
 	}
 	return good(checkKeys, path, found)
@@ -119,21 +119,21 @@ func serverCertificate(path string) []Result {
 	if err != nil {
 		return bad("certificate-unusable", path, err.Error())
 	}
-	return validity(path, cert.NotBefore, cert.NotAfter)
+	return checkValidity(path, cert.NotBefore, cert.NotAfter)
 }
 
-// validity checks the dates of a certificate.
-func validity(on string, from, until time.Time) []Result {
+// checkValidity checks the dates of a certificate.
+func checkValidity(target string, from, until time.Time) []Result {
 	now := time.Now()
 	switch {
 	case now.After(until):
-		return bad("certificate-expired", on, "expired on "+date(until))
+		return bad("certificate-expired", target, "expired on "+formatDate(until))
 	case now.Before(from):
-		return bad("certificate-early", on, "valid from "+date(from)+", but the local time is "+date(now))
+		return bad("certificate-early", target, "valid from "+formatDate(from)+", but the local time is "+formatDate(now))
 	case until.Sub(now) < expiryWarning:
-		return bad("certificate-expiring", on, "expires on "+date(until))
+		return bad("certificate-expiring", target, "expires on "+formatDate(until))
 	}
-	return good(checkCertificate, on, "valid until "+date(until))
+	return good(checkCertificate, target, "valid until "+formatDate(until))
 }
 
 func (r *run) disk(dir string) []Result {
@@ -143,14 +143,14 @@ func (r *run) disk(dir string) []Result {
 	}
 	found := fmt.Sprintf("%d MiB free", s.Free>>20)
 	switch {
-	case s.Free < diskFull:
+	case s.Free < diskFullThreshold:
 		return bad("disk-full", dir, found)
 	case s.Inodes == 0 && !s.NoInodes:
 		return bad("disk-full", dir, "no inode is free: there are too many files")
-	case s.Free < diskLow:
+	case s.Free < diskLowThreshold:
 		return bad("disk-low", dir, found)
 	}
 	return good(checkDisk, dir, found)
 }
 
-func date(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
+func formatDate(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }

@@ -76,7 +76,7 @@ func nodeCertificate(dir string, info nodedir.Info, creds *pki.Credentials, err 
 	case errors.Is(creds.Check(time.Now()), pki.ErrNotYetValid):
 		return bad("certificate-early", dir, creds.Check(time.Now()).Error())
 	}
-	return validity(dir, time.Time{}, creds.Expires())
+	return checkValidity(dir, time.Time{}, creds.Expires())
 }
 
 // balancers checks the connection to each balancer, except to this node itself.

@@ -13,7 +13,7 @@ func TestOwnRoutersHaveNoRoles(t *testing.T) {
 	own := func(name string) watch.ClusterFrontend {
 		return watch.ClusterFrontend{Name: name, Member: true, Publisher: true, Attached: true, RouterUp: true, OwnRouter: true}
 	}
-	for _, r := range judgeCluster("site-1", []watch.ClusterFrontend{own("a"), own("b")}) {
+	for _, r := range evaluateCluster("site-1", []watch.ClusterFrontend{own("a"), own("b")}) {
 		if r.State != OK {
 			t.Errorf("check %s on %s: %s; want ok", r.Check, r.On, r.Found)
 		}
@@ -29,7 +29,7 @@ func TestMemberStartedLater(t *testing.T) {
 		{Name: "b", Member: true, Tunnels: []watch.ListedTunnel{{Tunnel: 2, Ends: now.Add(tunnelLifetime / 2)}}},
 	}
 	for after, want := range map[time.Duration]State{0: OK, listingDelay + time.Second: Fail} {
-		if r := judgeLeases("", []Tunnel{{ID: 2}}, frontends, now.Add(after)); r[0].State != want {
+		if r := evaluateLeases("", []Tunnel{{ID: 2}}, frontends, now.Add(after)); r[0].State != want {
 			t.Errorf("results after %v = %+v, want %s", after, r, want)
 		}
 	}
@@ -38,7 +38,7 @@ func TestMemberStartedLater(t *testing.T) {
 func TestFirstPublicationIsNoFault(t *testing.T) {
 	for age, want := range map[int64]State{2000: Unknown, 60_000: Fail} {
 		s := watch.ClusterStatus{Unreachable: "the netDB has no LeaseSet with a live tunnel", LeaseSet: &watch.LeaseSet{Routers: 1, AgeMS: age}}
-		if got := judgeSite("b1", s)[0]; got.State != want {
+		if got := evaluateSite("b1", s)[0]; got.State != want {
 			t.Errorf("result for a LeaseSet %d ms old = %+v, want %s", age, got, want)
 		}
 	}

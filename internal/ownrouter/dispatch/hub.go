@@ -62,14 +62,14 @@ type Hub struct {
 	streams streamTable
 	pacer   pacer
 	stop    context.CancelFunc
-	running sync.WaitGroup
+	wg      sync.WaitGroup
 
-	mu     sync.Mutex
-	locals map[string]*Port // by session
+	mu         sync.Mutex
+	localPorts map[string]*Port // by session
 	// A session whose Destination is unknown is assigned a number, which backends use to refer to
 	// it.
-	anonymous     lru.Cache[uint32, *endpoint.Peer]
-	lastAnonymous uint32
+	anonymousPeers  lru.Cache[uint32, *endpoint.Peer]
+	lastAnonymousID uint32
 }
 
 // sweepInterval is how often a Hub looks for streams that have lost their backend.
@@ -77,7 +77,7 @@ const sweepInterval = 500 * time.Millisecond
 
 // NewHub attaches a Hub to the Endpoint.
 func NewHub(c Config) (*Hub, error) {
-	h := &Hub{config: c, locals: map[string]*Port{}, pacer: pacer{link: c.Endpoint, dropped: &c.Drops.backlog, queues: map[i2p.Hash]*queue{}}}
+	h := &Hub{config: c, localPorts: map[string]*Port{}, pacer: pacer{link: c.Endpoint, dropped: &c.Drops.backlog, queues: map[i2p.Hash]*queue{}}}
 	h.server = sam.NewServer(sam.ServerConfig{Host: h, BackendName: c.BackendName, Logger: c.Log})
 	var err error
 	if h.ids, err = affinity.NewIDs(c.IDKey); err == nil {
@@ -90,7 +90,7 @@ func NewHub(c Config) (*Hub, error) {
 	c.Endpoint.Attach(h)
 	var ctx context.Context
 	ctx, h.stop = context.WithCancel(context.Background())
-	h.running.Go(func() {
+	h.wg.Go(func() {
 		for c.Endpoint.Ready(ctx) == nil && retry.Sleep(ctx, sweepInterval) {
 			h.sweep(time.Now())
 		}
@@ -101,7 +101,7 @@ func NewHub(c Config) (*Hub, error) {
 // Close detaches all backends. Their streams stay open, for the next owner.
 func (h *Hub) Close() {
 	h.stop()
-	h.running.Wait()
+	h.wg.Wait()
 	for _, p := range h.ports() {
 		p.Detach()
 	}
@@ -127,7 +127,7 @@ func (h *Hub) Attach(p *Port) error {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.locals[local.ID()] = p
+	h.localPorts[local.ID()] = p
 	return nil
 }
 
@@ -135,13 +135,13 @@ func (h *Hub) detach(local *sam.Local) {
 	local.Close()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.locals, local.ID())
+	delete(h.localPorts, local.ID())
 }
 
 func (h *Hub) ports() []*Port {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Collect(maps.Values(h.locals))
+	return slices.Collect(maps.Values(h.localPorts))
 }
 
 // sweep asks a local backend to reset the streams of lost backends. The visitors of those streams
@@ -173,9 +173,9 @@ func (h *Hub) Receive(in endpoint.Packet) {
 	var known bool
 	if p.Sender, known = in.Peer.Destination(); !known {
 		h.mu.Lock()
-		h.lastAnonymous = max(h.lastAnonymous+1, 1)
-		p.Anonymous = h.lastAnonymous
-		h.anonymous.Put(p.Anonymous, in.Peer)
+		h.lastAnonymousID = max(h.lastAnonymousID+1, 1)
+		p.Anonymous = h.lastAnonymousID
+		h.anonymousPeers.Put(p.Anonymous, in.Peer)
 		h.mu.Unlock()
 	}
 	if h.server.Deliver(p) == 0 {
@@ -205,7 +205,7 @@ func (h *Hub) PeerEvent(session, backend string, e sam.PeerEvent) {
 		h.config.Endpoint.ExpectSilence(e.Peer)
 	case sam.PeerIdentified:
 		h.mu.Lock()
-		peer, _ := h.anonymous.Get(e.ID)
+		peer, _ := h.anonymousPeers.Get(e.ID)
 		h.mu.Unlock()
 		h.config.Endpoint.Identify(peer, e.Peer)
 	case sam.PeerStream:

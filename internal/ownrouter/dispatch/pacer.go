@@ -33,18 +33,18 @@ type pacer struct {
 		Admit(peer i2p.Hash, burst bool) time.Duration
 		Deliver(peer i2p.Hash, p payload.Payload) error
 	}
-	dropped *atomic.Uint64
-	bytes   atomic.Int64
+	dropped     *atomic.Uint64
+	queuedBytes atomic.Int64
 
 	mu     sync.Mutex
 	queues map[i2p.Hash]*queue
 }
 
 type queue struct {
-	mu      sync.Mutex
-	waiting []payload.Payload // a flush timer is running whenever this is not empty
-	sent    int               // packets sent since the last pause
-	sentAt  time.Time
+	mu         sync.Mutex
+	packets    []payload.Payload // a flush timer is running whenever this is not empty
+	burstCount int               // packets sent since the last pause
+	sentAt     time.Time
 }
 
 func (p *pacer) send(peer i2p.Hash, packet payload.Payload) error {
@@ -58,21 +58,21 @@ func (p *pacer) send(peer i2p.Hash, packet payload.Payload) error {
 	defer q.mu.Unlock()
 	p.mu.Unlock()
 	var wait time.Duration
-	if len(q.waiting) == 0 {
+	if len(q.packets) == 0 {
 		if time.Since(q.sentAt) > burstGap {
-			q.sent = 0
+			q.burstCount = 0
 		}
 		if wait = p.admitLocked(peer, q, packet); wait == 0 {
 			return p.link.Deliver(peer, packet)
 		}
 	}
-	if len(q.waiting) >= maxQueued || p.bytes.Load() >= maxQueuedBytes {
+	if len(q.packets) >= maxQueued || p.queuedBytes.Load() >= maxQueuedBytes {
 		p.dropped.Add(1)
 		return sam.ErrFull
 	}
 	packet.Data = bytes.Clone(packet.Data)
-	p.bytes.Add(int64(len(packet.Data)))
-	if q.waiting = append(q.waiting, packet); wait > 0 {
+	p.queuedBytes.Add(int64(len(packet.Data)))
+	if q.packets = append(q.packets, packet); wait > 0 {
 		p.flushAfter(wait, peer, q)
 	}
 	return nil
@@ -82,9 +82,9 @@ func (p *pacer) admitLocked(peer i2p.Hash, q *queue, packet payload.Payload) tim
 	if len(packet.Data) < smallPacket {
 		return 0
 	}
-	wait := p.link.Admit(peer, q.sent < burstPackets)
+	wait := p.link.Admit(peer, q.burstCount < burstPackets)
 	if wait == 0 {
-		q.sent, q.sentAt = q.sent+1, time.Now()
+		q.burstCount, q.sentAt = q.burstCount+1, time.Now()
 	}
 	return wait
 }
@@ -93,13 +93,13 @@ func (p *pacer) flushAfter(wait time.Duration, peer i2p.Hash, q *queue) {
 	time.AfterFunc(wait, func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		for ; len(q.waiting) > 0; q.waiting = q.waiting[1:] {
-			if wait := p.admitLocked(peer, q, q.waiting[0]); wait > 0 {
+		for ; len(q.packets) > 0; q.packets = q.packets[1:] {
+			if wait := p.admitLocked(peer, q, q.packets[0]); wait > 0 {
 				p.flushAfter(wait, peer, q)
 				return
 			}
-			p.bytes.Add(-int64(len(q.waiting[0].Data)))
-			_ = p.link.Deliver(peer, q.waiting[0]) // the Endpoint counts failures
+			p.queuedBytes.Add(-int64(len(q.packets[0].Data)))
+			_ = p.link.Deliver(peer, q.packets[0]) // the Endpoint counts failures
 		}
 	})
 }
@@ -110,7 +110,7 @@ func (p *pacer) sweep(now time.Time) {
 	defer p.mu.Unlock()
 	for peer, q := range p.queues {
 		q.mu.Lock()
-		if len(q.waiting) == 0 && now.Sub(q.sentAt) > burstGap {
+		if len(q.packets) == 0 && now.Sub(q.sentAt) > burstGap {
 			delete(p.queues, peer)
 		}
 		q.mu.Unlock()
@@ -122,8 +122,8 @@ func (p *pacer) close() {
 	defer p.mu.Unlock()
 	for _, q := range p.queues {
 		q.mu.Lock()
-		p.dropped.Add(uint64(len(q.waiting)))
-		q.waiting = nil
+		p.dropped.Add(uint64(len(q.packets)))
+		q.packets = nil
 		q.mu.Unlock()
 	}
 }

@@ -58,12 +58,12 @@ type session interface {
 
 // A Driver runs a Destination's session on an Onelease router. It is safe for concurrent use.
 type Driver struct {
-	config  Config
-	accept  func(generation, term, seq uint64) error
-	log     *slog.Logger
-	wake    chan struct{}
-	session atomic.Pointer[session] // nil while the router is down
-	warned  time.Time               // time of the last warning; used only by Run
+	config      Config
+	accept      func(generation, term, seq uint64) error
+	log         *slog.Logger
+	wake        chan struct{}
+	session     atomic.Pointer[session] // nil while the router is down
+	lastWarning time.Time               // time of the last warning; used only by Run
 
 	reportMu syncutil.Mutex // keeps reports in order; taken before mu
 	relay
@@ -103,7 +103,7 @@ type Status struct {
 func New(c Config, accept func(generation, term, seq uint64) error, log *slog.Logger) *Driver {
 	d := &Driver{config: c, accept: accept, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
 	d.status.Spec, _ = c.Spec(0, 0)
-	d.edges.own = c.HasEdge || c.Embedded != nil && c.Embedded.HasEdge()
+	d.edges.routerHasEdge = c.HasEdge || c.Embedded != nil && c.Embedded.HasEdge()
 	d.status.Err, d.requests = errConnecting, map[uint64]context.CancelFunc{}
 	return d
 }
@@ -116,7 +116,7 @@ func (d *Driver) Status() Status {
 	defer d.mu.Unlock()
 	s := d.status
 	s.Attached, s.Owned, s.Sends = d.leader != nil, d.active.Load() != nil, sends
-	s.In, s.Out, s.Dropped = d.in.Load(), d.out.Load(), d.dropped.Load()
+	s.In, s.Out, s.Dropped = d.packetsIn.Load(), d.packetsOut.Load(), d.dropped.Load()
 	return s
 }
 
@@ -174,8 +174,8 @@ func (d *Driver) Run(ctx context.Context) {
 			err = errStopped
 		case err == errRebuild:
 			d.log.Info(err.Error())
-		case wasUp || time.Since(d.warned) >= logInterval:
-			d.warned = time.Now()
+		case wasUp || time.Since(d.lastWarning) >= logInterval:
+			d.lastWarning = time.Now()
 			d.log.Warn("router unavailable; retrying", "err", err)
 		}
 		d.update(func() { d.status.Err, d.status.Leases = err, nil })
@@ -185,9 +185,9 @@ func (d *Driver) Run(ctx context.Context) {
 	})
 }
 
-// wanted returns the session configuration that the orders require. It also returns how long to
+// desiredConfig returns the session configuration that the orders require. It also returns how long to
 // wait before replacing a session whose tunnel settings differ.
-func (d *Driver) wanted() (link.Config, time.Duration) {
+func (d *Driver) desiredConfig() (link.Config, time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := d.orders
@@ -199,7 +199,7 @@ func (d *Driver) wanted() (link.Config, time.Duration) {
 }
 
 func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
-	config, _ := d.wanted()
+	config, _ := d.desiredConfig()
 	d.update(func() { d.status.Spec, d.status.Leases = config.Tunnels, nil })
 	config.ReceiveFrom, config.Status = d.receive, d.sendStatus
 	config.Changed = func(leases []i2p.Lease) { d.update(func() { d.status.Leases = leases }) }
@@ -229,7 +229,7 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 // maintain keeps a session in line with the orders until it must be closed, and returns the reason
 // for closing it.
 func (d *Driver) maintain(ctx context.Context, s session, config link.Config) error {
-	if err := d.admit(s); err != nil {
+	if err := d.checkEdge(s); err != nil {
 		return err
 	}
 	d.session.Store(&s)
@@ -241,31 +241,31 @@ func (d *Driver) maintain(ctx context.Context, s session, config link.Config) er
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	var rebuild <-chan time.Time
-	var reported time.Time
+	var lastReport time.Time
 	settings := config.Settings()
-	for sends, suspected := false, false; ; {
-		if err := d.admit(s); err != nil {
+	for canSend, suspected := false, false; ; {
+		if err := d.checkEdge(s); err != nil {
 			return err
 		}
-		wanted, delay := d.wanted()
-		if !reflect.DeepEqual(wanted.Settings(), settings) {
-			settings = wanted.Settings()
+		desired, delay := d.desiredConfig()
+		if !reflect.DeepEqual(desired.Settings(), settings) {
+			settings = desired.Settings()
 			s.Configure(settings)
 		}
-		if wanted.Tunnels == config.Tunnels {
+		if desired.Tunnels == config.Tunnels {
 			rebuild = nil
 		} else if rebuild == nil {
 			rebuild = time.After(delay)
 		}
-		if can := s.CanSend(); can != sends || time.Since(reported) >= reportInterval-pollInterval {
-			sends, reported = can, time.Now()
+		if canSendNow := s.CanSend(); canSendNow != canSend || time.Since(lastReport) >= reportInterval-pollInterval {
+			canSend, lastReport = canSendNow, time.Now()
 			d.report()
 		}
-		d.routerUp(d, sends, suspected)
+		d.routerUp(d, canSend, suspected)
 		select {
 		case suspected = <-s.Doubts():
 		case <-d.wake:
-			reported = time.Time{}
+			lastReport = time.Time{}
 		case <-ticker.C:
 		case <-rebuild:
 			return errRebuild
@@ -285,7 +285,7 @@ func (d *Driver) report() {
 	status, leader := d.status, d.leader
 	r := &controlpb.RouterReport{
 		Address: d.config.Address, Spec: ctlwire.SpecMessage(status.Spec), Share: d.orders.GetShare(), Rhythm: d.orders.GetRhythm(),
-		Edge: d.edges.own, AllowDirect: d.config.AllowDirect,
+		Edge: d.edges.routerHasEdge, AllowDirect: d.config.AllowDirect,
 	}
 	d.mu.Unlock()
 	if s := d.session.Load(); s != nil {

@@ -12,17 +12,17 @@ import (
 // expose a site whose other routers are behind edges, so such a router carries no traffic unless
 // the operator has confirmed it.
 type edgeState struct {
-	own  bool // this router had an edge when it was last seen
-	site bool // at least one of the Destination's routers has an edge
+	routerHasEdge bool // this router had an edge when it was last seen
+	siteHasEdge   bool // at least one of the Destination's routers has an edge
 	// inherited means that only an earlier leader has reported an edge.
 	inherited bool
 }
 
-// follow updates e from a leader's orders. A new leader discovers the routers one at a time, so its
-// claim that no router has an edge is trusted only after it has signed a LeaseSet.
-func (e *edgeState) follow(o *controlpb.RouterOrders) {
+// applyOrders updates e from a leader's orders. A new leader discovers the routers one at a time,
+// so its claim that no router has an edge is trusted only after it has signed a LeaseSet.
+func (e *edgeState) applyOrders(o *controlpb.RouterOrders) {
 	e.inherited = e.inherited && !o.GetEdges() && o.GetLeaseSet() == nil
-	e.site = o.GetEdges() || e.inherited
+	e.siteHasEdge = o.GetEdges() || e.inherited
 }
 
 // firstEdgeTimeout is how long a newly started embedded router may take to connect to its edge
@@ -44,11 +44,11 @@ func (d *Driver) awaitEdge(ctx context.Context) error {
 	return state.Err
 }
 
-// admit returns ctlwire.ErrDirect if the router of a session must not be used.
-func (d *Driver) admit(s session) error {
+// checkEdge returns ctlwire.ErrDirect if the router of a session must not be used.
+func (d *Driver) checkEdge(s session) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.edges.own = s.HasEdge(); d.edges.site && !d.edges.own && !d.config.AllowDirect {
+	if d.edges.routerHasEdge = s.HasEdge(); d.edges.siteHasEdge && !d.edges.routerHasEdge && !d.config.AllowDirect {
 		return ctlwire.ErrDirect
 	}
 	return nil

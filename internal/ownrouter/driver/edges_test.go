@@ -11,8 +11,8 @@ func TestRefusalOutlastsLeader(t *testing.T) {
 	d := New(Config{}, func(_, _, _ uint64) error { return nil }, slog.New(slog.DiscardHandler))
 	order := func(what string, o *controlpb.RouterOrders, want bool) {
 		t.Helper()
-		if d.handleOrders(o); d.edges.site != want {
-			t.Errorf("%s: site has edges = %v, want %v", what, d.edges.site, want)
+		if d.handleOrders(o); d.edges.siteHasEdge != want {
+			t.Errorf("%s: site has edges = %v, want %v", what, d.edges.siteHasEdge, want)
 		}
 	}
 	order("an edge joins", &controlpb.RouterOrders{Edges: true}, true)

@@ -26,7 +26,7 @@ type commands interface {
 // no leader: the router then chooses its own hops, and all other orders stay in effect.
 func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
 	d.update(func() {
-		d.leader, d.edges.inherited = send, d.edges.site
+		d.leader, d.edges.inherited = send, d.edges.siteHasEdge
 		for _, cancel := range d.requests {
 			cancel()
 		}
@@ -46,14 +46,14 @@ func (d *Driver) Handle(m *controlpb.ToRouter) {
 
 func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 	ls := o.GetLeaseSet()
-	newest := ls != nil && d.accept(o.GetGeneration(), ls.GetTerm(), ls.GetSeq()) == nil
+	isNewest := ls != nil && d.accept(o.GetGeneration(), ls.GetTerm(), ls.GetSeq()) == nil
 	d.update(func() {
 		if spec, raised := d.config.Spec(int(o.GetTunnels()), int(o.GetHops())); raised && (d.orders == nil || d.orders.GetHops() != o.GetHops()) {
 			d.log.Warn(ShorterTunnelsWarning, "inbound", spec.Inbound.Length, "outbound", spec.Outbound.Length)
 		}
 		d.orders, d.status.Draining = o, o.GetDraining()
-		d.edges.follow(o)
-		if newest {
+		d.edges.applyOrders(o)
+		if isNewest {
 			d.status.Generation, d.status.LeaseSet = o.GetGeneration(), ls
 		}
 		if bytes.Compare(o.GetFence(), d.status.Fence) > 0 {

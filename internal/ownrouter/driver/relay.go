@@ -29,12 +29,12 @@ const (
 
 // A relay passes packets and the router's state to the owner.
 type relay struct {
-	in, out, dropped atomic.Uint64
-	active           atomic.Pointer[attachment] // non-nil between the calls of the sink's Up and Down
+	packetsIn, packetsOut, dropped atomic.Uint64
+	active                         atomic.Pointer[attachment] // non-nil between the calls of the sink's Up and Down
 
-	notifyMu         sync.Mutex // held during the sink's Up, Health and Down; taken before Driver.mu
-	local            *attachment
-	sends, suspected bool
+	notifyMu           sync.Mutex // held during the sink's Up, Health and Down; taken before Driver.mu
+	local              *attachment
+	canSend, suspected bool
 
 	holdMu    sync.Mutex
 	held      []heldPacket
@@ -61,7 +61,7 @@ func (d *Driver) SetSink(sink sealed.Sink) { d.local = &attachment{Sink: sink} }
 // sink.Down.
 func (d *Driver) Attach(ctx context.Context, backend string, fence []byte, sink sealed.Sink) (detach func(), err error) {
 	check := func() error {
-		if !d.ownerLocked(backend, fence) {
+		if !d.isOwnerLocked(backend, fence) {
 			return errNotOwner
 		}
 		return d.status.Err
@@ -82,7 +82,7 @@ func (d *Driver) Attach(ctx context.Context, backend string, fence []byte, sink 
 	return func() { d.active.CompareAndSwap(a, nil) }, nil
 }
 
-func (d *Driver) ownerLocked(backend string, fence []byte) bool {
+func (d *Driver) isOwnerLocked(backend string, fence []byte) bool {
 	return backend == d.status.Owner && len(fence) > 0 && bytes.Equal(fence, d.status.Fence)
 }
 
@@ -95,9 +95,9 @@ func (d *Driver) dropFormerOwner() {
 	defer d.notifyMu.Unlock()
 	d.mu.Lock()
 	a := d.active.Load()
-	former := a != nil && !d.ownerLocked(a.backend, a.fence)
+	isFormerOwner := a != nil && !d.isOwnerLocked(a.backend, a.fence)
 	d.mu.Unlock()
-	if former {
+	if isFormerOwner {
 		d.active.Store(nil)
 		a.Down(link.ErrTakenOver)
 	}
@@ -107,7 +107,7 @@ func (d *Driver) dropFormerOwner() {
 // notifyMu.
 func (r *relay) activate(router sealed.Router, a *attachment) {
 	a.Up(router)
-	a.Health(r.sends, r.suspected)
+	a.Health(r.canSend, r.suspected)
 	r.holdMu.Lock()
 	defer r.holdMu.Unlock()
 	for _, p := range r.held {
@@ -122,8 +122,8 @@ func (r *relay) activate(router sealed.Router, a *attachment) {
 func (r *relay) routerUp(router sealed.Router, sends, suspected bool) {
 	r.notifyMu.Lock()
 	defer r.notifyMu.Unlock()
-	changed := sends != r.sends || suspected != r.suspected
-	r.sends, r.suspected = sends, suspected
+	changed := sends != r.canSend || suspected != r.suspected
+	r.canSend, r.suspected = sends, suspected
 	if a := r.active.Load(); a != nil && changed {
 		a.Health(sends, suspected)
 	} else if a == nil && r.local != nil {
@@ -134,7 +134,7 @@ func (r *relay) routerUp(router sealed.Router, sends, suspected bool) {
 func (r *relay) routerDown(err error) {
 	r.notifyMu.Lock()
 	defer r.notifyMu.Unlock()
-	r.sends, r.suspected = false, false
+	r.canSend, r.suspected = false, false
 	if a := r.active.Swap(nil); a != nil {
 		a.Down(err)
 	} else if r.local != nil {
@@ -143,7 +143,7 @@ func (r *relay) routerDown(err error) {
 }
 
 func (r *relay) receive(tunnel uint32, garlic []byte) {
-	r.in.Add(1)
+	r.packetsIn.Add(1)
 	a := r.active.Load()
 	if a == nil {
 		a = r.hold(tunnel, garlic)
@@ -189,7 +189,7 @@ func (d *Driver) SendPacket(p link.Packet) error {
 		}
 	}
 	if err == nil {
-		d.out.Add(1)
+		d.packetsOut.Add(1)
 	} else if d.local == nil { // a local owner tries another router
 		d.dropped.Add(1)
 	}

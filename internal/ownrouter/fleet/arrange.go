@@ -28,10 +28,10 @@ type allotment struct {
 	share          int
 	inheritedShare int // the share that the previous leader assigned
 	// formerShare is an earlier, larger share. Tunnels built for it may exist until formerUntil.
-	formerShare int
-	formerUntil time.Time
-	offered     []i2p.Lease // the leases last reported to the plan
-	listedUntil time.Time   // when all leases ever offered have expired
+	formerShare   int
+	formerUntil   time.Time
+	offeredLeases []i2p.Lease // the leases last reported to the plan
+	listedUntil   time.Time   // when all leases ever offered have expired
 }
 
 func (a *allotment) setShare(share int) {
@@ -54,36 +54,36 @@ func (a *allotment) allowance() int {
 func (f *Fleet) arrangeLocked() {
 	f.refuseDirectLocked()
 	listed := f.selectLocked(f.inServiceLocked())
-	vacant := f.config.Leases
+	freeSlots := f.config.Leases
 	for _, r := range f.routers {
 		i := slices.Index(listed, r)
 		if r.listed = i >= 0; r.listed {
 			r.setShare(mimic.Share(f.config.Leases, i, len(listed)))
-			vacant -= min(len(r.listable()), r.share)
+			freeSlots -= min(len(r.listableLeases()), r.share)
 		} else if r.share == 0 || r.inService {
 			r.setShare(1)
 		}
 	}
 	for _, r := range f.routers {
-		leases := r.listable()
+		leases := r.listableLeases()
 		// Tunnels of a former share stay listed only until the other routers have built theirs.
 		if surplus := len(leases) - r.share; surplus > 0 {
-			surplus = min(surplus, max(vacant, 0))
-			leases, vacant = leases[:r.share+surplus], vacant-surplus
+			surplus = min(surplus, max(freeSlots, 0))
+			leases, freeSlots = leases[:r.share+surplus], freeSlots-surplus
 		}
 		r.trackListed(leases, f.config.Now())
-		if !slices.Equal(leases, r.offered) {
-			f.urgent = f.urgent || !r.inService
-			r.offered = leases
+		if !slices.Equal(leases, r.offeredLeases) {
+			f.renewalUrgent = f.renewalUrgent || !r.inService
+			r.offeredLeases = leases
 			f.plan.Report(r, leases, func(ctx context.Context, ls *leaseplan.Signed) error { return f.publish(ctx, r, ls) })
 		}
 	}
 }
 
-// listable returns the leases that may be listed. A new router's leases are withheld until the
+// listableLeases returns the leases that may be listed. A new router's leases are withheld until the
 // owner is connected to it; a listed router's leases stay while a new owner connects.
-func (r *router) listable() []i2p.Lease {
-	if !r.listed || !r.routed() && len(r.offered) == 0 {
+func (r *router) listableLeases() []i2p.Lease {
+	if !r.listed || !r.ownerConnected() && len(r.offeredLeases) == 0 {
 		return nil
 	}
 	return r.leases[:min(len(r.leases), r.allowance())]
@@ -92,15 +92,15 @@ func (r *router) listable() []i2p.Lease {
 // inServiceLocked returns the routers that should serve. If all routers that are not drained are
 // lost, the drained routers serve instead, until one of the lost routers has tunnels again.
 func (f *Fleet) inServiceLocked() (all []*router) {
-	others, tunnels := false, false
+	hasUndrained, hasTunnels := false, false
 	for _, r := range f.routers {
 		if r.drained = r.route.GetDrained() || f.config.Drained(r.name); !r.drained && r.usable() {
-			others, tunnels = true, tunnels || len(r.leases) > 0
+			hasUndrained, hasTunnels = true, hasTunnels || len(r.leases) > 0
 		}
 	}
-	f.standIn = !others && len(f.routers) > 0 || f.standIn && !tunnels
+	f.useDrained = !hasUndrained && len(f.routers) > 0 || f.useDrained && !hasTunnels
 	for _, r := range f.routers {
-		if r.inService = r.usable() && (!r.drained || f.standIn); r.inService {
+		if r.inService = r.usable() && (!r.drained || f.useDrained); r.inService {
 			all = append(all, r)
 		}
 	}
@@ -147,15 +147,15 @@ func (f *Fleet) Drain(name string, on bool, commit func() error) error {
 // CheckDrain returns an error if a router cannot be drained or returned to service.
 func CheckDrain(s *controlpb.Status, name string, on bool) error {
 	var names []string
-	others := false
+	hasReplacement := false
 	for _, r := range s.GetFrontends() {
 		names = append(names, r.GetName())
-		others = others || r.GetName() != name && r.GetServing() && !r.GetDraining()
+		hasReplacement = hasReplacement || r.GetName() != name && r.GetServing() && !r.GetDraining()
 	}
 	switch {
 	case !slices.Contains(names, name):
 		return fmt.Errorf("%w: there are %s", ledger.ErrUnknownFrontend, strings.Join(names, ", "))
-	case on && !others:
+	case on && !hasReplacement:
 		return ErrLastRouter
 	}
 	return nil

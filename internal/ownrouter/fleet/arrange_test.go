@@ -66,8 +66,8 @@ func (b *fixture) drain(name string, on bool) error {
 func (b *fixture) offered() map[string]int {
 	counts := map[string]int{}
 	for _, r := range b.routers {
-		if len(r.offered) > 0 {
-			counts[r.name] = len(r.offered)
+		if len(r.offeredLeases) > 0 {
+			counts[r.name] = len(r.offeredLeases)
 		}
 	}
 	return counts

@@ -37,11 +37,11 @@ const (
 
 // A survey holds the leader's information about a router's peers and tunnels.
 type survey struct {
-	nextSurvey        time.Time
-	tier              []i2p.Hash
-	inbound, outbound []*controlpb.RouterReply_Tunnel
-	gateways          map[i2p.Hash]int // the restricted gateway set, with each gateway's consecutive failures
-	built, failed     uint64
+	nextSurvey                    time.Time
+	tier                          []i2p.Hash
+	inbound, outbound             []*controlpb.RouterReply_Tunnel
+	gateways                      map[i2p.Hash]int // the restricted gateway set, with each gateway's consecutive failures
+	buildsSucceeded, buildsFailed uint64
 }
 
 // surveyLocked starts a survey if one is due.
@@ -61,8 +61,8 @@ func (f *Fleet) surveyLocked(r *router) {
 		if r.nextSurvey = time.Now().Add(surveyInterval); f.config.SelectHops || len(r.inbound) == 0 || len(r.outbound) == 0 {
 			r.nextSurvey = time.Now().Add(shortSurveyInterval)
 		}
-		if f.config.SelectHops && !c.building {
-			c.building = true
+		if f.config.SelectHops && !c.buildersStarted {
+			c.buildersStarted = true
 			for i := range 2 * openBuilds {
 				go f.keepBuilding(c, i < openBuilds)
 			}
@@ -93,19 +93,19 @@ func (f *Fleet) keepBuilding(c *Router, inbound bool) {
 	}
 }
 
-func (s *survey) countBuild(first i2p.Hash, inbound, ok bool) {
-	failures, restricted := s.gateways[first]
+func (s *survey) countBuild(firstHop i2p.Hash, inbound, ok bool) {
+	failures, restricted := s.gateways[firstHop]
 	if ok {
-		s.built, failures = s.built+1, 0
+		s.buildsSucceeded, failures = s.buildsSucceeded+1, 0
 	} else {
-		s.failed, failures = s.failed+1, failures+1
+		s.buildsFailed, failures = s.buildsFailed+1, failures+1
 	}
 	switch {
 	case !inbound || !restricted:
 	case failures < maxGatewayFailures:
-		s.gateways[first] = failures
+		s.gateways[firstHop] = failures
 	default:
-		delete(s.gateways, first)
+		delete(s.gateways, firstHop)
 	}
 }
 
@@ -142,9 +142,9 @@ func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 // candidates returns the unused peers that the hop ordering (see package hoporder) allows at the
 // given position. If there are none, it returns all unused peers; only a router in a private
 // network accepts such hops.
-func candidates(tier, used []i2p.Hash, key hoporder.Key, place, length int) []i2p.Hash {
+func candidates(tier, used []i2p.Hash, key hoporder.Key, position, length int) []i2p.Hash {
 	unused := slices.DeleteFunc(slices.Clone(tier), func(peer i2p.Hash) bool { return slices.Contains(used, peer) })
-	if allowed := slices.DeleteFunc(slices.Clone(unused), func(peer i2p.Hash) bool { return !key.Allows(peer, place, length) }); len(allowed) > 0 {
+	if allowed := slices.DeleteFunc(slices.Clone(unused), func(peer i2p.Hash) bool { return !key.Allows(peer, position, length) }); len(allowed) > 0 {
 		return allowed
 	}
 	return unused

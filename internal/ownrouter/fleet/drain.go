@@ -29,9 +29,9 @@ func (r *router) trackListed(leases []i2p.Lease, now time.Time) {
 func (f *Fleet) drainUntilMsLocked(r *router, now time.Time) int64 {
 	until := r.listedUntil
 	if until.IsZero() { // the router has not reported its leases to this leader yet
-		until = now.Add(i2p.MaxLeaseSetLife - time.Since(f.began))
+		until = now.Add(i2p.MaxLeaseSetLife - time.Since(f.startTime))
 	}
-	if lost := !r.usable() && !r.routed(); !r.drained || lost || !now.Before(until) {
+	if lost := !r.usable() && !r.ownerConnected(); !r.drained || lost || !now.Before(until) {
 		return 0
 	}
 	return until.UnixMilli()

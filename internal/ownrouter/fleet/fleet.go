@@ -58,31 +58,31 @@ type Config struct {
 // A Fleet plans the tunnels and LeaseSets of one Destination. It is safe for concurrent use, except
 // that calls to Step must not overlap.
 type Fleet struct {
-	config Config
-	plan   *leaseplan.Plan
-	ctx    context.Context
-	cancel context.CancelFunc
-	began  time.Time
+	config    Config
+	plan      *leaseplan.Plan
+	ctx       context.Context
+	cancel    context.CancelFunc
+	startTime time.Time
 
 	// These fields are used only by Step.
-	quietUntil time.Time // for logReachability
-	logged     bool
+	quietUntil   time.Time // for logReachability
+	outageLogged bool
 
-	mu            sync.Mutex // taken before the plan's lock
-	routers       []*router  // sorted by name
-	owner         *Owner     // nil while none is attached
-	current       *leaseplan.Signed
-	rhythm        uint64
-	lastRequestID uint64 // starts at a random value, so that replies to an earlier leader match nothing
-	standIn       bool   // drained routers serve, because all others are lost
-	urgent        bool   // a router has left, and the LeaseSet does not reflect that yet
-	inherited     bool   // the previous leader's LeaseSet still serves
+	mu                sync.Mutex // taken before the plan's lock
+	routers           []*router  // sorted by name
+	owner             *Owner     // nil while none is attached
+	currentLeaseSet   *leaseplan.Signed
+	rhythm            uint64
+	lastRequestID     uint64 // starts at a random value, so that replies to an earlier leader match nothing
+	useDrained        bool   // drained routers serve, because all others are lost
+	renewalUrgent     bool   // a router has left, and the LeaseSet does not reflect that yet
+	inheritedLeaseSet bool   // the previous leader's LeaseSet still serves
 }
 
 // New returns a Fleet without routers.
 func New(c Config) *Fleet {
 	c.Leases = cmp.Or(c.Leases, mimic.Tunnels)
-	f := &Fleet{config: c, began: time.Now(), quietUntil: time.Now().Add(startGrace), lastRequestID: rand.Uint64()}
+	f := &Fleet{config: c, startTime: time.Now(), quietUntil: time.Now().Add(startGrace), lastRequestID: rand.Uint64()}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.plan = leaseplan.New(leaseplan.Config{
 		Sign: f.sign, Install: f.install, Find: f.find, Now: c.Now, Wake: c.Wake, Leases: c.Leases, Unpublished: true, Log: c.Log,
@@ -104,8 +104,8 @@ const stepInterval = 2 * time.Second
 func (f *Fleet) Step() time.Duration {
 	f.mu.Lock()
 	f.arrangeLocked()
-	delay, canSign, urgent := stepInterval, f.canSignLocked(), f.urgent
-	f.urgent = false
+	delay, canSign, urgent := stepInterval, f.canSignLocked(), f.renewalUrgent
+	f.renewalUrgent = false
 	for _, r := range f.routers {
 		if remaining := time.Until(r.graceUntil); r.conn == nil && remaining > 0 {
 			delay = min(delay, remaining)
@@ -121,7 +121,7 @@ func (f *Fleet) Step() time.Duration {
 	}
 	f.mu.Lock()
 	f.orderRoutersLocked()
-	if !f.urgent { // the owner must learn of a loss together with the next LeaseSet
+	if !f.renewalUrgent { // the owner must learn of a loss together with the next LeaseSet
 		f.orderOwnerLocked()
 	}
 	f.mu.Unlock()
@@ -144,10 +144,10 @@ func (f *Fleet) update(change func()) {
 func (f *Fleet) canSignLocked() (usable bool) {
 	for _, r := range f.routers {
 		hosted := r.conn != nil && r.conn.hosted // its first report tells whether it has an edge
-		if (r.routed() || hosted) && r.report == nil && r.present() {
+		if (r.ownerConnected() || hosted) && r.report == nil && r.present() {
 			return false
 		}
-		usable = usable || r.routed()
+		usable = usable || r.ownerConnected()
 	}
 	return usable
 }
@@ -174,7 +174,7 @@ func (f *Fleet) sign(draft *i2p.LeaseSet2) (_ *leaseplan.Signed, err error) {
 func (f *Fleet) install(ls *leaseplan.Signed, _ bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.current = ls; f.owner != nil {
+	if f.currentLeaseSet = ls; f.owner != nil {
 		f.owner.leaseSet = ls.Bytes
 	}
 	return nil

@@ -30,7 +30,7 @@ type Owner struct {
 	box      mailbox[*controlpb.ToOwner]
 	ctx      context.Context
 	cancel   context.CancelFunc
-	renewing chan struct{} // semaphore for Renew requests
+	renewSem chan struct{} // semaphore for Renew requests
 
 	// Fleet.mu guards these.
 	report   *controlpb.OwnerReport
@@ -49,7 +49,7 @@ var (
 // AttachOwner connects an owner, and detaches the previous one. Calls to deliver do not overlap,
 // and may block.
 func (f *Fleet) AttachOwner(id Identity, deliver func(*controlpb.ToOwner)) *Owner {
-	o := &Owner{Identity: id, fleet: f, renewing: make(chan struct{}, maxRenewing)}
+	o := &Owner{Identity: id, fleet: f, renewSem: make(chan struct{}, maxRenewing)}
 	o.box.deliver = deliver
 	o.ctx, o.cancel = context.WithCancel(f.ctx)
 	f.update(func() {
@@ -124,8 +124,8 @@ func (o *Owner) handleReportLocked(report *controlpb.OwnerReport) {
 	if report.GetPublish() && !o.report.GetPublish() {
 		f.plan.Publish()
 	}
-	if o.report == nil && f.current == nil {
-		f.inherited = report.GetWasReachable()
+	if o.report == nil && f.currentLeaseSet == nil {
+		f.inheritedLeaseSet = report.GetWasReachable()
 	}
 	o.report = report
 	for _, r := range f.routers {
@@ -158,13 +158,13 @@ func (o *Owner) handleRenew(request *controlpb.Renew) {
 		o.send(&controlpb.ToOwner{Renewed: &controlpb.Renewed{Id: request.GetId(), Detour: detour, Error: ctlwire.Text(err)}})
 	}
 	select {
-	case o.renewing <- struct{}{}:
+	case o.renewSem <- struct{}{}:
 	default:
 		reply(nil, errTooManyRequests)
 		return
 	}
 	go func() {
-		defer func() { <-o.renewing }()
+		defer func() { <-o.renewSem }()
 		if request.GetDetour() {
 			reply(o.fleet.plan.Detour())
 		} else {
@@ -197,7 +197,7 @@ func (f *Fleet) orderOwnerLocked() {
 	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet}
 	for _, r := range f.routers {
 		orders.Routes = append(orders.Routes, &controlpb.OwnerOrders_Route{
-			Name: r.name, Address: r.address, Leaving: !r.inService && r.routed(),
+			Name: r.name, Address: r.address, Leaving: !r.inService && r.ownerConnected(),
 		})
 	}
 	if !proto.Equal(orders, o.orders) {

@@ -29,7 +29,7 @@ func (f *Fleet) request(ctx context.Context, r *router, q *controlpb.RouterReque
 		return nil, errDetached
 	}
 	f.lastRequestID++
-	q.Id, c.waiting[f.lastRequestID] = f.lastRequestID, result
+	q.Id, c.pendingReplies[f.lastRequestID] = f.lastRequestID, result
 	c.send(&controlpb.ToRouter{Name: r.name, Request: q})
 	f.mu.Unlock()
 	select {
@@ -46,7 +46,7 @@ func (f *Fleet) request(ctx context.Context, r *router, q *controlpb.RouterReque
 	case <-ctx.Done():
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(c.waiting, q.Id)
+		delete(c.pendingReplies, q.Id)
 		c.send(&controlpb.ToRouter{Name: r.name, Request: &controlpb.RouterRequest{Id: q.Id, Method: controlpb.RouterRequest_METHOD_CANCEL}})
 		return nil, context.Cause(ctx)
 	}

@@ -33,7 +33,7 @@ type router struct {
 	servingUntil time.Time                    // the router counts as serving until then, even without a new lease
 	route        *controlpb.OwnerReport_Route // nil if the owner's report does not include this router
 	suspected    atomic.Bool
-	edge         bool // it was behind an edge when last seen
+	hasEdge      bool // it was behind an edge when last seen
 
 	allotment
 	survey
@@ -42,9 +42,9 @@ type router struct {
 // leaseReplaceTimeout is how long a router may take to replace a lease.
 const leaseReplaceTimeout = 3 * time.Minute
 
-func (r *router) present() bool { return r.conn != nil || time.Now().Before(r.graceUntil) }
-func (r *router) up() bool      { return r.present() && r.report.GetState() == ctlwire.Up }
-func (r *router) routed() bool  { return r.route.GetState() == ctlwire.Up }
+func (r *router) present() bool        { return r.conn != nil || time.Now().Before(r.graceUntil) }
+func (r *router) up() bool             { return r.present() && r.report.GetState() == ctlwire.Up }
+func (r *router) ownerConnected() bool { return r.route.GetState() == ctlwire.Up }
 
 // usable reports whether the router is not known to be down. That includes a router that is still
 // connecting.
@@ -53,7 +53,7 @@ func (r *router) usable() bool {
 }
 
 func (r *router) serving(now time.Time) bool {
-	return r.up() && r.routed() && now.Before(r.servingUntil)
+	return r.up() && r.ownerConnected() && now.Before(r.servingUntil)
 }
 
 func (f *Fleet) searchLocked(name string) (int, bool) {
@@ -87,7 +87,7 @@ func (f *Fleet) removeLocked(match func(*router) bool) {
 			return false
 		}
 		r.conn.detachLocked()
-		f.urgent = f.urgent || len(r.offered) > 0
+		f.renewalUrgent = f.renewalUrgent || len(r.offeredLeases) > 0
 		f.plan.Report(r, nil, nil)
 		return true
 	})
@@ -103,10 +103,10 @@ type Router struct {
 	cancel context.CancelFunc
 
 	// Fleet.mu guards these.
-	hosted   bool // the owner runs the frontend
-	orders   *controlpb.RouterOrders
-	waiting  map[uint64]chan *controlpb.RouterReply
-	building bool
+	hosted          bool // the owner runs the frontend
+	orders          *controlpb.RouterOrders
+	pendingReplies  map[uint64]chan *controlpb.RouterReply
+	buildersStarted bool
 }
 
 // AttachRouter connects a frontend that runs in its own process, and replaces its earlier
@@ -137,7 +137,7 @@ func (f *Fleet) connectLocked(r *router, grace time.Duration, send func(*control
 		r.report, r.leases = nil, nil // outdated
 	}
 	r.conn.detachLocked()
-	c := &Router{fleet: f, router: r, grace: grace, send: send, waiting: map[uint64]chan *controlpb.RouterReply{}}
+	c := &Router{fleet: f, router: r, grace: grace, send: send, pendingReplies: map[uint64]chan *controlpb.RouterReply{}}
 	c.ctx, c.cancel = context.WithCancel(f.ctx)
 	r.conn = c
 	return c
@@ -167,9 +167,9 @@ func (c *Router) Handle(m *controlpb.FromRouter) (err error) {
 const maxText = 300
 
 func (c *Router) handleLocked(m *controlpb.FromRouter) error {
-	if id := m.GetReply().GetId(); c.waiting[id] != nil {
-		c.waiting[id] <- m.GetReply()
-		delete(c.waiting, id)
+	if id := m.GetReply().GetId(); c.pendingReplies[id] != nil {
+		c.pendingReplies[id] <- m.GetReply()
+		delete(c.pendingReplies, id)
 	}
 	f, r, report := c.fleet, c.router, m.GetReport()
 	if report == nil || r.conn != c {
@@ -183,7 +183,7 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 		return errors.New("invalid SAM address")
 	}
 	if report.GetEdge() || report.GetState() == ctlwire.Up || report.GetError() == ctlwire.ErrDirect.Error() {
-		r.edge = report.GetEdge()
+		r.hasEdge = report.GetEdge()
 	}
 	if r.report == nil {
 		r.inheritedShare = min(int(report.GetShare()), f.config.Leases)
@@ -193,20 +193,20 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 	}
 	r.report, r.leases, r.address, f.rhythm = report, leases, report.GetAddress(), cmp.Or(f.rhythm, report.GetRhythm())
 	f.config.Clock(r.name, report.GetClockMs())
-	switch soon := f.config.Now().Add(leaseReplaceTimeout); {
+	switch replaceDeadline := f.config.Now().Add(leaseReplaceTimeout); {
 	case report.GetState() != ctlwire.Up:
 		r.servingUntil, r.leases = time.Time{}, nil
 	case len(leases) > 0:
 		r.servingUntil = leases[0].End.Add(leaseReplaceTimeout)
-	case soon.Before(r.servingUntil):
-		r.servingUntil = soon
+	case replaceDeadline.Before(r.servingUntil):
+		r.servingUntil = replaceDeadline
 	}
 	return nil
 }
 
 // hasEdgesLocked reports whether any router is behind an edge, even one that is down.
 func (f *Fleet) hasEdgesLocked() bool {
-	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.edge })
+	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.hasEdge })
 }
 
 // refuseDirectLocked treats directly connected routers as down if other routers are behind an edge,
@@ -217,7 +217,7 @@ func (f *Fleet) refuseDirectLocked() {
 		return
 	}
 	for _, r := range f.routers {
-		if r.report.GetState() == ctlwire.Up && !r.edge && !r.report.GetAllowDirect() {
+		if r.report.GetState() == ctlwire.Up && !r.hasEdge && !r.report.GetAllowDirect() {
 			r.report = &controlpb.RouterReport{State: ctlwire.Down, Error: ctlwire.ErrDirect.Error()}
 			r.servingUntil, r.leases = time.Time{}, nil
 		}
@@ -244,7 +244,7 @@ func (f *Fleet) orderRoutersLocked() {
 			RebuildDelayMs: int64(i) * rebuildInterval.Milliseconds(), Share: uint32(r.share), Rhythm: f.rhythm, Draining: r.drained,
 			Edges: edges,
 		}
-		if r.inheritedShare > 0 && time.Since(f.began) < c.TakeoverTime { // the other routers are still attaching
+		if r.inheritedShare > 0 && time.Since(f.startTime) < c.TakeoverTime { // the other routers are still attaching
 			orders.Share = uint32(r.inheritedShare)
 		}
 		for _, other := range f.routers {
@@ -255,8 +255,8 @@ func (f *Fleet) orderRoutersLocked() {
 		if f.owner != nil {
 			orders.Owner, orders.Fence = f.owner.Name, f.owner.Fence
 		}
-		if f.current != nil {
-			orders.Generation, orders.LeaseSet = f.current.Generation, Describe(f.current)
+		if f.currentLeaseSet != nil {
+			orders.Generation, orders.LeaseSet = f.currentLeaseSet.Generation, Describe(f.currentLeaseSet)
 		}
 		if !proto.Equal(orders, r.conn.orders) {
 			r.conn.orders = orders

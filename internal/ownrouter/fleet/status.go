@@ -49,9 +49,9 @@ func (f *Fleet) Status() *controlpb.Status {
 	defer f.mu.Unlock()
 	for _, r := range f.routers {
 		status := &controlpb.FrontendStatus{
-			Name: r.name, Address: r.address, Member: true, Publisher: true, Attached: r.conn != nil, Up: r.up(), Error: r.problem(),
+			Name: r.name, Address: r.address, Member: true, Publisher: true, Attached: r.conn != nil, Up: r.up(), Error: r.errorText(),
 			Draining: r.drained, Serving: r.serving(now), Suspected: r.suspected.Load(), Listed: uint32(plan.Listed[r]),
-			Spec: ctlwire.SpecMessage(ctlwire.ParseSpec(r.report.GetSpec())), Built: r.built, BuildsFailed: r.failed,
+			Spec: ctlwire.SpecMessage(ctlwire.ParseSpec(r.report.GetSpec())), Built: r.buildsSucceeded, BuildsFailed: r.buildsFailed,
 			DrainUntilMs: f.drainUntilMsLocked(r, now),
 		}
 		if status.Up {
@@ -71,8 +71,8 @@ func Describe(ls *leaseplan.Signed) *controlpb.LeaseSetStatus {
 	return &controlpb.LeaseSetStatus{Term: ls.Term, Seq: ls.Seq, Published: ls.Published.Unix(), Expires: ls.Expires.Unix(), Leases: uint32(len(ls.Leases))}
 }
 
-// problem returns why a router is unusable, or "".
-func (r *router) problem() string {
+// errorText returns why a router is unusable, or "".
+func (r *router) errorText() string {
 	switch {
 	case !r.present():
 		return errDetached.Error()
@@ -97,15 +97,15 @@ func (f *Fleet) check() error {
 }
 
 func (f *Fleet) checkLocked(planErr error) error {
-	f.inherited = f.inherited && planErr != nil && time.Since(f.began) < inheritedGrace
-	working := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.usable() || !r.routed() || r.suspected.Load() })
+	f.inheritedLeaseSet = f.inheritedLeaseSet && planErr != nil && time.Since(f.startTime) < inheritedGrace
+	working := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.usable() || !r.ownerConnected() || r.suspected.Load() })
 	switch {
 	case len(f.routers) == 0:
 		return errNoRouters
 	case len(working) == 0:
 		first := f.routers[0]
-		return fmt.Errorf("%w: %s: %s", errNoRouterUp, first.name, cmp.Or(first.problem(), "not responding to the owner"))
-	case f.inherited:
+		return fmt.Errorf("%w: %s: %s", errNoRouterUp, first.name, cmp.Or(first.errorText(), "not responding to the owner"))
+	case f.inheritedLeaseSet:
 		return nil
 	case planErr == nil && !slices.ContainsFunc(working, func(r *router) bool { return r.report.GetSends() }):
 		return errNoOutbound
@@ -117,14 +117,14 @@ func (f *Fleet) checkLocked(planErr error) error {
 func (f *Fleet) logReachability() {
 	switch err := f.check(); {
 	case err == nil:
-		if f.logged {
+		if f.outageLogged {
 			f.config.Log.Info("Destination reachable again")
 		}
-		f.quietUntil, f.logged = time.Time{}, false
+		f.quietUntil, f.outageLogged = time.Time{}, false
 	case f.quietUntil.IsZero(): // allow a moment for a failover
 		f.quietUntil = time.Now().Add(stepInterval / 2)
 	case time.Now().After(f.quietUntil):
 		f.config.Log.Warn("Destination unreachable", "err", err)
-		f.quietUntil, f.logged = time.Now().Add(logInterval), true
+		f.quietUntil, f.outageLogged = time.Now().Add(logInterval), true
 	}
 }

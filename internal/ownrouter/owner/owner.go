@@ -57,17 +57,17 @@ type Owner struct {
 	applyMu  sync.Mutex     // held while orders are applied; taken before mu
 	leaseSet []byte         // guarded by applyMu
 
-	mu            sync.Mutex
-	leader        func(*controlpb.FromOwner) // nil while there is none
-	routes        map[string]*route
-	losses        int // number of lost routes whose visitors are about to be notified
-	lastRequestID uint64
-	waiting       map[uint64]chan *controlpb.Renewed
+	mu              sync.Mutex
+	leader          func(*controlpb.FromOwner) // nil while there is none
+	routes          map[string]*route
+	pendingLosses   int // number of lost routes whose visitors are about to be notified
+	lastRequestID   uint64
+	pendingRenewals map[uint64]chan *controlpb.Renewed
 }
 
 // New returns an Owner without a leader.
 func New(c Config) *Owner {
-	o := &Owner{config: c, routes: map[string]*route{}, waiting: map[uint64]chan *controlpb.Renewed{}}
+	o := &Owner{config: c, routes: map[string]*route{}, pendingRenewals: map[uint64]chan *controlpb.Renewed{}}
 	o.ctx, o.cancel = context.WithCancel(context.Background())
 	for name, d := range c.Frontends {
 		d.SetSink(o.addLocked(name, ""))
@@ -92,9 +92,9 @@ func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
 	o.mu.Lock()
 	o.leader = send
 	report := o.reportLocked()
-	for id, waiting := range o.waiting {
+	for id, waiting := range o.pendingRenewals {
 		waiting <- &controlpb.Renewed{Error: errNoLeader.Error()}
-		delete(o.waiting, id)
+		delete(o.pendingRenewals, id)
 	}
 	o.mu.Unlock()
 	if report.WasReachable = wasReachable; send != nil {
@@ -165,9 +165,9 @@ func (o *Owner) Handle(m *controlpb.ToOwner) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if id := m.GetRenewed().GetId(); o.waiting[id] != nil {
-		o.waiting[id] <- m.GetRenewed()
-		delete(o.waiting, id)
+	if id := m.GetRenewed().GetId(); o.pendingRenewals[id] != nil {
+		o.pendingRenewals[id] <- m.GetRenewed()
+		delete(o.pendingRenewals, id)
 	}
 }
 
@@ -181,7 +181,7 @@ func (o *Owner) apply(orders *controlpb.OwnerOrders) {
 	}
 	o.mu.Lock()
 	moves, notifies := o.setRoutesLocked(orders.GetRoutes())
-	notifies = notifies || o.losses > 0
+	notifies = notifies || o.pendingLosses > 0
 	o.mu.Unlock()
 	if ls := orders.GetLeaseSet(); len(ls) > 0 && !bytes.Equal(ls, o.leaseSet) {
 		install := o.config.Endpoint.ReplaceLeaseSet
@@ -232,12 +232,12 @@ func (o *Owner) renew(detour bool) ([]byte, error) {
 	o.mu.Lock()
 	o.lastRequestID++
 	leader, id := o.leader, o.lastRequestID
-	o.waiting[id] = result
+	o.pendingRenewals[id] = result
 	o.mu.Unlock()
 	defer func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		delete(o.waiting, id)
+		delete(o.pendingRenewals, id)
 	}()
 	if leader == nil {
 		return nil, errNoLeader

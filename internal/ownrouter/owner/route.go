@@ -35,9 +35,9 @@ type route struct {
 	address string // empty if the frontend is in this process
 	stop    context.CancelFunc
 	link    atomic.Pointer[endpoint.Link] // nil while the route is down
-	// confirm makes the next packet request a send status. It is set for the first packet, and
-	// after a failure. failing records whether the last status was a failure.
-	confirm, failing atomic.Bool
+	// needStatus makes the next packet request a send status. It is set for the first packet, and
+	// after a failure. lastSendFailed records whether the last status was a failure.
+	needStatus, lastSendFailed atomic.Bool
 
 	// Owner.mu guards the rest.
 	RouteStatus
@@ -57,9 +57,9 @@ func (r *route) connect() {
 	ctx, r.stop = context.WithCancel(o.ctx)
 	o.running.Go(func() {
 		sealed.Keep(ctx, func() bool {
-			dialing, cancel := context.WithTimeout(ctx, sealed.DialTimeout)
+			dialCtx, cancel := context.WithTimeout(ctx, sealed.DialTimeout)
 			defer cancel()
-			conn, err := o.config.Dial(dialing, r.Name, r.address)
+			conn, err := o.config.Dial(dialCtx, r.Name, r.address)
 			if err != nil {
 				r.Down(err)
 				return false
@@ -71,7 +71,7 @@ func (r *route) connect() {
 
 func (r *route) Up(router sealed.Router) {
 	o := r.owner
-	r.confirm.Store(true)
+	r.needStatus.Store(true)
 	l := o.config.Endpoint.Connect(r.Name, sender{r, router})
 	o.update(func() {
 		r.link.Store(l)
@@ -116,7 +116,7 @@ func (r *route) Down(err error) {
 			r.Losses++
 		}
 		if notify {
-			o.losses++
+			o.pendingLosses++
 		}
 	})
 	if newlyDown && r.address != "" {
@@ -132,7 +132,7 @@ func (r *route) Down(err error) {
 		o.config.Endpoint.AnnounceNext()
 	}
 	o.mu.Lock()
-	o.losses--
+	o.pendingLosses--
 	o.mu.Unlock()
 	l.Close()
 }
@@ -151,9 +151,9 @@ func (r *route) Status(_ uint32, err error) {
 	c := &r.owner.config
 	if err != nil {
 		c.Endpoint.Unsent()
-		r.confirm.Store(true)
+		r.needStatus.Store(true)
 	}
-	if r.failing.Swap(err != nil) != (err != nil) {
+	if r.lastSendFailed.Swap(err != nil) != (err != nil) {
 		c.Log.Debug("send status changed", "router", r.Name, "err", err)
 	}
 }
@@ -166,12 +166,12 @@ type sender struct {
 
 func (s sender) Send(to i2p.Lease, key uint64, garlic []byte) error {
 	p := link.Packet{To: to, Flow: key, Garlic: garlic}
-	if !s.route.confirm.Load() {
+	if !s.route.needStatus.Load() {
 		return s.router.SendPacket(p)
 	}
 	p.ID = 1
 	err := s.router.SendPacket(p)
-	s.route.confirm.Store(err != nil)
+	s.route.needStatus.Store(err != nil)
 	return err
 }
 

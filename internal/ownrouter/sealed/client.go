@@ -23,10 +23,10 @@ type client struct {
 	pulse   liveness.Pulse
 	ctx     context.Context
 	changed chan struct{} // signaled when one of the three flags below changes
-	// sends and routerSuspected are reported by the frontend. frontendSuspected means that the
+	// canSend and routerSuspected are reported by the frontend. frontendSuspected means that the
 	// frontend itself is unresponsive.
-	sends, routerSuspected, frontendSuspected atomic.Bool
-	rateOut, rateIn                           atomic.Uint64
+	canSend, routerSuspected, frontendSuspected atomic.Bool
+	rateOut, rateIn                             atomic.Uint64
 
 	mu      sync.Mutex
 	lastID  uint32
@@ -49,7 +49,7 @@ func Probe(ctx context.Context, conn net.Conn) error {
 }
 
 func (w *wire) expectOK() error {
-	if err := w.next(); err != nil {
+	if err := w.readCommand(); err != nil {
 		return err
 	}
 	return w.result()
@@ -87,7 +87,7 @@ func Run(ctx context.Context, conn net.Conn, fence []byte, sink Sink) (wasUp boo
 	for {
 		select {
 		case <-c.changed:
-			sink.Health(c.sends.Load(), c.frontendSuspected.Load() || c.routerSuspected.Load())
+			sink.Health(c.canSend.Load(), c.frontendSuspected.Load() || c.routerSuspected.Load())
 		case <-ctx.Done():
 			return true
 		}
@@ -107,14 +107,14 @@ func (c *client) wake() {
 }
 
 func (c *client) readHealth() {
-	c.sends.Store(c.command.Flag("SENDS", false))
+	c.canSend.Store(c.command.Flag("SENDS", false))
 	c.routerSuspected.Store(c.command.Flag("SUSPECTED", false))
 	c.wake()
 }
 
 func (c *client) read() (err error) {
 	for err == nil {
-		if err = c.next(); err != nil {
+		if err = c.readCommand(); err != nil {
 			break
 		}
 		c.pulse.Received()
@@ -177,7 +177,7 @@ func (c *client) readLookupReply() (err error) {
 
 func (c *client) SendPacket(p link.Packet) error {
 	switch {
-	case !c.sends.Load():
+	case !c.canSend.Load():
 		return link.ErrNoTunnel
 	case len(p.Garlic) > sam.MaxPayload:
 		return i2p.ErrInvalid

@@ -84,8 +84,8 @@ func (w *wire) close() {
 	w.conn.Close()
 }
 
-// next reads a line into w.command.
-func (w *wire) next() error {
+// readCommand reads a line into w.command.
+func (w *wire) readCommand() error {
 	line, err := w.in.Line()
 	if err != nil {
 		return err
@@ -105,8 +105,8 @@ func (w *wire) payload() ([]byte, error) {
 // number returns an unsigned option of the current line, or 0 if it is missing. A parse error is
 // stored in *err.
 func (w *wire) number(key string, bits int, err *error) uint64 {
-	text, given := w.command.Bytes(key)
-	if !given {
+	text, present := w.command.Bytes(key)
+	if !present {
 		return 0
 	}
 	n, parseErr := strconv.ParseUint(string(text), 10, bits)

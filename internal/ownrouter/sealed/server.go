@@ -58,7 +58,7 @@ func (s *server) serve(attach AttachFunc) error {
 	}
 	defer detach()
 	for err == nil {
-		if err = s.next(); err != nil || s.ctx.Err() != nil {
+		if err = s.readCommand(); err != nil || s.ctx.Err() != nil {
 			break
 		}
 		switch s.command.Kind {
@@ -78,7 +78,7 @@ func (s *server) serve(attach AttachFunc) error {
 
 func (s *server) handshake() (fence []byte, err error) {
 	c := &s.command
-	if err := s.next(); err != nil {
+	if err := s.readCommand(); err != nil {
 		return nil, err
 	}
 	minor, err := sam.Negotiate(c.Value("MIN"), c.Value("MAX"))
@@ -86,7 +86,7 @@ func (s *server) handshake() (fence []byte, err error) {
 		return nil, errors.New("begin with HELLO VERSION MIN=3.0 MAX=3.3")
 	}
 	_ = s.out.Append(func(b []byte) []byte { return sam.AppendHello(b, minor) })
-	if err := s.next(); err != nil {
+	if err := s.readCommand(); err != nil {
 		return nil, err
 	}
 	if c.Kind != sam.KindSessionCreate || c.Value("STYLE") != "RAW" || !c.Flag("SEALED", false) {
