@@ -66,7 +66,8 @@ type User interface {
 	// of a lost router first, and more often.
 	Active(remote i2p.Hash) bool
 	// Moved is called when the path to a peer failed at the time lost, or is about to expire.
-	// Streams that have received nothing since then should send a packet that the peer will answer.
+	// Streams that have received nothing since then should send a packet that the peer will
+	// acknowledge.
 	Moved(remote i2p.Hash, lost time.Time)
 }
 
@@ -101,28 +102,28 @@ type Endpoint struct {
 
 	ready        chan struct{} // closed when the first LeaseSet is set
 	readyOnce    sync.Once
-	listed       atomic.Pointer[[]i2p.Lease] // the leases in our LeaseSet
+	listedLeases atomic.Pointer[[]i2p.Lease] // the leases in our LeaseSet
 	announceNext atomic.Bool                 // announce the next LeaseSet immediately
 
 	// links are the routers. The slice is replaced, never modified.
 	links atomic.Pointer[[]*Link]
 
-	expires    atomic.Int64 // expiry of our LeaseSet, in Unix seconds
-	lookups    lookups
-	notices    noticeQueue
-	noticeCost atomic.Int64 // bandwidth cost of one notice, in bytes; see notice
-	drops      drops
+	leaseSetExpiry atomic.Int64 // expiry of our LeaseSet, in Unix seconds
+	lookups        lookups
+	notices        noticeQueue
+	noticeCost     atomic.Int64 // bandwidth cost of one notice, in bytes; see notice
+	drops          drops
 
 	selectPaths       bool
 	trials, trialsWon atomic.Uint64
 	handshakes        atomic.Int32 // number of goroutines that Dispatch has running
-	refusedAt         atomic.Int64 // when a session limit last caused a drop, in Unix seconds
+	sessionLimitAt    atomic.Int64 // when a session limit last caused a drop, in Unix seconds
 
 	mu    sync.RWMutex // acquired before Peer.mu
 	peers map[i2p.Hash]*Peer
 	// bySession indexes the same peers by session, and also includes anonymous peers.
-	bySession  map[*ratchet.Session]*Peer
-	maintained bool // the upkeep timer is running
+	bySession       map[*ratchet.Session]*Peer
+	upkeepScheduled bool // the upkeep timer is running
 }
 
 // New returns an Endpoint without routers.
@@ -211,8 +212,8 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	if err := sessions.SetLeaseSet(signed); err != nil {
 		return err
 	}
-	e.expires.Store(ls.Expires.Unix())
-	e.listed.Store(&ls.Leases)
+	e.leaseSetExpiry.Store(ls.Expires.Unix())
+	e.listedLeases.Store(&ls.Leases)
 	const noticeOverhead = 100
 	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
@@ -224,10 +225,10 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 
 // ReplaceLeaseSet is like SetLeaseSet but also notifies peers if tunnels were withdrawn early.
 func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
-	before, announced := e.listed.Load(), e.announceNext.Load()
+	oldLeases, announced := e.listedLeases.Load(), e.announceNext.Load()
 	err := e.SetLeaseSet(signed)
-	if err == nil && before != nil && !announced {
-		e.leasesChanged(*before, *e.listed.Load())
+	if err == nil && oldLeases != nil && !announced {
+		e.leasesChanged(*oldLeases, *e.listedLeases.Load())
 	}
 	return err
 }
@@ -246,16 +247,16 @@ func (e *Endpoint) CheckStore() error {
 	return nil
 }
 
-func (e *Endpoint) leaseSetExpires() time.Time { return time.Unix(e.expires.Load(), 0) }
+func (e *Endpoint) leaseSetExpires() time.Time { return time.Unix(e.leaseSetExpiry.Load(), 0) }
 
 // A Link is a connected router.
 type Link struct {
-	name     string
-	since    time.Time
-	endpoint *Endpoint
-	router   Router
-	source   ratchet.Source
-	load     load
+	name        string
+	connectedAt time.Time
+	endpoint    *Endpoint
+	router      Router
+	source      ratchet.Source
+	load        load
 
 	closed    atomic.Bool
 	leaving   atomic.Bool
@@ -274,7 +275,7 @@ func (l *Link) Leave(on bool) {
 
 // Connect adds a router, with a name for Stats.
 func (e *Endpoint) Connect(name string, r Router) *Link {
-	l := &Link{name: name, since: time.Now(), endpoint: e, router: r}
+	l := &Link{name: name, connectedAt: time.Now(), endpoint: e, router: r}
 	l.load.router, _ = r.(LimitedRouter)
 	l.load.transfers = map[*Peer]time.Time{}
 	e.mu.Lock()
@@ -308,20 +309,20 @@ func (e *Endpoint) register(sessions *ratchet.Sessions, session *ratchet.Session
 		e.addLocked(p)
 	}
 	if ls := session.LeaseSet(); ls != nil {
-		e.nameLocked(p, ls.Destination.Hash(), true)
+		e.setRemoteLocked(p, ls.Destination.Hash(), true)
 	}
 	return p
 }
 
-// nameLocked records which Destination p belongs to. A peer that restarts with another key has a
-// new session, which replaces the old one.
-func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
+// setRemoteLocked records which Destination p belongs to. A peer that restarts with another key has
+// a new session, which replaces the old one.
+func (e *Endpoint) setRemoteLocked(p *Peer, remote i2p.Hash, verified bool) {
 	p.mu.Lock()
-	before := p.remote
+	oldRemote := p.remote
 	p.remote, p.verified = remote, verified
 	p.mu.Unlock()
-	if before != remote && e.peers[before] == p { // another Destination had published the same key
-		delete(e.peers, before)
+	if oldRemote != remote && e.peers[oldRemote] == p { // another Destination had published the same key
+		delete(e.peers, oldRemote)
 	}
 	if old := e.peers[remote]; old != nil && old != p {
 		delete(e.bySession, old.session)
@@ -333,13 +334,13 @@ func (e *Endpoint) nameLocked(p *Peer, remote i2p.Hash, verified bool) {
 // Identify records that an anonymous peer has proved with a signature that it is the Destination
 // remote. Replying then requires the Destination's LeaseSet from the netDB.
 func (e *Endpoint) Identify(p *Peer, remote i2p.Hash) {
-	if p == nil || p.name() != (i2p.Hash{}) {
+	if p == nil || p.remoteHash() != (i2p.Hash{}) {
 		return // a LeaseSet with the session's key has already identified the peer
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.peers[remote] == nil {
-		e.nameLocked(p, remote, false)
+		e.setRemoteLocked(p, remote, false)
 	}
 }
 
@@ -373,9 +374,9 @@ func (e *Endpoint) send(remote i2p.Hash, framed []byte) error {
 	return p.send(framed)
 }
 
-// others returns all routers other than except, in random order, with leaving and suspected routers
-// last.
-func (e *Endpoint) others(except *Link) []*Link {
+// otherLinks returns all routers other than except, in random order, with leaving and suspected
+// routers last.
+func (e *Endpoint) otherLinks(except *Link) []*Link {
 	links := slices.DeleteFunc(slices.Clone(*e.links.Load()), func(l *Link) bool { return l == except })
 	rand.Shuffle(len(links), func(i, j int) { links[i], links[j] = links[j], links[i] })
 	slices.SortStableFunc(links, func(a, b *Link) int { return rank(a) - rank(b) })

@@ -3,7 +3,8 @@ package endpoint
 import "time"
 
 const (
-	// maxHeld and maxHeldBytes fit the first windows of eight streams.
+	// maxHeld and maxHeldBytes limit a holdQueue. They leave room for the initial congestion
+	// windows of eight streams.
 	maxHeld      = 128
 	maxHeldBytes = 256 << 10
 	holdTimeout  = 30 * time.Second
@@ -15,11 +16,13 @@ type holdQueue struct {
 	bytes    int
 }
 
+// A heldMessage is a framed payload in a holdQueue.
 type heldMessage struct {
-	framed []byte
-	since  time.Time
+	framed   []byte
+	queuedAt time.Time
 }
 
+// push appends m to the queue. If the queue is full, it drops m and counts the drop in d.
 func (q *holdQueue) push(m heldMessage, d *drops) {
 	if len(q.messages) == maxHeld || q.bytes+len(m.framed) > maxHeldBytes {
 		d.add(dropQueueFull)
@@ -28,14 +31,16 @@ func (q *holdQueue) push(m heldMessage, d *drops) {
 	q.messages, q.bytes = append(q.messages, m), q.bytes+len(m.framed)
 }
 
+// pop removes the oldest message. The queue must not be empty.
 func (q *holdQueue) pop() {
 	q.bytes -= len(q.messages[0].framed)
 	q.messages[0] = heldMessage{}
 	q.messages = q.messages[1:]
 }
 
+// expire drops the messages that have been held for longer than holdTimeout, and counts them in d.
 func (q *holdQueue) expire(now time.Time, d *drops) {
-	for len(q.messages) > 0 && now.Sub(q.messages[0].since) > holdTimeout {
+	for len(q.messages) > 0 && now.Sub(q.messages[0].queuedAt) > holdTimeout {
 		d.add(dropHandshakeTimeout)
 		q.pop()
 	}

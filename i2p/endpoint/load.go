@@ -51,16 +51,17 @@ var turnCost = capacity.Cost(1930)
 type load struct {
 	router LimitedRouter // nil if the router reports no capacity
 
-	mu            sync.Mutex
-	send, receive float64 // capacity in bytes per second, 0 if unknown
-	polledAt      time.Time
-	out, in       capacity.Meter
-	expected      capacity.Meter // expected traffic of peers that have just moved to this router
-	busyUntil     time.Time      // when the router will have sent what it was given
-	nextTurn      time.Time      // like busyUntil, but including reserved turns
-	transfers     map[*Peer]time.Time
+	mu                            sync.Mutex
+	sendCapacity, receiveCapacity float64 // capacity in bytes per second, 0 if unknown
+	polledAt                      time.Time
+	out, in                       capacity.Meter
+	expected                      capacity.Meter // expected traffic of peers that have just moved to this router
+	busyUntil                     time.Time      // when the router will have sent what it was given
+	nextTurn                      time.Time      // like busyUntil, but including reserved turns
+	transfers                     map[*Peer]time.Time
 }
 
+// lock acquires l.mu, and polls the router's capacity if capacityInterval has passed.
 func (l *load) lock(now time.Time) {
 	l.mu.Lock()
 	if now.Sub(l.polledAt) < capacityInterval {
@@ -70,28 +71,28 @@ func (l *load) lock(now time.Time) {
 	maps.DeleteFunc(l.transfers, func(_ *Peer, at time.Time) bool { return now.Sub(at) > transferTimeout })
 	if l.router != nil {
 		send, receive := l.router.Capacity()
-		l.send, l.receive = usableFraction*float64(send), float64(receive)
+		l.sendCapacity, l.receiveCapacity = usableFraction*float64(send), float64(receive)
 	}
 }
 
 func (l *load) durationLocked(cost int) time.Duration {
-	if l.send <= 0 {
+	if l.sendCapacity <= 0 {
 		return 0
 	}
 	// The bound keeps a faulty router from making a stream wait for long.
-	return time.Duration(float64(cost) / max(l.send, float64(turnCost)) * float64(time.Second))
+	return time.Duration(float64(cost) / max(l.sendCapacity, float64(turnCost)) * float64(time.Second))
 }
 
 func (l *load) capacityLocked() float64 {
-	if l.send <= 0 {
+	if l.sendCapacity <= 0 {
 		return assumedCapacity
 	}
-	return l.send
+	return l.sendCapacity
 }
 
-// sent records a sent message. prepaid is the part of its cost, in bytes, that was already charged
-// when its turn was reserved.
-func (l *load) sent(now time.Time, size, prepaid int) {
+// recordSent records a sent message. prepaid is the part of its cost, in bytes, that was already
+// charged when its turn was reserved.
+func (l *load) recordSent(now time.Time, size, prepaid int) {
 	l.lock(now)
 	defer l.mu.Unlock()
 	cost := capacity.Cost(size)
@@ -100,7 +101,7 @@ func (l *load) sent(now time.Time, size, prepaid int) {
 	l.nextTurn = later(l.nextTurn, now.Add(-turnSlack)).Add(l.durationLocked(cost - prepaid))
 }
 
-func (l *load) received(now time.Time, size int) {
+func (l *load) recordReceived(now time.Time, size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.in.Add(now, float64(capacity.Cost(size)))
@@ -133,8 +134,8 @@ type offer struct {
 func (l *load) offer(now time.Time) offer {
 	l.lock(now)
 	defer l.mu.Unlock()
-	all, n := l.capacityLocked(), float64(len(l.transfers))
-	return offer{len(l.transfers), all, all / max(n, 1), max(all-l.out.Rate(now)-l.expected.Rate(now), all/(n+1))}
+	total, n := l.capacityLocked(), float64(len(l.transfers))
+	return offer{len(l.transfers), total, total / max(n, 1), max(total-l.out.Rate(now)-l.expected.Rate(now), total/(n+1))}
 }
 
 // moveTo attributes p's transfer to another router immediately, so that the other transfers do not
@@ -149,14 +150,15 @@ func (l *load) moveTo(to *load, p *Peer, rate float64, now time.Time) {
 	to.expected.Add(now, rate*capacity.MeterSeconds)
 }
 
-// used returns the fractions of the capacities that are in use, zeros if those are unknown.
-func (l *load) used(now time.Time) (in, out float64) {
+// utilisation returns the fractions of the inbound and outbound capacity that are in use, or zeros
+// if the capacity is unknown.
+func (l *load) utilisation(now time.Time) (in, out float64) {
 	l.lock(now)
 	defer l.mu.Unlock()
-	if l.send <= 0 || l.receive <= 0 {
+	if l.sendCapacity <= 0 || l.receiveCapacity <= 0 {
 		return 0, 0
 	}
-	return min(l.in.Rate(now)/l.receive, 1), min(l.out.Rate(now)/l.send, 1)
+	return min(l.in.Rate(now)/l.receiveCapacity, 1), min(l.out.Rate(now)/l.sendCapacity, 1)
 }
 
 // Admit returns 0 if a stream may send a packet to a peer now, and otherwise the time until the
@@ -177,17 +179,17 @@ func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
 	if l == nil || l.closed.Load() {
 		return 0
 	}
-	if burst && (current.turnBy != l || current.turn.After(now)) && l.load.backlog(now) < maxBurstBacklog {
+	if burst && (current.turnLink != l || current.turnAt.After(now)) && l.load.backlog(now) < maxBurstBacklog {
 		return 0
 	}
-	if current.turnBy != l {
-		current.turn, current.turnBy = l.load.reserve(p, now), l
+	if current.turnLink != l {
+		current.turnAt, current.turnLink = l.load.reserve(p, now), l
 	}
-	if wait := current.turn.Sub(now); wait > turnSlack {
-		current.waited += min(wait, time.Second)
+	if wait := current.turnAt.Sub(now); wait > turnSlack {
+		current.turnWait += min(wait, time.Second)
 		return min(wait, time.Second) // the router may be replaced meanwhile
 	}
-	current.turnBy, current.prepaid = nil, turnCost
+	current.turnLink, current.prepaid = nil, turnCost
 	return 0
 }
 
@@ -216,7 +218,7 @@ func (e *Endpoint) pickRouter(except *Link, now time.Time) (chosen *Link) {
 // failures.
 func (e *Endpoint) firstRouter(l *Link, now time.Time) *Link {
 	other := e.pickRouter(nil, now)
-	if _, used := l.load.used(now); other == nil || used < 0.5 && 2*l.load.offer(now).additional > other.load.offer(now).additional {
+	if _, used := l.load.utilisation(now); other == nil || used < 0.5 && 2*l.load.offer(now).additional > other.load.offer(now).additional {
 		return l
 	}
 	return other
@@ -227,12 +229,12 @@ func (e *Endpoint) firstRouter(l *Link, now time.Time) *Link {
 func (p *Peer) rebalanceLocked(r Round, now time.Time) bool {
 	from := p.path.link
 	var best *Link
-	here := from.load.offer(now)
-	rate := max(here.perTransfer, r.Rate)
+	currentOffer := from.load.offer(now)
+	rate := max(currentOffer.perTransfer, r.Rate)
 	bestRate := rate
-	for _, l := range p.endpoint.others(from) {
+	for _, l := range p.endpoint.otherLinks(from) {
 		o := l.load.offer(now)
-		if o.additional > bestRate && rank(l) == 0 && (o.additional > minGain*rate || o.transfers == 0 && here.transfers > 1) {
+		if o.additional > bestRate && rank(l) == 0 && (o.additional > minGain*rate || o.transfers == 0 && currentOffer.transfers > 1) {
 			best, bestRate = l, o.additional
 		}
 	}

@@ -16,15 +16,15 @@ const (
 	// lookupRouters is the number of routers that look up a peer concurrently.
 	lookupRouters = 2
 	// After one router reports "not found", the other router gets as much time again as has
-	// elapsed, and at least minSecondAnswerTimeout, because it may still be waiting for tunnels.
-	minSecondAnswerTimeout = 5 * time.Second
-	lookupTimeout          = time.Minute
+	// elapsed, and at least minSecondReplyTimeout, because it may still be waiting for tunnels.
+	minSecondReplyTimeout = 5 * time.Second
+	lookupTimeout         = time.Minute
 	// Background lookups are repeated at intervals that double between these bounds, for at most
 	// maxLookups peers.
 	minLookupInterval = 2 * time.Second
 	maxLookupInterval = 30 * time.Second
 	maxLookups        = 1024
-	// A peer's leases are considered dead after four round trips without an answer, but not before
+	// A peer's leases are considered dead after four round trips without a reply, but not before
 	// minDeadTimeout.
 	minDeadTimeout = 5 * time.Second
 )
@@ -36,11 +36,11 @@ type lookups struct {
 }
 
 type lookup struct {
-	done     chan struct{}
-	err      error     // valid once done is closed
-	finished time.Time // zero while it runs
-	interval time.Duration
-	held     holdQueue
+	done       chan struct{}
+	err        error     // valid once done is closed
+	finishedAt time.Time // zero while it runs
+	interval   time.Duration
+	held       holdQueue
 }
 
 // Find makes a peer known, so that Send works. It queries the netDB unless one of the peer's leases
@@ -79,22 +79,22 @@ func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
 	return nil
 }
 
-// leasesStaleLocked records that data was sent, and reports whether the netDB may have better leases
-// than the known ones, which are expiring or get no answer.
+// leasesStaleLocked records that data was sent, and reports whether the netDB may have better
+// leases than the known ones, because those are expiring or the peer does not reply through them.
 func (p *Peer) leasesStaleLocked(now time.Time) bool {
-	if p.silentSince.IsZero() || now.Sub(p.sentAt) > maxLookupInterval {
-		p.silentSince = now
+	if p.awaitingReplySince.IsZero() || now.Sub(p.sentAt) > maxLookupInterval {
+		p.awaitingReplySince = now
 	}
-	if p.path.lease.End.Sub(now) > leaseMargin && !p.unansweredLocked(now) {
+	if p.path.lease.End.Sub(now) > leaseMargin && !p.unresponsiveLocked(now) {
 		return false
 	}
 	ls := p.session.LeaseSet()
 	return ls == nil || ls.Flags&i2p.FlagUnpublished == 0
 }
 
-func (p *Peer) unansweredLocked(now time.Time) bool {
-	waited := now.Sub(p.silentSince)
-	return !p.silentSince.IsZero() && waited > minDeadTimeout && waited > p.timeout(0, 4)
+func (p *Peer) unresponsiveLocked(now time.Time) bool {
+	waited := now.Sub(p.awaitingReplySince)
+	return !p.awaitingReplySince.IsZero() && waited > minDeadTimeout && waited > p.timeout(0, 4)
 }
 
 // refresh looks up a peer in the background.
@@ -109,10 +109,10 @@ func (e *Endpoint) refresh(remote i2p.Hash) {
 func (e *Endpoint) startLookupLocked(remote i2p.Hash, awaited bool) *lookup {
 	l := &lookup{done: make(chan struct{}), interval: minLookupInterval}
 	switch last := e.lookups.byRemote[remote]; {
-	case last != nil && last.finished.IsZero():
+	case last != nil && last.finishedAt.IsZero():
 		return last
 	case awaited:
-	case last == nil && len(e.lookups.byRemote) >= maxLookups, last != nil && time.Since(last.finished) < last.interval:
+	case last == nil && len(e.lookups.byRemote) >= maxLookups, last != nil && time.Since(last.finishedAt) < last.interval:
 		return nil
 	case last != nil:
 		l.interval = min(2*last.interval, maxLookupInterval)
@@ -123,16 +123,16 @@ func (e *Endpoint) startLookupLocked(remote i2p.Hash, awaited bool) *lookup {
 }
 
 func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
-	before := e.LeaseSet(remote)
-	ls, err := e.askRouters(remote)
+	oldLeaseSet := e.LeaseSet(remote)
+	ls, err := e.queryRouters(remote)
 	if err == nil {
-		err = e.learn(ls)
+		err = e.addLeaseSet(ls)
 	}
 	e.lookups.mu.Lock()
 	held := l.held
-	l.err, l.finished, l.held = err, time.Now(), holdQueue{}
+	l.err, l.finishedAt, l.held = err, time.Now(), holdQueue{}
 	e.lookups.mu.Unlock()
-	if p := e.peer(remote); p != nil && err == nil && before != nil && ls.Published.After(before.Published) {
+	if p := e.peer(remote); p != nil && err == nil && oldLeaseSet != nil && ls.Published.After(oldLeaseSet.Published) {
 		p.onNewLeaseSet()
 	}
 	for _, m := range held.messages {
@@ -148,50 +148,50 @@ func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
 	})
 }
 
-// onNewLeaseSet retransmits to a silent peer for which a newer LeaseSet was found. The peer may
-// have restarted and lost its sessions.
+// onNewLeaseSet retransmits to an unresponsive peer for which a newer LeaseSet was found. The peer
+// may have restarted and lost its sessions.
 func (p *Peer) onNewLeaseSet() {
 	now := time.Now()
 	p.mu.Lock()
-	silent := p.unansweredLocked(now)
-	if silent {
-		p.renew, p.handshakeAt = true, time.Time{}
+	unresponsive := p.unresponsiveLocked(now)
+	if unresponsive {
+		p.renewSession, p.handshakeAt = true, time.Time{}
 	}
 	p.flushLocked(now)
 	p.mu.Unlock()
-	if silent {
-		(*p.endpoint.user.Load()).Moved(p.name(), now)
+	if unresponsive {
+		(*p.endpoint.user.Load()).Moved(p.remoteHash(), now)
 	}
 }
 
-// askRouters returns the first LeaseSet that a router finds.
-func (e *Endpoint) askRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
-	links := e.others(nil)
+// queryRouters returns the first LeaseSet that a router finds.
+func (e *Endpoint) queryRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
+	links := e.otherLinks(nil)
 	if len(links) == 0 {
 		return nil, ErrNoRouter
 	}
 	links = links[:min(len(links), lookupRouters)]
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		ls  *i2p.LeaseSet2
 		err error
 	}
-	answers, start := make(chan answer, len(links)), time.Now()
+	results, start := make(chan result, len(links)), time.Now()
 	for _, l := range links {
 		go func() {
 			ls, err := l.router.FindLeaseSet(ctx, remote)
-			answers <- answer{ls, err}
+			results <- result{ls, err}
 		}()
 	}
 	var errs error
 	for range links {
-		a := <-answers
+		a := <-results
 		if a.err == nil {
 			return a.ls, nil
 		}
 		if errors.Is(a.err, i2p.ErrNotFound) {
-			timer := time.AfterFunc(max(time.Since(start), minSecondAnswerTimeout), cancel)
+			timer := time.AfterFunc(max(time.Since(start), minSecondReplyTimeout), cancel)
 			defer timer.Stop()
 		}
 		errs = errors.Join(errs, a.err)
@@ -199,7 +199,7 @@ func (e *Endpoint) askRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	return nil, fmt.Errorf("find peer: %w", errs)
 }
 
-func (e *Endpoint) learn(ls *i2p.LeaseSet2) error {
+func (e *Endpoint) addLeaseSet(ls *i2p.LeaseSet2) error {
 	sessions := e.sessions.Load()
 	if sessions == nil {
 		return ErrNoRouter

@@ -14,12 +14,13 @@ import (
 // another path.
 
 const (
-	// A notice is repeated after a little more than a round trip, and then at growing intervals.
+	// A notice is retransmitted after a little more than a round trip, and then at growing
+	// intervals.
 	minNoticeInterval = 250 * time.Millisecond
-	activeRepeats     = 7
-	// An idle i2pd does not answer, so it receives every repeat. Repeats are needed because the
-	// peer's own tunnel may be dead too.
-	idleRepeats = 2
+	activeRetransmits = 7
+	// An idle i2pd does not acknowledge a notice, so it receives every retransmission.
+	// Retransmissions are needed because the peer's own tunnel may be dead too.
+	idleRetransmits = 2
 	// unsentTimeout is how long a notice waits for a router that can send it. After a restart, a router
 	// may have inbound tunnels well before an outbound one.
 	unsentTimeout = 3 * time.Minute
@@ -30,17 +31,17 @@ const (
 
 // A notice is a message that makes one peer stop using some of our tunnels.
 type notice struct {
-	lost    time.Time
-	moved   bool // data in flight may be lost
-	repeats int
+	lostAt         time.Time
+	affected       bool // data in flight may be lost
+	maxRetransmits int
 	// detour, if set, is a LeaseSet without the tunnels of the router suspect. It is sent instead
 	// of the Destination's LeaseSet while that router is suspected.
 	detour  []ratchet.Clove
 	suspect *Link
 
-	priority   priority
-	id, copies int
-	sentAt     time.Time // when the last copy was sent
+	priority          priority
+	id, transmissions int
+	sentAt            time.Time // when the last copy was sent
 }
 
 // Close removes a router that is lost or leaving, and sends the current LeaseSet to peers. The
@@ -71,17 +72,17 @@ func (l *Link) remove() bool {
 func (l *Link) carries(r route) bool { return r.link == l }
 
 // leasesChanged notifies peers if a lease was withdrawn early.
-func (e *Endpoint) leasesChanged(before, after []i2p.Lease) {
+func (e *Endpoint) leasesChanged(oldLeases, newLeases []i2p.Lease) {
 	var failed []uint32
-	for _, lease := range before {
-		if time.Until(lease.End) > earlyWithdrawalMargin && !slices.ContainsFunc(after, lease.SameTunnel) {
+	for _, lease := range oldLeases {
+		if time.Until(lease.End) > earlyWithdrawalMargin && !slices.ContainsFunc(newLeases, lease.SameTunnel) {
 			failed = append(failed, lease.Tunnel)
 		}
 	}
 	if len(failed) > 0 {
 		// Single tunnels fail often, so unaffected idle peers are notified only if at least half of
 		// the leases have failed.
-		e.notifyAll(func(r route) bool { return slices.Contains(failed, r.tunnel) }, 2*len(failed) >= len(before))
+		e.notifyAll(func(r route) bool { return slices.Contains(failed, r.tunnel) }, 2*len(failed) >= len(oldLeases))
 	}
 }
 
@@ -90,12 +91,12 @@ func (e *Endpoint) leasesChanged(before, after []i2p.Lease) {
 func (e *Endpoint) notifyAll(affected func(route) bool, everyone bool) {
 	now := time.Now()
 	for _, p := range e.allPeers() {
-		n := notice{lost: now, moved: p.uses(affected)}
+		n := notice{lostAt: now, affected: p.uses(affected)}
 		switch {
 		case e.active(p):
-			n.repeats, n.priority = activeRepeats, n.choose(affectedActive, otherActive)
-		case p.idle(now) <= i2p.MaxLeaseSetLife && (n.moved || everyone):
-			n.repeats, n.priority = idleRepeats, n.choose(affectedIdle, otherIdle)
+			n.maxRetransmits, n.priority = activeRetransmits, n.choosePriority(affectedActive, otherActive)
+		case p.idleTime(now) <= i2p.MaxLeaseSetLife && (n.affected || everyone):
+			n.maxRetransmits, n.priority = idleRetransmits, n.choosePriority(affectedIdle, otherIdle)
 		default:
 			continue
 		}
@@ -104,42 +105,42 @@ func (e *Endpoint) notifyAll(affected func(route) bool, everyone bool) {
 	e.sendNotices()
 }
 
-func (n notice) choose(affected, other priority) priority {
-	if n.moved {
+func (n notice) choosePriority(affected, other priority) priority {
+	if n.affected {
 		return affected
 	}
 	return other
 }
 
-// notify sends a notice, which replaces any earlier one, and repeats it until the peer responds. If
-// nothing was received since the previous copy, the notice takes another path.
+// notify sends a notice, which replaces any earlier one, and retransmits it until the peer
+// responds. If nothing was received since the previous transmission, the notice takes another path.
 func (p *Peer) notify(n notice) {
 	now, e := time.Now(), p.endpoint
 	p.mu.Lock()
-	if n.copies == 0 {
-		p.notices++
-		n.id = p.notices
-	} else if p.noticedLocked(n) {
+	if n.transmissions == 0 {
+		p.noticeID++
+		n.id = p.noticeID
+	} else if p.noticeDoneLocked(n) {
 		p.mu.Unlock()
 		return
 	}
 	err := e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
 	p.mu.Unlock()
-	if n.moved {
-		(*e.user.Load()).Moved(p.name(), n.lost)
+	if n.affected {
+		(*e.user.Load()).Moved(p.remoteHash(), n.lostAt)
 	}
-	delay := p.timeout(minNoticeInterval, 1.5) * time.Duration(n.copies+1)
-	if waited := now.Sub(n.lost); waited < unsentTimeout && isUnsent(err) {
+	delay := p.timeout(minNoticeInterval, 1.5) * time.Duration(n.transmissions+1)
+	if waited := now.Sub(n.lostAt); waited < unsentTimeout && isUnsent(err) {
 		// The delay doubles, because each attempt uses up one of the session's tags.
-		n.repeats, delay = n.repeats+1, max(delay, waited)
+		n.maxRetransmits, delay = n.maxRetransmits+1, max(delay, waited)
 	}
-	if n.copies == n.repeats {
+	if n.transmissions == n.maxRetransmits {
 		return
 	}
-	n.copies, n.sentAt, n.priority = n.copies+1, now, n.choose(affectedAgain, otherAgain)
+	n.transmissions, n.sentAt, n.priority = n.transmissions+1, now, n.choosePriority(affectedRetransmit, otherRetransmit)
 	time.AfterFunc(delay, func() {
 		p.mu.Lock()
-		done := p.noticedLocked(n)
+		done := p.noticeDoneLocked(n)
 		p.mu.Unlock()
 		if !done {
 			e.notices.push(p, n)
@@ -154,10 +155,10 @@ func isUnsent(err error) bool {
 	return refused || errors.Is(err, ErrNoRouter)
 }
 
-// noticedLocked reports whether a notice needs no further copy.
-func (p *Peer) noticedLocked(n notice) bool {
+// noticeDoneLocked reports whether a notice needs no further retransmission.
+func (p *Peer) noticeDoneLocked(n notice) bool {
 	switch {
-	case n.id != p.notices:
+	case n.id != p.noticeID:
 		return true
 	case n.suspect != nil:
 		return !p.receivedAt.Before(n.sentAt) || !n.suspect.suspected.Load()

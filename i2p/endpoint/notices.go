@@ -11,11 +11,11 @@ type priority int
 const (
 	affectedActive priority = iota
 	affectedIdle
-	affectedAgain
+	affectedRetransmit
 	otherActive // this and lower priorities leave half of the bandwidth for data
 	otherIdle
-	otherAgain
-	priorities
+	otherRetransmit
+	numPriorities
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 type noticeQueue struct {
 	mu        sync.Mutex
 	pending   map[*Peer]notice
-	order     [priorities][]*Peer // may contain peers whose notice was replaced
+	order     [numPriorities][]*Peer // may contain peers whose notice was replaced
 	busyUntil time.Time
 	scheduled bool
 }
@@ -44,11 +44,11 @@ func (q *noticeQueue) push(p *Peer, n notice) {
 		q.pending = map[*Peer]notice{}
 	}
 	old, queued := q.pending[p]
-	if queued && n.copies > 0 && (old.copies == 0 || old.id > n.id) {
-		return // a repeat does not replace a newer notice
+	if queued && n.transmissions > 0 && (old.transmissions == 0 || old.id > n.id) {
+		return // a retransmission does not replace a newer notice
 	}
 	if queued {
-		n.moved, n.priority = n.moved || old.moved, min(n.priority, old.priority)
+		n.affected, n.priority = n.affected || old.affected, min(n.priority, old.priority)
 	}
 	if !queued || n.priority < old.priority {
 		q.order[n.priority] = append(q.order[n.priority], p)
@@ -62,7 +62,7 @@ func (q *noticeQueue) pop(cost time.Duration, resume func()) (*Peer, notice) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := time.Now()
-	for i := range priorities {
+	for i := range numPriorities {
 		for len(q.order[i]) > 0 && q.busyUntil.Sub(now) < noticeBurst {
 			p := q.order[i][0]
 			q.order[i] = q.order[i][1:]
@@ -77,7 +77,7 @@ func (q *noticeQueue) pop(cost time.Duration, resume func()) (*Peer, notice) {
 		}
 	}
 	if len(q.pending) == 0 {
-		q.pending, q.order = nil, [priorities][]*Peer{}
+		q.pending, q.order = nil, [numPriorities][]*Peer{}
 	} else if !q.scheduled {
 		q.scheduled = true
 		time.AfterFunc(noticeInterval, func() {

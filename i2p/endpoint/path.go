@@ -14,10 +14,10 @@ const (
 	// leaseGrace is how long after its expiry a lease is still tried if there is no other. Hops
 	// keep a tunnel for another minute.
 	leaseGrace = 45 * time.Second
-	// A path is replaced after two round trips without an answer, but not before minPathTimeout.
+	// A path is replaced after two round trips without a reply, but not before minPathTimeout.
 	minPathTimeout = 2 * time.Second
-	// exchangeGap is longer than the intervals of retransmissions and keep-alives. Data after a longer
-	// pause starts a new exchange: the last message of the previous one needed no answer.
+	// exchangeGap is longer than the intervals of retransmissions and keep-alives. Data after a
+	// longer pause starts a new exchange: the last message of the previous one needed no reply.
 	exchangeGap = 16 * time.Second
 	maxRoutes   = 8
 )
@@ -38,14 +38,14 @@ func (c course) same(d course) bool {
 type path struct {
 	course
 
-	waitingSince time.Time // when the first unanswered data was sent, or zero
+	waitingSince time.Time // when the first data without a reply was sent, or zero
 	changedAt    time.Time
 	failed       bool // see Endpoint.Reroute
 
-	turn         time.Time // turn reserved at the router turnBy; invalid if turnBy is nil
-	turnBy       *Link
+	turnAt       time.Time // time of the turn reserved at turnLink; invalid if turnLink is nil
+	turnLink     *Link
 	prepaid      int           // bytes of the next message that a turn has covered
-	waited       time.Duration // time spent waiting for turns in this round
+	turnWait     time.Duration // time spent waiting for turns in this round
 	refusedUntil time.Time
 }
 
@@ -65,13 +65,13 @@ func (e *Endpoint) Reroute(remote i2p.Hash) {
 	}
 }
 
-// ExpectSilence indicates that the peer need not answer the last message. The lack of an answer
+// ExpectSilence indicates that the peer need not reply to the last message. The lack of a reply
 // then neither replaces a working path nor starts a lookup.
 func (e *Endpoint) ExpectSilence(remote i2p.Hash) {
 	if p := e.peer(remote); p != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.path.waitingSince, p.silentSince = time.Time{}, time.Time{}
+		p.path.waitingSince, p.awaitingReplySince = time.Time{}, time.Time{}
 	}
 }
 
@@ -84,9 +84,9 @@ func (p *Peer) pathFailedLocked(now time.Time) bool {
 	return p.path.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
 }
 
-// chooseLocked ensures that target has a router and a lease. It keeps both while they work. If
+// choosePathLocked ensures that target has a router and a lease. It keeps both while they work. If
 // reroute is set, it changes both and also the outbound tunnel, since any of the three may be dead.
-func (p *Peer) chooseLocked(target *path, now time.Time, reroute bool) error {
+func (p *Peer) choosePathLocked(target *path, now time.Time, reroute bool) error {
 	if reroute {
 		target.waitingSince, target.changedAt, target.failed = now, now, false
 	}
@@ -141,15 +141,15 @@ func (p *Peer) leasesEnd() (end time.Time) {
 	return end
 }
 
-// passLocked passes an encrypted message to the path's router, or to another router if the path's
-// router has no tunnel.
-func (p *Peer) passLocked(garlic []byte, now time.Time) error {
-	err := p.path.pass(p.path.link, garlic, now)
+// transmitLocked passes an encrypted message to the path's router, or to another router if the
+// path's router has no tunnel.
+func (p *Peer) transmitLocked(garlic []byte, now time.Time) error {
+	err := p.path.transmit(p.path.link, garlic, now)
 	if err == nil {
 		return nil
 	}
-	for _, other := range p.endpoint.others(p.path.link) {
-		if p.path.pass(other, garlic, now) == nil {
+	for _, other := range p.endpoint.otherLinks(p.path.link) {
+		if p.path.transmit(other, garlic, now) == nil {
 			p.path.link = other
 			return nil
 		}
@@ -158,11 +158,11 @@ func (p *Peer) passLocked(garlic []byte, now time.Time) error {
 	return routerError{err}
 }
 
-func (p *path) pass(l *Link, garlic []byte, now time.Time) error {
+func (p *path) transmit(l *Link, garlic []byte, now time.Time) error {
 	err := l.router.Send(p.lease, p.flow, garlic)
 	if err == nil {
 		l.traffic.sent(len(garlic))
-		l.load.sent(now, len(garlic), p.prepaid)
+		l.load.recordSent(now, len(garlic), p.prepaid)
 	}
 	p.prepaid = 0
 	return err
@@ -177,17 +177,17 @@ func (e routerError) Unwrap() error { return e.error }
 type route struct {
 	link   *Link
 	tunnel uint32
-	at     time.Time
+	usedAt time.Time
 }
 
-func (p *Peer) usedLocked(l *Link, tunnel uint32, now time.Time) {
+func (p *Peer) recordRouteLocked(l *Link, tunnel uint32, now time.Time) {
 	oldest := 0
 	for i, r := range p.routes {
 		if r.link == l && r.tunnel == tunnel {
-			p.routes[i].at = now
+			p.routes[i].usedAt = now
 			return
 		}
-		if r.at.Before(p.routes[oldest].at) {
+		if r.usedAt.Before(p.routes[oldest].usedAt) {
 			oldest = i
 		}
 	}
@@ -204,5 +204,5 @@ func (p *Peer) uses(match func(route) bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	since := p.receivedAt.Add(-p.timeout(time.Second, 1))
-	return len(p.routes) == 0 || slices.ContainsFunc(p.routes, func(r route) bool { return r.at.After(since) && match(r) })
+	return len(p.routes) == 0 || slices.ContainsFunc(p.routes, func(r route) bool { return r.usedAt.After(since) && match(r) })
 }

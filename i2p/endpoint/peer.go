@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// answerDelay is how long an acknowledgement or key that the peer needs is delayed so that
-	// another message can carry it.
-	answerDelay = 100 * time.Millisecond
+	// ackDelay is how long an acknowledgement or key that the peer needs is delayed so that another
+	// message can carry it.
+	ackDelay = 100 * time.Millisecond
 	// minHandshakeTimeout is the minimum interval between our handshakes: i2pd drops those that
 	// follow another within 200 ms.
 	minHandshakeTimeout = 1500 * time.Millisecond
@@ -26,27 +26,28 @@ type Peer struct {
 	endpoint *Endpoint
 	session  *ratchet.Session
 
-	mu        sync.Mutex // also keeps messages in order
+	mu        sync.Mutex // guards the following fields, and keeps outgoing messages in order
 	remote    i2p.Hash
 	verified  bool // remote's LeaseSet has the session's key
 	path      path
 	routes    []route
 	selection *selection // nil before the first transfer
 
-	receivedAt, sentAt time.Time // sentAt counts data only
-	silentSince        time.Time // when data was first sent after receivedAt, or zero
-	renew              bool      // the peer may have restarted
+	receivedAt, sentAt time.Time // when a message was last received, and when data was last sent
+	awaitingReplySince time.Time // when data was first sent after receivedAt, or zero
+	renewSession       bool      // the peer may have restarted
 	// ourLeaseSetExpires is when the newest LeaseSet that we sent to the peer expires.
 	ourLeaseSetExpires time.Time
-	notices            int // identifies the notice that is being repeated
+	noticeID           int // ID of the notice that is being retransmitted
 
-	handshakeAt time.Time // when our unanswered handshake began
-	held        holdQueue // messages that wait for the handshake to complete
-	retrying    bool      // flushLocked has a timer
-	answering   bool      // answerSoon has a timer
+	handshakeAt    time.Time // when our pending handshake began
+	held           holdQueue // messages that wait for the handshake to complete
+	flushScheduled bool      // flushLocked has a timer
+	ackScheduled   bool      // scheduleAck has a timer
 }
 
-func (p *Peer) name() i2p.Hash {
+// remoteHash returns the hash of the peer's Destination, or zero if the peer is anonymous.
+func (p *Peer) remoteHash() i2p.Hash {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.remote
@@ -66,7 +67,7 @@ func (p *Peer) Destination() (remote i2p.Hash, known bool) {
 	return p.remote, true
 }
 
-// inherit takes over the unsent messages of an earlier session's peer.
+// inherit moves the unsent messages from old, the Peer of an earlier session, to p.
 func (p *Peer) inherit(old *Peer) {
 	old.mu.Lock()
 	held, link := old.held, old.path.link
@@ -82,8 +83,8 @@ func (p *Peer) inherit(old *Peer) {
 	}
 }
 
-// idle returns the time since data was last sent or anything was received.
-func (p *Peer) idle(now time.Time) time.Duration {
+// idleTime returns the time since data was last sent or anything was received.
+func (p *Peer) idleTime(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return now.Sub(later(p.receivedAt, p.sentAt))
@@ -106,11 +107,11 @@ func (p *Peer) onReceive(l *Link, tunnel uint32, acked []uint64) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.receivedAt, p.silentSince, p.handshakeAt, p.renew = now, time.Time{}, time.Time{}, false
+	p.receivedAt, p.awaitingReplySince, p.handshakeAt, p.renewSession = now, time.Time{}, time.Time{}, false
 	if p.path.waitingSince = (time.Time{}); p.path.link == nil {
 		p.path.link = p.endpoint.firstRouter(l, now)
 	}
-	p.usedLocked(l, tunnel, now)
+	p.recordRouteLocked(l, tunnel, now)
 	p.flushLocked(now)
 	for _, token := range acked {
 		p.probeAckedLocked(token, now)
@@ -154,14 +155,14 @@ func (p *Peer) flushLocked(now time.Time) {
 		p.endpoint.drops.count(err)
 		p.held.pop()
 	}
-	if len(p.held.messages) == 0 || p.retrying {
+	if len(p.held.messages) == 0 || p.flushScheduled {
 		return
 	}
-	p.retrying = true
+	p.flushScheduled = true
 	time.AfterFunc(minHandshakeTimeout/3, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.retrying = false
+		p.flushScheduled = false
 		p.flushLocked(time.Now())
 	})
 }
@@ -173,7 +174,7 @@ func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
 		return ratchet.ErrUnanswered
 	}
 	clove := ratchet.Clove{Delivery: ratchet.ToDestination, To: p.remote, Type: ratchet.TypeData, Body: framed}
-	err := p.sealLocked([]ratchet.Clove{clove}, ratchet.Options{Renew: p.renew}, p.pathFailedLocked(now), now)
+	err := p.sealLocked([]ratchet.Clove{clove}, ratchet.Options{Renew: p.renewSession}, p.pathFailedLocked(now), now)
 	if err == nil && !ready {
 		p.handshakeAt = now
 	}
@@ -186,7 +187,7 @@ func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
 
 // sealLocked encrypts a message and sends it, on a different path if reroute is set.
 func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
-	if err := p.chooseLocked(&p.path, now, reroute && !p.fallBackLocked(now)); err != nil {
+	if err := p.choosePathLocked(&p.path, now, reroute && !p.fallBackLocked(now)); err != nil {
 		return err
 	}
 	if p.path.link.load.backlog(now) > maxBacklog { // check before sealing, which consumes a message number
@@ -203,27 +204,27 @@ func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute boo
 		return err
 	}
 	*buffer, p.ourLeaseSetExpires = garlic, p.endpoint.leaseSetExpires()
-	err = p.passLocked(garlic, now)
-	p.usedLocked(p.path.link, 0, now)
+	err = p.transmitLocked(garlic, now)
+	p.recordRouteLocked(p.path.link, 0, now)
 	return err
 }
 
-// answerSoon sends the acknowledgements and keys that the peer is waiting for after answerDelay,
+// scheduleAck sends the acknowledgements and keys that the peer is waiting for after ackDelay,
 // unless another message carries them first.
-func (p *Peer) answerSoon() {
+func (p *Peer) scheduleAck() {
 	if !p.session.Owes() {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.answering {
+	if p.ackScheduled {
 		return
 	}
-	p.answering = true
-	time.AfterFunc(answerDelay, func() {
+	p.ackScheduled = true
+	time.AfterFunc(ackDelay, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.answering = false
+		p.ackScheduled = false
 		for p.session.Owes() { // once for each of the peer's handshakes
 			if err := p.sealLocked(nil, ratchet.Options{}, false, time.Now()); err != nil {
 				p.endpoint.drops.count(err)

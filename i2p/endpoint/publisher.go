@@ -21,9 +21,9 @@ type Publisher struct {
 	plan   *leaseplan.Plan
 	wake   chan struct{}
 
-	mu      sync.Mutex // held while a LeaseSet is dated and signed
-	version time.Time  // date of the last LeaseSet
-	minDate time.Time  // the earliest next date, after Retire
+	mu            sync.Mutex // held while a LeaseSet is dated and signed
+	lastPublished time.Time  // date of the last LeaseSet
+	minDate       time.Time  // the earliest next date, after Retire
 }
 
 // PublisherStatus describes the newest LeaseSet.
@@ -143,7 +143,7 @@ func (p *Publisher) Retire(published time.Time) time.Time {
 	defer p.plan.Retire()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	published = later(published, p.version.Add(time.Second)).Truncate(time.Second)
+	published = later(published, p.lastPublished.Add(time.Second)).Truncate(time.Second)
 	p.minDate = published.Add(2 * time.Second) // the other process's fallback LeaseSet may be one second newer
 	return published
 }
@@ -160,7 +160,7 @@ func (p *Publisher) install(ls *leaseplan.Signed, urgent bool) error {
 
 func (p *Publisher) find(ctx context.Context, destination i2p.Hash, except any) (*i2p.LeaseSet2, any, error) {
 	publisher, _ := except.(*Link)
-	links := append(p.config.Endpoint.others(publisher), p.config.Endpoint.others(nil)...)
+	links := append(p.config.Endpoint.otherLinks(publisher), p.config.Endpoint.otherLinks(nil)...)
 	if len(links) == 0 {
 		return nil, nil, ErrNoRouter
 	}
@@ -171,7 +171,7 @@ func (p *Publisher) find(ctx context.Context, destination i2p.Hash, except any) 
 func (p *Publisher) sign(draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	sign := p.config.Sign
 	if sign == nil {
-		sign = p.signByKeys
+		sign = p.signWithKeys
 	}
 	draft.Keys = p.config.Endpoint.Keys()
 	signed, err := sign(draft)
@@ -181,8 +181,8 @@ func (p *Publisher) sign(draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	return leaseplan.Parse(signed)
 }
 
-// signByKeys dates a LeaseSet, commits and signs it.
-func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
+// signWithKeys dates a LeaseSet, commits and signs it.
+func (p *Publisher) signWithKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	ls.Destination, ls.Offline = p.config.Keys.Destination, p.config.Keys.Offline
@@ -190,8 +190,8 @@ func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 		return nil, fmt.Errorf("the offline signature of the keys has expired: %w", i2p.ErrInvalid)
 	}
 	ls.Published = time.Now().Truncate(time.Second)
-	if !ls.Published.After(p.version) && p.version.Sub(ls.Published) <= leaseplan.RefusedAhead {
-		ls.Published = p.version.Add(time.Second)
+	if !ls.Published.After(p.lastPublished) && p.lastPublished.Sub(ls.Published) <= leaseplan.RefusedAhead {
+		ls.Published = p.lastPublished.Add(time.Second)
 	}
 	ls.Published = later(ls.Published, p.minDate)
 	ls.Expires = Expiry(ls.Published, ls.Leases)
@@ -200,7 +200,7 @@ func (p *Publisher) signByKeys(ls *i2p.LeaseSet2) ([]byte, error) {
 			return nil, fmt.Errorf("commit a LeaseSet: %w", err)
 		}
 	}
-	p.version = ls.Published
+	p.lastPublished = ls.Published
 	return ls.Sign(p.config.Keys)
 }
 

@@ -52,7 +52,7 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	r := readers.Get().(*reader)
 	defer readers.Put(r)
 	e, m := l.endpoint, &r.message
-	l.load.received(time.Now(), len(garlic))
+	l.load.recordReceived(time.Now(), len(garlic))
 	l.traffic.received(len(garlic))
 	sessions := e.sessions.Load()
 	if sessions == nil {
@@ -61,7 +61,7 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 	}
 	if err := sessions.OpenFrom(&l.source, tunnel, garlic, m); err != nil {
 		if reasonOf(e.drops.count(err)) == dropSessionLimit {
-			e.refusedAt.Store(time.Now().Unix())
+			e.sessionLimitAt.Store(time.Now().Unix())
 		}
 		e.log.Debug("garlic message dropped", "bytes", len(garlic), "err", err)
 		return
@@ -87,11 +87,11 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 		(*e.user.Load()).Receive(Packet{Payload: payload, From: from, Peer: p})
 	}
 	if p != nil {
-		p.answerSoon()
+		p.scheduleAck()
 	}
 }
 
-// peerOf returns the sender of a message, or nil if the sender expects no answer.
+// peerOf returns the sender of a message, or nil if the sender expects no reply.
 func (e *Endpoint) peerOf(sessions *ratchet.Sessions, m *ratchet.Message) *Peer {
 	if m.Session == nil {
 		return nil

@@ -32,9 +32,9 @@ const (
 // path.
 type search struct {
 	probes    []probe       // probes that have not been acknowledged
-	limit     time.Duration // maximum round-trip time of a long probe
+	maxRTT    time.Duration // maximum round-trip time of a long probe
 	found     *course
-	ends      time.Time // when the search or its result expires
+	expires   time.Time // when the search or its result expires
 	paidUntil time.Time // rate-limit state; each search advances it by searchInterval
 }
 
@@ -51,16 +51,16 @@ func (p *Peer) searchLocked(now time.Time) {
 	sel := p.selection
 	s := &sel.search
 	paid := later(s.paidUntil, now).Add(searchInterval)
-	if now.Before(s.ends) || paid.Sub(now) > searchBurst*searchInterval {
+	if now.Before(s.expires) || paid.Sub(now) > searchBurst*searchInterval {
 		return
 	}
-	*s = search{limit: sel.current.rtt, ends: now.Add(searchRounds * sel.current.rtt), paidUntil: paid}
+	*s = search{maxRTT: sel.current.rtt, expires: now.Add(searchRounds * sel.current.rtt), paidUntil: paid}
 	if sel.fallback != nil {
-		s.limit = min(s.limit, sel.fallback.rtt)
+		s.maxRTT = min(s.maxRTT, sel.fallback.rtt)
 	}
 	candidate := path{course: p.path.course}
 	for range candidates {
-		if p.chooseLocked(&candidate, now, true) == nil {
+		if p.choosePathLocked(&candidate, now, true) == nil {
 			p.probeLocked(candidate.course, false, now)
 		}
 	}
@@ -75,7 +75,7 @@ func (p *Peer) probeLocked(c course, long bool, now time.Time) {
 		o.Padding = probePadding
 	}
 	candidate := path{course: c}
-	if garlic, err := p.session.Seal(nil, nil, o); err == nil && candidate.pass(c.link, garlic, now) == nil {
+	if garlic, err := p.session.Seal(nil, nil, o); err == nil && candidate.transmit(c.link, garlic, now) == nil {
 		s := &p.selection.search
 		s.probes = append(s.probes, probe{c, o.Token, now, long})
 	}
@@ -88,15 +88,15 @@ func (p *Peer) probeAckedLocked(token uint64, now time.Time) {
 	}
 	s := &p.selection.search
 	i := slices.IndexFunc(s.probes, func(pr probe) bool { return pr.token == token })
-	if i < 0 || now.After(s.ends) {
+	if i < 0 || now.After(s.expires) {
 		return
 	}
 	acked := s.probes[i]
 	s.probes = slices.Delete(s.probes, i, i+1)
 	if !acked.long {
 		p.probeLocked(acked.course, true, now)
-	} else if now.Sub(acked.sentAt) <= s.limit {
-		s.probes, s.found, s.ends = nil, &acked.course, now.Add(foundLifetime)
+	} else if now.Sub(acked.sentAt) <= s.maxRTT {
+		s.probes, s.found, s.expires = nil, &acked.course, now.Add(foundLifetime)
 	}
 }
 
@@ -106,7 +106,7 @@ func (s *search) take(now time.Time) (_ course, ok bool) {
 	if found == nil {
 		return course{}, false
 	}
-	ok = now.Before(s.ends) && !found.link.closed.Load() && rank(found.link) == 0
-	s.found, s.ends = nil, now
+	ok = now.Before(s.expires) && !found.link.closed.Load() && rank(found.link) == 0
+	s.found, s.expires = nil, now
 	return *found, ok
 }

@@ -33,12 +33,12 @@ type measurement struct {
 	rtt            time.Duration
 	rounds         int
 	saturated      bool // in the last round
-	known          bool // saturated in the last two rounds, or the rate has stopped growing
+	rateKnown      bool // saturated in the last two rounds, or the rate has stopped growing
 }
 
 func (m *measurement) add(r Round) {
 	rate := r.Rate * (1 - r.Loss)
-	m.known = r.Saturated && (m.saturated || rate < minGain*m.lastRate)
+	m.rateKnown = r.Saturated && (m.saturated || rate < minGain*m.lastRate)
 	m.rate, m.lastRate = max(rate, m.lastRate), rate
 	m.rtt, m.rounds, m.saturated = r.RTT, m.rounds+1, r.Saturated
 }
@@ -48,10 +48,10 @@ func (m *measurement) add(r Round) {
 //	settled --slow, and a search has found a path--> trial --not slower--> settled on that path
 //	   ^------------------------- slower, or silent ---'
 type selection struct {
-	current  measurement
-	fallback *measurement // the path to return to; nil unless a trial is in progress
-	search   search
-	reported time.Time
+	current    measurement
+	fallback   *measurement // the path to return to; nil unless a trial is in progress
+	search     search
+	reportedAt time.Time
 }
 
 // Measured records a round of a peer's streams, and may move them to a router with more free
@@ -72,11 +72,11 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 		p.selection = &selection{current: measurement{course: current.course}}
 	}
 	s := p.selection
-	if now.Sub(s.reported) > exchangeGap {
+	if now.Sub(s.reportedAt) > exchangeGap {
 		s.current, s.fallback = measurement{course: s.current.course}, nil
 	}
-	limited := current.waited > r.RTT/2
-	current.waited, s.reported = 0, now
+	limited := current.turnWait > r.RTT/2
+	current.turnWait, s.reportedAt = 0, now
 	s.current.add(r)
 	switch {
 	case !s.current.same(current.course):
@@ -105,7 +105,7 @@ func (p *Peer) selectLocked(now time.Time) bool {
 	}
 	if s.fallback != nil {
 		muchSlower := s.current.saturated && 2*s.current.rate < s.fallback.rate
-		if !s.current.known && !muchSlower && s.current.rounds < maxTrialRounds {
+		if !s.current.rateKnown && !muchSlower && s.current.rounds < maxTrialRounds {
 			return false
 		}
 		if minGain*s.current.rate < s.fallback.rate {
@@ -113,7 +113,7 @@ func (p *Peer) selectLocked(now time.Time) bool {
 		}
 		s.fallback = nil // switching back would cost more than it gains
 	}
-	if !s.current.known || !slow || !p.tryFoundLocked(now) {
+	if !s.current.rateKnown || !slow || !p.tryFoundLocked(now) {
 		return false
 	}
 	s.fallback = new(s.current)

@@ -20,14 +20,14 @@ const (
 	dropNoTunnel
 	dropQueueFull
 	dropHandshakeTimeout
-	dropReasons
+	numDropReasons
 )
 
-var dropNames = [dropReasons]string{
+var dropNames = [numDropReasons]string{
 	"unreadable", "replay", "session_limit", "malformed", "session_error", "no_leaseset", "no_tunnel", "queue_full", "handshake_timeout",
 }
 
-type drops [dropReasons]atomic.Uint64
+type drops [numDropReasons]atomic.Uint64
 
 func (d *drops) add(reason dropReason) { d[reason].Add(1) }
 
@@ -67,7 +67,7 @@ func reasonOf(err error) dropReason {
 //	queue_full         not sent: too many messages await a handshake or lookup
 //	handshake_timeout  not sent: the peer did not complete the handshake
 func (e *Endpoint) Drops() map[string]uint64 {
-	counts := make(map[string]uint64, dropReasons)
+	counts := make(map[string]uint64, numDropReasons)
 	for reason, name := range dropNames {
 		counts[name] = e.drops[reason].Load()
 	}
@@ -112,14 +112,14 @@ type Usage struct {
 // Usage returns the current usage.
 func (e *Endpoint) Usage() Usage {
 	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load()}
-	u.Refusing = time.Since(time.Unix(e.refusedAt.Load(), 0)) < time.Minute
+	u.Refusing = time.Since(time.Unix(e.sessionLimitAt.Load(), 0)) < time.Minute
 	if sessions := e.sessions.Load(); sessions != nil {
 		u.Sessions, u.MaxSessions = sessions.Len(), sessions.Cap()
 	}
 	// Weighting each router's load by itself gives the load that the average message encounters.
 	var sum, squares float64
 	for _, l := range *e.links.Load() {
-		in, _ := l.load.used(time.Now())
+		in, _ := l.load.utilisation(time.Now())
 		sum, squares = sum+in, squares+in*in
 	}
 	u.InboundLimited = squares > fullLoad*sum
@@ -140,9 +140,9 @@ func (e *Endpoint) Stats() []RouterStats {
 	stats := make([]RouterStats, 0, len(links))
 	for _, l := range links {
 		t := &l.traffic
-		in, out := l.load.used(time.Now())
+		in, out := l.load.utilisation(time.Now())
 		stats = append(stats, RouterStats{
-			Name: l.name, Since: l.since, Remotes: remotes[l], LoadIn: in, LoadOut: out,
+			Name: l.name, Since: l.connectedAt, Remotes: remotes[l], LoadIn: in, LoadOut: out,
 			MessagesIn: t.messagesIn.Load(), MessagesOut: t.messagesOut.Load(), BytesIn: t.bytesIn.Load(), BytesOut: t.bytesOut.Load(),
 		})
 	}

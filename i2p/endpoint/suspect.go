@@ -18,14 +18,14 @@ func (l *Link) Suspect(on bool, sign func() ([]byte, error)) error {
 	}
 	now, e := time.Now(), l.endpoint
 	peers := slices.DeleteFunc(e.allPeers(), func(peer *Peer) bool {
-		return peer.idle(now) > peer.timeout(3*time.Second, 3) || !peer.uses(l.carries) || !e.active(peer)
+		return peer.idleTime(now) > peer.timeout(3*time.Second, 3) || !peer.uses(l.carries) || !e.active(peer)
 	})
-	if others := e.others(l); len(peers) == 0 || len(others) == 0 || others[0].suspected.Load() {
+	if others := e.otherLinks(l); len(peers) == 0 || len(others) == 0 || others[0].suspected.Load() {
 		return nil
 	}
 	detour, err := detourClove(sign())
 	for _, peer := range peers {
-		peer.notify(notice{lost: now, moved: true, repeats: activeRepeats, detour: detour, suspect: l})
+		peer.notify(notice{lostAt: now, affected: true, maxRetransmits: activeRetransmits, detour: detour, suspect: l})
 	}
 	return err
 }

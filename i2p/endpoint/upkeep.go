@@ -20,7 +20,7 @@ func (e *Endpoint) allPeers() []*Peer {
 	return slices.Collect(maps.Values(e.peers))
 }
 
-func (e *Endpoint) active(p *Peer) bool { return (*e.user.Load()).Active(p.name()) }
+func (e *Endpoint) active(p *Peer) bool { return (*e.user.Load()).Active(p.remoteHash()) }
 
 // addLocked adds a peer. Peers are removed with their sessions, so MaxSessions limits the number of
 // peers too.
@@ -29,8 +29,8 @@ func (e *Endpoint) addLocked(p *Peer) {
 		e.pruneLocked()
 	}
 	e.bySession[p.session] = p
-	if !e.maintained {
-		e.maintained = true
+	if !e.upkeepScheduled {
+		e.upkeepScheduled = true
 		time.AfterFunc(upkeepInterval, e.upkeep)
 	}
 }
@@ -39,8 +39,8 @@ func (e *Endpoint) pruneLocked() {
 	for session, p := range e.bySession {
 		if session.Forgotten() {
 			delete(e.bySession, session)
-			if e.peers[p.name()] == p {
-				delete(e.peers, p.name())
+			if e.peers[p.remoteHash()] == p {
+				delete(e.peers, p.remoteHash())
 			}
 		}
 	}
@@ -52,28 +52,28 @@ func (e *Endpoint) upkeep() {
 	now := time.Now()
 	for _, p := range e.allPeers() {
 		if p.needsKeepAlive(now) && e.active(p) {
-			(*e.user.Load()).Moved(p.name(), now)
+			(*e.user.Load()).Moved(p.remoteHash(), now)
 		}
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.pruneLocked()
-	if e.maintained = len(e.bySession) > 0; e.maintained {
+	if e.upkeepScheduled = len(e.bySession) > 0; e.upkeepScheduled {
 		time.AfterFunc(upkeepInterval, e.upkeep)
 	}
 }
 
 // needsKeepAlive reports whether an idle stream must exchange a packet, and with it both LeaseSets.
 // A side that publishes no LeaseSet is unreachable once the other side's copy has expired. An empty
-// message is not enough, because i2pd answers only stream packets.
+// message is not enough, because i2pd replies only to stream packets.
 func (p *Peer) needsKeepAlive(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	silence, left := now.Sub(p.receivedAt), p.leasesEnd().Sub(now)
+	silence, leaseRemaining := now.Sub(p.receivedAt), p.leasesEnd().Sub(now)
 	switch {
-	case p.receivedAt.IsZero(), min(silence, now.Sub(p.sentAt)) < upkeepInterval*9/10, left < -leaseGrace:
+	case p.receivedAt.IsZero(), min(silence, now.Sub(p.sentAt)) < upkeepInterval*9/10, leaseRemaining < -leaseGrace:
 		return false
-	case left < renewalWindow, silence > keepAliveInterval && silence < keepAliveInterval+time.Minute:
+	case leaseRemaining < renewalWindow, silence > keepAliveInterval && silence < keepAliveInterval+time.Minute:
 		return true
 	}
 	return p.ourLeaseSetExpires.Sub(now) < 2*renewalWindow && p.endpoint.leaseSetExpires().After(p.ourLeaseSetExpires)

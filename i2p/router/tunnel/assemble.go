@@ -27,21 +27,22 @@ type assembler struct {
 	// incomplete, if not nil, counts the messages that are abandoned.
 	incomplete *atomic.Uint64
 
-	kept       int
-	partials   map[uint32]*partial // by message ID
-	lastExpiry time.Time           // when expire last ran
+	storedFragments int
+	partials        map[uint32]*partial // by message ID
+	lastExpiry      time.Time           // when expire last ran
 }
 
+// A partial is a message of which some fragments are still missing.
 type partial struct {
 	to        target
-	since     time.Time
+	startedAt time.Time
 	fragments [maxFragments]struct {
 		*fragmentBuffer
 		size int
 	}
-	received int // fragments received
-	size     int // total fragments; 0 until the last has arrived
-	high     int // highest fragment number received
+	received  int // fragments received
+	size      int // total fragments; 0 until the last has arrived
+	maxNumber int // highest fragment number received
 }
 
 // Buffers for stored fragments, and for a message during delivery.
@@ -58,13 +59,13 @@ var (
 // read handles the decrypted tunnel message b, and delivers complete messages. Their bodies are
 // valid only during delivery.
 func (a *assembler) read(b []byte) error {
-	const paddingAt = dataAt + checksumSize
+	const paddingAt = dataOffset + checksumSize
 	padding := bytes.IndexByte(b[paddingAt:messageSize], 0)
 	if padding < 0 {
 		return fmt.Errorf("tunnel message without payload: %w", i2p.ErrInvalid)
 	}
 	start := paddingAt + padding + 1
-	if checksum(b, start) != [checksumSize]byte(b[dataAt:]) {
+	if checksum(b, start) != [checksumSize]byte(b[dataOffset:]) {
 		return fmt.Errorf("tunnel message with a wrong checksum: %w", i2p.ErrInvalid)
 	}
 	for b = b[start:messageSize:messageSize]; len(b) > 0; {
@@ -164,15 +165,15 @@ func (a *assembler) put(f fragment) error {
 		if a.partials == nil {
 			a.partials = map[uint32]*partial{}
 		}
-		p = &partial{since: now}
+		p = &partial{startedAt: now}
 		a.partials[f.id] = p
 	}
-	if p.size > 0 && f.number >= p.size || f.last && f.number < p.high {
+	if p.size > 0 && f.number >= p.size || f.last && f.number < p.maxNumber {
 		a.drop(f.id, p)
 		return fmt.Errorf("tunnel message: fragments cannot belong to the same message: %w", i2p.ErrInvalid)
 	}
-	here := &p.fragments[f.number]
-	if here.fragmentBuffer != nil {
+	slot := &p.fragments[f.number]
+	if slot.fragmentBuffer != nil {
 		return nil // duplicate
 	}
 	if f.number == 0 {
@@ -181,11 +182,11 @@ func (a *assembler) put(f fragment) error {
 	if f.last {
 		p.size = f.number + 1
 	}
-	p.high = max(p.high, f.number)
-	here.fragmentBuffer = fragmentPool.Get().(*fragmentBuffer)
-	here.size = copy(here.fragmentBuffer[:], f.data)
+	p.maxNumber = max(p.maxNumber, f.number)
+	slot.fragmentBuffer = fragmentPool.Get().(*fragmentBuffer)
+	slot.size = copy(slot.fragmentBuffer[:], f.data)
 	p.received++
-	a.kept++
+	a.storedFragments++
 	if a.shared != nil {
 		a.shared.Add(-1)
 	}
@@ -212,12 +213,12 @@ func (a *assembler) abandon(id uint32, p *partial) {
 }
 
 func (a *assembler) drop(id uint32, p *partial) {
-	for _, f := range p.fragments[:p.high+1] {
+	for _, f := range p.fragments[:p.maxNumber+1] {
 		if f.fragmentBuffer != nil {
 			fragmentPool.Put(f.fragmentBuffer)
 		}
 	}
-	a.kept -= p.received
+	a.storedFragments -= p.received
 	if a.shared != nil {
 		a.shared.Add(int64(p.received))
 	}
@@ -227,7 +228,7 @@ func (a *assembler) drop(id uint32, p *partial) {
 // makeRoom drops random unfinished messages while too many fragments are stored, sparing the newest
 // message if possible. During a flood, a random subset of the messages still completes.
 func (a *assembler) makeRoom(newest uint32) {
-	tooMany := func() bool { return a.kept > a.limit || a.shared != nil && a.shared.Load() < 0 }
+	tooMany := func() bool { return a.storedFragments > a.limit || a.shared != nil && a.shared.Load() < 0 }
 	for id, p := range a.partials {
 		if !tooMany() {
 			return
@@ -245,7 +246,7 @@ func (a *assembler) makeRoom(newest uint32) {
 func (a *assembler) expire(now time.Time) {
 	a.lastExpiry = now
 	for id, p := range a.partials {
-		if now.Sub(p.since) > assembleTimeout {
+		if now.Sub(p.startedAt) > assembleTimeout {
 			a.abandon(id, p)
 		}
 	}

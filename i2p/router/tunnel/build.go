@@ -39,13 +39,13 @@ type pendingBuild struct {
 	inbound   bool
 	neighbour i2p.Hash
 	pool      *Pool // the pool whose tunnels carry an outbound tunnel's reply; may be nil
-	answers   chan []byte
+	replies   chan []byte
 	failed    chan error
 }
 
-func (b *pendingBuild) answer(body []byte) {
+func (b *pendingBuild) deliverReply(body []byte) {
 	select {
-	case b.answers <- bytes.Clone(body):
+	case b.replies <- bytes.Clone(body):
 	default: // a reply has already arrived
 	}
 }
@@ -59,64 +59,64 @@ func (b *pendingBuild) fail(err error) {
 
 // A plan is a tunnel before its hops have replied.
 type plan struct {
-	hops    []Hop
-	inbound bool
-	keys    []hopKeys
-	places  []int    // indices of the hops' records
-	first   uint32   // the tunnel's number at the first hop
-	reply   uint32   // ID of the reply message
-	records records  // as sent to the first hop
-	own     []byte   // our record of an inbound tunnel, as it must come back
-	end     i2p.Hash // the router that the last hop sends to: this router, or the reply gateway
-	number  uint32   // the tunnel's ID at that router
+	hops          []Hop
+	inbound       bool
+	keys          []hopKeys
+	recordIndices []int    // indices of the hops' records
+	firstTunnelID uint32   // the tunnel's number at the first hop
+	replyID       uint32   // ID of the reply message
+	records       records  // as sent to the first hop
+	ownRecord     []byte   // our record of an inbound tunnel, as it must come back
+	end           i2p.Hash // the router that the last hop sends to: this router, or the reply gateway
+	number        uint32   // the tunnel's ID at that router
 }
 
 // planTunnel encrypts the build requests for a tunnel through hops. The request for an inbound
 // tunnel includes a record for self, as if this router were a hop too. Behind an edge, self is
 // zero, because the edge's record serves that purpose.
 func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number uint32) (*plan, error) {
-	last, known := len(hops)-1, len(hops)
+	last, usedRecords := len(hops)-1, len(hops)
 	ownRecord := inbound && self != i2p.Hash{}
 	if ownRecord {
-		known++ // add a record for this router
+		usedRecords++ // add a record for this router
 	}
-	if last < 0 || known > maxRecords {
+	if last < 0 || usedRecords > maxRecords {
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
 	}
 	n := fewRecords
-	if known > n {
+	if usedRecords > n {
 		n = maxRecords
 	}
 	p := &plan{
-		hops: hops, inbound: inbound, keys: make([]hopKeys, len(hops)), places: rand.Perm(n)[:known],
-		first: newNumber(), reply: newNumber(), records: newRecords(n), end: end, number: number,
+		hops: hops, inbound: inbound, keys: make([]hopKeys, len(hops)), recordIndices: rand.Perm(n)[:usedRecords],
+		firstTunnelID: newNumber(), replyID: newNumber(), records: newRecords(n), end: end, number: number,
 	}
-	now, receive := time.Now(), p.first
+	now, receive := time.Now(), p.firstTunnelID
 	for i, hop := range hops {
 		q := request{
 			receive: receive, next: number, nextRouter: end,
 			gateway: inbound && i == 0, endpoint: !inbound && i == last,
-			at: now, messageID: p.reply,
+			at: now, messageID: p.replyID,
 		}
 		if i < last {
 			q.next, q.nextRouter, q.messageID = newNumber(), hops[i+1].Router, newNumber()
 		}
 		var err error
-		if p.keys[i], err = p.records.seal(p.places[i], hop, q); err != nil {
+		if p.keys[i], err = p.records.seal(p.recordIndices[i], hop, q); err != nil {
 			return nil, err
 		}
 		receive = q.next
 	}
 	if ownRecord {
-		if err := p.records.fake(p.places[last+1], self); err != nil {
+		if err := p.records.fake(p.recordIndices[last+1], self); err != nil {
 			return nil, err
 		}
-		p.own = bytes.Clone(p.records.at(p.places[last+1]))
+		p.ownRecord = bytes.Clone(p.records.at(p.recordIndices[last+1]))
 	}
 	// Each hop masks the records of later hops. Undo that in advance, so that each hop can find its
 	// own record.
 	for i := range hops {
-		for _, later := range p.places[i+1:] {
+		for _, later := range p.recordIndices[i+1:] {
 			p.records.mask(&p.keys[i].reply, later)
 		}
 	}
@@ -125,29 +125,29 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 
 // check reads the hops' replies. failed is the index of the hop that refused, or -1.
 func (p *plan) check(body []byte) (failed int, err error) {
-	answers, err := parseRecords(body)
+	replies, err := parseRecords(body)
 	if err != nil {
 		return -1, err
 	}
-	if answers.len() != p.records.len() {
-		return -1, fmt.Errorf("build reply of %d records, want %d: %w", answers.len(), p.records.len(), i2p.ErrInvalid)
+	if replies.len() != p.records.len() {
+		return -1, fmt.Errorf("build reply of %d records, want %d: %w", replies.len(), p.records.len(), i2p.ErrInvalid)
 	}
 	// A transit hop fails if its record was modified. This router must fail too, or the previous
 	// hop could tell that the tunnel ends here.
-	if p.own != nil && !bytes.Equal(answers.at(p.places[len(p.hops)]), p.own) {
+	if p.ownRecord != nil && !bytes.Equal(replies.at(p.recordIndices[len(p.hops)]), p.ownRecord) {
 		return -1, fmt.Errorf("build reply with our own record modified: %w", i2p.ErrInvalid)
 	}
 	failed, refusal := -1, byte(accepted)
 	for i := len(p.hops) - 1; i >= 0; i-- {
-		code, err := answers.readAnswer(p.places[i], &p.keys[i])
+		code, err := replies.readAnswer(p.recordIndices[i], &p.keys[i])
 		if err != nil { // this hop or a later one corrupted the reply
 			return -1, fmt.Errorf("build reply of hop %d: %w", i+1, err)
 		}
 		if code != accepted {
 			failed, refusal = i, code
 		}
-		for _, before := range p.places[:i] {
-			answers.mask(&p.keys[i].reply, before)
+		for _, earlierIndex := range p.recordIndices[:i] {
+			replies.mask(&p.keys[i].reply, earlierIndex)
 		}
 	}
 	if failed >= 0 {
@@ -162,20 +162,20 @@ func (t *Tunnels) build(ctx context.Context, p *Pool, hops []Hop, inbound bool, 
 	if len(hops) == 0 || len(hops) >= maxRecords {
 		return nil, fmt.Errorf("tunnel of %d hops: %w", len(hops), i2p.ErrInvalid)
 	}
-	begun := time.Now()
+	start := time.Now()
 	route := t.route(hops, inbound)
 	path, failed, err := t.tryBuild(ctx, p, hops, route, inbound, requestedAt)
-	took := time.Since(begun)
-	if hop := t.blame(failed, route, inbound); hop < 0 && failed >= 0 {
+	elapsed := time.Since(start)
+	if hop := t.hopIndex(failed, route, inbound); hop < 0 && failed >= 0 {
 		failed, err = -1, fmt.Errorf("%w: %w", ErrEdge, err)
 	} else {
 		failed = hop
 	}
 	if err == nil {
-		took = path.buildRTT // exclude our own connection setup and delay from the hops' ranking
+		elapsed = path.buildRTT // exclude our own connection setup and delay from the hops' ranking
 	}
 	if ctx.Err() == nil && !errors.Is(err, ErrNoTunnel) {
-		t.cfg.Router.Built(hops, took, failed, err)
+		t.cfg.Router.Built(hops, elapsed, failed, err)
 	}
 	return path, err
 }
@@ -186,17 +186,17 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 	// The request for an inbound tunnel goes through an outbound tunnel, so that the gateway does
 	// not see us. The reply for an outbound tunnel comes through an inbound tunnel. Only the
 	// router's one-hop startup tunnels are built without such a companion tunnel.
-	other, err := p.companion(inbound, hops)
+	companion, err := p.companion(inbound, hops)
 	if err != nil {
 		return nil, -1, err
 	}
 	self := t.cfg.Router.Hash()
 	neighbour, end, number := 0, self, newNumber()
-	var by *Pool
+	var replyPool *Pool
 	if inbound {
 		neighbour = len(route) - 1
-	} else if other != nil {
-		end, number, by = other.hops[0].Router, other.in.lease.Tunnel, other.pool
+	} else if companion != nil {
+		end, number, replyPool = companion.hops[0].Router, companion.in.lease.Tunnel, companion.pool
 	}
 	if t.cfg.Edge != nil {
 		self = i2p.Hash{}
@@ -206,26 +206,26 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 		return nil, -1, err
 	}
 	b := &pendingBuild{
-		inbound: inbound, neighbour: route[neighbour].Router, pool: by,
-		answers: make(chan []byte, 1), failed: make(chan error, 1),
+		inbound: inbound, neighbour: route[neighbour].Router, pool: replyPool,
+		replies: make(chan []byte, 1), failed: make(chan error, 1),
 	}
 	t.mu.Lock()
-	t.builds[plan.reply] = b
+	t.builds[plan.replyID] = b
 	t.mu.Unlock()
 	defer func() {
 		t.mu.Lock()
-		delete(t.builds, plan.reply)
+		delete(t.builds, plan.replyID)
 		t.mu.Unlock()
 	}()
 	if !inbound {
-		defer t.expect(by, plan.keys[len(route)-1].garlic, func(cloves []i2np.Clove) {
+		defer t.expect(replyPool, plan.keys[len(route)-1].garlic, func(cloves []i2np.Clove) {
 			for _, c := range cloves {
 				if c.Message.Type == i2np.TypeShortBuildReply {
-					b.answer(c.Message.Body)
+					b.deliverReply(c.Message.Body)
 				}
 			}
 		})()
-		if other == nil {
+		if companion == nil {
 			if !t.add(number, directReply{t}) {
 				return nil, -1, fmt.Errorf("tunnel number %d is in use: %w", number, ErrNoTunnel)
 			}
@@ -234,14 +234,14 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 	}
 
 	// The last hop of an inbound tunnel must be able to send to us, too.
-	begun := time.Now()
-	connecting, cancel := context.WithTimeout(ctx, connectTimeout)
+	connectStart := time.Now()
+	connectCtx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if err := t.cfg.Router.Connect(connecting, b.neighbour); err != nil {
+	if err := t.cfg.Router.Connect(connectCtx, b.neighbour); err != nil {
 		return nil, neighbour, fmt.Errorf("%v: %w: %w", b.neighbour, ErrNeighbour, err)
 	}
 	delay := time.Until(requestedAt)
-	if inbound && delay < minConnectedDelay && time.Since(begun) > time.Millisecond && p.pick(true, nil) != nil {
+	if inbound && delay < minConnectedDelay && time.Since(connectStart) > time.Millisecond && p.pick(true, nil) != nil {
 		// A hop that is first contacted by us just before it is asked to send to us could infer
 		// that the tunnel ends here.
 		delay = between(minConnectedDelay, maxConnectedDelay)
@@ -249,23 +249,23 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 	if delay > 0 && !retry.Sleep(ctx, delay) {
 		return nil, -1, ctx.Err()
 	}
-	if t.cfg.Edge != nil && (!inbound || other == nil) && !retry.Sleep(ctx, t.pacer.reserve(time.Now())) {
+	if t.cfg.Edge != nil && (!inbound || companion == nil) && !retry.Sleep(ctx, t.pacer.reserve(time.Now())) {
 		return nil, -1, ctx.Err()
 	}
 	p.mu.Lock()
 	timeout := p.buildTimeoutLocked(p.sideOf(inbound))
 	p.mu.Unlock()
-	sent := time.Now()
+	sentAt := time.Now()
 	m := i2np.New(i2np.TypeShortBuild, plan.records)
 	first := route[0]
-	if inbound && other != nil {
-		if other.end().Router != first.Router { // otherwise the endpoint is the recipient, and encryption hides nothing
+	if inbound && companion != nil {
+		if companion.end().Router != first.Router { // otherwise the endpoint is the recipient, and encryption hides nothing
 			if m, err = i2np.SealForRouter(first.Key, i2np.Clove{Message: m}); err != nil {
 				return nil, 0, err
 			}
 		}
 		m.Urgent = true
-		err = other.out.SendToRouter(first.Router, m)
+		err = companion.out.SendToRouter(first.Router, m)
 	} else {
 		m.Urgent = true // like the requests that we forward
 		err = t.cfg.Router.Send(first.Router, m)
@@ -274,7 +274,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 		return nil, -1, fmt.Errorf("send a tunnel build: %w", err)
 	}
 	select {
-	case body := <-b.answers:
+	case body := <-b.replies:
 		if failed, err = plan.check(body); err != nil {
 			return nil, failed, err
 		}
@@ -289,7 +289,7 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 	if err != nil {
 		return nil, -1, err
 	}
-	path.buildRTT = time.Since(sent)
+	path.buildRTT = time.Since(sentAt)
 	return path, -1, nil
 }
 
@@ -305,54 +305,54 @@ func (r directReply) gateway(m i2np.Message) {
 
 // A path is one of our tunnels, in either direction.
 type path struct {
-	pool              *Pool
-	hops              []Hop // in the order in which messages pass them
-	route             []Hop // hops, and the edge if there is one
-	in                *Inbound
-	out               *Outbound
-	requestedAt, ends time.Time
-	buildRTT          time.Duration
-	mu                sync.Mutex // guards the fields of in or out that change with each message
+	pool                 *Pool
+	hops                 []Hop // in the order in which messages pass them
+	route                []Hop // hops, and the edge if there is one
+	in                   *Inbound
+	out                  *Outbound
+	requestedAt, expires time.Time
+	buildRTT             time.Duration
+	mu                   sync.Mutex // guards the fields of in or out that change with each message
 
 	// The pool's mutex guards the rest.
-	renew time.Time // when its successor is built
-	first bool      // a startup tunnel, used only to build others
-	given bool      // built by Pool.Build; fills no slot
-	dead  bool
+	renewAt time.Time // when its successor is built
+	startup bool      // a startup tunnel, used only to build others
+	manual  bool      // built by Pool.Build; fills no slot
+	dead    bool
 
-	rtt     rtt.Estimator // round-trip times of the tunnel's tests
-	passed  bool          // a test came back during the current round
-	fastest time.Duration // shortest test round trip in the current round
-	slow    bool          // an outbound tunnel that is only used if there is no other
-	excused int           // consecutive failed rounds that congestion may explain
+	rtt             rtt.Estimator // round-trip times of the tunnel's tests
+	testPassed      bool          // a test came back during the current round
+	minTestRTT      time.Duration // shortest test round trip in the current round
+	slow            bool          // an outbound tunnel that is only used if there is no other
+	congestedRounds int           // consecutive failed rounds that congestion may explain
 
 	listed   bool      // the tunnel is for a LeaseSet; the following fields apply only if this is set
-	vacant   time.Time // when it stops filling its slot, without a successor
+	vacantAt time.Time // when it stops filling its slot, without a successor
 	renewed  bool      // its successor was requested
 	surplus  bool      // the pool had too many listed tunnels, so this one is not renewed
 	replaced bool      // its successor exists
 }
 
 // isListed reports whether the tunnel belongs in the LeaseSet, provided that it is alive.
-func (p *path) isListed(now time.Time) bool { return p.listed && !p.replaced && now.Before(p.ends) }
+func (p *path) isListed(now time.Time) bool { return p.listed && !p.replaced && now.Before(p.expires) }
 
-// fills reports whether the tunnel occupies one of its side's slots.
-func (p *path) fills(now time.Time) bool {
+// fillsSlot reports whether the tunnel occupies one of its side's slots.
+func (p *path) fillsSlot(now time.Time) bool {
 	switch {
-	case p.first || p.given:
+	case p.startup || p.manual:
 		return false
 	case p.listed:
-		return !p.replaced && now.Before(p.vacant)
+		return !p.replaced && now.Before(p.vacantAt)
 	}
-	return now.Before(p.renew)
+	return now.Before(p.renewAt)
 }
 
 // dropAt returns when the tunnel stops accepting messages.
 func (p *path) dropAt() time.Time {
 	if p.listed {
-		return p.ends.Add(linger)
+		return p.expires.Add(linger)
 	}
-	return p.ends
+	return p.expires
 }
 
 // neighbour returns the hop next to us, and end the farthest one.
@@ -378,19 +378,19 @@ func (p *path) routers() []i2p.Hash {
 	return hashes
 }
 
-func (p *path) passes(router i2p.Hash) bool {
+func (p *path) hasHop(router i2p.Hash) bool {
 	return slices.ContainsFunc(p.hops, func(h Hop) bool { return h.Router == router })
 }
 
 // open creates the tunnel that the hops of a plan have accepted.
 func (t *Tunnels) open(p *Pool, hops []Hop, plan *plan, requestedAt time.Time) (*path, error) {
-	path := &path{pool: p, hops: hops, route: plan.hops, requestedAt: requestedAt, ends: requestedAt.Add(tunnelLifetime)}
+	path := &path{pool: p, hops: hops, route: plan.hops, requestedAt: requestedAt, expires: requestedAt.Add(tunnelLifetime)}
 	layers := undoLayers(plan.keys)
 	if !plan.inbound {
-		path.out = newOutbound(t, path, plan.first, layers)
+		path.out = newOutbound(t, path, plan.firstTunnelID, layers)
 		return path, nil
 	}
-	path.in = newInbound(t, path, i2p.Lease{Gateway: plan.hops[0].Router, Tunnel: plan.first, End: path.ends}, layers)
+	path.in = newInbound(t, path, i2p.Lease{Gateway: plan.hops[0].Router, Tunnel: plan.firstTunnelID, End: path.expires}, layers)
 	if !t.add(plan.number, path.in) {
 		return nil, fmt.Errorf("tunnel number %d is in use: %w", plan.number, ErrNoTunnel)
 	}

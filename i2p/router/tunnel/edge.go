@@ -9,14 +9,14 @@ import (
 
 // An Edge is the operator's own stock router. It is the hop adjacent to this router in every
 // tunnel, so to the network it appears to be the creator of the tunnels. The edge does not count as
-// one of a tunnel's hops: lengths, quotas, blame and the results of Hops cover only the public hops
-// beyond the edge. The exception is a startup tunnel, whose only hop is the edge itself, and which
-// resembles a zero-hop tunnel of i2pd.
+// one of a tunnel's hops: lengths, quotas, penalties and the results of Hops cover only the public
+// hops beyond the edge. The exception is a startup tunnel, whose only hop is the edge itself, and
+// which resembles a zero-hop tunnel of i2pd.
 type Edge interface {
 	Hop() Hop
 }
 
-// ErrEdge means that a build failed at the edge, so none of the tunnel's hops is to blame.
+// ErrEdge means that a build failed at the edge, so none of the tunnel's hops is penalized.
 var ErrEdge = errors.New("the build failed at the edge")
 
 // route returns all routers that a tunnel's messages pass through, in order, including the edge.
@@ -34,9 +34,9 @@ func (t *Tunnels) route(hops []Hop, inbound bool) []Hop {
 	}
 }
 
-// blame converts an index into a tunnel's route to an index into its hops. It returns -1 if the
+// hopIndex converts an index into a tunnel's route to an index into its hops. It returns -1 if the
 // index refers to the edge.
-func (t *Tunnels) blame(failed int, route []Hop, inbound bool) int {
+func (t *Tunnels) hopIndex(failed int, route []Hop, inbound bool) int {
 	switch {
 	case t.cfg.Edge == nil || failed < 0:
 		return failed

@@ -25,12 +25,13 @@ type Inbound struct {
 
 func newInbound(t *Tunnels, p *path, lease i2p.Lease, ls layers) *Inbound {
 	in := &Inbound{path: p, t: t, lease: lease, layers: ls}
-	in.assembler = assembler{limit: ownFragments, deliver: in.deliver, incomplete: &t.drops.incomplete}
+	in.assembler = assembler{limit: maxOwnFragments, deliver: in.deliver, incomplete: &t.drops.incomplete}
 	return in
 }
 
-// ownFragments is how many fragments of unfinished messages one of our tunnels keeps, about 2 MB.
-const ownFragments = 2048
+// maxOwnFragments is how many fragments of unfinished messages one of our tunnels keeps, about 2
+// MB.
+const maxOwnFragments = 2048
 
 // Lease returns the tunnel's entry for a LeaseSet.
 func (in *Inbound) Lease() i2p.Lease { return in.lease }
@@ -88,7 +89,7 @@ func newOutbound(t *Tunnels, p *path, number uint32, ls layers) *Outbound {
 func (out *Outbound) Hops() []i2p.Hash { return out.routers() }
 
 // Ends returns the earliest time at which the hops may forget the tunnel.
-func (out *Outbound) Ends() time.Time { return out.ends }
+func (out *Outbound) Ends() time.Time { return out.expires }
 
 // Number returns the tunnel's ID at its first hop.
 func (out *Outbound) Number() uint32 { return out.number }
@@ -118,7 +119,7 @@ func (out *Outbound) SendToRouter(router i2p.Hash, ms ...i2np.Message) error {
 func (out *Outbound) send(to target, ms []i2np.Message) error {
 	out.mu.Lock()
 	defer out.mu.Unlock()
-	if time.Now().After(out.ends) {
+	if time.Now().After(out.expires) {
 		return fmt.Errorf("send through a closed tunnel: %w", ErrNoTunnel)
 	}
 	out.urgent = len(ms) == 1 && ms[0].Urgent

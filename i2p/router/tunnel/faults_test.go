@@ -358,9 +358,9 @@ func FuzzHandle(f *testing.F) {
 				p := newPacker(func(data []byte) error {
 					n := min(size, payloadMax)
 					copy(data[messageSize-n:], m.Body)
-					sum := checksum(data, payloadAt)
-					copy(data[dataAt:], sum[:])
-					data[payloadAt-1] = 0
+					sum := checksum(data, payloadOffset)
+					copy(data[dataOffset:], sum[:])
+					data[payloadOffset-1] = 0
 					layers.undo(data)
 					binary.BigEndian.PutUint32(data, uint32(b[1]))
 					tunnels.Handle(neighbour, i2np.New(m.Type, data))

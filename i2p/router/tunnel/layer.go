@@ -13,10 +13,10 @@ import (
 // checksum, padding without zeros, a zero, and the payload.
 const (
 	messageSize  = 1028
-	ivAt         = 4
-	dataAt       = ivAt + aes.BlockSize
+	ivOffset     = 4
+	dataOffset   = ivOffset + aes.BlockSize
 	checksumSize = 4
-	payloadMax   = messageSize - dataAt - checksumSize - 1
+	payloadMax   = messageSize - dataOffset - checksumSize - 1
 )
 
 // A layer is the encryption of one hop. It is not safe for concurrent use.
@@ -53,7 +53,7 @@ func undoLayer(k *hopKeys) inverseLayer {
 
 // encrypt adds the hop's layer to message b.
 func (l *layer) encrypt(b []byte) {
-	iv, data := b[ivAt:dataAt], b[dataAt:messageSize]
+	iv, data := b[ivOffset:dataOffset], b[dataOffset:messageSize]
 	l.iv.Encrypt(iv, iv)
 	l.data.SetIV(iv)
 	l.data.CryptBlocks(data, data)
@@ -62,7 +62,7 @@ func (l *layer) encrypt(b []byte) {
 
 // decrypt removes the hop's layer from message b.
 func (l *inverseLayer) decrypt(b []byte) {
-	iv, data := b[ivAt:dataAt], b[dataAt:messageSize]
+	iv, data := b[ivOffset:dataOffset], b[dataOffset:messageSize]
 	l.iv.Decrypt(iv, iv)
 	l.data.Decrypt((*[aes.BlockSize]byte)(iv), data)
 	l.iv.Decrypt(iv, iv)

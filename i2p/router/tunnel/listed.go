@@ -32,7 +32,7 @@ func (p *Pool) List(tunnels int) {
 func (p *Pool) SetRhythm(rhythm uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.alone = rhythm == 0; !p.alone {
+	if p.onlyPool = rhythm == 0; !p.onlyPool {
 		p.rhythm = mimic.NewRhythm(rhythm)
 	}
 	p.wake()
@@ -52,7 +52,7 @@ func (p *Pool) listLocked(tunnels int) {
 // has only one slot: other routers supply the remaining leases, and an early replacement would be
 // visible in the netDB.
 func (p *Pool) urgentLocked(now time.Time) bool {
-	if p.listed.quantity == 1 && p.listed.hadListed && !p.alone {
+	if p.listed.quantity == 1 && p.listed.hadListed && !p.onlyPool {
 		return false
 	}
 	now = now.Add(expiryMargin)
@@ -67,7 +67,7 @@ func (p *Pool) placeLocked(s *side) *side {
 	}
 	alive, soon := 0, time.Now().Add(expiryMargin)
 	for _, path := range p.listed.paths {
-		if !path.dead && !path.given && !path.surplus && path.isListed(soon) {
+		if !path.dead && !path.manual && !path.surplus && path.isListed(soon) {
 			alive++
 		}
 	}
@@ -99,27 +99,27 @@ const prepareAhead = maxConnectedDelay + time.Second
 
 // scheduleLocked starts builds for the listed tunnels that will be missing at the next tick, once
 // per tick. pending is the number of builds already in progress.
-func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
+func (p *Pool) scheduleLocked(now time.Time, pending int, wakeAt func(time.Time)) {
 	s, tick := &p.listed, p.rhythm.Replacement(now)
 	if tick.Sub(s.lastTick).Abs() < time.Second { // monotonic readings of one tick differ slightly
 		tick = p.rhythm.Replacement(tick.Add(time.Second))
 	}
 	if start := tick.Add(-prepareAhead); now.Before(start) {
-		due(start)
+		wakeAt(start)
 		return
 	}
-	due(tick.Add(time.Second))
+	wakeAt(tick.Add(time.Second))
 	missing := s.quantity - pending
 	for _, path := range s.paths {
-		if path.fills(tick.Add(time.Second)) { // it may become vacant at this very tick
+		if path.fillsSlot(tick.Add(time.Second)) { // it may become vacant at this very tick
 			missing--
 		}
 	}
 	if !p.canBuildLocked(s) {
 		return
 	}
-	for range min(missing, mimic.AtOnce, 2*s.quantity-len(s.started)) {
-		s.lastTick, s.started = tick, append(s.started, now)
+	for range min(missing, mimic.AtOnce, 2*s.quantity-len(s.buildStarts)) {
+		s.lastTick, s.buildStarts = tick, append(s.buildStarts, now)
 		p.t.running.Go(func() {
 			// The neighbour must not see a fixed delay between our connection and the request.
 			retry.Sleep(p.ctx, time.Until(tick)-prepareAhead+between(0, maxConnectedDelay-minConnectedDelay))
@@ -131,12 +131,12 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, due func(time.Time)) {
 // renewLocked requests each listed tunnel's successor once it is due, unless there is a surplus.
 func (p *Pool) renewLocked(now time.Time, alive int) {
 	for _, path := range p.listed.paths {
-		if path.surplus && path.fills(now) {
+		if path.surplus && path.fillsSlot(now) {
 			alive--
 		}
 	}
 	for _, path := range p.listed.paths {
-		if path.renewed || path.given || now.Before(path.renew) {
+		if path.renewed || path.manual || now.Before(path.renewAt) {
 			continue
 		}
 		path.renewed = true

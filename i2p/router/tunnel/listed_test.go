@@ -115,7 +115,7 @@ func TestBlipAtRenewal(t *testing.T) {
 			}
 			p := startPool(t, net, PoolConfig{Rhythm: 150 + rhythm})
 			p.mu.Lock()
-			renew := p.listed.paths[0].renew
+			renew := p.listed.paths[0].renewAt
 			p.mu.Unlock()
 			time.Sleep(time.Until(renew) - time.Second)
 			offline.Store(true)

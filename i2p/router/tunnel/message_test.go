@@ -48,7 +48,7 @@ func TestPackAndAssemble(t *testing.T) {
 		if round%2 == 1 {
 			random.Shuffle(len(parts), func(i, j int) { parts[i], parts[j] = parts[j], parts[i] })
 		}
-		a := assembler{limit: ownFragments, deliver: func(to target, m i2np.Message) {
+		a := assembler{limit: maxOwnFragments, deliver: func(to target, m i2np.Message) {
 			size, ok := want[m.ID]
 			if !ok || len(m.Body) != size {
 				t.Fatalf("message %d has %d bytes, want %d (expected: %v)", m.ID, len(m.Body), size, ok)
@@ -63,8 +63,8 @@ func TestPackAndAssemble(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if len(want) > 0 || a.kept != 0 || len(a.partials) > 0 {
-			t.Fatalf("%d messages are undelivered and %d fragments are left, want none", len(want), a.kept)
+		if len(want) > 0 || a.storedFragments != 0 || len(a.partials) > 0 {
+			t.Fatalf("%d messages are undelivered and %d fragments are left, want none", len(want), a.storedFragments)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestInstructions(t *testing.T) {
 		for _, size := range []int{100, 1100} {
 			var messages [][]byte
 			p := newPacker(func(b []byte) error {
-				messages = append(messages, bytes.Clone(b[dataAt+checksumSize:]))
+				messages = append(messages, bytes.Clone(b[dataOffset+checksumSize:]))
 				return nil
 			})
 			m := i2np.New(i2np.TypeData, make([]byte, size-16))
@@ -117,8 +117,8 @@ func TestFragmentFlood(t *testing.T) {
 	a := assembler{limit: 100, deliver: func(target, i2np.Message) { delivered++ }}
 	for i := range 10_000 {
 		a.put(fragment{fragmented: true, id: uint32(i), number: 1 + i%63, data: make([]byte, 100)})
-		if a.kept > a.limit || len(a.partials) > a.limit {
-			t.Fatalf("%d fragments of %d messages, want at most %d", a.kept, len(a.partials), a.limit)
+		if a.storedFragments > a.limit || len(a.partials) > a.limit {
+			t.Fatalf("%d fragments of %d messages, want at most %d", a.storedFragments, len(a.partials), a.limit)
 		}
 	}
 	p := newPacker(a.read)
@@ -134,7 +134,7 @@ func TestFragmentFlood(t *testing.T) {
 // correct.
 func FuzzMessage(f *testing.F) {
 	p := newPacker(func(b []byte) error {
-		f.Add(bytes.Clone(b[bytes.IndexByte(b[dataAt+checksumSize:], 0)+dataAt+checksumSize+1:]))
+		f.Add(bytes.Clone(b[bytes.IndexByte(b[dataOffset+checksumSize:], 0)+dataOffset+checksumSize+1:]))
 		return nil
 	})
 	_ = p.add(target{}, i2np.New(i2np.TypeData, make([]byte, 10)))
@@ -150,15 +150,15 @@ func FuzzMessage(f *testing.F) {
 			copy(b[messageSize-n:], payloads[:n])
 			b[messageSize-n-1] = 0
 			sum := checksum(b, messageSize-n)
-			copy(b[dataAt:], sum[:])
+			copy(b[dataOffset:], sum[:])
 			payloads = payloads[n:]
 			_ = a.read(b)
 			kept := 0
 			for _, p := range a.partials {
 				kept += p.received
 			}
-			if kept != a.kept || kept > a.limit {
-				t.Fatalf("%d fragments are kept and %d counted, want equal numbers within the limit", kept, a.kept)
+			if kept != a.storedFragments || kept > a.limit {
+				t.Fatalf("%d fragments are kept and %d counted, want equal numbers within the limit", kept, a.storedFragments)
 			}
 		}
 	})
@@ -180,7 +180,7 @@ func benchmarkTunnel(b *testing.B, hops int) {
 	}
 	ours := undoLayers(keys)
 	received := 0
-	a := assembler{limit: ownFragments, deliver: func(_ target, m i2np.Message) { received += len(m.Body) }}
+	a := assembler{limit: maxOwnFragments, deliver: func(_ target, m i2np.Message) { received += len(m.Body) }}
 	p := newPacker(func(m []byte) error {
 		ours.undo(m) // the sender
 		for i := range chain {

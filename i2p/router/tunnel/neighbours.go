@@ -18,22 +18,22 @@ const (
 type peerCounter struct {
 	window time.Duration
 
-	mu    sync.Mutex
-	times map[i2p.Hash][]time.Time // in order
-	swept time.Time
+	mu      sync.Mutex
+	times   map[i2p.Hash][]time.Time // in order
+	sweptAt time.Time
 }
 
 // atLimit returns the peers for which take would return false.
 func (c *peerCounter) atLimit(limit int) map[i2p.Hash]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	full, now := map[i2p.Hash]bool{}, time.Now()
+	limitedPeers, now := map[i2p.Hash]bool{}, time.Now()
 	for peer := range c.times {
 		if len(c.recentLocked(peer, now)) >= limit {
-			full[peer] = true
+			limitedPeers[peer] = true
 		}
 	}
-	return full
+	return limitedPeers
 }
 
 // take counts one more request, or returns false if that would exceed limit.
@@ -44,8 +44,8 @@ func (c *peerCounter) take(peer i2p.Hash, limit int) bool {
 	if c.times == nil {
 		c.times = map[i2p.Hash][]time.Time{}
 	}
-	if now.Sub(c.swept) > c.window {
-		c.swept = now
+	if now.Sub(c.sweptAt) > c.window {
+		c.sweptAt = now
 		for peer := range c.times {
 			c.recentLocked(peer, now)
 		}

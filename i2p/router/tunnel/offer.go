@@ -38,7 +38,7 @@ func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.avoid = slices.Clone(avoid)
 	if p.t.cfg.Edge != nil {
 		for _, path := range slices.Concat(p.pathsLocked(true), p.pathsLocked(false)) {
-			path.dead = path.dead || !path.first && slices.ContainsFunc(avoid, path.passes)
+			path.dead = path.dead || !path.startup && slices.ContainsFunc(avoid, path.hasHop)
 		}
 		p.wake()
 	}
@@ -99,5 +99,5 @@ func (p *Pool) takeHops(s *side, length int) ([]Hop, *offer, error) {
 func (p *Pool) keepsHops(old *path) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.directed == nil && !slices.ContainsFunc(p.avoid, old.passes)
+	return p.directed == nil && !slices.ContainsFunc(p.avoid, old.hasHop)
 }

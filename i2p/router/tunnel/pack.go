@@ -52,10 +52,10 @@ type packer struct {
 	emit    func(b []byte) error
 	padding *rand.ChaCha8 // one per tunnel, so that padding cannot link two tunnels
 	message [messageSize]byte
-	used    int // bytes of payload, which begins at payloadAt until the message is full
+	used    int // bytes of payload, which begins at payloadOffset until the message is full
 }
 
-const payloadAt = messageSize - payloadMax
+const payloadOffset = messageSize - payloadMax
 
 func newPacker(emit func([]byte) error) *packer {
 	var seed [32]byte
@@ -77,16 +77,16 @@ func (p *packer) add(to target, m i2np.Message) error {
 	if to.delivery != toEnd {
 		instructions = append(instructions, to.router[:]...)
 	}
-	whole := len(instructions) + 2 + size
-	if whole > payloadMax-p.used &&
-		(whole <= payloadMax || payloadMax-p.used < len(instructions)+6+minFragment) {
+	unfragmentedSize := len(instructions) + 2 + size
+	if unfragmentedSize > payloadMax-p.used &&
+		(unfragmentedSize <= payloadMax || payloadMax-p.used < len(instructions)+6+minFragment) {
 		if err := p.flush(); err != nil {
 			return err
 		}
 	}
 	var head [16]byte
 	rest := source{m.AppendHeader(head[:0]), m.Body}
-	if whole <= payloadMax-p.used {
+	if unfragmentedSize <= payloadMax-p.used {
 		p.write(binary.BigEndian.AppendUint16(instructions, uint16(size)))
 		p.copy(&rest, size)
 		return nil
@@ -125,7 +125,7 @@ func (p *packer) copy(s *source, n int) {
 	}
 }
 
-func (p *packer) write(b []byte) { p.used += copy(p.message[payloadAt+p.used:], b) }
+func (p *packer) write(b []byte) { p.used += copy(p.message[payloadOffset+p.used:], b) }
 
 // flush finishes and emits the message that is being filled.
 func (p *packer) flush() error {
@@ -133,14 +133,14 @@ func (p *packer) flush() error {
 		return nil
 	}
 	b := p.message[:]
-	crand.Read(b[ivAt:dataAt])
+	crand.Read(b[ivOffset:dataOffset])
 	start := messageSize - p.used
-	copy(b[start:], b[payloadAt:payloadAt+p.used])
+	copy(b[start:], b[payloadOffset:payloadOffset+p.used])
 	p.used = 0
-	p.pad(b[dataAt+checksumSize : start-1])
+	p.pad(b[dataOffset+checksumSize : start-1])
 	b[start-1] = 0
 	sum := checksum(b, start)
-	copy(b[dataAt:], sum[:])
+	copy(b[dataOffset:], sum[:])
 	return p.emit(b)
 }
 
@@ -157,9 +157,9 @@ func (p *packer) pad(b []byte) {
 
 // checksum returns the checksum of message b's payload, which begins at start, and its IV.
 func checksum(b []byte, start int) [checksumSize]byte {
-	var text [payloadMax + dataAt - ivAt]byte
+	var text [payloadMax + dataOffset - ivOffset]byte
 	n := copy(text[:], b[start:messageSize])
-	n += copy(text[n:], b[ivAt:dataAt])
+	n += copy(text[n:], b[ivOffset:dataOffset])
 	sum := sha256.Sum256(text[:n])
 	return [checksumSize]byte(sum[:])
 }

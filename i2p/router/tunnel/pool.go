@@ -81,24 +81,24 @@ type PoolConfig struct {
 // A Pool keeps a number of tunnels in both directions for one Destination. No other
 // pool uses them.
 type Pool struct {
-	t       *Tunnels
-	cfg     PoolConfig
-	ctx     context.Context // canceled by Close
-	cancel  context.CancelFunc
-	kick    chan struct{}        // something changed: run maintenance
-	suspect chan struct{}        // test the tunnels now
-	offers  map[bool]chan *offer // true: inbound
+	t            *Tunnels
+	cfg          PoolConfig
+	ctx          context.Context // canceled by Close
+	cancel       context.CancelFunc
+	wakeups      chan struct{}        // something changed: run maintenance
+	testRequests chan struct{}        // test the tunnels now
+	offers       map[bool]chan *offer // true: inbound
 
 	chooseMu sync.Mutex // makes concurrent builds see each other's hops; acquired before mu
 
-	mu       sync.Mutex
-	rhythm   mimic.Rhythm
-	alone    bool // no other pool has tunnels of the Destination
-	listed   side // inbound tunnels in the LeaseSet
-	inbound  side // inbound tunnels that are not in the LeaseSet
-	outbound side
-	changed  bool             // the leases have changed since the last call of Changed
-	byKey    map[uint64]*path // the outbound tunnels that Outbound has returned
+	mu            sync.Mutex
+	rhythm        mimic.Rhythm
+	onlyPool      bool // no other pool has tunnels of the Destination
+	listed        side // inbound tunnels in the LeaseSet
+	inbound       side // inbound tunnels that are not in the LeaseSet
+	outbound      side
+	leasesChanged bool             // the leases have changed since the last call of Changed
+	byKey         map[uint64]*path // the outbound tunnels that Outbound has returned
 	// retired holds inbound tunnels that were declared dead. They keep receiving until they expire,
 	// since they may still work and peers still have their leases.
 	retired           []*path
@@ -109,19 +109,19 @@ type Pool struct {
 
 // A side holds a pool's tunnels of one direction and purpose.
 type side struct {
-	inbound   bool
-	listed    bool
-	length    int
-	quantity  int
-	key       [32]byte // for the order of peers
-	given     []Hop
-	paths     []*path
-	chosen    [][]Hop     // hops of the builds in progress
-	started   []time.Time // start times of the builds in progress
-	failures  int         // consecutive failed builds
-	retry     time.Time   // no build starts before this
-	lastTick  time.Time   // the last tick at which builds started
-	hadListed bool        // the side has had a listed tunnel
+	inbound     bool
+	listed      bool
+	length      int
+	quantity    int
+	key         [32]byte // for the order of peers
+	fixedHops   []Hop
+	paths       []*path
+	pendingHops [][]Hop     // hops of the builds in progress
+	buildStarts []time.Time // start times of the builds in progress
+	failures    int         // consecutive failed builds
+	retryAt     time.Time   // no build starts before this
+	lastTick    time.Time   // the last tick at which builds started
+	hadListed   bool        // the side has had a listed tunnel
 }
 
 // NewPool starts building a pool's tunnels.
@@ -134,13 +134,13 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 		cfg.Rhythm = rand.Uint64()
 	}
 	p := &Pool{
-		t: t, cfg: cfg, kick: make(chan struct{}, 1), suspect: make(chan struct{}, 1), byKey: map[uint64]*path{},
-		rhythm: mimic.NewRhythm(cfg.Rhythm), alone: alone,
-		listed:  side{inbound: true, listed: true, length: cmp.Or(cfg.InboundLength, defaultLength), given: cfg.InboundHops},
-		inbound: side{inbound: true, length: cmp.Or(cfg.InboundLength, defaultLength), given: cfg.InboundHops},
+		t: t, cfg: cfg, wakeups: make(chan struct{}, 1), testRequests: make(chan struct{}, 1), byKey: map[uint64]*path{},
+		rhythm: mimic.NewRhythm(cfg.Rhythm), onlyPool: alone,
+		listed:  side{inbound: true, listed: true, length: cmp.Or(cfg.InboundLength, defaultLength), fixedHops: cfg.InboundHops},
+		inbound: side{inbound: true, length: cmp.Or(cfg.InboundLength, defaultLength), fixedHops: cfg.InboundHops},
 		outbound: side{
 			length: cmp.Or(cfg.OutboundLength, defaultLength), quantity: cmp.Or(cfg.Outbound, defaultQuantity),
-			given: cfg.OutboundHops,
+			fixedHops: cfg.OutboundHops,
 		},
 	}
 	if inbound := cmp.Or(cfg.Inbound, defaultQuantity); cfg.Exploratory {
@@ -186,7 +186,7 @@ func (p *Pool) Close() {
 
 func (p *Pool) sides() [3]*side { return [3]*side{&p.listed, &p.inbound, &p.outbound} }
 
-// sideOf returns the side for a tunnel that was built through given routers.
+// sideOf returns the side for a tunnel whose hops the caller specified.
 func (p *Pool) sideOf(inbound bool) *side {
 	switch {
 	case !inbound:
@@ -207,7 +207,7 @@ func (p *Pool) pathsLocked(inbound bool) []*path {
 
 func (p *Pool) wake() {
 	select {
-	case p.kick <- struct{}{}:
+	case p.wakeups <- struct{}{}:
 	default:
 	}
 }
@@ -220,13 +220,13 @@ func (p *Pool) run() {
 		select {
 		case <-p.ctx.Done():
 			return
-		case <-p.kick:
+		case <-p.wakeups:
 		case <-timer.C:
 		}
 		timer.Reset(time.Until(p.maintain(time.Now())))
 		p.mu.Lock()
-		changed := p.changed
-		p.changed = false
+		changed := p.leasesChanged
+		p.leasesChanged = false
 		p.mu.Unlock()
 		if changed && p.cfg.Changed != nil {
 			p.cfg.Changed(p.Leases())
@@ -239,7 +239,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	next = now.Add(time.Minute)
-	due := func(t time.Time) {
+	wakeAt := func(t time.Time) {
 		if t.After(now) && t.Before(next) {
 			next = t
 		}
@@ -254,11 +254,11 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 		})
 		alive := 0
 		for _, path := range s.paths {
-			due(path.dropAt())
-			due(path.renew)
-			due(path.vacant)
-			due(path.ends.Add(-expiryMargin))
-			if path.fills(now) {
+			wakeAt(path.dropAt())
+			wakeAt(path.renewAt)
+			wakeAt(path.vacantAt)
+			wakeAt(path.expires.Add(-expiryMargin))
+			if path.fillsSlot(now) {
 				alive++
 			}
 		}
@@ -271,8 +271,8 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			wait = p.buildTimeoutLocked(s)
 		}
 		pending := 0 // builds that are not overdue
-		for _, started := range s.started {
-			due(started.Add(wait))
+		for _, started := range s.buildStarts {
+			wakeAt(started.Add(wait))
 			if now.Sub(started) < wait {
 				pending++
 			}
@@ -283,31 +283,31 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			missing = min(missing, mimic.AtOnce)
 		}
 		if !urgent {
-			p.scheduleLocked(now, pending, due)
+			p.scheduleLocked(now, pending, wakeAt)
 			continue
 		}
 		if missing > 0 && !p.canBuildLocked(s) {
 			continue // a new exploratory tunnel wakes the pool
 		}
-		if due(s.retry); now.Before(s.retry) {
+		if wakeAt(s.retryAt); now.Before(s.retryAt) {
 			continue
 		}
-		first := p.cfg.Exploratory && s.length > 1 && p.pickLocked(!s.inbound, nil) == nil
-		if first { // one tunnel is enough to build the others
+		startup := p.cfg.Exploratory && s.length > 1 && p.pickLocked(!s.inbound, nil) == nil
+		if startup { // one tunnel is enough to build the others
 			missing = min(missing, 1-pending)
 			if p.t.cfg.Edge != nil && p.pickLocked(s.inbound, nil) != nil {
 				missing = 0 // no neighbour quota applies to an edge, so nothing else would stop repeated builds
 			}
 		}
-		for ; missing > 0 && len(s.started) < 2*s.quantity; missing-- {
-			s.started = append(s.started, now)
-			due(now.Add(wait))
-			p.t.running.Go(func() { p.attempt(s, now, time.Time{}, first) })
+		for ; missing > 0 && len(s.buildStarts) < 2*s.quantity; missing-- {
+			s.buildStarts = append(s.buildStarts, now)
+			wakeAt(now.Add(wait))
+			p.t.running.Go(func() { p.attempt(s, now, time.Time{}, startup) })
 		}
 	}
 	p.expireRetiredLocked(now)
 	for _, path := range p.retired {
-		due(path.dropAt())
+		wakeAt(path.dropAt())
 	}
 	return next
 }
@@ -325,17 +325,17 @@ func (p *Pool) expireRetiredLocked(now time.Time) {
 }
 
 // attempt builds one tunnel. The request is sent at tick, or immediately if tick is zero.
-func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
-	path, err := p.buildOne(s, tick, first)
+func (p *Pool) attempt(s *side, started, tick time.Time, startup bool) {
+	path, err := p.buildOne(s, tick, startup)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.wake()
-	s.started = slices.Delete(s.started, slices.Index(s.started, started), slices.Index(s.started, started)+1)
+	s.buildStarts = slices.Delete(s.buildStarts, slices.Index(s.buildStarts, started), slices.Index(s.buildStarts, started)+1)
 	if err != nil {
-		if !started.Before(s.retry) { // builds that failed together count once
+		if !started.Before(s.retryAt) { // builds that failed together count once
 			wait := min(minRetryDelay<<min(s.failures, 10), maxRetryDelay)
-			s.retry = time.Now().Add(between(wait/2, wait*3/2))
-			if s.failures++; s.failures%manyFailures == 0 {
+			s.retryAt = time.Now().Add(between(wait/2, wait*3/2))
+			if s.failures++; s.failures%suspectAfterFailures == 0 {
 				p.Doubt() // the tunnels that carry the builds may be dead
 			}
 		}
@@ -344,30 +344,30 @@ func (p *Pool) attempt(s *side, started, tick time.Time, first bool) {
 		}
 		return
 	}
-	s.failures, s.retry = 0, time.Time{}
-	path.first = first
+	s.failures, s.retryAt = 0, time.Time{}
+	path.startup = startup
 	p.addLocked(p.placeLocked(s), path)
 }
 
 // buildOne builds a tunnel. If the neighbour is unreachable, no request has been sent yet, so it
 // tries other hops immediately, unless it has missed its tick.
-func (p *Pool) buildOne(s *side, tick time.Time, first bool) (path *path, err error) {
+func (p *Pool) buildOne(s *side, tick time.Time, startup bool) (path *path, err error) {
 	for range 3 {
-		if path, err = p.buildAny(s, tick, first); !errors.Is(err, ErrNeighbour) || !tick.IsZero() && time.Now().After(tick) {
+		if path, err = p.buildAny(s, tick, startup); !errors.Is(err, ErrNeighbour) || !tick.IsZero() && time.Now().After(tick) {
 			break
 		}
 	}
 	return path, err
 }
 
-func (p *Pool) buildAny(s *side, tick time.Time, first bool) (_ *path, err error) {
-	hops := s.given
+func (p *Pool) buildAny(s *side, tick time.Time, startup bool) (_ *path, err error) {
+	hops := s.fixedHops
 	if len(hops) == 0 {
 		length := s.length
 		if variance := p.cfg.variance(s.inbound); variance > 0 {
 			length += rand.IntN(variance + 1)
 		}
-		if first {
+		if startup {
 			length = 1
 		}
 		var offered *offer
@@ -380,11 +380,11 @@ func (p *Pool) buildAny(s *side, tick time.Time, first bool) (_ *path, err error
 			}
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			s.chosen = slices.DeleteFunc(s.chosen, func(other []Hop) bool { return &other[0] == &hops[0] })
+			s.pendingHops = slices.DeleteFunc(s.pendingHops, func(other []Hop) bool { return &other[0] == &hops[0] })
 		}()
 	}
 	path, err := p.t.build(p.ctx, p, hops, s.inbound, cmp.Or(tick, p.requestTime(s)))
-	if errors.Is(err, ErrNeighbour) && len(s.given) == 0 {
+	if errors.Is(err, ErrNeighbour) && len(s.fixedHops) == 0 {
 		// The neighbour received no request. An outage would otherwise use up the quota of every
 		// neighbour.
 		p.t.neighbours.refund(s.neighbour(hops))
@@ -401,7 +401,7 @@ func (s *side) neighbour(hops []Hop) i2p.Hash {
 }
 
 // choose asks the router for hops, and charges the tunnel to our neighbour's quota.
-func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
+func (p *Pool) choose(s *side, length int, offered []i2p.Hash) ([]Hop, error) {
 	p.chooseMu.Lock()
 	defer p.chooseMu.Unlock()
 	r := Request{
@@ -410,8 +410,8 @@ func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 		Used: map[i2p.Hash]int{}, Busy: p.t.neighbours.atLimit(p.t.cfg.PerNeighbour),
 	}
 	p.mu.Lock()
-	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed, given, p.avoid
-	tunnels := slices.Clone(s.chosen)
+	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed, offered, p.avoid
+	tunnels := slices.Clone(s.pendingHops)
 	for _, path := range p.pathsLocked(s.inbound) {
 		tunnels = append(tunnels, path.hops)
 	}
@@ -433,7 +433,7 @@ func (p *Pool) choose(s *side, length int, given []i2p.Hash) ([]Hop, error) {
 		startup := p.t.cfg.Edge != nil && hops[0] == p.t.cfg.Edge.Hop()
 		if startup || p.t.neighbours.take(s.neighbour(hops), p.t.cfg.PerNeighbour) {
 			p.mu.Lock()
-			s.chosen = append(s.chosen, hops)
+			s.pendingHops = append(s.pendingHops, hops)
 			p.mu.Unlock()
 			return hops, nil
 		}
@@ -454,7 +454,7 @@ func (p *Pool) Build(ctx context.Context, hops []Hop, inbound bool) (in *Inbound
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	path.given = true
+	path.manual = true
 	p.addLocked(p.sideOf(inbound), path)
 	p.wake()
 	return path.in, path.out, nil
@@ -472,21 +472,21 @@ func (p *Pool) addLocked(s *side, path *path) {
 			other.wake()
 		}
 	}
-	path.renew = path.ends.Add(-between(renewLatest, renewEarliest))
+	path.renewAt = path.expires.Add(-between(renewLatest, renewEarliest))
 	if path.listed = s.listed; path.listed {
-		path.renew, path.vacant = p.rhythm.Renewal(path.requestedAt), p.rhythm.Ended(path.ends)
+		path.renewAt, path.vacantAt = p.rhythm.Renewal(path.requestedAt), p.rhythm.Ended(path.expires)
 		s.hadListed = true
 	}
-	path.dead = p.t.cfg.Edge != nil && !path.first && slices.ContainsFunc(p.avoid, path.passes) // see Direct
+	path.dead = p.t.cfg.Edge != nil && !path.startup && slices.ContainsFunc(p.avoid, path.hasHop) // see Direct
 	s.paths = append(s.paths, path)
-	p.changed = p.changed || s.listed
+	p.leasesChanged = p.leasesChanged || s.listed
 }
 
 // removeLocked takes a tunnel out of use; the caller removes it from its side.
 func (p *Pool) removeLocked(path *path) {
 	if path.in != nil {
 		p.retired = append(p.retired, path)
-		p.changed = p.changed || path.dead && path.isListed(time.Now())
+		p.leasesChanged = p.leasesChanged || path.dead && path.isListed(time.Now())
 		return
 	}
 	for key, other := range p.byKey {
@@ -499,19 +499,19 @@ func (p *Pool) removeLocked(path *path) {
 // usableLocked returns the tunnels of one direction that will last for a while. It includes startup
 // tunnels only if there are no others.
 func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
-	var usable, first []*path
+	var usable, startup []*path
 	soon := time.Now().Add(lastUseMargin)
 	for _, path := range p.pathsLocked(inbound) {
 		switch {
 		case path.dead || path.dropAt().Before(soon) || fits != nil && !fits(path):
-		case path.first:
-			first = append(first, path)
+		case path.startup:
+			startup = append(startup, path)
 		default:
 			usable = append(usable, path)
 		}
 	}
 	if len(usable) == 0 {
-		return first
+		return startup
 	}
 	return usable
 }
@@ -530,15 +530,15 @@ func (p *Pool) pick(inbound bool, fits func(*path) bool) *path {
 	return p.pickLocked(inbound, fits)
 }
 
-// manyFailures is the number of consecutive build failures after which the pool's tunnels that
-// carry the builds are suspected.
-const manyFailures = 4
+// suspectAfterFailures is the number of consecutive build failures after which the pool's tunnels
+// that carry the builds are suspected.
+const suspectAfterFailures = 4
 
 // mayUse reports whether the build of a tunnel of the given length may pass through other. The
 // only hop of a startup tunnel knows our address, and would learn the far end of the new tunnel.
 // That is acceptable for the router's own tunnels, and where the far end knows our address anyway.
 func (p *Pool) mayUse(other *path, length int) bool {
-	return !other.first || p.cfg.Exploratory || length == 1
+	return !other.startup || p.cfg.Exploratory || length == 1
 }
 
 // canBuildLocked reports whether a build for s would find a companion tunnel. A build without one
@@ -547,7 +547,7 @@ func (p *Pool) canBuildLocked(s *side) bool {
 	if p.cfg.Exploratory || p.pickLocked(!s.inbound, nil) != nil {
 		return true
 	}
-	usable := func(other *path) bool { return p.mayUse(other, cmp.Or(len(s.given), s.length)) }
+	usable := func(other *path) bool { return p.mayUse(other, cmp.Or(len(s.fixedHops), s.length)) }
 	exploratory := p.t.exploratoryPool()
 	return exploratory != nil && exploratory.pick(!s.inbound, usable) != nil
 }
@@ -565,7 +565,7 @@ func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 	failures := p.sideOf(inbound).failures
 	p.mu.Unlock()
 	pools := []*Pool{p, p.t.exploratoryPool()}
-	if failures >= manyFailures {
+	if failures >= suspectAfterFailures {
 		slices.Reverse(pools)
 	}
 	direct := p.cfg.Exploratory && len(hops) == 1
@@ -585,19 +585,19 @@ func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 	return nil, fmt.Errorf("find a tunnel to carry the build: %w", ErrNoTunnel)
 }
 
-// lost removes the tunnels whose neighbour is gone.
-func (p *Pool) lost(peer i2p.Hash) {
+// onPeerLost removes the tunnels whose neighbour is gone.
+func (p *Pool) onPeerLost(peer i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.sides() {
 		if p.t.cfg.Edge != nil { // the failures were caused by the edge
-			s.failures, s.retry = 0, time.Time{}
+			s.failures, s.retryAt = 0, time.Time{}
 		}
 		for _, path := range s.paths {
 			if path.neighbour().Router == peer {
 				path.dead = true
-				s.retry = time.Time{}
-			} else if path.passes(peer) {
+				s.retryAt = time.Time{}
+			} else if path.hasHop(peer) {
 				p.Doubt()
 			}
 		}
@@ -623,7 +623,7 @@ func (p *Pool) Outbound(key uint64, avoid ...i2p.Hash) *Outbound {
 	defer p.mu.Unlock()
 	fits := func(path *path) bool { return !slices.Contains(avoid, path.end().Router) }
 	path := p.byKey[key]
-	if path == nil || path.dead || time.Until(path.ends) < lastUseMargin || !fits(path) {
+	if path == nil || path.dead || time.Until(path.expires) < lastUseMargin || !fits(path) {
 		if path = p.pickOutboundLocked(fits); path == nil {
 			return nil
 		}
@@ -636,7 +636,7 @@ func (p *Pool) Outbound(key uint64, avoid ...i2p.Hash) *Outbound {
 // for some time.
 func (p *Pool) pickOutboundLocked(fits func(*path) bool) *path {
 	now := time.Now()
-	fresh := func(path *path) bool { return now.Before(path.renew) }
+	fresh := func(path *path) bool { return now.Before(path.renewAt) }
 	for _, rule := range []func(*path) bool{
 		func(path *path) bool { return fits(path) && fresh(path) },
 		func(path *path) bool { return fits(path) && !path.slow }, fits, fresh, nil,

@@ -74,7 +74,7 @@ func TestPlan(t *testing.T) {
 				t.Fatal(err)
 			}
 			r, refuses := records(bytes.Clone(p.records)), hops/2
-			next := p.first
+			next := p.firstTunnelID
 			for i, hop := range path {
 				position := r.find(hop.Router)
 				if position < 0 {

@@ -25,7 +25,7 @@ const (
 
 // buildTimeoutLocked returns how long the hops of a new tunnel have to reply.
 func (p *Pool) buildTimeoutLocked(s *side) time.Duration {
-	if p.buildRTT.Smoothed() == 0 && s.failures%manyFailures == manyFailures-1 {
+	if p.buildRTT.Smoothed() == 0 && s.failures%suspectAfterFailures == suspectAfterFailures-1 {
 		return maxBuildTimeout // perhaps every reply was too late to be measured
 	}
 	return min(max(2*p.buildRTT.Timeout(0), 2*p.testRTT.Timeout(0), minBuildTimeout), maxBuildTimeout)

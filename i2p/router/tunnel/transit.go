@@ -330,9 +330,9 @@ func (hop *transit) deliver(to target, m i2np.Message) {
 
 // ivAndBlock returns the value that the replay filter stores for a tunnel message: its IV XOR the
 // first block, which no sender can change without corrupting the rest.
-func ivAndBlock(b []byte) (v [dataAt - ivAt]byte) {
+func ivAndBlock(b []byte) (v [dataOffset - ivOffset]byte) {
 	for i := range v {
-		v[i] = b[ivAt+i] ^ b[dataAt+i]
+		v[i] = b[ivOffset+i] ^ b[dataOffset+i]
 	}
 	return v
 }

@@ -219,7 +219,7 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 		// The last hop of an inbound tunnel knows the ID of its reply. From any other router, a
 		// message with that ID is an ordinary request.
 		if b := t.building(m.ID); b != nil && b.inbound && from == b.neighbour {
-			b.answer(m.Body)
+			b.deliverReply(m.Body)
 		} else if t.cfg.Edge != nil {
 			t.drops.expired.Add(1) // even a refusal would confirm our identity to its sender
 		} else {
@@ -258,7 +258,7 @@ func (t *Tunnels) fromTunnel(p *Pool, m i2np.Message) bool {
 		return t.tagged(p, m)
 	case i2np.TypeShortBuildReply:
 		if b := t.building(m.ID); b != nil && !b.inbound && b.pool == p {
-			b.answer(m.Body)
+			b.deliverReply(m.Body)
 		} else {
 			t.drops.expired.Add(1)
 		}
@@ -409,7 +409,7 @@ func (t *Tunnels) Lost(peer i2p.Hash) {
 	}
 	t.mu.RUnlock()
 	for _, p := range t.allPools() {
-		p.lost(peer)
+		p.onPeerLost(peer)
 	}
 }
 

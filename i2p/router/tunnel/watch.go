@@ -31,7 +31,7 @@ const (
 // Doubt makes the pool test its tunnels immediately, for example because a peer did not answer.
 func (p *Pool) Doubt() {
 	select {
-	case p.suspect <- struct{}{}:
+	case p.testRequests <- struct{}{}:
 	default:
 	}
 }
@@ -44,7 +44,7 @@ func (p *Pool) watch() {
 		select {
 		case <-p.ctx.Done():
 			return
-		case <-p.suspect:
+		case <-p.testRequests:
 		case <-timer.C:
 		}
 		timer.Reset(between(minTestInterval, maxTestInterval)) // a slow round does not postpone the next
@@ -60,7 +60,7 @@ func (p *Pool) test() {
 	p.mu.Lock()
 	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
 	for _, path := range slices.Concat(ins, outs) {
-		if path.passed = false; path.in != nil {
+		if path.testPassed = false; path.in != nil {
 			path.in.received.Store(0)
 		}
 	}
@@ -89,13 +89,13 @@ func (p *Pool) test() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for path, pair := range retests {
-		congested := !pair.in.passed && float64(pair.in.in.received.Load()) > busyRate*time.Since(start).Seconds()
+		congested := !pair.in.testPassed && float64(pair.in.in.received.Load()) > busyRate*time.Since(start).Seconds()
 		switch {
 		case lagsLocked(path, outs) && !lagsBehindLocked(pair.in, ins):
 			p.demoteLocked(path)
 		case path.worksLocked() || path.dead || p.ctx.Err() != nil:
-		case congested && path.excused < maxExcused:
-			path.excused++
+		case congested && path.congestedRounds < maxExcused:
+			path.congestedRounds++
 		default:
 			path.dead = true
 			p.t.cfg.Router.Built(path.hops, 0, -1, ErrDied)
@@ -107,8 +107,8 @@ func (p *Pool) test() {
 
 // lagsBehindLocked reports whether a tunnel passed this round much later than one of the others.
 func lagsBehindLocked(one *path, others []*path) bool {
-	return one.passed && slices.ContainsFunc(others, func(other *path) bool {
-		return other.passed && one.fastest > max(slowFactor*other.fastest, other.fastest+slowMargin)
+	return one.testPassed && slices.ContainsFunc(others, func(other *path) bool {
+		return other.testPassed && one.minTestRTT > max(slowFactor*other.minTestRTT, other.minTestRTT+slowMargin)
 	})
 }
 
@@ -125,22 +125,22 @@ func (p *Pool) demoteLocked(slow *path) {
 	if len(demoted) >= p.outbound.quantity {
 		return
 	}
-	slow.slow, slow.renew = true, time.Now()
+	slow.slow, slow.renewAt = true, time.Now()
 	maps.DeleteFunc(p.byKey, func(_ uint64, other *path) bool { return other == slow })
-	p.t.cfg.Router.Built(slow.hops, slow.fastest, -1, ErrSlow)
-	p.t.log.Debug("replacing congested tunnel", "rtt", slow.fastest, "hops", slow.routers())
+	p.t.cfg.Router.Built(slow.hops, slow.minTestRTT, -1, ErrSlow)
+	p.t.log.Debug("replacing congested tunnel", "rtt", slow.minTestRTT, "hops", slow.routers())
 	p.wake()
 }
 
 // worksLocked reports whether anything has passed through the tunnel in the current round.
-func (p *path) worksLocked() bool { return p.passed || p.in != nil && p.in.received.Load() > 0 }
+func (p *path) worksLocked() bool { return p.testPassed || p.in != nil && p.in.received.Load() > 0 }
 
 // bestFirstLocked orders partners for a second test: those that passed, the fastest first, then
 // those that received data, then the rest.
 func bestFirstLocked(partners []*path) []*path {
 	rank := func(p *path) time.Duration {
 		switch {
-		case p.passed:
+		case p.testPassed:
 			return p.rtt.Smoothed()
 		case p.worksLocked():
 			return testLifetime
@@ -174,7 +174,7 @@ func match(tunnels, partners []*path, done map[*path]bool) (pairs []pair) {
 }
 
 // testable excludes tunnels that would expire during a test; no hop is to blame for that.
-func testable(path *path) bool { return !path.first && time.Until(path.ends) > lastUseMargin }
+func testable(path *path) bool { return !path.startup && time.Until(path.expires) > lastUseMargin }
 
 // roundTrips tests pairs concurrently, and returns when each has passed or timed out.
 func (p *Pool) roundTrips(pairs []pair) {
@@ -200,10 +200,10 @@ func (p *Pool) roundTrip(pair pair) {
 		took := time.Since(sent)
 		p.testRTT.Add(took)
 		for _, path := range []*path{pair.in, pair.out} {
-			if !path.passed || took < path.fastest {
-				path.fastest = took
+			if !path.testPassed || took < path.minTestRTT {
+				path.minTestRTT = took
 			}
-			path.passed, path.excused = true, 0
+			path.testPassed, path.congestedRounds = true, 0
 			path.rtt.Add(took)
 		}
 		close(back)
