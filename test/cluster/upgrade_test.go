@@ -210,7 +210,7 @@ func (w *world) tryDowngrade(p *process) {
 	w.until(time.Minute, "a balancer that cannot read the state exits", func() bool { return !p.running() })
 	lastLine := p.lastLine()
 	w.t.Logf("the old program: %s", lastLine)
-	if !strings.Contains(lastLine, fmt.Sprintf("of version %d", newFormat)) || !strings.Contains(lastLine, "upgrade this program") {
+	if !strings.Contains(lastLine, fmt.Sprintf("version %d, but", newFormat)) || !strings.Contains(lastLine, "upgrade this program") {
 		w.t.Errorf("last log line = %q, want it to name the state's version and suggest an upgrade", lastLine)
 	}
 	p.kill()
