@@ -31,35 +31,38 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A deployment is a running site with the settings of the contract. A field is nil if the
-// deployment does not support that setting or command.
+// A deployment is a running site that uses the hops, tunnels and leases constants. A field is nil
+// if the deployment does not support that setting or command.
 type deployment struct {
 	dest i2p.Destination
-	// routers reports whether each router is up, as shown to an operator.
-	routers func() map[string]bool
-	// listed returns the number of a router's leases that the status shows as listed.
-	listed  func(router string) uint32
-	drain   func(router string, on bool) error
-	resolve func(name string) error
-	// subscribes is set if resolve knows the names in the kind's subscription.
-	subscribes bool
-	node       backend.Node
+	// routersUp reports whether each router is up, as shown to an operator.
+	routersUp func() map[string]bool
+	// listedLeases returns the number of a router's leases that the status shows as listed in the
+	// LeaseSet.
+	listedLeases func(router string) uint32
+	drain        func(router string, on bool) error
+	resolve      func(name string) error
+	// hasSubscription is set if resolve can look up the host names in the test network's
+	// subscription feed.
+	hasSubscription bool
+	node            backend.Node
 	// options are the options that the LeaseSet must have. If they are set, it must also have
 	// exactly one key.
 	options i2p.Mapping
-	// certificate is the directory of a node whose certificate was due for renewal.
-	certificate string
+	// certDir is the directory of a node whose certificate was due for renewal at startup.
+	certDir string
 }
 
-func (d *deployment) watch(status func() watch.ClusterStatus) *deployment {
-	d.routers = func() map[string]bool {
+// useStatus makes d read router states and lease counts from status, and returns d.
+func (d *deployment) useStatus(status func() watch.ClusterStatus) *deployment {
+	d.routersUp = func() map[string]bool {
 		up := map[string]bool{}
 		for _, f := range status().Frontends {
 			up[f.Name] = f.RouterUp
 		}
 		return up
 	}
-	d.listed = func(router string) (leases uint32) {
+	d.listedLeases = func(router string) (leases uint32) {
 		for _, f := range status().Frontends {
 			if f.Name == router {
 				leases = f.Listed
@@ -74,42 +77,45 @@ func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deploymen
 	config.Service, config.Logger, config.Patience = ct.Page(page), cmp.Or(config.Logger, ct.Quiet), time.Second
 	node := ct.Must(onelease.Start(config))
 	t.Cleanup(func() { node.Close() })
-	return node, &deployment{dest: node.Destination(), subscribes: !config.Names.Empty(), node: node, drain: node.Drain, resolve: func(name string) error {
+	return node, &deployment{dest: node.Destination(), hasSubscription: !config.Names.Empty(), node: node, drain: node.Drain, resolve: func(name string) error {
 		_, err := node.Lookup(t.Context(), name)
 		return err
 	}}
 }
 
-func byStart(t *testing.T, k *kind) *deployment {
+// deployWithStart deploys a site with onelease.Start.
+func deployWithStart(t *testing.T, k *testNetwork) *deployment {
 	node, d := startNode(t, onelease.Config{Dir: t.TempDir(), Routers: k.routers, Names: k.names, Policy: balancer.Policy{Hops: hops, Tunnels: tunnels, Leases: leases}})
-	return d.watch(func() watch.ClusterStatus { return watch.ClusterStatusOf(node.Status().Leader, time.Now()) })
+	return d.useStatus(func() watch.ClusterStatus { return watch.ClusterStatusOf(node.Status().Leader, time.Now()) })
 }
 
-// inBackground runs a daemon until the test ends.
-func inBackground(t *testing.T, run func(context.Context) error) {
-	var running sync.WaitGroup
-	running.Go(func() { _ = run(t.Context()) }) // may fail, because streams are cut when the routers are killed
-	t.Cleanup(running.Wait)
+// runInBackground runs a daemon until the test ends.
+func runInBackground(t *testing.T, run func(context.Context) error) {
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = run(t.Context()) }) // may fail, because streams are cut when the routers are killed
+	t.Cleanup(wg.Wait)
 }
 
-func byUp(t *testing.T, k *kind) *deployment {
+// deployWithUp deploys a site with the daemon that "onelease up" runs.
+func deployWithUp(t *testing.T, k *testNetwork) *deployment {
 	root, c := t.TempDir(), upd.Default()
 	ct.Check(os.WriteFile(filepath.Join(root, "index.html"), []byte(page), 0o644))
 	c.Dir, c.Embedded, c.Hops, c.Tunnels, c.Leases, c.Logger = t.TempDir(), k.routers, hops, tunnels, leases, ct.Quiet
 	c.Services, c.DrainLimit = []daemon.Service{{Builtin: "site", Settings: tomlconf.Table{"root": root}}}, backend.Duration(time.Second)
 	up := ct.Must(upd.Start(c))
-	inBackground(t, func(ctx context.Context) error { return up.Run(ctx, context.Background()) })
+	runInBackground(t, func(ctx context.Context) error { return up.Run(ctx, context.Background()) })
 	d := &deployment{dest: ct.Must(i2p.ReadKeyFile(c.KeptKeys())).Destination, drain: func(router string, on bool) error {
 		_, err := upd.Drain(t.Context(), up.Control(), router, !on)
 		return err
 	}}
-	return d.watch(func() watch.ClusterStatus { return ct.Must(upd.Ask(t.Context(), up.Control())).Balancer })
+	return d.useStatus(func() watch.ClusterStatus { return ct.Must(upd.Ask(t.Context(), up.Control())).Balancer })
 }
 
-// byCluster deploys a cluster whose leader's clock is five minutes fast. If separate is set, the
-// frontends are separate nodes; otherwise they run in the backend's process.
-func byCluster(separate bool) func(*testing.T, *kind) *deployment {
-	return func(t *testing.T, k *kind) *deployment {
+// deployCluster returns a function that deploys a cluster whose leader's clock is five minutes
+// fast. If separate is set, the frontends are separate nodes; otherwise they run in the backend's
+// process.
+func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
+	return func(t *testing.T, k *testNetwork) *deployment {
 		c := ct.New(t, 1, nil)
 		c.SetClock("b1", 5*time.Minute)
 		policy := &clusterpb.Policy{Hops: hops, Tunnels: tunnels, Leases: leases, HandOverKeys: true}
@@ -122,29 +128,30 @@ func byCluster(separate bool) func(*testing.T, *kind) *deployment {
 		for i, r := range k.routers {
 			if r.Dir = c.Dir(pki.Frontend, r.Name); !separate {
 				config.Routers, config.Names = append(config.Routers, r), k.names
-			} else if c.AddFrontend(r.Name, k.frontend(i)); r.Member {
+			} else if c.AddFrontend(r.Name, k.configureFrontend(i)); r.Member {
 				config.Frontends = append(config.Frontends, r.Name+":7670")
 			}
 		}
 		_, d := startNode(t, config)
-		d.certificate, d.drain = dir, func(router string, on bool) error {
+		d.certDir, d.drain = dir, func(router string, on bool) error {
 			return ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on})
 		}
-		return d.watch(func() watch.ClusterStatus { return watch.ClusterStatusOf(c.Status(), time.Now()) })
+		return d.useStatus(func() watch.ClusterStatus { return watch.ClusterStatusOf(c.Status(), time.Now()) })
 	}
 }
 
-func bySAM(t *testing.T, k *kind) *deployment {
+// deployWithSAM deploys a site as a session on the SAM bridge.
+func deployWithSAM(t *testing.T, k *testNetwork) *deployment {
 	bridge := ct.Must(samd.New(samd.Config{Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP, Embedded: k.routers, Names: k.names, Logger: ct.Quiet}))
-	inBackground(t, bridge.Run)
-	d := &deployment{subscribes: true, options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routers: func() map[string]bool {
+	runInBackground(t, bridge.Run)
+	d := &deployment{hasSubscription: true, options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routersUp: func() map[string]bool {
 		up := map[string]bool{}
 		for _, r := range bridge.Status().Routers {
 			up[r.Name] = r.Up
 		}
 		return up
 	}}
-	ct.Await(t, "both routers to be up", func() bool { return d.routers()[k.routers[0].Name] && d.routers()[k.routers[1].Name] })
+	ct.Await(t, "both routers to be up", func() bool { return d.routersUp()[k.routers[0].Name] && d.routersUp()[k.routers[1].Name] })
 	command := func(format string, args ...any) error {
 		conn := ct.Must(net.Dial("tcp", bridge.Addrs()[0]))
 		t.Cleanup(func() { conn.Close() })

@@ -14,7 +14,7 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// Every site uses these settings. None equals its default.
+// Every site in these tests uses the following settings, which all differ from the defaults.
 const (
 	hops    = 4
 	tunnels = 4
@@ -26,19 +26,19 @@ func TestContract(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for publications in real time")
 	}
-	var all sync.WaitGroup // t.Parallel would run only two at a time, and they mostly wait
-	defer all.Wait()
-	for kindName, newKind := range map[string]func(*testing.T) *kind{"stock": stockRouters, "own": oneleaseRouters(t)} {
-		for name, deploy := range map[string]func(*testing.T, *kind) *deployment{
-			"Start": byStart, "up": byUp, "cluster": byCluster(true), "backend": byCluster(false), "sam": bySAM,
+	var wg sync.WaitGroup // t.Parallel would run only two subtests at a time, although they mostly wait
+	defer wg.Wait()
+	for kindName, newNetwork := range map[string]func(*testing.T) *testNetwork{"stock": newStockNetwork, "own": oneleaseNetworkFactory(t)} {
+		for name, deploy := range map[string]func(*testing.T, *testNetwork) *deployment{
+			"Start": deployWithStart, "up": deployWithUp, "cluster": deployCluster(true), "backend": deployCluster(false), "sam": deployWithSAM,
 		} {
-			all.Go(func() {
+			wg.Go(func() {
 				t.Run(kindName+"/"+name, func(t *testing.T) {
-					k := newKind(t)
+					k := newNetwork(t)
 					k.serveFeed(t)
 					d := deploy(t, k)
-					for _, clause := range []func(*testing.T, *kind, *deployment){checkLeaseSet, checkVisit, checkLookup, checkHostNames, checkKeys, checkCertificate, checkDrain, checkStatus, checkTunnelSettings} {
-						clause(t, k, d)
+					for _, check := range []func(*testing.T, *testNetwork, *deployment){checkLeaseSet, checkVisit, checkLookup, checkHostNames, checkKeys, checkCertificate, checkDrain, checkStatus, checkTunnelSettings} {
+						check(t, k, d)
 					}
 				})
 			})
@@ -46,9 +46,9 @@ func TestContract(t *testing.T) {
 	}
 }
 
-// checkLeaseSet checks that the netDB has the configured leases and options, dated by the routers'
-// clocks.
-func checkLeaseSet(t *testing.T, k *kind, d *deployment) {
+// checkLeaseSet checks that the LeaseSet in the netDB has the configured leases and options, and
+// that its publication time follows the routers' clocks.
+func checkLeaseSet(t *testing.T, k *testNetwork, d *deployment) {
 	var ls *i2p.LeaseSet2
 	defer func() {
 		if t.Failed() && ls != nil {
@@ -57,24 +57,24 @@ func checkLeaseSet(t *testing.T, k *kind, d *deployment) {
 	}()
 	ct.Await(t, "the LeaseSet to reach the netDB", func() bool {
 		time.Sleep(time.Second)
-		ls = k.lookup(d.dest.Hash())
-		return ls != nil && (d.listed == nil || len(ls.Leases) == leases)
+		ls = k.lookupLeaseSet(d.dest.Hash())
+		return ls != nil && (d.listedLeases == nil || len(ls.Leases) == leases)
 	})
 	if clockLead := time.Until(ls.Published); clockLead > time.Minute {
 		t.Errorf("LeaseSet is dated %v in the future, want at most a minute", clockLead)
 	}
 	if !maps.Equal(ls.Options, d.options) || d.options != nil && len(ls.Keys) != 1 {
-		t.Errorf("LeaseSet has %d keys and options %v, want %v", len(ls.Keys), ls.Options, d.options)
+		t.Errorf("LeaseSet has %d keys and options %v, want options %v and, if there are options, 1 key", len(ls.Keys), ls.Options, d.options)
 	}
 }
 
-func checkVisit(t *testing.T, k *kind, d *deployment) {
+func checkVisit(t *testing.T, k *testNetwork, d *deployment) {
 	if got, err := ct.Get(k.visitor, d.dest, 2*time.Minute); got != page || err != nil {
 		t.Fatalf("page = %q, %v; want %q", got, err, page)
 	}
 }
 
-func checkLookup(t *testing.T, k *kind, d *deployment) {
+func checkLookup(t *testing.T, k *testNetwork, d *deployment) {
 	if d.resolve == nil {
 		return
 	}
@@ -86,22 +86,22 @@ func checkLookup(t *testing.T, k *kind, d *deployment) {
 
 // checkHostNames checks that a subscription is fetched over I2P, by a Destination other than the
 // site's.
-func checkHostNames(t *testing.T, k *kind, d *deployment) {
-	if !d.subscribes {
+func checkHostNames(t *testing.T, k *testNetwork, d *deployment) {
+	if !d.hasSubscription {
 		return
 	}
 	ct.Await(t, "the subscribed name to resolve", func() bool { return d.resolve("listed.i2p") == nil })
 	if d.resolve("unlisted.i2p") == nil {
 		t.Error("an unlisted name was resolved, want an error")
 	}
-	if <-k.fetchers == d.dest.Hash() {
+	if <-k.feedClients == d.dest.Hash() {
 		t.Error("the subscription was fetched by the site's own Destination")
 	}
 }
 
 // checkKeys checks that the node can use protocol 17 datagrams. They need the master key, which a
 // cluster hands over if its policy allows it.
-func checkKeys(t *testing.T, _ *kind, d *deployment) {
+func checkKeys(t *testing.T, _ *testNetwork, d *deployment) {
 	if d.node == nil {
 		return
 	}
@@ -110,51 +110,51 @@ func checkKeys(t *testing.T, _ *kind, d *deployment) {
 	}
 }
 
-func checkCertificate(t *testing.T, _ *kind, d *deployment) {
-	if d.certificate == "" {
+func checkCertificate(t *testing.T, _ *testNetwork, d *deployment) {
+	if d.certDir == "" {
 		return
 	}
 	ct.Await(t, "the certificate to be renewed", func() bool {
-		c, err := pki.Load(d.certificate)
+		c, err := pki.Load(d.certDir)
 		return err == nil && time.Until(c.Expires()) > pki.DefaultLife/2
 	})
 }
 
-func checkDrain(t *testing.T, k *kind, d *deployment) {
+func checkDrain(t *testing.T, k *testNetwork, d *deployment) {
 	if d.drain == nil {
 		return
 	}
 	first, second := k.routers[0].Name, k.routers[1].Name
-	both := func() bool { return d.listed(first) > 0 && d.listed(second) > 0 }
-	ct.Await(t, "both routers to be listed", both)
+	bothListed := func() bool { return d.listedLeases(first) > 0 && d.listedLeases(second) > 0 }
+	ct.Await(t, "both routers to be listed", bothListed)
 	if err := d.drain(first, true); err != nil {
 		t.Fatal(err)
 	}
 	if d.drain(second, true) == nil || d.drain("nobody", true) == nil {
 		t.Error("draining the last router or an unknown one succeeded, want an error")
 	}
-	ct.Await(t, "the drained router to leave the LeaseSet", func() bool { return d.listed(first) == 0 && d.listed(second) > 0 })
+	ct.Await(t, "the drained router to leave the LeaseSet", func() bool { return d.listedLeases(first) == 0 && d.listedLeases(second) > 0 })
 	checkVisit(t, k, d)
 	if err := d.drain(first, false); err != nil {
 		t.Fatal(err)
 	}
-	ct.Await(t, "both routers to be listed again", both)
+	ct.Await(t, "both routers to be listed again", bothListed)
 }
 
 // checkStatus checks that a killed router remains in the status and is shown as down.
-func checkStatus(t *testing.T, k *kind, d *deployment) {
+func checkStatus(t *testing.T, k *testNetwork, d *deployment) {
 	want := map[string]bool{}
 	for _, r := range k.routers {
 		want[r.Name] = true
 	}
-	ct.Await(t, "all routers to be shown as up", func() bool { return maps.Equal(d.routers(), want) })
-	k.kill(0)
+	ct.Await(t, "all routers to be shown as up", func() bool { return maps.Equal(d.routersUp(), want) })
+	k.killRouter(0)
 	want[k.routers[0].Name] = false
-	ct.Await(t, "the killed router to be shown as down", func() bool { return maps.Equal(d.routers(), want) })
+	ct.Await(t, "the killed router to be shown as down", func() bool { return maps.Equal(d.routersUp(), want) })
 }
 
-func checkTunnelSettings(t *testing.T, k *kind, d *deployment) {
-	if in, out, quantity := k.tunnels(1, d.dest.Hash()); in != hops || out != hops || quantity != tunnels {
+func checkTunnelSettings(t *testing.T, k *testNetwork, d *deployment) {
+	if in, out, quantity := k.tunnelSettings(1, d.dest.Hash()); in != hops || out != hops || quantity != tunnels {
 		t.Errorf("inbound hops = %d, outbound tunnels = %d, outbound hops = %d; want %d, %d and %d", in, quantity, out, hops, tunnels, hops)
 	}
 }

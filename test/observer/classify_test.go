@@ -8,24 +8,25 @@ import (
 )
 
 // stats accumulates a mean and a standard deviation.
-type stats struct{ n, sum, squares float64 }
+type stats struct{ n, sum, sumSquares float64 }
 
 func (v *stats) add(x float64) {
 	v.n++
 	v.sum += x
-	v.squares += x * x
+	v.sumSquares += x * x
 }
 
 func (v *stats) mean() float64 { return v.sum / v.n }
 
 func (v *stats) deviation() float64 {
-	return math.Sqrt(max(0, v.squares/v.n-v.mean()*v.mean()))
+	return math.Sqrt(max(0, v.sumSquares/v.n-v.mean()*v.mean()))
 }
 
-// A group holds the samples of each site of one kind.
-type group [][]sample
+// A sampleGroup holds the samples of several sites that run on the same kind of router, indexed by
+// site.
+type sampleGroup [][]sample
 
-func (g group) features() []string {
+func (g sampleGroup) featureNames() []string {
 	all := sample{}
 	for _, s := range slices.Concat(g...) {
 		maps.Copy(all, s)
@@ -33,7 +34,7 @@ func (g group) features() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-func (g group) values(feature string) *stats {
+func (g sampleGroup) featureStats(feature string) *stats {
 	var v stats
 	for _, s := range slices.Concat(g...) {
 		v.add(s[feature])
@@ -41,8 +42,9 @@ func (g group) values(feature string) *stats {
 	return &v
 }
 
-// split separates every folds-th site, starting at fold, from the rest.
-func (g group) split(fold, folds int) (heldOut, training []sample) {
+// split returns the samples of every folds-th site, starting at index fold, and the samples of the
+// remaining sites.
+func (g sampleGroup) split(fold, folds int) (heldOut, training []sample) {
 	for i, site := range g {
 		if i%folds == fold {
 			heldOut = append(heldOut, site...)
@@ -53,41 +55,43 @@ func (g group) split(fold, folds int) (heldOut, training []sample) {
 	return heldOut, training
 }
 
-// A learner returns a rule that reports whether a sample is of kind b rather than a.
+// A learner trains on two sets of samples, and returns a classifier that reports whether a sample
+// belongs with b instead of a.
 type learner func(a, b []sample, features []string) func(sample) bool
 
-// accuracy returns how often a learner is right if both kinds are equally likely; 0.5 is chance.
-// The result is cross-validated: no site is classified by a rule that was trained on it.
-func accuracy(a, b group, learn learner, features ...string) float64 {
-	right, folds := tally{}, min(len(b), 4)
+// accuracy returns the fraction of samples that a learner classifies correctly if both groups are
+// equally likely; random guessing scores 0.5. The result is cross-validated: no site is classified
+// by a classifier that was trained on it.
+func accuracy(a, b sampleGroup, learn learner, features ...string) float64 {
+	correct, folds := featureAccumulator{}, min(len(b), 4)
 	for fold := range folds {
 		testA, trainA := a.split(fold, folds)
 		testB, trainB := b.split(fold, folds)
 		isB := learn(trainA, trainB, features)
 		for _, s := range testA {
-			right.share("a", !isB(s))
+			correct.addBool("a", !isB(s))
 		}
 		for _, s := range testB {
-			right.share("b", isB(s))
+			correct.addBool("b", isB(s))
 		}
 	}
-	return (right["a"].mean() + right["b"].mean()) / 2
+	return (correct["a"].mean() + correct["b"].mean()) / 2
 }
 
-// bestAccuracy returns the accuracy of the better learner.
-func bestAccuracy(a, b group) float64 {
-	features := a.features()
-	return max(accuracy(a, b, threshold, features...), accuracy(a, b, discriminant, features...))
+// bestAccuracy returns the higher of the accuracies of learnThreshold and learnDiscriminant.
+func bestAccuracy(a, b sampleGroup) float64 {
+	features := a.featureNames()
+	return max(accuracy(a, b, learnThreshold, features...), accuracy(a, b, learnDiscriminant, features...))
 }
 
-// threshold finds the single feature and threshold that best separate the two kinds. Ties are
+// learnThreshold finds the single feature and threshold that best separate a from b. Ties are
 // broken in favour of the widest gap.
-func threshold(a, b []sample, features []string) func(sample) bool {
+func learnThreshold(a, b []sample, features []string) func(sample) bool {
 	type value struct {
-		at     float64
+		x      float64
 		weight int
 	}
-	best, rule := 0., func(sample) bool { return false }
+	bestScore, classifier := 0., func(sample) bool { return false }
 	for _, feature := range features {
 		var values []value
 		for _, s := range a {
@@ -96,31 +100,32 @@ func threshold(a, b []sample, features []string) func(sample) bool {
 		for _, s := range b {
 			values = append(values, value{s[feature], -len(a)})
 		}
-		slices.SortFunc(values, func(x, y value) int { return cmp.Compare(x.at, y.at) })
-		sum, span := 0, values[len(values)-1].at-values[0].at
+		slices.SortFunc(values, func(x, y value) int { return cmp.Compare(x.x, y.x) })
+		sum, span := 0, values[len(values)-1].x-values[0].x
 		for i, v := range values[:len(values)-1] {
 			sum += v.weight
-			gap, above := values[i+1].at-v.at, sum > 0
-			if score := math.Abs(float64(sum)) + gap/span; gap > 0 && score > best {
-				best, rule = score, func(s sample) bool { return s[feature] > v.at+gap/2 == above }
+			gap, above := values[i+1].x-v.x, sum > 0
+			if score := math.Abs(float64(sum)) + gap/span; gap > 0 && score > bestScore {
+				bestScore, classifier = score, func(s sample) bool { return s[feature] > v.x+gap/2 == above }
 			}
 		}
 	}
-	return rule
+	return classifier
 }
 
-// discriminant is Fisher's linear discriminant.
-func discriminant(a, b []sample, features []string) func(sample) bool {
+// learnDiscriminant trains a classifier with Fisher's linear discriminant.
+func learnDiscriminant(a, b []sample, features []string) func(sample) bool {
 	size := len(features)
 	scale, meanA, meanB := make([]float64, size), make([]float64, size), make([]float64, size)
-	// Solve covariance * weights = meanB - meanA. The ridge keeps that stable with few samples.
+	// Solve covariance * weights = meanB - meanA. The ridge term keeps the solution stable when
+	// there are few samples.
 	const ridge = 0.3
 	rows := make([][]float64, size)
 	for i, feature := range features {
-		if deviation := (group{a, b}).values(feature).deviation(); deviation > 1e-6 {
+		if deviation := (sampleGroup{a, b}).featureStats(feature).deviation(); deviation > 1e-6 {
 			scale[i] = 1 / deviation
 		}
-		meanA[i], meanB[i] = group{a}.values(feature).mean(), group{b}.values(feature).mean()
+		meanA[i], meanB[i] = sampleGroup{a}.featureStats(feature).mean(), sampleGroup{b}.featureStats(feature).mean()
 		rows[i] = make([]float64, size+1)
 		rows[i][i], rows[i][size] = ridge, (meanB[i]-meanA[i])*scale[i]
 	}

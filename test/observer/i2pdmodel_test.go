@@ -13,11 +13,11 @@ import (
 const (
 	leaseLifetime       = 600
 	rebuildAge          = 570 // tunnel age at which a replacement is built
-	tick                = 15  // tunnel maintenance interval; a pool is due after 11 to 15 s, which is checked every poolTick
-	poolTick            = 5
+	maintenanceInterval = 15  // tunnel maintenance interval; a pool is due for maintenance after 11 to 15 s, which is checked every poolCheckInterval
+	poolCheckInterval   = 5
 	maxConcurrentBuilds = 3
-	quantity            = 5
-	backups             = 2
+	tunnelQuantity      = 5
+	backupLeases        = 2
 	minPublishInterval  = 20
 
 	slowLatency      = 3 * 250 * time.Millisecond
@@ -31,69 +31,73 @@ const (
 type i2pdSite struct {
 	net      *network
 	header   i2p.LeaseSet2
-	profiles map[*netsim.Peer]profile
+	profiles map[*netsim.Peer]peerProfile
 	now      time.Time
 	events   []*event // sorted by time
 
-	in, out []*tunnel    // newest first
-	failed  [][2]*tunnel // pairs whose last test was lost
+	in, out     []*tunnel    // newest first
+	failedPairs [][2]*tunnel // outbound and inbound tunnels whose last test message was lost
 
-	floodfill     *netsim.Peer
-	current       *i2p.LeaseSet2
-	submitted     time.Time
-	confirming    bool
-	delay, verify *event
-	stored        history
+	floodfill                 *netsim.Peer
+	leaseSet                  *i2p.LeaseSet2
+	lastStoreTime             time.Time
+	storePending              bool
+	publishTimer, verifyTimer *event
+	stored                    history
 }
 
+// An event is a callback that is scheduled in the model's simulated time.
 type event struct {
-	at time.Time
-	do func()
+	at       time.Time
+	callback func()
 }
 
 func (e *event) cancel() {
 	if e != nil {
-		e.do = func() {}
+		e.callback = func() {}
 	}
 }
 
 type tunnel struct {
-	hops                          []*netsim.Peer // in the order in which messages pass them
-	lease                         i2p.Lease
-	latency                       time.Duration
-	rebuilt, expiring, testFailed bool
+	hops                                   []*netsim.Peer // in the order in which messages pass them
+	lease                                  i2p.Lease
+	latency                                time.Duration
+	rebuildRequested, expiring, testFailed bool
 }
 
-func (t *tunnel) slow() bool { return t.latency > slowLatency }
+func (t *tunnel) isSlow() bool { return t.latency > slowLatency }
 
-func established(all []*tunnel) []*tunnel {
+func establishedTunnels(all []*tunnel) []*tunnel {
 	return slices.DeleteFunc(slices.Clone(all), func(t *tunnel) bool { return t.expiring })
 }
 
-type profile struct {
-	agreed, declined, silent int
-	lastDeclined             time.Time
+// A peerProfile counts the outcomes of the tunnel build requests sent to a peer.
+type peerProfile struct {
+	accepts, rejects, timeouts int
+	lastRejectTime             time.Time
 }
 
+// i2pdSite models a site on one i2pd, which restarts once, and returns the LeaseSets that it
+// stored.
 func (n *network) i2pdSite() (stored history) {
-	header, profiles, restart := n.newHeader(), map[*netsim.Peer]profile{}, n.restartTime()
-	floodfill := n.pick(n.floodfills, (*netsim.Peer).Running, epoch)
+	header, profiles, restart := n.newHeader(), map[*netsim.Peer]peerProfile{}, n.restartTime()
+	floodfill := n.pickPeer(n.floodfills, (*netsim.Peer).Running, epoch)
 	// The tunnel thread notices a new second only when a message wakes it, which happens sooner on
 	// a busy router.
-	lag := 1 + n.within(time.Second)
+	lag := 1 + n.randDuration(time.Second)
 	for _, run := range [][2]time.Time{{epoch, restart}, {restart.Add(downtime), n.end}} {
 		s := &i2pdSite{net: n, header: header, profiles: profiles, floodfill: floodfill}
-		first, turn := run[0].Add(n.within(tick*time.Second)).Truncate(time.Second), n.rng.IntN(tick/poolTick)
+		firstTick, poolPhase := run[0].Add(n.randDuration(maintenanceInterval*time.Second)).Truncate(time.Second), n.rng.IntN(maintenanceInterval/poolCheckInterval)
 		for i := 0; s.now.Before(run[1]); i++ {
-			s.advance(first.Add(time.Duration(i)*poolTick*time.Second + n.within(lag)))
-			if i%(tick/poolTick) == 0 {
-				s.renew(&s.in)
-				s.renew(&s.out)
+			s.advance(firstTick.Add(time.Duration(i)*poolCheckInterval*time.Second + n.randDuration(lag)))
+			if i%(maintenanceInterval/poolCheckInterval) == 0 {
+				s.renewTunnels(&s.in)
+				s.renewTunnels(&s.out)
 			}
-			if i%(tick/poolTick) == turn {
-				s.fill(&s.out)
-				s.fill(&s.in)
-				s.test()
+			if i%(maintenanceInterval/poolCheckInterval) == poolPhase {
+				s.buildMissing(&s.out)
+				s.buildMissing(&s.in)
+				s.testTunnels()
 			}
 		}
 		stored = append(stored, s.stored...)
@@ -101,7 +105,7 @@ func (n *network) i2pdSite() (stored history) {
 	return stored
 }
 
-func (s *i2pdSite) at(t time.Time, do func()) *event {
+func (s *i2pdSite) schedule(t time.Time, do func()) *event {
 	e := &event{t, do}
 	i, _ := slices.BinarySearchFunc(s.events, t, func(e *event, t time.Time) int { return e.at.Compare(t) })
 	s.events = slices.Insert(s.events, i, e)
@@ -112,104 +116,107 @@ func (s *i2pdSite) advance(to time.Time) {
 	for len(s.events) > 0 && s.events[0].at.Before(to) {
 		e := s.events[0]
 		s.now, s.events = e.at, s.events[1:]
-		e.do()
+		e.callback()
 	}
 	s.now = to
 }
 
-// hop draws up to three peers to find one without a bad profile.
-func (s *i2pdSite) hop(eligible func(*netsim.Peer, time.Time) bool) (p *netsim.Peer) {
+// selectHop draws up to three peers, and returns the first with an acceptable profile, or else the
+// last.
+func (s *i2pdSite) selectHop(eligible func(*netsim.Peer, time.Time) bool) (p *netsim.Peer) {
 	for range 3 {
-		p = s.net.pick(s.net.hops, eligible, s.now)
+		p = s.net.pickPeer(s.net.hops, eligible, s.now)
 		r := s.profiles[p]
-		since := s.now.Sub(r.lastDeclined)
-		if since <= declineTimeout {
+		sinceReject := s.now.Sub(r.lastRejectTime)
+		if sinceReject <= declineTimeout {
 			continue
 		}
-		r.lastDeclined = time.Time{}
-		if s.profiles[p] = r; since > suspicionTimeout || 4*r.agreed >= r.declined {
+		r.lastRejectTime = time.Time{}
+		if s.profiles[p] = r; sinceReject > suspicionTimeout || 4*r.accepts >= r.rejects {
 			break
 		}
 	}
 	return p
 }
 
-// choose returns hops for a new tunnel. The neighbour is a connected peer, and the others are any
-// known peers.
-func (s *i2pdSite) choose(side *[]*tunnel) []*netsim.Peer {
-	hops := []*netsim.Peer{s.hop((*netsim.Peer).Running), s.hop((*netsim.Peer).Known), s.hop((*netsim.Peer).Known)}
+// selectHops returns the hops for a new tunnel. The hop next to the site is a connected peer, and
+// the other hops are any known peers.
+func (s *i2pdSite) selectHops(side *[]*tunnel) []*netsim.Peer {
+	hops := []*netsim.Peer{s.selectHop((*netsim.Peer).Running), s.selectHop((*netsim.Peer).Known), s.selectHop((*netsim.Peer).Known)}
 	if side == &s.in {
 		slices.Reverse(hops)
 	}
 	return hops
 }
 
-// route returns the hops of one of the newer tunnels that are not slow, or of an exploratory one.
-func (s *i2pdSite) route(side []*tunnel) []*netsim.Peer {
-	usable := slices.DeleteFunc(established(side), (*tunnel).slow)
+// selectRoute returns the hops of one of the newer tunnels that are not slow. If there is no such
+// tunnel, it returns the hops of an exploratory tunnel.
+func (s *i2pdSite) selectRoute(side []*tunnel) []*netsim.Peer {
+	usable := slices.DeleteFunc(establishedTunnels(side), (*tunnel).isSlow)
 	if len(usable) == 0 {
-		return []*netsim.Peer{s.hop((*netsim.Peer).Running), s.hop((*netsim.Peer).Running)}
+		return []*netsim.Peer{s.selectHop((*netsim.Peer).Running), s.selectHop((*netsim.Peer).Running)}
 	}
 	return usable[min(s.net.rng.IntN(len(side)/2+1), len(usable)-1)].hops
 }
 
-// send starts a trip through an outbound tunnel, addressed to a router if toRouter is set, and to a
-// tunnel gateway otherwise.
-func (s *i2pdSite) send(hops []*netsim.Peer, toRouter bool) trip {
-	t, last := trip{net: s.net, at: s.now}, len(hops)-1
-	t.pass(false, hops[0]) // from the site to the first hop
-	t.pass(false, hops[:last]...)
-	t.pass(toRouter, hops[last])
+// send models sending a message through an outbound tunnel. The message is addressed to a router if
+// toRouter is set, and to a tunnel gateway otherwise.
+func (s *i2pdSite) send(hops []*netsim.Peer, toRouter bool) delivery {
+	t, last := delivery{net: s.net, at: s.now}, len(hops)-1
+	t.forward(false, hops[0]) // from the site to the first hop
+	t.forward(false, hops[:last]...)
+	t.forward(toRouter, hops[last])
 	return t
 }
 
-// build requests a tunnel. An inbound tunnel replaces old, unless old is nil.
+// build sends a tunnel build request. A new inbound tunnel replaces old, unless old is nil.
 func (s *i2pdSite) build(side *[]*tunnel, hops []*netsim.Peer, old *tunnel) {
-	path := trip{net: s.net, at: s.now}
+	path := delivery{net: s.net, at: s.now}
 	if side == &s.in {
-		path = s.send(s.route(s.out), true)
+		path = s.send(s.selectRoute(s.out), true)
 	} else {
-		path.pass(false, s.route(s.in)...) // the reply
+		path.forward(false, s.selectRoute(s.in)...) // the reply
 	}
-	refusing := path.request(hops)
+	rejecters := path.requestBuild(hops)
 	for _, p := range hops {
 		r := s.profiles[p]
 		switch {
 		case path.lost:
-			if r.silent++; r.silent > max(2*r.agreed, 3) {
-				r.lastDeclined = s.now
+			if r.timeouts++; r.timeouts > max(2*r.accepts, 3) {
+				r.lastRejectTime = s.now
 			}
-		case slices.Contains(refusing, p):
-			r.declined, r.lastDeclined = r.declined+1, s.now
+		case slices.Contains(rejecters, p):
+			r.rejects, r.lastRejectTime = r.rejects+1, s.now
 		default:
-			r.agreed, r.lastDeclined = r.agreed+1, time.Time{}
+			r.accepts, r.lastRejectTime = r.accepts+1, time.Time{}
 		}
 		s.profiles[p] = r
 	}
-	if path.lost || len(refusing) > 0 {
+	if path.lost || len(rejecters) > 0 {
 		return
 	}
 	t := &tunnel{hops: hops, lease: i2p.Lease{Gateway: hops[0].Hash, Tunnel: s.net.rng.Uint32(), End: s.now.Truncate(time.Second).Add(leaseLifetime * time.Second)}}
-	s.at(path.at, func() {
+	s.schedule(path.at, func() {
 		*side = slices.Insert(*side, s.net.rng.IntN(len(*side)+1), t) // memory addresses break ties
 		slices.SortStableFunc(*side, func(a, b *tunnel) int { return newestFirst(a.lease, b.lease) })
 		if side == &s.in {
 			if old != nil {
 				old.expiring = true
 			}
-			s.update()
+			s.updateLeaseSet()
 		}
 	})
 }
 
-// renew tries once to replace each old tunnel. It uses the same peers, unless the tunnel is slow.
-func (s *i2pdSite) renew(side *[]*tunnel) {
+// renewTunnels tries once to replace each tunnel that is older than rebuildAge. It uses the same
+// peers, unless the tunnel is slow.
+func (s *i2pdSite) renewTunnels(side *[]*tunnel) {
 	age := func(t *tunnel) int64 { return s.now.Unix() - t.lease.End.Unix() + leaseLifetime }
 	*side = slices.DeleteFunc(*side, func(t *tunnel) bool { return age(t) > leaseLifetime+60 })
 	for _, t := range *side {
-		if !t.expiring && !t.rebuilt && age(t) > rebuildAge {
-			if t.rebuilt = true; t.slow() {
-				s.build(side, s.choose(side), nil)
+		if !t.expiring && !t.rebuildRequested && age(t) > rebuildAge {
+			if t.rebuildRequested = true; t.isSlow() {
+				s.build(side, s.selectHops(side), nil)
 			} else {
 				s.build(side, t.hops, t)
 			}
@@ -218,36 +225,36 @@ func (s *i2pdSite) renew(side *[]*tunnel) {
 	}
 }
 
-// fill requests missing tunnels, regardless of pending builds. With no inbound tunnel at all it
-// first tries the outbound ones in reverse.
-func (s *i2pdSite) fill(side *[]*tunnel) {
-	missing := quantity - len(established(*side))
-	if side == &s.in && missing == quantity {
-		for _, t := range s.out[:min(len(s.out), quantity)] {
+// buildMissing requests missing tunnels, regardless of pending builds. If there is no inbound
+// tunnel, it first tries the hops of the outbound tunnels in reverse order.
+func (s *i2pdSite) buildMissing(side *[]*tunnel) {
+	missing := tunnelQuantity - len(establishedTunnels(*side))
+	if side == &s.in && missing == tunnelQuantity {
+		for _, t := range s.out[:min(len(s.out), tunnelQuantity)] {
 			s.build(side, []*netsim.Peer{t.hops[2], t.hops[1], t.hops[0]}, nil)
 			missing--
 		}
 	}
 	for range min(missing, maxConcurrentBuilds) {
-		s.build(side, s.choose(side), nil)
+		s.build(side, s.selectHops(side), nil)
 	}
 }
 
-// test evaluates the previous round of tests and starts the next.
-func (s *i2pdSite) test() {
-	for _, pair := range s.failed {
-		s.blame(&s.out, pair[0])
-		s.blame(&s.in, pair[1])
+// testTunnels evaluates the previous round of tunnel tests and starts the next round.
+func (s *i2pdSite) testTunnels() {
+	for _, pair := range s.failedPairs {
+		s.recordTestFailure(&s.out, pair[0])
+		s.recordTestFailure(&s.in, pair[1])
 	}
-	s.failed = nil
-	out, in := established(s.out), established(s.in)
+	s.failedPairs = nil
+	out, in := establishedTunnels(s.out), establishedTunnels(s.in)
 	for _, side := range [][]*tunnel{out, in} {
 		s.net.rng.Shuffle(len(side), func(i, j int) { side[i], side[j] = side[j], side[i] })
 	}
 	for i := range min(len(out), len(in)) {
 		pair, path := [2]*tunnel{out[i], in[i]}, s.send(out[i].hops, false)
-		if path.pass(false, in[i].hops...); path.lost {
-			s.failed = append(s.failed, pair)
+		if path.forward(false, in[i].hops...); path.lost {
+			s.failedPairs = append(s.failedPairs, pair)
 			continue
 		}
 		for _, t := range pair {
@@ -260,9 +267,9 @@ func (s *i2pdSite) test() {
 	}
 }
 
-// blame records a failed test, and drops the tunnel at the second failure in a row, unless it is
-// the last one.
-func (s *i2pdSite) blame(side *[]*tunnel, t *tunnel) {
+// recordTestFailure records a failed tunnel test. After two consecutive failures it removes the
+// tunnel, unless it is the only tunnel in its direction.
+func (s *i2pdSite) recordTestFailure(side *[]*tunnel, t *tunnel) {
 	if t.expiring || !t.testFailed {
 		t.testFailed = true
 		return
@@ -271,80 +278,80 @@ func (s *i2pdSite) blame(side *[]*tunnel, t *tunnel) {
 	if len(*side) > 1 {
 		*side, updates = slices.DeleteFunc(*side, func(other *tunnel) bool { return other == t }), 2
 	} else {
-		s.build(side, s.choose(side), nil)
+		s.build(side, s.selectHops(side), nil)
 	}
 	for ; side == &s.in && updates > 0; updates-- {
-		s.update()
+		s.updateLeaseSet()
 	}
 }
 
-// update signs a LeaseSet. The newest slow tunnel is omitted, or is listed last if there are few
-// other tunnels.
-func (s *i2pdSite) update() {
+// updateLeaseSet creates a new LeaseSet and schedules its publication. The newest slow tunnel is
+// omitted, or is listed last if there are few other tunnels.
+func (s *i2pdSite) updateLeaseSet() {
 	var leases []i2p.Lease
-	var slow *tunnel
-	for _, t := range established(s.in) {
-		if t.slow() && slow == nil {
-			slow = t
-		} else if len(leases) < quantity+backups {
+	var slowTunnel *tunnel
+	for _, t := range establishedTunnels(s.in) {
+		if t.isSlow() && slowTunnel == nil {
+			slowTunnel = t
+		} else if len(leases) < tunnelQuantity+backupLeases {
 			leases = append(leases, t.lease)
 		}
 	}
-	if len(leases) == 0 && slow == nil {
+	if len(leases) == 0 && slowTunnel == nil {
 		return
 	}
 	published := s.now
-	if s.current != nil && published.Unix() <= s.current.Published.Unix() {
+	if s.leaseSet != nil && published.Unix() <= s.leaseSet.Published.Unix() {
 		published = published.Add(time.Second)
 	}
 	ls := newLeaseSet(s.header, published, leases)
-	if slow != nil && len(leases) <= (quantity+backups)/2 && slow.lease.End.After(ls.Published) {
-		ls.Leases = append(ls.Leases, slow.lease)
+	if slowTunnel != nil && len(leases) <= (tunnelQuantity+backupLeases)/2 && slowTunnel.lease.End.After(ls.Published) {
+		ls.Leases = append(ls.Leases, slowTunnel.lease)
 		ls.Expires = slices.MinFunc(ls.Leases, newestFirst).End
 	}
-	s.current = ls
-	s.at(s.now, func() {
-		s.verify.cancel()
+	s.leaseSet = ls
+	s.schedule(s.now, func() {
+		s.verifyTimer.cancel()
 		s.publish()
 	})
 }
 
 // publish stores the current LeaseSet, unless a store is pending or was recent.
 func (s *i2pdSite) publish() {
-	if s.confirming {
+	if s.storePending {
 		return
 	}
-	if s.now.Unix() < s.submitted.Unix()+minPublishInterval {
-		s.delay.cancel()
-		s.delay = s.at(s.now.Add(minPublishInterval*time.Second), s.publish)
+	if s.now.Unix() < s.lastStoreTime.Unix()+minPublishInterval {
+		s.publishTimer.cancel()
+		s.publishTimer = s.schedule(s.now.Add(minPublishInterval*time.Second), s.publish)
 		return
 	}
 	if !s.floodfill.Running(s.now) {
-		s.floodfill = s.net.pick(s.net.floodfills, (*netsim.Peer).Running, s.now)
+		s.floodfill = s.net.pickPeer(s.net.floodfills, (*netsim.Peer).Running, s.now)
 	}
 	s.store(s.floodfill)
 }
 
 func (s *i2pdSite) store(floodfill *netsim.Peer) {
-	sent, path := s.current, s.send(s.route(s.out), true)
-	s.confirming, s.submitted = true, s.now
+	sent, path := s.leaseSet, s.send(s.selectRoute(s.out), true)
+	s.storePending, s.lastStoreTime = true, s.now
 	if !path.lost {
 		s.stored = append(s.stored, sent)
 	}
-	path.pass(true, floodfill)
-	path.pass(false, s.route(s.in)...)
+	path.forward(true, floodfill)
+	path.forward(false, s.selectRoute(s.in)...)
 	rtt := path.at.Sub(s.now)
 	if path.lost || rtt > confirmTimeout {
-		s.at(s.now.Add(confirmTimeout), func() {
-			s.confirming, s.floodfill = false, s.net.pick(s.net.floodfills, (*netsim.Peer).Running, s.now)
+		s.schedule(s.now.Add(confirmTimeout), func() {
+			s.storePending, s.floodfill = false, s.net.pickPeer(s.net.floodfills, (*netsim.Peer).Running, s.now)
 			s.publish()
 		})
 		return
 	}
-	s.at(path.at, func() {
-		s.confirming = false
-		s.verify = s.at(s.now.Add(time.Duration(5+s.net.rng.IntN(3))*time.Second+rtt), func() {
-			if s.current != sent {
+	s.schedule(path.at, func() {
+		s.storePending = false
+		s.verifyTimer = s.schedule(s.now.Add(time.Duration(5+s.net.rng.IntN(3))*time.Second+rtt), func() {
+			if s.leaseSet != sent {
 				s.publish()
 			}
 		})

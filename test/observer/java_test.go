@@ -16,17 +16,17 @@ const (
 	javaRetryDelay      = 10 * time.Second
 	javaPublishInterval = time.Minute
 	javaPublishDelay    = 3 * time.Second
-	javaQuarter         = 8 // size of a quarter of the fast peers, of which there are 8 to 40
+	javaFastPeersPerHop = 8 // size of a quarter of the fast peers, of which there are 8 to 40
 )
 
 // javaSite is a coarse model of a site on Java I2P, as a control that the observer must recognise.
 func (n *network) javaSite() (stored history) {
-	var fast [3][javaQuarter]*netsim.Peer
-	choose := func(now time.Time) (hops []*netsim.Peer) {
-		for position := range fast {
-			p := &fast[position][n.rng.IntN(javaQuarter)]
+	var fastPeers [3][javaFastPeersPerHop]*netsim.Peer
+	selectHops := func(now time.Time) (hops []*netsim.Peer) {
+		for position := range fastPeers {
+			p := &fastPeers[position][n.rng.IntN(javaFastPeersPerHop)]
 			if *p == nil || !(*p).Running(now) {
-				*p = n.pick(n.hops, (*netsim.Peer).Running, now)
+				*p = n.pickPeer(n.hops, (*netsim.Peer).Running, now)
 			}
 			hops = append(hops, *p)
 		}
@@ -40,13 +40,13 @@ func (n *network) javaSite() (stored history) {
 	var changes []time.Time
 	for range javaQuantity {
 		for now := epoch; now.Before(n.end); {
-			hops, path := choose(now), trip{net: n, at: now}
-			if refusing := path.request(hops); len(refusing) > 0 || path.lost {
+			hops, path := selectHops(now), delivery{net: n, at: now}
+			if rejecters := path.requestBuild(hops); len(rejecters) > 0 || path.lost {
 				now = now.Add(javaRetryDelay)
 				continue
 			}
 			lease := i2p.Lease{Gateway: hops[0].Hash, Tunnel: n.rng.Uint32(), End: now.Add(leaseLifetime * time.Second).Truncate(time.Second)}
-			until := lease.End.Add(-javaDropMargin - n.within(javaDropMargin))
+			until := lease.End.Add(-javaDropMargin - n.randDuration(javaDropMargin))
 			listings, changes = append(listings, listing{lease, path.at, until}), append(changes, path.at, until)
 			now = until.Add(-javaRebuildMargin)
 		}

@@ -15,7 +15,7 @@ func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 // TestRealSite checks that a site on a real i2pd matches the model in its number of leases, their
 // lifetime, and the interval between its LeaseSets.
 func TestRealSite(t *testing.T) {
-	watchSite(t, 3*time.Minute, func(ls i2pd.LeaseSet, _ []time.Duration) bool { return len(ls.Leases) >= quantity })
+	watchSite(t, 3*time.Minute, func(ls i2pd.LeaseSet, _ []time.Duration) bool { return len(ls.Leases) >= tunnelQuantity })
 }
 
 // TestSoakRealSite also checks that tunnels are replaced at the same age as in the model.
@@ -23,15 +23,15 @@ func TestSoakRealSite(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") != "1" {
 		t.Skip("takes up to 25 minutes: set ONELEASE_SOAK=1 to run it")
 	}
-	var late int
-	ages := watchSite(t, 25*time.Minute, func(_ i2pd.LeaseSet, ages []time.Duration) bool { return len(ages) >= 2*quantity })
+	var lateReplacements int
+	ages := watchSite(t, 25*time.Minute, func(_ i2pd.LeaseSet, ages []time.Duration) bool { return len(ages) >= 2*tunnelQuantity })
 	for _, age := range ages {
 		if age >= rebuildAge*time.Second {
-			late++
+			lateReplacements++
 		}
 	}
-	if late < quantity { // on a busy machine, some tunnels fail earlier
-		t.Errorf("%d tunnels were replaced after %d s or more, want at least %d", late, rebuildAge, quantity)
+	if lateReplacements < tunnelQuantity { // on a busy machine, some tunnels fail earlier
+		t.Errorf("%d tunnels were replaced after %d s or more, want at least %d", lateReplacements, rebuildAge, tunnelQuantity)
 	}
 }
 
@@ -47,7 +47,7 @@ func watchSite(t *testing.T, timeout time.Duration, done func(i2pd.LeaseSet, []t
 	}
 	defer site.Close()
 	var last i2pd.LeaseSet
-	for seen := 0; !done(last, ages); time.Sleep(time.Second) {
+	for leaseSetCount := 0; !done(last, ages); time.Sleep(time.Second) {
 		if time.Since(start) > timeout {
 			t.Fatalf("timed out after %v: the site has %d leases, and %d tunnels were replaced", timeout, len(last.Leases), len(ages))
 		}
@@ -56,14 +56,14 @@ func watchSite(t *testing.T, timeout time.Duration, done func(i2pd.LeaseSet, []t
 				continue // not newer
 			}
 			now := time.Now()
-			if seen++; now.Sub(start) < time.Duration(seen-1)*minPublishInterval*time.Second {
-				t.Errorf("%d LeaseSets in %v, want %d s between them", seen, now.Sub(start), minPublishInterval)
+			if leaseSetCount++; now.Sub(start) < time.Duration(leaseSetCount-1)*minPublishInterval*time.Second {
+				t.Errorf("%d LeaseSets in %v, want %d s between them", leaseSetCount, now.Sub(start), minPublishInterval)
 			}
-			if left := ls.Expires.Sub(now); left > leaseLifetime*time.Second || left < (leaseLifetime-100)*time.Second {
-				t.Errorf("the newest lease expires in %v, want up to %d s", left, leaseLifetime)
+			if remaining := ls.Expires.Sub(now); remaining > leaseLifetime*time.Second || remaining < (leaseLifetime-100)*time.Second {
+				t.Errorf("the newest lease expires in %v, want up to %d s", remaining, leaseLifetime)
 			}
-			if n := len(ls.Leases); n > quantity+backups {
-				t.Errorf("%d leases, want at most %d", n, quantity+backups)
+			if n := len(ls.Leases); n > tunnelQuantity+backupLeases {
+				t.Errorf("%d leases, want at most %d", n, tunnelQuantity+backupLeases)
 			}
 			for _, old := range last.Leases {
 				if !slices.ContainsFunc(ls.Leases, func(l i2pd.Lease) bool { return l.TunnelID == old.TunnelID }) {

@@ -23,24 +23,26 @@ const (
 	downtime = 30 * time.Second
 )
 
-// A history holds the LeaseSets that a site stored at floodfills, including repeated ones.
+// A history holds the LeaseSets that a site stored at floodfills. A LeaseSet that was stored more
+// than once appears more than once.
 type history []*i2p.LeaseSet2
 
-// A network holds the conditions that all kinds of site face.
+// A network holds the simulated peers and the observation period that all sites in a test share.
 type network struct {
 	config     netsim.Config
-	begin, end time.Time // observation period
+	start, end time.Time // observation period
 	rng        *rand.Rand
 	// hops are the peers that stock routers use for a site's tunnels: fast, reachable, not congested.
 	hops, floodfills []*netsim.Peer
 	byHash           map[i2p.Hash]*netsim.Peer
 }
 
-// newNetwork returns a small network, which saves processor time. The models know all its peers.
-func newNetwork(observed time.Duration) *network {
+// newNetwork returns a network that is small, to save CPU time. The router models know all of its
+// peers.
+func newNetwork(duration time.Duration) *network {
 	n := &network{
 		config: netsim.Config{Seed: 1, Routers: 1500, Floodfills: 400},
-		begin:  epoch.Add(warmup), end: epoch.Add(warmup + observed),
+		start:  epoch.Add(warmup), end: epoch.Add(warmup + duration),
 		rng: rand.New(rand.NewPCG(1, 2)), byHash: map[i2p.Hash]*netsim.Peer{},
 	}
 	for _, p := range netsim.Population(n.config, epoch, n.end) {
@@ -55,17 +57,19 @@ func newNetwork(observed time.Duration) *network {
 	return n
 }
 
-// within returns a random duration below d.
-func (n *network) within(d time.Duration) time.Duration { return time.Duration(n.rng.Int64N(int64(d))) }
+// randDuration returns a random duration below d.
+func (n *network) randDuration(d time.Duration) time.Duration {
+	return time.Duration(n.rng.Int64N(int64(d)))
+}
 
 // restartTime returns a random time at which a site restarts one router. Each site does so once
 // during the observation.
 func (n *network) restartTime() time.Time {
-	return n.begin.Add(n.within(n.end.Sub(n.begin) - downtime))
+	return n.start.Add(n.randDuration(n.end.Sub(n.start) - downtime))
 }
 
-// pick returns a random peer that is known and eligible at the given time.
-func (n *network) pick(peers []*netsim.Peer, eligible func(*netsim.Peer, time.Time) bool, at time.Time) *netsim.Peer {
+// pickPeer returns a random peer that is known and eligible at the given time.
+func (n *network) pickPeer(peers []*netsim.Peer, eligible func(*netsim.Peer, time.Time) bool, at time.Time) *netsim.Peer {
 	for {
 		if p := peers[n.rng.IntN(len(peers))]; p.Known(at) && eligible(p, at) {
 			return p
@@ -73,30 +77,30 @@ func (n *network) pick(peers []*netsim.Peer, eligible func(*netsim.Peer, time.Ti
 	}
 }
 
-// A trip tracks a modelled message as it passes through peers.
-type trip struct {
+// A delivery tracks the arrival time and the loss of a modelled message as peers forward it.
+type delivery struct {
 	net  *network
 	at   time.Time
 	lost bool
 }
 
-func (t *trip) pass(connect bool, peers ...*netsim.Peer) {
+func (t *delivery) forward(connect bool, peers ...*netsim.Peer) {
 	for _, p := range peers {
 		delay, ok := p.Forward(t.net.rng, t.at, connect)
 		t.at, t.lost = t.at.Add(delay), t.lost || !ok
 	}
 }
 
-// request passes a build request through hops, and returns those that refuse.
-func (t *trip) request(hops []*netsim.Peer) (refusing []*netsim.Peer) {
-	t.pass(true, hops...)
+// requestBuild forwards a tunnel build request through hops, and returns the hops that reject it.
+func (t *delivery) requestBuild(hops []*netsim.Peer) (rejecters []*netsim.Peer) {
+	t.forward(true, hops...)
 	for _, p := range hops {
 		accept, reply := p.Decide(t.net.rng)
 		if t.lost = t.lost || !reply; !accept {
-			refusing = append(refusing, p)
+			rejecters = append(rejecters, p)
 		}
 	}
-	return refusing
+	return rejecters
 }
 
 // newHeader returns the constant part of a modelled site's LeaseSets.
@@ -106,18 +110,19 @@ func (n *network) newHeader() i2p.LeaseSet2 {
 		panic(err)
 	}
 	header := i2p.LeaseSet2{Destination: keys.Destination, Signature: make([]byte, 64)}
-	for _, kind := range []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519} {
+	for _, keyType := range []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519} {
 		key := make([]byte, 32)
 		for i := range key {
 			key[i] = byte(n.rng.Uint32())
 		}
 		key[31] &= 0x7f
-		header.Keys = append(header.Keys, i2p.EncryptionKey{Type: kind, Key: key})
+		header.Keys = append(header.Keys, i2p.EncryptionKey{Type: keyType, Key: key})
 	}
 	return header
 }
 
-// newLeaseSet lists the unexpired leases, the newest first.
+// newLeaseSet returns a copy of ls with the given publication time and the unexpired leases, newest
+// first.
 func newLeaseSet(ls i2p.LeaseSet2, published time.Time, leases []i2p.Lease) *i2p.LeaseSet2 {
 	ls.Published = published.Truncate(time.Second)
 	ls.Leases = slices.DeleteFunc(leases, func(l i2p.Lease) bool { return !l.End.After(ls.Published) })
@@ -130,8 +135,9 @@ func newLeaseSet(ls i2p.LeaseSet2, published time.Time, leases []i2p.Lease) *i2p
 
 func newestFirst(a, b i2p.Lease) int { return b.End.Compare(a.End) }
 
-// oneleaseSites runs sites on real routers. They share none, because they would compete for the
-// quotas of its neighbours and so change each other's timing.
+// oneleaseSites runs sites on real Onelease routers, and returns their histories. Sites do not
+// share a router, because they would compete for the quotas of its neighbours and so change each
+// other's timing.
 func (n *network) oneleaseSites(t *testing.T, sites, routers int) (all []history) {
 	stored := map[i2p.Destination]history{} // the network calls Stored under its lock
 	synctest.Test(t, func(t *testing.T) {

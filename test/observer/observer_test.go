@@ -22,15 +22,15 @@ func TestControls(t *testing.T) {
 		t.Skip("long test")
 	}
 	n := newNetwork(2 * time.Hour)
-	stock := n.samples(many(stockSites, n.i2pdSite), time.Hour)
+	stock := n.samples(generateSites(stockSites, n.i2pdSite), time.Hour)
 	for _, test := range []struct {
 		name                     string
 		sites                    []history
 		minAccuracy, maxAccuracy float64
 	}{
-		{"other sites on i2pd", many(stockSites, n.i2pdSite), 0.45, 0.55},
-		{"sites on Java I2P", many(8, n.javaSite), 0.99, 1},
-		{"clusters on four i2pd", many(8, n.clusterSite), 0.99, 1},
+		{"other sites on i2pd", generateSites(stockSites, n.i2pdSite), 0.45, 0.55},
+		{"sites on Java I2P", generateSites(8, n.javaSite), 0.99, 1},
+		{"clusters on four i2pd", generateSites(8, n.clusterSite), 0.99, 1},
 	} {
 		got := bestAccuracy(stock, n.samples(test.sites, time.Hour))
 		if t.Logf("%s: %.2f", test.name, got); got < test.minAccuracy || got > test.maxAccuracy {
@@ -66,33 +66,33 @@ func TestSoakObserver(t *testing.T) {
 // it logs the accuracy of an observer that has collected LeaseSets for that long.
 func observe(t *testing.T, sites, routers int, duration time.Duration, periods ...time.Duration) {
 	n := newNetwork(duration)
-	stock, control, ours := many(stockSites, n.i2pdSite), many(sites, n.i2pdSite), n.oneleaseSites(t, sites, routers)
-	requireAlike(t, n.samples(stock, time.Hour), n.samples(ours, time.Hour))
+	stock, control, oneleaseHistories := generateSites(stockSites, n.i2pdSite), generateSites(sites, n.i2pdSite), n.oneleaseSites(t, sites, routers)
+	requireAlike(t, n.samples(stock, time.Hour), n.samples(oneleaseHistories, time.Hour))
 	for _, period := range periods {
-		a, b := n.samples(stock, period), n.samples(ours, period)
+		a, b := n.samples(stock, period), n.samples(oneleaseHistories, period)
 		t.Logf("accuracy after %v: %.2f; control with the same number of i2pd sites: %.2f", period, bestAccuracy(a, b), bestAccuracy(a, n.samples(control, period)))
 		logFeatures(t, a, b)
 	}
 }
 
-// invariant matches the features that have the same value for every site on i2pd.
-var invariant = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last|^` + onGrid)
+// invariantFeatures matches the features that have the same value for every site on i2pd.
+var invariantFeatures = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last|^` + endGridFeature)
 
 // requireAlike compares the mean of each feature between two groups. The real routers' randomness
 // is not seeded, so each tolerance exceeds the usual difference by at least five standard errors of
 // TestObserver's smaller group.
-func requireAlike(t *testing.T, stock, ours group) {
+func requireAlike(t *testing.T, stock, onelease sampleGroup) {
 	tolerances := map[string]float64{
-		leaseSetRate: 7, storeRate: 12, "Leases: number": 0.9, "Expires: after Published": 30,
+		leaseSetRateFeature: 7, storeRateFeature: 12, "Leases: number": 0.9, "Expires: after Published": 30,
 		"Gateway: kept": 0.3, "Gateway: returns": 0.15, "Tunnel: bits set": 2, "Leases: newest first": 0.02,
 	}
-	for _, name := range stock.features() {
-		if invariant.MatchString(name) {
+	for _, name := range stock.featureNames() {
+		if invariantFeatures.MatchString(name) {
 			tolerances[name] = 0
 		}
 	}
 	for name, tolerance := range tolerances {
-		want, got := stock.values(name).mean(), ours.values(name).mean()
+		want, got := stock.featureStats(name).mean(), onelease.featureStats(name).mean()
 		if math.Abs(got-want) > tolerance {
 			t.Errorf("%s: %.3f, want i2pd's %.3f ± %v", name, got, want, tolerance)
 		} else if tolerance > 0 {
@@ -101,18 +101,18 @@ func requireAlike(t *testing.T, stock, ours group) {
 	}
 }
 
-func many(n int, one func() history) (all []history) {
+func generateSites(n int, generate func() history) (all []history) {
 	for range n {
-		all = append(all, one())
+		all = append(all, generate())
 	}
 	return all
 }
 
 // logFeatures logs each feature that is not the same for all sites, with its accuracy.
-func logFeatures(t *testing.T, stock, ours group) {
-	for _, name := range stock.features() {
-		if a, b := stock.values(name), ours.values(name); a.mean() != b.mean() {
-			t.Logf("    %-42s %.2f %8.3f ± %-7.3f i2pd %8.3f ± %.3f", name, accuracy(stock, ours, threshold, name), b.mean(), b.deviation(), a.mean(), a.deviation())
+func logFeatures(t *testing.T, stock, onelease sampleGroup) {
+	for _, name := range stock.featureNames() {
+		if a, b := stock.featureStats(name), onelease.featureStats(name); a.mean() != b.mean() {
+			t.Logf("    %-42s %.2f %8.3f ± %-7.3f i2pd %8.3f ± %.3f", name, accuracy(stock, onelease, learnThreshold, name), b.mean(), b.deviation(), a.mean(), a.deviation())
 		}
 	}
 }

@@ -7,8 +7,8 @@ import (
 
 // clusterSite models a site on four i2pd routers, whose balancer publishes one LeaseSet for all.
 func (n *network) clusterSite() (stored history) {
-	policy, header, routers := balancer.DefaultPolicy(), n.newHeader(), many(4, n.i2pdSite)
-	for now := n.begin; now.Before(n.end); now = now.Add(policy.MergedRefresh) {
+	policy, header, routers := balancer.DefaultPolicy(), n.newHeader(), generateSites(4, n.i2pdSite)
+	for now := n.start; now.Before(n.end); now = now.Add(policy.MergedRefresh) {
 		var leases []i2p.Lease
 		for i, h := range routers {
 			for len(h) > 1 && !h[1].Published.After(now) {

@@ -26,17 +26,17 @@ func runIn(tb testing.TB, ns i2pd.Namespace, args ...string) *i2pd.Process {
 	return p
 }
 
-// A home is a machine with a private address behind an nftables NAT.
-type home struct {
+// A natHost is a machine with a private address behind an nftables NAT.
+type natHost struct {
 	i2pd.Namespace
-	gateway   i2pd.Namespace
-	number    int32
-	tb        testing.TB
-	public    string
-	forwarded bool
+	gateway        i2pd.Namespace
+	id             int32
+	tb             testing.TB
+	publicAddr     string
+	portsForwarded bool
 }
 
-var lastHome atomic.Int32
+var lastNATHostID atomic.Int32
 
 // natRules configures the NAT. The input chain keeps an early hole punch from taking the port in
 // the connection table.
@@ -46,13 +46,13 @@ const natRules = `table ip home {
 	chain in { type filter hook input priority 0; policy drop; }
 }`
 
-func newHome(tb testing.TB) *home {
-	h := &home{Namespace: i2pd.NewNamespace(tb), number: lastHome.Add(1), tb: tb}
+func newNATHost(tb testing.TB) *natHost {
+	h := &natHost{Namespace: i2pd.NewNamespace(tb), id: lastNATHostID.Add(1), tb: tb}
 	h.gateway = i2pd.NewNamespace(tb)
 	i2pd.Namespace(0).Shell(tb, `echo 1 >/proc/sys/net/ipv4/ip_forward
 		ip link add home%[1]d type veth peer name wan netns %[2]d
 		ip addr add 31.%[1]d.0.1/24 dev home%[1]d
-		ip link set home%[1]d up`, h.number, h.gateway)
+		ip link set home%[1]d up`, h.id, h.gateway)
 	h.Shell(tb, `ip link add eth type veth peer name lan netns %d
 		ip link set lo up
 		ip link set eth up
@@ -64,27 +64,27 @@ func newHome(tb testing.TB) *home {
 
 // setAddress restarts the NAT with another public address, and returns that address. The machine
 // behind it keeps its private address.
-func (h *home) setAddress(tb testing.TB, host int) string {
-	next := i2pd.NewNamespace(h.tb)
-	h.gateway.Shell(tb, "ip link set wan netns %[1]d; ip link set lan netns %[1]d", next)
-	h.gateway, h.public = next, fmt.Sprintf("31.%d.0.%d", h.number, host)
+func (h *natHost) setAddress(tb testing.TB, host int) string {
+	newGateway := i2pd.NewNamespace(h.tb)
+	h.gateway.Shell(tb, "ip link set wan netns %[1]d; ip link set lan netns %[1]d", newGateway)
+	h.gateway, h.publicAddr = newGateway, fmt.Sprintf("31.%d.0.%d", h.id, host)
 	h.gateway.Shell(tb, `echo '%s' | nft -f -
 		echo 1 >/proc/sys/net/ipv4/ip_forward
 		ip addr add 192.168.1.1/24 dev lan
 		ip addr add %s/24 dev wan
 		ip link set lan up
 		ip link set wan up
-		ip route add default via 31.%d.0.1`, natRules, h.public, h.number)
-	if h.forwarded {
+		ip route add default via 31.%d.0.1`, natRules, h.publicAddr, h.id)
+	if h.portsForwarded {
 		h.forwardPorts(tb)
 	}
-	return h.public
+	return h.publicAddr
 }
 
 // forwardPorts makes the machine reachable over UDP.
-func (h *home) forwardPorts(tb testing.TB) *home {
-	h.forwarded = true
-	h.gateway.Shell(tb, "nft add rule ip home ports ip daddr %s meta l4proto udp dnat to 192.168.1.2", h.public)
+func (h *natHost) forwardPorts(tb testing.TB) *natHost {
+	h.portsForwarded = true
+	h.gateway.Shell(tb, "nft add rule ip home ports ip daddr %s meta l4proto udp dnat to 192.168.1.2", h.publicAddr)
 	return h
 }
 

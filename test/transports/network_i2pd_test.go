@@ -29,16 +29,17 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// Indexes of the routers that startUDPOnly returns.
-const oldest, newest = 5, 7
+// Indexes of the routers with the oldest and the newest i2pd version in the results of
+// startUDPOnly.
+const oldestIndex, newestIndex = 5, 7
 
 // startUDPOnly starts five floodfills and three other i2pd routers. Each starts after the routers
 // that it knows, because i2pd sends a Token Request only once, and two routers that dial each other
 // at the same time both fail.
 func startUDPOnly(t *testing.T) (routers []*i2pd.Router, infos []*i2p.RouterInfo) {
-	for i := range newest + 1 {
-		cfg := i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Floodfill: i < oldest, Args: []string{"--ntcp2.enabled=false"}}
-		if i == oldest {
+	for i := range newestIndex + 1 {
+		cfg := i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Floodfill: i < oldestIndex, Args: []string{"--ntcp2.enabled=false"}}
+		if i == oldestIndex {
 			cfg.Version = i2pd.Oldest
 		}
 		r := i2pd.NewRouter(t, cfg)
@@ -89,12 +90,12 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 	}
 	java := javai2p.Start(t, netDB(known), javai2p.Config{Settings: "i2np.ntcp.enable=false\n"})[0]
 	visitors := map[string]*http.Client{
-		"the oldest i2pd": samVisitor(t, stock[oldest]),
-		"the newest i2pd": samVisitor(t, stock[newest]),
+		"the oldest i2pd": samVisitor(t, stock[oldestIndex]),
+		"the newest i2pd": samVisitor(t, stock[newestIndex]),
 		"Java I2P":        java.OpenVisitor(t, javai2p.VisitorOptions{Hops: 1}).HTTPClient(),
 	}
 
-	parent := t // a router that stopped with its subtest would break the tunnels of the others
+	parent := t // routers must outlive their subtests, because stopping one would break the tunnels of other subtests
 	// serve runs "onelease up" with an embedded router, and makes all visitors fetch a page.
 	serve := func(t *testing.T, ns i2pd.Namespace, settings string) (url string) {
 		dir, keys := parent.TempDir(), testkit.Must(i2p.GenerateKeys())
@@ -108,24 +109,24 @@ func TestSSU2OnlyNetwork(t *testing.T) {
 		}
 		return url
 	}
-	move := func(t *testing.T, h *home, settings string) {
+	testAddressChange := func(t *testing.T, h *natHost, settings string) {
 		url := serve(t, h.Namespace, settings)
 		h.setAddress(t, 3)
 		// Use a new visitor, since one with the old LeaseSet would only measure its own router's
 		// cache.
-		eventually(t, 2*time.Minute, "a visit after an address change", func() error { return fetch(t, samVisitor(t, stock[newest]), url) })
+		eventually(t, 2*time.Minute, "a visit after an address change", func() error { return fetch(t, samVisitor(t, stock[newestIndex]), url) })
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for name, test := range map[string]func(*testing.T){
 		"published":         func(t *testing.T) { serve(t, 0, fmt.Sprintf("address = ['%v']", newEndpoint(t))) },
-		"NAT":               func(t *testing.T) { move(t, newHome(parent), "") },
-		"NAT outbound only": func(t *testing.T) { move(t, newHome(parent), "ssu2 = 'outbound'") },
-		"NAT address auto":  func(t *testing.T) { move(t, newHome(parent).forwardPorts(t), "address = ['auto']") },
+		"NAT":               func(t *testing.T) { testAddressChange(t, newNATHost(parent), "") },
+		"NAT outbound only": func(t *testing.T) { testAddressChange(t, newNATHost(parent), "ssu2 = 'outbound'") },
+		"NAT address auto":  func(t *testing.T) { testAddressChange(t, newNATHost(parent).forwardPorts(t), "address = ['auto']") },
 	} {
-		all.Go(func() { t.Run(name, test) })
+		wg.Go(func() { t.Run(name, test) })
 	}
-	all.Wait()
-	t.Run("transit", func(t *testing.T) { testTransit(t, infos, infos[oldest], infos[newest]) })
+	wg.Wait()
+	t.Run("transit", func(t *testing.T) { testTransit(t, infos, infos[oldestIndex], infos[newestIndex]) })
 }
 
 var page = bytes.Repeat([]byte("onelease"), 8000)

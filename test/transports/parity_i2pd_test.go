@@ -39,25 +39,26 @@ httpproxy.enabled = false
 socksproxy.enabled = false
 `
 
-// A panel provides peer tests and introductions for one router, in the SSU2 roles of Bob and
-// Charlie. That router knows only the Bobs, so that the Charlies are unknown to it.
-type panel struct {
-	bobs []*i2p.RouterInfo
-	seen sync.Map // i2p.Hash to the last *i2p.RouterInfo that a Bob received
+// natHelpers is a set of SSU2 peers that provide peer tests and introductions for one router under
+// test, in the roles that the SSU2 specification calls Bob and Charlie. The router under test is
+// seeded only with the Bobs, so it does not know the Charlies.
+type natHelpers struct {
+	bobs          []*i2p.RouterInfo
+	receivedInfos sync.Map // maps an i2p.Hash to the last *i2p.RouterInfo that a Bob received from that router
 }
 
-func newPanel(t *testing.T) *panel {
-	p := &panel{}
-	for range 8 { // five run peer tests, and the oldest i2pd needs different ones as introducers
-		var self atomic.Pointer[ssu2.Transport]
+func newNATHelpers(t *testing.T) *natHelpers {
+	p := &natHelpers{}
+	for range 8 { // five Bobs run peer tests, and the oldest i2pd needs other Bobs as introducers
+		var transport atomic.Pointer[ssu2.Transport]
 		ping := func(peer i2p.Hash) {
-			_ = self.Load().SendConnected(peer, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{At: time.Now()}.Body()))
+			_ = transport.Load().SendConnected(peer, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{At: time.Now()}.Body()))
 		}
 		bob := startBarePeer(t, newEndpoint(t), ssu2.Config{Learned: func(ri *i2p.RouterInfo) {
-			p.seen.Store(ri.Hash(), ri)
+			p.receivedInfos.Store(ri.Hash(), ri)
 			ping(ri.Hash())
 		}})
-		self.Store(bob.Transport)
+		transport.Store(bob.Transport)
 		testkit.Check(t, bob.Connect(t.Context(), startBarePeer(t, newEndpoint(t), ssu2.Config{}).info))
 		p.bobs = append(p.bobs, bob.info)
 		go func() { // without messages, sessions expire and routers consider themselves offline
@@ -71,22 +72,24 @@ func newPanel(t *testing.T) *panel {
 	return p
 }
 
-// A subject returns the current RouterInfo of a router.
-type subject func() (*i2p.RouterInfo, error)
+// A routerInfoSource returns the current RouterInfo of a router under test.
+type routerInfoSource func() (*i2p.RouterInfo, error)
 
-func (p *panel) startOurs(t *testing.T, h *home, program string, args ...string) subject {
+// startOnelease starts a Onelease router on h, seeded with the Bobs.
+func (p *natHelpers) startOnelease(t *testing.T, h *natHost, program string, args ...string) routerInfoSource {
 	dir := t.TempDir()
 	hash := testkit.Must(router.Describe(router.Config{Dir: dir, Network: &router.Network{ID: networkID}})).Hash()
 	runIn(t, h.Namespace, append([]string{program, "router", "--dir", dir, "--network", seed(t, t.TempDir(), p.bobs)}, args...)...)
 	return func() (*i2p.RouterInfo, error) {
-		if ri, ok := p.seen.Load(hash); ok {
+		if ri, ok := p.receivedInfos.Load(hash); ok {
 			return ri.(*i2p.RouterInfo), nil
 		}
 		return nil, errors.New("the router has not connected to a Bob")
 	}
 }
 
-func (p *panel) startStock(t *testing.T, h *home, version string) subject {
+// startI2PD starts the given version of i2pd on h, seeded with the Bobs.
+func (p *natHelpers) startI2PD(t *testing.T, h *natHost, version string) routerInfoSource {
 	dir := t.TempDir()
 	seed(t, dir, p.bobs)
 	runIn(t, h.Namespace, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+testkit.WriteFile(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf), 0o600))
@@ -96,21 +99,22 @@ func (p *panel) startStock(t *testing.T, h *home, version string) subject {
 	}
 }
 
-// await returns the first RouterInfo that contains all the texts.
-func (s subject) await(t *testing.T, what string, texts ...string) (ri *i2p.RouterInfo) {
+// await polls s until the encoded RouterInfo contains all the texts, and returns that RouterInfo.
+func (s routerInfoSource) await(t *testing.T, what string, texts ...string) (ri *i2p.RouterInfo) {
 	t.Helper()
 	eventually(t, startTimeout, what, func() (err error) {
 		if ri, err = s(); err == nil && slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(string(ri.Bytes()), text) }) {
-			err = errors.New(shape(ri))
+			err = errors.New(describeRouterInfo(ri))
 		}
 		return err
 	})
 	return ri
 }
 
-// shape describes everything in a RouterInfo except keys, addresses, times and the version.
-func shape(ri *i2p.RouterInfo) string {
-	options := func(m i2p.Mapping) (all []string) {
+// describeRouterInfo formats everything in a RouterInfo except the values of keys, addresses, times
+// and the version.
+func describeRouterInfo(ri *i2p.RouterInfo) string {
+	formatOptions := func(m i2p.Mapping) (all []string) {
 		for _, name := range slices.Sorted(maps.Keys(m)) {
 			switch strings.TrimRight(name, "012") {
 			case "host", "port", "itag":
@@ -123,38 +127,38 @@ func shape(ri *i2p.RouterInfo) string {
 		}
 		return all
 	}
-	text := fmt.Sprintf("certificate %x %v", ri.Identity.Bytes()[384:], options(ri.Options))
+	text := fmt.Sprintf("certificate %x %v", ri.Identity.Bytes()[384:], formatOptions(ri.Options))
 	for _, a := range ri.Addresses {
-		text += fmt.Sprintf("; %s cost %d %v", a.Style, a.Cost, options(a.Options))
+		text += fmt.Sprintf("; %s cost %d %v", a.Style, a.Cost, formatOptions(a.Options))
 	}
 	return text
 }
 
-// TestRouterInfoMatchesI2PD checks that an Onelease router and i2pd arrive at equivalent
-// RouterInfos behind the same kinds of NAT. i2pd relies on Onelease's peer tests and introducers
-// for that.
+// TestRouterInfoMatchesI2PD checks that a Onelease router and i2pd publish equivalent RouterInfos
+// behind the same kinds of NAT. The peer tests and introducers that i2pd uses are Onelease's
+// implementation.
 func TestRouterInfoMatchesI2PD(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
 	program := programs.Build(t, "cmd/onelease")
 	var bobs []*i2p.RouterInfo
-	panel := func() *panel {
-		p := newPanel(t)
+	newHelpers := func() *natHelpers {
+		p := newNATHelpers(t)
 		bobs = append(bobs, p.bobs...)
 		return p
 	}
-	compare := func(ours, stock *i2p.RouterInfo) {
-		if t.Log(shape(stock)); shape(ours) != shape(stock) {
-			t.Errorf("RouterInfo shape differs from i2pd's:\ngot:  %s\nwant: %s", shape(ours), shape(stock))
+	compare := func(got, want *i2p.RouterInfo) {
+		if t.Log(describeRouterInfo(want)); describeRouterInfo(got) != describeRouterInfo(want) {
+			t.Errorf("RouterInfo shape differs from i2pd's:\ngot:  %s\nwant: %s", describeRouterInfo(got), describeRouterInfo(want))
 		}
 	}
-	moving := newHome(t).forwardPorts(t)
-	auto, reachable := panel().startOurs(t, moving, program, "--address", "auto"), panel().startStock(t, newHome(t).forwardPorts(t), i2pd.Newest)
-	ours, newest, oldest := panel().startOurs(t, newHome(t), program), panel().startStock(t, newHome(t), i2pd.Newest), panel().startStock(t, newHome(t), i2pd.Oldest)
+	forwardedHost := newNATHost(t).forwardPorts(t)
+	reachableOnelease, reachableI2PD := newHelpers().startOnelease(t, forwardedHost, program, "--address", "auto"), newHelpers().startI2PD(t, newNATHost(t).forwardPorts(t), i2pd.Newest)
+	firewalledOnelease, firewalledNewest, firewalledOldest := newHelpers().startOnelease(t, newNATHost(t), program), newHelpers().startI2PD(t, newNATHost(t), i2pd.Newest), newHelpers().startI2PD(t, newNATHost(t), i2pd.Oldest)
 
-	compare(auto.await(t, "Onelease is reachable", "\x02OR;"), reachable.await(t, "i2pd is reachable", "\x02OR;", "\x04host"))
-	auto.await(t, "Onelease publishes its new address", "\x02OR;", moving.setAddress(t, 3))
-	compare(ours.await(t, "Onelease has introducers", "itag2"), newest.await(t, "i2pd has introducers", "itag2"))
+	compare(reachableOnelease.await(t, "Onelease is reachable", "\x02OR;"), reachableI2PD.await(t, "i2pd is reachable", "\x02OR;", "\x04host"))
+	reachableOnelease.await(t, "Onelease publishes its new address", "\x02OR;", forwardedHost.setAddress(t, 3))
+	compare(firewalledOnelease.await(t, "Onelease has introducers", "itag2"), firewalledNewest.await(t, "i2pd has introducers", "itag2"))
 
 	alice := startBarePeer(t, newEndpoint(t), ssu2.Config{Find: func(_ context.Context, hash i2p.Hash) (*i2p.RouterInfo, error) {
 		if i := slices.IndexFunc(bobs, func(ri *i2p.RouterInfo) bool { return ri.Hash() == hash }); i >= 0 {
@@ -162,7 +166,7 @@ func TestRouterInfoMatchesI2PD(t *testing.T) {
 		}
 		return nil, router.ErrUnknownRouter
 	}})
-	for name, s := range map[string]subject{"Onelease": ours, "the newest i2pd": newest, "the oldest i2pd": oldest} {
+	for name, s := range map[string]routerInfoSource{"Onelease": firewalledOnelease, "the newest i2pd": firewalledNewest, "the oldest i2pd": firewalledOldest} {
 		eventually(t, startTimeout, "a connection to "+name+" through an introducer", func() error {
 			ri, err := s()
 			if err != nil {

@@ -31,9 +31,9 @@ const (
 func newEndpoint(tb testing.TB) netip.AddrPort { return netip.AddrPortFrom(i2pd.NewAddr(tb), 20000) }
 
 // routerConfig returns the settings and the RouterInfo of a reachable router.
-func routerConfig(tb testing.TB, at netip.AddrPort) (router.Config, *i2p.RouterInfo) {
+func routerConfig(tb testing.TB, addr netip.AddrPort) (router.Config, *i2p.RouterInfo) {
 	c := router.Config{
-		Dir: tb.TempDir(), Addresses: []netip.AddrPort{at}, Bandwidth: 1 << 30,
+		Dir: tb.TempDir(), Addresses: []netip.AddrPort{addr}, Bandwidth: 1 << 30,
 		Network: &router.Network{ID: networkID}, Log: slog.New(slog.DiscardHandler),
 	}
 	return c, testkit.Must(router.Describe(c))
@@ -69,12 +69,12 @@ type barePeer struct {
 	info *i2p.RouterInfo
 }
 
-func startBarePeer(tb testing.TB, at netip.AddrPort, cfg ssu2.Config) barePeer {
-	cfg.Network, cfg.Private, cfg.Conns = networkID, true, []ssu2.PacketConn{testkit.Must(ssu2.Listen(at, false))}
+func startBarePeer(tb testing.TB, addr netip.AddrPort, cfg ssu2.Config) barePeer {
+	cfg.Network, cfg.Private, cfg.Conns = networkID, true, []ssu2.PacketConn{testkit.Must(ssu2.Listen(addr, false))}
 	cfg.Router, cfg.Keys.Static = testkit.Must(i2p.GenerateRouterKeys()), testkit.Must(ecdh.X25519().GenerateKey(rand.Reader))
 	rand.Read(cfg.Keys.Intro[:])
 	info := testkit.Must(i2p.SignRouterInfo(i2p.RouterInfo{
-		Published: time.Now(), Addresses: []i2p.RouterAddress{cfg.Keys.Address(at, 0)},
+		Published: time.Now(), Addresses: []i2p.RouterAddress{cfg.Keys.Address(addr, 0)},
 		Options: i2p.Mapping{"caps": "XRG", "netId": fmt.Sprint(networkID), "router.version": "0.9.68"},
 	}, cfg.Router))
 	cfg.Info = func() *i2p.RouterInfo { return info }
