@@ -47,28 +47,28 @@ type destination struct {
 	rng    *rand.Rand
 	closed bool
 
-	options  i2p.Mapping // the session's options; nil for a Remote
-	public   bool        // its LeaseSet is published
-	quantity int         // number of inbound tunnels
-	explicit []*peer     // the only permitted gateways; nil for the fast tier
-	tunnels  []*tunnel
-	building int
+	options       i2p.Mapping // the session's options; nil for a Remote
+	public        bool        // its LeaseSet is published
+	quantity      int         // number of inbound tunnels
+	explicitPeers []*peer     // the only permitted gateways; nil for the fast tier
+	tunnels       []*tunnel
+	pendingBuilds int
 
-	leaseRequest *event // the timer of an unanswered request
-	unanswered   int
-	leaseSet     []byte // as the client has installed it
-	static       staticKey
-	hybrid       bool // leaseSet has a post-quantum type that the router supports
-	publisher    publisher
+	leaseRequest     *event // the timer of a pending LeaseSet request
+	timedOutRequests int
+	leaseSet         []byte // as the client has installed it
+	static           staticKey
+	hybrid           bool // leaseSet has a post-quantum type that the router supports
+	publisher        publisher
 
-	leaseSets map[i2p.Hash]*peerLeaseSet
-	lookups   map[i2p.Hash]*lookup
-	sessions  map[staticKey]*ratchet // for sending
-	tags      map[uint64]*ratchet    // for receiving, by tag
-	lastUsed  map[i2p.Hash]*ratchet  // last used, by Destination
-	kept      map[i2p.Hash]*ratchet  // nil unless RemoteConfig.KeepsSession
-	streams   map[uint32]*streamPath // paths of the client's streams, by the client's stream ID
-	lastNew   time.Time              // time of the last incoming new session
+	leaseSets        map[i2p.Hash]*peerLeaseSet
+	lookups          map[i2p.Hash]*lookup
+	sessions         map[staticKey]*ratchet // for sending
+	tags             map[uint64]*ratchet    // for receiving, by tag
+	lastUsed         map[i2p.Hash]*ratchet  // last used, by Destination
+	pinnedSessions   map[i2p.Hash]*ratchet  // nil unless RemoteConfig.KeepsSession
+	streams          map[uint32]*streamPath // paths of the client's streams, by the client's stream ID
+	lastNewSessionAt time.Time              // time of the last incoming new session
 }
 
 // newDestinationLocked opens a Destination on r. The caller must then call startLocked.
@@ -164,8 +164,8 @@ func (d *destination) requestLeasesLocked() {
 
 func (d *destination) requestTimedOutLocked() {
 	d.leaseRequest = nil
-	d.unanswered++
-	if d.unanswered > d.profile().I2CP.Unanswered {
+	d.timedOutRequests++
+	if d.timedOutRequests > d.profile().I2CP.Unanswered {
 		d.client.disconnect("no LeaseSet received in time")
 		return
 	}
@@ -182,7 +182,7 @@ func (d *destination) installLocked(raw []byte, keys []i2cp.PrivateKey) error {
 	}
 	d.net.cancelLocked(d.leaseRequest)
 	d.leaseRequest = nil
-	d.unanswered = 0
+	d.timedOutRequests = 0
 	d.leaseSet = raw
 	d.static = static
 	if ls, _, err := i2p.ParseLeaseSet2(raw); err == nil {
@@ -290,12 +290,12 @@ type tunnelKey struct {
 
 // A tunnel leads from its gateway to its owner until it expires or fails.
 type tunnel struct {
-	key     tunnelKey
-	gateway *peer
-	owner   *destination
-	end     time.Time // expiry of the lease
-	built   time.Time
-	spent   bool // its successor is built or being built
+	key      tunnelKey
+	gateway  *peer
+	owner    *destination
+	end      time.Time // expiry of the lease
+	builtAt  time.Time
+	replaced bool // its successor is built or being built
 }
 
 // openPoolLocked builds the whole pool of a Destination that is new on its router.
@@ -311,9 +311,9 @@ func (d *destination) openPoolLocked() {
 // fillPoolLocked builds the pool's missing tunnels. The first is ready after about the delay first,
 // and the others by the delay within.
 func (d *destination) fillPoolLocked(first, within time.Duration) {
-	missing := d.quantity - d.building
+	missing := d.quantity - d.pendingBuilds
 	for _, t := range d.tunnels {
-		if !t.spent {
+		if !t.replaced {
 			missing--
 		}
 	}
@@ -328,9 +328,9 @@ func (d *destination) fillPoolLocked(first, within time.Duration) {
 }
 
 func (d *destination) buildLocked(delay time.Duration) {
-	d.building++
+	d.pendingBuilds++
 	d.afterLocked(delay, func() {
-		d.building--
+		d.pendingBuilds--
 		d.tunnelBuiltLocked()
 	})
 }
@@ -343,7 +343,7 @@ func (d *destination) tunnelBuiltLocked() {
 		key:     tunnelKey{gateway.hash, d.rng.Uint32() | 1},
 		gateway: gateway,
 		owner:   d,
-		built:   now,
+		builtAt: now,
 		end:     now.Add(times.Life - times.Margin),
 	}
 	d.tunnels = append(d.tunnels, t)
@@ -358,7 +358,7 @@ func (d *destination) tunnelBuiltLocked() {
 // chooseGatewayLocked returns a random peer of the fast tier. It prefers a peer that is not yet the
 // gateway of one of the pool's tunnels.
 func (d *destination) chooseGatewayLocked() *peer {
-	tier := d.explicit
+	tier := d.explicitPeers
 	if tier == nil {
 		tier = d.router.fastTierLocked()
 	}
@@ -373,10 +373,10 @@ func (d *destination) chooseGatewayLocked() *peer {
 
 // replaceLocked builds a successor before t expires.
 func (d *destination) replaceLocked(t *tunnel) {
-	if t.spent || !slices.Contains(d.tunnels, t) {
+	if t.replaced || !slices.Contains(d.tunnels, t) {
 		return
 	}
-	t.spent = true
+	t.replaced = true
 	d.fillPoolLocked(d.net.cfg.Tunnels.First, d.net.cfg.Tunnels.Rest)
 }
 

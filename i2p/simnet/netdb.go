@@ -12,24 +12,24 @@ import (
 // A publisher publishes a destination's LeaseSet in the netDB according to its router's profile.
 // Its zero value has published nothing.
 type publisher struct {
-	last     time.Time // time of the last store
-	delay    *event    // the timer of a delayed publication
-	confirm  *event    // the timer of an unconfirmed store
-	verify   *event
-	excluded map[*Floodfill]bool
-	failNext bool
-	sent     []byte // the last LeaseSet that was sent
+	lastStoreAt  time.Time // time of the last store
+	delayTimer   *event    // the timer of a delayed publication
+	confirmTimer *event    // the timer of an unconfirmed store
+	verifyTimer  *event
+	excluded     map[*Floodfill]bool
+	failNext     bool
+	sentLeaseSet []byte // the last LeaseSet that was sent
 }
 
 // publishLocked is called for every LeaseSet that the client installs, even an unchanged one: the
-// answer to a request for leases counts like any other (i2pd Destination.cpp, SetLeaseSet). It does
-// not cancel a delayed publication; see publishDelayLocked.
+// reply to a request for leases counts like any other LeaseSet (i2pd Destination.cpp, SetLeaseSet).
+// It does not cancel a delayed publication; see publishDelayLocked.
 func (d *destination) publishLocked() {
 	if !d.public {
 		return
 	}
-	d.net.cancelLocked(d.publisher.verify)
-	d.publisher.verify = nil
+	d.net.cancelLocked(d.publisher.verifyTimer)
+	d.publisher.verifyTimer = nil
 	if first := d.profile().Publish.First; first > 0 {
 		d.publishAfterLocked(first)
 		return
@@ -38,9 +38,9 @@ func (d *destination) publishLocked() {
 }
 
 func (d *destination) publishAfterLocked(delay time.Duration) {
-	d.net.cancelLocked(d.publisher.delay)
-	d.publisher.delay = d.afterLocked(delay, func() {
-		d.publisher.delay = nil
+	d.net.cancelLocked(d.publisher.delayTimer)
+	d.publisher.delayTimer = d.afterLocked(delay, func() {
+		d.publisher.delayTimer = nil
 		d.publishNowLocked()
 	})
 }
@@ -50,7 +50,7 @@ func (d *destination) publishAfterLocked(delay time.Duration) {
 // difference (i2pd Destination.cpp, Publish).
 func (d *destination) publishNowLocked() {
 	p, rules := &d.publisher, &d.profile().Publish
-	if d.leaseSet == nil || !d.public || p.confirm != nil && !rules.Resends {
+	if d.leaseSet == nil || !d.public || p.confirmTimer != nil && !rules.Resends {
 		return
 	}
 	if wait := d.publishDelayLocked(); wait > 0 {
@@ -60,7 +60,7 @@ func (d *destination) publishNowLocked() {
 	if p.failNext || len(d.tunnels) == 0 {
 		p.failNext = false
 		if rules.RetryUnready {
-			p.sent = d.leaseSet
+			p.sentLeaseSet = d.leaseSet
 			p.excluded = nil
 			d.awaitConfirmLocked()
 		}
@@ -74,7 +74,7 @@ func (d *destination) publishNowLocked() {
 // when another publication is sent in the meantime, and then publishes the same LeaseSet again.
 // That counts as a store too, and delays others within the following interval.
 func (d *destination) publishDelayLocked() time.Duration {
-	rules, last := &d.profile().Publish, d.publisher.last
+	rules, last := &d.profile().Publish, d.publisher.lastStoreAt
 	if !rules.WholeInterval {
 		return time.Until(last.Add(rules.MinInterval))
 	}
@@ -105,7 +105,7 @@ func (d *destination) storeLocked(f *Floodfill) {
 		p.excluded = map[*Floodfill]bool{}
 	}
 	p.excluded[f] = true
-	p.last, p.sent = time.Now(), d.leaseSet
+	p.lastStoreAt, p.sentLeaseSet = time.Now(), d.leaseSet
 	token := d.awaitConfirmLocked()
 	link := d.net.cfg.Link
 	if link.loses(d.rng) {
@@ -117,21 +117,21 @@ func (d *destination) storeLocked(f *Floodfill) {
 
 // awaitConfirmLocked publishes again unless the returned event is cancelled in time.
 func (d *destination) awaitConfirmLocked() *event {
-	d.net.cancelLocked(d.publisher.confirm)
-	d.publisher.confirm = d.afterLocked(d.profile().Publish.Confirm, func() {
-		d.publisher.confirm = nil
+	d.net.cancelLocked(d.publisher.confirmTimer)
+	d.publisher.confirmTimer = d.afterLocked(d.profile().Publish.Confirm, func() {
+		d.publisher.confirmTimer = nil
 		d.publishAgainLocked()
 	})
-	return d.publisher.confirm
+	return d.publisher.confirmTimer
 }
 
 // publishAgainLocked repeats an unconfirmed or unverified store.
 func (d *destination) publishAgainLocked() {
 	if d.profile().Publish.Resends {
-		if !bytes.Equal(d.leaseSet, d.publisher.sent) {
+		if !bytes.Equal(d.leaseSet, d.publisher.sentLeaseSet) {
 			return // Java I2P kademlia/RepublishLeaseSetJob, OnRepublishFailure; FloodfillVerifyStoreJob, resend
 		}
-		d.publisher.last = time.Time{}
+		d.publisher.lastStoreAt = time.Time{}
 	}
 	d.publishNowLocked()
 }
@@ -156,29 +156,29 @@ func (d *destination) storedLocked(f *Floodfill, raw []byte, token *event) {
 // confirmedLocked handles a confirmation. It ignores the confirmation of an earlier store.
 func (d *destination) confirmedLocked(token *event) {
 	p, rules := &d.publisher, &d.profile().Publish
-	if p.confirm != token {
+	if p.confirmTimer != token {
 		return
 	}
-	d.net.cancelLocked(p.confirm)
-	p.confirm = nil
+	d.net.cancelLocked(p.confirmTimer)
+	p.confirmTimer = nil
 	p.excluded = nil
 	d.verifyAfterLocked(rules.Verify + between(d.rng, rules.VerifyJitter))
 }
 
 func (d *destination) verifyAfterLocked(delay time.Duration) {
-	d.net.cancelLocked(d.publisher.verify)
-	d.publisher.verify = d.afterLocked(delay, func() {
-		wanted := d.leaseSet
-		d.lookupLocked(d.hash, func(raw []byte) { d.verifiedLocked(wanted, raw) })
+	d.net.cancelLocked(d.publisher.verifyTimer)
+	d.publisher.verifyTimer = d.afterLocked(delay, func() {
+		expected := d.leaseSet
+		d.lookupLocked(d.hash, func(raw []byte) { d.verifiedLocked(expected, raw) })
 	})
 }
 
-// verifiedLocked publishes again if the netDB's LeaseSet differs from the wanted one.
-func (d *destination) verifiedLocked(wanted, raw []byte) {
+// verifiedLocked publishes again if the netDB's LeaseSet differs from the expected one.
+func (d *destination) verifiedLocked(expected, raw []byte) {
 	rules := &d.profile().Publish
-	same := bytes.Equal(wanted, raw)
+	same := bytes.Equal(expected, raw)
 	if !rules.VerifyBytes && raw != nil {
-		same = !publishedOf(raw).Before(publishedOf(wanted))
+		same = !publishedOf(raw).Before(publishedOf(expected))
 	}
 	switch {
 	case !same:
@@ -197,18 +197,18 @@ func publishedOf(raw []byte) time.Time {
 	return ls.Published
 }
 
-// maxAsked is how many floodfills are asked for a LeaseSet (i2pd Destination.h,
+// maxLookupQueries is how many floodfills are queried for a LeaseSet (i2pd Destination.h,
 // MAX_NUM_FLOODFILLS_PER_REQUEST).
-const maxAsked = 7
+const maxLookupQueries = 7
 
-// maxWaiting is how many callers may wait for one lookup.
-const maxWaiting = 256
+// maxLookupWaiters is how many callers may wait for one lookup.
+const maxLookupWaiters = 256
 
 // A lookup asks one floodfill after another for a LeaseSet.
 type lookup struct {
-	began time.Time
-	asked int
-	done  []func(raw []byte)
+	startedAt time.Time
+	queries   int
+	callbacks []func(raw []byte)
 }
 
 // lookupLocked looks hash up in the netDB, stores the LeaseSet, and calls done with it, or with
@@ -216,40 +216,40 @@ type lookup struct {
 func (d *destination) lookupLocked(hash i2p.Hash, done func(raw []byte)) {
 	l := d.lookups[hash]
 	if l == nil {
-		l = &lookup{began: time.Now()}
+		l = &lookup{startedAt: time.Now()}
 		d.lookups[hash] = l
 		d.net.countLocked(d.router, func(s *Stats) { s.Lookups++ })
-		defer d.askLocked(hash, l)
+		defer d.queryNextLocked(hash, l)
 	}
 	switch {
 	case done == nil:
-	case len(l.done) >= maxWaiting:
+	case len(l.callbacks) >= maxLookupWaiters:
 		d.afterLocked(0, func() { done(nil) })
 	default:
-		l.done = append(l.done, done)
+		l.callbacks = append(l.callbacks, done)
 	}
 }
 
-// askLocked asks the next closest floodfill.
-func (d *destination) askLocked(hash i2p.Hash, l *lookup) {
+// queryNextLocked queries the next closest floodfill.
+func (d *destination) queryNextLocked(hash i2p.Hash, l *lookup) {
 	rules := &d.profile().Leases
 	closest := d.net.closestLocked(hash)
-	if l.asked >= min(maxAsked, len(closest)) || time.Since(l.began) > rules.LookupMax {
+	if l.queries >= min(maxLookupQueries, len(closest)) || time.Since(l.startedAt) > rules.LookupMax {
 		d.finishLookupLocked(hash, l, nil)
 		return
 	}
-	f := closest[l.asked]
-	l.asked++
+	f := closest[l.queries]
+	l.queries++
 	link := d.net.cfg.Link
 	if f.down || link.loses(d.rng) {
-		d.afterLocked(rules.LookupTimeout, func() { d.askLocked(hash, l) })
+		d.afterLocked(rules.LookupTimeout, func() { d.queryNextLocked(hash, l) })
 		return
 	}
 	d.afterLocked(link.delay(d.rng)+link.delay(d.rng), func() {
 		if raw, ok := f.lookupLocked(hash); ok {
 			d.finishLookupLocked(hash, l, raw)
 		} else {
-			d.askLocked(hash, l)
+			d.queryNextLocked(hash, l)
 		}
 	})
 }
@@ -261,7 +261,7 @@ func (d *destination) finishLookupLocked(hash i2p.Hash, l *lookup, raw []byte) {
 	} else {
 		d.storeLeaseSetLocked(raw, nil)
 	}
-	for _, done := range l.done {
+	for _, done := range l.callbacks {
 		done(raw)
 	}
 }

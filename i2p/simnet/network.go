@@ -63,19 +63,19 @@ type Network struct {
 
 	// mu guards the fields below, and the state of every router, destination and remote, so
 	// that each event is one transaction.
-	mu         sync.Mutex
-	closed     bool
-	events     eventQueue
-	routers    map[string]*Router
-	peersMade  int // number of peers so far, for their names
-	names      map[string]i2p.Hash
-	peers      []*peer
-	floodfills []*Floodfill
-	tunnels    map[tunnelKey]*tunnel
-	sessions   uint64 // last number of a ratchet session
-	inFlight   int    // bytes of messages in transit
-	rng        *rand.Rand
-	stats      Stats
+	mu            sync.Mutex
+	closed        bool
+	events        eventQueue
+	routers       map[string]*Router
+	peersCreated  int // number of peers so far, for their names
+	names         map[string]i2p.Hash
+	peers         []*peer
+	floodfills    []*Floodfill
+	tunnels       map[tunnelKey]*tunnel
+	lastSessionID uint64 // last number of a ratchet session
+	inFlight      int    // bytes of messages in transit
+	rng           *rand.Rand
+	stats         Stats
 }
 
 // New starts a network. Close it when done.
@@ -247,9 +247,9 @@ func (n *Network) arriveLocked(lease tunnelKey, m *message) {
 	t := n.tunnels[lease]
 	switch {
 	case t == nil:
-		n.countLossLocked(m.by, LostNoTunnel)
+		n.countLossLocked(m.senderRouter, LostNoTunnel)
 	case t.owner.router.state == routerFrozen:
-		n.countLossLocked(m.by, LostFrozen)
+		n.countLossLocked(m.senderRouter, LostFrozen)
 	default:
 		t.owner.receiveLocked(m)
 	}
@@ -490,8 +490,8 @@ func (n *Network) countLocked(r *Router, count func(*Stats)) {
 	}
 }
 
-func (n *Network) countLossLocked(r *Router, why Loss) {
-	n.countLocked(r, func(s *Stats) { s.Lost[why]++ })
+func (n *Network) countLossLocked(r *Router, reason Loss) {
+	n.countLocked(r, func(s *Stats) { s.Lost[reason]++ })
 }
 
 func (n *Network) observeLocked(e Event) {
@@ -503,15 +503,15 @@ func (n *Network) observeLocked(e Event) {
 
 // A peer is a router that only carries tunnels.
 type peer struct {
-	hash i2p.Hash
-	gone bool
+	hash    i2p.Hash
+	removed bool
 }
 
 // addPeersLocked adds peers up to Config.Peers.
 func (n *Network) addPeersLocked() {
 	for len(n.peers) < n.cfg.Peers {
-		n.peersMade++
-		p := &peer{hash: n.routerHash(fmt.Sprintf("peer%d", n.peersMade))}
+		n.peersCreated++
+		p := &peer{hash: n.routerHash(fmt.Sprintf("peer%d", n.peersCreated))}
 		n.peers = append(n.peers, p)
 		if n.cfg.PeerLife > 0 {
 			n.afterLocked(nil, exponential(n.rng, n.cfg.PeerLife), func() { n.removePeerLocked(p) })
@@ -526,7 +526,7 @@ func exponential(rng *rand.Rand, mean time.Duration) time.Duration {
 
 // removePeerLocked removes p from the network; the tunnels through it fail.
 func (n *Network) removePeerLocked(p *peer) {
-	p.gone = true
+	p.removed = true
 	n.peers = slices.DeleteFunc(n.peers, func(o *peer) bool { return o == p })
 	for _, t := range n.tunnelsThroughLocked(p) {
 		t.owner.tunnelFailedLocked(t)
@@ -549,7 +549,7 @@ func (n *Network) tunnelsThroughLocked(p *peer) []*tunnel {
 
 // fastTierLocked returns r's fast tier, after replacing the peers that have left.
 func (r *Router) fastTierLocked() []*peer {
-	r.fast = slices.DeleteFunc(r.fast, func(p *peer) bool { return p.gone })
+	r.fast = slices.DeleteFunc(r.fast, func(p *peer) bool { return p.removed })
 	for _, i := range r.rng.Perm(len(r.net.peers)) {
 		if len(r.fast) >= r.cfg.FastTier {
 			break
@@ -584,11 +584,11 @@ func (d *destination) restrictLocked(list string) {
 		}
 		for _, p := range d.net.peers {
 			if string(p.hash[:]) == string(hash) {
-				d.explicit = append(d.explicit, p)
+				d.explicitPeers = append(d.explicitPeers, p)
 			}
 		}
 	}
-	if d.explicit != nil {
+	if d.explicitPeers != nil {
 		d.quantity = 1
 	}
 }

@@ -31,12 +31,12 @@ type ratchet struct {
 	leaseSetMsg   uint32 // number of the first message that bundled it; that message's acknowledgement confirms it
 	leaseSetSent  time.Time
 
-	// messages counts sent messages, for acknowledgements.
-	messages    uint32
-	acksDue     []uint32 // to be sent with the next message
-	ackWanted   uint32   // number of the message whose acknowledgement is outstanding, or 0
-	ackAsked    time.Time
-	ackAttempts int
+	// messagesSent counts sent messages, for acknowledgements.
+	messagesSent     uint32
+	acksDue          []uint32 // to be sent with the next message
+	pendingAckNumber uint32   // number of the message whose acknowledgement is outstanding, or 0
+	ackRequestedAt   time.Time
+	ackAttempts      int
 }
 
 type ratchetState int
@@ -62,25 +62,25 @@ const (
 // A path is the lease to which a session sends (i2pd GarlicRoutingPath; its outbound tunnel is
 // not modelled).
 type path struct {
-	lease *peerLease
-	since time.Time
-	used  int
+	lease        *peerLease
+	chosenAt     time.Time
+	messagesSent int
 }
 
 // A message is the content of a tunnel message: a garlic message in a real network.
 type message struct {
-	by        *Router // the sender's router, for the statistics
-	kind      messageKind
-	session   uint64
-	duplicate bool
+	senderRouter *Router // the sender's router, for the statistics
+	kind         messageKind
+	session      uint64
+	duplicate    bool
 	// to and from are static keys, in the first message of a session.
-	to, from staticKey
-	hybrid   bool // encrypted with one of the post-quantum types 5 to 7
-	leaseSet []byte
-	number   uint32
-	wantsAck bool
-	acks     []uint32
-	payload  []byte
+	to, from     staticKey
+	hybrid       bool // encrypted with one of the post-quantum types 5 to 7
+	leaseSet     []byte
+	number       uint32
+	ackRequested bool
+	acks         []uint32
+	payload      []byte
 }
 
 type messageKind int
@@ -93,9 +93,9 @@ const (
 
 // newRatchetLocked starts a session.
 func (d *destination) newRatchetLocked(remote *peerLeaseSet) *ratchet {
-	d.net.sessions++
+	d.net.lastSessionID++
 	d.net.countLocked(d.router, func(s *Stats) { s.NewSessions++ })
-	return &ratchet{owner: d, id: d.net.sessions, remote: remote.static, hybrid: d.hybrid && remote.hybrid, leaseSetState: leaseSetUpdated}
+	return &ratchet{owner: d, id: d.net.lastSessionID, remote: remote.static, hybrid: d.hybrid && remote.hybrid, leaseSetState: leaseSetUpdated}
 }
 
 // ratchetForLocked returns the session for sending. Sessions are indexed by static key, so a new
@@ -132,11 +132,11 @@ func (s *ratchet) currentPath() *peerLease {
 	switch {
 	case lease == nil:
 	case time.Now().After(lease.end.Add(rules.PastEnd)),
-		rules.Keep > 0 && time.Since(s.path.since) > rules.Keep,
-		rules.KeepMessages > 0 && s.path.used >= rules.KeepMessages:
+		rules.Keep > 0 && time.Since(s.path.chosenAt) > rules.Keep,
+		rules.KeepMessages > 0 && s.path.messagesSent >= rules.KeepMessages:
 		s.path = path{}
 	default:
-		s.path.used++
+		s.path.messagesSent++
 	}
 	return s.path.lease
 }
@@ -144,24 +144,24 @@ func (s *ratchet) currentPath() *peerLease {
 // ackTimedOut reports, once, that acknowledgements are missing (i2pd
 // ECIESX25519AEADRatchetSession.cpp, CleanupUnconfirmedTags).
 func (s *ratchet) ackTimedOut() bool {
-	if s.ackWanted == 0 || s.ackAttempts <= s.owner.profile().Ratchet.AckAttempts {
+	if s.pendingAckNumber == 0 || s.ackAttempts <= s.owner.profile().Ratchet.AckAttempts {
 		return false
 	}
-	s.ackWanted, s.ackAttempts = 0, 0
+	s.pendingAckNumber, s.ackAttempts = 0, 0
 	return true
 }
 
 // onAck handles an acknowledgement.
 func (s *ratchet) onAck(number uint32) {
-	until := s.leaseSetMsg != 0 && s.owner.profile().Ratchet.BundlesUntilThen
-	if number == s.leaseSetMsg || until && number > s.leaseSetMsg {
+	alwaysBundled := s.leaseSetMsg != 0 && s.owner.profile().Ratchet.BundlesUntilThen
+	if number == s.leaseSetMsg || alwaysBundled && number > s.leaseSetMsg {
 		s.leaseSetMsg = 0
 		if s.leaseSetState == leaseSetSubmitted {
 			s.leaseSetState = leaseSetUpToDate
 		}
 	}
-	if number == s.ackWanted {
-		s.ackWanted, s.ackAttempts = 0, 0
+	if number == s.pendingAckNumber {
+		s.pendingAckNumber, s.ackAttempts = 0, 0
 	}
 }
 
@@ -192,10 +192,10 @@ func (d *destination) cleanUpLocked() {
 			delete(d.lastUsed, hash)
 		}
 	}
-	d.cleanUpKeptLocked()
+	d.cleanUpPinnedLocked()
 	d.cleanUpStreamsLocked()
 	for hash, remote := range d.leaseSets {
-		if time.Now().After(remote.until.Add(d.profile().Leases.Outlives)) {
+		if time.Now().After(remote.expires.Add(d.profile().Leases.Outlives)) {
 			delete(d.leaseSets, hash)
 		}
 	}
@@ -210,43 +210,43 @@ func (s *ratchet) expired() bool {
 	return time.Since(s.lastReceived) > rules.Idle && time.Since(s.lastSent) > rules.IdleSending
 }
 
-// sessionForLocked returns the session for sending: the one that the client keeps, or else the one
-// for the key of the newest LeaseSet. A session that is waiting for its reply is not kept, so each
-// message until then starts another (i2pd Datagram.cpp, DatagramSession::GetSharedRoutingPath;
-// Streaming.cpp, SendPackets).
+// sessionForLocked returns the session for sending: the one that the client has pinned, or else the
+// one for the key of the newest LeaseSet. A session that is waiting for its reply is not reused, so
+// each message until then starts another session (i2pd Datagram.cpp,
+// DatagramSession::GetSharedRoutingPath; Streaming.cpp, SendPackets).
 func (d *destination) sessionForLocked(remote *peerLeaseSet) *ratchet {
-	s := d.kept[remote.hash]
+	s := d.pinnedSessions[remote.hash]
 	if s != nil && !s.terminated && s.state != ratchetNewSent {
 		return s
 	}
 	s = d.ratchetForLocked(remote)
-	if d.kept != nil {
-		d.kept[remote.hash] = s
+	if d.pinnedSessions != nil {
+		d.pinnedSessions[remote.hash] = s
 	}
 	return s
 }
 
-// cleanUpKeptLocked removes terminated and expired sessions. A session that was never the current
-// one for its key is not terminated by others; it expires when it is idle (i2pd Datagram.h,
+// cleanUpPinnedLocked removes terminated and expired pinned sessions. A session that was never the
+// current one for its key is not terminated by others; it expires when it is idle (i2pd Datagram.h,
 // DATAGRAM_SESSION_MAX_IDLE, which is about the same time).
-func (d *destination) cleanUpKeptLocked() {
-	for hash, s := range d.kept {
+func (d *destination) cleanUpPinnedLocked() {
+	for hash, s := range d.pinnedSessions {
 		if s.terminated || s.expired() {
-			delete(d.kept, hash)
+			delete(d.pinnedSessions, hash)
 		}
 	}
 }
 
-// isSilent reports whether a kept session abandons its lease because nothing was received.
-func (s *ratchet) isSilent() bool {
+// silenceTimedOut reports whether a pinned session abandons its lease because nothing was received.
+func (s *ratchet) silenceTimedOut() bool {
 	rules := &s.owner.profile().Kept
-	return s.owner.kept != nil && rules.Silence > 0 && time.Since(s.lastReceived) > rules.Silence
+	return s.owner.pinnedSessions != nil && rules.Silence > 0 && time.Since(s.lastReceived) > rules.Silence
 }
 
 // ackInterval returns how often s asks for an acknowledgement.
 func (s *ratchet) ackInterval() time.Duration {
 	profile := s.owner.profile()
-	if s.owner.kept == nil {
+	if s.owner.pinnedSessions == nil {
 		return profile.Ratchet.AckInterval
 	}
 	return orDefault(profile.Kept.AckInterval, profile.Ratchet.AckInterval)
@@ -257,7 +257,7 @@ type peerLeaseSet struct {
 	hash      i2p.Hash
 	raw       []byte
 	published time.Time
-	until     time.Time // the latest expiry of the LeaseSet and its leases
+	expires   time.Time // the latest expiry of the LeaseSet and its leases
 	static    staticKey
 	hybrid    bool // it has a key of encryption types 5 to 7
 	leases    []*peerLease
@@ -277,12 +277,12 @@ func (d *destination) findLeaseSetLocked(hash i2p.Hash) *peerLeaseSet {
 	if remote == nil {
 		return nil
 	}
-	left := time.Until(remote.until)
-	if left < -d.profile().Leases.Outlives || len(remote.leases) == 0 {
+	remaining := time.Until(remote.expires)
+	if remaining < -d.profile().Leases.Outlives || len(remote.leases) == 0 {
 		delete(d.leaseSets, hash)
 		return nil
 	}
-	if left <= d.profile().Leases.Soon {
+	if remaining <= d.profile().Leases.Soon {
 		d.lookupLocked(hash, nil)
 	}
 	return remote
@@ -319,7 +319,7 @@ func (d *destination) storeLeaseSetLocked(raw []byte, from *ratchet) {
 // update replaces the LeaseSet. Leases that are in both keep their pointers, so that paths keep
 // using them; the others expire.
 func (r *peerLeaseSet) update(raw []byte, ls *i2p.LeaseSet2, static staticKey, grace time.Duration) {
-	r.raw, r.published, r.until, r.static = raw, ls.Published, ls.Expires, static
+	r.raw, r.published, r.expires, r.static = raw, ls.Published, ls.Expires, static
 	r.hybrid = listsHybrid(ls)
 	old := map[tunnelKey]*peerLease{}
 	for _, lease := range r.leases {
@@ -338,8 +338,8 @@ func (r *peerLeaseSet) update(raw []byte, ls *i2p.LeaseSet2, static staticKey, g
 		delete(old, key)
 		lease.end = l.End
 		r.leases = append(r.leases, lease)
-		if l.End.After(r.until) {
-			r.until = l.End
+		if l.End.After(r.expires) {
+			r.expires = l.End
 		}
 	}
 	for _, lease := range old {
@@ -405,7 +405,7 @@ func (d *destination) ratchetsLocked() map[*ratchet]bool {
 	for _, s := range d.tags {
 		all[s] = true
 	}
-	for _, s := range d.kept {
+	for _, s := range d.pinnedSessions {
 		all[s] = true
 	}
 	for _, s := range d.streams {

@@ -66,15 +66,15 @@ type Remote struct {
 	done    chan struct{}
 
 	// The remaining fields are guarded by net.mu.
-	pings     i2cp.Inflater
-	dest      *destination
-	stack     *streaming.Stack
-	closed    bool
-	published time.Time // date of the last LeaseSet
+	pingInflater i2cp.Inflater
+	dest         *destination
+	stack        *streaming.Stack
+	closed       bool
+	published    time.Time // date of the last LeaseSet
 }
 
-// NewRemote adds a remote client. It has tunnels, and can send, after a few seconds. NewRemote
-// panics if keys cannot be generated.
+// NewRemote adds a remote client. After a few seconds the client has tunnels and can send messages.
+// NewRemote panics if keys cannot be generated.
 func (n *Network) NewRemote(cfg RemoteConfig) *Remote {
 	if cfg.Keys == nil {
 		keys, err := i2p.GenerateKeys()
@@ -117,7 +117,7 @@ func (r *Remote) startLocked() {
 	}
 	r.dest = r.cfg.Router.newDestinationLocked(r, r.keys.Destination, remoteQuantity, r.cfg.Published)
 	if r.cfg.KeepsSession {
-		r.dest.kept = map[i2p.Hash]*ratchet{}
+		r.dest.pinnedSessions = map[i2p.Hash]*ratchet{}
 	}
 	if r.cfg.Streams {
 		r.newStackLocked()
@@ -292,8 +292,8 @@ func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet [
 	if err := p.Parse(packet); err != nil {
 		return fmt.Errorf("send from %s: %w", l.r.cfg.Router.cfg.Name, err)
 	}
-	own := l.r.cfg.Router.cfg.Profile.Streams.OwnPath && p.ReceiveID != 0 && p.Flags&streaming.FlagEcho == 0
-	if !own {
+	usesOwnPath := l.r.cfg.Router.cfg.Profile.Streams.OwnPath && p.ReceiveID != 0 && p.Flags&streaming.FlagEcho == 0
+	if !usesOwnPath {
 		return l.r.Send(to.Hash, fromPort, toPort, i2cp.ProtocolStreaming, packet)
 	}
 	payload := i2cp.AppendPayload(nil, fromPort, toPort, i2cp.ProtocolStreaming, packet)
@@ -341,9 +341,9 @@ func (r *Remote) receiveStream(m i2cp.Payload) {
 	}
 	r.net.mu.Lock()
 	stack := r.stack
-	taken := stack != nil && r.dest.receiveStreamLocked(&p)
+	accepted := stack != nil && r.dest.receiveStreamLocked(&p)
 	r.net.mu.Unlock()
-	if taken {
+	if accepted {
 		stack.Receive(streaming.Inbound{Data: m.Data, FromPort: m.FromPort, ToPort: m.ToPort})
 	}
 }
@@ -434,13 +434,13 @@ func verifySignature(packet []byte, flags uint16, options []byte, from i2p.Desti
 
 // answerPing implements pingAnswerer. Depending on the router's profile, it answers with a packet
 // that has the ping's ID and payload (i2pd Streaming.cpp, HandlePing).
-func (r *Remote) answerPing(framed []byte, by *ratchet) {
+func (r *Remote) answerPing(framed []byte, session *ratchet) {
 	rules := &r.dest.profile().Pings
 	if r.cfg.NoPongs || !(rules.Everyone || r.cfg.Streams) ||
 		len(framed) <= protocolAt || framed[protocolAt] != i2cp.ProtocolStreaming {
 		return
 	}
-	m, err := r.pings.Parse(framed)
+	m, err := r.pingInflater.Parse(framed)
 	if err != nil {
 		return
 	}
@@ -448,28 +448,28 @@ func (r *Remote) answerPing(framed []byte, by *ratchet) {
 	if !ok || rules.Signed && !p.verified {
 		return
 	}
-	r.sendPong(p, m, by)
+	r.sendPong(p, m, session)
 }
 
 // sendPong sends the answer on the session for the key in the sender's LeaseSet, even if the
 // client keeps another: i2pd answers each ping by a separate stream (Streaming.cpp,
 // HandleNextPacket). i2pd 2.45.1 looks up an unknown LeaseSet, but only for the next ping: that
 // is not modelled, and makes no difference if a LeaseSet is bundled.
-func (r *Remote) sendPong(p ping, m i2cp.Payload, by *ratchet) {
+func (r *Remote) sendPong(p ping, m i2cp.Payload, session *ratchet) {
 	d, rules := r.dest, &r.dest.profile().Pings
 	if rules.LooksUp {
 		d.sendLocked(p.from.Hash(), p.pong(m, rules), 0)
 		return
 	}
 	to := d.findLeaseSetLocked(p.from.Hash())
-	if to == nil || rules.SameKey && to.static != by.remote {
+	if to == nil || rules.SameKey && to.static != session.remote {
 		return
 	}
 	d.net.countLocked(d.router, func(s *Stats) { s.Sent++ })
 	d.sendOnSessionLocked(d.ratchetForLocked(to), to, p.pong(m, rules), 0)
 }
 
-// pong returns the framed answer.
+// pong returns the framed reply to the ping.
 func (p ping) pong(m i2cp.Payload, rules *PingRules) []byte {
 	payload := p.payload
 	if rules.MaxPayload > 0 {

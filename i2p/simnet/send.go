@@ -19,7 +19,7 @@ func (d *destination) sendLocked(to i2p.Hash, payload []byte, nonce uint32) {
 		d.deliverLoopbackLocked(d.router.dests[to], payload, nonce)
 		return
 	}
-	if d.kept == nil && d.profile().Ratchet.SilentUntilReply && d.sendOnLastPathLocked(d.lastUsed[to], payload, nonce) {
+	if d.pinnedSessions == nil && d.profile().Ratchet.SilentUntilReply && d.sendOnLastPathLocked(d.lastUsed[to], payload, nonce) {
 		return
 	}
 	if remote := d.findLeaseSetLocked(to); remote != nil {
@@ -49,7 +49,7 @@ func (d *destination) deliverLoopbackLocked(local *destination, payload []byte, 
 		d.statusLocked(nonce, i2cp.StatusLoopbackDenied)
 		return
 	}
-	local.deliverLocked(&message{by: d.router, payload: payload})
+	local.deliverLocked(&message{senderRouter: d.router, payload: payload})
 	d.statusLocked(nonce, i2cp.StatusLocalSuccess)
 }
 
@@ -82,12 +82,12 @@ func (d *destination) sendToLocked(remote *peerLeaseSet, payload []byte, nonce u
 func (d *destination) sendOnSessionLocked(s *ratchet, remote *peerLeaseSet, payload []byte, nonce uint32) {
 	m := s.wrapLocked(payload)
 	lease := s.currentPath()
-	if lease != nil && (s.ackTimedOut() || s.isSilent()) {
+	if lease != nil && (s.ackTimedOut() || s.silenceTimedOut()) {
 		lease = nil
 	}
 	if lease == nil {
 		lease = d.chooseLeaseLocked(remote)
-		s.path = path{lease: lease, since: time.Now()}
+		s.path = path{lease: lease, chosenAt: time.Now()}
 	}
 	d.lastUsed[remote.hash] = s
 	if lease == nil {
@@ -125,7 +125,7 @@ func (s *ratchet) wrapLocked(payload []byte) *message {
 	if s.state == ratchetReplied && s.hybrid && d.profile().Ratchet.OneHybridReply {
 		return nil
 	}
-	m := &message{by: d.router, session: s.id, payload: payload}
+	m := &message{senderRouter: d.router, session: s.id, payload: payload}
 	s.lastSent = time.Now()
 	s.bundleLocked(m, s.state != ratchetEstablished)
 	switch s.state {
@@ -155,8 +155,8 @@ func (s *ratchet) bundleLocked(m *message, first bool) {
 		s.leaseSetState = leaseSetUpdated
 		s.path = path{}
 	}
-	s.messages++
-	m.number = s.messages
+	s.messagesSent++
+	m.number = s.messagesSent
 	if s.leaseSetState == leaseSetUpdated || s.leaseSetState == leaseSetSubmitted && rules.BundlesUntilThen {
 		m.leaseSet = s.owner.leaseSet
 	}
@@ -165,20 +165,20 @@ func (s *ratchet) bundleLocked(m *message, first bool) {
 	}
 	switch {
 	case s.leaseSetState == leaseSetSubmitted && m.leaseSet != nil: // sent again
-		m.wantsAck = true
+		m.ackRequested = true
 	case m.leaseSet != nil:
 		s.leaseSetState, s.leaseSetMsg, s.leaseSetSent = leaseSetSubmitted, m.number, now
 		if s.ackInterval() > 0 {
-			s.ackWanted = m.number
+			s.pendingAckNumber = m.number
 		}
-		m.wantsAck = true
+		m.ackRequested = true
 	case s.ackDue(now):
-		s.ackWanted = m.number
+		s.pendingAckNumber = m.number
 		s.ackAttempts++
-		m.wantsAck = true
+		m.ackRequested = true
 	}
-	if m.wantsAck {
-		s.ackAsked = now
+	if m.ackRequested {
+		s.ackRequestedAt = now
 	}
 	m.acks, s.acksDue = slices.Clone(s.acksDue), s.acksDue[:0]
 }
@@ -186,10 +186,10 @@ func (s *ratchet) bundleLocked(m *message, first bool) {
 // ackDue reports whether it is time to ask for an acknowledgement.
 func (s *ratchet) ackDue(now time.Time) bool {
 	rules := &s.owner.profile().Ratchet
-	if s.ackWanted == 0 {
-		return s.ackInterval() > 0 && now.Sub(s.ackAsked) > s.ackInterval()
+	if s.pendingAckNumber == 0 {
+		return s.ackInterval() > 0 && now.Sub(s.ackRequestedAt) > s.ackInterval()
 	}
-	return now.Sub(s.ackAsked) > rules.AckRetry
+	return now.Sub(s.ackRequestedAt) > rules.AckRetry
 }
 
 // maxAcksDue is how many acknowledgements may wait for the next message.
@@ -225,7 +225,7 @@ func (d *destination) receiveLocked(m *message) {
 // session stays in use for sending.
 func (d *destination) receiveNewLocked(m *message) {
 	interval := d.profile().Ratchet.NewInterval
-	if interval > 0 && time.Since(d.lastNew) <= interval {
+	if interval > 0 && time.Since(d.lastNewSessionAt) <= interval {
 		d.net.countLossLocked(d.router, LostTooOften)
 		return
 	}
@@ -233,8 +233,8 @@ func (d *destination) receiveNewLocked(m *message) {
 		d.net.countLossLocked(d.router, LostWrongKey)
 		return
 	}
-	d.lastNew = time.Now()
-	s := &ratchet{owner: d, id: m.session, remote: m.from, hybrid: m.hybrid, state: ratchetReceived, lastReceived: d.lastNew}
+	d.lastNewSessionAt = time.Now()
+	s := &ratchet{owner: d, id: m.session, remote: m.from, hybrid: m.hybrid, state: ratchetReceived, lastReceived: d.lastNewSessionAt}
 	d.addLocked(s)
 	d.observeLocked(EventNewSession, nil, "received")
 	d.processLocked(m, s)
@@ -257,7 +257,7 @@ func (d *destination) processLocked(m *message, s *ratchet) {
 	if m.leaseSet != nil {
 		d.storeLeaseSetLocked(m.leaseSet, s)
 	}
-	if m.wantsAck && m.kind == kindExisting && len(s.acksDue) < maxAcksDue {
+	if m.ackRequested && m.kind == kindExisting && len(s.acksDue) < maxAcksDue {
 		s.acksDue = append(s.acksDue, m.number)
 	}
 	d.deliverLocked(m)

@@ -198,7 +198,7 @@ func (s *streamPath) handOverLocked() *peerLease {
 func (s *streamPath) reselectLocked(nearEnd bool) {
 	d, now := s.owner, time.Now()
 	s.next, s.shares = nil, s.shares || s.rules().SharesAlways
-	if s.leases == nil || now.After(s.leases.until) {
+	if s.leases == nil || now.After(s.leases.expires) {
 		s.findLeasesLocked()
 	}
 	if s.leases == nil {
@@ -274,7 +274,7 @@ func (s *streamPath) onAckLocked(seq int64) {
 	s.acked, s.waiting, s.reselected = seq, time.Now(), 0
 	if s.shares && s.session != nil && s.lease != nil {
 		s.shares = false
-		s.session.path = path{lease: s.lease, since: time.Now()}
+		s.session.path = path{lease: s.lease, chosenAt: time.Now()}
 	}
 }
 

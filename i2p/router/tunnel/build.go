@@ -94,18 +94,18 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 	now, receive := time.Now(), p.firstTunnelID
 	for i, hop := range hops {
 		q := request{
-			receive: receive, next: number, nextRouter: end,
+			receiveID: receive, nextID: number, nextRouter: end,
 			gateway: inbound && i == 0, endpoint: !inbound && i == last,
-			at: now, messageID: p.replyID,
+			requestedAt: now, messageID: p.replyID,
 		}
 		if i < last {
-			q.next, q.nextRouter, q.messageID = newNumber(), hops[i+1].Router, newNumber()
+			q.nextID, q.nextRouter, q.messageID = newNumber(), hops[i+1].Router, newNumber()
 		}
 		var err error
 		if p.keys[i], err = p.records.seal(p.recordIndices[i], hop, q); err != nil {
 			return nil, err
 		}
-		receive = q.next
+		receive = q.nextID
 	}
 	if ownRecord {
 		if err := p.records.fake(p.recordIndices[last+1], self); err != nil {
@@ -139,7 +139,7 @@ func (p *plan) check(body []byte) (failed int, err error) {
 	}
 	failed, refusal := -1, byte(accepted)
 	for i := len(p.hops) - 1; i >= 0; i-- {
-		code, err := replies.readAnswer(p.recordIndices[i], &p.keys[i])
+		code, err := replies.readReply(p.recordIndices[i], &p.keys[i])
 		if err != nil { // this hop or a later one corrupted the reply
 			return -1, fmt.Errorf("build reply of hop %d: %w", i+1, err)
 		}

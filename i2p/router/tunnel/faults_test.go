@@ -337,7 +337,7 @@ func FuzzHandle(f *testing.F) {
 	f.Cleanup(tunnels.Close)
 	neighbour := i2p.Hash{1}
 	var k hopKeys
-	for number, q := range []request{{}, {receive: 1, gateway: true}, {receive: 2, endpoint: true}, {receive: 3}} {
+	for number, q := range []request{{}, {receiveID: 1, gateway: true}, {receiveID: 2, endpoint: true}, {receiveID: 3}} {
 		if number > 0 && !tunnels.transits.join(neighbour, q, &k) {
 			f.Fatal("cannot join a transit tunnel")
 		}

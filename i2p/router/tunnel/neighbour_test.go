@@ -48,7 +48,7 @@ func TestDrops(t *testing.T) {
 		neighbour := in.neighbour().Router
 		const transit, other, gateway, unknown = 1, 2, 3, 4
 		for _, n := range []uint32{transit, other, gateway} {
-			us.transits.join(neighbour, request{receive: n, next: n, gateway: n == gateway}, &hopKeys{})
+			us.transits.join(neighbour, request{receiveID: n, nextID: n, gateway: n == gateway}, &hopKeys{})
 		}
 		send := func(tunnels ...uint32) {
 			b := make([]byte, messageSize)

@@ -19,7 +19,7 @@ const (
 	recordSize  = 218
 	hashPrefix  = 16 // a record starts with this many bytes of its hop's hash
 	requestSize = recordSize - hashPrefix - 32 - noise.TagSize
-	answerSize  = recordSize - noise.TagSize
+	replySize   = recordSize - noise.TagSize
 
 	// A build message has four records, or eight for more than four hops, so that the number of
 	// records reveals nothing about the length of a typical tunnel.
@@ -41,19 +41,19 @@ const (
 
 // A request is the plaintext of one record: the part of a tunnel that one hop gets.
 type request struct {
-	receive    uint32   // the tunnel's number at this hop
-	next       uint32   // the tunnel's number at the next hop
-	nextRouter i2p.Hash // for an endpoint, the gateway that receives the reply
-	gateway    bool     // the hop is the gateway of an inbound tunnel
-	endpoint   bool     // the hop is the endpoint of an outbound tunnel
-	at         time.Time
-	messageID  uint32 // ID of the build message that is sent to nextRouter
+	receiveID   uint32   // the tunnel's number at this hop
+	nextID      uint32   // the tunnel's number at the next hop
+	nextRouter  i2p.Hash // for an endpoint, the gateway that receives the reply
+	gateway     bool     // the hop is the gateway of an inbound tunnel
+	endpoint    bool     // the hop is the endpoint of an outbound tunnel
+	requestedAt time.Time
+	messageID   uint32 // ID of the build message that is sent to nextRouter
 }
 
 func (r request) encode() []byte {
 	b := make([]byte, 0, requestSize)
-	b = binary.BigEndian.AppendUint32(b, r.receive)
-	b = binary.BigEndian.AppendUint32(b, r.next)
+	b = binary.BigEndian.AppendUint32(b, r.receiveID)
+	b = binary.BigEndian.AppendUint32(b, r.nextID)
 	b = append(b, r.nextRouter[:]...)
 	var flags byte
 	if r.gateway {
@@ -63,7 +63,7 @@ func (r request) encode() []byte {
 		flags |= flagEnd
 	}
 	b = append(b, flags, 0, 0, 0) // AES layers
-	b = binary.BigEndian.AppendUint32(b, uint32(r.at.Unix()/60))
+	b = binary.BigEndian.AppendUint32(b, uint32(r.requestedAt.Unix()/60))
 	b = binary.BigEndian.AppendUint32(b, uint32(tunnelLifetime/time.Second))
 	b = binary.BigEndian.AppendUint32(b, r.messageID)
 	return b[:requestSize] // an empty options list, followed by zero padding
@@ -74,15 +74,15 @@ func parseRequest(b []byte) (request, error) {
 		return request{}, fmt.Errorf("build request of %d bytes, want %d: %w", len(b), requestSize, i2p.ErrInvalid)
 	}
 	r := request{
-		receive:    binary.BigEndian.Uint32(b),
-		next:       binary.BigEndian.Uint32(b[4:]),
-		nextRouter: i2p.Hash(b[8:40]),
-		gateway:    b[40]&flagGateway != 0,
-		endpoint:   b[40]&flagEnd != 0,
-		at:         time.Unix(int64(binary.BigEndian.Uint32(b[44:]))*60, 0),
-		messageID:  binary.BigEndian.Uint32(b[52:]),
+		receiveID:   binary.BigEndian.Uint32(b),
+		nextID:      binary.BigEndian.Uint32(b[4:]),
+		nextRouter:  i2p.Hash(b[8:40]),
+		gateway:     b[40]&flagGateway != 0,
+		endpoint:    b[40]&flagEnd != 0,
+		requestedAt: time.Unix(int64(binary.BigEndian.Uint32(b[44:]))*60, 0),
+		messageID:   binary.BigEndian.Uint32(b[52:]),
 	}
-	if r.receive == 0 || r.next == 0 || r.gateway && r.endpoint {
+	if r.receiveID == 0 || r.nextID == 0 || r.gateway && r.endpoint {
 		return r, fmt.Errorf("build request describes an impossible tunnel: %w", i2p.ErrInvalid)
 	}
 	if b[43] != 0 {
@@ -186,11 +186,11 @@ func (r records) open(i int, private *ecdh.PrivateKey) (request, hopKeys, error)
 	return q, deriveKeys(state, q.endpoint), err
 }
 
-// answer puts a hop's reply into its record i, and masks all others.
-func (r records) answer(i int, k *hopKeys, code byte) {
-	var plain [answerSize]byte
-	rand.Read(plain[2 : answerSize-1]) // after an empty list of options
-	plain[answerSize-1] = code
+// writeReply puts a hop's reply into its record i, and masks all other records.
+func (r records) writeReply(i int, k *hopKeys, code byte) {
+	var plain [replySize]byte
+	rand.Read(plain[2 : replySize-1]) // after an empty list of options
+	plain[replySize-1] = code
 	noise.Seal(r.at(i)[:0], &k.reply, uint64(i), plain[:], k.hash[:])
 	for j := range r.len() {
 		if j != i {
@@ -199,11 +199,11 @@ func (r records) answer(i int, k *hopKeys, code byte) {
 	}
 }
 
-// readAnswer decrypts the reply in record i, without modifying the records.
-func (r records) readAnswer(i int, k *hopKeys) (code byte, err error) {
+// readReply decrypts the reply in record i, without modifying the records.
+func (r records) readReply(i int, k *hopKeys) (code byte, err error) {
 	plain, err := noise.Open(nil, &k.reply, uint64(i), r.at(i), k.hash[:])
 	if err != nil {
 		return 0, err
 	}
-	return plain[answerSize-1], nil
+	return plain[replySize-1], nil
 }

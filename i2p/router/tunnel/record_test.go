@@ -84,15 +84,15 @@ func TestPlan(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if q.receive != next || q.gateway != (inbound && i == 0) || q.endpoint != (!inbound && i == hops-1) {
+				if q.receiveID != next || q.gateway != (inbound && i == 0) || q.endpoint != (!inbound && i == hops-1) {
 					t.Errorf("hop %d of %d, inbound %v: request %+v has the wrong tunnel ID or role", i, hops, inbound, q)
 				}
-				next = q.next
+				next = q.nextID
 				code := byte(accepted)
 				if i == refuses {
 					code = refused
 				}
-				r.answer(position, &k, code)
+				r.writeReply(position, &k, code)
 			}
 			if next != 99 || inbound != (r.find(self) >= 0) {
 				t.Errorf("%d hops, inbound %v: the last hop sends to tunnel %d, own record present: %v; want 99, and present only if inbound",
@@ -119,7 +119,7 @@ func FuzzBuild(f *testing.F) {
 	f.Add([]byte(p.records))
 	f.Add([]byte{0})
 	f.Add([]byte{1, 2})
-	f.Add(request{receive: 1, next: 2, gateway: true}.encode())
+	f.Add(request{receiveID: 1, nextID: 2, gateway: true}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := parseRequest(b); err == nil {
 			if again, err := parseRequest(q.encode()); err != nil || again != q {
@@ -133,7 +133,7 @@ func FuzzBuild(f *testing.F) {
 		}
 		if i := r.find(hop.Router); i >= 0 {
 			if _, k, err := r.open(i, keys.Encryption); err == nil {
-				r.answer(i, &k, refused)
+				r.writeReply(i, &k, refused)
 			}
 		}
 	})

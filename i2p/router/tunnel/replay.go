@@ -29,9 +29,9 @@ const (
 
 // A generation is one Bloom filter. It has one block of 512 bits, a cache line, per 8 values.
 type generation struct {
-	blocks []block
-	count  int
-	begun  time.Time
+	blocks    []block
+	count     int
+	startedAt time.Time
 }
 
 type block [8]uint64
@@ -48,7 +48,7 @@ func (f *replayFilter) seen(value []byte) bool {
 		f.seed = maphash.MakeSeed()
 	}
 	if current < 0 || f.generations[current].count >= f.generations[current].size() ||
-		now.Sub(f.generations[current].begun) > f.window {
+		now.Sub(f.generations[current].startedAt) > f.window {
 		f.rotate(now)
 		current = len(f.generations) - 1
 	}
@@ -74,11 +74,11 @@ func (f *replayFilter) rotate(now time.Time) {
 	f.total += size
 	// A generation was filled until the next one began.
 	for len(f.generations) > 0 && (f.total > f.capacity ||
-		len(f.generations) > 1 && now.Sub(f.generations[1].begun) > f.window) {
+		len(f.generations) > 1 && now.Sub(f.generations[1].startedAt) > f.window) {
 		f.total -= f.generations[0].size()
 		f.generations = f.generations[1:]
 	}
-	f.generations = append(f.generations, generation{blocks: make([]block, size/valuesPerBlock), begun: now})
+	f.generations = append(f.generations, generation{blocks: make([]block, size/valuesPerBlock), startedAt: now})
 }
 
 // positions returns the bit positions for h: its block, and eight offsets of 9 bits.

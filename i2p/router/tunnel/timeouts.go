@@ -39,6 +39,6 @@ func (p *Pool) hedgeDelayLocked() time.Duration {
 
 // testTimeoutLocked returns how long a test of a pair may take.
 func (p *Pool) testTimeoutLocked(pair pair) time.Duration {
-	usual := p.testRTT.Timeout(max(p.buildRTT.Timeout(0), initialTestTimeout/2))
-	return min(max(2*pair.in.rtt.Timeout(usual), 2*pair.out.rtt.Timeout(usual), minTestTimeout), maxTestTimeout)
+	defaultTimeout := p.testRTT.Timeout(max(p.buildRTT.Timeout(0), initialTestTimeout/2))
+	return min(max(2*pair.in.rtt.Timeout(defaultTimeout), 2*pair.out.rtt.Timeout(defaultTimeout), minTestTimeout), maxTestTimeout)
 }

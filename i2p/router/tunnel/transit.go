@@ -26,40 +26,40 @@ type Transit struct {
 }
 
 const (
-	defaultTransit   = 2500
-	defaultBandwidth = 1_000_000
+	defaultTransitTunnels = 2500
+	defaultBandwidth      = 1_000_000
 
-	transitLifetime = tunnelLifetime + time.Minute
-	buildQueue      = 128
-	maxBuildCost    = 2 * time.Millisecond // duration of one build on a slow machine
-	gatewayQueue    = 128
-	endFragments    = 256     // fragments of unfinished messages, for each endpoint
-	allFragments    = 32_768  // fragments for all endpoints together
-	replayMemory    = 1 << 20 // values of 8 bytes in each filter
-	maxRequestAge   = 8 * time.Minute
-	maxRequestAhead = 5 * time.Minute
-	skew            = time.Minute // clock skew tolerated when checking message expiration
+	transitLifetime      = tunnelLifetime + time.Minute
+	buildQueue           = 128
+	maxBuildCost         = 2 * time.Millisecond // duration of one build on a slow machine
+	gatewayQueue         = 128
+	maxEndpointFragments = 256     // fragments of unfinished messages, for each endpoint
+	maxTransitFragments  = 32_768  // fragments for all endpoints together
+	replayMemory         = 1 << 20 // values of 8 bytes in each filter
+	maxRequestAge        = 8 * time.Minute
+	maxRequestAhead      = 5 * time.Minute
+	maxClockSkew         = time.Minute // clock skew tolerated when checking message expiration
 
 	// These are Java I2P's limits for one neighbour, on requests per 110 seconds and tunnels per
 	// 220 seconds.
 	minRequests, maxRequests, requestsPercent = 7, 27, 2
 	minTunnels, maxTunnels, tunnelsPercent    = defaultPerNeighbour, 22, 1
 	requestsWindow                            = 110 * time.Second
-	// ownShare is the number of tunnels per neighbour that are reserved for this router's own
-	// tunnels.
-	ownShare = 2
+	// reservedTunnels is the number of tunnels per neighbour that are reserved for this router's
+	// own tunnels.
+	reservedTunnels = 2
 )
 
 // transits holds the transit tunnels, in which this router is a hop. Their messages are forwarded
 // immediately, within the transit bandwidth. Build requests are expensive, so they wait in a short
 // queue and are dropped when it is full; a flood of requests cannot delay our own builds.
 type transits struct {
-	t       *Tunnels
-	cfg     Transit
-	builds  chan buildMessage
-	waiting chan *transit // gateways with a tunnel message that is not full
-	count   atomic.Int32
-	load    meter
+	t          *Tunnels
+	cfg        Transit
+	builds     chan buildMessage
+	flushQueue chan *transit // gateways with a tunnel message that is not full
+	count      atomic.Int32
+	load       meter
 
 	requests, accepted peerCounter
 	records            replayFilter
@@ -73,18 +73,18 @@ type buildMessage struct {
 
 func (x *transits) start(t *Tunnels, cfg Transit) {
 	if cfg.Tunnels == 0 {
-		cfg.Tunnels = defaultTransit
+		cfg.Tunnels = defaultTransitTunnels
 	}
 	if cfg.Bandwidth == 0 {
 		cfg.Bandwidth = defaultBandwidth
 	}
 	x.t, x.cfg = t, cfg
-	x.builds, x.waiting = make(chan buildMessage, buildQueue), make(chan *transit, gatewayQueue)
+	x.builds, x.flushQueue = make(chan buildMessage, buildQueue), make(chan *transit, gatewayQueue)
 	x.requests.window, x.accepted.window = requestsWindow, neighbourWindow
 	x.records = replayFilter{window: maxRequestAge + maxRequestAhead, capacity: replayMemory}
-	x.fragments.Store(allFragments)
+	x.fragments.Store(maxTransitFragments)
 	t.running.Go(x.flush)
-	t.running.Go(x.answer)
+	t.running.Go(x.serveBuilds)
 }
 
 // request handles a build request that is not a reply to one of ours.
@@ -97,24 +97,25 @@ func (x *transits) request(from i2p.Hash, m i2np.Message) {
 	}
 }
 
-// answer handles the queued build requests one at a time. Each request costs a key exchange, so
-// answer pauses afterwards, to use at most a fifth of one core. Time during which the goroutine was
-// descheduled does not count.
-func (x *transits) answer() {
+// serveBuilds handles the queued build requests one at a time. Each request costs a key exchange,
+// so serveBuilds pauses afterwards, to use at most a fifth of one core. Time during which the
+// goroutine was descheduled does not count.
+func (x *transits) serveBuilds() {
 	for {
 		select {
 		case <-x.t.ctx.Done():
 			return
 		case b := <-x.builds:
-			begun := time.Now()
-			x.build(b.from, b.m)
-			time.Sleep(4 * min(time.Since(begun), maxBuildCost))
+			start := time.Now()
+			x.handleBuild(b.from, b.m)
+			time.Sleep(4 * min(time.Since(start), maxBuildCost))
 		}
 	}
 }
 
-// build answers one request. A request that no honest creator would send gets no answer.
-func (x *transits) build(from i2p.Hash, m i2np.Message) {
+// handleBuild replies to one build request. A request that no honest creator would send gets no
+// reply.
+func (x *transits) handleBuild(from i2p.Hash, m i2np.Message) {
 	t, now := x.t, time.Now()
 	records, err := parseRecords(m.Body)
 	if err != nil {
@@ -126,9 +127,9 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 		t.drops.invalid.Add(1)
 		return
 	}
-	known := from != i2p.Hash{} && from != t.self // otherwise it came through a tunnel
+	fromNeighbour := from != i2p.Hash{} && from != t.self // otherwise it came through a tunnel
 	count := int(x.count.Load())
-	if known && !x.requests.take(from, max(minRequests, min(maxRequests, count*requestsPercent/100), t.cfg.PerNeighbour)) {
+	if fromNeighbour && !x.requests.take(from, max(minRequests, min(maxRequests, count*requestsPercent/100), t.cfg.PerNeighbour)) {
 		t.drops.buildLimit.Add(1)
 		return
 	}
@@ -141,12 +142,12 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 		t.drops.replayed.Add(1)
 		return
 	}
-	age := now.Sub(q.at)
+	age := now.Sub(q.requestedAt)
 	switch {
 	case age > maxRequestAge+time.Minute || age < -maxRequestAhead: // request times are truncated to whole minutes
 		t.drops.expired.Add(1)
 		return
-	case !q.gateway && !known, // only a gateway is asked through a tunnel
+	case !q.gateway && !fromNeighbour, // only a gateway is asked through a tunnel
 		!q.endpoint && q.nextRouter == t.self,
 		!q.endpoint && !q.gateway && q.nextRouter == from:
 		t.drops.invalid.Add(1)
@@ -156,11 +157,11 @@ func (x *transits) build(from i2p.Hash, m i2np.Message) {
 	if x.accepts(from, q, count) && x.join(from, q, &keys) {
 		code = accepted
 	}
-	records.answer(index, &keys, code)
+	records.writeReply(index, &keys, code)
 	reply := i2np.Message{Type: i2np.TypeShortBuild, ID: q.messageID, Expires: now.Add(i2np.Lifetime), Body: records, Urgent: true}
 	if q.endpoint {
 		reply.Type = i2np.TypeShortBuildReply
-		reply = GatewayMessage(q.next, i2np.SealTagged(keys.garlic, i2np.Clove{Message: reply}))
+		reply = GatewayMessage(q.nextID, i2np.SealTagged(keys.garlic, i2np.Clove{Message: reply}))
 	}
 	_ = t.cfg.Router.Send(q.nextRouter, reply) // on failure, the creator's build times out
 }
@@ -174,33 +175,33 @@ func (x *transits) accepts(from i2p.Hash, q request, count int) bool {
 		return false
 	}
 	limit := max(minTunnels, min(maxTunnels, count*tunnelsPercent/100), x.t.cfg.PerNeighbour)
-	ours := x.t.cfg.PerNeighbour - ownShare
-	if !q.gateway && (!x.accepted.take(from, limit) || !x.t.neighbours.take(from, ours)) {
+	neighbourLimit := x.t.cfg.PerNeighbour - reservedTunnels
+	if !q.gateway && (!x.accepted.take(from, limit) || !x.t.neighbours.take(from, neighbourLimit)) {
 		return false
 	}
-	return q.endpoint || x.accepted.take(q.nextRouter, limit) && x.t.neighbours.take(q.nextRouter, ours)
+	return q.endpoint || x.accepted.take(q.nextRouter, limit) && x.t.neighbours.take(q.nextRouter, neighbourLimit)
 }
 
 // join makes us a hop of a tunnel until it expires.
 func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
-	hop := &transit{x: x, from: from, next: q.nextRouter, number: q.next, layer: newLayer(keys)}
+	hop := &transit{x: x, from: from, next: q.nextRouter, number: q.nextID, layer: newLayer(keys)}
 	if q.gateway {
 		hop.packer = newPacker(hop.forward)
 	}
 	if q.endpoint {
-		hop.end = &assembler{deliver: hop.deliver, limit: endFragments, shared: &x.fragments, incomplete: &x.t.drops.incomplete}
+		hop.assembler = &assembler{deliver: hop.deliver, limit: maxEndpointFragments, shared: &x.fragments, incomplete: &x.t.drops.incomplete}
 	}
-	if !x.t.add(q.receive, hop) {
+	if !x.t.add(q.receiveID, hop) {
 		return false
 	}
 	x.count.Add(1)
 	time.AfterFunc(transitLifetime, func() {
-		x.t.remove(q.receive)
+		x.t.remove(q.receiveID)
 		x.count.Add(-1)
 		hop.mu.Lock()
 		defer hop.mu.Unlock()
-		if hop.end != nil {
-			hop.end.close()
+		if hop.assembler != nil {
+			hop.assembler.close()
 		}
 	})
 	return true
@@ -213,7 +214,7 @@ func (x *transits) flush() {
 		select {
 		case <-x.t.ctx.Done():
 			return
-		case hop := <-x.waiting:
+		case hop := <-x.flushQueue:
 			hop.mu.Lock()
 			hop.flushQueued = false
 			_ = hop.packer.flush()
@@ -233,7 +234,7 @@ func (x *transits) take(size int) bool {
 
 // expired reports whether m has expired, and counts a drop if so.
 func (x *transits) expired(m i2np.Message) bool {
-	expired := time.Since(m.Expires) > skew
+	expired := time.Since(m.Expires) > maxClockSkew
 	if expired {
 		x.t.drops.expired.Add(1)
 	}
@@ -251,8 +252,8 @@ type transit struct {
 	layer       layer
 	packer      *packer    // nil unless this hop is a gateway
 	flushQueued bool       // the hop is queued for flush
-	end         *assembler // nil unless this hop is an endpoint
-	decoy       time.Time  // the next message after this time is marked urgent
+	assembler   *assembler // nil unless this hop is an endpoint
+	nextDecoyAt time.Time  // the next message after this time is marked urgent
 }
 
 // data adds our layer to a tunnel message and forwards it. At an endpoint that is the last layer.
@@ -268,12 +269,12 @@ func (hop *transit) data(from i2p.Hash, b []byte) {
 	}
 	hop.mu.Lock()
 	defer hop.mu.Unlock()
-	if hop.end == nil {
+	if hop.assembler == nil {
 		_ = hop.forward(b)
 		return
 	}
 	hop.layer.encrypt(b)
-	if hop.end.read(b) != nil {
+	if hop.assembler.read(b) != nil {
 		t.drops.invalid.Add(1)
 	}
 }
@@ -293,7 +294,7 @@ func (hop *transit) gateway(m i2np.Message) {
 		return
 	}
 	select {
-	case hop.x.waiting <- hop:
+	case hop.x.flushQueue <- hop:
 		hop.flushQueued = true
 	default:
 		_ = hop.packer.flush()
@@ -306,8 +307,8 @@ func (hop *transit) forward(b []byte) error {
 	m := dataMessage(b)
 	// The next hop can see from the expirations that tests of our own tunnels overtake a queue. As
 	// a decoy, messages of a transit tunnel overtake it equally often.
-	if m.Urgent = m.Expires.After(hop.decoy); m.Urgent {
-		hop.decoy = m.Expires.Add(between(minTestInterval, maxTestInterval))
+	if m.Urgent = m.Expires.After(hop.nextDecoyAt); m.Urgent {
+		hop.nextDecoyAt = m.Expires.Add(between(minTestInterval, maxTestInterval))
 	}
 	return hop.x.t.cfg.Router.Send(hop.next, m)
 }
@@ -339,10 +340,10 @@ func ivAndBlock(b []byte) (v [dataOffset - ivOffset]byte) {
 
 // A meter measures transit traffic, and limits it to its share.
 type meter struct {
-	mu      sync.Mutex
-	at      time.Time
-	average float64 // bytes per second, over about the last loadWindow
-	burst   float64 // remaining burst, in bytes
+	mu        sync.Mutex
+	updatedAt time.Time
+	average   float64 // bytes per second, over about the last loadWindow
+	burst     float64 // remaining burst, in bytes
 }
 
 const loadWindow = 15 * time.Second
@@ -370,8 +371,8 @@ func (m *meter) utilisation(rate int) float64 {
 
 func (m *meter) advanceLocked(rate int) {
 	now := time.Now()
-	seconds := min(now.Sub(m.at), time.Minute).Seconds() // the first call also counts as a minute
-	m.at = now
+	seconds := min(now.Sub(m.updatedAt), time.Minute).Seconds() // the first call also counts as a minute
+	m.updatedAt = now
 	m.average *= math.Exp(-seconds / loadWindow.Seconds())
 	m.burst = min(m.burst+seconds*float64(rate), float64(max(rate, 1<<16)))
 }

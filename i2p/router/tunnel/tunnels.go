@@ -68,7 +68,7 @@ type Router interface {
 	// neighbour is the last hop of an inbound tunnel, and the first of an outbound one.
 	Choose(Request) ([]Hop, error)
 	// Built reports a build's result and duration, for the peers' profiles. failed is the index of
-	// the hop to blame, or -1. A tunnel that dies early is reported again with ErrDied, and a
+	// the hop to penalize, or -1. A tunnel that dies early is reported again with ErrDied, and a
 	// congested one with ErrSlow and its round-trip time.
 	Built(hops []Hop, took time.Duration, failed int, err error)
 }
@@ -118,7 +118,7 @@ type Tunnels struct {
 	neighbours peerCounter // tunnels requested from each neighbour
 	transits   transits
 	pacer      pacer        // paces build requests to Config.Edge
-	repeated   replayFilter // filters replayed tunnel messages; see admit
+	replays    replayFilter // filters replayed tunnel messages; see admit
 	drops      dropCounters
 	ctx        context.Context // canceled by Close
 	close      context.CancelFunc
@@ -161,7 +161,7 @@ func New(cfg Config) *Tunnels {
 		log:        cfg.Logger,
 		self:       cfg.Router.Hash(),
 		neighbours: peerCounter{window: neighbourWindow},
-		repeated:   replayFilter{window: tunnelLifetime, capacity: 2 * replayMemory},
+		replays:    replayFilter{window: tunnelLifetime, capacity: 2 * replayMemory},
 		receivers:  map[uint32]receiver{},
 		builds:     map[uint32]*pendingBuild{},
 		expected:   map[[8]byte]expectation{},
@@ -218,7 +218,7 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 	case i2np.TypeShortBuild:
 		// The last hop of an inbound tunnel knows the ID of its reply. From any other router, a
 		// message with that ID is an ordinary request.
-		if b := t.building(m.ID); b != nil && b.inbound && from == b.neighbour {
+		if b := t.findBuild(m.ID); b != nil && b.inbound && from == b.neighbour {
 			b.deliverReply(m.Body)
 		} else if t.cfg.Edge != nil {
 			t.drops.expired.Add(1) // even a refusal would confirm our identity to its sender
@@ -230,7 +230,7 @@ func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 		t.drops.invalid.Add(1)
 		return true
 	case i2np.TypeGarlic:
-		return t.tagged(nil, m)
+		return t.handleTagged(nil, m)
 	}
 	return false
 }
@@ -243,7 +243,7 @@ func (t *Tunnels) admit(from, previous i2p.Hash, b []byte) bool {
 		t.drops.unknownTunnel.Add(1)
 		return false
 	}
-	if v := ivAndBlock(b); t.repeated.seen(v[:]) {
+	if v := ivAndBlock(b); t.replays.seen(v[:]) {
 		t.drops.replayed.Add(1)
 		return false
 	}
@@ -255,9 +255,9 @@ func (t *Tunnels) admit(from, previous i2p.Hash, b []byte) bool {
 func (t *Tunnels) fromTunnel(p *Pool, m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeGarlic:
-		return t.tagged(p, m)
+		return t.handleTagged(p, m)
 	case i2np.TypeShortBuildReply:
-		if b := t.building(m.ID); b != nil && !b.inbound && b.pool == p {
+		if b := t.findBuild(m.ID); b != nil && !b.inbound && b.pool == p {
 			b.deliverReply(m.Body)
 		} else {
 			t.drops.expired.Add(1)
@@ -267,7 +267,7 @@ func (t *Tunnels) fromTunnel(p *Pool, m i2np.Message) bool {
 	return false
 }
 
-func (t *Tunnels) building(reply uint32) *pendingBuild {
+func (t *Tunnels) findBuild(reply uint32) *pendingBuild {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.builds[reply]
@@ -353,8 +353,8 @@ func (t *Tunnels) expect(p *Pool, key i2np.ReplyKey, receive func([]i2np.Clove))
 	}
 }
 
-// tagged decrypts expected garlic, and returns false for any other.
-func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
+// handleTagged decrypts expected garlic, and returns false for any other message.
+func (t *Tunnels) handleTagged(p *Pool, m i2np.Message) bool {
 	tag, ok := i2np.TagOf(m.Body)
 	if !ok {
 		return false
@@ -384,10 +384,10 @@ func (t *Tunnels) tagged(p *Pool, m i2np.Message) bool {
 // Neighbour reports whether a tunnel of ours begins or ends at a router, so that the
 // connection to it is worth keeping.
 func (t *Tunnels) Neighbour(router i2p.Hash) bool {
-	return slices.ContainsFunc(t.allPools(), func(p *Pool) bool { return p.neighbour(router) })
+	return slices.ContainsFunc(t.allPools(), func(p *Pool) bool { return p.hasNeighbour(router) })
 }
 
-func (p *Pool) neighbour(router i2p.Hash) bool {
+func (p *Pool) hasNeighbour(router i2p.Hash) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.sides() {
