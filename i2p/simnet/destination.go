@@ -73,15 +73,15 @@ type destination struct {
 
 // newDestinationLocked opens a Destination on r. The caller must then call startLocked.
 func (r *Router) newDestinationLocked(c client, dest i2p.Destination, quantity int, public bool) *destination {
-	r.destinationsMade++
+	r.destinationsCreated++
 	d := &destination{
 		net:       r.net,
 		router:    r,
 		client:    c,
 		dest:      dest,
 		hash:      dest.Hash(),
-		number:    r.destinationsMade,
-		rng:       newRand(r.net.cfg.Seed, fmt.Sprintf("%s/%d", r.cfg.Name, r.destinationsMade)),
+		number:    r.destinationsCreated,
+		rng:       newRand(r.net.cfg.Seed, fmt.Sprintf("%s/%d", r.cfg.Name, r.destinationsCreated)),
 		public:    public,
 		quantity:  quantity,
 		leaseSets: r.storeLocked(),
@@ -301,10 +301,10 @@ type tunnel struct {
 // openPoolLocked builds the whole pool of a Destination that is new on its router.
 func (d *destination) openPoolLocked() {
 	first, rest := d.net.cfg.Tunnels.First, d.net.cfg.Tunnels.Rest
-	if opening := d.net.cfg.Tunnels.Opening; opening > 0 && !d.router.opened[d.hash] {
+	if opening := d.net.cfg.Tunnels.Opening; opening > 0 && !d.router.seenDestinations[d.hash] {
 		first, rest = opening/2, opening
 	}
-	d.router.opened[d.hash] = true
+	d.router.seenDestinations[d.hash] = true
 	d.fillPoolLocked(first, rest)
 }
 

@@ -366,7 +366,7 @@ func (n *Network) runLocked(e *event) {
 	switch {
 	case e.run == nil:
 	case e.router != nil && e.router.state == routerFrozen:
-		e.router.stalled = append(e.router.stalled, e)
+		e.router.stalledEvents = append(e.router.stalledEvents, e)
 	default:
 		e.run()
 	}
@@ -549,16 +549,16 @@ func (n *Network) tunnelsThroughLocked(p *peer) []*tunnel {
 
 // fastTierLocked returns r's fast tier, after replacing the peers that have left.
 func (r *Router) fastTierLocked() []*peer {
-	r.fast = slices.DeleteFunc(r.fast, func(p *peer) bool { return p.removed })
+	r.fastTier = slices.DeleteFunc(r.fastTier, func(p *peer) bool { return p.removed })
 	for _, i := range r.rng.Perm(len(r.net.peers)) {
-		if len(r.fast) >= r.cfg.FastTier {
+		if len(r.fastTier) >= r.cfg.FastTier {
 			break
 		}
-		if p := r.net.peers[i]; !slices.Contains(r.fast, p) {
-			r.fast = append(r.fast, p)
+		if p := r.net.peers[i]; !slices.Contains(r.fastTier, p) {
+			r.fastTier = append(r.fastTier, p)
 		}
 	}
-	return r.fast
+	return r.fastTier
 }
 
 // FastTier lists the peers through which r builds its tunnels. Stock routers do not report

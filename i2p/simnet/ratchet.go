@@ -456,8 +456,8 @@ func (r *Remote) youngestLocked(to i2p.Hash) (youngest *ratchet) {
 		if s.to != to || session == nil {
 			continue
 		}
-		if session.terminated && s.leases != nil {
-			session = r.dest.sessions[s.leases.static]
+		if session.terminated && s.leaseSet != nil {
+			session = r.dest.sessions[s.leaseSet.static]
 		}
 		if session == nil || session.created.IsZero() {
 			continue

@@ -49,18 +49,18 @@ type Router struct {
 	hash i2p.Hash
 
 	// The remaining fields are guarded by net.mu.
-	rng              *rand.Rand
-	state            routerState
-	thawed           chan struct{} // closed unless frozen
-	stalled          []*event      // events that became due while frozen
-	fast             []*peer
-	destinationsMade int // number of destinations so far, for their seeds
-	dests            map[i2p.Hash]*destination
-	opened           map[i2p.Hash]bool          // Destinations that were here before
-	store            map[i2p.Hash]*peerLeaseSet // LeaseSets of all clients, with I2CPRules.SharedStore
-	sessions         map[*session]struct{}
-	remotes          []*Remote
-	stats            Stats
+	rng                 *rand.Rand
+	state               routerState
+	thawed              chan struct{} // closed unless frozen
+	stalledEvents       []*event      // events that became due while frozen
+	fastTier            []*peer
+	destinationsCreated int // number of destinations so far, for their seeds
+	dests               map[i2p.Hash]*destination
+	seenDestinations    map[i2p.Hash]bool          // Destinations that have had a session on this router
+	store               map[i2p.Hash]*peerLeaseSet // LeaseSets of all clients, with I2CPRules.SharedStore
+	sessions            map[*session]struct{}
+	remotes             []*Remote
+	stats               Stats
 }
 
 // NewRouter adds a router. It panics if the name is taken.
@@ -84,14 +84,14 @@ func (n *Network) newRouterLocked(cfg RouterConfig) *Router {
 	}
 	cfg.FastTier = orDefault(cfg.FastTier, 16)
 	r := &Router{
-		net:      n,
-		cfg:      cfg,
-		hash:     n.routerHash(cfg.Name),
-		rng:      newRand(n.cfg.Seed, cfg.Name),
-		thawed:   make(chan struct{}),
-		dests:    map[i2p.Hash]*destination{},
-		opened:   map[i2p.Hash]bool{},
-		sessions: map[*session]struct{}{},
+		net:              n,
+		cfg:              cfg,
+		hash:             n.routerHash(cfg.Name),
+		rng:              newRand(n.cfg.Seed, cfg.Name),
+		thawed:           make(chan struct{}),
+		dests:            map[i2p.Hash]*destination{},
+		seenDestinations: map[i2p.Hash]bool{},
+		sessions:         map[*session]struct{}{},
 	}
 	close(r.thawed)
 	n.routers[cfg.Name] = r
@@ -139,7 +139,7 @@ func (r *Router) Sessions() int {
 
 // DialI2CP connects to the router's I2CP server in memory. If the router is killed, it fails with
 // ErrRouterDown, which wraps ECONNREFUSED. A frozen router accepts the connection and does not
-// answer.
+// respond.
 func (r *Router) DialI2CP(ctx context.Context) (net.Conn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -211,7 +211,7 @@ func (r *Router) killLocked() {
 	}
 	r.thawLocked()
 	r.state = routerDown
-	r.stalled = nil
+	r.stalledEvents = nil
 	for s := range r.sessions {
 		reset(s.conn)
 	}
@@ -254,8 +254,8 @@ func (r *Router) restartLocked() {
 	}
 }
 
-// Freeze stops the router as SIGSTOP does: its connections stay open without answers. Messages
-// that other routers send to it are lost.
+// Freeze stops the router as SIGSTOP does: its connections stay open, but it does not respond on
+// them. Messages that other routers send to it are lost.
 func (r *Router) Freeze() {
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
@@ -280,8 +280,8 @@ func (r *Router) thawLocked() {
 	r.state = routerUp
 	close(r.thawed)
 	r.observeLocked(EventRouterUp, "thawed")
-	stalled := r.stalled
-	r.stalled = nil
+	stalled := r.stalledEvents
+	r.stalledEvents = nil
 	for _, e := range stalled {
 		if e.run != nil {
 			r.net.afterLocked(r, 0, e.run)

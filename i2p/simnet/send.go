@@ -8,11 +8,12 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 )
 
-// readyLocked reports whether d can send and look up.
+// readyLocked reports whether d can send messages and look up LeaseSets, which requires its own
+// LeaseSet and a tunnel.
 func (d *destination) readyLocked() bool { return d.leaseSet != nil && len(d.tunnels) > 0 }
 
-// sendLocked sends a framed payload, which d keeps, to a Destination. The client gets its
-// status if nonce is not 0.
+// sendLocked sends a framed payload to a Destination, and takes ownership of payload. If nonce is
+// not 0, the client receives the message's status.
 func (d *destination) sendLocked(to i2p.Hash, payload []byte, nonce uint32) {
 	d.net.countLocked(d.router, func(s *Stats) { s.Sent++ })
 	if d.isLoopbackLocked(to) {
@@ -30,7 +31,7 @@ func (d *destination) sendLocked(to i2p.Hash, payload []byte, nonce uint32) {
 		remote := d.leaseSets[to]
 		if remote == nil {
 			d.net.countLossLocked(d.router, LostNoLeaseSet)
-			d.statusLocked(nonce, i2cp.StatusNoLeaseSet)
+			d.reportStatusLocked(nonce, i2cp.StatusNoLeaseSet)
 			return
 		}
 		d.sendToLocked(remote, payload, nonce)
@@ -46,15 +47,16 @@ func (d *destination) isLoopbackLocked(to i2p.Hash) bool {
 // client/ClientManager, distributeMessage).
 func (d *destination) deliverLoopbackLocked(local *destination, payload []byte, nonce uint32) {
 	if local == d {
-		d.statusLocked(nonce, i2cp.StatusLoopbackDenied)
+		d.reportStatusLocked(nonce, i2cp.StatusLoopbackDenied)
 		return
 	}
 	local.deliverLocked(&message{senderRouter: d.router, payload: payload})
-	d.statusLocked(nonce, i2cp.StatusLocalSuccess)
+	d.reportStatusLocked(nonce, i2cp.StatusLocalSuccess)
 }
 
-// sendOnLastPathLocked sends on the last session and lease, if they are still usable (i2pd 2.58
-// I2CP.cpp, SendMessageMessageHandler; older versions choose the session again for each message).
+// sendOnLastPathLocked sends payload on the most recently used session s and its lease, and reports
+// whether they were still usable (i2pd 2.58 I2CP.cpp, SendMessageMessageHandler; older versions
+// choose the session again for each message).
 func (d *destination) sendOnLastPathLocked(s *ratchet, payload []byte, nonce uint32) bool {
 	if s == nil || s.terminated {
 		return false
@@ -68,17 +70,18 @@ func (d *destination) sendOnLastPathLocked(s *ratchet, payload []byte, nonce uin
 		return false
 	}
 	d.dispatchLocked(s.wrapLocked(payload), lease)
-	d.statusLocked(nonce, i2cp.StatusHandedOn)
+	d.reportStatusLocked(nonce, i2cp.StatusHandedOn)
 	return true
 }
 
-// sendToLocked sends a client's message.
+// sendToLocked sends a client's message to the Destination whose LeaseSet is remote.
 func (d *destination) sendToLocked(remote *peerLeaseSet, payload []byte, nonce uint32) {
 	d.sendOnSessionLocked(d.sessionForLocked(remote), remote, payload, nonce)
 }
 
-// sendOnSessionLocked sends on session s, to its current lease or to a new one (i2pd I2CP.cpp,
-// SendMsg). The status is "handed on" even if wrapLocked has dropped the message.
+// sendOnSessionLocked sends payload on session s, to the session's current lease or to a new one
+// (i2pd I2CP.cpp, SendMsg). The status is i2cp.StatusHandedOn even if wrapLocked has dropped the
+// message.
 func (d *destination) sendOnSessionLocked(s *ratchet, remote *peerLeaseSet, payload []byte, nonce uint32) {
 	m := s.wrapLocked(payload)
 	lease := s.currentPath()
@@ -92,14 +95,15 @@ func (d *destination) sendOnSessionLocked(s *ratchet, remote *peerLeaseSet, payl
 	d.lastUsed[remote.hash] = s
 	if lease == nil {
 		d.net.countLossLocked(d.router, LostNoLease)
-		d.statusLocked(nonce, i2cp.StatusFailure)
+		d.reportStatusLocked(nonce, i2cp.StatusFailure)
 		return
 	}
 	d.dispatchLocked(m, lease)
-	d.statusLocked(nonce, i2cp.StatusHandedOn)
+	d.reportStatusLocked(nonce, i2cp.StatusHandedOn)
 }
 
-// dispatchLocked sends m to lease; m is nil if it was dropped because a reply is missing.
+// dispatchLocked sends m to lease. If m is nil, it counts a message that wrapLocked dropped during
+// the session's handshake.
 func (d *destination) dispatchLocked(m *message, lease *peerLease) {
 	if m == nil {
 		d.net.countLossLocked(d.router, LostAwaitingReply)
@@ -108,7 +112,7 @@ func (d *destination) dispatchLocked(m *message, lease *peerLease) {
 	d.net.transmitLocked(d, lease.key, m)
 }
 
-func (d *destination) statusLocked(nonce uint32, status i2cp.Status) {
+func (d *destination) reportStatusLocked(nonce uint32, status i2cp.Status) {
 	if nonce != 0 && !d.closed {
 		d.client.status(nonce, status)
 	}
@@ -147,8 +151,9 @@ func (s *ratchet) wrapLocked(payload []byte) *message {
 	return m
 }
 
-// bundleLocked adds the owner's LeaseSet, acknowledgements and an acknowledgement request.
-func (s *ratchet) bundleLocked(m *message, first bool) {
+// bundleLocked adds the owner's LeaseSet, acknowledgements and an acknowledgement request to m, if
+// they are due. If handshaking is set, it adds only the LeaseSet.
+func (s *ratchet) bundleLocked(m *message, handshaking bool) {
 	rules := &s.owner.profile().Ratchet
 	now := time.Now()
 	if s.leaseSetState == leaseSetSubmitted && now.Sub(s.leaseSetSent) > rules.Confirm {
@@ -160,11 +165,11 @@ func (s *ratchet) bundleLocked(m *message, first bool) {
 	if s.leaseSetState == leaseSetUpdated || s.leaseSetState == leaseSetSubmitted && rules.BundlesUntilThen {
 		m.leaseSet = s.owner.leaseSet
 	}
-	if first {
+	if handshaking {
 		return
 	}
 	switch {
-	case s.leaseSetState == leaseSetSubmitted && m.leaseSet != nil: // sent again
+	case s.leaseSetState == leaseSetSubmitted && m.leaseSet != nil: // the LeaseSet is retransmitted
 		m.ackRequested = true
 	case m.leaseSet != nil:
 		s.leaseSetState, s.leaseSetMsg, s.leaseSetSent = leaseSetSubmitted, m.number, now
@@ -183,7 +188,7 @@ func (s *ratchet) bundleLocked(m *message, first bool) {
 	m.acks, s.acksDue = slices.Clone(s.acksDue), s.acksDue[:0]
 }
 
-// ackDue reports whether it is time to ask for an acknowledgement.
+// ackDue reports whether it is time to request an acknowledgement.
 func (s *ratchet) ackDue(now time.Time) bool {
 	rules := &s.owner.profile().Ratchet
 	if s.pendingAckNumber == 0 {
@@ -221,7 +226,7 @@ func (d *destination) receiveLocked(m *message) {
 	d.processLocked(m, s)
 }
 
-// receiveNewLocked handles a new session's first message. It is delivered even if an older
+// receiveNewLocked handles a new session's first message. The message is delivered even if an older
 // session stays in use for sending.
 func (d *destination) receiveNewLocked(m *message) {
 	interval := d.profile().Ratchet.NewInterval
@@ -240,8 +245,8 @@ func (d *destination) receiveNewLocked(m *message) {
 	d.processLocked(m, s)
 }
 
-// processReplyLocked handles the reply to a new session. It acknowledges the LeaseSet in that
-// session's first message.
+// processReplyLocked handles the reply to a new session. The reply implicitly acknowledges the
+// LeaseSet in that session's first message.
 func (d *destination) processReplyLocked(s *ratchet) {
 	if s.state == ratchetNewSent {
 		s.state = ratchetEstablished
@@ -261,8 +266,8 @@ func (d *destination) processLocked(m *message, s *ratchet) {
 		s.acksDue = append(s.acksDue, m.number)
 	}
 	d.deliverLocked(m)
-	if pinged, ok := d.client.(pingAnswerer); ok {
-		pinged.answerPing(m.payload, s)
+	if responder, ok := d.client.(pingAnswerer); ok {
+		responder.answerPing(m.payload, s)
 	}
 	for _, number := range m.acks {
 		s.onAck(number)

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// sendQueue is how many bytes may be queued for a client before messages to it are dropped
+	// maxSendQueue is how many bytes may be queued for a client before messages to it are dropped
 	// (i2pd I2CP.h, I2CP_MAX_SEND_QUEUE_SIZE).
-	sendQueue = 1 << 20
+	maxSendQueue = 1 << 20
 	// flushTimeout limits how long a closing connection waits for its last frames to be written.
 	flushTimeout = second
 )
@@ -35,7 +35,7 @@ type session struct {
 	id              uint16
 	dest            *destination // nil before CreateSession
 	reportsAccepted bool         // reports "accepted" for each message
-	messages        uint32       // last message ID
+	lastMessageID   uint32       // last message ID
 }
 
 func newSession(r *Router, conn net.Conn) *session {
@@ -43,7 +43,7 @@ func newSession(r *Router, conn net.Conn) *session {
 		router:          r,
 		conn:            conn,
 		frames:          i2cp.NewFrameReader(conn),
-		out:             coalesce.New(conn, sendQueue),
+		out:             coalesce.New(conn, maxSendQueue),
 		id:              i2cp.NoSession,
 		reportsAccepted: true,
 	}
@@ -117,8 +117,8 @@ func (s *session) requestLeases(leases []i2p.Lease) {
 
 // deliver implements client.
 func (s *session) deliver(payload []byte) bool {
-	s.messages++
-	return s.inject(s.messages, payload) == nil
+	s.lastMessageID++
+	return s.inject(s.lastMessageID, payload) == nil
 }
 
 // inject queues a message without allocating.
@@ -136,8 +136,8 @@ func (s *session) status(nonce uint32, status i2cp.Status) {
 	if nonce == 0 {
 		return
 	}
-	s.messages++
-	s.write(i2cp.MessageStatus{Session: s.id, ID: s.messages, Status: status, Nonce: nonce}.AppendFrame)
+	s.lastMessageID++
+	s.write(i2cp.MessageStatus{Session: s.id, ID: s.lastMessageID, Status: status, Nonce: nonce}.AppendFrame)
 }
 
 // disconnect implements client. It sends the reason if the router's profile calls for that, and
@@ -382,17 +382,18 @@ func (s *session) hostLookup(body []byte) error {
 	return nil
 }
 
-// hostReply answers a lookup of a known or unknown name with its LeaseSet.
-func (s *session) hostReply(asked i2cp.HostLookup, known bool, raw []byte) {
-	m := i2cp.HostReply{Session: s.id, Request: asked.Request, Result: i2cp.HostFailure}
+// hostReply replies to a lookup. known reports whether the name was resolved, and raw is the
+// LeaseSet that was found, or nil.
+func (s *session) hostReply(request i2cp.HostLookup, known bool, raw []byte) {
+	m := i2cp.HostReply{Session: s.id, Request: request.Request, Result: i2cp.HostFailure}
 	dest, _, err := i2p.ParseDestination(raw)
 	switch {
 	case err == nil:
 		m.Result, m.Destination = i2cp.HostFound, dest
-	case known && asked.Kind.Options():
+	case known && request.Kind.Options():
 		m.Result = i2cp.HostNoLeaseSet
 	}
-	if m.Result == i2cp.HostFound && asked.Kind.Options() {
+	if m.Result == i2cp.HostFound && request.Kind.Options() {
 		m.Options = i2p.Mapping{}
 		if ls, _, err := i2p.ParseLeaseSet2(raw); err == nil && ls.Options != nil {
 			m.Options = ls.Options

@@ -13,41 +13,41 @@ const streamIdleTimeout = 30 * minute
 // A streamPath is the session and the lease that i2pd keeps for one stream (i2pd Streaming.h,
 // Stream; comments name its fields).
 type streamPath struct {
-	owner   *destination
-	to      i2p.Hash
-	dialled bool          // not m_IsIncoming
-	leases  *peerLeaseSet // m_RemoteLeaseSet
-	session *ratchet      // m_RoutingSession
-	lease   *peerLease    // m_CurrentRemoteLease
-	sent    bool          // m_CurrentOutboundTunnel is set
-	shares  bool          // m_IsFirstACK: the next ack makes the lease the session's
-	next    *peerLease    // m_NextRemoteLease, while that replaces lease
-	since   time.Time     // m_RemoteLeaseChangeTime
-	ended   bool          // the stream failed because there was no LeaseSet
-	used    time.Time
+	owner          *destination
+	to             i2p.Hash
+	dialled        bool          // not m_IsIncoming
+	leaseSet       *peerLeaseSet // m_RemoteLeaseSet
+	session        *ratchet      // m_RoutingSession
+	lease          *peerLease    // m_CurrentRemoteLease
+	hasSent        bool          // m_CurrentOutboundTunnel is set
+	shareOnAck     bool          // m_IsFirstACK: the next ack makes the lease the session's
+	nextLease      *peerLease    // m_NextRemoteLease, while that replaces lease
+	leaseChangedAt time.Time     // m_RemoteLeaseChangeTime
+	failed         bool          // the stream failed because there was no LeaseSet
+	usedAt         time.Time
 
 	// These fields track sent packets: the highest sequence number, the highest acked number (-1 if
 	// none), when the wait for the next ack began, and how many leases were abandoned since then.
-	highest, acked int64
-	waiting        time.Time
-	reselected     int
+	highestSent, highestAcked int64
+	waitingSince              time.Time
+	reselections              int
 
 	// These fields track received packets: the last in-order sequence number, the last duplicate
 	// (-1 if none), and the numbers received after a gap.
-	received, repeated int64
-	ahead              map[int64]bool
+	lastInOrder, lastDuplicate int64
+	outOfOrder                 map[int64]bool
 }
 
 // A streamPacket is one packet of a stream.
 type streamPacket struct {
-	seq     int64 // -1 for a plain ack
-	dials   bool  // the first SYN
-	payload []byte
+	seq        int64 // -1 for a plain ack
+	initialSYN bool  // the first SYN
+	payload    []byte
 }
 
 func newStreamPacket(p *streaming.Packet, payload []byte) streamPacket {
 	syn := p.Flags&streaming.FlagSync != 0
-	s := streamPacket{seq: int64(p.Seq), dials: syn && p.SendID == 0, payload: payload}
+	s := streamPacket{seq: int64(p.Seq), initialSYN: syn && p.SendID == 0, payload: payload}
 	if p.Seq == 0 && !syn {
 		s.seq = -1
 	}
@@ -59,15 +59,15 @@ func (d *destination) streamLocked(to i2p.Hash, id uint32, p streamPacket) *stre
 	s := d.streams[id]
 	if s == nil {
 		s = &streamPath{
-			owner: d, to: to, dialled: p.dials, shares: true,
-			highest: -1, acked: -1, received: -1, repeated: -1, ahead: map[int64]bool{},
+			owner: d, to: to, dialled: p.initialSYN, shareOnAck: true,
+			highestSent: -1, highestAcked: -1, lastInOrder: -1, lastDuplicate: -1, outOfOrder: map[int64]bool{},
 		}
-		if !p.dials {
-			s.received = 0 // the other side's SYN
+		if !p.initialSYN {
+			s.lastInOrder = 0 // the other side's SYN
 		}
 		d.streams[id] = s
 	}
-	s.used = time.Now()
+	s.usedAt = time.Now()
 	return s
 }
 
@@ -76,15 +76,15 @@ func (d *destination) streamLocked(to i2p.Hash, id uint32, p streamPacket) *stre
 func (d *destination) sendStreamLocked(to i2p.Hash, id uint32, p streamPacket) {
 	d.net.countLocked(d.router, func(s *Stats) { s.Sent++ })
 	s := d.streamLocked(to, id, p)
-	if s.leases == nil {
-		s.leases = d.findLeaseSetLocked(to)
+	if s.leaseSet == nil {
+		s.leaseSet = d.findLeaseSetLocked(to)
 	}
-	if s.leases != nil || !p.dials {
+	if s.leaseSet != nil || !p.initialSYN {
 		s.sendLocked(p)
 		return
 	}
 	d.lookupLocked(to, func([]byte) {
-		s.leases = d.leaseSets[to]
+		s.leaseSet = d.leaseSets[to]
 		s.sendLocked(p)
 	})
 }
@@ -93,17 +93,17 @@ func (d *destination) sendStreamLocked(to i2p.Hash, id uint32, p streamPacket) {
 func (s *streamPath) sendLocked(p streamPacket) {
 	d := s.owner
 	s.noteSentLocked(p)
-	if s.leases == nil {
+	if s.leaseSet == nil {
 		s.reselectLocked(false)
 	}
-	if s.leases == nil || s.ended {
+	if s.leaseSet == nil || s.failed {
 		d.net.countLossLocked(d.router, LostNoLeaseSet)
 		return
 	}
 	if s.session == nil || s.session.terminated || s.session.state == ratchetNewSent {
-		s.session = d.ratchetForLocked(s.leases)
+		s.session = d.ratchetForLocked(s.leaseSet)
 	}
-	if !s.sent {
+	if !s.hasSent {
 		if lease := s.session.currentPath(); lease != nil {
 			s.lease = lease
 		}
@@ -114,7 +114,7 @@ func (s *streamPath) sendLocked(p streamPacket) {
 		d.net.countLossLocked(d.router, LostNoLease)
 		return
 	}
-	s.sent = true
+	s.hasSent = true
 	d.dispatchLocked(s.session.wrapLocked(p.payload), lease)
 }
 
@@ -126,13 +126,13 @@ func (s *streamPath) noteSentLocked(p streamPacket) {
 	case p.seq < 0:
 		if r := s.session; r != nil && r.leaseSetState == leaseSetSubmitted &&
 			time.Since(r.leaseSetSent) > s.rules().Unconfirmed {
-			s.sent, s.lease = false, nil
+			s.hasSent, s.lease = false, nil
 		}
-	case p.seq > s.highest:
-		if s.highest == s.acked {
-			s.waiting, s.reselected = time.Now(), 0
+	case p.seq > s.highestSent:
+		if s.highestSent == s.highestAcked {
+			s.waitingSince, s.reselections = time.Now(), 0
 		}
-		s.highest = p.seq
+		s.highestSent = p.seq
 	default:
 		s.onResendLocked()
 	}
@@ -140,13 +140,13 @@ func (s *streamPath) noteSentLocked(p streamPacket) {
 
 func (s *streamPath) onResendLocked() {
 	times := s.rules().Reselect
-	if s.acked < 0 {
+	if s.highestAcked < 0 {
 		times = s.rules().ReselectSYN
 	}
-	if s.reselected >= len(times) || time.Since(s.waiting) < times[s.reselected] {
+	if s.reselections >= len(times) || time.Since(s.waitingSince) < times[s.reselections] {
 		return
 	}
-	s.reselected++
+	s.reselections++
 	if s.session != nil {
 		s.session.path = path{}
 	}
@@ -157,7 +157,7 @@ func (s *streamPath) rules() *StreamRules { return &s.owner.profile().Streams }
 
 func (d *destination) cleanUpStreamsLocked() {
 	for id, s := range d.streams {
-		if time.Since(s.used) > streamIdleTimeout {
+		if time.Since(s.usedAt) > streamIdleTimeout {
 			delete(d.streams, id)
 		}
 	}
@@ -170,14 +170,14 @@ func (s *streamPath) leaseLocked() *peerLease {
 	if s.lease == nil || s.lease.end.IsZero() {
 		s.reselectLocked(true)
 	}
-	if s.next != nil && now.Sub(s.since) > s.rules().Handover {
-		s.lease, s.next, s.shares = s.next, nil, s.rules().SharesAlways
+	if s.nextLease != nil && now.Sub(s.leaseChangedAt) > s.rules().Handover {
+		s.lease, s.nextLease, s.shareOnAck = s.nextLease, nil, s.rules().SharesAlways
 	}
-	fresh := now.Add(s.owner.profile().Leases.NearEnd)
-	if s.lease == nil || s.next != nil || s.lease.end.After(fresh) {
+	minExpiry := now.Add(s.owner.profile().Leases.NearEnd)
+	if s.lease == nil || s.nextLease != nil || s.lease.end.After(minExpiry) {
 		return s.lease
 	}
-	if s.rules().Handover > 0 && len(s.leases.endingAfter(fresh)) > 0 {
+	if s.rules().Handover > 0 && len(s.leaseSet.endingAfter(minExpiry)) > 0 {
 		return s.handOverLocked()
 	}
 	s.reselectLocked(true)
@@ -188,8 +188,8 @@ func (s *streamPath) leaseLocked() *peerLease {
 func (s *streamPath) handOverLocked() *peerLease {
 	old := s.lease
 	s.reselectLocked(true)
-	s.lease, s.next, s.since = old, s.lease, time.Now()
-	return s.next
+	s.lease, s.nextLease, s.leaseChangedAt = old, s.lease, time.Now()
+	return s.nextLease
 }
 
 // reselectLocked chooses another lease at random, if there is one. To replace a lease that is about
@@ -197,45 +197,45 @@ func (s *streamPath) handOverLocked() *peerLease {
 // others, and then also looks up the LeaseSet (i2pd Streaming.cpp, UpdateCurrentRemoteLease).
 func (s *streamPath) reselectLocked(nearEnd bool) {
 	d, now := s.owner, time.Now()
-	s.next, s.shares = nil, s.shares || s.rules().SharesAlways
-	if s.leases == nil || now.After(s.leases.expires) {
+	s.nextLease, s.shareOnAck = nil, s.shareOnAck || s.rules().SharesAlways
+	if s.leaseSet == nil || now.After(s.leaseSet.expires) {
 		s.findLeasesLocked()
 	}
-	if s.leases == nil {
+	if s.leaseSet == nil {
 		s.lease = nil
 		return
 	}
 	rules := &d.profile().Leases
-	leases := s.leases.endingAfter(now.Add(rules.NearEnd))
+	leases := s.leaseSet.endingAfter(now.Add(rules.NearEnd))
 	if len(leases) == 0 {
 		nearEnd = false
 		d.lookupLocked(s.to, nil)
-		leases = s.leases.endingAfter(now.Add(-rules.Grace))
+		leases = s.leaseSet.endingAfter(now.Add(-rules.Grace))
 	}
 	if len(leases) == 0 {
-		s.leases, s.lease = nil, nil
+		s.leaseSet, s.lease = nil, nil
 		return
 	}
-	s.lease = s.drawLocked(leases, nearEnd)
+	s.lease = s.randomLeaseLocked(leases, nearEnd)
 }
 
 // findLeasesLocked looks for a LeaseSet to replace an expired one. One from the netDB is used
 // only for later packets.
 func (s *streamPath) findLeasesLocked() {
 	d := s.owner
-	s.leases = d.findLeaseSetLocked(s.to)
+	s.leaseSet = d.findLeaseSetLocked(s.to)
 	switch {
-	case s.leases != nil:
+	case s.leaseSet != nil:
 	case !s.rules().NeedsLeaseSet:
 		d.lookupLocked(s.to, nil)
 	case !s.dialled:
-		s.ended = true
+		s.failed = true
 	default:
-		d.lookupLocked(s.to, func(raw []byte) { s.ended = s.ended || raw == nil })
+		d.lookupLocked(s.to, func(raw []byte) { s.failed = s.failed || raw == nil })
 	}
 }
 
-func (s *streamPath) drawLocked(leases []*peerLease, sameGateway bool) *peerLease {
+func (s *streamPath) randomLeaseLocked(leases []*peerLease, sameGateway bool) *peerLease {
 	if s.lease == nil {
 		return leases[s.owner.rng.IntN(len(leases))]
 	}
@@ -258,22 +258,22 @@ func (d *destination) receiveStreamLocked(p *streaming.Packet) bool {
 	if s == nil {
 		return true
 	}
-	s.used = time.Now()
-	if p.Flags&streaming.FlagNoAck == 0 && int64(p.AckThrough) > s.acked {
+	s.usedAt = time.Now()
+	if p.Flags&streaming.FlagNoAck == 0 && int64(p.AckThrough) > s.highestAcked {
 		s.onAckLocked(int64(p.AckThrough))
 	}
 	if p.Seq > 0 || p.Flags&streaming.FlagSync != 0 {
 		s.onDataLocked(int64(p.Seq))
 	}
-	return !s.ended
+	return !s.failed
 }
 
 // onAckLocked handles an ack, and makes new streams start with the lease that worked (i2pd
 // Streaming.cpp, ProcessAck).
 func (s *streamPath) onAckLocked(seq int64) {
-	s.acked, s.waiting, s.reselected = seq, time.Now(), 0
-	if s.shares && s.session != nil && s.lease != nil {
-		s.shares = false
+	s.highestAcked, s.waitingSince, s.reselections = seq, time.Now(), 0
+	if s.shareOnAck && s.session != nil && s.lease != nil {
+		s.shareOnAck = false
 		s.session.path = path{lease: s.lease, chosenAt: time.Now()}
 	}
 }
@@ -281,19 +281,19 @@ func (s *streamPath) onAckLocked(seq int64) {
 // onDataLocked tracks the order of received packets (i2pd Streaming.cpp, HandleNextPacket).
 func (s *streamPath) onDataLocked(seq int64) {
 	switch {
-	case seq > s.received+1:
-		s.ahead[seq] = true
-	case seq == s.received+1:
-		s.received++
-		for s.ahead[s.received+1] {
-			s.received++
-			delete(s.ahead, s.received)
+	case seq > s.lastInOrder+1:
+		s.outOfOrder[seq] = true
+	case seq == s.lastInOrder+1:
+		s.lastInOrder++
+		for s.outOfOrder[s.lastInOrder+1] {
+			s.lastInOrder++
+			delete(s.outOfOrder, s.lastInOrder)
 		}
 	default:
-		if s.rules().DuplicatesReselect && (seq <= s.repeated || seq == s.received) {
+		if s.rules().DuplicatesReselect && (seq <= s.lastDuplicate || seq == s.lastInOrder) {
 			s.reselectLocked(false)
 		}
-		s.repeated = seq
+		s.lastDuplicate = seq
 	}
 }
 
