@@ -49,8 +49,8 @@ func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
 }
 
 const (
-	// bulkAfter is the number of initial packets of a stream that are acked promptly.
-	bulkAfter = 8
+	// promptAckPackets is the number of initial packets of a stream that are acked promptly.
+	promptAckPackets = 8
 	// Bounds of the interval between the acks of a long transfer. A shorter interval has no
 	// benefit.
 	minAckInterval = 20 * time.Millisecond
@@ -69,7 +69,7 @@ const (
 // while acks arrive, and can remain at its initial window.
 func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	interval := st.ackIntervalLocked()
-	if r := &st.receiver; interval < minAckInterval || p.Seq <= bulkAfter || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||
+	if r := &st.receiver; interval < minAckInterval || p.Seq <= promptAckPackets || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||
 		r.closed || r.unread > st.stack.cfg.ReceiveBuffer/2 {
 		return false
 	}

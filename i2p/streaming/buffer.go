@@ -14,10 +14,10 @@ const (
 
 // A receiver puts received payloads into order, and holds them until they are read.
 type receiver struct {
-	next     uint32 // the first missing sequence number
-	newest   uint32 // the highest number in outOfOrder
-	closed   bool   // the peer has closed its side, and all earlier data has arrived
-	discards bool   // the application has closed the stream
+	next       uint32 // the first missing sequence number
+	highestSeq uint32 // the highest number in outOfOrder
+	closed     bool   // the peer has closed its side, and all earlier data has arrived
+	discarding bool   // the application has closed the stream
 
 	inOrder         ring[*segment]
 	unread          int                 // bytes in inOrder
@@ -66,8 +66,8 @@ func (r *receiver) store(p *Packet, pool *segmentPool) {
 	g := pool.get(len(p.Payload))
 	g.flags = p.Flags & FlagClose
 	g.add(p.Payload, len(p.Payload))
-	if len(r.outOfOrder) == 0 || p.Seq > r.newest {
-		r.newest = p.Seq
+	if len(r.outOfOrder) == 0 || p.Seq > r.highestSeq {
+		r.highestSeq = p.Seq
 	}
 	r.outOfOrder[p.Seq] = g
 	r.outOfOrderBytes += g.size()
@@ -94,7 +94,7 @@ func (r *receiver) append(b []byte, flags Flags, pool *segmentPool) {
 		r.closed = true
 		r.clearOutOfOrder(pool)
 	}
-	if r.discards {
+	if r.discarding {
 		return
 	}
 	r.unread += len(b)
@@ -113,23 +113,23 @@ func (r *receiver) append(b []byte, flags Flags, pool *segmentPool) {
 
 // read copies unread data to b and removes it.
 func (r *receiver) read(b []byte, pool *segmentPool) int {
-	done := 0
-	for done < len(b) && r.inOrder.len() > 0 {
+	copied := 0
+	for copied < len(b) && r.inOrder.len() > 0 {
 		g := r.inOrder.at(0)
-		n := copy(b[done:], g.payload())
-		done += n
+		n := copy(b[copied:], g.payload())
+		copied += n
 		g.off += n
 		if g.size() == 0 {
 			pool.put(r.inOrder.pop())
 		}
 	}
-	r.unread -= done
-	return done
+	r.unread -= copied
+	return copied
 }
 
 // discard drops the unread data, and all data that arrives later.
 func (r *receiver) discard(pool *segmentPool) {
-	r.discards = true
+	r.discarding = true
 	for r.inOrder.len() > 0 {
 		pool.put(r.inOrder.pop())
 	}
@@ -150,7 +150,7 @@ func (r *receiver) ackThrough(b []byte, limit int) (uint32, []byte) {
 	if len(r.outOfOrder) == 0 {
 		return r.next - 1, b
 	}
-	for seq := r.next; seq < r.newest; seq++ {
+	for seq := r.next; seq < r.highestSeq; seq++ {
 		if r.outOfOrder[seq] != nil {
 			continue
 		}
@@ -160,7 +160,7 @@ func (r *receiver) ackThrough(b []byte, limit int) (uint32, []byte) {
 		limit--
 		b = append(b, byte(seq>>24), byte(seq>>16), byte(seq>>8), byte(seq))
 	}
-	return r.newest, b
+	return r.highestSeq, b
 }
 
 // A segment is the payload of one packet, sent or received. Its buffer has room for the header
@@ -174,10 +174,10 @@ type segment struct {
 
 	// For sent segments:
 	queuedAt, sentAt time.Duration
-	sends            int
+	transmissions    int
 	flight           int // packets in flight to the peer, this one included
 	acked, lost      bool
-	missing          bool // a NACK of the current ack names it
+	nacked           bool // a NACK of the current ack names it
 }
 
 func (g *segment) payload() []byte { return g.buf[g.off:g.end] }

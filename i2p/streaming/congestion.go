@@ -31,9 +31,9 @@ const (
 )
 
 const (
-	// lossTolerated is the fraction of packets that tunnels may lose before the window shrinks,
+	// lossTolerance is the fraction of packets that tunnels may lose before the window shrinks,
 	// since they also drop packets at random.
-	lossTolerated = 0.08
+	lossTolerance = 0.08
 	// delayNoise is the delay that timers and schedulers add without any queue.
 	delayNoise = 30 * time.Millisecond
 	// busyNoise is the delay that a busy machine adds. On a short path it must not be mistaken for
@@ -61,9 +61,9 @@ type congestion struct {
 	growth        float64                          // added for each acked packet while there is no queue
 	beforeCut     struct{ window, growth float64 } // zero unless a cut can be undone
 
-	since time.Duration // when the path last changed; packets sent earlier are ignored
-	cutAt time.Duration // when the window was last cut; packets sent earlier do not make it grow
-	lost  int           // packets lost in this round
+	pathChangedAt time.Duration // when the path last changed; packets sent earlier are ignored
+	cutAt         time.Duration // when the window was last cut; packets sent earlier do not make it grow
+	lost          int           // packets lost in this round
 
 	srtt  time.Duration
 	base  time.Duration // round trip without our own queue
@@ -72,9 +72,9 @@ type congestion struct {
 
 	// A period is half a round trip. Only its fastest packet is used as a sample, since a
 	// retransmission between two hops delays many packets without any congestion.
-	periodStart time.Duration
-	fastest     delivery
-	queued      int // consecutive periods with a queue
+	periodStart   time.Duration
+	fastest       delivery
+	queuedPeriods int // consecutive periods with a queue
 
 	drainedAt time.Duration
 	draining  bool // the first packets after drainedAt set base
@@ -116,13 +116,13 @@ func (c *congestion) queueOf(d delivery) float64 {
 
 // onAck handles the arrival of n packets, of which d was sent last.
 func (c *congestion) onAck(now time.Duration, d delivery, n int) {
-	if d.sentAt < c.since {
+	if d.sentAt < c.pathChangedAt {
 		return
 	}
 	if d.rtt > 0 {
 		c.sample(now, d)
 	}
-	if c.queued > 0 || d.sentAt < c.cutAt {
+	if c.queuedPeriods > 0 || d.sentAt < c.cutAt {
 		return
 	}
 	d.rtt = min(d.rtt, c.base+d.excess) // the acks of some streams take longer tunnels
@@ -137,7 +137,7 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 		growth = 1
 	}
 	grown := c.window + growth*float64(n)
-	if c.growth == startGrowth && c.since == 0 {
+	if c.growth == startGrowth && c.pathChangedAt == 0 {
 		grown = max(grown, carried) // the path has carried the bursts of several streams
 	}
 	// Growth starts from what the path has carried, not from an unused window or a queue.
@@ -170,17 +170,17 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	c.delay = c.delayOf(d)
 	flight, queue, alpha := float64(d.flight), c.queueOf(d), c.alpha()
 	if queue < alpha*2/3 {
-		c.queued = 0
+		c.queuedPeriods = 0
 		return
 	}
-	if c.queued++; c.queued > 1 {
+	if c.queuedPeriods++; c.queuedPeriods > 1 {
 		c.threshold, c.growth = 0, min(c.growth, steadyGrowth)
 	}
 	if next := max((c.window+flight-queue+alpha)/2, min(c.window, minDelayWindow)); next < c.window || d.sentAt >= c.cutAt {
 		c.window = min(next, c.limit)
 	}
 	waited := now - c.drainedAt
-	if c.queued > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
+	if c.queuedPeriods > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
 		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.Get())*5/4, maxDrain)
 		c.drainedAt, c.draining = c.nextSend, true
 	}
@@ -189,10 +189,10 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 // onLoss handles the loss of n packets, the last of which was sent at sentAt. A low loss rate does
 // not indicate congestion unless packets are also queueing.
 func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
-	if sentAt < max(c.cutAt, c.since) {
+	if sentAt < max(c.cutAt, c.pathChangedAt) {
 		return
 	}
-	if c.lost += n; c.delay > c.base/jitterFraction || float64(c.lost) > 2+c.window*lossTolerated {
+	if c.lost += n; c.delay > c.base/jitterFraction || float64(c.lost) > 2+c.window*lossTolerance {
 		c.beforeCut.window, c.beforeCut.growth, c.cutAt = c.window, c.growth, now
 		c.window, c.threshold, c.growth = max(c.window*0.7, minWindow), 0, lossyGrowth
 	}
@@ -201,7 +201,7 @@ func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 // undoCut runs when a retransmitted packet turns out not to have been lost. If there is a queue,
 // the window stays reduced.
 func (c *congestion) undoCut() {
-	if c.queued == 0 {
+	if c.queuedPeriods == 0 {
 		c.window = min(max(c.window, c.beforeCut.window), c.limit)
 	}
 	c.growth = max(c.growth, c.beforeCut.growth)
@@ -210,7 +210,7 @@ func (c *congestion) undoCut() {
 
 // newPath forgets the measurements. It keeps floor, since the paths may share a queue.
 func (c *congestion) newPath(now time.Duration) {
-	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, since: now, srtt: c.srtt, floor: c.floor}
+	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, pathChangedAt: now, srtt: c.srtt, floor: c.floor}
 }
 
 // leavePath is like newPath, for switching away from a path that still works. It lets the old
@@ -242,7 +242,7 @@ func (c *congestion) paceGrain() time.Duration {
 // onSent sets the time of the next packet, so that a window takes a little less than a round trip.
 func (c *congestion) onSent(now time.Duration) {
 	gain := 1.25
-	if c.growth == startGrowth && c.since == 0 && c.window < largeWindow {
+	if c.growth == startGrowth && c.pathChangedAt == 0 && c.window < largeWindow {
 		gain = 2
 	}
 	interval := time.Duration(float64(c.srtt) / (c.window * gain))

@@ -43,7 +43,7 @@ func TestSpuriousLossIsUndone(t *testing.T) {
 		c := newCongestion()
 		now := c.rounds(time.Minute, 3, 0)
 		before := c.window
-		c.queued = queued
+		c.queuedPeriods = queued
 		c.onLoss(now, now-testRTT, 20)
 		c.undoCut()
 		if restored := c.window == before; restored != (queued == 0) || c.growth != startGrowth {

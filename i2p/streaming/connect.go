@@ -13,8 +13,7 @@ import (
 )
 
 // Dial opens a stream to a port of remote, from fromPort (0: unspecified), and returns when the
-// peer has answered. It fails with ErrRefused, ErrTimeout, or the error of ctx or of
-// Config.Current.
+// peer has replied. It fails with ErrRefused, ErrTimeout, or the error of ctx or of Config.Current.
 func (s *Stack) Dial(ctx context.Context, remote *Remote, fromPort, toPort uint16) (*Stream, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -45,7 +44,7 @@ func (st *Stream) sendSync() {
 	st.outputLocked(st.stack.now())
 }
 
-// awaitReply waits until the peer has answered. On failure it closes the stream.
+// awaitReply waits until the peer has replied to the SYN. On failure it closes the stream.
 func (st *Stream) awaitReply(ctx context.Context) (err error) {
 	var timeout <-chan time.Time
 	if _, ok := ctx.Deadline(); !ok {
@@ -184,7 +183,7 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 	}
 	if st := s.findBySYN(remote, p.ReceiveID); st != nil {
 		s.cfg.Link.Heard(remote, in.Via)
-		st.repeatReply()
+		st.retransmitReply()
 		return true
 	}
 	if l == nil {
@@ -279,8 +278,8 @@ func (st *Stream) setPayloadLocked(p *Packet) {
 	}
 }
 
-// repeatReply answers a repeated SYN: the reply was lost.
-func (st *Stream) repeatReply() {
+// retransmitReply handles a retransmitted SYN, which means that our SYN reply was lost.
+func (st *Stream) retransmitReply() {
 	st.mu.Lock()
 	defer st.unlock(nil)
 	if st.state != open || st.gotReply {
@@ -341,8 +340,8 @@ func (st *Stream) processLateReplyLocked(p *Packet, in *Inbound, now time.Durati
 	return true
 }
 
-// refuse answers a signed SYN with a reset. i2pd accepts a reset only with the next sequence number
-// that it expects, and i2pd 2.45.1 treats number 0 without FlagSync as an ack
+// refuse replies to a signed SYN with a reset. i2pd accepts a reset only with the next sequence
+// number that it expects, and i2pd 2.45.1 treats number 0 without FlagSync as an ack
 // (libi2pd/Streaming.cpp, HandleNextPacket).
 func (s *Stack) refuse(remote *Remote, p *Packet, in *Inbound) {
 	s.counters.refused.Add(1)
@@ -386,10 +385,10 @@ type earlyPackets struct {
 }
 
 type earlyPacket struct {
-	id   uint32 // the peer's stream ID; 0 marks an empty slot
-	at   time.Duration
-	from Sender
-	data []byte
+	id         uint32 // the peer's stream ID; 0 marks an empty slot
+	receivedAt time.Duration
+	from       Sender
+	data       []byte
 }
 
 // keep keeps a copy of a packet, unless it is larger than any that peers send.
@@ -403,9 +402,9 @@ func (e *earlyPackets) keep(id uint32, in *Inbound, now time.Duration) {
 		e.packets = append(e.packets, earlyPacket{})
 		e.next = len(e.packets) - 1
 	}
-	at := &e.packets[e.next]
+	slot := &e.packets[e.next]
 	e.next = (e.next + 1) % maxEarly
-	*at = earlyPacket{id: id, at: now, from: in.Sender, data: append(at.data[:0], in.Data...)}
+	*slot = earlyPacket{id: id, receivedAt: now, from: in.Sender, data: append(slot.data[:0], in.Data...)}
 }
 
 // remove removes and returns the packets for id that have not expired, in arrival order.
@@ -414,20 +413,20 @@ func (e *earlyPackets) remove(id uint32, remote *Remote, now time.Duration) iter
 	defer e.mu.Unlock()
 	var found [][]byte
 	for i := range e.packets {
-		at := &e.packets[(e.next+i)%len(e.packets)]
-		if at.id != id {
+		slot := &e.packets[(e.next+i)%len(e.packets)]
+		if slot.id != id {
 			continue
 		}
-		at.id = 0
-		if now-at.at <= earlyTimeout && at.from.MayBe(remote.Hash) {
-			found = append(found, bytes.Clone(at.data))
+		slot.id = 0
+		if now-slot.receivedAt <= earlyTimeout && slot.from.MayBe(remote.Hash) {
+			found = append(found, bytes.Clone(slot.data))
 		}
 	}
-	return parsed(found)
+	return parsePackets(found)
 }
 
-// parsed yields each packet of a list that is well-formed.
-func parsed(packets [][]byte) iter.Seq[*Packet] {
+// parsePackets yields each packet of a list that is well-formed.
+func parsePackets(packets [][]byte) iter.Seq[*Packet] {
 	return func(yield func(*Packet) bool) {
 		for _, data := range packets {
 			var p Packet
@@ -450,7 +449,7 @@ func (st *Stream) keepEarlyLocked(in *Inbound) {
 func (st *Stream) processEarlyLocked(now time.Duration) {
 	held := st.early
 	st.early = nil
-	for p := range parsed(held) {
+	for p := range parsePackets(held) {
 		if st.state == open && p.ReceiveID == st.remoteID && st.checkEndSignedLocked(p) {
 			st.handleLocked(p, now)
 		}
@@ -509,9 +508,9 @@ func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 // CLOSE. Java I2P sends that ack only when the CLOSE is retransmitted, after two seconds or more.
 func (s *Stack) makeRoom(remote *Remote) {
 	s.mu.RLock()
-	full := !withinLimit(len(s.peers[remote.Hash]), s.cfg.Limits.StreamsPerRemote)
+	atLimit := !withinLimit(len(s.peers[remote.Hash]), s.cfg.Limits.StreamsPerRemote)
 	s.mu.RUnlock()
-	if full {
+	if atLimit {
 		for _, st := range s.streamsWith(remote.Hash) {
 			st.endIfClosed()
 		}

@@ -31,12 +31,13 @@ const (
 	// maxBursts is how many streams may exceed the window with their first packets while the path
 	// has no queue. More bursts would overrun slow hops.
 	maxBursts = 4
-	// maxPage is the length in packets beyond which a response is a download, and gets no burst.
-	maxPage = 3 * initialWindow
-	// maxPromptRepeats is how many lost packets are retransmitted out of turn, because the reader
-	// is waiting for them.
-	maxPromptRepeats = 12
-	minRound         = 250 * time.Millisecond
+	// maxBurstResponse is the length in packets beyond which a response is a download, and gets no
+	// burst.
+	maxBurstResponse = 3 * initialWindow
+	// maxPromptRetransmits is how many lost packets are retransmitted out of turn, because the
+	// reader is waiting for them.
+	maxPromptRetransmits = 12
+	minRound             = 250 * time.Millisecond
 )
 
 // A flow is the traffic of all streams with one peer. They share a path, so they share a window and
@@ -52,7 +53,7 @@ type flow struct {
 	admitAt  time.Duration // the Link has no room before this time
 	waiting  []*Stream     // in the order of their turns
 	timer    *time.Timer
-	armed    time.Duration
+	timerAt  time.Duration
 
 	roundStart               time.Duration
 	roundBytes, roundPackets int
@@ -82,11 +83,11 @@ func (f *flow) acquire(st *Stream, now time.Duration) bool {
 	defer f.mu.Unlock()
 	f.countLocked(st)
 	extra := initialWindow
-	if f.queued == 0 && f.growth == startGrowth {
+	if f.queuedPeriods == 0 && f.growth == startGrowth {
 		extra *= maxBursts
 	}
-	page := st.burst > 0 && st.queue.len() <= maxPage
-	if page && f.inFlight < int(f.window)+extra || st.lost > 0 && st.lost <= maxPromptRepeats {
+	shortResponse := st.burst > 0 && st.queue.len() <= maxBurstResponse
+	if shortResponse && f.inFlight < int(f.window)+extra || st.lost > 0 && st.lost <= maxPromptRetransmits {
 		return f.admitLocked(true, now)
 	}
 	if len(f.waiting) > 0 && f.waiting[0] != st || f.inFlight >= int(f.window) || now < max(f.nextSend, f.admitAt) || !f.admitLocked(false, now) {
@@ -114,14 +115,14 @@ func (f *flow) removeLocked(st *Stream) {
 	}
 }
 
-// sent records a transmission of g.
-func (f *flow) sent(st *Stream, g *segment) {
+// recordSent records a transmission of g.
+func (f *flow) recordSent(st *Stream, g *segment) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.countLocked(st)
-	if g.flight = f.inFlight; g.flags&FlagSync != 0 && g.sends == 1 {
+	if g.flight = f.inFlight; g.flags&FlagSync != 0 && g.transmissions == 1 {
 		f.openedAt = g.sentAt
-		st.crowded = f.inFlight > initialWindow && (f.base == 0 || f.queued > 0)
+		st.crowded = f.inFlight > initialWindow && (f.base == 0 || f.queuedPeriods > 0)
 	}
 }
 
@@ -151,10 +152,10 @@ func (f *flow) nextTurnLocked(now time.Duration) time.Duration {
 
 func (f *flow) rearmLocked(now time.Duration) {
 	at := f.nextTurnLocked(now)
-	if at == 0 || f.armed != 0 && f.armed <= at {
+	if at == 0 || f.timerAt != 0 && f.timerAt <= at {
 		return
 	}
-	if f.armed = at; f.timer == nil {
+	if f.timerAt = at; f.timer == nil {
 		f.timer = time.AfterFunc(at-now, f.onTimer)
 	} else {
 		f.timer.Reset(at - now)
@@ -175,7 +176,7 @@ func (f *flow) nextStream() *Stream {
 	if reached(f.nextTurnLocked(now), now) {
 		return f.waiting[0]
 	}
-	f.armed = 0
+	f.timerAt = 0
 	f.rearmLocked(now)
 	return nil
 }
@@ -186,9 +187,9 @@ func (st *Stream) takeTurn() {
 	st.outputLocked(st.stack.now())
 }
 
-// acked handles an ack for the given numbers of packets and bytes. oldest is the send time of the
-// earliest of those packets, and d describes the latest.
-func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) {
+// recordAck handles an ack for the given numbers of packets and bytes. oldest is the send time of
+// the earliest of those packets, and d describes the latest.
+func (f *flow) recordAck(now, oldest time.Duration, d delivery, packets, bytes int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if oldest < f.switchedAt {
@@ -201,7 +202,7 @@ func (f *flow) acked(now, oldest time.Duration, d delivery, packets, bytes int) 
 	f.roundBytes += bytes
 	f.roundPackets += packets
 	if !first {
-		if d.sentAt < f.roundStart || d.rtt == 0 { // the ack of a repeated packet may be for its first copy
+		if d.sentAt < f.roundStart || d.rtt == 0 { // the ack of a retransmitted packet may be for its first transmission
 			return
 		}
 		if now-f.roundStart < minRound {
@@ -223,7 +224,7 @@ func (f *flow) reportLocked(now time.Duration) {
 		RTT:       f.srtt,
 		Rate:      float64(f.roundBytes) / (now - f.roundStart).Seconds(),
 		Loss:      float64(f.lost) / float64(f.lost+f.roundPackets),
-		Saturated: f.queued > 0 || f.cutAt > f.roundStart && f.beforeCut.window > 0,
+		Saturated: f.queuedPeriods > 0 || f.cutAt > f.roundStart && f.beforeCut.window > 0,
 	})
 	if chosen {
 		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+f.srtt*5/4, 0
@@ -257,7 +258,7 @@ func (f *flow) undoLoss() {
 
 // untriedLocked reports whether we chose a new path and nothing has arrived over it yet.
 func (f *flow) untriedLocked() bool {
-	return f.switchedAt != 0 && f.since == f.switchedAt && f.base == 0
+	return f.switchedAt != 0 && f.pathChangedAt == f.switchedAt && f.base == 0
 }
 
 // trialEnd returns when to abandon a path that we chose, if g was sent over it and nothing has
@@ -266,16 +267,16 @@ func (f *flow) untriedLocked() bool {
 func (f *flow) trialEnd(g *segment) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.untriedLocked() || g.sentAt < f.since {
+	if !f.untriedLocked() || g.sentAt < f.pathChangedAt {
 		return 0
 	}
 	return g.sentAt + max(2*f.floor.Get(), time.Second)
 }
 
-// fast reports whether the path sustains a large window despite its losses. A randomly chosen
-// replacement path would probably be slower, and a window of that size would queue there for many
-// seconds.
-func (f *flow) fast() bool {
+// hasLargeWindow reports whether the path sustains a large window despite its losses. A randomly
+// chosen replacement path would probably be slower, and a window of that size would queue there for
+// many seconds.
+func (f *flow) hasLargeWindow() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.window >= largeWindow

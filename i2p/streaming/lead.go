@@ -25,7 +25,7 @@ func (st *Stream) afterReplyLocked() time.Duration {
 		return 0
 	}
 	reply := st.queue.at(0)
-	if reply.flags&FlagSync == 0 || reply.acked || reply.sends > 1 {
+	if reply.flags&FlagSync == 0 || reply.acked || reply.transmissions > 1 {
 		return 0
 	}
 	return reply.sentAt + replyLead
@@ -44,14 +44,14 @@ const (
 // lossyPeers holds the time of each peer's last loss. It is tracked per peer, so that no peer can
 // slow others down.
 type lossyPeers struct {
-	mu   sync.Mutex
-	last lru.Cache[i2p.Hash, time.Duration]
+	mu       sync.Mutex
+	lastLoss lru.Cache[i2p.Hash, time.Duration]
 }
 
 func (l *lossyPeers) has(peer i2p.Hash, now time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at, ok := l.last.Get(peer)
+	at, ok := l.lastLoss.Get(peer)
 	return ok && now-at < lossMemory
 }
 
@@ -64,5 +64,5 @@ func (st *Stream) noteLossLocked(now time.Duration) {
 	l := &st.stack.lossy
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.last.Put(st.remote.Hash, now)
+	l.lastLoss.Put(st.remote.Hash, now)
 }

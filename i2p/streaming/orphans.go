@@ -169,8 +169,8 @@ const (
 	synRetransmitTimeout = 12 * time.Second
 	// orphanSpacing is the interval between the first duplicates of different orphans.
 	orphanSpacing = 2 * time.Millisecond
-	// resetInterval is the minimum time before a reset is repeated with the same number, since a
-	// sending peer has many packets in flight. maxOrphanResets limits the resets per orphan.
+	// resetInterval is the minimum time before a reset is retransmitted with the same number, since
+	// a sending peer has many packets in flight. maxOrphanResets limits the resets per orphan.
 	resetInterval   = 400 * time.Millisecond
 	maxOrphanResets = 8
 )
@@ -180,19 +180,19 @@ type orphanReset struct {
 	*orphan
 	id uint32
 
-	mu      sync.Mutex
-	probes  int // probes still to be sent
-	pause   time.Duration
-	resets  int
-	resetAt time.Duration
-	next    uint32 // sequence number of the last reset
+	mu         sync.Mutex
+	probesLeft int // probes still to be sent
+	probeDelay time.Duration
+	resets     int
+	resetAt    time.Duration
+	resetSeq   uint32 // sequence number of the last reset
 }
 
 // EndOrphans resets the streams that an earlier process has left open, given the records passed to
 // Config.Save. The peers must be reachable. It returns immediately; the records are later deleted
 // through Save.
 func (s *Stack) EndOrphans(saved map[uint32][]byte) {
-	var all []*orphanReset
+	var orphans []*orphanReset
 	s.records.adopt(saved)
 	for id, record := range saved {
 		if s.find(id) != nil {
@@ -204,14 +204,14 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 			s.records.ended(id)
 			continue
 		}
-		all = append(all, &orphanReset{orphan: o, id: id, probes: orphanProbes, pause: orphanProbeDelay})
+		orphans = append(orphans, &orphanReset{orphan: o, id: id, probesLeft: orphanProbes, probeDelay: orphanProbeDelay})
 	}
 	s.orphansMu.Lock()
-	for _, e := range all {
+	for _, e := range orphans {
 		s.orphans[e.id] = e
 	}
 	s.orphansMu.Unlock()
-	for i, e := range all {
+	for i, e := range orphans {
 		if e.gotReply {
 			time.AfterFunc(time.Duration(i)*orphanSpacing, func() { s.probeOrphan(e) })
 		} else {
@@ -261,11 +261,11 @@ func (s *Stack) probeOrphan(e *orphanReset) {
 		return // the next process has the record
 	}
 	e.mu.Lock()
-	left, pause := e.probes, e.pause
-	e.probes--
-	e.pause *= 2
+	remaining, pause := e.probesLeft, e.probeDelay
+	e.probesLeft--
+	e.probeDelay *= 2
 	e.mu.Unlock()
-	if left <= 0 {
+	if remaining <= 0 {
 		s.forgetOrphan(e)
 		return
 	}
@@ -283,8 +283,8 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 		return false
 	}
 	s.cfg.Link.Heard(e.remote, in.Via)
-	next, wanted := e.wantsReset(p, s.now())
-	if !wanted {
+	next, needed := e.needsReset(p, s.now())
+	if !needed {
 		return true
 	}
 	origin, err := s.cfg.Current()
@@ -298,24 +298,24 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	return true
 }
 
-// wantsReset reports whether a packet from the peer should be answered with a reset, and returns
-// the reset's sequence number.
-func (e *orphanReset) wantsReset(p *Packet, now time.Duration) (next uint32, wanted bool) {
+// needsReset reports whether a packet from the peer calls for a reset in reply, and returns the
+// reset's sequence number.
+func (e *orphanReset) needsReset(p *Packet, now time.Duration) (next uint32, needed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if p.Flags&FlagReset != 0 {
-		e.probes = 0
+		e.probesLeft = 0
 		return 0, false
 	}
 	next = p.AckThrough + 1
 	if p.NACKCount() > 0 {
 		next = min(next, p.NACK(0))
 	}
-	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || next == e.next && now-e.resetAt < resetInterval {
+	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || next == e.resetSeq && now-e.resetAt < resetInterval {
 		return 0, false
 	}
-	e.probes = min(e.probes, resetProbes)
+	e.probesLeft = min(e.probesLeft, resetProbes)
 	e.resets++
-	e.next, e.resetAt = next, now
+	e.resetSeq, e.resetAt = next, now
 	return next, true
 }

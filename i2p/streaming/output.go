@@ -57,8 +57,8 @@ func (st *Stream) windowLocked() int {
 	// A router that misses too many consecutive messages of a session cannot read any later message
 	// for minutes. i2pd and Java I2P initially listen for the next 24 messages, and that number
 	// grows to more than maxWindow.
-	const first, reserve = 24, 4
-	return first - reserve + int(st.una)/2
+	const initialTags, reservedTags = 24, 4
+	return initialTags - reservedTags + int(st.una)/2
 }
 
 // nextSegmentLocked returns the next segment to send, or nil.
@@ -129,7 +129,7 @@ func (st *Stream) firstLostLocked() *segment {
 // transmitLocked sends g, for the first time or again.
 func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	switch {
-	case g.sends == 0:
+	case g.transmissions == 0:
 		st.sent++
 		st.inFlight++
 	case g.lost:
@@ -137,19 +137,19 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 		st.lost--
 		st.inFlight++
 	}
-	if g.sends > 1 && !st.flow.fast() {
+	if g.transmissions > 1 && !st.flow.hasLargeWindow() {
 		st.pathFailedLocked()
 	}
-	if g.sends > 0 {
+	if g.transmissions > 0 {
 		st.stack.counters.retransmits.Add(1)
 	}
-	g.sends++
+	g.transmissions++
 	g.sentAt = now
 	if g.flags&FlagClose != 0 {
 		st.canWrite.Broadcast() // for Settle
 	}
 	st.burst = max(st.burst-1, 0)
-	st.flow.sent(st, g)
+	st.flow.recordSent(st, g)
 	st.sendSegmentLocked(g)
 	if st.due.retry == 0 {
 		st.setRetryLocked(now)
@@ -197,7 +197,7 @@ func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
 		p.Flags |= FlagNoAck
 		p.AckThrough = 0
 		p.NACKs = st.remote.Hash[:]
-	} else if g.sends > 1 {
+	} else if g.transmissions > 1 {
 		p.Flags |= FlagDelay // a delay of 0 requests an immediate ack
 	}
 }
@@ -217,8 +217,8 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 		g := st.queue.at(i)
 		switch {
 		case g.acked:
-		case g.missing:
-			gap, g.missing = true, false
+		case g.nacked:
+			gap, g.nacked = true, false
 		default:
 			arrived++
 			st.ackSegmentLocked(g, now)
@@ -256,7 +256,7 @@ func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 			continue
 		}
 		g := st.queue.at(int(at))
-		g.missing = inAck
+		g.nacked = inAck
 		if now < st.flow.lossNotBefore(g) {
 			continue
 		}
@@ -277,7 +277,7 @@ func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 		st.undoLossLocked()
 	} else {
 		st.inFlight--
-		if g.sends > 1 && now-g.sentAt < st.timing.shortest.Get()/2 {
+		if g.transmissions > 1 && now-g.sentAt < st.timing.shortest.Get()/2 {
 			st.undoLossLocked() // the ack is for the first transmission
 		}
 	}
@@ -295,23 +295,23 @@ func (st *Stream) undoLossLocked() {
 func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.Duration) {
 	rtt := max(now-newest.sentAt, 10*time.Microsecond)
 	// The ack of a segment that was sent twice may be for either time.
-	if oldest.sends == 1 && newest.sends == 1 {
+	if oldest.transmissions == 1 && newest.transmissions == 1 {
 		st.timing.sample(now, now-oldest.sentAt, rtt)
 		st.timing.unreliable = st.timing.unreliable || oldest.flags&FlagSync != 0
 	} else {
 		st.timing.keepBackoff()
 	}
-	if newest.sends == 1 || rtt >= st.timing.shortest.Get()/2 {
+	if newest.transmissions == 1 || rtt >= st.timing.shortest.Get()/2 {
 		if newest.sentAt >= st.newestSent {
 			st.newestSent, st.newestSeq, st.newestRTT = newest.sentAt, newest.seq, rtt
 		}
 	}
 	st.timing.backoff = 0
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
-	if newest.sends == 1 && newest.flags == 0 {
+	if newest.transmissions == 1 && newest.flags == 0 {
 		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.Get(), 0)
 	}
-	st.flow.acked(now, oldest.sentAt, d, n, bytes)
+	st.flow.recordAck(now, oldest.sentAt, d, n, bytes)
 }
 
 // popAckedLocked removes acked segments from the start of the queue. It keeps the last data for
@@ -639,6 +639,6 @@ func (st *Stream) sendDuplicateLocked() {
 		st.sendSegmentLocked(st.last)
 		return
 	}
-	syn := segment{buf: make([]byte, headerSize), off: headerSize, end: headerSize, flags: FlagSync, sends: 2}
+	syn := segment{buf: make([]byte, headerSize), off: headerSize, end: headerSize, flags: FlagSync, transmissions: 2}
 	st.sendSegmentLocked(&syn)
 }

@@ -286,7 +286,7 @@ func New(cfg Config) (*Stack, error) {
 	l := cfg.Limits
 	s.limiter.Each = admission.Rates{l.PerMinute, l.PerHour, l.PerDay}
 	s.limiter.Total = admission.Rates{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
-	s.lossy.last.Size = maxLossyPeers
+	s.lossy.lastLoss.Size = maxLossyPeers
 	return s, nil
 }
 
