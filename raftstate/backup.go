@@ -23,10 +23,10 @@ import (
 // A backup file consists of a 16-byte magic, the file's version (1 byte), a statepb.Backup, and the
 // SHA-256 of all preceding bytes.
 const (
-	backupMagic   = "onelease backup\n"
-	backupVersion = 1
-	backupHead    = len(backupMagic) + 1
-	maxBackupSize = ledger.MaxSnapshotSize + 4<<20
+	backupMagic      = "onelease backup\n"
+	backupVersion    = 1
+	backupHeaderSize = len(backupMagic) + 1
+	maxBackupSize    = ledger.MaxSnapshotSize + 4<<20
 )
 
 // BackupInfo describes a backup.
@@ -58,7 +58,7 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 			return BackupInfo{}, fmt.Errorf("back up: %w", err)
 		}
 	}
-	if err := s.enter(); err != nil {
+	if err := s.beginCommand(); err != nil {
 		return BackupInfo{}, fmt.Errorf("back up: %w", err)
 	}
 	defer s.inFlight.Done()
@@ -149,17 +149,17 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 // parseBackup parses a backup file. It checks the version first, since a later version may have its
 // digest elsewhere.
 func parseBackup(file []byte) (*Backup, error) {
-	if len(file) < backupHead || !bytes.HasPrefix(file, []byte(backupMagic)) {
+	if len(file) < backupHeaderSize || !bytes.HasPrefix(file, []byte(backupMagic)) {
 		return nil, fmt.Errorf("%w: not an Onelease backup; use the file that the backup command wrote", ledger.ErrCorrupt)
 	}
-	if v := file[backupHead-1]; v != backupVersion {
+	if v := file[backupHeaderSize-1]; v != backupVersion {
 		return nil, fmt.Errorf("backup has version %d, but this program reads version %d; use the program that wrote it, or a newer one: %w", v, backupVersion, ledger.ErrVersion)
 	}
-	body := len(file) - sha256.Size
-	if body < backupHead || len(file) > maxBackupSize || sha256.Sum256(file[:body]) != [sha256.Size]byte(file[body:]) {
+	digestOffset := len(file) - sha256.Size
+	if digestOffset < backupHeaderSize || len(file) > maxBackupSize || sha256.Sum256(file[:digestOffset]) != [sha256.Size]byte(file[digestOffset:]) {
 		return nil, fmt.Errorf("%w: the digest does not match the content, so the file was changed or truncated; use another backup", ledger.ErrCorrupt)
 	}
-	return decodeBackup(file[backupHead:body])
+	return decodeBackup(file[backupHeaderSize:digestOffset])
 }
 
 func decodeBackup(body []byte) (*Backup, error) {
@@ -207,29 +207,30 @@ func (s *Store) Restore(ctx context.Context, b *Backup, now time.Time) error {
 	if err := s.Barrier(ctx); err != nil {
 		return fmt.Errorf("restore backup: %w", err)
 	}
-	// A command that is committed after this reads the state would be lost.
-	if err := s.pause(errRestoring); err != nil {
+	// Pause commands, because one that is committed after replaceState has read the state would be
+	// lost.
+	if err := s.pauseCommands(errRestoring); err != nil {
 		return fmt.Errorf("restore backup: %w", err)
 	}
-	defer s.resume(errRestoring)
-	return wrap(s.replace(ctx, b, now), "restore backup")
+	defer s.resumeCommands(errRestoring)
+	return wrapError(s.replaceState(ctx, b, now), "restore backup")
 }
 
 func (s *Store) checkRestore(b *Backup) error {
-	version, holder := s.writeVersion()
+	version, limiter := s.writeVersion()
 	switch {
 	case b.Cluster != s.cluster:
 		return fmt.Errorf("backup belongs to cluster %q, but this is cluster %q: %w", b.Cluster, s.cluster, ErrNotMember)
 	case !s.Leader().Self:
 		return ledger.ErrNotLeader
 	case version < max(2, b.State.Version):
-		return fmt.Errorf("backup needs version %d: %s: %w", max(2, b.State.Version), s.versionAdvice(holder), ledger.ErrVersion)
+		return fmt.Errorf("backup needs version %d: %s: %w", max(2, b.State.Version), s.versionAdvice(limiter), ledger.ErrVersion)
 	}
 	return nil
 }
 
-// replace has raft send the restored state to all members as a snapshot.
-func (s *Store) replace(ctx context.Context, b *Backup, now time.Time) error {
+// replaceState makes raft send the restored state to all members as a snapshot.
+func (s *Store) replaceState(ctx context.Context, b *Backup, now time.Time) error {
 	content, err := b.State.Restored(s.State(), now).Encode()
 	if err != nil {
 		return err
@@ -264,11 +265,11 @@ func RestoreDir(dir, id, addr string, b *Backup) error {
 	if err != nil {
 		return fmt.Errorf("restore backup: %w", err)
 	}
-	err = c.writeRestored(f, b, configuration([]Member{self}))
+	err = c.writeRestored(f, b, raftConfiguration([]Member{self}))
 	if closeErr := f.close(); err == nil {
 		err = closeErr
 	}
-	return wrap(err, "restore backup to %s", dir)
+	return wrapError(err, "restore backup to %s", dir)
 }
 
 // writeRestored writes the backup as a snapshot, and then writes the term. If it is interrupted in

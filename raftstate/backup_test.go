@@ -40,7 +40,7 @@ func TestBackupIsReadBack(t *testing.T) {
 	if b.BackupInfo != want || b.State.Destination(ledgertest.Hash(1)).LastSeq != 3 {
 		t.Errorf("read %+v, want %+v", b.BackupInfo, want)
 	}
-	if got := file[:backupHead]; string(got) != "onelease backup\n\x01" {
+	if got := file[:backupHeaderSize]; string(got) != "onelease backup\n\x01" {
 		t.Errorf("header = %q, want %q", got, "onelease backup\n\x01")
 	}
 }
@@ -64,7 +64,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 
 func TestBackupOfAnotherVersionIsRefused(t *testing.T) {
 	file := fixtureBackup(t)
-	file[backupHead-1] = 2
+	file[backupHeaderSize-1] = 2
 	_, err := ReadBackup(bytes.NewReader(file))
 	if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "program that wrote it") {
 		t.Errorf("unknown file version: error %v, want ErrVersion with a hint", err)
@@ -83,7 +83,7 @@ func TestBackupOfAnotherVersionIsRefused(t *testing.T) {
 // that survives a round trip.
 func FuzzBackup(f *testing.F) {
 	file := fixtureBackup(f)
-	f.Add(file[backupHead : len(file)-sha256.Size])
+	f.Add(file[backupHeaderSize : len(file)-sha256.Size])
 	f.Add([]byte("\x12\x01a\x32\x02\x08\x01"))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		b, err := decodeBackup(body)
@@ -103,8 +103,8 @@ func FuzzBackup(f *testing.F) {
 	})
 }
 
-// backup takes a backup of s and reads it back.
-func backup(t *testing.T, s *Store) *Backup {
+// takeAndReadBackup takes a backup of s and reads it back.
+func takeAndReadBackup(t *testing.T, s *Store) *Backup {
 	t.Helper()
 	var file bytes.Buffer
 	info, err := s.Backup(t.Context(), &file)
@@ -123,17 +123,17 @@ func TestBackupOfFollowerAndAfterRestart(t *testing.T) {
 		c := newCluster(t, 2)
 		defer c.close()
 		apply(t, c.nodes[0].store, ledgertest.Records(1, 5)...)
-		c.settle()
-		lead, follower := backup(t, c.nodes[0].store), backup(t, c.nodes[1].store)
-		if follower.Node != nodeID(1) || follower.Index+1 != lead.Index || // the leader's index includes its barrier
-			!bytes.Equal(ledgertest.Encode(t, lead.State), ledgertest.Encode(t, follower.State)) {
-			t.Errorf("follower backup = %+v, leader backup = %+v; want the same state, with the follower one index behind", follower.BackupInfo, lead.BackupInfo)
+		c.waitReplicated()
+		leaderBackup, followerBackup := takeAndReadBackup(t, c.nodes[0].store), takeAndReadBackup(t, c.nodes[1].store)
+		if followerBackup.Node != nodeID(1) || followerBackup.Index+1 != leaderBackup.Index || // the leader's index includes its barrier
+			!bytes.Equal(ledgertest.Encode(t, leaderBackup.State), ledgertest.Encode(t, followerBackup.State)) {
+			t.Errorf("follower backup = %+v, leader backup = %+v; want the same state, with the follower one index behind", followerBackup.BackupInfo, leaderBackup.BackupInfo)
 		}
 		c.kill(1)
 		if err := c.start(1); err != nil {
 			t.Fatal(err)
 		}
-		if b := backup(t, c.nodes[1].store); b.State.Destination(ledgertest.Hash(1)).LastSeq != 5 {
+		if b := takeAndReadBackup(t, c.nodes[1].store); b.State.Destination(ledgertest.Hash(1)).LastSeq != 5 {
 			t.Errorf("backup after a restart has %+v, want seq 5", b.State.Destination(ledgertest.Hash(1)))
 		}
 	})
@@ -143,7 +143,7 @@ func TestBackupOfNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, network: newNetwork()}
 		defer c.close()
-		c.add(false, 0)
+		c.addNode(false, 0)
 		if _, err := c.nodes[0].store.Backup(t.Context(), new(bytes.Buffer)); !errors.Is(err, ErrNoState) {
 			t.Errorf("Backup of a node without state = %v, want ErrNoState", err)
 		}
@@ -165,42 +165,42 @@ func changeAfterBackup(t *testing.T, s *Store) {
 
 func TestRestoreOnRunningCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, network: newNetwork(), dirs: true}
+		c := &cluster{t: t, network: newNetwork(), useDirs: true}
 		defer c.close()
-		c.grow(3, 0)
-		lead := c.nodes[0].store
+		c.startNodes(3, 0)
+		leader := c.nodes[0].store
 		for _, cmd := range []*statepb.Command{
 			ledger.SetGeneration(5), ledger.PutFrontend("kept", ledgertest.Hash(1), ledger.Roles{Member: true}), ledger.PutInvite(ledgertest.Invite("a"), ledgertest.InviteTime),
 			ledger.Issue(ledgertest.Hash(1), ledgertest.Records(1, 5)...),
 		} {
-			if _, err := lead.Apply(t.Context(), cmd); err != nil {
+			if _, err := leader.Apply(t.Context(), cmd); err != nil {
 				t.Fatal(err)
 			}
 		}
-		b := backup(t, lead)
-		changeAfterBackup(t, lead)
+		b := takeAndReadBackup(t, leader)
+		changeAfterBackup(t, leader)
 		now := time.Now()
-		if err := lead.Restore(t.Context(), b, now); err != nil {
+		if err := leader.Restore(t.Context(), b, now); err != nil {
 			t.Fatal(err)
 		}
-		apply(t, lead, ledgertest.Record(11, ""))
-		c.settle()
+		apply(t, leader, ledgertest.Record(11, ""))
+		c.waitReplicated()
 		c.kill(2)
 		if err := c.start(2); err != nil {
 			t.Fatal(err)
 		}
-		c.settle()
+		c.waitReplicated()
 		for i, n := range c.nodes {
 			s := n.store.State()
 			d := s.Destination(ledgertest.Hash(1))
 			if _, ok := s.Frontends["kept"]; !ok || len(s.Invites) != 0 || s.Generation != uint64(now.UnixMilli()) {
-				t.Errorf("node %d has frontends %v, invites %v, generation %d; want frontend \"kept\", no invites and a new generation", i, s.Frontends, s.Invites, s.Generation)
+				t.Errorf("node %d has frontends %v, invites %v, generation %d; want frontend \"kept\", no invites and generation %d", i, s.Frontends, s.Invites, s.Generation, now.UnixMilli())
 			}
 			if d.LastSeq != 11 || d.LastPublished != ledgertest.Record(11, "").Published || d.Epoch != 7 || s.Destination(ledgertest.Hash(2)).LastSeq != 1 {
 				t.Errorf("node %d has %+v and %+v, want the records and the epoch from after the backup", i, d, s.Destination(ledgertest.Hash(2)))
 			}
 		}
-		if n := len(members(t, lead)); n != 3 {
+		if n := len(members(t, leader)); n != 3 {
 			t.Errorf("got %d members after the restore, want 3", n)
 		}
 	})
@@ -211,7 +211,7 @@ func TestRestoreRefuses(t *testing.T) {
 		c := newCluster(t, 2)
 		defer c.close()
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
-		b := backup(t, c.nodes[0].store)
+		b := takeAndReadBackup(t, c.nodes[0].store)
 		if err := c.nodes[1].store.Restore(t.Context(), b, time.Now()); !errors.Is(err, ledger.ErrNotLeader) {
 			t.Errorf("on a follower: error %v, want ErrNotLeader", err)
 		}
@@ -230,7 +230,7 @@ func TestRestoreAmidCommands(t *testing.T) {
 		defer c.close()
 		s := c.nodes[0].store
 		apply(t, s, ledgertest.Record(1, ""))
-		b := backup(t, s)
+		b := takeAndReadBackup(t, s)
 		var acks []ledger.Result
 		done := make(chan struct{})
 		go func() {
@@ -268,9 +268,9 @@ func TestRestoreToADirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		apply(t, c.nodes[0].store, ledgertest.Records(1, 5)...)
-		b := backup(t, c.nodes[0].store)
+		b := takeAndReadBackup(t, c.nodes[0].store)
 		c.close()
-		c = &cluster{t: t, network: newNetwork(), dirs: true}
+		c = &cluster{t: t, network: newNetwork(), useDirs: true}
 		defer c.close()
 		c.nodes = []*node{{
 			config:    Config{ID: nodeID(0), Dir: t.TempDir(), Logger: discardLogger},
@@ -296,11 +296,11 @@ func TestRestoreToADirectory(t *testing.T) {
 		if _, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledger.Record{Seq: seq, Published: published, Expires: published + 1})); err != nil {
 			t.Fatal(err)
 		}
-		c.add(false, 0)
+		c.addNode(false, 0)
 		if err := s.AddMember(t.Context(), nodeID(1), nodeAddr(1), true); err != nil {
 			t.Fatal(err)
 		}
-		c.settle()
+		c.waitReplicated()
 		if got := c.nodes[1].store.State().Destination(ledgertest.Hash(1)); got.LastSeq != 6 {
 			t.Errorf("the added node has %+v, want seq 6", got)
 		}

@@ -134,16 +134,16 @@ func diskBytes() float64 {
 	return 0
 }
 
-// measure runs f and reports the sizes of its commands.
-func measure(b *testing.B, s *Store, perDay float64, f func()) {
-	from, before := s.raft.LastIndex()+1, diskBytes()
+// measureCommands runs f and reports the rate and sizes of the commands that it commits.
+func measureCommands(b *testing.B, s *Store, perDay float64, f func()) {
+	from, startDiskBytes := s.raft.LastIndex()+1, diskBytes()
 	f()
 	b.StopTimer()
 	size := logBytes(b, s, from)
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "commands/s")
 	b.ReportMetric(size, "log-B/command")
 	b.ReportMetric(size*perDay/1e6, "log-MB/day")
-	b.ReportMetric((diskBytes()-before)/3/float64(b.N), "disk-B/command")
+	b.ReportMetric((diskBytes()-startDiskBytes)/3/float64(b.N), "disk-B/command")
 }
 
 // BenchmarkClusterReport measures reports from 100 concurrent frontends to a three-node cluster,
@@ -152,7 +152,7 @@ func BenchmarkClusterReport(b *testing.B) {
 	s := benchCluster(b)
 	var next atomic.Int64
 	b.SetParallelism(benchFrontends / 2) // multiplied by the number of cores
-	measure(b, s, reportsPerDay, func() {
+	measureCommands(b, s, reportsPerDay, func() {
 		b.ResetTimer()
 		b.RunParallel(func(pb *testing.PB) {
 			name := fmt.Sprint("router-", next.Add(1)%benchFrontends)
@@ -169,7 +169,7 @@ func BenchmarkClusterReport(b *testing.B) {
 func BenchmarkClusterIssue(b *testing.B) {
 	s := benchCluster(b)
 	seq := uint64(0)
-	measure(b, s, issuesPerDay, func() {
+	measureCommands(b, s, issuesPerDay, func() {
 		b.ResetTimer()
 		for range b.N {
 			seq++
@@ -220,12 +220,12 @@ func BenchmarkTransfer(b *testing.B) {
 		if err := stores[current].Transfer(b.Context(), nodeID(next)); err != nil {
 			b.Fatal(err)
 		}
-		waitSelf(b, stores[next])
+		waitUntilLeader(b, stores[next])
 		current = next
 	}
 }
 
-func waitSelf(b *testing.B, s *Store) {
+func waitUntilLeader(b *testing.B, s *Store) {
 	b.Helper()
 	timeout := time.After(10 * time.Second)
 	for !s.Leader().Self {

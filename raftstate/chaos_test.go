@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
 
-// chaos is a cluster with random faults. Every node that considers itself the leader issues
-// records, using its own clock.
-type chaos struct {
+// A chaosCluster is a cluster with random faults. Every node that considers itself the leader
+// issues records, using its own clock.
+type chaosCluster struct {
 	*cluster
 	rng  *rand.Rand
 	mu   sync.Mutex
@@ -28,7 +28,7 @@ type chaos struct {
 
 // issue issues records on node i until ctx is done. It does not call Barrier, so that deposed
 // leaders, and new leaders with an incomplete state, also try to issue.
-func (c *chaos) issue(ctx context.Context, i int, skew time.Duration) {
+func (c *chaosCluster) issue(ctx context.Context, i int, skew time.Duration) {
 	for ctx.Err() == nil {
 		time.Sleep(20 * time.Millisecond) // in virtual time
 		c.cluster.mu.Lock()
@@ -47,8 +47,9 @@ func (c *chaos) issue(ctx context.Context, i int, skew time.Duration) {
 	}
 }
 
-// fault causes or repairs a random fault.
-func (c *chaos) fault() {
+// randomFaultOrRestart picks a random node. It restarts the node if it is down, and otherwise
+// injects a fault.
+func (c *chaosCluster) randomFaultOrRestart() {
 	i, j := c.rng.IntN(len(c.nodes)), c.rng.IntN(len(c.nodes))
 	switch down := c.nodes[i].store == nil; {
 	case down:
@@ -60,14 +61,14 @@ func (c *chaos) fault() {
 	}
 }
 
-func (c *chaos) injectFault(i, j int) {
+func (c *chaosCluster) injectFault(i, j int) {
 	switch c.rng.IntN(7) {
 	case 0, 1:
 		c.kill(i)
 	case 2:
 		c.isolate(i, true)
 	case 3:
-		c.network.set(true, nodeAddr(i), nodeAddr(j)) // in one direction only
+		c.network.setCut(true, nodeAddr(i), nodeAddr(j)) // in one direction only
 	case 4:
 		c.nodes[i].store.Snapshot()
 	case 5:
@@ -79,15 +80,15 @@ func (c *chaos) injectFault(i, j int) {
 	}
 }
 
-func (c *chaos) heal() {
+func (c *chaosCluster) heal() {
 	for i := range c.nodes {
 		c.isolate(i, false)
 	}
 }
 
-// check checks that every log has all acknowledged records, and that no two records share a
+// checkLogs checks that every log has all acknowledged records, and that no two records share a
 // sequence number or a published time.
-func (c *chaos) check() {
+func (c *chaosCluster) checkLogs() {
 	seqs, published := map[uint64]bool{}, map[uint32]bool{}
 	for _, r := range c.acks {
 		if seqs[r.Seq] || published[r.Published] {
@@ -97,7 +98,7 @@ func (c *chaos) check() {
 	}
 	for i, n := range c.nodes {
 		for _, r := range c.acks {
-			if err := n.has(r); err != nil {
+			if err := n.checkHasRecord(r); err != nil {
 				c.t.Fatalf("node %d: %v", i, err)
 			}
 		}
@@ -107,8 +108,8 @@ func (c *chaos) check() {
 	}
 }
 
-// has returns an error if the node does not have an acknowledged record.
-func (n *node) has(r ledger.Result) error {
+// checkHasRecord returns an error if the node does not have the acknowledged record r.
+func (n *node) checkHasRecord(r ledger.Result) error {
 	d := n.store.State().Destination(ledgertest.Hash(1))
 	if d.LastSeq < r.Seq || d.LastPublished < r.Published {
 		return fmt.Errorf("last seq is %d, but %+v was acknowledged", d.LastSeq, r)
@@ -147,7 +148,7 @@ func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := &chaos{cluster: newCluster(t, 3), rng: rand.New(rand.NewPCG(uint64(seed), 0))}
+				c := &chaosCluster{cluster: newCluster(t, 3), rng: rand.New(rand.NewPCG(uint64(seed), 0))}
 				defer c.close()
 				ctx, cancel := context.WithCancel(t.Context())
 				var wg sync.WaitGroup
@@ -156,7 +157,7 @@ func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 				}
 				for range 25 {
 					time.Sleep(time.Duration(c.rng.IntN(3000)) * time.Millisecond) // in virtual time
-					c.fault()
+					c.randomFaultOrRestart()
 				}
 				c.heal()
 				for i, n := range c.nodes {
@@ -166,12 +167,12 @@ func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
 						}
 					}
 				}
-				c.settle()
+				c.waitReplicated()
 				cancel()
 				wg.Wait()
 				apply(t, c.nodes[c.leader(-1)].store) // fails the test if there is no leader
-				c.settle()
-				c.check()
+				c.waitReplicated()
+				c.checkLogs()
 				total += len(c.acks)
 			})
 		})
@@ -188,9 +189,9 @@ func TestLeaderThatCannotSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		c.settle()
+		c.waitReplicated()
 		for i := 1; i < 3; i++ {
-			c.network.set(true, nodeAddr(0), nodeAddr(i))
+			c.network.setCut(true, nodeAddr(0), nodeAddr(i))
 		}
 		next := c.leader(0)
 		apply(t, c.nodes[next].store, ledgertest.Record(1, ""))
@@ -207,16 +208,16 @@ func TestFollowerThatCannotReceive(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
-		c.settle()
+		c.waitReplicated()
 		term := c.nodes[0].store.raft.CurrentTerm()
 		for i := range 2 {
-			c.network.set(true, nodeAddr(i), nodeAddr(2))
+			c.network.setCut(true, nodeAddr(i), nodeAddr(2))
 		}
-		c.settle()
+		c.waitReplicated()
 		for i := range 2 {
-			c.network.set(false, nodeAddr(i), nodeAddr(2))
+			c.network.setCut(false, nodeAddr(i), nodeAddr(2))
 		}
-		c.settle()
+		c.waitReplicated()
 		if s := c.nodes[0].store; !s.Leader().Self || s.raft.CurrentTerm() != term {
 			t.Errorf("leader = %+v in term %d, want the same leader in term %d", s.Leader(), s.raft.CurrentTerm(), term)
 		}
@@ -229,16 +230,16 @@ func TestDeposedLeaderCannotIssue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		old := c.leader(-1)
-		first, err := c.nodes[old].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
+		oldLeader := c.leader(-1)
+		first, err := c.nodes[oldLeader].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.isolate(old, true)
-		if _, err := c.nodes[old].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, ""))); !errors.Is(err, ledger.ErrUncertain) {
+		c.isolate(oldLeader, true)
+		if _, err := c.nodes[oldLeader].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, ""))); !errors.Is(err, ledger.ErrUncertain) {
 			t.Errorf("isolated leader: error %v, want ErrUncertain", err)
 		}
-		successor := c.leader(old)
+		successor := c.leader(oldLeader)
 		if err := c.nodes[successor].store.Barrier(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -249,9 +250,9 @@ func TestDeposedLeaderCannotIssue(t *testing.T) {
 		if second.Term <= first.Term {
 			t.Errorf("the old leader had term %d and its successor has %d, want a later term", first.Term, second.Term)
 		}
-		c.isolate(old, false)
-		c.settle()
-		if got := c.nodes[old].store.State().Destination(ledgertest.Hash(1)); got.LastSeq != 2 || got.LastTerm != second.Term {
+		c.isolate(oldLeader, false)
+		c.waitReplicated()
+		if got := c.nodes[oldLeader].store.State().Destination(ledgertest.Hash(1)); got.LastSeq != 2 || got.LastTerm != second.Term {
 			t.Errorf("healed node has seq %d of term %d, want 2 of %d", got.LastSeq, got.LastTerm, second.Term)
 		}
 	})
@@ -270,8 +271,8 @@ func TestApplyOfCutOffLeaderEndsWithContext(t *testing.T) {
 		if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Apply on an isolated leader = %v, want both ErrUncertain and context.DeadlineExceeded", err)
 		}
-		if took := time.Since(start); took != time.Millisecond {
-			t.Errorf("Apply took %v, want the context's timeout of 1ms", took)
+		if elapsed := time.Since(start); elapsed != time.Millisecond {
+			t.Errorf("Apply took %v, want the context's timeout of 1ms", elapsed)
 		}
 	})
 }

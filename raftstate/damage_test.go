@@ -72,7 +72,7 @@ func editFile(t *testing.T, dir, name string, edit func([]byte) []byte) {
 	}
 }
 
-func flip(b []byte) []byte {
+func corruptMiddleByte(b []byte) []byte {
 	b[len(b)/2] ^= 0x55
 	return b
 }
@@ -116,7 +116,7 @@ func TestDamagedStateIsRefused(t *testing.T) {
 			truncateLog(t, dir, 4)
 			os.RemoveAll(filepath.Join(dir, snapshotDir))
 		}, ledger.ErrCorrupt},
-		"the only snapshot is bad": {func(t *testing.T, dir string) { editFile(t, dir, "state.bin", flip) }, ledger.ErrCorrupt},
+		"the only snapshot is bad": {func(t *testing.T, dir string) { editFile(t, dir, "state.bin", corruptMiddleByte) }, ledger.ErrCorrupt},
 		"a log entry is bad":       {func(t *testing.T, dir string) { replaceCommand(t, dir, []byte("\xff\xff")) }, ledger.ErrCorrupt},
 		"a newer log": {func(t *testing.T, dir string) {
 			newer, _ := proto.Marshal(&statepb.Command{Version: ledger.Version + 1})
@@ -150,7 +150,7 @@ func makeSecondSnapshot(t *testing.T, dir string) {
 	if err := s.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
-	editFile(t, dir, "state.bin", flip)
+	editFile(t, dir, "state.bin", corruptMiddleByte)
 }
 
 func TestOlderSnapshotIsUsedIfTheLogIsComplete(t *testing.T) {
@@ -161,12 +161,12 @@ func TestOlderSnapshotIsUsedIfTheLogIsComplete(t *testing.T) {
 			t.Errorf("restored seq %d, want 10", s.Destination(ledgertest.Hash(1)).LastSeq)
 		}
 	})
-	for name, lost := range map[string][2]uint64{"middle": {8, 9}, "end": {9, 100}, "all": {1, 100}} {
+	for name, deletedRange := range map[string][2]uint64{"middle": {8, 9}, "end": {9, 100}, "all": {1, 100}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := makeState(t)
 				makeSecondSnapshot(t, dir)
-				editLog(t, dir, func(db *raftboltdb.BoltStore) error { return db.DeleteRange(lost[0], lost[1]) })
+				editLog(t, dir, func(db *raftboltdb.BoltStore) error { return db.DeleteRange(deletedRange[0], deletedRange[1]) })
 				s, err := Open(Config{ID: "node-1", Dir: dir, Logger: discardLogger})
 				if err == nil {
 					s.Close()
@@ -223,11 +223,11 @@ func TestOpenWhereItCannotWrite(t *testing.T) {
 	if os.Geteuid() == 0 {
 		return // root may write anywhere
 	}
-	locked := t.TempDir()
-	if err := os.Chmod(locked, 0o500); err != nil {
+	readOnlyDir := t.TempDir()
+	if err := os.Chmod(readOnlyDir, 0o500); err != nil {
 		t.Fatal(err)
 	}
-	_, err = Open(Config{ID: "node-1", Dir: locked, Logger: discardLogger})
+	_, err = Open(Config{ID: "node-1", Dir: readOnlyDir, Logger: discardLogger})
 	if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "writable") {
 		t.Errorf("Open in a read-only directory: error %v, want fs.ErrPermission with a hint", err)
 	}
@@ -271,12 +271,12 @@ func TestRestartHasAllThatWasCommitted(t *testing.T) {
 		want := ledgertest.Encode(t, s.State())
 		term := s.State().Destination(ledgertest.Hash(1)).LastTerm
 		s.Close()
-		got, later := reopen(t, dir)
+		got, newTerm := reopen(t, dir)
 		if !bytes.Equal(ledgertest.Encode(t, got), want) {
 			t.Errorf("state after a restart = %+v, want the state from before it", got)
 		}
-		if later <= term {
-			t.Errorf("term after a restart = %d, want more than %d", later, term)
+		if newTerm <= term {
+			t.Errorf("term after a restart = %d, want more than %d", newTerm, term)
 		}
 	})
 }
@@ -356,8 +356,8 @@ func (d *fullDisk) StoreLogs(entries []*raft.Log) error {
 	return d.LogStore.StoreLogs(entries)
 }
 
-// newFillable returns a three-node cluster whose disks can be made full.
-func newFillable(t *testing.T) (*cluster, []*fullDisk) {
+// newClusterWithFakeDisks returns a three-node cluster whose disks can be made full.
+func newClusterWithFakeDisks(t *testing.T) (*cluster, []*fullDisk) {
 	t.Helper()
 	c := newCluster(t, 3)
 	var disks []*fullDisk
@@ -377,27 +377,27 @@ func newFillable(t *testing.T) (*cluster, []*fullDisk) {
 
 func TestLeaderWithFullDiskIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, disks := newFillable(t)
+		c, disks := newClusterWithFakeDisks(t)
 		defer c.close()
-		old := c.leader(-1)
-		apply(t, c.nodes[old].store, ledgertest.Record(1, ""))
-		disks[old].full.Store(true)
-		_, err := c.nodes[old].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, "")))
+		oldLeader := c.leader(-1)
+		apply(t, c.nodes[oldLeader].store, ledgertest.Record(1, ""))
+		disks[oldLeader].full.Store(true)
+		_, err := c.nodes[oldLeader].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, "")))
 		if !errors.Is(err, ledger.ErrUncertain) || !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("Apply with a full disk = %v, want ErrUncertain wrapping ENOSPC", err)
 		}
-		next := c.nodes[c.leader(old)].store
-		if err := next.Barrier(t.Context()); err != nil {
+		newLeader := c.nodes[c.leader(oldLeader)].store
+		if err := newLeader.Barrier(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		apply(t, next, ledgertest.Record(2, ""))
-		c.settle()
-		if c.nodes[old].store.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
+		apply(t, newLeader, ledgertest.Record(2, ""))
+		c.waitReplicated()
+		if c.nodes[oldLeader].store.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
 			t.Error("the node with the full disk applied the new entry")
 		}
-		disks[old].full.Store(false)
-		c.settle()
-		if got := c.nodes[old].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 2 {
+		disks[oldLeader].full.Store(false)
+		c.waitReplicated()
+		if got := c.nodes[oldLeader].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 2 {
 			t.Errorf("seq after freeing the disk = %d, want 2", got)
 		}
 	})
@@ -405,34 +405,34 @@ func TestLeaderWithFullDiskIsReplaced(t *testing.T) {
 
 func TestFollowerWithFullDiskStopsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, disks := newFillable(t)
+		c, disks := newClusterWithFakeDisks(t)
 		defer c.close()
-		lead := c.leader(-1)
-		full := (lead + 1) % 3
-		disks[full].full.Store(true)
-		apply(t, c.nodes[lead].store, ledgertest.Records(1, 5)...)
-		c.settle()
-		if l := c.nodes[lead].store.Leader(); !l.Self {
+		leader := c.leader(-1)
+		fullNode := (leader + 1) % 3
+		disks[fullNode].full.Store(true)
+		apply(t, c.nodes[leader].store, ledgertest.Records(1, 5)...)
+		c.waitReplicated()
+		if l := c.nodes[leader].store.Leader(); !l.Self {
 			t.Errorf("leader = %+v, want it unchanged", l)
 		}
-		if m := members(t, c.nodes[lead].store)[nodeID(full)]; m.Lag < 5 {
+		if m := members(t, c.nodes[leader].store)[nodeID(fullNode)]; m.Lag < 5 {
 			t.Errorf("lag of the follower with the full disk = %d, want at least 5", m.Lag)
 		}
-		disks[full].full.Store(false)
-		c.settle()
-		if got := c.nodes[full].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 5 {
+		disks[fullNode].full.Store(false)
+		c.waitReplicated()
+		if got := c.nodes[fullNode].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 5 {
 			t.Errorf("seq after freeing the disk = %d, want 5", got)
 		}
 	})
 }
 
-// cutPower copies the database as it would be on disk after a power loss during a write. Bolt
-// writes the new pages first and then one of the first two pages, which refers to them. A copy is
-// therefore consistent if those two pages did not change while it was made; otherwise cutPower
-// retries.
-func cutPower(t *testing.T, from, to string) {
+// copyAsAfterPowerLoss copies the database as it would be on disk after a power loss during a
+// write. Bolt writes the new pages first and then one of the two meta pages at the start of the
+// file, which refers to them. A copy is therefore consistent if the meta pages did not change while
+// it was made; otherwise the copy is retried.
+func copyAsAfterPowerLoss(t *testing.T, from, to string) {
 	t.Helper()
-	head := func() []byte {
+	readMetaPages := func() []byte {
 		file, err := os.Open(from)
 		if err != nil {
 			t.Fatal(err)
@@ -445,12 +445,12 @@ func cutPower(t *testing.T, from, to string) {
 		return b
 	}
 	for {
-		before := head()
+		metaPages := readMetaPages()
 		content, err := os.ReadFile(from)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if bytes.Equal(before, head()) && bytes.HasPrefix(content, before) {
+		if bytes.Equal(metaPages, readMetaPages()) && bytes.HasPrefix(content, metaPages) {
 			if err := os.WriteFile(to, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -484,26 +484,26 @@ func TestPowerLossAmidAppends(t *testing.T) {
 				}
 			}
 		}()
-		type copied struct {
-			dir           string
-			before, after uint64 // last acknowledged seq before and after copying
+		type dbCopy struct {
+			dir                 string
+			seqBefore, seqAfter uint64 // last acknowledged seq before and after copying
 		}
-		var copies []copied
+		var copies []dbCopy
 		for range 15 {
 			for range 3 {
 				<-progress
 			}
-			c := copied{dir: t.TempDir(), before: acked.Load()}
-			cutPower(t, filepath.Join(dir, dbName), filepath.Join(c.dir, dbName))
-			c.after = acked.Load()
+			c := dbCopy{dir: t.TempDir(), seqBefore: acked.Load()}
+			copyAsAfterPowerLoss(t, filepath.Join(dir, dbName), filepath.Join(c.dir, dbName))
+			c.seqAfter = acked.Load()
 			copies = append(copies, c)
 		}
 		cancel()
 		<-done
 		for _, c := range copies { // the writer has stopped, so virtual time can advance
 			got, _ := reopen(t, c.dir)
-			if seq := got.Destination(ledgertest.Hash(1)).LastSeq; seq < c.before || seq > c.after+1 {
-				t.Errorf("last seq after a power loss = %d, want at least %d and at most one more than %d", seq, c.before, c.after)
+			if seq := got.Destination(ledgertest.Hash(1)).LastSeq; seq < c.seqBefore || seq > c.seqAfter+1 {
+				t.Errorf("last seq after a power loss = %d, want at least %d and at most one more than %d", seq, c.seqBefore, c.seqAfter)
 			}
 		}
 	})

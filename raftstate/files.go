@@ -35,8 +35,8 @@ const lockTimeout = time.Second
 func (c *Config) openFiles(logger hclog.Logger) (*files, error) {
 	if c.InMemory {
 		store := raft.NewInmemStore()
-		none := func() error { return nil }
-		return &files{store, store, raft.NewInmemSnapshotStore(), none}, nil
+		noopClose := func() error { return nil }
+		return &files{store, store, raft.NewInmemSnapshotStore(), noopClose}, nil
 	}
 	f, err := c.openRaw(logger)
 	if err != nil {
@@ -97,13 +97,13 @@ func recoverFaults(path string, f func() error) (err error) {
 }
 
 func openError(path string, err error) error {
-	var file *fs.PathError
+	var pathErr *fs.PathError
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("open %s: %w; stop the program that has it open, or use another directory", path, ledger.ErrLocked)
 	case errors.Is(err, ledger.ErrVersion):
 		return fmt.Errorf("open %s: %w; upgrade this program, or raise its MaxVersion", path, err)
-	case errors.As(err, &file):
+	case errors.As(err, &pathErr):
 		return fmt.Errorf("open state: %w; make %s writable for the user that runs this program, or use another directory", err, path)
 	}
 	return fmt.Errorf("open %s: %w: %w; restore the whole directory from one backup", path, ledger.ErrCorrupt, err)
@@ -112,9 +112,9 @@ func openError(path string, err error) error {
 // snapshotDir is raft's directory for snapshots.
 const snapshotDir = "snapshots"
 
-// keepSnapshots is the number of snapshots that are kept: the last one, and one more in case that
-// is damaged.
-const keepSnapshots = 2
+// retainedSnapshots is the number of snapshots that are kept: the newest, and the one before it in
+// case the newest is damaged.
+const retainedSnapshots = 2
 
 // privateSnapshots creates snapshots that only their owner can read. Raft leaves that to the umask.
 type privateSnapshots struct {
@@ -123,7 +123,7 @@ type privateSnapshots struct {
 }
 
 func openSnapshots(dir string, logger hclog.Logger) (raft.SnapshotStore, error) {
-	store, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, logger)
+	store, err := raft.NewFileSnapshotStoreWithLogger(dir, retainedSnapshots, logger)
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s: %w; make it writable for the user that runs this program", dir, err)
 	}
@@ -138,10 +138,10 @@ func (p privateSnapshots) Create(version raft.SnapshotVersion, index, term uint6
 	if err != nil {
 		return nil, err
 	}
-	created := filepath.Join(p.dir, sink.ID()+".tmp")
-	err = os.Chmod(created, 0o700)
+	tmpDir := filepath.Join(p.dir, sink.ID()+".tmp")
+	err = os.Chmod(tmpDir, 0o700)
 	for _, file := range []string{"meta.json", "state.bin"} {
-		err = errors.Join(err, os.Chmod(filepath.Join(created, file), 0o600))
+		err = errors.Join(err, os.Chmod(filepath.Join(tmpDir, file), 0o600))
 	}
 	if err != nil {
 		sink.Cancel()
@@ -178,7 +178,7 @@ func checkHistory(logs raft.LogStore, stable raft.StableStore, snapshots raft.Sn
 
 // checkLog reads the whole log, as raft will, and returns its last index. Only entries in the
 // snapshot may be missing.
-func checkLog(db raft.LogStore, snapshot uint64, maxVersion uint32) (last uint64, err error) {
+func checkLog(db raft.LogStore, snapshotIndex uint64, maxVersion uint32) (last uint64, err error) {
 	first, err := db.FirstIndex()
 	if err != nil {
 		return 0, err
@@ -187,9 +187,9 @@ func checkLog(db raft.LogStore, snapshot uint64, maxVersion uint32) (last uint64
 	if err != nil {
 		return 0, err
 	}
-	for i := min(first, snapshot+1); i <= last; i++ {
+	for i := min(first, snapshotIndex+1); i <= last; i++ {
 		err := checkEntry(db, i, maxVersion)
-		if err != nil && !(i <= snapshot && errors.Is(err, raft.ErrLogNotFound)) {
+		if err != nil && !(i <= snapshotIndex && errors.Is(err, raft.ErrLogNotFound)) {
 			return 0, fmt.Errorf("log entry %d: %w", i, err)
 		}
 	}
@@ -223,7 +223,7 @@ func findSnapshots(snapshots raft.SnapshotStore, maxVersion uint32) (newest, rea
 	}
 	var errs []error
 	for _, meta := range metas {
-		err := tryRead(snapshots, meta.ID, maxVersion)
+		err := checkSnapshot(snapshots, meta.ID, maxVersion)
 		if err == nil {
 			return metas[0], meta, nil
 		}
@@ -235,7 +235,7 @@ func findSnapshots(snapshots raft.SnapshotStore, maxVersion uint32) (newest, rea
 	return nil, nil, errors.Join(errs...)
 }
 
-func tryRead(snapshots raft.SnapshotStore, id string, maxVersion uint32) error {
+func checkSnapshot(snapshots raft.SnapshotStore, id string, maxVersion uint32) error {
 	_, content, err := snapshots.Open(id)
 	if err != nil {
 		return err

@@ -63,7 +63,7 @@ type cluster struct {
 	t       testing.TB
 	network *network
 	nodes   []*node
-	dirs    bool // if set, added nodes store their state in directories
+	useDirs bool // if set, added nodes store their state in directories
 
 	mu sync.Mutex // guards the nodes' stores, which kill and start change
 }
@@ -75,16 +75,16 @@ func nodeAddr(i int) string { return fmt.Sprintf("node-%d:7650", i) }
 func newCluster(t testing.TB, n int) *cluster {
 	t.Helper()
 	c := &cluster{t: t, network: newNetwork()}
-	c.grow(n, 0)
+	c.startNodes(n, 0)
 	return c
 }
 
-// grow starts the first n nodes, which support versions up to maxVersion.
-func (c *cluster) grow(n int, maxVersion uint32) {
+// startNodes starts the first n nodes, which support versions up to maxVersion.
+func (c *cluster) startNodes(n int, maxVersion uint32) {
 	t := c.t
 	t.Helper()
 	for i := range n {
-		c.add(i == 0, maxVersion)
+		c.addNode(i == 0, maxVersion)
 		if i == 0 {
 			waitLeader(t, c.nodes[0].store)
 			continue
@@ -95,15 +95,15 @@ func (c *cluster) grow(n int, maxVersion uint32) {
 	}
 }
 
-// add creates and starts a node that is not a member yet.
-func (c *cluster) add(bootstrap bool, maxVersion uint32) *node {
+// addNode creates and starts a node that is not a member yet.
+func (c *cluster) addNode(bootstrap bool, maxVersion uint32) *node {
 	c.t.Helper()
 	i := len(c.nodes)
 	n := &node{
 		config:    Config{ID: nodeID(i), InMemory: true, Bootstrap: bootstrap, MaxVersion: maxVersion, Logger: discardLogger},
 		transport: TransportConfig{ID: nodeID(i), Cluster: testCluster, Advertise: nodeAddr(i), Logger: discardLogger},
 	}
-	if c.dirs {
+	if c.useDirs {
 		n.config.InMemory, n.config.Dir = false, c.t.TempDir()
 	}
 	c.nodes = append(c.nodes, n)
@@ -171,8 +171,8 @@ func (c *cluster) close() {
 // isolate cuts or restores all links of a node.
 func (c *cluster) isolate(i int, cut bool) {
 	for j := range c.nodes {
-		c.network.set(cut, nodeAddr(i), nodeAddr(j))
-		c.network.set(cut, nodeAddr(j), nodeAddr(i))
+		c.network.setCut(cut, nodeAddr(i), nodeAddr(j))
+		c.network.setCut(cut, nodeAddr(j), nodeAddr(i))
 	}
 }
 
@@ -191,8 +191,8 @@ func (c *cluster) leader(except int) int {
 	return 0
 }
 
-// settle waits until all nodes have the committed commands.
-func (c *cluster) settle() { time.Sleep(20 * time.Second) }
+// waitReplicated sleeps long enough for all nodes to receive the committed commands.
+func (c *cluster) waitReplicated() { time.Sleep(20 * time.Second) }
 
 // A network connects nodes by address, over links that can be cut in one direction. As on a real
 // network, data sent over a cut link is lost without an error, the connection does not recover, and
@@ -216,8 +216,8 @@ func (n *network) listen(addr string) *memconn.Listener {
 	return l
 }
 
-// set cuts or repairs the link from one address to another.
-func (n *network) set(cut bool, from, to string) {
+// setCut cuts or repairs the link from one address to another.
+func (n *network) setCut(cut bool, from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[[2]string{from, to}] = cut
@@ -260,7 +260,7 @@ type link struct {
 	sendBroken, recvBroken bool // set once a direction has lost data; it then loses all further data
 }
 
-func (l *link) lost(broken *bool, from, to string) bool {
+func (l *link) dropsData(broken *bool, from, to string) bool {
 	cut := l.network.isCut(from, to)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -269,7 +269,7 @@ func (l *link) lost(broken *bool, from, to string) bool {
 }
 
 func (l *link) Write(b []byte) (int, error) {
-	if l.lost(&l.sendBroken, l.from, l.to) {
+	if l.dropsData(&l.sendBroken, l.from, l.to) {
 		return len(b), nil
 	}
 	return l.Conn.Write(b)
@@ -278,7 +278,7 @@ func (l *link) Write(b []byte) (int, error) {
 func (l *link) Read(b []byte) (int, error) {
 	for {
 		n, err := l.Conn.Read(b)
-		if err != nil || !l.lost(&l.recvBroken, l.to, l.from) {
+		if err != nil || !l.dropsData(&l.recvBroken, l.to, l.from) {
 			return n, err
 		}
 	}

@@ -45,26 +45,26 @@ func (s *Store) Members() ([]Member, error) {
 	leader := s.Leader()
 	var members []Member
 	for _, server := range s.raft.GetConfiguration().Configuration().Servers {
-		members = append(members, s.describe(server, leader))
+		members = append(members, s.memberInfo(server, leader))
 	}
 	return members, nil
 }
 
-func (s *Store) describe(server raft.Server, leader ledger.Leader) Member {
+func (s *Store) memberInfo(server raft.Server, leader ledger.Leader) Member {
 	id := string(server.ID)
 	m := Member{
 		ID: id, Addr: string(server.Address), Voter: server.Suffrage == raft.Voter,
 		Leader: id == leader.ID, Self: id == s.id,
 	}
-	known := s.nodeInfo(id)
-	m.Version = known.version
+	info := s.nodeInfo(id)
+	m.Version = info.version
 	switch {
 	case m.Self:
 		m.Version = s.replica.maxVersion
 	case leader.Self:
-		m.LastContact = known.lastContact
-		if last := s.raft.LastIndex(); last > known.lastLog {
-			m.Lag = last - known.lastLog
+		m.LastContact = info.lastContact
+		if last := s.raft.LastIndex(); last > info.lastLog {
+			m.Lag = last - info.lastLog
 		}
 	}
 	return m
@@ -82,7 +82,7 @@ func (s *Store) memberAt(addr string) string {
 
 func (s *Store) hasState() bool { return len(s.raft.GetConfiguration().Configuration().Servers) > 0 }
 
-func find(members []Member, id string) (Member, bool) {
+func findMember(members []Member, id string) (Member, bool) {
 	for _, m := range members {
 		if m.ID == id {
 			return m, true
@@ -91,8 +91,8 @@ func find(members []Member, id string) (Member, bool) {
 	return Member{}, false
 }
 
-// configuration returns the members in raft's form.
-func configuration(members []Member) raft.Configuration {
+// raftConfiguration converts members to a raft.Configuration.
+func raftConfiguration(members []Member) raft.Configuration {
 	var c raft.Configuration
 	for _, m := range members {
 		suffrage := raft.Nonvoter
@@ -112,18 +112,18 @@ func configuration(members []Member) raft.Configuration {
 // together. Call it on one or all of them, with the same members. It fails with ErrBootstrapped if
 // there already is a state.
 func (s *Store) BootstrapWith(members []Member) error {
-	self, ok := find(members, s.id)
+	self, ok := findMember(members, s.id)
 	if err := validMembers(members); err != nil {
 		return err
 	}
 	if !ok || !self.Voter {
 		return fmt.Errorf("bootstrap: node %q must be one of the voters: %w", s.id, ledger.ErrInvalid)
 	}
-	if err := s.enter(); err != nil {
+	if err := s.beginCommand(); err != nil {
 		return fmt.Errorf("bootstrap: %w", err)
 	}
 	defer s.inFlight.Done()
-	err := s.raft.BootstrapCluster(configuration(members)).Error()
+	err := s.raft.BootstrapCluster(raftConfiguration(members)).Error()
 	switch {
 	case errors.Is(err, raft.ErrCantBootstrap), errors.Is(err, raft.ErrNotLeader):
 		return fmt.Errorf("bootstrap: node %q %w; it stays in its cluster", s.id, ErrBootstrapped)
@@ -170,8 +170,8 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 	if err != nil {
 		return fmt.Errorf("add member %q: %w", id, err)
 	}
-	if known, ok := find(members, id); ok {
-		return s.addExisting(ctx, known, addr, voter)
+	if existing, ok := findMember(members, id); ok {
+		return s.addExisting(ctx, existing, addr, voter)
 	}
 	if other := s.memberAt(addr); other != "" {
 		return fmt.Errorf("add member %q: address %s belongs to member %q; remove that one first: %w", id, addr, other, ledger.ErrInvalid)
@@ -179,28 +179,29 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 	if err := s.probe(ctx, id, addr); err != nil {
 		return fmt.Errorf("add member %q: %w", id, err)
 	}
-	if err := s.change(ctx, func() raft.IndexFuture {
+	if err := s.changeMembership(ctx, func() raft.IndexFuture {
 		return s.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, 0)
 	}); err != nil || !voter {
-		return wrap(err, "add member %q", id)
+		return wrapError(err, "add member %q", id)
 	}
 	return s.Promote(ctx, id)
 }
 
 // addExisting handles AddMember for a node that is already a member.
-func (s *Store) addExisting(ctx context.Context, known Member, addr string, voter bool) error {
+func (s *Store) addExisting(ctx context.Context, existing Member, addr string, voter bool) error {
 	switch {
-	case known.Addr != addr:
-		return fmt.Errorf("add member %q: already a member at %s, not %s; remove it first: %w", known.ID, known.Addr, addr, ledger.ErrInvalid)
-	case known.Voter && !voter:
-		return fmt.Errorf("add member %q: already a voter; demote it: %w", known.ID, ledger.ErrInvalid)
-	case voter && !known.Voter:
-		return s.Promote(ctx, known.ID)
+	case existing.Addr != addr:
+		return fmt.Errorf("add member %q: already a member at %s, not %s; remove it first: %w", existing.ID, existing.Addr, addr, ledger.ErrInvalid)
+	case existing.Voter && !voter:
+		return fmt.Errorf("add member %q: already a voter; demote it: %w", existing.ID, ledger.ErrInvalid)
+	case voter && !existing.Voter:
+		return s.Promote(ctx, existing.ID)
 	}
 	return nil
 }
 
-// probe checks a node before it is added, since a bad one could cost the cluster its majority.
+// probe checks a node before it is added, since an unsuitable node could cost the cluster its
+// majority.
 func (s *Store) probe(ctx context.Context, id, addr string) error {
 	if s.transport == nil {
 		return nil
@@ -227,12 +228,12 @@ func (s *Store) probe(ctx context.Context, id, addr string) error {
 func (s *Store) Promote(ctx context.Context, id string) error {
 	m, err := s.member(id)
 	if err != nil || m.Voter {
-		return wrap(err, "promote member %q", id)
+		return wrapError(err, "promote member %q", id)
 	}
 	if err := s.awaitLog(ctx, id); err != nil {
 		return fmt.Errorf("promote member %q: %w", id, err)
 	}
-	return wrap(s.change(ctx, func() raft.IndexFuture {
+	return wrapError(s.changeMembership(ctx, func() raft.IndexFuture {
 		return s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(m.Addr), 0, 0)
 	}), "promote member %q", id)
 }
@@ -268,9 +269,9 @@ func (s *Store) Demote(ctx context.Context, id string) error {
 		err = s.checkQuorum(id)
 	}
 	if err != nil || !m.Voter {
-		return wrap(err, "demote member %q", id)
+		return wrapError(err, "demote member %q", id)
 	}
-	return wrap(s.change(ctx, func() raft.IndexFuture { return s.raft.DemoteVoter(raft.ServerID(id), 0, 0) }), "demote member %q", id)
+	return wrapError(s.changeMembership(ctx, func() raft.IndexFuture { return s.raft.DemoteVoter(raft.ServerID(id), 0, 0) }), "demote member %q", id)
 }
 
 // Remove removes a member, which may be dead, or the leader itself. The removed node becomes
@@ -297,7 +298,7 @@ func (s *Store) ForceRemove(ctx context.Context, id string) error {
 }
 
 func (s *Store) remove(ctx context.Context, id string) error {
-	return wrap(s.change(ctx, func() raft.IndexFuture { return s.raft.RemoveServer(raft.ServerID(id), 0, 0) }), "remove member %q", id)
+	return wrapError(s.changeMembership(ctx, func() raft.IndexFuture { return s.raft.RemoveServer(raft.ServerID(id), 0, 0) }), "remove member %q", id)
 }
 
 // member returns the member with the given ID, if this node is the leader. The errors are
@@ -307,7 +308,7 @@ func (s *Store) member(id string) (Member, error) {
 	if err != nil {
 		return Member{}, err
 	}
-	m, ok := find(members, id)
+	m, ok := findMember(members, id)
 	if !ok {
 		return m, ErrUnknownMember
 	}
@@ -322,8 +323,8 @@ func (s *Store) leaderMembers() ([]Member, error) {
 	return members, err
 }
 
-// checkQuorum returns an error if the voters without id could not commit: a majority of them must
-// answer.
+// checkQuorum returns an error unless a majority of the voters other than id respond, so that they
+// could commit without id.
 func (s *Store) checkQuorum(id string) error {
 	members, err := s.leaderMembers()
 	if err != nil {
@@ -345,13 +346,13 @@ func (s *Store) checkQuorum(id string) error {
 	return nil
 }
 
-// contactTimeout is how long a member may be silent and still count as alive: two heartbeat
-// timeouts, in which a live member answers about twenty times.
-func (s *Store) contactTimeout() time.Duration { return 2 * s.heartbeat }
+// contactTimeout is how long a member may go without responding and still count as alive: two
+// heartbeat timeouts, in which a live member responds about twenty times.
+func (s *Store) contactTimeout() time.Duration { return 2 * s.heartbeatTimeout }
 
-// change makes a membership change, and waits until the live members have received it.
-func (s *Store) change(ctx context.Context, submit func() raft.IndexFuture) error {
-	err := s.do(ctx, func() raft.Future { return submit() })
+// changeMembership submits a membership change, and waits until the live members have received it.
+func (s *Store) changeMembership(ctx context.Context, submit func() raft.IndexFuture) error {
+	err := s.submitAndWait(ctx, func() raft.Future { return submit() })
 	if err == nil {
 		s.awaitReplication(ctx)
 	}
@@ -373,8 +374,8 @@ func (s *Store) awaitReplication(ctx context.Context) {
 	}
 }
 
-// wrap adds context to err, and returns nil for nil.
-func wrap(err error, format string, args ...any) error {
+// wrapError adds context to err. It returns nil if err is nil.
+func wrapError(err error, format string, args ...any) error {
 	if err == nil {
 		return nil
 	}
@@ -384,21 +385,21 @@ func wrap(err error, format string, args ...any) error {
 // errHandingOver rejects commands during a leadership transfer.
 var errHandingOver = fmt.Errorf("leadership is being handed over: %w", ledger.ErrNotLeader)
 
-// Transfer transfers the leadership to another voter, or to the one that responded last if id is
-// empty. It returns when this node knows the new leader. That takes milliseconds, during which
-// commands fail with ErrNotLeader. The errors are ErrUnknownMember, ErrUnreachable, ErrQuorum if
-// there is no other voter, ErrNotLeader and ErrUncertain. After an error this node may still be the
-// leader.
+// Transfer transfers the leadership to the voter id or, if id is empty, to the voter that responded
+// most recently. It returns when this node knows the new leader. That takes milliseconds, during
+// which commands fail with ErrNotLeader. The errors are ErrUnknownMember, ErrUnreachable, ErrQuorum
+// if there is no other voter, ErrNotLeader and ErrUncertain. After an error this node may still be
+// the leader.
 func (s *Store) Transfer(ctx context.Context, id string) error {
-	to, err := s.successor(id)
+	target, err := s.selectSuccessor(id)
 	if err != nil {
 		return fmt.Errorf("transfer leadership: %w", err)
 	}
-	if to.Self {
+	if target.Self {
 		return nil
 	}
-	if err := s.handOver(ctx, to); err != nil {
-		return fmt.Errorf("transfer leadership to %q: %w", to.ID, err)
+	if err := s.handOver(ctx, target); err != nil {
+		return fmt.Errorf("transfer leadership to %q: %w", target.ID, err)
 	}
 	return s.waitSuccessor(ctx)
 }
@@ -407,22 +408,22 @@ func (s *Store) Transfer(ctx context.Context, id string) error {
 // leadership while it is still sending entries to the successor, it can stay in the transfer
 // forever and accept no commands even when it leads again (github.com/hashicorp/raft issue 696).
 // The successor must therefore have all entries beforehand.
-func (s *Store) handOver(ctx context.Context, to Member) error {
-	catchUp, cancel := context.WithTimeout(ctx, s.contactTimeout())
+func (s *Store) handOver(ctx context.Context, target Member) error {
+	catchUpCtx, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()
-	if err := s.awaitLog(catchUp, to.ID); err != nil {
+	if err := s.awaitLog(catchUpCtx, target.ID); err != nil {
 		return err
 	}
-	if err := s.pause(errHandingOver); err != nil {
+	if err := s.pauseCommands(errHandingOver); err != nil {
 		return err
 	}
-	defer s.resume(errHandingOver)
-	if err := s.awaitLog(catchUp, to.ID); err != nil {
+	defer s.resumeCommands(errHandingOver)
+	if err := s.awaitLog(catchUpCtx, target.ID); err != nil {
 		return err
 	}
 	done := make(chan error, 1)
 	go func() {
-		done <- s.raft.LeadershipTransferToServer(raft.ServerID(to.ID), raft.ServerAddress(to.Addr)).Error()
+		done <- s.raft.LeadershipTransferToServer(raft.ServerID(target.ID), raft.ServerAddress(target.Addr)).Error()
 	}()
 	select {
 	case err := <-done:
@@ -432,8 +433,9 @@ func (s *Store) handOver(ctx context.Context, to Member) error {
 	}
 }
 
-// successor returns the next leader.
-func (s *Store) successor(id string) (Member, error) {
+// selectSuccessor returns the voter id or, if id is empty, the other voter that responded most
+// recently.
+func (s *Store) selectSuccessor(id string) (Member, error) {
 	if id != "" {
 		m, err := s.member(id)
 		if err == nil && !m.Voter {
@@ -458,7 +460,7 @@ func (s *Store) successor(id string) (Member, error) {
 }
 
 // waitSuccessor returns when there is another leader, or this node is elected again. This node
-// briefly still names itself after it has stepped down.
+// briefly still reports itself as the leader after it has stepped down.
 func (s *Store) waitSuccessor(ctx context.Context) error {
 	for {
 		changed := s.LeaderChanged()

@@ -29,21 +29,21 @@ func TestNodeWithoutStateWaitsToBeAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
-		c.add(false, 0)
-		c.settle()
-		waiting := c.nodes[1].store
-		if got := waiting.Leader(); got != (ledger.Leader{}) || len(members(t, waiting)) != 0 {
-			t.Errorf("before being added: leader = %+v, members = %+v; want none", got, members(t, waiting))
+		c.addNode(false, 0)
+		c.waitReplicated()
+		newStore := c.nodes[1].store
+		if got := newStore.Leader(); got != (ledger.Leader{}) || len(members(t, newStore)) != 0 {
+			t.Errorf("before being added: leader = %+v, members = %+v; want none", got, members(t, newStore))
 		}
-		changed := waiting.LeaderChanged()
+		changed := newStore.LeaderChanged()
 		apply(t, c.nodes[0].store, ledgertest.Records(1, 3)...)
 		if err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true); err != nil {
 			t.Fatal(err)
 		}
 		<-changed
-		c.settle()
-		if got := waiting.State().Destination(ledgertest.Hash(1)).LastSeq; got != 3 || waiting.Leader().ID != nodeID(0) {
-			t.Errorf("after being added: seq = %d, leader = %+v; want 3 and node-0", got, waiting.Leader())
+		c.waitReplicated()
+		if got := newStore.State().Destination(ledgertest.Hash(1)).LastSeq; got != 3 || newStore.Leader().ID != nodeID(0) {
+			t.Errorf("after being added: seq = %d, leader = %+v; want 3 and node-0", got, newStore.Leader())
 		}
 	})
 }
@@ -52,14 +52,14 @@ func TestMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		c.add(false, 0)
+		c.addNode(false, 0)
 		if err := c.nodes[0].store.AddMember(t.Context(), nodeID(3), nodeAddr(3), false); err != nil {
 			t.Fatal(err)
 		}
-		c.settle()
+		c.waitReplicated()
 		killedAt := time.Now()
 		c.kill(2)
-		c.settle()
+		c.waitReplicated()
 		got := members(t, c.nodes[0].store)
 		for id, m := range got {
 			want := Member{ID: id, Addr: id + ":7650", Voter: id != nodeID(3), Leader: id == nodeID(0), Self: id == nodeID(0),
@@ -68,11 +68,11 @@ func TestMembers(t *testing.T) {
 				t.Errorf("member %+v, want %+v", m, want)
 			}
 		}
-		if silent := killedAt.Sub(got[nodeID(2)].LastContact); len(got) != 4 || silent < 0 || silent > time.Second {
-			t.Errorf("got %d members, and last contact with the killed node was %v before the kill; want 4 and at most 1s", len(got), silent)
+		if sinceContact := killedAt.Sub(got[nodeID(2)].LastContact); len(got) != 4 || sinceContact < 0 || sinceContact > time.Second {
+			t.Errorf("got %d members, and last contact with the killed node was %v before the kill; want 4 and at most 1s", len(got), sinceContact)
 		}
-		if silent := time.Since(got[nodeID(1)].LastContact); silent > time.Second {
-			t.Errorf("last contact with a live member was %v ago, want at most 1s", silent)
+		if sinceContact := time.Since(got[nodeID(1)].LastContact); sinceContact > time.Second {
+			t.Errorf("last contact with a live member was %v ago, want at most 1s", sinceContact)
 		}
 		if m := members(t, c.nodes[1].store)[nodeID(0)]; !m.Leader || m.Self || !m.LastContact.IsZero() {
 			t.Errorf("a follower reports the leader as %+v, want Leader set, Self unset and no LastContact", m)
@@ -84,9 +84,9 @@ func TestAddMemberRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		defer c.close()
-		c.add(false, 0)
-		lead := c.nodes[0].store
-		for name, bad := range map[string]struct {
+		c.addNode(false, 0)
+		leader := c.nodes[0].store
+		for name, tc := range map[string]struct {
 			id, addr string
 			want     error
 		}{
@@ -98,17 +98,17 @@ func TestAddMemberRefuses(t *testing.T) {
 			"address of a node with another ID":  {"other", nodeAddr(2), ErrNotMember},
 			"unreachable address":                {nodeID(9), nodeAddr(9), ErrUnreachable},
 		} {
-			if err := lead.AddMember(t.Context(), bad.id, bad.addr, true); !errors.Is(err, bad.want) {
-				t.Errorf("%s: error %v, want %v", name, err, bad.want)
+			if err := leader.AddMember(t.Context(), tc.id, tc.addr, true); !errors.Is(err, tc.want) {
+				t.Errorf("%s: error %v, want %v", name, err, tc.want)
 			}
 		}
-		if err := lead.AddMember(t.Context(), nodeID(1), nodeAddr(1), true); err != nil {
+		if err := leader.AddMember(t.Context(), nodeID(1), nodeAddr(1), true); err != nil {
 			t.Errorf("adding an existing member: %v, want nil", err)
 		}
 		if err := c.nodes[1].store.AddMember(t.Context(), nodeID(2), nodeAddr(2), true); !errors.Is(err, ledger.ErrNotLeader) {
 			t.Errorf("on a follower: error %v, want ErrNotLeader", err)
 		}
-		if n := len(members(t, lead)); n != 2 {
+		if n := len(members(t, leader)); n != 2 {
 			t.Errorf("got %d members after the refusals, want 2", n)
 		}
 	})
@@ -120,16 +120,16 @@ func TestAddMemberRefusesANodeWithState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
-		c.add(true, 0)
+		c.addNode(true, 0)
 		waitLeader(t, c.nodes[1].store)
 		apply(t, c.nodes[1].store, ledgertest.Records(1, 3)...)
 		err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), "empty directory") {
 			t.Errorf("AddMember of a node with state = %v, want ErrNotMember with a hint", err)
 		}
-		c.settle()
+		c.waitReplicated()
 		if d := c.nodes[1].store.State().Destination(ledgertest.Hash(1)); d.LastSeq != 3 || !c.nodes[1].store.Leader().Self {
-			t.Errorf("the other cluster has %+v, want it still leading with seq 3", d)
+			t.Errorf("the other cluster has %+v and leader %+v, want it still leading with seq 3", d, c.nodes[1].store.Leader())
 		}
 	})
 }
@@ -140,8 +140,8 @@ func TestDeadNodeGetsNoVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
-		c.add(false, 0)
-		c.network.set(true, nodeAddr(1), nodeAddr(0)) // the new node's replies are lost
+		c.addNode(false, 0)
+		c.network.setCut(true, nodeAddr(1), nodeAddr(0)) // the new node's replies are lost
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		err := c.nodes[0].store.AddMember(ctx, nodeID(1), nodeAddr(1), true)
@@ -159,20 +159,20 @@ func TestPromoteAndDemote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		lead := c.nodes[0].store
-		if err := lead.Demote(t.Context(), nodeID(2)); err != nil {
+		leader := c.nodes[0].store
+		if err := leader.Demote(t.Context(), nodeID(2)); err != nil {
 			t.Fatal(err)
 		}
-		if members(t, lead)[nodeID(2)].Voter {
+		if members(t, leader)[nodeID(2)].Voter {
 			t.Error("the demoted member is still a voter")
 		}
-		if err := lead.Transfer(t.Context(), nodeID(2)); !errors.Is(err, ledger.ErrInvalid) {
+		if err := leader.Transfer(t.Context(), nodeID(2)); !errors.Is(err, ledger.ErrInvalid) {
 			t.Errorf("Transfer to a non-voter: error %v, want ErrInvalid", err)
 		}
-		if err := lead.Promote(t.Context(), nodeID(2)); err != nil || !members(t, lead)[nodeID(2)].Voter {
-			t.Errorf("Promote = %v, member = %+v; want nil and a voter", err, members(t, lead)[nodeID(2)])
+		if err := leader.Promote(t.Context(), nodeID(2)); err != nil || !members(t, leader)[nodeID(2)].Voter {
+			t.Errorf("Promote = %v, member = %+v; want nil and a voter", err, members(t, leader)[nodeID(2)])
 		}
-		if err := lead.Promote(t.Context(), "nobody"); !errors.Is(err, ErrUnknownMember) {
+		if err := leader.Promote(t.Context(), "nobody"); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("Promote of an unknown member = %v, want ErrUnknownMember", err)
 		}
 	})
@@ -182,21 +182,21 @@ func TestRemove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		lead := c.nodes[0].store
-		c.settle()
-		if err := lead.Remove(t.Context(), nodeID(2)); err != nil {
+		leader := c.nodes[0].store
+		c.waitReplicated()
+		if err := leader.Remove(t.Context(), nodeID(2)); err != nil {
 			t.Fatal(err)
 		}
-		c.settle()
+		c.waitReplicated()
 		removed := c.nodes[2].store
 		if _, ok := members(t, removed)[nodeID(2)]; ok {
 			t.Error("the removed node still lists itself as a member")
 		}
-		apply(t, lead, ledgertest.Record(1, ""))
+		apply(t, leader, ledgertest.Record(1, ""))
 		if l := removed.Leader(); l.Self || removed.State().Destination(ledgertest.Hash(1)).LastSeq != 0 {
-			t.Errorf("the removed node still leads or applies commands; leader = %+v", l)
+			t.Errorf("the removed node has leader %+v and seq %d, want it not leading and seq 0", l, removed.State().Destination(ledgertest.Hash(1)).LastSeq)
 		}
-		if err := lead.Remove(t.Context(), nodeID(2)); !errors.Is(err, ErrUnknownMember) {
+		if err := leader.Remove(t.Context(), nodeID(2)); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("second Remove: error %v, want ErrUnknownMember", err)
 		}
 	})
@@ -206,28 +206,28 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		lead := c.nodes[0].store
+		leader := c.nodes[0].store
 		c.kill(2)
-		c.settle()
+		c.waitReplicated()
 		for name, err := range map[string]error{
-			"remove": lead.Remove(t.Context(), nodeID(1)), "demote": lead.Demote(t.Context(), nodeID(1)),
+			"remove": leader.Remove(t.Context(), nodeID(1)), "demote": leader.Demote(t.Context(), nodeID(1)),
 		} {
 			if !errors.Is(err, ErrQuorum) {
 				t.Errorf("%s the only live follower: error %v, want ErrQuorum", name, err)
 			}
 		}
-		if err := lead.Remove(t.Context(), nodeID(2)); err != nil { // the killed node
+		if err := leader.Remove(t.Context(), nodeID(2)); err != nil { // the killed node
 			t.Fatal(err)
 		}
-		if err := lead.Remove(t.Context(), nodeID(1)); err != nil {
+		if err := leader.Remove(t.Context(), nodeID(1)); err != nil {
 			t.Fatal(err)
 		}
-		for _, remove := range []func(context.Context, string) error{lead.Remove, lead.ForceRemove} {
+		for _, remove := range []func(context.Context, string) error{leader.Remove, leader.ForceRemove} {
 			if err := remove(t.Context(), nodeID(0)); err == nil {
 				t.Error("the last voter was removed")
 			}
 		}
-		apply(t, lead, ledgertest.Record(1, ""))
+		apply(t, leader, ledgertest.Record(1, ""))
 	})
 }
 
@@ -235,7 +235,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		c.settle()
+		c.waitReplicated()
 		if err := c.nodes[0].store.Remove(t.Context(), nodeID(0)); err != nil {
 			t.Fatal(err)
 		}
@@ -281,7 +281,7 @@ func TestTransferToADeadNode(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
 		c.kill(1)
-		c.settle()
+		c.waitReplicated()
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 		if err := c.nodes[0].store.Transfer(t.Context(), nodeID(1)); !errors.Is(err, ErrUnreachable) {
 			t.Errorf("Transfer to a dead node = %v, want ErrUnreachable", err)
@@ -312,7 +312,7 @@ func TestBootstrapWith(t *testing.T) {
 		defer c.close()
 		var all []Member
 		for i := range 3 {
-			c.add(false, 0)
+			c.addNode(false, 0)
 			all = append(all, Member{ID: nodeID(i), Addr: nodeAddr(i), Voter: true})
 		}
 		if err := c.nodes[0].store.BootstrapWith(all[1:]); !errors.Is(err, ledger.ErrInvalid) {
@@ -343,10 +343,10 @@ func TestBootstrapTwiceJustStarts(t *testing.T) {
 		if err := c.start(0); err != nil {
 			t.Fatal(err)
 		}
-		c.settle()
+		c.waitReplicated()
 		s := c.nodes[0].store
 		if len(members(t, s)) != 2 || s.State().Destination(ledgertest.Hash(1)).LastSeq != 1 {
-			t.Errorf("members after a restart = %v, want 2 members and the state kept", members(t, s))
+			t.Errorf("after a restart: members = %v, seq = %d; want 2 members and seq 1", members(t, s), s.State().Destination(ledgertest.Hash(1)).LastSeq)
 		}
 	})
 }
@@ -357,14 +357,14 @@ func TestOpenChecksTheOwnerOfTheState(t *testing.T) {
 		defer c.close()
 		c.kill(1)
 		n := c.nodes[1]
-		for what, change := range map[string]func(){
+		for wantText, change := range map[string]func(){
 			"node-9":  func() { n.config.ID, n.transport.ID = "node-9", "node-9" },
 			"cluster": func() { n.transport.Cluster = "another" },
 		} {
 			config, transport := n.config, n.transport
 			change()
-			if err := c.start(1); !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), what) {
-				t.Errorf("with a different identity (%s): error %v, want ErrNotMember naming it", what, err)
+			if err := c.start(1); !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), wantText) {
+				t.Errorf("with a different identity (%s): error %v, want ErrNotMember naming it", wantText, err)
 			}
 			n.config, n.transport, n.store = config, transport, nil
 		}

@@ -21,7 +21,7 @@ var (
 	ErrUnknownMember = errors.New("unknown member")
 	// ErrQuorum means that the cluster would lose its majority.
 	ErrQuorum = errors.New("no majority would be left")
-	// ErrUnreachable means that the node does not answer. Start it, or wait, and try again.
+	// ErrUnreachable means that the node does not respond. Start it, or wait, and try again.
 	ErrUnreachable = errors.New("node does not answer")
 )
 
@@ -148,7 +148,7 @@ func (c *Config) start(f *files, logger hclog.Logger) (*Store, error) {
 		_, transport = raft.NewInmemTransport(raft.ServerAddress(c.ID))
 	}
 	rc := c.raftConfig(logger)
-	if err := c.prepare(rc, f, transport); err != nil {
+	if err := c.initFiles(rc, f, transport); err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
 	replica := newReplica(c.maxVersion())
@@ -164,9 +164,9 @@ func (c *Config) start(f *files, logger hclog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// prepare assigns new files to this node, and bootstraps a cluster if asked to. It refuses files
-// of another node.
-func (c *Config) prepare(rc *raft.Config, f *files, transport raft.Transport) error {
+// initFiles assigns new files to this node, and bootstraps a cluster if configured to. It refuses
+// the files of another node.
+func (c *Config) initFiles(rc *raft.Config, f *files, transport raft.Transport) error {
 	exists, err := raft.HasExistingState(f.logs, f.stable, f.snapshots)
 	if err != nil {
 		return err
@@ -187,9 +187,9 @@ var (
 	keyCluster = []byte("OneleaseCluster")
 )
 
-// checkIdentity compares the node's and the cluster's names with those in the files, and adds
-// missing ones.
-func (c *Config) checkIdentity(stable raft.StableStore, exists bool) error {
+// checkIdentity compares the node and cluster IDs with those in the stable store, and stores any
+// that are missing.
+func (c *Config) checkIdentity(stable raft.StableStore, hasState bool) error {
 	for _, name := range []struct {
 		kind string
 		key  []byte
@@ -198,7 +198,7 @@ func (c *Config) checkIdentity(stable raft.StableStore, exists bool) error {
 		stored, _ := stable.Get(name.key) // an error or an empty result if there is none
 		switch {
 		case name.want == "" || string(stored) == name.want:
-		case exists && len(stored) > 0:
+		case hasState && len(stored) > 0:
 			return fmt.Errorf("%s is the state of %s %q, not %q; use that ID or another directory: %w",
 				c.Dir, name.kind, stored, name.want, ErrNotMember)
 		default:

@@ -64,7 +64,7 @@ func Recover(dir, id string, members []Member) error {
 		return fmt.Errorf("recover: %w", err)
 	}
 	err = c.recover(f, logger, members)
-	return wrap(errors.Join(err, f.close()), "recover %s", dir)
+	return wrapError(errors.Join(err, f.close()), "recover %s", dir)
 }
 
 // recover implements Recover for open files.
@@ -72,7 +72,7 @@ func (c *Config) recover(f *files, logger hclog.Logger, members []Member) error 
 	if err := validMembers(members); err != nil {
 		return err
 	}
-	self, ok := find(members, c.ID)
+	self, ok := findMember(members, c.ID)
 	if !ok {
 		return fmt.Errorf("node %q is not among the members; name it, or recover on another: %w", c.ID, ledger.ErrInvalid)
 	}
@@ -88,16 +88,16 @@ func (c *Config) recover(f *files, logger hclog.Logger, members []Member) error 
 	}
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(self.Addr))
 	return raft.RecoverCluster(c.raftConfig(logger), newReplica(c.maxVersion()), f.logs, f.stable, f.snapshots,
-		transport, configuration(members))
+		transport, raftConfiguration(members))
 }
 
-// peersName is a file that an operator can put into the directory instead of calling Recover, as
-// with Consul and rqlite.
-const peersName = "peers.json"
+// peersFileName names a file that an operator can put into the directory instead of calling
+// Recover, as with Consul and rqlite.
+const peersFileName = "peers.json"
 
 const peersExample = `[{"id":"balancer-1","address":"192.0.2.1:7650","non_voter":false}]`
 
-type peer struct {
+type peersFileEntry struct {
 	ID       string `json:"id"`
 	Address  string `json:"address"`
 	NonVoter bool   `json:"non_voter"`
@@ -108,7 +108,7 @@ func (c *Config) recoverFromPeers(f *files, logger hclog.Logger) error {
 	if c.InMemory {
 		return nil
 	}
-	path := filepath.Join(c.Dir, peersName)
+	path := filepath.Join(c.Dir, peersFileName)
 	members, err := readPeers(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -119,20 +119,20 @@ func (c *Config) recoverFromPeers(f *files, logger hclog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w; correct it, or remove it; nothing was changed", path, err)
 	}
-	applied := fmt.Sprintf("%s.applied-%d", path, time.Now().Unix())
-	if err := os.Rename(path, applied); err != nil {
+	appliedPath := fmt.Sprintf("%s.applied-%d", path, time.Now().Unix())
+	if err := os.Rename(path, appliedPath); err != nil {
 		return fmt.Errorf("%s was applied, and must be removed before the next start: %w", path, err)
 	}
-	c.logger().Warn("membership replaced from peers.json", "members", len(members), "kept_as", applied)
+	c.logger().Warn("membership replaced from peers.json", "members", len(members), "kept_as", appliedPath)
 	return nil
 }
 
 // ReadPeers returns the members in the peers.json of a node's directory, which replace the current
 // ones at the next Open. The error is fs.ErrNotExist if there is no such file.
 func ReadPeers(dir string) ([]Member, error) {
-	path := filepath.Join(dir, peersName)
+	path := filepath.Join(dir, peersFileName)
 	members, err := readPeers(path)
-	return members, wrap(err, "%s", path)
+	return members, wrapError(err, "%s", path)
 }
 
 func readPeers(path string) ([]Member, error) {
@@ -152,7 +152,7 @@ func parsePeers(content []byte) ([]Member, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ledger.ErrInvalid, err)
 	}
-	var peers []peer
+	var peers []peersFileEntry
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&peers); err != nil {

@@ -17,10 +17,10 @@ import (
 // all been killed.
 func stoppedCluster(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{t: t, network: newNetwork(), dirs: true}
-	c.grow(3, 0)
+	c := &cluster{t: t, network: newNetwork(), useDirs: true}
+	c.startNodes(3, 0)
 	apply(t, c.nodes[0].store, ledgertest.Records(1, 5)...)
-	c.settle()
+	c.waitReplicated()
 	for i := range c.nodes {
 		c.kill(i)
 	}
@@ -43,11 +43,11 @@ func checkRecovered(t *testing.T, c *cluster) {
 	if n := len(members(t, s)); n != 1 {
 		t.Errorf("got %d members after recovery, want 1", n)
 	}
-	c.add(false, 0)
+	c.addNode(false, 0)
 	if err := s.AddMember(t.Context(), nodeID(3), nodeAddr(3), true); err != nil {
 		t.Fatal(err)
 	}
-	c.settle()
+	c.waitReplicated()
 	if got := c.nodes[3].store.State().Destination(ledgertest.Hash(1)).LastSeq; got != 6 {
 		t.Errorf("the node that was added has seq %d, want 6", got)
 	}
@@ -70,7 +70,7 @@ func TestPeersFile(t *testing.T) {
 		c := stoppedCluster(t)
 		defer c.close()
 		dir := c.nodes[1].config.Dir
-		path := filepath.Join(dir, peersName)
+		path := filepath.Join(dir, peersFileName)
 		if err := os.WriteFile(path, []byte("\ufeff"+`[{"id":"node-1","address":"node-1:7650","non_voter":false}]`), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func TestBadPeersFileChangesNothing(t *testing.T) {
 		c := stoppedCluster(t)
 		defer c.close()
 		dir := c.nodes[1].config.Dir
-		path := filepath.Join(dir, peersName)
+		path := filepath.Join(dir, peersFileName)
 		for name, content := range map[string]string{
 			"empty":          "",
 			"no list":        `{"id":"node-1"}`,
@@ -166,7 +166,7 @@ func TestHasState(t *testing.T) {
 			t.Error("HasState created the directory")
 		}
 		c := &cluster{t: t, network: newNetwork()}
-		c.add(false, 0)
+		c.addNode(false, 0)
 		c.close()
 		c.nodes[0].config.InMemory, c.nodes[0].config.Dir = false, dir
 		if err := c.start(0); err != nil {

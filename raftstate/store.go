@@ -19,39 +19,39 @@ import (
 
 // A Store is one node of the replicated state. Open returns one. It is safe for concurrent use.
 type Store struct {
-	id        string
-	cluster   string
-	heartbeat time.Duration // from the Preset
-	logger    *slog.Logger
-	replica   *replica
-	raft      *raft.Raft
-	files     *files
-	transport *Transport // nil if Config.Transport is not a *Transport
-	close     func() error
+	id               string
+	cluster          string
+	heartbeatTimeout time.Duration // from the Preset
+	logger           *slog.Logger
+	replica          *replica
+	raft             *raft.Raft
+	files            *files
+	transport        *Transport // nil if Config.Transport is not a *Transport
+	close            func() error
 
-	observed  chan raft.Observation
-	closing   chan struct{}
-	watchDone chan struct{} // closed when watch has returned
+	observations chan raft.Observation
+	closing      chan struct{}
+	watchDone    chan struct{} // closed when watch has returned
 
-	mu        sync.Mutex
-	stopErr   error          // why new commands are rejected
-	inFlight  sync.WaitGroup // grows only while stopped is nil
-	changed   chan struct{}  // closed at the next change of the leader
-	wasMember bool           // at the last call to notify
+	mu            sync.Mutex
+	stopErr       error          // why new commands are rejected
+	inFlight      sync.WaitGroup // incremented only while stopErr is nil
+	leaderChanged chan struct{}  // closed at the next leader change
+	wasMember     bool           // whether this node was a member at the last call to notify
 }
 
 func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
 	s := &Store{
-		id: c.ID, cluster: c.Cluster, heartbeat: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f,
-		observed: make(chan raft.Observation, 16), closing: make(chan struct{}), watchDone: make(chan struct{}),
-		changed: make(chan struct{}),
+		id: c.ID, cluster: c.Cluster, heartbeatTimeout: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f,
+		observations: make(chan raft.Observation, 16), closing: make(chan struct{}), watchDone: make(chan struct{}),
+		leaderChanged: make(chan struct{}),
 	}
 	s.close = sync.OnceValue(s.shutdown)
 	if t, ok := c.Transport.(*Transport); ok {
 		s.transport = t
 		t.serve(s.memberAt, s.hasState)
 	}
-	r.RegisterObserver(raft.NewObserver(s.observed, false, isLeaderChange))
+	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
 	go s.watch()
 	return s
 }
@@ -88,23 +88,23 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 	if err := ledger.Validate(cmd); err != nil {
 		return ledger.Result{}, err
 	}
-	stamped, err := s.withWriteVersion(cmd)
+	versionedCmd, err := s.withWriteVersion(cmd)
 	if err != nil {
 		return ledger.Result{}, err
 	}
-	data, err := proto.Marshal(stamped)
+	data, err := proto.Marshal(versionedCmd)
 	if err != nil {
 		return ledger.Result{}, fmt.Errorf("encode command: %w: %w", err, ledger.ErrInvalid)
 	}
 	var future raft.ApplyFuture
-	err = s.do(ctx, func() raft.Future {
+	err = s.submitAndWait(ctx, func() raft.Future {
 		future = s.raft.Apply(data, 0)
 		return future
 	})
 	if err != nil {
 		return ledger.Result{}, fmt.Errorf("commit command: %w", err)
 	}
-	o := future.Response().(outcome)
+	o := future.Response().(applyResult)
 	return o.result, o.err
 }
 
@@ -112,7 +112,7 @@ func (s *Store) Apply(ctx context.Context, cmd *statepb.Command) (ledger.Result,
 // calls it before it acts on State. The errors are ErrNotLeader, ErrClosed, and ErrUncertain, after
 // which the caller may retry.
 func (s *Store) Barrier(ctx context.Context) error {
-	err := s.do(ctx, func() raft.Future { return s.raft.Barrier(0) })
+	err := s.submitAndWait(ctx, func() raft.Future { return s.raft.Barrier(0) })
 	if err != nil {
 		return fmt.Errorf("raft barrier: %w", err)
 	}
@@ -121,7 +121,7 @@ func (s *Store) Barrier(ctx context.Context) error {
 
 // Snapshot takes a snapshot and compacts the log. Raft also does this periodically.
 func (s *Store) Snapshot() error {
-	if err := s.enter(); err != nil {
+	if err := s.beginCommand(); err != nil {
 		return fmt.Errorf("take snapshot: %w", err)
 	}
 	defer s.inFlight.Done()
@@ -137,19 +137,19 @@ func (s *Store) Snapshot() error {
 func (s *Store) Close() error { return s.close() }
 
 // shutdown implements Close. It first waits for commands in progress, because a raft that shuts
-// down never completes the futures of committed but unapplied commands. They all finish, at the
-// latest when a leader without a majority steps down. The files are closed last, when nothing
-// writes to them.
+// down never completes the futures of committed but unapplied commands. Those commands all finish,
+// at the latest when a leader without a majority steps down. The files are closed last, when
+// nothing writes to them.
 func (s *Store) shutdown() error {
 	close(s.closing)
 	<-s.watchDone
-	err := s.halt(ledger.ErrClosed)
+	err := s.stopRaft(ledger.ErrClosed)
 	return errors.Join(err, s.files.close())
 }
 
-// halt rejects new commands and stops raft. It closes the transport concurrently: raft would do
+// stopRaft rejects new commands and stops raft. It closes the transport concurrently: raft would do
 // that last, after waiting for replies from nodes that may be dead.
-func (s *Store) halt(reason error) error {
+func (s *Store) stopRaft(reason error) error {
 	s.drain(reason)
 	future := s.raft.Shutdown()
 	if s.transport != nil {
@@ -166,8 +166,9 @@ func (s *Store) drain(reason error) {
 	s.inFlight.Wait()
 }
 
-// pause is like drain, but lasts only until resume is called. It fails if the Store is stopped.
-func (s *Store) pause(reason error) error {
+// pauseCommands is like drain, but lasts only until resumeCommands is called. It fails if the Store
+// is stopped.
+func (s *Store) pauseCommands(reason error) error {
 	s.mu.Lock()
 	if s.stopErr != nil {
 		defer s.mu.Unlock()
@@ -179,8 +180,8 @@ func (s *Store) pause(reason error) error {
 	return nil
 }
 
-// resume accepts commands again, unless the Store was stopped meanwhile.
-func (s *Store) resume(reason error) {
+// resumeCommands accepts commands again, unless the Store was stopped meanwhile.
+func (s *Store) resumeCommands(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopErr == reason {
@@ -188,8 +189,9 @@ func (s *Store) resume(reason error) {
 	}
 }
 
-// enter counts a command as in progress, unless the Store is stopped.
-func (s *Store) enter() error {
+// beginCommand counts a command as in progress, unless the Store is stopped. The caller must call
+// s.inFlight.Done when the command finishes.
+func (s *Store) beginCommand() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopErr != nil {
@@ -199,12 +201,12 @@ func (s *Store) enter() error {
 	return nil
 }
 
-// do submits a request to raft, and waits for it until ctx is canceled.
-func (s *Store) do(ctx context.Context, submit func() raft.Future) error {
+// submitAndWait submits a request to raft, and waits until it completes or ctx is canceled.
+func (s *Store) submitAndWait(ctx context.Context, submit func() raft.Future) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := s.enter(); err != nil {
+	if err := s.beginCommand(); err != nil {
 		return err
 	}
 	done := make(chan error, 1)
@@ -220,8 +222,8 @@ func (s *Store) do(ctx context.Context, submit func() raft.Future) error {
 	}
 }
 
-// convertError converts raft's errors to ours. The outcome is certain only if raft has not
-// written anything yet.
+// convertError converts raft's errors to those of package ledger. The outcome is certain only if
+// raft has not written anything yet.
 func convertError(err error) error {
 	switch {
 	case err == nil:
@@ -245,7 +247,7 @@ func isLeaderChange(o *raft.Observation) bool {
 func (s *Store) LeaderChanged() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.changed
+	return s.leaderChanged
 }
 
 // Failed returns a channel that is closed if this node stops before Close, because it cannot read
@@ -261,11 +263,11 @@ func (s *Store) watch() {
 	defer close(s.watchDone)
 	for {
 		select {
-		case <-s.observed: // notify also covers observations that were dropped
+		case <-s.observations: // notify also covers observations that were dropped
 			s.notify()
 		case <-s.replica.failed:
 			s.logger.Error("raft node failed", "err", s.Err())
-			s.halt(s.Err())
+			s.stopRaft(s.Err())
 			s.notify()
 			return
 		case <-s.closing:
@@ -284,13 +286,13 @@ func (s *Store) notify() {
 		s.logger.Warn("node removed from the cluster; idle", "node", s.id)
 	}
 	s.wasMember = member
-	close(s.changed)
-	s.changed = make(chan struct{})
+	close(s.leaderChanged)
+	s.leaderChanged = make(chan struct{})
 }
 
-// WriteVersion returns the version of the commands that this node writes as the leader: the
-// highest that all members can read up to ledger.BaseVersion, and at least the State's. It stays at
-// the State's while a member has not answered since this node's start.
+// WriteVersion returns the version of the commands that this node writes as the leader: the highest
+// version, up to ledger.BaseVersion, that all members can read, but at least the State's version.
+// It returns the State's version while any member has not responded since this node started.
 func (s *Store) WriteVersion() uint32 {
 	version, _ := s.writeVersion()
 	return min(version, max(ledger.BaseVersion, s.State().Version))
@@ -322,7 +324,7 @@ func (s *Store) nodeInfo(id string) nodeInfo {
 
 // withWriteVersion returns cmd with the version to be written.
 func (s *Store) withWriteVersion(cmd *statepb.Command) (*statepb.Command, error) {
-	version, holder := s.writeVersion()
+	version, limiter := s.writeVersion()
 	if cmd.GetVersion() <= version {
 		return &statepb.Command{Version: max(cmd.GetVersion(), s.WriteVersion()), Op: cmd.GetOp(), Scope: cmd.GetScope()}, nil
 	}
@@ -332,19 +334,19 @@ func (s *Store) withWriteVersion(cmd *statepb.Command) (*statepb.Command, error)
 	if s.raft.State() != raft.Leader {
 		return nil, fmt.Errorf("commit command: %w", ledger.ErrNotLeader)
 	}
-	return nil, fmt.Errorf("command of version %d: %s: %w", cmd.GetVersion(), s.versionAdvice(holder), ledger.ErrVersion)
+	return nil, fmt.Errorf("command of version %d: %s: %w", cmd.GetVersion(), s.versionAdvice(limiter), ledger.ErrVersion)
 }
 
 // versionAdvice returns a suggested fix for the member that limits the version.
-func (s *Store) versionAdvice(holder string) string {
-	reads := s.nodeInfo(holder).version
-	if holder == s.id {
-		reads = s.replica.maxVersion
+func (s *Store) versionAdvice(limiter string) string {
+	maxVersion := s.nodeInfo(limiter).version
+	if limiter == s.id {
+		maxVersion = s.replica.maxVersion
 	}
-	if reads == 0 {
-		return fmt.Sprintf("the version that member %q reads is unknown; start that node, or remove it from the cluster", holder)
+	if maxVersion == 0 {
+		return fmt.Sprintf("the version that member %q reads is unknown; start that node, or remove it from the cluster", limiter)
 	}
-	return fmt.Sprintf("member %q reads up to version %d; upgrade that node, or raise its MaxVersion", holder, reads)
+	return fmt.Sprintf("member %q reads up to version %d; upgrade that node, or raise its MaxVersion", limiter, maxVersion)
 }
 
 // EnsureGeneration begins the first generation if there is none and all members read version 2.
@@ -398,8 +400,8 @@ func (r *replica) failure() error {
 	}
 }
 
-// outcome is the result of Apply, which raft passes on.
-type outcome struct {
+// An applyResult is the return value of replica.Apply, which raft passes to Store.Apply.
+type applyResult struct {
 	result ledger.Result
 	err    error
 }
@@ -407,18 +409,18 @@ type outcome struct {
 func (r *replica) Apply(entry *raft.Log) any {
 	cmd, err := ledger.DecodeCommand(entry.Data)
 	if err != nil {
-		return outcome{err: err}
+		return applyResult{err: err}
 	}
 	if err := r.checkReadable("log entry", cmd.GetVersion()); err != nil {
-		return outcome{err: err}
+		return applyResult{err: err}
 	}
 	next, result, err := r.state.Load().Apply(entry.Term, cmd)
 	if err != nil {
-		return outcome{err: err}
+		return applyResult{err: err}
 	}
 	r.state.Store(next)
 	result.Index = entry.Index
-	return outcome{result: result}
+	return applyResult{result: result}
 }
 
 // checkReadable fails the replica if the version is too new.

@@ -27,7 +27,7 @@ func TestClusterOfOneLeadsAndCommits(t *testing.T) {
 		if got, want := s.Leader(), (ledger.Leader{ID: "node-1", Addr: "node-1", Self: true}); got != want {
 			t.Errorf("Leader() = %+v, want %+v", got, want)
 		}
-		before := s.State()
+		oldState := s.State()
 		r, err := s.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""), ledgertest.Record(2, "")))
 		if err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestClusterOfOneLeadsAndCommits(t *testing.T) {
 		if d.LastSeq != 2 || d.LastTerm != r.Term || d.Merged.Term != r.Term {
 			t.Errorf("state after the command = %+v, want seq 2 and term %d", d, r.Term)
 		}
-		if before.Destination(ledgertest.Hash(1)).LastSeq != 0 {
+		if oldState.Destination(ledgertest.Hash(1)).LastSeq != 0 {
 			t.Error("Apply modified a State that was read earlier")
 		}
 	})
@@ -53,10 +53,10 @@ func TestApplyErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 		index := s.raft.LastIndex()
-		unknown := ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, ""))
-		unknown.Version = ledger.Version + 1
+		unknownVersionCmd := ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, ""))
+		unknownVersionCmd.Version = ledger.Version + 1
 		for name, bad := range map[string]*statepb.Command{
-			"unknown version": unknown,
+			"unknown version": unknownVersionCmd,
 			"no operation":    {Version: ledger.Version},
 			"nil":             nil,
 			"short hash":      {Version: ledger.Version, Op: &statepb.Command_Issue{Issue: &statepb.Issue{DestinationHash: []byte("x")}}},

@@ -95,9 +95,9 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Skip("long test")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, network: newNetwork(), dirs: true}
+		c := &cluster{t: t, network: newNetwork(), useDirs: true}
 		defer c.close()
-		c.grow(3, 1)
+		c.startNodes(3, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		traffic := &issuer{c: c, interval: 200 * time.Millisecond}
@@ -119,14 +119,14 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second) // in virtual time
 		}
-		c.settle()
+		c.waitReplicated()
 		lead := c.nodes[c.leader(-1)].store
 		if err := lead.EnsureGeneration(t.Context(), time.Now()); err != nil || lead.State().Generation == 0 || lead.WriteVersion() != 2 {
 			t.Errorf("after the upgrade: generation %d, version %d, err %v; want non-zero, 2, nil", lead.State().Generation, lead.WriteVersion(), err)
 		}
 		cancel()
 		<-done
-		c.settle()
+		c.waitReplicated()
 		for i, n := range c.nodes {
 			if n.store.Err() != nil || n.store.State().Version != 2 {
 				t.Errorf("node %d has version %d and error %v, want 2 and nil", i, n.store.State().Version, n.store.Err())
@@ -138,13 +138,13 @@ func TestRollingUpgrade(t *testing.T) {
 
 func TestMaxVersionKeepsTheOldFormat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, network: newNetwork(), dirs: true}
+		c := &cluster{t: t, network: newNetwork(), useDirs: true}
 		defer c.close()
-		c.grow(1, 0)
+		c.startNodes(1, 0)
 		c.kill(0)
 		c.nodes = nil
-		c.grow(2, 1)
-		c.add(false, 0)
+		c.startNodes(2, 1)
+		c.addNode(false, 0)
 		lead := c.nodes[0].store
 		if err := lead.AddMember(t.Context(), nodeID(2), nodeAddr(2), true); err != nil {
 			t.Fatal(err)
@@ -206,13 +206,13 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 		c := newCluster(t, 1)
 		defer c.close()
 		for i, maxVersion := range []uint32{1, ledger.Version} {
-			c.add(false, maxVersion)
+			c.addNode(false, maxVersion)
 			if err := c.nodes[0].store.AddMember(t.Context(), nodeID(i+1), nodeAddr(i+1), true); err != nil {
 				t.Fatal(err)
 			}
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
-		c.settle()
+		c.waitReplicated()
 		known := c.nodes[0].store.transport.nodeInfos // pretend that node 1 reported a wrong version
 		known.update(nodeID(1), func(c *nodeInfo) { c.version = ledger.Version })
 		if _, err := c.nodes[0].store.Apply(t.Context(), ledger.SetGeneration(1)); err != nil {
@@ -221,7 +221,7 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 		apply(t, c.nodes[0].store, ledgertest.Record(2, ""))
 		old := c.nodes[1].store
 		<-old.Failed()
-		c.settle()
+		c.waitReplicated()
 		if old.State().Destination(ledgertest.Hash(1)).LastSeq != 1 || old.State().Generation != 0 {
 			t.Errorf("state of the stopped node = %+v, want seq 1 and generation 0", old.State())
 		}
@@ -236,7 +236,7 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 		if _, err := c.nodes[0].store.Apply(t.Context(), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(3, ""))); !errors.Is(err, ledger.ErrUncertain) {
 			t.Errorf("Apply with only the stopped node as a follower = %v, want ErrUncertain: the stopped node must not count towards the majority", err)
 		}
-		c.settle()
+		c.waitReplicated()
 		if old.Leader().Self {
 			t.Error("the stopped node is the leader")
 		}
@@ -288,7 +288,7 @@ func TestFollowersLearnOfTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.close()
-		c.settle()
+		c.waitReplicated()
 		follower := c.nodes[1].store
 		c.kill(0)
 		for {
@@ -308,7 +308,7 @@ func TestNewMemberThatCannotReadTheState(t *testing.T) {
 		if err := c.nodes[0].store.EnsureGeneration(t.Context(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		c.add(false, 1)
+		c.addNode(false, 1)
 		err := c.nodes[0].store.AddMember(t.Context(), nodeID(1), nodeAddr(1), true)
 		if !errors.Is(err, ledger.ErrVersion) || len(members(t, c.nodes[0].store)) != 1 {
 			t.Errorf("AddMember of a node that cannot read the state = %v, members %+v; want ErrVersion and 1 member", err, members(t, c.nodes[0].store))
