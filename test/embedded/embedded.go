@@ -61,10 +61,10 @@ const firstTunnelDelay = 800 * time.Millisecond
 // network.Router("member-1").Kill() simulates a power cut.
 type Network struct {
 	*simnet.Network
-	profile simnet.Profile
-	routers []onelease.Router
-	sites   sync.WaitGroup
-	quiet   *log.Logger
+	profile  simnet.Profile
+	routers  []onelease.Router
+	sites    sync.WaitGroup
+	errorLog *log.Logger
 }
 
 // Start starts a Network. Close it after the Destinations on it have stopped.
@@ -76,7 +76,7 @@ func Start(cfg Config) *Network {
 	if !cfg.Slow {
 		sim.Tunnels.Opening = firstTunnelDelay
 	}
-	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, quiet: slog.NewLogLogger(sim.Logger.Handler(), slog.LevelDebug)}
+	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, errorLog: slog.NewLogLogger(sim.Logger.Handler(), slog.LevelDebug)}
 	for i := range cmp.Or(cfg.Members, 2) {
 		n.add(onelease.Router{Name: fmt.Sprintf("member-%d", i+1), Member: true})
 	}

@@ -66,11 +66,11 @@ func TestFetch(t *testing.T) {
 	defer network.Close()
 	b32, stop := serve(t, network)
 	defer stop()
-	began := time.Now()
+	start := time.Now()
 	if err := fetch(network.Remote(), b32); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(began); took > 10*time.Second {
+	if took := time.Since(start); took > 10*time.Second {
 		t.Errorf("first request took %v, want at most 10s", took)
 	} else {
 		t.Logf("the first request took %v", took)
@@ -113,13 +113,13 @@ func TestInBubble(t *testing.T) {
 					defer network.Close()
 					b32, stop := serve(t, network)
 					defer stop()
-					began := time.Now()
+					start := time.Now()
 					remote := network.Remote()
 					if err := fetch(remote, b32); err != nil {
 						t.Fatal(err)
 					}
-					t.Logf("the first request took %v", time.Since(began))
-					if took := time.Since(began); slow != (took > 10*time.Second) {
+					t.Logf("the first request took %v", time.Since(start))
+					if took := time.Since(start); slow != (took > 10*time.Second) {
 						t.Errorf("first request took %v, want over 10s if and only if Slow is set (Slow = %v)", took, slow)
 					}
 				})

@@ -16,7 +16,7 @@ func (n *Network) addSite(host string) {
 	if err != nil {
 		panic(fmt.Sprintf("embedded: %v", err)) // the port cannot be in use on a new remote
 	}
-	site := &http.Server{Handler: page(host), ReadHeaderTimeout: time.Minute, ErrorLog: n.quiet}
+	site := &http.Server{Handler: page(host), ReadHeaderTimeout: time.Minute, ErrorLog: n.errorLog}
 	n.sites.Go(func() { site.Serve(listener) }) // until the remote is closed
 }
 

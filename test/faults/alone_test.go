@@ -16,8 +16,9 @@ import (
 
 import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
-// A standalone is a site without a cluster, with routers a, b, ... on other machines.
-type standalone struct {
+// A standaloneSite is a site without a cluster, whose routers, named a, b and so on, run on other
+// machines.
+type standaloneSite struct {
 	*onelease.Node
 	t       *testing.T
 	dir     string
@@ -25,13 +26,13 @@ type standalone struct {
 	routers map[string]*ct.Router
 }
 
-func runStandalone(t *testing.T, routers int, test func(*testing.T, *standalone)) {
+func runStandalone(t *testing.T, routers int, test func(*testing.T, *standaloneSite)) {
 	if testing.Short() {
 		t.Skip("simulates a network for minutes")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
-		network, a := ct.NewNetwork(t), &standalone{t: t, dir: t.TempDir(), lan: &ct.LAN{}, routers: map[string]*ct.Router{}}
+		network, a := ct.NewNetwork(t), &standaloneSite{t: t, dir: t.TempDir(), lan: &ct.LAN{}, routers: map[string]*ct.Router{}}
 		for i := range routers {
 			name := string(rune('a' + i))
 			a.routers[name] = network.NewRouter()
@@ -43,7 +44,7 @@ func runStandalone(t *testing.T, routers int, test func(*testing.T, *standalone)
 }
 
 // restart stops the site, and starts it again on the given routers, if there are any.
-func (a *standalone) restart(routers ...string) {
+func (a *standaloneSite) restart(routers ...string) {
 	if a.Node != nil {
 		a.Close()
 	}
@@ -57,7 +58,7 @@ func (a *standalone) restart(routers ...string) {
 	}
 }
 
-func (a *standalone) awaitListed(want string) {
+func (a *standaloneSite) awaitListed(want string) {
 	a.t.Helper()
 	ct.Await(a.t, "the lease counts to be "+want, func() bool {
 		var got []string
@@ -69,7 +70,7 @@ func (a *standalone) awaitListed(want string) {
 }
 
 func TestDrainIsKept(t *testing.T) {
-	runStandalone(t, 2, func(t *testing.T, a *standalone) {
+	runStandalone(t, 2, func(t *testing.T, a *standaloneSite) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
 		ct.Check(a.Drain("a", true))
@@ -88,7 +89,7 @@ func TestDrainIsKept(t *testing.T) {
 // TestHungRouter checks that a hung router counts as one loss, however often it is dialed, and is
 // used soon after it recovers.
 func TestHungRouter(t *testing.T) {
-	runStandalone(t, 2, func(t *testing.T, a *standalone) {
+	runStandalone(t, 2, func(t *testing.T, a *standaloneSite) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
 		a.lan.Hang("b")
@@ -105,7 +106,7 @@ func TestHungRouter(t *testing.T) {
 // TestDefaultLeases checks that a new site lists five leases, and that a site created by the first
 // release keeps one lease per router.
 func TestDefaultLeases(t *testing.T) {
-	runStandalone(t, 6, func(t *testing.T, a *standalone) {
+	runStandalone(t, 6, func(t *testing.T, a *standaloneSite) {
 		for _, want := range []int{5, 6} {
 			a.restart("a", "b", "c", "d", "e", "f")
 			time.Sleep(time.Minute)

@@ -27,14 +27,14 @@ const echoPort = 7
 // pageAndEcho serves its name as a page, and echoes streams until their visitors close them.
 func pageAndEcho(name string) backend.Service {
 	return backend.Services(ct.Page(name), backend.Listener(echoPort, func(ctx context.Context, ln net.Listener) error {
-		var open sync.WaitGroup
-		defer open.Wait()
+		var handlers sync.WaitGroup
+		defer handlers.Wait()
 		for {
 			conn, err := ln.Accept()
 			if err != nil {
 				return err
 			}
-			open.Go(func() {
+			handlers.Go(func() {
 				defer conn.Close()
 				defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Now().Add(backend.TimeToEnd(ctx))) })()
 				io.Copy(conn, conn)
@@ -43,20 +43,22 @@ func pageAndEcho(name string) backend.Service {
 	}))
 }
 
-// addSharing starts a backend with a SAM address.
-func (w *world) addSharing(name string, weight int, standby bool) {
+// addSharingBackend starts a backend with a SAM address, so that it can serve a share of the
+// visitors.
+func (w *testCluster) addSharingBackend(name string, weight int, standby bool) {
 	w.AddBackend(name, func(spec *site.Spec) {
 		c := spec.Cluster
 		c.SAM, c.Weight, c.Standby = name+":7670", weight, standby
 		c.Listen = func(string) (net.Listener, error) { return w.LAN.Listen(name), nil }
 		spec.Backends[0].Service = pageAndEcho(name)
 	})
-	w.ready(name)
+	w.awaitReady(name)
 }
 
-// visitorOf returns a visitor that prefers the backends in the given order when their weights are
-// equal: it goes to the first, to the second if the first is unavailable, and so on.
-func (w *world) visitorOf(names ...string) *onelease.Hosted {
+// visitorPreferring returns a visitor that prefers the backends in the given order when their
+// weights are equal: it goes to the first backend, to the second if the first is unavailable, and
+// so on.
+func (w *testCluster) visitorPreferring(names ...string) *onelease.Hosted {
 search:
 	for {
 		keys := ct.Must(i2p.GenerateKeys())
@@ -71,7 +73,7 @@ search:
 }
 
 // awaitServing waits until the leader lists exactly these backends as serving.
-func (w *world) awaitServing(want string, limit time.Duration) {
+func (w *testCluster) awaitServing(want string, limit time.Duration) {
 	w.t.Helper()
 	took := ct.Await(w.t, want+" to serve", func() bool {
 		var names []string
@@ -87,16 +89,16 @@ func (w *world) awaitServing(want string, limit time.Duration) {
 	}
 }
 
-func (w *world) openEcho(v *onelease.Hosted) net.Conn {
+func (w *testCluster) openEcho(v *onelease.Hosted) net.Conn {
 	w.t.Helper()
 	conn := ct.Must(v.Host().DialPorts(w.t.Context(), w.Keys.Destination.Base32(), 0, echoPort))
 	w.t.Cleanup(func() { backend.Reset(conn) })
-	w.echo(conn, 10*time.Second)
+	w.expectEcho(conn, 10*time.Second)
 	time.Sleep(time.Second) // wait until the stream's record is replicated
 	return conn
 }
 
-func (w *world) echo(conn net.Conn, limit time.Duration) {
+func (w *testCluster) expectEcho(conn net.Conn, limit time.Duration) {
 	w.t.Helper()
 	start, want := time.Now(), strings.Repeat(time.Now().String(), 100)
 	conn.SetDeadline(start.Add(limit))
@@ -108,7 +110,7 @@ func (w *world) echo(conn net.Conn, limit time.Duration) {
 	w.t.Logf("echo after %v", time.Since(start))
 }
 
-func (w *world) expectReset(conn net.Conn, limit time.Duration) {
+func (w *testCluster) expectReset(conn net.Conn, limit time.Duration) {
 	w.t.Helper()
 	conn.SetDeadline(time.Now().Add(limit))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
@@ -116,10 +118,10 @@ func (w *world) expectReset(conn net.Conn, limit time.Duration) {
 	}
 }
 
-func runSharing(t *testing.T, test func(*testing.T, *world)) {
-	run(t, 1, 2, 0, func(t *testing.T, w *world) {
+func runWithThreeBackends(t *testing.T, test func(*testing.T, *testCluster)) {
+	runCluster(t, 1, 2, 0, func(t *testing.T, w *testCluster) {
 		for _, name := range []string{"w1", "w2", "w3"} {
-			w.addSharing(name, 1, false)
+			w.addSharingBackend(name, 1, false)
 		}
 		w.awaitServing("w1 w2 w3", 2*time.Second)
 		test(t, w)
@@ -129,40 +131,40 @@ func runSharing(t *testing.T, test func(*testing.T, *world)) {
 // TestStreamsOutliveOwner checks that only the streams of a lost backend break, whether or not it
 // is the owner, and that their visitors receive a reset.
 func TestStreamsOutliveOwner(t *testing.T) {
-	for name, lose := range map[string]func(*world, string){"killed": (*world).Kill, "hung": func(w *world, name string) { w.LAN.Hang(name) }} {
+	for name, failBackend := range map[string]func(*testCluster, string){"killed": (*testCluster).Kill, "hung": func(w *testCluster, name string) { w.LAN.Hang(name) }} {
 		t.Run(name, func(t *testing.T) {
-			runSharing(t, func(t *testing.T, w *world) {
-				v := w.visitorOf("w1", "w3", "w2")
-				one, two, three := w.openEcho(v), w.openEcho(w.visitorOf("w2", "w1", "w3")), w.openEcho(w.visitorOf("w3", "w1", "w2"))
-				lose(w, "w1")
-				w.echo(three, 20*time.Second)
-				w.echo(two, 10*time.Second)
-				w.expectReset(one, 10*time.Second)
-				w.expect(v, "w3", 10*time.Second)
+			runWithThreeBackends(t, func(t *testing.T, w *testCluster) {
+				v := w.visitorPreferring("w1", "w3", "w2")
+				conn1, conn2, conn3 := w.openEcho(v), w.openEcho(w.visitorPreferring("w2", "w1", "w3")), w.openEcho(w.visitorPreferring("w3", "w1", "w2"))
+				failBackend(w, "w1")
+				w.expectEcho(conn3, 20*time.Second)
+				w.expectEcho(conn2, 10*time.Second)
+				w.expectReset(conn1, 10*time.Second)
+				w.expectPage(v, "w3", 10*time.Second)
 				time.Sleep(10 * time.Second)
-				w.echo(three, 5*time.Second)
+				w.expectEcho(conn3, 5*time.Second)
 
-				lose(w, "w3")
+				failBackend(w, "w3")
 				w.awaitServing("w2", 5*time.Second)
-				w.expect(v, "w2", 10*time.Second)
-				w.expectReset(three, 25*time.Second)
-				w.echo(two, 5*time.Second)
+				w.expectPage(v, "w2", 10*time.Second)
+				w.expectReset(conn3, 25*time.Second)
+				w.expectEcho(conn2, 5*time.Second)
 			})
 		})
 	}
 }
 
 func TestStoppingOwnerFinishesStreams(t *testing.T) {
-	runSharing(t, func(t *testing.T, w *world) {
-		v := w.visitorOf("w1", "w3", "w2")
+	runWithThreeBackends(t, func(t *testing.T, w *testCluster) {
+		v := w.visitorPreferring("w1", "w3", "w2")
 		conn, owner, stopped := w.openEcho(v), w.Backends["w1"], make(chan error, 1)
 		go func() { stopped <- owner.Close() }()
 		w.awaitOwner("w2", time.Second)
-		w.echo(conn, 10*time.Second)
+		w.expectEcho(conn, 10*time.Second)
 		w.awaitServing("w2 w3", 3*time.Second)
-		w.expect(v, "w3", 10*time.Second)
+		w.expectPage(v, "w3", 10*time.Second)
 		time.Sleep(10 * time.Second)
-		w.echo(conn, 5*time.Second)
+		w.expectEcho(conn, 5*time.Second)
 		conn.Close()
 		if start, err := time.Now(), <-stopped; err != nil || time.Since(start) > 3*time.Second {
 			t.Errorf("owner's Close returned %v after its last stream closed, with error %v; want at most 3s and nil", time.Since(start), err)
@@ -173,12 +175,12 @@ func TestStoppingOwnerFinishesStreams(t *testing.T) {
 // TestStoppingOwnerDoesNotLinger checks that an owner without a SAM address stops promptly. The
 // hand-over resets its streams, so there is nothing to wait for.
 func TestStoppingOwnerDoesNotLinger(t *testing.T) {
-	run(t, 1, 1, 0, func(t *testing.T, w *world) {
+	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
 		for _, name := range []string{"w1", "w2"} {
 			w.AddBackend(name, func(spec *site.Spec) { spec.Backends[0].Service, spec.Patience = pageAndEcho(name), 5*time.Minute })
-			w.ready(name)
+			w.awaitReady(name)
 		}
-		conn := w.openEcho(w.visitor())
+		conn := w.openEcho(w.newVisitor())
 		if start, err := time.Now(), w.Backends["w1"].Close(); err != nil || time.Since(start) > 8*time.Second {
 			t.Errorf("owner's Close returned after %v with error %v, want at most 8s and nil", time.Since(start), err)
 		}
@@ -187,13 +189,13 @@ func TestStoppingOwnerDoesNotLinger(t *testing.T) {
 }
 
 func TestRemovedBackendIsCutOff(t *testing.T) {
-	runSharing(t, func(t *testing.T, w *world) {
-		v := w.visitorOf("w3", "w2", "w1")
-		w.expect(v, "w3", 10*time.Second)
+	runWithThreeBackends(t, func(t *testing.T, w *testCluster) {
+		v := w.visitorPreferring("w3", "w2", "w1")
+		w.expectPage(v, "w3", 10*time.Second)
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w3"))
 		w.awaitServing("w1 w2", 2*time.Second)
 		time.Sleep(10 * time.Second)
-		if w.expect(v, "w2", 10*time.Second); w.Backends["w3"].OwnRouters().Detached == nil {
+		if w.expectPage(v, "w2", 10*time.Second); w.Backends["w3"].OwnRouters().Detached == nil {
 			t.Error("removed backend is still attached, want it detached")
 		}
 	})
@@ -204,11 +206,11 @@ var errServiceDown = errors.New("the database is down")
 // TestSharesFollowHealth checks that visitors go to healthy backends first and then to standbys,
 // that the owner does not change, and that the status is accurate.
 func TestSharesFollowHealth(t *testing.T) {
-	run(t, 1, 1, 0, func(t *testing.T, w *world) {
-		w.addSharing("w1", 1, false)
-		w.addSharing("w2", 1, false)
-		w.addSharing("w3", 1, true)
-		v := w.visitorOf("w3", "w1", "w2")
+	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
+		w.addSharingBackend("w1", 1, false)
+		w.addSharingBackend("w2", 1, false)
+		w.addSharingBackend("w3", 1, true)
+		v := w.visitorPreferring("w3", "w1", "w2")
 		for _, step := range []struct {
 			backend       string
 			health        error
@@ -223,10 +225,10 @@ func TestSharesFollowHealth(t *testing.T) {
 		} {
 			w.Backends[step.backend].Host().ReportHealth(step.health)
 			w.awaitServing(step.serving, 2*time.Second)
-			w.expect(v, step.page, 10*time.Second)
+			w.expectPage(v, step.page, 10*time.Second)
 			time.Sleep(6 * time.Second)
-			if s := w.Status(); (s.GetUnreachable() == "") != step.reachable || w.owners() != 1 {
-				t.Errorf("step %+v: %d owners so far (want 1), unreachable reason %q", step, w.owners(), s.GetUnreachable())
+			if s := w.Status(); (s.GetUnreachable() == "") != step.reachable || w.ownerCount() != 1 {
+				t.Errorf("step %+v: %d owners so far (want 1), unreachable reason %q", step, w.ownerCount(), s.GetUnreachable())
 			}
 		}
 	})
@@ -235,17 +237,17 @@ func TestSharesFollowHealth(t *testing.T) {
 // TestOwnerWithoutService checks that, without SAM addresses, ownership moves to a backend whose
 // service is healthy.
 func TestOwnerWithoutService(t *testing.T) {
-	run(t, 1, 1, 2, func(t *testing.T, w *world) {
-		v, one, two := w.visitor(), w.Backends["w1"], w.Backends["w2"]
-		one.Host().ReportHealth(errServiceDown)
+	runCluster(t, 1, 1, 2, func(t *testing.T, w *testCluster) {
+		v, backend1, backend2 := w.newVisitor(), w.Backends["w1"], w.Backends["w2"]
+		backend1.Host().ReportHealth(errServiceDown)
 		w.awaitOwner("w2", 6*time.Second)
-		if w.expect(v, "w2", 20*time.Second); one.OwnRouters().Unfit == nil {
+		if w.expectPage(v, "w2", 20*time.Second); backend1.OwnRouters().Unfit == nil {
 			t.Error("standby whose service is down has Unfit = nil, want an error")
 		}
-		two.Host().ReportHealth(errServiceDown)
+		backend2.Host().ReportHealth(errServiceDown)
 		time.Sleep(20 * time.Second)
-		if s := w.Status(); w.owners() != 2 || !strings.Contains(s.GetUnreachable(), errServiceDown.Error()) {
-			t.Errorf("%d owners so far, unreachable reason %q; want 2 owners and the service's error", w.owners(), s.GetUnreachable())
+		if s := w.Status(); w.ownerCount() != 2 || !strings.Contains(s.GetUnreachable(), errServiceDown.Error()) {
+			t.Errorf("%d owners so far, unreachable reason %q; want 2 owners and the service's error", w.ownerCount(), s.GetUnreachable())
 		}
 	})
 }
@@ -253,11 +255,11 @@ func TestOwnerWithoutService(t *testing.T) {
 // TestTenBackends checks that each visitor reaches the one of ten backends that the weights select.
 // TestWeights in package backend checks the proportions with many more visitors.
 func TestTenBackends(t *testing.T) {
-	run(t, 1, 1, 0, func(t *testing.T, w *world) {
+	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
 		weights, listed := map[string]int{}, map[string]int{}
 		for i := range 10 {
 			weights[fmt.Sprint("w", i)] = i + 1
-			w.addSharing(fmt.Sprint("w", i), i+1, false)
+			w.addSharingBackend(fmt.Sprint("w", i), i+1, false)
 		}
 		w.awaitServing("w0 w1 w2 w3 w4 w5 w6 w7 w8 w9", 2*time.Second)
 		for _, b := range w.Status().GetBackends() {
@@ -276,7 +278,7 @@ func TestTenBackends(t *testing.T) {
 			}
 			if listed[best] != 0 {
 				delete(listed, best)
-				w.expect(ct.Must(w.visitors.Open(t.Context(), onelease.Opening{Keys: keys, Options: i2p.Mapping{"inbound.quantity": "2"}})), best, 20*time.Second)
+				w.expectPage(ct.Must(w.visitors.Open(t.Context(), onelease.Opening{Keys: keys, Options: i2p.Mapping{"inbound.quantity": "2"}})), best, 20*time.Second)
 			}
 		}
 	})
@@ -285,11 +287,11 @@ func TestTenBackends(t *testing.T) {
 // TestBackendsShareBandwidth checks that downloads from the owner and from another backend get fair
 // shares of a bandwidth-limited router.
 func TestBackendsShareBandwidth(t *testing.T) {
-	run(t, 1, 0, 0, func(t *testing.T, w *world) {
+	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
 		w.routers["f1"] = w.network.NewLimitedRouter(128 << 10)
 		w.AddFrontend("f1", ct.OnRouter(w.routers["f1"]))
 		for _, name := range []string{"w1", "w2"} {
-			w.addSharing(name, 1, false)
+			w.addSharingBackend(name, 1, false)
 			ln := ct.Must(w.Backends[name].Host().Listen(9))
 			go func() {
 				for conn, err := ln.Accept(); err == nil; {
@@ -300,7 +302,7 @@ func TestBackendsShareBandwidth(t *testing.T) {
 		w.awaitServing("w1 w2", 2*time.Second)
 		var got [2]int64
 		var downloads sync.WaitGroup
-		for i, v := range []*onelease.Hosted{w.visitorOf("w1", "w2"), w.visitorOf("w2", "w1")} {
+		for i, v := range []*onelease.Hosted{w.visitorPreferring("w1", "w2"), w.visitorPreferring("w2", "w1")} {
 			downloads.Go(func() {
 				conn := ct.Must(v.Host().DialPorts(t.Context(), w.Keys.Destination.Base32(), 0, 9))
 				defer conn.Reset()
@@ -317,25 +319,25 @@ func TestBackendsShareBandwidth(t *testing.T) {
 }
 
 func TestBackendsInOneProcess(t *testing.T) {
-	run(t, 1, 0, 0, func(t *testing.T, w *world) {
+	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
 		w.routers["r"] = w.network.NewRouter()
-		named := func(name string) onelease.Backend { return onelease.Backend{Name: name, Service: pageAndEcho(name)} }
+		newBackend := func(name string) onelease.Backend { return onelease.Backend{Name: name, Service: pageAndEcho(name)} }
 		node := ct.Must(onelease.Start(onelease.Config{
-			Keys: w.Keys, Dir: t.TempDir(), Logger: w.Log, Backends: []onelease.Backend{named("a"), named("b")},
+			Keys: w.Keys, Dir: t.TempDir(), Logger: w.Log, Backends: []onelease.Backend{newBackend("a"), newBackend("b")},
 			Routers: []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: w.routers["r"].Dial}}},
 		}))
 		t.Cleanup(func() { node.Close() })
 		ct.Check(node.Ready(t.Context()))
-		v := w.visitorOf("c", "a", "b")
-		a, b := w.openEcho(v), w.openEcho(w.visitorOf("b", "a"))
+		v := w.visitorPreferring("c", "a", "b")
+		a, b := w.openEcho(v), w.openEcho(w.visitorPreferring("b", "a"))
 		node.KillBackend("a")
-		w.expect(v, "b", 10*time.Second)
+		w.expectPage(v, "b", 10*time.Second)
 		w.expectReset(a, 5*time.Second)
-		w.echo(b, 5*time.Second)
-		ct.Check(errors.Join(node.AddBackend(named("a")), node.AddBackend(named("c"))))
+		w.expectEcho(b, 5*time.Second)
+		ct.Check(errors.Join(node.AddBackend(newBackend("a")), node.AddBackend(newBackend("c"))))
 		time.Sleep(time.Second)
-		w.expect(v, "c", 10*time.Second)
+		w.expectPage(v, "c", 10*time.Second)
 		ct.Check(node.Backend("c").Drain(t.Context()))
-		w.expect(v, "a", 10*time.Second)
+		w.expectPage(v, "a", 10*time.Second)
 	})
 }

@@ -44,17 +44,17 @@ func statuses(c *ct.Cluster) []*controlpb.Status {
 // TestDestinationsShareRouters checks that a drain applies to every Destination, including one that
 // is added later, and that the owner of one Destination refuses the backends of another.
 func TestDestinationsShareRouters(t *testing.T) {
-	run(t, 1, 2, 1, func(t *testing.T, w *world) {
+	runCluster(t, 1, 2, 1, func(t *testing.T, w *testCluster) {
 		shop := w.AddDestination("shop")
 		w.AddBackendOf("shop", "s1", func(spec *site.Spec) {
 			spec.Cluster.SAM, spec.Cluster.Listen = "s1:7671", func(string) (net.Listener, error) { return w.LAN.Listen("s1"), nil }
 		})
-		w.ready("s1")
-		stranger := ct.Must(pki.NewReloader(w.Dir(pki.Backend, "w1")))
-		if answersHello(w, stranger, "s1") {
+		w.awaitReady("s1")
+		otherDestCreds := ct.Must(pki.NewReloader(w.Dir(pki.Backend, "w1")))
+		if acceptsHello(w, otherDestCreds, "s1") {
 			t.Error("the owner accepted a backend of another Destination")
 		}
-		if !answersHello(w, ct.Must(pki.NewReloader(ct.Must(w.JoinBackend(t.Context(), "shop", "s2")))), "s1") {
+		if !acceptsHello(w, ct.Must(pki.NewReloader(ct.Must(w.JoinBackend(t.Context(), "shop", "s2")))), "s1") {
 			t.Error("the owner refused a backend of its own Destination")
 		}
 
@@ -62,7 +62,7 @@ func TestDestinationsShareRouters(t *testing.T) {
 			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1"}) == nil
 		})
 		w.AddDestination("blog")
-		draining := func() (n int) {
+		countDraining := func() (n int) {
 			for _, s := range statuses(w.Cluster) {
 				if slices.ContainsFunc(s.GetFrontends(), (*controlpb.FrontendStatus).GetDraining) {
 					n++
@@ -70,19 +70,20 @@ func TestDestinationsShareRouters(t *testing.T) {
 			}
 			return n
 		}
-		ct.Await(t, "all three Destinations to be draining", func() bool { return draining() == 3 })
-		if page, err := ct.Get(w.visitor().Host(), shop.Destination, time.Minute); page != "s1" || err != nil {
+		ct.Await(t, "all three Destinations to be draining", func() bool { return countDraining() == 3 })
+		if page, err := ct.Get(w.newVisitor().Host(), shop.Destination, time.Minute); page != "s1" || err != nil {
 			t.Errorf("got page %q, %v; want %q", page, err, "s1")
 		}
 		ct.Check(ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1", Off: true}))
-		if n := draining(); n != 0 {
+		if n := countDraining(); n != 0 {
 			t.Errorf("%d Destinations are still draining, want 0", n)
 		}
 	})
 }
 
-// answersHello reports whether a backend's SAM port answers HELLO.
-func answersHello(w *world, creds *pki.Reloader, machine string) bool {
+// acceptsHello reports whether a backend's SAM port accepts a HELLO from a client with the given
+// credentials.
+func acceptsHello(w *testCluster, creds *pki.Reloader, machine string) bool {
 	config := pki.ClientTLS(creds, pki.Backend, "")
 	config.VerifyConnection = nil // only the server's check is under test
 	conn := tls.Client(ct.Must(w.LAN.Dial(w.t.Context(), "client", machine+":7671")), config)
@@ -140,17 +141,17 @@ func measureDestinations(t *testing.T, configureFrontend func(*frontend.Config),
 	}
 	reachable := func(s *controlpb.Status) bool { return s.GetLeader() && s.GetUnreachable() == "" }
 	published := func(s *controlpb.Status) bool { return reachable(s) && len(s.GetPublication().GetTakenBy()) > 0 }
-	memory := func() float64 {
+	memoryMiB := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc+m.StackInuse) / (1 << 20)
 	}
-	index := func() uint64 {
+	commitIndex := func() uint64 {
 		return ct.Must(c.Leader().Store().Apply(context.Background(), ledger.RemoveDelegation(i2p.Hash{}, "nobody"))).Index
 	}
 	awaitAll(1, "the first Destination to be published", published)
-	base, start := memory(), time.Now()
+	base, start := memoryMiB(), time.Now()
 
 	for i := 1; i < count; i++ {
 		c.AddDestination(fmt.Sprint("site-", i))
@@ -161,10 +162,10 @@ func measureDestinations(t *testing.T, configureFrontend func(*frontend.Config),
 	t.Logf("all published and reachable after %v", time.Since(start))
 
 	time.Sleep(idle / 2)
-	first, start := index(), time.Now()
+	first, start := commitIndex(), time.Now()
 	time.Sleep(idle)
-	t.Logf("%.1f commits/s", float64(index()-first)/time.Since(start).Seconds())
-	t.Logf("%.2f MiB of heap and stack per Destination, for all nodes and the network", (memory()-base)/float64(count-1))
+	t.Logf("%.1f commits/s", float64(commitIndex()-first)/time.Since(start).Seconds())
+	t.Logf("%.2f MiB of heap and stack per Destination, for all nodes and the network", (memoryMiB()-base)/float64(count-1))
 
 	start = time.Now()
 	c.Kill(c.Leader().Name())

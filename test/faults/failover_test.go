@@ -9,24 +9,25 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// onBothPaths runs a test with two routers, reached through frontends and by access file.
-func onBothPaths(t *testing.T, test func(t *testing.T, w *world, routers []string)) {
+// withFrontendsAndAccessFiles runs a test twice with two routers: once with the backends reaching
+// them through frontends, and once through access files.
+func withFrontendsAndAccessFiles(t *testing.T, test func(t *testing.T, w *testCluster, routers []string)) {
 	t.Run("frontends", func(t *testing.T) {
-		run(t, 3, 2, 2, func(t *testing.T, w *world) { test(t, w, []string{"f1", "f2"}) })
+		runCluster(t, 3, 2, 2, func(t *testing.T, w *testCluster) { test(t, w, []string{"f1", "f2"}) })
 	})
 	t.Run("access files", func(t *testing.T) {
-		run(t, 3, 0, 0, func(t *testing.T, w *world) {
+		runCluster(t, 3, 0, 0, func(t *testing.T, w *testCluster) {
 			w.routers["r1"], w.routers["r2"] = w.network.NewRouter(), w.network.NewRouter()
 			for _, name := range []string{"w1", "w2"} {
 				w.AddBackend(name, w.WithAccess(w.routers["r1"], w.routers["r2"]))
-				w.ready(name)
+				w.awaitReady(name)
 			}
 			test(t, w, []string{"r1", "r2"})
 		})
 	})
 }
 
-func (w *world) awaitOwner(name string, limit time.Duration) {
+func (w *testCluster) awaitOwner(name string, limit time.Duration) {
 	w.t.Helper()
 	if took := ct.Await(w.t, name+" to own the Destination", func() bool { return w.Status().GetOwner() == name }); took > limit {
 		w.t.Errorf("%s took over after %v, want at most %v", name, took, limit)
@@ -35,38 +36,39 @@ func (w *world) awaitOwner(name string, limit time.Duration) {
 	}
 }
 
-func (w *world) owners() uint64 { return w.Status().GetEpoch() }
+// ownerCount returns the number of owners that the Destination has had so far.
+func (w *testCluster) ownerCount() uint64 { return w.Status().GetEpoch() }
 
 // TestOwners checks that a returning visitor keeps its session when the owner hangs, and when the
 // owner is killed.
 func TestOwners(t *testing.T) {
-	onBothPaths(t, func(t *testing.T, w *world, _ []string) {
-		v := w.visitor()
-		w.expect(v, "w1", 10*time.Second)
+	withFrontendsAndAccessFiles(t, func(t *testing.T, w *testCluster, _ []string) {
+		v := w.newVisitor()
+		w.expectPage(v, "w1", 10*time.Second)
 		time.Sleep(time.Second)
 		w.LAN.Hang("w1")
-		w.expect(v, "w2", 20*time.Second)
+		w.expectPage(v, "w2", 20*time.Second)
 		w.LAN.Heal()
 		ct.Await(t, "w1 to stand by", func() bool { return w.Backends["w1"].OwnRouters().Copies > 0 })
-		w.expect(v, "w2", 10*time.Second)
+		w.expectPage(v, "w2", 10*time.Second)
 		w.Kill("w2")
-		w.expect(v, "w1", 10*time.Second)
+		w.expectPage(v, "w1", 10*time.Second)
 	})
 }
 
 func TestOwnerWithoutRouters(t *testing.T) {
-	onBothPaths(t, func(t *testing.T, w *world, routers []string) {
-		v := w.visitor()
-		w.expect(v, "w1", 10*time.Second)
+	withFrontendsAndAccessFiles(t, func(t *testing.T, w *testCluster, routers []string) {
+		v := w.newVisitor()
+		w.expectPage(v, "w1", 10*time.Second)
 		time.Sleep(3 * time.Second) // wait until the visitor's stream has closed
-		cutOff := w.visitor()
-		w.expect(cutOff, "w1", 10*time.Second)
+		interruptedVisitor := w.newVisitor()
+		w.expectPage(interruptedVisitor, "w1", 10*time.Second)
 		for _, r := range routers {
 			w.LAN.Block("w1", r)
 		}
 		w.awaitOwner("w2", 10*time.Second)
-		w.expect(v, "w2", 10*time.Second)
-		w.expect(cutOff, "w2", 30*time.Second) // this visitor has missed replies, and may need a new session: see docs/limits.md
+		w.expectPage(v, "w2", 10*time.Second)
+		w.expectPage(interruptedVisitor, "w2", 30*time.Second) // this visitor has missed replies, and may need a new session: see docs/limits.md
 		time.Sleep(10 * time.Second)
 		if w.Backends["w1"].OwnRouters().Unfit == nil {
 			t.Error("standby without routers has Unfit = nil, want an error")
@@ -74,7 +76,7 @@ func TestOwnerWithoutRouters(t *testing.T) {
 
 		// Neither w1's recovery nor an outage of all routers changes the owner.
 		w.LAN.Heal()
-		w.ready("w1")
+		w.awaitReady("w1")
 		for _, r := range routers {
 			w.LAN.Hang(r)
 		}
@@ -84,8 +86,8 @@ func TestOwnerWithoutRouters(t *testing.T) {
 		}
 		w.LAN.Heal()
 		time.Sleep(30 * time.Second)
-		if w.expect(v, "w2", 10*time.Second); w.owners() != 2 {
-			t.Errorf("%d owners so far, want 2", w.owners())
+		if w.expectPage(v, "w2", 10*time.Second); w.ownerCount() != 2 {
+			t.Errorf("%d owners so far, want 2", w.ownerCount())
 		}
 	})
 }
@@ -93,13 +95,13 @@ func TestOwnerWithoutRouters(t *testing.T) {
 // TestLeaderLoss checks that losing the leader changes neither the owner nor the listed routers,
 // and that a dead frontend is still reported as down.
 func TestLeaderLoss(t *testing.T) {
-	run(t, 3, 3, 2, func(t *testing.T, w *world) {
-		v := w.visitor()
+	runCluster(t, 3, 3, 2, func(t *testing.T, w *testCluster) {
+		v := w.newVisitor()
 		w.Kill("f3")
 		w.awaitPublished("f1:3 f2:2")
 		w.Kill(w.Leader().Name())
 		for range 30 {
-			w.expect(v, "w1", 5*time.Second)
+			w.expectPage(v, "w1", 5*time.Second)
 			if err := w.Backends["w1"].OwnRouters().Unreachable; err != nil {
 				t.Errorf("the owner is not ready: %v", err)
 			}
@@ -107,8 +109,8 @@ func TestLeaderLoss(t *testing.T) {
 				t.Errorf("new leader lists %d routers, want 2", m.GetRouters())
 			}
 		}
-		if f := w.Router("f3"); f == nil || f.GetUp() || w.owners() != 1 {
-			t.Errorf("%d owners so far, dead frontend = %v; want 1 owner and the frontend listed as down", w.owners(), f)
+		if f := w.Router("f3"); f == nil || f.GetUp() || w.ownerCount() != 1 {
+			t.Errorf("%d owners so far, dead frontend = %v; want 1 owner and the frontend listed as down", w.ownerCount(), f)
 		}
 	})
 }
@@ -116,7 +118,7 @@ func TestLeaderLoss(t *testing.T) {
 // TestStoppingBackend checks that a stopping backend is not appointed owner again, even by a new
 // leader that has no other candidate.
 func TestStoppingBackend(t *testing.T) {
-	run(t, 3, 1, 2, func(t *testing.T, w *world) {
+	runCluster(t, 3, 1, 2, func(t *testing.T, w *testCluster) {
 		w.Backends["w1"].Leave()
 		w.awaitOwner("w2", 2*time.Second)
 		w.Kill(w.Leader().Name())
@@ -131,19 +133,19 @@ func TestStoppingBackend(t *testing.T) {
 // TestBackendFindsNewBalancers checks that a backend that started with a single balancer's address
 // is still the owner after that balancer is lost.
 func TestBackendFindsNewBalancers(t *testing.T) {
-	run(t, 3, 1, 0, func(t *testing.T, w *world) {
+	runCluster(t, 3, 1, 0, func(t *testing.T, w *testCluster) {
 		first := w.Leader().Name()
 		w.AddBackend("w1", func(spec *site.Spec) {
 			info := ct.Must(nodedir.Read(spec.Cluster.Dir))
 			info.Balancers, spec.Cluster.Balancers = []string{first + ":7660"}, nil
 			ct.Check(info.Write(spec.Cluster.Dir))
 		})
-		w.ready("w1")
+		w.awaitReady("w1")
 		w.Kill(first)
 		time.Sleep(15 * time.Minute) // longer than the tunnel lifetime
 		if owner := w.Status().GetOwner(); owner != "w1" {
 			t.Errorf("owner = %q, want w1", owner)
 		}
-		w.expect(w.visitor(), "w1", time.Minute)
+		w.expectPage(w.newVisitor(), "w1", time.Minute)
 	})
 }

@@ -18,11 +18,11 @@ import (
 // TestRoutersAtRunTime checks that a visitor keeps getting pages from one backend while routers are
 // added, drained and removed.
 func TestRoutersAtRunTime(t *testing.T) {
-	run(t, 3, 1, 1, func(t *testing.T, w *world) {
-		v := w.visitor()
+	runCluster(t, 3, 1, 1, func(t *testing.T, w *testCluster) {
+		v := w.newVisitor()
 		step := func(published string, version uint32) {
 			t.Helper()
-			w.expect(v, "w1", 10*time.Second)
+			w.expectPage(v, "w1", 10*time.Second)
 			w.awaitPublished(published)
 			if got := w.Leader().Store().State().Version; got != version {
 				t.Errorf("state version %d, want %d", got, version)
@@ -60,19 +60,19 @@ func TestRoutersAtRunTime(t *testing.T) {
 // TestRemovedBackend checks that the frontends disconnect a removed owner even if no backend
 // replaces it, and that the same name can join again, which is how credentials are replaced.
 func TestRemovedBackend(t *testing.T) {
-	run(t, 1, 1, 2, func(t *testing.T, w *world) {
-		v := w.visitor()
-		w.expect(v, "w1", 10*time.Second)
+	runCluster(t, 1, 1, 2, func(t *testing.T, w *testCluster) {
+		v := w.newVisitor()
+		w.expectPage(v, "w1", 10*time.Second)
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1"))
 		time.Sleep(time.Second)
-		w.expect(v, "w2", 10*time.Second)
+		w.expectPage(v, "w2", 10*time.Second)
 		w.Kill("w1")
 		ct.Check(os.RemoveAll(w.Dir(pki.Backend, "w1")))
 		w.AddBackend("w1", nil)
-		w.ready("w1")
+		w.awaitReady("w1")
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w2"))
 		time.Sleep(time.Second)
-		w.expect(v, "w1", 10*time.Second)
+		w.expectPage(v, "w1", 10*time.Second)
 
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1"))
 		time.Sleep(time.Second)
@@ -86,7 +86,7 @@ func TestRemovedBackend(t *testing.T) {
 // built by the balancer through a restricted set of gateways. It also checks that the routers renew
 // their tunnels themselves when there is no leader.
 func TestBalancerSelectsHops(t *testing.T) {
-	run(t, 1, 0, 0, func(t *testing.T, w *world) {
+	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
 		w.setPolicy(&clusterpb.Policy{Leases: 12, SelectHops: true, Gateways: 4, Hops: 2})
 		for i := range 4 {
 			w.addFrontend(fmt.Sprint("f", i+1))
@@ -94,7 +94,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 		w.AddBackend("w1", nil)
 		time.Sleep(11 * time.Minute) // wait for the larger initial shares of the first routers to expire
 		w.awaitPublished("f1:3 f2:3 f3:3 f4:3")
-		w.expect(w.visitor(), "w1", 10*time.Second)
+		w.expectPage(w.newVisitor(), "w1", 10*time.Second)
 		gateways := map[i2p.Hash]bool{}
 		for _, lease := range w.network.Lookup(w.Keys.Destination.Hash()).Leases {
 			gateways[lease.Gateway] = true
@@ -119,15 +119,15 @@ func TestBalancerSelectsHops(t *testing.T) {
 			t.Error("the backend is ready although its LeaseSet has expired")
 		}
 		w.Revive("b1")
-		w.ready("w1")
-		w.expect(w.visitor(), "w1", 10*time.Second)
+		w.awaitReady("w1")
+		w.expectPage(w.newVisitor(), "w1", 10*time.Second)
 	})
 }
 
 // TestSpareRouters checks that the listed routers do not change when there are more routers than
 // leases, and that a spare replaces one that dies.
 func TestSpareRouters(t *testing.T) {
-	run(t, 1, 2, 1, func(t *testing.T, w *world) {
+	runCluster(t, 1, 2, 1, func(t *testing.T, w *testCluster) {
 		w.setPolicy(&clusterpb.Policy{Leases: 2})
 		w.awaitPublished("f1:1 f2:1")
 		w.addFrontend("f0")
@@ -140,7 +140,7 @@ func TestSpareRouters(t *testing.T) {
 		}
 		w.routers["f1"].Kill()
 		time.Sleep(5 * time.Second)
-		if got := w.published(); got != "f0:1 f2:1" {
+		if got := w.publishedLeases(); got != "f0:1 f2:1" {
 			t.Errorf("the netDB lists %q, want %q", got, "f0:1 f2:1")
 		}
 	})

@@ -20,29 +20,32 @@ import (
 
 import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
-// A probe is an owner that records what its frontend reports.
-type probe struct {
+// A fakeOwner attaches to a frontend as the owner, and records the events that the frontend
+// reports.
+type fakeOwner struct {
 	up     chan sealed.Router
 	events chan string
 }
 
-func attachProbe(t *testing.T, conn net.Conn, fence []byte) *probe {
-	p := &probe{up: make(chan sealed.Router, 1), events: make(chan string, 16)}
+func attachFakeOwner(t *testing.T, conn net.Conn, fence []byte) *fakeOwner {
+	p := &fakeOwner{up: make(chan sealed.Router, 1), events: make(chan string, 16)}
 	go sealed.Run(t.Context(), conn, fence, p)
 	return p
 }
 
-func (p *probe) Up(r sealed.Router)          { p.up <- r }
-func (*probe) Health(bool, bool)             {}
-func (p *probe) Down(err error)              { p.events <- err.Error() }
-func (p *probe) Status(id uint32, err error) { p.events <- fmt.Sprint("status ", id, " ", err == nil) }
+func (p *fakeOwner) Up(r sealed.Router) { p.up <- r }
+func (*fakeOwner) Health(bool, bool)    {}
+func (p *fakeOwner) Down(err error)     { p.events <- err.Error() }
+func (p *fakeOwner) Status(id uint32, err error) {
+	p.events <- fmt.Sprint("status ", id, " ", err == nil)
+}
 
-func (p *probe) Receive(tunnel uint32, garlic []byte) error {
+func (p *fakeOwner) Receive(tunnel uint32, garlic []byte) error {
 	p.events <- fmt.Sprint("tunnel ", tunnel, " ", len(garlic))
 	return nil
 }
 
-func (p *probe) want(t *testing.T, event string) {
+func (p *fakeOwner) wantEvent(t *testing.T, event string) {
 	t.Helper()
 	select {
 	case got := <-p.events:
@@ -55,21 +58,21 @@ func (p *probe) want(t *testing.T, event string) {
 }
 
 func TestOnlyTheOwnerAttaches(t *testing.T) {
-	run(t, 1, 1, 2, func(t *testing.T, w *world) {
+	runCluster(t, 1, 1, 2, func(t *testing.T, w *testCluster) {
 		for backend, fence := range map[string][]byte{"w2": w.Frontends["f1"].Driver().Status().Fence, "w1": ctlwire.Fence(1, 1)} {
 			config := pki.ClientTLS(ct.Must(pki.NewReloader(w.Dir(pki.Backend, backend))), pki.Frontend, "f1")
 			conn := tls.Client(ct.Must(w.LAN.Dial(t.Context(), backend, "f1:7670")), config)
 			ct.Check(conn.Handshake())
-			attachProbe(t, conn, fence).want(t, "has not named this backend")
+			attachFakeOwner(t, conn, fence).wantEvent(t, "has not named this backend")
 		}
-		w.expect(w.visitor(), "w1", time.Minute)
+		w.expectPage(w.newVisitor(), "w1", time.Minute)
 	})
 }
 
 // TestPacketFields checks that the optional fields of Send Packet and Packet Received pass through
 // SAM and the router's link.
 func TestPacketFields(t *testing.T) {
-	runStandalone(t, 1, func(t *testing.T, a *standalone) {
+	runStandalone(t, 1, func(t *testing.T, a *standaloneSite) {
 		conn := link.NewConn(ct.Must(a.routers["a"].Dial(t.Context())))
 		defer conn.Close()
 		var sink atomic.Value
@@ -83,21 +86,21 @@ func TestPacketFields(t *testing.T) {
 			in, out, _ = session.Tunnels(t.Context())
 			return len(in) > 0 && len(out) > 0 && session.CanSend()
 		})
-		near, far := net.Pipe()
-		go sealed.Serve(t.Context(), far, func(_ context.Context, _ []byte, s sealed.Sink) (func(), error) {
+		ownerConn, frontendConn := net.Pipe()
+		go sealed.Serve(t.Context(), frontendConn, func(_ context.Context, _ []byte, s sealed.Sink) (func(), error) {
 			sink.Store(s)
 			s.Up(session)
 			s.Health(true, false)
 			return func() {}, nil
 		})
-		p := attachProbe(t, near, []byte{1})
+		p := attachFakeOwner(t, ownerConn, []byte{1})
 		router := <-p.up
 		packet := link.Packet{To: i2p.Lease{Gateway: i2p.Hash(in[0].Hops[0]), Tunnel: in[0].Number}, Outbound: out[0].Number + 1, ID: 1, Garlic: make([]byte, 200)}
 		ct.Check(router.SendPacket(packet))
-		p.want(t, "status 1 false")
+		p.wantEvent(t, "status 1 false")
 		packet.Outbound, packet.ID = out[0].Number, 2
 		ct.Check(router.SendPacket(packet))
-		p.want(t, "status 2 true")
-		p.want(t, fmt.Sprint("tunnel ", in[0].Number, " 200"))
+		p.wantEvent(t, "status 2 true")
+		p.wantEvent(t, fmt.Sprint("tunnel ", in[0].Number, " 200"))
 	})
 }

@@ -41,12 +41,12 @@ func TestSoakFaults(t *testing.T) {
 func runSeeds(t *testing.T, seeds uint64) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			run(t, 3, 3, 3, func(t *testing.T, w *world) {
-				random, regular := rand.New(rand.NewPCG(seed, 0)), w.visitor()
+			runCluster(t, 3, 3, 3, func(t *testing.T, w *testCluster) {
+				random, returningVisitor := rand.New(rand.NewPCG(seed, 0)), w.newVisitor()
 				for range 3 {
 					for range 1 + random.IntN(4) {
 						w.Log.Warn("FAULT " + w.injectFault(random))
-						_, _ = ct.Get(regular.Host(), w.Keys.Destination, time.Duration(random.IntN(4000))*time.Millisecond)
+						_, _ = ct.Get(returningVisitor.Host(), w.Keys.Destination, time.Duration(random.IntN(4000))*time.Millisecond)
 					}
 					if w.awaitRecovery(); random.IntN(2) == 0 {
 						w.repair()
@@ -61,7 +61,7 @@ func runSeeds(t *testing.T, seeds uint64) {
 }
 
 // injectFault applies one random fault, and returns its description.
-func (w *world) injectFault(random *rand.Rand) string {
+func (w *testCluster) injectFault(random *rand.Rand) string {
 	a, b := machines[random.IntN(9)], machines[random.IntN(9)]
 	if s := w.Status(); random.IntN(3) == 0 {
 		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
@@ -92,7 +92,7 @@ func (w *world) injectFault(random *rand.Rand) string {
 	return fmt.Sprint("clock of ", name, " ", offset)
 }
 
-func (w *world) repair() {
+func (w *testCluster) repair() {
 	w.Log.Warn("REPAIR")
 	w.LAN.Heal()
 	for _, name := range machines {
@@ -100,8 +100,9 @@ func (w *world) repair() {
 	}
 }
 
-// viable reports whether a quorum, a frontend and a backend can all reach each other.
-func (w *world) viable() bool {
+// canServe reports whether a quorum of balancers, a frontend and a backend can all reach each
+// other.
+func (w *testCluster) canServe() bool {
 	for i := range 27 {
 		group, connected := []string{balancers[i%3], balancers[(i+1)%3], frontends[i/3%3], backends[i/9]}, true
 		for _, a := range group {
@@ -116,37 +117,37 @@ func (w *world) viable() bool {
 	return false
 }
 
-// checkPasses reports whether the "reachable" check of "onelease status --check" passes. The other
-// checks fail as soon as a redundant node is down.
-func (w *world) checkPasses() bool {
+// reachableCheckPasses reports whether the "reachable" check of "onelease status --check" passes.
+// The other checks fail as soon as a redundant node is down.
+func (w *testCluster) reachableCheckPasses() bool {
 	s := w.Status()
 	return s.GetLeader() && slices.ContainsFunc(watch.LeaderChecks(s, time.Now()), func(c admin.Check) bool { return c.Name == "reachable" && c.OK })
 }
 
 // awaitRecovery waits until a new visitor is served, if that is possible, and until the status
 // agrees.
-func (w *world) awaitRecovery() {
+func (w *testCluster) awaitRecovery() {
 	w.t.Helper()
 	defer w.checkRecords()
 	start := time.Now()
 	time.Sleep(15 * time.Second)
 	for falseReady := 0; ; time.Sleep(5 * time.Second) {
-		v, before := w.visitor(), w.checkPasses()
+		v, passedBefore := w.newVisitor(), w.reachableCheckPasses()
 		_, err := ct.Get(v.Host(), w.Keys.Destination, 15*time.Second)
 		v.Close()
-		passes := w.checkPasses()
-		if before && passes && err != nil {
+		passes := w.reachableCheckPasses()
+		if passedBefore && passes && err != nil {
 			falseReady++
 		}
 		switch {
 		case falseReady > 1:
 			w.t.Fatalf("the reachable check passes, but two visitors were not served: %v", err)
-		case err == nil && passes && !strings.Contains(w.published(), "dead"):
+		case err == nil && passes && !strings.Contains(w.publishedLeases(), "dead"):
 			return
-		case !w.viable() && !passes: // the last LeaseSet may still serve, but cannot be renewed
+		case !w.canServe() && !passes: // the last LeaseSet may still serve, but cannot be renewed
 			return
 		case time.Since(start) > recoveryLimit:
-			w.t.Fatalf("no recovery: visitor: %v; check passes: %v; published: %s", err, passes, w.published())
+			w.t.Fatalf("no recovery: visitor: %v; check passes: %v; published: %s", err, passes, w.publishedLeases())
 		}
 	}
 }

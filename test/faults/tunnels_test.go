@@ -14,7 +14,7 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-func lengths(tunnels []link.Tunnel) (all []int) {
+func distinctLengths(tunnels []link.Tunnel) (all []int) {
 	for _, tunnel := range tunnels {
 		all = append(all, len(tunnel.Hops))
 	}
@@ -25,18 +25,18 @@ func lengths(tunnels []link.Tunnel) (all []int) {
 // TestTunnelSettings checks that a new policy replaces the tunnels of one router at a time, and
 // that SAM options apply to each direction.
 func TestTunnelSettings(t *testing.T) {
-	run(t, 1, 2, 1, func(t *testing.T, w *world) {
-		v := w.visitor()
+	runCluster(t, 1, 2, 1, func(t *testing.T, w *testCluster) {
+		v := w.newVisitor()
 		w.awaitPublished("f1:3 f2:2")
-		w.expect(v, "w1", 10*time.Second)
+		w.expectPage(v, "w1", 10*time.Second)
 		w.setPolicy(&clusterpb.Policy{Hops: 4})
 		for range 10 {
-			w.expect(v, "w1", 10*time.Second)
+			w.expectPage(v, "w1", 10*time.Second)
 			time.Sleep(7 * time.Second)
 		}
 		for name, r := range w.routers {
-			if in, out := r.Seize(t, 5); !slices.Equal(lengths(append(in, out...)), []int{4}) {
-				t.Errorf("%s has tunnels of %v inbound and %v outbound hops, want 4", name, lengths(in), lengths(out))
+			if in, out := r.Seize(t, 5); !slices.Equal(distinctLengths(append(in, out...)), []int{4}) {
+				t.Errorf("%s has tunnels of %v inbound and %v outbound hops, want 4", name, distinctLengths(in), distinctLengths(out))
 			}
 		}
 
@@ -50,8 +50,8 @@ func TestTunnelSettings(t *testing.T) {
 		ct.Must(h.Open(t.Context(), onelease.Opening{Options: i2p.Mapping{
 			"inbound.length": "1", "outbound.length": "2", "outbound.lengthVariance": "1", "outbound.quantity": "16",
 		}}))
-		if in, out := r.Seize(t, 16); !slices.Equal(lengths(in), []int{1}) || !slices.Equal(lengths(out), []int{2, 3}) {
-			t.Errorf("tunnels have %v inbound and %v outbound hops, want [1] and [2 3]", lengths(in), lengths(out))
+		if in, out := r.Seize(t, 16); !slices.Equal(distinctLengths(in), []int{1}) || !slices.Equal(distinctLengths(out), []int{2, 3}) {
+			t.Errorf("tunnels have %v inbound and %v outbound hops, want [1] and [2 3]", distinctLengths(in), distinctLengths(out))
 		}
 	})
 }

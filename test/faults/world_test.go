@@ -21,9 +21,9 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
-// A world is a cluster whose machines are 30 to 80 ms apart. Its frontends are named f1, f2 and so
-// on, and its backends w1, w2 and so on.
-type world struct {
+// A testCluster is a cluster whose machines are 30 to 80 ms apart. Its frontends are named f1, f2
+// and so on, and its backends w1, w2 and so on.
+type testCluster struct {
 	*ct.Cluster
 	t        *testing.T
 	network  *ct.Network
@@ -31,13 +31,15 @@ type world struct {
 	visitors *onelease.Hosting
 }
 
-func run(t *testing.T, balancers, frontends, backends int, test func(*testing.T, *world)) {
+// runCluster runs test in virtual time on a cluster with the given numbers of nodes, and then calls
+// checkRecords.
+func runCluster(t *testing.T, balancers, frontends, backends int, test func(*testing.T, *testCluster)) {
 	if testing.Short() {
 		t.Skip("simulates a cluster for minutes")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
-		w := &world{t: t, network: ct.NewNetwork(t), routers: map[string]*ct.Router{}}
+		w := &testCluster{t: t, network: ct.NewNetwork(t), routers: map[string]*ct.Router{}}
 		w.visitors = w.network.NewHosting()
 		w.Cluster = ct.New(t, balancers, func(a, b string) time.Duration {
 			return time.Duration(30+crc32.ChecksumIEEE([]byte(min(a, b)+max(a, b)+t.Name()))%51) * time.Millisecond
@@ -47,19 +49,19 @@ func run(t *testing.T, balancers, frontends, backends int, test func(*testing.T,
 		}
 		for i := range backends {
 			w.AddBackend(fmt.Sprint("w", i+1), nil)
-			w.ready(fmt.Sprint("w", i+1))
+			w.awaitReady(fmt.Sprint("w", i+1))
 		}
 		test(t, w)
 		w.checkRecords()
 	})
 }
 
-func (w *world) addFrontend(name string) {
+func (w *testCluster) addFrontend(name string) {
 	w.routers[name] = w.network.NewRouter()
 	w.AddFrontend(name, ct.OnRouter(w.routers[name]))
 }
 
-func (w *world) ready(backend string) {
+func (w *testCluster) awaitReady(backend string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -68,29 +70,29 @@ func (w *world) ready(backend string) {
 	}
 }
 
-func (w *world) visitor() *onelease.Hosted {
+func (w *testCluster) newVisitor() *onelease.Hosted {
 	return ct.Must(w.visitors.Open(w.t.Context(), onelease.Opening{Options: i2p.Mapping{"inbound.quantity": "2"}}))
 }
 
-// expect fetches a page, which must come from the given backend within the timeout.
-func (w *world) expect(v *onelease.Hosted, backend string, timeout time.Duration) {
+// expectPage fetches a page, which must come from the given backend within the timeout.
+func (w *testCluster) expectPage(v *onelease.Hosted, backend string, timeout time.Duration) {
 	w.t.Helper()
 	if page, err := ct.Get(v.Host(), w.Keys.Destination, timeout); page != backend || err != nil {
 		w.t.Fatalf("got page %q, %v; want %q within %v", page, err, backend, timeout)
 	}
 }
 
-func (w *world) setPolicy(p *clusterpb.Policy) {
+func (w *testCluster) setPolicy(p *clusterpb.Policy) {
 	ct.Check(ct.Command(w.Cluster, (*cluster.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: p}))
 }
 
-func (w *world) change(kind clusterpb.ChangeRequest_Kind, name string) error {
+func (w *testCluster) change(kind clusterpb.ChangeRequest_Kind, name string) error {
 	return ct.Command(w.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: kind, Id: name})
 }
 
-// published describes the LeaseSet in the netDB, as in "f1:3 f2:2". Leases that belong to no
+// publishedLeases describes the LeaseSet in the netDB, as in "f1:3 f2:2". Leases that belong to no
 // running frontend count as "dead".
-func (w *world) published() string {
+func (w *testCluster) publishedLeases() string {
 	counts := map[string]int{}
 	if ls := w.network.Lookup(w.Keys.Destination.Hash()); ls != nil {
 		for _, lease := range ls.Leases {
@@ -106,10 +108,10 @@ func (w *world) published() string {
 	return strings.Trim(strings.TrimPrefix(fmt.Sprint(counts), "map"), "[]")
 }
 
-func (w *world) awaitPublished(want string) {
+func (w *testCluster) awaitPublished(want string) {
 	w.t.Helper()
 	for start := time.Now(); ; time.Sleep(3 * time.Second) {
-		if got := w.published(); got == want {
+		if got := w.publishedLeases(); got == want {
 			return
 		} else if time.Since(start) > 3*time.Minute {
 			w.t.Fatalf("the netDB lists %q, want %q", got, want)
@@ -118,7 +120,7 @@ func (w *world) awaitPublished(want string) {
 }
 
 // checkRecords checks invariants of the LeaseSets and packets that the routers have recorded.
-func (w *world) checkRecords() {
+func (w *testCluster) checkRecords() {
 	w.t.Helper()
 	type publication struct {
 		destination i2p.Hash

@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	visitors  = 50
-	bandwidth = 256 << 10 // limit of the site's router; the default
-	minutes   = 2
+	visitorCount = 50
+	bandwidth    = 256 << 10 // limit of the site's router; the default
+	loadMinutes  = 2
 
 	// backlog is how far a sender writes ahead of its receiver. It is smaller than a stream's
 	// buffer, so that the test finishes quickly, but the backlogs of all senders still add up to 25
@@ -44,13 +44,13 @@ func TestOverload(t *testing.T) {
 	}
 	for _, direction := range []string{"upload", "download"} {
 		t.Run(direction, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { overload(t, direction == "upload") })
+			synctest.Test(t, func(t *testing.T) { testOverload(t, direction == "upload") })
 		})
 	}
 }
 
-func overload(t *testing.T, upload bool) {
-	site, limited, hosting := start(t, onelease.Visitors{}, bandwidth)
+func testOverload(t *testing.T, upload bool) {
+	site, siteRouters, hosting := startSite(t, onelease.Visitors{}, bandwidth)
 	ln, err := site.Listen(80)
 	testkit.Check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -59,8 +59,8 @@ func overload(t *testing.T, upload bool) {
 
 	var received, finished atomic.Int64
 	var stop atomic.Bool
-	begin := make(chan struct{})
-	for range visitors {
+	startLoad := make(chan struct{})
+	for range visitorCount {
 		visitor, err := hosting.Open(ctx, onelease.Opening{})
 		testkit.Check(t, err)
 		sender, err := visitor.Host().DialContext(ctx, "tcp", site.Host().Destination().Base32()+":80")
@@ -74,7 +74,7 @@ func overload(t *testing.T, upload bool) {
 		}
 		unread := make(chan struct{}, backlog/blockSize)
 		go func() {
-			<-begin
+			<-startLoad
 			send(t.Context(), sender, unread, &stop)
 		}()
 		go func() {
@@ -83,11 +83,11 @@ func overload(t *testing.T, upload bool) {
 			}
 		}()
 	}
-	close(begin)
-	for minute := range minutes {
+	close(startLoad)
+	for minute := range loadMinutes {
 		time.Sleep(time.Minute)
 		rate, status := received.Swap(0)/60, site.OwnRouters()
-		t.Logf("minute %d: %d KiB/s, %d tunnels failed", minute+1, rate>>10, limited[0].Status().Builds.Died)
+		t.Logf("minute %d: %d KiB/s, %d tunnels failed", minute+1, rate>>10, siteRouters[0].Status().Builds.Died)
 		streams := site.Host().Stats().Streams
 		t.Logf("%d of %d packets were duplicates or retransmissions", streams.Duplicates+streams.Retransmits, max(streams.PacketsIn, streams.PacketsOut))
 		if rate < bandwidth/2 || status.Unreachable != nil {
@@ -95,9 +95,9 @@ func overload(t *testing.T, upload bool) {
 		}
 	}
 	stop.Store(true)
-	for end := time.Now().Add(5 * time.Minute); finished.Load() < visitors; time.Sleep(time.Second) {
+	for end := time.Now().Add(5 * time.Minute); finished.Load() < visitorCount; time.Sleep(time.Second) {
 		if time.Now().After(end) {
-			t.Fatalf("only %d of %d transfers finished within 5 minutes", finished.Load(), visitors)
+			t.Fatalf("only %d of %d transfers finished within 5 minutes", finished.Load(), visitorCount)
 		}
 	}
 }
@@ -130,9 +130,9 @@ func receive(conn net.Conn, unread <-chan struct{}, count *atomic.Int64) bool {
 	return true
 }
 
-// start returns a site, its routers with the given bandwidths, and a Hosting for visitors on an
+// startSite returns a site, its routers with the given bandwidths, and a Hosting for visitors on an
 // unlimited router.
-func start(t *testing.T, limits onelease.Visitors, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
+func startSite(t *testing.T, limits onelease.Visitors, bandwidths ...int) (*onelease.Node, []*router.Router, *onelease.Hosting) {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // let connections shut down
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)

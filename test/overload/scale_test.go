@@ -31,7 +31,7 @@ func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &fileSite{t: t}
-		s.Node, _, s.hosting = start(t, limits, bandwidths...)
+		s.Node, _, s.hosting = startSite(t, limits, bandwidths...)
 		ln, err := s.Listen(80)
 		testkit.Check(t, err)
 		go func() {
@@ -108,7 +108,7 @@ func TestEveryRouterSends(t *testing.T) {
 func TestPageBesideDownloads(t *testing.T) {
 	withFileSite(t, onelease.Visitors{}, []int{bandwidth}, func(t *testing.T, s *fileSite) {
 		conn := s.connect()
-		slowest := func() (longest time.Duration) {
+		slowestFetch := func() (longest time.Duration) {
 			for range 10 {
 				time.Sleep(time.Second)
 				start := time.Now()
@@ -119,12 +119,12 @@ func TestPageBesideDownloads(t *testing.T) {
 			}
 			return longest
 		}
-		idle := slowest()
+		idleLatency := slowestFetch()
 		s.download(20)
-		busy, load, retransmits := slowest(), s.OwnRouters().Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
-		t.Logf("slowest of ten pages: %v idle, %v at a load of %.2f; %d retransmissions", idle, busy, load, retransmits)
-		if busy > 2*idle || load < 0.9 {
-			t.Errorf("slowest page took %v at a load of %.2f, want at most %v at a load of at least 0.9", busy, load, 2*idle)
+		loadedLatency, load, retransmits := slowestFetch(), s.OwnRouters().Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
+		t.Logf("slowest of ten pages: %v idle, %v at a load of %.2f; %d retransmissions", idleLatency, loadedLatency, load, retransmits)
+		if loadedLatency > 2*idleLatency || load < 0.9 {
+			t.Errorf("slowest page took %v at a load of %.2f, want at most %v at a load of at least 0.9", loadedLatency, load, 2*idleLatency)
 		}
 	})
 }
@@ -137,11 +137,11 @@ func TestLimits(t *testing.T) {
 			s.connect()
 			time.Sleep(time.Second)
 			_, err := s.dial()
-			var shown admin.Snapshot
-			daemon.CheckReachable(&shown, s.OwnRouters())
-			sessions := slices.ContainsFunc(shown.Checks, func(c admin.Check) bool { return c.Name == "visitor-limit" })
-			if streams := s.Host().Stats().Streams.Full; err == nil || streams != (limits.MaxStreams > 0) || sessions == streams {
-				t.Errorf("limits %+v: dial error %v, stream limit reported: %v, session limit reported: %v; want an error, and only the configured limit reported", limits, err, streams, sessions)
+			var snapshot admin.Snapshot
+			daemon.CheckReachable(&snapshot, s.OwnRouters())
+			sessionLimitReported := slices.ContainsFunc(snapshot.Checks, func(c admin.Check) bool { return c.Name == "visitor-limit" })
+			if streamLimitReported := s.Host().Stats().Streams.Full; err == nil || streamLimitReported != (limits.MaxStreams > 0) || sessionLimitReported == streamLimitReported {
+				t.Errorf("limits %+v: dial error %v, stream limit reported: %v, session limit reported: %v; want an error, and only the configured limit reported", limits, err, streamLimitReported, sessionLimitReported)
 			}
 		})
 	}

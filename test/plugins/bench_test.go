@@ -17,7 +17,7 @@ import (
 // in-memory network, the Host's stack, and the site, which runs either as a plugin or in process.
 func BenchmarkDownload(b *testing.B) {
 	const size = 20_000_000
-	root, _ := siteOf(b, size)
+	root, _ := writeRandomSite(b, size)
 	asPlugin, err := plugin.New(plugin.Config{
 		Name: "site", Path: programs.Build(b, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q", root),
 	})

@@ -23,24 +23,24 @@ import (
 // waitTimeout limits the wait for events that should happen immediately.
 const waitTimeout = time.Minute
 
-// A world is a Host with a plugin as its service, and one visitor.
-type world struct {
-	t        *testing.T
-	dest     i2p.Destination
-	frontend *backendtest.Frontend
-	remote   *backendtest.StreamRemote
-	sup      *plugin.Supervisor
-	log      logtest.Buffer
-	stop     func() error
+// A fixture is a Host with a plugin as its service, and one visitor.
+type fixture struct {
+	t          *testing.T
+	dest       i2p.Destination
+	frontend   *backendtest.Frontend
+	visitor    *backendtest.StreamRemote
+	supervisor *plugin.Supervisor
+	log        logtest.Buffer
+	stop       func() error
 }
 
-func start(t *testing.T, cfg plugin.Config) *world {
+func startFixture(t *testing.T, cfg plugin.Config) *fixture {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{t: t, dest: keys.Destination, frontend: backendtest.NewFrontend(keys.Destination)}
+	w := &fixture{t: t, dest: keys.Destination, frontend: backendtest.NewFrontend(keys.Destination)}
 	log := slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	host, err := backend.NewHost(backend.Config{
 		Destination: keys.Destination, Signer: keys, Logger: log,
@@ -50,14 +50,14 @@ func start(t *testing.T, cfg plugin.Config) *world {
 		t.Fatal(err)
 	}
 	cfg.MustStart = true
-	if w.sup, err = plugin.New(cfg); err != nil {
+	if w.supervisor, err = plugin.New(cfg); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- backend.Run(ctx, host, w.sup) }()
+	go func() { done <- backend.Run(ctx, host, w.supervisor) }()
 	network := backendtest.NewNet(t, []*backendtest.Frontend{w.frontend})
-	w.remote = network.NewRemote(0, false)
+	w.visitor = network.NewRemote(0, false)
 	w.stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() {
 		if err := w.stop(); err != nil {
@@ -65,7 +65,7 @@ func start(t *testing.T, cfg plugin.Config) *world {
 		}
 		network.Close()
 		w.frontend.Close()
-		w.log.KeepsQuiet(t, w.remote.Destination)
+		w.log.KeepsQuiet(t, w.visitor.Destination)
 		if t.Failed() {
 			t.Logf("log:\n%s", w.log.String())
 		}
@@ -74,10 +74,10 @@ func start(t *testing.T, cfg plugin.Config) *world {
 	return w
 }
 
-func (w *world) awaitRunning() {
+func (w *fixture) awaitRunning() {
 	w.t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(5 * time.Millisecond) {
-		for _, i := range w.sup.Stats().Instances {
+		for _, i := range w.supervisor.Stats().Instances {
 			if i.State == plugin.Running {
 				return
 			}
@@ -89,9 +89,9 @@ func (w *world) awaitRunning() {
 }
 
 // dial opens a stream from the visitor. It retries, because the port may not be open yet.
-func (w *world) dial(ctx context.Context, port uint16) (net.Conn, error) {
+func (w *fixture) dial(ctx context.Context, port uint16) (net.Conn, error) {
 	for {
-		c, err := w.remote.Stack.Dial(ctx, streaming.NewRemote(w.dest), 0, port)
+		c, err := w.visitor.Stack.Dial(ctx, streaming.NewRemote(w.dest), 0, port)
 		if err == nil || ctx.Err() != nil {
 			return c, err
 		}
@@ -99,7 +99,7 @@ func (w *world) dial(ctx context.Context, port uint16) (net.Conn, error) {
 }
 
 // get returns the body of the page at path.
-func (w *world) get(path string) string {
+func (w *fixture) get(path string) string {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
@@ -121,7 +121,7 @@ func (w *world) get(path string) string {
 }
 
 // exchange sends text on a new stream and returns the whole reply.
-func (w *world) exchange(port uint16, text string) string {
+func (w *fixture) exchange(port uint16, text string) string {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
@@ -142,20 +142,20 @@ func (w *world) exchange(port uint16, text string) string {
 	return string(reply)
 }
 
-// idle is a Node for plugins that fail before using it.
-type idle struct{ dest i2p.Destination }
+// stubNode is a Node for plugins that fail before using it.
+type stubNode struct{ dest i2p.Destination }
 
-func (n idle) Destination() i2p.Destination { return n.dest }
-func (idle) Logger() *slog.Logger           { return slog.New(slog.DiscardHandler) }
-func (idle) Listen(uint16) (net.Listener, error) {
+func (n stubNode) Destination() i2p.Destination { return n.dest }
+func (stubNode) Logger() *slog.Logger           { return slog.New(slog.DiscardHandler) }
+func (stubNode) Listen(uint16) (net.Listener, error) {
 	return nil, net.ErrClosed
 }
-func (idle) DialContext(context.Context, string, string) (net.Conn, error) {
+func (stubNode) DialContext(context.Context, string, string) (net.Conn, error) {
 	return nil, net.ErrClosed
 }
-func (idle) ListenPacket(backend.Kind, uint16) (net.PacketConn, error) {
+func (stubNode) ListenPacket(backend.Kind, uint16) (net.PacketConn, error) {
 	return nil, net.ErrClosed
 }
-func (idle) Lookup(context.Context, string) (i2p.Destination, error) {
+func (stubNode) Lookup(context.Context, string) (i2p.Destination, error) {
 	return i2p.Destination{}, net.ErrClosed
 }

@@ -21,7 +21,7 @@ import (
 
 func TestEcho(t *testing.T) {
 	t.Parallel()
-	w := start(t, plugin.Config{Name: "echo", Path: programs.Build(t, "plugins/echo/cmd/echo"), Settings: "port = 7\n"})
+	w := startFixture(t, plugin.Config{Name: "echo", Path: programs.Build(t, "plugins/echo/cmd/echo"), Settings: "port = 7\n"})
 	text := strings.Repeat("There and back again. ", 20_000)
 	if got := w.exchange(7, text); got != text {
 		t.Errorf("echo of %d bytes differs from the %d bytes sent", len(got), len(text))
@@ -55,7 +55,7 @@ func TestSite(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(root, "index.html"), []byte("<p>hello"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w := start(t, plugin.Config{Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q\n", root)})
+	w := startFixture(t, plugin.Config{Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q\n", root)})
 	if page := w.get("/"); page != "<p>hello" {
 		t.Errorf("page = %q, want the contents of index.html", page)
 	}
@@ -68,7 +68,7 @@ func TestProxy(t *testing.T) {
 	t.Parallel()
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "behind ", r.URL.Path) }))
 	defer target.Close()
-	w := start(t, plugin.Config{Name: "proxy", Path: programs.Build(t, "plugins/proxy/cmd/proxy"), Settings: fmt.Sprintf("target = %q\n", target.URL)})
+	w := startFixture(t, plugin.Config{Name: "proxy", Path: programs.Build(t, "plugins/proxy/cmd/proxy"), Settings: fmt.Sprintf("target = %q\n", target.URL)})
 	if page := w.get("/it"); page != "behind /it" {
 		t.Errorf("page = %q, want the target's response for /it", page)
 	}
@@ -81,7 +81,7 @@ func TestCounter(t *testing.T) {
 	}
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "visitors")
-	w := start(t, plugin.Config{
+	w := startFixture(t, plugin.Config{
 		Name: "counter", Path: programs.Build(t, "examples/plugin-counter"),
 		Settings: fmt.Sprintf("title = \"Hello & welcome\"\nfile = %q\n", file),
 	})
@@ -91,11 +91,11 @@ func TestCounter(t *testing.T) {
 			t.Errorf("page for visitor %d = %q, want that number and the escaped title", n, page)
 		}
 		if n == 2 {
-			syscall.Kill(w.sup.Stats().Instances[0].PID, syscall.SIGKILL)
+			syscall.Kill(w.supervisor.Stats().Instances[0].PID, syscall.SIGKILL)
 		}
 	}
-	if w.sup.Stats().Restarts != 1 {
-		t.Errorf("stats = %+v, want 1 restart", w.sup.Stats())
+	if w.supervisor.Stats().Restarts != 1 {
+		t.Errorf("stats = %+v, want 1 restart", w.supervisor.Stats())
 	}
 }
 
@@ -106,7 +106,7 @@ func TestPython(t *testing.T) {
 	t.Parallel()
 	needsPython(t)
 	cfg := plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", Settings: "port = 70", NoTLS: true}
-	w := start(t, cfg)
+	w := startFixture(t, cfg)
 	text := strings.Repeat("it is not in Go. ", 20_000)
 	if got := w.exchange(70, text); got != strings.ToUpper(text) {
 		t.Errorf("reply of %d bytes is not the upper case of the %d bytes sent", len(got), len(text))
@@ -123,7 +123,7 @@ func TestPython(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := sup.Serve(t.Context(), idle{w.dest}); err == nil || !strings.Contains(err.Error(), wantErr) {
+		if err := sup.Serve(t.Context(), stubNode{w.dest}); err == nil || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("Serve with settings %q = %v, want an error containing %q", settings, err, wantErr)
 		}
 	}

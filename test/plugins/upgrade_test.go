@@ -27,7 +27,7 @@ func TestHotUpgrade(t *testing.T) {
 	}
 	t.Parallel()
 	const visitors, size = 100, 200_000
-	root, want := siteOf(t, size)
+	root, want := writeRandomSite(t, size)
 	s, err := plugin.New(plugin.Config{
 		Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q", root),
 	})
@@ -44,8 +44,8 @@ func TestHotUpgrade(t *testing.T) {
 		upgrades = 20
 	}
 	for range upgrades {
-		upgrade(t, s, visitors, func(ctx context.Context, i int, begun chan<- struct{}) error {
-			return download(ctx, clients[i%3], w.Address(80), begun, want)
+		upgrade(t, s, visitors, func(ctx context.Context, i int, started chan<- struct{}) error {
+			return download(ctx, clients[i%3], w.Address(80), started, want)
 		})
 	}
 	if st := s.Stats(); st.Broken != 0 || st.Unaccepted != 0 || st.Reloads != uint64(upgrades) {
@@ -55,15 +55,15 @@ func TestHotUpgrade(t *testing.T) {
 
 // upgrade starts the given number of visits and replaces the plugin once half of them have started.
 // The others are in flight, or arrive after the new plugin has taken over.
-func upgrade(t *testing.T, s *plugin.Supervisor, visitors int, visit func(ctx context.Context, i int, begun chan<- struct{}) error) {
-	begun := make(chan struct{}, visitors)
+func upgrade(t *testing.T, s *plugin.Supervisor, visitors int, visit func(ctx context.Context, i int, started chan<- struct{}) error) {
+	started := make(chan struct{}, visitors)
 	downloads, ctx := errgroup.WithContext(t.Context())
 	for i := range visitors {
-		downloads.Go(func() error { return visit(ctx, i, begun) })
+		downloads.Go(func() error { return visit(ctx, i, started) })
 	}
 	for range visitors / 2 {
 		select {
-		case <-begun:
+		case <-started:
 		case <-ctx.Done():
 		}
 	}
@@ -75,7 +75,7 @@ func upgrade(t *testing.T, s *plugin.Supervisor, visitors int, visit func(ctx co
 	}
 }
 
-func siteOf(t testing.TB, size int) (root string, want [sha256.Size]byte) {
+func writeRandomSite(t testing.TB, size int) (root string, want [sha256.Size]byte) {
 	t.Helper()
 	file := make([]byte, size)
 	rand.NewChaCha8([32]byte{}).Read(file)
@@ -86,9 +86,9 @@ func siteOf(t testing.TB, size int) (root string, want [sha256.Size]byte) {
 	return root, sha256.Sum256(file)
 }
 
-// download fetches the file at I2P's speed and verifies its hash. It signals begun when the
+// download fetches the file at I2P's speed and verifies its hash. It signals on started when the
 // response starts.
-func download(ctx context.Context, client *http.Client, address string, begun chan<- struct{}, want [sha256.Size]byte) error {
+func download(ctx context.Context, client *http.Client, address string, started chan<- struct{}, want [sha256.Size]byte) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/file", nil)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func download(ctx context.Context, client *http.Client, address string, begun ch
 		return err
 	}
 	defer response.Body.Close()
-	begun <- struct{}{}
+	started <- struct{}{}
 	hash := sha256.New()
 	for chunk := make([]byte, 20_000); ; time.Sleep(100 * time.Millisecond) {
 		n, err := io.ReadFull(response.Body, chunk)

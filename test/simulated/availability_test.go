@@ -23,8 +23,8 @@ const day = 24 * time.Hour
 
 var soak = os.Getenv("ONELEASE_SOAK") == "1"
 
-// either returns long in a soak run, else short.
-func either[T any](short, long T) T {
+// shortOrSoak returns long in a soak run, and short otherwise.
+func shortOrSoak[T any](short, long T) T {
 	if soak {
 		return long
 	}
@@ -63,25 +63,29 @@ func startSite(t *testing.T, n *netsim.Network, m *netsim.Machine) (*router.Rout
 	return r, site
 }
 
-type ratio struct{ good, all int }
+// A ratio counts successes among attempts.
+type ratio struct{ successes, total int }
 
 func (r *ratio) add(good bool) {
-	if r.all++; good {
-		r.good++
+	if r.total++; good {
+		r.successes++
 	}
 }
 
-func (r ratio) percent() float64 { return 100 * float64(r.good) / float64(max(r.all, 1)) }
-func (r ratio) String() string   { return fmt.Sprintf("%.2f %% (%d of %d)", r.percent(), r.good, r.all) }
-
-// A survey visits a site every 15 s, and makes it look up another site every minute.
-type survey struct {
-	served, leases, lookups ratio
-	lookupTimes             []time.Duration
-	remotes                 [30]*i2p.Keys // every other lookup reuses one of these
+func (r ratio) percent() float64 { return 100 * float64(r.successes) / float64(max(r.total, 1)) }
+func (r ratio) String() string {
+	return fmt.Sprintf("%.2f %% (%d of %d)", r.percent(), r.successes, r.total)
 }
 
-func (s *survey) run(t *testing.T, n *netsim.Network, site *netsim.Site, d time.Duration) {
+// An availabilityProbe visits a site every 15 s, and makes the site look up another site every
+// minute.
+type availabilityProbe struct {
+	visits, liveLeases, lookups ratio
+	lookupTimes                 []time.Duration
+	lookupTargets               [30]*i2p.Keys // every other lookup reuses one of these
+}
+
+func (s *availabilityProbe) run(t *testing.T, n *netsim.Network, site *netsim.Site, d time.Duration) {
 	var lookups sync.WaitGroup
 	defer lookups.Wait()
 	lookups.Go(func() {
@@ -94,42 +98,42 @@ func (s *survey) run(t *testing.T, n *netsim.Network, site *netsim.Site, d time.
 	const interval = 15 * time.Second
 	for range d / interval {
 		v := site.Visit()
-		s.served.add(v.Served())
-		s.leases.good, s.leases.all = s.leases.good+v.Live, s.leases.all+v.Leases
+		s.visits.add(v.Served())
+		s.liveLeases.successes, s.liveLeases.total = s.liveLeases.successes+v.Live, s.liveLeases.total+v.Leases
 		time.Sleep(interval - netsim.VisitDuration)
 	}
 }
 
-func (s *survey) lookUp(t *testing.T, n *netsim.Network, pool *router.Pool) {
-	i := s.lookups.all % len(s.remotes)
-	if s.remotes[i] == nil || i%2 == 0 {
+func (s *availabilityProbe) lookUp(t *testing.T, n *netsim.Network, pool *router.Pool) {
+	i := s.lookups.total % len(s.lookupTargets)
+	if s.lookupTargets[i] == nil || i%2 == 0 {
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		s.remotes[i] = keys
+		s.lookupTargets[i] = keys
 	}
-	n.Publish(s.remotes[i])
+	n.Publish(s.lookupTargets[i])
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	start := time.Now()
-	_, err := pool.FindLeaseSet(ctx, s.remotes[i].Destination.Hash())
+	_, err := pool.FindLeaseSet(ctx, s.lookupTargets[i].Destination.Hash())
 	s.lookups.add(err == nil)
 	s.lookupTimes = append(s.lookupTimes, time.Since(start))
 }
 
-func (s *survey) String() string {
+func (s *availabilityProbe) String() string {
 	return fmt.Sprintf("served %v, live leases %v, lookups %v, median %v, p95 %v",
-		s.served, s.leases, s.lookups, percentile(s.lookupTimes, 50), percentile(s.lookupTimes, 95))
+		s.visits, s.liveLeases, s.lookups, percentile(s.lookupTimes, 50), percentile(s.lookupTimes, 95))
 }
 
-// require checks the targets of 99.9 % for visits and 99 % for lookups. A short run has too few
-// samples to resolve them, so it may have a few more failures.
-func (s *survey) require(t *testing.T) {
+// checkTargets checks the success targets of 99.9 % for visits and 99 % for lookups. A short run
+// has too few samples to resolve these rates, so it may have a few more failures.
+func (s *availabilityProbe) checkTargets(t *testing.T) {
 	t.Helper()
-	slack := either(3, 0)
-	if s.served.all-s.served.good > s.served.all/1000+slack || s.lookups.all-s.lookups.good > s.lookups.all/100+slack {
+	slack := shortOrSoak(3, 0)
+	if s.visits.total-s.visits.successes > s.visits.total/1000+slack || s.lookups.total-s.lookups.successes > s.lookups.total/100+slack {
 		t.Errorf("%v; want 99.9 %% served and 99 %% of lookups", s)
 	}
 }
@@ -138,15 +142,15 @@ func percentile(all []time.Duration, p int) time.Duration {
 	return slices.Sorted(slices.Values(all))[(len(all)-1)*p/100].Round(100 * time.Millisecond)
 }
 
-// builds returns the success rate of the tunnel builds between two readings.
-func builds(before, after router.BuildStats) ratio {
+// buildSuccessRate returns the success rate of the tunnel builds between two readings.
+func buildSuccessRate(before, after router.BuildStats) ratio {
 	total := func(b router.BuildStats) uint64 {
 		return b.Succeeded + b.Refused + b.TimedOut + b.NoConnection + b.Failed
 	}
 	return ratio{int(after.Succeeded - before.Succeeded), int(total(after) - total(before))}
 }
 
-func liveHeap() float64 {
+func liveHeapMiB() float64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -162,26 +166,26 @@ func TestAvailability(t *testing.T) {
 		if soak {
 			n.Populate()
 		}
-		base := liveHeap()
+		baseHeap := liveHeapMiB()
 		r, site := startSite(t, n, n.NewMachine())
-		var s survey
+		var s availabilityProbe
 		var heaps []float64
-		for range either(1, 7) {
-			s.run(t, n, site, either(4*time.Hour, day))
+		for range shortOrSoak(1, 7) {
+			s.run(t, n, site, shortOrSoak(4*time.Hour, day))
 			status := r.Status()
-			heaps = append(heaps, liveHeap()-base)
+			heaps = append(heaps, liveHeapMiB()-baseHeap)
 			t.Logf("%v; %d routers, %d floodfills, %d connected, heap %.1f MiB", &s, status.Known, status.Floodfills, status.Connected, heaps[len(heaps)-1])
 			if status.Floodfills < 200 || status.Known > 5000 || len(status.Problems) > 0 {
 				t.Errorf("%d routers, %d floodfills, problems %v; want at most 5000 routers, at least 200 floodfills and no problems", status.Known, status.Floodfills, status.Problems)
 			}
 		}
-		s.require(t)
+		s.checkTargets(t)
 		status := r.Status()
-		t.Logf("builds %v %+v; %+v; %+v", builds(router.BuildStats{}, status.Builds), status.Builds, status.NetDB, status.Drops)
+		t.Logf("builds %v %+v; %+v; %+v", buildSuccessRate(router.BuildStats{}, status.Builds), status.Builds, status.NetDB, status.Drops)
 		if db := status.NetDB; status.Reseeds != 1 || db.PublicationsConfirmed < 10*max(db.PublicationsUnconfirmed, 1) {
 			t.Errorf("%d reseeds, %+v; want 1 reseed, and nine in ten stores confirmed by their first lookup", status.Reseeds, db)
 		}
-		if minutes := int64(s.lookups.all); stores.Load() < minutes/10 || stores.Load() > minutes {
+		if minutes := int64(s.lookups.total); stores.Load() < minutes/10 || stores.Load() > minutes {
 			t.Errorf("%d LeaseSet stores in %d minutes, want 1 to 10 in ten minutes", stores.Load(), minutes)
 		}
 		// Profiles are kept for 36 hours, so the second day is the first in a steady state.
@@ -197,17 +201,17 @@ func TestCongestion(t *testing.T) {
 	simulate(t, netsim.Config{Seed: 2}, func(t *testing.T, n *netsim.Network) {
 		r, site := startSite(t, n, n.NewMachine())
 		time.Sleep(20 * time.Minute)
-		var during, after survey
-		before := r.Status().Builds
+		var congestionProbe, recoveryProbe availabilityProbe
+		initialBuilds := r.Status().Builds
 		n.SetBuildSuccess(0.05)
-		during.run(t, n, site, either(30*time.Minute, day))
-		t.Logf("during: builds %v, %v", builds(before, r.Status().Builds), &during)
+		congestionProbe.run(t, n, site, shortOrSoak(30*time.Minute, day))
+		t.Logf("during: builds %v, %v", buildSuccessRate(initialBuilds, r.Status().Builds), &congestionProbe)
 		n.SetBuildSuccess(0.25)
 		t.Logf("served %v after the congestion", waitServed(t, site, 3*time.Minute))
 		time.Sleep(5 * time.Minute)
-		after.run(t, n, site, either(30*time.Minute, 6*time.Hour))
-		t.Logf("after: %v", &after)
-		after.require(t)
+		recoveryProbe.run(t, n, site, shortOrSoak(30*time.Minute, 6*time.Hour))
+		t.Logf("after: %v", &recoveryProbe)
+		recoveryProbe.checkTargets(t)
 	})
 }
 

@@ -15,18 +15,18 @@ func TestAvailabilityBehindEdge(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			simulate(t, netsim.Config{Seed: 1}, func(t *testing.T, n *netsim.Network) {
 				r, site := startSite(t, n, n.NewMachineBehindEdge(kind == "firewalled"))
-				var s survey
-				period := either(90*time.Minute, 6*time.Hour)
-				for i := range either(1, 7*day/period) {
+				var s availabilityProbe
+				period := shortOrSoak(90*time.Minute, 6*time.Hour)
+				for i := range shortOrSoak(1, 7*day/period) {
 					s.run(t, n, site, period)
 					status := r.Status()
 					t.Logf("after %v: %v; builds %v; %d routers, %d floodfills, %d connections to the edge", (i+1)*period, &s,
-						builds(router.BuildStats{}, status.Builds), status.Known, status.Floodfills, status.Transport.Connected)
+						buildSuccessRate(router.BuildStats{}, status.Builds), status.Known, status.Floodfills, status.Transport.Connected)
 					if status.Connected != 1 || status.Reseeds != 0 || len(status.Problems) > 0 {
 						t.Errorf("%d peers, %d reseeds, problems %v; want only the edge, no reseed and no problems", status.Connected, status.Reseeds, status.Problems)
 					}
 				}
-				s.require(t)
+				s.checkTargets(t)
 			})
 		})
 	}

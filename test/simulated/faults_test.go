@@ -16,9 +16,9 @@ import (
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
-// small is a network that is cheap to create. Most builds succeed in it, so that time limits
-// measure the router's reaction rather than its luck.
-var small = netsim.Config{Seed: 5, Routers: 3000, Floodfills: 400, BuildSuccess: 1}
+// smallNetwork configures a network that is cheap to create. Most tunnel builds succeed in it, so
+// that time limits measure the router's reaction instead of random build failures.
+var smallNetwork = netsim.Config{Seed: 5, Routers: 3000, Floodfills: 400, BuildSuccess: 1}
 
 var (
 	oldAddress  = netip.MustParseAddr("91.1.1.2")
@@ -51,7 +51,7 @@ func (h *host) Write(b []byte) (int, error) {
 	return h.log.Write(b)
 }
 
-func (h *host) logged(text string) int {
+func (h *host) logCount(text string) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return strings.Count(h.log.String(), text)
@@ -75,9 +75,8 @@ func (h *host) warmUp() {
 	time.Sleep(3 * time.Minute)
 }
 
-// runBefore simulates an earlier run: it starts and closes a router, so that its directory holds
-// saved state.
-func (h *host) runBefore() {
+// simulateEarlierRun starts and closes a router, so that its directory holds saved state.
+func (h *host) simulateEarlierRun() {
 	r := h.Start()
 	r.NewPool(router.PoolConfig{})
 	time.Sleep(3 * time.Minute)
@@ -86,12 +85,13 @@ func (h *host) runBefore() {
 
 func (h *host) path(name string) string { return filepath.Join(h.Config.Dir, name) }
 
-// wantProblem checks that both the status and the log name a cause.
+// wantProblem checks that the first problem in the status has the given kind and text, and that the
+// log contains the text.
 func (h *host) wantProblem(kind router.ProblemKind, text string) {
 	h.t.Helper()
 	problems := h.router.Status().Problems
-	if len(problems) == 0 || problems[0].Kind != kind || !strings.Contains(problems[0].Text, text) || h.logged(text) == 0 {
-		h.t.Errorf("problems %v, logged %d times; want %s with %q first", problems, h.logged(text), kind, text)
+	if len(problems) == 0 || problems[0].Kind != kind || !strings.Contains(problems[0].Text, text) || h.logCount(text) == 0 {
+		h.t.Errorf("problems %v, logged %d times; want %s with %q first", problems, h.logCount(text), kind, text)
 	}
 }
 
@@ -104,7 +104,7 @@ func (h *host) wantNoLeases() {
 
 func wrongClockAtBoot(offset time.Duration, text string) func(*host) {
 	return func(h *host) {
-		h.runBefore()
+		h.simulateEarlierRun()
 		h.Config.Network.Reseed = nil // the saved netDB must survive
 		h.SetClock(offset)
 		h.start()
@@ -118,7 +118,7 @@ func wrongClockAtBoot(offset time.Duration, text string) func(*host) {
 
 func switchedOff(d time.Duration) func(*host) {
 	return func(h *host) {
-		h.runBefore()
+		h.simulateEarlierRun()
 		time.Sleep(d)
 		h.start()
 	}
@@ -136,7 +136,8 @@ func unplugged(d time.Duration) func(*host) {
 	}
 }
 
-// Each fault's run function returns as soon as the cause of the fault is gone.
+// faults lists the machine faults. Each run function injects a fault and returns as soon as its
+// cause is removed. A visitor must be served within limit after that.
 var faults = []struct {
 	name  string
 	limit time.Duration
@@ -155,7 +156,7 @@ var faults = []struct {
 		h.SetAddress(oldAddress)
 	}},
 	{"network 10 s late", time.Minute, func(h *host) {
-		h.runBefore()
+		h.simulateEarlierRun()
 		h.SetAddress(netip.Addr{})
 		h.start()
 		time.Sleep(10 * time.Second)
@@ -199,7 +200,7 @@ var faults = []struct {
 	{"off for a night", time.Minute, switchedOff(10 * time.Hour)},
 	{"off for three weeks", time.Minute, switchedOff(21 * day)},
 	{"caches truncated", time.Minute, func(h *host) {
-		h.runBefore()
+		h.simulateEarlierRun()
 		h.check(os.Truncate(h.path("netdb"), 3000))
 		h.check(os.Truncate(h.path("peers.json"), 0))
 		h.start()
@@ -211,7 +212,7 @@ var faults = []struct {
 func TestMachineFaults(t *testing.T) {
 	for _, fault := range faults {
 		t.Run(fault.name, func(t *testing.T) {
-			simulate(t, small, func(t *testing.T, n *netsim.Network) {
+			simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
 				h := newHost(t, n)
 				fault.run(h)
 				t.Logf("served after %v", waitServed(t, h.site, fault.limit))
@@ -219,8 +220,8 @@ func TestMachineFaults(t *testing.T) {
 				if problems := h.router.Status().Problems; len(problems) > 0 {
 					t.Errorf("problems after recovery = %v, want none", problems)
 				}
-				if h.logged(`"joining a private I2P network" id=99`) == 0 || h.logged("level=WARN") > 10 {
-					t.Errorf("log has %d warnings, want at most 10, and a line with the network ID", h.logged("level=WARN"))
+				if h.logCount(`"joining a private I2P network" id=99`) == 0 || h.logCount("level=WARN") > 10 {
+					t.Errorf("log has %d warnings, want at most 10, and a line with the network ID", h.logCount("level=WARN"))
 				}
 			})
 		})
@@ -236,19 +237,19 @@ func TestSoakRecoveryTimes(t *testing.T) {
 	for _, fault := range faults {
 		t.Run(fault.name, func(t *testing.T) {
 			var times []time.Duration
-			var inTime ratio
+			var withinLimit ratio
 			for seed := range uint64(10) {
-				c := small
+				c := smallNetwork
 				c.Seed, c.BuildSuccess = seed, 0.25
 				simulate(t, c, func(t *testing.T, n *netsim.Network) {
 					h := newHost(t, n)
 					fault.run(h)
 					took := waitServed(t, h.site, 5*time.Minute)
 					times = append(times, took)
-					inTime.add(took <= fault.limit)
+					withinLimit.add(took <= fault.limit)
 				})
 			}
-			t.Logf("median %v, maximum %v, within %v: %v", percentile(times, 50), slices.Max(times), fault.limit, inTime)
+			t.Logf("median %v, maximum %v, within %v: %v", percentile(times, 50), slices.Max(times), fault.limit, withinLimit)
 			if percentile(times, 50) > fault.limit {
 				t.Errorf("median recovery time = %v, want at most %v", percentile(times, 50), fault.limit)
 			}
@@ -260,13 +261,13 @@ func TestSoakRecoveryTimes(t *testing.T) {
 // the network returns or the router stops first.
 func TestOutageBlamesNobody(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
-		simulate(t, small, func(t *testing.T, n *netsim.Network) {
+		simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
 			h := newHost(t, n)
 			h.warmUp()
-			from := time.Now()
+			outageStart := time.Now()
 			h.SetAddress(netip.Addr{})
 			time.Sleep(5 * time.Minute)
-			until := time.Now()
+			outageEnd := time.Now()
 			if failed := h.router.Status().Builds.NoConnection; failed < 50 {
 				t.Fatalf("%d connections failed, want at least 50", failed)
 			}
@@ -285,8 +286,8 @@ func TestOutageBlamesNobody(t *testing.T) {
 				t.Error("no profile was saved")
 			}
 			for _, p := range saved.Profiles {
-				if p.Unreachable.After(from) && p.Unreachable.Before(until) || p.Silent.After(from) && p.Silent.Before(until) {
-					t.Fatalf("a peer is blamed for the outage from %v to %v: %+v", from, until, p)
+				if p.Unreachable.After(outageStart) && p.Unreachable.Before(outageEnd) || p.Silent.After(outageStart) && p.Silent.Before(outageEnd) {
+					t.Fatalf("a peer is penalized for the outage from %v to %v: %+v", outageStart, outageEnd, p)
 				}
 			}
 		})
@@ -296,7 +297,7 @@ func TestOutageBlamesNobody(t *testing.T) {
 // TestUnwritableDirectory checks that a router that cannot write its directory keeps serving,
 // reports the problem, and saves again when it can.
 func TestUnwritableDirectory(t *testing.T) {
-	simulate(t, small, func(t *testing.T, n *netsim.Network) {
+	simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
 		h := newHost(t, n)
 		h.warmUp()
 		h.check(os.RemoveAll(h.Config.Dir))
@@ -314,7 +315,7 @@ func TestUnwritableDirectory(t *testing.T) {
 // TestOutdatedReseedServers checks that seeds beyond i2pd's age limit are reported, and that the
 // servers are retried with backoff.
 func TestOutdatedReseedServers(t *testing.T) {
-	simulate(t, small, func(t *testing.T, n *netsim.Network) {
+	simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
 		n.SetSeedAge(300 * time.Hour)
 		h := newHost(t, n)
 		h.start()

@@ -17,9 +17,9 @@ func TestCrowd(t *testing.T) {
 	simulate(t, netsim.Config{Seed: 4, Routers: 2000, Floodfills: 2000, Crowd: 2000}, func(t *testing.T, n *netsim.Network) {
 		r := n.NewMachine().Start()
 		site := n.NewSite(r)
-		var neighbours, anywhere, confirmed, served, attracted ratio
+		var crowdNeighbour, crowdAnyHop, confirmed, served, crowdOutbound ratio
 		seen := map[any]bool{}
-		count := func(tunnel any, hops []i2p.Hash, neighbour int) {
+		recordTunnel := func(tunnel any, hops []i2p.Hash, neighbour int) {
 			if seen[tunnel] {
 				return
 			}
@@ -33,31 +33,31 @@ func TestCrowd(t *testing.T) {
 			if inCrowd > 1 {
 				t.Errorf("%d hops of a tunnel are in one /16, want at most 1", inCrowd)
 			}
-			neighbours.add(n.InCrowd(hops[neighbour]))
-			anywhere.add(inCrowd > 0)
+			crowdNeighbour.add(n.InCrowd(hops[neighbour]))
+			crowdAnyHop.add(inCrowd > 0)
 		}
 		time.Sleep(5 * time.Minute)
-		for range either(time.Hour, 12*time.Hour) / time.Minute {
+		for range shortOrSoak(time.Hour, 12*time.Hour) / time.Minute {
 			time.Sleep(time.Minute - netsim.VisitDuration)
 			served.add(site.Visit().Served())
 			confirmed.add(time.Since(site.Publisher.Status().Found) < 5*time.Minute)
 			inbound, outbound := site.Pools[0].Tunnels()
 			for _, in := range inbound {
-				count(in, in.Hops(), len(in.Hops())-1)
+				recordTunnel(in, in.Hops(), len(in.Hops())-1)
 			}
 			for _, out := range outbound {
-				count(out, out.Hops(), 0)
+				recordTunnel(out, out.Hops(), 0)
 			}
 			// At worst, path selection gives such a tunnel all of the router's traffic while it lives.
-			attracted.add(slices.ContainsFunc(outbound, func(out *tunnel.Outbound) bool { return n.InCrowd(out.Hops()[0]) }))
+			crowdOutbound.add(slices.ContainsFunc(outbound, func(out *tunnel.Outbound) bool { return n.InCrowd(out.Hops()[0]) }))
 		}
-		t.Logf("neighbour in %v of tunnels, any hop in %v; publication confirmed %v; stock visitors served %v", neighbours, anywhere, confirmed, served)
-		t.Logf("neighbour for at most %v of outbound traffic", attracted)
-		if attracted.all > 600 && attracted.percent() >= 5 { // in a one-hour run, a single tunnel would account for a sixth
-			t.Errorf("crowd is the neighbour for %v of outbound traffic, want under 5 %%", attracted)
+		t.Logf("neighbour in %v of tunnels, any hop in %v; publication confirmed %v; stock visitors served %v", crowdNeighbour, crowdAnyHop, confirmed, served)
+		t.Logf("neighbour for at most %v of outbound traffic", crowdOutbound)
+		if crowdOutbound.total > 600 && crowdOutbound.percent() >= 5 { // in a one-hour run, a single tunnel would account for a sixth
+			t.Errorf("crowd is the neighbour for %v of outbound traffic, want under 5 %%", crowdOutbound)
 		}
-		if neighbours.all < 50 || neighbours.percent() >= 5 || confirmed.percent() < 90 {
-			t.Errorf("crowd is the neighbour in %v of tunnels, publication confirmed %v of the time; want under 5 %% of at least 50 tunnels, and 90 %%", neighbours, confirmed)
+		if crowdNeighbour.total < 50 || crowdNeighbour.percent() >= 5 || confirmed.percent() < 90 {
+			t.Errorf("crowd is the neighbour in %v of tunnels, publication confirmed %v of the time; want under 5 %% of at least 50 tunnels, and 90 %%", crowdNeighbour, confirmed)
 		}
 	})
 }
@@ -65,13 +65,13 @@ func TestCrowd(t *testing.T) {
 // TestStrangersAreNotUsed checks that routers known only from their own introduction are never used
 // as floodfills, hops or gateways. Otherwise they would learn which sites the router serves.
 func TestStrangersAreNotUsed(t *testing.T) {
-	simulate(t, small, func(t *testing.T, n *netsim.Network) {
-		r, before := startSite(t, n, n.NewMachine())
+	simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
+		r, oldSite := startSite(t, n, n.NewMachine())
 		received := n.Introduce(r.Hash(), 1000)
-		after := n.NewSite(r)
+		newSite := n.NewSite(r)
 		time.Sleep(15 * time.Minute)
-		waitServed(t, before, time.Minute)
-		waitServed(t, after, time.Minute)
+		waitServed(t, oldSite, time.Minute)
+		waitServed(t, newSite, time.Minute)
 		if got := received(); got != 0 {
 			t.Errorf("the strangers received %d messages, want 0", got)
 		}

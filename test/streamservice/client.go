@@ -16,7 +16,7 @@ var ErrAnswer = errors.New("unexpected server reply")
 // Get asks the server to send t and records its arrival in m. It returns ErrBytes if any byte is
 // wrong.
 func Get(conn net.Conn, t Transfer, m *Meter) error {
-	m.begin()
+	m.reset()
 	if _, err := fmt.Fprintf(conn, "get %d %d %d\n", t.Size, t.Seed, t.Rate); err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func Get(conn net.Conn, t Transfer, m *Meter) error {
 // GetLast is like Get, but the server closes the connection immediately after the last byte, and
 // the next read must return io.EOF.
 func GetLast(conn net.Conn, t Transfer, m *Meter) error {
-	m.begin()
+	m.reset()
 	if _, err := fmt.Fprintf(conn, "last %d %d %d\n", t.Size, t.Seed, t.Rate); err != nil {
 		return err
 	}
@@ -47,12 +47,12 @@ func Put(conn net.Conn, t Transfer) error {
 	if err := t.send(conn); err != nil {
 		return err
 	}
-	answer, err := bufio.NewReader(conn).ReadString('\n')
+	response, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil {
 		return fmt.Errorf("wait for the server's answer: %w", err)
 	}
-	if answer = strings.TrimSpace(answer); answer != "ok" {
-		return fmt.Errorf("%w %q", ErrAnswer, answer)
+	if response = strings.TrimSpace(response); response != "ok" {
+		return fmt.Errorf("%w %q", ErrAnswer, response)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (e *Echo) AskUntil(line string, deadline time.Time) (time.Duration, error) 
 
 // Ask sends line, which must not end in a newline, and returns the round-trip time.
 func (e *Echo) Ask(line string) (time.Duration, error) {
-	began := time.Now()
+	start := time.Now()
 	if _, err := fmt.Fprintln(e.conn, line); err != nil {
 		return 0, err
 	}
@@ -91,5 +91,5 @@ func (e *Echo) Ask(line string) (time.Duration, error) {
 	case strings.TrimSpace(got) != line:
 		return 0, fmt.Errorf("%w: sent %q, got %q", ErrBytes, line, got)
 	}
-	return time.Since(began), nil
+	return time.Since(start), nil
 }

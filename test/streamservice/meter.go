@@ -35,8 +35,8 @@ func (r Report) String() string {
 		r.Bytes, r.Total.Seconds(), r.First.Seconds(), r.Gap.Seconds(), r.GapAt.Seconds())
 }
 
-// begin resets the Meter at the start of a request.
-func (m *Meter) begin() {
+// reset restarts the Meter at the start of a request.
+func (m *Meter) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.last = time.Now()
@@ -50,7 +50,7 @@ func (m *Meter) add(n int) {
 	now := time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.report.gap(m.last, now)
+	m.report.recordGap(m.last, now)
 	if m.report.Bytes == 0 {
 		m.report.First = now.Sub(m.report.Begun)
 	}
@@ -59,8 +59,8 @@ func (m *Meter) add(n int) {
 	m.last = now
 }
 
-// gap records that no data arrived between from and to.
-func (r *Report) gap(from, to time.Time) {
+// recordGap records that no data arrived between from and to.
+func (r *Report) recordGap(from, to time.Time) {
 	d := to.Sub(from)
 	if d > r.Gap {
 		r.Gap, r.GapAt = d, from.Sub(r.Begun)
@@ -98,7 +98,7 @@ func (m *Meter) Lasting() Report {
 	defer m.mu.Unlock()
 	r := m.report
 	if !r.Begun.IsZero() {
-		r.gap(m.last, time.Now())
+		r.recordGap(m.last, time.Now())
 	}
 	return r
 }

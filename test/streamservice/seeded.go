@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// chunk is the number of bytes sent or verified at a time.
-const chunk = 16 << 10
+// chunkSize is the number of bytes sent or verified at a time.
+const chunkSize = 16 << 10
 
 // ErrBytes is returned when the received data differs from the data sent.
 var ErrBytes = errors.New("wrong bytes")
@@ -32,19 +32,19 @@ func source(seed uint64) io.Reader {
 
 // send writes the bytes to w.
 func (t Transfer) send(w io.Writer) error {
-	from, buf, begun := source(t.Seed), make([]byte, chunk), time.Now()
+	src, buf, start := source(t.Seed), make([]byte, chunkSize), time.Now()
 	if t.Rate > 0 { // at least 20 writes per second, for an even pace
-		buf = buf[:max(1, min(chunk, t.Rate/20))]
+		buf = buf[:max(1, min(chunkSize, t.Rate/20))]
 	}
 	for sent := int64(0); sent < t.Size; {
 		part := buf[:min(int64(len(buf)), t.Size-sent)]
-		_, _ = from.Read(part) // never fails
+		_, _ = src.Read(part) // never fails
 		if _, err := w.Write(part); err != nil {
 			return fmt.Errorf("after %d of %d bytes sent: %w", sent, t.Size, err)
 		}
 		sent += int64(len(part))
 		if t.Rate > 0 {
-			time.Sleep(time.Until(begun.Add(time.Duration(float64(sent) / float64(t.Rate) * float64(time.Second)))))
+			time.Sleep(time.Until(start.Add(time.Duration(float64(sent) / float64(t.Rate) * float64(time.Second)))))
 		}
 	}
 	return nil
@@ -52,11 +52,11 @@ func (t Transfer) send(w io.Writer) error {
 
 // receive reads the bytes from r and verifies them.
 func (t Transfer) receive(r io.Reader, m *Meter) error {
-	from, buf, want := source(t.Seed), make([]byte, chunk), make([]byte, chunk)
+	src, buf, want := source(t.Seed), make([]byte, chunkSize), make([]byte, chunkSize)
 	for got := int64(0); got < t.Size; {
-		n, err := r.Read(buf[:min(chunk, t.Size-got)])
+		n, err := r.Read(buf[:min(chunkSize, t.Size-got)])
 		m.add(n)
-		_, _ = from.Read(want[:n]) // never fails
+		_, _ = src.Read(want[:n]) // never fails
 		if !bytes.Equal(buf[:n], want[:n]) {
 			return fmt.Errorf("%w: between %d and %d", ErrBytes, got, got+int64(n))
 		}

@@ -11,23 +11,23 @@ import (
 	"sync"
 )
 
-// A Server answers requests. Use NewServer to create one.
+// A Server handles the requests described in the package comment. Use NewServer to create one.
 type Server struct {
-	mu   sync.Mutex
-	puts map[uint64]*Meter
+	mu           sync.Mutex
+	uploadMeters map[uint64]*Meter
 }
 
 // NewServer returns a Server that has no connections yet.
-func NewServer() *Server { return &Server{puts: map[uint64]*Meter{}} }
+func NewServer() *Server { return &Server{uploadMeters: map[uint64]*Meter{}} }
 
 // Put returns the Meter of the upload with the given seed. Uploads are measured at the server.
 func (s *Server) Put(seed uint64) *Meter {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.puts[seed] == nil {
-		s.puts[seed] = &Meter{}
+	if s.uploadMeters[seed] == nil {
+		s.uploadMeters[seed] = &Meter{}
 	}
-	return s.puts[seed]
+	return s.uploadMeters[seed]
 }
 
 // Serve serves connections from ln until ln is closed, and then closes the remaining ones.
@@ -51,13 +51,13 @@ func (s *Server) Serve(ln net.Listener) error {
 	}
 }
 
-// ServeConn answers requests until conn is closed or a request is unknown, and then closes conn.
+// ServeConn handles requests until conn is closed or a request is unknown, and then closes conn.
 func (s *Server) ServeConn(conn net.Conn) {
 	defer conn.Close()
 	lines := bufio.NewReader(conn)
 	for {
 		line, err := lines.ReadString('\n')
-		if err != nil || s.answer(conn, lines, strings.TrimSpace(line)) != nil {
+		if err != nil || s.handleRequest(conn, lines, strings.TrimSpace(line)) != nil {
 			return
 		}
 	}
@@ -66,7 +66,7 @@ func (s *Server) ServeConn(conn net.Conn) {
 // errLast signals that the connection must be closed after this request.
 var errLast = errors.New("last request")
 
-func (s *Server) answer(conn io.Writer, lines *bufio.Reader, line string) error {
+func (s *Server) handleRequest(conn io.Writer, lines *bufio.Reader, line string) error {
 	var t Transfer
 	var verb string
 	// Omitted fields stay zero.
@@ -78,7 +78,7 @@ func (s *Server) answer(conn io.Writer, lines *bufio.Reader, line string) error 
 		return errors.Join(t.send(conn), errLast)
 	case "put":
 		meter := s.Put(t.Seed)
-		meter.begin()
+		meter.reset()
 		return reply(conn, t.receive(lines, meter))
 	case "echo":
 		_, err := io.Copy(conn, lines)
@@ -89,10 +89,10 @@ func (s *Server) answer(conn io.Writer, lines *bufio.Reader, line string) error 
 
 // reply reports the result of an upload to the client.
 func reply(conn io.Writer, result error) error {
-	answer := "ok"
+	line := "ok"
 	if result != nil {
-		answer = result.Error()
+		line = result.Error()
 	}
-	_, err := fmt.Fprintln(conn, answer)
+	_, err := fmt.Fprintln(conn, line)
 	return errors.Join(result, err)
 }

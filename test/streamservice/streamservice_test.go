@@ -63,7 +63,7 @@ func TestEcho(t *testing.T) {
 func TestMeterTellsTheGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Meter
-		m.begin()
+		m.reset()
 		for _, pause := range []time.Duration{1, 7, 2} {
 			time.Sleep(pause * time.Second)
 			m.add(10)

@@ -31,8 +31,8 @@ func TestLoginInABrowser(t *testing.T) {
 	defer app.Close()
 	onelease, dir := programs.Build(t, "cmd/onelease"), t.TempDir()
 	router, httpProxy := freeAddr(), freeAddr()
-	start(t, onelease, "simnet", "--i2cp", router, "--http-proxy", httpProxy)
-	log := start(t, onelease, "up", "--dir", filepath.Join(dir, "site"), "--router", "a="+router, "--builtin", "proxy",
+	startProgram(t, onelease, "simnet", "--i2cp", router, "--http-proxy", httpProxy)
+	log := startProgram(t, onelease, "up", "--dir", filepath.Join(dir, "site"), "--router", "a="+router, "--builtin", "proxy",
 		"--set", fmt.Sprintf("proxy.target=%q", app.URL), "--set", `proxy.spoof-host="app.example"`,
 		"--set", `proxy.headers=["X-Forwarded-Proto: https"]`)
 	var site string
@@ -99,8 +99,8 @@ func httpsApplication() http.Handler {
 	})
 }
 
-// start runs a program until the test ends, and returns its output.
-func start(t *testing.T, program string, args ...string) *logtest.Buffer {
+// startProgram runs a program until the test ends, and returns its output.
+func startProgram(t *testing.T, program string, args ...string) *logtest.Buffer {
 	output := new(logtest.Buffer)
 	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Stdout, cmd.Stderr, cmd.Env = output, output, append(os.Environ(), "HOME="+t.TempDir())

@@ -24,7 +24,7 @@ type machine struct {
 	home             string
 	port             int           // the web server's port
 	fileTime         time.Time     // the modification time of the site's files
-	clock            time.Duration // offset of the mock target's clock
+	clockOffset      time.Duration // offset of the mock target's clock
 }
 
 // alice and bob are the machines that are compared. The host names and addresses that the visitor
@@ -53,7 +53,7 @@ func compareMachines(t *testing.T, visit func(m machine) map[string]string) {
 	for _, m := range []machine{alice, bob} {
 		if os.Getenv(machineEnv) == m.name {
 			dir := os.Getenv(dirEnv)
-			m.enter(t, dir)
+			m.setUpNamespaces(t, dir)
 			testkit.WriteFile(t, filepath.Join(dir, m.name), testkit.Must(json.Marshal(visit(m))), 0o600)
 			return
 		}
@@ -89,11 +89,12 @@ func (m machine) run(t *testing.T) (responses map[string]string) {
 	return responses
 }
 
-// enter configures the process's namespaces with m's host name, address and home directory.
-func (m machine) enter(t *testing.T, dir string) {
+// setUpNamespaces configures the process's namespaces with m's host name, address and home
+// directory.
+func (m machine) setUpNamespaces(t *testing.T, dir string) {
 	testkit.Check(t, syscall.Sethostname([]byte(m.name)))
-	command(t, "ip", "link", "set", "lo", "up")
-	command(t, "ip", "address", "add", m.ip+"/32", "dev", "lo")
+	runCommand(t, "ip", "link", "set", "lo", "up")
+	runCommand(t, "ip", "address", "add", m.ip+"/32", "dev", "lo")
 	home := filepath.Join(dir, m.home)
 	testkit.Check(t, os.MkdirAll(home, 0o755))
 	t.Chdir(home)
@@ -107,7 +108,7 @@ func replaceFile(t *testing.T, path, content string) {
 	testkit.Check(t, syscall.Mount(testkit.TempFile(t, "file", content, 0o644), path, "", syscall.MS_BIND, ""))
 }
 
-func command(t *testing.T, name string, args ...string) {
+func runCommand(t *testing.T, name string, args ...string) {
 	t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
 		t.Fatalf("%s %q: %v\n%s", name, args, err, out)

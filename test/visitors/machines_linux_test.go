@@ -50,12 +50,12 @@ func TestNoResponseDependsOnTheMachine(t *testing.T) {
 		}
 		responses := exchange(t, world, ports, requests)
 		for service := range ports {
-			home, want := responses[fmt.Sprintf("%s: %q", service, get("/"))], "200 OK"
+			homePage, want := responses[fmt.Sprintf("%s: %q", service, get("/"))], "200 OK"
 			if service == "proxy without a target" {
 				want = "503 Service"
 			}
-			if !strings.Contains(home, want) {
-				t.Errorf("%s: GET / = %s, want %s", service, home, want)
+			if !strings.Contains(homePage, want) {
+				t.Errorf("%s: GET / = %s, want %s", service, homePage, want)
 			}
 		}
 		return responses
@@ -99,7 +99,7 @@ var mockPaths = []string{"/to-address", "/to-name", "/to-full-name", "/to-host",
 type mockTarget struct{ machine }
 
 func (m mockTarget) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	now, h := time.Now().Add(m.clock).UTC(), w.Header()
+	now, h := time.Now().Add(m.clockOffset).UTC(), w.Header()
 	date := func(d time.Duration) string { return now.Add(d).Format(http.TimeFormat) }
 	h.Set("Date", date(0))
 	h.Set("Server", "server on "+m.name)

@@ -28,8 +28,9 @@ import (
 // own keys.
 var b32 = strings.Repeat("s", 52) + ".b32.i2p"
 
-// guesses are the host names and addresses that the visitor tries. They are correct only for alice.
-var guesses = []string{alice.name, alice.ip, alice.domain, alice.fullName(), alice.name + ".local", "127.0.0.1:8080", "localhost:8080", b32 + ":8080"}
+// guessedHosts are the host names and addresses that the visitor tries. They are correct only for
+// alice.
+var guessedHosts = []string{alice.name, alice.ip, alice.domain, alice.fullName(), alice.name + ".local", "127.0.0.1:8080", "localhost:8080", b32 + ":8080"}
 
 func request(method, target, host string, header ...string) string {
 	lines := append([]string{method + " " + target + " HTTP/1.1", "Host: " + host, "Connection: close"}, header...)
@@ -61,7 +62,7 @@ func fixedRequests() []string {
 	} {
 		all = append(all, get(path))
 	}
-	for _, guess := range guesses {
+	for _, guess := range guessedHosts {
 		all = append(all, request("GET", "/", guess), request("GET", "/dir", guess), get("http://"+guess+"/"), get("x:http://"+guess+"/"),
 			get("/dir?a=//"+guess+"&b=http://"+guess+"/&c="+url.QueryEscape("https://"+guess)))
 	}
@@ -74,7 +75,7 @@ func generatedRequests(n int) (all []string) {
 	random := rand.New(rand.NewPCG(140, 1))
 	pick := func(from ...string) string { return from[random.IntN(len(from))] }
 	for range n {
-		guess := pick(guesses...)
+		guess := pick(guessedHosts...)
 		text := fmt.Sprintf(pick("%s", "//%s", "http://%s/", "https://u@%s", "HTTP://%s/x", "ws://%s", "<http://%s/>", "0; url=//%s", "/?u=http://%s",
 			"default-src %s", "a=b; Domain=%s", "http%%3A%%2F%%2F%s"), guess)
 		name := pick("Location", "Content-Location", "Link", "Refresh", "Set-Cookie", "Content-Security-Policy", "Access-Control-Allow-Origin", "X-Other")

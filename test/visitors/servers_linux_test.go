@@ -39,7 +39,7 @@ func compareServers(t *testing.T, sites, virtualHost, faults string, server ...s
 		t.Skip("needs nginx, Apache and ONELEASE_TEST=netns,tools")
 	}
 	compareMachines(t, func(m machine) map[string]string {
-		command(t, "cp", "-rL", sites, "sites")
+		runCommand(t, "cp", "-rL", sites, "sites")
 		testkit.WriteFile(t, "sites/public.conf", fmt.Sprintf(virtualHost, m.domain), 0o644)
 		testkit.Check(t, syscall.Mount("sites", sites, "", syscall.MS_BIND, ""))
 		for _, dir := range []string{"/var/www", "/var/log", "/run"} {
@@ -47,8 +47,8 @@ func compareServers(t *testing.T, sites, virtualHost, faults string, server ...s
 		}
 		m.writeSite(t, "/var/www/html")
 		testkit.WriteFile(t, "/var/www/public/index.html", "the public site of "+m.name, 0o644)
-		command(t, "mkdir", "-p", "/var/log/nginx", "/var/log/apache2", "/run/lock")
-		command(t, "chmod", "-R", "a+rX", "/var/www")
+		runCommand(t, "mkdir", "-p", "/var/log/nginx", "/var/log/apache2", "/run/lock")
+		runCommand(t, "chmod", "-R", "a+rX", "/var/www")
 		process := exec.Command(server[0], server[1:]...) // exits when the namespace's init process does
 		testkit.Check(t, process.Start())
 		testkit.Until(t, "the server listens", func() bool {
@@ -68,8 +68,8 @@ func compareServers(t *testing.T, sites, virtualHost, faults string, server ...s
 		}
 
 		responses := exchange(t, servicetest.Start(t, service, servicetest.Options{}), map[string]uint16{"proxy": 80}, fixedRequests())
-		if home := responses[fmt.Sprintf("proxy: %q", get("/"))]; !strings.Contains(home, "<h1>hello") {
-			t.Errorf("GET / = %s, want the home page", home)
+		if homePage := responses[fmt.Sprintf("proxy: %q", get("/"))]; !strings.Contains(homePage, "<h1>hello") {
+			t.Errorf("GET / = %s, want the home page", homePage)
 		}
 		for request, response := range responses {
 			responses[request] = etag.ReplaceAllString(response, "Etag")
