@@ -247,11 +247,11 @@ type originCheck struct {
 
 // check verifies an Origin. It is called for each signed packet, so the result is cached.
 func (s *self) check(o *datagram.Origin) error {
-	if checked := s.checked.Load(); checked != nil && checked.origin == o {
+	if checked := s.lastCheck.Load(); checked != nil && checked.origin == o {
 		return checked.err
 	}
 	err := checkOrigin(s.Destination, o)
-	s.checked.Store(&originCheck{o, err})
+	s.lastCheck.Store(&originCheck{o, err})
 	if err != nil {
 		s.log.Error("cannot use new signing key", "err", err)
 	}
@@ -306,14 +306,14 @@ type self struct {
 	hash        i2p.Hash
 	log         *slog.Logger
 	credentials Credentials // nil if nothing is signed
-	checked     atomic.Pointer[originCheck]
+	lastCheck   atomic.Pointer[originCheck]
 	unsigned    atomic.Uint64    // see Stats
 	stack       *streaming.Stack // nil without credentials
 }
 
-// adopt sets the Host's Destination to dest. If the Host already has a Destination, adopt checks
+// adoptDestination sets the Host's Destination to dest. If the Host already has a Destination, it checks
 // that it equals dest.
-func (h *Host) adopt(dest i2p.Destination) error {
+func (h *Host) adoptDestination(dest i2p.Destination) error {
 	if s := h.self.Load(); s != nil {
 		return sameDestination(s.Destination, dest)
 	}

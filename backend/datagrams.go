@@ -363,9 +363,9 @@ func (h *Host) send(kind Kind, p sam.Packet, payload []byte, to i2p.Hash) error 
 // checkRaw rejects raw datagrams that the receiver would mistake for another protocol, or that SAM
 // cannot carry.
 func checkRaw(protocol uint8, size int) error {
-	_, other := Kind(protocol).index()
+	_, isDatagramKind := Kind(protocol).index()
 	switch {
-	case protocol == ProtocolStreaming, other && Kind(protocol) != Raw:
+	case protocol == ProtocolStreaming, isDatagramKind && Kind(protocol) != Raw:
 		return errReservedProtocol
 	case size == 0:
 		return errors.New("a raw datagram must have at least 1 byte: SAM carries no empty packets")

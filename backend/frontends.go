@@ -32,23 +32,23 @@ type frontends struct {
 
 	running sync.WaitGroup
 
-	mu        sync.Mutex
-	conns     []*frontendConn // see current
-	sending   context.Context // nil unless the transport is running
-	someUp    chan struct{}   // closed, and replaced, when a frontend comes up
-	weight    int             // announced to frontends; see Config.Weight
-	unhealthy bool            // also announced to frontends; see ReportHealth
+	mu         sync.Mutex
+	conns      []*frontendConn // see current
+	sendCtx    context.Context // nil unless the transport is running
+	frontendUp chan struct{}   // closed, and replaced, when a frontend comes up
+	weight     int             // announced to frontends; see Config.Weight
+	unhealthy  bool            // also announced to frontends; see ReportHealth
 	// peers holds the peers that have sent a signed packet, and unverified those known only from
 	// unsigned datagrams or the netDB. The tables are separate so that an attacker cannot evict or
 	// redirect a peer by forging its hash.
-	peers, unverified    *peerTable
-	migrations           map[uint32]*migration // by ping token ID
-	searches             searches
-	keepAlives           pingLimiter
-	queue                taskQueue
-	expiry               task
-	lost, moved, stalled uint64 // see Stats
-	stalls               stalls
+	peers, unverified                   *peerTable
+	migrations                          map[uint32]*migration // by ping token ID
+	searches                            searches
+	keepAlives                          pingLimiter
+	queue                               taskQueue
+	expiry                              task
+	lostPeers, movedPeers, stalledPeers uint64 // see Stats
+	stalls                              stalls
 }
 
 var _ transport = (*frontends)(nil)
@@ -58,7 +58,7 @@ func newFrontends(h *Host) *frontends {
 		host:         h,
 		pingInterval: time.Second / time.Duration(h.cfg.HelloRate),
 		wake:         make(chan struct{}, 1),
-		someUp:       make(chan struct{}),
+		frontendUp:   make(chan struct{}),
 		peers:        newPeerTable(h.cfg.MaxRemotes),
 		unverified:   newPeerTable(h.cfg.MaxRemotes),
 		migrations:   map[uint32]*migration{},
@@ -71,17 +71,17 @@ func newFrontends(h *Host) *frontends {
 	return f
 }
 
-func (f *frontends) run(serving, sending context.Context) {
+func (f *frontends) run(serveCtx, sendCtx context.Context) {
 	f.mu.Lock()
-	f.sending = sending
+	f.sendCtx = sendCtx
 	for _, c := range f.conns {
 		f.startLocked(c)
 	}
 	f.mu.Unlock()
-	f.runTasks(serving)
-	<-sending.Done()
+	f.runTasks(serveCtx)
+	<-sendCtx.Done()
 	f.mu.Lock()
-	f.sending = nil
+	f.sendCtx = nil
 	f.mu.Unlock()
 	f.running.Wait()
 }
@@ -90,7 +90,7 @@ func (f *frontends) run(serving, sending context.Context) {
 func (f *frontends) waitUp(ctx context.Context) error {
 	for {
 		f.mu.Lock()
-		someUp, conns := f.someUp, f.conns
+		someUp, conns := f.frontendUp, f.conns
 		f.mu.Unlock()
 		for _, c := range conns {
 			if c.up() {
@@ -112,7 +112,7 @@ func (f *frontends) stats(s *Stats) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.Weight = f.weight
-	s.Lost, s.Moved, s.Stalled, s.Stalls = f.lost, f.moved, f.stalled, f.stalls.stats()
+	s.Lost, s.Moved, s.Stalled, s.Stalls = f.lostPeers, f.movedPeers, f.stalledPeers, f.stalls.stats()
 	for _, c := range f.conns {
 		s.Frontends = append(s.Frontends, c.statsLocked())
 	}
@@ -154,17 +154,17 @@ type frontendConn struct {
 	// client is nil unless the frontend is up.
 	client atomic.Pointer[sam.PacketClient]
 
-	in, out, dropped, pings, connects atomic.Uint64
+	packetsIn, packetsOut, dropped, pings, connects atomic.Uint64
 
 	// The fields below are guarded by frontends.mu.
 
-	index   int                // position in frontends.conns; -1 after removal
-	stop    context.CancelFunc // nil until the connection is started
-	state   LinkState
-	since   time.Time
-	lastErr error // why the connection was last lost or refused
-	limiter pingLimiter
-	seed    uint64 // rendezvous hashing seed; see rank
+	index      int                // position in frontends.conns; -1 after removal
+	stop       context.CancelFunc // nil until the connection is started
+	state      LinkState
+	stateSince time.Time
+	lastErr    error // why the connection was last lost or refused
+	limiter    pingLimiter
+	seed       uint64 // rendezvous hashing seed; see rank
 	// draining is set while the frontend reports that its router is being drained.
 	draining bool
 	// standby is set if the router is a standby router ("refuge"). It serves the peers that arrive
@@ -175,7 +175,7 @@ type frontendConn struct {
 }
 
 func newFrontendConn(f *frontends, index int, config Frontend) *frontendConn {
-	return &frontendConn{frontends: f, index: index, config: config, seed: seedOf(config.name()), since: time.Now()}
+	return &frontendConn{frontends: f, index: index, config: config, seed: seedOf(config.name()), stateSince: time.Now()}
 }
 
 // seedOf derives a rendezvous hashing seed from a frontend's name. Callers pass the name that the
@@ -195,49 +195,49 @@ func (c *frontendConn) up() bool { return c.client.Load() != nil }
 func (c *frontendConn) run(ctx context.Context) {
 	backoff := retry.Backoff{Min: firstRetryDelay, Max: maxRetryDelay}
 	for ctx.Err() == nil {
-		connects, began := c.connects.Load(), time.Now()
+		connects, start := c.connects.Load(), time.Now()
 		err := c.serve(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if c.connects.Load() != connects || time.Since(began) > maxRetryDelay {
+		if c.connects.Load() != connects || time.Since(start) > maxRetryDelay {
 			backoff.Reset() // the frontend was up, or was waiting for its router
 		}
 		wait := backoff.Next()
-		if refused(err) {
+		if isRefusal(err) {
 			wait = refusedRetryDelay
 		}
-		c.failed(err)
+		c.recordFailure(err)
 		retry.Sleep(ctx, retry.Jitter(wait))
 	}
 }
 
-// refused reports whether err is a configuration error, which an early retry cannot fix.
-func refused(err error) bool {
+// isRefusal reports whether err is a configuration error, which an early retry cannot fix.
+func isRefusal(err error) bool {
 	return errors.Is(err, ErrMismatch) || errors.Is(err, errOtherKey) || errors.Is(err, sam.ResultInvalidKey) || errors.Is(err, i2p.ErrSignature)
 }
 
 // serve connects once, and returns when the connection is lost.
 func (c *frontendConn) serve(ctx context.Context) error {
-	c.connecting()
+	c.markConnecting()
 	client, err := c.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if err := c.frontends.host.adopt(client.Destination()); err != nil {
+	if err := c.frontends.host.adoptDestination(client.Destination()); err != nil {
 		return err
 	}
 	if err := c.frontends.host.adoptKey(client.IDKey()); err != nil {
 		return err
 	}
-	c.connected(client)
+	c.markConnected(client)
 	select {
 	case <-ctx.Done():
 		c.client.Store(nil) // do not migrate its peers: this backend is stopping
 		return ctx.Err()
 	case <-client.Done():
-		c.disconnected()
+		c.markDisconnected()
 		return client.Err()
 	}
 }
@@ -268,7 +268,7 @@ func (c *frontendConn) dial(ctx context.Context) (*sam.PacketClient, error) {
 	})
 }
 
-func (c *frontendConn) connecting() {
+func (c *frontendConn) markConnecting() {
 	c.frontends.mu.Lock()
 	defer c.frontends.mu.Unlock()
 	c.draining, c.published = false, 0 // the previous session may have set them while closing
@@ -277,12 +277,12 @@ func (c *frontendConn) connecting() {
 
 func (c *frontendConn) setStateLocked(state LinkState) {
 	if c.state != state {
-		c.state, c.since = state, time.Now()
+		c.state, c.stateSince = state, time.Now()
 	}
 }
 
-// connected puts the frontend into service.
-func (c *frontendConn) connected(client *sam.PacketClient) {
+// markConnected puts the frontend into service.
+func (c *frontendConn) markConnected(client *sam.PacketClient) {
 	f := c.frontends
 	f.host.log.Info("frontend connected", "frontend", c.name())
 	f.mu.Lock()
@@ -299,12 +299,12 @@ func (c *frontendConn) connected(client *sam.PacketClient) {
 	c.setStateLocked(LinkUp)
 	f.offerLocked(c)
 	f.host.markUp()
-	close(f.someUp)
-	f.someUp = make(chan struct{})
+	close(f.frontendUp)
+	f.frontendUp = make(chan struct{})
 }
 
-// disconnected takes the frontend out of service, and migrates its peers.
-func (c *frontendConn) disconnected() {
+// markDisconnected takes the frontend out of service, and migrates its peers.
+func (c *frontendConn) markDisconnected() {
 	f := c.frontends
 	defer f.host.recoverPanic("peers of a lost frontend are not migrated")
 	f.mu.Lock()
@@ -314,10 +314,10 @@ func (c *frontendConn) disconnected() {
 	f.migrateFromLost(c)
 }
 
-// failed records why the frontend is down, and logs the reason if it has changed.
-func (c *frontendConn) failed(err error) {
+// recordFailure records why the frontend is down, and logs the reason if it has changed.
+func (c *frontendConn) recordFailure(err error) {
 	f, state := c.frontends, LinkWaiting
-	if refused(err) {
+	if isRefusal(err) {
 		state = LinkRefused
 	}
 	f.mu.Lock()
@@ -339,7 +339,7 @@ func (c *frontendConn) receive(p sam.Packet) {
 		f.host.unclaimed.Add(1)
 		return
 	}
-	c.in.Add(1)
+	c.packetsIn.Add(1)
 	if p.Protocol != ProtocolStreaming {
 		f.host.receiveDatagram(c, p)
 		return
@@ -366,7 +366,7 @@ func (c *frontendConn) send(p sam.Packet) error {
 		c.dropped.Add(1)
 		return fmt.Errorf("send through frontend %s: %w", c.name(), err)
 	}
-	c.out.Add(1)
+	c.packetsOut.Add(1)
 	return nil
 }
 
@@ -375,9 +375,9 @@ func (c *frontendConn) statsLocked() FrontendStats {
 	s := FrontendStats{
 		Name:     c.config.name(),
 		State:    c.state,
-		Since:    c.since,
-		In:       c.in.Load(),
-		Out:      c.out.Load(),
+		Since:    c.stateSince,
+		In:       c.packetsIn.Load(),
+		Out:      c.packetsOut.Load(),
 		Dropped:  c.dropped.Load(),
 		Hellos:   c.pings.Load(),
 		Connects: c.connects.Load(),

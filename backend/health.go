@@ -35,10 +35,10 @@ const (
 
 // health is the reported health of a Host's services. It is guarded by Host.mu.
 type health struct {
-	err       error
-	relapsed  bool
-	recovered time.Time
-	recovery  *time.Timer // nil unless a recovery is pending
+	err           error
+	flapping      bool
+	recoveredAt   time.Time
+	recoveryTimer *time.Timer // nil unless a recovery is pending
 }
 
 // HasFailover reports whether other backends may take over the Host's visitors.
@@ -58,30 +58,30 @@ func (h *Host) ReportHealth(err error) {
 	defer h.mu.Unlock()
 	switch s := &h.health; {
 	case err != nil && s.err == nil:
-		s.err, s.relapsed = err, time.Since(s.recovered) < relapseWindow
+		s.err, s.flapping = err, time.Since(s.recoveredAt) < relapseWindow
 		h.updateShareLocked()
 	case err != nil:
-		if s.recovery != nil {
-			s.recovery.Stop()
+		if s.recoveryTimer != nil {
+			s.recoveryTimer.Stop()
 		}
-		s.err, s.recovery = err, nil
-	case s.err == nil || s.recovery != nil:
-	case !s.relapsed:
+		s.err, s.recoveryTimer = err, nil
+	case s.err == nil || s.recoveryTimer != nil:
+	case !s.flapping:
 		h.recoverLocked()
 	default:
 		var timer *time.Timer
 		timer = time.AfterFunc(recoveryDelay, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			if s.recovery == timer {
+			if s.recoveryTimer == timer {
 				h.recoverLocked()
 			}
 		})
-		s.recovery = timer
+		s.recoveryTimer = timer
 	}
 }
 
 func (h *Host) recoverLocked() {
-	h.health = health{recovered: time.Now()}
+	h.health = health{recoveredAt: time.Now()}
 	h.updateShareLocked()
 }

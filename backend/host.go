@@ -48,8 +48,8 @@ type Host struct {
 // differ in where the encrypted sessions are held: in stock routers (frontends), in this Host
 // (ownRouters), or in whichever backend is the owner (viaOwner).
 type transport interface {
-	// run keeps the transport connected. After serving is canceled it starts no new work, but it
-	// keeps sending the Host's last packets until sending is canceled.
+	// run keeps the transport connected. After serveCtx is canceled it starts no new work, but it
+	// keeps sending the Host's last packets until sendCtx is canceled.
 	run(serving, sending context.Context)
 	// waitUp waits until packets can be sent.
 	waitUp(ctx context.Context) error
@@ -98,7 +98,7 @@ func NewHost(cfg Config) (*Host, error) {
 		tunnels: newUDPTunnels(),
 	}
 	if !cfg.Destination.IsZero() {
-		if err := h.adopt(cfg.Destination); err != nil {
+		if err := h.adoptDestination(cfg.Destination); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}

@@ -54,7 +54,7 @@ type httpService struct {
 // An httpServer is the server of one call of Serve.
 type httpServer struct {
 	http.Server
-	first firstRequests
+	firstRequests firstRequests
 }
 
 // Serve implements Service.
@@ -63,22 +63,22 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	if err != nil {
 		return err
 	}
-	requests, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	requestCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	server := s.server(requests, node.Logger())
-	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(httpListener{ln}) }()
+	server := s.server(requestCtx, node.Logger())
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- server.Serve(httpListener{ln}) }()
 	select {
-	case err := <-ended:
+	case err := <-serveErr:
 		server.Close()
 		return fmt.Errorf("HTTP on port %d: %w", s.port, err)
 	case <-ctx.Done():
 	}
 	ln.Close()
-	<-ended // now server tracks all accepted connections
-	server.first.wait()
+	<-serveErr // now server tracks all accepted connections
+	server.firstRequests.wait()
 	limit := TimeToEnd(ctx)
-	shutdownCtx, stop := context.WithTimeout(requests, limit)
+	shutdownCtx, stop := context.WithTimeout(requestCtx, limit)
 	defer stop()
 	if err := server.Shutdown(shutdownCtx); err != nil {
 		cancel()
@@ -88,17 +88,17 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	return nil
 }
 
-func (s *httpService) server(requests context.Context, log *slog.Logger) *httpServer {
+func (s *httpService) server(requestCtx context.Context, log *slog.Logger) *httpServer {
 	server := new(httpServer)
 	server.Server = http.Server{
-		Handler:           guard{s.handler, log, &server.first},
+		Handler:           guard{s.handler, log, &server.firstRequests},
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       keepAlive,
 		MaxHeaderBytes:    maxHeader,
-		BaseContext:       func(net.Listener) context.Context { return requests },
-		ConnContext:       server.first.await,
+		BaseContext:       func(net.Listener) context.Context { return requestCtx },
+		ConnContext:       server.firstRequests.trackConn,
 		ConnState: func(conn net.Conn, state http.ConnState) {
-			server.first.note(conn, state)
+			server.firstRequests.onConnState(conn, state)
 			if state == http.StateIdle {
 				conn.(*httpConn).handled.Store(false)
 			}
@@ -113,22 +113,22 @@ func (s *httpService) server(requests context.Context, log *slog.Logger) *httpSe
 
 // A guard is the outermost handler: it prepares requests, and logs panics.
 type guard struct {
-	handler http.Handler
-	log     *slog.Logger
-	first   *firstRequests
+	handler       http.Handler
+	log           *slog.Logger
+	firstRequests *firstRequests
 }
 
 // ServeHTTP implements http.Handler.
 func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer g.logPanic()
-	g.first.arrived(r.Context())
+	g.firstRequests.markArrived(r.Context())
 	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
 	dateless := datelessWriter{w}
 	defer dateless.omitDate() // if the handler wrote nothing
 	w = dateless
 	if r.Body != http.NoBody {
-		early := answerEarly(w, r)
-		defer early.begin(http.StatusOK) // if the handler wrote nothing
+		early := newEarlyResponseWriter(w, r)
+		defer early.prepareHeader(http.StatusOK) // if the handler wrote nothing
 		w = early
 	}
 	if r.Method == http.MethodOptions && r.RequestURI == "*" {
@@ -186,97 +186,99 @@ const (
 // whole.
 type stallBody struct {
 	io.ReadCloser
-	control *http.ResponseController
-	begun   atomic.Bool
-	ended   atomic.Bool
+	control     *http.ResponseController
+	readStarted atomic.Bool
+	readDone    atomic.Bool
 }
 
-func (b *stallBody) wait(pause time.Duration) { _ = b.control.SetReadDeadline(time.Now().Add(pause)) }
+func (b *stallBody) setReadTimeout(timeout time.Duration) {
+	_ = b.control.SetReadDeadline(time.Now().Add(timeout))
+}
 
 func (b *stallBody) Read(p []byte) (int, error) {
-	b.begun.Store(true)
-	if !b.ended.Load() { // after the body has ended, net/http reads only to detect a closed connection
-		b.wait(bodyStallTimeout)
+	b.readStarted.Store(true)
+	if !b.readDone.Load() { // after the body has ended, net/http reads only to detect a closed connection
+		b.setReadTimeout(bodyStallTimeout)
 	}
 	n, err := b.ReadCloser.Read(p)
 	if err != nil {
-		b.ended.Store(true)
+		b.readDone.Store(true)
 	}
 	return n, err
 }
 
-// An earlyAnswer is a ResponseWriter for a request whose body may not have arrived yet. Unless the
+// An earlyResponseWriter is a ResponseWriter for a request whose body may not have arrived yet. Unless the
 // connection is closing, net/http reads up to 256 KB of the body before it responds, and a client
-// that sent "Expect: 100-continue" would be kept waiting all that time. An earlyAnswer therefore
+// that sent "Expect: 100-continue" would be kept waiting all that time. An earlyResponseWriter therefore
 // sets "Connection: close" if the rest of the body is not worth waiting for.
-type earlyAnswer struct {
+type earlyResponseWriter struct {
 	http.ResponseWriter
 	body            *stallBody
 	size            int64 // length of the body; negative if unknown
 	expectsContinue bool  // the client sent "Expect: 100-continue"
-	began           bool
+	headerWritten   bool
 }
 
-// answerEarly wraps r.Body in a stallBody, and returns the ResponseWriter to use for r.
-func answerEarly(w http.ResponseWriter, r *http.Request) *earlyAnswer {
+// newEarlyResponseWriter wraps r.Body in a stallBody, and returns the ResponseWriter to use for r.
+func newEarlyResponseWriter(w http.ResponseWriter, r *http.Request) *earlyResponseWriter {
 	body := &stallBody{ReadCloser: r.Body, control: http.NewResponseController(w)}
-	body.wait(bodyStallTimeout) // net/http reads what the handler does not
+	body.setReadTimeout(bodyStallTimeout) // net/http reads what the handler does not
 	r.Body = body
-	return &earlyAnswer{
+	return &earlyResponseWriter{
 		ResponseWriter: w, body: body, size: r.ContentLength, expectsContinue: strings.EqualFold(r.Header.Get("Expect"), "100-continue"),
 	}
 }
 
-func (w *earlyAnswer) begin(status int) {
-	if w.began || status < 200 && status != http.StatusSwitchingProtocols {
+func (w *earlyResponseWriter) prepareHeader(status int) {
+	if w.headerWritten || status < 200 && status != http.StatusSwitchingProtocols {
 		return
 	}
-	w.began = true
-	continueNotSent := w.expectsContinue && !w.body.begun.Load()
+	w.headerWritten = true
+	continueNotSent := w.expectsContinue && !w.body.readStarted.Load()
 	refused := status >= 400 && w.size < 0
-	if !w.body.ended.Load() && (continueNotSent || refused || w.size > smallBody) {
+	if !w.body.readDone.Load() && (continueNotSent || refused || w.size > smallBody) {
 		w.Header().Set("Connection", "close")
-		w.body.wait(refusedBodyTimeout)
+		w.body.setReadTimeout(refusedBodyTimeout)
 	}
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (w *earlyAnswer) WriteHeader(status int) {
+func (w *earlyResponseWriter) WriteHeader(status int) {
 	if status == http.StatusContinue { // from a proxy's target; net/http sends it when the body is read
 		return
 	}
-	w.begin(status)
+	w.prepareHeader(status)
 	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (w *earlyAnswer) Write(b []byte) (int, error) {
-	w.begin(http.StatusOK)
+func (w *earlyResponseWriter) Write(b []byte) (int, error) {
+	w.prepareHeader(http.StatusOK)
 	return w.ResponseWriter.Write(b)
 }
 
 // Flush implements http.Flusher.
-func (w *earlyAnswer) Flush() { _ = w.FlushError() }
+func (w *earlyResponseWriter) Flush() { _ = w.FlushError() }
 
 // FlushError is for http.ResponseController.
-func (w *earlyAnswer) FlushError() error {
-	w.begin(http.StatusOK)
+func (w *earlyResponseWriter) FlushError() error {
+	w.prepareHeader(http.StatusOK)
 	return w.body.control.Flush()
 }
 
 // Hijack implements http.Hijacker.
-func (w *earlyAnswer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	w.began = true // the caller has the connection now
+func (w *earlyResponseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	w.headerWritten = true // the caller has the connection now
 	return w.body.control.Hijack()
 }
 
 // Unwrap is for http.ResponseController.
-func (w *earlyAnswer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *earlyResponseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 var (
 	_ io.Reader     = (*stallBody)(nil)
-	_ http.Flusher  = (*earlyAnswer)(nil)
-	_ http.Hijacker = (*earlyAnswer)(nil)
+	_ http.Flusher  = (*earlyResponseWriter)(nil)
+	_ http.Hijacker = (*earlyResponseWriter)(nil)
 )
 
 // firstRequestTimeout limits the wait for the first request on a connection that was accepted just
@@ -290,13 +292,13 @@ const firstRequestTimeout = 5 * time.Second
 type firstRequests struct {
 	mu      sync.Mutex
 	pending map[net.Conn]struct{}
-	none    chan struct{} // created by wait, and closed when pending is empty
+	drained chan struct{} // created by wait, and closed when pending is empty
 }
 
 type connKey struct{}
 
-// await is the server's ConnContext hook. It marks conn as pending.
-func (f *firstRequests) await(ctx context.Context, conn net.Conn) context.Context {
+// trackConn is the server's ConnContext hook. It marks conn as pending.
+func (f *firstRequests) trackConn(ctx context.Context, conn net.Conn) context.Context {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.pending == nil {
@@ -306,27 +308,27 @@ func (f *firstRequests) await(ctx context.Context, conn net.Conn) context.Contex
 	return context.WithValue(withRemote(ctx, conn), connKey{}, conn)
 }
 
-// arrived is called by the handler for each request.
-func (f *firstRequests) arrived(ctx context.Context) {
+// markArrived is called by the handler for each request.
+func (f *firstRequests) markArrived(ctx context.Context) {
 	if conn, ok := ctx.Value(connKey{}).(net.Conn); ok {
-		f.forget(conn)
+		f.untrack(conn)
 	}
 }
 
-// note is the server's ConnState hook. It stops tracking a closed or hijacked connection.
-func (f *firstRequests) note(conn net.Conn, state http.ConnState) {
+// onConnState is the server's ConnState hook. It stops tracking a closed or hijacked connection.
+func (f *firstRequests) onConnState(conn net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
-		f.forget(conn)
+		f.untrack(conn)
 	}
 }
 
-func (f *firstRequests) forget(conn net.Conn) {
+func (f *firstRequests) untrack(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.pending, conn)
-	if len(f.pending) == 0 && f.none != nil {
-		close(f.none)
-		f.none = nil
+	if len(f.pending) == 0 && f.drained != nil {
+		close(f.drained)
+		f.drained = nil
 	}
 }
 
@@ -338,11 +340,11 @@ func (f *firstRequests) wait() {
 		f.mu.Unlock()
 		return
 	}
-	none := make(chan struct{})
-	f.none = none
+	drained := make(chan struct{})
+	f.drained = drained
 	f.mu.Unlock()
 	select {
-	case <-none:
+	case <-drained:
 	case <-time.After(firstRequestTimeout):
 	}
 }

@@ -60,15 +60,15 @@ func (f *frontends) current() []*frontendConn {
 
 // startLocked keeps c connected while the transport runs.
 func (f *frontends) startLocked(c *frontendConn) {
-	sending := f.sending
-	if sending == nil || sending.Err() != nil {
+	sendCtx := f.sendCtx
+	if sendCtx == nil || sendCtx.Err() != nil {
 		return
 	}
 	var ctx context.Context
-	ctx, c.stop = context.WithCancel(sending)
+	ctx, c.stop = context.WithCancel(sendCtx)
 	f.running.Go(func() {
-		if c.run(ctx); sending.Err() == nil { // the frontend was removed
-			c.disconnected()
+		if c.run(ctx); sendCtx.Err() == nil { // the frontend was removed
+			c.markDisconnected()
 		}
 	})
 }

@@ -207,7 +207,7 @@ func (f *frontends) migrateFromLost(c *frontendConn) {
 func (f *frontends) migrateLostLocked(p connectedPeer, now time.Time) {
 	if f.shouldMigrateLocked(p, now) {
 		if p.migration == nil || p.migration.draining || p.migration.arrived {
-			f.lost++
+			f.lostPeers++
 		}
 		f.startLostLocked(p, now)
 	}
@@ -603,7 +603,7 @@ func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
 func (f *frontends) giveUpLocked(m *migration) {
 	switch {
 	case !m.arrived:
-		f.stalled++
+		f.stalledPeers++
 		if m.streams > 0 {
 			f.stalls.Unreachable++
 		}

@@ -188,7 +188,7 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 		f.advanceLocked(p, c, now)
 	}
 	if from != nil && from != c {
-		f.moved++
+		f.movedPeers++
 	}
 	if p.conn != c || p.joined.IsZero() || now.Sub(p.lastOnConn) > resettleTimeout {
 		p.arrived = now
@@ -196,7 +196,7 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	p.lastOnConn = now
 	if p.conn != c || p.joined.IsZero() {
 		p.joined, p.youngUntil = now, time.Time{}
-		if pinged || from != nil && from != c || now.Sub(c.since) > minSessionAge {
+		if pinged || from != nil && from != c || now.Sub(c.stateSince) > minSessionAge {
 			p.youngUntil = now.Add(minSessionAge)
 		}
 		f.keepAliveLocked(p, now)

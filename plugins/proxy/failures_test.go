@@ -115,7 +115,7 @@ func TestTargetIsWatched(t *testing.T) {
 			health: health{log: slog.New(slog.DiscardHandler), failures: make(chan struct{}, 1)},
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		go p.watch(ctx, r)
+		go p.runHealthChecks(ctx, r)
 		synctest.Wait()
 		if first, err := <-r.reports, <-r.reports; first != nil || err == nil || !strings.Contains(err.Error(), "start it, or correct the setting target") {
 			t.Errorf("health at startup = %v, want nil followed by an error with a hint", err)
@@ -156,7 +156,7 @@ func TestCheckInterval(t *testing.T) {
 				Service: Service{CheckInterval: backend.Duration(setting)}, target: target{network: "unix", address: path},
 				health: health{log: slog.New(slog.DiscardHandler)},
 			}
-			go p.watch(t.Context(), failoverReporter{r})
+			go p.runHealthChecks(t.Context(), failoverReporter{r})
 			synctest.Wait()
 			ln.Close()
 			start := time.Now()

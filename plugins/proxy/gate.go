@@ -22,10 +22,10 @@ type gate struct {
 	allow, block admission.List
 	start        time.Time
 
-	mu      sync.Mutex
-	limiter admission.Limiter
-	refused int // streams refused since the last log entry
-	nextLog time.Duration
+	mu           sync.Mutex
+	limiter      admission.Limiter
+	refusedCount int // streams refused since the last log entry
+	nextLog      time.Duration
 }
 
 // prepareGate sets p.gate, if the settings restrict visitors.
@@ -67,10 +67,10 @@ func (g *gate) admit(visitor *i2p.Addr, log *slog.Logger) bool {
 	default:
 		return true
 	}
-	g.refused++
+	g.refusedCount++
 	if now >= g.nextLog {
-		log.Info("streams refused", "service", "proxy", "count", g.refused, "last-reason", reason)
-		g.refused, g.nextLog = 0, now+refusalLogInterval
+		log.Info("streams refused", "service", "proxy", "count", g.refusedCount, "last-reason", reason)
+		g.refusedCount, g.nextLog = 0, now+refusalLogInterval
 	}
 	return false
 }

@@ -45,24 +45,24 @@ func (p *proxy) handler() *handler {
 	}
 	h.reverse = &httputil.ReverseProxy{
 		Rewrite:        h.rewrite,
-		ModifyResponse: h.modify,
-		ErrorHandler:   h.failed,
+		ModifyResponse: h.modifyResponse,
+		ErrorHandler:   h.handleError,
 		Transport:      h.transport,
 		ErrorLog:       slog.NewLogLogger(p.health.log.Handler(), slog.LevelDebug),
 	}
 	return h
 }
 
-// pool returns the URL host for a visitor's requests. The transport pools connections by host, so a
+// poolKey returns the URL host for a visitor's requests. The transport pools connections by host, so a
 // visitor with its own source address never reuses another visitor's connection.
-func (h *handler) pool(visitor *i2p.Addr) string {
+func (h *handler) poolKey(visitor *i2p.Addr) string {
 	if source := h.source(visitor); source.IsValid() {
 		return source.String()
 	}
 	return "target"
 }
 
-// dialPool opens a connection to the target. The argument pool is a URL host that the pool method
+// dialPool opens a connection to the target. The argument pool is a URL host that the poolKey method
 // has returned.
 func (h *handler) dialPool(ctx context.Context, _, pool string) (net.Conn, error) {
 	source, _ := netip.ParseAddrPort(pool) // zero for "target"
@@ -121,16 +121,17 @@ type exchangeKey struct{}
 
 func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
 
-// A body is a request body that records read errors, so that they are not blamed on the target.
+// A body is a request body that records read errors, so that they are not counted as failures of
+// the target.
 type body struct {
 	io.ReadCloser
-	failed atomic.Bool
+	readFailed atomic.Bool
 }
 
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {
-		b.failed.Store(true)
+		b.readFailed.Store(true)
 	}
 	return n, err
 }
@@ -141,7 +142,7 @@ func (b *body) Read(p []byte) (int, error) {
 func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	e, visitor := exchangeOf(r.In), backend.RemoteOf(r.In.Context())
 	r.Out.URL, r.Out.Host, r.Out.Trailer = e.url, e.targetHost, nil
-	r.Out.URL.Host = h.pool(visitor) // dial adds TLS
+	r.Out.URL.Host = h.poolKey(visitor) // dial adds TLS
 	h.stripRequest(r.Out.Header)
 	e.rewriteOrigins(r.Out.Header)
 	restoreCookies(r.Out.Header)
@@ -149,8 +150,8 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	h.addHeaders(r.Out.Header, visitor)
 }
 
-// modify prepares the target's response for the visitor.
-func (h *handler) modify(response *http.Response) error {
+// modifyResponse prepares the target's response for the visitor.
+func (h *handler) modifyResponse(response *http.Response) error {
 	h.health.recordSuccess()
 	exchangeOf(response.Request).filterResponse(response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
@@ -162,14 +163,14 @@ func (h *handler) modify(response *http.Response) error {
 	return nil
 }
 
-// failed responds to the visitor when the request to the target has failed.
-func (h *handler) failed(w http.ResponseWriter, r *http.Request, err error) {
+// handleError responds to the visitor when the request to the target has failed.
+func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error) {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		writeError(w, http.StatusRequestEntityTooLarge)
 		return
-	case r.Context().Err() != nil, exchangeOf(r).body.failed.Load():
+	case r.Context().Err() != nil, exchangeOf(r).body.readFailed.Load():
 		writeError(w, http.StatusBadRequest) // the visitor disconnected, or was too slow
 		return
 	}

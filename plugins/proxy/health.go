@@ -34,11 +34,11 @@ func (h *health) recordFailure(err error) {
 		default:
 		}
 	}
-	h.log.Log(context.Background(), level, explain(err), "err", err)
+	h.log.Log(context.Background(), level, explainFailure(err), "err", err)
 }
 
-// explain returns a message that states the likely cause of a target's failure and suggests a fix.
-func explain(err error) string {
+// explainFailure returns a message that states the likely cause of a target's failure and suggests a fix.
+func explainFailure(err error) string {
 	var (
 		certificate *tls.CertificateVerificationError
 		record      tls.RecordHeaderError
@@ -88,10 +88,10 @@ const (
 	failoverInterval = 2 * time.Second
 )
 
-// watch checks whether the target accepts connections, immediately and then periodically until ctx
+// runHealthChecks checks whether the target accepts connections, immediately and then periodically until ctx
 // is canceled, and reports the results to node. Without these checks, only visitors would notice a
 // failure.
-func (p *proxy) watch(ctx context.Context, node backend.Node) {
+func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
 	if !backend.ReportHealth(node, nil) {
 		return // the node does not accept health reports
 	}
@@ -111,7 +111,7 @@ func (p *proxy) watch(ctx context.Context, node backend.Node) {
 			return
 		case err != nil:
 			p.health.recordFailure(err)
-			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: %s: %w", p.Target, explain(err), err)
+			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: %s: %w", p.Target, explainFailure(err), err)
 			wait = min(wait, downCheckInterval)
 		default:
 			conn.Close()

@@ -56,9 +56,9 @@ func (s *Service) checkNames() error {
 // A visit holds the host names that apply to one request.
 type visit struct {
 	*proxy
-	// requested is the visitor's Host header, unchecked. It is compared only with other request
+	// requestedHost is the visitor's Host header, unchecked. It is compared only with other request
 	// headers.
-	requested string
+	requestedHost string
 	// host is the site's host name for this visitor. targetHost is the Host header that is sent to
 	// the target.
 	host, targetHost string
@@ -68,7 +68,7 @@ type visit struct {
 // is replaced by the b32 address, so a visitor can neither select another virtual host nor provoke
 // the target's error page for invalid hosts, which often names the machine.
 func (p *proxy) newVisit(r *http.Request) *visit {
-	v := &visit{proxy: p, requested: r.Host, host: p.b32}
+	v := &visit{proxy: p, requestedHost: r.Host, host: p.b32}
 	name, port := splitHost(r.Host)
 	registered := i2pName.MatchString(name) && !strings.Contains(name, ".b32.")
 	if p.isListed(name) || len(p.Names) == 0 && registered {

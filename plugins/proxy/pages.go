@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// explanations holds the page text for each error status that the proxy itself generates.
-var explanations = map[int]string{
+// errorPageText holds the page text for each error status that the proxy itself generates.
+var errorPageText = map[int]string{
 	http.StatusBadRequest:            "The request was incomplete or malformed.",
 	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
 	http.StatusMethodNotAllowed:      "This method is not allowed.",
@@ -29,7 +29,7 @@ func statusPage(status int) string {
 		status, http.StatusText(status))
 }
 
-// writeError responds with one of the statuses in explanations.
+// writeError responds with one of the statuses in errorPageText.
 func writeError(w http.ResponseWriter, status int) {
 	clear(w.Header())
 	w.Header().Set("Content-Type", pageType)
@@ -39,7 +39,7 @@ func writeError(w http.ResponseWriter, status int) {
 		w.Header().Set("Retry-After", "30")
 	}
 	w.WriteHeader(status)
-	fmt.Fprintf(w, "%s<p>%s\n", statusPage(status), explanations[status])
+	fmt.Fprintf(w, "%s<p>%s\n", statusPage(status), errorPageText[status])
 }
 
 // replaceServerPage replaces the two kinds of response body that reveal the machine's name by

@@ -145,9 +145,9 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 		service = backend.Services(service, onPort(0))
 	}
 	if p.target.network != "udp" {
-		watched, stop := context.WithCancel(ctx)
+		checkCtx, stop := context.WithCancel(ctx)
 		defer stop()
-		go p.watch(watched, node)
+		go p.runHealthChecks(checkCtx, node)
 	}
 	if p.gate != nil {
 		node = gatedNode{node, p.gate}

@@ -85,13 +85,13 @@ var (
 // stripRequest removes the headers that a visitor must not send to a target.
 func (p *proxy) stripRequest(h http.Header) {
 	for name := range h {
-		plain := normalizeHeaderName(name)
-		strip := requestNames[plain]
+		normalized := normalizeHeaderName(name)
+		strip := requestNames[normalized]
 		for _, prefix := range requestPrefixes {
-			strip = strip || strings.HasPrefix(plain, prefix)
+			strip = strip || strings.HasPrefix(normalized, prefix)
 		}
 		for _, added := range p.headers {
-			strip = strip || plain == normalizeHeaderName(added.name)
+			strip = strip || normalized == normalizeHeaderName(added.name)
 		}
 		if strip {
 			delete(h, name)
@@ -179,9 +179,9 @@ func (v *visit) requestURL(value string) string {
 	end := strings.IndexAny(rest+"/", "/?#")
 	authority, path := rest[:end], rest[end:]
 	name, port := splitHost(authority)
-	_, requestedPort := splitHost(v.requested)
+	_, requestedPort := splitHost(v.requestedHost)
 	switch {
-	case strings.EqualFold(authority, v.requested), v.isListed(name) && port == requestedPort:
+	case strings.EqualFold(authority, v.requestedHost), v.isListed(name) && port == requestedPort:
 		return v.scheme + "://" + v.targetHost + path
 	case validAuthority.MatchString(authority) && (isI2P(name) || v.isWebHost(authority)):
 		return value
@@ -205,12 +205,12 @@ func (p *proxy) prepareHeaders() error {
 	for i, line := range p.Headers {
 		name, value, ok := strings.Cut(line, ":")
 		value = strings.TrimSpace(value)
-		switch plain := normalizeHeaderName(name); {
+		switch normalized := normalizeHeaderName(name); {
 		case !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
 			return fmt.Errorf("setting headers: entry %d is invalid: want \"Name: value\"", i+1)
-		case reservedHeaders[plain] || strings.HasPrefix(plain, "x-i2p-"):
+		case reservedHeaders[normalized] || strings.HasPrefix(normalized, "x-i2p-"):
 			return fmt.Errorf("setting headers: the proxy sets %s itself; for Host, use spoof-host", name)
-		case plain == "x-forwarded-proto" && (value == "http" || value == "https"):
+		case normalized == "x-forwarded-proto" && (value == "http" || value == "https"):
 			p.scheme = value
 		}
 		p.headers = append(p.headers, addedHeader{name, value})

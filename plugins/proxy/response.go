@@ -53,13 +53,13 @@ func (v *visit) filterResponse(h http.Header) {
 func (v *visit) filterValue(name, value string, now time.Time) string {
 	switch name {
 	case "location", "content-location":
-		return v.location(value)
+		return v.rewriteLocation(value)
 	case "link":
-		return v.links(value)
+		return v.rewriteLinks(value)
 	case "refresh":
-		return v.refresh(value)
+		return v.rewriteRefresh(value)
 	case "content-security-policy", "content-security-policy-report-only":
-		return v.policy(value)
+		return v.rewritePolicy(value)
 	case "set-cookie":
 		return v.setCookie(value, now)
 	case "allow":

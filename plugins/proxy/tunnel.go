@@ -16,7 +16,7 @@ import (
 
 // tunnel forwards the streams of ln to the target until ln is closed.
 func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
-	streams, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var group sync.WaitGroup
 	for {
@@ -34,7 +34,7 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 		}
 		group.Go(func() {
 			defer release()
-			p.connect(streams, conn, p.source(visitor))
+			p.connect(streamCtx, conn, p.source(visitor))
 		})
 	}
 }

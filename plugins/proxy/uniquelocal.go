@@ -25,9 +25,9 @@ func (p *proxy) checkUniqueLocal() error {
 	return nil
 }
 
-// trusted holds the addresses that servers treat as local: 127.0.0.1 and its neighbours, and
+// trustedPrefix holds the addresses that servers treat as local: 127.0.0.1 and its neighbours, and
 // Debian's 127.0.1.1.
-var trusted = netip.MustParsePrefix("127.0.0.0/23")
+var trustedPrefix = netip.MustParsePrefix("127.0.0.0/23")
 
 // source returns the address from which a visitor reaches the target, or zero without UniqueLocal.
 //
@@ -43,9 +43,9 @@ func (p *proxy) source(visitor *i2p.Addr) netip.Addr {
 	if visitor != nil {
 		copy(b[1:], visitor.Hash[:])
 	}
-	own, _ := netip.ParseAddrPort(p.target.address)
+	targetAddr, _ := netip.ParseAddrPort(p.target.address)
 	for ; ; b[1] += 64 {
-		if ip := netip.AddrFrom4(b); !trusted.Contains(ip) && ip != own.Addr() && b != [4]byte{127, 255, 255, 255} {
+		if ip := netip.AddrFrom4(b); !trustedPrefix.Contains(ip) && ip != targetAddr.Addr() && b != [4]byte{127, 255, 255, 255} {
 			return ip
 		}
 	}

@@ -15,31 +15,31 @@ import (
 // replaces every host that is not known to be harmless, and the set of harmless hosts is the same
 // on every machine.
 
-// consoles are the addresses of the router consoles of Java I2P and i2pd. They are not rewritten,
+// routerConsoles are the addresses of the router consoles of Java I2P and i2pd. They are not rewritten,
 // because sites link to the console on the visitor's own machine.
-var consoles = setOf("127.0.0.1:7657", "localhost:7657", "127.0.0.1:7070", "localhost:7070")
+var routerConsoles = setOf("127.0.0.1:7657", "localhost:7657", "127.0.0.1:7070", "localhost:7070")
 
 // shouldReplace reports whether an authority in a response must be replaced by the site's name.
 func (v *visit) shouldReplace(authority string) bool {
 	name, _ := splitHost(authority)
-	visited, _ := splitHost(v.host)
-	sent, _ := splitHost(v.targetHost)
+	siteName, _ := splitHost(v.host)
+	targetName, _ := splitHost(v.targetHost)
 	switch {
-	case name == visited:
+	case name == siteName:
 		return true // the scheme or port may be the target's
-	case v.isWebHost(authority), consoles[strings.ToLower(authority)]:
+	case v.isWebHost(authority), routerConsoles[strings.ToLower(authority)]:
 		return false
 	case isI2P(name):
-		return name == sent
+		return name == targetName
 	}
 	return !v.isListed(name)
 }
 
-// location rewrites a Location header. A URL of the site is reduced to its path, which is valid
+// rewriteLocation rewrites a Location header. A URL of the site is reduced to its path, which is valid
 // under every name of the site.
-func (v *visit) location(value string) string {
+func (v *visit) rewriteLocation(value string) string {
 	value = strings.TrimSpace(value)
-	m := origins.FindStringSubmatchIndex(value)
+	m := originPattern.FindStringSubmatchIndex(value)
 	if m == nil || m[0] != 0 || value[m[4]:m[5]] != "//" || !v.shouldReplace(value[m[6]:m[7]]) {
 		return v.rewriteURLs(value)
 	}
@@ -61,10 +61,10 @@ func (v *visit) noteRedirect(authority string) {
 	}
 }
 
-// origins matches the scheme and authority of a URL, even if they are percent-encoded, as in the
+// originPattern matches the scheme and authority of a URL, even if they are percent-encoded, as in the
 // query of a redirect to a login page. The groups are the colon, the slashes and the host with its
 // port.
-var origins = regexp.MustCompile(`(?i)(?:(?:http|ws)s?(:|%3A)|^)(//|%2F%2F)(?:[^/?#@&\s"<>]*@)?` +
+var originPattern = regexp.MustCompile(`(?i)(?:(?:http|ws)s?(:|%3A)|^)(//|%2F%2F)(?:[^/?#@&\s"<>]*@)?` +
 	`((?:[a-z0-9._*-]|\[[0-9a-z:.%]+\]|%5B[0-9a-f:.%]+?%5D)+(?:(?::|%3A)(?:[0-9]+|\*))?)`)
 
 // rewriteURLs rewrites all URLs in a header value.
@@ -72,8 +72,8 @@ func (v *visit) rewriteURLs(value string) string {
 	if !strings.Contains(value, "//") && !strings.Contains(strings.ToLower(value), "%2f%2f") {
 		return value
 	}
-	return origins.ReplaceAllStringFunc(value, func(origin string) string {
-		m := origins.FindStringSubmatch(origin)
+	return originPattern.ReplaceAllStringFunc(value, func(origin string) string {
+		m := originPattern.FindStringSubmatch(origin)
 		colon, slashes, authority := m[1], m[2], m[3]
 		if plain, err := url.PathUnescape(authority); err == nil && !v.shouldReplace(plain) {
 			return origin
@@ -94,16 +94,16 @@ func (v *visit) rewriteURLs(value string) string {
 
 var linkTarget = regexp.MustCompile(`<[^>]*>`)
 
-// links rewrites a Link header. URLs outside angle brackets identify relation types, and are left
+// rewriteLinks rewrites a Link header. URLs outside angle brackets identify relation types, and are left
 // unchanged.
-func (v *visit) links(value string) string {
+func (v *visit) rewriteLinks(value string) string {
 	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + v.rewriteURLs(link[1:]) })
 }
 
 var refreshDelay = regexp.MustCompile(`(?i)^[0-9.\s]*[;,]?\s*(?:url\s*=\s*)?['"]?`)
 
-// refresh rewrites a Refresh header.
-func (v *visit) refresh(value string) string {
+// rewriteRefresh rewrites a Refresh header.
+func (v *visit) rewriteRefresh(value string) string {
 	delay := refreshDelay.FindString(value)
 	return delay + v.rewriteURLs(value[len(delay):])
 }
@@ -112,9 +112,9 @@ func (v *visit) refresh(value string) string {
 // browser use HTTPS, or send reports to an endpoint that is defined in a removed header.
 var droppedDirectives = setOf("upgrade-insecure-requests", "block-all-mixed-content", "report-to")
 
-// policy rewrites a Content-Security-Policy header, so that the sources that the site could load
+// rewritePolicy rewrites a Content-Security-Policy header, so that the sources that the site could load
 // over HTTPS can be loaded over HTTP.
-func (v *visit) policy(value string) string {
+func (v *visit) rewritePolicy(value string) string {
 	var policies []string
 	for policy := range strings.SplitSeq(value, ",") {
 		var directives []string
