@@ -50,7 +50,7 @@ type Host struct {
 type transport interface {
 	// run keeps the transport connected. After serveCtx is canceled it starts no new work, but it
 	// keeps sending the Host's last packets until sendCtx is canceled.
-	run(serving, sending context.Context)
+	run(serveCtx, sendCtx context.Context)
 	// waitUp waits until packets can be sent.
 	waitUp(ctx context.Context) error
 
