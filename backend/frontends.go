@@ -297,7 +297,7 @@ func (c *frontendConn) markConnected(client *sam.PacketClient) {
 	}
 	c.connects.Add(1)
 	c.setStateLocked(LinkUp)
-	f.offerLocked(c)
+	f.assignWaitingMigrationsLocked(c)
 	f.host.markUp()
 	close(f.frontendUp)
 	f.frontendUp = make(chan struct{})
@@ -450,7 +450,7 @@ func (f *frontends) clientForNew(to i2p.Hash) *sam.PacketClient {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c := f.routeLocked(to)
-	if p := f.peers.byHash[to]; c == nil || p != nil && !p.joined.IsZero() {
+	if p := f.peers.byHash[to]; c == nil || p != nil && !p.joinedAt.IsZero() {
 		return nil
 	}
 	return c.client.Load()

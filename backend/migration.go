@@ -88,18 +88,18 @@ type migration struct {
 	everPinged     bool // a ping was sent since the loss, through any frontend
 	arrived        bool // in the second phase
 	// lostAt is when the peer's streams began to stall. A stream counts as resumed once it has
-	// received a packet after the time in the since field. Losing a second frontend resets since.
-	lostAt, since time.Time
-	streams       int // number of streams at the time of the loss
-	// silent counts the streams that have not resumed; -1 before the first count.
-	silent          int
+	// received a packet after the time in the resumeAfter field. Losing a second frontend resets resumeAfter.
+	lostAt, resumeAfter time.Time
+	streams             int // number of streams at the time of the loss
+	// silentStreams counts the streams that have not resumed; -1 before the first count.
+	silentStreams   int
 	gotStreamPacket bool // a stream packet arrived, possibly of a new stream
 	resumed         bool // a silent stream has resumed
 
-	// newest is the date of our newest LeaseSet that the peer may hold. The peer accepts only newer
+	// newestLeaseSet is the date of our newest LeaseSet that the peer may hold. The peer accepts only newer
 	// LeaseSets. leaseSetDeadline is when a ping stops waiting for a newer LeaseSet, or zero if no
 	// ping is waiting.
-	newest           uint32
+	newestLeaseSet   uint32
 	leaseSetDeadline time.Time
 
 	// notBefore is the time before which the peer's session is certainly too young to be replaced.
@@ -117,7 +117,7 @@ func (m *migration) blocksStreams() bool { return !m.draining && !m.arrived && !
 // is too young to be replaced by a ping, since they still reach the peer and would never be
 // retransmitted.
 func (m *migration) blocksDatagrams() bool {
-	return m.blocksStreams() && (m.awaitingStatus || time.Since(m.since) < firstPingDelay)
+	return m.blocksStreams() && (m.awaitingStatus || time.Since(m.resumeAfter) < firstPingDelay)
 }
 
 // migrationLocked returns the migration of a peer, or nil.
@@ -152,8 +152,8 @@ func (f *frontends) endMigrationLocked(m *migration) {
 // time.
 type connectedPeer struct {
 	*peer
-	streams  int
-	measured time.Duration
+	streams     int
+	measuredRTT time.Duration
 }
 
 // peersOf returns the peers of c. It queries the Stack for their streams, so it must be called
@@ -170,7 +170,7 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 	f.mu.Unlock()
 	if stack := f.host.stack(); stack != nil {
 		for i := range all {
-			all[i].streams, all[i].measured = stack.Streams(all[i].hash), stack.RoundTrip(all[i].hash)
+			all[i].streams, all[i].measuredRTT = stack.Streams(all[i].hash), stack.RoundTrip(all[i].hash)
 		}
 	}
 	return all
@@ -197,7 +197,7 @@ func (f *frontends) migrateFromLost(c *frontendConn) {
 	defer f.mu.Unlock()
 	for _, p := range peers {
 		if p.conn == c { // the peer has not moved meanwhile
-			p.roundTrip = p.measured
+			p.roundTrip = p.measuredRTT
 			f.migrateLostLocked(p, now)
 		}
 	}
@@ -211,7 +211,7 @@ func (f *frontends) migrateLostLocked(p connectedPeer, now time.Time) {
 		}
 		f.startLostLocked(p, now)
 	}
-	p.conn, p.joined, p.youngUntil = f.chooseLocked(p.hash, nil), time.Time{}, time.Time{}
+	p.conn, p.joinedAt, p.replaceableAt = f.chooseLocked(p.hash, nil), time.Time{}, time.Time{}
 	if p.migration != nil {
 		p.migration.to = p.conn
 	}
@@ -226,13 +226,13 @@ func (f *frontends) startLostLocked(p connectedPeer, now time.Time) {
 	if m.arrived || m.draining {
 		m.notBefore, m.everPinged = time.Time{}, false
 	}
-	m.notBefore = later(m.notBefore, p.youngUntil)
+	m.notBefore = later(m.notBefore, p.replaceableAt)
 	if m.lostAt.IsZero() || m.resumed {
-		m.lostAt, m.silent, m.resumed = now, -1, false
+		m.lostAt, m.silentStreams, m.resumed = now, -1, false
 	}
 	m.draining, m.awaitingStatus, m.pinged = false, false, false
 	m.arrived, m.gotStreamPacket = false, false
-	m.since, m.deadline = now, now.Add(migrationTimeout)
+	m.resumeAfter, m.deadline = now, now.Add(migrationTimeout)
 	if p.streams > 0 {
 		m.deadline = now.Add(streamMigrationTimeout)
 	}
@@ -251,8 +251,8 @@ func (f *frontends) replaceTargetLocked(c *frontendConn, now time.Time) {
 	}
 }
 
-// offerLocked assigns c, which has come up, to migrations without a target.
-func (f *frontends) offerLocked(c *frontendConn) {
+// assignWaitingMigrationsLocked assigns c, which has come up, to migrations without a target.
+func (f *frontends) assignWaitingMigrationsLocked(c *frontendConn) {
 	now := time.Now()
 	for _, m := range f.migrations {
 		if m.to != nil || (m.draining && c.draining) {
@@ -323,7 +323,7 @@ func (f *frontends) migrateFromDraining(c *frontendConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range peers {
-		p.roundTrip = p.measured
+		p.roundTrip = p.measuredRTT
 		switch {
 		case p.conn != c || (p.migration != nil && p.migration.draining):
 		case p.migration != nil && !p.migration.arrived: // the peer was migrating to c
@@ -342,11 +342,11 @@ func (f *frontends) migrateDrainingLocked(p *peer, now time.Time) {
 		f.endMigrationLocked(p.migration)
 	}
 	due := now.Add(minSessionAge)
-	if !p.joined.IsZero() {
-		due = later(p.joined.Add(minSessionAge), now.Add(drainPingDelay))
+	if !p.joinedAt.IsZero() {
+		due = later(p.joinedAt.Add(minSessionAge), now.Add(drainPingDelay))
 	}
 	m := f.ensureMigrationLocked(p)
-	m.draining, m.to, m.silent = true, f.chooseUndrainedLocked(p), -1
+	m.draining, m.to, m.silentStreams = true, f.chooseUndrainedLocked(p), -1
 	m.deadline, m.notBefore = now.Add(forever), due
 	f.scheduleLocked(&m.task, due)
 }
@@ -371,7 +371,7 @@ func (f *frontends) cancelDrain(c *frontendConn) {
 			f.endMigrationLocked(m)
 		}
 	}
-	f.offerLocked(c) // c is available to the peers of other draining frontends
+	f.assignWaitingMigrationsLocked(c) // c is available to the peers of other draining frontends
 }
 
 func later(a, b time.Time) time.Time {
@@ -393,7 +393,7 @@ func (f *frontends) advanceLocked(p *peer, c *frontendConn, now time.Time) {
 		m.from, m.to = c, c
 	default:
 		if m.draining {
-			p.leftUntil = now.Add(max(stragglerWindow, 2*p.roundTrip))
+			p.ignoreDrainingUntil = now.Add(max(stragglerWindow, 2*p.roundTrip))
 		}
 		if f.host.stack() == nil {
 			f.endMigrationLocked(m)
@@ -409,7 +409,7 @@ func (f *frontends) arriveLocked(m *migration, c *frontendConn, now time.Time) {
 	m.pings = 0
 	due := now
 	if m.draining {
-		m.since, m.deadline = now, now.Add(migrationTimeout)
+		m.resumeAfter, m.deadline = now, now.Add(migrationTimeout)
 		due = now.Add(max(resumeCheckDelay, 2*m.peer.roundTrip))
 	}
 	f.scheduleLocked(&m.task, due)
@@ -452,19 +452,19 @@ func (c *frontendConn) setPublished(published uint32) {
 // noteLeaseSetOf records that the peer may hold the LeaseSet of c's router.
 func (m *migration) noteLeaseSetOf(c *frontendConn) {
 	if c != nil {
-		m.newest = max(m.newest, c.published)
+		m.newestLeaseSet = max(m.newestLeaseSet, c.published)
 	}
 }
 
-// hasNewer reports whether the LeaseSet of c's router is newer than what the peer may
+// hasNewerLeaseSet reports whether the LeaseSet of c's router is newer than what the peer may
 // hold, as far as is known.
-func (c *frontendConn) hasNewer(m *migration) bool {
-	return c.published == 0 || c.published > m.newest
+func (c *frontendConn) hasNewerLeaseSet(m *migration) bool {
+	return c.published == 0 || c.published > m.newestLeaseSet
 }
 
 // lacksLeaseSet reports whether a ping has to wait for a newer LeaseSet.
 func (m *migration) lacksLeaseSet(now time.Time) bool {
-	return !m.draining && !m.pinged && !m.to.hasNewer(m) && (m.leaseSetDeadline.IsZero() || now.Before(m.leaseSetDeadline))
+	return !m.draining && !m.pinged && !m.to.hasNewerLeaseSet(m) && (m.leaseSetDeadline.IsZero() || now.Before(m.leaseSetDeadline))
 }
 
 // awaitLeaseSetLocked reschedules a ping that is waiting for a newer LeaseSet. If another
@@ -474,7 +474,7 @@ func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 		m.leaseSetDeadline = now.Add(leaseSetTimeout)
 	}
 	if !now.Before(m.leaseSetDeadline.Add(leaseSetSwitchDelay - leaseSetTimeout)) {
-		if other := f.nextTargetLocked(m, func(c *frontendConn) bool { return c.hasNewer(m) }); other != nil {
+		if other := f.nextTargetLocked(m, func(c *frontendConn) bool { return c.hasNewerLeaseSet(m) }); other != nil {
 			f.retargetLocked(m, other, now)
 			return
 		}
@@ -483,19 +483,19 @@ func (f *frontends) awaitLeaseSetLocked(m *migration, now time.Time) {
 }
 
 // nextTargetLocked returns the frontend to try after m's target has failed, or nil. It cycles, in
-// order of descending rank, through the frontends that accept new peers and satisfy fits. Trying
+// order of descending rank, through the frontends that accept new peers and satisfy eligible. Trying
 // each in turn is necessary because i2pd 2.58 sends nothing for two minutes after an unanswered
 // ping.
-func (f *frontends) nextTargetLocked(m *migration, fits func(*frontendConn) bool) *frontendConn {
+func (f *frontends) nextTargetLocked(m *migration, eligible func(*frontendConn) bool) *frontendConn {
 	var next *frontendConn
 	hash := m.peer.hash
-	own := m.to.rank(hash)
+	currentRank := m.to.rank(hash)
 	for _, c := range f.conns {
-		if !c.up() || c == m.to || c.penalty() > 0 || !fits(c) {
+		if !c.up() || c == m.to || c.penalty() > 0 || !eligible(c) {
 			continue
 		}
 		// Lower ranks come first; the difference wraps around for higher ones.
-		if next == nil || own-c.rank(hash) < own-next.rank(hash) {
+		if next == nil || currentRank-c.rank(hash) < currentRank-next.rank(hash) {
 			next = c
 		}
 	}
@@ -546,7 +546,7 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m.peer.migration != m || !since.Equal(m.since) { // the migration has finished or restarted
+	if m.peer.migration != m || !since.Equal(m.resumeAfter) { // the migration has finished or restarted
 		return
 	}
 	f.countSilentLocked(m, silent, now)
@@ -560,13 +560,13 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 
 // countSilentLocked records how many of the peer's streams are still silent.
 func (f *frontends) countSilentLocked(m *migration, silent int, now time.Time) {
-	if (silent < m.silent || m.silent < 0 && m.gotStreamPacket) && !m.resumed {
+	if (silent < m.silentStreams || m.silentStreams < 0 && m.gotStreamPacket) && !m.resumed {
 		m.resumed = true
 		if !m.draining {
 			f.stalls.add(now.Sub(m.lostAt))
 		}
 	}
-	m.silent = silent
+	m.silentStreams = silent
 }
 
 // pingStatus handles the router's status for a ping; err is nil if it was sent.
@@ -607,7 +607,7 @@ func (f *frontends) giveUpLocked(m *migration) {
 		if m.streams > 0 {
 			f.stalls.Unreachable++
 		}
-	case m.silent > 0:
+	case m.silentStreams > 0:
 		f.stalls.Broken++
 	}
 	f.endMigrationLocked(m)
@@ -631,17 +631,17 @@ type StallStats struct {
 // stalls holds StallStats and their samples.
 type stalls struct {
 	StallStats
-	last [100]time.Duration // ring buffer
+	samples [100]time.Duration // ring buffer
 }
 
 func (s *stalls) add(stall time.Duration) {
-	s.last[s.Resumed%uint64(len(s.last))] = stall
+	s.samples[s.Resumed%uint64(len(s.samples))] = stall
 	s.Resumed++
 }
 
 func (s *stalls) stats() StallStats {
-	if n := min(s.Resumed, uint64(len(s.last))); n > 0 {
-		sorted := slices.Sorted(slices.Values(s.last[:n]))
+	if n := min(s.Resumed, uint64(len(s.samples))); n > 0 {
+		sorted := slices.Sorted(slices.Values(s.samples[:n]))
 		s.P50, s.Max = sorted[n/2], sorted[n-1]
 	}
 	return s.StallStats

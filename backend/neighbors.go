@@ -115,10 +115,10 @@ const maxLoopbackBytes = 4 << 20
 // router serves that Destination and would start a session with itself or with another of the
 // Destination's routers.
 type loopback struct {
-	mu      sync.Mutex
-	waiting []sam.Packet
-	bytes   int
-	running bool
+	mu          sync.Mutex
+	packets     []sam.Packet
+	queuedBytes int
+	running     bool
 }
 
 // deliverLocal delivers p on another goroutine, since the sender may hold locks that the receiver
@@ -128,12 +128,12 @@ func (h *Host) deliverLocal(p sam.Packet) error {
 	l := &h.loopback
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.bytes+len(p.Data) > maxLoopbackBytes {
+	if l.queuedBytes+len(p.Data) > maxLoopbackBytes {
 		h.overflow.Add(1)
 		return nil
 	}
-	l.bytes += len(p.Data)
-	l.waiting = append(l.waiting, p)
+	l.queuedBytes += len(p.Data)
+	l.packets = append(l.packets, p)
 	if !l.running {
 		l.running = true
 		go h.drainLoopback()
@@ -164,13 +164,13 @@ func (h *Host) receiveLocal(p sam.Packet) {
 func (l *loopback) next() (p sam.Packet, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.waiting) == 0 {
-		l.waiting, l.running = nil, false
+	if len(l.packets) == 0 {
+		l.packets, l.running = nil, false
 		return p, false
 	}
-	p = l.waiting[0]
-	l.waiting[0] = sam.Packet{}
-	l.waiting = l.waiting[1:]
-	l.bytes -= len(p.Data)
+	p = l.packets[0]
+	l.packets[0] = sam.Packet{}
+	l.packets = l.packets[1:]
+	l.queuedBytes -= len(p.Data)
 	return p, true
 }

@@ -127,8 +127,8 @@ func TestTooMuchToSelf(t *testing.T) {
 	for range maxLoopbackBytes/size + 3 {
 		h.deliverLocal(sam.Packet{Data: make([]byte, size)})
 	}
-	if got := h.overflow.Load(); got != 3 || h.loopback.bytes != maxLoopbackBytes {
-		t.Errorf("%d packets dropped, %d bytes queued; want 3 and %d", got, h.loopback.bytes, maxLoopbackBytes)
+	if got := h.overflow.Load(); got != 3 || h.loopback.queuedBytes != maxLoopbackBytes {
+		t.Errorf("%d packets dropped, %d bytes queued; want 3 and %d", got, h.loopback.queuedBytes, maxLoopbackBytes)
 	}
 }
 

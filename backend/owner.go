@@ -21,8 +21,8 @@ type viaOwner struct {
 	ownRouters
 	port *dispatch.Port
 
-	mu    sync.Mutex
-	found lru.Cache[i2p.Hash, *datagram.Sender] // Destinations that were looked up; avoids a lookup for each reply to a Datagram3
+	mu          sync.Mutex
+	lookupCache lru.Cache[i2p.Hash, *datagram.Sender] // Destinations that were looked up; avoids a lookup for each reply to a Datagram3
 }
 
 // A remoteSession is the via value for a packet that was forwarded by an owner in another process.
@@ -36,8 +36,8 @@ func newViaOwner(h *Host) *viaOwner {
 	return o
 }
 
-func (o *viaOwner) run(_, sending context.Context) {
-	<-sending.Done()
+func (o *viaOwner) run(_, sendCtx context.Context) {
+	<-sendCtx.Done()
 	o.port.SetShare(0, true)
 	o.port.Detach()
 }
@@ -103,14 +103,14 @@ func (o *viaOwner) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s, _ := o.found.Get(hash)
+	s, _ := o.lookupCache.Get(hash)
 	return s
 }
 
 func (o *viaOwner) remember(s *datagram.Sender) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.found.Put(s.Hash, s)
+	o.lookupCache.Put(s.Hash, s)
 }
 
 func (o *viaOwner) setShare(weight int, healthy bool) { o.port.SetShare(weight, healthy) }

@@ -29,19 +29,19 @@ func newOwnRouters(h *Host, e *endpoint.Endpoint) ownRouters {
 	return r
 }
 
-func (r ownRouters) run(serving, sending context.Context) {
-	if r.waitUp(serving) == nil {
+func (r ownRouters) run(serveCtx, sendCtx context.Context) {
+	if r.waitUp(serveCtx) == nil {
 		r.endOrphans()
 	}
-	<-sending.Done()
+	<-sendCtx.Done()
 }
 
 // endOrphans resets the streams left behind by a killed earlier process or a lost backend. Their
 // visitors would otherwise wait for minutes.
 func (r ownRouters) endOrphans() {
 	if stack := r.host.stack(); stack != nil {
-		if left := r.endpoint.SavedStreams(); len(left) > 0 {
-			stack.EndOrphans(left)
+		if orphans := r.endpoint.SavedStreams(); len(orphans) > 0 {
+			stack.EndOrphans(orphans)
 		}
 	}
 }

@@ -24,22 +24,22 @@ type packetConn struct {
 	// used.
 	kindOf func(to *Addr) Kind
 
-	closeOnce   sync.Once
-	closed      chan struct{}
-	read, write *deadline
-	arrived     chan struct{} // signaled when the queue may be non-empty
+	closeOnce                   sync.Once
+	closed                      chan struct{}
+	readDeadline, writeDeadline *deadline
+	readable                    chan struct{} // signaled when the queue may be non-empty
 
-	mu    sync.Mutex
-	queue queue
-	raw   [64]*Addr // addresses of Raw senders, which are ports only
+	mu       sync.Mutex
+	queue    queue
+	rawAddrs [64]*Addr // addresses of Raw senders, which are ports only
 }
 
 func newPacketConn(h *Host, kind Kind, port uint16) *packetConn {
 	c := &packetConn{
 		host: h, closed: make(chan struct{}),
-		read: newDeadline(), write: newDeadline(),
-		arrived: make(chan struct{}, 1),
-		queue:   newQueue(h.cfg.ReceiveBuffer),
+		readDeadline: newDeadline(), writeDeadline: newDeadline(),
+		readable: make(chan struct{}, 1),
+		queue:    newQueue(h.cfg.ReceiveBuffer),
 	}
 	c.tap = &tap{
 		match:   Match{Kind: kind, Protocol: uint8(kind), Port: port},
@@ -70,7 +70,7 @@ func (c *packetConn) push(payload []byte, from *Addr) bool {
 
 func (c *packetConn) signal() {
 	select {
-	case c.arrived <- struct{}{}:
+	case c.readable <- struct{}{}:
 	default:
 	}
 }
@@ -80,7 +80,7 @@ func (c *packetConn) signal() {
 func (c *packetConn) rawAddr(port uint16) *Addr {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slot := &c.raw[int(port)%len(c.raw)]
+	slot := &c.rawAddrs[int(port)%len(c.rawAddrs)]
 	if *slot == nil || (*slot).Port != port {
 		*slot = &Addr{Port: port}
 	}
@@ -92,27 +92,27 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
 		// As in package net, a past deadline or a closed connection fails the read even if a
 		// datagram is queued.
-		passed := c.read.wait()
-		if err := c.interruptErr(passed); err != nil {
+		expired := c.readDeadline.wait()
+		if err := c.interruptErr(expired); err != nil {
 			return 0, nil, c.opError("read", nil, err)
 		}
 		if n, from, ok := c.pop(p); ok {
 			return n, from, nil
 		}
 		select {
-		case <-c.arrived:
+		case <-c.readable:
 		case <-c.closed:
-		case <-passed:
+		case <-expired:
 		}
 	}
 }
 
 // interruptErr returns an error if c is closed or the deadline has passed.
-func (c *packetConn) interruptErr(passed <-chan struct{}) error {
+func (c *packetConn) interruptErr(expired <-chan struct{}) error {
 	switch {
 	case syncutil.IsClosed(c.closed):
 		return net.ErrClosed
-	case syncutil.IsClosed(passed):
+	case syncutil.IsClosed(expired):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
@@ -130,8 +130,8 @@ func (c *packetConn) pop(p []byte) (int, *Addr, bool) {
 
 // WriteTo sends a datagram.
 func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
-	passed := c.write.wait()
-	if err := c.interruptErr(passed); err != nil {
+	expired := c.writeDeadline.wait()
+	if err := c.interruptErr(expired); err != nil {
 		return 0, c.opError("write", addr, err)
 	}
 	to, ok := addr.(*Addr)
@@ -140,7 +140,7 @@ func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	}
 	if to.Destination.IsZero() {
 		var err error
-		if to, err = c.lookUp(to, passed); err != nil {
+		if to, err = c.lookUp(to, expired); err != nil {
 			return 0, c.opError("write", addr, err)
 		}
 	}
@@ -159,7 +159,7 @@ func (c *packetConn) message(p []byte, to *Addr) Message {
 }
 
 // lookUp fills in the Destination of an address. It is canceled by the write deadline or by Close.
-func (c *packetConn) lookUp(to *Addr, passed <-chan struct{}) (*Addr, error) {
+func (c *packetConn) lookUp(to *Addr, expired <-chan struct{}) (*Addr, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	watcher := make(chan struct{})
@@ -167,18 +167,18 @@ func (c *packetConn) lookUp(to *Addr, passed <-chan struct{}) (*Addr, error) {
 		defer close(watcher)
 		select {
 		case <-c.closed:
-		case <-passed:
+		case <-expired:
 		case <-ctx.Done():
 		}
 		cancel()
 	}()
-	full, err := c.host.resolveAddr(ctx, to)
+	resolved, err := c.host.resolveAddr(ctx, to)
 	cancel()
 	<-watcher
-	if interrupted := c.interruptErr(passed); err != nil && interrupted != nil {
+	if interrupted := c.interruptErr(expired); err != nil && interrupted != nil {
 		return nil, interrupted
 	}
-	return full, err
+	return resolved, err
 }
 
 // Close frees the port and unblocks all calls. A second Close returns net.ErrClosed.
@@ -187,8 +187,8 @@ func (c *packetConn) Close() error {
 	c.closeOnce.Do(func() {
 		c.host.ports.close(c.tap)
 		close(c.closed)
-		c.read.set(time.Time{}) // stop the deadline timers
-		c.write.set(time.Time{})
+		c.readDeadline.set(time.Time{}) // stop the deadline timers
+		c.writeDeadline.set(time.Time{})
 		err = nil
 	})
 	return err
@@ -209,10 +209,10 @@ func (c *packetConn) SetDeadline(t time.Time) error {
 }
 
 // SetReadDeadline sets when ReadFrom fails with os.ErrDeadlineExceeded.
-func (c *packetConn) SetReadDeadline(t time.Time) error { return c.setDeadline(c.read, t) }
+func (c *packetConn) SetReadDeadline(t time.Time) error { return c.setDeadline(c.readDeadline, t) }
 
 // SetWriteDeadline sets when WriteTo fails with os.ErrDeadlineExceeded.
-func (c *packetConn) SetWriteDeadline(t time.Time) error { return c.setDeadline(c.write, t) }
+func (c *packetConn) SetWriteDeadline(t time.Time) error { return c.setDeadline(c.writeDeadline, t) }
 
 func (c *packetConn) setDeadline(d *deadline, t time.Time) error {
 	if syncutil.IsClosed(c.closed) {
@@ -342,7 +342,7 @@ func (h *Host) checkKind(kind Kind) error {
 		return errKind
 	case signed && !h.cfg.canSign():
 		return errSignerUnset
-	case kind == Datagram && h.transient():
+	case kind == Datagram && h.hasTransientKey():
 		return errTransient
 	}
 	return nil
@@ -352,8 +352,8 @@ func (h *Host) checkKind(kind Kind) error {
 // signature.
 var errTransient = fmt.Errorf("%w: a transient key cannot sign this kind, use Datagram2", ErrConfig)
 
-// transient reports whether the signing key is a transient one, as far as is known.
-func (h *Host) transient() bool {
+// hasTransientKey reports whether the signing key is a transient one, as far as is known.
+func (h *Host) hasTransientKey() bool {
 	if h.cfg.Credentials == nil {
 		return h.cfg.Offline != nil
 	}
@@ -429,12 +429,12 @@ func (q *queue) pop(p []byte) (n int, from *Addr, ok bool) {
 // A deadline is a time that can be changed, with a channel that is closed once it has
 // passed.
 type deadline struct {
-	mu     sync.Mutex
-	timer  *time.Timer // nil if none is set
-	passed chan struct{}
+	mu      sync.Mutex
+	timer   *time.Timer // nil if none is set
+	expired chan struct{}
 }
 
-func newDeadline() *deadline { return &deadline{passed: make(chan struct{})} }
+func newDeadline() *deadline { return &deadline{expired: make(chan struct{})} }
 
 // set moves the deadline; the zero time clears it.
 func (d *deadline) set(t time.Time) {
@@ -443,25 +443,25 @@ func (d *deadline) set(t time.Time) {
 	fired := d.timer != nil && !d.timer.Stop()
 	d.timer = nil
 	if fired {
-		<-d.passed // the timer's function closes it, and takes no lock
+		<-d.expired // the timer's function closes it, and takes no lock
 	}
-	if syncutil.IsClosed(d.passed) {
-		d.passed = make(chan struct{})
+	if syncutil.IsClosed(d.expired) {
+		d.expired = make(chan struct{})
 	}
 	if t.IsZero() {
 		return
 	}
-	passed := d.passed
+	expired := d.expired
 	if wait := time.Until(t); wait > 0 {
-		d.timer = time.AfterFunc(wait, func() { close(passed) })
+		d.timer = time.AfterFunc(wait, func() { close(expired) })
 		return
 	}
-	close(passed)
+	close(expired)
 }
 
 // wait returns a channel that is closed when the deadline passes, unless it is moved first.
 func (d *deadline) wait() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.passed
+	return d.expired
 }

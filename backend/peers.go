@@ -22,24 +22,24 @@ type peer struct {
 	// conn is the frontend that the peer's packets last arrived through, or that it is migrating
 	// to. It may be nil.
 	conn *frontendConn
-	// joined is when the first packet arrived through conn, or zero. The peer's session with that
+	// joinedAt is when the first packet arrived through conn, or zero. The peer's session with that
 	// router is at least as old.
-	joined time.Time
-	// arrived equals joined, or is when the peer returned after a long silence. lastOnConn is when
-	// the peer's last packet arrived through conn.
-	arrived, lastOnConn time.Time
-	// youngUntil is the time before which the peer's session with conn's router is certainly too
-	// young for another router to replace. It is zero if the session may be older than joined,
-	// because the frontend had only recently come up. The session cannot be older than joined if
+	joinedAt time.Time
+	// settleStart equals joinedAt, or is when the peer returned after a long silence. lastOnConn is
+	// when the peer's last packet arrived through conn.
+	settleStart, lastOnConn time.Time
+	// replaceableAt is the time before which the peer's session with conn's router is certainly too
+	// young for another router to replace. It is zero if the session may be older than joinedAt,
+	// because the frontend had only recently come up. The session cannot be older than joinedAt if
 	// the peer came from another frontend, or was pinged after its frontend was lost.
-	youngUntil time.Time
-	migration  *migration // nil unless the peer has to change frontends
+	replaceableAt time.Time
+	migration     *migration // nil unless the peer has to change frontends
 	// roundTrip is the round-trip time of the peer's streams when its frontend was last lost or
 	// drained, or 0 if unknown.
 	roundTrip time.Duration
-	// leftUntil applies after the peer has left a draining frontend. Until that time, packets that
+	// ignoreDrainingUntil applies after the peer has left a draining frontend. Until that time, packets that
 	// arrive through the draining frontend do not affect routing.
-	leftUntil time.Time
+	ignoreDrainingUntil time.Time
 
 	// addr caches the source address of the peer's last datagram, for reuse if the next datagram
 	// comes from the same port.
@@ -155,7 +155,7 @@ func (f *frontends) noteDatagram(via any, from i2p.Hash, sender *datagram.Sender
 // noteRaw records the frontend that a raw datagram arrived through; see search.
 func (f *frontends) noteRaw(via any) {
 	f.mu.Lock()
-	f.searches.rawBy, f.searches.rawAt = via.(*frontendConn), time.Now()
+	f.searches.lastRawConn, f.searches.lastRawAt = via.(*frontendConn), time.Now()
 	f.mu.Unlock()
 }
 
@@ -163,11 +163,11 @@ func (f *frontends) noteRaw(via any) {
 // is unauthenticated.
 func (f *frontends) notePacketLocked(c *frontendConn, from i2p.Hash, sender *datagram.Sender, now time.Time) *peer {
 	if sender == nil {
-		p := f.unverified.touch(from, now, f.removedLocked)
+		p := f.unverified.touch(from, now, f.cancelPeerTasksLocked)
 		f.followLocked(p, c, now)
 		return p
 	}
-	p := f.peers.touch(from, now, f.removedLocked)
+	p := f.peers.touch(from, now, f.cancelPeerTasksLocked)
 	if p.sender == nil {
 		p.sender = sender
 	}
@@ -179,7 +179,7 @@ func (f *frontends) notePacketLocked(c *frontendConn, from i2p.Hash, sender *dat
 // the peer has just left c, is pinned to another frontend (see settleDuration), or if c has been
 // lost in the meantime.
 func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
-	if !c.up() || (c.draining && now.Before(p.leftUntil)) || p.isPinnedLocked(c, now) {
+	if !c.up() || (c.draining && now.Before(p.ignoreDrainingUntil)) || p.isPinnedLocked(c, now) {
 		return
 	}
 	from, pinged := p.conn, false
@@ -190,14 +190,14 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	if from != nil && from != c {
 		f.movedPeers++
 	}
-	if p.conn != c || p.joined.IsZero() || now.Sub(p.lastOnConn) > resettleTimeout {
-		p.arrived = now
+	if p.conn != c || p.joinedAt.IsZero() || now.Sub(p.lastOnConn) > resettleTimeout {
+		p.settleStart = now
 	}
 	p.lastOnConn = now
-	if p.conn != c || p.joined.IsZero() {
-		p.joined, p.youngUntil = now, time.Time{}
+	if p.conn != c || p.joinedAt.IsZero() {
+		p.joinedAt, p.replaceableAt = now, time.Time{}
 		if pinged || from != nil && from != c || now.Sub(c.stateSince) > minSessionAge {
-			p.youngUntil = now.Add(minSessionAge)
+			p.replaceableAt = now.Add(minSessionAge)
 		}
 		f.keepAliveLocked(p, now)
 	}
@@ -222,12 +222,12 @@ const resettleTimeout = time.Minute
 func (p *peer) isPinnedLocked(c *frontendConn, now time.Time) bool {
 	migrating := p.migration != nil && !p.migration.arrived
 	return !migrating && p.conn != nil && p.conn != c && p.conn.up() && !p.conn.draining &&
-		!p.joined.IsZero() && now.Sub(p.arrived) < settleDuration
+		!p.joinedAt.IsZero() && now.Sub(p.settleStart) < settleDuration
 }
 
-// removedLocked cancels the pending work for a peer that has left its table. A search continues,
+// cancelPeerTasksLocked cancels the pending work for a peer that has left its table. A search continues,
 // since it has datagrams to send.
-func (f *frontends) removedLocked(p *peer) {
+func (f *frontends) cancelPeerTasksLocked(p *peer) {
 	if p.migration != nil {
 		f.endMigrationLocked(p.migration)
 	}
@@ -253,7 +253,7 @@ func (f *frontends) sender(hash i2p.Hash, verified bool) *datagram.Sender {
 func (f *frontends) remember(sender *datagram.Sender) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p := f.unverified.touch(sender.Hash, time.Now(), f.removedLocked)
+	p := f.unverified.touch(sender.Hash, time.Now(), f.cancelPeerTasksLocked)
 	if p.sender == nil {
 		p.sender = sender
 	}
@@ -417,8 +417,8 @@ func (f *frontends) expirePeer(t *peerTable, p *peer, since, now time.Time, keep
 	switch {
 	case t.byHash[p.hash] != p || !p.lastSeen.Before(since): // removed or active meanwhile
 	case keep:
-		t.touch(p.hash, now, f.removedLocked)
+		t.touch(p.hash, now, f.cancelPeerTasksLocked)
 	default:
-		t.remove(p, f.removedLocked)
+		t.remove(p, f.cancelPeerTasksLocked)
 	}
 }

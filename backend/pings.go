@@ -52,7 +52,7 @@ func newPingToken(newID func() uint32) (t pingToken) {
 // ping sends a ping. Only migration and search pings carry the token. Acks and keep-alives have no
 // payload, so their pongs are never mistaken for a reply to a token. Only a migration ping requests
 // a send status, which is delivered to frontendConn.pingStatus.
-func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reason, token pingToken) error {
+func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, purpose reason, token pingToken) error {
 	if client == nil {
 		return ErrNoFrontend // lost just now
 	}
@@ -61,20 +61,20 @@ func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, why reaso
 		return err // origin has counted the failure
 	}
 	id, payload := token.id(), token[4:]
-	if why == toAck || why == toKeepAlive {
+	if purpose == toAck || purpose == toKeepAlive {
 		id, payload = cmp.Or(f.host.newID(), 1), nil
 	}
 	data, err := streaming.AppendPing(nil, origin, id, payload)
 	if err != nil {
-		f.host.log.Error("cannot sign a ping", "reason", why.String(), "err", err)
+		f.host.log.Error("cannot sign a ping", "reason", purpose.String(), "err", err)
 		return err
 	}
 	p := sam.Packet{Peer: to, Protocol: HelloProtocol, Data: data}
-	if why == toMigrate {
+	if purpose == toMigrate {
 		p.ID = id
 	}
 	if err := client.Send(p); err != nil {
-		f.host.log.Debug("cannot send a ping", "reason", why.String(), "err", err)
+		f.host.log.Debug("cannot send a ping", "reason", purpose.String(), "err", err)
 		return err
 	}
 	return nil
@@ -107,7 +107,7 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 	if t.byHash[m.peer.hash] != m.peer {
 		t = f.unverified
 	}
-	t.touch(m.peer.hash, now, f.removedLocked)
+	t.touch(m.peer.hash, now, f.cancelPeerTasksLocked)
 	f.followAndAnnounceLocked(m.peer, c, now)
 }
 
@@ -122,13 +122,13 @@ func (f *frontends) pong(c *frontendConn, token pingToken) {
 // peer that does not support streams, like some Java I2P clients, answers no pings. A datagram that
 // is sent after searchRetryDelay starts a new search through the next frontend.
 type search struct {
-	peer    *peer
-	dest    i2p.Destination
-	token   pingToken
-	via     *frontendConn
-	waiting []sam.Packet
-	bytes   int
-	task    task
+	peer        *peer
+	dest        i2p.Destination
+	token       pingToken
+	via         *frontendConn
+	packets     []sam.Packet
+	queuedBytes int
+	task        task
 }
 
 const (
@@ -151,17 +151,17 @@ const (
 type searches struct {
 	byHash map[i2p.Hash]*search // searches that are still queueing datagrams
 	byID   map[uint32]*search   // searches that still accept a pong, by ping token ID
-	// rawBy is the frontend that the last raw datagram arrived through, and rawAt is its arrival
+	// lastRawConn is the frontend that the last raw datagram arrived through, and lastRawAt is its arrival
 	// time.
-	rawBy *frontendConn
-	rawAt time.Time
-	// pongs estimates the time until a pong, including late pongs and the router's lookup.
-	pongs rtt.Estimator
+	lastRawConn *frontendConn
+	lastRawAt   time.Time
+	// pongRTT estimates the time until a pong, including late pongs and the router's lookup.
+	pongRTT rtt.Estimator
 }
 
 // timeout returns how long datagrams wait for a pong.
 func (s *searches) timeout() time.Duration {
-	return min(max(s.pongs.Timeout(0), minSearchTimeout), searchRetryDelay/2)
+	return min(max(s.pongRTT.Timeout(0), minSearchTimeout), searchRetryDelay/2)
 }
 
 // queueForSearch queues p if it has to wait until its recipient is found, and reports whether it
@@ -170,16 +170,16 @@ func (f *frontends) queueForSearch(p *sam.Packet, to i2p.Hash) (queued bool) {
 	if p.Options.NoLeaseSet || !f.host.cfg.canSign() {
 		return false // the peer must not get our LeaseSet, or there is no key to sign a ping
 	}
-	s, began := f.searchFor(p, to)
-	if began { // on failure, the datagrams are sent at the timeout
+	s, isNew := f.searchFor(p, to)
+	if isNew { // on failure, the datagrams are sent at the timeout
 		_ = f.ping(s.via.client.Load(), s.dest, toFind, s.token)
 	}
 	return s != nil
 }
 
-// searchFor returns the search that p waits for, or nil if p need not wait. If began is true, the
+// searchFor returns the search that p waits for, or nil if p need not wait. If isNew is true, the
 // caller must send the ping.
-func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, began bool) {
+func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, isNew bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s = f.searches.byHash[to]; s == nil {
@@ -187,16 +187,16 @@ func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, began bool
 		if receiver == nil {
 			return nil, false
 		}
-		s, began = f.newSearchLocked(receiver, p.Peer), true
+		s, isNew = f.newSearchLocked(receiver, p.Peer), true
 	}
-	if len(s.waiting) >= maxSearchPackets || s.bytes+len(p.Data) > maxSearchBytes {
+	if len(s.packets) >= maxSearchPackets || s.queuedBytes+len(p.Data) > maxSearchBytes {
 		f.host.overflow.Add(1)
-		return s, began // drop the datagram, as a full connection would
+		return s, isNew // drop the datagram, as a full connection would
 	}
-	kept := *p
-	kept.Data = bytes.Clone(p.Data)
-	s.waiting, s.bytes = append(s.waiting, kept), s.bytes+len(p.Data)
-	return s, began
+	clone := *p
+	clone.Data = bytes.Clone(p.Data)
+	s.packets, s.queuedBytes = append(s.packets, clone), s.queuedBytes+len(p.Data)
+	return s, isNew
 }
 
 // needsSearchLocked returns the peer to search, and sets its searchedBy. It returns nil if the
@@ -213,10 +213,10 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 		return nil
 	}
 	if p == nil {
-		p = f.unverified.touch(to, now, f.removedLocked)
+		p = f.unverified.touch(to, now, f.cancelPeerTasksLocked)
 	}
 	c := f.chooseLocked(to, nil)
-	if raw := f.searches.rawBy; raw != nil && now.Sub(f.searches.rawAt) < rawRequestWindow && raw.up() {
+	if raw := f.searches.lastRawConn; raw != nil && now.Sub(f.searches.lastRawAt) < rawRequestWindow && raw.up() {
 		c = raw
 	}
 	if last := p.searchedBy; last != nil && c == last {
@@ -260,7 +260,7 @@ func (f *frontends) completeSearch(c *frontendConn, token pingToken) (*search, [
 	if s == nil || s.token != token {
 		return nil, nil
 	}
-	f.searches.pongs.Add(time.Since(s.peer.searchedAt))
+	f.searches.pongRTT.Add(time.Since(s.peer.searchedAt))
 	f.notePacketLocked(c, s.peer.hash, datagram.NewSender(s.dest), time.Now())
 	waiting := f.endSearchLocked(s)
 	f.forgetSearchLocked(s)
@@ -272,8 +272,8 @@ func (f *frontends) endSearchLocked(s *search) []sam.Packet {
 	if f.searches.byHash[s.peer.hash] == s {
 		delete(f.searches.byHash, s.peer.hash)
 	}
-	waiting := s.waiting
-	s.waiting = nil
+	waiting := s.packets
+	s.packets = nil
 	return waiting
 }
 

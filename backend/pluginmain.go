@@ -403,12 +403,12 @@ func (s *pluginProgram) settingsExample() (string, error) {
 	if settings == nil {
 		return "", nil
 	}
-	shown := reflect.New(reflect.TypeOf(settings).Elem())
-	shown.Elem().Set(reflect.ValueOf(settings).Elem())
-	if d, ok := shown.Interface().(Settings); ok {
+	example := reflect.New(reflect.TypeOf(settings).Elem())
+	example.Elem().Set(reflect.ValueOf(settings).Elem())
+	if d, ok := example.Interface().(Settings); ok {
 		d.SetDefaults()
 	}
-	text, err := toml.Marshal(shown.Interface())
+	text, err := toml.Marshal(example.Interface())
 	if err != nil {
 		return "", fmt.Errorf("settings cannot be shown as TOML; tag other fields `toml:\"-\"`: %w", err)
 	}

@@ -226,10 +226,10 @@ type pluginListener struct {
 	id   uint64
 	addr *i2p.Addr
 
-	mu      sync.Mutex
-	arrived sync.Cond
-	waiting []uint64
-	closed  bool
+	mu             sync.Mutex
+	arrived        sync.Cond
+	pendingStreams []uint64
+	closed         bool
 }
 
 // Listen implements Node.
@@ -284,7 +284,7 @@ func (l *pluginListener) offer(stream uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.closed {
-		l.waiting = append(l.waiting, stream)
+		l.pendingStreams = append(l.pendingStreams, stream)
 		l.arrived.Signal()
 	}
 }
@@ -316,14 +316,14 @@ func isGone(err error) bool { return isHostError(err) || errors.Is(err, pluginwi
 func (l *pluginListener) next() (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.closed && len(l.waiting) == 0 {
+	for !l.closed && len(l.pendingStreams) == 0 {
 		l.arrived.Wait()
 	}
 	if l.closed {
 		return 0, net.ErrClosed
 	}
-	stream := l.waiting[0]
-	l.waiting = l.waiting[1:]
+	stream := l.pendingStreams[0]
+	l.pendingStreams = l.pendingStreams[1:]
 	return stream, nil
 }
 
@@ -334,7 +334,7 @@ func (l *pluginListener) Close() error {
 		l.mu.Unlock()
 		return net.ErrClosed
 	}
-	l.closed, l.waiting = true, nil
+	l.closed, l.pendingStreams = true, nil
 	l.arrived.Broadcast()
 	l.mu.Unlock()
 	l.node.closePort(l.id)
@@ -422,10 +422,10 @@ func (s *streamSet) reset() {
 // pluginPackets is a port for datagrams.
 type pluginPackets struct {
 	*pluginwire.PacketConn
-	node  *pluginNode
-	kind  Kind
-	id    uint64
-	write *deadline
+	node          *pluginNode
+	kind          Kind
+	id            uint64
+	writeDeadline *deadline
 }
 
 // openTimeout is the timeout for connecting to the data socket for a datagram port that the host
@@ -448,7 +448,7 @@ func (n *pluginNode) listenPacket(kind Kind, port uint16) (*pluginPackets, error
 	if _, ok := kind.index(); !ok && kind != UDP {
 		return nil, errKind
 	}
-	c := &pluginPackets{node: n, kind: kind, write: newDeadline()}
+	c := &pluginPackets{node: n, kind: kind, writeDeadline: newDeadline()}
 	err := n.open(uint8(kind), port, func(id uint64) { c.id = id })
 	if err != nil {
 		return nil, err
@@ -481,11 +481,11 @@ func (n *pluginNode) track(c *pluginPackets) error {
 // WriteTo sends a datagram.
 func (c *pluginPackets) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if to, ok := addr.(*Addr); ok && to != nil {
-		full, err := c.resolveAddr(p, to)
+		resolved, err := c.resolveAddr(p, to)
 		if err != nil {
 			return 0, &net.OpError{Op: "write", Net: i2p.Network, Source: c.LocalAddr(), Addr: addr, Err: err}
 		}
-		addr = full
+		addr = resolved
 	}
 	return c.PacketConn.WriteTo(p, addr)
 }
@@ -537,18 +537,18 @@ func (c *pluginPackets) checkSize(size int) error {
 func (c *pluginPackets) lookUp(hash i2p.Hash) (i2p.Destination, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	passed, done := c.write.wait(), make(chan struct{})
+	expired, done := c.writeDeadline.wait(), make(chan struct{})
 	defer close(done)
 	go func() {
 		select {
-		case <-passed:
+		case <-expired:
 			cancel()
 		case <-done:
 		}
 	}()
 	dest, err := c.node.Lookup(ctx, hash.Base32())
 	switch {
-	case err != nil && syncutil.IsClosed(passed):
+	case err != nil && syncutil.IsClosed(expired):
 		return dest, os.ErrDeadlineExceeded
 	case err == nil && dest.Hash() != hash:
 		return dest, fmt.Errorf("look up %s: the reply is for %s: %w", hash.Base32(), dest.Base32(), i2p.ErrInvalid)
@@ -565,7 +565,7 @@ func (c *pluginPackets) SetDeadline(t time.Time) error {
 func (c *pluginPackets) SetWriteDeadline(t time.Time) error {
 	err := c.PacketConn.SetWriteDeadline(t)
 	if err == nil {
-		c.write.set(t)
+		c.writeDeadline.set(t)
 	}
 	return err
 }
@@ -575,7 +575,7 @@ func (c *pluginPackets) Close() error {
 	if err := c.PacketConn.Close(); err != nil {
 		return err
 	}
-	c.write.set(time.Time{})
+	c.writeDeadline.set(time.Time{})
 	if lost := c.Lost(); lost > 0 {
 		c.node.log.Debug("cannot send datagrams", "port", c.LocalAddr().(*Addr).Port, "count", lost)
 	}

@@ -213,10 +213,10 @@ func (f *frontends) announceSYN(c *frontendConn, p sam.Packet) {
 // followAndAnnounceLocked is like followLocked, but for a packet that this backend has received
 // itself. It notifies the other backends if the peer has moved to another frontend.
 func (f *frontends) followAndAnnounceLocked(p *peer, c *frontendConn, now time.Time) {
-	joined := p.joined
+	joinedAt := p.joinedAt
 	f.followLocked(p, c, now)
 	client := c.client.Load()
-	if f.host.cfg.Name == "" || p.joined.Equal(joined) || client == nil || !routesByBackend(client) {
+	if f.host.cfg.Name == "" || p.joinedAt.Equal(joinedAt) || client == nil || !routesByBackend(client) {
 		return
 	}
 	client.Heard(p.hash)
@@ -230,7 +230,7 @@ func (c *frontendConn) noteOtherBackend(hash i2p.Hash) {
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.followOtherLocked(f.peers.touch(hash, now, f.removedLocked), c, now)
+	f.followOtherLocked(f.peers.touch(hash, now, f.cancelPeerTasksLocked), c, now)
 	if p := f.unverified.byHash[hash]; p != nil {
 		f.followOtherLocked(p, c, now)
 	}
@@ -244,7 +244,7 @@ func (f *frontends) followOtherLocked(p *peer, c *frontendConn, now time.Time) {
 		if c.rank(p.hash) < p.conn.rank(p.hash) {
 			return
 		}
-		p.joined = time.Time{}
+		p.joinedAt = time.Time{}
 	}
 	f.followLocked(p, c, now)
 }

@@ -198,9 +198,9 @@ func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*st
 		return nil, err
 	}
 	if _, ok := ctx.Deadline(); !ok {
-		limited, cancel := context.WithTimeout(ctx, cmp.Or(h.cfg.Streams.ConnectTimeout, dialTimeout))
+		timeoutCtx, cancel := context.WithTimeout(ctx, cmp.Or(h.cfg.Streams.ConnectTimeout, dialTimeout))
 		defer cancel()
-		ctx = limited
+		ctx = timeoutCtx
 	}
 	remote, err := h.resolve(ctx, name)
 	if err != nil {

@@ -202,7 +202,7 @@ func (f *frontends) decideLocked(t *task, now time.Time) decision {
 
 // isSettledLocked reports whether p can be pinged through its current frontend.
 func (f *frontends) isSettledLocked(p *peer) bool {
-	return f.peers.byHash[p.hash] == p && p.sender != nil && p.conn != nil && !p.joined.IsZero() && p.migration == nil
+	return f.peers.byHash[p.hash] == p && p.sender != nil && p.conn != nil && !p.joinedAt.IsZero() && p.migration == nil
 }
 
 // doLocked carries out the decision about a due task, and reschedules or removes the task. It
@@ -220,15 +220,15 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	case sendPing:
 		return f.pingLocked(t, now)
 	case pingAndNudge:
-		m, since, ping := p.migration, p.migration.since, f.pingLocked(t, now)
+		m, since, ping := p.migration, p.migration.resumeAfter, f.pingLocked(t, now)
 		return func() { ping(); f.nudge(m, since) }
 	case nudgeStreams:
-		m, since := p.migration, p.migration.since
+		m, since := p.migration, p.migration.resumeAfter
 		f.unscheduleLocked(t)
 		return func() { f.nudge(m, since) }
 	case assumePingSent:
 		f.pingSentLocked(p.migration, true, now)
-	case awaitFrontend: // offerLocked or migrateFromLost will schedule it sooner
+	case awaitFrontend: // assignWaitingMigrationsLocked or migrateFromLost will schedule it sooner
 		f.scheduleLocked(t, p.migration.deadline)
 	case awaitLeaseSet:
 		f.awaitLeaseSetLocked(p.migration, now)
