@@ -55,4 +55,4 @@ func appendTag(b []byte, tag uint64) []byte { return binary.LittleEndian.AppendU
 // A reference identifies a message by its tag set and number, as in an acknowledgement.
 type reference uint32
 
-func refer(set, number int) reference { return reference(set<<16 | number) }
+func newReference(set, number int) reference { return reference(set<<16 | number) }

@@ -21,11 +21,11 @@ type CopyStore struct {
 
 	mu     sync.Mutex
 	values map[uint64][]byte
-	// dirty holds the keys of values that have changed or were deleted. all is set while a full
-	// copy requested by ChangeAll is in progress.
-	dirty  map[uint64]struct{}
-	all    bool
-	closed bool
+	// dirty holds the keys of values that have changed or were deleted. fullCopy is set while a
+	// full copy requested by ChangeAll is in progress.
+	dirty    map[uint64]struct{}
+	fullCopy bool
+	closed   bool
 }
 
 // NewCopyStore returns a store initialized with the values copied from an earlier one.
@@ -116,7 +116,7 @@ func (s *CopyStore) ChangeAll() {
 	for key := range s.values {
 		s.dirty[key] = struct{}{}
 	}
-	s.all = true
+	s.fullCopy = true
 	s.wake()
 }
 
@@ -136,7 +136,7 @@ func (s *CopyStore) Changes(size int) (changes map[uint64][]byte, whole bool) {
 		size -= len(changes[key]) + changeOverhead
 		delete(s.dirty, key)
 	}
-	whole, s.all = s.all, false
+	whole, s.fullCopy = s.fullCopy, false
 	return changes, whole
 }
 

@@ -26,7 +26,7 @@ func FuzzPayload(f *testing.F) {
 	now := time.Now()
 	for _, payload := range [][]byte{
 		appendDateTime(nil, now),
-		appendAcks(nil, []reference{1, refer(1, 2)}),
+		appendAcks(nil, []reference{1, newReference(1, 2)}),
 		appendClove(nil, &Clove{Delivery: ToTunnel, Type: TypeData, Body: []byte("data")}, now),
 		appendNextKey(nil, &nextKey{flags: keyPresent | keyRequest}),
 		{blockTermination, 0, 1, 0, blockAckRequest, 0, 1, 0, blockPadding, 0, 0},

@@ -151,7 +151,7 @@ func (x *Session) read(payload []byte, in *inbound, number int, m *Message, now 
 		case kind == blockAck && in.pair == x.pair: // message numbers belong to one pair
 			x.readAcks(data, m, now)
 		case kind == blockAckRequest:
-			in.pair.acks = appendLast(in.pair.acks, refer(in.id, number), maxAcks)
+			in.pair.acks = appendLast(in.pair.acks, newReference(in.id, number), maxAcks)
 		case kind == blockTermination:
 			m.Ended = true
 			if in.pair == x.pair {

@@ -323,7 +323,7 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	current := p == x.pair
 	at := len(b)
 	b = append(b, zeros[:tagSize]...)
-	request := ackRequest{message: refer(p.out.id, p.out.number()), sent: now, token: o.Token}
+	request := ackRequest{message: newReference(p.out.id, p.out.number()), sent: now, token: o.Token}
 	if ours := x.all.leaseSet.Load(); current && ours != nil && ours.version != x.ackedVersion &&
 		(o.LeaseSet || ours.version != x.sentVersion || now.Sub(x.sentAt) > x.timeout(leaseSetAckTimeout, 2)) {
 		request.leaseSet = ours.version

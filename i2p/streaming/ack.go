@@ -84,7 +84,7 @@ func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 }
 
 func (st *Stream) ackIntervalLocked() time.Duration {
-	return min(st.timing.shortest.Get()/7, maxAckInterval)
+	return min(st.timing.minRTT.Get()/7, maxAckInterval)
 }
 
 // sendDueAckLocked sends the ack that was scheduled.

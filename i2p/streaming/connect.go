@@ -274,7 +274,7 @@ func (st *Stream) startLocked(p *Packet) {
 // setPayloadLocked reads the largest payload that the peer accepts.
 func (st *Stream) setPayloadLocked(p *Packet) {
 	if p.Flags&FlagMaxSize != 0 {
-		st.payload = min(max(int(p.MaxSize), minPayload), st.stack.cfg.MaxPayload)
+		st.payloadLimit = min(max(int(p.MaxSize), minPayload), st.stack.cfg.MaxPayload)
 	}
 }
 
@@ -466,7 +466,7 @@ func (st *Stream) processZeroRTTLocked(p *Packet, now time.Duration) bool {
 	}
 	switch {
 	case st.state == ended:
-		st.answerLateLocked(p, now)
+		st.replyLateLocked(p, now)
 	case p.Flags&FlagReset != 0:
 		st.handleLocked(p, now)
 	default:

@@ -72,8 +72,8 @@ func (f *flow) countLocked(st *Stream) {
 	if st.timing.backoff > 0 || st.choked {
 		n = 0
 	}
-	f.inFlight += n - st.counted
-	st.counted = n
+	f.inFlight += n - st.countedInFlow
+	st.countedInFlow = n
 }
 
 // acquire reports whether st may send a data packet now. If not, st must wait for its turn (see
@@ -109,9 +109,9 @@ func (f *flow) admitLocked(burst bool, now time.Duration) bool {
 }
 
 func (f *flow) removeLocked(st *Stream) {
-	if st.waits {
+	if st.awaitingTurn {
 		i := slices.Index(f.waiting, st)
-		f.waiting, st.waits = slices.Delete(f.waiting, i, i+1), false
+		f.waiting, st.awaitingTurn = slices.Delete(f.waiting, i, i+1), false
 	}
 }
 
@@ -122,7 +122,7 @@ func (f *flow) recordSent(st *Stream, g *segment) {
 	f.countLocked(st)
 	if g.flight = f.inFlight; g.flags&FlagSync != 0 && g.transmissions == 1 {
 		f.openedAt = g.sentAt
-		st.crowded = f.inFlight > initialWindow && (f.base == 0 || f.queuedPeriods > 0)
+		st.pathCongested = f.inFlight > initialWindow && (f.base == 0 || f.queuedPeriods > 0)
 	}
 }
 
@@ -133,8 +133,8 @@ func (f *flow) update(st *Stream, waits bool, now time.Duration) {
 	f.countLocked(st)
 	if !waits {
 		f.removeLocked(st)
-	} else if !st.waits {
-		f.waiting, st.waits = append(f.waiting, st), true
+	} else if !st.awaitingTurn {
+		f.waiting, st.awaitingTurn = append(f.waiting, st), true
 	}
 	f.rearmLocked(now)
 }

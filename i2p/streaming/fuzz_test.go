@@ -40,7 +40,7 @@ func FuzzParse(f *testing.F) {
 		if !bytes.Equal(b, before) {
 			t.Error("Verify changed the packet")
 		}
-		if p.proofAt == p.proofEnd && p.Flags&(FlagSigned|FlagOffline) == 0 && !bytes.Equal(p.AppendTo(nil), b) {
+		if p.signaturesStart == p.signaturesEnd && p.Flags&(FlagSigned|FlagOffline) == 0 && !bytes.Equal(p.AppendTo(nil), b) {
 			t.Errorf("re-encoded packet = %x, want %x", p.AppendTo(nil), b)
 		}
 	})

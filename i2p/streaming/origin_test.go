@@ -79,7 +79,7 @@ func (s *keyRecorder) record(from *end, p *Packet) bool {
 		s.incomplete++
 		return false
 	}
-	offline, _, err := i2p.ParseOfflineSignature(p.raw[p.proofAt:p.proofEnd], i2p.SigEd25519)
+	offline, _, err := i2p.ParseOfflineSignature(p.raw[p.signaturesStart:p.signaturesEnd], i2p.SigEd25519)
 	if err == nil {
 		s.keys = append(s.keys, offline.Key.Key)
 	}

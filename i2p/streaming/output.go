@@ -69,7 +69,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.sent == st.queue.len() || st.sent >= maxSpan {
 		return nil
 	}
-	if st.sent > 0 && (st.state == dialling || !st.validated || st.crowded && st.una == 0) {
+	if st.sent > 0 && (st.state == dialling || !st.validated || st.pathCongested && st.una == 0) {
 		return nil
 	}
 	if ready := st.afterReplyLocked(); ready > now {
@@ -80,7 +80,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if g.flags&FlagClose != 0 && !st.mayCloseLocked(now) {
 		return nil
 	}
-	if g.flags == 0 && st.sent == st.queue.len()-1 && st.inFlight > 0 && g.room(st.payload) > 0 {
+	if g.flags == 0 && st.sent == st.queue.len()-1 && st.inFlight > 0 && g.room(st.payloadLimit) > 0 {
 		if ready := g.queuedAt + corkDelay; ready > now {
 			st.due.send = ready
 			return nil
@@ -277,7 +277,7 @@ func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 		st.undoLossLocked()
 	} else {
 		st.inFlight--
-		if g.transmissions > 1 && now-g.sentAt < st.timing.shortest.Get()/2 {
+		if g.transmissions > 1 && now-g.sentAt < st.timing.minRTT.Get()/2 {
 			st.undoLossLocked() // the ack is for the first transmission
 		}
 	}
@@ -301,7 +301,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	} else {
 		st.timing.keepBackoff()
 	}
-	if newest.transmissions == 1 || rtt >= st.timing.shortest.Get()/2 {
+	if newest.transmissions == 1 || rtt >= st.timing.minRTT.Get()/2 {
 		if newest.sentAt >= st.newestSent {
 			st.newestSent, st.newestSeq, st.newestRTT = newest.sentAt, newest.seq, rtt
 		}
@@ -309,7 +309,7 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	st.timing.backoff = 0
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
 	if newest.transmissions == 1 && newest.flags == 0 {
-		d.rtt, d.excess = rtt, max(rtt-st.timing.shortest.Get(), 0)
+		d.rtt, d.excess = rtt, max(rtt-st.timing.minRTT.Get(), 0)
 	}
 	st.flow.recordAck(now, oldest.sentAt, d, n, bytes)
 }
@@ -325,7 +325,7 @@ func (st *Stream) popAckedLocked() {
 		popped = true
 		st.closeAcked = g.flags&FlagClose != 0 // a CLOSE is the last segment
 		if g.flags == 0 {
-			g, st.last = st.last, g
+			g, st.lastAckedData = st.lastAckedData, g
 		}
 		st.stack.segments.put(g)
 	}
@@ -399,11 +399,11 @@ const closedAckTimeout = 15 * time.Second
 // not be reset for each packet.
 func (st *Stream) rearmLocked(now time.Duration) {
 	next := st.due.next()
-	if next == 0 || st.armed != 0 && st.armed <= next {
+	if next == 0 || st.timerAt != 0 && st.timerAt <= next {
 		return
 	}
 	wait := max(next-now, 0)
-	st.armed = next
+	st.timerAt = next
 	if st.timer == nil {
 		st.timer = time.AfterFunc(wait, st.onTimer)
 	} else {
@@ -415,7 +415,7 @@ func (st *Stream) rearmLocked(now time.Duration) {
 func (st *Stream) onTimer() {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	st.armed = 0
+	st.timerAt = 0
 	now := st.stack.now()
 	if st.state == ended {
 		return
@@ -505,8 +505,8 @@ func (st *Stream) pathFailedLocked() {
 	}
 }
 
-// resendOldestLocked repeats the oldest unacked segments, at most two, or sends a new one if
-// there are none.
+// resendOldestLocked retransmits the oldest unacked segments, at most two, or sends a new segment
+// if there are none.
 func (st *Stream) resendOldestLocked(now time.Duration) {
 	const maxResent = 2
 	count := 0
@@ -549,13 +549,13 @@ func (st *Stream) timeoutLocked() {
 // Dial still waits.
 func (s *Stack) Nudge(remote i2p.Hash, since time.Time) int {
 	at := since.Sub(s.epoch) + 1 // as in now
-	silent := 0
+	nudged := 0
 	for _, st := range s.streamsWith(remote) {
 		if st.nudge(at) {
-			silent++
+			nudged++
 		}
 	}
-	return silent
+	return nudged
 }
 
 // WaitAnew restarts the ack timeout (Config.GiveUp) of the streams with a peer, since a peer that
@@ -585,7 +585,7 @@ func (st *Stream) nudge(since time.Duration) bool {
 	}
 	st.nudgeLocked(now)
 	st.nudges++
-	st.flow.update(st, st.waits, now)
+	st.flow.update(st, st.awaitingTurn, now)
 	st.rearmLocked(now)
 	return st.state == open
 }
@@ -631,12 +631,12 @@ func (st *Stream) sendNextMissingLocked() {
 	})
 }
 
-// sendDuplicateLocked repeats data that the peer has acked already, so that it acks it again:
-// the last data, or the SYN reply if there was none.
+// sendDuplicateLocked retransmits data that the peer has acked already, so that the peer acks it
+// again: the last data, or the SYN reply if there was none.
 func (st *Stream) sendDuplicateLocked() {
 	st.stack.counters.retransmits.Add(1)
-	if st.last != nil {
-		st.sendSegmentLocked(st.last)
+	if st.lastAckedData != nil {
+		st.sendSegmentLocked(st.lastAckedData)
 		return
 	}
 	syn := segment{buf: make([]byte, headerSize), off: headerSize, end: headerSize, flags: FlagSync, transmissions: 2}

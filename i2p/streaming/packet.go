@@ -89,8 +89,8 @@ type Packet struct {
 	Payload []byte
 
 	raw []byte
-	// proofAt and proofEnd enclose the offline signature, if any, and the signature.
-	proofAt, proofEnd int
+	// signaturesStart and signaturesEnd enclose the offline signature, if any, and the signature.
+	signaturesStart, signaturesEnd int
 }
 
 // mustBeSigned reports whether an outgoing packet needs a signature.
@@ -153,7 +153,7 @@ func (p *Packet) parseOptions(b []byte, at int) error {
 		p.MaxSize = binary.BigEndian.Uint16(b[at:])
 		at += 2
 	}
-	p.proofAt, p.proofEnd = at, len(b)
+	p.signaturesStart, p.signaturesEnd = at, len(b)
 	return nil
 }
 
@@ -180,12 +180,12 @@ func (p *Packet) Verify(sender *datagram.Sender, now time.Time) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnsigned, err)
 	}
-	proof := p.raw[signatureAt:p.proofEnd]
+	proof := p.raw[signatureAt:p.signaturesEnd]
 	if size := key.Type.SignatureSize(); len(proof) != size {
 		return fmt.Errorf("%w: signature has %d bytes, want %d", ErrUnsigned, len(proof), size)
 	}
-	var kept [512]byte // size of the largest signature, RSA-4096
-	signature := kept[:copy(kept[:], proof)]
+	var saved [512]byte // size of the largest signature, RSA-4096
+	signature := saved[:copy(saved[:], proof)]
 	clear(proof)
 	err = key.Verify(p.raw, signature)
 	copy(proof, signature)
@@ -211,16 +211,16 @@ func (p *Packet) signedBy(sender *datagram.Sender, now time.Time) (i2p.SigningPu
 		return i2p.SigningPublicKey{}, 0, errNoSignature
 	}
 	if p.Flags&FlagOffline == 0 {
-		return sender.Key, p.proofAt, nil
+		return sender.Key, p.signaturesStart, nil
 	}
-	offline, n, err := i2p.ParseOfflineSignature(p.raw[p.proofAt:p.proofEnd], sender.Destination.SigType())
+	offline, n, err := i2p.ParseOfflineSignature(p.raw[p.signaturesStart:p.signaturesEnd], sender.Destination.SigType())
 	if err != nil {
 		return i2p.SigningPublicKey{}, 0, err
 	}
 	if !offline.Expires.After(now) {
 		return i2p.SigningPublicKey{}, 0, datagram.ErrExpired
 	}
-	return offline.Key, p.proofAt + n, offline.Verify(sender.Destination)
+	return offline.Key, p.signaturesStart + n, offline.Verify(sender.Destination)
 }
 
 // AppendTo appends the unsigned packet to b, with the options whose flags are set. FlagSigned and
@@ -347,13 +347,13 @@ func (st *Stream) verifyLocked(p *Packet) error {
 // verifyIgnoringDate is like Verify but ignores the expiry, provided that the offline signature is
 // for the key that the peer used before.
 func (p *Packet) verifyIgnoringDate(transient *Remote) error {
-	always := time.Time{}
-	key, err := p.SigningKey(transient, always)
+	zeroTime := time.Time{}
+	key, err := p.SigningKey(transient, zeroTime)
 	if err != nil {
 		return err
 	}
 	if key.Type != transient.Key.Type || !bytes.Equal(key.Key, transient.Key.Key) {
 		return datagram.ErrExpired
 	}
-	return p.Verify(transient, always)
+	return p.Verify(transient, zeroTime)
 }

@@ -56,21 +56,21 @@ func (s *Stack) Receive(in Inbound) bool {
 		s.counters.invalid.Add(1)
 		return false
 	}
-	known := false
+	handled := false
 	switch {
 	case p.Flags&FlagEcho != 0:
-		known = s.receivePing(&p, &in)
+		handled = s.receivePing(&p, &in)
 	case p.SendID != 0:
-		known = s.receiveKnown(&p, &in)
+		handled = s.receiveKnown(&p, &in)
 	case p.Flags&FlagSync != 0:
-		known = s.receiveSync(&p, &in)
+		handled = s.receiveSync(&p, &in)
 	default:
-		known = s.receiveZeroRTT(&p, &in)
+		handled = s.receiveZeroRTT(&p, &in)
 	}
-	if !known {
+	if !handled {
 		s.counters.unclaimed.Add(1)
 	}
-	return known
+	return handled
 }
 
 // receiveKnown handles a packet addressed to a local stream ID.
@@ -152,7 +152,7 @@ func (st *Stream) receiveLocked(p *Packet, in *Inbound) bool {
 	}
 	st.stack.cfg.Link.Heard(st.remote, in.Via)
 	if st.state == ended {
-		st.answerLateLocked(p, now)
+		st.replyLateLocked(p, now)
 		return true
 	}
 	st.notePeerLocked(now)
@@ -256,18 +256,18 @@ func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 	}
 }
 
-// answerLateLocked answers a packet from a peer that has missed the end of the stream.
-func (st *Stream) answerLateLocked(p *Packet, now time.Duration) {
-	const maxAnswers = 8
-	if p.Flags&FlagReset != 0 || st.lateAnswers >= maxAnswers {
+// replyLateLocked replies to a packet from a peer that has missed the end of the stream.
+func (st *Stream) replyLateLocked(p *Packet, now time.Duration) {
+	const maxLateReplies = 8
+	if p.Flags&FlagReset != 0 || st.lateReplies >= maxLateReplies {
 		return
 	}
 	switch {
 	case st.err == nil && p.Seq != 0:
-		st.lateAnswers++
+		st.lateReplies++
 		st.sendAckLocked(now)
 	case st.err != nil && st.err != ErrReset && p.Flags&FlagClose == 0 && (p.Seq != 0 || p.Flags&FlagSync != 0):
-		st.lateAnswers++
+		st.lateReplies++
 		st.sendResetLocked(p.AckThrough + 1)
 	}
 }
@@ -325,17 +325,17 @@ func (s *Stack) receivePing(p *Packet, in *Inbound) bool {
 
 // A tokenBucket limits a rate. Its zero value is full.
 type tokenBucket struct {
-	mu   sync.Mutex
-	used float64
-	at   time.Duration
+	mu        sync.Mutex
+	used      float64
+	updatedAt time.Duration
 }
 
 // allow consumes a token and reports whether one was available.
 func (t *tokenBucket) allow(now time.Duration, perSecond float64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.used = max(0, t.used-perSecond*(now-t.at).Seconds())
-	t.at = now
+	t.used = max(0, t.used-perSecond*(now-t.updatedAt).Seconds())
+	t.updatedAt = now
 	if t.used+1 > perSecond {
 		return false
 	}

@@ -156,8 +156,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("%w: Origin needs a Destination, and a Signer unless Current is set", ErrConfig)
 	}
 	if c.Current == nil {
-		own := c.Origin
-		c.Current = func() (*datagram.Origin, error) { return &own, nil }
+		origin := c.Origin
+		c.Current = func() (*datagram.Origin, error) { return &origin, nil }
 	}
 	if c.Link == nil {
 		return c, fmt.Errorf("%w: Link is nil", ErrConfig)
@@ -237,7 +237,7 @@ type Stack struct {
 	byPeerID  map[uint32]*Stream // incoming streams, by the peer's ID alone
 	peers     map[i2p.Hash]map[uint32]*Stream
 	listeners map[uint16]*listener
-	ended     ring[lingering]
+	ended     ring[endedStream]
 	limiter   admission.Limiter
 	fullUntil time.Duration // see Stats.Full
 
@@ -477,10 +477,10 @@ func (s *Stack) findByPeerID(id uint32) *Stream {
 	return s.byPeerID[id]
 }
 
-// A lingering is a stream that has ended.
-type lingering struct {
-	stream *Stream
-	at     time.Duration
+// An endedStream is a stream that has ended but is still in the Stack's tables.
+type endedStream struct {
+	stream  *Stream
+	endedAt time.Duration
 }
 
 // linger removes the ended stream st from the open streams. It also prunes streams that ended long
@@ -492,8 +492,8 @@ func (s *Stack) linger(st *Stream, now time.Duration) {
 		return
 	}
 	s.closeLocked(st)
-	s.ended.push(lingering{st, now})
-	for s.ended.len() > maxLinger || now-s.ended.at(0).at > lingerTime {
+	s.ended.push(endedStream{st, now})
+	for s.ended.len() > maxLinger || now-s.ended.at(0).endedAt > lingerTime {
 		s.forgetLocked(s.ended.pop().stream)
 	}
 }

@@ -49,7 +49,7 @@ type Stream struct {
 	validated                   bool // the peer has proved that its SYN is not a replay
 	gotReply                    bool // the peer knows our ID
 	lossyPath                   bool // an earlier stream with the peer saw a loss
-	crowded                     bool // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
+	pathCongested               bool // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
 	sawLoss                     bool
 	appClosed                   bool // Close was called
 	readDeadline, writeDeadline deadline
@@ -61,19 +61,19 @@ type Stream struct {
 	buffered      int    // bytes in queue
 	inFlight      int    // segments sent and neither acked nor lost
 	lost          int    // segments awaiting retransmission
-	payload       int    // largest payload of a packet
+	payloadLimit  int    // largest payload of a packet
 	closeQueued   bool
 	closeAcked    bool
 	choked        bool     // the peer has asked us to pause
-	last          *segment // last acked data, which a keep-alive repeats
+	lastAckedData *segment // retransmitted as a keep-alive
 	timing        timing
 	notBefore     time.Duration // the SYN reply waits for data until this time
 	burst         int           // packets that may be sent without pacing
 	timeoutWindow int           // replaces the window between a timeout and the next ack
 
-	flow    *flow // set when the Stack adds the stream
-	counted int   // segments counted in flow.inFlight
-	waits   bool  // whether the stream is in flow.waiting
+	flow          *flow // set when the Stack adds the stream
+	countedInFlow int   // segments counted in flow.inFlight
+	awaitingTurn  bool  // whether the stream is in flow.waiting
 
 	// The send time, round-trip time and sequence number of the most recently sent acked segment.
 	newestSent, newestRTT time.Duration
@@ -82,8 +82,8 @@ type Stream struct {
 	receiver receiver
 
 	timer                           *time.Timer
-	armed                           time.Duration // when the timer fires; 0 if it is stopped
-	due                             times
+	timerAt                         time.Duration // when the timer fires; 0 if it is stopped
+	due                             dueTimes
 	lastReceived, lastData, lastAck time.Duration
 	unacked                         int           // packets since the last ack
 	ackedAt                         time.Duration // time of the last ack
@@ -91,11 +91,11 @@ type Stream struct {
 	holdsNextAck                    bool
 	nudgedAt                        time.Duration // time of the first nudge since the peer's last packet
 	nudges, probes                  int
-	lateAnswers                     int // replies sent since the stream ended
+	lateReplies                     int // replies sent since the stream ended
 }
 
-// times holds the due times of a stream's pending actions. 0 means never.
-type times struct {
+// dueTimes holds the due times of a stream's pending actions. 0 means never.
+type dueTimes struct {
 	ack     time.Duration // send an ack
 	retry   time.Duration // retransmit if nothing was acked
 	loss    time.Duration // mark unacked segments as lost
@@ -106,7 +106,7 @@ type times struct {
 }
 
 // next returns the earliest time that is set, or 0.
-func (t *times) next() time.Duration {
+func (t *dueTimes) next() time.Duration {
 	var first time.Duration
 	for _, at := range [...]time.Duration{t.ack, t.retry, t.loss, t.send, t.giveUp, t.idle, t.closing} {
 		if at != 0 && (first == 0 || at < first) {
@@ -123,7 +123,7 @@ func (s *Stack) newStream(o *datagram.Origin, remote *Remote, localPort, remoteP
 	now := s.now()
 	st := &Stream{
 		stack: s, remote: remote, localPort: localPort, remotePort: remotePort, origin: o,
-		payload:      min(defaultPayload, s.cfg.MaxPayload),
+		payloadLimit: min(defaultPayload, s.cfg.MaxPayload),
 		timing:       timing{rto: initialRTO, reorder: 1},
 		burst:        initialWindow,
 		lastReceived: now,
@@ -236,21 +236,21 @@ func (st *Stream) enqueueLocked(b []byte) int {
 	if st.queue.len() == 0 {
 		st.burst = initialWindow
 	}
-	done := 0
+	copied := 0
 	if tail := st.openTail(); tail != nil {
-		done = tail.add(b, st.limitOf(tail))
-		if done > 0 && tail.flags&FlagSync != 0 {
+		copied = tail.add(b, st.limitOf(tail))
+		if copied > 0 && tail.flags&FlagSync != 0 {
 			st.notBefore = now // the SYN reply was waiting for this data
 		}
 	}
-	for done < len(b) {
-		g := st.stack.segments.get(st.payload)
+	for copied < len(b) {
+		g := st.stack.segments.get(st.payloadLimit)
 		g.queuedAt = now
-		done += g.add(b[done:], st.payload)
+		copied += g.add(b[copied:], st.payloadLimit)
 		st.pushLocked(g)
 	}
-	st.buffered += done
-	return done
+	st.buffered += copied
+	return copied
 }
 
 // lastSequence is the highest usable sequence number, because i2pd uses signed integers.
@@ -274,12 +274,12 @@ func (st *Stream) openTail() *segment {
 // size depends on the stream's signer, since the Stack's own Origin may have no Signer.
 func (st *Stream) limitOf(g *segment) int {
 	if g.flags&FlagSync == 0 {
-		return st.payload
+		return st.payloadLimit
 	}
 	if !st.validated {
 		return 0
 	}
-	return max(0, st.payload-st.signerLocked().Overhead2())
+	return max(0, st.payloadLimit-st.signerLocked().Overhead2())
 }
 
 // Close closes both directions. Written data is still sent in the background. Received data is
@@ -411,7 +411,7 @@ func (st *Stream) checkEndLocked(now time.Duration) {
 	}
 }
 
-// endLocked ends the stream. Afterwards only late packets are answered.
+// endLocked ends the stream. Afterwards the stream only replies to late packets.
 func (st *Stream) endLocked(err error, now time.Duration) {
 	if st.state == ended {
 		return
@@ -427,14 +427,14 @@ func (st *Stream) endLocked(err error, now time.Duration) {
 	for st.queue.len() > 0 {
 		pool.put(st.queue.pop())
 	}
-	pool.put(st.last)
-	st.last, st.sent, st.inFlight, st.lost, st.buffered = nil, 0, 0, 0, 0
+	pool.put(st.lastAckedData)
+	st.lastAckedData, st.sent, st.inFlight, st.lost, st.buffered = nil, 0, 0, 0, 0
 	st.flow.update(st, false, now)
 	st.receiver.clearOutOfOrder(pool)
 	st.early = nil
 	st.canRead.Broadcast()
 	st.canWrite.Broadcast()
-	st.due = times{}
+	st.due = dueTimes{}
 	if st.timer != nil {
 		st.timer.Stop()
 	}
@@ -460,7 +460,7 @@ func (st *Stream) resetLocked(err error) {
 // sendResetLocked sends a reset with the given sequence number.
 func (st *Stream) sendResetLocked(seq uint32) {
 	if st.remoteID == 0 {
-		return // the peer has not answered yet
+		return // the peer has not replied yet
 	}
 	p := Packet{SendID: st.remoteID, ReceiveID: st.id, Seq: seq, Flags: FlagReset}
 	if st.receiver.next > 0 {
@@ -513,10 +513,10 @@ func (st *Stream) failLocked() {
 		close(st.dialled)
 	}
 	next := st.una + uint32(st.sent)
-	st.queue, st.last = ring[*segment]{}, nil
+	st.queue, st.lastAckedData = ring[*segment]{}, nil
 	st.sent, st.inFlight, st.lost, st.buffered = 0, 0, 0, 0
 	st.receiver = receiver{next: st.receiver.next}
-	st.due = times{}
+	st.due = dueTimes{}
 	if st.timer != nil {
 		st.timer.Stop()
 	}

@@ -24,7 +24,7 @@ type timing struct {
 	// another path. The next sample replaces it.
 	unreliable        bool
 	srtt, rttvar, rto time.Duration
-	shortest          rtt.WindowedMin
+	minRTT            rtt.WindowedMin
 	backoff           int // timeouts since the last ack of new data
 	reorder           int // tolerated reordering, in quarters of srtt
 }
@@ -33,10 +33,10 @@ type timing struct {
 // oldest one includes the ack delay and determines the timeouts (RFC 6298, section 2).
 func (t *timing) sample(now, oldest, newest time.Duration) {
 	if t.unreliable {
-		t.unreliable, t.srtt, t.shortest = false, 0, rtt.WindowedMin{}
+		t.unreliable, t.srtt, t.minRTT = false, 0, rtt.WindowedMin{}
 	}
 	t.smooth(max(oldest, newest))
-	t.shortest.Add(newest, floorPeriod, now)
+	t.minRTT.Add(newest, floorPeriod, now)
 }
 
 // smooth updates the average and the timeout.
@@ -62,11 +62,11 @@ func (t *timing) timeout() time.Duration { return min(t.rto<<min(t.backoff, 6), 
 // packet would be sent twice. At most two doublings are kept, since a longer silence indicates a
 // pause or an outage.
 func (t *timing) keepBackoff() {
-	kept := t.timeout()
+	rto := t.timeout()
 	if t.srtt > 0 {
-		kept = min(kept, 4*(t.srtt+max(4*t.rttvar, ackDelay)))
+		rto = min(rto, 4*(t.srtt+max(4*t.rttvar, ackDelay)))
 	}
-	t.rto = kept
+	t.rto = rto
 }
 
 func (t *timing) maxTimeout() time.Duration { return max(maxRTO, 2*t.srtt) }
