@@ -102,7 +102,7 @@ type Balancer struct {
 	idKey   []byte // key for stream IDs
 	log     *slog.Logger
 	wakeups chan struct{}
-	own     atomic.Pointer[fleet.Fleet] // nil on stock routers; changed with mu held
+	fleet   atomic.Pointer[fleet.Fleet] // nil on stock routers; changed with mu held
 
 	// rolesMu is held from reading a frontend's replicated roles until a change is committed and
 	// applied. It is locked before mu.
@@ -111,23 +111,23 @@ type Balancer struct {
 	// issueMu is held while LeaseSets are signed and handed out. It is locked before mu.
 	issueMu syncutil.Mutex
 
-	mu               sync.Mutex
-	leading          bool          // true from takeOver until stepDown
-	leadership       chan struct{} // closed and replaced when leading changes
-	storeErr         error         // see StoreError
-	clock            clock
-	routerClocks     map[string]time.Duration // clock offsets of the Onelease routers
-	policy           Policy                   // the policy in effect
-	storedPolicy     *ledger.Policy           // the replicated part of policy
-	frontends        map[string]*frontend
-	merged           *signedLeaseSet // the last published LeaseSet of this leadership
-	mergedAt         time.Time       // when the last LeaseSet was published, by any leader; zero if never
-	takeoverDeadline time.Time       // deadline for an earlier leader's frontends to attach
-	tunnelsKept      bool            // a frontend of an earlier leader has attached and still has tunnels that are recorded in the state
-	generation       uint64          // the state's generation at takeOver
-	firstPool        time.Time       // when a serving router first reported a tunnel
-	rotateAt         time.Time       // when the next key rotation is due; zero if none is planned
-	rotatedAt        time.Time       // time of the last key rotation; zero if none since New
+	mu                sync.Mutex
+	leading           bool          // true from takeOver until stepDown
+	leadershipChanged chan struct{} // closed and replaced when leading changes
+	storeErr          error         // see StoreError
+	clock             clock
+	routerClocks      map[string]time.Duration // clock offsets of the Onelease routers
+	policy            Policy                   // the policy in effect
+	storedPolicy      *ledger.Policy           // the replicated part of policy
+	frontends         map[string]*frontend
+	merged            *signedLeaseSet // the last published LeaseSet of this leadership
+	mergedAt          time.Time       // when the last LeaseSet was published, by any leader; zero if never
+	takeoverDeadline  time.Time       // deadline for an earlier leader's frontends to attach
+	tunnelsKept       bool            // a frontend of an earlier leader has attached and still has tunnels that are recorded in the state
+	generation        uint64          // the state's generation at takeOver
+	firstPoolAt       time.Time       // when a serving router first reported a tunnel
+	rotateAt          time.Time       // when the next key rotation is due; zero if none is planned
+	rotatedAt         time.Time       // time of the last key rotation; zero if none since New
 	// refugeUntil is when the published LeaseSet switches from the standby router back to the
 	// serving routers. stepDown does not reset it, because a policy change also calls stepDown.
 	refugeUntil       time.Time
@@ -161,14 +161,14 @@ func New(cfg Config) (*Balancer, error) {
 		return nil, fmt.Errorf("balancer: %w", err)
 	}
 	b := &Balancer{
-		cfg:        cfg,
-		idKey:      idKey,
-		hash:       cfg.Keys.Destination.Hash(),
-		log:        cfg.Logger.With("part", "balancer"),
-		wakeups:    make(chan struct{}, 1),
-		leadership: make(chan struct{}),
-		clock:      newClock(cfg.Now()),
-		frontends:  map[string]*frontend{},
+		cfg:               cfg,
+		idKey:             idKey,
+		hash:              cfg.Keys.Destination.Hash(),
+		log:               cfg.Logger.With("part", "balancer"),
+		wakeups:           make(chan struct{}, 1),
+		leadershipChanged: make(chan struct{}),
+		clock:             newClock(cfg.Now()),
+		frontends:         map[string]*frontend{},
 	}
 	if b.policy, err = b.policyFrom(nil); err == nil && cfg.OwnRouters {
 		b.startFleetLocked()
@@ -186,7 +186,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 	defer timer.Stop()
 	defer b.stepDown()
 	if b.cfg.OwnRouters {
-		context.AfterFunc(ctx, b.own.Load().Close)
+		context.AfterFunc(ctx, b.fleet.Load().Close)
 	}
 	var failures quietlog.Repeats
 	// Drop a stale signal. The first step checks the leadership itself, and the signal would undo
@@ -227,16 +227,16 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 		b.stepDown()
 		return now.Add(retryDelay), nil
 	}
-	if !b.isLeading() || b.outdated() {
+	if !b.isLeading() || b.stateChanged() {
 		if err := b.takeOver(ctx, now); err != nil {
 			return now, err
 		}
 	}
-	if own := b.own.Load(); own != nil {
-		delay := own.Step()
+	if routerFleet := b.fleet.Load(); routerFleet != nil {
+		delay := routerFleet.Step()
 		return b.cfg.Now().Add(delay), nil
 	}
-	b.dropSilent(ctx, now)
+	b.expireDetached(ctx, now)
 	b.startLookup(now)
 	b.sendDelayed(now)
 	if err := b.rotate(ctx, now); err != nil {
@@ -257,7 +257,7 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 		if err != nil {
 			return now, err
 		}
-		b.handOut(signed, now)
+		b.distribute(signed, now)
 	}
 	return now, nil
 }
@@ -305,8 +305,8 @@ func (b *Balancer) rotate(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// handOut sends signed LeaseSets to their frontends.
-func (b *Balancer) handOut(signed []signedLeaseSet, now time.Time) {
+// distribute sends signed LeaseSets to their frontends.
+func (b *Balancer) distribute(signed []signedLeaseSet, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range signed {
@@ -314,7 +314,7 @@ func (b *Balancer) handOut(signed []signedLeaseSet, now time.Time) {
 		if s.merged() {
 			b.publishLocked(s, now)
 		} else if f := b.frontends[s.frontend]; f != nil && f.canDelay() {
-			f.setOwnLocked(s, now)
+			f.setPerRouterLocked(s, now)
 			f.delayedUntil = now.Add(drainDelay)
 		} else if f != nil {
 			f.installLocked(s, now)
@@ -380,15 +380,15 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 		b.scheduleLookupLocked(now)
 	}
 	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
-	b.firstPool, b.rotateAt = time.Time{}, time.Time{}
+	b.firstPoolAt, b.rotateAt = time.Time{}, time.Time{}
 	b.setLeadingLocked(true)
 	b.log.Info("this balancer leads", "frontends", len(b.frontends))
 	return nil
 }
 
-// outdated reports whether the replicated state has changed since takeOver: an operator has
+// stateChanged reports whether the replicated state has changed since takeOver: an operator has
 // changed the policy or restored a backup.
-func (b *Balancer) outdated() bool {
+func (b *Balancer) stateChanged() bool {
 	state := b.cfg.Store.State()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -417,8 +417,8 @@ func (b *Balancer) stepDown() {
 
 func (b *Balancer) setLeadingLocked(leading bool) {
 	b.leading = leading
-	close(b.leadership)
-	b.leadership = make(chan struct{})
+	close(b.leadershipChanged)
+	b.leadershipChanged = make(chan struct{})
 }
 
 // awaitLeadership waits up to leaderTimeout for a leader whose address differs from unreachable. ok
@@ -429,7 +429,7 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 	for {
 		changed := b.cfg.Store.LeaderChanged()
 		b.mu.Lock()
-		leading, leadership := b.leading, b.leadership
+		leading, leadership := b.leading, b.leadershipChanged
 		b.mu.Unlock()
 		leader := b.cfg.Store.Leader()
 		if leader.Self && leading || !leader.Self && leader.ID != "" && leader.Addr != unreachable {
@@ -450,15 +450,15 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 // role for a drained frontend, which reports its role when it attaches.
 func restoreFrontends(state *ledger.State, hash [32]byte, now time.Time, policy Policy) map[string]*frontend {
 	frontends := map[string]*frontend{}
-	for name, known := range state.Frontends {
-		if known.Destination != hash {
+	for name, record := range state.Frontends {
+		if record.Destination != hash {
 			continue
 		}
 		f := &frontend{
-			name: name, member: known.Roles.Member || known.Roles.Refuge, publisher: known.Roles.Publisher, refuge: known.Roles.Refuge,
-			up: known.Pool.Up, leases: known.Pool.Leases, goneAt: now,
+			name: name, member: record.Roles.Member || record.Roles.Refuge, publisher: record.Roles.Publisher, refuge: record.Roles.Refuge,
+			up: record.Pool.Up, leases: record.Pool.Leases, detachedAt: now,
 		}
-		if known.Roles == (ledger.Roles{}) {
+		if record.Roles == (ledger.Roles{}) {
 			f.member, f.drainUntil = true, now.Add(policy.DrainLimit)
 		}
 		frontends[name] = f

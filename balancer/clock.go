@@ -101,7 +101,7 @@ func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 	b.mu.Lock()
 	date := b.earliestDateLocked(now)
 	// An Onelease router reports its clock with its leases.
-	confirmed := b.own.Load() != nil || b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
+	confirmed := b.fleet.Load() != nil || b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
 	burst := time.Duration(2*len(b.frontends)) * time.Second // the first LeaseSets ignore MaxAhead
 	b.mu.Unlock()
 	issued := b.issued()

@@ -101,46 +101,46 @@ func (c controlServer) Attach(stream attachStream) error {
 
 // serve exchanges messages until the stream closes.
 func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *controlStream, handle func(*controlpb.FrontendMessage) error) error {
-	revoked := &controlpb.Revocations{}
+	sentRevocations := &controlpb.Revocations{}
 	sendRevocations := func() error {
 		latest := b.revocations()
-		if proto.Equal(latest, revoked) {
+		if proto.Equal(latest, sentRevocations) {
 			return nil
 		}
-		revoked = latest
+		sentRevocations = latest
 		return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Revocations{Revocations: latest}})
 	}
-	announced := &controlpb.Destinations{}
+	sentDestinations := &controlpb.Destinations{}
 	sendDestinations := func(always bool) error {
 		if b.cfg.Destinations == nil {
 			return nil
 		}
 		latest := b.cfg.Destinations()
-		if !always && proto.Equal(latest, announced) {
+		if !always && proto.Equal(latest, sentDestinations) {
 			return nil
 		}
-		announced = latest
+		sentDestinations = latest
 		return stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Destinations{Destinations: latest}})
 	}
 	if err := cmp.Or(stream.Send(<-s.out), sendRevocations(), sendDestinations(true)); err != nil { // Welcome comes first
 		return err
 	}
-	in, failed := receive(stream)
+	in, recvErr := receive(stream)
 	b.mu.Lock()
 	timeout := rtt.Silence(b.policy.LostAfter, time.Duration(hello.GetRoundTripMs())*time.Millisecond)
 	b.mu.Unlock()
-	silence := time.NewTimer(timeout)
-	defer silence.Stop()
-	beat := time.NewTicker(heartbeatInterval)
-	defer beat.Stop()
+	idleTimer := time.NewTimer(timeout)
+	defer idleTimer.Stop()
+	heartbeatTicker := time.NewTicker(heartbeatInterval)
+	defer heartbeatTicker.Stop()
 	for {
 		select {
-		case <-beat.C:
+		case <-heartbeatTicker.C:
 			if err := cmp.Or(stream.Send(heartbeat), sendRevocations(), sendDestinations(false)); err != nil {
 				return err
 			}
 		case m := <-in:
-			silence.Reset(timeout)
+			idleTimer.Reset(timeout)
 			if err := handle(m); err != nil {
 				return err
 			}
@@ -148,12 +148,12 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 			if err := stream.Send(m); err != nil {
 				return err
 			}
-		case err := <-failed:
+		case err := <-recvErr:
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
 			return err
-		case <-silence.C:
+		case <-idleTimer.C:
 			return status.Errorf(codes.DeadlineExceeded, "frontend %s was silent for %v", hello.GetName(), timeout)
 		case <-s.done:
 			return status.Errorf(codes.Aborted, "stream of frontend %s closed: the frontend attached again or stopped reading, or this balancer is no longer the leader", hello.GetName())
@@ -170,12 +170,12 @@ func (b *Balancer) revocations() *controlpb.Revocations {
 
 // receive reads stream in a goroutine, which exits when the stream closes.
 func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan error) {
-	in, failed := make(chan *controlpb.FrontendMessage), make(chan error, 1)
+	in, recvErr := make(chan *controlpb.FrontendMessage), make(chan error, 1)
 	go func() {
 		for {
 			m, err := stream.Recv()
 			if err != nil {
-				failed <- err
+				recvErr <- err
 				return
 			}
 			select {
@@ -185,7 +185,7 @@ func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan err
 			}
 		}
 	}()
-	return in, failed
+	return in, recvErr
 }
 
 // attach registers the frontend and sends it a Welcome. If a frontend of that name is already
@@ -225,7 +225,7 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 			b.renewAllLocked() // the current LeaseSets are marked unpublished
 		}
 	}
-	first := f.stream == nil
+	firstAttach := f.stream == nil
 	f.attached, f.stream, f.sentSeq = true, newControlStream(), 0
 	f.reported, f.clockKnown = false, false
 	f.roundTrip = time.Duration(hello.GetRoundTripMs()) * time.Millisecond
@@ -235,9 +235,9 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 			Term: result.Term, Destination: b.cfg.Keys.Destination.Bytes(), Generation: b.generation, StreamIdKey: b.idKey,
 		},
 	}})
-	b.resumeDrainLocked(f, first, drained, hello.GetDrainUntilMs())
-	if f.own != nil && first {
-		f.installLocked(f.own, f.ownAt) // signed when this leader took over
+	b.resumeDrainLocked(f, firstAttach, drained, hello.GetDrainUntilMs())
+	if f.perRouter != nil && firstAttach {
+		f.installLocked(f.perRouter, f.perRouterAt) // signed when this leader took over
 	}
 	b.log.Info("frontend attached", "frontend", f.name, "member", f.isMember(), "publisher", f.publisher, "refuge", f.refuge)
 	return f, f.stream, nil
@@ -284,8 +284,8 @@ func (b *Balancer) authorize(ctx context.Context, role, name string) error {
 func (b *Balancer) detach(f *frontend, s *controlStream) {
 	b.mu.Lock()
 	if f.stream == s && b.frontends[f.name] == f {
-		f.attached, f.goneAt, f.wantsSession = false, b.cfg.Now(), false
-		b.netDB.frontendLeft(f, f.goneAt)
+		f.attached, f.detachedAt, f.sessionPending = false, b.cfg.Now(), false
+		b.netDB.frontendLeft(f, f.detachedAt)
 		b.renewAllLocked() // if the frontend does not return, its visitors need newer LeaseSets immediately
 		b.log.Info("frontend detached", "frontend", f.name)
 	}
@@ -336,14 +336,14 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 	now := b.cfg.Now()
 	f.hybrid, f.publishesLatest = report.GetHybrid(), report.GetPublishesLatest()
 	b.setPoolLocked(f, report.GetUp(), report.GetRequested(), leases, now)
-	b.answerPublisherLocked(f, now)
+	b.updatePublisherLocked(f, now)
 	b.wake()
 	return nil
 }
 
-// answerPublisherLocked sends a publisher the published LeaseSet, unless the publisher's router
+// updatePublisherLocked sends a publisher the published LeaseSet, unless the publisher's router
 // already has that LeaseSet or the LeaseSet is about to expire.
-func (b *Balancer) answerPublisherLocked(f *frontend, now time.Time) {
+func (b *Balancer) updatePublisherLocked(f *frontend, now time.Time) {
 	if !f.publisher || !f.up || b.merged == nil || f.sentSeq == b.merged.install.Seq {
 		return
 	}
@@ -356,9 +356,9 @@ func (b *Balancer) answerPublisherLocked(f *frontend, now time.Time) {
 func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.failure = reply.GetError()
-	if f.failure != "" {
-		b.log.Warn("frontend could not install LeaseSet", "frontend", f.name, "seq", reply.GetSeq(), "err", f.failure)
+	f.installError = reply.GetError()
+	if f.installError != "" {
+		b.log.Warn("frontend could not install LeaseSet", "frontend", f.name, "seq", reply.GetSeq(), "err", f.installError)
 		return
 	}
 	f.installedSeq = max(f.installedSeq, reply.GetSeq())
@@ -375,7 +375,7 @@ func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionRequest) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.inverted, f.wantsSession = request.GetDontPublishInverted(), true
+	f.inverted, f.sessionPending = request.GetDontPublishInverted(), true
 	if f.member {
 		return b.sendSessionLocked(f)
 	}
@@ -386,15 +386,15 @@ func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionR
 // startPublishersLocked replies to the publishers that are waiting for a session, if their replies
 // are due. It returns the time at which it should be called again.
 func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
-	start := b.firstPool.Add(b.policy.HeadStart)
-	if b.firstPool.IsZero() {
+	start := b.firstPoolAt.Add(b.policy.HeadStart)
+	if b.firstPoolAt.IsZero() {
 		return now.Add(idleInterval)
 	}
 	if !b.readyLocked() && now.Before(start) {
 		return start
 	}
 	for _, f := range b.frontends {
-		if f.publisher && f.wantsSession && f.attached {
+		if f.publisher && f.sessionPending && f.attached {
 			if err := b.sendSessionLocked(f); err != nil {
 				b.log.Error("cannot sign session configuration", "frontend", f.name, "err", err)
 			}
@@ -410,20 +410,20 @@ func (b *Balancer) sendSessionLocked(f *frontend) error {
 	if err != nil {
 		return status.Errorf(codes.Internal, "sign session configuration for %s: %v", f.name, err)
 	}
-	f.wantsSession = false
+	f.sessionPending = false
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Session{
 		Session: &controlpb.Session{Config: config},
 	}})
 	return nil
 }
 
-// options returns the I2CP options of a session. The options in wanted override the Policy's
+// options returns the I2CP options of a session. The options in overrides override the Policy's
 // options, and the options that must not change override both. A per-router LeaseSet must not be
 // stored in the netDB; the value of i2cp.dontPublishLeaseSet that prevents this depends on the
 // router's version.
-func (p Policy) options(wanted i2p.Mapping, member, publisher, inverted bool) i2p.Mapping {
+func (p Policy) options(overrides i2p.Mapping, member, publisher, inverted bool) i2p.Mapping {
 	options := p.TunnelSpec().Options()
-	maps.Copy(options, wanted)
+	maps.Copy(options, overrides)
 	if !member {
 		publisherOnly(options)
 	}

@@ -17,7 +17,7 @@ func (b *Balancer) Forget(name string) error {
 	b.mu.Lock()
 	if f := b.frontends[name]; f != nil {
 		if f.up {
-			b.lostLocked(f, b.cfg.Now())
+			b.handleLossLocked(f, b.cfg.Now())
 		}
 		b.netDB.frontendLeft(f, b.cfg.Now())
 		delete(b.frontends, name)

@@ -26,33 +26,33 @@ type frontend struct {
 	publisher bool
 	refuge    bool // a standby router, not listed with the serving routers; see openRefugeLocked
 
-	attached bool
-	goneAt   time.Time // when the stream closed, if not attached
-	stream   *controlStream
-	reported bool                        // the frontend has reported its pool since it attached
-	backends *controlpb.AttachedBackends // nil if the frontend has not reported them
+	attached   bool
+	detachedAt time.Time // when the stream closed, if not attached
+	stream     *controlStream
+	reported   bool                        // the frontend has reported its pool since it attached
+	backends   *controlpb.AttachedBackends // nil if the frontend has not reported them
 
 	clockKnown  bool
 	clockOffset time.Duration // the difference from our clock; see clock
 
 	up              bool
 	leases          []i2p.Lease
-	changed         bool          // the per-router LeaseSet needs renewal
-	requested       time.Time     // when the router started waiting for a LeaseSet; zero if it is not waiting
-	wantsSession    bool          // a publisher is waiting until there is something to publish
+	needsRenewal    bool          // the per-router LeaseSet needs renewal
+	requestedAt     time.Time     // when the router started waiting for a LeaseSet; zero if it is not waiting
+	sessionPending  bool          // a publisher is waiting until there is something to publish
 	inverted        bool          // the router publishes with dontPublishLeaseSet=true
 	roundTrip       time.Duration // as measured by the frontend
 	hybrid          bool          // the router supports encryption types 5 to 7
 	publishesLatest bool          // the router needs no delay between two LeaseSets
 	drainUntil      time.Time     // when the router's session is to be closed; zero if it is not draining
 
-	own          *signedLeaseSet // the per-router LeaseSet
-	ownAt        time.Time
-	delayedUntil time.Time // when own is to be sent; zero if it has been sent
+	perRouter    *signedLeaseSet // the per-router LeaseSet
+	perRouterAt  time.Time
+	delayedUntil time.Time // when perRouter is to be sent; zero if it has been sent
 	fallbackAt   time.Time // when the router last got a fallback
 	sentSeq      uint64    // sequence number of the last LeaseSet sent on the stream
 	installedSeq uint64
-	failure      string // the error in the frontend's last Installed reply
+	installError string // the error in the frontend's last Installed reply
 
 	probe   chan *controlpb.ProbeReply // buffered; delivers the reply to the caller of Probe
 	probeID uint64
@@ -70,35 +70,35 @@ func (f *frontend) canBeListed() bool { return f.isMember() && f.up && !f.isDrai
 // isMember reports whether f's router is a serving router, and not a standby router.
 func (f *frontend) isMember() bool { return f.member && !f.refuge }
 
-// awaitsFirst reports whether the router is waiting for its first LeaseSet, in which case its
+// awaitsFirstLeaseSet reports whether the router is waiting for its first LeaseSet, in which case its
 // frontend has no earlier LeaseSet to install.
-func (f *frontend) awaitsFirst() bool { return f.own == nil && !f.requested.IsZero() }
+func (f *frontend) awaitsFirstLeaseSet() bool { return f.perRouter == nil && !f.requestedAt.IsZero() }
 
-// ownDue returns when the per-router LeaseSet is due: immediately if its tunnels, key epoch or key
+// perRouterDue returns when the per-router LeaseSet is due: immediately if its tunnels, key epoch or key
 // types have changed, and otherwise at its next renewal.
-func (f *frontend) ownDue(now time.Time, refresh time.Duration, epoch uint64, types []i2p.CryptoType) time.Time {
-	if f.own == nil || f.changed || f.own.epoch != epoch || !slices.Equal(f.own.types, types) {
+func (f *frontend) perRouterDue(now time.Time, refresh time.Duration, epoch uint64, types []i2p.CryptoType) time.Time {
+	if f.perRouter == nil || f.needsRenewal || f.perRouter.epoch != epoch || !slices.Equal(f.perRouter.types, types) {
 		return now
 	}
-	return f.ownAt.Add(refresh)
+	return f.perRouterAt.Add(refresh)
 }
 
 // installLocked sends a LeaseSet to the frontend. If the frontend is not attached, a per-router
 // LeaseSet is kept until it attaches.
 func (f *frontend) installLocked(s *signedLeaseSet, now time.Time) {
 	if !s.merged() {
-		f.setOwnLocked(s, now)
+		f.setPerRouterLocked(s, now)
 		f.delayedUntil = time.Time{}
 	}
 	if !f.attached {
 		return
 	}
-	f.requested, f.sentSeq = time.Time{}, s.install.Seq
+	f.requestedAt, f.sentSeq = time.Time{}, s.install.Seq
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Install{Install: s.install}})
 }
 
-func (f *frontend) setOwnLocked(s *signedLeaseSet, now time.Time) {
-	f.own, f.ownAt, f.changed = s, now, false
+func (f *frontend) setPerRouterLocked(s *signedLeaseSet, now time.Time) {
+	f.perRouter, f.perRouterAt, f.needsRenewal = s, now, false
 	if s.fallback != nil {
 		f.fallbackAt = now
 	}
@@ -118,22 +118,22 @@ func (b *Balancer) namesLocked() []string { return slices.Sorted(maps.Keys(b.fro
 func (b *Balancer) setPoolLocked(f *frontend, up, requested bool, leases []i2p.Lease, now time.Time) {
 	wasUp := f.up
 	b.tunnelsKept = b.tunnelsKept || !f.reported && up && shareTunnels(f.leases, leases)
-	f.changed = f.changed || !sameTunnels(f.leases, leases)
+	f.needsRenewal = f.needsRenewal || !sameTunnels(f.leases, leases)
 	f.up, f.leases, f.reported = up, leases, true
-	if requested && f.requested.IsZero() {
-		f.requested = now
+	if requested && f.requestedAt.IsZero() {
+		f.requestedAt = now
 	}
 	if wasUp && !up {
-		b.lostLocked(f, now)
+		b.handleLossLocked(f, now)
 	}
-	if f.isMember() && up && len(leases) > 0 && b.firstPool.IsZero() {
-		b.firstPool = now
+	if f.isMember() && up && len(leases) > 0 && b.firstPoolAt.IsZero() {
+		b.firstPoolAt = now
 	}
 }
 
-// lostLocked handles the loss of a router. It may plan a key rotation.
-func (b *Balancer) lostLocked(f *frontend, now time.Time) {
-	f.up, f.leases, f.own, f.requested, f.delayedUntil = false, nil, nil, time.Time{}, time.Time{}
+// handleLossLocked handles the loss of a router. It may plan a key rotation.
+func (b *Balancer) handleLossLocked(f *frontend, now time.Time) {
+	f.up, f.leases, f.perRouter, f.requestedAt, f.delayedUntil = false, nil, nil, time.Time{}, time.Time{}
 	b.log.Warn("frontend lost its router", "frontend", f.name, "attached", f.attached)
 	if !f.member || b.countLocked((*frontend).hasVisitors) == 0 {
 		return
@@ -152,7 +152,7 @@ func (b *Balancer) lostLocked(f *frontend, now time.Time) {
 // that router's last LeaseSet, and accept another router's LeaseSet only if it is newer.
 func (b *Balancer) renewAllLocked() {
 	for _, f := range b.frontends {
-		f.changed = true
+		f.needsRenewal = true
 	}
 }
 
@@ -171,13 +171,13 @@ func (b *Balancer) planRotationLocked(now time.Time) {
 	}
 }
 
-// dropSilent marks frontends as lost if they have not reattached in time.
-func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
+// expireDetached marks frontends as lost if they have not reattached in time.
+func (b *Balancer) expireDetached(ctx context.Context, now time.Time) {
 	b.mu.Lock()
 	var lost []string
 	for name, f := range b.frontends {
 		if !f.attached && f.up && !now.Before(b.lostAtLocked(f)) {
-			b.lostLocked(f, now)
+			b.handleLossLocked(f, now)
 			lost = append(lost, name)
 		}
 	}
@@ -192,15 +192,15 @@ func (b *Balancer) dropSilent(ctx context.Context, now time.Time) {
 // lostAtLocked returns when a frontend that is not attached counts as lost.
 func (b *Balancer) lostAtLocked(f *frontend) time.Time {
 	if f.stream != nil {
-		return f.goneAt.Add(rtt.Reconnect(b.policy.ReattachTime, f.roundTrip))
+		return f.detachedAt.Add(rtt.Reconnect(b.policy.ReattachTime, f.roundTrip))
 	}
 	// The frontend was attached to an earlier leader, so its round-trip time is unknown. Assume the
 	// longest round-trip time of the known frontends.
-	var farthest time.Duration
+	var maxRoundTrip time.Duration
 	for _, other := range b.frontends {
-		farthest = max(farthest, other.roundTrip)
+		maxRoundTrip = max(maxRoundTrip, other.roundTrip)
 	}
-	return b.takeoverDeadline.Add(rtt.Silence(0, farthest) + rtt.Reconnect(0, farthest))
+	return b.takeoverDeadline.Add(rtt.Silence(0, maxRoundTrip) + rtt.Reconnect(0, maxRoundTrip))
 }
 
 // sameTunnels reports whether a and b have the same tunnels, in any order.
@@ -249,8 +249,8 @@ func (b *Balancer) Drain(name string, on bool) error {
 	defer b.rolesMu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
-	if own := b.own.Load(); own != nil {
-		if err := own.Drain(name, on, func() error { return b.commitOwnDrain(ctx, name, on) }); err != nil {
+	if routerFleet := b.fleet.Load(); routerFleet != nil {
+		if err := routerFleet.Drain(name, on, func() error { return b.commitOwnDrain(ctx, name, on) }); err != nil {
 			return fmt.Errorf("drain %.80q: %w", name, err)
 		}
 		return nil
@@ -340,12 +340,12 @@ func (b *Balancer) setDrain(name string, on bool) {
 
 // resumeDrainLocked restores the drain of a frontend that has just attached. When a frontend first
 // attaches to this leader, it supplies the deadline that the previous leader set.
-func (b *Balancer) resumeDrainLocked(f *frontend, first, drained bool, untilMs int64) {
+func (b *Balancer) resumeDrainLocked(f *frontend, firstAttach, drained bool, untilMs int64) {
 	limit := b.cfg.Now().Add(b.policy.DrainLimit)
 	switch {
 	case !drained:
 		f.drainUntil = time.Time{}
-	case untilMs != 0 && first:
+	case untilMs != 0 && firstAttach:
 		f.drainUntil = earlier(b.localLocked(time.UnixMilli(untilMs), b.cfg.Now()), limit)
 	case !f.isDraining():
 		f.drainUntil = limit
@@ -385,9 +385,9 @@ func (b *Balancer) listFilterLocked(now time.Time) func(*frontend) bool {
 
 // listsRemovedLocked reports whether listed has tunnels that are no longer to be published.
 func (b *Balancer) listsRemovedLocked(now time.Time, listed map[tunnelKey]bool) bool {
-	wanted := b.listFilterLocked(now)
+	isListed := b.listFilterLocked(now)
 	for _, f := range b.frontends {
-		if !wanted(f) && anyListed(f.leases, listed) {
+		if !isListed(f) && anyListed(f.leases, listed) {
 			return true
 		}
 	}
@@ -415,7 +415,9 @@ const drainDelay = 5 * time.Second
 
 // canDelay reports whether the next per-router LeaseSet can wait for drainDelay. It cannot if the
 // router has no LeaseSet, or has requested one.
-func (f *frontend) canDelay() bool { return f.isDraining() && f.own != nil && f.requested.IsZero() }
+func (f *frontend) canDelay() bool {
+	return f.isDraining() && f.perRouter != nil && f.requestedAt.IsZero()
+}
 
 // sendDelayed sends the LeaseSets whose delay has passed.
 func (b *Balancer) sendDelayed(now time.Time) {
@@ -423,7 +425,7 @@ func (b *Balancer) sendDelayed(now time.Time) {
 	defer b.mu.Unlock()
 	for _, f := range b.frontends {
 		if !f.delayedUntil.IsZero() && !f.delayedUntil.After(now) {
-			f.installLocked(f.own, f.ownAt)
+			f.installLocked(f.perRouter, f.perRouterAt)
 		}
 	}
 }
@@ -431,12 +433,12 @@ func (b *Balancer) sendDelayed(now time.Time) {
 // renewListedLocked is like renewAllLocked, but skips the drained routers.
 func (b *Balancer) renewListedLocked() {
 	for _, f := range b.frontends {
-		f.changed = f.changed || !f.isDraining()
+		f.needsRenewal = f.needsRenewal || !f.isDraining()
 	}
 }
 
-// ownRefreshLocked returns how often the per-router LeaseSet is renewed.
-func (b *Balancer) ownRefreshLocked(f *frontend, members int) time.Duration {
+// perRouterRefreshLocked returns how often the per-router LeaseSet is renewed.
+func (b *Balancer) perRouterRefreshLocked(f *frontend, members int) time.Duration {
 	if f.isDraining() || f.publisher { // a publisher has a per-router LeaseSet only after Retire
 		return b.effectivePolicyLocked().drainRefresh(members)
 	}

@@ -35,7 +35,7 @@ const commitTimeout = 2 * time.Second
 func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if own := b.own.Load(); own != nil {
+	if own := b.fleet.Load(); own != nil {
 		return own, nil
 	}
 	if !b.leading {
@@ -47,7 +47,7 @@ func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 		}
 	}
 	b.startFleetLocked()
-	return b.own.Load(), nil
+	return b.fleet.Load(), nil
 }
 
 func (b *Balancer) startFleetLocked() {
@@ -66,12 +66,12 @@ func (b *Balancer) startFleetLocked() {
 		c.Program = b.issued().Epoch
 	}
 	b.routerClocks = map[string]time.Duration{}
-	b.own.Store(fleet.New(c))
+	b.fleet.Store(fleet.New(c))
 	b.wake()
 }
 
 func (b *Balancer) closeFleetLocked() {
-	if own := b.own.Swap(nil); own != nil {
+	if own := b.fleet.Swap(nil); own != nil {
 		own.Close()
 	}
 	b.routerClocks = nil
@@ -80,7 +80,7 @@ func (b *Balancer) closeFleetLocked() {
 // claimForStock closes the Fleet if none of its frontends is attached, so that a stock router's
 // frontend can attach.
 func (b *Balancer) claimForStock() error {
-	if own := b.own.Load(); b.cfg.OwnRouters || own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached) {
+	if own := b.fleet.Load(); b.cfg.OwnRouters || own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached) {
 		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)
 	}
 	b.mu.Lock()

@@ -119,8 +119,8 @@ func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.D
 			continue
 		}
 		epoch, types := f.epoch(issued), b.typesOf(f.hybrid)
-		due := f.ownDue(now, b.ownRefreshLocked(f, members), epoch, types)
-		if !first && !f.awaitsFirst() {
+		due := f.perRouterDue(now, b.perRouterRefreshLocked(f, members), epoch, types)
+		if !first && !f.awaitsFirstLeaseSet() {
 			due = later(due, notBefore)
 		}
 		if due.After(now) {
@@ -129,7 +129,7 @@ func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.D
 		}
 		if leases := longestLived(f.leases, minEnd); len(leases) > 0 {
 			leases = leases[:min(len(leases), i2p.MaxLeases)]
-			needsFallback := (f.own == nil || f.own.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
+			needsFallback := (f.perRouter == nil || f.perRouter.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
 			pending = append(pending, pendingLeaseSet{frontend: name, leases: leases, lifetime: lifetime, epoch: epoch, types: types, needsFallback: needsFallback})
 			if f.isDraining() {
 				b.renewListedLocked()
@@ -175,16 +175,16 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 	if b.readyLocked() && b.allReportedLocked() {
 		return later(now, gap)
 	}
-	due := b.firstPool.Add(b.policy.FirstWait)
+	due := b.firstPoolAt.Add(b.policy.FirstWait)
 	switch {
-	case b.firstPool.IsZero():
+	case b.firstPoolAt.IsZero():
 		return now.Add(idleInterval)
 	case b.tunnelsKept: // an earlier leader's last LeaseSet is still valid
 		due = later(b.takeoverDeadline, gap)
 	}
 	for _, f := range b.frontends {
-		if f.publisher && !f.requested.IsZero() {
-			due = earlier(due, f.requested.Add(b.policy.AnswerTime))
+		if f.publisher && !f.requestedAt.IsZero() {
+			due = earlier(due, f.requestedAt.Add(b.policy.AnswerTime))
 		}
 	}
 	return due

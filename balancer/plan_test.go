@@ -399,7 +399,7 @@ func TestNoRefugeBesideAMemberThatPublishes(t *testing.T) {
 func (c *testFrontend) ownRemaining() time.Duration {
 	c.b.mu.Lock()
 	defer c.b.mu.Unlock()
-	return time.Until(c.f.own.leaseSet.Expires)
+	return time.Until(c.f.perRouter.leaseSet.Expires)
 }
 
 // TestOwnLifeWithRefuge checks that with a standby router, per-router LeaseSets expire soon enough

@@ -36,7 +36,7 @@ const retiredDateLag = 30 * time.Second
 // which the successor must use. The successor calls it before each LeaseSet. Only a restart makes
 // the Balancer publish again.
 func (b *Balancer) Retire(published time.Time) time.Time {
-	if own := b.own.Load(); own != nil {
+	if own := b.fleet.Load(); own != nil {
 		defer own.Retire()
 	}
 	b.issueMu.Lock() // ensures that any LeaseSet being issued is older

@@ -20,7 +20,7 @@ func (c controlServer) GetStatus(context.Context, *controlpb.StatusRequest) (*co
 // Status returns a snapshot.
 func (b *Balancer) Status() *controlpb.Status {
 	s, issued := &controlpb.Status{}, b.issued()
-	if own := b.own.Load(); own != nil {
+	if own := b.fleet.Load(); own != nil {
 		s = own.Status()
 	}
 	s.Term, s.Destination, s.Epoch = issued.LastTerm, b.hash.Base32(), issued.Epoch
@@ -90,7 +90,7 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 		Up:           f.up,
 		Leases:       ctlwire.LeaseMessages(f.leases),
 		InstalledSeq: f.installedSeq,
-		Error:        f.failure,
+		Error:        f.installError,
 		Draining:     f.isDraining(),
 		DrainUntilMs: b.drainUntilMsLocked(f),
 		Refuge:       f.refuge,
@@ -98,8 +98,8 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 		ClockKnown:   f.clockKnown,
 		ClockOffMs:   f.clockOffset.Milliseconds(),
 	}
-	if f.own != nil {
-		s.Own = f.own.describe()
+	if f.perRouter != nil {
+		s.Own = f.perRouter.describe()
 	}
 	return s
 }

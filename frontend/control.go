@@ -65,7 +65,7 @@ func (c *controlClient) helloMessage() *controlpb.Hello {
 	}
 	return &controlpb.Hello{
 		Version: controlVersion, Name: cfg.Name, Member: cfg.Member && !cfg.Refuge, Publisher: cfg.Publisher, Refuge: cfg.Refuge,
-		DrainUntilMs: c.frontend.drain.limitMs(), ClockMs: time.Now().UnixMilli(), Unreachable: c.unreachable,
+		DrainUntilMs: c.frontend.drain.closeTimeMs(), ClockMs: time.Now().UnixMilli(), Unreachable: c.unreachable,
 	}
 }
 

@@ -54,7 +54,7 @@ type Frontend struct {
 	probed       bool
 	tested       i2cp.Router // the router whose quirk a test has determined
 	lastConfig   []byte      // the newest signed session configuration
-	session      int         // counts the router's sessions from 1
+	sessionID    int         // counts the router's sessions from 1
 	hybridTested int         // the last session for which Config.Hybrid was called
 	hybrid       bool        // the router supports encryption types 5 to 7
 }
@@ -276,7 +276,7 @@ func (f *Frontend) Status() Status {
 		Dropped:    f.traffic.dropped.Load(),
 	}
 	f.describeBackends(&s)
-	s.DrainUntil = f.drain.limit()
+	s.DrainUntil = f.drain.closeTime()
 	s.Draining = !s.DrainUntil.IsZero()
 	f.leases.describe(&s)
 	if f.upstream != nil {

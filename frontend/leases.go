@@ -75,7 +75,7 @@ type tunnel struct {
 func tunnelOf(l i2p.Lease) tunnel { return tunnel{l.Gateway, l.Tunnel} }
 
 func newLeaseSets(f *Frontend) *leaseSets {
-	return &leaseSets{log: f.log, control: f.control, server: f.server, give: f.give, knownTunnels: make(map[tunnel]time.Time)}
+	return &leaseSets{log: f.log, control: f.control, server: f.server, give: f.installLeaseSet, knownTunnels: make(map[tunnel]time.Time)}
 }
 
 // setDestination sets the Destination, which cannot change later.

@@ -60,18 +60,18 @@ func (f *Frontend) setRouter(r i2cp.Router) {
 // applies, and Auto tests the router once per version.
 func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	f.mu.Lock()
-	router, tested := f.router, f.tested
+	router, testedRouter := f.router, f.tested
 	f.mu.Unlock()
 	inverts, known := router.InvertsDontPublish()
 	switch {
 	case known:
-		before := f.setQuirk(quirkOf(inverts), true)
-		if before == Inverted && f.cfg.DontPublish == Inverted && !inverts {
+		oldQuirk := f.setQuirk(quirkOf(inverts), true)
+		if oldQuirk == Inverted && f.cfg.DontPublish == Inverted && !inverts {
 			f.log.Info("ignoring DontPublish \"inverted\": this router's version does not invert the option", "version", router.API)
 		}
 	case f.cfg.DontPublish != Auto:
 		f.setQuirk(f.cfg.DontPublish, false)
-	case tested != router:
+	case testedRouter != router:
 		f.detectQuirk(ctx, router)
 	}
 	f.mu.Lock()
@@ -83,9 +83,9 @@ func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 func (f *Frontend) setQuirk(quirk Quirk, probed bool) Quirk {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	before := f.quirk
+	oldQuirk := f.quirk
 	f.quirk, f.probed = quirk, probed
-	return before
+	return oldQuirk
 }
 
 // detectQuirk tests the router, or calls Config.Quirk.
@@ -111,10 +111,10 @@ func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
 var errAwaitQuirk = errors.New("determining how the router interprets i2cp.dontPublishLeaseSet")
 
 // detect queries the router's version, and tests the router if that is inconclusive, until there is
-// a result. It calls failed after each failed attempt.
-func (p *prober) detect(ctx context.Context, failed func(error)) (quirk Quirk, probed bool) {
+// a result. It calls onError after each failed attempt.
+func (p *prober) detect(ctx context.Context, onError func(error)) (quirk Quirk, probed bool) {
 	for ctx.Err() == nil {
-		result, err := p.readOption(ctx, failed)
+		result, err := p.readOption(ctx, onError)
 		switch {
 		case ctx.Err() != nil:
 		case err == nil:
@@ -126,7 +126,7 @@ func (p *prober) detect(ctx context.Context, failed func(error)) (quirk Quirk, p
 				"if the router publishes what it should not, set DontPublish to \"inverted\"", "err", err)
 			return Normal, false
 		default:
-			failed(err)
+			onError(err)
 			p.log.Warn("router not responding; retrying", "err", err)
 			retry.Pause(ctx, maxRetryDelay)
 		}
@@ -135,7 +135,7 @@ func (p *prober) detect(ctx context.Context, failed func(error)) (quirk Quirk, p
 }
 
 // readOption makes one attempt to determine how the router interprets the option.
-func (p *prober) readOption(ctx context.Context, failed func(error)) (probeResult, error) {
+func (p *prober) readOption(ctx context.Context, onError func(error)) (probeResult, error) {
 	router, err := p.version(ctx)
 	if err != nil {
 		return probeResult{}, err
@@ -144,7 +144,7 @@ func (p *prober) readOption(ctx context.Context, failed func(error)) (probeResul
 		return probeResult{inverted: inverts}, nil
 	}
 	p.log.Info("testing how the router interprets i2cp.dontPublishLeaseSet", "version", router.API)
-	return p.selfTest(ctx, nil, failed)
+	return p.selfTest(ctx, nil, onError)
 }
 
 // version asks the router for its version. The error is ErrProbeSession.
@@ -194,7 +194,7 @@ var (
 // complete, only the first can be decrypted, which stalls new visitors when there is latency.
 func ReadsHybrid(ctx context.Context, router RouterConfig, options i2p.Mapping, log *slog.Logger) error {
 	p := &prober{&router, options, log}
-	return p.hybrid(ctx)
+	return p.runHybridTest(ctx)
 }
 
 // HybridTest returns a Config.Hybrid that tests this router, with the tunnels of a self-test.
@@ -212,7 +212,7 @@ func (r RouterConfig) HybridTest(log *slog.Logger) func(context.Context) bool {
 func (f *Frontend) sessionStarted() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.session++
+	f.sessionID++
 	f.hybrid = false
 }
 
@@ -220,13 +220,13 @@ func (f *Frontend) sessionStarted() {
 func (f *Frontend) testHybrid() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.cfg.Hybrid == nil || f.hybridTested == f.session || !f.router.MayReadHybrid() || f.running.Err() != nil {
+	if f.cfg.Hybrid == nil || f.hybridTested == f.sessionID || !f.router.MayReadHybrid() || f.running.Err() != nil {
 		return
 	}
-	f.hybridTested = f.session
-	session := f.session
+	f.hybridTested = f.sessionID
+	sessionID := f.sessionID
 	f.probing.Go(func() {
-		if f.cfg.Hybrid(f.running) && f.recordHybrid(session) {
+		if f.cfg.Hybrid(f.running) && f.recordHybrid(sessionID) {
 			f.log.Info("router supports post-quantum encryption")
 			f.control.poolChanged()
 		}
@@ -235,15 +235,15 @@ func (f *Frontend) testHybrid() {
 
 // recordHybrid records that the router supports the hybrid types, and returns true, unless a newer
 // session has started.
-func (f *Frontend) recordHybrid(session int) bool {
+func (f *Frontend) recordHybrid(sessionID int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.hybrid = f.hybrid || f.session == session
-	return f.session == session
+	f.hybrid = f.hybrid || f.sessionID == sessionID
+	return f.sessionID == sessionID
 }
 
-// hybrid runs the test of ReadsHybrid.
-func (p *prober) hybrid(ctx context.Context) error {
+// runHybridTest runs the test of ReadsHybrid.
+func (p *prober) runHybridTest(ctx context.Context) error {
 	version, err := p.version(ctx)
 	if err != nil {
 		return err
@@ -268,12 +268,12 @@ func (p *prober) hybrid(ctx context.Context) error {
 	for _, t := range []*probeSession{receiver, sender} {
 		group.Go(func() { t.client.Run(ctx) })
 	}
-	limit := time.AfterFunc(sessionTimeout, cancel)
-	defer limit.Stop()
+	timeout := time.AfterFunc(sessionTimeout, cancel)
+	defer timeout.Stop()
 	if !await(ctx, receiver.up) || !await(ctx, sender.up) {
 		return fmt.Errorf("%w: %w", ErrProbeSession, errors.Join(receiver.sessionError(), sender.sessionError()))
 	}
-	limit.Reset(hybridTimeout)
+	timeout.Reset(hybridTimeout)
 	if !await(ctx, receiver.ready) || !await(ctx, sender.ready) {
 		return ErrProbeTunnels
 	}

@@ -45,14 +45,14 @@ func (f *Frontend) runRouter(ctx context.Context) error {
 
 // keepSession returns when ctx is canceled, a drain closes the session, or the router refuses it.
 func (f *Frontend) keepSession(ctx context.Context) (drained bool, err error) {
-	session, cancel := f.drain.allow(ctx)
+	sessionCtx, cancel := f.drain.awaitAllowed(ctx)
 	defer cancel()
 	cfg := f.cfg.Router.client(f.log, f.signedConfig)
 	cfg.Greeted = f.setRouter
 	client := i2cp.New(cfg, routerHandler{f})
 	f.client.Store(client)
-	err = client.Run(session)
-	return session.Err() != nil, err
+	err = client.Run(sessionCtx)
+	return sessionCtx.Err() != nil, err
 }
 
 // client returns the settings of an I2CP client for the router.
@@ -84,13 +84,13 @@ func (f *Frontend) signedConfig(ctx context.Context) ([]byte, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	answer := f.control.requestSession(&controlpb.SessionRequest{DontPublishInverted: inverted})
+	reply := f.control.requestSession(&controlpb.SessionRequest{DontPublishInverted: inverted})
 	defer f.control.cancelSessionRequest()
 	ticker := time.NewTicker(configTimeout)
 	defer ticker.Stop()
 	for {
 		select {
-		case config := <-answer:
+		case config := <-reply:
 			return config, f.useConfig(config)
 		case <-ticker.C:
 			if config := f.reusableConfig(); config != nil {
@@ -141,8 +141,8 @@ func (f *Frontend) setRouterError(err error) {
 	}
 }
 
-// give installs a LeaseSet on the router.
-func (f *Frontend) give(l *leaseSet) error {
+// installLeaseSet installs a LeaseSet on the router.
+func (f *Frontend) installLeaseSet(l *leaseSet) error {
 	client := f.client.Load()
 	if client == nil {
 		return i2cp.ErrNoSession
@@ -214,18 +214,18 @@ var errDrained = errors.New("the router was drained and its session is closed: u
 //
 // The limit applies even while no balancer can be reached.
 type drain struct {
-	wake chan struct{} // signaled when open is replaced
+	wake chan struct{} // signaled when sessionCtx is replaced
 
-	mu     sync.Mutex
-	until  time.Time          // the deadline; zero if there is no drain
-	timer  *time.Timer        // cancels open at the deadline
-	open   context.Context    // canceled while no session is allowed
-	cancel context.CancelFunc // cancels open
+	mu         sync.Mutex
+	deadline   time.Time          // the deadline; zero if there is no drain
+	timer      *time.Timer        // cancels sessionCtx at the deadline
+	sessionCtx context.Context    // canceled while no session is allowed
+	cancel     context.CancelFunc // cancels sessionCtx
 }
 
 func newDrain() *drain {
 	d := &drain{wake: make(chan struct{}, 1)}
-	d.open, d.cancel = context.WithCancel(context.Background())
+	d.sessionCtx, d.cancel = context.WithCancel(context.Background())
 	return d
 }
 
@@ -234,13 +234,13 @@ func (d *drain) set(until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopLocked()
-	d.until = until
+	d.deadline = until
 	if !until.IsZero() && !until.After(time.Now()) {
 		d.cancel()
 		return
 	}
-	if d.open.Err() != nil {
-		d.open, d.cancel = context.WithCancel(context.Background())
+	if d.sessionCtx.Err() != nil {
+		d.sessionCtx, d.cancel = context.WithCancel(context.Background())
 	}
 	if !until.IsZero() {
 		d.timer = time.AfterFunc(time.Until(until), d.cancel)
@@ -265,11 +265,11 @@ func (d *drain) stop() {
 	d.stopLocked()
 }
 
-// limit returns when the session is to be closed; zero if there is no drain.
-func (d *drain) limit() time.Time {
+// closeTime returns when the session is to be closed; zero if there is no drain.
+func (d *drain) closeTime() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.until
+	return d.deadline
 }
 
 // closed reports whether the drain currently forbids a session.
@@ -278,12 +278,12 @@ func (d *drain) closed() bool { return d.current().Err() != nil }
 func (d *drain) current() context.Context {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.open
+	return d.sessionCtx
 }
 
-// allow waits until a session is allowed. The returned context is canceled with ctx, or at the next
+// awaitAllowed waits until a session is allowed. The returned context is canceled with ctx, or at the next
 // drain's deadline.
-func (d *drain) allow(ctx context.Context) (context.Context, context.CancelFunc) {
+func (d *drain) awaitAllowed(ctx context.Context) (context.Context, context.CancelFunc) {
 	for d.closed() && ctx.Err() == nil {
 		select {
 		case <-d.wake:
@@ -306,9 +306,9 @@ func (f *Frontend) setDrain(m *controlpb.Drain) {
 	f.server.SetDraining(m.GetDraining())
 }
 
-// limitMs returns limit in the control protocol's form.
-func (d *drain) limitMs() int64 {
-	if until := d.limit(); !until.IsZero() {
+// closeTimeMs returns closeTime in the control protocol's form.
+func (d *drain) closeTimeMs() int64 {
+	if until := d.closeTime(); !until.IsZero() {
 		return until.UnixMilli()
 	}
 	return 0

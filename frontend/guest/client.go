@@ -320,7 +320,7 @@ func (g *Guest) Run(ctx context.Context) error {
 		case opened:
 		case errors.Is(err, ErrRefused) || errors.Is(err, ErrQuota):
 			wait = refusedRetryDelay
-			g.refused(err)
+			g.notifyRefused(err)
 		}
 		c.log.Warn("guest not open at the frontend; retrying", "err", err)
 		awaitFor(ctx, changed, retry.Jitter(wait))
@@ -328,7 +328,7 @@ func (g *Guest) Run(ctx context.Context) error {
 	return nil
 }
 
-func (g *Guest) refused(err error) {
+func (g *Guest) notifyRefused(err error) {
 	if g.cfg.Refused != nil {
 		g.cfg.Refused(err)
 	}
@@ -392,7 +392,7 @@ func (g *Guest) serveOnce(ctx context.Context, session *yamux.Session) (opened b
 			return true, errGuestStopped
 		}
 		g.set(session, refusal)
-		g.refused(fmt.Errorf("frontend %s: %w", g.client.cfg.Name, refusal))
+		g.notifyRefused(fmt.Errorf("frontend %s: %w", g.client.cfg.Name, refusal))
 	}
 }
 
@@ -440,7 +440,7 @@ func (g *Guest) DialSAM(ctx context.Context) (net.Conn, error) {
 	if !g.cfg.Member && !g.cfg.Refuge {
 		return nil, fmt.Errorf("frontend %s: %w", g.client.cfg.Name, frontend.ErrPublisherOnly)
 	}
-	session, err := g.open(ctx)
+	session, err := g.awaitOpen(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("frontend %s: %w", g.client.cfg.Name, err)
 	}
@@ -451,8 +451,8 @@ func (g *Guest) DialSAM(ctx context.Context) (net.Conn, error) {
 	return st, nil
 }
 
-// open waits until the frontend has accepted the guest.
-func (g *Guest) open(ctx context.Context) (*yamux.Session, error) {
+// awaitOpen waits until the frontend has accepted the guest.
+func (g *Guest) awaitOpen(ctx context.Context) (*yamux.Session, error) {
 	timer := time.NewTimer(attachTimeout)
 	defer timer.Stop()
 	for {

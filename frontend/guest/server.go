@@ -88,12 +88,12 @@ type Server struct {
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
-	mu      sync.Mutex
-	guests  map[key]*guest
-	conns   []*backendConn // oldest first
-	refused uint64
-	closed  bool
-	running sync.WaitGroup // guests and connections; no Add once closed
+	mu           sync.Mutex
+	guests       map[key]*guest
+	conns        []*backendConn // oldest first
+	refusedCount uint64
+	closed       bool
+	running      sync.WaitGroup // guests and connections; no Add once closed
 }
 
 // NewServer returns a Server without guests. Errors match ErrConfig.
@@ -122,26 +122,26 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 
 // accept authenticates a connection and serves it.
 func (s *Server) accept(ctx context.Context, nc net.Conn) {
-	secured := tls.Server(nc, s.cfg.TLS)
-	backend, err := s.handshake(ctx, nc, secured)
+	tlsConn := tls.Server(nc, s.cfg.TLS)
+	backend, err := s.handshake(ctx, nc, tlsConn)
 	if err != nil {
 		nc.Close()
 		s.countRefused()
 		s.log.Debug("backend rejected", "addr", nc.RemoteAddr(), "err", err) // at debug level, since anyone can connect
 		return
 	}
-	s.ServeConn(ctx, secured, backend)
+	s.ServeConn(ctx, tlsConn, backend)
 }
 
-func (s *Server) handshake(ctx context.Context, nc net.Conn, secured *tls.Conn) (backend string, err error) {
+func (s *Server) handshake(ctx context.Context, nc net.Conn, tlsConn *tls.Conn) (backend string, err error) {
 	s.unauthenticated.Add(nc)
 	defer s.unauthenticated.Remove(nc)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	if err := secured.HandshakeContext(ctx); err != nil {
+	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		return "", err
 	}
-	state := secured.ConnectionState()
+	state := tlsConn.ConnectionState()
 	if state.NegotiatedProtocol != ALPN {
 		return "", fmt.Errorf("client did not negotiate %s: this port is for guests, and the --sam ports are for backends of this Destination", ALPN)
 	}
@@ -151,7 +151,7 @@ func (s *Server) handshake(ctx context.Context, nc net.Conn, secured *tls.Conn) 
 func (s *Server) countRefused() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refused++
+	s.refusedCount++
 }
 
 // maxConns limits the connections of one backend. It allows for the live connection, and for broken
@@ -181,23 +181,23 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, backend string) {
 		return // only muxConfig could be wrong
 	}
 	b := &backendConn{server: s, backend: backend, session: session}
-	if !s.enter(b) {
+	if !s.addConn(b) {
 		session.Close()
 		return
 	}
 	s.log.Info("guest backend connected", "backend", backend)
 	stop := context.AfterFunc(ctx, func() { session.Close() })
-	stopped := context.AfterFunc(s.ctx, func() { session.Close() })
+	stopOnClose := context.AfterFunc(s.ctx, func() { session.Close() })
 	b.serve()
 	stop()
-	stopped()
+	stopOnClose()
 	session.Close()
 	b.streams.Wait()
-	s.leave(b)
+	s.removeConn(b)
 	s.log.Info("guest backend disconnected", "backend", backend)
 }
 
-func (s *Server) enter(b *backendConn) bool {
+func (s *Server) addConn(b *backendConn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -212,7 +212,7 @@ func (s *Server) enter(b *backendConn) bool {
 	return true
 }
 
-func (s *Server) leave(b *backendConn) {
+func (s *Server) removeConn(b *backendConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.conns = slices.DeleteFunc(s.conns, func(o *backendConn) bool { return o == b })
@@ -254,7 +254,7 @@ func (b *backendConn) dispatch(st stream, h header) error {
 	case kindOpen:
 		return b.open(st, h)
 	case kindSAM:
-		return b.sam(st, h)
+		return b.serveSAM(st, h)
 	case kindLookup:
 		return b.lookup(st)
 	}
@@ -277,8 +277,8 @@ func (b *backendConn) acceptStream(st stream, text []byte) error {
 	return err
 }
 
-// sam lets the guest's frontend serve SAM on the stream.
-func (b *backendConn) sam(st stream, h header) error {
+// serveSAM lets the guest's frontend serve SAM on the stream.
+func (b *backendConn) serveSAM(st stream, h header) error {
 	g := b.server.find(b.key(h))
 	switch {
 	case g == nil:
@@ -321,13 +321,13 @@ type guest struct {
 	roles    roles
 	frontend *frontend.Frontend
 	stop     context.CancelFunc
-	refused  chan error    // the router's refusals, for the backend
+	refusals chan error    // the router's refusals, for the backend
 	done     chan struct{} // closed when the frontend has stopped
 
 	// Guarded by Server.mu.
-	conn     *backendConn // nil while the backend is disconnected
-	grace    *time.Timer  // runs while conn is nil
-	stopping bool
+	conn       *backendConn // nil while the backend is disconnected
+	graceTimer *time.Timer  // runs while conn is nil
+	stopping   bool
 }
 
 // errBackendGone means that the guest's backend is not connected.
@@ -358,8 +358,8 @@ func (b *backendConn) open(st stream, h header) error {
 // findOrStart returns the guest of h: a new one, or one that is waiting for its backend to
 // reconnect.
 func (s *Server) findOrStart(b *backendConn, h header) (*guest, error) {
-	if wrong := h.roles &^ s.cfg.roles(); wrong != 0 {
-		return nil, refuse(resultRefused, "this frontend's router is a %v, and accepts no guest that is a %v", s.cfg.roles(), wrong)
+	if disallowed := h.roles &^ s.cfg.roles(); disallowed != 0 {
+		return nil, refuse(resultRefused, "this frontend's router is a %v, and accepts no guest that is a %v", s.cfg.roles(), disallowed)
 	}
 	for {
 		g, wait, err := s.tryStart(b, h)
@@ -391,8 +391,8 @@ func (s *Server) tryStart(b *backendConn, h header) (_ *guest, wait <-chan struc
 	if stale := s.stopStaleLocked(k); stale != nil {
 		return nil, stale.done, nil
 	}
-	if err := s.quotaLocked(k.backend); err != nil {
-		s.refused++
+	if err := s.checkQuotaLocked(k.backend); err != nil {
+		s.refusedCount++
 		return nil, nil, err
 	}
 	g, err := s.startLocked(b, h)
@@ -404,8 +404,8 @@ func (s *Server) reattachLocked(g *guest, b *backendConn, h header) error {
 	if g.roles != h.roles {
 		return refuse(resultFailed, "the guest is a %v: close it first", g.roles)
 	}
-	if g.grace != nil {
-		g.grace.Stop()
+	if g.graceTimer != nil {
+		g.graceTimer.Stop()
 	}
 	g.conn = b
 	return nil
@@ -424,18 +424,18 @@ func (s *Server) stopStaleLocked(k key) (stale *guest) {
 	return stale
 }
 
-func (s *Server) quotaLocked(backend string) error {
-	own := 0
+func (s *Server) checkQuotaLocked(backend string) error {
+	backendGuests := 0
 	for k := range s.guests {
 		if k.backend == backend {
-			own++
+			backendGuests++
 		}
 	}
 	switch {
 	case len(s.guests) >= s.cfg.MaxGuests:
 		return refuse(resultQuota, "the frontend has %d guests, its maximum: see its --guests-max", len(s.guests))
-	case own >= s.cfg.MaxPerBackend:
-		return refuse(resultQuota, "the frontend has %d guests of backend %s, its maximum for one backend: see its --guests-per-backend", own, backend)
+	case backendGuests >= s.cfg.MaxPerBackend:
+		return refuse(resultQuota, "the frontend has %d guests of backend %s, its maximum for one backend: see its --guests-per-backend", backendGuests, backend)
 	}
 	return nil
 }
@@ -448,7 +448,7 @@ func (g *guest) watch(st stream) (stop func()) {
 	group.Go(func() {
 		for {
 			select {
-			case err := <-g.refused:
+			case err := <-g.refusals:
 				_, _ = st.Write(appendReply(nil, resultRefused, err.Error()))
 			case <-g.done:
 				st.Close()
@@ -466,7 +466,7 @@ func (g *guest) watch(st stream) (stop func()) {
 
 // startLocked starts a new guest.
 func (s *Server) startLocked(b *backendConn, h header) (*guest, error) {
-	g := &guest{key: b.key(h), roles: h.roles, conn: b, refused: make(chan error, 1), done: make(chan struct{})}
+	g := &guest{key: b.key(h), roles: h.roles, conn: b, refusals: make(chan error, 1), done: make(chan struct{})}
 	cfg, err := s.cfg.Frontend()
 	if err != nil {
 		return nil, err
@@ -492,7 +492,7 @@ func (s *Server) startLocked(b *backendConn, h header) (*guest, error) {
 // reportRefusal queues a refusal for the backend, unless one is queued already.
 func (g *guest) reportRefusal(err error) {
 	select {
-	case g.refused <- err:
+	case g.refusals <- err:
 	default:
 	}
 }
@@ -504,8 +504,8 @@ func (s *Server) run(ctx context.Context, g *guest) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g.grace != nil {
-		g.grace.Stop()
+	if g.graceTimer != nil {
+		g.graceTimer.Stop()
 	}
 	delete(s.guests, g.key)
 	close(g.done)
@@ -538,7 +538,7 @@ func (s *Server) detach(g *guest, b *backendConn) {
 		return
 	}
 	g.conn = nil
-	g.grace = time.AfterFunc(s.cfg.Grace, func() {
+	g.graceTimer = time.AfterFunc(s.cfg.Grace, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if g.conn == nil {
@@ -572,7 +572,7 @@ type Status struct {
 func (s *Server) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	status := Status{Guests: len(s.guests), Backends: map[string]int{}, Refused: s.refused}
+	status := Status{Guests: len(s.guests), Backends: map[string]int{}, Refused: s.refusedCount}
 	for _, b := range s.conns {
 		status.Backends[b.backend] += 0
 	}

@@ -35,7 +35,7 @@ const (
 	// kindLookup, from the backend, is followed by a name. The reply contains its Destination
 	// (lookup.go).
 	kindLookup
-	kinds
+	kindEnd
 )
 
 // roles is a bit set of the roles of a guest's frontend.
@@ -95,7 +95,7 @@ func parseHeader(b []byte) (h header, err error) {
 	}
 	h = header{kind: kind(b[1]), roles: roles(b[2]), id: binary.BigEndian.Uint32(b[4:8]), instance: instance(b[8:])}
 	switch {
-	case h.kind == 0 || h.kind >= kinds:
+	case h.kind == 0 || h.kind >= kindEnd:
 		return header{}, fmt.Errorf("%w: kind %d", errHeader, b[1])
 	case b[3] != 0, h.roles >= roleEnd, (h.roles != 0) != (h.kind == kindOpen), (h.id != 0) != (h.kind != kindLookup):
 		return header{}, fmt.Errorf("%w: kind %d with roles %d, id %d", errHeader, h.kind, b[2], h.id)
@@ -120,7 +120,7 @@ const (
 	resultQuota          // there are too many guests
 	resultUnknown        // there is no such guest or name
 	resultFailed         // a temporary failure
-	results
+	resultEnd
 )
 
 // maxText is the maximum length of a reply's text, in bytes. A Destination takes 500, plus the
@@ -149,7 +149,7 @@ func readReply(r io.Reader) (text []byte, err error) {
 		return nil, err
 	}
 	n := binary.BigEndian.Uint16(head[1:])
-	if result(head[0]) >= results || n > maxText {
+	if result(head[0]) >= resultEnd || n > maxText {
 		return nil, fmt.Errorf("%w: result %d, %d bytes", errReply, head[0], n)
 	}
 	text = make([]byte, n)

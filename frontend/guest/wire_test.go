@@ -65,7 +65,7 @@ func TestHeaderRefused(t *testing.T) {
 
 func TestReplyRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		code := result(rapid.IntRange(0, int(results)-1).Draw(t, "result"))
+		code := result(rapid.IntRange(0, int(resultEnd)-1).Draw(t, "result"))
 		text := rapid.StringN(0, 200, 400).Draw(t, "text")
 		got, err := readReply(bytes.NewReader(appendReply(nil, code, text)))
 		refusal, refused := errors.AsType[*Refusal](err)
@@ -82,7 +82,7 @@ func TestReplyIsBounded(t *testing.T) {
 	if b := appendReply(nil, resultFailed, strings.Repeat("x", 70_000)); len(b) != 3+maxText {
 		t.Errorf("reply has %d bytes, want %d", len(b), 3+maxText)
 	}
-	for _, b := range [][]byte{{0, 0xff, 0xff}, {byte(results), 0, 0}, {1, 0, 1, 0xff}} {
+	for _, b := range [][]byte{{0, 0xff, 0xff}, {byte(resultEnd), 0, 0}, {1, 0, 1, 0xff}} {
 		if text, err := readReply(bytes.NewReader(b)); !errors.Is(err, errReply) {
 			t.Errorf("readReply(%x) = %q, %v; want errReply", b, text, err)
 		}
