@@ -89,7 +89,7 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 	for key, value := range values {
 		s.values[key] = slices.Clone(value)
 	}
-	if err := s.file.begin(s.values); err != nil {
+	if err := s.file.writeInitial(s.values); err != nil {
 		return nil, err
 	}
 	s.remove(older)
@@ -124,8 +124,8 @@ func (s *FileStore) create() (*valueFile, []uint64, error) {
 		}
 		// Since the directory was listed, other processes may have used this number and later ones,
 		// and removed their files. The newest holder would then not notice this one.
-		now, err := s.files()
-		if err == nil && slices.Max(append(now, next)) == next {
+		current, err := s.files()
+		if err == nil && slices.Max(append(current, next)) == next {
 			return file, older, nil
 		}
 		if err = errors.Join(err, file.Close()); err != nil {
@@ -239,12 +239,12 @@ func (s *FileStore) sync(written uint64) error {
 		return err
 	}
 	s.synced = upTo
-	return s.replace()
+	return s.compact()
 }
 
-// replace compacts the store into a new file if much of the old one is obsolete. If that fails, as
-// on a full disk, the old file stays in use and compaction is retried later.
-func (s *FileStore) replace() error {
+// compact moves the store into a new file if much of the old one is obsolete. If that fails, as on
+// a full disk, the old file stays in use and compaction is retried later.
+func (s *FileStore) compact() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.file
@@ -261,7 +261,7 @@ func (s *FileStore) replace() error {
 	}
 	// Another holder may have taken over and already moved on to a file with a higher number.
 	if err = old.check(); err == nil {
-		err = file.begin(s.values)
+		err = file.writeInitial(s.values)
 	}
 	if err != nil {
 		_ = file.Close()

@@ -19,37 +19,37 @@ import (
 // handshake: an encapsulation key in the New Session message, and the
 // ciphertext for it in the reply.
 type suite struct {
-	kind         i2p.CryptoType
-	start        noise.State
-	keySize      int // size of the encapsulation key, or 0 without ML-KEM
-	textSize     int // size of the ciphertext
-	generate     func() (crypto.Decapsulator, error)
-	encapsulator func([]byte) (crypto.Encapsulator, error)
+	cryptoType     i2p.CryptoType
+	start          noise.State
+	keySize        int // size of the encapsulation key, or 0 without ML-KEM
+	ciphertextSize int // size of the ciphertext
+	generate       func() (crypto.Decapsulator, error)
+	encapsulator   func([]byte) (crypto.Encapsulator, error)
 }
 
 var suites = []*suite{
 	{
-		kind:  i2p.CryptoX25519,
-		start: noise.New(noise.IK),
+		cryptoType: i2p.CryptoX25519,
+		start:      noise.New(noise.IK),
 	}, {
-		kind:         i2p.CryptoMLKEM768,
-		start:        noise.New("Noise_IKhfselg2_25519+MLKEM768_ChaChaPoly_SHA256"),
-		keySize:      mlkem.EncapsulationKeySize768,
-		textSize:     mlkem.CiphertextSize768,
-		generate:     func() (crypto.Decapsulator, error) { return mlkem.GenerateKey768() },
-		encapsulator: func(b []byte) (crypto.Encapsulator, error) { return mlkem.NewEncapsulationKey768(b) },
+		cryptoType:     i2p.CryptoMLKEM768,
+		start:          noise.New("Noise_IKhfselg2_25519+MLKEM768_ChaChaPoly_SHA256"),
+		keySize:        mlkem.EncapsulationKeySize768,
+		ciphertextSize: mlkem.CiphertextSize768,
+		generate:       func() (crypto.Decapsulator, error) { return mlkem.GenerateKey768() },
+		encapsulator:   func(b []byte) (crypto.Encapsulator, error) { return mlkem.NewEncapsulationKey768(b) },
 	}, {
-		kind:         i2p.CryptoMLKEM1024,
-		start:        noise.New("Noise_IKhfselg2_25519+MLKEM1024_ChaChaPoly_SHA256"),
-		keySize:      mlkem.EncapsulationKeySize1024,
-		textSize:     mlkem.CiphertextSize1024,
-		generate:     func() (crypto.Decapsulator, error) { return mlkem.GenerateKey1024() },
-		encapsulator: func(b []byte) (crypto.Encapsulator, error) { return mlkem.NewEncapsulationKey1024(b) },
+		cryptoType:     i2p.CryptoMLKEM1024,
+		start:          noise.New("Noise_IKhfselg2_25519+MLKEM1024_ChaChaPoly_SHA256"),
+		keySize:        mlkem.EncapsulationKeySize1024,
+		ciphertextSize: mlkem.CiphertextSize1024,
+		generate:       func() (crypto.Decapsulator, error) { return mlkem.GenerateKey1024() },
+		encapsulator:   func(b []byte) (crypto.Encapsulator, error) { return mlkem.NewEncapsulationKey1024(b) },
 	},
 }
 
 func suiteOf(kind i2p.CryptoType) *suite {
-	i := slices.IndexFunc(suites, func(s *suite) bool { return s.kind == kind })
+	i := slices.IndexFunc(suites, func(s *suite) bool { return s.cryptoType == kind })
 	if i < 0 {
 		return nil
 	}
@@ -112,12 +112,12 @@ func (s *suite) newSize() int { return keySize + sealedSize(s.keySize) + sealedS
 
 // replySize returns the size of a New Session Reply before its payload.
 func (s *suite) replySize() int {
-	return tagSize + keySize + sealedSize(s.textSize) + noise.TagSize
+	return tagSize + keySize + sealedSize(s.ciphertextSize) + noise.TagSize
 }
 
-// begin returns the state of a handshake once both sides know the responder's static key and the
-// initiator's ephemeral one.
-func (s *suite) begin(responder, ephemeral []byte) noise.State {
+// initialState returns the state of a handshake once both sides know the responder's static key and
+// the initiator's ephemeral one.
+func (s *suite) initialState(responder, ephemeral []byte) noise.State {
 	state := s.start
 	state.MixHash(responder)
 	state.MixHash(ephemeral)
@@ -129,12 +129,12 @@ func (s *suite) begin(responder, ephemeral []byte) noise.State {
 type initiator struct {
 	suite     *suite
 	state     noise.State
-	own       *ecdh.PrivateKey // our static key, as sent in the message
+	staticKey *ecdh.PrivateKey // our static key, as sent in the message
 	ephemeral *ecdh.PrivateKey
 	kem       crypto.Decapsulator
-	// request is the acknowledgement request that a reply answers.
-	request  ackRequest
-	answered bool
+	// request is the acknowledgement request that a reply acknowledges.
+	request ackRequest
+	replied bool
 	// overtaken is set if another handshake completed while this one was open.
 	overtaken bool
 }
@@ -142,12 +142,12 @@ type initiator struct {
 // sealNewSession turns b[at:] into a New Session message. The first newSize bytes are reserved for
 // the header and the rest is the payload. An unbound message does not identify its sender, and gets
 // no reply.
-func (s *suite) sealNewSession(b []byte, at int, own *ecdh.PrivateKey, remote []byte, unbound bool) ([]byte, *initiator, error) {
+func (s *suite) sealNewSession(b []byte, at int, staticKey *ecdh.PrivateKey, remote []byte, unbound bool) ([]byte, *initiator, error) {
 	ephemeral, hidden, err := hiddenKey()
 	if err != nil {
 		return nil, nil, err
 	}
-	h := &initiator{suite: s, own: own, ephemeral: ephemeral, state: s.begin(remote, ephemeral.PublicKey().Bytes())}
+	h := &initiator{suite: s, staticKey: staticKey, ephemeral: ephemeral, state: s.initialState(remote, ephemeral.PublicKey().Bytes())}
 	if err := h.state.MixDH(ephemeral, remote); err != nil {
 		return nil, nil, err
 	}
@@ -160,11 +160,11 @@ func (s *suite) sealNewSession(b []byte, at int, own *ecdh.PrivateKey, remote []
 	}
 	static := make([]byte, keySize)
 	if !unbound {
-		static = own.PublicKey().Bytes()
+		static = staticKey.PublicKey().Bytes()
 	}
 	head = h.state.Seal(head, static)
 	if !unbound {
-		if err := h.state.MixDH(own, remote); err != nil {
+		if err := h.state.MixDH(staticKey, remote); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -174,24 +174,24 @@ func (s *suite) sealNewSession(b []byte, at int, own *ecdh.PrivateKey, remote []
 // A responder holds the state of a New Session message that we received, which is needed to seal
 // replies to it.
 type responder struct {
-	suite     *suite
-	state     noise.State
-	ephemeral [keySize]byte
-	kem       []byte        // encapsulation key, kept encoded because the parsed form is five times as large
-	static    [keySize]byte // zero if the message is unbound
-	tags      chain         // generates the reply tags
-	expires   time.Time
-	first     uint32 // number of the pair that the first reply proposed, or 0 before it is sent
-	leaseSet  uint64 // version of our LeaseSet when the message arrived
+	suite           *suite
+	state           noise.State
+	ephemeral       [keySize]byte
+	kem             []byte        // encapsulation key, kept encoded because the parsed form is five times as large
+	static          [keySize]byte // zero if the message is unbound
+	tags            chain         // generates the reply tags
+	expires         time.Time
+	firstPair       uint32 // number of the pair that the first reply proposed, or 0 before it is sent
+	leaseSetVersion uint64 // version of our LeaseSet when the message arrived
 }
 
 // openNewSession opens a New Session message in place. secret is the shared secret of our static
 // key and the message's ephemeral key.
-func (s *suite) openNewSession(message []byte, own *ecdh.PrivateKey, ephemeral [keySize]byte, secret []byte) (payload []byte, a *responder, err error) {
+func (s *suite) openNewSession(message []byte, staticKey *ecdh.PrivateKey, ephemeral [keySize]byte, secret []byte) (payload []byte, a *responder, err error) {
 	if len(message) < s.newSize()+noise.TagSize {
 		return nil, nil, ErrUnknown
 	}
-	a = &responder{suite: s, ephemeral: ephemeral, state: s.begin(own.PublicKey().Bytes(), ephemeral[:])}
+	a = &responder{suite: s, ephemeral: ephemeral, state: s.initialState(staticKey.PublicKey().Bytes(), ephemeral[:])}
 	a.state.MixKey(secret)
 	rest := message[keySize:]
 	if n := sealedSize(s.keySize); n > 0 {
@@ -207,7 +207,7 @@ func (s *suite) openNewSession(message []byte, own *ecdh.PrivateKey, ephemeral [
 	rest = rest[sealedSize(keySize):]
 	a.static = [keySize]byte(static)
 	if a.static != [keySize]byte{} {
-		if err := a.state.MixDH(own, static); err != nil {
+		if err := a.state.MixDH(staticKey, static); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -276,7 +276,7 @@ func (h *initiator) openReply(message []byte) (payload []byte, secret [32]byte, 
 		return nil, secret, err
 	}
 	rest := message[tagSize+keySize:]
-	if n := sealedSize(h.suite.textSize); n > 0 {
+	if n := sealedSize(h.suite.ciphertextSize); n > 0 {
 		text, err := state.Open(nil, rest[:n])
 		if err != nil {
 			return nil, secret, err
@@ -288,7 +288,7 @@ func (h *initiator) openReply(message []byte) (payload []byte, secret [32]byte, 
 		state.MixKey(shared)
 		rest = rest[n:]
 	}
-	if err := state.MixDH(h.own, ephemeral[:]); err != nil {
+	if err := state.MixDH(h.staticKey, ephemeral[:]); err != nil {
 		return nil, secret, err
 	}
 	if _, err := state.Open(nil, rest[:noise.TagSize]); err != nil {

@@ -69,14 +69,14 @@ func TestKeyOfEachType(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := responder.Open(garlic, &responder.m); err != nil {
-				t.Fatalf("Open of side %d's first message with type %d: %v", i, initiator.session.suite.kind, err)
+				t.Fatalf("Open of side %d's first message with type %d: %v", i, initiator.session.suite.cryptoType, err)
 			}
 			responder.session = responder.m.Session
 			if responder.session.LeaseSet() == nil {
 				t.Fatalf("the responder has no LeaseSet for side %d", i)
 			}
-			used := initiator.session.suite.kind
-			if static := initiator.session.initiators[len(initiator.session.initiators)-1].initiator.own.PublicKey().Bytes(); !bytes.Equal(static, keyOf(initiator.signed, used)) {
+			used := initiator.session.suite.cryptoType
+			if static := initiator.session.initiators[len(initiator.session.initiators)-1].initiator.staticKey.PublicKey().Bytes(); !bytes.Equal(static, keyOf(initiator.signed, used)) {
 				t.Fatalf("side %d initiates type %d with a key that its LeaseSet does not list", i, used)
 			}
 			initiator.open(t, responder.seal(t, 1, Options{}))

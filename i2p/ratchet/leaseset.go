@@ -55,7 +55,7 @@ func replaces(ls, old *i2p.LeaseSet2) bool {
 // peers publish none. The stored value has an extra byte if the peer vouched for it.
 func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 	x.leaseSet = ls
-	if !x.all.persistent {
+	if !x.sessions.persistent {
 		return
 	}
 	value, err := ls.AppendBody(nil)
@@ -66,7 +66,7 @@ func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 		value = append(value, 1)
 	}
 	// If this fails, a successor has to wait until the peer sends another LeaseSet.
-	_ = x.all.store.Put(storeKey(x.number, leaseSetValue), value, false)
+	_ = x.sessions.store.Put(storeKey(x.number, leaseSetValue), value, false)
 }
 
 // loadLeaseSet restores a LeaseSet stored by setLeaseSet.

@@ -8,10 +8,10 @@ import (
 // A limiter is a token bucket that allows rate events per second, with a burst of one second's
 // worth.
 type limiter struct {
-	mu   sync.Mutex
-	rate float64
-	left float64
-	last time.Time
+	mu        sync.Mutex
+	rate      float64
+	tokens    float64
+	updatedAt time.Time
 }
 
 func (l *limiter) setRate(rate float64) {
@@ -26,12 +26,12 @@ func (l *limiter) allow(now time.Time) bool { return l.take(now, 0) }
 func (l *limiter) take(now time.Time, credit float64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.left = min(max(l.rate, 1), l.left+l.rate*now.Sub(l.last).Seconds())
-	l.last = now
-	if l.left+credit < 1 {
+	l.tokens = min(max(l.rate, 1), l.tokens+l.rate*now.Sub(l.updatedAt).Seconds())
+	l.updatedAt = now
+	if l.tokens+credit < 1 {
 		return false
 	}
-	l.left--
+	l.tokens--
 	return true
 }
 
@@ -49,7 +49,7 @@ func (l *limiter) chargeWith(q quota) {
 	for _, each := range [...]*limiter{l, q.tunnel} {
 		if each != nil {
 			each.mu.Lock()
-			each.left = max(each.left-1, -2*each.rate)
+			each.tokens = max(each.tokens-1, -2*each.rate)
 			each.mu.Unlock()
 		}
 	}
@@ -72,9 +72,9 @@ type tunnelLimiter struct {
 	limiter
 }
 
-// share returns a tunnel's quota of rate. The per-router limit guards against a router that invents
-// tunnel IDs. It is less than half of rate, since a message can cost two key exchanges.
-func (s *Source) share(tunnel uint32, rate float64) quota {
+// quotaFor returns a tunnel's quota of rate. The per-router limit guards against a router that
+// invents tunnel IDs. It is less than half of rate, since a message can cost two key exchanges.
+func (s *Source) quotaFor(tunnel uint32, rate float64) quota {
 	if s == nil {
 		return quota{}
 	}

@@ -18,8 +18,8 @@ import (
 //	2, 4, ..   new             as before
 //	3, 5, ..   as before       new
 //
-// Each side repeats its NextKey block in every message until it sees the effect: the sender until
-// the answer arrives, the receiver until a message of the new set arrives.
+// Each side retransmits its NextKey block in every message until it sees the effect: the sender
+// until the peer's NextKey block arrives, the receiver until a message of the new set arrives.
 
 // Flags of a NextKey block.
 const (
@@ -84,36 +84,36 @@ func parseNextKey(b []byte) (k nextKey, err error) {
 
 // An exchange holds the keys for the tag sets of one direction.
 type exchange struct {
-	own    *ecdh.PrivateKey
-	share  share // our share of the tag sets derived from own
-	remote [32]byte
-	// part is the NextKey block that our messages carry while pending is set.
-	part    nextKey
+	privateKey *ecdh.PrivateKey
+	share      share // our share of the tag sets derived from privateKey
+	remote     [32]byte
+	// block is the NextKey block that our messages carry while pending is set.
+	block   nextKey
 	pending bool
 }
 
 // offer sets our NextKey block, and generates a new key if the block requires one.
-func (e *exchange) offer(part nextKey) (err error) {
-	if part.flags&keyPresent != 0 {
-		if e.own, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
+func (e *exchange) offer(block nextKey) (err error) {
+	if block.flags&keyPresent != 0 {
+		if e.privateKey, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
 			return err
 		}
-		copy(part.key[:], e.own.PublicKey().Bytes())
+		copy(block.key[:], e.privateKey.PublicKey().Bytes())
 	}
-	e.part, e.pending = part, true
+	e.block, e.pending = block, true
 	return nil
 }
 
 // accept records the key in the peer's NextKey block, if it has one.
-func (e *exchange) accept(part nextKey) {
-	if part.flags&keyPresent != 0 {
-		e.remote = part.key
+func (e *exchange) accept(block nextKey) {
+	if block.flags&keyPresent != 0 {
+		e.remote = block.key
 	}
 }
 
 // next derives the tag set that follows the one with the given root key.
 func (e *exchange) next(root [32]byte) (chain, [32]byte, error) {
-	secret, err := noise.DH(e.own, e.remote[:])
+	secret, err := noise.DH(e.privateKey, e.remote[:])
 	if err != nil {
 		return chain{}, root, err
 	}

@@ -50,8 +50,8 @@ func (s *Sessions) OpenFrom(router *Source, tunnel uint32, garlic []byte, m *Mes
 	if len(garlic) < suites[0].newSize()+noise.TagSize {
 		return ErrUnknown
 	}
-	share := router.share(tunnel, s.newcomers.rate)
-	if !s.newcomers.allowWith(share, now) {
+	share := router.quotaFor(tunnel, s.newSessionLimiter.rate)
+	if !s.newSessionLimiter.allowWith(share, now) {
 		return ErrBusy
 	}
 	return s.openNewSession(share, garlic, m, now)
@@ -74,12 +74,12 @@ func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now t
 	if in.initiator != nil {
 		payload, err = x.openReply(in, number, garlic, m, now)
 	} else {
-		before := in.next()
-		if number-before > cheapSkip && !x.all.costly.allow(now) {
+		oldNext := in.next()
+		if number-oldNext > cheapSkip && !x.sessions.costlyLimiter.allow(now) {
 			return ErrBusy
 		}
-		if payload, err = in.open(&x.all.index, number, garlic); err == nil {
-			err = x.keepPosition(in, before, now)
+		if payload, err = in.open(&x.sessions.index, number, garlic); err == nil {
+			err = x.storePosition(in, oldNext, now)
 		}
 	}
 	if errors.Is(err, noise.ErrOpen) {
@@ -90,13 +90,13 @@ func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now t
 	}
 	m.Session = x
 	x.receivedAt, in.receivedAt = now, now
-	x.used.Store(now.UnixNano())
+	x.usedAt.Store(now.UnixNano())
 	if in.initiator == nil {
 		x.onReceive(in, m, now)
 	}
 	err = x.read(payload, in, number, m, now)
-	if x.all.persistent && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
-		x.save(x.pair) // store the session while the caller prepares its answer
+	if x.sessions.persistent && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
+		x.save(x.pair) // store the session while the caller prepares its reply
 	}
 	return err
 }
@@ -111,26 +111,26 @@ func (x *Session) openReply(in *inbound, number int, garlic []byte, m *Message, 
 	if err != nil {
 		return nil, err
 	}
-	in.replied(&x.all.index, number)
-	if h := in.initiator; !h.answered {
-		h.answered = true // later replies only carry data
-		x.confirmed(h.request, m, now)
+	in.replied(&x.sessions.index, number)
+	if h := in.initiator; !h.replied {
+		h.replied = true // later replies only carry data
+		x.onAcked(h.request, m, now)
 		p := x.newPair(secret, true, now)
-		p.begun = in.receivedAt
+		p.initiatedAt = in.receivedAt
 		x.accept(p, h)
 	}
 	return payload, nil
 }
 
-// confirmed records that the peer has received one of our messages.
-func (x *Session) confirmed(request ackRequest, m *Message, now time.Time) {
-	if !request.sent.IsZero() {
-		x.measure(now.Sub(request.sent))
+// onAcked records that the peer has received one of our messages.
+func (x *Session) onAcked(request ackRequest, m *Message, now time.Time) {
+	if !request.sentAt.IsZero() {
+		x.measure(now.Sub(request.sentAt))
 	}
 	if request.token != 0 {
 		m.Acked = append(m.Acked, request.token)
 	}
-	x.ackedVersion = max(x.ackedVersion, request.leaseSet)
+	x.ackedVersion = max(x.ackedVersion, request.leaseSetVersion)
 }
 
 // read processes the blocks of a payload. in is nil for the first message of a handshake.
@@ -186,7 +186,7 @@ func (x *Session) readAcks(data []byte, m *Message, now time.Time) {
 	for ; len(data) >= 4; data = data[4:] {
 		message := reference(binary.BigEndian.Uint32(data))
 		if i := slices.IndexFunc(x.ackRequests, func(a ackRequest) bool { return a.message == message }); i >= 0 {
-			x.confirmed(x.ackRequests[i], m, now)
+			x.onAcked(x.ackRequests[i], m, now)
 			x.unacked = unackedState{}
 			x.ackRequests = slices.Delete(x.ackRequests, i, i+1)
 		}
@@ -194,16 +194,16 @@ func (x *Session) readAcks(data []byte, m *Message, now time.Time) {
 }
 
 func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
-	part, err := parseNextKey(data)
+	block, err := parseNextKey(data)
 	if err != nil {
 		return err
 	}
 	p := in.pair
-	if part.flags&keyReverse != 0 {
-		if !p.sending.pending || !part.same(reverseKey(p.out.id+1)) {
+	if block.flags&keyReverse != 0 {
+		if !p.sending.pending || !block.same(reverseKey(p.out.id+1)) {
 			return nil // duplicate
 		}
-		p.sending.accept(part)
+		p.sending.accept(block)
 		chain, root, err := p.sending.next(p.out.root)
 		if err != nil {
 			return err
@@ -214,10 +214,10 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 		return nil
 	}
 	p.keyRequested = true
-	if in != p.in[len(p.in)-1] || !part.same(forwardKey(in.id+1)) || !x.all.costly.allow(now) {
+	if in != p.in[len(p.in)-1] || !block.same(forwardKey(in.id+1)) || !x.sessions.costlyLimiter.allow(now) {
 		return nil
 	}
-	p.receiving.accept(part)
+	p.receiving.accept(block)
 	if err := p.receiving.offer(reverseKey(in.id + 1)); err != nil {
 		return err
 	}
@@ -238,7 +238,7 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 func (s *Sessions) tryKeys(share quota, garlic []byte, now time.Time) (payload []byte, a *responder, err error) {
 	ephemeral := publicOf(garlic)
 	exchanges := 0
-	for i, own := range s.suites {
+	for i, keySuite := range s.suites {
 		types := s.suites[i : i+1]
 		if i == 0 && now.UnixNano() < s.oneKeyUntil.Load() {
 			types = s.suites
@@ -250,13 +250,13 @@ func (s *Sessions) tryKeys(share quota, garlic []byte, now time.Time) (payload [
 			}
 			if secret == nil {
 				if exchanges++; exchanges > 1 {
-					s.newcomers.chargeWith(share)
+					s.newSessionLimiter.chargeWith(share)
 				}
-				if secret, err = noise.DH(s.keys[own], ephemeral[:]); err != nil {
+				if secret, err = noise.DH(s.keys[keySuite], ephemeral[:]); err != nil {
 					return nil, nil, ErrUnknown
 				}
 			}
-			if payload, a, err = suite.openNewSession(garlic, s.keys[own], ephemeral, secret); !errors.Is(err, ErrUnknown) {
+			if payload, a, err = suite.openNewSession(garlic, s.keys[keySuite], ephemeral, secret); !errors.Is(err, ErrUnknown) {
 				return payload, a, err
 			}
 		}
@@ -287,7 +287,7 @@ func (s *Sessions) openNewSession(share quota, garlic []byte, m *Message, now ti
 	defer x.mu.Unlock()
 	m.Session = x
 	x.receivedAt = now
-	x.used.Store(now.UnixNano())
+	x.usedAt.Store(now.UnixNano())
 	x.respondTo(a, now)
 	return x.read(payload, nil, 0, m, now)
 }

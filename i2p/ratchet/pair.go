@@ -22,16 +22,16 @@ const (
 
 // A pair is the outcome of one handshake: tag sets for both directions.
 type pair struct {
-	number           uint32
-	state            pairState
-	created          time.Time
-	initiated        bool      // we initiated; our first message lets the peer switch to short messages
-	begun            time.Time // if initiated is set, the time when our New Session message was sent
-	sent, receivedAt time.Time
-	out              *outbound
-	in               []*inbound // the newest last
-	sending          exchange   // for the tag sets of our messages
-	receiving        exchange   // for the tag sets of the peer's messages
+	number             uint32
+	state              pairState
+	created            time.Time
+	initiated          bool      // we initiated; our first message lets the peer switch to short messages
+	initiatedAt        time.Time // if initiated is set, the time when our New Session message was sent
+	sentAt, receivedAt time.Time
+	out                *outbound
+	in                 []*inbound // the newest last
+	sending            exchange   // for the tag sets of our messages
+	receiving          exchange   // for the tag sets of the peer's messages
 
 	// Requests from the peer since our last message:
 	acks         []reference
@@ -45,7 +45,7 @@ type pair struct {
 
 // due reports whether the peer is waiting for a message on this pair.
 func (p *pair) due() bool {
-	return !p.exhausted() && (len(p.acks) > 0 || p.keyRequested && p.receiving.pending || p.initiated && p.sent.IsZero())
+	return !p.exhausted() && (len(p.acks) > 0 || p.keyRequested && p.receiving.pending || p.initiated && p.sentAt.IsZero())
 }
 
 // exhausted reports whether this process has no message numbers left in the pair.
@@ -61,7 +61,7 @@ func (p *pair) retire() {
 }
 
 func (x *Session) dueSibling() *pair {
-	for _, p := range x.others {
+	for _, p := range x.otherPairs {
 		if p.isLive() && p.due() {
 			return p
 		}
@@ -72,7 +72,7 @@ func (x *Session) dueSibling() *pair {
 // accept installs the pair from the first reply to one of our handshakes.
 func (x *Session) accept(p *pair, h *initiator) {
 	if h.overtaken && x.pair != nil {
-		x.keep(p)
+		x.addOtherPair(p)
 		return
 	}
 	for _, other := range x.initiators {
@@ -81,7 +81,7 @@ func (x *Session) accept(p *pair, h *initiator) {
 	x.adopt(p)
 	// A late reply is either fresh, from an idle i2pd, or delayed, in which case the peer may have
 	// dropped the pair. Use it, but require an acknowledgement.
-	x.unacked.resumed = p.created.Sub(p.begun) > replyTimeout
+	x.unacked.resumed = p.created.Sub(p.initiatedAt) > replyTimeout
 }
 
 // onReceive updates the pairs after the peer has used a tag set.
@@ -90,7 +90,7 @@ func (x *Session) onReceive(in *inbound, m *Message, now time.Time) {
 	p.receivedAt = now
 	switch {
 	case p.state == proposed:
-		x.confirmed(p.proposal, m, now)
+		x.onAcked(p.proposal, m, now)
 		x.choose(p)
 	case p == x.pair:
 		x.stopReplying()
@@ -98,7 +98,7 @@ func (x *Session) onReceive(in *inbound, m *Message, now time.Time) {
 		(!x.usable(now) || now.Sub(x.pair.receivedAt) > x.timeout(switchDelay, 2) || x.ackOverdue(now, true)):
 		x.adopt(p) // acknowledgements arrive only on a pair that the peer uses
 	}
-	p.used(in)
+	p.markUsed(in)
 }
 
 // choose makes a proposal live, and drops the other proposals of the same handshake.
@@ -119,18 +119,18 @@ func (x *Session) adopt(p *pair) {
 		sibling := func(other *pair) bool {
 			return other.isLive() && other.created.Sub(old.created).Abs() <= siblingAge
 		}
-		if !slices.ContainsFunc(x.others, sibling) {
+		if !slices.ContainsFunc(x.otherPairs, sibling) {
 			old.retire()
 		}
 	}
-	x.others = slices.DeleteFunc(x.others, func(other *pair) bool { return other == p })
+	x.otherPairs = slices.DeleteFunc(x.otherPairs, func(other *pair) bool { return other == p })
 	x.pair, x.ackRequests, x.unacked = p, x.ackRequests[:0], unackedState{}
 	if old != nil {
-		x.keep(old)
+		x.addOtherPair(old)
 	}
 	x.stopReplying()
 	x.saver.state++
-	x.known.Store(true)
+	x.confirmed.Store(true)
 }
 
 // end retires the current pair.
@@ -139,14 +139,14 @@ func (x *Session) end() {
 		return
 	}
 	x.pair.retire()
-	x.keep(x.pair)
+	x.addOtherPair(x.pair)
 	x.pair, x.ackRequests, x.superseded = nil, x.ackRequests[:0], false
-	x.known.Store(false)
+	x.confirmed.Store(false)
 }
 
-// keep adds p to the session's non-current pairs.
-func (x *Session) keep(p *pair) {
-	x.others = append(x.others, p)
+// addOtherPair adds p to the session's non-current pairs.
+func (x *Session) addOtherPair(p *pair) {
+	x.otherPairs = append(x.otherPairs, p)
 	x.evict()
 }
 
@@ -155,7 +155,7 @@ func (x *Session) keep(p *pair) {
 func (x *Session) evict() {
 	limit := func(proposals bool, room int) {
 		var oldest *pair
-		for _, p := range x.others {
+		for _, p := range x.otherPairs {
 			if (p.state == proposed) != proposals {
 				continue
 			}
@@ -173,11 +173,11 @@ func (x *Session) evict() {
 
 // dropPairs forgets the pairs, other than the current one, for which drop returns true.
 func (x *Session) dropPairs(drop func(*pair) bool) {
-	x.others = slices.DeleteFunc(x.others, func(p *pair) bool {
+	x.otherPairs = slices.DeleteFunc(x.otherPairs, func(p *pair) bool {
 		if !drop(p) {
 			return false
 		}
-		p.stop(&x.all.index)
+		p.stop(&x.sessions.index)
 		return true
 	})
 }
@@ -185,12 +185,12 @@ func (x *Session) dropPairs(drop func(*pair) bool) {
 // sweepPairs drops expired pairs and tag sets, and shrinks idle ones.
 func (x *Session) sweepPairs(now time.Time) {
 	x.dropPairs(func(p *pair) bool {
-		p.sweep(&x.all.index, now)
+		p.sweep(&x.sessions.index, now)
 		idle := now.Sub(p.receivedAt)
 		return len(p.in) == 0 || idle > idleTimeout || p.state == proposed && idle > proposalRetention
 	})
 	if x.pair != nil {
-		x.pair.sweep(&x.all.index, now)
+		x.pair.sweep(&x.sessions.index, now)
 	}
 }
 
@@ -202,22 +202,22 @@ func (p *pair) sweep(index *tagIndex, now time.Time) {
 		}
 		return expired
 	})
-	if now.Sub(p.receivedAt) > idleAfter && now.Sub(p.sent) > idleAfter {
+	if now.Sub(p.receivedAt) > idleAfter && now.Sub(p.sentAt) > idleAfter {
 		p.shrink(index)
 	}
 }
 
 // newPair derives a pair's tag sets from the secret of a handshake.
 func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair {
-	mine, theirs, roots := split(secret)
+	sendChain, receiveChain, roots := split(secret)
 	if !initiator {
-		mine, theirs = theirs, mine
+		sendChain, receiveChain = receiveChain, sendChain
 		roots[0], roots[1] = roots[1], roots[0]
 	}
-	x.pairs++
-	own := x.all.shareOf(x.all.owner)
-	p := &pair{number: x.pairs, created: now, receivedAt: now, initiated: initiator, out: &outbound{chain: mine, root: roots[0], share: own}, sending: exchange{share: own}}
-	x.listen(p, &inbound{root: roots[1], chain: theirs}, firstWindow, now)
+	x.pairCount++
+	localShare := x.sessions.shareOf(x.sessions.owner)
+	p := &pair{number: x.pairCount, created: now, receivedAt: now, initiated: initiator, out: &outbound{chain: sendChain, root: roots[0], share: localShare}, sending: exchange{share: localShare}}
+	x.listen(p, &inbound{root: roots[1], chain: receiveChain}, firstWindow, now)
 	return p
 }
 
@@ -225,11 +225,11 @@ func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair 
 func (x *Session) listen(p *pair, in *inbound, lookahead int, now time.Time) {
 	in.session, in.pair, in.receivedAt = x, p, now
 	if p.in = append(p.in, in); len(p.in) > maxSets {
-		p.in[0].stop(&x.all.index)
+		p.in[0].stop(&x.sessions.index)
 		p.in = slices.Delete(p.in, 0, 1)
 	}
-	x.all.index.enter(in)
-	in.listen(&x.all.index, lookahead)
+	x.sessions.index.enter(in)
+	in.listen(&x.sessions.index, lookahead)
 }
 
 func (p *pair) stop(index *tagIndex) {
@@ -239,9 +239,9 @@ func (p *pair) stop(index *tagIndex) {
 	p.in = nil
 }
 
-// used records that the peer has used a tag set. Once it uses the newest one, it has received our
-// NextKey block, and the earlier sets are obsolete.
-func (p *pair) used(in *inbound) {
+// markUsed records that the peer has used a tag set. Once it uses the newest one, it has received
+// our NextKey block, and the earlier sets are obsolete.
+func (p *pair) markUsed(in *inbound) {
 	if in != p.in[len(p.in)-1] || !p.receiving.pending {
 		return
 	}

@@ -112,7 +112,7 @@ func TestFollowSibling(t *testing.T) {
 			site.open(t, streams[2].seal(t, 4, Options{}))
 			streams[2].open(t, site.seal(t, 4, Options{}))
 		}
-		if n := len(site.session.others); n != 0 {
+		if n := len(site.session.otherPairs); n != 0 {
 			t.Errorf("%d idle pairs are left, want 0", n)
 		}
 	})
@@ -130,14 +130,14 @@ func TestHandshakesAreBounded(t *testing.T) {
 		if _, err := x.Seal(nil, clove(1), Options{}); !errors.Is(err, ErrUnanswered) {
 			t.Errorf("Seal of another reply = %v, want ErrUnanswered", err)
 		}
-		if len(x.others) != maxProposals || len(x.responders) != maxHandshakes {
-			t.Errorf("%d proposals for %d handshakes, want %d and %d", len(x.others), len(x.responders), maxProposals, maxHandshakes)
+		if len(x.otherPairs) != maxProposals || len(x.responders) != maxHandshakes {
+			t.Errorf("%d proposals for %d handshakes, want %d and %d", len(x.otherPairs), len(x.responders), maxProposals, maxHandshakes)
 		}
 		for _, s := range streams[len(streams)-maxProposals:] {
 			site.open(t, s.seal(t, 2, Options{}))
 		}
-		if len(x.others) != maxOthers {
-			t.Errorf("session has %d sibling pairs, want %d", len(x.others), maxOthers)
+		if len(x.otherPairs) != maxOthers {
+			t.Errorf("session has %d sibling pairs, want %d", len(x.otherPairs), maxOthers)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func (f *replayFilter) take(ephemeral [keySize]byte, sent, now time.Time) error 
 		return ErrReplay
 	}
 	if n := len(f.batches); n == 0 || len(f.batches[n-1].keys) >= replayBatchSize {
-		f.begin(f.next)
+		f.startBatch(f.next)
 	}
 	b := f.add(key, sent.Unix(), now)
 	if f.store == nil {
@@ -61,7 +61,7 @@ func (f *replayFilter) take(ephemeral [keySize]byte, sent, now time.Time) error 
 	return f.store.Put(storeKey(b.number, seenValue), value, false)
 }
 
-func (f *replayFilter) begin(number uint64) {
+func (f *replayFilter) startBatch(number uint64) {
 	if f.seen == nil {
 		f.seen = map[uint64]struct{}{}
 	}
@@ -82,7 +82,7 @@ func (f *replayFilter) load(number uint64, value []byte, now time.Time) {
 		f.erase(number)
 		return
 	}
-	f.begin(number)
+	f.startBatch(number)
 	for keys := value[16:]; len(keys) >= tagSize; keys = keys[tagSize:] {
 		f.add(tagOf(keys), int64(binary.BigEndian.Uint64(value)), now)
 	}

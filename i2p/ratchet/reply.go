@@ -12,54 +12,54 @@ func (x *Session) respondTo(a *responder, now time.Time) {
 		return
 	}
 	a.expires = now.Add(silenceTimeout)
-	if ours := x.all.leaseSet.Load(); ours != nil {
-		a.leaseSet = ours.version
+	if ours := x.sessions.leaseSet.Load(); ours != nil {
+		a.leaseSetVersion = ours.version
 	}
 	x.responders = appendLast(x.responders, a, maxHandshakes)
 	x.superseded = x.pair != nil
 }
 
-func (a *responder) unanswered() bool { return a.first == 0 }
+func (a *responder) needsReply() bool { return a.firstPair == 0 }
 
-// open reports whether the peer still reads replies to the handshake.
-func (a *responder) open(now time.Time) bool { return now.Before(a.expires) }
+// isOpen reports whether the peer still reads replies to the handshake.
+func (a *responder) isOpen(now time.Time) bool { return now.Before(a.expires) }
 
 // replying reports whether data must be sent in replies to a handshake.
 func (x *Session) replying(now time.Time) bool {
-	return (x.pair == nil || x.superseded) && slices.ContainsFunc(x.responders, func(a *responder) bool { return a.open(now) })
+	return (x.pair == nil || x.superseded) && slices.ContainsFunc(x.responders, func(a *responder) bool { return a.isOpen(now) })
 }
 
-// unanswered returns an open handshake that has had no reply, or nil.
-func (x *Session) unanswered(now time.Time) *responder {
+// unrepliedHandshake returns an open handshake that has had no reply, or nil.
+func (x *Session) unrepliedHandshake(now time.Time) *responder {
 	for _, a := range slices.Backward(x.responders) {
-		if a.unanswered() && a.open(now) {
+		if a.needsReply() && a.isOpen(now) {
 			return a
 		}
 	}
 	return nil
 }
 
-// stopReplying is called when the peer uses a pair. It drops the answered handshakes; unanswered
-// ones still get their first reply.
+// stopReplying is called when the peer uses a pair. It drops the handshakes that have had a reply;
+// the others still get their first reply.
 func (x *Session) stopReplying() {
 	x.superseded = false
-	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.unanswered() })
+	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.needsReply() })
 }
 
 // nextResponder returns the newest handshake that has replies left, or nil. Only a first reply may
 // evict a proposal that is in flight.
 func (x *Session) nextResponder(now time.Time) *responder {
 	inFlight := 0
-	for _, p := range x.others {
+	for _, p := range x.otherPairs {
 		if p.state == proposed && now.Sub(p.created) < replyTimeout {
 			inFlight++
 		}
 	}
 	if inFlight >= maxProposals-maxHandshakes {
-		return x.unanswered(now)
+		return x.unrepliedHandshake(now)
 	}
 	for _, a := range slices.Backward(x.responders) {
-		if a.open(now) && a.tags.NextTag < maxReplies {
+		if a.isOpen(now) && a.tags.NextTag < maxReplies {
 			return a
 		}
 	}
@@ -72,11 +72,11 @@ func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, n
 	}
 	at := len(b)
 	b = append(b, make([]byte, a.suite.replySize())...)
-	request := ackRequest{sent: now, token: o.Token}
+	request := ackRequest{sentAt: now, token: o.Token}
 	// The peer reached us, so it already has one of our LeaseSets. The first message after the
 	// replies carries the newest LeaseSet in any case.
-	if ours := x.all.leaseSet.Load(); ours != nil && ours.version != x.ackedVersion && (o.LeaseSet || ours.version != a.leaseSet) {
-		request.leaseSet = ours.version
+	if ours := x.sessions.leaseSet.Load(); ours != nil && ours.version != x.ackedVersion && (o.LeaseSet || ours.version != a.leaseSetVersion) {
+		request.leaseSetVersion = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
 	for i := range cloves {
@@ -91,16 +91,16 @@ func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, n
 		return nil, err
 	}
 	p := x.newPair(secret, false, now)
-	if a.unanswered() {
-		a.first = p.number
+	if a.needsReply() {
+		a.firstPair = p.number
 		for _, other := range x.responders {
 			if end := now.Add(replyTimeout); other.expires.After(end) {
 				other.expires = end
 			}
 		}
 	}
-	p.state, p.proposal, p.handshake, p.secret = proposed, request, a.first, secret
-	x.keep(p)
+	p.state, p.proposal, p.handshake, p.secret = proposed, request, a.firstPair, secret
+	x.addOtherPair(p)
 	x.saver.state++
 	for ok := false; !ok; {
 		if ok, err = x.reserve(nil); err != nil {

@@ -58,7 +58,9 @@ func (s *Sessions) shareOf(creator uint64) share {
 
 // creatorOf is the inverse of shareOf: it returns the process that created a tag set of which this
 // process has the given share.
-func (s *Sessions) creatorOf(mine share) uint64 { return s.owner - uint64(mine-creatorShare) }
+func (s *Sessions) creatorOf(localShare share) uint64 {
+	return s.owner - uint64(localShare-creatorShare)
+}
 
 type messageKey struct {
 	number uint16
@@ -117,12 +119,12 @@ const checkInterval = time.Millisecond
 // check returns ErrTakenOver once another process has the sessions.
 func (s *Sessions) check(now time.Time) error {
 	at := now.Sub(s.createdAt)
-	if last := time.Duration(s.checked.Load()); last != 0 && at-last < checkInterval {
+	if last := time.Duration(s.checkedAt.Load()); last != 0 && at-last < checkInterval {
 		return nil
 	}
 	err := s.store.Check()
 	if err == nil {
-		s.checked.Store(int64(at))
+		s.checkedAt.Store(int64(at))
 	}
 	return err
 }
@@ -164,9 +166,9 @@ func (x *Session) save(p *pair) {
 		out = p.out
 		next, keys = out.extend(max(0, out.reserveAhead()-len(out.ready)))
 	}
-	kept := next
+	storedChain := next
 	if out != nil && out.share != wholeShare {
-		kept = out.chain // a successor has its own share, and should use the earliest numbers in it
+		storedChain = out.chain // a successor has its own share, and should use the earliest numbers in it
 	}
 	done := func(err error) {
 		if x.saver.err = err; err != nil {
@@ -177,20 +179,20 @@ func (x *Session) save(p *pair) {
 			out.chain, out.ready = next, append(out.ready, keys...)
 		}
 	}
-	if !x.all.persistent {
+	if !x.sessions.persistent {
 		done(nil)
 		return
 	}
-	key, value := storeKey(x.number, sessionValue), x.state(p, kept)
+	key, value := storeKey(x.number, sessionValue), x.state(p, storedChain)
 	if out == nil {
 		// Without newly reserved numbers a power cut does no harm.
-		done(x.all.store.Put(key, value, false))
+		done(x.sessions.store.Put(key, value, false))
 		return
 	}
 	busy := make(chan struct{})
 	x.saver.busy = busy
 	go func() {
-		err := x.all.store.Put(key, value, true)
+		err := x.sessions.store.Put(key, value, true)
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		done(err)
@@ -204,9 +206,9 @@ func (x *Session) save(p *pair) {
 
 // erase removes a session from the store.
 func (x *Session) erase() {
-	if x.all.persistent {
+	if x.sessions.persistent {
 		// A failure is harmless: the state has expired, so a successor ignores it.
-		_ = x.all.store.Delete(storeKey(x.number, sessionValue), storeKey(x.number, positionValue), storeKey(x.number, leaseSetValue))
+		_ = x.sessions.store.Delete(storeKey(x.number, sessionValue), storeKey(x.number, positionValue), storeKey(x.number, leaseSetValue))
 	}
 }
 
@@ -214,15 +216,15 @@ func (x *Session) erase() {
 // that a successor need not advance it far.
 const resaveMessages = 4096
 
-// keepPosition records in the store that a message of a tag set was received, so that no successor
+// storePosition records in the store that a message of a tag set was received, so that no successor
 // process opens it again. A successor also cannot open earlier messages that had not arrived yet.
-func (x *Session) keepPosition(in *inbound, before int, now time.Time) error {
-	if !x.all.persistent || in.next() == before {
+func (x *Session) storePosition(in *inbound, oldNext int, now time.Time) error {
+	if !x.sessions.persistent || in.next() == oldNext {
 		return nil
 	}
-	if before/resaveMessages != in.next()/resaveMessages && x.saver.busy == nil {
+	if oldNext/resaveMessages != in.next()/resaveMessages && x.saver.busy == nil {
 		x.save(x.pair)
 	}
 	x.positions = x.appendPositions(x.positions[:0], now)
-	return x.all.store.Put(storeKey(x.number, positionValue), x.positions, false)
+	return x.sessions.store.Put(storeKey(x.number, positionValue), x.positions, false)
 }

@@ -77,32 +77,32 @@ const (
 // A Session is the encryption state shared with one peer. It is safe for concurrent use and stays
 // valid: if the peer has forgotten or terminated it, the next message starts a new handshake.
 type Session struct {
-	all    *Sessions
-	number uint64 // identifies the session in the store
-	remote [keySize]byte
-	suite  *suite
-	// used is when a message was last sent or received, in Unix nanoseconds.
-	used atomic.Int64
-	// known is set once the peer has proved that it has the session's keys.
-	known atomic.Bool
+	sessions *Sessions
+	number   uint64 // identifies the session in the store
+	remote   [keySize]byte
+	suite    *suite
+	// usedAt is when a message was last sent or received, in Unix nanoseconds.
+	usedAt atomic.Int64
+	// confirmed is set once the peer has proved that it has the session's keys.
+	confirmed atomic.Bool
 
 	mu        sync.Mutex
 	forgotten bool   // removed from Sessions
-	pair      *pair  // carries our messages; nil before the first answer
-	pairs     uint32 // number of pairs created so far
+	pair      *pair  // carries our messages; nil until a handshake has completed
+	pairCount uint32 // number of pairs created so far
 	saver     saver
 	positions []byte // the receive positions, encoded for the store
 	// superseded is set if the peer has started another handshake and has not used pair since.
-	superseded bool
-	others     []*pair // all pairs except the current one, oldest first
-	initiators []*inbound
-	responders []*responder // oldest first
-	rtt        rtt.Estimator
-	receivedAt time.Time
-	unacked    unackedState
-	renewed    time.Time // when we last started a handshake
-	leaseSet   *i2p.LeaseSet2
-	// vouched means that the peer itself sent a LeaseSet naming the Destination of leaseSet. This
+	superseded  bool
+	otherPairs  []*pair // all pairs except the current one, oldest first
+	initiators  []*inbound
+	responders  []*responder // oldest first
+	rtt         rtt.Estimator
+	receivedAt  time.Time
+	unacked     unackedState
+	handshakeAt time.Time // when we last started a handshake
+	leaseSet    *i2p.LeaseSet2
+	// vouched means that the peer itself sent a LeaseSet naming the Destination of leaseSetVersion. This
 	// matters because any Destination can publish a LeaseSet with the peer's key.
 	vouched bool
 
@@ -111,15 +111,15 @@ type Session struct {
 	// ackedVersion is the version of our LeaseSet that the peer has acknowledged, and sentVersion
 	// the one that was sent last.
 	ackedVersion, sentVersion uint64
-	sentAt                    time.Time
+	leaseSetSentAt            time.Time
 }
 
 // An ackRequest is one of our messages that the peer has been asked to acknowledge.
 type ackRequest struct {
-	message  reference
-	sent     time.Time
-	token    uint64
-	leaseSet uint64 // version of our LeaseSet in the message, or 0
+	message         reference
+	sentAt          time.Time
+	token           uint64
+	leaseSetVersion uint64 // version of our LeaseSet in the message, or 0
 }
 
 // Options are the options of one message.
@@ -158,7 +158,7 @@ func (x *Session) Forgotten() bool {
 }
 
 // Used returns when the last message was sent or received.
-func (x *Session) Used() time.Time { return time.Unix(0, x.used.Load()) }
+func (x *Session) Used() time.Time { return time.Unix(0, x.usedAt.Load()) }
 
 // KeyChanges returns how often the sending keys have changed since the session began.
 func (x *Session) KeyChanges() int {
@@ -174,7 +174,7 @@ func (x *Session) KeyChanges() int {
 func (x *Session) Told() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	ours := x.all.leaseSet.Load()
+	ours := x.sessions.leaseSet.Load()
 	return ours != nil && ours.version == x.ackedVersion
 }
 
@@ -195,7 +195,7 @@ func (x *Session) Owes() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := time.Now()
-	return x.unanswered(now) != nil || x.dueSibling() != nil || x.usable(now) && x.pair.due()
+	return x.unrepliedHandshake(now) != nil || x.dueSibling() != nil || x.usable(now) && x.pair.due()
 }
 
 // Due is like Owes but stays true until the peer has confirmed a handshake or a key change.
@@ -216,7 +216,7 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.forgotten { // use the session that replaces it
-		y, err := x.all.sessionOf(x.remote, x.suite)
+		y, err := x.sessions.sessionOf(x.remote, x.suite)
 		if err != nil {
 			return nil, err
 		}
@@ -226,14 +226,14 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 		y.mu.Unlock()
 		return y.Seal(b, cloves, o)
 	}
-	x.used.Store(now.UnixNano())
+	x.usedAt.Store(now.UnixNano())
 	for {
-		if err := x.all.check(now); err != nil {
+		if err := x.sessions.check(now); err != nil {
 			return nil, err
 		}
 		var p *pair
 		if len(cloves) == 0 && o == (Options{}) { // data uses only the newest handshake or the current pair
-			if a := x.unanswered(now); a != nil {
+			if a := x.unrepliedHandshake(now); a != nil {
 				return x.sealReply(a, b, nil, o, now)
 			}
 			p = x.dueSibling()
@@ -242,7 +242,7 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
 		if p == nil {
-			if !x.usable(now) || x.stale(now, len(cloves) > 0, o) && now.Sub(x.renewed) > x.timeout(renewInterval, 2) {
+			if !x.usable(now) || x.stale(now, len(cloves) > 0, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2) {
 				return x.sealNewSession(b, cloves, o, now)
 			}
 			if err := x.requestKeys(); err != nil {
@@ -264,10 +264,10 @@ func (x *Session) usable(now time.Time) bool {
 	switch {
 	case p == nil || x.superseded || p.exhausted():
 		return false
-	case p.sent.IsZero():
+	case p.sentAt.IsZero():
 		return !p.initiated || now.Sub(p.created) <= proposalLifetime
 	}
-	return now.Sub(p.sent) <= sendLifetime || now.Sub(p.receivedAt) < silenceTimeout
+	return now.Sub(p.sentAt) <= sendLifetime || now.Sub(p.receivedAt) < silenceTimeout
 }
 
 // stale reports whether the peer may have forgotten the pair, or our position in it. Silence alone
@@ -308,13 +308,13 @@ func (x *Session) ackOverdue(now time.Time, urgent bool) bool {
 // the message numbers are shared with earlier processes.
 func (x *Session) requestKeys() error {
 	p := x.pair
-	if p.sending.pending || p.out.share <= creatorShare && p.out.number() < x.all.newKeysAfter {
+	if p.sending.pending || p.out.share <= creatorShare && p.out.number() < x.sessions.newKeysAfter {
 		return nil
 	}
 	x.saver.state++
 	part := forwardKey(p.out.id + 1)
 	if part.flags&keyPresent != 0 {
-		p.sending.share = x.all.shareOf(x.all.owner)
+		p.sending.share = x.sessions.shareOf(x.sessions.owner)
 	}
 	return p.sending.offer(part)
 }
@@ -323,15 +323,15 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	current := p == x.pair
 	at := len(b)
 	b = append(b, zeros[:tagSize]...)
-	request := ackRequest{message: newReference(p.out.id, p.out.number()), sent: now, token: o.Token}
-	if ours := x.all.leaseSet.Load(); current && ours != nil && ours.version != x.ackedVersion &&
-		(o.LeaseSet || ours.version != x.sentVersion || now.Sub(x.sentAt) > x.timeout(leaseSetAckTimeout, 2)) {
-		request.leaseSet = ours.version
+	request := ackRequest{message: newReference(p.out.id, p.out.number()), sentAt: now, token: o.Token}
+	if ours := x.sessions.leaseSet.Load(); current && ours != nil && ours.version != x.ackedVersion &&
+		(o.LeaseSet || ours.version != x.sentVersion || now.Sub(x.leaseSetSentAt) > x.timeout(leaseSetAckTimeout, 2)) {
+		request.leaseSetVersion = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
-	quiet := now.Sub(x.ackRequestedAt)
-	requestsAck := current && (request.leaseSet != 0 || request.token != 0 || quiet > ackRequestInterval ||
-		quiet > fastAckRequestInterval && (x.unacked.count >= maxUnacked || x.unacked.resumed))
+	sinceAckRequest := now.Sub(x.ackRequestedAt)
+	requestsAck := current && (request.leaseSetVersion != 0 || request.token != 0 || sinceAckRequest > ackRequestInterval ||
+		sinceAckRequest > fastAckRequestInterval && (x.unacked.count >= maxUnacked || x.unacked.resumed))
 	if requestsAck {
 		b = append(appendBlock(b, blockAckRequest, 1), 0)
 	}
@@ -342,10 +342,10 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 		b = appendAcks(b, p.acks)
 	}
 	if p.receiving.pending {
-		b = appendNextKey(b, &p.receiving.part)
+		b = appendNextKey(b, &p.receiving.block)
 	}
 	if p.sending.pending {
-		b = appendNextKey(b, &p.sending.part)
+		b = appendNextKey(b, &p.sending.block)
 	}
 	if o.End {
 		b = append(appendBlock(b, blockTermination, 1), 0)
@@ -361,11 +361,11 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	if requestsAck {
 		x.ackRequestedAt, x.ackRequests = now, appendLast(x.ackRequests, request, maxAckRequests)
 	}
-	if request.leaseSet != 0 {
-		x.sentVersion, x.sentAt = request.leaseSet, now
+	if request.leaseSetVersion != 0 {
+		x.sentVersion, x.leaseSetSentAt = request.leaseSetVersion, now
 	}
 	p.acks, p.keyRequested = p.acks[:0], false
-	p.sent = now
+	p.sentAt = now
 	if current {
 		x.unacked.sent(requestsAck, now)
 	}
@@ -381,10 +381,10 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.Time) ([]byte, error) {
 	at := len(b)
 	b = append(b, make([]byte, x.suite.newSize())...)
-	request := ackRequest{sent: now, token: o.Token}
+	request := ackRequest{sentAt: now, token: o.Token}
 	b = appendDateTime(b, now)
-	if ours := x.all.leaseSet.Load(); ours != nil {
-		request.leaseSet = ours.version
+	if ours := x.sessions.leaseSet.Load(); ours != nil {
+		request.leaseSetVersion = ours.version
 		b = appendLeaseSet(b, ours, now)
 	}
 	for i := range cloves {
@@ -394,18 +394,18 @@ func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.T
 	if err := checkSize(len(b) - at); err != nil {
 		return nil, err
 	}
-	b, h, err := x.suite.sealNewSession(b, at, x.all.staticKey(x.suite), x.remote[:], false)
+	b, h, err := x.suite.sealNewSession(b, at, x.sessions.staticKey(x.suite), x.remote[:], false)
 	if err != nil {
 		return nil, err
 	}
-	h.request, x.renewed = request, now
+	h.request, x.handshakeAt = request, now
 	in := &inbound{session: x, initiator: h, receivedAt: now}
 	in.chain, in.root = replyChain(&h.state)
-	x.all.index.enter(in)
-	in.listen(&x.all.index, replyTags)
+	x.sessions.index.enter(in)
+	in.listen(&x.sessions.index, replyTags)
 	x.initiators = append(x.initiators, in)
 	if len(x.initiators) > maxInitiators {
-		x.initiators[0].stop(&x.all.index)
+		x.initiators[0].stop(&x.sessions.index)
 		x.initiators = slices.Delete(x.initiators, 0, 1)
 	}
 	return b, nil

@@ -68,7 +68,7 @@ type Sessions struct {
 	key          *ecdh.PrivateKey            // static key of suites[0]
 	keys         map[*suite]*ecdh.PrivateKey // static key of each suite
 	suites       []*suite
-	max          int
+	maxSessions  int
 	newKeysAfter int
 	store        *watchedStore
 	persistent   bool // a Store is configured
@@ -77,18 +77,18 @@ type Sessions struct {
 	leaseSet     atomic.Pointer[ownLeaseSet]
 	// oneKeyUntil is the time until which peers may use key for all types, in Unix nanoseconds; see
 	// oneKeyGracePeriod.
-	oneKeyUntil atomic.Int64
-	newcomers   limiter
-	costly      limiter // limits messages that are cheap for a known peer to send but cost us a millisecond
-	replays     replayFilter
-	records     atomic.Pointer[map[uint32][]byte]
-	createdAt   time.Time
-	checked     atomic.Int64 // time of the last successful Store.Check, relative to createdAt
+	oneKeyUntil       atomic.Int64
+	newSessionLimiter limiter
+	costlyLimiter     limiter // limits messages that are cheap for a known peer to send but cost us a millisecond
+	replays           replayFilter
+	records           atomic.Pointer[map[uint32][]byte]
+	createdAt         time.Time
+	checkedAt         atomic.Int64 // time of the last successful Store.Check, relative to createdAt
 
-	mu       sync.Mutex
-	sessions map[[keySize]byte]*Session // by the peer's static key
-	number   uint64                     // number of the newest session
-	sweeping bool
+	mu             sync.Mutex
+	sessions       map[[keySize]byte]*Session // by the peer's static key
+	number         uint64                     // number of the newest session
+	sweepScheduled bool
 }
 
 type ownLeaseSet struct {
@@ -101,21 +101,21 @@ type ownLeaseSet struct {
 func New(config Config) (*Sessions, error) {
 	s := &Sessions{
 		key:          config.Key,
-		max:          config.MaxSessions,
+		maxSessions:  config.MaxSessions,
 		owner:        config.Owner,
 		newKeysAfter: cmp.Or(config.NewKeysAfter, defaultNewKeysAfter),
 		store:        &watchedStore{Store: noStore{}},
 		createdAt:    time.Now(),
 		sessions:     map[[keySize]byte]*Session{},
 	}
-	if s.max == 0 {
-		s.max = 50_000
+	if s.maxSessions == 0 {
+		s.maxSessions = 50_000
 	}
-	s.newcomers.rate = float64(config.MaxNewPerSecond)
-	if s.newcomers.rate == 0 {
-		s.newcomers.rate = 1000
+	s.newSessionLimiter.rate = float64(config.MaxNewPerSecond)
+	if s.newSessionLimiter.rate == 0 {
+		s.newSessionLimiter.rate = 1000
 	}
-	s.costly.rate = max(200, s.newcomers.rate/5)
+	s.costlyLimiter.rate = max(200, s.newSessionLimiter.rate/5)
 	if len(config.Types) == 0 {
 		config.Types = []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}
 	}
@@ -156,7 +156,7 @@ func New(config Config) (*Sessions, error) {
 func (s *Sessions) Keys() []i2p.EncryptionKey {
 	var keys []i2p.EncryptionKey
 	for _, suite := range s.suites {
-		keys = append(keys, i2p.EncryptionKey{Type: suite.kind, Key: s.keys[suite].PublicKey().Bytes()})
+		keys = append(keys, i2p.EncryptionKey{Type: suite.cryptoType, Key: s.keys[suite].PublicKey().Bytes()})
 	}
 	return keys
 }
@@ -177,13 +177,13 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 	if err != nil {
 		return err
 	}
-	known, oneKey := false, false
+	hasKey, oneKey := false, false
 	for _, listed := range ls.Keys {
 		if string(listed.Key) == string(s.key.PublicKey().Bytes()) {
-			known, oneKey = true, oneKey || listed.Type != s.suites[0].kind
+			hasKey, oneKey = true, oneKey || listed.Type != s.suites[0].cryptoType
 		}
 	}
-	if !known {
+	if !hasKey {
 		return fmt.Errorf("LeaseSet without the key of the sessions: %w", i2p.ErrInvalid)
 	}
 	if oneKey { // a balancer signs such LeaseSets during an upgrade
@@ -214,7 +214,7 @@ func (s *Sessions) To(ls *i2p.LeaseSet2) (*Session, error) {
 		if len(key.Key) != keySize {
 			continue
 		}
-		if x := s.sessions[[keySize]byte(key.Key)]; x != nil && (found == nil || x.known.Load()) {
+		if x := s.sessions[[keySize]byte(key.Key)]; x != nil && (found == nil || x.confirmed.Load()) {
 			found = x
 		}
 	}
@@ -255,13 +255,13 @@ func (s *Sessions) Len() int {
 }
 
 // Cap returns the largest number of sessions: see Config.MaxSessions.
-func (s *Sessions) Cap() int { return s.max }
+func (s *Sessions) Cap() int { return s.maxSessions }
 
 // choose returns the key of a LeaseSet for the type that we prefer.
 func (s *Sessions) choose(ls *i2p.LeaseSet2) (static [keySize]byte, _ *suite) {
 	for _, suite := range s.suites {
 		for _, key := range ls.Keys {
-			if key.Type == suite.kind && len(key.Key) == keySize {
+			if key.Type == suite.cryptoType && len(key.Key) == keySize {
 				return [keySize]byte(key.Key), suite
 			}
 		}
@@ -276,12 +276,12 @@ func (s *Sessions) sessionOf(static [keySize]byte, suite *suite) (*Session, erro
 		s.mu.Lock()
 		x := s.sessions[static]
 		if x == nil {
-			if len(s.sessions) >= s.max && !s.makeRoom() {
+			if len(s.sessions) >= s.maxSessions && !s.makeRoom() {
 				s.mu.Unlock()
 				return nil, ErrBusy
 			}
-			x = &Session{all: s, remote: static, suite: suite}
-			x.used.Store(time.Now().UnixNano())
+			x = &Session{sessions: s, remote: static, suite: suite}
+			x.usedAt.Store(time.Now().UnixNano())
 			s.enter(x)
 		}
 		s.mu.Unlock()
@@ -302,34 +302,34 @@ func (s *Sessions) enter(x *Session) {
 }
 
 func (s *Sessions) sweepLater() {
-	if !s.sweeping {
-		s.sweeping = true
+	if !s.sweepScheduled {
+		s.sweepScheduled = true
 		time.AfterFunc(sweepInterval, s.sweep)
 	}
 }
 
 // makeRoom evicts one session from a random sample, and reports whether it found one. It prefers a
-// peer that has never answered, and otherwise takes the one that has been silent longest. The
-// caller holds s.mu.
+// peer that has never replied, and otherwise takes the one that has been silent longest. The caller
+// holds s.mu.
 func (s *Sessions) makeRoom() bool {
-	var worst *Session
+	var victim *Session
 	silentSince := time.Now().Add(-silenceTimeout).UnixNano()
-	looked := 0
+	sampled := 0
 	for _, x := range s.sessions {
-		switch known := x.known.Load(); {
-		case known && x.used.Load() > silentSince:
-		case worst == nil, !known && worst.known.Load(), known == worst.known.Load() && x.used.Load() < worst.used.Load():
-			worst = x
+		switch known := x.confirmed.Load(); {
+		case known && x.usedAt.Load() > silentSince:
+		case victim == nil, !known && victim.confirmed.Load(), known == victim.confirmed.Load() && x.usedAt.Load() < victim.usedAt.Load():
+			victim = x
 		}
-		if looked++; looked == 64 {
+		if sampled++; sampled == 64 {
 			break
 		}
 	}
-	if worst == nil {
+	if victim == nil {
 		return false
 	}
-	delete(s.sessions, worst.remote)
-	go worst.forget() // forget acquires the session's lock, which must not be acquired while s.mu is held
+	delete(s.sessions, victim.remote)
+	go victim.forget() // forget acquires the session's lock, which must not be acquired while s.mu is held
 	return true
 }
 
@@ -343,7 +343,7 @@ func (s *Sessions) sweep() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sweeping = len(s.sessions) > 0; s.sweeping {
+	if s.sweepScheduled = len(s.sessions) > 0; s.sweepScheduled {
 		time.AfterFunc(sweepInterval, s.sweep)
 	}
 }
@@ -358,15 +358,15 @@ func (x *Session) forget() {
 
 func (x *Session) forgetLocked() {
 	x.forgotten = true
-	x.all.mu.Lock()
-	if x.all.sessions[x.remote] == x {
-		delete(x.all.sessions, x.remote)
+	x.sessions.mu.Lock()
+	if x.sessions.sessions[x.remote] == x {
+		delete(x.sessions.sessions, x.remote)
 	}
-	x.all.mu.Unlock()
+	x.sessions.mu.Unlock()
 	x.end()
 	x.dropPairs(func(*pair) bool { return true })
 	for _, in := range x.initiators {
-		in.stop(&x.all.index)
+		in.stop(&x.sessions.index)
 	}
 	x.initiators, x.responders = nil, nil
 	x.erase()
@@ -378,8 +378,8 @@ func (x *Session) sweep(now time.Time) {
 	if x.forgotten {
 		return
 	}
-	index := &x.all.index
-	used := time.Unix(0, x.used.Load())
+	index := &x.sessions.index
+	used := time.Unix(0, x.usedAt.Load())
 	if now.Sub(used) > idleTimeout {
 		x.forgetLocked()
 		return
@@ -391,6 +391,6 @@ func (x *Session) sweep(now time.Time) {
 		}
 		return expired
 	})
-	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.open(now) })
+	x.responders = slices.DeleteFunc(x.responders, func(a *responder) bool { return !a.isOpen(now) })
 	x.sweepPairs(now)
 }

@@ -118,7 +118,7 @@ func (x *Session) appendPositions(b []byte, now time.Time) []byte {
 	if x.pair != nil {
 		add(x.pair)
 	}
-	for _, p := range x.others {
+	for _, p := range x.otherPairs {
 		add(p)
 	}
 	return b
@@ -145,15 +145,15 @@ func decode(b *[]byte, value any) error {
 // state encodes a session. If reserving is not nil, next is encoded instead of that pair's outbound
 // chain.
 func (x *Session) state(reserving *pair, next chain) []byte {
-	s := savedSession{Version: stateVersion, Type: x.suite.kind, Remote: x.remote,
-		Heard: x.receivedAt.Unix(), Used: time.Unix(0, x.used.Load()).Unix()}
+	s := savedSession{Version: stateVersion, Type: x.suite.cryptoType, Remote: x.remote,
+		Heard: x.receivedAt.Unix(), Used: time.Unix(0, x.usedAt.Load()).Unix()}
 	extension := savedExtension{Superseded: x.superseded, RoundTrip: x.rtt.Smoothed()}
 	encodePair := func(p *pair) (b []byte, sets byte) {
 		out := savedSet{uint16(p.out.id), p.out.root, p.out.chain}
 		if p == reserving {
 			out.Chain = next
 		}
-		b = encode(b, savedPair{Number: p.number, Created: p.created.Unix(), Sent: p.sent.Unix(),
+		b = encode(b, savedPair{Number: p.number, Created: p.created.Unix(), Sent: p.sentAt.Unix(),
 			Out: out, Sending: p.sending.save(), Hearing: p.receiving.save()})
 		for _, in := range p.in {
 			if !in.replaced {
@@ -168,7 +168,7 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 		current, s.Sets = encodePair(p)
 		creators = x.appendCreators(creators, p.out.share, p.sending.share)
 	}
-	for _, p := range x.others {
+	for _, p := range x.otherPairs {
 		switch {
 		case p.state == proposed:
 			proposals = encode(proposals, savedProposal{p.number, p.created.Unix(), p.secret})
@@ -185,25 +185,25 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 }
 
 func (x *Session) appendCreators(b []byte, shares ...share) []byte {
-	for _, mine := range shares {
-		if x.all.owner != 0 {
-			b = binary.BigEndian.AppendUint64(b, x.all.creatorOf(mine))
+	for _, localShare := range shares {
+		if x.sessions.owner != 0 {
+			b = binary.BigEndian.AppendUint64(b, x.sessions.creatorOf(localShare))
 		}
 	}
 	return b
 }
 
 func (x *Session) loadCreators(b *[]byte, shares ...*share) error {
-	if x.all.owner == 0 {
+	if x.sessions.owner == 0 {
 		return nil
 	}
-	for _, mine := range shares {
+	for _, localShare := range shares {
 		var creator uint64
 		if err := decode(b, &creator); err != nil {
 			return err
 		}
-		if *mine = x.all.shareOf(creator); creator >= x.all.owner {
-			return fmt.Errorf("%w: created by process %d, which does not precede process %d", errState, creator, x.all.owner)
+		if *localShare = x.sessions.shareOf(creator); creator >= x.sessions.owner {
+			return fmt.Errorf("%w: created by process %d, which does not precede process %d", errState, creator, x.sessions.owner)
 		}
 	}
 	return nil
@@ -222,7 +222,7 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 		return fmt.Errorf("%w: encryption type %d", errState, s.Type)
 	}
 	x.remote, x.receivedAt = s.Remote, time.Unix(s.Heard, 0)
-	x.used.Store(time.Unix(s.Used, 0).UnixNano())
+	x.usedAt.Store(time.Unix(s.Used, 0).UnixNano())
 	var shares []*share
 	if s.Sets > 0 {
 		p, err := x.loadPair(&b, int(s.Sets), now)
@@ -240,13 +240,13 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 		p := x.newPair(proposal.Secret, false, time.Unix(proposal.Created, 0))
 		p.number, p.state, p.handshake, p.secret = proposal.Number, proposed, proposal.Number, proposal.Secret
 		shares = append(shares, &p.out.share)
-		x.others = append(x.others, p)
-		x.pairs = max(x.pairs, proposal.Number)
+		x.otherPairs = append(x.otherPairs, p)
+		x.pairCount = max(x.pairCount, proposal.Number)
 	}
 	if err = x.loadCreators(&b, shares...); err == nil && len(b) > 0 {
 		err = x.loadExtension(b, now)
 	} else if err == nil { // one of the first releases stored the session
-		x.all.acceptOneKey()
+		x.sessions.acceptOneKey()
 	}
 	// An earlier release stored a zero secret after a restart during a handshake. Its keys are
 	// public.
@@ -262,7 +262,7 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 	if x.superseded = s.Superseded; s.RoundTrip > 0 {
 		x.measure(s.RoundTrip)
 	}
-	for _, p := range x.others {
+	for _, p := range x.otherPairs {
 		if err := decode(&b, &p.handshake); err != nil {
 			return err
 		}
@@ -276,7 +276,7 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 		if err != nil {
 			return err
 		}
-		x.others = append(x.others, p)
+		x.otherPairs = append(x.otherPairs, p)
 		if err := x.loadCreators(&b, &p.out.share, &p.sending.share); err != nil {
 			return err
 		}
@@ -286,7 +286,7 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 
 // seek advances a loaded session past the messages that were opened after it was stored.
 func (x *Session) seek(positions []byte, now time.Time) error {
-	pairs := slices.Clone(x.others)
+	pairs := slices.Clone(x.otherPairs)
 	if x.pair != nil {
 		pairs = append(pairs, x.pair)
 	}
@@ -296,17 +296,17 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 		if err := decode(&positions, &pos); err != nil {
 			return err
 		}
-		x.pairs = max(x.pairs, pos.Pair)
+		x.pairCount = max(x.pairCount, pos.Pair)
 		x.receivedAt = time.Unix(max(x.receivedAt.Unix(), pos.Heard), 0)
-		x.used.Store(max(x.used.Load(), x.receivedAt.UnixNano()))
+		x.usedAt.Store(max(x.usedAt.Load(), x.receivedAt.UnixNano()))
 		for _, p := range pairs {
 			i := slices.IndexFunc(p.in, func(in *inbound) bool { return in.id == int(pos.Set) })
 			if p.number != pos.Pair || i < 0 {
 				continue
 			}
 			used[p], p.receivedAt = true, x.receivedAt
-			p.in[i].skipTo(&x.all.index, int(pos.Next))
-			p.used(p.in[i])
+			p.in[i].skipTo(&x.sessions.index, int(pos.Next))
+			p.markUsed(p.in[i])
 			if p.state == proposed {
 				x.choose(p)
 			}
@@ -320,7 +320,7 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 			if now.Sub(x.receivedAt) > busyThreshold { // few messages can be in flight
 				lookahead = min(lookahead, restartWindow)
 			}
-			in.listen(&x.all.index, lookahead)
+			in.listen(&x.sessions.index, lookahead)
 		}
 	}
 	return nil
@@ -331,7 +331,7 @@ func (x *Session) loadPair(b *[]byte, sets int, now time.Time) (*pair, error) {
 	if err := decode(b, &s); err != nil {
 		return nil, err
 	}
-	p := &pair{number: s.Number, created: time.Unix(s.Created, 0), sent: time.Unix(s.Sent, 0), receivedAt: x.receivedAt,
+	p := &pair{number: s.Number, created: time.Unix(s.Created, 0), sentAt: time.Unix(s.Sent, 0), receivedAt: x.receivedAt,
 		out: &outbound{id: int(s.Out.ID), root: s.Out.Root, chain: s.Out.Chain}}
 	if err := errors.Join(p.sending.load(s.Sending), p.receiving.load(s.Hearing)); err != nil {
 		return nil, err
@@ -350,27 +350,27 @@ func (x *Session) loadPair(b *[]byte, sets int, now time.Time) (*pair, error) {
 		}
 		x.listen(p, in, 0, now)
 	}
-	x.pairs = max(x.pairs, p.number)
+	x.pairCount = max(x.pairCount, p.number)
 	return p, nil
 }
 
 func (e *exchange) save() savedExchange {
-	s := savedExchange{Remote: e.remote, Pending: e.pending, Flags: e.part.flags, ID: e.part.id}
-	if e.own != nil {
-		copy(s.Own[:], e.own.Bytes())
+	s := savedExchange{Remote: e.remote, Pending: e.pending, Flags: e.block.flags, ID: e.block.id}
+	if e.privateKey != nil {
+		copy(s.Own[:], e.privateKey.Bytes())
 	}
 	return s
 }
 
 func (e *exchange) load(s savedExchange) (err error) {
-	*e = exchange{remote: s.Remote, pending: s.Pending, part: nextKey{flags: s.Flags, id: s.ID}}
+	*e = exchange{remote: s.Remote, pending: s.Pending, block: nextKey{flags: s.Flags, id: s.ID}}
 	if s.Own == [32]byte{} {
 		return nil
 	}
-	if e.own, err = ecdh.X25519().NewPrivateKey(s.Own[:]); err != nil {
+	if e.privateKey, err = ecdh.X25519().NewPrivateKey(s.Own[:]); err != nil {
 		return err
 	}
-	copy(e.part.key[:], e.own.PublicKey().Bytes())
+	copy(e.block.key[:], e.privateKey.PublicKey().Bytes())
 	return nil
 }
 
@@ -417,21 +417,21 @@ func (s *Sessions) load() error {
 // loadSessions loads the sessions on all processors, because deriving their tags is expensive.
 func (s *Sessions) loadSessions(saved []savedValue, now time.Time) {
 	var next atomic.Int64
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range min(runtime.GOMAXPROCS(0), len(saved)) {
-		all.Go(func() {
+		wg.Go(func() {
 			for i := next.Add(1); int(i) <= len(saved); i = next.Add(1) {
 				s.loadSession(saved[i-1], now)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }
 
 // loadSession takes over one session. A session that cannot be read, or is too old for the peer to
 // remember, is discarded, and the next message starts a new handshake.
 func (s *Sessions) loadSession(v savedValue, now time.Time) {
-	x := &Session{all: s, number: v.number}
+	x := &Session{sessions: s, number: v.number}
 	err := x.load(v.session, now)
 	if err == nil {
 		err = x.seek(v.positions, now)

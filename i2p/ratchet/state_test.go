@@ -18,7 +18,7 @@ func checkRoundTrip(t tester, s *Sessions) {
 		x.mu.Lock()
 		saved := x.state(nil, chain{})
 		x.mu.Unlock()
-		loaded := &Session{all: &Sessions{owner: 2 * s.owner}}
+		loaded := &Session{sessions: &Sessions{owner: 2 * s.owner}}
 		if err := loaded.load(saved, time.Now()); err != nil {
 			t.Fatalf("load: %v", err)
 		}
@@ -57,7 +57,7 @@ func TestStateRoundTrip(t *testing.T) {
 func TestZeroSecret(t *testing.T) {
 	for name, damage := range map[string]func(*Session){
 		"restarts":        func(*Session) {},
-		"stored proposal": func(x *Session) { x.others[0].secret = [32]byte{} },
+		"stored proposal": func(x *Session) { x.otherPairs[0].secret = [32]byte{} },
 		"stored pair":     func(x *Session) { x.adopt(x.newPair([32]byte{}, false, time.Now())) },
 	} {
 		synctest.Test(t, func(t *testing.T) {

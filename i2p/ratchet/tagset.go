@@ -95,7 +95,7 @@ func (in *inbound) shrink(index *tagIndex, lookahead int) {
 		index.remove(in, tag)
 	}
 	end := in.next() + lookahead
-	in.ahead = tagQueue{all: slices.Clone(tags[:lookahead])}
+	in.ahead = tagQueue{buf: slices.Clone(tags[:lookahead])}
 	at := len(in.marks) - 1
 	for int(in.marks[at].number) > end {
 		at--
@@ -216,21 +216,21 @@ func (in *inbound) forget(index *tagIndex, n int) {
 
 // A tagQueue is a queue that reuses its memory.
 type tagQueue struct {
-	all   []uint64
+	buf   []uint64
 	first int
 }
 
-func (q *tagQueue) tags() []uint64 { return q.all[q.first:] }
+func (q *tagQueue) tags() []uint64 { return q.buf[q.first:] }
 
 func (q *tagQueue) push(tag uint64) {
-	if len(q.all) == cap(q.all) && q.first > len(q.all)/8 {
-		q.all = q.all[:copy(q.all, q.tags())]
+	if len(q.buf) == cap(q.buf) && q.first > len(q.buf)/8 {
+		q.buf = q.buf[:copy(q.buf, q.tags())]
 		q.first = 0
 	}
-	q.all = append(q.all, tag)
+	q.buf = append(q.buf, tag)
 }
 
 func (q *tagQueue) pop() uint64 {
 	q.first++
-	return q.all[q.first-1]
+	return q.buf[q.first-1]
 }

@@ -77,8 +77,8 @@ func fileCipher(key [32]byte, salt []byte) cipher.AEAD {
 	return aead
 }
 
-// begin writes the file's initial values, and waits until they are on disk.
-func (f *valueFile) begin(values map[uint64][]byte) error {
+// writeInitial writes the file's initial values, and waits until they are on disk.
+func (f *valueFile) writeInitial(values map[uint64][]byte) error {
 	identity, err := f.marker.create(f.Name())
 	if err != nil {
 		return err

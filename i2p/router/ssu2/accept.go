@@ -43,18 +43,18 @@ const (
 
 // A quota limits the rate of events. It allows a burst of as many events as the rate permits in
 // quotaBurst.
-type quota struct{ paid time.Time }
+type quota struct{ paidUntil time.Time }
 
 const quotaBurst = 4 * time.Second
 
 func (q *quota) take(perSecond int, now time.Time) bool {
-	if q.paid.Before(now) {
-		q.paid = now
+	if q.paidUntil.Before(now) {
+		q.paidUntil = now
 	}
-	if q.paid.Sub(now) >= quotaBurst {
+	if q.paidUntil.Sub(now) >= quotaBurst {
 		return false
 	}
-	q.paid = q.paid.Add(time.Second / time.Duration(perSecond))
+	q.paidUntil = q.paidUntil.Add(time.Second / time.Duration(perSecond))
 	return true
 }
 
@@ -79,16 +79,16 @@ type listener struct {
 // An inbound is a handshake that waits for Session Confirmed.
 type inbound struct {
 	*handshake
-	id, peerID uint64
-	from       netip.AddrPort
-	deadline   time.Time
-	skew       time.Duration
-	tag        uint32
-	request    [noise.TagSize]byte // recognizes a repeated Session Request
-	created    []byte
-	repeats    int
-	confirmKey *key
-	fragments  [15][]byte
+	id, peerID    uint64
+	from          netip.AddrPort
+	deadline      time.Time
+	skew          time.Duration
+	tag           uint32
+	requestTag    [noise.TagSize]byte // recognizes a retransmitted Session Request
+	createdPacket []byte
+	retransmits   int
+	confirmKey    *key
+	fragments     [15][]byte
 }
 
 func newListener() listener {
@@ -151,8 +151,8 @@ func (t *Transport) abortLocked(in *inbound) {
 	t.stats.FailedIn++
 }
 
-// retryLocked answers a request of the given size with a token, or with the reason for a refusal.
-// Padding never makes the answer longer than the request.
+// retryLocked replies to a request of the given size with a token, or with the reason for a
+// refusal. Padding never makes the reply longer than the request.
 func (t *Transport) retryLocked(request header, size int, to netip.AddrPort, refusal byte, now time.Time) {
 	h, payload := newLongHeader(typeRetry, t.cfg.Network, request.source, request.dest, 0), greeting(to)
 	if refusal == reasonNormal {
@@ -202,35 +202,35 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 		return true
 	}
 
-	in := &inbound{handshake: hs, id: h.dest, peerID: h.source, from: from, deadline: now.Add(handshakeTimeout), skew: skew, request: tagOf(p)}
-	answer := greeting(from)
+	in := &inbound{handshake: hs, id: h.dest, peerID: h.source, from: from, deadline: now.Add(handshakeTimeout), skew: skew, requestTag: tagOf(p)}
+	reply := greeting(from)
 	if payload.find(blockTagRequest, 0) != nil {
 		if in.tag = t.newTagLocked(FamilyOf(from)); in.tag != 0 {
-			answer = appendBlock(answer, blockTag, be.AppendUint32(nil, in.tag))
+			reply = appendBlock(reply, blockTag, be.AppendUint32(nil, in.tag))
 		}
 	}
 	next := token{randomID(), now.Add(newTokenLifetime)}
-	answer = appendBlock(answer, blockNewToken, be.AppendUint64(appendTime(nil, next.expires), next.value))
+	reply = appendBlock(reply, blockNewToken, be.AppendUint64(appendTime(nil, next.expires), next.value))
 	k2 := hs.headerKey(labelCreated)
-	created, err := hs.sealHello(newLongHeader(typeCreated, t.cfg.Network, h.source, h.dest, 0), hs.remote, pad(answer, maxPayload))
+	created, err := hs.sealHello(newLongHeader(typeCreated, t.cfg.Network, h.source, h.dest, 0), hs.remote, pad(reply, maxPayload))
 	if err != nil {
 		return false
 	}
-	in.created, in.confirmKey = protect(created, &t.cfg.Keys.Intro, k2), hs.headerKey(labelConfirmed)
+	in.createdPacket, in.confirmKey = protect(created, &t.cfg.Keys.Intro, k2), hs.headerKey(labelConfirmed)
 	l.replays.Put(ephemeral, struct{}{})
 	l.issued.Put(from, next)
 	l.pending[in.id] = in
 	l.count(from, 1)
-	t.postLocked(from, in.created)
+	t.postLocked(from, in.createdPacket)
 	return true
 }
 
 // confirmLocked handles a packet of a pending handshake. A forged packet cannot abort the
 // handshake.
 func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
-	if tagOf(p) == in.request && in.repeats < maxRepeats {
-		in.repeats++
-		t.postLocked(in.from, in.created)
+	if tagOf(p) == in.requestTag && in.retransmits < maxRepeats {
+		in.retransmits++
+		t.postLocked(in.from, in.createdPacket)
 		return true
 	}
 	h := unprotectShort(p, in.id, in.confirmKey)
