@@ -49,7 +49,7 @@ func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
 	s.close = sync.OnceValue(s.shutdown)
 	if t, ok := c.Transport.(*Transport); ok {
 		s.transport = t
-		t.serve(s.memberAt, s.hasState)
+		t.setCallbacks(s.memberAt, s.hasState)
 	}
 	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
 	go s.watch()

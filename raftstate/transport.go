@@ -63,7 +63,7 @@ const (
 // A Transport connects a Store with the other nodes. It belongs to one Store, which closes it.
 type Transport struct {
 	*raft.NetworkTransport
-	stream    *stream
+	stream    *streamLayer
 	nodeInfos *nodeInfos
 }
 
@@ -147,9 +147,9 @@ func (t *Transport) Probe(ctx context.Context, addr string) (Peer, error) {
 	return Peer{ID: peer.ID, Version: peer.MaxVersion, HasState: peer.HasState}, conn.Close()
 }
 
-// serve installs the Store's callbacks. nodeAt returns the ID of the member expected at an address,
-// or "" if any node is acceptable. hasState reports whether this node has raft state.
-func (t *Transport) serve(nodeAt func(addr string) string, hasState func() bool) {
+// setCallbacks installs the Store's callbacks. nodeAt returns the ID of the member expected at an
+// address, or "" if any node is acceptable. hasState reports whether this node has raft state.
+func (t *Transport) setCallbacks(nodeAt func(addr string) string, hasState func() bool) {
 	t.stream.nodeAt.Store(&nodeAt)
 	t.stream.hasState.Store(&hasState)
 }
@@ -160,35 +160,35 @@ const maxHandshakes = 32
 // acceptRetryDelay is the delay after an Accept error, such as too many open files.
 const acceptRetryDelay = 100 * time.Millisecond
 
-// A stream dials and accepts the connections of a Transport. It tracks them so that Close also
-// closes the idle ones in raft's pool.
-type stream struct {
+// A streamLayer implements raft.StreamLayer. It dials and accepts the connections of a Transport,
+// and tracks them so that Close also closes the idle connections in raft's pool.
+type streamLayer struct {
 	config    TransportConfig
 	nodeInfos *nodeInfos
-	// The Store's callbacks; nil until serve is called.
+	// The Store's callbacks; nil until setCallbacks is called.
 	nodeAt   atomic.Pointer[func(addr string) string]
 	hasState atomic.Pointer[func() bool]
 
 	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
 	accepted chan net.Conn
-	work     sync.WaitGroup
+	wg       sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool
 	conns  map[*streamConn]struct{}
 }
 
-func newStream(c TransportConfig, infos *nodeInfos) *stream {
-	s := &stream{config: c, nodeInfos: infos, accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
+func newStream(c TransportConfig, infos *nodeInfos) *streamLayer {
+	s := &streamLayer{config: c, nodeInfos: infos, accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.work.Go(s.listen)
+	s.wg.Go(s.acceptLoop)
 	return s
 }
 
-// listen accepts connections. It runs their handshakes concurrently, so that an unresponsive peer
-// does not block the others.
-func (s *stream) listen() {
+// acceptLoop accepts connections. It runs their handshakes concurrently, so that an unresponsive
+// peer does not block the others.
+func (s *streamLayer) acceptLoop() {
 	slots := make(chan struct{}, maxHandshakes)
 	for s.ctx.Err() == nil {
 		conn, err := s.config.Listener.Accept()
@@ -196,7 +196,7 @@ func (s *stream) listen() {
 			return // the listener is closed only when this node stops
 		}
 		if err != nil {
-			s.acceptFailed(err)
+			s.handleAcceptError(err)
 			continue
 		}
 		select {
@@ -205,14 +205,14 @@ func (s *stream) listen() {
 			conn.Close()
 			return
 		}
-		s.work.Go(func() {
+		s.wg.Go(func() {
 			defer func() { <-slots }()
 			s.handshake(conn)
 		})
 	}
 }
 
-func (s *stream) acceptFailed(err error) {
+func (s *streamLayer) handleAcceptError(err error) {
 	if s.ctx.Err() != nil {
 		return
 	}
@@ -224,12 +224,12 @@ func (s *stream) acceptFailed(err error) {
 }
 
 // handshake performs the handshake on an accepted connection and then passes it to raft.
-func (s *stream) handshake(raw net.Conn) {
+func (s *streamLayer) handshake(raw net.Conn) {
 	conn := s.track(raw)
 	if conn == nil {
 		return
 	}
-	peer, err := s.answer(conn)
+	peer, err := s.replyToHello(conn)
 	if err != nil {
 		if s.ctx.Err() == nil {
 			s.config.Logger.Warn("refused cluster connection", "node", peer.ID, "remote", raw.RemoteAddr(), "err", err)
@@ -244,35 +244,35 @@ func (s *stream) handshake(raw net.Conn) {
 	}
 }
 
-// answer reads the other node's hello and replies with this node's hello or a refusal.
-func (s *stream) answer(conn net.Conn) (hello, error) {
+// replyToHello reads the other node's hello and replies with this node's hello or a refusal.
+func (s *streamLayer) replyToHello(conn net.Conn) (hello, error) {
 	conn.SetDeadline(time.Now().Add(s.config.DialTimeout))
 	peer, err := readHello(conn)
 	if err == nil {
-		err = s.check(conn, peer)
+		err = s.checkPeer(conn, peer)
 	}
-	own := s.hello()
+	reply := s.localHello()
 	if err != nil {
-		own.Refusal = err.Error()
+		reply.Refusal = err.Error()
 	}
-	_, writeErr := conn.Write(own.encode())
+	_, writeErr := conn.Write(reply.encode())
 	if err = errors.Join(err, writeErr); err != nil {
 		return peer, err
 	}
-	s.noteVersion(peer)
+	s.recordVersion(peer)
 	return peer, conn.SetDeadline(time.Time{})
 }
 
-func (s *stream) hello() hello {
-	has := s.hasState.Load()
+func (s *streamLayer) localHello() hello {
+	hasStateFunc := s.hasState.Load()
 	return hello{
 		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
-		HasState: has != nil && (*has)(),
+		HasState: hasStateFunc != nil && (*hasStateFunc)(),
 	}
 }
 
-// check returns an error if this node refuses the other one.
-func (s *stream) check(conn net.Conn, peer hello) error {
+// checkPeer returns an error if this node must refuse a connection with peer.
+func (s *streamLayer) checkPeer(conn net.Conn, peer hello) error {
 	switch {
 	case peer.Cluster != s.config.Cluster:
 		return fmt.Errorf("node %q is in cluster %q, but node %q is in cluster %q; configure the same cluster, or use the address of another node: %w",
@@ -291,12 +291,12 @@ func (s *stream) check(conn net.Conn, peer hello) error {
 	return nil
 }
 
-func (s *stream) noteVersion(peer hello) {
+func (s *streamLayer) recordVersion(peer hello) {
 	s.nodeInfos.update(peer.ID, func(c *nodeInfo) { c.version = peer.MaxVersion })
 }
 
 // Dial implements raft.StreamLayer.
-func (s *stream) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	conn, peer, err := s.connect(s.ctx, string(addr))
 	if err != nil {
 		return nil, err
@@ -313,7 +313,7 @@ func (s *stream) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn,
 }
 
 // connect dials a node and performs the handshake.
-func (s *stream) connect(ctx context.Context, addr string) (net.Conn, hello, error) {
+func (s *streamLayer) connect(ctx context.Context, addr string) (net.Conn, hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.config.DialTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
@@ -330,14 +330,14 @@ func (s *stream) connect(ctx context.Context, addr string) (net.Conn, hello, err
 		conn.Close()
 		return nil, hello{}, fmt.Errorf("node at %s: %w", addr, err)
 	}
-	s.noteVersion(peer)
+	s.recordVersion(peer)
 	return conn, peer, nil
 }
 
 // sendHello sends this node's hello and validates the reply.
-func (s *stream) sendHello(ctx context.Context, conn *streamConn) (hello, error) {
+func (s *streamLayer) sendHello(ctx context.Context, conn *streamConn) (hello, error) {
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
-	if _, err := conn.Write(s.hello().encode()); err != nil {
+	if _, err := conn.Write(s.localHello().encode()); err != nil {
 		return hello{}, err
 	}
 	peer, err := readHello(conn)
@@ -347,14 +347,14 @@ func (s *stream) sendHello(ctx context.Context, conn *streamConn) (hello, error)
 	case peer.Refusal != "":
 		return peer, fmt.Errorf("node %q refused the connection: %s: %w", peer.ID, quote(peer.Refusal), ErrNotMember)
 	}
-	return peer, s.check(conn, peer)
+	return peer, s.checkPeer(conn, peer)
 }
 
 // quote quotes text from another node, so that it fits on one line.
 func quote(text string) string { return fmt.Sprintf("%q", text) }
 
-// track registers a connection. If the stream is closed, it closes the connection and returns nil.
-func (s *stream) track(raw net.Conn) *streamConn {
+// track registers a connection. If s is closed, it closes the connection and returns nil.
+func (s *streamLayer) track(raw net.Conn) *streamConn {
 	conn := &streamConn{Conn: raw, stream: s}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -367,7 +367,7 @@ func (s *stream) track(raw net.Conn) *streamConn {
 }
 
 // Accept returns the next connection that has completed its handshake.
-func (s *stream) Accept() (net.Conn, error) {
+func (s *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case conn := <-s.accepted:
 		return conn, nil
@@ -377,7 +377,7 @@ func (s *stream) Accept() (net.Conn, error) {
 }
 
 // Close closes all connections, and waits for handshakes in progress.
-func (s *stream) Close() error {
+func (s *streamLayer) Close() error {
 	s.mu.Lock()
 	s.closed = true
 	conns := s.conns
@@ -388,12 +388,12 @@ func (s *stream) Close() error {
 	for conn := range conns {
 		conn.Conn.Close()
 	}
-	s.work.Wait()
+	s.wg.Wait()
 	return err
 }
 
 // Addr returns the address at which the other nodes reach this node.
-func (s *stream) Addr() net.Addr { return advertisedAddr(s.config.Advertise) }
+func (s *streamLayer) Addr() net.Addr { return advertisedAddr(s.config.Advertise) }
 
 type advertisedAddr string
 
@@ -401,10 +401,10 @@ func (advertisedAddr) Network() string { return "tcp" }
 
 func (a advertisedAddr) String() string { return string(a) }
 
-// A streamConn is removed from its stream when it is closed.
+// A streamConn is a connection that is removed from its streamLayer when it is closed.
 type streamConn struct {
 	net.Conn
-	stream *stream
+	stream *streamLayer
 }
 
 // Close closes the connection.
@@ -427,11 +427,11 @@ func (c *streamConn) Close() error {
 // report a version that it does not support. Trailing data in the body is ignored, so that later
 // versions can add fields.
 const (
-	helloMagic      = "onelease-raft"
-	helloProtocol   = 1
-	helloHeaderSize = len(helloMagic) + 3
-	maxHelloBody    = 1024
-	maxRefusal      = 255
+	helloMagic       = "onelease-raft"
+	helloProtocol    = 1
+	helloHeaderSize  = len(helloMagic) + 3
+	maxHelloBody     = 1024
+	maxRefusalLength = 255
 )
 
 // errHello means that the other end did not send a hello.
@@ -452,7 +452,7 @@ type hello struct {
 // encode returns the wire encoding of h. It truncates a refusal that is too long.
 func (h hello) encode() []byte {
 	var body []byte
-	for _, text := range []string{h.ID, h.Cluster, truncate(h.Refusal, maxRefusal)} {
+	for _, text := range []string{h.ID, h.Cluster, truncate(h.Refusal, maxRefusalLength)} {
 		body = append(body, byte(len(text)))
 		body = append(body, text...)
 	}
@@ -474,14 +474,14 @@ func truncate(s string, limit int) string {
 // readHello reads exactly one hello. It returns the reader's error, errHello, or ErrVersion if the
 // peer uses a later protocol version.
 func readHello(r io.Reader) (hello, error) {
-	head := make([]byte, helloHeaderSize)
-	if _, err := io.ReadFull(r, head); err != nil {
+	header := make([]byte, helloHeaderSize)
+	if _, err := io.ReadFull(r, header); err != nil {
 		return hello{}, err
 	}
-	if !bytes.HasPrefix(head, []byte(helloMagic)) {
-		return hello{}, fmt.Errorf("unexpected greeting %.13q: %w", head, errHello)
+	if !bytes.HasPrefix(header, []byte(helloMagic)) {
+		return hello{}, fmt.Errorf("unexpected greeting %.13q: %w", header, errHello)
 	}
-	size := int(binary.BigEndian.Uint16(head[helloHeaderSize-2:]))
+	size := int(binary.BigEndian.Uint16(header[helloHeaderSize-2:]))
 	if size > maxHelloBody {
 		return hello{}, fmt.Errorf("hello of %d bytes, want up to %d: %w", size, maxHelloBody, errHello)
 	}
@@ -489,7 +489,7 @@ func readHello(r io.Reader) (hello, error) {
 	if _, err := io.ReadFull(r, body); err != nil {
 		return hello{}, err
 	}
-	if v := head[len(helloMagic)]; v != helloProtocol {
+	if v := header[len(helloMagic)]; v != helloProtocol {
 		return hello{}, fmt.Errorf("peer uses protocol version %d, this node uses %d; run the same release on both: %w", v, helloProtocol, ledger.ErrVersion)
 	}
 	return parseHello(body)
@@ -497,23 +497,23 @@ func readHello(r io.Reader) (hello, error) {
 
 func parseHello(body []byte) (hello, error) {
 	var h hello
-	for _, to := range []*string{&h.ID, &h.Cluster, &h.Refusal} {
+	for _, field := range []*string{&h.ID, &h.Cluster, &h.Refusal} {
 		if len(body) < 1 || len(body) < 1+int(body[0]) {
 			return hello{}, fmt.Errorf("truncated hello: %w", errHello)
 		}
 		n := 1 + int(body[0])
-		*to, body = string(body[1:n]), body[n:]
+		*field, body = string(body[1:n]), body[n:]
 	}
 	if len(body) < 5 {
 		return hello{}, fmt.Errorf("truncated hello: %w", errHello)
 	}
 	h.MaxVersion, h.HasState = binary.BigEndian.Uint32(body), body[4] == 1
-	return h, h.check()
+	return h, h.validate()
 }
 
-// check validates the fields of h. The names must follow the usual rules, since they are logged and
-// compared.
-func (h hello) check() error {
+// validate checks the fields of h. The names must be valid as defined by ledger.ValidName, since
+// they are logged and compared.
+func (h hello) validate() error {
 	if err := cmp.Or(ledger.ValidName("node", h.ID), validCluster(h.Cluster)); err != nil {
 		return fmt.Errorf("%w: %w", err, errHello)
 	}
@@ -571,13 +571,13 @@ func (c *nodeInfos) recordReply(id raft.ServerID, args *raft.AppendEntriesReques
 	if n := len(args.Entries); n > 0 && resp.Success {
 		last = args.Entries[n-1].Index
 	}
-	c.update(string(id), func(to *nodeInfo) { to.lastContact, to.lastLog = time.Now(), last })
+	c.update(string(id), func(info *nodeInfo) { info.lastContact, info.lastLog = time.Now(), last })
 }
 
 var (
 	_ raft.Transport   = (*Transport)(nil)
 	_ raft.WithPreVote = (*Transport)(nil)
 	_ raft.WithClose   = (*Transport)(nil)
-	_ raft.StreamLayer = (*stream)(nil)
+	_ raft.StreamLayer = (*streamLayer)(nil)
 	_ net.Conn         = (*streamConn)(nil)
 )

@@ -95,8 +95,8 @@ func TestNodesThatAreRefused(t *testing.T) {
 		defer a.Close()
 		b := n.transport(t, "b", "one", io.Discard)
 		defer b.Close()
-		twin := n.transport(t, "twin", "one", io.Discard, func(c *TransportConfig) { c.ID = "a" })
-		defer twin.Close()
+		sameID := n.transport(t, "twin", "one", io.Discard, func(c *TransportConfig) { c.ID = "a" })
+		defer sameID.Close()
 		if _, err := a.Probe(t.Context(), "b:1"); !errors.Is(err, errDenied) {
 			t.Errorf("outbound: error %v, want the error from Authorize", err)
 		}
@@ -118,7 +118,7 @@ func TestAnotherNodeAtAMembersAddress(t *testing.T) {
 		defer a.Close()
 		b := n.transport(t, "b", "one", io.Discard)
 		defer b.Close()
-		a.serve(func(string) string { return "c" }, func() bool { return false })
+		a.setCallbacks(func(string) string { return "c" }, func() bool { return false })
 		err := a.RequestVote("c", "b:1", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("RequestVote to another node at a member's address = %v, want ErrNotMember naming b", err)
@@ -229,8 +229,8 @@ func TestHelloGolden(t *testing.T) {
 		t.Errorf("readHello = %+v, %v; want %+v", got, err, h)
 	}
 	h.Refusal = strings.Repeat("é", 200)
-	if got, err := readHello(bytes.NewReader(h.encode())); err != nil || len(got.Refusal) > maxRefusal {
-		t.Errorf("long refusal: read %d bytes, %v; want at most %d", len(got.Refusal), err, maxRefusal)
+	if got, err := readHello(bytes.NewReader(h.encode())); err != nil || len(got.Refusal) > maxRefusalLength {
+		t.Errorf("long refusal: read %d bytes, %v; want at most %d", len(got.Refusal), err, maxRefusalLength)
 	}
 }
 

@@ -26,23 +26,23 @@ type issuer struct {
 func (i *issuer) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		i.c.mu.Lock()
-		var lead *Store
+		var leader *Store
 		for _, n := range i.c.nodes {
 			if n.store != nil && n.store.Leader().Self {
-				lead = n.store
+				leader = n.store
 			}
 		}
 		i.c.mu.Unlock()
-		if lead != nil && lead.Barrier(ctx) == nil {
-			i.issue(ctx, lead)
+		if leader != nil && leader.Barrier(ctx) == nil {
+			i.issue(ctx, leader)
 		}
 		time.Sleep(i.interval) // virtual time advances only while goroutines are blocked
 	}
 }
 
-func (i *issuer) issue(ctx context.Context, lead *Store) {
-	seq, published := lead.State().Destination(ledgertest.Hash(1)).Next(time.Now())
-	r, err := lead.Apply(ctx, ledger.Issue(ledgertest.Hash(1), ledger.Record{Seq: seq, Published: published, Expires: published + 60}))
+func (i *issuer) issue(ctx context.Context, leader *Store) {
+	seq, published := leader.State().Destination(ledgertest.Hash(1)).Next(time.Now())
+	r, err := leader.Apply(ctx, ledger.Issue(ledgertest.Hash(1), ledger.Record{Seq: seq, Published: published, Expires: published + 60}))
 	if err == nil {
 		i.acks = append(i.acks, r)
 	}
@@ -104,13 +104,13 @@ func TestRollingUpgrade(t *testing.T) {
 		done := make(chan struct{})
 		go func() { traffic.run(ctx); close(done) }()
 		for i := range c.nodes {
-			lead := c.nodes[c.leader(-1)].store
-			_, err := lead.Apply(t.Context(), ledger.PutPolicy(ledgertest.Hash(1), ledgertest.FullPolicy))
+			leader := c.nodes[c.leader(-1)].store
+			_, err := leader.Apply(t.Context(), ledger.PutPolicy(ledgertest.Hash(1), ledgertest.FullPolicy))
 			if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade") && !strings.Contains(err.Error(), "start that node") {
 				t.Errorf("with %d of 3 upgraded: error %v, want ErrVersion with a hint", i, err)
 			}
-			if err := lead.EnsureGeneration(t.Context(), time.Now()); err != nil || lead.State().Generation != 0 || lead.State().Version != 1 {
-				t.Errorf("with %d of 3 upgraded: generation %d, version %d, err %v; want 0, 1, nil", i, lead.State().Generation, lead.State().Version, err)
+			if err := leader.EnsureGeneration(t.Context(), time.Now()); err != nil || leader.State().Generation != 0 || leader.State().Version != 1 {
+				t.Errorf("with %d of 3 upgraded: generation %d, version %d, err %v; want 0, 1, nil", i, leader.State().Generation, leader.State().Version, err)
 			}
 			c.kill(i)
 			c.nodes[i].config.MaxVersion = 0
@@ -120,9 +120,9 @@ func TestRollingUpgrade(t *testing.T) {
 			time.Sleep(3 * time.Second) // in virtual time
 		}
 		c.waitReplicated()
-		lead := c.nodes[c.leader(-1)].store
-		if err := lead.EnsureGeneration(t.Context(), time.Now()); err != nil || lead.State().Generation == 0 || lead.WriteVersion() != 2 {
-			t.Errorf("after the upgrade: generation %d, version %d, err %v; want non-zero, 2, nil", lead.State().Generation, lead.WriteVersion(), err)
+		leader := c.nodes[c.leader(-1)].store
+		if err := leader.EnsureGeneration(t.Context(), time.Now()); err != nil || leader.State().Generation == 0 || leader.WriteVersion() != 2 {
+			t.Errorf("after the upgrade: generation %d, version %d, err %v; want non-zero, 2, nil", leader.State().Generation, leader.WriteVersion(), err)
 		}
 		cancel()
 		<-done
@@ -145,21 +145,21 @@ func TestMaxVersionKeepsTheOldFormat(t *testing.T) {
 		c.nodes = nil
 		c.startNodes(2, 1)
 		c.addNode(false, 0)
-		lead := c.nodes[0].store
-		if err := lead.AddMember(t.Context(), nodeID(2), nodeAddr(2), true); err != nil {
+		leader := c.nodes[0].store
+		if err := leader.AddMember(t.Context(), nodeID(2), nodeAddr(2), true); err != nil {
 			t.Fatal(err)
 		}
-		if err := lead.Transfer(t.Context(), nodeID(2)); err != nil {
+		if err := leader.Transfer(t.Context(), nodeID(2)); err != nil {
 			t.Fatal(err)
 		}
-		lead = c.nodes[2].store
-		waitLeader(t, lead)
-		apply(t, lead, ledgertest.Records(1, 5)...)
-		_, err := lead.Apply(t.Context(), ledger.RemoveInvite("x"))
+		leader = c.nodes[2].store
+		waitLeader(t, leader)
+		apply(t, leader, ledgertest.Records(1, 5)...)
+		_, err := leader.Apply(t.Context(), ledger.RemoveInvite("x"))
 		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), `"node-0"`) && !strings.Contains(err.Error(), `"node-1"`) {
 			t.Errorf("Apply of a version 2 command = %v, want ErrVersion naming a node that is limited to version 1", err)
 		}
-		if err := lead.Snapshot(); err != nil {
+		if err := leader.Snapshot(); err != nil {
 			t.Fatal(err)
 		}
 		c.close()
@@ -213,23 +213,23 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 		c.waitReplicated()
-		known := c.nodes[0].store.transport.nodeInfos // pretend that node 1 reported a wrong version
-		known.update(nodeID(1), func(c *nodeInfo) { c.version = ledger.Version })
+		infos := c.nodes[0].store.transport.nodeInfos // pretend that node 1 reported a wrong version
+		infos.update(nodeID(1), func(c *nodeInfo) { c.version = ledger.Version })
 		if _, err := c.nodes[0].store.Apply(t.Context(), ledger.SetGeneration(1)); err != nil {
 			t.Fatal(err)
 		}
 		apply(t, c.nodes[0].store, ledgertest.Record(2, ""))
-		old := c.nodes[1].store
-		<-old.Failed()
+		oldNode := c.nodes[1].store
+		<-oldNode.Failed()
 		c.waitReplicated()
-		if old.State().Destination(ledgertest.Hash(1)).LastSeq != 1 || old.State().Generation != 0 {
-			t.Errorf("state of the stopped node = %+v, want seq 1 and generation 0", old.State())
+		if oldNode.State().Destination(ledgertest.Hash(1)).LastSeq != 1 || oldNode.State().Generation != 0 {
+			t.Errorf("state of the stopped node = %+v, want seq 1 and generation 0", oldNode.State())
 		}
-		_, err := old.Apply(t.Context(), ledger.RemoveFrontend("x"))
-		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade this program") || !errors.Is(old.Err(), ledger.ErrVersion) {
-			t.Errorf("Apply = %v, Err = %v; want ErrVersion with a hint", err, old.Err())
+		_, err := oldNode.Apply(t.Context(), ledger.RemoveFrontend("x"))
+		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade this program") || !errors.Is(oldNode.Err(), ledger.ErrVersion) {
+			t.Errorf("Apply = %v, Err = %v; want ErrVersion with a hint", err, oldNode.Err())
 		}
-		if err := old.Snapshot(); err == nil {
+		if err := oldNode.Snapshot(); err == nil {
 			t.Error("Snapshot on the stopped node succeeded, want an error")
 		}
 		c.kill(2) // leaves only node 0, which is not a majority
@@ -237,7 +237,7 @@ func TestNodeStopsAtAnUnknownVersion(t *testing.T) {
 			t.Errorf("Apply with only the stopped node as a follower = %v, want ErrUncertain: the stopped node must not count towards the majority", err)
 		}
 		c.waitReplicated()
-		if old.Leader().Self {
+		if oldNode.Leader().Self {
 			t.Error("the stopped node is the leader")
 		}
 	})

@@ -88,12 +88,12 @@ func (s *State) clone(version uint32) *State {
 // but never modify the values that an entry refers to, which older States share.
 
 func (s *State) putFrontend(cmd *statepb.PutFrontend) error {
-	f, known := s.Frontends[cmd.GetName()]
+	f, exists := s.Frontends[cmd.GetName()]
 	hash := i2p.Hash(cmd.GetDestinationHash())
-	if known && f.Destination != hash {
+	if exists && f.Destination != hash {
 		return fmt.Errorf("frontend %q belongs to Destination %v, not %v; remove it first: %w", f.Name, f.Destination, hash, ErrInvalid)
 	}
-	if !known && len(s.Frontends) >= MaxFrontends {
+	if !exists && len(s.Frontends) >= MaxFrontends {
 		return fmt.Errorf("frontend %q: the limit of %d frontends is reached: %w", cmd.GetName(), MaxFrontends, ErrInvalid)
 	}
 	f.Name, f.Destination, f.Roles = cmd.GetName(), hash, rolesFromPB(cmd.GetRoles())
@@ -142,7 +142,7 @@ func (s *State) issue(term uint64, cmd *statepb.Issue) error {
 		if err := s.checkOwner(hash, r.Frontend); err != nil {
 			return fmt.Errorf("issue record %d: %w", i, err)
 		}
-		if err := d.add(r); err != nil {
+		if err := d.addRecord(r); err != nil {
 			return fmt.Errorf("issue record %d of Destination %v: %w", i, hash, err)
 		}
 	}
@@ -161,19 +161,19 @@ func (s *State) checkOwner(hash i2p.Hash, frontend string) error {
 	return err
 }
 
-// add makes r the last record of d. d.Own must not be shared with another State.
-func (d *Destination) add(r Record) error {
+// addRecord makes r the last record of d. d.Own must not be shared with another State.
+func (d *Destination) addRecord(r Record) error {
 	if r.Seq != d.LastSeq+1 || r.Published <= d.LastPublished || r.Term < d.LastTerm {
 		return fmt.Errorf("seq %d, published %d, term %d do not follow the last issued, seq %d, published %d, term %d: %w",
 			r.Seq, r.Published, r.Term, d.LastSeq, d.LastPublished, d.LastTerm, ErrStale)
 	}
 	d.LastSeq, d.LastPublished, d.LastTerm = r.Seq, r.Published, r.Term
-	d.set(r)
+	d.setRecord(r)
 	return nil
 }
 
-// set stores r as the last record of its kind and frontend.
-func (d *Destination) set(r Record) {
+// setRecord stores r as the last record of its kind and frontend.
+func (d *Destination) setRecord(r Record) {
 	if r.Frontend == "" {
 		d.Merged = r
 		return
@@ -225,7 +225,7 @@ func (s *State) putPolicy(cmd *statepb.PutPolicy) error {
 func (s *State) delegate(cmd *statepb.Delegate) error {
 	hash, delegation := i2p.Hash(cmd.GetDestinationHash()), delegationFromPB(cmd.GetDelegation())
 	d := s.Destinations[hash]
-	if _, known := d.Delegations[delegation.Backend]; !known && s.delegations() >= s.maxDelegations() {
+	if _, known := d.Delegations[delegation.Backend]; !known && s.delegationCount() >= s.maxDelegations() {
 		return fmt.Errorf("delegation for backend %q: the limit of %d delegations is reached: %w",
 			delegation.Backend, s.maxDelegations(), ErrInvalid)
 	}
@@ -237,7 +237,7 @@ func (s *State) delegate(cmd *statepb.Delegate) error {
 	return s.setDestination(hash, d)
 }
 
-func (s *State) delegations() int {
+func (s *State) delegationCount() int {
 	n := 0
 	for _, d := range s.Destinations {
 		n += len(d.Delegations)
@@ -306,11 +306,11 @@ func (s *State) Restored(current *State, now time.Time) *State {
 	s.Generation = max(uint64(max(now.UnixMilli(), 0)), current.Generation+1, backup.Generation+1)
 	s.Invites = map[string]Invite{}
 	for hash, d := range s.Destinations {
-		s.Destinations[hash] = d.after(current.Destination(hash))
+		s.Destinations[hash] = d.forNewGeneration(current.Destination(hash))
 	}
 	for hash, d := range current.Destinations {
 		if _, ok := s.Destinations[hash]; !ok {
-			s.Destinations[hash] = Destination{}.after(d)
+			s.Destinations[hash] = Destination{}.forNewGeneration(d)
 		}
 	}
 	return s
@@ -327,8 +327,9 @@ func (s *State) RestoredAlone(now time.Time) *State {
 	return s
 }
 
-// after returns d as it is in a new generation, with its counters raised to at least those of last.
-func (d Destination) after(last Destination) Destination {
+// forNewGeneration returns d as it is in a new generation, with its counters raised to at least
+// those of last.
+func (d Destination) forNewGeneration(last Destination) Destination {
 	d.LastTerm = 0
 	d.LastSeq, d.LastPublished = max(d.LastSeq, last.LastSeq), max(d.LastPublished, last.LastPublished)
 	if last.Epoch > d.Epoch {

@@ -144,9 +144,9 @@ func policyToPB(p Policy) *statepb.Policy {
 func policyFromPB(pb *statepb.Policy) Policy {
 	return Policy{
 		Tunnels: pb.GetTunnels(), Hops: pb.GetHops(), Rotation: pb.GetRotation(), HandOverKeys: pb.GetHandOverKeys(),
-		MergedLife: duration(pb.GetMergedLifeMs()), MergedRefresh: duration(pb.GetMergedRefreshMs()),
-		OwnLife: duration(pb.GetOwnLifeMs()), OwnRefresh: duration(pb.GetOwnRefreshMs()),
-		DrainLimit: duration(pb.GetDrainLimitMs()), DelegationLife: duration(pb.GetDelegationLifeMs()),
+		MergedLife: fromMillis(pb.GetMergedLifeMs()), MergedRefresh: fromMillis(pb.GetMergedRefreshMs()),
+		OwnLife: fromMillis(pb.GetOwnLifeMs()), OwnRefresh: fromMillis(pb.GetOwnRefreshMs()),
+		DrainLimit: fromMillis(pb.GetDrainLimitMs()), DelegationLife: fromMillis(pb.GetDelegationLifeMs()),
 		Leases: pb.GetLeases(), SelectHops: pb.GetSelectHops(), Gateways: pb.GetGateways(),
 	}
 }
@@ -154,7 +154,7 @@ func policyFromPB(pb *statepb.Policy) Policy {
 // millis converts d to milliseconds. A negative duration yields a number above all limits.
 func millis(d time.Duration) uint64 { return uint64(d.Milliseconds()) }
 
-func duration(ms uint64) time.Duration { return time.Duration(ms) * time.Millisecond }
+func fromMillis(ms uint64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 func delegationToPB(d Delegation) *statepb.Delegation {
 	return &statepb.Delegation{

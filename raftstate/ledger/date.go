@@ -13,8 +13,8 @@ const (
 	// MaxAhead is how far a LeaseSet's date may be ahead of the clock. Each date is at least a second
 	// after the last, so this also limits signing to one LeaseSet per second after a burst.
 	MaxAhead = 30 * time.Second
-	// refusedAhead is how far ahead a date must be for floodfills to refuse it.
-	refusedAhead = 2 * time.Minute
+	// floodfillMaxAhead is how far ahead of the clock a date may be before floodfills refuse it.
+	floodfillMaxAhead = 2 * time.Minute
 )
 
 // ErrAhead means that the next date would be more than MaxAhead in the future. The error is
@@ -24,7 +24,7 @@ var ErrAhead = errors.New("the last LeaseSet is dated too far ahead of the clock
 // NeedsRewind reports whether the last date is so far ahead that floodfills refuse it and all later
 // ones, as after a clock was set forward and back.
 func (d Destination) NeedsRewind(now time.Time) bool {
-	return time.Unix(int64(d.LastPublished), 0).Sub(now) > refusedAhead
+	return time.Unix(int64(d.LastPublished), 0).Sub(now) > floodfillMaxAhead
 }
 
 // RewindDate returns the command that sets a Destination's last published date back to now. The

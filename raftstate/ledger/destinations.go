@@ -77,10 +77,10 @@ func (s *State) applyScoped(term uint64, cmd *statepb.Command) (*State, Result, 
 		return s, Result{}, err
 	}
 	d := next.Destinations[hash]
-	grown := len(next.Frontends) > len(d.Frontends)
+	frontendAdded := len(next.Frontends) > len(d.Frontends)
 	d.Frontends, next.Frontends = next.Frontends, s.Frontends
 	next.Destinations[hash] = d
-	if grown {
+	if frontendAdded {
 		if err := next.checkAttachments(); err != nil {
 			return s, Result{}, err
 		}
@@ -135,8 +135,8 @@ func (s *State) maxDelegations() int {
 	return MaxDelegations
 }
 
-// validAdded checks a reference to an added Destination.
-func validAdded(version uint32, hash []byte) error {
+// validAddedDestination checks a reference to an added Destination.
+func validAddedDestination(version uint32, hash []byte) error {
 	if version < destinationsVersion {
 		return fmt.Errorf("added Destination in version %d, want version %d: %w", version, destinationsVersion, ErrInvalid)
 	}
@@ -171,7 +171,7 @@ func validScope(cmd *statepb.Command) error {
 	if !slices.Equal(target, scope) {
 		return fmt.Errorf("the command does not concern the Destination of its scope: %w", ErrInvalid)
 	}
-	return validAdded(cmd.GetVersion(), scope)
+	return validAddedDestination(cmd.GetVersion(), scope)
 }
 
 // restoreAdded reads the name and frontends of an added Destination into d. It returns a State
@@ -180,7 +180,7 @@ func (s *State) restoreAdded(d *Destination, pb *statepb.Destination) (*State, e
 	if pb.GetName() == "" && len(pb.GetFrontends()) == 0 {
 		return s, nil
 	}
-	if err := validAdded(s.Version, pb.GetHash()); err != nil {
+	if err := validAddedDestination(s.Version, pb.GetHash()); err != nil {
 		return nil, err
 	}
 	if err := ValidName("Destination", pb.GetName()); err != nil {

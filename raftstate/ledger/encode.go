@@ -162,7 +162,7 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 		if name := r.GetRecord().GetFrontend(); scope.checkOwner(hash, name) != nil {
 			return fmt.Errorf("Destination %v: per-router LeaseSet for unknown frontend %q: %w", hash, name, ErrInvalid)
 		}
-		d.set(recordFromPB(r.GetRecord(), r.GetTerm()))
+		d.setRecord(recordFromPB(r.GetRecord(), r.GetTerm()))
 	}
 	if err := d.restoreVersion2(s.Version, pb); err != nil {
 		return fmt.Errorf("Destination %v: %w", hash, err)
@@ -182,9 +182,9 @@ func hasVersion2(pb *statepb.Snapshot) bool {
 }
 
 func (s *State) restoreInvites(pb []*statepb.Invite) error {
-	if len(pb) > MaxInvites || s.delegations() > s.maxDelegations() {
+	if len(pb) > MaxInvites || s.delegationCount() > s.maxDelegations() {
 		return fmt.Errorf("snapshot has %d invites and %d delegations, want at most %d and %d: %w",
-			len(pb), s.delegations(), MaxInvites, s.maxDelegations(), ErrInvalid)
+			len(pb), s.delegationCount(), MaxInvites, s.maxDelegations(), ErrInvalid)
 	}
 	for _, invite := range pb {
 		if err := validInvite(s.Version, invite); err != nil {

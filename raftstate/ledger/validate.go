@@ -75,9 +75,9 @@ func Validate(cmd *statepb.Command) error {
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
 	case *statepb.Command_AddDestination:
-		return cmp.Or(validAdded(cmd.GetVersion(), op.AddDestination.GetDestinationHash()), ValidName("Destination", op.AddDestination.GetName()))
+		return cmp.Or(validAddedDestination(cmd.GetVersion(), op.AddDestination.GetDestinationHash()), ValidName("Destination", op.AddDestination.GetName()))
 	case *statepb.Command_RemoveDestination:
-		return validAdded(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
+		return validAddedDestination(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
 	}
 	if cmd.GetVersion() < 2 {
 		return fmt.Errorf("command has no operation that version 1 supports: %w", ErrInvalid)
@@ -245,7 +245,7 @@ func validInvite(version uint32, i *statepb.Invite) error {
 		return fmt.Errorf("invite has no expiry: %w", ErrInvalid)
 	}
 	if hash := i.GetDestinationHash(); len(hash) > 0 {
-		if err := validAdded(version, hash); err != nil {
+		if err := validAddedDestination(version, hash); err != nil {
 			return err
 		}
 	}
