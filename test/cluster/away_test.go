@@ -21,20 +21,20 @@ func TestClusterAway(t *testing.T) {
 	w.startTraffic()
 	w.settle()
 	w.sleep(30 * time.Second) // a newly started service has no fallback LeaseSets yet
-	before, began := w.history.last(), time.Now()
+	lastToken, outageStart := w.history.highestToken(), time.Now()
 	w.each((*process).kill)
 	w.watchOutage(outage)
 	restarted := time.Now()
 	w.each((*process).start)
-	first := w.history.awaitTerm(t, before, 2*time.Minute)
-	took := w.until(2*time.Minute, "publishing resumes", func() bool { return w.history.publishedSince(restarted) > 0 })
+	first := w.history.awaitTerm(t, lastToken, 2*time.Minute)
+	publishDelay := w.until(2*time.Minute, "publishing resumes", func() bool { return w.history.publishedSince(restarted) > 0 })
 	w.settle()
 	sum := w.traffic.finishLossless()
 	w.verifyHistory()
 	t.Logf("SUMMARY cluster down for %v: %d requests, %d lost, %d streams broken, longest echo %v, on fallback: %d of %d routers; after restart: first LeaseSet after %v, in the netDB after %v",
-		time.Since(began).Round(time.Second), sum.Sent, sum.Lost, sum.Broken, sum.Gap.Round(time.Millisecond),
-		w.history.fallbacksBetween(began, restarted), w.members+1, first.at.Sub(restarted).Round(time.Millisecond), took.Round(time.Millisecond))
-	if w.history.fallbacksBetween(began, restarted) == 0 {
+		time.Since(outageStart).Round(time.Second), sum.Sent, sum.Lost, sum.Broken, sum.Gap.Round(time.Millisecond),
+		w.history.fallbacksBetween(outageStart, restarted), w.members+1, first.at.Sub(restarted).Round(time.Millisecond), publishDelay.Round(time.Millisecond))
+	if w.history.fallbacksBetween(outageStart, restarted) == 0 {
 		t.Error("no frontend used a fallback LeaseSet during the outage, want at least one")
 	}
 }

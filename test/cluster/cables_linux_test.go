@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// host identifies the test process, which runs the frontends and the operator.
-const host = -1
+// hostIndex stands for the test process, which runs the frontends and the operator, in place of a
+// balancer's index.
+const hostIndex = -1
 
 // A vethNetwork runs each balancer in its own network namespace. A veth pair connects each
 // namespace to that of the test process, which forwards packets between them.
@@ -29,7 +30,7 @@ func newVethNetwork(t *testing.T, count int) *vethNetwork {
 	t.Helper()
 	c := &vethNetwork{t: t}
 	for i := range count {
-		t.Cleanup(func() { _ = ip("link", "del", c.port(i)) }) // usually already deleted
+		t.Cleanup(func() { _ = ip("link", "del", c.vethName(i)) }) // usually already deleted
 		if err := c.addNamespace(i); err != nil {
 			t.Fatal(err)
 		}
@@ -37,10 +38,10 @@ func newVethNetwork(t *testing.T, count int) *vethNetwork {
 	return c
 }
 
-func (c *vethNetwork) port(i int) string    { return fmt.Sprintf("b%d", i) }
-func (c *vethNetwork) hostIP(i int) string  { return fmt.Sprintf("10.77.%d.1", i) }
-func (c *vethNetwork) ip(i int) string      { return fmt.Sprintf("10.77.%d.2", i) }
-func (c *vethNetwork) address(i int) string { return c.ip(i) + ":7660" }
+func (c *vethNetwork) vethName(i int) string { return fmt.Sprintf("b%d", i) }
+func (c *vethNetwork) hostIP(i int) string   { return fmt.Sprintf("10.77.%d.1", i) }
+func (c *vethNetwork) ip(i int) string       { return fmt.Sprintf("10.77.%d.2", i) }
+func (c *vethNetwork) address(i int) string  { return c.ip(i) + ":7660" }
 
 // addNamespace creates the namespace and veth pair of balancer i.
 func (c *vethNetwork) addNamespace(i int) error {
@@ -57,7 +58,7 @@ func (c *vethNetwork) addNamespace(i int) error {
 		c.t.Cleanup(func() { ns.Close() })
 		return firstError(
 			ip("link", "set", "lo", "up"),
-			ip("link", "add", "eth0", "type", "veth", "peer", "name", c.port(i), "netns", pid),
+			ip("link", "add", "eth0", "type", "veth", "peer", "name", c.vethName(i), "netns", pid),
 			ip("addr", "add", c.ip(i)+"/24", "dev", "eth0"),
 			ip("link", "set", "eth0", "up"),
 			ip("route", "add", "default", "via", c.hostIP(i)),
@@ -68,8 +69,8 @@ func (c *vethNetwork) addNamespace(i int) error {
 		return err
 	}
 	return firstError(
-		ip("addr", "add", c.hostIP(i)+"/24", "dev", c.port(i)),
-		ip("link", "set", c.port(i), "up"),
+		ip("addr", "add", c.hostIP(i)+"/24", "dev", c.vethName(i)),
+		ip("link", "set", c.vethName(i), "up"),
 	)
 }
 
@@ -94,8 +95,8 @@ func onThread(do func() error) error {
 	return <-done
 }
 
-// in calls do on a thread in a balancer's namespace.
-func (c *vethNetwork) in(i int, do func() error) error {
+// inNamespace calls do on a thread in the namespace of balancer i.
+func (c *vethNetwork) inNamespace(i int, do func() error) error {
 	return onThread(func() error {
 		if err := unix.Setns(int(c.ns[i].Fd()), unix.CLONE_NEWNET); err != nil {
 			return err
@@ -104,13 +105,13 @@ func (c *vethNetwork) in(i int, do func() error) error {
 	})
 }
 
-func (c *vethNetwork) start(i int, cmd *exec.Cmd) error { return c.in(i, cmd.Start) }
+func (c *vethNetwork) start(i int, cmd *exec.Cmd) error { return c.inNamespace(i, cmd.Start) }
 
 // cut silently drops packets sent in one direction. They are dropped on the receiving side, because
 // dropping them at the sender would return an error to it.
 func (c *vethNetwork) cut(from, to int) {
 	c.t.Helper()
-	if err := c.rule("add", from, to); err != nil {
+	if err := c.changeDropRule("add", from, to); err != nil {
 		c.t.Fatal(err)
 	}
 	c.cuts = append(c.cuts, [2]int{from, to})
@@ -126,24 +127,24 @@ func (c *vethNetwork) partition(a, b int) {
 func (c *vethNetwork) heal() {
 	c.t.Helper()
 	for _, cut := range slices.Backward(c.cuts) {
-		if err := c.rule("del", cut[0], cut[1]); err != nil {
+		if err := c.changeDropRule("del", cut[0], cut[1]); err != nil {
 			c.t.Fatal(err)
 		}
 	}
 	c.cuts = nil
 }
 
-func (c *vethNetwork) rule(do string, from, to int) error {
+func (c *vethNetwork) changeDropRule(action string, from, to int) error {
 	rule := func(iif, direction, addr string) error {
-		return ip("rule", do, "pref", "100", "iif", iif, direction, addr, "blackhole")
+		return ip("rule", action, "pref", "100", "iif", iif, direction, addr, "blackhole")
 	}
 	switch {
-	case to == host:
-		return rule(c.port(from), "to", c.hostIP(from))
-	case from == host:
-		return c.in(to, func() error { return rule("eth0", "from", c.hostIP(to)) })
+	case to == hostIndex:
+		return rule(c.vethName(from), "to", c.hostIP(from))
+	case from == hostIndex:
+		return c.inNamespace(to, func() error { return rule("eth0", "from", c.hostIP(to)) })
 	}
-	return rule(c.port(from), "to", c.ip(to))
+	return rule(c.vethName(from), "to", c.ip(to))
 }
 
 var _ testNetwork = (*vethNetwork)(nil)

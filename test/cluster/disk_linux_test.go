@@ -14,8 +14,8 @@ import (
 // diskSize is the size of the tmpfs that the test fills.
 const diskSize = "16m"
 
-// fullDisk temporarily moves a balancer's log to a small disk and fills that disk.
-func (w *chaosWorld) fullDisk(p *process) {
+// simulateFullDisk temporarily moves a balancer's log to a small disk and fills that disk.
+func (w *chaosWorld) simulateFullDisk(p *process) {
 	w.t.Helper()
 	wasLeader := p == w.leader()
 	dir := filepath.Join(p.cfg.Dir, "raft")
@@ -30,21 +30,21 @@ func (w *chaosWorld) fullDisk(p *process) {
 		w.until(consensusTimeout, "leadership is transferred back", func() bool { return p == w.currentLeader() || w.handOver(p) == nil })
 		w.settle()
 	}
-	before, began := w.history.last(), time.Now()
-	full := filepath.Join(dir, "full")
-	if err := fill(full); err != nil {
+	lastToken, began := w.history.highestToken(), time.Now()
+	fillerPath := filepath.Join(dir, "full")
+	if err := fill(fillerPath); err != nil {
 		w.t.Fatal(err)
 	}
 	w.until(time.Minute, "the balancer notices that its disk is full", func() bool {
 		return p.logged("no space left")
 	})
-	w.hold(partitionDuration())
+	w.holdFault(partitionDuration())
 	w.ops.setPolicy()
 	if wasLeader {
-		w.awaitFailover(before, began)
+		w.awaitFailover(lastToken, began)
 	}
 	w.t.Logf("balancer running with a full disk: %v", p.running())
-	if err := os.Remove(full); err != nil {
+	if err := os.Remove(fillerPath); err != nil {
 		w.t.Fatal(err)
 	}
 	p.stop()
@@ -56,23 +56,23 @@ func (w *chaosWorld) fullDisk(p *process) {
 
 // moveToDisk mounts a small disk over dir and copies the contents of dir to it.
 func moveToDisk(dir string) error {
-	old := dir + ".old"
-	if err := errors.Join(os.Rename(dir, old), os.Mkdir(dir, 0o700)); err != nil {
+	oldDir := dir + ".old"
+	if err := errors.Join(os.Rename(dir, oldDir), os.Mkdir(dir, 0o700)); err != nil {
 		return err
 	}
 	if err := unix.Mount("balancer", dir, "tmpfs", 0, "size="+diskSize+",mode=0700"); err != nil {
 		return err
 	}
-	return errors.Join(copyTree(dir, old), os.RemoveAll(old))
+	return errors.Join(copyTree(dir, oldDir), os.RemoveAll(oldDir))
 }
 
 // moveFromDisk reverses moveToDisk.
 func moveFromDisk(dir string) error {
-	next := dir + ".new"
-	if err := copyTree(next, dir); err != nil {
+	newDir := dir + ".new"
+	if err := copyTree(newDir, dir); err != nil {
 		return err
 	}
-	return errors.Join(unix.Unmount(dir, 0), os.Remove(dir), os.Rename(next, dir))
+	return errors.Join(unix.Unmount(dir, 0), os.Remove(dir), os.Rename(newDir, dir))
 }
 
 // copyTree copies a directory tree as sparse files. Otherwise a file could grow into its
@@ -101,12 +101,12 @@ func writeSparse(path string, b []byte) error {
 	}
 	defer f.Close()
 	const page = 4096
-	for at := 0; at < len(b); at += page {
-		part := b[at:min(at+page, len(b))]
+	for offset := 0; offset < len(b); offset += page {
+		part := b[offset:min(offset+page, len(b))]
 		if bytes.Count(part, []byte{0}) == len(part) {
 			continue
 		}
-		if _, err := f.WriteAt(part, int64(at)); err != nil {
+		if _, err := f.WriteAt(part, int64(offset)); err != nil {
 			return err
 		}
 	}

@@ -14,8 +14,9 @@ import (
 // consensusTimeout limits the wait for anything that the balancers must agree on.
 const consensusTimeout = time.Minute
 
-// form creates the cluster. The first balancer initialises it, and the others join by invitation.
-func (w *world) form(identity string) {
+// formCluster creates the cluster. The first balancer initialises it, and the others join by
+// invitation.
+func (w *world) formCluster(identity string) {
 	w.t.Helper()
 	secret, err := keystore.IdentityFile(identity)
 	if err != nil {
@@ -58,7 +59,7 @@ func (w *world) leader() *process {
 	return leader
 }
 
-// queryTimeout limits the wait for a running balancer to answer a query.
+// queryTimeout limits the wait for a running balancer to reply to a query.
 const queryTimeout = time.Second
 
 // currentLeader returns a balancer that reports being the leader, or nil if there is none.

@@ -34,42 +34,42 @@ type offer struct {
 	refused   bool
 }
 
-// A sighting is a LeaseSet that a router received or a floodfill stored.
-type sighting struct {
+// An observedLeaseSet is a LeaseSet that a router received or a floodfill stored.
+type observedLeaseSet struct {
 	at        time.Time
-	where     string // the router, or "netDB"
+	location  string // the router, or "netDB"
 	published int64
 	raw       string
 	leases    []i2p.Lease
 }
 
-// A loss records that a router was killed.
-type loss struct {
-	at   time.Time
-	owns func(i2p.Lease) bool // reports whether a lease belongs to the router
+// A routerLoss records that a router was killed.
+type routerLoss struct {
+	at        time.Time
+	ownsLease func(i2p.Lease) bool // reports whether a lease belongs to the router
 }
 
 // A history records the events of a run that are visible from outside the balancers. It is safe for
 // concurrent use.
 type history struct {
-	began time.Time
+	start time.Time
 	dest  i2p.Hash
 
-	mu      sync.Mutex
-	offers  []offer
-	seen    []sighting
-	losses  []loss
-	ops     []porcupine.Operation
-	changed chan struct{} // closed and replaced on each offer
-	refusal map[string]int
+	mu       sync.Mutex
+	offers   []offer
+	observed []observedLeaseSet
+	losses   []routerLoss
+	ops      []porcupine.Operation
+	changed  chan struct{} // closed and replaced on each offer
+	refusal  map[string]int
 }
 
 func newHistory(dest i2p.Hash) *history {
-	return &history{began: time.Now(), dest: dest, changed: make(chan struct{}), refusal: map[string]int{}}
+	return &history{start: time.Now(), dest: dest, changed: make(chan struct{}), refusal: map[string]int{}}
 }
 
-// since converts t to a porcupine timestamp.
-func (h *history) since(t time.Time) int64 { return t.Sub(h.began).Nanoseconds() }
+// timestamp converts t to a porcupine timestamp.
+func (h *history) timestamp(t time.Time) int64 { return t.Sub(h.start).Nanoseconds() }
 
 func (h *history) addOffer(o offer) {
 	h.mu.Lock()
@@ -94,24 +94,24 @@ func (h *history) observe(e simnet.Event) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seen = append(h.seen, sighting{e.At, where, ls.Published.Unix(), string(e.LeaseSet), ls.Leases})
+	h.observed = append(h.observed, observedLeaseSet{e.At, where, ls.Published.Unix(), string(e.LeaseSet), ls.Leases})
 }
 
 // recordLoss records that the router whose leases match owns was killed.
 func (h *history) recordLoss(owns func(i2p.Lease) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.losses = append(h.losses, loss{time.Now(), owns})
+	h.losses = append(h.losses, routerLoss{time.Now(), owns})
 }
 
-// do calls act and records it as an operation with the given input. A nil result means that the
-// outcome is unknown, so the operation may take effect at any later time.
-func (h *history) do(input any, act func() any) any {
+// recordOperation calls act and records it as an operation with the given input. A nil result means
+// that the outcome is unknown, so the operation may take effect at any later time.
+func (h *history) recordOperation(input any, act func() any) any {
 	began := time.Now()
 	output := act()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	op := porcupine.Operation{Input: input, Call: h.since(began), Output: output, Return: h.since(time.Now())}
+	op := porcupine.Operation{Input: input, Call: h.timestamp(began), Output: output, Return: h.timestamp(time.Now())}
 	if output == nil {
 		op.Return = forever
 	}
@@ -124,15 +124,15 @@ func (h *history) recordRead(setting string, value int64, began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ops = append(h.ops, porcupine.Operation{
-		Input: read{setting}, Call: h.since(began), Output: value, Return: h.since(time.Now()),
+		Input: read{setting}, Call: h.timestamp(began), Output: value, Return: h.timestamp(time.Now()),
 	})
 }
 
 // forever is a timestamp later than any recorded event.
 const forever = int64(1) << 62
 
-// last returns the highest fencing token that any frontend has accepted.
-func (h *history) last() (highest fencingToken) {
+// highestToken returns the highest fencing token that any frontend has accepted.
+func (h *history) highestToken() (highest fencingToken) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, o := range h.offers {
@@ -145,9 +145,9 @@ func (h *history) last() (highest fencingToken) {
 
 // awaitTerm waits until a frontend accepts a LeaseSet from a later term than after, and returns
 // that offer.
-func (h *history) awaitTerm(t *testing.T, after fencingToken, within time.Duration) offer {
+func (h *history) awaitTerm(t *testing.T, after fencingToken, limit time.Duration) offer {
 	t.Helper()
-	timeout := time.NewTimer(within)
+	timeout := time.NewTimer(limit)
 	defer timeout.Stop()
 	next := 0
 	for {
@@ -163,17 +163,17 @@ func (h *history) awaitTerm(t *testing.T, after fencingToken, within time.Durati
 		select {
 		case <-changed:
 		case <-timeout.C:
-			t.Fatalf("timed out after %v waiting for a LeaseSet from a later term than %v", within, after)
+			t.Fatalf("timed out after %v waiting for a LeaseSet from a later term than %v", limit, after)
 		}
 	}
 }
 
 // publishedSince returns the number of LeaseSets that floodfills stored after the given time.
-func (h *history) publishedSince(then time.Time) (count int) {
+func (h *history) publishedSince(since time.Time) (count int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, s := range h.seen {
-		if s.where == "netDB" && s.at.After(then) {
+	for _, s := range h.observed {
+		if s.location == "netDB" && s.at.After(since) {
 			count++
 		}
 	}
@@ -184,8 +184,8 @@ func (h *history) publishedSince(then time.Time) (count int) {
 func (h *history) newestWithout(owns func(i2p.Lease) bool) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, s := range slices.Backward(h.seen) {
-		if s.where == "netDB" {
+	for _, s := range slices.Backward(h.observed) {
+		if s.location == "netDB" {
 			return !slices.ContainsFunc(s.leases, owns)
 		}
 	}

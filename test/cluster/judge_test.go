@@ -10,14 +10,14 @@ func (w *world) verifyHistory() {
 	w.t.Helper()
 	w.until(time.Minute, "the leader's state can be read", func() bool { return w.readIssued() == nil })
 	began := time.Now()
-	for _, fault := range w.history.faults() {
+	for _, fault := range w.history.violations() {
 		w.t.Error(fault)
 	}
 	w.history.mu.Lock()
 	defer w.history.mu.Unlock()
 	w.t.Logf("checked %d offers, %d LeaseSets on routers and in the netDB, and %d operations in %v",
-		len(w.history.offers), len(w.history.seen), len(w.history.ops), time.Since(began).Round(time.Millisecond))
-	if len(w.history.offers) == 0 || len(w.history.seen) == 0 {
+		len(w.history.offers), len(w.history.observed), len(w.history.ops), time.Since(began).Round(time.Millisecond))
+	if len(w.history.offers) == 0 || len(w.history.observed) == 0 {
 		w.t.Error("history contains no LeaseSets, so nothing was checked")
 	}
 }
@@ -30,7 +30,7 @@ func (w *world) readIssued() error {
 	}
 	var a nodeState
 	var err error
-	w.history.do(issuedRead{}, func() any {
+	w.history.recordOperation(issuedRead{}, func() any {
 		if a, err = leader.state(true, 10*time.Second); err != nil {
 			return nil
 		}

@@ -27,7 +27,7 @@ func TestLeaderKilled(t *testing.T) {
 	}
 	w := newWorld(t, newLoopback(t, balancers), 2)
 	w.startTraffic()
-	kills, transfers := w.rounds(rounds, w.killLeader), w.rounds(rounds, w.transfer)
+	kills, transfers := w.measureFailovers(rounds, w.killLeader), w.measureFailovers(rounds, w.transfer)
 	t.Logf("failover times after kill: %v, after transfer: %v", kills, transfers)
 	sum := w.traffic.finishLossless()
 	w.verifyHistory()
@@ -38,22 +38,22 @@ func TestLeaderKilled(t *testing.T) {
 	}
 }
 
-// rounds applies depose to the leader count times, waiting for the cluster to settle before each.
-// It returns the time until the next leader signed a LeaseSet in each round.
-func (w *world) rounds(count int, depose func(leader *process) time.Time) (took []time.Duration) {
+// measureFailovers applies depose to the leader count times, waiting for the cluster to settle
+// before each round. It returns the time until the next leader signed a LeaseSet in each round.
+func (w *world) measureFailovers(count int, depose func(leader *process) time.Time) (durations []time.Duration) {
 	w.t.Helper()
 	for range count {
 		w.settle()
 		w.awaitCurrentDates()
-		before, leader := w.history.last(), w.leader()
-		deposed := depose(leader)
-		o := w.history.awaitTerm(w.t, before, time.Minute)
-		took = append(took, o.at.Sub(deposed).Round(time.Millisecond))
+		lastToken, leader := w.history.highestToken(), w.leader()
+		deposeTime := depose(leader)
+		o := w.history.awaitTerm(w.t, lastToken, time.Minute)
+		durations = append(durations, o.at.Sub(deposeTime).Round(time.Millisecond))
 		if !leader.running() {
 			leader.start()
 		}
 	}
-	return took
+	return durations
 }
 
 // maxDateLead is how far ahead of the clock LeaseSets may be dated when a leader is deposed. Each
@@ -78,7 +78,7 @@ func (w *world) killLeader(leader *process) time.Time {
 }
 
 // transfer transfers leadership as an operator would. On a busy machine the reply may be that the
-// outcome is unknown, in which case rounds waits for the outcome.
+// outcome is unknown, in which case measureFailovers waits for the outcome.
 func (w *world) transfer(leader *process) time.Time {
 	w.t.Helper()
 	at := time.Now()
@@ -109,11 +109,11 @@ func (w *world) settle() {
 	w.t.Helper()
 	w.until(2*time.Minute, "all balancers and frontends follow one leader", func() bool {
 		leader := w.currentLeader()
-		return leader != nil && w.followed(leader) && w.attached(leader)
+		return leader != nil && w.allBalancersFollow(leader) && w.allFrontendsAttached(leader)
 	})
 }
 
-func (w *world) followed(leader *process) bool {
+func (w *world) allBalancersFollow(leader *process) bool {
 	last, err := leader.state(true, queryTimeout)
 	for _, p := range w.balancers {
 		a, queryErr := p.state(false, queryTimeout)
@@ -124,7 +124,7 @@ func (w *world) followed(leader *process) bool {
 	return true
 }
 
-func (w *world) attached(leader *process) bool {
+func (w *world) allFrontendsAttached(leader *process) bool {
 	for _, name := range w.frontends() {
 		if w.node.Frontend(name).Status().Balancer != leader.network.address(leader.number) {
 			return false

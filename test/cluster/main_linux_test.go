@@ -20,7 +20,7 @@ const envInside = "ONELEASE_CHILD_INSIDE"
 // helper is specific to its routers. If namespaces are unavailable, the tests run in this process.
 func runTests(m *testing.M) int {
 	if os.Getenv(envInside) != "" {
-		errNoNamespaces = enter()
+		errNoNamespaces = setUpNamespaces()
 		return m.Run()
 	}
 	if os.Geteuid() != 0 {
@@ -75,9 +75,9 @@ func runInside() (int, error) {
 // Locking it to the main goroutine keeps it in its original namespace.
 func init() { runtime.LockOSThread() }
 
-// enter completes the setup from inside the namespaces. It mounts a new /proc, brings up lo, and
-// enables forwarding between the balancers' networks.
-func enter() error {
+// setUpNamespaces completes the setup from inside the namespaces. It mounts a new /proc, brings up
+// lo, and enables forwarding between the balancers' networks.
+func setUpNamespaces() error {
 	if err := unix.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return fmt.Errorf("mount /proc inside the new namespaces: %w", err)
 	}

@@ -50,7 +50,7 @@ type lastIssued struct {
 	published int64
 }
 
-func part(input any) string {
+func partName(input any) string {
 	switch in := input.(type) {
 	case offered:
 		return "frontend " + in.frontend
@@ -66,7 +66,7 @@ func part(input any) string {
 func partition(ops []porcupine.Operation) (parts [][]porcupine.Operation) {
 	index := map[string]int{}
 	for _, op := range ops {
-		name := part(op.Input)
+		name := partName(op.Input)
 		i, known := index[name]
 		if !known {
 			i = len(parts)
@@ -86,8 +86,8 @@ func step(state, input, output any) (bool, any) {
 	case issue:
 		last := stateOr(state, lastIssued{})
 		next := lastIssued(in)
-		rises := in.token.compare(last.token) > 0 && in.token.Seq > last.token.Seq && in.published > last.published
-		return rises, next
+		increases := in.token.compare(last.token) > 0 && in.token.Seq > last.token.Seq && in.published > last.published
+		return increases, next
 	case issuedRead:
 		if output == nil {
 			return true, state
@@ -133,7 +133,7 @@ func (h *history) operations() []porcupine.Operation {
 	defer h.mu.Unlock()
 	ops := slices.Clone(h.ops)
 	for _, o := range h.offers {
-		at := h.since(o.at)
+		at := h.timestamp(o.at)
 		ops = append(ops, porcupine.Operation{Input: offered{o.frontend, o.token}, Call: at, Output: !o.refused, Return: at})
 	}
 	return append(ops, h.issuesLocked()...)
@@ -151,7 +151,7 @@ func (h *history) issuesLocked() (issues []porcupine.Operation) {
 	for _, o := range h.offers {
 		if in := (issue{o.token, o.published}); !known[in] {
 			known[in] = true
-			at := h.since(o.at)
+			at := h.timestamp(o.at)
 			issues = append(issues, porcupine.Operation{Input: in, Call: at - deliveryWindow.Nanoseconds(), Output: true, Return: at})
 		}
 	}
@@ -178,8 +178,8 @@ func (h *history) firstReadLocked(p fencingToken) int64 {
 	return first
 }
 
-// faults returns every reason why a correct system could not have produced this history.
-func (h *history) faults() (faults []string) {
+// violations returns every reason why a correct system could not have produced this history.
+func (h *history) violations() (faults []string) {
 	h.mu.Lock()
 	faults = append(faults, h.sameDateLocked()...)
 	faults = append(faults, h.rollbacksLocked()...)
@@ -187,7 +187,7 @@ func (h *history) faults() (faults []string) {
 	h.mu.Unlock()
 	for _, ops := range partition(h.operations()) {
 		if result := porcupine.CheckOperationsTimeout(model, ops, searchTimeout); result != porcupine.Ok {
-			faults = append(faults, fmt.Sprintf("%s: %s: no valid linearization of its %d operations: %s", part(ops[0].Input), result, len(ops), describe(ops)))
+			faults = append(faults, fmt.Sprintf("%s: %s: no valid linearization of its %d operations: %s", partName(ops[0].Input), result, len(ops), formatOperations(ops)))
 		}
 	}
 	return faults
@@ -197,8 +197,8 @@ func (h *history) faults() (faults []string) {
 // finishes almost immediately.
 const searchTimeout = time.Minute
 
-// describe formats the last operations of a part.
-func describe(ops []porcupine.Operation) string {
+// formatOperations formats the last operations of a part.
+func formatOperations(ops []porcupine.Operation) string {
 	var b strings.Builder
 	for _, op := range ops[max(0, len(ops)-40):] {
 		fmt.Fprintf(&b, "\n\t%.3f-%.3f %s", float64(op.Call)/1e9, float64(op.Return)/1e9, model.DescribeOperation(op.Input, op.Output))

@@ -35,7 +35,7 @@ type nodeConfig struct {
 // dated far ahead of the clock.
 var policy = balancer.Policy{HeadStart: 500 * time.Millisecond, OwnRefresh: 25 * time.Second}
 
-// runNode runs a balancer and answers queries from standard input until EOF. It returns the exit
+// runNode runs a balancer and replies to queries from standard input until EOF. It returns the exit
 // code.
 func runNode() int {
 	var cfg nodeConfig
@@ -103,15 +103,15 @@ type nodeState struct {
 	Drained                       []string // frontends
 }
 
-// serveQueries answers queries from standard input until EOF.
+// serveQueries replies to queries from standard input until EOF.
 func serveQueries(node *cluster.Node) {
-	queries, answers := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
+	queries, replies := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
 	for queries.Scan() {
 		var q query
 		if json.Unmarshal(queries.Bytes(), &q) != nil {
 			return
 		}
-		if answers.Encode(handleQuery(node, q)) != nil {
+		if replies.Encode(handleQuery(node, q)) != nil {
 			return
 		}
 	}

@@ -5,19 +5,19 @@ import (
 	"log/slog"
 )
 
-// An observer is the log handler of the frontends and the backend. It records whether each LeaseSet
-// was accepted or refused, and forwards log records to the underlying handler.
-type observer struct {
+// An offerRecorder is the log handler of the frontends and the backend. It records whether each
+// LeaseSet was accepted or refused, and forwards log records to the underlying handler.
+type offerRecorder struct {
 	slog.Handler
 	history  *history
 	frontend string
 }
 
 // Enabled implements slog.Handler.
-func (o observer) Enabled(context.Context, slog.Level) bool { return true }
+func (o offerRecorder) Enabled(context.Context, slog.Level) bool { return true }
 
 // Handle implements slog.Handler.
-func (o observer) Handle(ctx context.Context, r slog.Record) error {
+func (o offerRecorder) Handle(ctx context.Context, r slog.Record) error {
 	switch r.Message {
 	case "LeaseSet accepted", "LeaseSet refused":
 		o.record(r)
@@ -28,7 +28,7 @@ func (o observer) Handle(ctx context.Context, r slog.Record) error {
 	return o.Handler.Handle(ctx, r)
 }
 
-func (o observer) record(r slog.Record) {
+func (o offerRecorder) record(r slog.Record) {
 	entry := offer{at: r.Time, frontend: o.frontend, refused: r.Message == "LeaseSet refused"}
 	r.Attrs(func(a slog.Attr) bool {
 		switch a.Key {
@@ -49,7 +49,7 @@ func (o observer) record(r slog.Record) {
 }
 
 // WithAttrs implements slog.Handler.
-func (o observer) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (o offerRecorder) WithAttrs(attrs []slog.Attr) slog.Handler {
 	for _, a := range attrs {
 		if a.Key == "frontend" {
 			o.frontend = a.Value.String()
@@ -60,9 +60,9 @@ func (o observer) WithAttrs(attrs []slog.Attr) slog.Handler {
 }
 
 // WithGroup implements slog.Handler.
-func (o observer) WithGroup(name string) slog.Handler {
+func (o offerRecorder) WithGroup(name string) slog.Handler {
 	o.Handler = o.Handler.WithGroup(name)
 	return o
 }
 
-var _ slog.Handler = observer{}
+var _ slog.Handler = offerRecorder{}

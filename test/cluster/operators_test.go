@@ -16,15 +16,15 @@ import (
 // operators simulates cluster operators. It makes changes while faults are injected, and records
 // which ones were acknowledged.
 type operators struct {
-	w       *world
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	policy  int64 // value of the last SetPolicy call
+	w      *world
+	stop   context.CancelFunc
+	wg     sync.WaitGroup
+	policy int64 // value of the last SetPolicy call
 
-	mu      sync.Mutex
-	invites []*pki.Token // acknowledged and unused
-	used    []string     // IDs of used invitations
-	tried   int
+	mu             sync.Mutex
+	invites        []*pki.Token // acknowledged and unused
+	usedInvites    []string     // IDs of used invitations
+	inviteAttempts int
 }
 
 const (
@@ -38,23 +38,23 @@ const (
 func (w *world) startOperators() *operators {
 	ctx, stop := context.WithCancel(w.t.Context())
 	o := &operators{w: w, stop: stop}
-	o.running.Go(func() { every(ctx, inviteInterval, o.invite) })
-	o.running.Go(func() { every(ctx, readInterval, func() { _ = w.readIssued() }) }) // there may be no leader
+	o.wg.Go(func() { every(ctx, inviteInterval, o.invite) })
+	o.wg.Go(func() { every(ctx, readInterval, func() { _ = w.readIssued() }) }) // there may be no leader
 	w.t.Cleanup(o.close)
 	return o
 }
 
 func (o *operators) close() {
 	o.stop()
-	o.running.Wait()
+	o.wg.Wait()
 }
 
 // invite asks the leader to create an invitation. If the outcome is unknown, the invitation is not
 // checked later, because its ID is unknown too.
 func (o *operators) invite() {
 	o.mu.Lock()
-	o.tried++
-	name := fmt.Sprintf("guest-%d", o.tried)
+	o.inviteAttempts++
+	name := fmt.Sprintf("guest-%d", o.inviteAttempts)
 	o.mu.Unlock()
 	_ = o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -78,7 +78,7 @@ func (o *operators) invite() {
 // but each change makes the leader take over again.
 func (o *operators) setPolicy() {
 	o.policy++
-	o.w.history.do(write{"policy", o.policy}, func() any {
+	o.w.history.recordOperation(write{"policy", o.policy}, func() any {
 		err := o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
 			limit := policyBase + time.Duration(o.policy)*time.Millisecond
 			_, err := leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{DrainLimitMs: limit.Milliseconds()}})
@@ -97,7 +97,7 @@ func (o *operators) drain(frontend string, on bool) {
 	if on {
 		value = 1
 	}
-	o.w.history.do(write{"drain of " + frontend, value}, func() any {
+	o.w.history.recordOperation(write{"drain of " + frontend, value}, func() any {
 		err := o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
 			_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: !on})
 			return err
@@ -122,7 +122,7 @@ func (o *operators) joinOnce(token *pki.Token) {
 		return
 	}
 	o.mu.Lock()
-	o.used = append(o.used, token.Invite)
+	o.usedInvites = append(o.usedInvites, token.Invite)
 	o.mu.Unlock()
 	if err := join(token.Node.Name + "-again"); !errors.Is(err, cluster.ErrRefused) {
 		o.w.t.Errorf("Join with a used token = %v, want ErrRefused", err)
@@ -136,7 +136,7 @@ const policyBase = 10 * time.Minute
 func (o *operators) check() {
 	o.w.t.Helper()
 	o.mu.Lock()
-	acknowledged, used := slices.Clone(o.invites), slices.Clone(o.used)
+	acknowledged, used := slices.Clone(o.invites), slices.Clone(o.usedInvites)
 	o.mu.Unlock()
 	a := o.read()
 	for _, token := range acknowledged {
@@ -194,5 +194,5 @@ func policyOf(a nodeState) int64 {
 func (o *operators) count() (acknowledged, tried int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return len(o.invites) + len(o.used), o.tried
+	return len(o.invites) + len(o.usedInvites), o.inviteAttempts
 }

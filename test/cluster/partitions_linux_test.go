@@ -41,8 +41,8 @@ func TestPartitions(t *testing.T) {
 		{"the leader is stopped", (*chaosWorld).suspendLeader},
 		{"clock two minutes ahead", func(w *chaosWorld) { w.wrongClock(2 * time.Minute) }},
 		{"clock two minutes behind", func(w *chaosWorld) { w.wrongClock(-2 * time.Minute) }},
-		{"a follower's disk is full", func(w *chaosWorld) { w.fullDisk(w.others(w.leader())[0]) }},
-		{"the leader's disk is full", func(w *chaosWorld) { w.fullDisk(w.leader()) }},
+		{"a follower's disk is full", func(w *chaosWorld) { w.simulateFullDisk(w.others(w.leader())[0]) }},
+		{"the leader's disk is full", func(w *chaosWorld) { w.simulateFullDisk(w.leader()) }},
 		{"the leader is killed after each drain and undrain", (*chaosWorld).drainAndKill},
 		{"killed in the middle of writes", (*chaosWorld).killRandomly},
 	} {
@@ -60,24 +60,24 @@ func TestPartitions(t *testing.T) {
 // runScenario injects one failure and checks that the cluster recovers.
 func (w *chaosWorld) runScenario(s scenario) {
 	w.t.Helper()
-	called := time.Now()
+	scenarioStart := time.Now()
 	w.settle()
 	w.ops.setPolicy()
 	w.settle() // the leader has taken over again
-	began := time.Now()
-	before := w.traffic.tally.Since(began.Add(-time.Second)).Answered
+	faultStart := time.Now()
+	answeredBefore := w.traffic.tally.Since(faultStart.Add(-time.Second)).Answered
 	s.inject(w)
-	faultDuration := time.Since(began)
+	faultDuration := time.Since(faultStart)
 	w.veth.heal()
 	w.settle()
-	settled := time.Since(began) - faultDuration
+	recoveryDuration := time.Since(faultStart) - faultDuration
 	w.ops.setPolicy()
 	w.ops.joinOnce(w.ops.takeInvite())
 	w.ops.check()
-	if w.traffic.tally.Since(began).Answered <= before {
+	if w.traffic.tally.Since(faultStart).Answered <= answeredBefore {
 		w.t.Errorf("%s: too few requests were answered during the scenario", s.name)
 	}
-	w.t.Logf("%s: fault lasted %.1f s, recovery %.1f s, total %.1f s", s.name, faultDuration.Seconds(), settled.Seconds(), time.Since(called).Seconds())
+	w.t.Logf("%s: fault lasted %.1f s, recovery %.1f s, total %.1f s", s.name, faultDuration.Seconds(), recoveryDuration.Seconds(), time.Since(scenarioStart).Seconds())
 }
 
 // partitionDuration returns how long each partition lasts.
@@ -88,8 +88,8 @@ func partitionDuration() time.Duration {
 	return 5 * time.Second
 }
 
-// hold keeps the current fault in place for d. There is no event to wait for instead.
-func (w *chaosWorld) hold(d time.Duration) {
+// holdFault keeps the current fault in place for d. There is no event to wait for instead.
+func (w *chaosWorld) holdFault(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-w.t.Context().Done():
@@ -97,50 +97,50 @@ func (w *chaosWorld) hold(d time.Duration) {
 }
 
 // awaitFailover waits for a LeaseSet from a new leader and logs how long that took.
-func (w *chaosWorld) awaitFailover(before fencingToken, began time.Time) {
+func (w *chaosWorld) awaitFailover(lastToken fencingToken, began time.Time) {
 	w.t.Helper()
-	o := w.history.awaitTerm(w.t, before, time.Minute)
+	o := w.history.awaitTerm(w.t, lastToken, time.Minute)
 	w.t.Logf("the next leader's first LeaseSet after %v", o.at.Sub(began).Round(time.Millisecond))
 }
 
 // isolateLeader partitions the leader from the other balancers. It cannot commit, so its signatures
 // have no effect, and the frontends move to the newly elected leader.
 func (w *chaosWorld) isolateLeader() {
-	leader, before, began := w.leader(), w.history.last(), time.Now()
+	leader, lastToken, began := w.leader(), w.history.highestToken(), time.Now()
 	for _, o := range w.others(leader) {
 		w.veth.partition(leader.number, o.number)
 	}
-	w.awaitFailover(before, began)
-	w.hold(partitionDuration())
+	w.awaitFailover(lastToken, began)
+	w.holdFault(partitionDuration())
 }
 
 // cutFrontendsFromLeader partitions the frontends from the leader. The balancers detect no fault,
 // but no frontend can send reports or receive LeaseSets until the leader transfers leadership.
 func (w *chaosWorld) cutFrontendsFromLeader() {
-	leader, before, began := w.leader(), w.history.last(), time.Now()
-	w.veth.partition(host, leader.number)
-	w.awaitFailover(before, began)
-	w.hold(partitionDuration())
+	leader, lastToken, began := w.leader(), w.history.highestToken(), time.Now()
+	w.veth.partition(hostIndex, leader.number)
+	w.awaitFailover(lastToken, began)
+	w.holdFault(partitionDuration())
 }
 
 func (w *chaosWorld) dropLeaderInbound() {
-	leader, before, began := w.leader(), w.history.last(), time.Now()
+	leader, lastToken, began := w.leader(), w.history.highestToken(), time.Now()
 	for _, o := range w.others(leader) {
 		w.veth.cut(o.number, leader.number)
 	}
-	w.veth.cut(host, leader.number)
-	w.awaitFailover(before, began)
-	w.hold(partitionDuration())
+	w.veth.cut(hostIndex, leader.number)
+	w.awaitFailover(lastToken, began)
+	w.holdFault(partitionDuration())
 }
 
 func (w *chaosWorld) dropLeaderOutbound() {
-	leader, before, began := w.leader(), w.history.last(), time.Now()
+	leader, lastToken, began := w.leader(), w.history.highestToken(), time.Now()
 	for _, o := range w.others(leader) {
 		w.veth.cut(leader.number, o.number)
 	}
-	w.veth.cut(leader.number, host)
-	w.awaitFailover(before, began)
-	w.hold(partitionDuration())
+	w.veth.cut(leader.number, hostIndex)
+	w.awaitFailover(lastToken, began)
+	w.holdFault(partitionDuration())
 }
 
 // flapLeaderLink cuts and restores the leader's links faster than the cluster can adapt.
@@ -148,14 +148,14 @@ func (w *chaosWorld) flapLeaderLink() {
 	leader := w.leader()
 	for began := time.Now(); time.Since(began) < partitionDuration(); {
 		for _, o := range append(w.others(leader), nil) {
-			if other := host; o == nil {
+			if other := hostIndex; o == nil {
 				w.veth.partition(other, leader.number)
 			} else {
 				w.veth.partition(o.number, leader.number)
 			}
 		}
-		w.hold(400 * time.Millisecond)
+		w.holdFault(400 * time.Millisecond)
 		w.veth.heal()
-		w.hold(600 * time.Millisecond)
+		w.holdFault(600 * time.Millisecond)
 	}
 }

@@ -8,7 +8,7 @@ import (
 // sameDateLocked reports distinct LeaseSets that have the same date.
 func (h *history) sameDateLocked() (faults []string) {
 	byDate := map[int64]string{}
-	for _, s := range h.seen {
+	for _, s := range h.observed {
 		if other, known := byDate[s.published]; known && other != s.raw {
 			faults = append(faults, fmt.Sprintf("two LeaseSets were published at %d", s.published))
 		}
@@ -27,11 +27,11 @@ func (h *history) sameDateLocked() (faults []string) {
 // rollbacksLocked reports routers, and the netDB, that reverted to an older LeaseSet.
 func (h *history) rollbacksLocked() (faults []string) {
 	last := map[string]int64{}
-	for _, s := range h.seen {
-		if s.published < last[s.where] {
-			faults = append(faults, fmt.Sprintf("%s: LeaseSet dated %d follows one dated %d", s.where, s.published, last[s.where]))
+	for _, s := range h.observed {
+		if s.published < last[s.location] {
+			faults = append(faults, fmt.Sprintf("%s: LeaseSet dated %d follows one dated %d", s.location, s.published, last[s.location]))
 		}
-		last[s.where] = s.published
+		last[s.location] = s.published
 	}
 	return faults
 }
@@ -55,13 +55,13 @@ func (h *history) staleLeasesLocked() (faults []string) {
 	return faults
 }
 
-func (h *history) listsLocked(published int64, l loss) bool {
-	for _, s := range h.seen {
+func (h *history) listsLocked(published int64, l routerLoss) bool {
+	for _, s := range h.observed {
 		if s.published != published {
 			continue
 		}
 		for _, lease := range s.leases {
-			if l.owns(lease) {
+			if l.ownsLease(lease) {
 				return true
 			}
 		}

@@ -26,12 +26,12 @@ type process struct {
 	// program is the path of another version's binary, or empty for this binary.
 	program string
 
-	mu      sync.Mutex
-	cmd     *exec.Cmd // nil while not running
-	stdin   io.WriteCloser
-	exited  chan struct{}
-	lastID  int
-	waiting map[int]chan nodeState
+	mu             sync.Mutex
+	cmd            *exec.Cmd // nil while not running
+	stdin          io.WriteCloser
+	exited         chan struct{}
+	lastID         int
+	pendingQueries map[int]chan nodeState
 }
 
 // A testNetwork provides the balancers' addresses and starts their processes.
@@ -73,7 +73,7 @@ func (p *process) start() {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cmd, p.stdin, p.exited, p.waiting = cmd, stdin, make(chan struct{}), map[int]chan nodeState{}
+	p.cmd, p.stdin, p.exited, p.pendingQueries = cmd, stdin, make(chan struct{}), map[int]chan nodeState{}
 	go p.read(cmd, stdout, p.exited)
 }
 
@@ -90,8 +90,8 @@ func (p *process) read(cmd *exec.Cmd, stdout io.Reader, exited chan struct{}) {
 			continue // other output of the binary
 		}
 		p.mu.Lock()
-		to := p.waiting[a.ID]
-		delete(p.waiting, a.ID)
+		to := p.pendingQueries[a.ID]
+		delete(p.pendingQueries, a.ID)
 		p.mu.Unlock()
 		if to != nil {
 			to <- a // buffered
@@ -116,7 +116,7 @@ func (p *process) send(q query, within time.Duration) (nodeState, error) {
 	}
 	p.lastID++
 	reply, exited, stdin := make(chan nodeState, 1), p.exited, p.stdin
-	p.waiting[p.lastID] = reply
+	p.pendingQueries[p.lastID] = reply
 	q.ID = p.lastID
 	line, _ := json.Marshal(q) // never fails
 	p.mu.Unlock()

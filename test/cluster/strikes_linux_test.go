@@ -15,10 +15,10 @@ func (w *chaosWorld) suspendLeader() {
 	if soak() {
 		pause = 30 * time.Second
 	}
-	leader, before, began := w.leader(), w.history.last(), time.Now()
+	leader, before, began := w.leader(), w.history.highestToken(), time.Now()
 	leader.signal(syscall.SIGSTOP)
 	w.awaitFailover(before, began)
-	w.hold(time.Until(began.Add(pause)))
+	w.holdFault(time.Until(began.Add(pause)))
 	leader.signal(syscall.SIGCONT)
 }
 
@@ -33,11 +33,11 @@ func (w *chaosWorld) wrongClock(off time.Duration) {
 	next := w.others(w.leader())[0]
 	w.restart(next, func() { next.cfg.ClockOffset = off })
 	w.settle()
-	before, began := w.history.last(), time.Now()
+	before, began := w.history.highestToken(), time.Now()
 	w.until(consensusTimeout, "leadership is transferred", func() bool { return w.handOver(next) == nil })
 	o := w.history.awaitTerm(w.t, before, time.Minute)
 	w.settle()
-	w.hold(2 * time.Second) // heartbeats report the frontends' clocks
+	w.holdFault(2 * time.Second) // heartbeats report the frontends' clocks
 	w.ops.setPolicy()
 	w.history.mu.Lock()
 	for _, o := range w.history.offers {
@@ -85,9 +85,9 @@ func (w *chaosWorld) killRandomly() {
 	}
 	for range rounds {
 		p := w.balancers[rand.IntN(balancers)]
-		w.hold(300*time.Millisecond + rand.N(700*time.Millisecond))
+		w.holdFault(300*time.Millisecond + rand.N(700*time.Millisecond))
 		p.kill()
-		w.hold(rand.N(300 * time.Millisecond))
+		w.holdFault(rand.N(300 * time.Millisecond))
 		p.start()
 	}
 }

@@ -57,7 +57,7 @@ func newWorld(t *testing.T, g testNetwork, members int) *world {
 			cfg: nodeConfig{Dir: w.dirOf(name), Identity: identity},
 		})
 	}
-	w.form(identity)
+	w.formCluster(identity)
 	w.serve()
 	return w
 }
@@ -88,7 +88,7 @@ func (w *world) serve() {
 	cfg := onelease.Config{
 		Cluster: &onelease.Cluster{Dir: w.dirOf(backendName), Balancers: w.addresses()},
 		Service: service{},
-		Logger:  slog.New(observer{Handler: w.logHandler(), history: w.history}),
+		Logger:  slog.New(offerRecorder{Handler: w.logHandler(), history: w.history}),
 	}
 	for _, name := range w.frontends() {
 		cfg.Routers = append(cfg.Routers, w.router(name, name != publisher))
