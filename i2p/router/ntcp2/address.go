@@ -150,17 +150,17 @@ func IsPublic(a netip.Addr) bool { return transport.IsPublic(a) }
 
 // checkSource returns an error if ri does not match the connection's source address or static key.
 func checkSource(ri *i2p.RouterInfo, static []byte, from netip.Addr) error {
-	known := false
+	keyMatches := false
 	for _, t := range targets(ri) {
 		if !bytes.Equal(t.static, static) {
 			continue
 		}
-		known = true
+		keyMatches = true
 		if t.host.IsValid() && t.host.Addr().Is4() == from.Unmap().Is4() && transport.Site(t.host.Addr()) != transport.Site(from) {
 			return &terminationError{reason: reasonBanned, text: "the peer connects from an address that it does not publish"}
 		}
 	}
-	if !known {
+	if !keyMatches {
 		return &terminationError{reason: reasonStaticKey, text: "the RouterInfo has a different static key"}
 	}
 	return nil

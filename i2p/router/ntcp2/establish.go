@@ -80,10 +80,10 @@ func (t *Transport) dial(to *i2p.RouterInfo) (*session, error) {
 // another handshake from the same address, as happens with several routers of one operator.
 func (t *Transport) dialWithRetry(to *i2p.RouterInfo, a target) (s *session, err error) {
 	for try := range time.Duration(maxTries) {
-		began := time.Now()
+		start := time.Now()
 		s, err = t.dialAddress(to, a)
 		closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-		if !closed || time.Since(began) > time.Second {
+		if !closed || time.Since(start) > time.Second {
 			break
 		}
 		select {
@@ -133,8 +133,8 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 		return nil, err
 	}
 	h := newHandshake(to.Hash(), a.static, a.iv, ephemeral)
-	began := time.Now()
-	request := options{network: t.cfg.Network, version: protocolVersion, payload: len(payload) + noise.TagSize, clock: began}
+	start := time.Now()
+	request := options{network: t.cfg.Network, version: protocolVersion, payload: len(payload) + noise.TagSize, clock: start}
 	b, err := h.sendHello(a.static, request, randomPadding())
 	if err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 	if err != nil {
 		return nil, err
 	}
-	skew := created.clock.Sub(now) + now.Sub(began)/2
+	skew := created.clock.Sub(now) + now.Sub(start)/2
 	t.cfg.Skew(to.Hash(), skew)
 	if skew.Abs() > maxSkew {
 		return nil, errClock
@@ -254,8 +254,8 @@ func (t *Transport) accept(ctx context.Context, conn net.Conn) {
 // distinguish a bad message from a slow one.
 func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.RouterInfo, error) {
 	timeout := between(handshakeTimeout, 4*handshakeTimeout)
-	began := time.Now()
-	conn.SetDeadline(began.Add(timeout))
+	start := time.Now()
+	conn.SetDeadline(start.Add(timeout))
 	b := make([]byte, helloSize+maxPeerPadding)
 	if _, err := io.ReadFull(conn, b[:helloSize]); err != nil {
 		return nil, nil, err
@@ -270,7 +270,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 		err = t.checkRequest(request, h.remote)
 	}
 	if err != nil {
-		discard(conn, rand.IntN(maxHelloPadding+helloSize), timeout-time.Since(began))
+		discard(conn, rand.IntN(maxHelloPadding+helloSize), timeout-time.Since(start))
 		return nil, nil, fmt.Errorf("message 1: %w", err)
 	}
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
@@ -280,9 +280,9 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 	}
 	h.readPadding(padding)
 
-	began = time.Now()
-	skew := request.clock.Sub(began)
-	if b, err = h.sendHello(h.remote[:], options{clock: began}, randomPadding()); err != nil {
+	start = time.Now()
+	skew := request.clock.Sub(start)
+	if b, err = h.sendHello(h.remote[:], options{clock: start}, randomPadding()); err != nil {
 		return nil, nil, err
 	}
 	if _, err = conn.Write(b); err != nil {
@@ -312,7 +312,7 @@ func (t *Transport) respond(conn net.Conn, from netip.Addr) (*session, *i2p.Rout
 		return nil, nil, err
 	}
 	s.info = ri.Bytes()
-	t.cfg.Skew(ri.Hash(), skew+time.Since(began)/2)
+	t.cfg.Skew(ri.Hash(), skew+time.Since(start)/2)
 	return s, ri, nil
 }
 

@@ -154,7 +154,7 @@ func (t *Transport) abortLocked(in *inbound) {
 // retryLocked replies to a request of the given size with a token, or with the reason for a
 // refusal. Padding never makes the reply longer than the request.
 func (t *Transport) retryLocked(request header, size int, to netip.AddrPort, refusal byte, now time.Time) {
-	h, payload := newLongHeader(typeRetry, t.cfg.Network, request.source, request.dest, 0), greeting(to)
+	h, payload := newLongHeader(typeRetry, t.cfg.Network, request.source, request.dest, 0), timeAndAddress(to)
 	if refusal == reasonNormal {
 		h.token = t.listener.retryToken(to, now)
 	} else {
@@ -203,7 +203,7 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 	}
 
 	in := &inbound{handshake: hs, id: h.dest, peerID: h.source, from: from, deadline: now.Add(handshakeTimeout), skew: skew, requestTag: tagOf(p)}
-	reply := greeting(from)
+	reply := timeAndAddress(from)
 	if payload.find(blockTagRequest, 0) != nil {
 		if in.tag = t.newTagLocked(FamilyOf(from)); in.tag != 0 {
 			reply = appendBlock(reply, blockTag, be.AppendUint32(nil, in.tag))
@@ -228,7 +228,7 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 // confirmLocked handles a packet of a pending handshake. A forged packet cannot abort the
 // handshake.
 func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
-	if tagOf(p) == in.requestTag && in.retransmits < maxRepeats {
+	if tagOf(p) == in.requestTag && in.retransmits < maxRetransmits {
 		in.retransmits++
 		t.postLocked(in.from, in.createdPacket)
 		return true
@@ -263,7 +263,7 @@ func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
 	delete(t.listener.pending, in.id)
 	s := t.newSessionLocked(ri, a, in.from, in.id, in.peerID, now)
 	s.rx, s.tx = in.split()
-	s.incoming, s.confirmed = true, tagOf(p)
+	s.incoming, s.confirmedTag = true, tagOf(p)
 	s.history.add(0)
 	s.establish()
 	s.grantTag(in.tag)

@@ -96,12 +96,12 @@ func (k Keys) address(cost byte, caps string, mtu int) i2p.RouterAddress {
 
 // An address is a parsed RouterInfo entry.
 type address struct {
-	family            Family
-	static, intro     key
-	host              netip.AddrPort // zero without an open port
-	tests, introduces bool
-	introducers       []Introducer // not expired
-	lapsed            bool         // it lists introducers, and all have expired
+	family                           Family
+	static, intro                    key
+	host                             netip.AddrPort // zero without an open port
+	offersTests, offersIntroductions bool
+	introducers                      []Introducer // not expired
+	introducersExpired               bool         // it lists introducers, and all have expired
 }
 
 // addressOf returns a router's first SSU2 address of a family, or nil. It also accepts style "SSU",
@@ -113,7 +113,7 @@ func addressOf(ri *i2p.RouterInfo, f Family) *address {
 			continue
 		}
 		caps := o["caps"]
-		a := address{family: f, tests: strings.Contains(caps, "B"), introduces: strings.Contains(caps, "C")}
+		a := address{family: f, offersTests: strings.Contains(caps, "B"), offersIntroductions: strings.Contains(caps, "C")}
 		matches := strings.Contains(caps, f.digit()) || f == IPv4 && !strings.Contains(caps, "6")
 		if ip, err := netip.ParseAddr(o["host"]); err == nil {
 			port, err := strconv.ParseUint(o["port"], 10, 16)
@@ -122,14 +122,14 @@ func addressOf(ri *i2p.RouterInfo, f Family) *address {
 		}
 		if matches && decodeKey(&a.static, o["s"]) && decodeKey(&a.intro, o["i"]) {
 			a.introducers = parseIntroducers(o)
-			a.lapsed = len(a.introducers) == 0 && o["ih0"] != ""
+			a.introducersExpired = len(a.introducers) == 0 && o["ih0"] != ""
 			return &a
 		}
 	}
 	return nil
 }
 
-func parseIntroducers(o i2p.Mapping) (all []Introducer) {
+func parseIntroducers(o i2p.Mapping) (introducers []Introducer) {
 	for i := range maxIntroducers {
 		n := strconv.Itoa(i)
 		var router key
@@ -139,10 +139,10 @@ func parseIntroducers(o i2p.Mapping) (all []Introducer) {
 		tag, err := strconv.ParseUint(o["itag"+n], 10, 32)
 		seconds, _ := strconv.ParseUint(o["iexp"+n], 10, 32) // optional
 		if expires := time.Unix(int64(seconds), 0); err == nil && tag != 0 && (seconds == 0 || time.Now().Before(expires)) {
-			all = append(all, Introducer{router, uint32(tag), expires})
+			introducers = append(introducers, Introducer{router, uint32(tag), expires})
 		}
 	}
-	return all
+	return introducers
 }
 
 func decodeKey(k *key, text string) bool {
@@ -155,5 +155,5 @@ func decodeKey(k *key, text string) bool {
 // newer RouterInfo is needed to dial it.
 func Lapsed(ri *i2p.RouterInfo) bool {
 	v4, v6 := addressOf(ri, IPv4), addressOf(ri, IPv6)
-	return v4 != nil && v4.lapsed || v6 != nil && v6.lapsed
+	return v4 != nil && v4.introducersExpired || v6 != nil && v6.introducersExpired
 }

@@ -139,9 +139,9 @@ func parseEndpoint(b []byte) netip.AddrPort {
 	return netip.AddrPortFrom(ip.Unmap(), be.Uint16(b))
 }
 
-// greeting returns the DateTime and Address blocks, which report our time and the peer's observed
-// address.
-func greeting(to netip.AddrPort) []byte {
+// timeAndAddress returns the DateTime and Address blocks, which report our time and the peer's
+// observed address.
+func timeAndAddress(to netip.AddrPort) []byte {
 	return appendBlock(dateTimeBlock(), blockAddress, endpointBytes(to))
 }
 

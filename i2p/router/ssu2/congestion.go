@@ -31,24 +31,24 @@ const (
 type congestion struct {
 	window, threshold float64
 	lossRate          float64
-	reduced           time.Time // packets sent until then do not change the window
+	reducedAt         time.Time // packets sent until then do not change the window
 
-	rtt    rtt.Estimator
-	latest time.Duration
+	rtt       rtt.Estimator
+	latestRTT time.Duration
 	// Minimum RTTs over a minute, a round trip, and a quarter of one.
 	base, standing, recent rtt.WindowedMin
-	first                  time.Time // time of the first sample
+	firstSampleAt          time.Time // time of the first sample
 }
 
 func newCongestion() congestion { return congestion{window: initialWindow, threshold: maxWindow} }
 
 func (c *congestion) sample(d time.Duration, now time.Time) {
 	c.rtt.Add(d)
-	c.latest = d
-	if c.first.IsZero() {
-		c.first = now
+	c.latestRTT = d
+	if c.firstSampleAt.IsZero() {
+		c.firstSampleAt = now
 	}
-	at := now.Sub(c.first)
+	at := now.Sub(c.firstSampleAt)
 	c.base.Add(d, baseInterval, at)
 	c.standing.Add(d, c.rtt.Smoothed(), at)
 	// ACKs do not state their delay. The minimum of a few samples removes it.
@@ -57,22 +57,22 @@ func (c *congestion) sample(d time.Duration, now time.Time) {
 
 // queueing reports whether the RTT has been above its base for a whole round trip, which jitter
 // rarely causes.
-func (c *congestion) queueing() bool { return c.raised(c.standing.Get(), 4) }
+func (c *congestion) queueing() bool { return c.exceedsBase(c.standing.Get(), 4) }
 
-// raised reports whether an RTT exceeds the base by more than a fraction of it.
-func (c *congestion) raised(d, divisor time.Duration) bool {
+// exceedsBase reports whether an RTT exceeds the base by more than a fraction of it.
+func (c *congestion) exceedsBase(d, divisor time.Duration) bool {
 	base := c.base.Get()
 	return d > base+max(base/divisor, 4*time.Millisecond)
 }
 
-// acked records the delivery of a packet while inFlight packets were outstanding.
-func (c *congestion) acked(sent time.Time, inFlight int) {
+// onAck records the delivery of a packet while inFlight packets were outstanding.
+func (c *congestion) onAck(sent time.Time, inFlight int) {
 	c.lossRate -= c.lossRate / lossMemory
 	switch {
-	case !sent.After(c.reduced), float64(2*inFlight) < c.window: // an unused window proves nothing
+	case !sent.After(c.reducedAt), float64(2*inFlight) < c.window: // an unused window proves nothing
 	case c.queueing(), c.lossRate > heavyLoss/2 && c.window >= c.threshold:
 		c.window += 1 / c.window
-	case c.window < c.threshold && !c.raised(c.recent.Get(), 8): // the window doubles too fast to wait a whole round trip for queueing
+	case c.window < c.threshold && !c.exceedsBase(c.recent.Get(), 8): // the window doubles too fast to wait a whole round trip for queueing
 		c.window++
 	default:
 		c.window += max(1/c.window, 1.0/16)
@@ -80,17 +80,17 @@ func (c *congestion) acked(sent time.Time, inFlight int) {
 	c.window = min(c.window, maxWindow)
 }
 
-func (c *congestion) lost(sent, now time.Time) {
+func (c *congestion) onLoss(sent, now time.Time) {
 	c.lossRate += (1 - c.lossRate) / lossMemory
-	if sent.After(c.reduced) && (c.queueing() || c.lossRate > heavyLoss) {
+	if sent.After(c.reducedAt) && (c.queueing() || c.lossRate > heavyLoss) {
 		c.window = max(c.window*backoffFactor, minWindow)
-		c.threshold, c.reduced = c.window, now
+		c.threshold, c.reducedAt = c.window, now
 	}
 }
 
 // collapse returns to slow start after repeated timeouts.
 func (c *congestion) collapse(now time.Time) {
-	c.window, c.threshold, c.reduced = minWindow, max(c.window*backoffFactor, initialWindow), now
+	c.window, c.threshold, c.reducedAt = minWindow, max(c.window*backoffFactor, initialWindow), now
 }
 
 // interval returns the pacing time per packet.
@@ -109,7 +109,7 @@ func (c *congestion) ackDelay() time.Duration {
 
 // lossDelay is the age at which a packet is lost if a later one was acknowledged (RFC 8985).
 func (c *congestion) lossDelay() time.Duration {
-	return max(c.rtt.Smoothed(), c.latest)*5/4 + time.Millisecond
+	return max(c.rtt.Smoothed(), c.latestRTT)*5/4 + time.Millisecond
 }
 
 // timeout is how long to wait for any ACK, after a number of consecutive timeouts.

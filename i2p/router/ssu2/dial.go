@@ -56,7 +56,7 @@ type dial struct {
 func (t *Transport) routes(ri *i2p.RouterInfo) []*address {
 	var direct, introduced []*address
 	for _, f := range []Family{IPv4, IPv6} {
-		if t.own(f) == nil || ri.Hash() == t.hash {
+		if t.localAddress(f) == nil || ri.Hash() == t.hash {
 			continue
 		}
 		switch a := addressOf(ri, f); {
@@ -177,8 +177,8 @@ func (d *dial) run(ctx context.Context, a *attempt) error {
 	// it. If the configured address belongs to a TCP proxy, we would also link our identity to
 	// another address.
 	expected := t.cfg.Fixed[d.addr.family]
-	if own := t.own(d.addr.family); own != nil {
-		expected = cmp.Or(expected, own.host)
+	if local := t.localAddress(d.addr.family); local != nil {
+		expected = cmp.Or(expected, local.host)
 	}
 	moved := expected.IsValid() && !sameSite(expected, observed)
 	t.mu.Lock()
@@ -215,23 +215,23 @@ func (d *dial) register() (unregister func()) {
 	}
 }
 
-// await sends packets to an address repeatedly, until accept returns true for an answer.
-func await[T any](ctx context.Context, t *Transport, to netip.AddrPort, packets [][]byte, answers <-chan T, accept func(T) bool) error {
+// await retransmits packets to an address until accept returns true for a reply.
+func await[T any](ctx context.Context, t *Transport, to netip.AddrPort, packets [][]byte, replies <-chan T, accept func(T) bool) error {
 	for range stepTimeout / resendInterval {
 		t.post(to, packets...)
-		if err := receiveWithin(ctx, resendInterval, answers, accept); err == nil || ctx.Err() != nil {
+		if err := receiveWithin(ctx, resendInterval, replies, accept); err == nil || ctx.Err() != nil {
 			return err
 		}
 	}
 	return errTimeout
 }
 
-// receiveWithin reads answers until accept returns true.
-func receiveWithin[T any](ctx context.Context, timeout time.Duration, answers <-chan T, accept func(T) bool) error {
+// receiveWithin reads replies until accept returns true.
+func receiveWithin[T any](ctx context.Context, timeout time.Duration, replies <-chan T, accept func(T) bool) error {
 	for expired := time.After(timeout); ; {
 		select {
-		case answer := <-answers:
-			if accept(answer) {
+		case reply := <-replies:
+			if accept(reply) {
 				return nil
 			}
 		case <-expired:
@@ -289,7 +289,7 @@ func (d *dial) firstPacket() (*handshake, []byte, error) {
 		h.kind = typeTokenRequest
 		return nil, sealIntro(h, intro, pad(payload, tokenRequestSize)), nil
 	}
-	if d.addr.introduces && d.t.wantsIntroducers(d.addr.family) {
+	if d.addr.offersIntroductions && d.t.wantsIntroducers(d.addr.family) {
 		payload = appendBlock(payload, blockTagRequest)
 	}
 	hs := newHandshake(d.addr.static[:])
@@ -322,7 +322,7 @@ func (d *dial) confirm(ctx context.Context, hs *handshake, created blocks, intro
 	t.mu.Unlock()
 
 	var outcome error
-	err = await(ctx, t, d.remote, packets, s.settled, func(err error) bool {
+	err = await(ctx, t, d.remote, packets, s.confirmResult, func(err error) bool {
 		outcome = err
 		return true
 	})

@@ -56,7 +56,7 @@ func seedPayloads() (all [][]byte) {
 		}
 	}
 	return [][]byte{
-		empty, filled, greeting(at), infoBlock(ri, 0), appendTermination(nil, 0, reasonReplaced),
+		empty, filled, timeAndAddress(at), infoBlock(ri, 0), appendTermination(nil, 0, reasonReplaced),
 		appendBlock(nil, blockAck, []byte{0, 0, 0, 1, 9, 255, 255}),
 		appendBlock(nil, blockRelayRequest, []byte{0}, request), testBlock(1, 0, test), testBlock(4, 0, hash[:], test),
 		appendBlock(infoBlock(ri, maxPayload), blockRelayIntro, []byte{0}, hash[:], request),
@@ -98,7 +98,7 @@ func FuzzPayload(f *testing.F) {
 			a, b := w.pair()
 			_, _, _ = b.identify(first, nil, a.at)
 			b.send(a.hash, message(3000))
-			b.withSession(a.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Minute) })
+			b.withSession(a.hash, func(s *session) { s.introducerUntil = time.Now().Add(time.Minute) })
 			a.withSession(b.hash, func(s *session) {
 				s.transmit(s.remote, 0, pad(slices.Clip(first), 0))
 				s.transmit(s.remote, 0, pad(slices.Clip(second), 0))

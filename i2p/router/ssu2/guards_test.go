@@ -67,7 +67,7 @@ func TestReplayHasNoEffect(t *testing.T) {
 func TestUnvalidatedAddressGetsOneShortAnswer(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, w *world) {
 		a, b := w.start(spec{}), w.start(spec{})
-		bare := longHeader + len(greeting(a.at)) + 16
+		bare := longHeader + len(timeAndAddress(a.at)) + 16
 		for i := range uint64(40) {
 			victim, request, stop := w.newAddr(), a.firstPacketTo(b, i%2), w.capture()
 			w.Inject(udpsim.Packet{From: victim, To: b.at, Data: request})

@@ -59,11 +59,11 @@ func (hs *handshake) sealHello(h header, remote key, payload []byte) (p []byte, 
 
 // openHello decrypts a Session Request or Session Created packet, as returned by unprotectLong, and
 // returns its payload.
-func (hs *handshake) openHello(p []byte, own *ecdh.PrivateKey) (blocks, error) {
+func (hs *handshake) openHello(p []byte, privateKey *ecdh.PrivateKey) (blocks, error) {
 	state, remote := hs.state, key(p[longHeader:])
 	state.MixHash(p[:longHeader])
 	state.MixHash(remote[:])
-	if err := state.MixDH(own, remote[:]); err != nil {
+	if err := state.MixDH(privateKey, remote[:]); err != nil {
 		return nil, err
 	}
 	payload, err := state.Open(nil, p[longHeader+keySize:])

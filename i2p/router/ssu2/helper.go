@@ -22,7 +22,7 @@ const (
 	helpRate        = 50
 	// maxForwarded is how many RouterInfos of third parties are kept per peer.
 	maxForwarded = 8
-	// exchangeTimeout is how long Alice and Bob wait for Charlie's answer.
+	// exchangeTimeout is how long Alice and Bob wait for Charlie's response.
 	exchangeTimeout = 6 * time.Second
 	// minPort prevents requests from directing our packets at system services.
 	minPort = 1024
@@ -35,58 +35,58 @@ type helperState struct {
 	rate   quota
 }
 
-// An exchange collects the answers of one introduction or peer test.
+// An exchange collects the responses of one introduction or peer test.
 type exchange struct {
-	kind    byte     // type of the expected blocks
-	via     i2p.Hash // the only peer that may answer within a session
-	answers chan answer
+	kind      byte     // type of the expected blocks
+	via       i2p.Hash // the only peer that may respond within a session
+	responses chan exchangeResponse
 }
 
-// An answer is a block that was received for an exchange.
-type answer struct {
+// An exchangeResponse is a block that was received for an exchange.
+type exchangeResponse struct {
 	data []byte
 	from netip.AddrPort // zero if it came within a session
 }
 
-// expect collects the answers with the given connection ID until cancel is called. If the ID is
+// expect collects the responses with the given connection ID until cancel is called. If the ID is
 // already in use, the channel receives nothing.
-func (t *Transport) expect(id uint64, kind byte, via i2p.Hash) (answers <-chan answer, cancel func()) {
+func (t *Transport) expect(id uint64, kind byte, via i2p.Hash) (responses <-chan exchangeResponse, cancel func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.exchanges[id] != nil {
 		return nil, func() {}
 	}
-	e := &exchange{kind, via, make(chan answer, 8)}
+	e := &exchange{kind, via, make(chan exchangeResponse, 8)}
 	t.exchanges[id] = e
-	return e.answers, func() {
+	return e.responses, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		delete(t.exchanges, id)
 	}
 }
 
-// directLocked handles Hole Punch and Peer Test packets.
-func (t *Transport) directLocked(h header, p []byte, from netip.AddrPort) bool {
+// handleDirectLocked handles Hole Punch and Peer Test packets.
+func (t *Transport) handleDirectLocked(h header, p []byte, from netip.AddrPort) bool {
 	e := t.exchanges[h.dest]
 	if e == nil {
 		return false
 	}
 	payload, _ := openIntro(h, &t.cfg.Keys.Intro, p)
 	data := payload.find(e.kind, 0)
-	return data != nil && offer(e.answers, answer{data, from})
+	return data != nil && offer(e.responses, exchangeResponse{data, from})
 }
 
-// answered passes a block to the exchange that waits for it.
-func (s *session) answered(kind byte, nonce uint32, data []byte) bool {
+// deliverResponse passes a block to the exchange that waits for it.
+func (s *session) deliverResponse(kind byte, nonce uint32, data []byte) bool {
 	e := s.t.exchanges[nonceID(nonce)]
-	return e != nil && e.kind == kind && e.via == s.info.Hash() && offer(e.answers, answer{data: data})
+	return e != nil && e.kind == kind && e.via == s.info.Hash() && offer(e.responses, exchangeResponse{data: data})
 }
 
 // serve handles a request in a goroutine, once per nonce. helpRate bounds the number of goroutines.
 // If handle succeeds, it is counted in served, which may be nil.
 func (s *session) serve(nonce uint32, served *uint64, handle func(from party) bool) bool {
 	t, from := s.t, s.party()
-	if _, repeated := t.helper.served.Get(nonce); repeated || t.cfg.OutboundOnly || !t.helper.rate.take(helpRate, time.Now()) {
+	if _, duplicate := t.helper.served.Get(nonce); duplicate || t.cfg.OutboundOnly || !t.helper.rate.take(helpRate, time.Now()) {
 		return false
 	}
 	t.helper.served.Put(nonce, struct{}{})
@@ -159,14 +159,14 @@ func (s *session) handleControl(kind byte, data []byte) bool {
 }
 
 // A forwardedInfo is the unverified RouterInfo of a third party, which Bob sends ahead of a request
-// or an answer. It never reaches the netDB, and the netDB is never consulted instead: a peer could
+// or a response. It never reaches the netDB, and the netDB is never consulted instead: a peer could
 // plant entries or probe for them.
 type forwardedInfo struct {
 	router i2p.Hash
 	parse  func() (*i2p.RouterInfo, error)
 }
 
-func (p *peer) keep(f forwardedInfo) {
+func (p *peer) addForwarded(f forwardedInfo) {
 	if len(p.forwarded) == maxForwarded {
 		p.forwarded = slices.Delete(p.forwarded, 0, 1)
 	}
@@ -177,7 +177,7 @@ func (p *peer) keep(f forwardedInfo) {
 func (p *peer) noteStore(body []byte) {
 	if s, err := i2np.ParseDatabaseStore(body); err == nil && s.Type == i2p.StoreRouterInfo && len(s.Data) <= i2p.MaxRouterInfo {
 		s.Data = slices.Clone(s.Data)
-		p.keep(forwardedInfo{s.Key, s.RouterInfo})
+		p.addForwarded(forwardedInfo{s.Key, s.RouterInfo})
 	}
 }
 
@@ -187,7 +187,7 @@ func (s *session) handleInfo(data []byte) bool {
 	case err != nil:
 		return false
 	case ri.Hash() != s.info.Hash():
-		s.peer.keep(forwardedInfo{ri.Hash(), func() (*i2p.RouterInfo, error) { return parseInfo(data) }})
+		s.peer.addForwarded(forwardedInfo{ri.Hash(), func() (*i2p.RouterInfo, error) { return parseInfo(data) }})
 	case ri.Published.After(s.info.Published):
 		if s.t.verify(ri) != nil {
 			return false

@@ -20,7 +20,7 @@ const (
 )
 
 func (t *Transport) wantsIntroducers(f Family) bool {
-	own := t.own(f)
+	own := t.localAddress(f)
 	return !t.cfg.OutboundOnly && own != nil && !own.host.IsValid()
 }
 
@@ -37,17 +37,17 @@ type introducerSet struct {
 func (set *introducerSet) update() {
 	t, now := set.t, time.Now()
 	t.mu.Lock()
-	wanted := t.wantsIntroducers(set.family) && (t.surveys[set.family].External.IsValid() || t.cfg.Fixed[set.family].IsValid())
-	before := len(set.sessions)
+	needed := t.wantsIntroducers(set.family) && (t.surveys[set.family].External.IsValid() || t.cfg.Fixed[set.family].IsValid())
+	oldCount := len(set.sessions)
 	set.sessions = slices.DeleteFunc(set.sessions, func(s *session) bool {
-		return !wanted || !s.canIntroduce() || s.keepUntil.Sub(now) < introducerLifetime-introducerTerm
+		return !needed || !s.canIntroduce() || s.introducerUntil.Sub(now) < introducerLifetime-introducerTerm
 	})
 	t.mu.Unlock()
-	if len(set.sessions) < before {
+	if len(set.sessions) < oldCount {
 		set.failures = 0
 	}
-	if kept := len(set.sessions); wanted && kept < maxIntroducers && !now.Before(set.nextSearch) {
-		if set.search(); len(set.sessions) == kept {
+	if remaining := len(set.sessions); needed && remaining < maxIntroducers && !now.Before(set.nextSearch) {
+		if set.search(); len(set.sessions) == remaining {
 			set.failures++
 		}
 		set.nextSearch = now.Add(introducerInterval << min(set.failures, 2))
@@ -55,36 +55,36 @@ func (set *introducerSet) update() {
 	t.update(set.family, func(s *survey) {
 		s.Introducers = nil
 		for _, in := range set.sessions {
-			s.Introducers = append(s.Introducers, Introducer{in.info.Hash(), in.tag, in.keepUntil})
+			s.Introducers = append(s.Introducers, Introducer{in.info.Hash(), in.tag, in.introducerUntil})
 		}
 	})
 }
 
 func (s *session) canIntroduce() bool {
-	return s.state == established && !s.incoming && s.tag != 0 && s.addr.introduces
+	return s.state == established && !s.incoming && s.tag != 0 && s.addr.offersIntroductions
 }
 
 // search dials random candidates. Reusing any session that has a tag would be cheaper, but would
 // publish the neighbours of our tunnels, and favour routers that made us dial them.
 func (set *introducerSet) search() {
 	t := set.t
-	all := t.candidates(set.family, func(a *address) bool { return a.introduces })
+	candidates := t.candidates(set.family, func(a *address) bool { return a.offersIntroductions })
 	t.mu.Lock()
-	all = slices.DeleteFunc(all, func(c candidate) bool {
+	candidates = slices.DeleteFunc(candidates, func(c candidate) bool {
 		return slices.ContainsFunc(set.sessions, func(s *session) bool {
 			return s.info.Hash() == c.info.Hash() || t.network(s.remote) == t.network(c.addr.host)
 		})
 	})
 	t.mu.Unlock()
-	for _, s := range each(all[:min(len(all), maxIntroducers-len(set.sessions))], func(c candidate) *session {
-		if s := set.enlist(c); s != nil {
+	for _, s := range mapConcurrently(candidates[:min(len(candidates), maxIntroducers-len(set.sessions))], func(c candidate) *session {
+		if s := set.useIntroducer(c); s != nil {
 			return s
 		}
 		t.redial(c) // i2pd grants tags only in a handshake
-		if s := set.enlist(c); s != nil || !retry.Sleep(t.ctx, resendInterval) {
+		if s := set.useIntroducer(c); s != nil || !retry.Sleep(t.ctx, resendInterval) {
 			return s
 		}
-		return set.enlist(c) // Java I2P sends the tag after the handshake
+		return set.useIntroducer(c) // Java I2P sends the tag after the handshake
 	}) {
 		if s != nil {
 			set.sessions = append(set.sessions, s)
@@ -92,9 +92,9 @@ func (set *introducerSet) search() {
 	}
 }
 
-// enlist starts using a connected candidate as an introducer. It returns nil if the candidate has
-// not granted us a relay tag.
-func (set *introducerSet) enlist(c candidate) *session {
+// useIntroducer starts using a connected candidate as an introducer. It returns nil if the
+// candidate has not granted us a relay tag.
+func (set *introducerSet) useIntroducer(c candidate) *session {
 	set.t.mu.Lock()
 	defer set.t.mu.Unlock()
 	p := set.t.peers[c.info.Hash()]
@@ -102,7 +102,7 @@ func (set *introducerSet) enlist(c candidate) *session {
 		return nil
 	}
 	s, now := p.current, time.Now()
-	s.keepUntil, s.keepDue = now.Add(introducerLifetime), now
+	s.introducerUntil, s.keepAliveDue = now.Add(introducerLifetime), now
 	p.used = true
 	s.schedule()
 	return s

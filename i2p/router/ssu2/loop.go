@@ -157,7 +157,7 @@ func (t *Transport) handleLocked(p []byte, from netip.AddrPort, now time.Time) b
 	case typeRequest:
 		return !t.cfg.OutboundOnly && t.requestLocked(h, plain, from, now)
 	case typePeerTest, typeHolePunch:
-		return t.directLocked(h, plain, from)
+		return t.handleDirectLocked(h, plain, from)
 	}
 	return false
 }

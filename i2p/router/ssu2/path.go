@@ -14,11 +14,11 @@ const challengeInterval = 500 * time.Millisecond
 type pathProbe struct {
 	to        netip.AddrPort
 	challenge uint64
-	sent      time.Time
+	sentAt    time.Time
 	credit    int // bytes received from the address, less those sent to it
 }
 
-// checkPath answers the path challenge in an authenticated packet, and challenges a new source
+// checkPath responds to the path challenge in an authenticated packet, and challenges a new source
 // address. Only the newest packet can trigger a challenge, because a delayed packet may come from a
 // previous address.
 func (s *session) checkPath(payload blocks, from netip.AddrPort, newest bool, now time.Time) {
@@ -40,7 +40,7 @@ func (s *session) checkPath(payload blocks, from netip.AddrPort, newest bool, no
 		return
 	}
 	if s.path.to != from {
-		s.path = pathProbe{to: from, challenge: randomID(), sent: s.path.sent}
+		s.path = pathProbe{to: from, challenge: randomID(), sentAt: s.path.sentAt}
 	}
 	s.path.credit = min(s.path.credit+overhead+len(payload), 2*maxMTU)
 	send := func(payload []byte) bool {
@@ -51,19 +51,19 @@ func (s *session) checkPath(payload blocks, from netip.AddrPort, newest bool, no
 		s.transmit(from, 0, payload)
 		return true
 	}
-	if now.Sub(s.path.sent) >= challengeInterval {
-		challenge := appendBlock(greeting(from), blockPathChallenge, be.AppendUint64(nil, s.path.challenge))
+	if now.Sub(s.path.sentAt) >= challengeInterval {
+		challenge := appendBlock(timeAndAddress(from), blockPathChallenge, be.AppendUint64(nil, s.path.challenge))
 		if !send(pad(challenge, min(s.path.credit-overhead, maxPayload))) {
 			return // save the credit for the challenge
 		}
-		s.path.sent = now
+		s.path.sentAt = now
 	}
 	if response != nil {
 		send(response)
 	}
 }
 
-// migrate moves the session to the address that has answered its challenge.
+// migrate moves the session to the address that has responded to its challenge.
 func (s *session) migrate(response []byte, from netip.AddrPort) {
 	if from != s.path.to || len(response) != 8 || be.Uint64(response) != s.path.challenge {
 		return

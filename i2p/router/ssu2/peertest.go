@@ -50,7 +50,7 @@ func testBlock(number, code byte, parts ...[]byte) []byte {
 
 // testPacket returns message 5, 6 or 7.
 func (t *Transport) testPacket(number byte, nonce uint32, to netip.AddrPort, intro *key, signed []byte) []byte {
-	id, payload := nonceID(nonce), greeting(to)
+	id, payload := nonceID(nonce), timeAndAddress(to)
 	switch number {
 	case 5:
 		payload = dateTimeBlock()
@@ -76,11 +76,11 @@ func (t *Transport) uncontacted(ip netip.Addr) bool {
 }
 
 // test performs Alice's part of a peer test. It returns Untested if the test is inconclusive.
-func (t *Transport) test(bob party, own netip.AddrPort) State {
+func (t *Transport) test(bob party, localAddr netip.AddrPort) State {
 	nonce := uint32(randomID())
-	answers, cancel := t.expect(nonceID(nonce), blockPeerTest, bob.hash)
+	responses, cancel := t.expect(nonceID(nonce), blockPeerTest, bob.hash)
 	defer cancel()
-	signed := peerTest.sign(t.cfg.Router, peerTest.fields(nonce, own), bob.hash)
+	signed := peerTest.sign(t.cfg.Router, peerTest.fields(nonce, localAddr), bob.hash)
 	bob.send(nil, testBlock(1, codeAccepted, signed))
 
 	var (
@@ -88,15 +88,15 @@ func (t *Transport) test(bob party, own netip.AddrPort) State {
 		source netip.AddrPort // source of message 5, which may arrive before message 4
 		result State
 	)
-	until := func(number byte) func(answer) bool {
-		return func(a answer) bool {
+	acceptMessage := func(number byte) func(exchangeResponse) bool {
+		return func(a exchangeResponse) bool {
 			m := parseTest(a.data)
 			if m.nonce != nonce || a.from.IsValid() != (m.number > 4) {
 				return false
 			}
 			if m.number == 4 {
 				reply = m
-			} else if m.number == 5 && !source.IsValid() && FamilyOf(a.from) == FamilyOf(own) {
+			} else if m.number == 5 && !source.IsValid() && FamilyOf(a.from) == FamilyOf(localAddr) {
 				if source = a.from; t.uncontacted(source.Addr()) {
 					result = Reachable
 				}
@@ -104,29 +104,29 @@ func (t *Transport) test(bob party, own netip.AddrPort) State {
 			return m.number == number
 		}
 	}
-	if receiveWithin(t.ctx, exchangeTimeout, answers, until(4)) != nil || reply.code != codeAccepted {
+	if receiveWithin(t.ctx, exchangeTimeout, responses, acceptMessage(4)) != nil || reply.code != codeAccepted {
 		return Untested
 	}
 	charlie := bob.takeInfo(t.ctx, reply.router)
 	if charlie == nil || !peerTest.verify(reply.statement, charlie, bob.hash, t.hash) {
 		return Untested
 	}
-	a := addressOf(charlie, FamilyOf(own))
+	a := addressOf(charlie, FamilyOf(localAddr))
 	if a == nil {
 		return Untested
 	}
 	if !source.IsValid() {
-		_ = receiveWithin(t.ctx, unsolicitedTimeout, answers, until(5))
+		_ = receiveWithin(t.ctx, unsolicitedTimeout, responses, acceptMessage(5))
 	}
 	if source.IsValid() {
 		t.post(source, t.testPacket(6, nonce, source, &a.intro, signed))
-		_ = receiveWithin(t.ctx, resendInterval, answers, until(7))
+		_ = receiveWithin(t.ctx, resendInterval, responses, acceptMessage(7))
 		return result
 	}
 	// Silence means a firewall only if Charlie gets through once we have sent to him.
 	for try := 0; try < 2 && t.targetable(a.host); try++ {
 		t.post(a.host, t.testPacket(6, nonce, a.host, &a.intro, signed))
-		if receiveWithin(t.ctx, 2*resendInterval, answers, until(7)) == nil {
+		if receiveWithin(t.ctx, 2*resendInterval, responses, acceptMessage(7)) == nil {
 			return Firewalled
 		}
 	}
@@ -140,15 +140,15 @@ func (s *session) handleTest(data []byte) bool {
 	case 2:
 		return s.serve(m.nonce, &t.counters.Tested, func(bob party) bool { return t.performTest(bob, m) })
 	case 3, 4:
-		return s.answered(blockPeerTest, m.nonce, data)
+		return s.deliverResponse(blockPeerTest, m.nonce, data)
 	}
 	return false
 }
 
 // offersTests reports whether we publish that we test addresses like a.
 func (t *Transport) offersTests(a netip.AddrPort) bool {
-	own := t.own(FamilyOf(a))
-	return own != nil && own.tests && t.targetable(a)
+	own := t.localAddress(FamilyOf(a))
+	return own != nil && own.offersTests && t.targetable(a)
 }
 
 // chooseTester returns a random peer that can test Alice.
@@ -157,7 +157,7 @@ func (t *Transport) chooseTester(alice party) (charlie party, ok bool) {
 	defer t.mu.Unlock()
 	n := 0
 	for _, p := range t.peers {
-		if s := p.current; s.addr.tests && s.addr.host.IsValid() && s.addr.family == FamilyOf(alice.remote) && !sameSite(s.remote, alice.remote) {
+		if s := p.current; s.addr.offersTests && s.addr.host.IsValid() && s.addr.family == FamilyOf(alice.remote) && !sameSite(s.remote, alice.remote) {
 			if n++; rand.IntN(n) == 0 {
 				charlie = s.party()
 			}
@@ -182,10 +182,10 @@ func (t *Transport) arrangeTest(alice party, request statement) bool {
 	if !ok {
 		return refuse(codeNoCharlie)
 	}
-	answers, cancel := t.expect(nonceID(request.nonce), blockPeerTest, charlie.hash)
+	responses, cancel := t.expect(nonceID(request.nonce), blockPeerTest, charlie.hash)
 	defer cancel()
 	charlie.send(alice.info, testBlock(2, codeAccepted, alice.hash[:], request.fields, request.trailer))
-	return receiveWithin(t.ctx, exchangeTimeout, answers, func(a answer) bool {
+	return receiveWithin(t.ctx, exchangeTimeout, responses, func(a exchangeResponse) bool {
 		m := parseTest(a.data)
 		if m.number != 3 || a.from.IsValid() {
 			return false
@@ -221,24 +221,24 @@ func (t *Transport) performTest(bob party, m testMessage) bool {
 	if _, connected := t.Remote(m.router); connected {
 		return refuse(codeConnected)
 	}
-	answers, cancel := t.expect(^nonceID(m.nonce), blockPeerTest, i2p.Hash{})
+	responses, cancel := t.expect(^nonceID(m.nonce), blockPeerTest, i2p.Hash{})
 	defer cancel()
-	reply := func(six answer) bool {
-		if parseTest(six.data).number != 6 || !sameSite(six.from, m.endpoint) {
+	reply := func(message6 exchangeResponse) bool {
+		if parseTest(message6.data).number != 6 || !sameSite(message6.from, m.endpoint) {
 			return false
 		}
-		t.post(six.from, t.testPacket(7, m.nonce, six.from, &a.intro, signed))
+		t.post(message6.from, t.testPacket(7, m.nonce, message6.from, &a.intro, signed))
 		return true
 	}
 	t.post(m.endpoint, t.testPacket(5, m.nonce, m.endpoint, &a.intro, signed))
 	bob.send(nil, testBlock(3, codeAccepted, signed))
-	if receiveWithin(t.ctx, unsolicitedTimeout/3, answers, reply) == nil {
+	if receiveWithin(t.ctx, unsolicitedTimeout/3, responses, reply) == nil {
 		return true
 	}
 	// Alice may have dialed us since message 4. An old i2pd would then conclude that it has no firewall.
 	if _, connected := t.Remote(m.router); !connected {
 		t.post(m.endpoint, t.testPacket(5, m.nonce, m.endpoint, &a.intro, signed))
 	}
-	_ = receiveWithin(t.ctx, handshakeTimeout, answers, reply)
+	_ = receiveWithin(t.ctx, handshakeTimeout, responses, reply)
 	return true
 }

@@ -26,7 +26,7 @@ type chunk struct {
 	control  bool
 
 	number int64     // number of the packet that last carried the chunk
-	sent   time.Time // zero before the first transmission
+	sentAt time.Time // zero before the first transmission
 
 	data *[chunkSize]byte
 }

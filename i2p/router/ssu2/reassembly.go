@@ -34,7 +34,7 @@ type reassembly struct {
 
 type partial struct {
 	id        uint32
-	started   time.Time
+	startedAt time.Time
 	fragments []fragment // ascending
 	size      int
 }
@@ -52,7 +52,7 @@ func (r *reassembly) add(id uint32, f fragment, now time.Time) []byte {
 		i--
 	}
 	if i < 0 {
-		i, r.partials = len(r.partials), append(r.partials, &partial{id: id, started: now})
+		i, r.partials = len(r.partials), append(r.partials, &partial{id: id, startedAt: now})
 	}
 	p := r.partials[i]
 	at, duplicate := slices.BinarySearchFunc(p.fragments, f, func(a, b fragment) int { return a.number - b.number })
@@ -83,7 +83,7 @@ func (r *reassembly) add(id uint32, f fragment, now time.Time) []byte {
 // expire drops old messages, and returns when to call it again, or zero.
 func (r *reassembly) expire(now time.Time) time.Time {
 	for len(r.partials) > 0 {
-		if due := r.partials[0].started.Add(reassemblyTimeout); now.Before(due) {
+		if due := r.partials[0].startedAt.Add(reassemblyTimeout); now.Before(due) {
 			return due
 		}
 		r.abandon(0)

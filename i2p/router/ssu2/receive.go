@@ -25,7 +25,7 @@ type receiver struct {
 	lastReceived    time.Time
 	unacked         int
 	ackDue          time.Time // zero if no ACK is owed
-	throttled       time.Time // the session is over the bandwidth limit until this time
+	throttledUntil  time.Time // the session is over the bandwidth limit until this time
 	unpaidReceived  int       // bytes not yet charged to that limit
 }
 
@@ -35,10 +35,10 @@ func tagOf(p []byte) [noise.TagSize]byte { return [noise.TagSize]byte(p[len(p)-n
 func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 	h, payload, ok := s.rx.open(p, s.id)
 	if !ok {
-		if !s.incoming || from != s.remote || tagOf(p) != s.confirmed || s.repeats >= maxRepeats {
+		if !s.incoming || from != s.remote || tagOf(p) != s.confirmedTag || s.retransmits >= maxRetransmits {
 			return false
 		}
-		s.repeats++ // our ACK of Session Confirmed was lost
+		s.retransmits++ // our ACK of Session Confirmed was lost
 		s.ackDue = now
 		s.schedule()
 		return true
@@ -51,8 +51,8 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 	termination := payload.find(blockTermination, terminationSize)
 	switch {
 	case s.state == closing:
-		if termination == nil && s.repeats < maxRepeats {
-			s.repeats++
+		if termination == nil && s.retransmits < maxRetransmits {
+			s.retransmits++
 			s.sendTermination()
 		}
 		return true
@@ -65,15 +65,15 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 		if s.introduced {
 			s.t.counters.Introduced++
 		}
-		if elapsed := now.Sub(s.since); elapsed < resendInterval {
+		if elapsed := now.Sub(s.createdAt); elapsed < resendInterval {
 			s.sample(elapsed, now)
 		}
 		s.establish()
 	}
-	s.lastReceived, s.awaiting = now, time.Time{}
+	s.lastReceived, s.awaitingSince = now, time.Time{}
 	s.bytesReceived += uint64(len(p))
 	s.schedule()
-	if !s.payForReceived(len(p), now) && termination == nil {
+	if !s.chargeReceived(len(p), now) && termination == nil {
 		s.t.counters.Throttled++
 		s.handleAck(payload.find(blockAck, 0), now)
 		return true
@@ -96,10 +96,11 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 	return true
 }
 
-// payForReceived charges the bandwidth limit, or reports false if the packet exceeds it.
-func (s *session) payForReceived(size int, now time.Time) bool {
-	if !now.Before(s.throttled) {
-		s.throttled, s.unpaidReceived = s.t.cfg.In.Reserve(now, s.unpaidReceived+size), 0
+// chargeReceived charges a packet to the bandwidth limit, or reports false if the packet exceeds
+// the limit.
+func (s *session) chargeReceived(size int, now time.Time) bool {
+	if !now.Before(s.throttledUntil) {
+		s.throttledUntil, s.unpaidReceived = s.t.cfg.In.Reserve(now, s.unpaidReceived+size), 0
 		return true
 	}
 	if s.unpaidReceived+size > receiveCredit {

@@ -93,20 +93,20 @@ func (t *Transport) connectIntroducer(ctx context.Context, router i2p.Hash) (par
 
 // requestRelay performs Alice's part of an introduction.
 func (t *Transport) requestRelay(ctx context.Context, bob party, tag uint32, charlie *i2p.RouterInfo, f Family) (in invitation, err error) {
-	own := t.endpoint(f, bob)
-	if !own.IsValid() {
+	localAddr := t.endpoint(f, bob)
+	if !localAddr.IsValid() {
 		return in, errNoExternal
 	}
 	nonce := uint32(randomID())
-	answers, cancel := t.expect(nonceID(nonce), blockRelayResponse, bob.hash)
+	responses, cancel := t.expect(nonceID(nonce), blockRelayResponse, bob.hash)
 	defer cancel()
-	fields := relayRequest.fields(nonce, own)
+	fields := relayRequest.fields(nonce, localAddr)
 	be.PutUint32(fields[4:], tag)
 	bob.send(nil, appendBlock(nil, blockRelayRequest, []byte{0}, relayRequest.sign(t.cfg.Router, fields, bob.hash, charlie.Hash())))
 
 	var refusal error
 	punched := false
-	accept := func(a answer) bool {
+	accept := func(a exchangeResponse) bool {
 		if !a.from.IsValid() && a.data[1] != codeAccepted {
 			refusal = fmt.Errorf("refused with code %d", a.data[1])
 			return true
@@ -121,11 +121,11 @@ func (t *Transport) requestRelay(ctx context.Context, bob party, tag uint32, cha
 		}
 		return true
 	}
-	if err := receiveWithin(ctx, exchangeTimeout, answers, accept); err != nil || refusal != nil {
+	if err := receiveWithin(ctx, exchangeTimeout, responses, accept); err != nil || refusal != nil {
 		return in, errors.Join(err, refusal)
 	}
 	if !punched {
-		_ = receiveWithin(ctx, punchDelay, answers, func(a answer) bool { return accept(a) && punched })
+		_ = receiveWithin(ctx, punchDelay, responses, func(a exchangeResponse) bool { return accept(a) && punched })
 	}
 	return in, nil
 }
@@ -137,12 +137,13 @@ func (s *session) handleRelay(kind byte, data []byte) bool {
 		request, ok := relayRequest.parse(data, 1)
 		return ok && s.serve(request.nonce, &t.counters.Relayed, func(alice party) bool { return t.relay(alice, request) })
 	case blockRelayIntro:
-		// The answer reveals our address, so only an introducer that we chose may ask.
+		// The response reveals our address, so only an introducer that we chose may send the
+		// request.
 		request, ok := relayRequest.parse(data, 1+i2p.HashSize)
-		chosen := time.Now().Before(s.keepUntil) || s.peer.previous != nil && time.Now().Before(s.peer.previous.keepUntil)
+		chosen := time.Now().Before(s.introducerUntil) || s.peer.previous != nil && time.Now().Before(s.peer.previous.introducerUntil)
 		return ok && chosen && s.serve(request.nonce, nil, func(bob party) bool { return t.invite(bob, i2p.Hash(data[1:]), request) })
 	}
-	return len(data) >= 6 && s.answered(kind, be.Uint32(data[2:]), data)
+	return len(data) >= 6 && s.deliverResponse(kind, be.Uint32(data[2:]), data)
 }
 
 // responseBlock returns a Relay Response. A refusal has no invitation.
@@ -174,10 +175,10 @@ func (t *Transport) relay(alice party, request statement) bool {
 	case !relayRequest.verify(request, alice.info, t.hash, charlie.hash):
 		return refuse(codeBobSignature)
 	}
-	answers, cancel := t.expect(nonceID(request.nonce), blockRelayResponse, charlie.hash)
+	responses, cancel := t.expect(nonceID(request.nonce), blockRelayResponse, charlie.hash)
 	defer cancel()
 	charlie.send(alice.info, appendBlock(nil, blockRelayIntro, []byte{0}, alice.hash[:], request.fields, request.trailer))
-	return receiveWithin(t.ctx, exchangeTimeout, answers, func(a answer) bool {
+	return receiveWithin(t.ctx, exchangeTimeout, responses, func(a exchangeResponse) bool {
 		if a.from.IsValid() {
 			return false
 		}
@@ -200,8 +201,8 @@ func (t *Transport) invite(bob party, router i2p.Hash, request statement) bool {
 		return refuse(codeCharlieSignature)
 	}
 	to, f := request.endpoint, FamilyOf(request.endpoint)
-	a, own := addressOf(alice, f), t.endpoint(f, bob)
-	if a == nil || !own.IsValid() || !t.targetable(to) {
+	a, localAddr := addressOf(alice, f), t.endpoint(f, bob)
+	if a == nil || !localAddr.IsValid() || !t.targetable(to) {
 		return refuse(codeBadAddress)
 	}
 	// Bob sees this token, so unlike a Retry token it does not prove Alice's address. It is valid
@@ -210,15 +211,15 @@ func (t *Transport) invite(bob party, router i2p.Hash, request statement) bool {
 	t.mu.Lock()
 	t.listener.issued.Put(to, invited)
 	t.mu.Unlock()
-	response, id := t.responseBlock(codeAccepted, request.nonce, bob.hash, invitation{own, invited.value}), nonceID(request.nonce)
-	t.post(to, sealIntro(newLongHeader(typeHolePunch, t.cfg.Network, id, ^id, randomID()), &a.intro, pad(append(greeting(to), response...), maxPayload)))
+	response, id := t.responseBlock(codeAccepted, request.nonce, bob.hash, invitation{localAddr, invited.value}), nonceID(request.nonce)
+	t.post(to, sealIntro(newLongHeader(typeHolePunch, t.cfg.Network, id, ^id, randomID()), &a.intro, pad(append(timeAndAddress(to), response...), maxPayload)))
 	bob.send(nil, response)
 	return true
 }
 
 // newTagLocked returns a relay tag, or 0 if we cannot be an introducer.
 func (t *Transport) newTagLocked(f Family) uint32 {
-	if own := t.own(f); own == nil || !own.introduces || len(t.helper.tags) >= maxTags {
+	if own := t.localAddress(f); own == nil || !own.offersIntroductions || len(t.helper.tags) >= maxTags {
 		return 0
 	}
 	return uint32(randomID())

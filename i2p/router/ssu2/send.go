@@ -28,12 +28,12 @@ type sender struct {
 	timeouts     int       // consecutive timeouts since the last ACK
 	overdraft    int       // packets that may exceed the window after a timeout
 	backlogged   bool      // the last burst left chunks in the queue
-	paced        time.Time // when the next chunk is due by the congestion window
-	limited      time.Time // when the next chunk is due by the bandwidth limit
+	pacedUntil   time.Time // when the next chunk is due by the congestion window
+	limitedUntil time.Time // when the next chunk is due by the bandwidth limit
 	unpaidSent   int       // bytes not yet charged to that limit
 
-	awaiting time.Time // when we began waiting for an answer, or sent the last probe; zero if none is expected
-	probes   int
+	awaitingSince time.Time // when we began waiting for a reply, or sent the last probe; zero if no reply is expected
+	probes        int
 }
 
 // transmit sends one data packet.
@@ -47,12 +47,12 @@ func (s *session) transmit(to netip.AddrPort, flags byte, payload []byte) {
 	s.t.wakeLocked()
 }
 
-// payForSent charges the sent bytes to the bandwidth limit. ACKs are sent even while the limit
+// chargeSent charges the sent bytes to the bandwidth limit. ACKs are sent even while the limit
 // pauses the session. They are charged after the pause, or they would prolong it indefinitely.
-func (s *session) payForSent(now time.Time) {
+func (s *session) chargeSent(now time.Time) {
 	turnOver := s.unpaidSent >= turnSize || s.unpaidSent > 0 && s.peer.queue.len() == 0
-	if turnOver && !now.Before(s.limited) {
-		s.limited, s.unpaidSent = s.t.cfg.Out.Reserve(now, s.unpaidSent), 0
+	if turnOver && !now.Before(s.limitedUntil) {
+		s.limitedUntil, s.unpaidSent = s.t.cfg.Out.Reserve(now, s.unpaidSent), 0
 	}
 }
 
@@ -70,19 +70,19 @@ func (s *session) windowOpen() bool { return s.inFlight.len < int(s.window) || s
 // sendQueued sends one burst, if the window, pacing and the bandwidth limit allow.
 func (s *session) sendQueued(now time.Time) {
 	q := &s.peer.queue
-	if s != s.peer.current || q.len() == 0 || !s.windowOpen() || !s.limited.IsZero() && !s.due(s.limited, now) {
+	if s != s.peer.current || q.len() == 0 || !s.windowOpen() || !s.limitedUntil.IsZero() && !s.due(s.limitedUntil, now) {
 		return
 	}
 	credit := pacingSlack
 	if !s.backlogged { // a few messages after a pause need no pacing
 		credit = max(credit, minWindow*s.interval())
 	}
-	if earliest := now.Add(-credit); s.paced.Before(earliest) {
-		s.paced = earliest
+	if earliest := now.Add(-credit); s.pacedUntil.Before(earliest) {
+		s.pacedUntil = earliest
 	}
 	for n := 0; q.len() > 0 && s.windowOpen(); n++ {
-		if s.paced.Sub(now) > pacingSlack {
-			s.due(s.paced, now)
+		if s.pacedUntil.Sub(now) > pacingSlack {
+			s.due(s.pacedUntil, now)
 			break
 		}
 		if n == maxBurst {
@@ -103,19 +103,19 @@ func (s *session) sendQueued(now time.Time) {
 }
 
 func (s *session) sendChunk(c *chunk, now time.Time) {
-	repeated := !c.sent.IsZero()
-	if repeated {
+	retransmission := !c.sentAt.IsZero()
+	if retransmission {
 		s.t.counters.Retransmitted++
 	} else {
 		s.t.stats.MessagesSent += uint64(c.messages)
 	}
-	c.number, c.sent = s.nextNumber, now
+	c.number, c.sentAt = s.nextNumber, now
 	s.inFlight.push(c)
-	s.lastSent, s.paced, s.overdraft = now, s.paced.Add(s.interval()), max(s.overdraft-1, 0)
-	s.expectAnswer(now)
+	s.lastSent, s.pacedUntil, s.overdraft = now, s.pacedUntil.Add(s.interval()), max(s.overdraft-1, 0)
+	s.expectReply(now)
 
 	var flags byte
-	if repeated || c.control || !s.windowOpen() {
+	if retransmission || c.control || !s.windowOpen() {
 		flags = flagAckNow
 	}
 	payload := append(s.appendAck(s.t.scratch[:0], maxPayload-c.size), c.bytes()...)
@@ -139,9 +139,9 @@ func (s *session) handleAck(data []byte, now time.Time) {
 			prev, c = c, next
 		default:
 			if c.number > s.highestAcked {
-				newest = c.sent
+				newest = c.sentAt
 			}
-			s.acked(c.sent, outstanding)
+			s.onAck(c.sentAt, outstanding)
 			s.inFlight.remove(prev).free()
 			c = next
 		}
@@ -157,8 +157,8 @@ func (s *session) handleAck(data []byte, now time.Time) {
 // ACK shows which other chunks are missing.
 func (s *session) detectLoss(now time.Time) {
 	lost := &s.peer.queue.lost
-	for c := s.inFlight.head; c != nil && c.number < s.highestAcked && s.due(c.sent.Add(s.lossDelay()), now); c = s.inFlight.head {
-		s.lost(c.sent, now)
+	for c := s.inFlight.head; c != nil && c.number < s.highestAcked && s.due(c.sentAt.Add(s.lossDelay()), now); c = s.inFlight.head {
+		s.onLoss(c.sentAt, now)
 		lost.push(s.inFlight.remove(nil))
 	}
 	for s.inFlight.len > 0 && s.due(s.lastSent.Add(s.timeout(s.timeouts)), now) {

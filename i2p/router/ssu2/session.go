@@ -16,14 +16,15 @@ const (
 	// The idle timeout and its jitter are those of i2pd.
 	idleTimeout = 165 * time.Second
 	idleJitter  = 25 * time.Second
-	// A peer that has not answered is probed every probeInterval, and considered dead after
+	// A peer that has not replied is probed every probeInterval, and considered dead after
 	// deadTimeout.
 	probeInterval = 2 * time.Second
 	deadTimeout   = 10 * time.Second
-	// A closed session repeats its termination during closingTimeout if packets still arrive.
+	// A closed session retransmits its termination during closingTimeout if packets still arrive.
 	closingTimeout = 5 * time.Second
-	// maxRepeats bounds the answers to repeated handshake packets, and repeated terminations.
-	maxRepeats = 8
+	// maxRetransmits bounds the replies to retransmitted handshake packets, and the retransmissions
+	// of a termination.
+	maxRetransmits = 8
 )
 
 var (
@@ -69,24 +70,24 @@ const (
 
 // A session is the data phase of a connection.
 type session struct {
-	t          *Transport
-	peer       *peer // set once established
-	info       *i2p.RouterInfo
-	addr       *address // our parsed view of the peer's address in info
-	remote     netip.AddrPort
-	id, peerID uint64
-	tx, rx     direction
-	incoming   bool
-	introduced bool // we dialed it through an introducer
-	since      time.Time
-	idle       time.Duration
+	t           *Transport
+	peer        *peer // set once established
+	info        *i2p.RouterInfo
+	addr        *address // our parsed view of the peer's address in info
+	remote      netip.AddrPort
+	id, peerID  uint64
+	tx, rx      direction
+	incoming    bool
+	introduced  bool // we dialed it through an introducer
+	createdAt   time.Time
+	idleTimeout time.Duration
 
-	state     state
-	settled   chan error          // receives the outcome of confirming
-	confirmed [noise.TagSize]byte // recognizes a repeated Session Confirmed
-	reason    byte                // why we closed it
-	closed    time.Time
-	repeats   int
+	state         state
+	confirmResult chan error          // receives the outcome of confirming
+	confirmedTag  [noise.TagSize]byte // recognizes a retransmitted Session Confirmed
+	reason        byte                // why we closed it
+	closedAt      time.Time
+	retransmits   int
 
 	scheduled bool // it is in Transport.ready
 	timer     *time.Timer
@@ -96,20 +97,20 @@ type session struct {
 	receiver
 	path pathProbe
 
-	observed  netip.AddrPort // our address as the peer sees it
-	tag       uint32         // relay tag: from us if incoming, else from the peer
-	keepUntil time.Time      // end of the peer's term as our introducer
-	keepDue   time.Time      // time of the next keep-alive
+	observed        netip.AddrPort // our address as the peer sees it
+	tag             uint32         // relay tag: from us if incoming, else from the peer
+	introducerUntil time.Time      // end of the peer's term as our introducer
+	keepAliveDue    time.Time      // time of the next keep-alive
 
 	bytesReceived, bytesSent uint64
 }
 
 func (t *Transport) newSessionLocked(ri *i2p.RouterInfo, a *address, remote netip.AddrPort, id, peerID uint64, now time.Time) *session {
 	s := &session{
-		t: t, info: ri, addr: a, remote: remote, id: id, peerID: peerID, since: now, idle: idleTimeout + rand.N(idleJitter),
-		settled:  make(chan error, 1),
-		sender:   sender{congestion: newCongestion(), highestAcked: -1},
-		receiver: receiver{lastReceived: now},
+		t: t, info: ri, addr: a, remote: remote, id: id, peerID: peerID, createdAt: now, idleTimeout: idleTimeout + rand.N(idleJitter),
+		confirmResult: make(chan error, 1),
+		sender:        sender{congestion: newCongestion(), highestAcked: -1},
+		receiver:      receiver{lastReceived: now},
 	}
 	t.sessions[id] = s
 	return s
@@ -131,7 +132,7 @@ func (s *session) establish() {
 	}
 	p.current, p.previous = s, p.current
 	s.peer, s.state = p, established
-	s.settled <- nil
+	s.confirmResult <- nil
 	if a := t.attempts[hash]; a != nil {
 		a.connected()
 	}
@@ -144,7 +145,7 @@ func (s *session) close(reason byte, cause error) {
 		return
 	}
 	t, p := s.t, s.peer
-	s.state, s.reason, s.closed, s.repeats = closing, reason, time.Now(), 0
+	s.state, s.reason, s.closedAt, s.retransmits = closing, reason, time.Now(), 0
 	if cause != terminatedError(reasonReceived) {
 		s.sendTermination()
 	}
@@ -153,15 +154,15 @@ func (s *session) close(reason byte, cause error) {
 		s.sendTermination()
 	}
 	s.schedule()
-	t.contacted.Put(s.remote.Addr(), s.closed)
+	t.contacted.Put(s.remote.Addr(), s.closedAt)
 	if t.helper.tags[s.tag] == s {
 		delete(t.helper.tags, s.tag)
 	}
-	if !s.keepUntil.IsZero() {
+	if !s.introducerUntil.IsZero() {
 		t.surveys[s.addr.family].wake.notify()
 	}
 	if p == nil {
-		s.settled <- cause
+		s.confirmResult <- cause
 		return
 	}
 	s.requeue()
@@ -237,7 +238,7 @@ func (s *session) due(deadline, now time.Time) bool {
 // poll performs the work that is due, and sets the timer for the rest.
 func (s *session) poll(now time.Time) {
 	s.scheduled = false
-	if s.state == closing && s.due(s.closed.Add(closingTimeout), now) {
+	if s.state == closing && s.due(s.closedAt.Add(closingTimeout), now) {
 		s.forget()
 	}
 	if s.state != established {
@@ -250,38 +251,38 @@ func (s *session) poll(now time.Time) {
 	}
 	s.due(s.peer.reassembly.expire(now), now)
 	s.checkLiveness(now)
-	s.payForSent(now)
+	s.chargeSent(now)
 }
 
 // checkLiveness sends keep-alives and probes, and closes a session that is idle or dead.
 func (s *session) checkLiveness(now time.Time) {
-	for now.Before(s.keepUntil) && s.due(s.keepDue, now) {
-		s.keepDue = now.Add(keepAliveInterval + rand.N(keepAliveJitter))
+	for now.Before(s.introducerUntil) && s.due(s.keepAliveDue, now) {
+		s.keepAliveDue = now.Add(keepAliveInterval + rand.N(keepAliveJitter))
 		s.transmit(s.remote, flagAckNow, pad(nil, maxPadding))
-		s.expectAnswer(now)
+		s.expectReply(now)
 	}
 	switch {
 	case s.nextNumber > maxPacketNumber:
 		s.close(reasonNormal, errors.New("the session has used up its packet numbers"))
-	case s.awaiting.IsZero():
-		if s.due(s.lastReceived.Add(s.idle), now) {
+	case s.awaitingSince.IsZero():
+		if s.due(s.lastReceived.Add(s.idleTimeout), now) {
 			s.close(reasonIdle, errIdle)
 		}
 	// Counting probes rather than time keeps a stall of this process from closing all sessions.
-	case s.due(s.awaiting.Add(probeInterval), now):
+	case s.due(s.awaitingSince.Add(probeInterval), now):
 		if s.probes++; s.probes >= int(deadTimeout/probeInterval) {
 			s.close(reasonTimeout, errTimeout)
 			return
 		}
-		// Old versions of i2pd acknowledge only messages, but all routers answer a challenge.
+		// Old versions of i2pd acknowledge only messages, but all routers respond to a challenge.
 		s.transmit(s.remote, flagAckNow, pad(appendBlock(nil, blockPathChallenge, be.AppendUint64(nil, randomID())), maxPayload))
-		s.awaiting = now
+		s.awaitingSince = now
 		s.due(now.Add(probeInterval), now)
 	}
 }
 
-func (s *session) expectAnswer(now time.Time) {
-	if s.awaiting.IsZero() {
-		s.awaiting, s.probes = now, 0
+func (s *session) expectReply(now time.Time) {
+	if s.awaitingSince.IsZero() {
+		s.awaitingSince, s.probes = now, 0
 	}
 }

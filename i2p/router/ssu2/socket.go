@@ -75,8 +75,8 @@ func (u *unbatched) read() ([]datagram, error) {
 	return u.result[:], nil
 }
 
-func (u *unbatched) write(all []datagram) (failed int) {
-	for _, d := range all {
+func (u *unbatched) write(packets []datagram) (failed int) {
+	for _, d := range packets {
 		if _, err := u.conn.WriteToUDPAddrPort(d.data, d.addr); err != nil {
 			failed++
 		}

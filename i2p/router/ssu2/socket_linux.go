@@ -88,10 +88,10 @@ func (m *mmsg) read() ([]datagram, error) {
 	return m.results[:v.done], nil
 }
 
-func (m *mmsg) write(all []datagram) (failed int) {
-	for v := &m.out; len(all) > 0; all = all[v.to:] {
-		v.to = min(len(all), batchSize)
-		for i, d := range all[:v.to] {
+func (m *mmsg) write(packets []datagram) (failed int) {
+	for v := &m.out; len(packets) > 0; packets = packets[v.to:] {
+		v.to = min(len(packets), batchSize)
+		for i, d := range packets[:v.to] {
 			v.names[i].set(d.addr)
 			v.setBuffer(i, d.data)
 		}

@@ -45,8 +45,8 @@ type Config struct {
 	Info func() *i2p.RouterInfo
 	// Conns holds at most one socket per family. Close closes them.
 	Conns []PacketConn
-	// OutboundOnly hides our IP address from all routers that we do not dial: the Transport answers
-	// no request, has no introducers, and takes no part in peer tests.
+	// OutboundOnly hides our IP address from all routers that we do not dial: the Transport replies
+	// to no request, has no introducers, and takes no part in peer tests.
 	OutboundOnly bool
 	// Fixed holds the external addresses that the operator has configured. They are tested instead
 	// of the addresses that peers report.
@@ -73,7 +73,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-func (c *Config) complete() error {
+func (c *Config) setDefaults() error {
 	if c.Router == nil || c.Keys.Static == nil || c.Info == nil || len(c.Conns) == 0 {
 		return errors.New("ssu2: Config needs Router, Keys, Info and Conns")
 	}
@@ -164,7 +164,7 @@ type Counters struct {
 
 // New returns a Transport. It neither sends nor receives before Serve.
 func New(cfg Config) (*Transport, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
 	t := &Transport{
@@ -292,17 +292,17 @@ func (t *Transport) Remote(peer i2p.Hash) (netip.Addr, bool) {
 }
 
 // Peers returns the current sessions.
-func (t *Transport) Peers() (all []transport.Peer) {
+func (t *Transport) Peers() (peers []transport.Peer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for hash, p := range t.peers {
 		s := p.current
-		all = append(all, transport.Peer{
-			Router: hash, Address: s.remote, Incoming: s.incoming, Since: s.since,
+		peers = append(peers, transport.Peer{
+			Router: hash, Address: s.remote, Incoming: s.incoming, Since: s.createdAt,
 			Received: s.bytesReceived, Sent: s.bytesSent, Queued: p.queue.messages(),
 		})
 	}
-	return all
+	return peers
 }
 
 // Stats returns the statistics that all transports have.
@@ -321,8 +321,8 @@ func (t *Transport) Counters() Counters {
 	return c
 }
 
-// own returns our published address of a family, or nil if we do not use the family.
-func (t *Transport) own(f Family) *address {
+// localAddress returns our published address of a family, or nil if we do not use the family.
+func (t *Transport) localAddress(f Family) *address {
 	if t.sockets[f] == nil {
 		return nil
 	}
@@ -337,7 +337,7 @@ func (t *Transport) own(f Family) *address {
 // usable reports whether we may exchange packets with an address.
 func (t *Transport) usable(a netip.AddrPort) bool {
 	ip := a.Addr()
-	return a.Port() != 0 && t.own(FamilyOf(a)) != nil &&
+	return a.Port() != 0 && t.localAddress(FamilyOf(a)) != nil &&
 		(t.cfg.Private && (ip.IsGlobalUnicast() || ip.IsLoopback()) || transport.IsPublic(ip))
 }
 

@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// A survey measures our external address and reachability. It dials panelSize routers in
-	// different networks, and up to maxPanel if too few answer. It accepts the address that a
+	// A survey measures our external address and reachability. It dials surveyPeers routers in
+	// different networks, and up to maxSurveyPeers if too few reply. It accepts the address that a
 	// majority of them, and at least addressQuorum, report.
-	panelSize     = 5
-	maxPanel      = 15
-	addressQuorum = 3
+	surveyPeers    = 5
+	maxSurveyPeers = 15
+	addressQuorum  = 3
 
 	// The first survey is delayed so that the router's first tunnels have priority. The delay is
 	// longer with a fixed address, since nothing depends on the result. surveyInterval
@@ -42,7 +42,7 @@ type State int
 const (
 	Untested   State = iota // no test has been conclusive at the current address
 	Reachable               // unsolicited packets arrive
-	Firewalled              // only answers arrive
+	Firewalled              // only replies to our packets arrive
 )
 
 func (s State) String() string { return [...]string{"untested", "reachable", "firewalled"}[s] }
@@ -62,12 +62,12 @@ type Reachability struct {
 // A survey holds the state of the reachability measurement for one family.
 type survey struct {
 	Reachability
-	mapped    netip.AddrPort // External with the port that most peers see
-	stale     bool           // the address may have changed
-	moving    bool           // peers in two networks have seen another address, and no vote has followed yet
-	unsettled bool           // the last vote had no majority
-	dissenter netip.Prefix   // network of the last peer that reported a different address for us
-	wake      signal
+	mapped     netip.AddrPort // External with the port that most peers see
+	stale      bool           // the address may have changed
+	moving     bool           // peers in two networks have seen another address, and no vote has followed yet
+	noMajority bool           // the last vote had no majority
+	dissenter  netip.Prefix   // network of the last peer that reported a different address for us
+	wake       signal
 }
 
 func (s *survey) invalidate() {
@@ -94,7 +94,7 @@ func (t *Transport) Moving() bool {
 
 // endpoint returns our address for an introduction through bob, or zero.
 func (t *Transport) endpoint(f Family, bob party) netip.AddrPort {
-	if own := t.own(f); own != nil && own.host.IsValid() {
+	if own := t.localAddress(f); own != nil && own.host.IsValid() {
 		return own.host
 	}
 	t.mu.Lock()
@@ -192,18 +192,18 @@ type candidate struct {
 
 // candidates returns one suitable router per network. The order is random by network, so that
 // running many identities in one network gains nothing.
-func (t *Transport) candidates(f Family, suits func(*address) bool) (all []candidate) {
-	if t.own(f) == nil {
+func (t *Transport) candidates(f Family, suitable func(*address) bool) (candidates []candidate) {
+	if t.localAddress(f) == nil {
 		return nil
 	}
 	routers, taken := t.cfg.Candidates(), map[netip.Prefix]bool{}
 	for _, i := range rand.Perm(len(routers)) {
-		if a := addressOf(routers[i], f); a != nil && suits(a) && t.usable(a.host) && !taken[t.network(a.host)] && routers[i].Hash() != t.hash {
-			all, taken[t.network(a.host)] = append(all, candidate{routers[i], a}), true
+		if a := addressOf(routers[i], f); a != nil && suitable(a) && t.usable(a.host) && !taken[t.network(a.host)] && routers[i].Hash() != t.hash {
+			candidates, taken[t.network(a.host)] = append(candidates, candidate{routers[i], a}), true
 		}
 	}
-	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return all
+	rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
+	return candidates
 }
 
 // redial performs a handshake even if there is a session, and returns our address as the peer
@@ -221,28 +221,28 @@ func (t *Transport) redial(c candidate) netip.AddrPort {
 
 // survey determines our address if necessary, and has it tested.
 func (t *Transport) survey(f Family) (located, tested bool) {
-	all := t.candidates(f, func(a *address) bool { return a.tests })
-	all = all[:min(len(all), maxPanel)]
-	defer t.dismiss(all, time.Now())
-	panel := all[:min(len(all), panelSize)]
+	candidates := t.candidates(f, func(a *address) bool { return a.offersTests })
+	candidates = candidates[:min(len(candidates), maxSurveyPeers)]
+	defer t.closeUnused(candidates, time.Now())
+	testers := candidates[:min(len(candidates), surveyPeers)]
 	t.mu.Lock()
 	s := &t.surveys[f]
 	// A configured address needs no vote, and neither does one that the last survey agreed on. The
 	// handshakes for the tests reveal when it has changed.
-	located = t.cfg.Fixed[f].IsValid() || s.External.IsValid() && !s.stale && !s.unsettled
+	located = t.cfg.Fixed[f].IsValid() || s.External.IsValid() && !s.stale && !s.noMajority
 	s.stale = false
 	t.mu.Unlock()
 	if !located {
-		if panel, located = t.locate(f, all); !located {
+		if testers, located = t.locate(f, candidates); !located {
 			return false, false
 		}
 	}
 
-	own := cmp.Or(t.cfg.Fixed[f], t.Reachability(f).External)
+	localAddr := cmp.Or(t.cfg.Fixed[f], t.Reachability(f).External)
 	var count [Firewalled + 1]int
-	for _, state := range each(panel, func(c candidate) State {
+	for _, state := range mapConcurrently(testers, func(c candidate) State {
 		if bob, err := t.connect(t.ctx, c.info, []*address{c.addr}); err == nil && FamilyOf(bob.remote) == f {
-			return t.test(bob, own)
+			return t.test(bob, localAddr)
 		}
 		return Untested
 	}) {
@@ -259,21 +259,21 @@ func (t *Transport) survey(f Family) (located, tested bool) {
 	return true, true
 }
 
-// dismiss closes the unused sessions that a survey has opened. Otherwise, if this router crashed,
-// its peers would prefer those dead sessions to new NTCP2 sessions until they time out.
-func (t *Transport) dismiss(all []candidate, start time.Time) {
+// closeUnused closes the unused sessions that a survey has opened. Otherwise, if this router
+// crashed, its peers would prefer those dead sessions to new NTCP2 sessions until they time out.
+func (t *Transport) closeUnused(all []candidate, start time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, c := range all {
-		if p := t.peers[c.info.Hash()]; p != nil && !p.used && !p.current.incoming && !p.current.since.Before(start) {
+		if p := t.peers[c.info.Hash()]; p != nil && !p.used && !p.current.incoming && !p.current.createdAt.Before(start) {
 			p.current.close(reasonIdle, errIdle)
 		}
 	}
 }
 
-// locate asks routers for our external address. It returns the routers that answered, and reports
+// locate asks routers for our external address. It returns the routers that replied, and reports
 // whether they agree.
-func (t *Transport) locate(f Family, all []candidate) (panel []candidate, agreed bool) {
+func (t *Transport) locate(f Family, all []candidate) (responders []candidate, agreed bool) {
 	defer func() { // after Config.Changed has published the result
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -281,10 +281,10 @@ func (t *Transport) locate(f Family, all []candidate) (panel []candidate, agreed
 	}()
 	var ips []netip.Addr
 	var endpoints []netip.AddrPort
-	for batch := range slices.Chunk(all, panelSize) {
-		for i, observed := range each(batch, t.redial) {
+	for batch := range slices.Chunk(all, surveyPeers) {
+		for i, observed := range mapConcurrently(batch, t.redial) {
 			if t.usable(observed) && FamilyOf(observed) == f {
-				panel, ips, endpoints = append(panel, batch[i]), append(ips, observed.Addr()), append(endpoints, observed)
+				responders, ips, endpoints = append(responders, batch[i]), append(ips, observed.Addr()), append(endpoints, observed)
 			}
 		}
 		ip, agreed := majority(ips)
@@ -299,11 +299,11 @@ func (t *Transport) locate(f Family, all []candidate) (panel []candidate, agreed
 				t.contacted = lru.Cache[netip.Addr, time.Time]{} // the pinholes were at the old address
 			}
 			s.External, s.mapped, s.Symmetric = external, cmp.Or(mapped, external), !stable
-			s.stale, s.unsettled, s.dissenter = false, false, netip.Prefix{}
+			s.stale, s.noMajority, s.dissenter = false, false, netip.Prefix{}
 		})
-		return panel[:min(len(panel), panelSize)], true
+		return responders[:min(len(responders), surveyPeers)], true
 	}
-	t.update(f, func(s *survey) { s.State, s.unsettled = Untested, true })
+	t.update(f, func(s *survey) { s.State, s.noMajority = Untested, true })
 	return nil, false
 }
 
@@ -318,8 +318,8 @@ func majority[T comparable](votes []T) (winner T, ok bool) {
 	return winner, false
 }
 
-// each calls f for all candidates concurrently.
-func each[R any](all []candidate, f func(candidate) R) []R {
+// mapConcurrently calls f for all candidates concurrently, and returns the results.
+func mapConcurrently[R any](all []candidate, f func(candidate) R) []R {
 	results := make([]R, len(all))
 	var running sync.WaitGroup
 	for i, c := range all {

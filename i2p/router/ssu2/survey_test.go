@@ -17,7 +17,7 @@ func (w *world) startIntroducers(n int) (nodes []*node, infos []*i2p.RouterInfo)
 		bob, charlie := w.start(spec{}), w.start(spec{})
 		charlie.dial(bob.info())
 		charlie.withSession(bob.hash, func(s *session) {
-			s.keepUntil, s.keepDue = time.Now().Add(10*time.Minute), time.Now()
+			s.introducerUntil, s.keepAliveDue = time.Now().Add(10*time.Minute), time.Now()
 			s.schedule()
 		})
 		nodes, infos = append(nodes, bob), append(infos, bob.info())
@@ -187,7 +187,7 @@ func TestHelpersDoNotAmplify(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		alice, bob, charlie, victim := w.start(spec{}), w.start(spec{}), w.start(spec{}), w.newAddr()
 		charlie.dial(bob.info())
-		charlie.withSession(bob.hash, func(s *session) { s.keepUntil = time.Now().Add(time.Hour) })
+		charlie.withSession(bob.hash, func(s *session) { s.introducerUntil = time.Now().Add(time.Hour) })
 		stop := w.capture()
 		if alice.test(alice.dial(bob.info()), victim); bytesTo(victim, stop()) != 0 {
 			t.Error("Bob arranged a test of an address other than Alice's")
