@@ -147,7 +147,7 @@ func TestBackendKilled(t *testing.T) {
 				if anyDone(own) {
 					t.Error("a stream of the killed backend completed, want none to")
 				}
-				if lost := w.orphaned(); lost == 0 {
+				if lost := w.orphanedCount(); lost == 0 {
 					t.Error("orphaned packets = 0, want some for the killed backend")
 				}
 			})
@@ -181,7 +181,7 @@ func anyDone(runs []*streamRun) bool {
 	return false
 }
 
-func (w *world) orphaned() (n uint64) {
+func (w *world) orphanedCount() (n uint64) {
 	for _, name := range []string{memberA, memberB, memberC} {
 		n += w.node.Frontend(name).Status().Orphaned
 	}
@@ -341,15 +341,15 @@ func (w *world) startSite(service backend.Service) *site {
 		w.t.Fatal(err)
 	}
 	s := &site{w: w, dir: dir, balancers: balancers, sam: map[string]*memconn.Listener{}}
-	s.frontend("127.0.0.1:1", frontend.Config{Name: memberA, Member: true, Logger: log})
-	s.frontend("127.0.0.1:2", frontend.Config{Name: memberB, Member: true, Logger: log})
-	s.frontend("", frontend.Config{Name: publish, Publisher: true, Logger: log})
-	s.backend("web", service)
+	s.startFrontend("127.0.0.1:1", frontend.Config{Name: memberA, Member: true, Logger: log})
+	s.startFrontend("127.0.0.1:2", frontend.Config{Name: memberB, Member: true, Logger: log})
+	s.startFrontend("", frontend.Config{Name: publish, Publisher: true, Logger: log})
+	s.startBackend("web", service)
 	return s
 }
 
-// backend starts a backend with a certificate for the given name.
-func (s *site) backend(name string, service backend.Service) *onelease.Node {
+// startBackend starts a backend with a certificate for the given name.
+func (s *site) startBackend(name string, service backend.Service) *onelease.Node {
 	s.w.t.Helper()
 	if _, err := s.balancers.Join(s.w.ctx, pki.Backend, name); err != nil {
 		s.w.t.Fatal(err)
@@ -363,8 +363,8 @@ func (s *site) backend(name string, service backend.Service) *onelease.Node {
 	return s.w.node
 }
 
-// frontend runs a frontend for the router of the same name. It accepts backends at addr.
-func (s *site) frontend(addr string, cfg frontend.Config) {
+// startFrontend runs a frontend for the router of the same name. It accepts backends at addr.
+func (s *site) startFrontend(addr string, cfg frontend.Config) {
 	s.w.t.Helper()
 	creds, err := s.balancers.Join(s.w.ctx, pki.Frontend, cfg.Name)
 	if err != nil {
@@ -458,7 +458,7 @@ func TestTwoBackendsOfACluster(t *testing.T) {
 		s := w.startSite(runs.on(webOne))
 		defer s.stop()
 		first := w.node.Host() // its name, "web", differs from its service's
-		second := s.backend(webTwo, runs.on(webTwo)).Host()
+		second := s.startBackend(webTwo, runs.on(webTwo)).Host()
 		s.untilListed()
 		w.until(time.Minute, "both backends accept streams", func() bool { return first.Stats().Weight == 1 && second.Stats().Weight == 1 })
 		one, two := affinity.Tag("web"), affinity.Tag(webTwo)

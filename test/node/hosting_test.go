@@ -38,7 +38,7 @@ func echoOn(ln net.Listener) {
 func TestHostingOutboundOnly(t *testing.T) {
 	for _, killed := range []string{"member-1", "member-2"} {
 		t.Run(killed, func(t *testing.T) {
-			inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+			inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 				server := w.open(onelease.Opening{Publish: true})
 				serveEcho(t, server, 7)
 				client := w.open(onelease.Opening{})
@@ -71,7 +71,7 @@ func TestHostingOutboundOnly(t *testing.T) {
 // unpublished, which saves peers a netDB lookup, and that the flag is cleared once the Destination
 // is published.
 func TestHostingUnpublishedFlag(t *testing.T) {
-	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		remote := w.network.NewRemote(simnet.RemoteConfig{Profile: simnet.JavaI2P, Published: true})
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
@@ -106,7 +106,7 @@ func TestHostingUnpublishedFlag(t *testing.T) {
 // TestHostingNear checks that with Near, local Destinations reach each other after all routers have
 // failed, whether published or not, on both existing and new streams.
 func TestHostingNear(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{Near: true}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{Near: true}, func(w *hostingFixture) {
 		server, client := w.open(onelease.Opening{}), w.open(onelease.Opening{})
 		serveEcho(t, server, 7)
 		before := w.dial(client, server, 7)
@@ -130,7 +130,7 @@ func TestHostingNear(t *testing.T) {
 
 // TestHostingPublish checks that a Destination is reachable after Publish.
 func TestHostingPublish(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		server, client := w.open(onelease.Opening{}), w.open(onelease.Opening{})
 		serveEcho(t, server, 7)
 		server.Publish()
@@ -149,7 +149,7 @@ func TestHostingPublish(t *testing.T) {
 // TestHostingAgain checks that a closed Destination leaves no router session or goroutine behind,
 // and that it issues newer LeaseSets when it is reopened with the same keys.
 func TestHostingAgain(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{MaxPerOwner: 1}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{MaxPerOwner: 1}, func(w *hostingFixture) {
 		time.Sleep(time.Minute) // until the dates of a previous run's LeaseSets no longer matter
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
@@ -211,7 +211,7 @@ func TestHostingAgain(t *testing.T) {
 
 // TestHostingOpenFails checks that a failed or canceled Open leaves nothing behind.
 func TestHostingOpenFails(t *testing.T) {
-	inHosting(t, embedded.Config{Profile: simnet.I2PD245}, onelease.HostingConfig{Max: 1}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{Profile: simnet.I2PD245}, onelease.HostingConfig{Max: 1}, func(w *hostingFixture) {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if _, err := w.hosting.Open(ctx, onelease.Opening{}); !errors.Is(err, context.DeadlineExceeded) {
@@ -243,8 +243,8 @@ func TestHostingOpenFails(t *testing.T) {
 	})
 }
 
-// A hostingWorld is an embedded network with a Hosting on it.
-type hostingWorld struct {
+// A hostingFixture is an embedded network with a Hosting on it.
+type hostingFixture struct {
 	t       *testing.T
 	network *embedded.Network
 	hosting *onelease.Hosting
@@ -255,10 +255,10 @@ type hostingWorld struct {
 }
 
 // inHosting runs test in a synctest bubble, which fails if any goroutine is left behind.
-func inHosting(t *testing.T, network embedded.Config, cfg onelease.HostingConfig, test func(w *hostingWorld)) {
+func inHosting(t *testing.T, network embedded.Config, cfg onelease.HostingConfig, test func(w *hostingFixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &hostingWorld{t: t, network: embedded.Start(network)}
+		w := &hostingFixture{t: t, network: embedded.Start(network)}
 		defer w.network.Close()
 		cfg.Routers = append(w.network.Routers(), cfg.Routers...)
 		cfg.Logger = slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -273,7 +273,7 @@ func inHosting(t *testing.T, network embedded.Config, cfg onelease.HostingConfig
 }
 
 // open opens a Destination within a minute.
-func (w *hostingWorld) open(o onelease.Opening) *onelease.Hosted {
+func (w *hostingFixture) open(o onelease.Opening) *onelease.Hosted {
 	w.t.Helper()
 	d, err := w.tryOpen(o)
 	if err != nil {
@@ -282,7 +282,7 @@ func (w *hostingWorld) open(o onelease.Opening) *onelease.Hosted {
 	return d
 }
 
-func (w *hostingWorld) tryOpen(o onelease.Opening) (*onelease.Hosted, error) {
+func (w *hostingFixture) tryOpen(o onelease.Opening) (*onelease.Hosted, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
 	defer cancel()
 	d, err := w.hosting.Open(ctx, o)
@@ -305,7 +305,7 @@ func serveEcho(t *testing.T, d *onelease.Hosted, port uint16) {
 }
 
 // untilPublished waits until d is in the netDB and returns its LeaseSet.
-func (w *hostingWorld) untilPublished(d *onelease.Hosted) *i2p.LeaseSet2 {
+func (w *hostingFixture) untilPublished(d *onelease.Hosted) *i2p.LeaseSet2 {
 	w.t.Helper()
 	for began := time.Now(); time.Since(began) < 2*time.Minute; time.Sleep(50 * time.Millisecond) {
 		raw, ok := w.network.Lookup(d.Keys().Destination.Hash())
@@ -343,7 +343,7 @@ func checkEcho(c net.Conn, line string) error {
 
 // dial opens a stream between two Destinations. It may take as long as a router caches a LeaseSet
 // whose tunnels no longer exist.
-func (w *hostingWorld) dial(from, to *onelease.Hosted, port uint16) net.Conn {
+func (w *hostingFixture) dial(from, to *onelease.Hosted, port uint16) net.Conn {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 3*time.Minute)
 	defer cancel()

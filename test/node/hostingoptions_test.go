@@ -20,7 +20,7 @@ import (
 // TestHostingDatesBroughtKeys checks that, just after startup, LeaseSets for imported keys are
 // dated as if a previous run had just stopped with `published` ahead of the clock.
 func TestHostingDatesBroughtKeys(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		began := time.Now()
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
@@ -69,7 +69,7 @@ func TestHostingOfflineKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		server := w.open(onelease.Opening{Keys: offlineKeys(t), Publish: true})
 		serveEcho(t, server, 7)
 		client := w.open(onelease.Opening{Keys: offlineKeys(t)})
@@ -100,7 +100,7 @@ func TestHostingSignatureTypes(t *testing.T) {
 	}
 	for _, sigType := range types {
 		t.Run(sigType.String(), func(t *testing.T) {
-			inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+			inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 				keys, err := i2p.GenerateKeysOf(sigType)
 				if err != nil {
 					t.Fatal(err)
@@ -126,7 +126,7 @@ func TestHostingSignatureTypes(t *testing.T) {
 // divided among the serving routers. Options that Onelease sets itself, and options for a client
 // library, are not passed on.
 func TestHostingOptions(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		d := w.open(onelease.Opening{Publish: true, Options: i2p.Mapping{
 			"inbound.quantity": "5", "outbound.quantity": "2", "inbound.length": "1", "outbound.backupQuantity": "2", "inbound.nickname": "a b",
 			"i2cp.messageReliability": "BestEffort", "i2cp.fastReceive": "false", "i2cp.leaseSetEncType": "0", "i2cp.leaseSetType": "3",
@@ -212,7 +212,7 @@ func TestHostingEncryptionTypes(t *testing.T) {
 // TestHostingNeverPublished checks that a Destination with i2cp.dontPublishLeaseSet is never
 // published.
 func TestHostingNeverPublished(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		d := w.open(onelease.Opening{Publish: true, Options: i2p.Mapping{"i2cp.dontPublishLeaseSet": "true"}})
 		d.Publish()
 		time.Sleep(2 * time.Minute)

@@ -29,7 +29,7 @@ import (
 func TestHostingLookup(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.JavaI2P} {
 		t.Run(profile.Name, func(t *testing.T) {
-			inHosting(t, embedded.Config{Profile: profile}, onelease.HostingConfig{}, func(w *hostingWorld) {
+			inHosting(t, embedded.Config{Profile: profile}, onelease.HostingConfig{}, func(w *hostingFixture) {
 				d := w.open(onelease.Opening{Publish: true, Options: i2p.Mapping{"i2cp.leaseSetOption.0": "_web._tcp=0 7 80 site"}})
 				w.untilPublished(d)
 				dest := d.Keys().Destination
@@ -80,7 +80,7 @@ func TestHostingFindsQuirks(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer hosting.Close()
-				w := &hostingWorld{t: t, network: network, hosting: hosting}
+				w := &hostingFixture{t: t, network: network, hosting: hosting}
 				client, server := w.open(onelease.Opening{}), w.open(onelease.Opening{Publish: true})
 				w.untilPublished(server)
 				if _, ok := network.Lookup(client.Keys().Destination.Hash()); ok {
@@ -98,7 +98,7 @@ func TestHostingFindsQuirks(t *testing.T) {
 
 // TestHostingSpreads checks that Destinations are distributed over the available routers.
 func TestHostingSpreads(t *testing.T) {
-	inHosting(t, embedded.Config{Members: 4}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{Members: 4}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		synctest.Wait() // wait until all routers are connected
 		for range 6 {
 			w.open(onelease.Opening{})
@@ -144,7 +144,7 @@ func TestHostingBothRoles(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer hosting.Close()
-		w := &hostingWorld{t: t, network: network, hosting: hosting}
+		w := &hostingFixture{t: t, network: network, hosting: hosting}
 		server, client := w.open(onelease.Opening{}), w.open(onelease.Opening{})
 		serveEcho(t, server, 7)
 		w.untilPublished(server)
@@ -159,7 +159,7 @@ func TestHostingBothRoles(t *testing.T) {
 // TestHostingMemberAway checks that a Destination can be opened and published while one of its
 // routers is down, and that it uses the router once it returns.
 func TestHostingMemberAway(t *testing.T) {
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		down := w.network.Router("member-1")
 		down.Kill()
 		began := time.Now()
@@ -214,7 +214,7 @@ func TestHostingElsewhere(t *testing.T) {
 }
 
 func hostElsewhere(t *testing.T) {
-	w := &hostingWorld{t: t, network: embedded.Start(embedded.Config{})}
+	w := &hostingFixture{t: t, network: embedded.Start(embedded.Config{})}
 	defer w.network.Close()
 	log := slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	processes, cfg := startProcesses(w.network, log)
@@ -256,7 +256,7 @@ func hostElsewhere(t *testing.T) {
 // remotes use their own routers, since otherwise a router failure would hit both ends of a stream.
 // Each stream has its own remote, because a router accepts only one new session every 200 ms, so a
 // shared remote would miss most of the session pings sent after a router failure.
-func (w *hostingWorld) openStreams(hosted []*onelease.Hosted) (streams []net.Conn) {
+func (w *hostingFixture) openStreams(hosted []*onelease.Hosted) (streams []net.Conn) {
 	w.t.Helper()
 	for _, d := range hosted {
 		remote := w.network.Remote()
@@ -293,7 +293,7 @@ func (w *hostingWorld) openStreams(hosted []*onelease.Hosted) (streams []net.Con
 
 // checkCut breaks the connection to p and checks that its frontends keep their sessions with the
 // router.
-func (w *hostingWorld) checkCut(p *guesttest.Process, streams []net.Conn) {
+func (w *hostingFixture) checkCut(p *guesttest.Process, streams []net.Conn) {
 	w.t.Helper()
 	before := p.Dials()
 	time.Sleep(130 * time.Second)
@@ -309,7 +309,7 @@ func (w *hostingWorld) checkCut(p *guesttest.Process, streams []net.Conn) {
 }
 
 // checkAllEcho sends a line on each stream and waits for all the echoes.
-func (w *hostingWorld) checkAllEcho(streams []net.Conn, when string) {
+func (w *hostingFixture) checkAllEcho(streams []net.Conn, when string) {
 	w.t.Helper()
 	began := time.Now()
 	answers := make(chan error)
@@ -327,7 +327,7 @@ func (w *hostingWorld) checkAllEcho(streams []net.Conn, when string) {
 	w.t.Logf("%s: all streams answered after %v", when, time.Since(began))
 }
 
-func (w *hostingWorld) until(what string, ok func() bool) {
+func (w *hostingFixture) until(what string, ok func() bool) {
 	w.t.Helper()
 	for began := time.Now(); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
@@ -364,7 +364,7 @@ func TestHostingCrowd(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingWorld) {
+	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		remote := w.network.Remote()
 		defer remote.Close()
 		ln, err := remote.Stack().Listen(7)

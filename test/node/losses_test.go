@@ -21,9 +21,9 @@ import (
 	"github.com/onelease/onelease/internal/app/tally"
 )
 
-// A survival configures a run of streams over lossy, reordering links, in which one serving router
-// fails every lossInterval and returns after downTime.
-type survival struct {
+// A routerLossScenario configures a run of streams over lossy, reordering links, in which one
+// serving router fails every lossInterval and returns after downTime.
+type routerLossScenario struct {
 	members, remotes, perRemote int
 	lossPhase                   time.Duration // duration of the phase in which routers fail
 	interval                    time.Duration // time between the chunks of a stream
@@ -63,9 +63,9 @@ func TestSurvival(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	s := survival{members: 6, remotes: 16, perRemote: 3, lossPhase: 3 * time.Minute, interval: time.Second}
+	s := routerLossScenario{members: 6, remotes: 16, perRemote: 3, lossPhase: 3 * time.Minute, interval: time.Second}
 	if soak() {
-		s = survival{members: 8, remotes: 200, perRemote: 5, lossPhase: time.Hour, interval: 4 * time.Second}
+		s = routerLossScenario{members: 8, remotes: 200, perRemote: 5, lossPhase: time.Hour, interval: 4 * time.Second}
 	}
 	s.seed = survivalSeed(t)
 	inWorld(t, simnet.Config{Seed: s.seed}, simnet.I2PD245, func(w *world) { s.run(w) })
@@ -85,11 +85,11 @@ func survivalSeed(t *testing.T) uint64 {
 	return seed
 }
 
-func (s survival) run(w *world) {
+func (s routerLossScenario) run(w *world) {
 	runs := &streamRuns{w: w}
 	defer w.start(s.config(w, runs))()
 	s.untilListed(w)
-	s.begin(w, runs)
+	s.startStreams(w, runs)
 	w.network.SetLink(survivalLink)
 	began := time.Now()
 	reach := newReachability(w)
@@ -101,7 +101,7 @@ func (s survival) run(w *world) {
 		stalls[len(stalls)/2], stalls[len(stalls)*9/10], stalls[len(stalls)-1], w.node.Host().Stats())
 }
 
-func (s survival) untilListed(w *world) {
+func (s routerLossScenario) untilListed(w *world) {
 	w.t.Helper()
 	w.until(2*time.Minute, "all serving routers are in the netDB", func() bool {
 		for _, name := range s.names() {
@@ -113,7 +113,7 @@ func (s survival) untilListed(w *world) {
 	})
 }
 
-func (s survival) names() []string {
+func (s routerLossScenario) names() []string {
 	var names []string
 	for i := range s.members {
 		names = append(names, fmt.Sprintf("m%d", i))
@@ -121,7 +121,7 @@ func (s survival) names() []string {
 	return names
 }
 
-func (s survival) config(w *world, runs *streamRuns) onelease.Config {
+func (s routerLossScenario) config(w *world, runs *streamRuns) onelease.Config {
 	cfg := w.config()
 	cfg.Service = runs
 	cfg.Policy.Tunnels = i2p.MaxLeases / s.members
@@ -139,8 +139,8 @@ func (s survival) config(w *world, runs *streamRuns) onelease.Config {
 	return cfg
 }
 
-// begin starts all streams and waits until they carry data.
-func (s survival) begin(w *world, runs *streamRuns) {
+// startStreams starts all streams and waits until they carry data.
+func (s routerLossScenario) startStreams(w *world, runs *streamRuns) {
 	profiles := []simnet.Profile{simnet.I2PD245, simnet.I2PD258}
 	for i := range s.remotes {
 		w.addStreamRemotes(1, profiles[i%2], true)
@@ -165,7 +165,7 @@ func (s survival) begin(w *world, runs *streamRuns) {
 
 // failRouters repeatedly fails a random serving router, by killing or freezing it with equal
 // probability.
-func (s survival) failRouters(w *world, reach *reachability) {
+func (s routerLossScenario) failRouters(w *world, reach *reachability) {
 	rng := rand.New(rand.NewPCG(s.seed, 1))
 	usableAt := map[string]time.Time{} // when each failed router is usable again
 	names := s.names()
@@ -225,14 +225,14 @@ func TestSurvivalOfTwoBackends(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	s := survival{members: 6, remotes: 16, perRemote: 2, lossPhase: 3 * time.Minute, interval: time.Second}
+	s := routerLossScenario{members: 6, remotes: 16, perRemote: 2, lossPhase: 3 * time.Minute, interval: time.Second}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
 		runs := &streamRuns{w: w}
 		cfg := s.config(w, runs)
 		cfg.Service, cfg.Backends = nil, []onelease.Backend{{Name: webOne, Service: runs.on(webOne)}}
 		defer w.start(cfg)()
 		s.untilListed(w)
-		s.begin(w, runs)
+		s.startStreams(w, runs)
 		w.node.Backend(webOne).SetWeight(0)
 		if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: runs.on(webTwo)}); err != nil {
 			t.Fatal(err)

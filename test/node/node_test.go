@@ -119,23 +119,25 @@ func writeKeys(t *testing.T, keys *i2p.Keys, format i2p.KeyFormat) string {
 
 // tunnelB32 returns the address that i2pd logged for one of its key files.
 func tunnelB32(t *testing.T, file string) string {
-	return row(t, "../../i2p/testdata/tunnels.tsv", file)[5]
+	return findTSVRow(t, "../../i2p/testdata/tunnels.tsv", file)[5]
 }
 
 // privB32 and privFile return i2pd's reply to DEST GENERATE for an Ed25519 Destination with an
 // X25519 key.
-func privB32(t *testing.T) string { return row(t, "../../i2p/testdata/dest-generate.tsv", "7", "4")[2] }
+func privB32(t *testing.T) string {
+	return findTSVRow(t, "../../i2p/testdata/dest-generate.tsv", "7", "4")[2]
+}
 
 func privFile(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "priv")
-	if err := os.WriteFile(path, []byte(row(t, "../../i2p/testdata/dest-generate.tsv", "7", "4")[4]), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(findTSVRow(t, "../../i2p/testdata/dest-generate.tsv", "7", "4")[4]), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return path
 }
 
-// row returns the first row of a TSV file that begins with the given fields.
-func row(t *testing.T, path string, fields ...string) []string {
+// findTSVRow returns the first row of a TSV file that begins with the given fields.
+func findTSVRow(t *testing.T, path string, fields ...string) []string {
 	t.Helper()
 	f, err := os.Open(path)
 	if err != nil {

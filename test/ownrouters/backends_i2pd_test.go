@@ -55,7 +55,7 @@ func TestBackends(t *testing.T) {
 	}
 	for _, v := range visitors {
 		for range 3 {
-			if _, err := v.page(ctx); err != nil {
+			if _, err := v.awaitPage(ctx); err != nil {
 				t.Fatalf("%s: %v", v.name, err)
 			}
 		}
@@ -65,7 +65,7 @@ func TestBackends(t *testing.T) {
 	}
 	var transfersDone []<-chan struct{}
 	for _, v := range visitors {
-		transfersDone = append(transfersDone, v.transfers(ctx))
+		transfersDone = append(transfersDone, v.startSlowTransfers(ctx))
 	}
 	firstConns.cut()
 	began := time.Now()
@@ -80,12 +80,12 @@ func TestBackends(t *testing.T) {
 			}
 		})
 		all.Go(func() {
-			took, err := v.page(ctx)
+			took, err := v.awaitPage(ctx)
 			t.Logf("%s: the next page arrived after %v", v.name, took)
 			if err != nil || took > maxPause {
 				t.Errorf("%s: the next page took %v with error %v, want at most %v and nil", v.name, took, err, maxPause)
 			}
-			tookNext, err := v.page(ctx)
+			tookNext, err := v.awaitPage(ctx)
 			t.Logf("%s: the following page took %v, error %v", v.name, tookNext, err)
 		})
 	}
@@ -118,7 +118,7 @@ const gatedSize = 2_000_000
 // gated returns a reader that yields content(gatedSize) slowly, and its last quarter only after
 // open is closed.
 func gated(open <-chan struct{}) io.Reader {
-	b := content(gatedSize)
+	b := randomContent(gatedSize)
 	return slowReader{io.MultiReader(bytes.NewReader(b[:gatedSize*3/4]), gate(open), bytes.NewReader(b[gatedSize*3/4:]))}
 }
 
@@ -133,7 +133,7 @@ func (g gate) Read([]byte) (int, error) {
 // checks that they complete.
 func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, killed chan struct{}, kill func()) {
 	for _, v := range visitors {
-		if _, err := v.page(ctx); err != nil {
+		if _, err := v.awaitPage(ctx); err != nil {
 			t.Fatalf("%s: %v", v.name, err)
 		}
 	}
@@ -143,14 +143,14 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 		down, up := newPauseMeter(gatedSize/2), newPauseMeter(gatedSize/2)
 		flowing = append(flowing, down, up)
 		all.Go(func() {
-			if got, err := v.do(ctx, http.MethodGet, "gated", nil, down); err != nil || !bytes.Equal(got, content(gatedSize)) {
+			if got, err := v.request(ctx, http.MethodGet, "gated", nil, down); err != nil || !bytes.Equal(got, randomContent(gatedSize)) {
 				t.Errorf("%s: download failed or is corrupt after %d bytes: %v", v.name, len(got), err)
 			}
 			t.Logf("%s: the download paused for %v", v.name, down.longest)
 		})
 		all.Go(func() {
-			got, err := v.do(ctx, http.MethodPost, "", io.TeeReader(gated(killed), up), nil)
-			want := sha256.Sum256(content(gatedSize))
+			got, err := v.request(ctx, http.MethodPost, "", io.TeeReader(gated(killed), up), nil)
+			want := sha256.Sum256(randomContent(gatedSize))
 			pause, same := bytes.CutPrefix(got, want[:])
 			if err != nil || !same {
 				t.Errorf("%s: upload failed or is corrupt: %v", v.name, err)
@@ -171,7 +171,7 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 
 // backend starts a backend on the routers. Its connections are tracked in conns, so that the test
 // can cut them.
-func (w *world) backend(ctx context.Context, balancers *cluster.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
+func (w *testNetwork) backend(ctx context.Context, balancers *cluster.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
 	w.t.Helper()
 	if _, err := balancers.Join(ctx, pki.Backend, name); err != nil {
 		w.t.Fatal(err)

@@ -76,7 +76,7 @@ func BenchmarkDownload(b *testing.B) {
 					v := visitor{"", &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 						return client.Dial(ctx, site.to.Base64())
 					}}}, site.to.Base32()}
-					if _, err := v.page(b.Context()); err != nil {
+					if _, err := v.awaitPage(b.Context()); err != nil {
 						b.Fatal(err)
 					}
 					ctx, cancel := context.WithTimeout(b.Context(), 20*time.Second)
@@ -85,7 +85,7 @@ func BenchmarkDownload(b *testing.B) {
 					var all errgroup.Group
 					for range streams {
 						all.Go(func() error {
-							_, err := v.do(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, &received)
+							_, err := v.request(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, &received)
 							return err
 						})
 					}

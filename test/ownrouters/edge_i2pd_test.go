@@ -35,7 +35,7 @@ func TestBehindEdges(t *testing.T) {
 	for i := range cfg.Floodfills {
 		cfg.Args[i] = []string{"--loglevel=debug"}
 	}
-	w := &world{t: t, program: programs.Build(t, "cmd/onelease"), net: i2pd.Start(t, cfg)}
+	w := &testNetwork{t: t, program: programs.Build(t, "cmd/onelease"), net: i2pd.Start(t, cfg)}
 	edges := []*edge{w.newEdge("a", i2pd.Newest), w.newEdge("b", oldestEdge), w.newEdge("c", i2pd.Newest)}
 	i2pd.Namespace(0).Shell(t, "nft add table ip visitor; nft add chain ip visitor edges '{ type filter hook input priority 0; }'")
 	web := httptest.NewServer(handler)
@@ -58,7 +58,7 @@ func TestBehindEdges(t *testing.T) {
 	v := behindProxy(port, testkit.Must(i2p.ReadKeyFile(filepath.Join(s.dir, onelease.KeysFile))).Destination.Base32())
 	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute)
 	defer cancel()
-	testkit.Must(v.page(ctx))
+	testkit.Must(v.awaitPage(ctx))
 
 	for _, e := range edges {
 		testkit.Within(t, 2*time.Minute, "i2pd saves the router's RouterInfo", func() bool { return len(e.identities()) > 0 })
@@ -93,7 +93,7 @@ func TestBehindEdges(t *testing.T) {
 	testkit.Within(t, 2*time.Minute, "i2pd saves the identities of the three new sessions", func() bool {
 		return len(edges[0].identities())+len(edges[1].identities())+len(edges[2].identities()) >= 6
 	})
-	testkit.Must(v.page(ctx))
+	testkit.Must(v.awaitPage(ctx))
 	for _, e := range edges {
 		testkit.Check(t, syscall.Kill(e.own.Pid(), syscall.SIGKILL))
 	}
@@ -101,7 +101,7 @@ func TestBehindEdges(t *testing.T) {
 	defer stop()
 	for visitCtx.Err() == nil {
 		attemptCtx, cancel := context.WithTimeout(visitCtx, 3*time.Second)
-		_, _ = v.page(attemptCtx) // the site is down
+		_, _ = v.awaitPage(attemptCtx) // the site is down
 		cancel()
 	}
 
@@ -143,8 +143,8 @@ func (v *visitor) slowDownload(ctx context.Context, atMidpoint func()) (time.Dur
 	const size = 200 * slowPiece
 	p := newPauseMeter(size)
 	defer callAtMidpoint(p, atMidpoint)()
-	got, err := v.do(ctx, "GET", "?slow&size="+strconv.Itoa(size), nil, p)
-	if err == nil && !bytes.Equal(got, content(size)) {
+	got, err := v.request(ctx, "GET", "?slow&size="+strconv.Itoa(size), nil, p)
+	if err == nil && !bytes.Equal(got, randomContent(size)) {
 		err = fmt.Errorf("the %d bytes received differ from those sent", len(got))
 	}
 	return p.longest, err

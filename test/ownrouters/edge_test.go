@@ -43,7 +43,7 @@ type edge struct {
 var edgeCount atomic.Int32
 
 // newEdge starts an edge of the given version, and the router behind it.
-func (w *world) newEdge(name, version string) *edge {
+func (w *testNetwork) newEdge(name, version string) *edge {
 	t, number := w.t, edgeCount.Add(1)
 	e := &edge{name: name, ns: i2pd.NewNamespace(t), Router: i2pd.NewRouter(t, i2pd.RouterConfig{
 		Version: version, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--loglevel=debug", "--reservedrange"},

@@ -29,7 +29,7 @@ func TestFirstProgram(t *testing.T) {
 	v := behindProxy(port, strings.TrimPrefix(m.Start("bin/hello"), "http://"))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	took, err := v.page(ctx)
+	took, err := v.awaitPage(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,9 +30,9 @@ func TestSoakHour(t *testing.T) {
 	)
 	victims := []int{8, 9, 10, 11, 12}
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: visitorRouter + 1, Floodfills: 8, Killable: victims})
-	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
+	node := w.startSite(filepath.Join(t.TempDir(), "site"), 2, handler)
 	v := behindSAM(t, w.net.Router(visitorRouter), node.Host().Destination())
-	if _, err := v.page(t.Context()); err != nil {
+	if _, err := v.awaitPage(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	kills := time.NewTicker(killInterval)
@@ -62,7 +62,7 @@ func TestSoakHour(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 		requested := time.Now()
-		if err := v.once(ctx); err != nil {
+		if err := v.fetchPageOnce(ctx); err != nil {
 			lost++
 			t.Logf("after %v: %v", requested.Sub(began).Round(time.Second), err)
 		}
@@ -94,13 +94,13 @@ func TestSoakLosses(t *testing.T) {
 		port                             = "4444"
 	)
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
-	node := w.site(filepath.Join(t.TempDir(), "site"), 2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(slowWriter{w}, r) }))
+	node := w.startSite(filepath.Join(t.TempDir(), "site"), 2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(slowWriter{w}, r) }))
 	site := node.Host().Destination()
 	ctx, cancel := context.WithTimeout(t.Context(), duration)
 	defer cancel()
 	var visiting sync.WaitGroup
 	for _, v := range []visitor{behindProxy(port, site.Base32()), behindSAM(t, w.net.Router(7), site)} {
-		if _, err := v.page(ctx); err != nil {
+		if _, err := v.awaitPage(ctx); err != nil {
 			t.Fatal(err)
 		}
 		visiting.Go(func() {
@@ -160,7 +160,7 @@ func withoutTunnels(node *onelease.Node) (n int) {
 }
 
 // memory returns the resident memory of each Onelease router, in KB.
-func (w *world) memory() (kb [3]int) {
+func (w *testNetwork) memory() (kb [3]int) {
 	w.t.Helper()
 	for i, r := range w.routers {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.Pid()))
@@ -177,7 +177,7 @@ func (w *world) memory() (kb [3]int) {
 
 // checkStockLogs fails the test if a stock router's log has a warning that mentions one of the
 // Onelease routers.
-func (w *world) checkStockLogs() {
+func (w *testNetwork) checkStockLogs() {
 	w.t.Helper()
 	for _, ours := range w.routers {
 		info, err := router.Describe(router.Config{Dir: ours.dir, Network: &router.Network{ID: 99}})

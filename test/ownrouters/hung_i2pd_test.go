@@ -60,7 +60,7 @@ func TestSoakHung(t *testing.T) {
 		behindSAM(t, w.net.Router(7), site),
 		{"Java I2P", java[0].OpenVisitor(t, javai2p.VisitorOptions{}).HTTPClient(), site.Base32()},
 	} {
-		if _, err := v.page(t.Context()); err != nil {
+		if _, err := v.awaitPage(t.Context()); err != nil {
 			t.Fatalf("%s: %v", v.name, err)
 		}
 		for _, act := range []struct {
@@ -76,7 +76,7 @@ func TestSoakHung(t *testing.T) {
 				var lost *ownRouter
 				before := node.OwnRouters()
 				pause, err := v.download(t.Context(), size, func() {
-					lost = w.busiest(before, node.OwnRouters())
+					lost = w.busiestRouter(before, node.OwnRouters())
 					act.lose(lost)
 				})
 				if err != nil || pause > maxPause {

@@ -15,7 +15,7 @@ import (
 
 // changeKeys checks that a stream to an echo server behind a stock router keeps working while its
 // session changes keys 25 times.
-func (w *world) changeKeys(server string) {
+func (w *testNetwork) changeKeys(server string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -32,7 +32,7 @@ func (w *world) changeKeys(server string) {
 	const size = 20_000 // small, to leave CPU time for parallel tests
 	changes, echoed := 0, 0
 	for began := time.Now(); changes < 25; echoed += size {
-		if err := echo(conn, size); err != nil {
+		if err := checkEcho(conn, size); err != nil {
 			w.t.Fatalf("echo after %d key changes in %v: %v", changes, time.Since(began), err)
 		}
 		for _, session := range sessions.All() {
@@ -43,7 +43,7 @@ func (w *world) changeKeys(server string) {
 }
 
 // client returns a Host that dials through the first router and uses the given sessions.
-func (w *world) client(ctx context.Context, sessions *ratchet.Sessions) *backend.Host {
+func (w *testNetwork) client(ctx context.Context, sessions *ratchet.Sessions) *backend.Host {
 	w.t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {

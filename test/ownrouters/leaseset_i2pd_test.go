@@ -13,7 +13,7 @@ import (
 // site on i2pd.
 func TestLeaseSet(t *testing.T) {
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5})
-	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
+	node := w.startSite(filepath.Join(t.TempDir(), "site"), 2, handler)
 	site := node.Host().Destination().Hash()
 	leases := 0
 	for began := time.Now(); leases < mimic.Tunnels; time.Sleep(time.Second) {

@@ -40,18 +40,18 @@ func TestSoakReplaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	visitors := openVisitors(t, w.net.Router(7), keys.Destination, 6)
-	s := w.up("stock", file, w.stock(1, 2, 0)...)
+	s := w.startUp("stock", file, w.stockRouterFlags(1, 2, 0)...)
 	for _, move := range []struct {
 		to      string
 		routers []string
-	}{{"own", own}, {"stock again", w.stock(3, 4, 5)}} {
-		busy, idle := visitors.reaching(ctx, s), visitors.reaching(ctx, s)
+	}{{"own", own}, {"stock again", w.stockRouterFlags(3, 4, 5)}} {
+		busy, idle := visitors.nextVisitorOf(ctx, s), visitors.nextVisitorOf(ctx, s)
 		stop, worst := busy.browse(ctx)
 		download := s.download(ctx, busy)
 		began := time.Now()
-		next := w.up(move.to, file, append(move.routers, "--replaces", s.dir)...)
+		next := w.startUp(move.to, file, append(move.routers, "--replaces", s.dir)...)
 		took := time.Since(began)
-		visitors.reaching(ctx, next)
+		visitors.nextVisitorOf(ctx, next)
 		pause, err := download()
 		if err != nil {
 			t.Errorf("move to %s: download failed: %v", move.to, err)
@@ -61,7 +61,7 @@ func TestSoakReplaces(t *testing.T) {
 		if err != nil {
 			t.Errorf("move to %s: page request failed: %v", move.to, err)
 		}
-		idlePage, err := idle.page(ctx)
+		idlePage, err := idle.awaitPage(ctx)
 		if err != nil {
 			t.Errorf("move to %s: the idle visitor's page request failed: %v", move.to, err)
 		}
@@ -77,8 +77,8 @@ func TestSoakReplaces(t *testing.T) {
 	}
 }
 
-// stock returns the flags for three stock routers: two serving routers and a publisher.
-func (w *world) stock(a, b, publisher int) (args []string) {
+// stockRouterFlags returns the flags for three stock routers: two serving routers and a publisher.
+func (w *testNetwork) stockRouterFlags(a, b, publisher int) (args []string) {
 	for i, roles := range map[int]string{a: "member", b: "member", publisher: "publisher"} {
 		args = append(args, fmt.Sprintf("--router=r%d=%s,%s", i, w.net.Router(i).I2CPAddr(), roles))
 	}
@@ -92,8 +92,8 @@ type movingSite struct {
 	finish chan struct{} // closed to finish its downloads
 }
 
-// up starts "onelease up" with the given key file.
-func (w *world) up(name, keys string, args ...string) *movingSite {
+// startUp starts "onelease up" with the given key file.
+func (w *testNetwork) startUp(name, keys string, args ...string) *movingSite {
 	w.t.Helper()
 	dir := filepath.Join(w.t.TempDir(), "site")
 	s := &movingSite{&site{world: w, Process: i2pd.NewProcess("onelease up "+name, dir+".log"), dir: dir}, name, make(chan struct{})}
@@ -102,7 +102,7 @@ func (w *world) up(name, keys string, args ...string) *movingSite {
 		case r.URL.Query().Has("who"):
 			fmt.Fprint(rw, name)
 		case r.URL.Query().Has("download"):
-			s.feed(rw, r)
+			s.serveFeed(rw, r)
 		default:
 			handler(rw, r)
 		}
@@ -122,12 +122,12 @@ func (w *world) up(name, keys string, args ...string) *movingSite {
 // block is the size of each write in feed.
 const block = 10_000
 
-// feed writes a block every 50 ms until s.finish is closed.
-func (s *movingSite) feed(rw http.ResponseWriter, r *http.Request) {
+// serveFeed writes a block every 50 ms until s.finish is closed.
+func (s *movingSite) serveFeed(rw http.ResponseWriter, r *http.Request) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if _, err := rw.Write(content(block)); err != nil {
+		if _, err := rw.Write(randomContent(block)); err != nil {
 			return
 		}
 		rw.(http.Flusher).Flush()
@@ -146,9 +146,9 @@ func (s *movingSite) feed(rw http.ResponseWriter, r *http.Request) {
 func (s *movingSite) download(ctx context.Context, v visitor) func() (time.Duration, error) {
 	p, failed := newPauseMeter(2), make(chan error, 1)
 	go func() {
-		got, err := v.do(ctx, http.MethodGet, "?download", nil, p)
+		got, err := v.request(ctx, http.MethodGet, "?download", nil, p)
 		for ; err == nil && len(got) > 0; got = got[min(block, len(got)):] {
-			if !bytes.HasPrefix(got, content(block)) {
+			if !bytes.HasPrefix(got, randomContent(block)) {
 				err = errors.New("received data differs from sent data")
 			}
 		}
@@ -206,10 +206,10 @@ func openVisitors(t *testing.T, r *i2pd.Router, site i2p.Destination, ahead int)
 	return v
 }
 
-// reaching returns a new visitor that has loaded a page from s. A floodfill that has missed the
-// newest LeaseSet keeps the previous one for up to 150 s, and directs new visitors to the previous
-// process, which must serve them too.
-func (v *stockVisitors) reaching(ctx context.Context, s *movingSite) visitor {
+// nextVisitorOf returns a new visitor that has loaded a page from s. A floodfill that has missed
+// the newest LeaseSet keeps the previous one for up to 150 s, and directs new visitors to the
+// previous process, which must serve them too.
+func (v *stockVisitors) nextVisitorOf(ctx context.Context, s *movingSite) visitor {
 	v.t.Helper()
 	for {
 		next := <-v.opened
@@ -217,10 +217,10 @@ func (v *stockVisitors) reaching(ctx context.Context, s *movingSite) visitor {
 			v.t.Fatal(next.err)
 		}
 		// i2pd may not find a LeaseSet that has just been published.
-		if _, err := next.page(ctx); err != nil {
+		if _, err := next.awaitPage(ctx); err != nil {
 			v.t.Fatalf("first page for a new visitor to %v: %v", s, err)
 		}
-		got, err := next.do(ctx, http.MethodGet, "?who", nil, nil)
+		got, err := next.request(ctx, http.MethodGet, "?who", nil, nil)
 		if err != nil {
 			v.t.Fatalf("second page for a new visitor to %v: %v", s, err)
 		}

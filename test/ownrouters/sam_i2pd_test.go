@@ -70,7 +70,7 @@ func TestSAM(t *testing.T) {
 			}
 		}
 		for range w.routers {
-			if err := echo(conn, 3_000_000); err != nil {
+			if err := checkEcho(conn, 3_000_000); err != nil {
 				t.Fatalf("client %s: echo: %v", name, err)
 			}
 		}
@@ -90,18 +90,18 @@ func echoAll(ln net.Listener) {
 	}
 }
 
-// echo sends size bytes and checks that they are echoed back.
-func echo(conn net.Conn, size int) error {
+// checkEcho sends size bytes and checks that they are echoed back.
+func checkEcho(conn net.Conn, size int) error {
 	sent := make(chan error, 1)
 	go func() {
-		_, err := conn.Write(content(size))
+		_, err := conn.Write(randomContent(size))
 		sent <- err
 	}()
 	got := make([]byte, size)
 	if _, err := io.ReadFull(conn, got); err != nil {
 		return err
 	}
-	if string(got) != string(content(size)) {
+	if string(got) != string(randomContent(size)) {
 		return io.ErrUnexpectedEOF
 	}
 	return <-sent

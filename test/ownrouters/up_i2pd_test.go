@@ -44,9 +44,9 @@ func TestUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := behindProxy(port, keys.Destination.Base32())
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rounds(5))*4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(soakRounds(5))*4*time.Minute)
 	defer cancel()
-	if _, err := v.page(ctx); err != nil {
+	if _, err := v.awaitPage(ctx); err != nil {
 		t.Fatal(err)
 	}
 
@@ -73,16 +73,16 @@ func TestUp(t *testing.T) {
 
 	// Restart the site, gracefully and by force, during a download and an upload.
 	waits, closeTimes := map[syscall.Signal][]time.Duration{}, map[syscall.Signal][]time.Duration{}
-	for range rounds(15) {
+	for range soakRounds(15) {
 		for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-			transfersDone := v.transfers(ctx)
+			transfersDone := v.startSlowTransfers(ctx)
 			if err := syscall.Kill(s.Pid(), signal); err != nil {
 				t.Fatal(err)
 			}
 			s.awaitExit(ctx)
 			began := time.Now()
 			s.launch()
-			if _, err := v.page(ctx); err != nil {
+			if _, err := v.awaitPage(ctx); err != nil {
 				t.Fatal(err)
 			}
 			waits[signal] = append(waits[signal], time.Since(began))
@@ -99,7 +99,7 @@ func TestUp(t *testing.T) {
 	s.Kill()
 	s.args = append(s.args, "--drain-limit", "5m")
 	s.launch()
-	if _, err := v.page(ctx); err != nil {
+	if _, err := v.awaitPage(ctx); err != nil {
 		t.Fatal(err)
 	}
 	v.client.CloseIdleConnections()
@@ -126,7 +126,7 @@ func TestUp(t *testing.T) {
 // A site is an "onelease up" process.
 type site struct {
 	*i2pd.Process
-	world *world
+	world *testNetwork
 	dir   string
 	args  []string
 }
@@ -193,7 +193,7 @@ func (v *visitor) browse(ctx context.Context) (stop func(), worst func() (time.D
 		defer tick.Stop()
 		for {
 			began := time.Now()
-			err := v.once(ctx)
+			err := v.fetchPageOnce(ctx)
 			if ctx.Err() != nil {
 				return
 			}

@@ -35,7 +35,7 @@ var handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		}
 	case size > 0:
 		w.Header().Set("Content-Length", strconv.Itoa(size))
-		_, _ = w.Write(content(size))
+		_, _ = w.Write(randomContent(size))
 	default:
 		fmt.Fprint(w, "hello")
 	}
@@ -43,8 +43,8 @@ var handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 
 func service(h http.Handler) backend.Service { return backend.HTTP(0, h) }
 
-// content returns pseudorandom bytes that depend only on size.
-func content(size int) []byte {
+// randomContent returns pseudorandom bytes that depend only on size.
+func randomContent(size int) []byte {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(size)}).Read(b) // never fails
 	return b
@@ -87,11 +87,11 @@ func behindSAM(t *testing.T, r *i2pd.Router, site i2p.Destination) visitor {
 	return visitor{"SAM of i2pd", &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}, site.Base32()}
 }
 
-// page requests a page until it succeeds, and returns how long that took.
-func (v *visitor) page(ctx context.Context) (time.Duration, error) {
+// awaitPage requests a page until it succeeds, and returns how long that took.
+func (v *visitor) awaitPage(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
 	for {
-		err := v.once(ctx)
+		err := v.fetchPageOnce(ctx)
 		if err == nil || ctx.Err() != nil {
 			return time.Since(began), err
 		}
@@ -102,15 +102,15 @@ func (v *visitor) page(ctx context.Context) (time.Duration, error) {
 	}
 }
 
-func (v *visitor) once(ctx context.Context) error {
-	got, err := v.do(ctx, http.MethodGet, "", nil, nil)
+func (v *visitor) fetchPageOnce(ctx context.Context) error {
+	got, err := v.request(ctx, http.MethodGet, "", nil, nil)
 	if err == nil && string(got) != "hello" {
 		err = fmt.Errorf("unexpected page %.80q", got)
 	}
 	return err
 }
 
-func (v *visitor) do(ctx context.Context, method, query string, body io.Reader, progress io.Writer) ([]byte, error) {
+func (v *visitor) request(ctx context.Context, method, query string, body io.Reader, progress io.Writer) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, method, "http://"+v.site+"/"+query, body)
 	if err != nil {
 		return nil, err
@@ -162,9 +162,9 @@ func (p *pauseMeter) Write(b []byte) (int, error) {
 func (v *visitor) download(ctx context.Context, size int, atMidpoint func()) (time.Duration, error) {
 	p := newPauseMeter(size)
 	stop := callAtMidpoint(p, atMidpoint)
-	got, err := v.do(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, p)
+	got, err := v.request(ctx, http.MethodGet, "?size="+strconv.Itoa(size), nil, p)
 	stop()
-	if err == nil && !bytes.Equal(got, content(size)) {
+	if err == nil && !bytes.Equal(got, randomContent(size)) {
 		err = fmt.Errorf("the %d bytes received differ from those sent", len(got))
 	}
 	return p.longest, err
@@ -175,12 +175,12 @@ func (v *visitor) download(ctx context.Context, size int, atMidpoint func()) (ti
 func (v *visitor) upload(ctx context.Context, size int, atMidpoint func()) (pause time.Duration, err error) {
 	p := newPauseMeter(size)
 	stop := callAtMidpoint(p, atMidpoint)
-	got, err := v.do(ctx, http.MethodPost, "", io.TeeReader(bytes.NewReader(content(size)), p), nil)
+	got, err := v.request(ctx, http.MethodPost, "", io.TeeReader(bytes.NewReader(randomContent(size)), p), nil)
 	stop()
 	if err != nil {
 		return p.longest, err
 	}
-	want := sha256.Sum256(content(size))
+	want := sha256.Sum256(randomContent(size))
 	text, same := bytes.CutPrefix(got, want[:])
 	if !same {
 		return p.longest, fmt.Errorf("uploaded data differs from sent data")
@@ -232,15 +232,15 @@ func (r slowReader) Read(b []byte) (int, error) {
 	return r.Reader.Read(b[:min(len(b), slowPiece)])
 }
 
-// transfers starts a slow download and a slow upload that outlast the site, and returns when both
-// are under way. The returned channel is closed when both have terminated.
-func (v *visitor) transfers(ctx context.Context) (finished <-chan struct{}) {
+// startSlowTransfers starts a slow download and a slow upload that outlast the site, and returns
+// when both are under way. The returned channel is closed when both have terminated.
+func (v *visitor) startSlowTransfers(ctx context.Context) (finished <-chan struct{}) {
 	const flows, size = 400_000, 3 * transfer
 	down, up := newPauseMeter(flows), newPauseMeter(flows)
 	var both sync.WaitGroup
-	both.Go(func() { _, _ = v.do(ctx, http.MethodGet, "?slow&size="+strconv.Itoa(size), nil, down) })
+	both.Go(func() { _, _ = v.request(ctx, http.MethodGet, "?slow&size="+strconv.Itoa(size), nil, down) })
 	both.Go(func() {
-		_, _ = v.do(ctx, http.MethodPost, "", io.TeeReader(slowReader{bytes.NewReader(content(size))}, up), nil)
+		_, _ = v.request(ctx, http.MethodPost, "", io.TeeReader(slowReader{bytes.NewReader(randomContent(size))}, up), nil)
 	})
 	for _, p := range []*pauseMeter{down, up} {
 		select {
@@ -248,7 +248,7 @@ func (v *visitor) transfers(ctx context.Context) (finished <-chan struct{}) {
 		case <-ctx.Done():
 		}
 	}
-	_, _ = v.page(ctx) // i2pd accepts part of an upload before the site has seen the stream
+	_, _ = v.awaitPage(ctx) // i2pd accepts part of an upload before the site has seen the stream
 	done := make(chan struct{})
 	go func() { defer close(done); both.Wait() }()
 	return done

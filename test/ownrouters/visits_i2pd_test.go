@@ -32,10 +32,10 @@ func TestVisits(t *testing.T) {
 		t.Run(version, func(t *testing.T) {
 			const port = "4444"
 			w := newWorld(t, i2pd.Config{Version: version, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
-			node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
+			node := w.startSite(filepath.Join(t.TempDir(), "site"), 2, handler)
 			site := node.Host().Destination()
-			w.visit(node, behindProxy(port, site.Base32()))
-			w.visit(node, behindSAM(t, w.net.Router(7), site))
+			w.checkVisitFailover(node, behindProxy(port, site.Base32()))
+			w.checkVisitFailover(node, behindSAM(t, w.net.Router(7), site))
 			server, err := w.net.Router(7).OpenStreams(t.Context(), i2pd.StreamOptions{})
 			if err != nil {
 				t.Fatal(err)
@@ -46,7 +46,7 @@ func TestVisits(t *testing.T) {
 				t.Fatal(err)
 			}
 			go echoAll(ln)
-			w.dial(node, server.Destination())
+			w.checkOutboundDial(node, server.Destination())
 			w.changeKeys(server.Destination())
 		})
 	}
@@ -55,12 +55,12 @@ func TestVisits(t *testing.T) {
 // TestJavaVisits is like TestVisits for Java I2P. A Visitor behaves like its HTTP proxy.
 func TestJavaVisits(t *testing.T) {
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5})
-	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
+	node := w.startSite(filepath.Join(t.TempDir(), "site"), 2, handler)
 	java := javai2p.Start(t, w.net, javai2p.Config{})
 	client := java[0].OpenVisitor(t, javai2p.VisitorOptions{})
-	w.visit(node, visitor{"Java I2P", client.HTTPClient(), node.Host().Destination().Base32()})
+	w.checkVisitFailover(node, visitor{"Java I2P", client.HTTPClient(), node.Host().Destination().Base32()})
 	server := java[0].OpenVisitor(t, javai2p.VisitorOptions{Published: true}).Destination()
-	w.dial(node, server)
+	w.checkOutboundDial(node, server)
 	w.changeKeys(server)
 }
 
@@ -72,22 +72,22 @@ func soakOnly(t *testing.T) {
 	}
 }
 
-// rounds returns long in a soak run, and 1 otherwise.
-func rounds(long int) int {
+// soakRounds returns long in a soak run, and 1 otherwise.
+func soakRounds(long int) int {
 	if os.Getenv("ONELEASE_SOAK") == "1" {
 		return long
 	}
 	return 1
 }
 
-// visit makes a visitor download, upload and request a page, and each time kills the router that
-// serves it. In a second download it hangs that router instead.
-func (w *world) visit(node *onelease.Node, v visitor) {
+// checkVisitFailover makes a visitor download, upload and request a page, and each time kills the
+// router that serves it. In a second download it hangs that router instead.
+func (w *testNetwork) checkVisitFailover(node *onelease.Node, v visitor) {
 	w.t.Helper()
-	rounds := rounds(10)
+	rounds := soakRounds(10)
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Duration(rounds)*6*time.Minute) // 20 MB to Java I2P can take 100 s
 	defer cancel()
-	first, err := v.page(ctx)
+	first, err := v.awaitPage(ctx)
 	if err != nil {
 		w.t.Fatalf("%s: the first page: %v", v.name, err)
 	}
@@ -102,11 +102,11 @@ func (w *world) visit(node *onelease.Node, v visitor) {
 		{"download, with its router hung", (*ownRouter).hang, download},
 		{"upload, with its router killed", (*ownRouter).Kill, func(atMidpoint func()) (time.Duration, error) { return v.upload(ctx, transfer, atMidpoint) }},
 		{"page, with its router killed", (*ownRouter).Kill, func(atMidpoint func()) (time.Duration, error) {
-			if err := v.once(ctx); err != nil {
+			if err := v.fetchPageOnce(ctx); err != nil {
 				return 0, err
 			}
 			atMidpoint()
-			return v.page(ctx)
+			return v.awaitPage(ctx)
 		}},
 	} {
 		var pauses []time.Duration
@@ -114,7 +114,7 @@ func (w *world) visit(node *onelease.Node, v visitor) {
 			var lost *ownRouter
 			before := node.OwnRouters()
 			pause, err := act.do(func() {
-				lost = w.busiest(before, node.OwnRouters())
+				lost = w.busiestRouter(before, node.OwnRouters())
 				act.lose(lost)
 			})
 			if err != nil || pause > maxPause {
@@ -132,9 +132,9 @@ func (w *world) visit(node *onelease.Node, v visitor) {
 	}
 }
 
-// dial connects from the Destination to an echo server behind a stock router, and exchanges 1 MB
-// with it.
-func (w *world) dial(node *onelease.Node, server string) {
+// checkOutboundDial connects from the Destination to an echo server behind a stock router, and
+// exchanges 1 MB with it.
+func (w *testNetwork) checkOutboundDial(node *onelease.Node, server string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -150,7 +150,7 @@ func (w *world) dial(node *onelease.Node, server string) {
 		w.t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := echo(conn, 1_000_000); err != nil {
+	if err := checkEcho(conn, 1_000_000); err != nil {
 		w.t.Errorf("echo from a server behind a stock router: %v", err)
 	}
 }
@@ -162,8 +162,8 @@ func (r *ownRouter) hang() {
 	}
 }
 
-// busiest returns the router that carried the most traffic between two status snapshots.
-func (w *world) busiest(before, after *onelease.OwnStatus) *ownRouter {
+// busiestRouter returns the router that carried the most traffic between two status snapshots.
+func (w *testNetwork) busiestRouter(before, after *onelease.OwnStatus) *ownRouter {
 	busiest, maxBytes := 0, uint64(0)
 	for i, r := range after.Routers {
 		if carried := r.Traffic.BytesOut + r.Traffic.BytesIn - before.Routers[i].Traffic.BytesOut - before.Routers[i].Traffic.BytesIn; carried > maxBytes {
@@ -174,7 +174,7 @@ func (w *world) busiest(before, after *onelease.OwnStatus) *ownRouter {
 }
 
 // awaitTunnels waits until every router has tunnels for the site.
-func (w *world) awaitTunnels(ctx context.Context, node *onelease.Node) {
+func (w *testNetwork) awaitTunnels(ctx context.Context, node *onelease.Node) {
 	w.t.Helper()
 	for {
 		missing := ""
@@ -206,9 +206,9 @@ func TestSoakKeys(t *testing.T) {
 		size     = 25 * exchange * message
 	)
 	w := newWorld(t, i2pd.Config{Version: i2pd.Newest, Routers: 8, Floodfills: 5, Args: map[int][]string{6: httpProxy(port)}})
-	node := w.site(filepath.Join(t.TempDir(), "site"), 2, handler)
+	node := w.startSite(filepath.Join(t.TempDir(), "site"), 2, handler)
 	v := behindProxy(port, node.Host().Destination().Base32())
-	if _, err := v.page(t.Context()); err != nil {
+	if _, err := v.awaitPage(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for name, transfer := range map[string]func(context.Context, int, func()) (time.Duration, error){"download": v.download, "upload": v.upload} {

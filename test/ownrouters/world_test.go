@@ -32,8 +32,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 
-// A world has three "onelease router" processes in a network of stock routers.
-type world struct {
+// A testNetwork has three "onelease router" processes in a network of stock routers.
+type testNetwork struct {
 	t       testing.TB
 	program string
 	reseed  string // path of the file that describes the private network
@@ -44,7 +44,7 @@ type world struct {
 // An ownRouter is an "onelease router" process.
 type ownRouter struct {
 	*i2pd.Process
-	world   *world
+	world   *testNetwork
 	dir     string
 	address string
 }
@@ -53,9 +53,9 @@ type ownRouter struct {
 var names = []string{"a", "b", "c"}
 
 // newWorld starts the routers, which join the network through a reseed server.
-func newWorld(t testing.TB, cfg i2pd.Config) *world {
+func newWorld(t testing.TB, cfg i2pd.Config) *testNetwork {
 	i2pd.Require(t)
-	w := &world{t: t, program: programs.Build(t, "cmd/onelease")}
+	w := &testNetwork{t: t, program: programs.Build(t, "cmd/onelease")}
 	w.net = i2pd.Start(t, cfg)
 	infos, err := w.net.RouterInfos()
 	if err != nil {
@@ -112,8 +112,8 @@ func (r *ownRouter) awaitReady() {
 	}
 }
 
-// site starts a Destination on the routers, with tunnels of the given length.
-func (w *world) site(dir string, length int, handler http.Handler) *onelease.Node {
+// startSite starts a Destination on the routers, with tunnels of the given length.
+func (w *testNetwork) startSite(dir string, length int, handler http.Handler) *onelease.Node {
 	w.t.Helper()
 	cfg := onelease.Config{Dir: dir, Service: service(handler)}
 	for i, r := range w.routers {
@@ -142,7 +142,7 @@ func reseedServer(t testing.TB, infos [][]byte) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file := signed(t, infos, name, key)
+	file := signedSU3(t, infos, name, key)
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(file) }))
 	t.Cleanup(server.Close)
 	template := x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(time.Hour)}
@@ -163,8 +163,8 @@ func reseedServer(t testing.TB, infos [][]byte) string {
 	return filepath.Join(dir, "network.toml")
 }
 
-// signed returns an su3 file, as described in the "Updates" specification.
-func signed(t testing.TB, infos [][]byte, name string, key *rsa.PrivateKey) []byte {
+// signedSU3 returns an su3 file, as described in the "Updates" specification.
+func signedSU3(t testing.TB, infos [][]byte, name string, key *rsa.PrivateKey) []byte {
 	var content bytes.Buffer
 	archive := zip.NewWriter(&content)
 	for i, info := range infos {
