@@ -125,7 +125,7 @@ func (h *Host) Run(ctx context.Context) error {
 		return errors.New("backend: Run was already called: create a new Host")
 	}
 	defer h.cfg.Neighbors.join(h)()
-	sending, stopSending := context.WithCancel(context.WithoutCancel(ctx))
+	sendCtx, stopSending := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSending()
 	context.AfterFunc(ctx, func() {
 		close(h.stop)
@@ -135,8 +135,8 @@ func (h *Host) Run(ctx context.Context) error {
 		}
 		stopSending()
 	})
-	h.transport.run(ctx, sending)
-	<-sending.Done()
+	h.transport.run(ctx, sendCtx)
+	<-sendCtx.Done()
 	return nil
 }
 
