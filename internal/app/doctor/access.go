@@ -13,14 +13,14 @@ func (r *run) access() {
 		r.start(checkAccess, file, func(ctx context.Context) []Result {
 			access, err := link.ReadAccess(file)
 			if err != nil {
-				return bad("access-fails", file, err.Error())
+				return faultResult("access-fails", file, err.Error())
 			}
 			conn, err := access.Dial(ctx)
 			if err != nil {
-				return bad("access-fails", file, err.Error())
+				return faultResult("access-fails", file, err.Error())
 			}
 			conn.Close()
-			return good(checkAccess, file, "the router at "+access.Address+" accepts the connection")
+			return passed(checkAccess, file, "the router at "+access.Address+" accepts the connection")
 		})
 	}
 }

@@ -74,9 +74,9 @@ func (r *run) noLeader(target string, err error) []Result {
 	case errors.Is(err, ErrNotTold), errors.Is(err, ErrRetired):
 		return unknown(checkCluster, target, err.Error())
 	case r.cfg.Life == Running && r.cfg.Site != "":
-		return bad("site-away", target, err.Error())
+		return faultResult("site-away", target, err.Error())
 	case r.cfg.Life == Running:
-		return bad("no-leader", target, err.Error())
+		return faultResult("no-leader", target, err.Error())
 	}
 	return unknown(checkCluster, target, "no leader responds, as expected while the cluster is stopped: "+err.Error())
 }
@@ -88,20 +88,20 @@ func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
 	if confirming && strings.HasPrefix(s.Unreachable, "the netDB") {
 		results = unknown(checkCluster, target, "the first LeaseSet is being published: check again in half a minute")
 	} else if s.Unreachable != "" {
-		results = bad("unreachable", target, s.Unreachable)
+		results = faultResult("unreachable", target, s.Unreachable)
 	}
 	for _, b := range s.Backends {
 		if !b.Works() {
-			results = append(results, bad("backend-down", b.Name, "the backend is "+b.State)...)
+			results = append(results, faultResult("backend-down", b.Name, "the backend is "+b.State)...)
 		}
 	}
 	for _, c := range s.Checks {
 		switch name, added := strings.CutPrefix(c.Name, "destination "); {
 		case c.OK:
 		case added:
-			results = append(results, bad("destination-problem", name, c.Text)...)
+			results = append(results, faultResult("destination-problem", name, c.Text)...)
 		case c.Name == "balancers":
-			results = append(results, bad("balancer-down", target, c.Text)...)
+			results = append(results, faultResult("balancer-down", target, c.Text)...)
 		}
 	}
 	if s.Owner != "" && len(s.Frontends) == 0 {
@@ -120,13 +120,13 @@ func evaluateCluster(target string, all []watch.ClusterFrontend) (results []Resu
 			if reason == "" {
 				reason = "not connected to the leader"
 			}
-			results = append(results, bad("frontend-away", f.Name, reason)...)
+			results = append(results, faultResult("frontend-away", f.Name, reason)...)
 		}
 	}
 	if len(results) == 0 {
-		results = good(checkCluster, target, fmt.Sprintf("the leader responds; frontends: %d, all with a session", len(all)))
+		results = passed(checkCluster, target, fmt.Sprintf("the leader responds; frontends: %d, all with a session", len(all)))
 	}
-	return append(results, judgeRoles(routers, false)...)
+	return append(results, evaluateRoles(routers, false)...)
 }
 
 const (
@@ -164,11 +164,11 @@ func evaluateLeases(target string, leases []Tunnel, frontends []watch.ClusterFro
 	found := fmt.Sprintf("leases: %d, of %s; unknown: %d", len(leases), names, unmatched)
 	switch {
 	case len(leases) > 0 && unmatched == len(leases):
-		return bad("leases-strange", target, fmt.Sprintf("none of the %d leases belongs to a frontend", len(leases)))
+		return faultResult("leases-strange", target, fmt.Sprintf("none of the %d leases belongs to a frontend", len(leases)))
 	case len(owners) == 1 && len(members) > 1:
-		return bad("leases-own", target, found)
+		return faultResult("leases-own", target, found)
 	}
-	return good(checkLeases, target, found)
+	return passed(checkLeases, target, found)
 }
 
 // fetchStoredLeases returns the Destination's leases from the web console of an i2pd on this machine.
@@ -194,9 +194,9 @@ func fetchStoredLeases(ctx context.Context, console string, hash i2p.Hash) (leas
 // whether the router hosts the Destination in addition to our session.
 func evaluateHosted(target, address string, hosted bool) []Result {
 	if hosted {
-		return bad("duplicate-here", target, "one of its tunnels, or a SAM program, hosts "+address)
+		return faultResult("duplicate-here", target, "one of its tunnels, or a SAM program, hosts "+address)
 	}
-	return good(checkDuplicate, target, "none of its tunnels or SAM programs hosts "+address)
+	return passed(checkDuplicate, target, "none of its tunnels or SAM programs hosts "+address)
 }
 
 // isHosted reports whether an i2pd on this machine hosts the Destination, according to its web

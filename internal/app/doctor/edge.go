@@ -44,11 +44,11 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 	addr := net.JoinHostPort(options["host"], options["port"])
 	conn, err := r.cfg.Dial(ctx, addr)
 	if err != nil {
-		return append(results, bad("edge-down", e.Dir, fmt.Sprintf("cannot connect to %s: %v", addr, err))...)
+		return append(results, faultResult("edge-down", e.Dir, fmt.Sprintf("cannot connect to %s: %v", addr, err))...)
 	}
 	conn.Close()
 	if len(results) == 0 {
-		return good(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr)
+		return passed(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr)
 	}
 	return results
 }
@@ -56,7 +56,7 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 // edgeFault returns the Result for an edgedir.Finding, whose text includes the exact fix.
 func edgeFault(dir string, err error) []Result {
 	if f, ok := errors.AsType[*edgedir.Finding](err); ok && !f.Refused {
-		return bad("edge-limited", dir, err.Error())
+		return faultResult("edge-limited", dir, err.Error())
 	}
-	return bad("edge-refused", dir, err.Error())
+	return faultResult("edge-refused", dir, err.Error())
 }

@@ -69,23 +69,23 @@ func (r *run) directories() (dirs []string) {
 func keyFile(path string) []Result {
 	keys, err := i2p.ReadKeyFile(path)
 	if pathErr := new(fs.PathError); errors.As(err, &pathErr) {
-		return bad("keys-unreadable", path, pathErr.Err.Error())
+		return faultResult("keys-unreadable", path, pathErr.Err.Error())
 	}
 	if err != nil {
-		return bad("keys-malformed", path, err.Error())
+		return faultResult("keys-malformed", path, err.Error())
 	}
 	found := fmt.Sprintf("%s, %v", keys.Destination.Base32(), keys.Destination.SigType())
 	if keys.Offline == nil {
-		return good(checkKeys, path, found)
+		return passed(checkKeys, path, found)
 	}
 	found += ", offline signature until " + formatDate(keys.Offline.Expires)
 	switch remaining := time.Until(keys.Offline.Expires); {
 	case remaining <= 0:
-		return bad("keys-expired", path, found)
+		return faultResult("keys-expired", path, found)
 	case remaining < expiryWarning:
-		return bad("keys-expiring", path, found)
+		return faultResult("keys-expiring", path, found)
 	}
-	return good(checkKeys, path, found)
+	return passed(checkKeys, path, found)
 }
 
 // secretFile checks the file's mode. A missing file is not a leak: the check that needs the file
@@ -100,24 +100,24 @@ func secretFile(path string) []Result {
 	}
 	mode := info.Mode().Perm()
 	if userfile.CheckPrivate(path, info) != nil {
-		return bad("file-open", path, fmt.Sprintf("mode is %04o", mode))
+		return faultResult("file-open", path, fmt.Sprintf("mode is %04o", mode))
 	}
-	return good(checkFiles, path, fmt.Sprintf("mode %04o", mode))
+	return passed(checkFiles, path, fmt.Sprintf("mode %04o", mode))
 }
 
 // serverCertificate checks the first certificate in the file, which is the server's own.
 func serverCertificate(path string) []Result {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return bad("certificate-unusable", path, err.Error())
+		return faultResult("certificate-unusable", path, err.Error())
 	}
 	block, _ := pem.Decode(userfile.PEM(text))
 	if block == nil || block.Type != "CERTIFICATE" {
-		return bad("certificate-unusable", path, "the file does not start with a PEM certificate")
+		return faultResult("certificate-unusable", path, "the file does not start with a PEM certificate")
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return bad("certificate-unusable", path, err.Error())
+		return faultResult("certificate-unusable", path, err.Error())
 	}
 	return checkValidity(path, cert.NotBefore, cert.NotAfter)
 }
@@ -127,13 +127,13 @@ func checkValidity(target string, from, until time.Time) []Result {
 	now := time.Now()
 	switch {
 	case now.After(until):
-		return bad("certificate-expired", target, "expired on "+formatDate(until))
+		return faultResult("certificate-expired", target, "expired on "+formatDate(until))
 	case now.Before(from):
-		return bad("certificate-early", target, "valid from "+formatDate(from)+", but the local time is "+formatDate(now))
+		return faultResult("certificate-early", target, "valid from "+formatDate(from)+", but the local time is "+formatDate(now))
 	case until.Sub(now) < expiryWarning:
-		return bad("certificate-expiring", target, "expires on "+formatDate(until))
+		return faultResult("certificate-expiring", target, "expires on "+formatDate(until))
 	}
-	return good(checkCertificate, target, "valid until "+formatDate(until))
+	return passed(checkCertificate, target, "valid until "+formatDate(until))
 }
 
 func (r *run) disk(dir string) []Result {
@@ -144,13 +144,13 @@ func (r *run) disk(dir string) []Result {
 	found := fmt.Sprintf("%d MiB free", s.Free>>20)
 	switch {
 	case s.Free < diskFullThreshold:
-		return bad("disk-full", dir, found)
+		return faultResult("disk-full", dir, found)
 	case s.Inodes == 0 && !s.NoInodes:
-		return bad("disk-full", dir, "no inode is free: there are too many files")
+		return faultResult("disk-full", dir, "no inode is free: there are too many files")
 	case s.Free < diskLowThreshold:
-		return bad("disk-low", dir, found)
+		return faultResult("disk-low", dir, found)
 	}
-	return good(checkDisk, dir, found)
+	return passed(checkDisk, dir, found)
 }
 
 func formatDate(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }

@@ -31,8 +31,8 @@ const (
 // A handshakeReply is a router's answer to GetDate.
 type handshakeReply struct {
 	version string
-	// ahead is how far the router's clock is ahead of ours.
-	ahead time.Duration
+	// clockOffset is how far the router's clock is ahead of ours.
+	clockOffset time.Duration
 }
 
 // Errors that occur after the connection is established.
@@ -83,7 +83,7 @@ func awaitDate(conn net.Conn) (i2cp.SetDate, error) {
 		case err != nil:
 			return i2cp.SetDate{}, fmt.Errorf("%w: %w", errNoI2CP, err)
 		case kind == i2cp.TypeDisconnect:
-			return i2cp.SetDate{}, refusal(body)
+			return i2cp.SetDate{}, disconnectError(body)
 		case kind == i2cp.TypeSetDate:
 			m, err := i2cp.ParseSetDate(body)
 			if err != nil || m.Date.IsZero() {
@@ -94,9 +94,9 @@ func awaitDate(conn net.Conn) (i2cp.SetDate, error) {
 	}
 }
 
-// refusal returns the error for a Disconnect received instead of the date. Java I2P sends
+// disconnectError returns the error for a Disconnect received instead of the date. Java I2P sends
 // "Authorization failed".
-func refusal(body []byte) error {
+func disconnectError(body []byte) error {
 	m, err := i2cp.ParseDisconnect(body)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoI2CP, err)

@@ -19,9 +19,9 @@ const (
 	lookupRetryDelay = 5 * time.Second
 )
 
-// lookups returns the number of lookups to make. One is enough if a missing LeaseSet proves
+// lookupAttempts returns the number of lookups to make. One is enough if a missing LeaseSet proves
 // nothing.
-func (l Life) lookups() int {
+func (l Life) lookupAttempts() int {
 	if l == MayRun {
 		return 1
 	}
@@ -32,16 +32,16 @@ func (l Life) lookups() int {
 // whether the setup runs.
 func (r *run) netDB(m *checkedRouter, hash i2p.Hash) func(context.Context) []Result {
 	return func(ctx context.Context) []Result {
-		found, lookups, err := m.find(ctx, hash, r.cfg.Life.lookups())
+		found, lookups, err := m.find(ctx, hash, r.cfg.Life.lookupAttempts())
 		switch {
 		case found && r.cfg.Life != Stopped && m.sharesStore(ctx):
 			return unknown(checkNetDB, m.Name, "the router finds "+hash.Base32()+", but Java I2P up to 2.3 also finds its clients' unpublished LeaseSets: check through another router")
 		case errors.Is(err, context.DeadlineExceeded):
-			return unknown(checkNetDB, m.Name, fmt.Sprintf("the router did not finish a lookup within %v", limit(checkNetDB)))
+			return unknown(checkNetDB, m.Name, fmt.Sprintf("the router did not finish a lookup within %v", timeoutOf(checkNetDB)))
 		case err != nil:
 			return unknown(checkNetDB, m.Name, err.Error())
 		}
-		return judgeNetDB(m.Name, hash.Base32(), found, lookups, r.cfg.Life)
+		return evaluateNetDB(m.Name, hash.Base32(), found, lookups, r.cfg.Life)
 	}
 }
 
@@ -55,32 +55,32 @@ func (r *run) probesNetDB() bool { return r.cfg.Life == Stopped && !r.cfg.Quick 
 func (m *checkedRouter) checkDuplicate(ctx context.Context, hash i2p.Hash, tested map[i2p.Hash]bool) []Result {
 	found, ok := tested[hash]
 	if ok && !found {
-		return good(checkDuplicate, m.Name, "the netDB has no LeaseSet of "+hash.Base32()+", although it has this router's test LeaseSet")
+		return passed(checkDuplicate, m.Name, "the netDB has no LeaseSet of "+hash.Base32()+", although it has this router's test LeaseSet")
 	}
 	lookups := 0
 	if !ok {
 		found, lookups, _ = m.find(ctx, hash, maxLookups)
 	}
-	return judgeNetDB(m.Name, hash.Base32(), found, lookups, Stopped)
+	return evaluateNetDB(m.Name, hash.Base32(), found, lookups, Stopped)
 }
 
-func judgeNetDB(on, address string, found bool, lookups int, life Life) []Result {
+func evaluateNetDB(target, address string, found bool, lookups int, life Life) []Result {
 	present := "the netDB has a LeaseSet of " + address
 	absent := fmt.Sprintf("the router does not find %s (lookups: %d)", address, lookups)
 	switch {
 	case life == Stopped && found:
-		return bad("duplicate", on, present)
+		return faultResult("duplicate", target, present)
 	case life == Stopped:
-		return unknown(checkDuplicate, on, absent+", as it would without tunnels: let it run for some minutes, and check without --quick")
+		return unknown(checkDuplicate, target, absent+", as it would without tunnels: let it run for some minutes, and check without --quick")
 	case life == Running && !found:
-		return bad("netdb-nothing", on, absent)
+		return faultResult("netdb-nothing", target, absent)
 	case life == Running:
-		return append(good(checkNetDB, on, present+". Stock routers do not report its leases"),
-			unknown(checkDuplicate, on, "cannot be checked while the site runs: stop it everywhere, wait ten minutes, and use --stopped. onelease lookup may show the leases")...)
+		return append(passed(checkNetDB, target, present+". Stock routers do not report its leases"),
+			unknown(checkDuplicate, target, "cannot be checked while the site runs: stop it everywhere, wait ten minutes, and use --stopped. onelease lookup may show the leases")...)
 	case found:
-		return unknown(checkDuplicate, on, present+". If this site is stopped, another machine hosts it: use --stopped or --running")
+		return unknown(checkDuplicate, target, present+". If this site is stopped, another machine hosts it: use --stopped or --running")
 	}
-	return unknown(checkNetDB, on, absent+". That is expected if this site is stopped: use --stopped or --running")
+	return unknown(checkNetDB, target, absent+". That is expected if this site is stopped: use --stopped or --running")
 }
 
 // find looks up the Destination without a session, up to limit times. It also returns the number of

@@ -33,9 +33,9 @@ func (r *run) node() {
 	info, err := nodedir.Read(dir)
 	r.start(checkNode, dir, func(context.Context) []Result {
 		if err != nil {
-			return bad("node-unreadable", dir, err.Error())
+			return faultResult("node-unreadable", dir, err.Error())
 		}
-		return good(checkNode, dir, fmt.Sprintf("%s %s", info.Role, info.Name))
+		return passed(checkNode, dir, fmt.Sprintf("%s %s", info.Role, info.Name))
 	})
 	if err == nil {
 		r.clusterNode(dir, info)
@@ -60,7 +60,7 @@ func (r *run) clusterNode(dir string, info nodedir.Info) {
 func nodeSecret(path string) []Result {
 	results := secretFile(path)
 	if filepath.Base(path) == "ca.key" && results[0].State == OK {
-		return bad("ca-open", path, results[0].Found)
+		return faultResult("ca-open", path, results[0].Found)
 	}
 	return results
 }
@@ -70,11 +70,11 @@ func nodeCertificate(dir string, info nodedir.Info, creds *pki.Credentials, err 
 	case errors.Is(err, pki.ErrPermissions):
 		return unknown(checkCertificate, dir, "other users can read its key: see the check "+checkFiles)
 	case err != nil:
-		return bad("certificate-unusable", dir, err.Error())
+		return faultResult("certificate-unusable", dir, err.Error())
 	case creds.Identity() != info.Identity():
-		return bad("certificate-unusable", dir, fmt.Sprintf("the certificate belongs to %v, but node.json names %v", creds, info.Identity()))
+		return faultResult("certificate-unusable", dir, fmt.Sprintf("the certificate belongs to %v, but node.json names %v", creds, info.Identity()))
 	case errors.Is(creds.Check(time.Now()), pki.ErrNotYetValid):
-		return bad("certificate-early", dir, creds.Check(time.Now()).Error())
+		return faultResult("certificate-early", dir, creds.Check(time.Now()).Error())
 	}
 	return checkValidity(dir, time.Time{}, creds.Expires())
 }
@@ -88,21 +88,21 @@ func (r *run) balancers(info nodedir.Info, creds *pki.Credentials) {
 	if len(addrs) == 0 || creds.Check(time.Now()) != nil {
 		return // no balancer is known, or the certificate check reports why none would accept us
 	}
-	secure := pki.ClientTLS(pki.Static(creds), pki.Balancer, "", "h2")
+	tlsConfig := pki.ClientTLS(pki.Static(creds), pki.Balancer, "", "h2")
 	r.start(checkBalancers, "", func(ctx context.Context) []Result {
 		ctx, cancel := context.WithTimeout(ctx, balancerTimeout)
 		defer cancel()
 		errs := make([]error, len(addrs))
 		var wg sync.WaitGroup
 		for i, addr := range addrs {
-			wg.Go(func() { errs[i] = r.checkBalancer(ctx, addr, secure) })
+			wg.Go(func() { errs[i] = r.checkBalancer(ctx, addr, tlsConfig) })
 		}
 		wg.Wait()
-		return judgeBalancers(addrs, errs)
+		return evaluateBalancers(addrs, errs)
 	})
 }
 
-func judgeBalancers(addrs []string, errs []error) (results []Result) {
+func evaluateBalancers(addrs []string, errs []error) (results []Result) {
 	fault := "balancers-away"
 	if slices.Contains(errs, nil) {
 		fault = "balancer-away"
@@ -110,11 +110,11 @@ func judgeBalancers(addrs []string, errs []error) (results []Result) {
 	for i, addr := range addrs {
 		switch err := errs[i]; {
 		case err == nil:
-			results = append(results, good(checkBalancers, addr, "responds, and belongs to this cluster")...)
+			results = append(results, passed(checkBalancers, addr, "responds, and belongs to this cluster")...)
 		case errors.Is(err, errNotBalancer):
-			results = append(results, bad("balancer-stranger", addr, err.Error())...)
+			results = append(results, faultResult("balancer-stranger", addr, err.Error())...)
 		default:
-			results = append(results, bad(fault, addr, err.Error())...)
+			results = append(results, faultResult(fault, addr, err.Error())...)
 		}
 	}
 	return results
@@ -124,13 +124,13 @@ func judgeBalancers(addrs []string, errs []error) (results []Result) {
 var errNotBalancer = errors.New("TLS handshake with a balancer of this cluster failed")
 
 // checkBalancer connects to a balancer, verifies its certificate, and disconnects.
-func (r *run) checkBalancer(ctx context.Context, addr string, secure *tls.Config) error {
+func (r *run) checkBalancer(ctx context.Context, addr string, tlsConfig *tls.Config) error {
 	conn, err := r.cfg.Dial(ctx, addr)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	err = tls.Client(conn, secure).HandshakeContext(ctx)
+	err = tls.Client(conn, tlsConfig).HandshakeContext(ctx)
 	if ctx.Err() != nil {
 		return fmt.Errorf("the server accepts the connection but does not respond for %v", balancerTimeout)
 	}

@@ -23,25 +23,25 @@ func (r *run) ownRouters() {
 		checks, err := r.cfg.Status(ctx)
 		if err != nil && dir != "" { // for a site, the cluster check reports this
 			if r.cfg.Life == Running {
-				return bad("own-router-down", dir, err.Error())
+				return faultResult("own-router-down", dir, err.Error())
 			}
 			return unknown(checkOwnRouter, dir, "the router is not running: "+err.Error())
 		}
 		for _, c := range checks {
 			if name, router, _ := strings.Cut(c.Name, " "); dir != "" || router != "" && slices.Contains(embeddedChecks, name) {
-				results = append(results, judgeOwnRouter(c, cmp.Or(dir, router), name+": "+c.Text)...)
+				results = append(results, evaluateOwnRouter(c, cmp.Or(dir, router), name+": "+c.Text)...)
 			}
 		}
 		return results
 	})
 }
 
-func judgeOwnRouter(c admin.Check, on, found string) []Result {
+func evaluateOwnRouter(c admin.Check, target, found string) []Result {
 	switch {
 	case c.OK:
-		return good(checkOwnRouter, on, found)
+		return passed(checkOwnRouter, target, found)
 	case c.Advisory:
-		return bad("own-router-degraded", on, found)
+		return faultResult("own-router-degraded", target, found)
 	}
-	return bad("own-router-down", on, found)
+	return faultResult("own-router-down", target, found)
 }

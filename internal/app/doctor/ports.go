@@ -16,24 +16,24 @@ func (r *run) ports() {
 		r.start(checkPorts, router.Name, func(ctx context.Context) []Result { return r.checkExposure(ctx, router) })
 	}
 	for _, l := range r.cfg.Listeners {
-		r.start(checkPorts, l.Addr, func(context.Context) []Result { return judgeListener(l) })
+		r.start(checkPorts, l.Addr, func(context.Context) []Result { return evaluateListener(l) })
 	}
 }
 
-func judgeListener(l Listener) []Result {
+func evaluateListener(l Listener) []Result {
 	switch {
 	case dialer.Loopback(l.Addr):
-		return good(checkPorts, l.Addr, "only this machine can connect")
+		return passed(checkPorts, l.Addr, "only this machine can connect")
 	case l.TLS:
-		return good(checkPorts, l.Addr, "other machines must use TLS")
+		return passed(checkPorts, l.Addr, "other machines must use TLS")
 	}
-	return bad("listener-plain", l.Addr, "others can connect without TLS")
+	return faultResult("listener-plain", l.Addr, "others can connect without TLS")
 }
 
 // checkExposure tries the router's port on the machine's other addresses.
 func (r *run) checkExposure(ctx context.Context, router Router) []Result {
 	if !dialer.Loopback(router.Addr) {
-		return bad("i2cp-remote", router.Name, router.Addr+" is not a loopback address")
+		return faultResult("i2cp-remote", router.Name, router.Addr+" is not a loopback address")
 	}
 	_, port, err := net.SplitHostPort(router.Addr)
 	if err != nil {
@@ -44,17 +44,17 @@ func (r *run) checkExposure(ctx context.Context, router Router) []Result {
 		return unknown(checkPorts, router.Name, "this machine's addresses: "+err.Error())
 	}
 	if len(hosts) == 0 {
-		return good(checkPorts, router.Name, "this machine has only loopback addresses")
+		return passed(checkPorts, router.Name, "this machine has only loopback addresses")
 	}
-	if open := r.withI2CP(ctx, hosts, port); len(open) > 0 {
-		return bad("i2cp-open", router.Name, fmt.Sprintf("I2CP answers at %v", open))
+	if open := r.findI2CPServers(ctx, hosts, port); len(open) > 0 {
+		return faultResult("i2cp-open", router.Name, fmt.Sprintf("I2CP answers at %v", open))
 	}
-	return good(checkPorts, router.Name, fmt.Sprintf("I2CP does not answer at any of %d other addresses", len(hosts)))
+	return passed(checkPorts, router.Name, fmt.Sprintf("I2CP does not answer at any of %d other addresses", len(hosts)))
 }
 
-// withI2CP returns the addresses at which a server speaks I2CP, including servers that reject the
+// findI2CPServers returns the addresses at which a server speaks I2CP, including servers that reject the
 // password.
-func (r *run) withI2CP(ctx context.Context, hosts []string, port string) (open []string) {
+func (r *run) findI2CPServers(ctx context.Context, hosts []string, port string) (open []string) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, host := range hosts {

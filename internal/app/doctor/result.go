@@ -37,9 +37,9 @@ type Report struct {
 }
 
 func (r *Report) add(results []Result) {
-	for _, one := range results {
-		r.Results = append(r.Results, one)
-		switch one.State {
+	for _, result := range results {
+		r.Results = append(r.Results, result)
+		switch result.State {
 		case Fail:
 			r.Failed++
 		case Warn:
@@ -50,22 +50,22 @@ func (r *Report) add(results []Result) {
 	}
 }
 
-// good, unknown and bad each return a slice with a single Result, since check functions return
-// slices.
-func good(check, on, found string) []Result {
-	return []Result{{Check: check, On: on, State: OK, Found: found}}
+// passed, unknown and faultResult each return a slice with a single Result, since check functions
+// return slices.
+func passed(check, target, found string) []Result {
+	return []Result{{Check: check, On: target, State: OK, Found: found}}
 }
 
-func unknown(check, on, reason string) []Result {
-	return []Result{{Check: check, On: on, State: Unknown, Found: reason}}
+func unknown(check, target, reason string) []Result {
+	return []Result{{Check: check, On: target, State: Unknown, Found: reason}}
 }
 
-// bad returns the Result for a fault of Table.
-func bad(fault, on, found string) []Result {
+// faultResult returns the Result for a fault of Table.
+func faultResult(fault, target, found string) []Result {
 	for _, c := range Table {
 		for _, f := range c.Faults {
 			if f.ID == fault {
-				return []Result{{c.Name, on, f.State, f.ID, found, f.Cure}}
+				return []Result{{c.Name, target, f.State, f.ID, found, f.Cure}}
 			}
 		}
 	}

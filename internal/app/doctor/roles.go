@@ -9,11 +9,11 @@ import (
 // roles checks the configured roles of the routers, without connecting to them.
 func (r *run) roles() {
 	if len(r.cfg.Routers) > 0 {
-		r.start(checkRoles, "", func(context.Context) []Result { return judgeRoles(r.cfg.Routers, r.cfg.Others) })
+		r.start(checkRoles, "", func(context.Context) []Result { return evaluateRoles(r.cfg.Routers, r.cfg.Others) })
 	}
 }
 
-func judgeRoles(routers []Router, others bool) []Result {
+func evaluateRoles(routers []Router, hasOtherRouters bool) []Result {
 	results := duplicateRouters(routers)
 	members, publishers := 0, 0
 	for _, router := range routers {
@@ -24,14 +24,14 @@ func judgeRoles(routers []Router, others bool) []Result {
 			publishers++
 		}
 		if router.Member && router.Publisher && !router.Own && len(routers) > 1 {
-			results = append(results, bad("both-roles", router.Name, "the router is both member and publisher")...)
+			results = append(results, faultResult("both-roles", router.Name, "the router is both member and publisher")...)
 		}
 	}
-	if !others {
+	if !hasOtherRouters {
 		results = append(results, missingRoles(members, publishers)...)
 	}
 	if len(results) == 0 {
-		return good(checkRoles, "", fmt.Sprintf("members: %d, publishers: %d", members, publishers))
+		return passed(checkRoles, "", fmt.Sprintf("members: %d, publishers: %d", members, publishers))
 	}
 	return results
 }
@@ -39,26 +39,26 @@ func judgeRoles(routers []Router, others bool) []Result {
 func missingRoles(members, publishers int) (results []Result) {
 	switch members {
 	case 0:
-		results = bad("no-member", "", "no router is a member")
+		results = faultResult("no-member", "", "no router is a member")
 	case 1:
-		results = bad("single-member", "", "only one router is a member")
+		results = faultResult("single-member", "", "only one router is a member")
 	}
 	if publishers == 0 {
-		results = append(results, bad("no-publisher", "", "no router is a publisher")...)
+		results = append(results, faultResult("no-publisher", "", "no router is a publisher")...)
 	}
 	return results
 }
 
 // duplicateRouters finds routers that are listed twice.
 func duplicateRouters(routers []Router) (results []Result) {
-	first := map[string]string{}
+	nameByAddr := map[string]string{}
 	for _, router := range routers {
 		addr := canonicalAddr(router.Addr)
-		if other, ok := first[addr]; ok {
-			results = append(results, bad("router-twice", router.Name, fmt.Sprintf("same address as %s, %s", other, router.Addr))...)
+		if other, ok := nameByAddr[addr]; ok {
+			results = append(results, faultResult("router-twice", router.Name, fmt.Sprintf("same address as %s, %s", other, router.Addr))...)
 			continue
 		}
-		first[addr] = router.Name
+		nameByAddr[addr] = router.Name
 	}
 	return results
 }

@@ -31,28 +31,28 @@ type checkedRouter struct {
 // routers connects to each router, and runs further checks on those that respond.
 func (r *run) routers() {
 	var all []*checkedRouter
-	var answered []<-chan struct{}
+	var handshakesDone []<-chan struct{}
 	for _, router := range r.cfg.Routers {
 		m := &checkedRouter{Router: router, done: make(chan struct{})}
 		m.dial = func(ctx context.Context) (net.Conn, error) { return r.cfg.Dial(ctx, router.Addr) }
-		all, answered = append(all, m), append(answered, m.done)
+		all, handshakesDone = append(all, m), append(handshakesDone, m.done)
 		r.start(checkRouter, m.Name, m.connect)
 	}
 	if len(all) > 0 {
-		r.start(checkClock, "", func(context.Context) []Result { return clocks(all) }, answered...)
+		r.start(checkClock, "", func(context.Context) []Result { return evaluateClocks(all) }, handshakesDone...)
 	}
 	destinations := r.destinations()
 	for _, m := range all {
-		r.start(checkSession, m.Name, m.ifAnswered(checkSession, m.session), m.done)
-		r.start(checkTunnels, m.Name, m.ifAnswered(checkTunnels, r.probe(m)), m.done)
+		r.start(checkSession, m.Name, m.ifResponsive(checkSession, m.session), m.done)
+		r.start(checkTunnels, m.Name, m.ifResponsive(checkTunnels, r.probe(m)), m.done)
 		if m.Publisher && !m.Member {
-			r.start(checkLoopback, m.Name, m.ifAnswered(checkLoopback, m.loopback), m.done)
+			r.start(checkLoopback, m.Name, m.ifResponsive(checkLoopback, m.loopback), m.done)
 		}
 		for hash := range destinations {
 			if r.probesNetDB() {
 				break // the self-test gives a better result
 			}
-			r.start(checkNetDB, m.Name, m.ifAnswered(checkNetDB, r.netDB(m, hash)), m.done)
+			r.start(checkNetDB, m.Name, m.ifResponsive(checkNetDB, r.netDB(m, hash)), m.done)
 		}
 	}
 }
@@ -63,17 +63,17 @@ func (m *checkedRouter) connect(ctx context.Context) []Result {
 	m.reply, m.err = handshake(ctx, m.dial, m.User, m.Password)
 	if m.err != nil {
 		fault, found := handshakeFault(ctx, m.dial, m.err)
-		return bad(fault, m.Name, m.Addr+": "+found)
+		return faultResult(fault, m.Name, m.Addr+": "+found)
 	}
 	version := "API " + m.reply.version
 	if m.reply.version == ourVersion || m.reply.version == "" {
 		version = "version not reported, as with older i2pd"
 	}
-	return good(checkRouter, m.Name, fmt.Sprintf("I2CP at %s; %.80s", m.Addr, version))
+	return passed(checkRouter, m.Name, fmt.Sprintf("I2CP at %s; %.80s", m.Addr, version))
 }
 
-// ifAnswered returns a check that calls do if the router has responded, and is Unknown otherwise.
-func (m *checkedRouter) ifAnswered(check string, do func(context.Context) []Result) func(context.Context) []Result {
+// ifResponsive returns a check that calls do if the router has responded, and is Unknown otherwise.
+func (m *checkedRouter) ifResponsive(check string, do func(context.Context) []Result) func(context.Context) []Result {
 	return func(ctx context.Context) []Result {
 		if m.err != nil {
 			return unknown(check, m.Name, "not checked: the router does not answer")
@@ -82,39 +82,39 @@ func (m *checkedRouter) ifAnswered(check string, do func(context.Context) []Resu
 	}
 }
 
-// clocks compares the routers' clocks with ours. If two or more routers agree with each other but
+// evaluateClocks compares the routers' clocks with ours. If two or more routers agree with each other but
 // not with us, our clock is wrong.
-func clocks(all []*checkedRouter) (results []Result) {
-	var ahead []time.Duration
+func evaluateClocks(all []*checkedRouter) (results []Result) {
+	var offsets []time.Duration
 	for _, m := range all {
 		if m.err == nil {
-			ahead = append(ahead, m.reply.ahead)
+			offsets = append(offsets, m.reply.clockOffset)
 		}
 	}
-	if len(ahead) == 0 {
+	if len(offsets) == 0 {
 		return unknown(checkClock, "", "not checked: no router answers")
 	}
-	lo, hi := slices.Min(ahead), slices.Max(ahead)
-	if len(ahead) > 1 && hi-lo <= clockWarn && lo.Abs() > clockFail && hi.Abs() > clockFail {
-		return bad("clock-here", "", fmt.Sprintf("all %d routers are %s", len(ahead), describeOffset(lo)))
+	lo, hi := slices.Min(offsets), slices.Max(offsets)
+	if len(offsets) > 1 && hi-lo <= clockWarn && lo.Abs() > clockFail && hi.Abs() > clockFail {
+		return faultResult("clock-here", "", fmt.Sprintf("all %d routers are %s", len(offsets), describeOffset(lo)))
 	}
 	for _, m := range all {
 		if m.err == nil {
-			results = append(results, clock(m)...)
+			results = append(results, evaluateClock(m)...)
 		}
 	}
 	return results
 }
 
-func clock(m *checkedRouter) []Result {
-	found := describeOffset(m.reply.ahead)
-	switch off := m.reply.ahead.Abs(); {
+func evaluateClock(m *checkedRouter) []Result {
+	found := describeOffset(m.reply.clockOffset)
+	switch off := m.reply.clockOffset.Abs(); {
 	case off > clockFail:
-		return bad("clock-router", m.Name, found)
+		return faultResult("clock-router", m.Name, found)
 	case off > clockWarn:
-		return bad("clock-drift", m.Name, found)
+		return faultResult("clock-drift", m.Name, found)
 	}
-	return good(checkClock, m.Name, found)
+	return passed(checkClock, m.Name, found)
 }
 
 // describeOffset describes how far a clock is ahead of ours.

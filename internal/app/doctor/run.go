@@ -31,12 +31,12 @@ type run struct {
 
 // A pendingTask has started but not finished.
 type pendingTask struct {
-	check, on string
-	at        time.Time
+	check, target string
+	startedAt     time.Time
 }
 
 // start runs a check of one subject in a new goroutine, once all channels in after are closed.
-func (r *run) start(check, on string, do func(ctx context.Context) []Result, after ...<-chan struct{}) {
+func (r *run) start(check, target string, do func(ctx context.Context) []Result, after ...<-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := len(r.results)
@@ -45,12 +45,12 @@ func (r *run) start(check, on string, do func(ctx context.Context) []Result, aft
 		for _, done := range after {
 			<-done
 		}
-		r.begin(n, pendingTask{check, on, time.Now()})
-		r.end(n, r.withTimeout(check, on, do))
+		r.markStarted(n, pendingTask{check, target, time.Now()})
+		r.markFinished(n, r.withTimeout(check, target, do))
 	})
 }
 
-func (r *run) begin(n int, b pendingTask) {
+func (r *run) markStarted(n int, b pendingTask) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.pending == nil {
@@ -59,7 +59,7 @@ func (r *run) begin(n int, b pendingTask) {
 	r.pending[n] = b
 }
 
-func (r *run) end(n int, results []Result) {
+func (r *run) markFinished(n int, results []Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.pending, n)
@@ -67,8 +67,8 @@ func (r *run) end(n int, results []Result) {
 }
 
 // withTimeout calls do with the check's timeout, and returns Unknown if do does not return in time.
-func (r *run) withTimeout(check, on string, do func(ctx context.Context) []Result) []Result {
-	ctx, cancel := context.WithTimeout(r.ctx, limit(check))
+func (r *run) withTimeout(check, target string, do func(ctx context.Context) []Result) []Result {
+	ctx, cancel := context.WithTimeout(r.ctx, timeoutOf(check))
 	defer cancel()
 	results := make(chan []Result, 1)
 	go func() { results <- do(ctx) }()
@@ -81,7 +81,7 @@ func (r *run) withTimeout(check, on string, do func(ctx context.Context) []Resul
 	case found := <-results:
 		return found
 	case <-time.After(gracePeriod):
-		return unknown(check, on, fmt.Sprintf("the check did not finish within %v", limit(check)))
+		return unknown(check, target, fmt.Sprintf("the check did not finish within %v", timeoutOf(check)))
 	}
 }
 
@@ -99,7 +99,7 @@ func (r *run) report() Report {
 		case <-done:
 			return r.collect()
 		case <-tick.C:
-			r.cfg.Progress(r.waiting())
+			r.cfg.Progress(r.pendingChecks())
 		}
 	}
 }
@@ -109,17 +109,17 @@ func (r *run) collect() Report {
 	var report Report
 	all := slices.Concat(r.results...)
 	for _, c := range Table {
-		report.add(slices.DeleteFunc(slices.Clone(all), func(one Result) bool { return one.Check != c.Name }))
+		report.add(slices.DeleteFunc(slices.Clone(all), func(result Result) bool { return result.Check != c.Name }))
 	}
 	return report
 }
 
-// waiting returns the checks in progress, oldest first.
-func (r *run) waiting() (all []Pending) {
+// pendingChecks returns the checks in progress, oldest first.
+func (r *run) pendingChecks() (all []Pending) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, b := range r.pending {
-		all = append(all, Pending{b.check, b.on, time.Since(b.at), limit(b.check)})
+		all = append(all, Pending{b.check, b.target, time.Since(b.startedAt), timeoutOf(b.check)})
 	}
 	slices.SortFunc(all, func(a, b Pending) int { return int(b.Since - a.Since) })
 	return all

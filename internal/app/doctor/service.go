@@ -29,7 +29,7 @@ func (r *run) services() {
 	for _, s := range r.cfg.Services {
 		start := func(check string, do func(context.Context) []Result) { r.start(check, s.Name, do) }
 		if s.Err != nil {
-			start(checkService, func(context.Context) []Result { return bad("service-invalid", s.Name, s.Err.Error()) })
+			start(checkService, func(context.Context) []Result { return faultResult("service-invalid", s.Name, s.Err.Error()) })
 			continue
 		}
 		switch settings := s.Settings.(type) {
@@ -58,10 +58,10 @@ func examineRoot(ctx context.Context, name string, s *site.Service) []Result {
 		if secret.Served {
 			fault = "root-repository"
 		}
-		results = append(results, bad(fault, name, fmt.Sprintf("%s in %s: %s", secret.Name, s.Root, secret.Kind))...)
+		results = append(results, faultResult(fault, name, fmt.Sprintf("%s in %s: %s", secret.Name, s.Root, secret.Kind))...)
 	}
 	if results == nil {
-		return good(checkService, name, "no secrets in "+s.Root)
+		return passed(checkService, name, "no secrets in "+s.Root)
 	}
 	return results
 }
@@ -71,16 +71,16 @@ func examineRoot(ctx context.Context, name string, s *site.Service) []Result {
 func (r *run) examineTarget(ctx context.Context, name string, s proxy.Service) []Result {
 	u, err := url.Parse(s.Target)
 	if err != nil || u.Host == "" || strings.HasPrefix(u.Scheme, "unix") {
-		return good(checkTarget, name, "the target is a Unix socket")
+		return passed(checkTarget, name, "the target is a Unix socket")
 	}
 	ip, err := netip.ParseAddr(u.Hostname())
-	own, _ := r.cfg.Addresses()
+	localAddrs, _ := r.cfg.Addresses()
 	switch {
 	case u.Hostname() == "localhost", ip.IsLoopback(), ip.IsUnspecified():
 	case err != nil:
-		return bad("target-remote", name, u.Hostname()+" is a DNS name")
-	case !slices.Contains(own, ip.String()):
-		return bad("target-remote", name, ip.String()+" is another machine")
+		return faultResult("target-remote", name, u.Hostname()+" is a DNS name")
+	case !slices.Contains(localAddrs, ip.String()):
+		return faultResult("target-remote", name, ip.String()+" is another machine")
 	}
 	network, service := "tcp", u.Port()
 	if u.Scheme == "udp" {
@@ -99,13 +99,13 @@ func (r *run) examineTarget(ctx context.Context, name string, s proxy.Service) [
 	}
 	i := slices.IndexFunc(listening, func(a netip.Addr) bool { return !a.IsLoopback() })
 	if i < 0 {
-		return good(checkTarget, name, "the target listens only on loopback")
+		return passed(checkTarget, name, "the target listens only on loopback")
 	}
 	found := "the target listens on " + net.JoinHostPort(listening[i].String(), service)
 	if u.Scheme == "tcp" {
 		if key := r.offeredKey(ctx, s); key != "" {
-			return bad("target-key", name, found+", and shows visitors its "+key)
+			return faultResult("target-key", name, found+", and shows visitors its "+key)
 		}
 	}
-	return bad("target-exposed", name, found)
+	return faultResult("target-exposed", name, found)
 }

@@ -19,15 +19,15 @@ func (m *checkedRouter) session(ctx context.Context) []Result {
 	found := fmt.Sprint(err)
 	switch {
 	case err == nil:
-		return good(checkSession, m.Name, "opened for a throwaway Destination")
+		return passed(checkSession, m.Name, "opened for a throwaway Destination")
 	case errors.Is(err, i2cp.ErrRefused):
-		return bad("session-refused", m.Name, found)
+		return faultResult("session-refused", m.Name, found)
 	case errors.Is(err, i2cp.ErrInvalidSession):
-		return bad("session-invalid", m.Name, found)
+		return faultResult("session-invalid", m.Name, found)
 	case errors.Is(err, i2cp.ErrUnauthorized):
-		return bad("router-password", m.Name, found)
+		return faultResult("router-password", m.Name, found)
 	}
-	return bad("session-none", m.Name, found)
+	return faultResult("session-none", m.Name, found)
 }
 
 // open returns an error unless the router opens a session at the first attempt.
@@ -129,11 +129,11 @@ func (m *checkedRouter) loopback(ctx context.Context) []Result {
 	select {
 	case status := <-from.statuses:
 		if status == i2cp.StatusLocalSuccess {
-			return bad("router-loopback", m.Name, "it delivered a message between two clients without a tunnel")
+			return faultResult("router-loopback", m.Name, "it delivered a message between two clients without a tunnel")
 		}
 	case <-time.After(loopbackTimeout):
 	}
-	return good(checkLoopback, m.Name, "messages between its clients go through tunnels")
+	return passed(checkLoopback, m.Name, "messages between its clients go through tunnels")
 }
 
 // loopbackTimeout is how long to wait for the router to report a local delivery, which it does
@@ -145,14 +145,14 @@ const loopbackTimeout = 3 * time.Second
 func (r *run) probe(m *checkedRouter) func(context.Context) []Result {
 	return func(ctx context.Context) []Result {
 		if r.cfg.Quick {
-			return append(unknown(checkTunnels, m.Name, "not checked, because of --quick"), m.option(ctx, frontend.Auto, errQuick)...)
+			return append(unknown(checkTunnels, m.Name, "not checked, because of --quick"), m.publishOptionResult(ctx, frontend.Auto, errQuick)...)
 		}
 		var hashes []i2p.Hash
 		if r.probesNetDB() {
 			hashes = slices.Collect(maps.Keys(r.destinations()))
 		}
 		quirk, found, err := frontend.TestNetDB(ctx, m.frontend(), nil, r.log, hashes...)
-		results := append(m.tunnels(err), m.option(ctx, quirk, err)...)
+		results := append(m.tunnelsResult(err), m.publishOptionResult(ctx, quirk, err)...)
 		for _, hash := range hashes {
 			results = append(results, m.checkDuplicate(ctx, hash, found)...)
 		}
@@ -160,15 +160,15 @@ func (r *run) probe(m *checkedRouter) func(context.Context) []Result {
 	}
 }
 
-// tunnels returns the result of the tunnels check, given the error of the self-test.
-func (m *checkedRouter) tunnels(err error) []Result {
+// tunnelsResult returns the result of the tunnels check, given the error of the self-test.
+func (m *checkedRouter) tunnelsResult(err error) []Result {
 	switch {
 	case errors.Is(err, frontend.ErrProbeTunnels):
-		return bad("no-tunnels", m.Name, "none within 90 s")
+		return faultResult("no-tunnels", m.Name, "none within 90 s")
 	case errors.Is(err, frontend.ErrProbeSession):
 		return unknown(checkTunnels, m.Name, "not checked: "+err.Error())
 	}
-	return good(checkTunnels, m.Name, "the router builds tunnels")
+	return passed(checkTunnels, m.Name, "the router builds tunnels")
 }
 
 // version returns the kind and version of the router, or the zero value if it does not respond.
@@ -182,9 +182,9 @@ func (m *checkedRouter) version(ctx context.Context) (router i2cp.Router) {
 
 func (m *checkedRouter) sharesStore(ctx context.Context) bool { return m.version(ctx).SharesStore() }
 
-// byVersion returns how the router interprets i2cp.dontPublishLeaseSet, if the router's version
+// quirkFromVersion returns how the router interprets i2cp.dontPublishLeaseSet, if the router's version
 // determines that. Frontends use the same rule.
-func (m *checkedRouter) byVersion(ctx context.Context) (quirk frontend.Quirk, known bool) {
+func (m *checkedRouter) quirkFromVersion(ctx context.Context) (quirk frontend.Quirk, known bool) {
 	inverts, known := m.version(ctx).InvertsDontPublish()
 	if inverts {
 		return frontend.Inverted, known
@@ -194,11 +194,11 @@ func (m *checkedRouter) byVersion(ctx context.Context) (quirk frontend.Quirk, kn
 
 var errQuick = errors.New("not checked, because of --quick")
 
-// option returns the result of the publish-option check. It uses the router's version if that is
+// publishOptionResult returns the result of the publish-option check. It uses the router's version if that is
 // conclusive, and otherwise the quirk and error of the self-test.
-func (m *checkedRouter) option(ctx context.Context, quirk frontend.Quirk, err error) []Result {
-	if version, known := m.byVersion(ctx); known {
-		return good(checkOption, m.Name, fmt.Sprintf("%s, according to its version", version))
+func (m *checkedRouter) publishOptionResult(ctx context.Context, quirk frontend.Quirk, err error) []Result {
+	if version, known := m.quirkFromVersion(ctx); known {
+		return passed(checkOption, m.Name, fmt.Sprintf("%s, according to its version", version))
 	}
 	switch {
 	case errors.Is(err, errQuick):
@@ -212,9 +212,9 @@ func (m *checkedRouter) option(ctx context.Context, quirk frontend.Quirk, err er
 	}
 	switch m.DontPublish {
 	case frontend.Auto:
-		return good(checkOption, m.Name, fmt.Sprintf("%s, as detected by auto", quirk))
+		return passed(checkOption, m.Name, fmt.Sprintf("%s, as detected by auto", quirk))
 	case quirk:
-		return good(checkOption, m.Name, string(quirk)+", as configured")
+		return passed(checkOption, m.Name, string(quirk)+", as configured")
 	}
-	return bad("option-inverted", m.Name, fmt.Sprintf("detected %s, but %s is configured", quirk, m.DontPublish))
+	return faultResult("option-inverted", m.Name, fmt.Sprintf("detected %s, but %s is configured", quirk, m.DontPublish))
 }

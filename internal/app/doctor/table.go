@@ -241,8 +241,8 @@ var Table = []Check{
 	}},
 }
 
-// limit returns the Limit of a check.
-func limit(check string) time.Duration {
+// timeoutOf returns the Limit of a check.
+func timeoutOf(check string) time.Duration {
 	for _, c := range Table {
 		if c.Name == check {
 			return c.Limit

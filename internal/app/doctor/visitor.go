@@ -110,7 +110,7 @@ func (r *run) examineResponses(ctx context.Context, name string, s proxy.Service
 	err := r.visit(ctx, s, func(v *visitor) {
 		home = v.fetch(ctx, "/", "")
 		if home.status == 0 || home.status >= http.StatusBadGateway && home.status <= http.StatusGatewayTimeout {
-			results = bad("target-down", name, fmt.Sprintf("%s gives no valid response (status %d)", s.Target, home.status))
+			results = faultResult("target-down", name, fmt.Sprintf("%s gives no valid response (status %d)", s.Target, home.status))
 			return
 		}
 		stable = home.sameAs(v.fetch(ctx, "/", ""), "")
@@ -126,7 +126,7 @@ func (r *run) examineResponses(ctx context.Context, name string, s proxy.Service
 		return unknown(checkService, name, "no status page or machine name was found, but virtual hosts cannot be compared, because / changes with each request")
 	}
 	if results == nil {
-		return good(checkService, name, "no status page, machine name or other virtual host was found")
+		return passed(checkService, name, "no status page, machine name or other virtual host was found")
 	}
 	return results
 }
@@ -145,7 +145,7 @@ func (v *visitor) findStatusPages(ctx context.Context, name string, missing page
 	for _, path := range statusPaths {
 		p := v.fetch(ctx, path, "")
 		if p.status == http.StatusOK && (missing.status != http.StatusOK || strings.ReplaceAll(missing.body, missingPath, path) != p.body && !similar(p, missing)) {
-			results = append(results, bad("status-page", name, "visitors can read "+path)...)
+			results = append(results, faultResult("status-page", name, "visitors can read "+path)...)
 		}
 	}
 	return results
@@ -176,7 +176,7 @@ func (r *run) findNames(ctx context.Context, v *visitor, name string, home, miss
 		word := regexp.MustCompile(`(?i)(?:^|[^\w.-])` + regexp.QuoteMeta(secret) + `(?:$|[^\w-])`)
 		for _, p := range pages {
 			if word.MatchString(p.page.header) || word.MatchString(p.page.body) {
-				results = append(results, bad("machine-named", name, fmt.Sprintf("%s contains %q", p.label, secret))...)
+				results = append(results, faultResult("machine-named", name, fmt.Sprintf("%s contains %q", p.label, secret))...)
 				break
 			}
 		}
@@ -205,16 +205,16 @@ func (v *visitor) findRedirect(ctx context.Context, home page) page {
 // names. Visitors cannot send those names, but a server that also hosts a public site can confuse
 // the two sites.
 func (r *run) findVirtualHosts(ctx context.Context, name string, s proxy.Service, home page) (results []Result) {
-	own := s.SpoofHost
+	spoofHost := s.SpoofHost
 	for _, host := range append([]string{"localhost"}, r.cfg.Hostnames()...) {
 		s.SpoofHost, s.WebHosts = host, nil
 		_ = r.visit(ctx, s, func(v *visitor) { // a name that is not a valid Host selects nothing
 			p := v.fetch(ctx, "/", "")
-			if own != "" {
-				p.body, home.body = strings.ReplaceAll(p.body, own, "SITE"), strings.ReplaceAll(home.body, own, "SITE")
+			if spoofHost != "" {
+				p.body, home.body = strings.ReplaceAll(p.body, spoofHost, "SITE"), strings.ReplaceAll(home.body, spoofHost, "SITE")
 			}
 			if p.status/100 == 2 && !home.sameAs(p, host) {
-				results = append(results, bad("virtual-host", name, fmt.Sprintf("the target serves another site for Host: %s", host))...)
+				results = append(results, faultResult("virtual-host", name, fmt.Sprintf("the target serves another site for Host: %s", host))...)
 			}
 		})
 	}
