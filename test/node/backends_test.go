@@ -29,7 +29,7 @@ const (
 
 // startBackends starts a node with three serving routers and the given backends, which share one
 // list of streams. It also adds the given number of visitors.
-func (w *world) startBackends(remotes int, backends ...onelease.Backend) (s *streamRuns, stop func()) {
+func (w *testNetwork) startBackends(remotes int, backends ...onelease.Backend) (s *streamRuns, stop func()) {
 	w.t.Helper()
 	s = &streamRuns{w: w}
 	cfg := w.config()
@@ -39,7 +39,7 @@ func (w *world) startBackends(remotes int, backends ...onelease.Backend) (s *str
 		cfg.Routers[i].DontPublish = quirkOf(w.profile)
 	}
 	for i := range backends {
-		backends[i].Service = s.on(backends[i].Name)
+		backends[i].Service = s.serviceFor(backends[i].Name)
 	}
 	cfg.Service, cfg.Backends = nil, backends
 	stop = w.start(cfg)
@@ -102,7 +102,7 @@ func servedBy(backend string, runs []*streamRun) (served []*streamRun) {
 // longestStall returns the longest stall of any of runs since the given time.
 func longestStall(runs []*streamRun, since time.Time) (stall time.Duration) {
 	for _, r := range runs {
-		stall = max(stall, r.stall(since))
+		stall = max(stall, r.longestStall(since))
 	}
 	return stall
 }
@@ -117,7 +117,7 @@ func TestBackendKilled(t *testing.T) {
 	}
 	for _, profile := range profiles {
 		t.Run(profile.Name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 				s, stop := w.startBackends(12, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo})
 				defer stop()
 				runs := s.addEach(300, 200*time.Millisecond)
@@ -140,7 +140,7 @@ func TestBackendKilled(t *testing.T) {
 					t.Errorf("stall on the other backend = %v, want at most 100ms more than the %v before the kill", stall, baseline)
 				}
 				for _, r := range newer {
-					if waited, ok := r.waited(); r.server() != webTwo || !ok || waited > time.Second {
+					if waited, ok := r.timeToFirstData(); r.server() != webTwo || !ok || waited > time.Second {
 						t.Errorf("new stream served by %q after %v, want %q within 1s", r.server(), waited, webTwo)
 					}
 				}
@@ -157,7 +157,7 @@ func TestBackendKilled(t *testing.T) {
 
 func longestWait(runs []*streamRun) (longest time.Duration) {
 	for _, r := range runs {
-		waited, _ := r.waited()
+		waited, _ := r.timeToFirstData()
 		longest = max(longest, waited)
 	}
 	return longest
@@ -181,7 +181,7 @@ func anyDone(runs []*streamRun) bool {
 	return false
 }
 
-func (w *world) orphanedCount() (n uint64) {
+func (w *testNetwork) orphanedCount() (n uint64) {
 	for _, name := range []string{memberA, memberB, memberC} {
 		n += w.node.Frontend(name).Status().Orphaned
 	}
@@ -191,7 +191,7 @@ func (w *world) orphanedCount() (n uint64) {
 // TestBackendDrained checks that a draining backend finishes its streams, that the other backend
 // gets the new ones, and that Drain returns when no streams remain.
 func TestBackendDrained(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		s, stop := w.startBackends(8, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo})
 		defer stop()
 		runs := s.addEach(200, 200*time.Millisecond)
@@ -225,7 +225,7 @@ func TestBackendDrained(t *testing.T) {
 
 // TestStandbyBackend checks that a standby backend serves only while no primary backend does.
 func TestStandbyBackend(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		s, stop := w.startBackends(6, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo, Standby: true})
 		defer stop()
 		for _, step := range []struct {
@@ -235,7 +235,7 @@ func TestStandbyBackend(t *testing.T) {
 			{webOne, func() {}},
 			{webTwo, func() { w.node.KillBackend(webOne) }},
 			{webOne, func() {
-				if err := w.node.AddBackend(onelease.Backend{Name: webOne, Service: s.on(webOne)}); err != nil {
+				if err := w.node.AddBackend(onelease.Backend{Name: webOne, Service: s.serviceFor(webOne)}); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Second)
@@ -265,11 +265,11 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 		name     string
 		short    string        // name suffix of the variant that runs without soak
 		maxStall time.Duration // longest acceptable stall
-		fault    func(w *world)
+		fault    func(w *testNetwork)
 	}{
-		{"kill", " late i2pd 2.45.1", time.Second, func(w *world) { w.network.Router(memberA).Kill() }},
-		{"hang", " i2pd 2.58", 3 * time.Second, func(w *world) { w.network.Router(memberA).Freeze() }},
-		{"drain", " late i2pd 2.58", time.Second, func(w *world) {
+		{"kill", " late i2pd 2.45.1", time.Second, func(w *testNetwork) { w.network.Router(memberA).Kill() }},
+		{"hang", " i2pd 2.58", 3 * time.Second, func(w *testNetwork) { w.network.Router(memberA).Freeze() }},
+		{"drain", " late i2pd 2.58", time.Second, func(w *testNetwork) {
 			if err := w.node.Drain(memberA, true); err != nil {
 				w.t.Fatal(err)
 			}
@@ -282,7 +282,7 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 					continue
 				}
 				t.Run(test.name+suffix, func(t *testing.T) {
-					inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+					inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 						w.loseRouterUnderTwo(before, test.maxStall, test.fault)
 					})
 				})
@@ -293,7 +293,7 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 
 // loseRouterUnderTwo starts streams on both backends and then injects the fault. The second
 // backend's streams start the given time before the fault.
-func (w *world) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*world)) {
+func (w *testNetwork) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*testNetwork)) {
 	w.t.Helper()
 	const sessionAge = 136 * time.Second // at the time of the fault
 	s, stop := w.startBackends(6, onelease.Backend{Name: webOne})
@@ -301,7 +301,7 @@ func (w *world) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*w
 	const interval, tail = 400 * time.Millisecond, 20 * time.Second // time between chunks, and how long streams outlast the fault
 	older := s.addEach(int((sessionAge+tail)/interval), interval)
 	time.Sleep(5 * time.Second)
-	if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: s.on(webTwo)}); err != nil {
+	if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: s.serviceFor(webTwo)}); err != nil {
 		w.t.Fatal(err)
 	}
 	time.Sleep(sessionAge - before - 5*time.Second)
@@ -316,7 +316,7 @@ func (w *world) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*w
 	lost := time.Now()
 	fault(w)
 	s.finish(6 * time.Minute)
-	w.t.Logf("stalls %v", s.stalls(lost))
+	w.t.Logf("stalls %v", s.longestStalls(lost))
 	if stall := longestStall(s.all(), lost); stall > maxStall {
 		w.t.Errorf("longest stall = %v, want at most %v", stall, maxStall)
 	}
@@ -325,7 +325,7 @@ func (w *world) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*w
 // A site is a Destination whose parts run separately: balancers, frontends, and a backend that
 // holds no master key.
 type site struct {
-	w         *world
+	w         *testNetwork
 	dir       string
 	balancers *cluster.Local
 	sam       map[string]*memconn.Listener // by address
@@ -333,7 +333,7 @@ type site struct {
 }
 
 // startSite starts three balancers, a frontend for each router, and the backend.
-func (w *world) startSite(service backend.Service) *site {
+func (w *testNetwork) startSite(service backend.Service) *site {
 	w.t.Helper()
 	dir, log := w.t.TempDir(), w.logger()
 	balancers, err := cluster.StartLocal(w.ctx, cluster.LocalConfig{Dir: dir, Balancers: 3, Keys: w.keys, Logger: log})
@@ -428,7 +428,7 @@ func TestBackendWithoutKey(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs)
 		defer s.stop()
@@ -453,12 +453,12 @@ func TestTwoBackendsOfACluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		runs := &streamRuns{w: w}
-		s := w.startSite(runs.on(webOne))
+		s := w.startSite(runs.serviceFor(webOne))
 		defer s.stop()
 		first := w.node.Host() // its name, "web", differs from its service's
-		second := s.startBackend(webTwo, runs.on(webTwo)).Host()
+		second := s.startBackend(webTwo, runs.serviceFor(webTwo)).Host()
 		s.untilListed()
 		w.until(time.Minute, "both backends accept streams", func() bool { return first.Stats().Weight == 1 && second.Stats().Weight == 1 })
 		one, two := affinity.Tag("web"), affinity.Tag(webTwo)

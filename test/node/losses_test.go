@@ -68,7 +68,7 @@ func TestSurvival(t *testing.T) {
 		s = routerLossScenario{members: 8, remotes: 200, perRemote: 5, lossPhase: time.Hour, interval: 4 * time.Second}
 	}
 	s.seed = survivalSeed(t)
-	inWorld(t, simnet.Config{Seed: s.seed}, simnet.I2PD245, func(w *world) { s.run(w) })
+	inWorld(t, simnet.Config{Seed: s.seed}, simnet.I2PD245, func(w *testNetwork) { s.run(w) })
 }
 
 // survivalSeed returns ONELEASE_SEED, or 1 if it is unset. Two runs with the same seed still
@@ -85,7 +85,7 @@ func survivalSeed(t *testing.T) uint64 {
 	return seed
 }
 
-func (s routerLossScenario) run(w *world) {
+func (s routerLossScenario) run(w *testNetwork) {
 	runs := &streamRuns{w: w}
 	defer w.start(s.config(w, runs))()
 	s.untilListed(w)
@@ -96,16 +96,16 @@ func (s routerLossScenario) run(w *world) {
 	s.failRouters(w, reach)
 	losses := time.Since(began)
 	runs.finishSurvivors(reach, settleTimeout)
-	stalls := runs.stalls(began)
+	stalls := runs.longestStalls(began)
 	w.t.Logf("%d streams, %v of losses, stalls: p50 %v, p90 %v, max %v; %+v", len(stalls), losses,
 		stalls[len(stalls)/2], stalls[len(stalls)*9/10], stalls[len(stalls)-1], w.node.Host().Stats())
 }
 
-func (s routerLossScenario) untilListed(w *world) {
+func (s routerLossScenario) untilListed(w *testNetwork) {
 	w.t.Helper()
 	w.until(2*time.Minute, "all serving routers are in the netDB", func() bool {
 		for _, name := range s.names() {
-			if w.lists(name) == 0 {
+			if w.listedTunnels(name) == 0 {
 				return false
 			}
 		}
@@ -121,7 +121,7 @@ func (s routerLossScenario) names() []string {
 	return names
 }
 
-func (s routerLossScenario) config(w *world, runs *streamRuns) onelease.Config {
+func (s routerLossScenario) config(w *testNetwork, runs *streamRuns) onelease.Config {
 	cfg := w.config()
 	cfg.Service = runs
 	cfg.Policy.Tunnels = i2p.MaxLeases / s.members
@@ -140,7 +140,7 @@ func (s routerLossScenario) config(w *world, runs *streamRuns) onelease.Config {
 }
 
 // startStreams starts all streams and waits until they carry data.
-func (s routerLossScenario) startStreams(w *world, runs *streamRuns) {
+func (s routerLossScenario) startStreams(w *testNetwork, runs *streamRuns) {
 	profiles := []simnet.Profile{simnet.I2PD245, simnet.I2PD258}
 	for i := range s.remotes {
 		w.addStreamRemotes(1, profiles[i%2], true)
@@ -165,7 +165,7 @@ func (s routerLossScenario) startStreams(w *world, runs *streamRuns) {
 
 // failRouters repeatedly fails a random serving router, by killing or freezing it with equal
 // probability.
-func (s routerLossScenario) failRouters(w *world, reach *reachability) {
+func (s routerLossScenario) failRouters(w *testNetwork, reach *reachability) {
 	rng := rand.New(rand.NewPCG(s.seed, 1))
 	usableAt := map[string]time.Time{} // when each failed router is usable again
 	names := s.names()
@@ -207,7 +207,7 @@ func (s *streamRuns) finishSurvivors(reach *reachability, limit time.Duration) {
 		case reach.couldSurvive(r):
 			broken++
 			t.Logf("stream %d (upload %v, %s) last received data %v ago and broke: %v",
-				r.number, r.upload, r.remote.Router().Profile().Name, time.Since(r.last()).Round(time.Second), err)
+				r.number, r.upload, r.remote.Router().Profile().Name, time.Since(r.lastReadTime()).Round(time.Second), err)
 		default:
 			unreachable++
 		}
@@ -226,15 +226,15 @@ func TestSurvivalOfTwoBackends(t *testing.T) {
 		t.Skip("long test")
 	}
 	s := routerLossScenario{members: 6, remotes: 16, perRemote: 2, lossPhase: 3 * time.Minute, interval: time.Second}
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		runs := &streamRuns{w: w}
 		cfg := s.config(w, runs)
-		cfg.Service, cfg.Backends = nil, []onelease.Backend{{Name: webOne, Service: runs.on(webOne)}}
+		cfg.Service, cfg.Backends = nil, []onelease.Backend{{Name: webOne, Service: runs.serviceFor(webOne)}}
 		defer w.start(cfg)()
 		s.untilListed(w)
 		s.startStreams(w, runs)
 		w.node.Backend(webOne).SetWeight(0)
-		if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: runs.on(webTwo)}); err != nil {
+		if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: runs.serviceFor(webTwo)}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
@@ -268,7 +268,7 @@ func TestRefuge(t *testing.T) {
 		for _, withRefuge := range []bool{false, true} {
 			name := profile.Name + map[bool]string{false: " without", true: " with"}[withRefuge]
 			t.Run(name, func(t *testing.T) {
-				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 					slowest := w.slowestAfterLoss(withRefuge)
 					t.Logf("the last new stream worked after %v", slowest)
 					// A stream is opened every 5 s, so the latest acceptable one starts 30 s after
@@ -284,7 +284,7 @@ func TestRefuge(t *testing.T) {
 
 // slowestAfterLoss kills a router and returns the time until every visitor has completed a new
 // stream.
-func (w *world) slowestAfterLoss(withRefuge bool) time.Duration {
+func (w *testNetwork) slowestAfterLoss(withRefuge bool) time.Duration {
 	s := &streamRuns{w: w}
 	defer w.start(w.configWith(s, withRefuge))()
 	w.untilPublished(memberA, memberB)
@@ -333,7 +333,7 @@ func TestNodeRestarts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		cfg := w.config()
 		for i := range cfg.Routers {
 			cfg.Routers[i].Dir = filepath.Join(cfg.Dir, cfg.Routers[i].Name)
@@ -347,7 +347,7 @@ func TestNodeRestarts(t *testing.T) {
 			stop := w.start(cfg)
 			w.until(2*time.Minute, "a newer LeaseSet is in the netDB", func() bool {
 				ls := w.leaseSet()
-				return ls != nil && !ls.Published.Before(began.Truncate(time.Second)) && w.lists(memberA) == 3 && w.lists(memberB) == 3
+				return ls != nil && !ls.Published.Before(began.Truncate(time.Second)) && w.listedTunnels(memberA) == 3 && w.listedTunnels(memberB) == 3
 			})
 			if at := w.leaseSet().Published; !at.After(published) {
 				t.Errorf("LeaseSet published at %v, want later than %v", at, published)
@@ -380,13 +380,13 @@ func TestReturningVisitors(t *testing.T) {
 			}
 			name := profile.Name + map[bool]string{false: "", true: " with a standby router"}[withRefuge]
 			t.Run(name, func(t *testing.T) {
-				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) { w.visitorsReturn(withRefuge) })
+				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) { w.visitorsReturn(withRefuge) })
 			})
 		}
 	}
 }
 
-func (w *world) visitorsReturn(withRefuge bool) {
+func (w *testNetwork) visitorsReturn(withRefuge bool) {
 	s := &streamRuns{w: w}
 	defer w.start(w.configWith(s, withRefuge))()
 	w.untilPublished(memberA, memberB)
@@ -399,14 +399,14 @@ func (w *world) visitorsReturn(withRefuge bool) {
 	}
 	s.finish(6 * time.Minute)
 	for _, r := range s.all() {
-		if waited := r.last().Sub(r.startTime()); waited > 3*time.Second {
+		if waited := r.lastReadTime().Sub(r.startTime()); waited > 3*time.Second {
 			w.t.Errorf("stream %d took %v, want at most 3s", r.number, waited)
 		}
 	}
 }
 
 // configWith returns a configuration that serves s, optionally with a standby router.
-func (w *world) configWith(s *streamRuns, withRefuge bool) onelease.Config {
+func (w *testNetwork) configWith(s *streamRuns, withRefuge bool) onelease.Config {
 	cfg := w.config()
 	cfg.Service = s
 	if withRefuge {
@@ -422,7 +422,7 @@ func (w *world) configWith(s *streamRuns, withRefuge bool) onelease.Config {
 // TestDrain drains a router while visitors send requests continuously. It checks that the router
 // leaves the LeaseSet, that no request is lost, and that the router can return.
 func TestDrain(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		defer w.start(w.config())()
 		w.addRemotes(6)
 		w.untilPublished(memberA, memberB)
@@ -433,7 +433,7 @@ func TestDrain(t *testing.T) {
 		if err := w.node.Drain(memberA, true); err != nil {
 			t.Fatal(err)
 		}
-		w.until(time.Minute, "the LeaseSet has no lease of the drained router", func() bool { return w.lists(memberA) == 0 })
+		w.until(time.Minute, "the LeaseSet has no lease of the drained router", func() bool { return w.listedTunnels(memberA) == 0 })
 		time.Sleep(2 * time.Minute)
 		if q := finish(); q.Lost > 0 {
 			t.Errorf("%d of %d requests lost, want 0", q.Lost, q.Sent)
@@ -449,7 +449,7 @@ func TestDrain(t *testing.T) {
 }
 
 // addRemotes adds remotes that publish their LeaseSets, as SAM programs do.
-func (w *world) addRemotes(count int) {
+func (w *testNetwork) addRemotes(count int) {
 	w.t.Helper()
 	for number := range count {
 		w.remotes = append(w.remotes, w.network.NewRemote(simnet.RemoteConfig{
@@ -463,7 +463,7 @@ func (w *world) addRemotes(count int) {
 }
 
 // handleReply counts a reply. It ignores other messages, such as pings.
-func (w *world) handleReply(number int, m i2cp.Payload) {
+func (w *testNetwork) handleReply(number int, m i2cp.Payload) {
 	d, err := datagram.ParseDatagram1(m.Data)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -474,7 +474,7 @@ func (w *world) handleReply(number int, m i2cp.Payload) {
 
 // startRequests makes all visitors send requests at the given interval. finish stops them, waits
 // for the last replies and returns the totals.
-func (w *world) startRequests(interval time.Duration) (finish func() tally.Requests) {
+func (w *testNetwork) startRequests(interval time.Duration) (finish func() tally.Requests) {
 	w.mu.Lock()
 	w.tally = tally.New(len(w.remotes))
 	w.mu.Unlock()
@@ -500,7 +500,7 @@ func (w *world) startRequests(interval time.Duration) (finish func() tally.Reque
 const visitorStagger = 250 * time.Millisecond
 
 // sendRequest sends one request, unless the visitor has just lost all its tunnels.
-func (w *world) sendRequest(number int, remote *simnet.Remote) {
+func (w *testNetwork) sendRequest(number int, remote *simnet.Remote) {
 	if !remote.Ready() {
 		return
 	}

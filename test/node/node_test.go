@@ -43,7 +43,7 @@ func TestExistingKeys(t *testing.T) {
 		{"from PRIV to .dat", privB32(t), privFile(t), i2p.KeyBinary, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 				w.keys = readKeys(t, test.golden)
 				first := w.config()
 				stop := w.start(first)
@@ -66,7 +66,7 @@ func TestExistingKeys(t *testing.T) {
 
 // checkServes checks that the Destination is published under the expected address and answers its
 // visitor without loss.
-func (w *world) checkServes(b32 string) {
+func (w *testNetwork) checkServes(b32 string) {
 	w.t.Helper()
 	hash, err := i2p.ParseBase32(b32)
 	if err != nil {
@@ -89,7 +89,7 @@ func (w *world) checkServes(b32 string) {
 }
 
 // untilAnswered waits until every visitor has received a new reply.
-func (w *world) untilAnswered(limit time.Duration) time.Duration {
+func (w *testNetwork) untilAnswered(limit time.Duration) time.Duration {
 	w.t.Helper()
 	began := time.Now()
 	return w.until(limit, "all visitors receive replies", func() bool {
@@ -154,7 +154,7 @@ func findTSVRow(t *testing.T, path string, fields ...string) []string {
 }
 
 // runOnce runs a service that records its Destination and returns immediately.
-func (w *world) runOnce(cfg onelease.Config) (dest i2p.Destination, err error) {
+func (w *testNetwork) runOnce(cfg onelease.Config) (dest i2p.Destination, err error) {
 	cfg.Service = backend.ServiceFunc(func(_ context.Context, node backend.Node) error {
 		dest = node.Destination()
 		return nil
@@ -173,7 +173,7 @@ func embeddedRouters(cfg onelease.Config) onelease.Config {
 }
 
 func TestKeysAreKept(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		cfg := w.config()
 		cfg.Keys = nil
 		first, err := w.runOnce(cfg)
@@ -205,7 +205,7 @@ func TestKeysAreKept(t *testing.T) {
 func TestTemporary(t *testing.T) {
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		first, err := w.runOnce(embeddedRouters(w.config()))
 		second, err2 := w.runOnce(embeddedRouters(w.config()))
 		if err != nil || err2 != nil || first == second || first.IsZero() {
@@ -239,7 +239,7 @@ func TestRunEnds(t *testing.T) {
 		{"ignores cancellation", func(_ context.Context, runDone <-chan struct{}) error { <-runDone; return nil }, onelease.ErrPatience, 105 * time.Second},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 				runDone := make(chan struct{})
 				defer close(runDone)
 				cfg := embeddedRouters(w.config())
@@ -262,7 +262,7 @@ func TestRunEnds(t *testing.T) {
 // TestPatienceIsTold checks that a service can find out how long it has to shut down.
 func TestPatienceIsTold(t *testing.T) {
 	for timeout, want := range map[time.Duration]time.Duration{0: 30 * time.Second, 5 * time.Minute: 285 * time.Second} {
-		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 			cfg := embeddedRouters(w.config())
 			cfg.Patience = timeout
 			var got time.Duration
@@ -338,7 +338,7 @@ func TestConfigErrors(t *testing.T) {
 		{"a bad rotation", func(c *onelease.Config) { c.Policy.Rotation = "sometimes" }, []string{"Rotation", "sometimes", "never"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
+			inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *testNetwork) {
 				cfg := w.config()
 				test.mistake(&cfg)
 				node, err := onelease.Start(cfg)
@@ -367,7 +367,7 @@ func TestRunNeedsService(t *testing.T) {
 // TestSecondNode checks that a second node on the same directory fails and reports that the
 // directory is in use.
 func TestSecondNode(t *testing.T) {
-	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *testNetwork) {
 		cfg := w.config()
 		defer w.start(cfg)()
 		if _, err := onelease.Start(cfg); err == nil || !strings.Contains(err.Error(), cfg.Dir) ||
@@ -379,7 +379,7 @@ func TestSecondNode(t *testing.T) {
 
 // TestServiceFails checks that Close returns the service's error.
 func TestServiceFails(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		broken := errors.New("no disk space")
 		cfg := w.config()
 		cfg.Service = backend.ServiceFunc(func(context.Context, backend.Node) error { return broken })
@@ -400,13 +400,13 @@ func TestServiceFails(t *testing.T) {
 // already failed when the visitor adopted the session. A frozen router can also cause one when it
 // resumes and sends an old session ping, although its I2CP session is no longer in use.
 type reachability struct {
-	w       *world
+	w       *testNetwork
 	missing map[*simnet.Remote][]time.Time
 	stuck   map[*simnet.Remote]int
 	futile  map[*simnet.Remote][]time.Time // when each visitor adopted such a session
 }
 
-func newReachability(w *world) *reachability {
+func newReachability(w *testNetwork) *reachability {
 	return &reachability{
 		w: w, missing: map[*simnet.Remote][]time.Time{},
 		stuck: map[*simnet.Remote]int{}, futile: map[*simnet.Remote][]time.Time{},
@@ -457,7 +457,7 @@ func (s *reachability) couldSurvive(r *streamRun) bool {
 // the sender keeps waiting and fails senderTimeout after the last ACK.
 func (r *streamRun) duringStall(times []time.Time) (matching []time.Time) {
 	const senderTimeout = 280 * time.Second
-	last := r.last()
+	last := r.lastReadTime()
 	if r.mu.Lock(); !r.failed.IsZero() && r.failed.Add(-senderTimeout).Before(last) {
 		last = r.failed.Add(-senderTimeout)
 	}
@@ -483,7 +483,7 @@ func (r *streamRun) failedBefore(at time.Time) bool {
 // a router and a leader. The other tests in this package also check the lines above debug level;
 // see inWorld.
 func TestLogNamesNoRemote(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		w.level = slog.LevelDebug
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs)
@@ -516,7 +516,7 @@ func TestLogNamesNoRemote(t *testing.T) {
 }
 
 // provokeErrors causes every kind of failure between remote and h, and finally closes remote.
-func (w *world) provokeErrors(h *backend.Host, remote *simnet.Remote) {
+func (w *testNetwork) provokeErrors(h *backend.Host, remote *simnet.Remote) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
@@ -549,7 +549,7 @@ func (w *world) provokeErrors(h *backend.Host, remote *simnet.Remote) {
 // TestNetDBIsLookedAt checks that the leader monitors the netDB: it finds the Destination, and soon
 // detects its absence once no router publishes it.
 func TestNetDBIsLookedAt(t *testing.T) {
-	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *testNetwork) {
 		defer w.start(w.config())()
 		netDBStatus := func(ok func(*controlpb.NetDB) bool) func() bool {
 			return func() bool { s := w.node.Balancer().Status().GetNetDb(); return s != nil && ok(s) }
@@ -572,7 +572,7 @@ func TestNetDBIsLookedAt(t *testing.T) {
 func TestLostMemberLeavesWhereJavaPublishes(t *testing.T) {
 	var worst time.Duration
 	for _, after := range []time.Duration{0, 30 * time.Second, 105 * time.Second} {
-		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 			w.network.Router(publish).Upgrade(simnet.JavaI2P)
 			defer w.start(w.config())()
 			w.untilPublished(memberA, memberB)
@@ -581,7 +581,7 @@ func TestLostMemberLeavesWhereJavaPublishes(t *testing.T) {
 			w.network.Router(memberB).Kill()
 			worst = max(worst, w.until(3*time.Minute, "the lost router's leases are removed", func() bool {
 				ls := w.leaseSet()
-				return ls != nil && !slices.ContainsFunc(lost, func(l i2p.Lease) bool { return lists(ls, l) })
+				return ls != nil && !slices.ContainsFunc(lost, func(l i2p.Lease) bool { return listsLease(ls, l) })
 			}))
 		})
 	}
@@ -614,7 +614,7 @@ func TestDontPublishQuirk(t *testing.T) {
 					publishers[e.Router]++
 				}
 			}}
-			inWorld(t, cfg, test.profile, func(w *world) {
+			inWorld(t, cfg, test.profile, func(w *testNetwork) {
 				dest = w.keys.Destination.Hash()
 				w.checkQuirk(test.quirk, test.works)
 			})
@@ -649,7 +649,7 @@ func TestUpgradeUnderARunningNode(t *testing.T) {
 			byMembers.Add(1)
 		}
 	}}
-	inWorld(t, cfg, simnet.I2PD259, func(w *world) {
+	inWorld(t, cfg, simnet.I2PD259, func(w *testNetwork) {
 		dest.Store(w.keys.Destination.Hash())
 		node := w.config()
 		for i := range node.Routers {
@@ -663,7 +663,7 @@ func TestUpgradeUnderARunningNode(t *testing.T) {
 		}
 		before := byPublisher.Load()
 		time.Sleep(3 * time.Minute)
-		if a, b := w.lists(memberA), w.lists(memberB); a < 3 || b < 3 || byPublisher.Load() == before {
+		if a, b := w.listedTunnels(memberA), w.listedTunnels(memberB); a < 3 || b < 3 || byPublisher.Load() == before {
 			w.t.Errorf("netDB lists %d and %d tunnels of the serving routers after %d new publications, want 3 each and a publication", a, b, byPublisher.Load()-before)
 		}
 	})
@@ -673,7 +673,7 @@ func TestUpgradeUnderARunningNode(t *testing.T) {
 }
 
 // checkQuirk runs a node for a few minutes and checks the contents of the netDB.
-func (w *world) checkQuirk(quirk frontend.Quirk, works bool) {
+func (w *testNetwork) checkQuirk(quirk frontend.Quirk, works bool) {
 	w.t.Helper()
 	node := w.config()
 	for i := range node.Routers {
@@ -685,7 +685,7 @@ func (w *world) checkQuirk(quirk frontend.Quirk, works bool) {
 		w.checkFound()
 	}
 	for began := time.Now(); time.Since(began) < 3*time.Minute; time.Sleep(5 * time.Second) {
-		a, b := w.lists(memberA), w.lists(memberB)
+		a, b := w.listedTunnels(memberA), w.listedTunnels(memberB)
 		if works && (a < 3 || b < 3) {
 			w.t.Errorf("after %v the netDB lists %d and %d tunnels of the serving routers, want 3 each", time.Since(began), a, b)
 		}
@@ -699,7 +699,7 @@ func (w *world) checkQuirk(quirk frontend.Quirk, works bool) {
 }
 
 // checkFound checks that the frontends have detected how their routers read the option.
-func (w *world) checkFound() {
+func (w *testNetwork) checkFound() {
 	w.t.Helper()
 	want := frontend.Normal
 	if w.profile.I2CP.DontPublishInverted {
@@ -719,7 +719,7 @@ func (w *world) checkFound() {
 func TestJavaVisitor(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD260, simnet.JavaI2P} {
 		t.Run(profile.Name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 				defer w.start(w.config())()
 				w.untilPublished(memberA, memberB)
 				const request = "GET / HTTP/1.1\r\n\r\n"

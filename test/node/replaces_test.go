@@ -33,7 +33,7 @@ func TestReplaced(t *testing.T) {
 	}
 	for _, profile := range profiles {
 		t.Run(profile.Name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) { w.replace(3*time.Second, w.configWith(nil, false).Routers, memberA, memberB) })
+			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) { w.replace(3*time.Second, w.configWith(nil, false).Routers, memberA, memberB) })
 		})
 	}
 }
@@ -51,7 +51,7 @@ func TestOnlyRouterReplaced(t *testing.T) {
 	}
 	for _, profile := range profiles {
 		t.Run(profile.Name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 				only := w.configWith(nil, false).Routers[:1]
 				only[0].Publisher = true
 				w.replace(45*time.Second, only, memberA)
@@ -61,10 +61,10 @@ func TestOnlyRouterReplaced(t *testing.T) {
 }
 
 // replace replaces a node and checks that no new stream waits longer than maxWait.
-func (w *world) replace(maxWait time.Duration, routers []onelease.Router, members ...string) {
+func (w *testNetwork) replace(maxWait time.Duration, routers []onelease.Router, members ...string) {
 	s := &streamRuns{w: w}
 	before := w.config()
-	before.Routers, before.Service = routers, s.on("old")
+	before.Routers, before.Service = routers, s.serviceFor("old")
 	defer w.start(before)()
 	w.untilPublished(members...)
 	old := w.node
@@ -83,7 +83,7 @@ func (w *world) replace(maxWait time.Duration, routers []onelease.Router, member
 	s.untilServed(slices.DeleteFunc(s.all(), func(r *streamRun) bool { return r.chunks != 1500 }))
 
 	last := w.leaseSet()
-	defer w.start(w.successor(old, s.on("new")))()
+	defer w.start(w.successorConfig(old, s.serviceFor("new")))()
 	w.untilPublished("d", "e")
 	takeover := time.Now()
 	if ls := w.leaseSet(); string(ls.Keys[0].Key) == string(last.Keys[0].Key) || !ls.Published.After(last.Published) {
@@ -96,9 +96,9 @@ func (w *world) replace(maxWait time.Duration, routers []onelease.Router, member
 		if r.startTime().After(takeover) {
 			served[r.server()]++
 		}
-		if waited, ok := r.waited(); !ok || waited > maxWait || r.stall(time.Time{}) > 3*time.Second {
+		if waited, ok := r.timeToFirstData(); !ok || waited > maxWait || r.longestStall(time.Time{}) > 3*time.Second {
 			w.t.Errorf("stream %d of %d chunks waited %v and stalled for %v, want a prompt reply; it went to the %s node %v after the takeover",
-				r.number, r.chunks, waited, r.stall(time.Time{}), r.server(), r.startTime().Sub(takeover))
+				r.number, r.chunks, waited, r.longestStall(time.Time{}), r.server(), r.startTime().Sub(takeover))
 		}
 	}
 	w.t.Logf("streams started after the takeover: %v", served)
@@ -110,14 +110,14 @@ func (w *world) replace(maxWait time.Duration, routers []onelease.Router, member
 	}
 	s.finish(3 * time.Minute)
 	for _, r := range s.all()[count:] {
-		if waited, _ := r.waited(); r.server() != "new" || waited > 3*time.Second {
+		if waited, _ := r.timeToFirstData(); r.server() != "new" || waited > 3*time.Second {
 			w.t.Errorf("returning visitor waited %v for the %s node, want the new node within 3s", waited, r.server())
 		}
 	}
 }
 
-// successor returns the configuration of a node on other routers that replaces the given one.
-func (w *world) successor(replaces onelease.Predecessor, service backend.Service) onelease.Config {
+// successorConfig returns the configuration of a node on other routers that replaces the given one.
+func (w *testNetwork) successorConfig(replaces onelease.Predecessor, service backend.Service) onelease.Config {
 	cfg := w.config()
 	cfg.Replaces, cfg.Service = replaces, service
 	for i, name := range []string{"d", "e", "publisher-2"} {
@@ -130,13 +130,13 @@ func (w *world) successor(replaces onelease.Predecessor, service backend.Service
 // TestSuccessorLost checks that if the successor is lost, the first node publishes again after a
 // restart.
 func TestSuccessorLost(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		s := &streamRuns{w: w}
 		cfg := w.configWith(nil, false)
-		cfg.Service = s.on("first")
+		cfg.Service = s.serviceFor("first")
 		stopFirst := w.start(cfg)
 		w.untilPublished(memberA, memberB)
-		stopSecond := w.start(w.successor(w.node, s.on("second")))
+		stopSecond := w.start(w.successorConfig(w.node, s.serviceFor("second")))
 		w.untilPublished("d", "e")
 		last := w.leaseSet().Published
 		stopSecond()

@@ -24,7 +24,7 @@ import (
 
 // startStreams starts a node with a stream service, and adds the given number of visitors that can
 // open streams.
-func (w *world) startStreams(remotes int, published bool) (s *streamRuns, stop func()) {
+func (w *testNetwork) startStreams(remotes int, published bool) (s *streamRuns, stop func()) {
 	w.t.Helper()
 	s = &streamRuns{w: w}
 	cfg := w.config()
@@ -47,14 +47,14 @@ func quirkOf(profile simnet.Profile) frontend.Quirk {
 }
 
 // addStreamRemotes adds visitors whose streams behave like those of i2pd's SAM bridge.
-func (w *world) addStreamRemotes(count int, profile simnet.Profile, published bool) {
+func (w *testNetwork) addStreamRemotes(count int, profile simnet.Profile, published bool) {
 	w.t.Helper()
 	for range count {
 		w.addStreamRemote(profile, published, nil)
 	}
 }
 
-func (w *world) addStreamRemote(profile simnet.Profile, published bool, keys *i2p.Keys) {
+func (w *testNetwork) addStreamRemote(profile simnet.Profile, published bool, keys *i2p.Keys) {
 	w.t.Helper()
 	r := w.network.NewRemote(simnet.RemoteConfig{Profile: profile, Published: published, Streams: true, Keys: keys})
 	w.remotes = append(w.remotes, r)
@@ -68,7 +68,7 @@ func (s *streamRuns) finish(limit time.Duration) {
 	for _, r := range s.all() {
 		if done, wrong, err := r.state(); !done || wrong {
 			s.w.t.Errorf("stream %d (upload %v): corrupt = %v, last data %v ago, error %v; want it complete and intact",
-				r.number, r.upload, wrong, time.Since(r.last()).Round(time.Second), err)
+				r.number, r.upload, wrong, time.Since(r.lastReadTime()).Round(time.Second), err)
 		}
 	}
 }
@@ -83,15 +83,15 @@ func TestStreamsSurvive(t *testing.T) {
 	for _, test := range []struct {
 		name     string
 		maxStall time.Duration // longest acceptable stall
-		fault    func(w *world)
+		fault    func(w *testNetwork)
 	}{
-		{"kill", time.Second, func(w *world) { w.network.Router(memberA).Kill() }},
-		{"hang", 3 * time.Second, func(w *world) { w.network.Router(memberA).Freeze() }},
-		{"frontend", time.Second, func(w *world) { w.node.KillFrontend(memberA) }},
+		{"kill", time.Second, func(w *testNetwork) { w.network.Router(memberA).Kill() }},
+		{"hang", 3 * time.Second, func(w *testNetwork) { w.network.Router(memberA).Freeze() }},
+		{"frontend", time.Second, func(w *testNetwork) { w.node.KillFrontend(memberA) }},
 	} {
 		for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 			t.Run(test.name+" "+profile.Name, func(t *testing.T) {
-				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+				inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 					s, stop := w.startStreams(remotes, true)
 					defer stop()
 					for i, remote := range w.remotes {
@@ -104,7 +104,7 @@ func TestStreamsSurvive(t *testing.T) {
 					lost := time.Now()
 					test.fault(w)
 					s.finish(5 * time.Minute)
-					stalls := s.stalls(lost)
+					stalls := s.longestStalls(lost)
 					t.Logf("stalls %v", stalls)
 					if longest := stalls[len(stalls)-1]; longest > test.maxStall {
 						t.Errorf("longest stall = %v, want at most %v", longest, test.maxStall)
@@ -119,7 +119,7 @@ func TestStreamsSurvive(t *testing.T) {
 // checks that streams wait until they can be, and then complete. Uploads from i2pd 2.58 would not,
 // because it times out after 82 s.
 func TestYoungStreams(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		s, stop := w.startStreams(4, true)
 		defer stop()
 		for i, remote := range w.remotes {
@@ -129,7 +129,7 @@ func TestYoungStreams(t *testing.T) {
 		lost := time.Now()
 		w.network.Router(memberA).Kill()
 		s.finish(5 * time.Minute)
-		stalls := s.stalls(lost)
+		stalls := s.longestStalls(lost)
 		t.Logf("stalls %v", stalls)
 		if longest := stalls[len(stalls)-1]; longest < 90*time.Second || longest > 125*time.Second {
 			t.Errorf("longest stall = %v, want it to last until the session is 120 s old", longest)
@@ -143,7 +143,7 @@ func TestYoungStreams(t *testing.T) {
 func TestStreamsBeginTogether(t *testing.T) {
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		t.Run(profile.Name, func(t *testing.T) {
-			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *world) {
+			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
 				s, stop := w.startStreams(8, true)
 				defer stop()
 				for i, remote := range w.remotes {
@@ -156,7 +156,7 @@ func TestStreamsBeginTogether(t *testing.T) {
 				for _, remote := range w.remotes {
 					stuck += remote.StuckStreams(w.keys.Destination.Hash())
 				}
-				stalls := s.stalls(time.Time{})
+				stalls := s.longestStalls(time.Time{})
 				t.Logf("stalls p50 %v, max %v", stalls[len(stalls)/2], stalls[len(stalls)-1])
 				if stuck > 0 {
 					t.Errorf("%d of %d streams are stuck on their router, want 0", stuck, len(stalls))
@@ -168,9 +168,9 @@ func TestStreamsBeginTogether(t *testing.T) {
 
 // inService is like inWorld, with a fully published node and visitors that send requests. finish
 // stops the requests and returns the totals.
-func inService(t *testing.T, test func(w *world, finish func() tally.Requests)) {
+func inService(t *testing.T, test func(w *testNetwork, finish func() tally.Requests)) {
 	t.Helper()
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		defer w.start(w.config())()
 		w.untilPublished(memberA, memberB)
 		w.addRemotes(4)
@@ -183,7 +183,7 @@ func inService(t *testing.T, test func(w *world, finish func() tally.Requests)) 
 }
 
 // remotesOf returns the number of visitors that a router serves.
-func (w *world) remotesOf(member string) int {
+func (w *testNetwork) remotesOf(member string) int {
 	for _, f := range w.node.Host().Stats().Frontends {
 		if f.Name == member {
 			return f.Remotes
@@ -194,7 +194,7 @@ func (w *world) remotesOf(member string) int {
 
 // failRouter calls do to fail a serving router, and waits until its leases have left the netDB and all
 // visitors receive replies. It returns the time until each.
-func (w *world) failRouter(member string, do func()) (removed, recovered time.Duration) {
+func (w *testNetwork) failRouter(member string, do func()) (removed, recovered time.Duration) {
 	w.t.Helper()
 	remotes := w.remotesOf(member)
 	if remotes == 0 {
@@ -207,7 +207,7 @@ func (w *world) failRouter(member string, do func()) (removed, recovered time.Du
 	w.until(deadLimit+10*time.Second, "the leases have left the netDB", func() bool {
 		ls := w.leaseSet()
 		for _, l := range before {
-			if ls == nil || lists(ls, l) {
+			if ls == nil || listsLease(ls, l) {
 				return false
 			}
 		}
@@ -226,12 +226,12 @@ func (w *world) failRouter(member string, do func()) (removed, recovered time.Du
 // TestRouterRestarts kills and restarts one router, then kills the other, and checks that the
 // restarted router takes over its visitors.
 func TestRouterRestarts(t *testing.T) {
-	inService(t, func(w *world, finish func() tally.Requests) {
+	inService(t, func(w *testNetwork, finish func() tally.Requests) {
 		if _, recovered := w.failRouter(memberA, w.network.Router(memberA).Kill); recovered > 5*time.Second {
 			t.Errorf("recovery took %v, want at most 5s", recovered)
 		}
 		w.network.Router(memberA).Restart()
-		took := w.until(2*time.Minute, "the router's leases are back", func() bool { return w.lists(memberA) == 3 })
+		took := w.until(2*time.Minute, "the router's leases are back", func() bool { return w.listedTunnels(memberA) == 3 })
 		t.Logf("leases back after %v", took)
 		if s := w.node.Frontend(memberA).Status(); !s.RouterUp || !s.Serving || s.RouterError != "" {
 			t.Errorf("status after restart = %+v, want up and serving", s)
@@ -255,7 +255,7 @@ func TestRouterRestarts(t *testing.T) {
 // TestRouterHangs checks recovery from a frozen router, which keeps its connections open but stops
 // responding.
 func TestRouterHangs(t *testing.T) {
-	inService(t, func(w *world, finish func() tally.Requests) {
+	inService(t, func(w *testNetwork, finish func() tally.Requests) {
 		if _, recovered := w.failRouter(memberA, w.network.Router(memberA).Freeze); recovered > 15*time.Second {
 			t.Errorf("recovery took %v, want at most 15s", recovered)
 		}
@@ -263,7 +263,7 @@ func TestRouterHangs(t *testing.T) {
 			t.Errorf("status of the frozen router = %+v, want down with an error", s)
 		}
 		w.network.Router(memberA).Thaw()
-		w.until(2*time.Minute, "the router's leases are back", func() bool { return w.lists(memberA) == 3 })
+		w.until(2*time.Minute, "the router's leases are back", func() bool { return w.listedTunnels(memberA) == 3 })
 		q := finish()
 		t.Logf("requests: %+v", q)
 		if q.Lost > 0 {
@@ -278,7 +278,7 @@ func TestPublisherAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	inService(t, func(w *world, finish func() tally.Requests) {
+	inService(t, func(w *testNetwork, finish func() tally.Requests) {
 		w.network.Router(publish).Kill()
 		w.until(3*time.Minute, "the LeaseSet has expired", func() bool { return w.leaseSet() == nil })
 		time.Sleep(5 * time.Minute)
@@ -295,7 +295,7 @@ func TestPublisherAway(t *testing.T) {
 // TestRoutersAway checks that a node can start before its routers, and closes promptly after they
 // fail.
 func TestRoutersAway(t *testing.T) {
-	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		for _, name := range []string{memberA, memberB, publish} {
 			w.network.Router(name).Kill()
 		}
@@ -320,10 +320,10 @@ func TestRoutersAway(t *testing.T) {
 
 // TestNothingThere checks a node whose routers refuse connections or never respond.
 func TestNothingThere(t *testing.T) {
-	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *world) {
+	inWorld(t, simnet.Config{}, simnet.I2PD245, func(w *testNetwork) {
 		cfg := w.config()
-		cfg.Routers[0].Dial = refused
-		cfg.Routers[1].Dial = hangs
+		cfg.Routers[0].Dial = dialRefused
+		cfg.Routers[1].Dial = dialHanging
 		cfg.Routers[2].DontPublish = frontend.Auto
 		stop := w.start(cfg)
 		time.Sleep(10 * time.Minute)
@@ -429,8 +429,8 @@ func (r *streamRun) dataSource() *rand.ChaCha8 {
 	return rand.NewChaCha8(seed)
 }
 
-// stall returns the longest gap between reads that ended after start.
-func (r *streamRun) stall(start time.Time) time.Duration {
+// longestStall returns the longest gap between reads that ended after start.
+func (r *streamRun) longestStall(start time.Time) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var longest time.Duration
@@ -454,8 +454,8 @@ func (r *streamRun) server() string {
 	return r.backend
 }
 
-// waited returns the time from the dial to the first data, or false if none arrived.
-func (r *streamRun) waited() (time.Duration, bool) {
+// timeToFirstData returns the time from the dial to the first data, or false if none arrived.
+func (r *streamRun) timeToFirstData() (time.Duration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.reads) == 0 {
@@ -491,8 +491,8 @@ func (r *streamRun) numReads() int {
 	return len(r.reads)
 }
 
-// last returns the time of the last read, or the start time if there was none.
-func (r *streamRun) last() time.Time {
+// lastReadTime returns the time of the last read, or the start time if there was none.
+func (r *streamRun) lastReadTime() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.reads) == 0 {
@@ -503,7 +503,7 @@ func (r *streamRun) last() time.Time {
 
 // streamRuns holds the streams of a world and implements the service that they connect to.
 type streamRuns struct {
-	w *world
+	w *testNetwork
 
 	mu   sync.Mutex
 	list []*streamRun
@@ -521,8 +521,8 @@ func (s *streamRuns) Serve(ctx context.Context, node backend.Node) error {
 	return s.serveAs(ctx, node, "")
 }
 
-// on returns the service for the named backend.
-func (s *streamRuns) on(name string) backend.Service {
+// serviceFor returns the service for the named backend.
+func (s *streamRuns) serviceFor(name string) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error { return s.serveAs(ctx, node, name) })
 }
 
@@ -620,11 +620,11 @@ func (s *streamRuns) finished() bool {
 	return true
 }
 
-// stalls returns each stream's longest stall since start, sorted.
-func (s *streamRuns) stalls(start time.Time) []time.Duration {
+// longestStalls returns each stream's longest stall since start, sorted.
+func (s *streamRuns) longestStalls(start time.Time) []time.Duration {
 	var all []time.Duration
 	for _, r := range s.all() {
-		all = append(all, r.stall(start))
+		all = append(all, r.longestStall(start))
 	}
 	slices.Sort(all)
 	return all
@@ -643,7 +643,7 @@ func TestLongRun(t *testing.T) {
 	cfg := simnet.Config{
 		Seed: 1, Link: simnet.Link{Loss: linkLoss}, PeerLife: time.Hour, Observe: issued.observe,
 	}
-	inWorld(t, cfg, simnet.I2PD245, func(w *world) {
+	inWorld(t, cfg, simnet.I2PD245, func(w *testNetwork) {
 		issued.dest = w.keys.Destination.Hash()
 		defer w.start(w.config())()
 		w.untilPublished(memberA, memberB)
@@ -676,7 +676,7 @@ const deadLimit = 21*time.Second + 20*time.Second + 5*time.Second + 2*time.Secon
 
 // watchNetDB polls the netDB every second and returns the longest time for which it listed a dead
 // tunnel.
-func (w *world) watchNetDB(duration time.Duration) (longest time.Duration) {
+func (w *testNetwork) watchNetDB(duration time.Duration) (longest time.Duration) {
 	w.t.Helper()
 	deadSince := map[i2p.Hash]time.Time{} // by gateway
 	last := time.Time{}
@@ -711,7 +711,7 @@ func (w *world) watchNetDB(duration time.Duration) (longest time.Duration) {
 }
 
 // deadLeases returns the gateways of unexpired leases that match no tunnel of a serving router.
-func (w *world) deadLeases(ls *i2p.LeaseSet2) map[i2p.Hash]bool {
+func (w *testNetwork) deadLeases(ls *i2p.LeaseSet2) map[i2p.Hash]bool {
 	alive := map[i2p.Hash]bool{}
 	for _, m := range []string{memberA, memberB} {
 		for _, l := range w.node.Frontend(m).Status().Pool {

@@ -30,9 +30,9 @@ const (
 // soak reports whether to run the long versions of tests, including redundant variations.
 func soak() bool { return os.Getenv("ONELEASE_SOAK") != "" }
 
-// A world is an embedded network with routers and visitors in one synctest bubble. It outlives the
-// nodes that a test starts on it.
-type world struct {
+// A testNetwork is an embedded network with routers and visitors in one synctest bubble. It
+// outlives the nodes that a test starts on it.
+type testNetwork struct {
 	t       *testing.T
 	network *simnet.Network
 	keys    *i2p.Keys
@@ -53,14 +53,14 @@ type world struct {
 }
 
 // inWorld runs test in a synctest bubble, which fails if any goroutine is left behind.
-func inWorld(t *testing.T, cfg simnet.Config, profile simnet.Profile, test func(w *world)) {
+func inWorld(t *testing.T, cfg simnet.Config, profile simnet.Profile, test func(w *testNetwork)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		keys, err := i2p.GenerateKeys()
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := &world{t: t, keys: keys, profile: profile}
+		w := &testNetwork{t: t, keys: keys, profile: profile}
 		cfg.Logger = slog.New(slog.DiscardHandler)
 		w.network = simnet.New(cfg)
 		defer w.network.Close()
@@ -79,12 +79,12 @@ func inWorld(t *testing.T, cfg simnet.Config, profile simnet.Profile, test func(
 }
 
 // logger returns the logger shared by all parts.
-func (w *world) logger() *slog.Logger {
+func (w *testNetwork) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: w.level}))
 }
 
 // config returns the configuration that a user would write for the world's routers.
-func (w *world) config() onelease.Config {
+func (w *testNetwork) config() onelease.Config {
 	return onelease.Config{
 		Keys: w.keys,
 		Dir:  w.t.TempDir(),
@@ -99,7 +99,7 @@ func (w *world) config() onelease.Config {
 }
 
 // start starts a node. stop closes it and checks that nothing had failed before.
-func (w *world) start(cfg onelease.Config) (stop func()) {
+func (w *testNetwork) start(cfg onelease.Config) (stop func()) {
 	w.t.Helper()
 	node, err := onelease.Start(cfg)
 	if err != nil {
@@ -114,7 +114,7 @@ func (w *world) start(cfg onelease.Config) (stop func()) {
 }
 
 // until waits in virtual time until ok returns true, and returns how long that took.
-func (w *world) until(limit time.Duration, what string, ok func() bool) time.Duration {
+func (w *testNetwork) until(limit time.Duration, what string, ok func() bool) time.Duration {
 	w.t.Helper()
 	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		if ok() {
@@ -128,7 +128,7 @@ func (w *world) until(limit time.Duration, what string, ok func() bool) time.Dur
 
 // leaseSet returns the LeaseSet in the netDB, or nil. It must be valid, because a floodfill
 // accepted it.
-func (w *world) leaseSet() *i2p.LeaseSet2 {
+func (w *testNetwork) leaseSet() *i2p.LeaseSet2 {
 	w.t.Helper()
 	raw, ok := w.network.Lookup(w.keys.Destination.Hash())
 	if !ok {
@@ -148,12 +148,12 @@ func (w *world) leaseSet() *i2p.LeaseSet2 {
 	return ls
 }
 
-// lists returns how many of the router's current tunnels the netDB's LeaseSet lists.
-func (w *world) lists(router string) int {
+// listedTunnels returns how many of the router's current tunnels the netDB's LeaseSet lists.
+func (w *testNetwork) listedTunnels(router string) int {
 	n := 0
 	if ls := w.leaseSet(); ls != nil {
 		for _, own := range w.node.Frontend(router).Status().Pool {
-			if lists(ls, own) {
+			if listsLease(ls, own) {
 				n++
 			}
 		}
@@ -161,7 +161,7 @@ func (w *world) lists(router string) int {
 	return n
 }
 
-func lists(ls *i2p.LeaseSet2, lease i2p.Lease) bool {
+func listsLease(ls *i2p.LeaseSet2, lease i2p.Lease) bool {
 	for _, l := range ls.Leases {
 		if l.SameTunnel(lease) {
 			return true
@@ -171,11 +171,11 @@ func lists(ls *i2p.LeaseSet2, lease i2p.Lease) bool {
 }
 
 // untilPublished waits until the netDB lists all tunnels of the given serving routers.
-func (w *world) untilPublished(members ...string) {
+func (w *testNetwork) untilPublished(members ...string) {
 	w.t.Helper()
 	took := w.until(2*time.Minute, "all tunnels are in the netDB", func() bool {
 		for _, m := range members {
-			if w.lists(m) < 3 {
+			if w.listedTunnels(m) < 3 {
 				return false
 			}
 		}
@@ -184,10 +184,10 @@ func (w *world) untilPublished(members ...string) {
 	w.t.Logf("%s: in the netDB after %.1f s", members, took.Seconds())
 }
 
-// refused simulates a router that is not running. hangs simulates one behind a firewall.
-func refused(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
+// dialRefused simulates a router that is not running. hangs simulates one behind a firewall.
+func dialRefused(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 
-func hangs(ctx context.Context) (net.Conn, error) {
+func dialHanging(ctx context.Context) (net.Conn, error) {
 	<-ctx.Done()
 	return nil, context.Cause(ctx)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// visitors are clients of one kind.
-type visitors struct {
+// visitorGroup are clients of one kind.
+type visitorGroup struct {
 	name        string
 	unpublished bool
 	// Old visitors start their session ageTime before the loss, and newcomers start it after the
@@ -65,7 +65,7 @@ func TestSoakAfterLoss(t *testing.T) {
 	soakOnly(t)
 	net := i2pd.Start(t, i2pd.Config{Routers: 14, Floodfills: floodfills, Killable: members})
 	s := &survival{t: t, net: net, loss: loss{name: "after", members: members}, host: startHost(t, "after", routersWithStandby(net))}
-	kinds := []*visitors{
+	kinds := []*visitorGroup{
 		{name: "published, old", old: true}, {name: "unpublished, old", old: true, unpublished: true},
 		{name: "published, young"}, {name: "unpublished, young", unpublished: true},
 		{name: "newcomers", newcomers: true},
@@ -75,7 +75,7 @@ func TestSoakAfterLoss(t *testing.T) {
 		k.open(s)
 	}
 	for _, k := range kinds[:2] {
-		k.begin(s)
+		k.openStreams(s)
 	}
 	for began := time.Now(); time.Since(began) < ageTime; time.Sleep(5 * time.Second) {
 		for _, k := range kinds[:2] {
@@ -83,7 +83,7 @@ func TestSoakAfterLoss(t *testing.T) {
 		}
 	}
 	for _, k := range kinds[2:4] {
-		k.begin(s)
+		k.openStreams(s)
 	}
 	victim, remotes := s.busiest()
 	killRouter(s, victim)
@@ -106,7 +106,7 @@ func TestSoakAfterLoss(t *testing.T) {
 }
 
 // open opens the clients' sessions, but no streams.
-func (k *visitors) open(s *survival) {
+func (k *visitorGroup) open(s *survival) {
 	k.all = make([]*visitor, visitorsEach*len(visitorRouters))
 	var opening sync.WaitGroup
 	for i := range k.all {
@@ -126,8 +126,8 @@ func (k *visitors) open(s *survival) {
 	}
 }
 
-// begin opens a stream for each visitor.
-func (k *visitors) begin(s *survival) {
+// openStreams opens a stream for each visitor.
+func (k *visitorGroup) openStreams(s *survival) {
 	var opening sync.WaitGroup
 	for i, v := range k.all {
 		opening.Go(func() {
@@ -148,7 +148,7 @@ func (k *visitors) begin(s *survival) {
 }
 
 // echoAll sends one echo request on each stream.
-func (k *visitors) echoAll(t *testing.T) {
+func (k *visitorGroup) echoAll(t *testing.T) {
 	for i, v := range k.all {
 		if took, err := v.echo.Ask("still there?"); err != nil || took > streamservice.StallTime {
 			t.Logf("%s: visitor %d, before the loss: echo after %v: %v", k.name, i, took, err)
@@ -181,16 +181,16 @@ func (v *visitor) watch(ctx context.Context, host *streamHost, lost time.Time) {
 
 // String returns the recovery times of all visitors in seconds, first for the existing streams and
 // then for new ones.
-func (k *visitors) String() string {
+func (k *visitorGroup) String() string {
 	var resumed, reopened []string
 	for _, v := range k.all {
-		resumed, reopened = append(resumed, seconds(v.resumed)), append(reopened, seconds(v.reopened))
+		resumed, reopened = append(resumed, formatSeconds(v.resumed)), append(reopened, formatSeconds(v.reopened))
 	}
 	return fmt.Sprintf("%s: the open stream resumed after %s s; a new one worked after %s s",
 		k.name, strings.Join(resumed, " "), strings.Join(reopened, " "))
 }
 
-func seconds(d time.Duration) string {
+func formatSeconds(d time.Duration) string {
 	if d == 0 {
 		return "-"
 	}

@@ -40,7 +40,7 @@ func BenchmarkI2PD(b *testing.B) {
 		}},
 		Policy:  balancer.Policy{Tunnels: 3, Hops: 1},
 		Service: echo.Service{},
-		Logger:  quiet(b),
+		Logger:  errorLogger(b),
 	})
 	if err != nil {
 		b.Fatal(err)

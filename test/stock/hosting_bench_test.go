@@ -57,7 +57,7 @@ func benchHosting(b *testing.B, guests, publish bool) {
 		b.Fatal(err)
 	}
 	defer hosting.Close()
-	before := footprint()
+	before := measureUsage()
 	var group sync.WaitGroup
 	for range benchHosted {
 		group.Go(func() {
@@ -71,9 +71,9 @@ func benchHosting(b *testing.B, guests, publish bool) {
 	group.Wait()
 	time.Sleep(20 * time.Second) // wait for all tunnels to be built
 	const span = 10 * time.Second
-	began := footprint()
+	began := measureUsage()
 	time.Sleep(span)
-	open := footprint() // includes the memory that footprint itself uses
+	open := measureUsage() // includes the memory that footprint itself uses
 	each := func(from, to float64) float64 { return (to - from) / benchHosted }
 	b.ReportMetric(each(before.memory, open.memory)/1024, "KiB/destination")
 	b.ReportMetric(each(before.goroutines, open.goroutines), "goroutines/destination")
@@ -81,14 +81,14 @@ func benchHosting(b *testing.B, guests, publish bool) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// A usage is a snapshot of this process's resource use.
-type usage struct {
+// A resourceUsage is a snapshot of this process's resource use.
+type resourceUsage struct {
 	memory     float64 // bytes of heap and stacks in use
 	goroutines float64
 	cpu        float64 // seconds
 }
 
-func footprint() usage {
+func measureUsage() resourceUsage {
 	runtime.GC()
 	runtime.GC() // collect what the first cycle's finalizers released
 	var m runtime.MemStats
@@ -96,5 +96,5 @@ func footprint() usage {
 	var r syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r) // fails only for invalid arguments
 	cpu := time.Duration(r.Utime.Nano() + r.Stime.Nano())
-	return usage{float64(m.HeapInuse + m.StackInuse), float64(runtime.NumGoroutine()), cpu.Seconds()}
+	return resourceUsage{float64(m.HeapInuse + m.StackInuse), float64(runtime.NumGoroutine()), cpu.Seconds()}
 }

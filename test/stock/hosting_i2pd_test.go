@@ -45,7 +45,7 @@ func TestHosting(t *testing.T) {
 	if held := x.routers.LookupLeaseSet(t.Context(), client.Keys().Destination.Hash()); len(held) > 0 {
 		t.Errorf("a dial-only Destination is in the netDB of %d routers, want 0", len(held))
 	}
-	victim := busiest(client)
+	victim := busiestRouter(client)
 	x.routers.Router(victim).Kill()
 	if took := x.echoLine(t, conn, "after the loss"); took > 20*time.Second {
 		t.Errorf("the stream stalled for %v, want at most 20s", took)
@@ -68,7 +68,7 @@ func (x *hostingOnI2PD) start(t *testing.T) {
 	routers := withPublisher(x.routers, members)
 	x.hosting, err = onelease.NewHosting(onelease.HostingConfig{
 		Routers: routers[3:], Frontends: []onelease.RemoteFrontend{asGuest(t, routers[0]), asGuest(t, routers[1]), asGuest(t, routers[2])},
-		Policy: balancer.Policy{Hops: 1}, Logger: quiet(t),
+		Policy: balancer.Policy{Hops: 1}, Logger: errorLogger(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func (x *hostingOnI2PD) start(t *testing.T) {
 // asGuest starts the tenant server of a frontend process for the router.
 func asGuest(t *testing.T, r onelease.Router) onelease.RemoteFrontend {
 	t.Helper()
-	server := guest.ServerConfig{Name: r.Name, Member: r.Member, Publisher: r.Publisher, Logger: quiet(t)}
+	server := guest.ServerConfig{Name: r.Name, Member: r.Member, Publisher: r.Publisher, Logger: errorLogger(t)}
 	p := guesttest.New(server, frontend.RouterConfig{Addr: r.Addr, Dial: r.Dial}, r.DontPublish)
 	p.Start()
 	t.Cleanup(p.Kill)
@@ -180,8 +180,8 @@ func (x *hostingOnI2PD) echoLine(t *testing.T, conn net.Conn, line string) time.
 	return time.Since(began)
 }
 
-// busiest returns the index of the router through which d has received the most packets.
-func busiest(d *onelease.Hosted) (number int) {
+// busiestRouter returns the index of the router through which d has received the most packets.
+func busiestRouter(d *onelease.Hosted) (number int) {
 	var maxIn uint64
 	for _, f := range d.Host().Stats().Frontends {
 		for _, i := range members {

@@ -41,7 +41,7 @@ func TestSoakLeaders(t *testing.T) {
 
 // download starts one slow download on each of the visitors' routers. Each takes about the given
 // duration.
-func (j *job) download(duration time.Duration) (runs []*streamRun) {
+func (j *siteFixture) download(duration time.Duration) (runs []*streamRun) {
 	j.t.Helper()
 	host := &streamHost{name: "cluster", dest: j.keys.Destination.Base64(), server: j.server}
 	const rate = 20_000

@@ -6,7 +6,7 @@ import (
 )
 
 // killLeader kills the leading balancer, and restarts it once another one has signed a LeaseSet.
-func (j *job) killLeader() {
+func (j *siteFixture) killLeader() {
 	j.t.Helper()
 	leader := j.balancers.Leader()
 	if leader == nil {
@@ -33,7 +33,7 @@ func (j *job) killLeader() {
 
 // watchNetDB checks every 5 s that at least one floodfill has the LeaseSet, and that every copy is
 // valid and has an unexpired lease. It runs until stop is called.
-func (j *job) watchNetDB() (stop func()) {
+func (j *siteFixture) watchNetDB() (stop func()) {
 	done := make(chan struct{})
 	var watching sync.WaitGroup
 	lookups := 0
@@ -57,7 +57,7 @@ func (j *job) watchNetDB() (stop func()) {
 	}
 }
 
-func (j *job) lookUp() {
+func (j *siteFixture) lookUp() {
 	j.t.Helper()
 	found := j.net.LookupLeaseSet(j.ctx, j.keys.Destination.Hash())
 	if len(found) == 0 {

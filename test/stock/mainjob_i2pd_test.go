@@ -89,8 +89,8 @@ func TestMainJob(t *testing.T) {
 	j.checkLeaseSet(survivors)
 }
 
-// A job is a Destination on real routers, with visitors that send it requests.
-type job struct {
+// A siteFixture is a Destination on real routers, with visitors that send it requests.
+type siteFixture struct {
 	t         *testing.T
 	ctx       context.Context
 	net       *i2pd.Network
@@ -102,7 +102,7 @@ type job struct {
 	server    *streamservice.Server
 }
 
-func startJob(t *testing.T, policy balancer.Policy) *job {
+func startJob(t *testing.T, policy balancer.Policy) *siteFixture {
 	t.Helper()
 	net := i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills, Killable: members})
 	keys, err := i2p.GenerateKeys()
@@ -111,7 +111,7 @@ func startJob(t *testing.T, policy balancer.Policy) *job {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
-	j := &job{t: t, ctx: ctx, net: net, keys: keys, server: streamservice.NewServer()}
+	j := &siteFixture{t: t, ctx: ctx, net: net, keys: keys, server: streamservice.NewServer()}
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 	j.balancers, err = cluster.StartLocal(ctx, cluster.LocalConfig{Dir: t.TempDir(), Balancers: 3, Keys: keys, Policy: policy, LookEvery: balancer.LookEvery, Logger: log})
 	if err != nil {
@@ -137,7 +137,7 @@ func startJob(t *testing.T, policy balancer.Policy) *job {
 }
 
 // serve echoes datagrams, and runs the stream service.
-func (j *job) serve(ctx context.Context, node backend.Node) error {
+func (j *siteFixture) serve(ctx context.Context, node backend.Node) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return echo.Service{MaxStreams: -1}.Serve(ctx, node) })
 	group.Go(func() error { return serveStreams(ctx, node, j.server) })
@@ -146,7 +146,7 @@ func (j *job) serve(ctx context.Context, node backend.Node) error {
 
 func routerName(i int) string { return fmt.Sprintf("i2pd-%d", i) }
 
-func (j *job) routers() []onelease.Router {
+func (j *siteFixture) routers() []onelease.Router {
 	routers := []onelease.Router{j.router(publisher)}
 	routers[0].Publisher = true
 	for _, i := range members {
@@ -157,7 +157,7 @@ func (j *job) routers() []onelease.Router {
 	return routers
 }
 
-func (j *job) router(i int) onelease.Router {
+func (j *siteFixture) router(i int) onelease.Router {
 	return onelease.Router{
 		Name: routerName(i), Addr: j.net.Router(i).I2CPAddr(), DontPublish: quirkOf(j.net.Version),
 	}
@@ -165,7 +165,7 @@ func (j *job) router(i int) onelease.Router {
 
 // checkLeaseSet waits until the netDB has leases of all the given routers and of no others, and
 // fails the test on timeout.
-func (j *job) checkLeaseSet(routers []int) {
+func (j *siteFixture) checkLeaseSet(routers []int) {
 	j.t.Helper()
 	began := time.Now()
 	var mismatch error
@@ -182,7 +182,7 @@ func (j *job) checkLeaseSet(routers []int) {
 // leaseSetError returns an error unless every floodfill's LeaseSet has leases of each of the given
 // routers and of no others. It does not check the number of leases, because on real routers a
 // tunnel that fails a test disappears for a few seconds.
-func (j *job) leaseSetError(routers []int) error {
+func (j *siteFixture) leaseSetError(routers []int) error {
 	owner := map[tunnel]int{}
 	for _, i := range append(slices.Clone(members), publisher) {
 		for _, l := range j.node.Frontend(routerName(i)).Status().Pool {
@@ -218,7 +218,7 @@ type tunnel struct {
 }
 
 // pause sleeps for d, or until the job's context is done.
-func (j *job) pause(d time.Duration) {
+func (j *siteFixture) pause(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-j.ctx.Done():
@@ -228,7 +228,7 @@ func (j *job) pause(d time.Duration) {
 // addVisitors opens the visitors' sessions, and lets each send requests until it gets a reply. The
 // first message of a session may be lost, since a stock router accepts only one new session per 200
 // ms.
-func (j *job) addVisitors() {
+func (j *siteFixture) addVisitors() {
 	j.t.Helper()
 	j.tally = tally.New(len(visitorRouters) * remotesEach)
 	opened := make([]*samclient.Remote, len(visitorRouters)*remotesEach)
@@ -250,7 +250,7 @@ func (j *job) addVisitors() {
 }
 
 // openRemote opens a SAM session whose LeaseSet is in the netDB, which session pings require.
-func (j *job) openRemote(router *i2pd.Router) *samclient.Remote {
+func (j *siteFixture) openRemote(router *i2pd.Router) *samclient.Remote {
 	ctx, cancel := context.WithTimeout(j.ctx, 90*time.Second)
 	defer cancel()
 	remote, err := router.OpenRemote(ctx)
@@ -263,7 +263,7 @@ func (j *job) openRemote(router *i2pd.Router) *samclient.Remote {
 }
 
 // awaitFirstReply sends requests until the first reply arrives.
-func (j *job) awaitFirstReply(n int, remote *samclient.Remote) {
+func (j *siteFixture) awaitFirstReply(n int, remote *samclient.Remote) {
 	j.t.Helper()
 	hello := []byte("hello")
 	for began := time.Now(); time.Since(began) < 90*time.Second; {
@@ -283,7 +283,7 @@ func (j *job) awaitFirstReply(n int, remote *samclient.Remote) {
 }
 
 // countReplies counts replies until the session is closed.
-func (j *job) countReplies(n int, remote *samclient.Remote) {
+func (j *siteFixture) countReplies(n int, remote *samclient.Remote) {
 	for d := range remote.Datagrams() {
 		if len(d.Payload) == 8 && d.From == j.keys.Destination.Base64() {
 			j.tally.Answer(n, int(binary.BigEndian.Uint64(d.Payload)))
@@ -293,7 +293,7 @@ func (j *job) countReplies(n int, remote *samclient.Remote) {
 
 // runRequests makes all visitors send requests for the given duration, calls act after a second, and waits
 // for the last replies.
-func (j *job) runRequests(duration time.Duration, act func()) {
+func (j *siteFixture) runRequests(duration time.Duration, act func()) {
 	j.t.Helper()
 	began := time.Now()
 	ticker := time.NewTicker(requestInterval)
@@ -309,7 +309,7 @@ func (j *job) runRequests(duration time.Duration, act func()) {
 	j.pause(finalReplyTimeout)
 }
 
-func (j *job) sendRequests() {
+func (j *siteFixture) sendRequests() {
 	for n, remote := range j.remotes {
 		number := j.tally.Send(n, time.Now())
 		body := binary.BigEndian.AppendUint64(nil, uint64(number))
@@ -320,7 +320,7 @@ func (j *job) sendRequests() {
 }
 
 // logGaps logs which visitors lost requests, and when.
-func (j *job) logGaps() {
+func (j *siteFixture) logGaps() {
 	for _, g := range j.tally.Gaps() {
 		j.t.Logf("visitor %d: %d requests not answered, from %s to %s",
 			g.Remote, g.Requests, g.From.Format("15:04:05.0"), g.To.Format("15:04:05.0"))
@@ -328,7 +328,7 @@ func (j *job) logGaps() {
 }
 
 // busiestMember returns the serving router with the most visitors, and their number.
-func (j *job) busiestMember() (member, remotes int) {
+func (j *siteFixture) busiestMember() (member, remotes int) {
 	for _, f := range j.node.Host().Stats().Frontends {
 		for _, i := range members {
 			if f.Name == routerName(i) && f.Remotes > remotes {
@@ -343,7 +343,7 @@ func (j *job) busiestMember() (member, remotes int) {
 }
 
 // report logs the effects of the kill, and fails the test if they exceed the limits.
-func (j *job) report(victim, stranded int, warm, killed time.Time) {
+func (j *siteFixture) report(victim, stranded int, warm, killed time.Time) {
 	j.t.Helper()
 	requests, affected := j.tally.Since(warm), j.tally.Affected(killed)
 	took, ok := j.tally.Recovery(killed)

@@ -9,7 +9,7 @@ import (
 )
 
 // awaitNetDB waits until the leader's netDB status satisfies ok, and returns how long that took.
-func (j *job) awaitNetDB(limit time.Duration, what string, ok func(*controlpb.NetDB) bool) time.Duration {
+func (j *siteFixture) awaitNetDB(limit time.Duration, what string, ok func(*controlpb.NetDB) bool) time.Duration {
 	j.t.Helper()
 	var last *controlpb.NetDB
 	for began := time.Now(); time.Since(began) < limit; j.pause(500 * time.Millisecond) {
@@ -25,7 +25,7 @@ func (j *job) awaitNetDB(limit time.Duration, what string, ok func(*controlpb.Ne
 }
 
 // checkLookedUp checks that the leader has found the Destination in the netDB.
-func (j *job) checkLookedUp() {
+func (j *siteFixture) checkLookedUp() {
 	j.t.Helper()
 	took := j.awaitNetDB(2*time.Minute, "found", func(n *controlpb.NetDB) bool { return n.GetFound() && n.GetMisses() == 0 })
 	j.t.Logf("the leader found the Destination in the netDB after %.1f s", took.Seconds())

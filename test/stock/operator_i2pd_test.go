@@ -49,8 +49,8 @@ const (
 	controlPort   = "127.0.0.1:24650"
 )
 
-// An operator holds the program, the routers and two keys, one of which is already in use.
-type operator struct {
+// An operatorFixture holds the program, the routers and two keys, one of which is already in use.
+type operatorFixture struct {
 	*program
 	t           *testing.T
 	net         *i2pd.Network
@@ -60,9 +60,9 @@ type operator struct {
 	sam         map[string]string // SAM addresses of the serving routers' frontends
 }
 
-func newOperator(t *testing.T) *operator {
+func newOperator(t *testing.T) *operatorFixture {
 	t.Helper()
-	o := &operator{t: t, program: buildProgram(t), dir: t.TempDir(), site: testkit.Keys(t), taken: testkit.Keys(t), frontends: map[string]*service{}}
+	o := &operatorFixture{t: t, program: buildProgram(t), dir: t.TempDir(), site: testkit.Keys(t), taken: testkit.Keys(t), frontends: map[string]*service{}}
 	for name, keys := range map[string]*i2p.Keys{"site.dat": o.site, "taken.dat": o.taken} {
 		if err := i2p.WriteKeyFile(o.path(name), keys, i2p.KeyBinary); err != nil {
 			t.Fatal(err)
@@ -70,12 +70,12 @@ func newOperator(t *testing.T) *operator {
 	}
 	o.net = i2pd.Start(t, i2pd.Config{
 		Routers: 12, Floodfills: floodfills, Killable: []int{tunnelRouter, operatorMember, operatorOther},
-		Args: map[int][]string{portsRouter: otherPorts(), tunnelRouter: {"--tunconf=" + o.tunnels()}},
+		Args: map[int][]string{portsRouter: otherPorts(), tunnelRouter: {"--tunconf=" + o.writeTunnelsConf()}},
 	})
 	return o
 }
 
-func (o *operator) path(name string) string { return filepath.Join(o.dir, name) }
+func (o *operatorFixture) path(name string) string { return filepath.Join(o.dir, name) }
 
 // otherPorts returns arguments that enable a router's optional listeners, and expose I2CP to the
 // network.
@@ -88,9 +88,9 @@ func otherPorts() (args []string) {
 	return args
 }
 
-// tunnels writes a tunnels.conf with the key that is in use, and returns its path. i2pd resolves
-// key files relative to its data directory, which is two levels below TMPDIR.
-func (o *operator) tunnels() string {
+// writeTunnelsConf writes a tunnels.conf with the key that is in use, and returns its path. i2pd
+// resolves key files relative to its data directory, which is two levels below TMPDIR.
+func (o *operatorFixture) writeTunnelsConf() string {
 	key, err := filepath.Rel(os.TempDir(), o.path("taken.dat"))
 	if err != nil {
 		o.t.Fatal(err)
@@ -103,7 +103,7 @@ func (o *operator) tunnels() string {
 }
 
 // concurrently runs the checks in parallel, since each mostly waits.
-func (o *operator) concurrently(checks ...func()) {
+func (o *operatorFixture) concurrently(checks ...func()) {
 	var checking sync.WaitGroup
 	for _, check := range checks {
 		checking.Go(check)
@@ -113,7 +113,7 @@ func (o *operator) concurrently(checks ...func()) {
 
 // until polls until ok returns true, because real routers do not announce changes. It may run
 // concurrently with other checks, so a timeout fails the test without stopping it.
-func (o *operator) until(timeout time.Duration, what string, ok func() bool) {
+func (o *operatorFixture) until(timeout time.Duration, what string, ok func() bool) {
 	o.t.Helper()
 	began := time.Now()
 	for !ok() {
@@ -126,29 +126,29 @@ func (o *operator) until(timeout time.Duration, what string, ok func() bool) {
 	o.t.Logf("%s after %.1f s", what, time.Since(began).Seconds())
 }
 
-// router returns a --router flag.
-func (o *operator) router(name string, number int, roles string) string {
+// routerFlag returns a --router flag.
+func (o *operatorFixture) routerFlag(name string, number int, roles string) string {
 	return fmt.Sprintf("--router=%s=%s,%s", name, o.net.Router(number).I2CPAddr(), roles)
 }
 
-// routers returns the --router flags of the setup. quirk is how the routers interpret
+// routerFlags returns the --router flags of the setup. quirk is how the routers interpret
 // i2cp.dontPublishLeaseSet.
-func (o *operator) routers(quirk string) []string {
+func (o *operatorFixture) routerFlags(quirk string) []string {
 	return []string{
-		o.router("a", operatorMember, "member,"+quirk), o.router("b", operatorOther, "member,"+quirk),
-		o.router("c", operatorPublish, "publisher,"+quirk),
+		o.routerFlag("a", operatorMember, "member,"+quirk), o.routerFlag("b", operatorOther, "member,"+quirk),
+		o.routerFlag("c", operatorPublish, "publisher,"+quirk),
 	}
 }
 
-// right returns how this version of i2pd interprets i2cp.dontPublishLeaseSet, and wrong returns the
-// opposite.
-func (o *operator) right() string { return string(quirkOf(o.net.Version)) }
-func (o *operator) wrong() string {
-	return map[string]string{"normal": "inverted", "inverted": "normal"}[o.right()]
+// actualQuirk returns how this version of i2pd interprets i2cp.dontPublishLeaseSet, and wrong
+// returns the opposite.
+func (o *operatorFixture) actualQuirk() string { return string(quirkOf(o.net.Version)) }
+func (o *operatorFixture) oppositeQuirk() string {
+	return map[string]string{"normal": "inverted", "inverted": "normal"}[o.actualQuirk()]
 }
 
-// consoles returns flags that make doctor and lookup query the consoles of all floodfills.
-func (o *operator) consoles() (args []string) {
+// consoleFlags returns flags that make doctor and lookup query the consoles of all floodfills.
+func (o *operatorFixture) consoleFlags() (args []string) {
 	for _, r := range o.net.Floodfills() {
 		args = append(args, "--console="+r.HTTPAddr())
 	}

@@ -12,19 +12,19 @@ import (
 // A diagnosis is doctor's report, together with the outcome of the process.
 type diagnosis struct {
 	doctor.Report
-	outcome
-	o *operator
+	commandResult
+	o *operatorFixture
 }
 
 // doctor runs "onelease doctor" with the given arguments.
-func (o *operator) doctor(args ...string) *diagnosis {
+func (o *operatorFixture) doctor(args ...string) *diagnosis {
 	o.t.Helper()
 	return o.diagnose(exec.Command(o.program.path, append([]string{"doctor", "--json"}, args...)...))
 }
 
-func (o *operator) diagnose(cmd *exec.Cmd) *diagnosis {
+func (o *operatorFixture) diagnose(cmd *exec.Cmd) *diagnosis {
 	o.t.Helper()
-	d := &diagnosis{outcome: o.finish(cmd, ""), o: o}
+	d := &diagnosis{commandResult: o.finish(cmd, ""), o: o}
 	if err := json.Unmarshal([]byte(d.out), &d.Report); err != nil {
 		o.t.Errorf("%s: %v, exit code %d: %s", cmd, err, d.code, d.stderr)
 	}
@@ -49,9 +49,9 @@ func (d *diagnosis) passed(check string) bool {
 	return slices.ContainsFunc(d.Results, func(r doctor.Result) bool { return r.Check == check && r.State == doctor.OK })
 }
 
-// want checks that the fault was found on the given subject, and that the suggested fix contains
-// wantHint.
-func (d *diagnosis) want(fault, on, wantHint string) {
+// wantFault checks that the fault was found on the given subject, and that the suggested fix
+// contains wantHint.
+func (d *diagnosis) wantFault(fault, on, wantHint string) {
 	d.o.t.Helper()
 	for _, r := range d.Results {
 		if r.Fault == fault && r.On == on {

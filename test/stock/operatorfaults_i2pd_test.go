@@ -15,30 +15,30 @@ import (
 )
 
 // checkHealthy checks that doctor passes a healthy setup before it runs.
-func (o *operator) checkHealthy() {
-	o.doctor(append(o.routers(o.right()), "--keys="+o.path("site.dat"), "--stopped")...).
+func (o *operatorFixture) checkHealthy() {
+	o.doctor(append(o.routerFlags(o.actualQuirk()), "--keys="+o.path("site.dat"), "--stopped")...).
 		wantHealthy("keys", "files", "disk", "roles", "router", "clock", "session", "tunnels", "publish-option", "duplicate", "ports")
 }
 
 // checkPorts passes doctor ports that are not I2CP ports, and one on which nothing listens.
-func (o *operator) checkPorts() {
+func (o *operatorFixture) checkPorts() {
 	r := o.net.Router(portsRouter)
 	d := o.doctor("--quick", "--router=sam="+r.SAMAddr(), "--router=console="+r.HTTPAddr(), "--router=proxy="+httpProxyPort,
 		"--router=socks="+socksPort, "--router=control="+controlPort, "--router=nobody=127.0.0.1:24001",
-		o.router("open", portsRouter, "member"))
-	d.want("router-sam", "sam", "Give the router's I2CP port, not its SAM port")
-	d.want("router-http", "console", "Give the router's I2CP port")
-	d.want("router-http", "proxy", "Give the router's I2CP port")
-	d.want("router-stranger", "socks", "Give the router's I2CP port")
-	d.want("router-stranger", "control", "Give the router's I2CP port")
-	d.want("router-refused", "nobody", "Start the router, enable I2CP")
-	d.want("i2cp-open", "open", "Bind it to 127.0.0.1")
-	d.want("no-publisher", "", "Give one the role publisher")
+		o.routerFlag("open", portsRouter, "member"))
+	d.wantFault("router-sam", "sam", "Give the router's I2CP port, not its SAM port")
+	d.wantFault("router-http", "console", "Give the router's I2CP port")
+	d.wantFault("router-http", "proxy", "Give the router's I2CP port")
+	d.wantFault("router-stranger", "socks", "Give the router's I2CP port")
+	d.wantFault("router-stranger", "control", "Give the router's I2CP port")
+	d.wantFault("router-refused", "nobody", "Start the router, enable I2CP")
+	d.wantFault("i2cp-open", "open", "Bind it to 127.0.0.1")
+	d.wantFault("no-publisher", "", "Give one the role publisher")
 }
 
 // checkHungRouter checks the diagnosis for a hung router that is listed twice, and for a
 // world-readable key file.
-func (o *operator) checkHungRouter() {
+func (o *operatorFixture) checkHungRouter() {
 	r := o.net.Router(visitorRouters[0])
 	if err := r.Stop(); err != nil {
 		o.t.Error(err)
@@ -48,13 +48,13 @@ func (o *operator) checkHungRouter() {
 	if err := os.Chmod(open, 0o644); err != nil {
 		o.t.Error(err)
 	}
-	d := o.doctor("--quick", "--keys="+open, o.router("hangs", visitorRouters[0], "member"), o.router("hangs-too", visitorRouters[0], "publisher"))
-	d.want("router-silent", "hangs", "The router hangs")
-	d.want("router-twice", "hangs-too", "Name each router once")
-	d.want("file-open", open, "chmod 600 FILE")
+	d := o.doctor("--quick", "--keys="+open, o.routerFlag("hangs", visitorRouters[0], "member"), o.routerFlag("hangs-too", visitorRouters[0], "publisher"))
+	d.wantFault("router-silent", "hangs", "The router hangs")
+	d.wantFault("router-twice", "hangs-too", "Name each router once")
+	d.wantFault("file-open", open, "chmod 600 FILE")
 }
 
-func (o *operator) keyFile(dir, name string) string {
+func (o *operatorFixture) keyFile(dir, name string) string {
 	path := filepath.Join(dir, name)
 	if err := i2p.WriteKeyFile(path, o.site, i2p.KeyBinary); err != nil {
 		o.t.Error(err)
@@ -64,22 +64,22 @@ func (o *operator) keyFile(dir, name string) string {
 
 // checkDuplicate checks that doctor finds another router's tunnel with the same key, both in the
 // netDB and on that router's web console. It then kills the router, and checks that diagnosis too.
-func (o *operator) checkDuplicate() {
+func (o *operatorFixture) checkDuplicate() {
 	r, key := o.net.Router(tunnelRouter), "--keys="+o.path("taken.dat")
 	o.until(time.Minute, "the tunnel's LeaseSet to reach the netDB", func() bool {
 		return len(o.net.LookupLeaseSet(o.t.Context(), o.taken.Destination.Hash())) > 0
 	})
-	d := o.doctor("--stopped", key, o.router("b", operatorOther, "member,"+o.right()), "--console="+r.HTTPAddr())
-	d.want("duplicate", "b", "find the other machine")
-	d.want("duplicate-here", r.HTTPAddr(), "tunnels.conf")
+	d := o.doctor("--stopped", key, o.routerFlag("b", operatorOther, "member,"+o.actualQuirk()), "--console="+r.HTTPAddr())
+	d.wantFault("duplicate", "b", "find the other machine")
+	d.wantFault("duplicate-here", r.HTTPAddr(), "tunnels.conf")
 	r.Kill()
-	o.doctor("--quick", o.router("killed", tunnelRouter, "member")).want("router-refused", "killed", "Start the router")
+	o.doctor("--quick", o.routerFlag("killed", tunnelRouter, "member")).wantFault("router-refused", "killed", "Start the router")
 }
 
 // checkOption passes the wrong setting for i2cp.dontPublishLeaseSet, and checks that doctor relies
 // on the router's version instead.
-func (o *operator) checkOption() {
-	d := o.doctor(o.router("c", operatorPublish, "publisher,"+o.wrong()))
+func (o *operatorFixture) checkOption() {
+	d := o.doctor(o.routerFlag("c", operatorPublish, "publisher,"+o.oppositeQuirk()))
 	if d.has("option-inverted", "c") || !d.passed("publish-option") {
 		o.t.Errorf("doctor with a wrong setting: want publish-option to pass without option-inverted; output: %s", d.out)
 	}
@@ -87,7 +87,7 @@ func (o *operator) checkOption() {
 
 // checkDisk checks the diagnosis for a key on a full disk, and for a key that an unprivileged
 // process cannot read.
-func (o *operator) checkDisk() {
+func (o *operatorFixture) checkDisk() {
 	small := o.path("small")
 	if err := os.Mkdir(small, 0o700); err != nil {
 		o.t.Error(err)
@@ -101,14 +101,14 @@ func (o *operator) checkDisk() {
 	if err := os.Chmod(key, 0); err != nil {
 		o.t.Error(err)
 	}
-	o.doctor("--keys="+key).want("disk-full", small, "Free some space")
+	o.doctor("--keys="+key).wantFault("disk-full", small, "Free some space")
 	unprivileged := exec.Command("setpriv", "--bounding-set=-all", o.program.path, "doctor", "--json", "--keys="+key)
-	o.diagnose(unprivileged).want("keys-unreadable", key, "chown USER FILE")
+	o.diagnose(unprivileged).wantFault("keys-unreadable", key, "chown USER FILE")
 }
 
 // checkClock checks the diagnosis for a router whose time server sets its clock two minutes ahead.
 // Other routers refuse to connect to such a router.
-func (o *operator) checkClock() {
+func (o *operatorFixture) checkClock() {
 	const addr = "127.0.0.1:24002"
 	dir := o.t.TempDir()
 	conf := fmt.Sprintf(`netid = 99
@@ -155,7 +155,7 @@ ntpservers = 127.0.0.1
 
 // serveTime answers SNTP requests (RFC 4330) with a time that is ahead by the given offset, until
 // stop is called.
-func (o *operator) serveTime(offset time.Duration) (stop func()) {
+func (o *operatorFixture) serveTime(offset time.Duration) (stop func()) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:123")
 	if err != nil {
 		o.t.Error(err)

@@ -63,17 +63,17 @@ func mallocs() uint64 {
 	return m.Mallocs
 }
 
-// A pipe is a tapped router. It injects packets into a session, and observes those that the session
-// sends back.
-type pipe struct {
+// A tappedRouter is a tapped router. It injects packets into a session, and observes those that the
+// session sends back.
+type tappedRouter struct {
 	tap     *simnet.Tap
 	back    chan struct{} // receives a value for each returned packet
 	payload []byte
 }
 
-func newPipe(b *testing.B, router *simnet.Router, dest i2p.Hash) *pipe {
+func newPipe(b *testing.B, router *simnet.Router, dest i2p.Hash) *tappedRouter {
 	b.Helper()
-	p := &pipe{back: make(chan struct{}, 2*benchWindow)}
+	p := &tappedRouter{back: make(chan struct{}, 2*benchWindow)}
 	p.payload = i2cp.AppendPayload(nil, 1, 1, i2cp.ProtocolRaw, make([]byte, benchPacket))
 	tap, err := router.Tap(dest, func([]byte) { p.back <- struct{}{} })
 	if err != nil {
@@ -84,7 +84,7 @@ func newPipe(b *testing.B, router *simnet.Router, dest i2p.Hash) *pipe {
 }
 
 // run sends the given number of packets, a window at a time, and waits for all of them to return.
-func (p *pipe) run(b *testing.B, packets int) time.Duration {
+func (p *tappedRouter) run(b *testing.B, packets int) time.Duration {
 	began := time.Now()
 	timeout := time.After(time.Minute)
 	for sent, returned := 0, 0; returned < packets; {
@@ -107,7 +107,7 @@ func (p *pipe) run(b *testing.B, packets int) time.Duration {
 
 // benchOnelease starts a whole node on a router over TCP, with the given number of named backends.
 // Its service sends every raw packet back to one visitor.
-func benchOnelease(b *testing.B, network *simnet.Network, backends int) *pipe {
+func benchOnelease(b *testing.B, network *simnet.Network, backends int) *tappedRouter {
 	b.Helper()
 	keys := benchKeys(b)
 	router := network.NewRouter(simnet.RouterConfig{Name: "router"})
@@ -196,7 +196,7 @@ func benchWait(b *testing.B, ready func() bool) {
 
 // benchBare starts the bare loop: a hand-made session that returns each MessagePayload as a
 // SendMessage.
-func benchBare(b *testing.B, network *simnet.Network) *pipe {
+func benchBare(b *testing.B, network *simnet.Network) *tappedRouter {
 	b.Helper()
 	keys := benchKeys(b)
 	profile := simnet.I2PD258

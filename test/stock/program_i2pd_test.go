@@ -27,22 +27,22 @@ func buildProgram(t testing.TB) *program {
 	return &program{t, programs.Build(t, "cmd/onelease")}
 }
 
-// An outcome is the result of running a command.
-type outcome struct {
+// A commandResult is the result of running a command.
+type commandResult struct {
 	out, stderr string
 	code        int
 	took        time.Duration
 }
 
 // run runs a command and waits for it to exit.
-func (p *program) run(args ...string) outcome { return p.pipe("", args...) }
+func (p *program) run(args ...string) commandResult { return p.runWithStdin("", args...) }
 
-// pipe is like run, with the given standard input.
-func (p *program) pipe(stdin string, args ...string) outcome {
+// runWithStdin is like run, with the given standard input.
+func (p *program) runWithStdin(stdin string, args ...string) commandResult {
 	return p.finish(exec.Command(p.path, args...), stdin)
 }
 
-func (p *program) finish(cmd *exec.Cmd, stdin string) outcome {
+func (p *program) finish(cmd *exec.Cmd, stdin string) commandResult {
 	p.t.Helper()
 	var out, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
@@ -52,13 +52,13 @@ func (p *program) finish(cmd *exec.Cmd, stdin string) outcome {
 	if err != nil && !errors.As(err, &exit) {
 		p.t.Errorf("%s: %v", cmd, err)
 	}
-	return outcome{out.String(), stderr.String(), cmd.ProcessState.ExitCode(), time.Since(began)}
+	return commandResult{out.String(), stderr.String(), cmd.ProcessState.ExitCode(), time.Since(began)}
 }
 
-// must is like pipe, but stops the test if the command fails. It returns the standard output.
-func (p *program) must(stdin string, args ...string) string {
+// mustRun is like pipe, but stops the test if the command fails. It returns the standard output.
+func (p *program) mustRun(stdin string, args ...string) string {
 	p.t.Helper()
-	r := p.pipe(stdin, args...)
+	r := p.runWithStdin(stdin, args...)
 	if r.code != 0 {
 		p.t.Fatalf("onelease %s: exit code %d: %s", strings.Join(args, " "), r.code, r.stderr)
 	}

@@ -101,12 +101,12 @@ func checkQuirk(t *testing.T, routers *i2pd.Network) {
 // balancer and the configuration for connecting to it.
 func startBalancer(t *testing.T, keys *i2p.Keys) (*balancer.Balancer, frontend.ControlConfig) {
 	t.Helper()
-	store, err := raftstate.Open(raftstate.Config{ID: "local", Dir: t.TempDir(), Logger: quiet(t)})
+	store, err := raftstate.Open(raftstate.Config{ID: "local", Dir: t.TempDir(), Logger: errorLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	b, err := balancer.New(balancer.Config{
-		Keys: keys, Store: store, Policy: balancer.Policy{Tunnels: 3, Hops: 1}, Expect: 1, Logger: quiet(t),
+		Keys: keys, Store: store, Policy: balancer.Policy{Tunnels: 3, Hops: 1}, Expect: 1, Logger: errorLogger(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -132,7 +132,7 @@ func startBalancer(t *testing.T, keys *i2p.Keys) (*balancer.Balancer, frontend.C
 // startFrontend runs a frontend until the test ends.
 func startFrontend(t *testing.T, cfg frontend.Config) *frontend.Frontend {
 	t.Helper()
-	cfg.Logger = quiet(t)
+	cfg.Logger = errorLogger(t)
 	f, err := frontend.New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,8 @@ func startFrontend(t *testing.T, cfg frontend.Config) *frontend.Frontend {
 	return f
 }
 
-// quiet returns a logger for errors only, because many attempts fail until the routers are ready.
-func quiet(tb testing.TB) *slog.Logger {
+// errorLogger returns a logger for errors only, because many attempts fail until the routers are
+// ready.
+func errorLogger(tb testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 }

@@ -22,7 +22,7 @@ func TestSoakReturningVisitors(t *testing.T) {
 	s := &survival{t: t, net: net, host: host}
 	var reading sync.WaitGroup
 	for _, idle := range []time.Duration{45 * time.Second, 85 * time.Second, 100 * time.Second, 113 * time.Second} {
-		group := &visitors{name: idle.String(), unpublished: true}
+		group := &visitorGroup{name: idle.String(), unpublished: true}
 		group.open(s)
 		reading.Go(func() {
 			group.load(s)
@@ -39,7 +39,7 @@ func TestSoakReturningVisitors(t *testing.T) {
 }
 
 // load makes each visitor load a page.
-func (k *visitors) load(s *survival) (runs []*streamRun) {
+func (k *visitorGroup) load(s *survival) (runs []*streamRun) {
 	for _, v := range k.all {
 		runs = append(runs, s.host.start(s.t.Context(), v.client, false, streamservice.Transfer{Size: 30_000, Seed: 1}, time.Minute))
 		time.Sleep(startInterval)

@@ -82,8 +82,8 @@ func prioritize(t *testing.T, pids ...int) {
 	}
 }
 
-// A stock is a router of any implementation that serves Destinations over I2CP.
-type stock interface {
+// A stockRouter is a router of any implementation that serves Destinations over I2CP.
+type stockRouter interface {
 	fmt.Stringer
 	I2CPAddr() string
 	Version() string
@@ -93,13 +93,13 @@ type stock interface {
 // A router is the value of a --router flag.
 type router struct {
 	name string
-	stock
+	stockRouter
 	role string
 }
 
 func (r router) flag() string { return fmt.Sprintf("--router=%s=%s,%s", r.name, r.I2CPAddr(), r.role) }
 
-func flags(routers []router) (all []string) {
+func routerFlagsOf(routers []router) (all []string) {
 	for _, r := range routers {
 		all = append(all, r.flag())
 	}
@@ -124,7 +124,7 @@ func (p *program) startSite(name, target string, routers ...router) *site {
 	if err := i2p.WriteKeyFile(s.keyFile, s.keys, i2p.KeyBinary); err != nil {
 		p.t.Fatal(err)
 	}
-	s.args = append([]string{"up", "--dir=" + s.dir, "--keys=" + s.keyFile, "--proxy=" + target, "--hops=1", "--drain-limit=5s"}, flags(routers)...)
+	s.args = append([]string{"up", "--dir=" + s.dir, "--keys=" + s.keyFile, "--proxy=" + target, "--hops=1", "--drain-limit=5s"}, routerFlagsOf(routers)...)
 	s.up = p.start(s.args...)
 	return s
 }
@@ -140,9 +140,9 @@ func (s *site) awaitPublished(net *i2pd.Network) {
 	}
 }
 
-// A web is the web server behind the sites. It serves a page, a 20 MB file, and a small response
-// for any number.
-type web struct {
+// A webServer is the web server behind the sites. It serves a page, a 20 MB file, and a small
+// response for any number.
+type webServer struct {
 	addr  string
 	large []byte
 }
@@ -154,13 +154,13 @@ const (
 	smallConcurrency = 10
 )
 
-func startWeb(t *testing.T) *web {
+func startWeb(t *testing.T) *webServer {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &web{ln.Addr().String(), make([]byte, largeSize)}
+	w := &webServer{ln.Addr().String(), make([]byte, largeSize)}
 	rand.NewChaCha8([32]byte{}).Read(w.large)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{$}", func(rw http.ResponseWriter, _ *http.Request) { io.WriteString(rw, webPage) })
@@ -173,7 +173,7 @@ func startWeb(t *testing.T) *web {
 }
 
 // visit fetches everything that the site serves, and verifies the content.
-func (w *web) visit(t *testing.T, client *http.Client, s *site) {
+func (w *webServer) visit(t *testing.T, client *http.Client, s *site) {
 	began := time.Now()
 	get := func(limit time.Duration, path string, want []byte) error {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -239,7 +239,7 @@ func checkJavaDoctor(p *program, routers []router, elsewhere *site) (took time.D
 	} else if err := i2p.WriteKeyFile(keys, testkit.Keys(p.t), i2p.KeyBinary); err != nil {
 		p.t.Error(err)
 	}
-	r := p.run(append([]string{"doctor", "--json", "--stopped", "--keys=" + keys}, flags(routers)...)...)
+	r := p.run(append([]string{"doctor", "--json", "--stopped", "--keys=" + keys}, routerFlagsOf(routers)...)...)
 	var report doctor.Report
 	if err := json.Unmarshal([]byte(r.out), &report); err != nil {
 		p.t.Errorf("doctor: %v, exit code %d: %s", err, r.code, r.stderr)

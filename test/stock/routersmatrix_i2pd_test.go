@@ -58,8 +58,8 @@ type matrix struct {
 // A routerKind is one version of i2pd or Java I2P, with a router for each task.
 type routerKind struct {
 	name                  string
-	killed, steady, other stock // serving routers
-	publisher             stock
+	killed, steady, other stockRouter // serving routers
+	publisher             stockRouter
 	visitors              []*visitorSession
 }
 
@@ -91,7 +91,7 @@ func startMatrix(t *testing.T) *matrix {
 	}
 	m := &matrix{t: t, began: time.Now(), program: buildProgram(t), net: i2pd.Start(t, cfg)}
 	for _, first := range []int{floodfills, floodfills + routersEach} {
-		var routers []stock
+		var routers []stockRouter
 		for _, r := range m.net.Routers()[first : first+routersEach] {
 			routers = append(routers, r)
 		}
@@ -104,7 +104,7 @@ func startMatrix(t *testing.T) *matrix {
 	// These routers carry no transit tunnels. Otherwise killing one would affect more than the
 	// sites that it serves.
 	java := javai2p.Start(t, m.net, javai2p.Config{Routers: routersEach, Settings: "router.maxParticipatingTunnels=0\n"})
-	var routers []stock
+	var routers []stockRouter
 	for _, r := range java {
 		routers = append(routers, r)
 	}
@@ -116,7 +116,7 @@ func startMatrix(t *testing.T) *matrix {
 	return m
 }
 
-func (m *matrix) addKind(name string, r []stock) *routerKind {
+func (m *matrix) addKind(name string, r []stockRouter) *routerKind {
 	k := &routerKind{name: name, killed: r[0], steady: r[1], other: r[2], publisher: r[3]}
 	m.kinds = append(m.kinds, k)
 	return k

@@ -65,7 +65,7 @@ func startService(tb testing.TB, name string, routers []onelease.Router, service
 		Routers: routers,
 		Policy:  testPolicy,
 		Service: service,
-		Logger:  quiet(tb),
+		Logger:  errorLogger(tb),
 	})
 	if err != nil {
 		tb.Fatal(err)

@@ -78,7 +78,7 @@ func (x *offline) startOurs(t *testing.T) {
 	x.credentials.Permit(24 * time.Hour)
 	node, err := onelease.Start(onelease.Config{
 		Keys: keys, Dir: t.TempDir(), Routers: withPublisher(x.routers, members[:1]), Policy: testPolicy,
-		Credentials: x.credentials, Service: backend.ServiceFunc(x.acceptStreams), Logger: quiet(t),
+		Credentials: x.credentials, Service: backend.ServiceFunc(x.acceptStreams), Logger: errorLogger(t),
 	})
 	if err != nil {
 		t.Fatal(err)

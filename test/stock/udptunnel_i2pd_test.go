@@ -57,7 +57,7 @@ func udpTunnel(t *testing.T, version string) {
 		}
 	})
 	node, err := onelease.Start(onelease.Config{
-		Keys: keys, Dir: t.TempDir(), Routers: threeMembers(routers), Policy: testPolicy, Logger: quiet(t),
+		Keys: keys, Dir: t.TempDir(), Routers: threeMembers(routers), Policy: testPolicy, Logger: errorLogger(t),
 		Service: service,
 	})
 	if err != nil {
