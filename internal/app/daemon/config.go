@@ -253,14 +253,14 @@ func (c *Config) checkFrontends() error {
 
 // check validates s and fills in its name. It returns the invalid key, or "", with the error.
 func (s *Service) check(plugins bool) (key string, err error) {
-	given := 0
+	sourceCount := 0
 	for _, source := range []string{s.Plugin, s.Path, s.Builtin} {
 		if source != "" {
-			given++
+			sourceCount++
 		}
 	}
 	switch {
-	case given != 1:
+	case sourceCount != 1:
 		return "", errors.New("want one of plugin, path and builtin")
 	case s.Plugin != "" && !plugins:
 		return "plugin", fmt.Errorf("plugin %q requires a catalog: give --plugins", s.Plugin)

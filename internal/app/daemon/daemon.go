@@ -41,7 +41,7 @@ type Daemon struct {
 	name, b32 string
 	site      atomic.Pointer[site.Site] // nil before Run
 	set       *Set
-	since     time.Time
+	startTime time.Time
 	control   *Control        // nil without Config.Control
 	admin     *admin.Endpoint // nil without Config.Admin
 	// draining is set once the shutdown has begun.
@@ -55,7 +55,7 @@ func New(c Config) (*Daemon, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Daemon{cfg: c, log: c.Logger, since: time.Now()}
+	d := &Daemon{cfg: c, log: c.Logger, startTime: time.Now()}
 	if err := d.buildSpec(); err != nil {
 		return nil, err
 	}

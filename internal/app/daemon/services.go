@@ -35,7 +35,7 @@ type Set struct {
 
 	mu      sync.Mutex
 	units   []*unit // replaced, never modified
-	temp    string  // directory for the sockets of plugins; empty if there are none
+	tempDir string  // directory for the sockets of plugins; empty if there are none
 	stopErr error   // errors of services that did not stop cleanly
 }
 
@@ -66,15 +66,15 @@ func NewSet(c Config) (*Set, error) {
 
 func (set *Set) newUnit(s Service) (u *unit, err error) {
 	set.mu.Lock()
-	if s.Builtin == "" && set.temp == "" {
-		set.temp, err = makeTemp()
+	if s.Builtin == "" && set.tempDir == "" {
+		set.tempDir, err = makeTempDir()
 	}
-	temp := set.temp
+	tempDir := set.tempDir
 	set.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	return newUnit(set.config, s, temp)
+	return newUnit(set.config, s, tempDir)
 }
 
 // current returns the configured services.
@@ -84,14 +84,14 @@ func (set *Set) current() []*unit {
 	return set.units
 }
 
-// maxTemp is the maximum path length of the socket directory, in bytes, since the sockets' names
+// maxTempDirLen is the maximum path length of the socket directory, in bytes, since the sockets' names
 // are long.
-const maxTemp = 45
+const maxTempDirLen = 45
 
-// makeTemp creates a private directory.
-func makeTemp() (string, error) {
+// makeTempDir creates a private directory.
+func makeTempDir() (string, error) {
 	dir, err := os.MkdirTemp("", "onelease-backend-")
-	if err != nil || len(dir) <= maxTemp {
+	if err != nil || len(dir) <= maxTempDirLen {
 		return dir, err
 	}
 	os.Remove(dir)
@@ -103,7 +103,7 @@ func makeTemp() (string, error) {
 func (set *Set) Close() {
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	os.RemoveAll(set.temp)
+	os.RemoveAll(set.tempDir)
 }
 
 // Serve implements backend.Service. It returns when all services have returned. The failure of one
@@ -119,7 +119,7 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	}
 	set.changeMu.Unlock()
 	go set.reportHealth(g.ctx, node)
-	for !set.finish() {
+	for !set.stopIfIdle() {
 		<-g.exited
 	}
 	set.mu.Lock()
@@ -127,9 +127,9 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	return g.err
 }
 
-// finish reports whether all services have returned. If they have, it marks the Set as stopped, so
+// stopIfIdle reports whether all services have returned. If they have, it marks the Set as stopped, so
 // that no new service starts.
-func (set *Set) finish() bool {
+func (set *Set) stopIfIdle() bool {
 	set.changeMu.Lock()
 	defer set.changeMu.Unlock()
 	set.stopped = set.group.running.Load() == 0
@@ -149,7 +149,7 @@ func (set *Set) start(u *unit) {
 	go func() {
 		defer stop(nil)
 		set.log.Info("service started", "service", u.Name)
-		u.err = u.serve.Serve(ctx, node)
+		u.err = u.impl.Serve(ctx, node)
 		set.ports.release(u)
 		set.log.Info("service stopped", "service", u.Name)
 		set.noteExit(g, u)
@@ -224,7 +224,7 @@ var errBuiltin = errors.New("built-in services have no process to reload: SIGHUP
 type unit struct {
 	Service                        // mu guards its Settings and SettingsFile
 	catalog       *catalog.Catalog // nil unless the plugin is from a catalog
-	serve         backend.Service
+	impl          backend.Service
 	plugin        *plugin.Supervisor // nil for a built-in service
 	finished      atomic.Bool        // the service returned without an error
 	addedByReload bool               // the service may be replacing one that still holds its ports
@@ -236,8 +236,8 @@ type unit struct {
 	err  error
 
 	mu sync.Mutex
-	// active is the fingerprint of the running program and settings.
-	active string
+	// activeFingerprint is the fingerprint of the running program and settings.
+	activeFingerprint string
 	// healthErr is the error that a built-in service has reported, or nil.
 	healthErr error
 }
@@ -263,8 +263,8 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 	if u.plugin, err = plugin.New(cfg); err != nil {
 		return nil, markMissing(err)
 	}
-	u.serve = u.plugin
-	u.active, err = u.fingerprint(&s)
+	u.impl = u.plugin
+	u.activeFingerprint, err = u.fingerprint(&s)
 	return u, err
 }
 
@@ -288,8 +288,8 @@ func (u *unit) initBuiltin() error {
 	if err != nil {
 		return err
 	}
-	u.active = settings + fileContents(u.Builtin, settings)
-	if u.serve, err = newBuiltin(u.Builtin, settings); err != nil {
+	u.activeFingerprint = settings + fileContents(u.Builtin, settings)
+	if u.impl, err = newBuiltin(u.Builtin, settings); err != nil {
 		return fmt.Errorf("service %s: %w", u.Name, err)
 	}
 	return nil
@@ -324,7 +324,7 @@ func (s *Service) readFile() (string, error) {
 }
 
 // fingerprint identifies the program, settings and files that a reload would start with. If it
-// differs from u.active, the service has changed.
+// differs from u.activeFingerprint, the service has changed.
 func (u *unit) fingerprint(s *Service) (string, error) {
 	if u.plugin == nil {
 		settings, err := s.mergeSettings("")
@@ -365,7 +365,7 @@ func (u *unit) reload(ctx context.Context) error {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.active = next
+	u.activeFingerprint = next
 	return nil
 }
 
@@ -375,11 +375,11 @@ func (u *unit) changed(s *Service) (bool, error) {
 	next, err := u.fingerprint(s)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return next != u.active, err
+	return next != u.activeFingerprint, err
 }
 
-// set replaces the settings with those of s. The next reload uses them.
-func (u *unit) set(s *Service) {
+// setSettings replaces the settings with those of s. The next reload uses them.
+func (u *unit) setSettings(s *Service) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.Settings, u.SettingsFile = s.Settings, s.SettingsFile

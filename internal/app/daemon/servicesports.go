@@ -16,31 +16,31 @@ import (
 	"github.com/onelease/onelease/plugins/site"
 )
 
-// A claim is a port that a built-in service will open.
-type claim struct {
+// A portClaim is a port that a built-in service will open.
+type portClaim struct {
 	port     uint16
 	datagram string // the datagram kind; empty for streams
 }
 
 // claims returns the ports of a built-in service. It returns none for a plugin.
-func (u *unit) claims() (all []claim) {
-	switch s := u.serve.(type) {
+func (u *unit) claims() (all []portClaim) {
+	switch s := u.impl.(type) {
 	case *echo.Service:
 		for _, kind := range s.Kinds {
-			all = append(all, claim{s.Port, kind.String()})
+			all = append(all, portClaim{s.Port, kind.String()})
 		}
 		if s.MaxStreams > 0 {
-			all = append(all, claim{port: s.Port})
+			all = append(all, portClaim{port: s.Port})
 		}
 	case *site.Service:
-		all = append(all, claim{port: s.Port})
+		all = append(all, portClaim{port: s.Port})
 	case *proxy.Service:
-		c := claim{port: s.Port}
+		c := portClaim{port: s.Port}
 		if strings.HasPrefix(strings.ToLower(s.Target), "udp:") {
 			c.datagram = backend.UDP.String()
 		}
 		if all = append(all, c); s.DefaultPort && s.Port != 0 {
-			all = append(all, claim{0, c.datagram})
+			all = append(all, portClaim{0, c.datagram})
 		}
 	}
 	return all
@@ -48,7 +48,7 @@ func (u *unit) claims() (all []claim) {
 
 // checkPorts returns an ErrConfig if two built-in services want the same port.
 func checkPorts(units []*unit) error {
-	taken := map[claim]*unit{}
+	taken := map[portClaim]*unit{}
 	for i, u := range units {
 		for _, c := range u.claims() {
 			if other, ok := taken[c]; ok {

@@ -161,10 +161,10 @@ func (u *unit) awaitStart(ctx context.Context) error {
 
 // apply reloads the plugin, or leaves it as it was.
 func (r pluginChange) apply(ctx context.Context) error {
-	r.unit.set(&r.to)
+	r.unit.setSettings(&r.to)
 	err := r.unit.reload(ctx)
 	if err != nil {
-		r.unit.set(&r.from)
+		r.unit.setSettings(&r.from)
 	}
 	return err
 }
@@ -194,7 +194,7 @@ func (c *Change) Commit() {
 	set.units = c.next
 	set.mu.Unlock()
 	for _, r := range c.reloads[c.applied:] { // Serve has not started
-		r.unit.set(&r.to)
+		r.unit.setSettings(&r.to)
 	}
 	for _, u := range old {
 		if !slices.Contains(c.next, u) {

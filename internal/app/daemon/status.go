@@ -142,7 +142,7 @@ func (d *Daemon) siteStatus() site.Status {
 }
 
 func (d *Daemon) statusOf(parts site.Status) Status {
-	s := StatusOf(parts.Backend, d.set, d.since)
+	s := StatusOf(parts.Backend, d.set, d.startTime)
 	s.Destination, s.Draining, s.Name, s.Standby = d.Address(), d.draining.Load(), d.name, d.cfg.Standby
 	if own := parts.Own; own != nil {
 		s.Owner, s.Copies = own.Owner, own.Copies

@@ -60,24 +60,24 @@ func (b *Bridge) prepare() error {
 	if err != nil {
 		return err
 	}
-	serve := sambridge.Config{
+	bridgeCfg := sambridge.Config{
 		AllowPlain: b.cfg.AllowPlain, Auth: b.cfg.Auth, ForwardAnywhere: b.cfg.ForwardAnywhere,
 		Limits: sambridge.Limits{Conns: b.cfg.MaxConnections, Streams: b.cfg.MaxStreams},
 		Logger: b.cfg.Logger,
 	}
-	if err := b.readFiles(&serve); err != nil {
+	if err := b.readFiles(&bridgeCfg); err != nil {
 		return err
 	}
 	frontends, err := b.join()
 	if err != nil {
 		return err
 	}
-	own, err := b.edges.open(&b.cfg)
+	ownRouters, err := b.edges.open(&b.cfg)
 	if err != nil {
 		return err
 	}
 	b.hosting, err = onelease.NewHosting(onelease.HostingConfig{
-		Routers: append(hosts, own...), Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
+		Routers: append(hosts, ownRouters...), Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
 		Max: b.cfg.MaxSessions, MaxPerOwner: b.cfg.MaxSessionsPerUser, Logger: b.cfg.Logger, Names: b.cfg.Names,
 	})
 	if err != nil {
@@ -89,25 +89,25 @@ func (b *Bridge) prepare() error {
 	if b.admin, err = admin.Open(b.cfg.Address.Config(b.cfg.Logger)); err != nil {
 		return err
 	}
-	serve.Hosting, serve.Listeners, serve.Packets = b.hosting, b.listeners, b.packets
-	b.bridge, err = sambridge.New(serve)
+	bridgeCfg.Hosting, bridgeCfg.Listeners, bridgeCfg.Packets = b.hosting, b.listeners, b.packets
+	b.bridge, err = sambridge.New(bridgeCfg)
 	return err
 }
 
 // readFiles reads the certificate and the users.
-func (b *Bridge) readFiles(serve *sambridge.Config) (err error) {
+func (b *Bridge) readFiles(bridgeCfg *sambridge.Config) (err error) {
 	if b.cfg.Users != "" {
 		if b.users, err = sambridge.OpenUsers(b.cfg.Users); err != nil {
 			return err
 		}
 	}
-	serve.Users = b.users
+	bridgeCfg.Users = b.users
 	cert, err := b.cfg.certificate()
 	if cert == nil || err != nil {
 		return err
 	}
 	b.cert.Store(cert)
-	serve.TLS = &tls.Config{
+	bridgeCfg.TLS = &tls.Config{
 		MinVersion:     tls.VersionTLS12,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return b.cert.Load(), nil },
 	}
@@ -165,9 +165,9 @@ func (b *Bridge) UDPAddr() string {
 func (b *Bridge) Run(ctx context.Context) error {
 	var renewal sync.WaitGroup
 	defer renewal.Wait()
-	renew, stop := context.WithCancel(ctx)
+	renewCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	renewal.Go(func() { b.keepRenewed(renew) })
+	renewal.Go(func() { b.keepRenewed(renewCtx) })
 	unwatch := b.admin.Serve(b.Watch)
 	err := b.bridge.Run(ctx)
 	unwatch()
@@ -287,10 +287,10 @@ func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
 // checkRouters adds the checks of the routers: the bridge is ready while a new session could be
 // served and found.
 func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) {
-	up, down := map[string]int{}, "unreachable: check that it is running with I2CP enabled"
+	upByRole, downHint := map[string]int{}, "unreachable: check that it is running with I2CP enabled"
 	reasons := map[string]string{}
 	if own := b.hosting.OwnRouters(); own != nil {
-		down = "unreachable: check that it is running and its access file is current"
+		downHint = "unreachable: check that it is running and its access file is current"
 		for _, r := range own.Routers {
 			if errors.Is(r.Err, ctlwire.ErrDirect) || r.Err != nil && r.Embedded != nil {
 				reasons[r.Name] = r.Err.Error()
@@ -300,12 +300,12 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) 
 	for _, r := range hosts {
 		if r.Up {
 			for _, role := range b.rolesOf(r.Name) {
-				up[role]++
+				upByRole[role]++
 			}
 		}
-		s.Advise("router "+r.Name, r.Up, "up", cmp.Or(reasons[r.Name], down))
+		s.Advise("router "+r.Name, r.Up, "up", cmp.Or(reasons[r.Name], downHint))
 	}
-	s.NeedRoles(up[routers.Member], up[routers.Publisher])
+	s.NeedRoles(upByRole[routers.Member], upByRole[routers.Publisher])
 }
 
 func (b *Bridge) rolesOf(name string) (roles []string) {

@@ -51,24 +51,24 @@ func isLegacyOwner(s *controlpb.Status) bool {
 }
 
 func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
-	all, owns := backendsOf(s), "backend "+s.GetOwner()+" owns the Destination"
+	all, ownerText := backendsOf(s), "backend "+s.GetOwner()+" owns the Destination"
 	switch {
 	case isLegacyOwner(s):
-		snap.Advise("owner", true, owns+"; until all nodes are upgraded, only its own status shows the routers", "")
+		snap.Advise("owner", true, ownerText+"; until all nodes are upgraded, only its own status shows the routers", "")
 	case s.GetOwnRouters() && len(all) > 0:
-		snap.Advise("owner", s.GetOwner() != "", owns, "no backend owns the Destination")
+		snap.Advise("owner", s.GetOwner() != "", ownerText, "no backend owns the Destination")
 	}
 	if len(all) == 0 {
 		return
 	}
-	var bad []string
+	var problems []string
 	for _, b := range all {
 		if !b.Works() {
-			bad = append(bad, strings.TrimSuffix(b.Name+" is "+b.State+": "+b.Error, ": "))
+			problems = append(problems, strings.TrimSuffix(b.Name+" is "+b.State+": "+b.Error, ": "))
 		}
 	}
-	text := fmt.Sprintf("%d of %d up", len(all)-len(bad), len(all))
-	snap.Advise("backends", len(bad) == 0, text, text+"; "+strings.Join(bad, "; "))
+	text := fmt.Sprintf("%d of %d up", len(all)-len(problems), len(all))
+	snap.Advise("backends", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
 }
 
 func measureBackends(snap *admin.Snapshot, s *controlpb.Status) {

@@ -37,8 +37,8 @@ func Balancer(s cluster.Status, destination string, now time.Time) *admin.Snapsh
 	checkBalancer(snap, s)
 	measureBalancer(snap, s)
 	if s.Working != nil {
-		known := ClusterStatusOf(s.Working, now)
-		status.Cluster = &known
+		clusterStatus := ClusterStatusOf(s.Working, now)
+		status.Cluster = &clusterStatus
 		snap.Checks = append(snap.Checks, LeaderChecks(s.Working, now)...)
 		measureLeader(snap, s.Working, s.Added)
 		measureBackends(snap, s.Working)
@@ -176,10 +176,10 @@ func checkLeaseSet(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 
 // unsignedReason returns why a leader has not signed a LeaseSet for publication yet.
 func unsignedReason(frontends []*controlpb.FrontendStatus) string {
-	tunnels := func(f *controlpb.FrontendStatus) bool { return f.GetMember() && len(f.GetLeases()) > 0 }
+	hasTunnels := func(f *controlpb.FrontendStatus) bool { return f.GetMember() && len(f.GetLeases()) > 0 }
 	publishes := func(f *controlpb.FrontendStatus) bool { return f.GetPublisher() && f.GetAttached() && f.GetUp() }
 	switch {
-	case !slices.ContainsFunc(frontends, tunnels):
+	case !slices.ContainsFunc(frontends, hasTunnels):
 		return "no member has reported tunnels"
 	case !slices.ContainsFunc(frontends, publishes):
 		return "no publisher is connected with a working router"
@@ -194,9 +194,9 @@ func checkPublication(snap *admin.Snapshot, s *controlpb.Status, now time.Time) 
 	if p == nil {
 		return // checkLeaseSet reports this
 	}
-	since := ago(p.GetAtMs(), now)
+	age := ago(p.GetAtMs(), now)
 	if len(p.GetPublishers()) == 0 {
-		snap.Advise("publication", false, "", "no publisher is connected with a working router: nothing was published for "+since.String())
+		snap.Advise("publication", false, "", "no publisher is connected with a working router: nothing was published for "+age.String())
 		return
 	}
 	var waiting []string
@@ -205,8 +205,8 @@ func checkPublication(snap *admin.Snapshot, s *controlpb.Status, now time.Time) 
 			waiting = append(waiting, name)
 		}
 	}
-	text := fmt.Sprintf("%v ago, installed in the routers of %s", since, orElse(strings.Join(p.GetTakenBy(), ", "), "none yet"))
-	snap.Advise("publication", len(waiting) == 0 || since < installTimeout, text,
+	text := fmt.Sprintf("%v ago, installed in the routers of %s", age, orElse(strings.Join(p.GetTakenBy(), ", "), "none yet"))
+	snap.Advise("publication", len(waiting) == 0 || age < installTimeout, text,
 		fmt.Sprintf("%s; not in those of %s: see their errors", text, strings.Join(waiting, ", ")))
 }
 
@@ -223,9 +223,9 @@ func checkNetDB(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	lookup := fmt.Sprintf("%s, %v ago", n.GetBy(), ago(n.GetAtMs(), now))
 	switch {
 	case n.GetError() != "":
-		known := n.GetFoundMs() != 0 && ago(n.GetFoundMs(), now) < maxLookupAge
+		foundRecently := n.GetFoundMs() != 0 && ago(n.GetFoundMs(), now) < maxLookupAge
 		text := fmt.Sprintf("unknown; last found: %s; the lookup by %s failed: %s", last, lookup, n.GetError())
-		snap.Advise("netdb", known, text, text)
+		snap.Advise("netdb", foundRecently, text, text)
 	case n.GetFound():
 		snap.Advise("netdb", true, "found by "+lookup, "")
 	default:
@@ -235,20 +235,20 @@ func checkNetDB(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 }
 
 func checkFrontends(snap *admin.Snapshot, s *controlpb.Status) {
-	var bad []string
+	var problems []string
 	frontends := s.GetFrontends()
 	for _, f := range frontends {
 		switch {
 		case !f.GetAttached():
-			bad = append(bad, f.GetName()+" is disconnected")
+			problems = append(problems, f.GetName()+" is disconnected")
 		case !f.GetUp():
-			bad = append(bad, f.GetName()+" has no router")
+			problems = append(problems, f.GetName()+" has no router")
 		case unusableReason(s, f) != "":
-			bad = append(bad, f.GetName()+": "+unusableReason(s, f))
+			problems = append(problems, f.GetName()+": "+unusableReason(s, f))
 		}
 	}
-	text := fmt.Sprintf("%d of %d are connected with a working router", len(frontends)-len(bad), len(frontends))
-	snap.Advise("frontends", len(bad) == 0 && len(frontends) > 0, text, strings.Join(append([]string{text}, bad...), "; "))
+	text := fmt.Sprintf("%d of %d are connected with a working router", len(frontends)-len(problems), len(frontends))
+	snap.Advise("frontends", len(problems) == 0 && len(frontends) > 0, text, strings.Join(append([]string{text}, problems...), "; "))
 }
 
 // unusableReason returns why visitors cannot use an Onelease router that is up, or "".
@@ -267,14 +267,14 @@ func unusableReason(s *controlpb.Status, f *controlpb.FrontendStatus) string {
 }
 
 func checkClocks(snap *admin.Snapshot, frontends []*controlpb.FrontendStatus) {
-	var bad []string
+	var problems []string
 	for _, f := range frontends {
 		if off := ClockOff(f); off != nil && off.Abs() >= maxClockOffset {
-			bad = append(bad, fmt.Sprintf("%s's clock is %+.1f s off", f.GetName(), off.Seconds()))
+			problems = append(problems, fmt.Sprintf("%s's clock is %+.1f s off", f.GetName(), off.Seconds()))
 		}
 	}
-	snap.Advise("clocks", len(bad) == 0, fmt.Sprintf("the frontends' clocks are within %v of the leader's", maxClockOffset),
-		strings.Join(bad, ", ")+" from the leader's: check NTP on all machines")
+	snap.Advise("clocks", len(problems) == 0, fmt.Sprintf("the frontends' clocks are within %v of the leader's", maxClockOffset),
+		strings.Join(problems, ", ")+" from the leader's: check NTP on all machines")
 }
 
 // ClockOff returns how far a frontend's clock is ahead of the leader's, or nil if that is unknown.

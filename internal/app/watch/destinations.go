@@ -133,18 +133,18 @@ type AddedFrontend struct {
 func AddFrontendDestinations(snap *admin.Snapshot, first frontend.Status, added []frontend.AddedStatus, now time.Time) {
 	status := snap.Status.(FrontendStatus)
 	for i, d := range slices.Concat([]frontend.AddedStatus{{DestinationName: cluster.FirstDestination, Status: first}}, added) {
-		var own admin.Snapshot
-		checkFrontend(&own, d.Status, now)
+		var destSnap admin.Snapshot
+		checkFrontend(&destSnap, d.Status, now)
 		name := d.DestinationName
-		admin.MeasureIf(snap, "onelease_frontend_destination_ready", own.Ready(), name)
+		admin.MeasureIf(snap, "onelease_frontend_destination_ready", destSnap.Ready(), name)
 		admin.Measure(snap, "onelease_frontend_destination_tunnels", len(d.Pool), name)
 		admin.Measure(snap, "onelease_frontend_destination_backends", d.Backends, name)
 		for kind, packets := range map[string]uint64{"in": d.PacketsIn, "out": d.PacketsOut, "dropped": d.Dropped} {
 			admin.Measure(snap, "onelease_frontend_destination_packets_total", packets, name, kind)
 		}
 		if i > 0 {
-			snap.Checks = append(snap.Checks, summarize(name, own.Checks, own.Brief))
-			status.Destinations = append(status.Destinations, AddedFrontend{name, d.Destination, own.Ready(), len(d.Pool), d.Backends})
+			snap.Checks = append(snap.Checks, summarize(name, destSnap.Checks, destSnap.Brief))
+			status.Destinations = append(status.Destinations, AddedFrontend{name, d.Destination, destSnap.Ready(), len(d.Pool), d.Backends})
 		}
 	}
 	snap.Status = status

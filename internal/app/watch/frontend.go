@@ -113,14 +113,14 @@ func OutOfService(end time.Time) string {
 // a balancer.
 func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 	snap.Need("router", s.RouterUp, "session held", "no session: "+orElse(s.RouterError, "still connecting"))
-	own := s.Mode == frontend.ModeOwnRouter
-	if own {
+	isOwnRouter := s.Mode == frontend.ModeOwnRouter
+	if isOwnRouter {
 		snap.Need("owner", s.Backends > 0, "backend "+s.Owner+" is attached", "no backend is attached: see the leader's status")
 	}
 	switch {
 	case !s.Serving && s.Seq == 0:
 		snap.Need("leaseset", false, "", "none yet: the balancers send one once the router has tunnels")
-	case !s.Serving && !own:
+	case !s.Serving && !isOwnRouter:
 		snap.Need("leaseset", false, "", "the router has none in this session yet")
 	default:
 		valid := now.Before(s.Expires)

@@ -98,19 +98,19 @@ func parseLeaseSet(div string, zone *time.Location) (LeaseSet, error) {
 	if err := decodeHash(&ls.Hash, consoleBase32.DecodeString, label[1]); err != nil {
 		return LeaseSet{}, err
 	}
-	announced := 0
+	wantLeases := 0
 	for line := range strings.Lines(div) {
 		line = strings.TrimSpace(line)
 		if m := countLine.FindStringSubmatch(line); m != nil {
-			announced, _ = strconv.Atoi(m[1]) // the pattern matches only digits
+			wantLeases, _ = strconv.Atoi(m[1]) // the pattern matches only digits
 		} else if m := fieldLine.FindStringSubmatch(line); m != nil {
 			if err := ls.set(m[1], m[2], zone); err != nil {
 				return LeaseSet{}, fmt.Errorf("%s: %w", m[1], err)
 			}
 		}
 	}
-	if announced != len(ls.Leases) {
-		return LeaseSet{}, fmt.Errorf("%d leases announced, %d found", announced, len(ls.Leases))
+	if wantLeases != len(ls.Leases) {
+		return LeaseSet{}, fmt.Errorf("%d leases announced, %d found", wantLeases, len(ls.Leases))
 	}
 	return ls, nil
 }
