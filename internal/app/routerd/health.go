@@ -25,9 +25,9 @@ func Health(r router.Status) *admin.Snapshot {
 // check adds the router's main checks to s. It adds the router's own problems first, since they
 // cause the other failures.
 func check(s *admin.Snapshot, r router.Status) {
-	tunnels := r.Inbound > 0 && r.Outbound > 0
+	hasTunnels := r.Inbound > 0 && r.Outbound > 0
 	for _, p := range r.Problems {
-		if p.Kind == router.ProblemEdgeSettings || p.Kind == router.ProblemDisk || p.Kind == router.ProblemUDP || p.Kind == router.ProblemSeeds && tunnels {
+		if p.Kind == router.ProblemEdgeSettings || p.Kind == router.ProblemDisk || p.Kind == router.ProblemUDP || p.Kind == router.ProblemSeeds && hasTunnels {
 			s.Advise(string(p.Kind), false, "", p.Text)
 		} else {
 			s.Need(string(p.Kind), false, "", p.Text)
@@ -39,12 +39,12 @@ func check(s *admin.Snapshot, r router.Status) {
 	} else if !slices.ContainsFunc(r.Problems, func(p router.Problem) bool { return p.Kind == router.ProblemEdge }) {
 		s.Need(string(router.ProblemEdge), r.Connected > 0, fmt.Sprintf("connected; %d routers known", r.Known), "connecting")
 	}
-	missing := "none yet: a new router takes a minute to find peers and build tunnels"
+	noTunnelsText := "none yet: a new router takes a minute to find peers and build tunnels"
 	if b := r.Builds; b.Succeeded > 0 || len(r.Problems) > 0 {
-		missing = fmt.Sprintf("%d inbound, %d outbound; builds so far: %d succeeded, %d refused, %d timed out, %d without a connection",
+		noTunnelsText = fmt.Sprintf("%d inbound, %d outbound; builds so far: %d succeeded, %d refused, %d timed out, %d without a connection",
 			r.Inbound, r.Outbound, b.Succeeded, b.Refused, b.TimedOut, b.NoConnection)
 	}
-	s.Need("tunnels", tunnels, fmt.Sprintf("%d inbound, %d outbound", r.Inbound, r.Outbound), missing)
+	s.Need("tunnels", hasTunnels, fmt.Sprintf("%d inbound, %d outbound", r.Inbound, r.Outbound), noTunnelsText)
 	s.Need("floodfills", r.Floodfills > 0, fmt.Sprintf("%d known", r.Floodfills), "none is known: nothing can be published or looked up")
 	switch {
 	case slices.ContainsFunc(r.Problems, func(p router.Problem) bool { return p.Kind == router.ProblemClock }):

@@ -22,15 +22,15 @@ type Process struct {
 	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
 	LastReload admin.LastReload
 
-	router  *router.Router
-	server  *link.Server
-	log     *slog.Logger
-	access  *link.Access
-	file    string // path of the access file
-	clients *countingListener
-	control *daemon.Control
-	admin   *admin.Endpoint // nil without Config.Admin
-	since   time.Time
+	router     *router.Router
+	server     *link.Server
+	log        *slog.Logger
+	access     *link.Access
+	accessPath string // path of the access file
+	clients    *countingListener
+	control    *daemon.Control
+	admin      *admin.Endpoint // nil without Config.Admin
+	startTime  time.Time
 }
 
 // Start validates c, opens the sockets and starts the router, which has its first tunnels some
@@ -43,7 +43,7 @@ func Start(c Config) (*Process, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create --dir: %w", err)
 	}
-	p := &Process{log: c.Logger, since: time.Now(), file: filepath.Join(c.Dir, AccessFile)}
+	p := &Process{log: c.Logger, startTime: time.Now(), accessPath: filepath.Join(c.Dir, AccessFile)}
 	if err := p.open(&c, config); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
@@ -63,11 +63,11 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	if err != nil {
 		return err
 	}
-	keep := link.KeepAccess
+	loadAccess := link.KeepAccess
 	if c.Edge != "" {
-		keep = link.KeepEdgeAccess
+		loadAccess = link.KeepEdgeAccess
 	}
-	if p.access, err = keep(p.file, address); err != nil {
+	if p.access, err = loadAccess(p.accessPath, address); err != nil {
 		return err
 	}
 	if host, _, err := net.SplitHostPort(address); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
@@ -84,7 +84,7 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 }
 
 // Access returns the path of the access file.
-func (p *Process) Access() string { return p.file }
+func (p *Process) Access() string { return p.accessPath }
 
 // Run serves clients until ctx is canceled, which is not an error. It may be called only once.
 func (p *Process) Run(ctx context.Context) error {
@@ -115,8 +115,8 @@ func (p *Process) Close() (err error) {
 // A countingListener counts its open connections.
 type countingListener struct {
 	net.Listener
-	mu   sync.Mutex
-	open int
+	mu        sync.Mutex
+	openConns int
 }
 
 func (c *countingListener) Accept() (net.Conn, error) {
@@ -125,27 +125,27 @@ func (c *countingListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c.add(1)
-	return &countedConn{Conn: conn, closed: sync.OnceFunc(func() { c.add(-1) })}, nil
+	return &countedConn{Conn: conn, onClose: sync.OnceFunc(func() { c.add(-1) })}, nil
 }
 
 func (c *countingListener) add(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.open += n
+	c.openConns += n
 }
 
 func (c *countingListener) count() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.open
+	return c.openConns
 }
 
 type countedConn struct {
 	net.Conn
-	closed func()
+	onClose func()
 }
 
 func (c *countedConn) Close() error {
-	c.closed()
+	c.onClose()
 	return c.Conn.Close()
 }

@@ -61,7 +61,7 @@ func (p *Process) status(s router.Status) Status {
 		reachability = append(reachability, Reachability{r.Family.String(), r.State.String(), r.Port, r.Symmetric, r.Introducers})
 	}
 	return Status{
-		Router: i2p.Base64.EncodeToString(s.Hash[:]), Network: s.Network, Since: p.since.UTC(), Published: &published,
+		Router: i2p.Base64.EncodeToString(s.Hash[:]), Network: s.Network, Since: p.startTime.UTC(), Published: &published,
 		Known: s.Known, Floodfills: s.Floodfills, Fast: s.Fast, Connected: s.Connected, Clients: p.clients.count(),
 		Inbound: s.Inbound, Outbound: s.Outbound, Carried: s.Tunnels.Transit, Load: s.Tunnels.TransitLoad,
 		BytesReceived: s.Transport.BytesReceived, BytesSent: s.Transport.BytesSent, ClockAhead: s.ClockAhead.Seconds(),

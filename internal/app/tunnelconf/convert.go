@@ -31,14 +31,14 @@ type converter struct {
 
 // A site holds the server tunnels of one Destination.
 type site struct {
-	name       string
-	identity   string  // see tunnel.identify
-	source     keyFile // zero if the keys are transient
-	keysPath   string  // the key file's path in the new configuration
-	first      *section
-	tunnels    i2p.TunnelSpec
-	maxStreams int
-	services   []*service
+	name         string
+	identity     string  // see tunnel.identify
+	source       keyFile // zero if the keys are transient
+	keysPath     string  // the key file's path in the new configuration
+	firstSection *section
+	tunnels      i2p.TunnelSpec
+	maxStreams   int
+	services     []*service
 }
 
 // A service holds the settings of a built-in proxy.
@@ -103,18 +103,18 @@ func (c *converter) checkNames(flag string, names []string, sections []*section)
 	}
 }
 
-func (t tunnel) where(line int) string { return fmt.Sprintf("%s:%d: [%s]", t.file, line, t.name) }
+func (t tunnel) location(line int) string { return fmt.Sprintf("%s:%d: [%s]", t.file, line, t.name) }
 
 func (t tunnel) notef(format string, args ...any) {
-	t.notes = append(t.notes, t.where(t.line)+" "+fmt.Sprintf(format, args...))
+	t.notes = append(t.notes, t.location(t.line)+" "+fmt.Sprintf(format, args...))
 }
 
 // failf records an error in option o, or in the section if o is nil.
 func (t tunnel) failf(o *option, format string, args ...any) {
 	if o == nil {
-		t.errs = append(t.errs, fmt.Errorf("%s %s", t.where(t.line), fmt.Sprintf(format, args...)))
+		t.errs = append(t.errs, fmt.Errorf("%s %s", t.location(t.line), fmt.Sprintf(format, args...)))
 	} else {
-		t.errs = append(t.errs, fmt.Errorf("%s %s: %s", t.where(o.line), o.key, fmt.Sprintf(format, args...)))
+		t.errs = append(t.errs, fmt.Errorf("%s %s: %s", t.location(o.line), o.key, fmt.Sprintf(format, args...)))
 	}
 }
 
@@ -249,16 +249,16 @@ func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
 	if source.keys == nil {
 		t.notef("has no key file: it gets a new address, which then stays the same")
 	}
-	s := &site{identity: identity, source: source, first: cmp.Or(t.clients[identity], t.section)}
-	s.name = unique(t.name, "site", func(name string) bool {
+	s := &site{identity: identity, source: source, firstSection: cmp.Or(t.clients[identity], t.section)}
+	s.name = uniqueName(t.name, "site", func(name string) bool {
 		return slices.ContainsFunc(t.sites, func(s *site) bool { return s.name == name })
 	})
-	first := tunnel{t.converter, s.first}
+	first := tunnel{t.converter, s.firstSection}
 	if identity == sharedKeys {
 		t.notef("has default tunnel settings: i2pd ignores those of a section with keys = %s", sharedKeys)
 		first.section = &section{}
-	} else if s.first != t.section {
-		t.notef("has the tunnel settings of [%s], the first section with these keys", s.first.name)
+	} else if s.firstSection != t.section {
+		t.notef("has the tunnel settings of [%s], the first section with these keys", s.firstSection.name)
 		first.checkProtections()
 	}
 	s.tunnels = i2p.TunnelSpec{Inbound: first.side("inbound", quantity), Outbound: first.side("outbound", quantity)}
@@ -292,11 +292,11 @@ func (t tunnel) side(direction string, quantity int) i2p.TunnelSide {
 	return side
 }
 
-var notInName = regexp.MustCompile(`[^a-z0-9._-]+`)
+var invalidNameChars = regexp.MustCompile(`[^a-z0-9._-]+`)
 
-// unique derives a valid name from name that is not yet taken.
-func unique(name, fallback string, taken func(string) bool) string {
-	name = strings.Trim(notInName.ReplaceAllString(strings.ToLower(name), "-"), "._-")
+// uniqueName derives a valid name from name that is not yet taken.
+func uniqueName(name, fallback string, taken func(string) bool) string {
+	name = strings.Trim(invalidNameChars.ReplaceAllString(strings.ToLower(name), "-"), "._-")
 	name = cmp.Or(name[:min(len(name), 56)], fallback)
 	for candidate, n := name, 2; ; candidate, n = fmt.Sprint(name, "-", n), n+1 {
 		if !taken(candidate) {
@@ -326,7 +326,7 @@ func (t tunnel) add(s *site, next *service) {
 			other.defaultPort = false
 		}
 	}
-	next.name = unique(next.name, "proxy", func(name string) bool {
+	next.name = uniqueName(next.name, "proxy", func(name string) bool {
 		return slices.ContainsFunc(s.services, func(s *service) bool { return s.name == name })
 	})
 	s.services = append(s.services, next)

@@ -78,20 +78,20 @@ func (t tunnel) convertJava() {
 // applies to an HTTP server and saves in the tunnel's file. Non-default limits were chosen by the
 // operator, and checkProtections handles them.
 func (t tunnel) javaPostLimits(kind string) {
-	applied := kind == "httpserver" && !t.flag("i2p.streaming.limitsManuallySet", false)
-	saved := false
+	defaultsApply := kind == "httpserver" && !t.flag("i2p.streaming.limitsManuallySet", false)
+	defaultsSaved := false
 	for key, defaultValue := range map[string]string{"maxPosts": "6", "maxTotalPosts": "20"} {
 		switch o := t.find(key); {
 		case o == nil || o.value == "0":
 		case javaSchemes[kind] != "http": // no effect in Java I2P
 			o.used = true
 		case o.value == defaultValue:
-			o.used, saved = true, true
+			o.used, defaultsSaved = true, true
 		default:
-			applied = false
+			defaultsApply = false
 		}
 	}
-	if applied || saved {
+	if defaultsApply || defaultsSaved {
 		t.notef("Java I2P's default limits on POST requests are not carried over: Onelease has none")
 	}
 }

@@ -145,7 +145,7 @@ func (p *parser) parseLine(line string, number int) error {
 		if first := p.byPrefix[m[1]]; first != nil && len(first.options) > 0 {
 			return fmt.Errorf("line %d already has a section of this name", first.line)
 		}
-		return p.begin(m[1], m[1], number)
+		return p.beginSection(m[1], m[1], number)
 	}
 	if p.java {
 		line, _, _ = strings.Cut(line, "#")
@@ -177,7 +177,7 @@ func (p *parser) parseLine(line string, number int) error {
 func (p *parser) addJava(o *option, isOption bool) error {
 	prefix := javaPrefix.FindString(o.key)
 	if p.byPrefix[prefix] == nil {
-		if err := p.begin(prefix, strings.TrimSuffix(prefix, "."), o.line); err != nil {
+		if err := p.beginSection(prefix, strings.TrimSuffix(prefix, "."), o.line); err != nil {
 			return err
 		}
 	}
@@ -198,7 +198,7 @@ func (p *parser) addJava(o *option, isOption bool) error {
 	return s.add(o)
 }
 
-func (p *parser) begin(prefix, name string, line int) error {
+func (p *parser) beginSection(prefix, name string, line int) error {
 	if len(p.sections) == maxSections {
 		return fmt.Errorf("more than %d tunnels", maxSections)
 	}

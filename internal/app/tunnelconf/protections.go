@@ -20,40 +20,40 @@ type protection struct {
 }
 
 const (
-	encrypted = "Onelease cannot publish an encrypted LeaseSet, so anyone who knows the address could reach the site"
-	misplaced = "the source router ignores the option as it is written here, but it is meant as a protection"
+	reasonEncrypted = "Onelease cannot publish an encrypted LeaseSet, so anyone who knows the address could reach the site"
+	reasonMisplaced = "the source router ignores the option as it is written here, but it is meant as a protection"
 )
 
 var (
-	isFalse = []string{"false", "0"}
-	isZero  = []string{"0"}
+	falseValues = []string{"false", "0"}
+	zeroValues  = []string{"0"}
 )
 
 // protections maps lower-case option keys to protections. Options that the converter supports are
 // already marked as used when checkProtections looks them up.
 var protections = map[string]protection{
-	"i2cp.encryptleaseset":  {isFalse, encrypted},
-	"i2cp.leasesettype":     {[]string{"1", "3"}, encrypted},
-	"i2cp.leasesetauthtype": {isZero, encrypted},
-	"i2cp.leasesetsecret":   {nil, encrypted},
-	"i2cp.leasesetclient":   {nil, encrypted}, // matched as a prefix
+	"i2cp.encryptleaseset":  {falseValues, reasonEncrypted},
+	"i2cp.leasesettype":     {[]string{"1", "3"}, reasonEncrypted},
+	"i2cp.leasesetauthtype": {zeroValues, reasonEncrypted},
+	"i2cp.leasesetsecret":   {nil, reasonEncrypted},
+	"i2cp.leasesetclient":   {nil, reasonEncrypted}, // matched as a prefix
 
-	"i2cp.dontpublishleaseset": {isFalse, "onelease up always publishes the LeaseSet"},
+	"i2cp.dontpublishleaseset": {falseValues, "onelease up always publishes the LeaseSet"},
 	"explicitpeers":            {nil, "Onelease cannot restrict tunnels to given peers"},
 	"inbound.explicitpeers":    {nil, "Onelease cannot restrict tunnels to given peers"},
 	"outbound.explicitpeers":   {nil, "Onelease cannot restrict tunnels to given peers"},
 	"trustedrouters":           {nil, "Onelease cannot restrict tunnels to given peers"},
 	"webircpassword":           {nil, "Onelease does not send WEBIRC"},
 	"filterdefinition":         {nil, "Onelease has no access filter files; it has allow, block and rate limits"},
-	"maxposts":                 {isZero, "Onelease does not limit POST requests; the web server can"},
-	"maxtotalposts":            {isZero, "Onelease does not limit POST requests; the web server can"},
-	"rejectreferer":            {isFalse, "Onelease does not reject requests by Referer; the web server can"},
-	"rejectuseragents":         {isFalse, "Onelease does not reject requests by User-Agent; the web server can"},
+	"maxposts":                 {zeroValues, "Onelease does not limit POST requests; the web server can"},
+	"maxtotalposts":            {zeroValues, "Onelease does not limit POST requests; the web server can"},
+	"rejectreferer":            {falseValues, "Onelease does not reject requests by Referer; the web server can"},
+	"rejectuseragents":         {falseValues, "Onelease does not reject requests by User-Agent; the web server can"},
 
-	"accesslist": {nil, misplaced}, "whitelist": {nil, misplaced}, "blacklist": {nil, misplaced},
-	"i2cp.enableaccesslist": {isFalse, misplaced}, "i2cp.enableblacklist": {isFalse, misplaced},
-	"rejectinproxy": {isFalse, misplaced}, "enableuniquelocal": {isFalse, misplaced},
-	"ssl": {isFalse, misplaced}, "usessl": {isFalse, misplaced},
+	"accesslist": {nil, reasonMisplaced}, "whitelist": {nil, reasonMisplaced}, "blacklist": {nil, reasonMisplaced},
+	"i2cp.enableaccesslist": {falseValues, reasonMisplaced}, "i2cp.enableblacklist": {falseValues, reasonMisplaced},
+	"rejectinproxy": {falseValues, reasonMisplaced}, "enableuniquelocal": {falseValues, reasonMisplaced},
+	"ssl": {falseValues, reasonMisplaced}, "usessl": {falseValues, reasonMisplaced},
 }
 
 // checkProtections reports an error for each protection that was not carried over.
@@ -69,8 +69,8 @@ func (t tunnel) checkProtections() {
 		case o.value == "" || slices.Contains(p.off, strings.ToLower(o.value)):
 			o.used = true
 		case o.misplaced:
-			t.unsupported(o, o.key, misplaced)
-		case p.reason == encrypted:
+			t.unsupported(o, o.key, reasonMisplaced)
+		case p.reason == reasonEncrypted:
 			o.used = true
 			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.reason, userfile.Quote(t.name))
 		default:

@@ -240,7 +240,7 @@ func FuzzConvert(f *testing.F) {
 			t.Errorf("TOML has %d note comments, want %d", n, len(result.Notes))
 		}
 		for _, s := range c.sites {
-			if o := s.first.find("i2cp.leaseSetType"); o != nil && o.value == "5" {
+			if o := s.firstSection.find("i2cp.leaseSetType"); o != nil && o.value == "5" {
 				t.Errorf("an encrypted LeaseSet was imported:\n%s", result.TOML)
 			}
 		}
