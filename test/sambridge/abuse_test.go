@@ -30,11 +30,11 @@ type abuse struct {
 
 // abuses lists what untrusted clients might do.
 var abuses = []abuse{
-	{"no HELLO", silent, 1500, 10_000, 0},
+	{"no HELLO", holdIdleConns, 1500, 10_000, 0},
 	{"half lines", halfLines, 500, 5000, 0},
 	{"slow writers", slowWriters, 300, 2000, 0},
 	{"endless lines", endlessLines, 4, 16, 0},
-	{"binary garbage", garbage, 16, 64, 0},
+	{"binary garbage", sendGarbage, 16, 64, 0},
 	{"wrong passwords", wrongPasswords, 4, 16, 0},
 	{"session churn", churnSessions, 4, 8, 0},
 	{"streams to unknown Destinations", dialUnknown, 16, 64, 0},
@@ -173,7 +173,7 @@ func (w *world) connect(ctx context.Context) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", w.addrs.SAM)
 }
 
-func silent(ctx context.Context, w *world, n int) error { return holdConns(ctx, w, n, "") }
+func holdIdleConns(ctx context.Context, w *world, n int) error { return holdConns(ctx, w, n, "") }
 
 func halfLines(ctx context.Context, w *world, n int) error {
 	return holdConns(ctx, w, n, "HELLO VERSION MIN=3.0 MA")
@@ -212,8 +212,8 @@ func endlessLines(ctx context.Context, w *world, n int) error {
 	})
 }
 
-// garbage sends random bytes, before HELLO and after it.
-func garbage(ctx context.Context, w *world, n int) error {
+// sendGarbage sends random bytes, before HELLO and after it.
+func sendGarbage(ctx context.Context, w *world, n int) error {
 	next := func() []byte {
 		chunk := make([]byte, 4096)
 		_, _ = rand.Read(chunk)
@@ -250,7 +250,7 @@ func flood(ctx context.Context, w *world, prefix string, next func() []byte, siz
 func wrongPasswords(ctx context.Context, w *world, n int) error {
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		return repeat(ctx, func() error {
-			answer, err := w.guess(ctx, goodUser, rand.Text())
+			answer, err := w.tryPassword(ctx, goodUser, rand.Text())
 			if err == nil && !strings.Contains(answer, "RESULT=I2P_ERROR") {
 				err = fmt.Errorf("reply to a wrong password = %q, want I2P_ERROR", answer)
 			}
@@ -259,8 +259,8 @@ func wrongPasswords(ctx context.Context, w *world, n int) error {
 	})
 }
 
-// guess sends HELLO with a password and returns the reply, or "" if there is none.
-func (w *world) guess(ctx context.Context, user, password string) (string, error) {
+// tryPassword sends HELLO with a password and returns the reply, or "" if there is none.
+func (w *world) tryPassword(ctx context.Context, user, password string) (string, error) {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn, err := d.DialContext(ctx, "tcp", w.addrs.SAM)
 	if err != nil {

@@ -54,8 +54,8 @@ func BenchmarkSAM(b *testing.B) {
 	}
 }
 
-// A side is a bridge under measurement, with its open sessions.
-type side struct {
+// A benchBridge is a bridge under measurement, with its open sessions.
+type benchBridge struct {
 	name    string
 	bridge  string // host:port
 	udp     string // host:port for datagrams
@@ -65,17 +65,17 @@ type side struct {
 	sessions [benchRounds]*samclient.Streams
 }
 
-// sides are the bridges being compared. The first is the baseline.
-type sides []*side
+// benchBridges are the bridges being compared. The first is the baseline.
+type benchBridges []*benchBridge
 
-func startSides(b *testing.B, routers *i2pd.Network) sides {
+func startSides(b *testing.B, routers *i2pd.Network) benchBridges {
 	stock := routers.Router(members[0])
 	both := routerAt(routers, members[0], true, true)
 	three := []onelease.Router{routerAt(routers, publisher, false, true)}
 	for _, i := range members {
 		three = append(three, routerAt(routers, i, true, false))
 	}
-	return sides{
+	return benchBridges{
 		{name: "i2pd", bridge: stock.SAMAddr(), udp: stock.SAMUDPAddr()},
 		startOurs(b, "one", []onelease.Router{both}, 1),
 		startOurs(b, "three", three, len(members)),
@@ -95,7 +95,7 @@ func routerAt(routers *i2pd.Network, i int, member, publisher bool) onelease.Rou
 
 // startOurs runs our bridge in this process until the benchmark finishes. Its clients run in this
 // process too, as do those of every other bridge.
-func startOurs(b *testing.B, name string, routers []onelease.Router, members int) *side {
+func startOurs(b *testing.B, name string, routers []onelease.Router, members int) *benchBridge {
 	b.Helper()
 	log := slog.New(slog.NewTextHandler(b.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 	hosting, err := onelease.NewHosting(onelease.HostingConfig{Routers: routers, Members: members, Policy: policy(), Logger: log})
@@ -120,16 +120,16 @@ func startOurs(b *testing.B, name string, routers []onelease.Router, members int
 			b.Error(err)
 		}
 	})
-	return &side{name: name, bridge: cfg.Listeners[0].Addr().String(), udp: cfg.Packets.LocalAddr().String()}
+	return &benchBridge{name: name, bridge: cfg.Listeners[0].Addr().String(), udp: cfg.Packets.LocalAddr().String()}
 }
 
-// A far is the far end of all measurements. It serves streams and echoes datagrams.
-type far struct {
+// A benchServer is the far end of all measurements. It serves streams and echoes datagrams.
+type benchServer struct {
 	routers *i2pd.Network
 	streams string // Destination of the stream service, in I2P base64
 }
 
-func startFar(b *testing.B, routers *i2pd.Network) *far {
+func startFar(b *testing.B, routers *i2pd.Network) *benchServer {
 	streams, err := openStreams(b, routers.Router(farRouter).SAMAddr())
 	if err != nil {
 		b.Fatal(err)
@@ -142,7 +142,7 @@ func startFar(b *testing.B, routers *i2pd.Network) *far {
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(ln) })
 	b.Cleanup(func() { ln.Close(); serving.Wait() })
-	return &far{routers: routers, streams: streams.Destination()}
+	return &benchServer{routers: routers, streams: streams.Destination()}
 }
 
 // openStreams opens a session that is closed when the test finishes.
@@ -157,8 +157,8 @@ func openStreams(tb testing.TB, bridge string) (*samclient.Streams, error) {
 }
 
 // openStreams opens each side's sessions and waits until each has completed one request.
-func (s sides) openStreams(b *testing.B, f *far) {
-	s.each(b, func(side *side) error {
+func (s benchBridges) openStreams(b *testing.B, f *benchServer) {
+	s.each(b, func(side *benchBridge) error {
 		var group errgroup.Group
 		for i := range side.sessions {
 			group.Go(func() (err error) {
@@ -175,7 +175,7 @@ func (s sides) openStreams(b *testing.B, f *far) {
 }
 
 // each calls do for all sides concurrently.
-func (s sides) each(b *testing.B, do func(*side) error) {
+func (s benchBridges) each(b *testing.B, do func(*benchBridge) error) {
 	b.Helper()
 	errs := make([]error, len(s))
 	var wg sync.WaitGroup
@@ -191,7 +191,7 @@ func (s sides) each(b *testing.B, do func(*side) error) {
 }
 
 // dial opens a stream to the far end with a deadline of one minute.
-func dial(ctx context.Context, s *samclient.Streams, f *far) (net.Conn, error) {
+func dial(ctx context.Context, s *samclient.Streams, f *benchServer) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	conn, err := s.Dial(ctx, f.streams)
@@ -202,12 +202,12 @@ func dial(ctx context.Context, s *samclient.Streams, f *far) (net.Conn, error) {
 }
 
 // A measurement runs one turn of a side and returns the result.
-type measurement func(*side) (float64, error)
+type measurement func(*benchBridge) (float64, error)
 
 // compare measures the sides in turns, and reports each side's median and its ratio to the first
 // side's. If less is set, lower values are better and the ratio is inverted, so a ratio above 1
 // always beats i2pd.
-func (s sides) compare(b *testing.B, unit string, less bool, measure measurement) {
+func (s benchBridges) compare(b *testing.B, unit string, less bool, measure measurement) {
 	b.Helper()
 	all := make([][]float64, len(s))
 	for b.Loop() {
@@ -225,7 +225,7 @@ func (s sides) compare(b *testing.B, unit string, less bool, measure measurement
 	s.report(b, unit, less, all)
 }
 
-func (s sides) report(b *testing.B, unit string, less bool, all [][]float64) {
+func (s benchBridges) report(b *testing.B, unit string, less bool, all [][]float64) {
 	b.ReportMetric(0, "ns/op") // meaningless, because it sums over all sides
 	for i, side := range s {
 		b.Logf("%s: %.4g", side.name, all[i])

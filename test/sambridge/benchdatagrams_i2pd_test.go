@@ -32,8 +32,8 @@ var datagramModes = []datagramMode{
 	{"Datagram", false, false}, {"DatagramUDP", false, true}, {"Raw", true, false}, {"RawUDP", true, true},
 }
 
-// A messenger is a datagram session.
-type messenger interface {
+// A datagramSession is a datagram session.
+type datagramSession interface {
 	Send(destination string, payload []byte) error
 	Datagrams() <-chan samclient.Datagram
 	Destination() string
@@ -41,12 +41,12 @@ type messenger interface {
 }
 
 var (
-	_ messenger = (*samclient.Remote)(nil)
-	_ messenger = (*samclient.Direct)(nil)
+	_ datagramSession = (*samclient.Remote)(nil)
+	_ datagramSession = (*samclient.Direct)(nil)
 )
 
 // open opens a session that is closed when the benchmark finishes.
-func (w datagramMode) open(b *testing.B, bridge, udp string) (messenger, error) {
+func (w datagramMode) open(b *testing.B, bridge, udp string) (datagramSession, error) {
 	ctx, cancel := context.WithTimeout(b.Context(), 90*time.Second)
 	defer cancel()
 	o := samclient.Options{Raw: w.raw, UDPAddr: udp, Params: sessionParams}
@@ -58,7 +58,7 @@ func (w datagramMode) open(b *testing.B, bridge, udp string) (messenger, error) 
 	return closeOnCleanup(b, m, err)
 }
 
-func closeOnCleanup(b *testing.B, m messenger, err error) (messenger, error) {
+func closeOnCleanup(b *testing.B, m datagramSession, err error) (datagramSession, error) {
 	if err == nil {
 		b.Cleanup(func() { m.Close() })
 	}
@@ -67,7 +67,7 @@ func closeOnCleanup(b *testing.B, m messenger, err error) (messenger, error) {
 
 // benchDatagrams sends datagrams to the far end, which echoes them, with a fixed window in flight.
 // Losses are reported, and lower the rate.
-func (s sides) benchDatagrams(b *testing.B, f *far, w datagramMode) {
+func (s benchBridges) benchDatagrams(b *testing.B, f *benchServer, w datagramMode) {
 	echo := &echoServer{to: map[byte]string{}}
 	far, err := datagramMode{raw: w.raw, udp: true}.open(b, f.routers.Router(farRouter).SAMAddr(), f.routers.Router(farRouter).SAMUDPAddr())
 	if err != nil {
@@ -75,20 +75,20 @@ func (s sides) benchDatagrams(b *testing.B, f *far, w datagramMode) {
 	}
 	go echo.run(far)
 	var mu sync.Mutex
-	senders := map[*side]*echoClient{}
-	s.each(b, func(side *side) error {
+	senders := map[*benchBridge]*echoClient{}
+	s.each(b, func(side *benchBridge) error {
 		m, err := w.open(b, side.bridge, side.udp)
 		if err != nil {
 			return err
 		}
-		t := &echoClient{messenger: m, to: far.Destination()}
+		t := &echoClient{datagramSession: m, to: far.Destination()}
 		mu.Lock()
 		senders[side] = t
 		t.index = echo.add(m.Destination())
 		mu.Unlock()
-		return samclient.Until(b.Context(), 2*time.Minute, t.once)
+		return samclient.Until(b.Context(), 2*time.Minute, t.roundTrip)
 	})
-	s.compare(b, "answers/s", false, func(side *side) (float64, error) { return senders[side].batch() })
+	s.compare(b, "answers/s", false, func(side *benchBridge) (float64, error) { return senders[side].batch() })
 	for _, side := range s {
 		b.ReportMetric(float64(senders[side].lost), side.name+"-lost")
 	}
@@ -108,7 +108,7 @@ func (r *echoServer) add(destination string) byte {
 	return index
 }
 
-func (r *echoServer) run(m messenger) {
+func (r *echoServer) run(m datagramSession) {
 	for d := range m.Datagrams() {
 		if len(d.Payload) != payloadSize {
 			continue
@@ -122,7 +122,7 @@ func (r *echoServer) run(m messenger) {
 
 // An echoClient is a session that sends to an echoServer.
 type echoClient struct {
-	messenger
+	datagramSession
 	to     string
 	index  byte
 	number uint64 // number of the last datagram sent
@@ -152,8 +152,8 @@ func (t *echoClient) receive(timer *time.Timer) uint64 {
 
 var errUnanswered = errors.New("a datagram was not answered")
 
-// once sends one datagram and waits for its echo.
-func (t *echoClient) once() error {
+// roundTrip sends one datagram and waits for its echo.
+func (t *echoClient) roundTrip() error {
 	if err := t.send(); err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ const (
 	roundTrips = 200
 )
 
-func (s sides) benchStreams(b *testing.B, f *far) {
+func (s benchBridges) benchStreams(b *testing.B, f *benchServer) {
 	for _, up := range []bool{false, true} {
 		name := "Download"
 		if up {
@@ -41,8 +41,8 @@ func (s sides) benchStreams(b *testing.B, f *far) {
 }
 
 // benchTransfer measures the throughput of the given number of concurrent streams.
-func (s sides) benchTransfer(b *testing.B, f *far, up bool, streams int, size int64) {
-	s.compare(b, "MB/s", false, func(side *side) (float64, error) {
+func (s benchBridges) benchTransfer(b *testing.B, f *benchServer, up bool, streams int, size int64) {
+	s.compare(b, "MB/s", false, func(side *benchBridge) (float64, error) {
 		begun := time.Now()
 		group, ctx := errgroup.WithContext(b.Context())
 		for range streams {
@@ -59,7 +59,7 @@ func (s sides) benchTransfer(b *testing.B, f *far, up bool, streams int, size in
 }
 
 // get downloads size bytes over a new stream.
-func get(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
+func get(ctx context.Context, s *samclient.Streams, f *benchServer, size int64) error {
 	conn, err := dial(ctx, s, f)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func get(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
 }
 
 // put uploads size bytes over a new stream.
-func put(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
+func put(ctx context.Context, s *samclient.Streams, f *benchServer, size int64) error {
 	conn, err := dial(ctx, s, f)
 	if err != nil {
 		return err
@@ -82,8 +82,8 @@ func put(ctx context.Context, s *samclient.Streams, f *far, size int64) error {
 
 // benchOpen opens streams, several at a time, and downloads one byte on each, because a successful
 // STREAM CONNECT shows only that the LeaseSet is known.
-func (s sides) benchOpen(b *testing.B, f *far) {
-	s.compare(b, "streams/s", false, func(side *side) (float64, error) {
+func (s benchBridges) benchOpen(b *testing.B, f *benchServer) {
+	s.compare(b, "streams/s", false, func(side *benchBridge) (float64, error) {
 		begun := time.Now()
 		group, ctx := errgroup.WithContext(b.Context())
 		group.SetLimit(concurrentOpens)
@@ -96,9 +96,9 @@ func (s sides) benchOpen(b *testing.B, f *far) {
 }
 
 // benchRoundTrip measures round trips of a few bytes on an open stream.
-func (s sides) benchRoundTrip(b *testing.B, f *far) {
-	p99s := map[*side][]float64{}
-	s.compare(b, "p50-ms", true, func(side *side) (float64, error) {
+func (s benchBridges) benchRoundTrip(b *testing.B, f *benchServer) {
+	p99s := map[*benchBridge][]float64{}
+	s.compare(b, "p50-ms", true, func(side *benchBridge) (float64, error) {
 		took, err := measureRoundTrips(b.Context(), side.streams, f)
 		if err != nil {
 			return 0, err
@@ -112,7 +112,7 @@ func (s sides) benchRoundTrip(b *testing.B, f *far) {
 }
 
 // measureRoundTrips returns the round-trip times in milliseconds, sorted.
-func measureRoundTrips(ctx context.Context, s *samclient.Streams, f *far) (took []float64, err error) {
+func measureRoundTrips(ctx context.Context, s *samclient.Streams, f *benchServer) (took []float64, err error) {
 	conn, err := dial(ctx, s, f)
 	if err != nil {
 		return nil, err

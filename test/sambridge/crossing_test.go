@@ -18,11 +18,11 @@ func TestCrossing(t *testing.T) {
 		t.Skip("long test")
 	}
 	w := startWorld(t, processConfig{Users: [][2]string{{"alice", "a"}, {"bob", "b"}}})
-	alice := w.victim(t, "USER=alice PASSWORD=a")
-	anonymous := w.victim(t, "")
+	alice := w.openUserSessions(t, "USER=alice PASSWORD=a")
+	anonymous := w.openUserSessions(t, "")
 	for _, intruder := range []struct {
 		name, credentials string
-		victim            *victim
+		victim            *userSessions
 	}{
 		{"bob on alice's", "USER=bob PASSWORD=b", alice},
 		{"anonymous on alice's", "", alice},
@@ -35,16 +35,16 @@ func TestCrossing(t *testing.T) {
 	anonymous.checkQuiet(t)
 }
 
-// A victim holds a user's control connections, with one session of each style and a PRIMARY session
-// with one subsession of each style.
-type victim struct {
+// A userSessions holds a user's control connections, with one session of each style and a PRIMARY
+// session with one subsession of each style.
+type userSessions struct {
 	user     string
 	sessions map[string]*dialogue // by ID
 	subs     []string
 }
 
 // ids returns the IDs of the sessions, which an intruder might guess.
-func (v *victim) ids() []string {
+func (v *userSessions) ids() []string {
 	ids := append([]string(nil), v.subs...)
 	for id := range v.sessions {
 		ids = append(ids, id)
@@ -52,10 +52,10 @@ func (v *victim) ids() []string {
 	return ids
 }
 
-func (w *world) victim(t *testing.T, credentials string) *victim {
+func (w *world) openUserSessions(t *testing.T, credentials string) *userSessions {
 	t.Helper()
 	name := cmp.Or(strings.TrimPrefix(strings.Split(credentials, " ")[0], "USER="), "nobody")
-	v := &victim{user: credentials, sessions: map[string]*dialogue{}}
+	v := &userSessions{user: credentials, sessions: map[string]*dialogue{}}
 	for _, style := range []string{"STREAM", "DATAGRAM", "RAW", "PRIMARY"} {
 		id := name + "-" + style
 		c := w.mustDialogue(t, credentials)
@@ -94,7 +94,7 @@ func (c *dialogue) expect(t *testing.T, line, want string) string {
 
 // intrude tries every command that names a session. Each uses a new connection, because some
 // commands close theirs.
-func (w *world) intrude(t *testing.T, credentials string, v *victim) {
+func (w *world) intrude(t *testing.T, credentials string, v *userSessions) {
 	to := newDestination()
 	for _, id := range v.ids() {
 		for _, line := range []string{
@@ -114,7 +114,7 @@ func (w *world) intrude(t *testing.T, credentials string, v *victim) {
 
 // intrudeFromOwn checks that a PRIMARY session adds and removes only its own subsessions, even if
 // it uses another user's IDs.
-func (w *world) intrudeFromOwn(t *testing.T, credentials string, v *victim) {
+func (w *world) intrudeFromOwn(t *testing.T, credentials string, v *userSessions) {
 	own := w.mustDialogue(t, credentials)
 	own.expect(t, "SESSION CREATE STYLE=PRIMARY ID=intruder DESTINATION=TRANSIENT SIGNATURE_TYPE=7 inbound.quantity=1 outbound.quantity=1", "RESULT=OK")
 	for _, id := range v.ids() {
@@ -131,7 +131,7 @@ func (w *world) intrudeFromOwn(t *testing.T, credentials string, v *victim) {
 
 // intrudeByUDP sends datagrams with alice's session IDs to an anonymous session, and checks that
 // they do not arrive.
-func (w *world) intrudeByUDP(t *testing.T, alice *victim) {
+func (w *world) intrudeByUDP(t *testing.T, alice *userSessions) {
 	listening, err := samclient.Open(t.Context(), w.addrs.SAM, samclient.Options{UDPAddr: w.addrs.UDP})
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +163,7 @@ func (w *world) intrudeByUDP(t *testing.T, alice *victim) {
 
 // checkQuiet checks that each session's connection received nothing, by verifying that the reply to
 // a PING is its first line.
-func (v *victim) checkQuiet(t *testing.T) {
+func (v *userSessions) checkQuiet(t *testing.T) {
 	t.Helper()
 	for id, c := range v.sessions {
 		if answer, err := c.roundTrip("PING " + id); err != nil || answer != "PONG "+id {

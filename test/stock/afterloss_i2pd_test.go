@@ -64,7 +64,7 @@ func routersWithStandby(net *i2pd.Network) []onelease.Router {
 func TestSoakAfterLoss(t *testing.T) {
 	soakOnly(t)
 	net := i2pd.Start(t, i2pd.Config{Routers: 14, Floodfills: floodfills, Killable: members})
-	s := &survival{t: t, net: net, loss: loss{name: "after", members: members}, host: startHost(t, "after", routersWithStandby(net))}
+	s := &routerLossTest{t: t, net: net, loss: routerLoss{name: "after", members: members}, host: startHost(t, "after", routersWithStandby(net))}
 	kinds := []*visitorGroup{
 		{name: "published, old", old: true}, {name: "unpublished, old", old: true, unpublished: true},
 		{name: "published, young"}, {name: "unpublished, young", unpublished: true},
@@ -85,7 +85,7 @@ func TestSoakAfterLoss(t *testing.T) {
 	for _, k := range kinds[2:4] {
 		k.openStreams(s)
 	}
-	victim, remotes := s.busiest()
+	victim, remotes := s.busiestRouter()
 	killRouter(s, victim)
 	lost := time.Now()
 	t.Logf("policy %+v: killed router %d with %d visitors", testPolicy, victim, remotes)
@@ -102,11 +102,11 @@ func TestSoakAfterLoss(t *testing.T) {
 	for _, k := range kinds {
 		t.Log(k)
 	}
-	t.Log(s.stalls())
+	t.Log(s.describeStalls())
 }
 
 // open opens the clients' sessions, but no streams.
-func (k *visitorGroup) open(s *survival) {
+func (k *visitorGroup) open(s *routerLossTest) {
 	k.all = make([]*visitor, visitorsEach*len(visitorRouters))
 	var opening sync.WaitGroup
 	for i := range k.all {
@@ -127,7 +127,7 @@ func (k *visitorGroup) open(s *survival) {
 }
 
 // openStreams opens a stream for each visitor.
-func (k *visitorGroup) openStreams(s *survival) {
+func (k *visitorGroup) openStreams(s *routerLossTest) {
 	var opening sync.WaitGroup
 	for i, v := range k.all {
 		opening.Go(func() {

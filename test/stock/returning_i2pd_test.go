@@ -19,7 +19,7 @@ func TestSoakReturningVisitors(t *testing.T) {
 	net := i2pd.Start(t, i2pd.Config{Routers: 14, Floodfills: floodfills})
 	host := startHost(t, "returning", routersWithStandby(net))
 	streamHosts{host}.await(t, openStreams(t, net.Router(visitorRouters[0]), i2pd.StreamOptions{}))
-	s := &survival{t: t, net: net, host: host}
+	s := &routerLossTest{t: t, net: net, host: host}
 	var reading sync.WaitGroup
 	for _, idle := range []time.Duration{45 * time.Second, 85 * time.Second, 100 * time.Second, 113 * time.Second} {
 		group := &visitorGroup{name: idle.String(), unpublished: true}
@@ -29,8 +29,8 @@ func TestSoakReturningVisitors(t *testing.T) {
 			time.Sleep(idle) // the visitor reads the page
 			for i, r := range group.load(s) {
 				t.Logf("after %v: visitor %d: %v", idle, i, r)
-				if r.err != nil || r.first() > streamservice.StallTime {
-					t.Errorf("visitor %d, returning after %v: first byte after %v, error %v; want at most %v and nil", i, idle, r.first(), r.err, streamservice.StallTime)
+				if r.err != nil || r.timeToFirstByte() > streamservice.StallTime {
+					t.Errorf("visitor %d, returning after %v: first byte after %v, error %v; want at most %v and nil", i, idle, r.timeToFirstByte(), r.err, streamservice.StallTime)
 				}
 			}
 		})
@@ -39,7 +39,7 @@ func TestSoakReturningVisitors(t *testing.T) {
 }
 
 // load makes each visitor load a page.
-func (k *visitorGroup) load(s *survival) (runs []*streamRun) {
+func (k *visitorGroup) load(s *routerLossTest) (runs []*streamRun) {
 	for _, v := range k.all {
 		runs = append(runs, s.host.start(s.t.Context(), v.client, false, streamservice.Transfer{Size: 30_000, Seed: 1}, time.Minute))
 		time.Sleep(startInterval)

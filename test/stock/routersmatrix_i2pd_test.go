@@ -153,7 +153,7 @@ func (m *matrix) startSites() {
 			}
 		}
 	}
-	m.each(func(s *matrixSite) error { return s.command("drain", "second") })
+	m.forEachSite(func(s *matrixSite) error { return s.command("drain", "second") })
 	for _, s := range m.sites {
 		s.awaitPublished(m.net)
 	}
@@ -164,8 +164,8 @@ func (m *matrix) startSites() {
 // publishes once a minute.
 const publishTime = 65 * time.Second
 
-// each calls do for each site, and retries until it succeeds.
-func (m *matrix) each(do func(*matrixSite) error) {
+// forEachSite calls do for each site, and retries until it succeeds.
+func (m *matrix) forEachSite(do func(*matrixSite) error) {
 	m.t.Helper()
 	for _, s := range m.sites {
 		if err := samclient.Until(m.t.Context(), 2*time.Minute, func() error { return do(s) }); err != nil {
@@ -212,7 +212,7 @@ func (m *matrix) openVisits() {
 		}
 	}
 	opening.Wait()
-	m.note("first pages loaded")
+	m.logProgress("first pages loaded")
 }
 
 // ageSessions keeps all visitors active until their sessions are old enough to be taken over.
@@ -221,9 +221,9 @@ func (m *matrix) ageSessions() {
 		v.keepAlive(m.t.Context())
 	}
 	time.Sleep(ageTime / 2)
-	m.each(func(s *matrixSite) error { return s.command("undrain", "second") })
+	m.forEachSite(func(s *matrixSite) error { return s.command("undrain", "second") })
 	time.Sleep(ageTime / 2)
-	m.note("sessions aged")
+	m.logProgress("sessions aged")
 }
 
 // visitsTo returns the visits to sites with serving routers of kind k. lose selects the sites that
@@ -267,7 +267,7 @@ func (m *matrix) drain(k *routerKind) {
 	for _, v := range visits {
 		v.keepAlive(m.t.Context())
 	}
-	m.note("serving routers on " + k.name + " drained")
+	m.logProgress("serving routers on " + k.name + " drained")
 }
 
 // kill kills the first serving router of the other sites. Visitors with a published LeaseSet
@@ -291,7 +291,7 @@ func (m *matrix) kill(k *routerKind) {
 			m.waiting.Go(func() { v.killed = v.await(m.t.Context(), killed) })
 		}
 	}, func(v *visit) *time.Duration { return &v.killed })
-	m.note("serving routers on " + k.name + " killed")
+	m.logProgress("serving routers on " + k.name + " killed")
 }
 
 // duringDownloads starts a download for each visit, calls act when all are a quarter done, and
@@ -365,7 +365,7 @@ func (m *matrix) restart() {
 			m.waiting.Go(func() { v.restarted = v.await(m.t.Context(), began[v.site]) })
 		}
 	}
-	m.note("sites restarted")
+	m.logProgress("sites restarted")
 }
 
 // checkJavaDoctor runs doctor on the remaining Java I2P routers, in three concurrent loops. Every

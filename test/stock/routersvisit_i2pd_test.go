@@ -100,9 +100,9 @@ func (v *visit) stopKeepAlive() {
 	v.running.Wait()
 }
 
-// note logs the test's progress, and records the machine's load average, which affects all
+// logProgress logs the test's progress, and records the machine's load average, which affects all
 // measurements.
-func (m *matrix) note(done string) {
+func (m *matrix) logProgress(done string) {
 	text, _ := os.ReadFile("/proc/loadavg")
 	load, _ := strconv.ParseFloat(strings.Split(string(text), " ")[0], 64) // 0 on other systems
 	m.loads = append(m.loads, load)
@@ -171,7 +171,7 @@ func (m *matrix) table() string {
 			for _, by := range k.visitors {
 				fmt.Fprintf(&b, "| %s | %s |", members.name, by)
 				for _, c := range columns {
-					fmt.Fprintf(&b, " %s |", m.waited(members, by, c.value))
+					fmt.Fprintf(&b, " %s |", m.formatWaitRange(members, by, c.value))
 				}
 				b.WriteString("\n")
 			}
@@ -180,8 +180,8 @@ func (m *matrix) table() string {
 	return b.String()
 }
 
-// waited formats the range of a visitor's waits at sites on the given routers.
-func (m *matrix) waited(members *routerKind, by *visitorSession, value func(*visit) (time.Duration, bool)) string {
+// formatWaitRange formats the range of a visitor's waits at sites on the given routers.
+func (m *matrix) formatWaitRange(members *routerKind, by *visitorSession, value func(*visit) (time.Duration, bool)) string {
 	var all []time.Duration
 	for _, v := range m.visits {
 		if waited, has := value(v); has && v.site.members == members && v.by == by {

@@ -29,14 +29,14 @@ func TestSAMBridgeSurvives(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel() // this test mostly waits
 	apps := startApps(t, i2pd.Start(t, i2pd.Config{Routers: 12, Floodfills: floodfills, Killable: bridgeMembers}))
-	apps.begin()
+	apps.startExchanges()
 	for began := time.Now(); time.Since(began) < ageTime; {
 		apps.keepActive()
 	}
 	before := apps.roundTripAll()
 	runs := apps.transferAll()
 	awaitHalf(t, runs)
-	victim := apps.busiest()
+	victim := apps.busiestRouter()
 	for _, r := range runs {
 		r.meter.Mark()
 	}
@@ -73,7 +73,7 @@ func startApps(t *testing.T, net *i2pd.Network) *samApps {
 	a := &samApps{t: t, net: net, carried: map[int]*atomic.Int64{}}
 	sam, udp := a.startBridge()
 	stock := net.Router(visitorRouters[0])
-	places := []samPlace{{"accepting", sam, udp, nil}, {"dialling", sam, udp, nil}, {name: "stock", router: stock}}
+	places := []samEndpoint{{"accepting", sam, udp, nil}, {"dialling", sam, udp, nil}, {name: "stock", router: stock}}
 	streams, datagrams := make([]*samclient.Streams, len(places)), make([]*samclient.Remote, len(places))
 	var opening sync.WaitGroup
 	for i, w := range places {
@@ -172,8 +172,8 @@ func (w countingWriter) Write(b []byte) (int, error) {
 	return w.Writer.Write(b)
 }
 
-// A samPlace is the bridge that a program uses: Onelease's, or a stock router's.
-type samPlace struct {
+// A samEndpoint is the bridge that a program uses: Onelease's, or a stock router's.
+type samEndpoint struct {
 	name, sam, udp string
 	router         *i2pd.Router // nil for Onelease's bridge
 }
@@ -181,7 +181,7 @@ type samPlace struct {
 // appParams are the options of the sessions on Onelease's bridge.
 var appParams = []string{"inbound.length=1", "outbound.length=1", "inbound.quantity=2", "outbound.quantity=2"}
 
-func (a *samApps) openStreams(w samPlace) *samclient.Streams {
+func (a *samApps) openStreams(w samEndpoint) *samclient.Streams {
 	ctx, cancel := context.WithTimeout(a.t.Context(), 90*time.Second)
 	defer cancel()
 	var s *samclient.Streams
@@ -199,7 +199,7 @@ func (a *samApps) openStreams(w samPlace) *samclient.Streams {
 	return s
 }
 
-func (a *samApps) openDatagrams(w samPlace) *samclient.Remote {
+func (a *samApps) openDatagrams(w samEndpoint) *samclient.Remote {
 	ctx, cancel := context.WithTimeout(a.t.Context(), 90*time.Second)
 	defer cancel()
 	var r *samclient.Remote
@@ -234,9 +234,9 @@ func hostOn(t *testing.T, name string, streams *samclient.Streams) *streamHost {
 	return &streamHost{name: name, dest: streams.Destination(), server: server}
 }
 
-// begin opens a stream for each pair and gets a first reply for each datagram exchange. From then
-// on, the routers' sessions age.
-func (a *samApps) begin() {
+// startExchanges opens a stream for each pair and gets a first reply for each datagram exchange.
+// From then on, the routers' sessions age.
+func (a *samApps) startExchanges() {
 	a.t.Helper()
 	var beginning sync.WaitGroup
 	for _, p := range a.pairs {
@@ -261,7 +261,7 @@ func (a *samApps) begin() {
 
 // dialEcho opens an echo stream that stays open.
 func (p *samPair) dialEcho(t *testing.T) (*streamservice.Echo, error) {
-	return (&survival{t: t, host: p.host}).tryEcho(p.client)
+	return (&routerLossTest{t: t, host: p.host}).tryEcho(p.client)
 }
 
 // keepActive uses every stream and datagram session once, and takes about half a second. Routers
@@ -303,8 +303,9 @@ func awaitHalf(t *testing.T, runs []*streamRun) {
 	})
 }
 
-// busiest returns the serving router that has carried the most data since the transfers began.
-func (a *samApps) busiest() int {
+// busiestRouter returns the serving router that has carried the most data since the transfers
+// began.
+func (a *samApps) busiestRouter() int {
 	a.t.Helper()
 	sorted := slices.Clone(bridgeMembers)
 	slices.SortFunc(sorted, func(x, y int) int { return int(a.carried[y].Load() - a.carried[x].Load()) })

@@ -28,7 +28,7 @@ type samExchange struct {
 
 // openExchanges sets up exchanges from the second program to the other two, and from the stock program
 // to the first. Each uses its own session.
-func (a *samApps) openExchanges(places []samPlace, returning []*samclient.Remote) {
+func (a *samApps) openExchanges(places []samEndpoint, returning []*samclient.Remote) {
 	a.t.Helper()
 	a.exchanges = []*samExchange{
 		{name: "dialling to accepting by datagrams", to: returning[0].Destination()},

@@ -100,7 +100,7 @@ func (hosts streamHosts) benchFirstByte(b *testing.B, client *samclient.Streams)
 				if <-r.done; r.err != nil {
 					b.Fatal(r)
 				}
-				took[i] = append(took[i], milliseconds(r.first()))
+				took[i] = append(took[i], milliseconds(r.timeToFirstByte()))
 			}
 		}
 	}

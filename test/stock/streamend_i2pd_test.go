@@ -21,7 +21,7 @@ import (
 // checkTail makes a server close right after its last byte, as HTTP servers do. i2pd 2.58 then
 // withholds any data that it has not yet delivered to its SAM client, and leaves the connection
 // open. With i2pd's streaming at both ends, that loses up to 46 KB of 1 MiB in 4 of 5 runs.
-func (x *interop) checkTail(t *testing.T) {
+func (x *interopFixture) checkTail(t *testing.T) {
 	serve(t, x.conns)
 	lost := 0
 	const runs = 5
@@ -42,7 +42,7 @@ func (x *interop) checkTail(t *testing.T) {
 
 // checkHalfClose closes the Onelease side for writing. i2pd has no half-closed streams, so it
 // closes its direction too, and drops any unsent data.
-func (x *interop) checkHalfClose(t *testing.T) {
+func (x *interopFixture) checkHalfClose(t *testing.T) {
 	theirs := x.dialOurs(t)
 	fmt.Fprintln(theirs, "request")
 	ours := <-x.conns
@@ -65,7 +65,7 @@ func (x *interop) checkHalfClose(t *testing.T) {
 }
 
 // checkRefused dials Destinations that have no listener.
-func (x *interop) checkRefused(t *testing.T) {
+func (x *interopFixture) checkRefused(t *testing.T) {
 	silent := startService(t, "silent", threeMembers(x.routers)[:2], func(ctx context.Context, _ backend.Node) error {
 		<-ctx.Done()
 		return nil
@@ -110,7 +110,7 @@ func (x *interop) checkRefused(t *testing.T) {
 
 // checkReset resets a stream once i2pd's client has read all pending data. See checkTail for what
 // happens to unread data.
-func (x *interop) checkReset(t *testing.T) {
+func (x *interopFixture) checkReset(t *testing.T) {
 	theirs := x.dialOurs(t)
 	fmt.Fprintln(theirs, "request")
 	ours := <-x.conns
@@ -132,7 +132,7 @@ func (x *interop) checkReset(t *testing.T) {
 
 // checkGone closes i2pd's client in the middle of a download. i2pd then sends CLOSE, forgets the
 // stream and stops responding. The writer must notice that long before the stream times out.
-func (x *interop) checkGone(t *testing.T) {
+func (x *interopFixture) checkGone(t *testing.T) {
 	theirs := x.dialOurs(t)
 	fmt.Fprintln(theirs, "request")
 	ours := <-x.conns

@@ -160,8 +160,8 @@ func (r *streamRun) run(ctx context.Context) error {
 	return streamservice.Get(conn, r.transfer, r.meter)
 }
 
-// first returns the time to the first byte, including the dial.
-func (r *streamRun) first() time.Duration {
+// timeToFirstByte returns the time to the first byte, including the dial.
+func (r *streamRun) timeToFirstByte() time.Duration {
 	report := r.meter.Lasting()
 	if report.Bytes == 0 {
 		return time.Since(r.begun)
@@ -180,5 +180,5 @@ func (r *streamRun) String() string {
 		outcome = r.err.Error()
 	}
 	return fmt.Sprintf("%s of %s: connected after %.2f s, first byte after %.2f s; %v; %s",
-		direction, r.host.name, r.dialled.Seconds(), r.first().Seconds(), r.meter.Report(), outcome)
+		direction, r.host.name, r.dialled.Seconds(), r.timeToFirstByte().Seconds(), r.meter.Report(), outcome)
 }

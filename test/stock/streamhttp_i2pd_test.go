@@ -13,14 +13,14 @@ import (
 )
 
 // checkHTTPServer runs a net/http server on Onelease's listener, with a client behind i2pd.
-func (x *interop) checkHTTPServer(t *testing.T) {
+func (x *interopFixture) checkHTTPServer(t *testing.T) {
 	checkHTTP(t, newChanListener(x.conns), func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return x.stock.Dial(ctx, x.ours.dest)
 	})
 }
 
 // checkHTTPClient runs a net/http client on Onelease's dialer, with a server behind i2pd.
-func (x *interop) checkHTTPClient(t *testing.T) {
+func (x *interopFixture) checkHTTPClient(t *testing.T) {
 	checkHTTP(t, newChanListener(x.stockConns), func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return x.ours.node.Host().DialContext(ctx, "i2p", x.stock.Destination())
 	})

@@ -33,9 +33,9 @@ func TestStreamInterop(t *testing.T) {
 	t.Run("http to i2pd", x.checkHTTPClient)
 }
 
-// An interop is an Onelease Destination on three routers, and a Destination on a stock router that
-// acts as both client and server.
-type interop struct {
+// An interopFixture is an Onelease Destination on three routers, and a Destination on a stock
+// router that acts as both client and server.
+type interopFixture struct {
 	routers *i2pd.Network
 	ours    *streamHost
 	stock   *samclient.Streams
@@ -43,9 +43,9 @@ type interop struct {
 	conns, stockConns chan net.Conn
 }
 
-func startInterop(t *testing.T) *interop {
+func startInterop(t *testing.T) *interopFixture {
 	t.Helper()
-	x := &interop{
+	x := &interopFixture{
 		routers: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills}),
 		conns:   make(chan net.Conn), stockConns: make(chan net.Conn),
 	}
@@ -90,7 +90,7 @@ func acceptInto(ctx context.Context, ln net.Listener, conns chan<- net.Conn) {
 
 // awaitFirst waits for a first successful download, which shows that the LeaseSets have been
 // published and found.
-func (x *interop) awaitFirst(t *testing.T) {
+func (x *interopFixture) awaitFirst(t *testing.T) {
 	t.Helper()
 	server := x.ours.server
 	ln := newChanListener(x.conns)
@@ -142,20 +142,20 @@ func serve(t *testing.T, conns <-chan net.Conn) *streamservice.Server {
 
 // dialOurs opens a stream from the stock router to Onelease, and dialStock opens one in the other
 // direction.
-func (x *interop) dialOurs(t *testing.T) net.Conn {
+func (x *interopFixture) dialOurs(t *testing.T) net.Conn {
 	t.Helper()
-	return x.dialled(t, func(ctx context.Context) (net.Conn, error) { return x.stock.Dial(ctx, x.ours.dest) })
+	return x.mustDial(t, func(ctx context.Context) (net.Conn, error) { return x.stock.Dial(ctx, x.ours.dest) })
 }
 
-func (x *interop) dialStock(t *testing.T) net.Conn {
+func (x *interopFixture) dialStock(t *testing.T) net.Conn {
 	t.Helper()
-	return x.dialled(t, func(ctx context.Context) (net.Conn, error) {
+	return x.mustDial(t, func(ctx context.Context) (net.Conn, error) {
 		return x.ours.node.Host().DialContext(ctx, "i2p", x.stock.Destination())
 	})
 }
 
-// dialled dials a stream, sets a two-minute deadline on it, and closes it when the test ends.
-func (x *interop) dialled(t *testing.T, dial func(context.Context) (net.Conn, error)) net.Conn {
+// mustDial dials a stream, sets a two-minute deadline on it, and closes it when the test ends.
+func (x *interopFixture) mustDial(t *testing.T, dial func(context.Context) (net.Conn, error)) net.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -168,8 +168,12 @@ func (x *interop) dialled(t *testing.T, dial func(context.Context) (net.Conn, er
 	return conn
 }
 
-func (x *interop) checkAccept(t *testing.T) { checkBothWays(t, serve(t, x.conns), x.dialOurs(t)) }
-func (x *interop) checkDial(t *testing.T)   { checkBothWays(t, serve(t, x.stockConns), x.dialStock(t)) }
+func (x *interopFixture) checkAccept(t *testing.T) {
+	checkBothWays(t, serve(t, x.conns), x.dialOurs(t))
+}
+func (x *interopFixture) checkDial(t *testing.T) {
+	checkBothWays(t, serve(t, x.stockConns), x.dialStock(t))
+}
 
 // checkBothWays downloads and then uploads on the same stream.
 func checkBothWays(t *testing.T, server *streamservice.Server, conn net.Conn) {

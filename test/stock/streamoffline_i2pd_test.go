@@ -42,15 +42,15 @@ func TestOfflineSignedStreams(t *testing.T) {
 	}
 }
 
-// An offline is an interop whose Destination signs with transient keys.
-type offline struct {
-	interop
+// An offlineKeysFixture is an interop whose Destination signs with transient keys.
+type offlineKeysFixture struct {
+	interopFixture
 	credentials *backendtest.Credentials
 }
 
-func startOffline(t *testing.T) *offline {
+func startOffline(t *testing.T) *offlineKeysFixture {
 	t.Helper()
-	x := &offline{interop: interop{
+	x := &offlineKeysFixture{interopFixture: interopFixture{
 		routers: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills}),
 		conns:   make(chan net.Conn), stockConns: make(chan net.Conn),
 	}}
@@ -71,7 +71,7 @@ func startOffline(t *testing.T) *offline {
 }
 
 // startOurs starts the Destination on one serving router and a publisher.
-func (x *offline) startOurs(t *testing.T) {
+func (x *offlineKeysFixture) startOurs(t *testing.T) {
 	t.Helper()
 	keys := testkit.Keys(t)
 	x.credentials = backendtest.NewCredentials(t, keys)
@@ -92,7 +92,7 @@ func (x *offline) startOurs(t *testing.T) {
 }
 
 // acceptStreams sends incoming streams to x.conns.
-func (x *offline) acceptStreams(ctx context.Context, node backend.Node) error {
+func (x *offlineKeysFixture) acceptStreams(ctx context.Context, node backend.Node) error {
 	ln, err := node.Listen(0)
 	if err != nil {
 		return err
@@ -102,19 +102,19 @@ func (x *offline) acceptStreams(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
-func (x *offline) checkAccept(t *testing.T) {
+func (x *offlineKeysFixture) checkAccept(t *testing.T) {
 	x.credentials.Permit(24 * time.Hour)
 	x.checkTransfers(t, x.dialOurs(t), x.conns)
 }
 
-func (x *offline) checkDial(t *testing.T) {
+func (x *offlineKeysFixture) checkDial(t *testing.T) {
 	x.credentials.Permit(24 * time.Hour)
 	x.checkTransfers(t, x.dialStock(t), x.stockConns)
 }
 
 // checkTransfers downloads and then uploads on the same stream, and closes it from the side that
 // opened it.
-func (x *offline) checkTransfers(t *testing.T, conn net.Conn, accepted <-chan net.Conn) {
+func (x *offlineKeysFixture) checkTransfers(t *testing.T, conn net.Conn, accepted <-chan net.Conn) {
 	server := streamservice.NewServer()
 	served := make(chan time.Time, 1)
 	far := acceptPeer(t, accepted)
@@ -141,12 +141,12 @@ func (x *offline) checkTransfers(t *testing.T, conn net.Conn, accepted <-chan ne
 
 // checkRenewed renews the transient key while streams are open in both directions, and then closes
 // them.
-func (x *offline) checkRenewed(t *testing.T) {
+func (x *offlineKeysFixture) checkRenewed(t *testing.T) {
 	x.checkClose(t, func() { x.credentials.Permit(24 * time.Hour) })
 }
 
 // checkOutlived is like checkRenewed, but lets the delegation of the streams' key expire first.
-func (x *offline) checkOutlived(t *testing.T) {
+func (x *offlineKeysFixture) checkOutlived(t *testing.T) {
 	const lifetime = 64 * time.Second // a delegation is not used in its last minute
 	x.credentials.Permit(lifetime)
 	x.checkClose(t, func() {
@@ -157,8 +157,8 @@ func (x *offline) checkOutlived(t *testing.T) {
 
 // checkClose opens a stream from each side, calls change, and closes both streams from the Onelease
 // side.
-func (x *offline) checkClose(t *testing.T, change func()) {
-	before := x.open()
+func (x *offlineKeysFixture) checkClose(t *testing.T, change func()) {
+	before := x.openStreams()
 	theirs := x.dialOurs(t)
 	ourEnd := acceptPeer(t, x.conns)
 	ours := x.dialStock(t)
@@ -175,11 +175,11 @@ func (x *offline) checkClose(t *testing.T, change func()) {
 		t.Logf("%s: the stock end saw the close after %.2f s", name, time.Since(began).Seconds())
 	}
 	// An earlier subtest may have left a stream that i2pd closed first and has since forgotten.
-	testkit.Within(t, 10*time.Second, "both closes are acknowledged", func() bool { return x.open() <= before })
+	testkit.Within(t, 10*time.Second, "both closes are acknowledged", func() bool { return x.openStreams() <= before })
 }
 
-// open returns the number of open streams at the Onelease Destination.
-func (x *offline) open() int { return x.ours.node.Host().Stats().Streams.Open }
+// openStreams returns the number of open streams at the Onelease Destination.
+func (x *offlineKeysFixture) openStreams() int { return x.ours.node.Host().Stats().Streams.Open }
 
 // acceptPeer returns the other end of a stream that was just opened.
 func acceptPeer(t *testing.T, conns <-chan net.Conn) net.Conn {
@@ -219,7 +219,7 @@ func awaitClose(t *testing.T, conn net.Conn, what string) {
 }
 
 // checkPing pings the stock router from Onelease, as a session ping does.
-func (x *offline) checkPing(t *testing.T) {
+func (x *offlineKeysFixture) checkPing(t *testing.T) {
 	to, err := i2p.ParseDestinationBase64(x.stock.Destination())
 	if err != nil {
 		t.Fatal(err)
@@ -251,7 +251,7 @@ func (x *offline) checkPing(t *testing.T) {
 }
 
 // attach connects an additional backend to the Destination, which sees all its packets.
-func (x *offline) attach(t *testing.T, received func(sam.Packet)) *sam.PacketClient {
+func (x *offlineKeysFixture) attach(t *testing.T, received func(sam.Packet)) *sam.PacketClient {
 	t.Helper()
 	client, err := sam.Dial(t.Context(), sam.ClientConfig{
 		Dial:     x.ours.node.Frontend(routerName(members[0])).DialSAM,

@@ -49,8 +49,8 @@ type stallSetup struct {
 	rate        int // bytes per second
 }
 
-// A stalls runs transfers from new clients to several hosts.
-type stalls struct {
+// A stallTest runs transfers from new clients to several hosts.
+type stallTest struct {
 	stallSetup
 	net   *i2pd.Network
 	hosts streamHosts
@@ -59,16 +59,16 @@ type stalls struct {
 	done []*streamRun
 }
 
-func startStalls(t *testing.T, setup stallSetup) *stalls {
+func startStalls(t *testing.T, setup stallSetup) *stallTest {
 	t.Helper()
-	s := &stalls{stallSetup: setup, net: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills})}
+	s := &stallTest{stallSetup: setup, net: i2pd.Start(t, i2pd.Config{Routers: 13, Floodfills: floodfills})}
 	s.hosts = startHosts(t, s.net)
 	s.hosts.await(t, openStreams(t, s.net.Router(visitorRouters[0]), i2pd.StreamOptions{}))
 	return s
 }
 
 // run runs all transfers, alternating between hosts and directions.
-func (s *stalls) run(t *testing.T) {
+func (s *stallTest) run(t *testing.T) {
 	slots := make(chan struct{}, s.concurrency)
 	pace := time.NewTicker(startInterval)
 	defer pace.Stop()
@@ -89,7 +89,7 @@ func (s *stalls) run(t *testing.T) {
 // runOne runs one transfer from a new client. A session that fails to open is irrelevant to
 // streams, and is only logged. Sessions stay open until the test ends, because 2.45.1 has crashed
 // when many were opened and closed.
-func (s *stalls) runOne(t *testing.T, n int, host *streamHost, up bool) {
+func (s *stallTest) runOne(t *testing.T, n int, host *streamHost, up bool) {
 	// A plain n modulo the number of routers would pair each host with a single router.
 	router := s.net.Router(visitorRouters[n/len(s.hosts)/2%len(visitorRouters)])
 	client, err := tryStreams(t, router, i2pd.StreamOptions{})
@@ -114,7 +114,7 @@ type stallCount struct {
 }
 
 // summary logs the results by host and direction, and returns them by host.
-func (s *stalls) summary(t *testing.T) map[string]stallCount {
+func (s *stallTest) summary(t *testing.T) map[string]stallCount {
 	t.Helper()
 	all := map[string]stallCount{}
 	for _, host := range s.hosts {
@@ -143,5 +143,5 @@ func (c *stallCount) add(r *streamRun) {
 		c.failed++
 	}
 	c.longest = max(c.longest, report.Gap)
-	c.slowest = max(c.slowest, r.first())
+	c.slowest = max(c.slowest, r.timeToFirstByte())
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/onelease/onelease/test/streamservice"
 )
 
-// A loss is a way in which a serving router becomes unavailable while streams are running.
-type loss struct {
+// A routerLoss is a way in which a serving router becomes unavailable while streams are running.
+type routerLoss struct {
 	name    string
-	lose    func(*survival, int)
-	restore func(*survival, int)
+	lose    func(*routerLossTest, int)
+	restore func(*routerLossTest, int)
 	// p50 is the maximum median stall of the lost router's streams.
 	p50 time.Duration
 	// unpublished makes half of the clients not publish their LeaseSet.
@@ -29,25 +29,25 @@ type loss struct {
 // killed, because a visitor that migrates has a young session again.
 var otherMembers = []int{13, 14, 15}
 
-var losses = []loss{
+var losses = []routerLoss{
 	{name: "drain", lose: drainOn, restore: drainOff, p50: time.Second, unpublished: true, members: otherMembers},
 	{name: "frontend killed", lose: killFrontend, p50: time.Second, members: members},
 	{name: "hang", lose: stopRouter, restore: continueRouter, p50: 3 * time.Second, members: otherMembers},
 	{name: "kill -9", lose: killRouter, p50: time.Second, members: members},
 }
 
-func drainOn(s *survival, victim int)        { s.drain(victim, true) }
-func drainOff(s *survival, victim int)       { s.drain(victim, false) }
-func killFrontend(s *survival, victim int)   { s.host.node.KillFrontend(routerName(victim)) }
-func killRouter(s *survival, victim int)     { s.net.Router(victim).Kill() }
-func stopRouter(s *survival, victim int)     { s.check(s.net.Router(victim).Stop()) }
-func continueRouter(s *survival, victim int) { s.check(s.net.Router(victim).Continue()) }
+func drainOn(s *routerLossTest, victim int)        { s.drain(victim, true) }
+func drainOff(s *routerLossTest, victim int)       { s.drain(victim, false) }
+func killFrontend(s *routerLossTest, victim int)   { s.host.node.KillFrontend(routerName(victim)) }
+func killRouter(s *routerLossTest, victim int)     { s.net.Router(victim).Kill() }
+func stopRouter(s *routerLossTest, victim int)     { s.check(s.net.Router(victim).Stop()) }
+func continueRouter(s *routerLossTest, victim int) { s.check(s.net.Router(victim).Continue()) }
 
-func (s *survival) drain(victim int, on bool) {
+func (s *routerLossTest) drain(victim int, on bool) {
 	s.check(s.host.node.Drain(routerName(victim), on))
 }
 
-func (s *survival) check(err error) {
+func (s *routerLossTest) check(err error) {
 	if err != nil {
 		s.t.Error(err)
 	}
@@ -97,7 +97,7 @@ func surviveAll(t *testing.T, results map[string]*survivalResult) string {
 	net := i2pd.Start(t, i2pd.Config{
 		Routers: 16, Floodfills: floodfills, Killable: slices.Concat(members, otherMembers),
 	})
-	var all []*survival
+	var all []*routerLossTest
 	for _, l := range losses {
 		all = append(all, startSurvival(t, net, l))
 	}
@@ -120,29 +120,29 @@ func surviveAll(t *testing.T, results map[string]*survivalResult) string {
 	return net.Version
 }
 
-// A survival is a Destination with clients that is going to lose a serving router.
-type survival struct {
+// A routerLossTest is a Destination with clients that is going to lose a serving router.
+type routerLossTest struct {
 	t       *testing.T
 	net     *i2pd.Network
-	loss    loss
+	loss    routerLoss
 	host    *streamHost
 	clients []*samclient.Streams
 	echoes  []*streamservice.Echo
 }
 
-func startSurvival(t *testing.T, net *i2pd.Network, l loss) *survival {
+func startSurvival(t *testing.T, net *i2pd.Network, l routerLoss) *routerLossTest {
 	t.Helper()
-	return &survival{t: t, net: net, loss: l, host: startHost(t, l.name, withPublisher(net, l.members))}
+	return &routerLossTest{t: t, net: net, loss: l, host: startHost(t, l.name, withPublisher(net, l.members))}
 }
 
 // run starts the transfers, and applies the loss to the router with the most visitors.
-func (s *survival) run(result *survivalResult) {
+func (s *routerLossTest) run(result *survivalResult) {
 	runs := s.startTransfers()
 	half := runs[0].transfer.Size / 2
 	testkit.Within(s.t, time.Minute, "each transfer is half done", func() bool {
 		return !slices.ContainsFunc(runs, func(r *streamRun) bool { return r.meter.Bytes() < half })
 	})
-	victim, remotes := s.busiest()
+	victim, remotes := s.busiestRouter()
 	for _, r := range runs {
 		r.meter.Mark()
 	}
@@ -153,19 +153,19 @@ func (s *survival) run(result *survivalResult) {
 		s.t.Logf("%s: %v", s.loss.name, r)
 	}
 	result.add(runs, remotes)
-	s.t.Logf("%s: %s", s.loss.name, s.stalls())
+	s.t.Logf("%s: %s", s.loss.name, s.describeStalls())
 	if s.loss.restore != nil {
 		s.loss.restore(s, victim)
 	}
 }
 
-// stalls describes the stalls that the backend observed.
-func (s *survival) stalls() string {
+// describeStalls describes the stalls that the backend observed.
+func (s *routerLossTest) describeStalls() string {
 	return fmt.Sprintf("stalls seen by the backend: %+v", s.host.node.Host().Stats().Stalls)
 }
 
 // startTransfers makes half of the clients download and the others upload.
-func (s *survival) startTransfers() []*streamRun {
+func (s *routerLossTest) startTransfers() []*streamRun {
 	var runs []*streamRun
 	for i, client := range s.clients {
 		transfer, limit := survivalTransfer()
@@ -175,8 +175,8 @@ func (s *survival) startTransfers() []*streamRun {
 	return runs
 }
 
-// busiest returns the serving router with the most visitors, and their number.
-func (s *survival) busiest() (member, remotes int) {
+// busiestRouter returns the serving router with the most visitors, and their number.
+func (s *routerLossTest) busiestRouter() (member, remotes int) {
 	for _, f := range s.host.node.Host().Stats().Frontends {
 		for _, i := range s.loss.members {
 			if f.Name == routerName(i) && f.Remotes > remotes {

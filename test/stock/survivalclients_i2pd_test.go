@@ -15,7 +15,7 @@ const clientsEach = 2
 
 // addAllClients opens the clients of all survivals, and starts each client's session with a stream
 // that stays open.
-func addAllClients(t *testing.T, all []*survival) {
+func addAllClients(t *testing.T, all []*routerLossTest) {
 	t.Helper()
 	var opening sync.WaitGroup
 	for _, s := range all {
@@ -32,7 +32,7 @@ func addAllClients(t *testing.T, all []*survival) {
 	}
 }
 
-func (s *survival) addClient(i int) {
+func (s *routerLossTest) addClient(i int) {
 	router := s.net.Router(visitorRouters[i%len(visitorRouters)])
 	var err error
 	if s.clients[i], err = tryStreams(s.t, router, i2pd.StreamOptions{Unpublished: s.loss.unpublished && i%2 == 0}); err != nil {
@@ -48,7 +48,7 @@ func (s *survival) addClient(i int) {
 }
 
 // tryEcho opens an echo stream, and checks that it works.
-func (s *survival) tryEcho(client *samclient.Streams) (*streamservice.Echo, error) {
+func (s *routerLossTest) tryEcho(client *samclient.Streams) (*streamservice.Echo, error) {
 	conn, err := client.Dial(s.t.Context(), s.host.dest)
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (s *survival) tryEcho(client *samclient.Streams) (*streamservice.Echo, erro
 // keepAllActive keeps the clients of the given survivals active until stop is called. After 90 s
 // of silence their routers would start new sessions, which would be too young to be taken over when
 // their serving router is lost.
-func keepAllActive(all []*survival) (stop func()) {
+func keepAllActive(all []*routerLossTest) (stop func()) {
 	var talking sync.WaitGroup
 	done := make(chan struct{})
 	for _, s := range all {
@@ -91,7 +91,7 @@ func keepAllActive(all []*survival) (stop func()) {
 }
 
 // keepActive uses each stream once, and takes about a second.
-func (s *survival) keepActive() {
+func (s *routerLossTest) keepActive() {
 	for i, echo := range s.echoes {
 		if took, err := echo.AskUntil("still there?", time.Now().Add(time.Minute)); err != nil || took > streamservice.StallTime {
 			s.t.Logf("client %d of %q, before the loss: echo after %v: %v", i, s.loss.name, took, err)

@@ -15,7 +15,7 @@ type survivalResult struct {
 	downloads, uploads []time.Duration
 }
 
-func (r *survivalResult) check(t *testing.T, l loss, version string) {
+func (r *survivalResult) check(t *testing.T, l routerLoss, version string) {
 	t.Helper()
 	t.Logf("i2pd %s, %s: %d transfers, %d failed; stalls on the lost router: downloads %s, uploads %s",
 		version, l.name, r.transfers, r.failed, quantiles(r.downloads), quantiles(r.uploads))

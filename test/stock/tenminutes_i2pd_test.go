@@ -58,11 +58,11 @@ func TestTenMinutes(t *testing.T) {
 	t.Parallel() // this test mostly waits
 	i2pd.Require(t)
 	p := prepareTen(t)
-	p.before()
+	p.serveWithI2PD()
 
 	began := time.Now()
-	p.retire()
-	p.follow()
+	p.retireOldTunnel()
+	p.runDocumentSteps()
 	t.Logf("the first page loaded %.1f s after the old tunnel was removed", time.Since(began).Seconds())
 	p.kill()
 	took := time.Since(began)
@@ -72,8 +72,8 @@ func TestTenMinutes(t *testing.T) {
 	}
 }
 
-// A tenMinutes is one run of TestTenMinutes.
-type tenMinutes struct {
+// A tenMinutesTest is one run of TestTenMinutes.
+type tenMinutesTest struct {
 	t       *testing.T
 	net     *i2pd.Network
 	page    []docs.Step
@@ -86,11 +86,11 @@ type tenMinutes struct {
 }
 
 // prepareTen builds the package and starts the routers, concurrently.
-func prepareTen(t *testing.T) *tenMinutes {
+func prepareTen(t *testing.T) *tenMinutesTest {
 	t.Helper()
 	i2pd.RequireTool(t, "curl")
 	i2pd.RequireTool(t, "dpkg-deb")
-	p := &tenMinutes{t: t, dir: t.TempDir(), conf: filepath.Join(t.TempDir(), "tunnels.conf"), old: map[tunnel]bool{}}
+	p := &tenMinutesTest{t: t, dir: t.TempDir(), conf: filepath.Join(t.TempDir(), "tunnels.conf"), old: map[tunnel]bool{}}
 	if err := os.WriteFile(p.conf, []byte(tunnelsConf), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -142,8 +142,8 @@ func unpack(dir string) error {
 	return nil
 }
 
-// before serves the site with i2pd alone, on one router.
-func (p *tenMinutes) before() {
+// serveWithI2PD serves the site with i2pd alone, on one router.
+func (p *tenMinutesTest) serveWithI2PD() {
 	p.t.Helper()
 	p.runner = &docs.Runner{
 		Dir: p.dir, Env: []string{p.path}, Log: p.t.Logf, Limit: 3 * time.Minute, Keys: "keys/site.dat",
@@ -160,15 +160,15 @@ func (p *tenMinutes) before() {
 	}
 	p.address = address[at]
 	p.until(2*time.Minute, "fetch from the old site", func() error { return p.fetch(readerPort, p.address) })
-	for t := range p.listed() {
+	for t := range p.listedLeases() {
 		p.old[t] = true
 	}
 }
 
-// retire imports the old tunnel, removes it, and restarts its router.
-func (p *tenMinutes) retire() {
+// retireOldTunnel imports the old tunnel, removes it, and restarts its router.
+func (p *tenMinutesTest) retireOldTunnel() {
 	p.t.Helper()
-	p.run(p.page[:p.step("onelease doctor")], docs.Plan{Notes: []docs.Note{{Of: "[i2cp]", Not: "the routers are already configured"}}})
+	p.run(p.page[:p.stepIndex("onelease doctor")], docs.Plan{Notes: []docs.Note{{Of: "[i2cp]", Not: "the routers are already configured"}}})
 	if err := os.WriteFile(p.conf, nil, 0o600); err != nil {
 		p.t.Fatal(err)
 	}
@@ -177,18 +177,19 @@ func (p *tenMinutes) retire() {
 	}
 }
 
-// follow runs the document's commands from doctor up to the point where a router is killed.
-func (p *tenMinutes) follow() {
+// runDocumentSteps runs the document's commands from doctor up to the point where a router is
+// killed.
+func (p *tenMinutesTest) runDocumentSteps() {
 	p.t.Helper()
-	doctor, curl, drain := p.step("onelease doctor"), p.step("curl"), p.step("onelease drain")
+	doctor, curl, drain := p.stepIndex("onelease doctor"), p.stepIndex("curl"), p.stepIndex("onelease drain")
 	p.checkStopped(p.page[doctor].Command)
 	p.run(p.page[doctor+1:curl], docs.Plan{})
-	p.until(3*time.Minute, "the new LeaseSet at the floodfills", p.replaced)
+	p.until(3*time.Minute, "the new LeaseSet at the floodfills", p.checkLeaseSetReplaced)
 	p.run(p.page[curl:drain], docs.Plan{Notes: []docs.Note{{Of: "curl", Prints: docs.WebPage, Again: true}}})
 }
 
-// listed returns the site's leases in the netDB, and how many floodfills have each.
-func (p *tenMinutes) listed() map[tunnel]int {
+// listedLeases returns the site's leases in the netDB, and how many floodfills have each.
+func (p *tenMinutesTest) listedLeases() map[tunnel]int {
 	p.t.Helper()
 	hash, err := i2p.ParseBase32(p.address)
 	if err != nil {
@@ -203,12 +204,12 @@ func (p *tenMinutes) listed() map[tunnel]int {
 	return leases
 }
 
-// replaced returns nil once at most one floodfill still has the old LeaseSet. A visitor that gets
-// the old one dials tunnels that no longer exist, and is slow to look it up again. Visitors query
-// the floodfills closest to the Destination, which receive the new LeaseSet; a more distant
-// floodfill may keep the old one until it expires.
-func (p *tenMinutes) replaced() error {
-	leases := p.listed()
+// checkLeaseSetReplaced returns nil once at most one floodfill still has the old LeaseSet. A
+// visitor that gets the old one dials tunnels that no longer exist, and is slow to look it up
+// again. Visitors query the floodfills closest to the Destination, which receive the new LeaseSet;
+// a more distant floodfill may keep the old one until it expires.
+func (p *tenMinutesTest) checkLeaseSetReplaced() error {
+	leases := p.listedLeases()
 	if len(leases) == 0 {
 		return errors.New("no floodfill has a LeaseSet")
 	}
@@ -220,8 +221,8 @@ func (p *tenMinutes) replaced() error {
 	return nil
 }
 
-// step returns the index of the document's first command with the given prefix.
-func (p *tenMinutes) step(command string) int {
+// stepIndex returns the index of the document's first command with the given prefix.
+func (p *tenMinutesTest) stepIndex(command string) int {
 	p.t.Helper()
 	at := slices.IndexFunc(p.page, func(s docs.Step) bool { return strings.HasPrefix(s.Command, command) })
 	if at < 0 {
@@ -232,7 +233,7 @@ func (p *tenMinutes) step(command string) int {
 
 // checkStopped runs doctor before the site starts. It must find nothing wrong, except for remains
 // of the old tunnel.
-func (p *tenMinutes) checkStopped(command string) {
+func (p *tenMinutesTest) checkStopped(command string) {
 	p.t.Helper()
 	began := time.Now()
 	out, _ := p.runner.Output(p.t.Context(), strings.Replace(command, "doctor", "doctor --json", 1)) // exits with 1 if the old tunnel is found
@@ -258,7 +259,7 @@ func (p *tenMinutes) checkStopped(command string) {
 	}
 }
 
-func (p *tenMinutes) run(steps []docs.Step, plan docs.Plan) {
+func (p *tenMinutesTest) run(steps []docs.Step, plan docs.Plan) {
 	p.t.Helper()
 	p.runner.Plan = plan
 	if err := p.runner.Run(p.t.Context(), steps); err != nil {
@@ -267,7 +268,7 @@ func (p *tenMinutes) run(steps []docs.Step, plan docs.Plan) {
 }
 
 // output runs a command, which must succeed, and returns its output.
-func (p *tenMinutes) output(command string) []byte {
+func (p *tenMinutesTest) output(command string) []byte {
 	p.t.Helper()
 	out, err := p.runner.Output(p.t.Context(), command)
 	if err != nil {
@@ -276,7 +277,7 @@ func (p *tenMinutes) output(command string) []byte {
 	return out
 }
 
-func (p *tenMinutes) until(timeout time.Duration, what string, done func() error) {
+func (p *tenMinutesTest) until(timeout time.Duration, what string, done func() error) {
 	p.t.Helper()
 	began := time.Now()
 	if err := samclient.Until(p.t.Context(), timeout, done); err != nil {
@@ -286,7 +287,7 @@ func (p *tenMinutes) until(timeout time.Duration, what string, done func() error
 }
 
 // fetch gets the page through a router's HTTP proxy.
-func (p *tenMinutes) fetch(proxy, address string) error {
+func (p *tenMinutesTest) fetch(proxy, address string) error {
 	ctx, cancel := context.WithTimeout(p.t.Context(), fetchTimeout)
 	defer cancel()
 	page, err := exec.CommandContext(ctx, "curl", "-sS", "-x", "http://127.0.0.1:"+proxy, "http://"+address+"/").CombinedOutput()

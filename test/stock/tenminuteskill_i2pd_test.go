@@ -17,9 +17,9 @@ var tenNames = []string{"a", "b"}
 
 // kill kills the router that serves the visitor, and fetches pages until the other router has
 // served five in a row.
-func (p *tenMinutes) kill() {
+func (p *tenMinutesTest) kill() {
 	p.t.Helper()
-	serving := p.serving()
+	serving := p.servingRouter()
 	var failed, fetched int
 	var last, longest time.Duration
 	p.net.Router(tenMembers[serving]).Kill()
@@ -39,7 +39,7 @@ func (p *tenMinutes) kill() {
 	}
 	p.t.Logf("after kill -9 of router %s, which served the visitor: %d pages, %d failures, at most %.1f s without a page",
 		tenNames[serving], fetched, failed, longest.Seconds())
-	if now := p.serving(); now == serving {
+	if now := p.servingRouter(); now == serving {
 		p.t.Errorf("pages are still attributed to the killed router %s", tenNames[now])
 	}
 	if os.Getenv("ONELEASE_SOAK") == "1" {
@@ -48,7 +48,7 @@ func (p *tenMinutes) kill() {
 }
 
 // restore restarts the lost router, and waits until both routers are listed.
-func (p *tenMinutes) restore(lost int) {
+func (p *tenMinutesTest) restore(lost int) {
 	p.t.Helper()
 	if err := p.net.Router(tenMembers[lost]).Restart(p.t.Context()); err != nil {
 		p.t.Fatal(err)
@@ -62,8 +62,8 @@ func (p *tenMinutes) restore(lost int) {
 	})
 }
 
-// serving returns the router, 0 or 1, that sends most of the packets of a page.
-func (p *tenMinutes) serving() int {
+// servingRouter returns the router, 0 or 1, that sends most of the packets of a page.
+func (p *tenMinutesTest) servingRouter() int {
 	p.t.Helper()
 	out := func() (packets [2]uint64) {
 		var status struct{ Status upd.Status }
@@ -91,9 +91,9 @@ func (p *tenMinutes) serving() int {
 
 // checkLossReported checks that status and doctor report the loss of a router, and that doctor
 // identifies it.
-func (p *tenMinutes) checkLossReported(lost int) {
+func (p *tenMinutesTest) checkLossReported(lost int) {
 	p.t.Helper()
-	check := strings.Replace(p.page[p.step("onelease doctor")].Command, "--stopped", "--running --quick --json", 1)
+	check := strings.Replace(p.page[p.stepIndex("onelease doctor")].Command, "--stopped", "--running --quick --json", 1)
 	p.until(20*time.Second, "status and doctor report the loss", func() error {
 		status, _ := p.runner.Output(p.t.Context(), "onelease status --dir site-1") // exits with 1 if the site is not ready
 		if !strings.Contains(string(status), "leases of 1 router") {

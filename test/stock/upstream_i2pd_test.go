@@ -48,7 +48,7 @@ func checkUpstream(t *testing.T, routers *i2pd.Network) {
 
 	var old map[tunnel]bool
 	testkit.Within(t, time.Minute, "the first host's LeaseSet reaches the netDB", func() bool {
-		old = tunnels(t, routers, keys)
+		old = publishedTunnels(t, routers, keys)
 		return len(old) > 0
 	})
 	second := startFallback(t, "second", 1, routers.Router(secondRouter), keys)
@@ -56,16 +56,16 @@ func checkUpstream(t *testing.T, routers *i2pd.Network) {
 	second.attach()
 	late.attach()
 	took = testkit.Within(t, time.Minute, "the second host's LeaseSet to replace the first's", func() bool {
-		return disjoint(old, tunnels(t, routers, keys))
+		return disjoint(old, publishedTunnels(t, routers, keys))
 	})
 	t.Logf("all leases in the netDB belong to the second host after %.1f s", took.Seconds())
-	c := classic{t, keys.Destination, [2]*fallback{early, late}}
+	c := classicMultihoming{t, keys.Destination, [2]*fallback{early, late}}
 	c.checkLastWins()
 	c.checkNoTakeover(routers.Router(secondRouter), second)
 }
 
-// tunnels returns the tunnels that floodfills list for the Destination.
-func tunnels(t *testing.T, routers *i2pd.Network, keys *i2p.Keys) map[tunnel]bool {
+// publishedTunnels returns the tunnels that floodfills list for the Destination.
+func publishedTunnels(t *testing.T, routers *i2pd.Network, keys *i2p.Keys) map[tunnel]bool {
 	found := map[tunnel]bool{}
 	for _, ls := range routers.LookupLeaseSet(t.Context(), keys.Destination.Hash()) {
 		for _, l := range ls.Leases {
@@ -85,9 +85,9 @@ func disjoint(a, b map[tunnel]bool) bool {
 	return len(a) > 0 && len(b) > 0
 }
 
-// A classic is a classic multihoming setup: two hosts of one Destination that are unaware of each
-// other, and its visitors.
-type classic struct {
+// A classicMultihoming is a classic multihoming setup: two hosts of one Destination that are
+// unaware of each other, and its visitors.
+type classicMultihoming struct {
 	t       *testing.T
 	dest    i2p.Destination
 	remotes [2]*fallback
@@ -95,7 +95,7 @@ type classic struct {
 
 // checkLastWins makes the visitors send requests while both hosts are running, and checks that the
 // last publisher gets the new visitor.
-func (c *classic) checkLastWins() {
+func (c *classicMultihoming) checkLastWins() {
 	c.t.Helper()
 	asked, answers := c.runRequests(5 * time.Second)
 	for r, remote := range c.remotes {
@@ -109,7 +109,7 @@ func (c *classic) checkLastWins() {
 
 // checkNoTakeover kills the router of the last publisher, and checks that its frontend notices. The
 // visitors' losses are only logged, for comparison with Onelease.
-func (c *classic) checkNoTakeover(router *i2pd.Router, host *fallback) {
+func (c *classicMultihoming) checkNoTakeover(router *i2pd.Router, host *fallback) {
 	c.t.Helper()
 	router.Kill()
 	asked, answers := c.runRequests(baselineTime())
@@ -123,8 +123,8 @@ func (c *classic) checkNoTakeover(router *i2pd.Router, host *fallback) {
 
 // runRequests makes the visitors send requests for the given duration. It returns the number of requests
 // per visitor, and the reply counts as answers[visitor][host].
-func (c *classic) runRequests(duration time.Duration) (asked int, answers [2][2]int) {
-	before := c.answers()
+func (c *classicMultihoming) runRequests(duration time.Duration) (asked int, answers [2][2]int) {
+	before := c.replyCounts()
 	ticker := time.NewTicker(requestInterval)
 	defer ticker.Stop()
 	for began := time.Now(); time.Since(began) < duration; asked++ {
@@ -134,7 +134,7 @@ func (c *classic) runRequests(duration time.Duration) (asked int, answers [2][2]
 		<-ticker.C
 	}
 	<-time.After(time.Second) // wait for the last replies
-	answers = c.answers()
+	answers = c.replyCounts()
 	for r := range answers {
 		for h := range answers[r] {
 			answers[r][h] -= before[r][h]
@@ -143,7 +143,7 @@ func (c *classic) runRequests(duration time.Duration) (asked int, answers [2][2]
 	return asked, answers
 }
 
-func (c *classic) answers() (n [2][2]int) {
+func (c *classicMultihoming) replyCounts() (n [2][2]int) {
 	for r, remote := range c.remotes {
 		for h := range remote.answers {
 			n[r][h] = int(remote.answers[h].Load())
