@@ -21,7 +21,7 @@ import (
 // An abuse is a misbehaviour that n clients direct at a bridge concurrently until ctx is canceled.
 type abuse struct {
 	name string
-	do   func(ctx context.Context, w *world, n int) error
+	do   func(ctx context.Context, w *bridgeFixture, n int) error
 	// short and long are the values of n in a normal run and a soak run.
 	short, long int
 	// perClient is the memory in bytes that each client may use in addition to maxPeakGrowth.
@@ -73,7 +73,7 @@ func TestAbuse(t *testing.T) {
 	}
 }
 
-func (a abuse) run(t *testing.T, w *world, good *goodClient) {
+func (a abuse) run(t *testing.T, w *bridgeFixture, good *goodClient) {
 	n, duration := a.short, abuseDuration
 	if soaking() {
 		n, duration = a.long, soakAbuseDuration
@@ -82,7 +82,7 @@ func (a abuse) run(t *testing.T, w *world, good *goodClient) {
 	ctx, cancel := context.WithCancel(t.Context()) // no deadline, because each Dial would inherit it
 	defer cancel()
 	defer time.AfterFunc(duration, cancel).Stop()
-	sampled := make(chan memory, 1)
+	sampled := make(chan memorySnapshot, 1)
 	time.AfterFunc(duration*3/4, func() { sampled <- w.memory().since(before) })
 	done := make(chan error, 1)
 	go func() { done <- a.do(ctx, w, n) }()
@@ -91,17 +91,17 @@ func (a abuse) run(t *testing.T, w *world, good *goodClient) {
 		t.Errorf("cannot run the abuse: %v", err)
 	}
 	peak := <-sampled
-	left := w.settled(20*time.Second, func(m memory) bool {
+	left := w.awaitMemory(20*time.Second, func(m memorySnapshot) bool {
 		m = m.since(before)
 		return m.Goroutines <= 5 && m.Heap <= maxGrowth/2
 	}).since(before)
 	t.Logf("%d clients: the good client was served %d times, within %v; peak heap %+.0f KiB, stacks %+.0f KiB, %+d goroutines; afterwards heap %+.0f KiB, %+d goroutines",
 		n, served, slowest.Round(time.Millisecond), kib(peak.Heap), kib(peak.Stacks), peak.Goroutines, kib(left.Heap), left.Goroutines)
 	if left.Goroutines > 5 || left.Heap > maxGrowth {
-		t.Errorf("leaked memory: %s; goroutines: %s", largest(left.HeapOf, 1024, "%s %.0f KiB"), largest(left.StartedBy, 1, "%s %.0f"))
+		t.Errorf("leaked memory: %s; goroutines: %s", formatLargest(left.HeapOf, 1024, "%s %.0f KiB"), formatLargest(left.StartedBy, 1, "%s %.0f"))
 	}
 	if limit := maxPeakGrowth + int64(n)*a.perClient; peak.total() > limit {
-		t.Errorf("peak memory growth = %.0f KiB, want at most %.0f KiB: %s", kib(peak.total()), kib(limit), largest(peak.HeapOf, 1024, "%s %.0f KiB"))
+		t.Errorf("peak memory growth = %.0f KiB, want at most %.0f KiB: %s", kib(peak.total()), kib(limit), formatLargest(peak.HeapOf, 1024, "%s %.0f KiB"))
 	}
 	if slowest > maxDelay || served == 0 {
 		t.Errorf("good client was served %d times, slowest in %v; want at least once and within %v", served, slowest, maxDelay)
@@ -134,7 +134,7 @@ func repeat(ctx context.Context, do func() error) error {
 
 // holdConns opens n connections, writes text to each, and keeps them open until ctx is canceled.
 // The bridge may close any of them.
-func holdConns(ctx context.Context, w *world, n int, text string) error {
+func holdConns(ctx context.Context, w *bridgeFixture, n int, text string) error {
 	var mu sync.Mutex
 	var conns []net.Conn
 	defer func() { closeAll(conns) }()
@@ -168,19 +168,21 @@ func unlessCanceled(ctx context.Context, err error) error {
 }
 
 // connect opens a TCP connection to the bridge without sending anything.
-func (w *world) connect(ctx context.Context) (net.Conn, error) {
+func (w *bridgeFixture) connect(ctx context.Context) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", w.addrs.SAM)
 }
 
-func holdIdleConns(ctx context.Context, w *world, n int) error { return holdConns(ctx, w, n, "") }
+func holdIdleConns(ctx context.Context, w *bridgeFixture, n int) error {
+	return holdConns(ctx, w, n, "")
+}
 
-func halfLines(ctx context.Context, w *world, n int) error {
+func halfLines(ctx context.Context, w *bridgeFixture, n int) error {
 	return holdConns(ctx, w, n, "HELLO VERSION MIN=3.0 MA")
 }
 
 // slowWriters sends one byte at a time, and reconnects when the bridge closes the connection.
-func slowWriters(ctx context.Context, w *world, n int) error {
+func slowWriters(ctx context.Context, w *bridgeFixture, n int) error {
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		return repeat(ctx, func() error {
 			conn, err := w.connect(ctx)
@@ -205,7 +207,7 @@ func slowWriters(ctx context.Context, w *world, n int) error {
 }
 
 // endlessLines sends 100 MB without a newline, or as much as the bridge accepts.
-func endlessLines(ctx context.Context, w *world, n int) error {
+func endlessLines(ctx context.Context, w *bridgeFixture, n int) error {
 	chunk := []byte(strings.Repeat("HELLO VERSION ", 4096))
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		return repeat(ctx, func() error { return flood(ctx, w, "", func() []byte { return chunk }, 100<<20) })
@@ -213,7 +215,7 @@ func endlessLines(ctx context.Context, w *world, n int) error {
 }
 
 // sendGarbage sends random bytes, before HELLO and after it.
-func sendGarbage(ctx context.Context, w *world, n int) error {
+func sendGarbage(ctx context.Context, w *bridgeFixture, n int) error {
 	next := func() []byte {
 		chunk := make([]byte, 4096)
 		_, _ = rand.Read(chunk)
@@ -228,7 +230,7 @@ func sendGarbage(ctx context.Context, w *world, n int) error {
 
 // flood writes prefix and then size bytes to a new connection, until it is closed or ctx is
 // canceled.
-func flood(ctx context.Context, w *world, prefix string, next func() []byte, size int) error {
+func flood(ctx context.Context, w *bridgeFixture, prefix string, next func() []byte, size int) error {
 	conn, err := w.connect(ctx)
 	if err != nil {
 		return err
@@ -247,7 +249,7 @@ func flood(ctx context.Context, w *world, prefix string, next func() []byte, siz
 }
 
 // wrongPasswords tries wrong passwords repeatedly, from a different address than the good client's.
-func wrongPasswords(ctx context.Context, w *world, n int) error {
+func wrongPasswords(ctx context.Context, w *bridgeFixture, n int) error {
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		return repeat(ctx, func() error {
 			answer, err := w.tryPassword(ctx, goodUser, rand.Text())
@@ -260,7 +262,7 @@ func wrongPasswords(ctx context.Context, w *world, n int) error {
 }
 
 // tryPassword sends HELLO with a password and returns the reply, or "" if there is none.
-func (w *world) tryPassword(ctx context.Context, user, password string) (string, error) {
+func (w *bridgeFixture) tryPassword(ctx context.Context, user, password string) (string, error) {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn, err := d.DialContext(ctx, "tcp", w.addrs.SAM)
 	if err != nil {
@@ -273,11 +275,11 @@ func (w *world) tryPassword(ctx context.Context, user, password string) (string,
 }
 
 // churnSessions creates sessions and disconnects, half of the time before the session is ready.
-func churnSessions(ctx context.Context, w *world, n int) error {
+func churnSessions(ctx context.Context, w *bridgeFixture, n int) error {
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		abortEarly := false
 		return repeat(ctx, func() error {
-			c, err := w.dialogue(ctx)
+			c, err := w.dialControl(ctx)
 			if err != nil {
 				return err
 			}
@@ -286,14 +288,14 @@ func churnSessions(ctx context.Context, w *world, n int) error {
 			if abortEarly = !abortEarly; abortEarly {
 				return nil
 			}
-			_, err = c.line()
+			_, err = c.readLine()
 			return err
 		})
 	})
 }
 
 // dialUnknown dials Destinations that do not exist.
-func dialUnknown(ctx context.Context, w *world, n int) error {
+func dialUnknown(ctx context.Context, w *bridgeFixture, n int) error {
 	s, err := w.open(ctx)
 	if err != nil {
 		return unlessCanceled(ctx, err)
@@ -312,15 +314,15 @@ func dialUnknown(ctx context.Context, w *world, n int) error {
 }
 
 // neverRead opens sessions that receive datagrams and never read them.
-func neverRead(ctx context.Context, w *world, n int) error {
+func neverRead(ctx context.Context, w *bridgeFixture, n int) error {
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		return repeat(ctx, func() error { return w.floodSelf(ctx) })
 	})
 }
 
 // floodSelf opens a session that sends to itself until the bridge closes it or ctx is canceled.
-func (w *world) floodSelf(ctx context.Context) error {
-	c, err := w.dialogue(ctx)
+func (w *bridgeFixture) floodSelf(ctx context.Context) error {
+	c, err := w.dialControl(ctx)
 	if err != nil {
 		return err
 	}
@@ -346,7 +348,7 @@ func (w *world) floodSelf(ctx context.Context) error {
 }
 
 // udpGarbage sends malformed datagrams, and datagrams for sessions that do not exist.
-func udpGarbage(ctx context.Context, w *world, n int) error {
+func udpGarbage(ctx context.Context, w *bridgeFixture, n int) error {
 	return inParallel(ctx, n, func(ctx context.Context) error {
 		conn, err := net.Dial("udp", w.addrs.UDP)
 		if err != nil {

@@ -48,16 +48,16 @@ func TestCapacity(t *testing.T) {
 	began := time.Now()
 	held := w.openAll(ctx, sessions)
 	open := w.memory()
-	t.Logf("%d sessions in %.1f s; each: %s", sessions, time.Since(began).Seconds(), open.since(empty).per(sessions))
+	t.Logf("%d sessions in %.1f s; each: %s", sessions, time.Since(began).Seconds(), open.since(empty).formatPer(sessions))
 
 	first := w.dialAll(ctx, held, peers, sessions)
 	used := w.memory()
-	t.Logf("each with a first stream: %s", used.since(open).per(sessions))
+	t.Logf("each with a first stream: %s", used.since(open).formatPer(sessions))
 
 	began = time.Now()
 	more := w.dialAll(ctx, held, peers, streams-sessions)
 	full := w.memory()
-	t.Logf("%d more streams in %.1f s; each: %s", streams-sessions, time.Since(began).Seconds(), full.since(used).per(streams-sessions))
+	t.Logf("%d more streams in %.1f s; each: %s", streams-sessions, time.Since(began).Seconds(), full.since(used).formatPer(streams-sessions))
 	checkEach(t, "session", used.since(empty), sessions, sessionBudget)
 	checkEach(t, "idle stream", full.since(used), streams-sessions, streamBudget)
 	checkAlive(t, append(first, more...))
@@ -67,28 +67,28 @@ func TestCapacity(t *testing.T) {
 		s.Close()
 	}
 	maxHeap := full.since(empty).Heap/10 + 1<<20 + goroutineResidue*int64(full.Goroutines)
-	left := w.settled(time.Minute, func(m memory) bool {
+	left := w.awaitMemory(time.Minute, func(m memorySnapshot) bool {
 		m = m.since(empty)
 		return m.Goroutines <= 10 && m.Heap <= maxHeap
 	}).since(empty)
-	t.Logf("after closing: heap %.1f KiB and %d goroutines more than before: %s", kib(left.Heap), left.Goroutines, largest(left.HeapOf, 1024, "%s %.0f KiB"))
+	t.Logf("after closing: heap %.1f KiB and %d goroutines more than before: %s", kib(left.Heap), left.Goroutines, formatLargest(left.HeapOf, 1024, "%s %.0f KiB"))
 	if left.Goroutines > 10 || left.Heap > maxHeap {
-		t.Errorf("memory not freed: %s; goroutines: %s", largest(left.HeapOf, 1024, "%s %.0f KiB"), largest(left.StartedBy, 1, "%s %.0f"))
+		t.Errorf("memory not freed: %s; goroutines: %s", formatLargest(left.HeapOf, 1024, "%s %.0f KiB"), formatLargest(left.StartedBy, 1, "%s %.0f"))
 	}
 }
 
 // warmUp opens and closes one session, so that one-time allocations are not counted.
-func (w *world) warmUp(ctx context.Context, peers []string) {
+func (w *bridgeFixture) warmUp(ctx context.Context, peers []string) {
 	w.t.Helper()
 	held := w.openAll(ctx, 1)
 	closeAll(w.dialAll(ctx, held, peers, 1))
 	held[0].Close()
 	base := w.memory().Goroutines
-	w.settled(2*time.Second, func(m memory) bool { return m.Goroutines < base })
+	w.awaitMemory(2*time.Second, func(m memorySnapshot) bool { return m.Goroutines < base })
 }
 
 // openAll opens n sessions, several at a time.
-func (w *world) openAll(ctx context.Context, n int) []*samclient.Streams {
+func (w *bridgeFixture) openAll(ctx context.Context, n int) []*samclient.Streams {
 	w.t.Helper()
 	held := make([]*samclient.Streams, n)
 	group, ctx := errgroup.WithContext(ctx)
@@ -110,7 +110,7 @@ func (w *world) openAll(ctx context.Context, n int) []*samclient.Streams {
 
 // dialAll opens n streams, using the sessions in turn. Each stream echoes one line and is then left
 // idle.
-func (w *world) dialAll(ctx context.Context, held []*samclient.Streams, peers []string, n int) []net.Conn {
+func (w *bridgeFixture) dialAll(ctx context.Context, held []*samclient.Streams, peers []string, n int) []net.Conn {
 	w.t.Helper()
 	conns := make([]net.Conn, n)
 	group, ctx := errgroup.WithContext(ctx)
@@ -155,12 +155,12 @@ func closeAll(conns []net.Conn) {
 }
 
 // checkEach checks that m divided by n is within budget.
-func checkEach(t *testing.T, what string, m memory, n int, budget int64) {
+func checkEach(t *testing.T, what string, m memorySnapshot, n int, budget int64) {
 	t.Helper()
 	each := m.total() / int64(n)
 	t.Logf("each %s: %.1f KiB", what, kib(each))
 	if each > budget {
-		t.Errorf("each %s uses %.1f KiB, want at most %.1f KiB: %s", what, kib(each), kib(budget), m.per(n))
+		t.Errorf("each %s uses %.1f KiB, want at most %.1f KiB: %s", what, kib(each), kib(budget), m.formatPer(n))
 	}
 }
 

@@ -39,7 +39,7 @@ func TestCrossing(t *testing.T) {
 // session with one subsession of each style.
 type userSessions struct {
 	user     string
-	sessions map[string]*dialogue // by ID
+	sessions map[string]*controlConn // by ID
 	subs     []string
 }
 
@@ -52,10 +52,10 @@ func (v *userSessions) ids() []string {
 	return ids
 }
 
-func (w *world) openUserSessions(t *testing.T, credentials string) *userSessions {
+func (w *bridgeFixture) openUserSessions(t *testing.T, credentials string) *userSessions {
 	t.Helper()
 	name := cmp.Or(strings.TrimPrefix(strings.Split(credentials, " ")[0], "USER="), "nobody")
-	v := &userSessions{user: credentials, sessions: map[string]*dialogue{}}
+	v := &userSessions{user: credentials, sessions: map[string]*controlConn{}}
 	for _, style := range []string{"STREAM", "DATAGRAM", "RAW", "PRIMARY"} {
 		id := name + "-" + style
 		c := w.mustDialogue(t, credentials)
@@ -72,7 +72,7 @@ func (w *world) openUserSessions(t *testing.T, credentials string) *userSessions
 }
 
 // mustDialogue opens a control connection that is closed when the test finishes.
-func (w *world) mustDialogue(t *testing.T, credentials string) *dialogue {
+func (w *bridgeFixture) mustDialogue(t *testing.T, credentials string) *controlConn {
 	t.Helper()
 	c, err := w.dialogueAs(t.Context(), credentials)
 	if err != nil {
@@ -83,7 +83,7 @@ func (w *world) mustDialogue(t *testing.T, credentials string) *dialogue {
 }
 
 // expect sends line and checks that the reply contains want.
-func (c *dialogue) expect(t *testing.T, line, want string) string {
+func (c *controlConn) expect(t *testing.T, line, want string) string {
 	t.Helper()
 	answer, err := c.roundTrip(line)
 	if err != nil || !strings.Contains(answer, want) {
@@ -94,7 +94,7 @@ func (c *dialogue) expect(t *testing.T, line, want string) string {
 
 // intrude tries every command that names a session. Each uses a new connection, because some
 // commands close theirs.
-func (w *world) intrude(t *testing.T, credentials string, v *userSessions) {
+func (w *bridgeFixture) intrude(t *testing.T, credentials string, v *userSessions) {
 	to := newDestination()
 	for _, id := range v.ids() {
 		for _, line := range []string{
@@ -114,7 +114,7 @@ func (w *world) intrude(t *testing.T, credentials string, v *userSessions) {
 
 // intrudeFromOwn checks that a PRIMARY session adds and removes only its own subsessions, even if
 // it uses another user's IDs.
-func (w *world) intrudeFromOwn(t *testing.T, credentials string, v *userSessions) {
+func (w *bridgeFixture) intrudeFromOwn(t *testing.T, credentials string, v *userSessions) {
 	own := w.mustDialogue(t, credentials)
 	own.expect(t, "SESSION CREATE STYLE=PRIMARY ID=intruder DESTINATION=TRANSIENT SIGNATURE_TYPE=7 inbound.quantity=1 outbound.quantity=1", "RESULT=OK")
 	for _, id := range v.ids() {
@@ -131,7 +131,7 @@ func (w *world) intrudeFromOwn(t *testing.T, credentials string, v *userSessions
 
 // intrudeByUDP sends datagrams with alice's session IDs to an anonymous session, and checks that
 // they do not arrive.
-func (w *world) intrudeByUDP(t *testing.T, alice *userSessions) {
+func (w *bridgeFixture) intrudeByUDP(t *testing.T, alice *userSessions) {
 	listening, err := samclient.Open(t.Context(), w.addrs.SAM, samclient.Options{UDPAddr: w.addrs.UDP})
 	if err != nil {
 		t.Fatal(err)

@@ -28,25 +28,25 @@ func newDestination() string {
 	return keys.Destination.Base64()
 }
 
-// A dialogue is a control connection that has completed HELLO.
-type dialogue struct {
+// A controlConn is a control connection that has completed HELLO.
+type controlConn struct {
 	net.Conn
 	lines *bufio.Reader
 }
 
-// dialogue opens an anonymous control connection with a deadline of one minute.
-func (w *world) dialogue(ctx context.Context) (*dialogue, error) {
+// dialControl opens an anonymous control connection with a deadline of one minute.
+func (w *bridgeFixture) dialControl(ctx context.Context) (*controlConn, error) {
 	return w.dialogueAs(ctx, "")
 }
 
 // dialogueAs opens a control connection with credentials of the form "USER=... PASSWORD=...".
-func (w *world) dialogueAs(ctx context.Context, credentials string) (*dialogue, error) {
+func (w *bridgeFixture) dialogueAs(ctx context.Context, credentials string) (*controlConn, error) {
 	conn, err := w.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	c := &dialogue{conn, bufio.NewReader(conn)}
+	c := &controlConn{conn, bufio.NewReader(conn)}
 	answer, err := c.roundTrip("HELLO VERSION MIN=3.1 MAX=3.3 " + credentials)
 	if err == nil && !strings.Contains(answer, "RESULT=OK") {
 		err = fmt.Errorf("reply to HELLO = %q, want OK", answer)
@@ -58,28 +58,28 @@ func (w *world) dialogueAs(ctx context.Context, credentials string) (*dialogue, 
 	return c, nil
 }
 
-func (c *dialogue) line() (string, error) {
+func (c *controlConn) readLine() (string, error) {
 	line, err := c.lines.ReadString('\n')
 	return strings.TrimSpace(line), err
 }
 
 // roundTrip sends a line and returns the reply.
-func (c *dialogue) roundTrip(line string) (string, error) {
+func (c *controlConn) roundTrip(line string) (string, error) {
 	if _, err := fmt.Fprintln(c, line); err != nil {
 		return "", err
 	}
-	return c.line()
+	return c.readLine()
 }
 
 // A goodClient is a well-behaved client of the bridge.
 type goodClient struct {
-	w      *world
+	w      *bridgeFixture
 	peer   string
 	stream net.Conn
 }
 
 // startGood returns a goodClient with an open session and stream.
-func (w *world) startGood(t *testing.T) *goodClient {
+func (w *bridgeFixture) startGood(t *testing.T) *goodClient {
 	t.Helper()
 	g := &goodClient{w: w, peer: w.addPeer()}
 	g.stream = w.dialAll(t.Context(), w.openAll(t.Context(), 1), []string{g.peer}, 1)[0]
@@ -110,7 +110,7 @@ func (g *goodClient) echo() error { return checkEcho(g.stream, time.Minute) }
 
 // ping sends PING on a new connection.
 func (g *goodClient) ping() error {
-	c, err := g.w.dialogue(context.Background())
+	c, err := g.w.dialControl(context.Background())
 	if err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 // profileRate is the mean number of bytes between two samples of the heap.
 const profileRate = 4096
 
-// A memory is a snapshot of a process's memory use after garbage collection.
-type memory struct {
+// A memorySnapshot is a snapshot of a process's memory use after garbage collection.
+type memorySnapshot struct {
 	Heap, Stacks int64 // bytes in use
 	Goroutines   int
 	// HeapOf estimates the heap by the innermost package of this module that allocated it, from a
@@ -21,14 +21,14 @@ type memory struct {
 	HeapOf, StartedBy map[string]int64
 }
 
-// measure returns the memory use of this process.
-func measure() memory {
+// measureMemory returns the memory use of this process.
+func measureMemory() memorySnapshot {
 	for range 3 { // objects with finalizers need a second cycle
 		runtime.GC()
 	}
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
-	return memory{
+	return memorySnapshot{
 		Heap: int64(stats.HeapAlloc), Stacks: int64(stats.StackInuse), Goroutines: runtime.NumGoroutine(),
 		HeapOf: heapByPackage(), StartedBy: goroutinesByPackage(),
 	}
@@ -46,13 +46,13 @@ func heapByPackage() map[string]int64 {
 	}
 	byPackage := map[string]int64{}
 	for _, r := range records {
-		byPackage[packageOf(r.Stack(), false)] += scaled(r.InUseBytes(), r.InUseObjects())
+		byPackage[packageOf(r.Stack(), false)] += scaleSample(r.InUseBytes(), r.InUseObjects())
 	}
 	return byPackage
 }
 
-// scaled estimates the bytes that a profile sample represents, as pprof does.
-func scaled(bytes, objects int64) int64 {
+// scaleSample estimates the bytes that a profile sample represents, as pprof does.
+func scaleSample(bytes, objects int64) int64 {
 	if objects == 0 {
 		return 0
 	}
@@ -90,8 +90,8 @@ func packageOf(stack []uintptr, outermost bool) string {
 }
 
 // since returns the growth from before to m.
-func (m memory) since(before memory) memory {
-	return memory{
+func (m memorySnapshot) since(before memorySnapshot) memorySnapshot {
+	return memorySnapshot{
 		Heap: m.Heap - before.Heap, Stacks: m.Stacks - before.Stacks, Goroutines: m.Goroutines - before.Goroutines,
 		HeapOf: difference(m.HeapOf, before.HeapOf), StartedBy: difference(m.StartedBy, before.StartedBy),
 	}
@@ -105,20 +105,20 @@ func difference(now, before map[string]int64) map[string]int64 {
 	return d
 }
 
-// per formats m divided by n, for logs.
-func (m memory) per(n int) string {
+// formatPer formats m divided by n, for logs.
+func (m memorySnapshot) formatPer(n int) string {
 	return fmt.Sprintf("heap %.1f KiB, stacks %.1f KiB, %.2f goroutines; heap by package: %s; goroutines: %s",
 		kib(m.Heap)/float64(n), kib(m.Stacks)/float64(n), float64(m.Goroutines)/float64(n),
-		largest(m.HeapOf, float64(n)*1024, "%s %.1f KiB"), largest(m.StartedBy, float64(n), "%s %.2f"))
+		formatLargest(m.HeapOf, float64(n)*1024, "%s %.1f KiB"), formatLargest(m.StartedBy, float64(n), "%s %.2f"))
 }
 
 func kib(n int64) float64 { return float64(n) / 1024 }
 
 // total returns the sum of heap and stacks in bytes.
-func (m memory) total() int64 { return m.Heap + m.Stacks }
+func (m memorySnapshot) total() int64 { return m.Heap + m.Stacks }
 
-// largest formats the entries that exceed a twentieth of unit, in descending order.
-func largest(amounts map[string]int64, unit float64, format string) string {
+// formatLargest formats the entries that exceed a twentieth of unit, in descending order.
+func formatLargest(amounts map[string]int64, unit float64, format string) string {
 	var parts []string
 	for _, key := range slices.SortedFunc(maps.Keys(amounts), func(a, b string) int { return int(amounts[b] - amounts[a]) }) {
 		if n := float64(amounts[key]) / unit; n > 0.05 {

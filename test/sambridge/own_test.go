@@ -30,7 +30,7 @@ func TestOwnCapacity(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	w := &world{t: t}
+	w := &bridgeFixture{t: t}
 	text, err := json.Marshal(processConfig{Own: ownRouters(ctx, t, "a", "b")})
 	if err != nil {
 		t.Fatal(err)
@@ -41,14 +41,14 @@ func TestOwnCapacity(t *testing.T) {
 	began := time.Now()
 	held := w.openAll(ctx, sessions)
 	// On a busy machine some sessions are still publishing, which briefly uses more memory.
-	each := w.settled(time.Minute, func(m memory) bool {
+	each := w.awaitMemory(time.Minute, func(m memorySnapshot) bool {
 		m = m.since(empty)
 		return m.Goroutines <= ownGoroutines*sessions && m.total() <= ownSessionBudget*int64(sessions)
 	}).since(empty)
-	t.Logf("%d sessions in %.1f s; each: %s", sessions, time.Since(began).Seconds(), each.per(sessions))
+	t.Logf("%d sessions in %.1f s; each: %s", sessions, time.Since(began).Seconds(), each.formatPer(sessions))
 	checkEach(t, "session on Onelease routers", each, sessions, ownSessionBudget)
 	if each.Goroutines > ownGoroutines*sessions {
-		t.Errorf("%d sessions use %d goroutines, want at most ownGoroutines each: %s", sessions, each.Goroutines, largest(each.StartedBy, 1, "%s %.0f"))
+		t.Errorf("%d sessions use %d goroutines, want at most ownGoroutines each: %s", sessions, each.Goroutines, formatLargest(each.StartedBy, 1, "%s %.0f"))
 	}
 	exchangeLine(ctx, t, held[0], held[1])
 }

@@ -90,7 +90,7 @@ func runProcess(text string) error {
 // serveMeasurements writes a measurement for each line of in, until EOF.
 func serveMeasurements(in io.Reader, out *json.Encoder) {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
-		if out.Encode(measure()) != nil {
+		if out.Encode(measureMemory()) != nil {
 			return
 		}
 	}

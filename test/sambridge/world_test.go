@@ -25,8 +25,8 @@ func policy() balancer.Policy { return balancer.Policy{Tunnels: 3, Hops: 1} }
 // soaking reports whether the long versions of the tests were requested.
 func soaking() bool { return os.Getenv("ONELEASE_SOAK") == "1" }
 
-// A world is an embedded network in this process, and a bridge in another.
-type world struct {
+// A bridgeFixture is an embedded network in this process, and a bridge in another.
+type bridgeFixture struct {
 	t       *testing.T
 	network *embedded.Network
 	addrs   processAddrs
@@ -37,11 +37,11 @@ type world struct {
 }
 
 // startWorld starts the network and the bridge, which run until the test finishes.
-func startWorld(t *testing.T, cfg processConfig) *world {
+func startWorld(t *testing.T, cfg processConfig) *bridgeFixture {
 	t.Helper()
 	// i2pd 2.58 accepts at most one new session per Destination every 200 ms. 2.45 has no such
 	// limit, so hundreds can start concurrently.
-	w := &world{t: t, network: embedded.Start(embedded.Config{Profile: simnet.I2PD245})}
+	w := &bridgeFixture{t: t, network: embedded.Start(embedded.Config{Profile: simnet.I2PD245})}
 	t.Cleanup(func() { w.network.Close() })
 	cfg.Routers = w.serveRouters()
 	text, err := json.Marshal(cfg)
@@ -53,7 +53,7 @@ func startWorld(t *testing.T, cfg processConfig) *world {
 }
 
 // serveRouters makes the routers listen on the loopback interface.
-func (w *world) serveRouters() (routers []processRouter) {
+func (w *bridgeFixture) serveRouters() (routers []processRouter) {
 	for _, r := range w.network.Routers() {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -69,7 +69,7 @@ func (w *world) serveRouters() (routers []processRouter) {
 }
 
 // startProcess runs this binary as a bridge.
-func (w *world) startProcess(config string) {
+func (w *bridgeFixture) startProcess(config string) {
 	w.t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -99,7 +99,7 @@ func (w *world) startProcess(config string) {
 	w.read(&w.addrs)
 }
 
-func (w *world) read(into any) {
+func (w *bridgeFixture) read(into any) {
 	w.t.Helper()
 	line, err := w.out.ReadBytes('\n')
 	if err == nil {
@@ -111,7 +111,7 @@ func (w *world) read(into any) {
 }
 
 // memory returns the memory use of the bridge's process.
-func (w *world) memory() (m memory) {
+func (w *bridgeFixture) memory() (m memorySnapshot) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -122,9 +122,9 @@ func (w *world) memory() (m memory) {
 	return m
 }
 
-// settled measures repeatedly until done returns true or limit has elapsed, and returns the last
-// measurement.
-func (w *world) settled(limit time.Duration, done func(memory) bool) memory {
+// awaitMemory measures repeatedly until done returns true or limit has elapsed, and returns the
+// last measurement.
+func (w *bridgeFixture) awaitMemory(limit time.Duration, done func(memorySnapshot) bool) memorySnapshot {
 	w.t.Helper()
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		m := w.memory()
@@ -135,7 +135,7 @@ func (w *world) settled(limit time.Duration, done func(memory) bool) memory {
 }
 
 // addPeer adds a peer that runs the stream service to the network and returns its Destination.
-func (w *world) addPeer() (dest string) {
+func (w *bridgeFixture) addPeer() (dest string) {
 	w.t.Helper()
 	remote := w.network.Remote()
 	ln, err := remote.Stack().Listen(0)
@@ -147,7 +147,7 @@ func (w *world) addPeer() (dest string) {
 }
 
 // open opens a stream session on the bridge. The caller must close it.
-func (w *world) open(ctx context.Context) (*samclient.Streams, error) {
+func (w *bridgeFixture) open(ctx context.Context) (*samclient.Streams, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return samclient.OpenStreams(ctx, w.addrs.SAM, samclient.Options{Params: []string{"inbound.quantity=1", "outbound.quantity=1"}})

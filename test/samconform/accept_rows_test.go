@@ -51,7 +51,7 @@ var acceptRows = []row{
 		c.hello(newest).requestLocal("STREAM ACCEPT").refusedOrClosed("STREAM STATUS")
 	}, java + ": I2P_ERROR"},
 	{accepting, "3.0", "the ID of a session of another style is an error", func(c *check) {
-		c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", c.pair(newest, "DATAGRAM").a.id).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", c.pair(newest, "DATAGRAM").a.id).wantError("STREAM STATUS")
 	}, java + ": I2P_ERROR"},
 	{accepting, "3.2", "several ACCEPTs wait concurrently, and each takes one stream", onPair(func(c *check, a, b *session) {
 		waiting := []*conn{c.accept(b, ""), c.accept(b, ""), c.accept(b, "")}
@@ -75,13 +75,13 @@ var acceptRows = []row{
 	}), ""},
 	{accepting, "3.0", "ACCEPT while a FORWARD is active is an error", onPair(func(c *check, _, b *session) {
 		c.forward(b, c.listen(), "")
-		c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", b.id).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", b.id).wantError("STREAM STATUS")
 	}), ""},
 	{accepting, "3.0", "data sent before the accepting side has read is not lost", onPair(func(c *check, a, b *session) {
 		far := c.accept(b, "")
 		near := c.connect(a, b.public, "")
-		text := noise(50000)
-		near.put(text)
+		text := randomLetters(50000)
+		near.writeRaw(text)
 		far.expectCaller(a, "")
 		far.expectBytes(text)
 	}), ""},
@@ -93,7 +93,7 @@ func (c *check) checkAllAccept(a, b *session, waiting []*conn) {
 	sent := map[string]bool{}
 	for range waiting {
 		token := newToken()
-		c.connect(a, b.public, "").put(token)
+		c.connect(a, b.public, "").writeRaw(token)
 		sent[token] = true
 	}
 	for _, far := range waiting {

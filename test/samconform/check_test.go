@@ -71,7 +71,7 @@ func runRow(ctx context.Context, t *target, r row) result {
 	return result{r, c.failure, c.skipped, time.Since(begin)}
 }
 
-// clean releases everything that the row opened, in reverse order. Errors during cleanup do not
+// cleanup releases everything that the row opened, in reverse order. Errors during cleanup do not
 // fail the row.
 func (c *check) clean() {
 	failure := c.failure

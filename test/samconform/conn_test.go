@@ -47,8 +47,8 @@ func (c *check) hello(version string) *conn {
 	return d
 }
 
-// put writes b unchanged.
-func (d *conn) put(b string) {
+// writeRaw writes b unchanged.
+func (d *conn) writeRaw(b string) {
 	_ = d.SetWriteDeadline(time.Now().Add(d.c.localTimeout))
 	if _, err := io.WriteString(d, b); err != nil {
 		d.c.fail("write: %v", err)
@@ -56,7 +56,7 @@ func (d *conn) put(b string) {
 }
 
 // sendLine writes a formatted line.
-func (d *conn) sendLine(format string, args ...any) { d.put(fmt.Sprintf(format, args...) + "\n") }
+func (d *conn) sendLine(format string, args ...any) { d.writeRaw(fmt.Sprintf(format, args...) + "\n") }
 
 // request sends a line and waits up to tunnelTimeout for the reply.
 func (d *conn) request(format string, args ...any) reply {
@@ -74,7 +74,7 @@ func (d *conn) requestLocal(format string, args ...any) reply {
 func (d *conn) readReply() reply { return d.readReplyWithin(d.c.tunnelTimeout) }
 
 func (d *conn) readReplyWithin(t time.Duration) reply {
-	line, err := d.line(t)
+	line, err := d.readLine(t)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return reply{c: d.c, readErr: fmt.Sprintf("no answer in %v", t)}
@@ -86,9 +86,9 @@ func (d *conn) readReplyWithin(t time.Duration) reply {
 	return parse(d.c, strings.TrimSuffix(string(line), "\n"))
 }
 
-// line reads a line that starts within t. Once it has started, the deadline is extended, because a
-// partial line is lost at a deadline.
-func (d *conn) line(t time.Duration) ([]byte, error) {
+// readLine reads a line that starts within t. Once it has started, the deadline is extended,
+// because a partial line is lost at a deadline.
+func (d *conn) readLine(t time.Duration) ([]byte, error) {
 	_ = d.SetReadDeadline(time.Now().Add(t))
 	if _, err := d.in.Peek(1); err != nil {
 		return nil, err

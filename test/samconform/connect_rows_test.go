@@ -37,7 +37,7 @@ var connectRows = []row{
 	{connecting, "3.0", "data after the command in the same packet belongs to the stream", onPair(func(c *check, a, b *session) {
 		far, token := c.accept(b, ""), newToken()
 		near := c.hello(newest)
-		near.put(fmt.Sprintf("STREAM CONNECT ID=%s DESTINATION=%s\n%s", a.id, b.public, token))
+		near.writeRaw(fmt.Sprintf("STREAM CONNECT ID=%s DESTINATION=%s\n%s", a.id, b.public, token))
 		near.readReply().is("STREAM STATUS", "RESULT=OK")
 		far.expectCaller(a, "")
 		far.expectBytes(token)
@@ -60,18 +60,18 @@ var connectRows = []row{
 	}), ""},
 	{connecting, "3.1", "an unknown b32 address is an error, and the socket is closed", onPair(func(c *check, a, _ *session) {
 		d := c.hello(newest)
-		d.request("STREAM CONNECT ID=%s DESTINATION=%s", a.id, unknownB32("connect")).refused("STREAM STATUS")
+		d.request("STREAM CONNECT ID=%s DESTINATION=%s", a.id, unknownB32("connect")).wantError("STREAM STATUS")
 		d.expectClose("after the error")
 	}), ""},
 	{connecting, "3.0", "a missing DESTINATION is an error", onPair(func(c *check, a, _ *session) {
-		c.hello(newest).requestLocal("STREAM CONNECT ID=%s", a.id).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM CONNECT ID=%s", a.id).wantError("STREAM STATUS")
 	}), java + ": I2P_ERROR"},
 	{connecting, "3.0", "a missing ID is an error", func(c *check) {
-		c.hello(newest).requestLocal("STREAM CONNECT DESTINATION=%s", unknownDest("x")).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM CONNECT DESTINATION=%s", unknownDest("x")).wantError("STREAM STATUS")
 	}, java + ": I2P_ERROR"},
 	{connecting, "3.0", "the ID of a session of another style is an error", func(c *check) {
 		two := c.pair(newest, "DATAGRAM")
-		c.hello(newest).request("STREAM CONNECT ID=%s DESTINATION=%s", two.a.id, two.b.public).refused("STREAM STATUS")
+		c.hello(newest).request("STREAM CONNECT ID=%s DESTINATION=%s", two.a.id, two.b.public).wantError("STREAM STATUS")
 	}, java + ": I2P_ERROR"},
 	{connecting, "3.0", "CONNECT on the session's own control socket is an error", onPair(func(c *check, a, b *session) {
 		c.dirty = true
@@ -98,10 +98,10 @@ var connectRows = []row{
 		far.expectCaller(s, "FROM_PORT=4711 TO_PORT=5")
 	}, ""},
 	{connecting, "3.2", "FROM_PORT=65536 is an error", onPair(func(c *check, a, b *session) {
-		c.hello(newest).request("STREAM CONNECT ID=%s DESTINATION=%s FROM_PORT=65536", a.id, b.public).refused("STREAM STATUS")
+		c.hello(newest).request("STREAM CONNECT ID=%s DESTINATION=%s FROM_PORT=65536", a.id, b.public).wantError("STREAM STATUS")
 	}), ""},
 	{connecting, "3.2", "TO_PORT=smtp is an error", onPair(func(c *check, a, b *session) {
-		c.hello(newest).request("STREAM CONNECT ID=%s DESTINATION=%s TO_PORT=smtp", a.id, b.public).refused("STREAM STATUS")
+		c.hello(newest).request("STREAM CONNECT ID=%s DESTINATION=%s TO_PORT=smtp", a.id, b.public).wantError("STREAM STATUS")
 	}), ""},
 	{"SAM Virtual Streams", "3.0", "an unknown STREAM command is an error", onPair(func(c *check, a, _ *session) {
 		c.hello(newest).requestLocal("STREAM SWIM ID=%s", a.id).refusedOrClosed("STREAM STATUS")

@@ -8,18 +8,18 @@ import (
 const creation = "Session Creation Request"
 
 var createRows = []row{
-	{creation, "3.0", "STYLE=STREAM DESTINATION=TRANSIENT is answered OK with the private key", creates("3.0", "STREAM", ""), ""},
-	{creation, "3.0", "STYLE=DATAGRAM", creates("3.0", "DATAGRAM", ""), ""},
-	{creation, "3.0", "STYLE=RAW", creates("3.1", "RAW", ""), ""},
-	{creation, "3.3", "STYLE=DATAGRAM2", creates(newest, "DATAGRAM2", "PORT=9 HOST=127.0.0.1"), "specified in 2025"},
-	{creation, "3.3", "STYLE=DATAGRAM3", creates(newest, "DATAGRAM3", "PORT=9 HOST=127.0.0.1"), "specified in 2025"},
-	{creation, "3.0", "STYLE=DATAGRAM with PORT and HOST", creates("3.0", "DATAGRAM", "PORT=9 HOST=127.0.0.1"), ""},
-	{creation, "3.0", "STYLE=RAW with PORT alone", creates("3.1", "RAW", "PORT=9"), ""},
-	{creation, "3.2", "FROM_PORT and TO_PORT", creates(newest, "STREAM", "FROM_PORT=80 TO_PORT=65535"), ""},
-	{creation, "3.2", "STYLE=RAW with PROTOCOL and HEADER", creates(newest, "RAW", "PORT=9 PROTOCOL=200 HEADER=true"), ""},
-	{creation, "3.0", "sam.udp.host and sam.udp.port are accepted", creates(newest, "DATAGRAM",
+	{creation, "3.0", "STYLE=STREAM DESTINATION=TRANSIENT is answered OK with the private key", checkCreate("3.0", "STREAM", ""), ""},
+	{creation, "3.0", "STYLE=DATAGRAM", checkCreate("3.0", "DATAGRAM", ""), ""},
+	{creation, "3.0", "STYLE=RAW", checkCreate("3.1", "RAW", ""), ""},
+	{creation, "3.3", "STYLE=DATAGRAM2", checkCreate(newest, "DATAGRAM2", "PORT=9 HOST=127.0.0.1"), "specified in 2025"},
+	{creation, "3.3", "STYLE=DATAGRAM3", checkCreate(newest, "DATAGRAM3", "PORT=9 HOST=127.0.0.1"), "specified in 2025"},
+	{creation, "3.0", "STYLE=DATAGRAM with PORT and HOST", checkCreate("3.0", "DATAGRAM", "PORT=9 HOST=127.0.0.1"), ""},
+	{creation, "3.0", "STYLE=RAW with PORT alone", checkCreate("3.1", "RAW", "PORT=9"), ""},
+	{creation, "3.2", "FROM_PORT and TO_PORT", checkCreate(newest, "STREAM", "FROM_PORT=80 TO_PORT=65535"), ""},
+	{creation, "3.2", "STYLE=RAW with PROTOCOL and HEADER", checkCreate(newest, "RAW", "PORT=9 PROTOCOL=200 HEADER=true"), ""},
+	{creation, "3.0", "sam.udp.host and sam.udp.port are accepted", checkCreate(newest, "DATAGRAM",
 		"PORT=9 sam.udp.host=127.0.0.1 sam.udp.port=7655"), "Java I2P only in the specification"},
-	{creation, "3.0", "other options go to I2CP and streaming, known or not", creates(newest, "STREAM",
+	{creation, "3.0", "other options go to I2CP and streaming, known or not", checkCreate(newest, "STREAM",
 		`inbound.nickname="two words" outbound.nickname=x i2p.streaming.profile=1 foo.bar=baz i2cp.closeOnIdle=false`), ""},
 	{creation, "3.0", "an unknown STYLE is I2P_ERROR", createError("STYLE=SEMAPHORE ID=%s DESTINATION=TRANSIENT", "I2P_ERROR"), ""},
 	{creation, "3.0", "a missing STYLE is I2P_ERROR", createError("ID=%s DESTINATION=TRANSIENT", "I2P_ERROR"), ""},
@@ -61,8 +61,8 @@ var createRows = []row{
 	}, ""},
 }
 
-// creates returns a check that SESSION CREATE succeeds.
-func creates(version, style, options string) func(*check) {
+// checkCreate returns a check that SESSION CREATE succeeds.
+func checkCreate(version, style, options string) func(*check) {
 	return func(c *check) {
 		s := c.create(version, style, options)
 		if got := c.typeOf(s.public); got != 7 {

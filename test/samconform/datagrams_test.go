@@ -34,13 +34,13 @@ func (c *check) deliver(send func(body string), receive receiveFunc, body, forbi
 // send returns a function that issues DATAGRAM SEND or RAW SEND on the session's control socket.
 func (s *session) send(verb, to, options string) func(body string) {
 	return func(body string) {
-		s.put(fmt.Sprintf("%s SEND DESTINATION=%s SIZE=%d %s\n%s", verb, to, len(body), options, body))
+		s.writeRaw(fmt.Sprintf("%s SEND DESTINATION=%s SIZE=%d %s\n%s", verb, to, len(body), options, body))
 	}
 }
 
-// received returns a function that reads DATAGRAM RECEIVED or RAW RECEIVED from the session's
-// control socket.
-func (s *session) received(verb string) receiveFunc {
+// controlReceiver returns a function that reads DATAGRAM RECEIVED or RAW RECEIVED from the
+// session's control socket.
+func (s *session) controlReceiver(verb string) receiveFunc {
 	return func(wait time.Duration) (reply, string, bool) {
 		r := s.readReplyWithin(wait)
 		if r.closed {
@@ -88,9 +88,9 @@ func (u *socket) send(version, id, to, options string) func(body string) {
 	}
 }
 
-// forwarded receives a datagram that has a header line.
-func (u *socket) forwarded(wait time.Duration) (reply, string, bool) {
-	r, packet, ok := u.plain(wait)
+// receiveWithHeader receives a datagram that has a header line.
+func (u *socket) receiveWithHeader(wait time.Duration) (reply, string, bool) {
+	r, packet, ok := u.receiveWithoutHeader(wait)
 	if !ok {
 		return r, "", false
 	}
@@ -98,8 +98,8 @@ func (u *socket) forwarded(wait time.Duration) (reply, string, bool) {
 	return parse(u.c, "FORWARDED "+line), body, ok
 }
 
-// plain receives a datagram that has no header line.
-func (u *socket) plain(wait time.Duration) (reply, string, bool) {
+// receiveWithoutHeader receives a datagram that has no header line.
+func (u *socket) receiveWithoutHeader(wait time.Duration) (reply, string, bool) {
 	_ = u.SetReadDeadline(time.Now().Add(wait))
 	b := make([]byte, 1<<16)
 	n, err := u.Read(b)
@@ -111,8 +111,9 @@ func (u *socket) forwardOptions(more string) string {
 	return fmt.Sprintf("HOST=127.0.0.1 PORT=%d %s", u.port, more)
 }
 
-// from fails unless a forwarded datagram's header line consists of exactly destination and after.
-func (r reply) from(destination, after string) {
+// wantSender fails unless a forwarded datagram's header line consists of exactly destination and
+// after.
+func (r reply) wantSender(destination, after string) {
 	want := strings.TrimRight("FORWARDED "+destination+" "+after, " ")
 	if r.line != want {
 		r.c.fail("%s; want %s", r, redact(want))

@@ -8,9 +8,9 @@ import (
 const generating = "Destination Key Generation"
 
 var destRows = []row{
-	generated("DSA_SHA1", 0), generated("ECDSA_SHA256_P256", 1), generated("ECDSA_SHA384_P384", 2), generated("ECDSA_SHA512_P521", 3),
+	destGenerateRow("DSA_SHA1", 0), destGenerateRow("ECDSA_SHA256_P256", 1), destGenerateRow("ECDSA_SHA384_P384", 2), destGenerateRow("ECDSA_SHA512_P521", 3),
 	generatedRSA("RSA_SHA256_2048", 4), generatedRSA("RSA_SHA384_3072", 5), generatedRSA("RSA_SHA512_4096", 6),
-	generated("EdDSA_SHA512_Ed25519", 7), generated("EdDSA_SHA512_Ed25519ph", 8), generated("RedDSA_SHA512_Ed25519", 11),
+	destGenerateRow("EdDSA_SHA512_Ed25519", 7), destGenerateRow("EdDSA_SHA512_Ed25519ph", 8), destGenerateRow("RedDSA_SHA512_Ed25519", 11),
 	{generating, "3.1", "a name of a SIGNATURE_TYPE in lower case", func(c *check) { c.generate("SIGNATURE_TYPE=eddsa_sha512_ed25519", 7) }, ""},
 	{generating, "3.0", "SIGNATURE_TYPE defaults to DSA_SHA1 or Ed25519", func(c *check) {
 		r := c.hello("3.0").requestLocal("DEST GENERATE").is("DEST REPLY", "PUB", "PRIV")
@@ -33,8 +33,8 @@ var destRows = []row{
 	}, java},
 }
 
-// generated returns a row that generates a key of one type, both by name and by number.
-func generated(name string, number int) row {
+// destGenerateRow returns a row that generates a key of one type, both by name and by number.
+func destGenerateRow(name string, number int) row {
 	return row{generating, "3.1", fmt.Sprintf("SIGNATURE_TYPE=%s and =%d", name, number), func(c *check) {
 		c.generate("SIGNATURE_TYPE="+name, number)
 		c.generate(fmt.Sprintf("SIGNATURE_TYPE=%d", number), number)

@@ -53,7 +53,7 @@ var forwardRows = []row{
 		l := c.listen()
 		c.forward(b, l, "SILENT=true")
 		near, token := c.connect(a, b.public, ""), newToken()
-		near.put(token)
+		near.writeRaw(token)
 		l.next().expectBytes(token)
 	}), ""},
 	{forwarding, "3.2", "ports of the stream are in the line", onPair(func(c *check, a, b *session) {
@@ -81,12 +81,12 @@ var forwardRows = []row{
 	}), ""},
 	{forwarding, "3.0", "FORWARD while an ACCEPT waits is an error", onPair(func(c *check, _, b *session) {
 		c.accept(b, "")
-		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=9", b.id).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=9", b.id).wantError("STREAM STATUS")
 	}), ""},
 	{forwarding, "3.0", "a second FORWARD is an error", onPair(func(c *check, _, b *session) {
 		l := c.listen()
 		c.forward(b, l, "")
-		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=%d", b.id, l.port).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM FORWARD ID=%s PORT=%d", b.id, l.port).wantError("STREAM STATUS")
 	}), java},
 	{forwarding, "3.0", "FORWARD stops when its socket is closed, and ACCEPT is allowed again", func(c *check) {
 		two := c.pair(newest, "STREAM")

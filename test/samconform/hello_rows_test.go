@@ -8,18 +8,18 @@ import (
 const handshake = "SAM Connection Handshake"
 
 var helloRows = []row{
-	greeting("3.0", "MIN=3.0 MAX=3.0 is answered RESULT=OK VERSION=3.0", "MIN=3.0 MAX=3.0", "3.0"),
-	greeting("3.1", "MIN=3.1 MAX=3.1 is answered VERSION=3.1", "MIN=3.1 MAX=3.1", "3.1"),
-	greeting("3.2", "MIN=3.2 MAX=3.2 is answered VERSION=3.2", "MIN=3.2 MAX=3.2", "3.2"),
-	greeting("3.3", "MIN=3.3 MAX=3.3 is answered VERSION=3.3", "MIN=3.3 MAX=3.3", "3.3"),
-	greeting("3.0", "the highest version that MIN and MAX allow is chosen", "MIN=3.0 MAX=3.2", "3.2"),
-	greeting("3.3", "MAX may exceed the bridge's newest version", "MIN=3.1 MAX=3.9", "3.3"),
-	greeting("3.0", "MAX and MIN may come in any order", "MAX=3.1 MIN=3.0", "3.1"),
-	greeting("3.1", "without MIN the version is at most MAX", "MAX=3.1", "3.1"),
-	greeting("3.1", "without MAX the bridge's newest version is chosen", "MIN=3.1", "3.3"),
-	greeting("3.1", "without MIN and MAX the bridge's newest version is chosen", "", "3.3"),
-	greeting("3.1", "MIN=3 and MAX=3 may have a single digit", "MIN=3 MAX=3", "3.0|3.1|3.2|3.3"),
-	greeting("3.1", "MIN=3 MAX=3.2 may mix one and two digits", "MIN=3 MAX=3.2", "3.2"),
+	helloRow("3.0", "MIN=3.0 MAX=3.0 is answered RESULT=OK VERSION=3.0", "MIN=3.0 MAX=3.0", "3.0"),
+	helloRow("3.1", "MIN=3.1 MAX=3.1 is answered VERSION=3.1", "MIN=3.1 MAX=3.1", "3.1"),
+	helloRow("3.2", "MIN=3.2 MAX=3.2 is answered VERSION=3.2", "MIN=3.2 MAX=3.2", "3.2"),
+	helloRow("3.3", "MIN=3.3 MAX=3.3 is answered VERSION=3.3", "MIN=3.3 MAX=3.3", "3.3"),
+	helloRow("3.0", "the highest version that MIN and MAX allow is chosen", "MIN=3.0 MAX=3.2", "3.2"),
+	helloRow("3.3", "MAX may exceed the bridge's newest version", "MIN=3.1 MAX=3.9", "3.3"),
+	helloRow("3.0", "MAX and MIN may come in any order", "MAX=3.1 MIN=3.0", "3.1"),
+	helloRow("3.1", "without MIN the version is at most MAX", "MAX=3.1", "3.1"),
+	helloRow("3.1", "without MAX the bridge's newest version is chosen", "MIN=3.1", "3.3"),
+	helloRow("3.1", "without MIN and MAX the bridge's newest version is chosen", "", "3.3"),
+	helloRow("3.1", "MIN=3 and MAX=3 may have a single digit", "MIN=3 MAX=3", "3.0|3.1|3.2|3.3"),
+	helloRow("3.1", "MIN=3 MAX=3.2 may mix one and two digits", "MIN=3 MAX=3.2", "3.2"),
 	{handshake, "3.0", "MIN above the bridge's newest version is NOVERSION", noVersion("MIN=9.0 MAX=9.9"), ""},
 	{handshake, "3.0", "MIN above MAX is NOVERSION", noVersion("MIN=3.3 MAX=3.0"), ""},
 	{handshake, "3.0", "a malformed MIN is I2P_ERROR or NOVERSION", func(c *check) {
@@ -56,8 +56,8 @@ var helloRows = []row{
 	}, "optional in the specification"},
 }
 
-// greeting returns a row that sends one HELLO and expects the given version.
-func greeting(since, description, options, version string) row {
+// helloRow returns a row that sends one HELLO and expects the given version.
+func helloRow(since, description, options, version string) row {
 	return row{handshake, since, description, func(c *check) {
 		c.dial().requestLocal("HELLO VERSION %s", options).is("HELLO REPLY", "RESULT=OK", "VERSION="+version)
 	}, ""}
@@ -90,17 +90,17 @@ var lineRows = []row{
 	{encoding, "3.2", "several spaces count as one", func(c *check) {
 		c.hello(newest).requestLocal("DEST   GENERATE    SIGNATURE_TYPE=7  ").is("DEST REPLY", "PUB", "PRIV")
 	}, ""},
-	{encoding, "3.2", "a value in quotes may have spaces", func(c *check) { c.echo(`"no such.i2p"`, "no such.i2p") }, ""},
-	{encoding, "3.2", `\" in quotes is a quote`, func(c *check) { c.echo(`"no\"such.i2p"`, `no"such.i2p`) }, ""},
-	{encoding, "3.2", `\\ in quotes is a backslash`, func(c *check) { c.echo(`"no\\such.i2p"`, `no\such.i2p`) }, ""},
+	{encoding, "3.2", "a value in quotes may have spaces", func(c *check) { c.checkNameParsing(`"no such.i2p"`, "no such.i2p") }, ""},
+	{encoding, "3.2", `\" in quotes is a quote`, func(c *check) { c.checkNameParsing(`"no\"such.i2p"`, `no"such.i2p`) }, ""},
+	{encoding, "3.2", `\\ in quotes is a backslash`, func(c *check) { c.checkNameParsing(`"no\\such.i2p"`, `no\such.i2p`) }, ""},
 	{encoding, "3.2", "a value may be quoted unnecessarily", func(c *check) {
 		c.hello(newest).requestLocal(`DEST GENERATE SIGNATURE_TYPE="7"`).is("DEST REPLY", "PUB", "PRIV")
 	}, ""},
-	{encoding, "3.2", "keys and values are UTF-8", func(c *check) { c.echo("bücher-日本.i2p", "bücher-日本.i2p") }, ""},
-	{encoding, "3.2", "a value may contain =", func(c *check) { c.echo("a=b.i2p", "a=b.i2p") }, ""},
-	{"Empty values", "3.2", "KEY without a value", empty("EMPTY"), "optional in the specification"},
-	{"Empty values", "3.2", "KEY= without a value", empty("EMPTY="), "optional in the specification"},
-	{"Empty values", "3.2", `KEY="" without a value`, empty(`EMPTY=""`), "optional in the specification"},
+	{encoding, "3.2", "keys and values are UTF-8", func(c *check) { c.checkNameParsing("bücher-日本.i2p", "bücher-日本.i2p") }, ""},
+	{encoding, "3.2", "a value may contain =", func(c *check) { c.checkNameParsing("a=b.i2p", "a=b.i2p") }, ""},
+	{"Empty values", "3.2", "KEY without a value", checkEmptyOption("EMPTY"), "optional in the specification"},
+	{"Empty values", "3.2", "KEY= without a value", checkEmptyOption("EMPTY="), "optional in the specification"},
+	{"Empty values", "3.2", `KEY="" without a value`, checkEmptyOption(`EMPTY=""`), "optional in the specification"},
 	{"Case Sensitivity", "3.2", "commands may be lower case", func(c *check) {
 		d := c.dial()
 		d.requestLocal("hello version MIN=3.2 MAX=3.2").is("HELLO REPLY", "RESULT=OK")
@@ -120,14 +120,14 @@ var lineRows = []row{
 	{encoding, "3.0", "a line may arrive in pieces", func(c *check) {
 		d := c.hello("3.0")
 		for _, piece := range []string{"DE", "ST GENE", "RATE SIGNATURE_", "TYPE=7", "\n"} {
-			d.put(piece)
+			d.writeRaw(piece)
 			d.pause()
 		}
 		d.readReplyWithin(c.localTimeout).is("DEST REPLY", "PUB")
 	}, ""},
 	{encoding, "3.0", "two lines may arrive together", func(c *check) {
 		d := c.hello("3.1")
-		d.put("DEST GENERATE SIGNATURE_TYPE=7\nDEST GENERATE SIGNATURE_TYPE=1\n")
+		d.writeRaw("DEST GENERATE SIGNATURE_TYPE=7\nDEST GENERATE SIGNATURE_TYPE=1\n")
 		for _, want := range []int{7, 1} {
 			if got := c.typeOf(d.readReplyWithin(c.localTimeout).is("DEST REPLY", "PUB").options["PUB"]); got != want {
 				c.fail("signature type = %d, want %d", got, want)
@@ -156,8 +156,9 @@ var lineRows = []row{
 // pause waits briefly, so that the preceding write is usually sent in its own packet.
 func (d *conn) pause() { <-time.After(5 * time.Millisecond) }
 
-// echo checks how the bridge parses a name. It looks up an unknown name, which the reply repeats.
-func (c *check) echo(spelled, want string) {
+// checkNameParsing checks how the bridge parses a name. It looks up an unknown name, which the
+// reply repeats.
+func (c *check) checkNameParsing(spelled, want string) {
 	r := c.hello(newest).request("NAMING LOOKUP NAME=%s", spelled)
 	r.is("NAMING REPLY", "RESULT=KEY_NOT_FOUND|INVALID_KEY")
 	if r.options["NAME"] != want {
@@ -165,6 +166,6 @@ func (c *check) echo(spelled, want string) {
 	}
 }
 
-func empty(option string) func(*check) {
+func checkEmptyOption(option string) func(*check) {
 	return func(c *check) { c.generate(option+" SIGNATURE_TYPE=1", 1) }
 }

@@ -30,7 +30,7 @@ func TestI2PD(t *testing.T) {
 	t.Logf("i2pd %s: %s, all in %.1f s", network.Version, summary(theirs), time.Since(begin).Seconds())
 	columns := []column{{"Onelease", runOnOurs(t)}, {"i2pd " + network.Version, theirs}}
 	t.Logf("side by side:\n%s", sideBySide(columns))
-	if supported(theirs) == 0 {
+	if countPassed(theirs) == 0 {
 		t.Error("i2pd passed no rows, so the suite is probably broken")
 	}
 	if *update {
@@ -40,7 +40,7 @@ func TestI2PD(t *testing.T) {
 
 // runOnStock runs each router's share of the rows.
 func runOnStock(t *testing.T, network *i2pd.Network, certificate tls.Certificate) []result {
-	rows := chosen(t)
+	rows := selectedRows(t)
 	shares := slices.Collect(slices.Chunk(rows, max(1, (len(rows)+stockRouters-1)/stockRouters)))
 	results := make([][]result, len(shares))
 	var wg sync.WaitGroup
@@ -60,7 +60,7 @@ func runOnStock(t *testing.T, network *i2pd.Network, certificate tls.Certificate
 // runOnRouter runs rows on one router. If the router crashes, the rows that may have been affected
 // are run once more.
 func runOnRouter(t *testing.T, router *i2pd.Router, certificate tls.Certificate, rows []row) []result {
-	results := runAll(t.Context(), stock(t, router, certificate), rows, 6)
+	results := runAll(t.Context(), stockTarget(t, router, certificate), rows, 6)
 	crash := router.Crash()
 	if crash == nil {
 		return results
@@ -76,7 +76,7 @@ func runOnRouter(t *testing.T, router *i2pd.Router, certificate tls.Certificate,
 			retry = append(retry, r.row)
 		}
 	}
-	second := runAll(t.Context(), stock(t, router, certificate), retry, 6)
+	second := runAll(t.Context(), stockTarget(t, router, certificate), retry, 6)
 	for i := range results {
 		if results[i].disconnected() {
 			results[i], second = second[0].skipIfCrashed(), second[1:]
@@ -103,9 +103,9 @@ func (r result) skipIfCrashed() result {
 	return r
 }
 
-// stock returns a target for a router's SAM bridge. A zero-hop outbound tunnel gets sessions
+// stockTarget returns a target for a router's SAM bridge. A zero-hop outbound tunnel gets sessions
 // published sooner, and without the encryption type they would use only ElGamal.
-func stock(t *testing.T, router *i2pd.Router, certificate tls.Certificate) *target {
+func stockTarget(t *testing.T, router *i2pd.Router, certificate tls.Certificate) *target {
 	s := &target{
 		name: router.String(), tcp: router.SAMAddr(), udp: router.SAMUDPAddr(), authAddr: router.SAMAddr(), certificate: certificate,
 		params:       "inbound.length=1 outbound.length=0 inbound.quantity=2 outbound.quantity=1 i2cp.leaseSetEncType=4",

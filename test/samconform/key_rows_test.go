@@ -18,7 +18,7 @@ var keyRows = []row{
 	{creation, "3.0", "without SIGNATURE_TYPE the key is DSA_SHA1 or Ed25519", func(c *check) {
 		d := c.hello("3.0")
 		r := d.request("SESSION CREATE STYLE=STREAM ID=%s DESTINATION=TRANSIENT %s", newID(), c.params).is("SESSION STATUS", "RESULT=OK")
-		if t := c.typeOf(c.public(r.options["DESTINATION"])); t != 0 && t != 7 {
+		if t := c.typeOf(c.destinationOf(r.options["DESTINATION"])); t != 0 && t != 7 {
 			c.fail("signature type = %d, want 0 or 7", t)
 		}
 	}, "the default is DSA_SHA1, \"which is NOT what you want\""},
@@ -45,17 +45,17 @@ var keyRows = []row{
 		r := c.hello("3.1").requestLocal("DEST GENERATE SIGNATURE_TYPE=7").is("DEST REPLY", "PRIV")
 		createError("STYLE=STREAM ID=%s DESTINATION="+r.options["PRIV"][:880], "INVALID_KEY")(c)
 	}, ""},
-	{creation, "3.3", "STYLE=STREAM with an offline-signed key: the key is echoed", offline("STREAM", ""), offlineNote},
-	{creation, "3.3", "STYLE=RAW with an offline-signed key", offline("RAW", "PORT=9 HOST=127.0.0.1"), offlineNote},
-	{creation, "3.3", "STYLE=DATAGRAM2 with an offline-signed key", offline("DATAGRAM2", "PORT=9 HOST=127.0.0.1"), offlineNote},
-	{creation, "3.3", "STYLE=DATAGRAM3 with an offline-signed key", offline("DATAGRAM3", "PORT=9 HOST=127.0.0.1"), offlineNote},
+	{creation, "3.3", "STYLE=STREAM with an offline-signed key: the key is echoed", checkOfflineKeys("STREAM", ""), offlineNote},
+	{creation, "3.3", "STYLE=RAW with an offline-signed key", checkOfflineKeys("RAW", "PORT=9 HOST=127.0.0.1"), offlineNote},
+	{creation, "3.3", "STYLE=DATAGRAM2 with an offline-signed key", checkOfflineKeys("DATAGRAM2", "PORT=9 HOST=127.0.0.1"), offlineNote},
+	{creation, "3.3", "STYLE=DATAGRAM3 with an offline-signed key", checkOfflineKeys("DATAGRAM3", "PORT=9 HOST=127.0.0.1"), offlineNote},
 	{creation, "3.3", "STYLE=DATAGRAM with an offline-signed key is an error", func(c *check) {
 		c.hello(newest).request("%s", c.createLine("DATAGRAM", newID(), "DESTINATION="+offlineKey(time.Now().Add(24*time.Hour)))).
-			refused("SESSION STATUS")
+			wantError("SESSION STATUS")
 	}, ""},
 	{creation, "3.3", "an offline-signed key that has expired is an error", func(c *check) {
 		c.hello(newest).request("%s", c.createLine("STREAM", newID(), "DESTINATION="+offlineKey(time.Now().Add(-time.Hour)))).
-			refused("SESSION STATUS")
+			wantError("SESSION STATUS")
 	}, ""},
 	{creation, "3.3", "a forged offline signature is INVALID_KEY", func(c *check) {
 		b, _ := base64i2p.DecodeString(offlineKey(time.Now().Add(24 * time.Hour)))
@@ -74,13 +74,13 @@ func ofType(name string, want int) func(*check) {
 		d := c.hello("3.1")
 		r := d.request("SESSION CREATE STYLE=STREAM ID=%s DESTINATION=TRANSIENT SIGNATURE_TYPE=%s %s", newID(), name, c.params)
 		r.is("SESSION STATUS", "RESULT=OK", "DESTINATION")
-		if got := c.typeOf(c.public(r.options["DESTINATION"])); got != want {
+		if got := c.typeOf(c.destinationOf(r.options["DESTINATION"])); got != want {
 			c.fail("signature type %d, want %d", got, want)
 		}
 	}
 }
 
-func offline(style, options string) func(*check) {
+func checkOfflineKeys(style, options string) func(*check) {
 	return func(c *check) {
 		key := offlineKey(time.Now().Add(24 * time.Hour))
 		if s := c.create(newest, style, "DESTINATION="+key+" "+options); s.private != key {

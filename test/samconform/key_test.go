@@ -39,8 +39,8 @@ func signatureType(destination []byte) int {
 	return int(binary.BigEndian.Uint16(destination[387:]))
 }
 
-// public extracts the Destination from a SAM private key. Both are in base64.
-func (c *check) public(private string) string {
+// destinationOf extracts the Destination from a SAM private key. Both are in base64.
+func (c *check) destinationOf(private string) string {
 	b, err := base64i2p.DecodeString(private)
 	if err != nil {
 		c.fail("the private key is not I2P base64: %v", err)

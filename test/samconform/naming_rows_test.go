@@ -63,7 +63,7 @@ var namingRows = []row{
 	}, java},
 	{naming, "3.0", "several lookups on one connection are answered in order", func(c *check) {
 		d, first, second := c.hello("3.1"), unknownDest("first"), unknownDest("second")
-		d.put("NAMING LOOKUP NAME=" + first + "\nNAMING LOOKUP NAME=" + second + "\n")
+		d.writeRaw("NAMING LOOKUP NAME=" + first + "\nNAMING LOOKUP NAME=" + second + "\n")
 		d.readReply().is("NAMING REPLY", "RESULT=OK", "VALUE="+first)
 		d.readReply().is("NAMING REPLY", "RESULT=OK", "VALUE="+second)
 	}, ""},

@@ -46,7 +46,7 @@ func runOnOurs(t *testing.T) []result {
 	ours.once.Do(func() {
 		begin := time.Now()
 		target := startOurs(t)
-		ours.results = runAll(t.Context(), target, chosen(t), 12)
+		ours.results = runAll(t.Context(), target, selectedRows(t), 12)
 		t.Logf("our bridge: %s, all in %.1f s", summary(ours.results), time.Since(begin).Seconds())
 	})
 	return ours.results
@@ -66,7 +66,7 @@ func startOurs(t *testing.T) *target {
 	hosting, packets := newHosting(t), listenPackets(t)
 	return &target{
 		name: "Onelease", version: "3.3", host: host, certificate: certificate, udp: packets.LocalAddr().String(),
-		tcp:              startBridge(t, sambridge.Config{Hosting: hosting, Packets: packets, ForwardTLS: trusting(certificate)}),
+		tcp:              startBridge(t, sambridge.Config{Hosting: hosting, Packets: packets, ForwardTLS: tlsConfigTrusting(certificate)}),
 		authAddr:         startBridge(t, sambridge.Config{Hosting: hosting}),
 		tls:              startBridge(t, sambridge.Config{Hosting: hosting, TLS: &tls.Config{Certificates: []tls.Certificate{certificate}}}),
 		shortTimeoutAddr: startBridge(t, sambridge.Config{Hosting: hosting, Limits: sambridge.Limits{HelloTime: time.Second}}),
@@ -88,7 +88,7 @@ func newHosting(t *testing.T) *onelease.Hosting {
 	return hosting
 }
 
-func trusting(certificate tls.Certificate) *tls.Config {
+func tlsConfigTrusting(certificate tls.Certificate) *tls.Config {
 	pool := x509.NewCertPool()
 	pool.AddCert(certificate.Leaf)
 	return &tls.Config{RootCAs: pool}

@@ -77,13 +77,13 @@ func markdown(columns []column) string {
 		b.WriteString(cells(section, total))
 		for _, c := range columns {
 			in := slices.DeleteFunc(slices.Clone(c.results), func(r result) bool { return r.row.section != section })
-			fmt.Fprintf(&b, " %d |", supported(in))
+			fmt.Fprintf(&b, " %d |", countPassed(in))
 		}
 		b.WriteString("\n")
 	}
 	b.WriteString(cells("**all**", len(columns[0].results)))
 	for _, c := range columns {
-		fmt.Fprintf(&b, " %d |", supported(c.results))
+		fmt.Fprintf(&b, " %d |", countPassed(c.results))
 	}
 	b.WriteString("\n")
 	return b.String()

@@ -16,11 +16,11 @@ var primaryRows = []row{
 		near, far := c.stream(two.a, sub)
 		c.exchange(near, far, 100)
 	}, ""},
-	{adding, "3.3", "SESSION ADD STYLE=STREAM", adds("STREAM", ""), ""},
-	{adding, "3.3", "SESSION ADD STYLE=DATAGRAM with PORT", adds("DATAGRAM", "PORT=9 FROM_PORT=3"), ""},
-	{adding, "3.3", "SESSION ADD STYLE=RAW with PORT, PROTOCOL and HEADER", adds("RAW", "PORT=9 PROTOCOL=99 HEADER=true"), ""},
-	{adding, "3.3", "SESSION ADD STYLE=DATAGRAM2 with PORT", adds("DATAGRAM2", "PORT=9"), "specified in 2025"},
-	{adding, "3.3", "SESSION ADD STYLE=DATAGRAM3 with PORT", adds("DATAGRAM3", "PORT=9"), "specified in 2025"},
+	{adding, "3.3", "SESSION ADD STYLE=STREAM", checkAddSubsession("STREAM", ""), ""},
+	{adding, "3.3", "SESSION ADD STYLE=DATAGRAM with PORT", checkAddSubsession("DATAGRAM", "PORT=9 FROM_PORT=3"), ""},
+	{adding, "3.3", "SESSION ADD STYLE=RAW with PORT, PROTOCOL and HEADER", checkAddSubsession("RAW", "PORT=9 PROTOCOL=99 HEADER=true"), ""},
+	{adding, "3.3", "SESSION ADD STYLE=DATAGRAM2 with PORT", checkAddSubsession("DATAGRAM2", "PORT=9"), "specified in 2025"},
+	{adding, "3.3", "SESSION ADD STYLE=DATAGRAM3 with PORT", checkAddSubsession("DATAGRAM3", "PORT=9"), "specified in 2025"},
 	{adding, "3.3", "several subsessions of one style with different LISTEN_PORTs", onPrimary(func(c *check, p, _ *session) {
 		p.add("STREAM", "LISTEN_PORT=0 FROM_PORT=5")
 		p.add("STREAM", "FROM_PORT=6")
@@ -56,10 +56,10 @@ var primaryRows = []row{
 	{adding, "3.3", "a missing ID is an error", onPrimary(func(_ *check, p, _ *session) { p.addFails("STYLE=STREAM") }), ""},
 	{adding, "3.3", "SESSION ADD to a session that is not PRIMARY is an error", func(c *check) {
 		two := c.pair(newest, "STREAM")
-		two.a.requestLocal("SESSION ADD STYLE=STREAM ID=%s", newID()).refused("SESSION STATUS")
+		two.a.requestLocal("SESSION ADD STYLE=STREAM ID=%s", newID()).wantError("SESSION STATUS")
 	}, ""},
 	{adding, "3.3", "SESSION ADD on another connection is an error", func(c *check) {
-		c.hello(newest).requestLocal("SESSION ADD STYLE=STREAM ID=%s", newID()).refused("SESSION STATUS")
+		c.hello(newest).requestLocal("SESSION ADD STYLE=STREAM ID=%s", newID()).wantError("SESSION STATUS")
 	}, ""},
 	{removing, "3.3", "SESSION REMOVE: OK, then its ID is INVALID_ID", onPrimary(func(c *check, p, _ *session) {
 		sub := p.add("STREAM", "")
@@ -83,16 +83,16 @@ var primaryRows = []row{
 		c.exchange(near, far, 100)
 	}), ""},
 	{removing, "3.3", "SESSION REMOVE of an unknown ID is an error", onPrimary(func(_ *check, p, _ *session) {
-		p.requestLocal("SESSION REMOVE ID=%s", newID()).refused("SESSION STATUS")
+		p.requestLocal("SESSION REMOVE ID=%s", newID()).wantError("SESSION STATUS")
 	}), ""},
 	{removing, "3.3", "SESSION REMOVE of the PRIMARY's own ID is an error", onPrimary(func(_ *check, p, _ *session) {
-		p.requestLocal("SESSION REMOVE ID=%s", p.id).refused("SESSION STATUS")
+		p.requestLocal("SESSION REMOVE ID=%s", p.id).wantError("SESSION STATUS")
 	}), ""},
 	{primaryAdd, "3.3", "STREAM CONNECT with the PRIMARY's own ID is an error", onPrimary(func(c *check, p, q *session) {
-		c.hello(newest).requestLocal("STREAM CONNECT ID=%s DESTINATION=%s", p.id, q.public).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM CONNECT ID=%s DESTINATION=%s", p.id, q.public).wantError("STREAM STATUS")
 	}), ""},
 	{primaryAdd, "3.3", "STREAM ACCEPT with the PRIMARY's own ID is an error", onPrimary(func(c *check, p, _ *session) {
-		c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", p.id).refused("STREAM STATUS")
+		c.hello(newest).requestLocal("STREAM ACCEPT ID=%s", p.id).wantError("STREAM STATUS")
 	}), ""},
 	{primaryAdd, "3.3", "when the PRIMARY's socket is closed its subsessions are closed", func(c *check) {
 		p := c.create(newest, "PRIMARY", "")
@@ -128,10 +128,10 @@ func (s *session) add(style, options string) *session {
 }
 
 func (s *session) addFails(options string) {
-	s.requestLocal("SESSION ADD %s", options).refused("SESSION STATUS")
+	s.requestLocal("SESSION ADD %s", options).wantError("SESSION STATUS")
 }
 
-func adds(style, options string) func(*check) {
+func checkAddSubsession(style, options string) func(*check) {
 	return onPrimary(func(_ *check, p, _ *session) { p.add(style, options) })
 }
 

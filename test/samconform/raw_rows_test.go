@@ -10,47 +10,47 @@ const rawSection = "SAM Anonymous (Raw) Datagrams"
 
 var rawRows = []row{
 	{v1Sending, "3.1", "RAW SEND on the control socket arrives as RAW RECEIVED with SIZE", onRaws("3.1", func(c *check, a, b *session) {
-		c.deliver(a.send("RAW", b.public, ""), b.received("RAW"), newToken(), "").
+		c.deliver(a.send("RAW", b.public, ""), b.controlReceiver("RAW"), newToken(), "").
 			is("RAW RECEIVED", "!DESTINATION", "!FROM_PORT", "!TO_PORT", "!PROTOCOL")
 	}), ""},
 	{rawSection, "3.2", "on 3.2 RAW RECEIVED has FROM_PORT, TO_PORT and PROTOCOL, which is 18", onRaws(newest, func(c *check, a, b *session) {
-		c.deliver(a.send("RAW", b.public, ""), b.received("RAW"), newToken(), "").
+		c.deliver(a.send("RAW", b.public, ""), b.controlReceiver("RAW"), newToken(), "").
 			is("RAW RECEIVED", "FROM_PORT=0", "TO_PORT=0", "PROTOCOL=18")
 	}), ""},
 	{v1Sending, "3.2", "FROM_PORT and TO_PORT of RAW SEND arrive", onRaws(newest, func(c *check, a, b *session) {
-		c.deliver(a.send("RAW", b.public, "FROM_PORT=1 TO_PORT=2"), b.received("RAW"), newToken(), "").
+		c.deliver(a.send("RAW", b.public, "FROM_PORT=1 TO_PORT=2"), b.controlReceiver("RAW"), newToken(), "").
 			is("RAW RECEIVED", "FROM_PORT=1", "TO_PORT=2")
 	}), ""},
 	{v1Sending, "3.2", "PROTOCOL of RAW SEND arrives at a session with that PROTOCOL", func(c *check) {
 		two := c.pair(newest, "RAW")
 		b := c.create(newest, "RAW", "PROTOCOL=199")
 		c.awaitReachable("RAW", two.a, b)
-		c.deliver(two.a.send("RAW", b.public, "PROTOCOL=199"), b.received("RAW"), newToken(), "").is("RAW RECEIVED", "PROTOCOL=199")
+		c.deliver(two.a.send("RAW", b.public, "PROTOCOL=199"), b.controlReceiver("RAW"), newToken(), "").is("RAW RECEIVED", "PROTOCOL=199")
 	}, ""},
 	{"I2CP Ports and Protocol", "3.2", "PROTOCOL, FROM_PORT and TO_PORT of SESSION CREATE are the defaults for its raw datagrams", func(c *check) {
 		a, b := c.create(newest, "RAW", "PROTOCOL=77 FROM_PORT=3 TO_PORT=4"), c.create(newest, "RAW", "PROTOCOL=77")
 		c.awaitReachable("RAW", a, b)
-		c.deliver(a.send("RAW", b.public, ""), b.received("RAW"), newToken(), "").
+		c.deliver(a.send("RAW", b.public, ""), b.controlReceiver("RAW"), newToken(), "").
 			is("RAW RECEIVED", "PROTOCOL=77", "FROM_PORT=3", "TO_PORT=4")
 	}, ""},
 	{v1Sending, "3.3", "RAW SEND accepts SEND_TAGS, TAG_THRESHOLD, EXPIRES and SEND_LEASESET", onRaws(newest, func(c *check, a, b *session) {
-		c.deliver(a.send("RAW", b.public, "SEND_TAGS=1 TAG_THRESHOLD=1 EXPIRES=60 SEND_LEASESET=false"), b.received("RAW"), newToken(), "")
+		c.deliver(a.send("RAW", b.public, "SEND_TAGS=1 TAG_THRESHOLD=1 EXPIRES=60 SEND_LEASESET=false"), b.controlReceiver("RAW"), newToken(), "")
 	}), ""},
 	{rawSection, "3.1", "a raw datagram of 1 byte", onRaws(newest, func(c *check, a, b *session) {
-		c.deliver(a.send("RAW", b.public, ""), b.received("RAW"), "!", "")
+		c.deliver(a.send("RAW", b.public, ""), b.controlReceiver("RAW"), "!", "")
 	}), ""},
-	{rawSection, "3.1", "a raw datagram of 11,000 bytes", sized("RAW", 11000), ""},
-	{rawSection, "3.1", "a raw datagram of 32,768 bytes, the maximum", sized("RAW", 32768), ""},
-	{rawSection, "3.1", "a raw datagram of 32,769 bytes is not sent", oversized("RAW", 32769), ""},
-	{rawSection, "3.1", "an empty raw datagram is not sent", oversized("RAW", 0), ""},
+	{rawSection, "3.1", "a raw datagram of 11,000 bytes", checkDatagramSize("RAW", 11000), ""},
+	{rawSection, "3.1", "a raw datagram of 32,768 bytes, the maximum", checkDatagramSize("RAW", 32768), ""},
+	{rawSection, "3.1", "a raw datagram of 32,769 bytes is not sent", checkInvalidSize("RAW", 32769), ""},
+	{rawSection, "3.1", "an empty raw datagram is not sent", checkInvalidSize("RAW", 0), ""},
 	{udpSend, "3.0", "a raw datagram to the UDP port", onRaws("3.1", func(c *check, a, b *session) {
-		c.deliver(c.socket().send("3.0", a.id, b.public, ""), b.received("RAW"), newToken(), "").is("RAW RECEIVED")
+		c.deliver(c.socket().send("3.0", a.id, b.public, ""), b.controlReceiver("RAW"), newToken(), "").is("RAW RECEIVED")
 	}), ""},
 	{udpSend, "3.2", "FROM_PORT, TO_PORT and PROTOCOL in the header line", func(c *check) {
 		two := c.pair(newest, "RAW")
 		b := c.create(newest, "RAW", "PROTOCOL=201")
 		c.awaitReachable("RAW", two.a, b)
-		c.deliver(c.socket().send("3.2", two.a.id, b.public, "FROM_PORT=5 TO_PORT=6 PROTOCOL=201"), b.received("RAW"), newToken(), "").
+		c.deliver(c.socket().send("3.2", two.a.id, b.public, "FROM_PORT=5 TO_PORT=6 PROTOCOL=201"), b.controlReceiver("RAW"), newToken(), "").
 			is("RAW RECEIVED", "FROM_PORT=5", "TO_PORT=6", "PROTOCOL=201")
 	}, ""},
 	{udpForwarding, "3.0", "with PORT and HOST raw datagrams are forwarded unchanged", forwardsRaw(""), ""},
@@ -59,7 +59,7 @@ var rawRows = []row{
 		two := c.pair(newest, "RAW")
 		b, u := c.createForwarded(newest, "RAW", "HEADER=true")
 		c.awaitReachable("RAW", two.a, b)
-		r := c.deliver(two.a.send("RAW", b.public, "FROM_PORT=1 TO_PORT=2"), u.forwarded, newToken(), "")
+		r := c.deliver(two.a.send("RAW", b.public, "FROM_PORT=1 TO_PORT=2"), u.receiveWithHeader, newToken(), "")
 		if r.line != "FORWARDED FROM_PORT=1 TO_PORT=2 PROTOCOL=18" {
 			c.fail("%s; want FROM_PORT=1 TO_PORT=2 PROTOCOL=18", r)
 		}
@@ -82,7 +82,7 @@ func forwardsRaw(options string) func(*check) {
 		c.awaitReachable("RAW", two.a, b)
 		token := newToken()
 		c.deliver(two.a.send("RAW", b.public, ""), func(wait time.Duration) (reply, string, bool) {
-			r, body, ok := u.plain(wait)
+			r, body, ok := u.receiveWithoutHeader(wait)
 			if strings.HasSuffix(body, token) && body != token {
 				c.fail("payload is preceded by %s, want no header", body[:len(body)-len(token)])
 			}
@@ -103,11 +103,11 @@ func forbiddenProtocol(p int) row {
 			return
 		}
 		if r.readErr == "" {
-			r.refused("RAW STATUS")
+			r.wantError("RAW STATUS")
 			if two.a.readReplyWithin(c.resendInterval).closed {
 				return
 			}
 		}
-		c.deliver(two.a.send("RAW", two.b.public, ""), two.b.received("RAW"), newToken(), "lost")
+		c.deliver(two.a.send("RAW", two.b.public, ""), two.b.controlReceiver("RAW"), newToken(), "lost")
 	}, ""}
 }

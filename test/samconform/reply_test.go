@@ -28,7 +28,7 @@ func parse(c *check, line string) reply {
 	r := reply{c: c, line: line, options: map[string]string{}}
 	var words []string
 	for rest := strings.TrimLeft(line, " "); rest != ""; rest = strings.TrimLeft(rest, " ") {
-		word, quoted, tail := token(rest)
+		word, quoted, tail := nextToken(rest)
 		key, value, pair := strings.Cut(word, "=")
 		if quoted || pair && len(words) > 0 {
 			r.options[key] = value
@@ -41,8 +41,8 @@ func parse(c *check, line string) reply {
 	return r
 }
 
-// token returns the first word of s, with quotes and escapes removed.
-func token(s string) (word string, quoted bool, rest string) {
+// nextToken returns the first word of s, with quotes and escapes removed.
+func nextToken(s string) (word string, quoted bool, rest string) {
 	var b strings.Builder
 	inside := false
 	for i := 0; i < len(s); i++ {
@@ -97,8 +97,8 @@ func (r reply) has(want string) bool {
 	return false
 }
 
-// refused fails unless the reply is an error with the given verb.
-func (r reply) refused(verb string) reply {
+// wantError fails unless the reply is an error with the given verb.
+func (r reply) wantError(verb string) reply {
 	r.is(verb, "RESULT")
 	if r.options["RESULT"] == "OK" {
 		r.c.fail("%s; want an error", r)
@@ -112,7 +112,7 @@ func (r reply) refusedOrClosed(verb string) reply {
 	if r.closed {
 		return r
 	}
-	return r.refused(verb)
+	return r.wantError(verb)
 }
 
 // errorOrClosed fails unless the bridge replied with an error, with any verb, or closed the

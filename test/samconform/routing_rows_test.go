@@ -34,38 +34,38 @@ var routingRows = []row{
 		p.add("DATAGRAM", one.forwardOptions("FROM_PORT=1"))
 		p.add("DATAGRAM", rest.forwardOptions(""))
 		from := q.add("DATAGRAM", c.socket().forwardOptions(""))
-		c.routes(from, p, "TO_PORT=1", one.forwarded)
-		c.routes(from, p, "TO_PORT=2", rest.forwarded)
+		c.checkRouting(from, p, "TO_PORT=1", one.receiveWithHeader)
+		c.checkRouting(from, p, "TO_PORT=2", rest.receiveWithHeader)
 	}), ""},
 	{adding, "3.3", "datagrams and raw datagrams go to subsessions of their styles", onPrimary(func(c *check, p, q *session) {
 		datagrams, raws := c.socket(), c.socket()
 		p.add("DATAGRAM", datagrams.forwardOptions(""))
 		p.add("RAW", raws.forwardOptions("HEADER=true"))
-		c.routes(q.add("DATAGRAM", c.socket().forwardOptions("")), p, "", datagrams.forwarded)
-		c.routes(q.add("RAW", c.socket().forwardOptions("")), p, "", raws.forwarded)
+		c.checkRouting(q.add("DATAGRAM", c.socket().forwardOptions("")), p, "", datagrams.receiveWithHeader)
+		c.checkRouting(q.add("RAW", c.socket().forwardOptions("")), p, "", raws.receiveWithHeader)
 	}), ""},
 	{adding, "3.3", "DATAGRAM2 and DATAGRAM3 go to subsessions of their styles", onPrimary(func(c *check, p, q *session) {
 		two, three := c.socket(), c.socket()
 		p.add("DATAGRAM2", two.forwardOptions(""))
 		p.add("DATAGRAM3", three.forwardOptions(""))
-		c.routes(q.add("DATAGRAM2", c.socket().forwardOptions("")), p, "", two.forwarded)
-		c.routes(q.add("DATAGRAM3", c.socket().forwardOptions("")), p, "", three.forwarded)
+		c.checkRouting(q.add("DATAGRAM2", c.socket().forwardOptions("")), p, "", two.receiveWithHeader)
+		c.checkRouting(q.add("DATAGRAM3", c.socket().forwardOptions("")), p, "", three.receiveWithHeader)
 	}), ""},
 	{adding, "3.3", "a raw datagram goes to the RAW subsession with its protocol", onPrimary(func(c *check, p, q *session) {
 		plain, own := c.socket(), c.socket()
 		p.add("RAW", plain.forwardOptions("HEADER=true"))
 		p.add("RAW", own.forwardOptions("HEADER=true LISTEN_PROTOCOL=77"))
 		from := q.add("RAW", c.socket().forwardOptions(""))
-		c.routes(from, p, "PROTOCOL=77", own.forwarded).is("FORWARDED", "PROTOCOL=77")
-		c.routes(from, p, "", plain.forwarded).is("FORWARDED", "PROTOCOL=18")
+		c.checkRouting(from, p, "PROTOCOL=77", own.receiveWithHeader).is("FORWARDED", "PROTOCOL=77")
+		c.checkRouting(from, p, "", plain.receiveWithHeader).is("FORWARDED", "PROTOCOL=18")
 	}), ""},
 	{adding, "3.3", "RAW with LISTEN_PROTOCOL=0 receives every protocol that has no subsession", onPrimary(func(c *check, p, q *session) {
 		all, own := c.socket(), c.socket()
 		p.add("RAW", all.forwardOptions("HEADER=true LISTEN_PROTOCOL=0"))
 		p.add("RAW", own.forwardOptions("HEADER=true LISTEN_PROTOCOL=77"))
 		from := q.add("RAW", c.socket().forwardOptions(""))
-		c.routes(from, p, "PROTOCOL=78", all.forwarded).is("FORWARDED", "PROTOCOL=78")
-		c.routes(from, p, "PROTOCOL=77", own.forwarded).is("FORWARDED", "PROTOCOL=77")
+		c.checkRouting(from, p, "PROTOCOL=78", all.receiveWithHeader).is("FORWARDED", "PROTOCOL=78")
+		c.checkRouting(from, p, "PROTOCOL=77", own.receiveWithHeader).is("FORWARDED", "PROTOCOL=77")
 	}), ""},
 	{adding, "3.3", "datagrams that no subsession listens for are dropped", onPrimary(func(c *check, p, q *session) {
 		u := c.socket()
@@ -73,13 +73,13 @@ var routingRows = []row{
 		from := q.add("RAW", c.socket().forwardOptions(""))
 		sender := c.socket()
 		sender.send("3.3", from.id, p.public, "TO_PORT=6")("lost")
-		c.deliver(sender.send("3.3", from.id, p.public, "TO_PORT=5"), u.plain, newToken(), "lost")
+		c.deliver(sender.send("3.3", from.id, p.public, "TO_PORT=5"), u.receiveWithoutHeader, newToken(), "lost")
 	}), ""},
 	{adding, "3.3", "FROM_PORT, TO_PORT and PROTOCOL of a RAW subsession apply to the datagrams it sends", onPrimary(func(c *check, p, q *session) {
 		u := c.socket()
 		p.add("RAW", u.forwardOptions("HEADER=true LISTEN_PROTOCOL=0"))
 		from := q.add("RAW", c.socket().forwardOptions("FROM_PORT=8 TO_PORT=9 PROTOCOL=10"))
-		c.routes(from, p, "", u.forwarded).is("FORWARDED", "FROM_PORT=8", "TO_PORT=9", "PROTOCOL=10")
+		c.checkRouting(from, p, "", u.receiveWithHeader).is("FORWARDED", "FROM_PORT=8", "TO_PORT=9", "PROTOCOL=10")
 	}), ""},
 	{adding, "3.3", "streams and datagrams of one Destination concurrently", onPrimary(func(c *check, p, q *session) {
 		u := c.socket()
@@ -88,13 +88,13 @@ var routingRows = []row{
 		from := q.add("STREAM", "")
 		near := c.connect(from, p.public, "")
 		far.expectCaller(from, "")
-		c.routes(q.add("DATAGRAM", c.socket().forwardOptions("")), p, "", u.forwarded).from(q.public, "FROM_PORT=0 TO_PORT=0")
+		c.checkRouting(q.add("DATAGRAM", c.socket().forwardOptions("")), p, "", u.receiveWithHeader).wantSender(q.public, "FROM_PORT=0 TO_PORT=0")
 		c.exchange(near, far, 1000)
 	}), ""},
 }
 
-// routes sends a datagram from a subsession through the UDP port, and checks that it arrives at
-// receive.
-func (c *check) routes(from, to *session, options string, receive receiveFunc) reply {
+// checkRouting sends a datagram from a subsession through the UDP port, and checks that it arrives
+// at receive.
+func (c *check) checkRouting(from, to *session, options string, receive receiveFunc) reply {
 	return c.deliver(c.socket().send("3.3", from.id, to.public, options), receive, fmt.Sprintf("routed %s", newToken()), "")
 }

@@ -38,8 +38,8 @@ func runAll(ctx context.Context, t *target, rows []row, concurrency int) []resul
 	return results
 }
 
-// chosen returns the rows selected by -rows.
-func chosen(t testing.TB) []row {
+// selectedRows returns the rows selected by -rows.
+func selectedRows(t testing.TB) []row {
 	only, err := regexp.Compile(*onlyRows)
 	if err != nil {
 		t.Fatalf("-rows: %v", err)
@@ -69,8 +69,8 @@ func TestRowsAreNamedOnce(t *testing.T) {
 	}
 }
 
-// supported returns the number of passed rows.
-func supported(results []result) (n int) {
+// countPassed returns the number of passed rows.
+func countPassed(results []result) (n int) {
 	for _, r := range results {
 		if r.ok() {
 			n++
@@ -83,5 +83,5 @@ func supported(results []result) (n int) {
 func summary(results []result) string {
 	longest := slices.MaxFunc(results, func(a, b result) int { return cmp.Compare(a.took, b.took) })
 	return fmt.Sprintf("%d of %d rows supported, the longest took %.1f s (%s)",
-		supported(results), len(results), longest.took.Seconds(), longest.row.description)
+		countPassed(results), len(results), longest.took.Seconds(), longest.row.description)
 }

@@ -22,15 +22,15 @@ type session struct {
 func (c *check) create(version, style, options string) *session {
 	d, id := c.hello(version), newID()
 	r := d.request("%s", c.createLine(style, id, options)).is("SESSION STATUS", "RESULT=OK", "DESTINATION")
-	return &session{d, id, r.options["DESTINATION"], c.public(r.options["DESTINATION"])}
+	return &session{d, id, r.options["DESTINATION"], c.destinationOf(r.options["DESTINATION"])}
 }
 
 // createLine returns a SESSION CREATE command that includes the target's params.
 func (c *check) createLine(style, id, options string) string {
-	return fmt.Sprintf("SESSION CREATE STYLE=%s ID=%s %s%s %s", style, id, transient(options), c.params, options)
+	return fmt.Sprintf("SESSION CREATE STYLE=%s ID=%s %s%s %s", style, id, withDefaultDestination(options), c.params, options)
 }
 
-func transient(options string) string {
+func withDefaultDestination(options string) string {
 	if parse(nil, "SESSION CREATE "+options).has("DESTINATION") {
 		return ""
 	}
@@ -58,13 +58,13 @@ func (p *pools) take(key string) (pair, bool) {
 	return idle[0], true
 }
 
-func (p *pools) put(key string, two pair) {
+func (p *pools) put(key string, sessions pair) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.idle == nil {
 		p.idle = map[string][]pair{}
 	}
-	p.idle[key] = append(p.idle[key], two)
+	p.idle[key] = append(p.idle[key], sessions)
 }
 
 func (p *pools) close() {

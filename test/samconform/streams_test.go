@@ -51,15 +51,15 @@ func (d *conn) expectCaller(from *session, after string) {
 
 // exchange sends size bytes in each direction and checks that they arrive intact.
 func (c *check) exchange(near, far *conn, size int) {
-	outbound, inbound := noise(size), noise(size)
-	near.put(outbound)
+	outbound, inbound := randomLetters(size), randomLetters(size)
+	near.writeRaw(outbound)
 	far.expectBytes(outbound)
-	far.put(inbound)
+	far.writeRaw(inbound)
 	near.expectBytes(inbound)
 }
 
-// noise returns random letters, which no other row sends.
-func noise(size int) string {
+// randomLetters returns random letters, which no other row sends.
+func randomLetters(size int) string {
 	b := make([]byte, size)
 	for i := range b {
 		b[i] = byte('a' + rand.IntN(26))
@@ -68,4 +68,4 @@ func noise(size int) string {
 }
 
 // newToken returns a line of text that no other row sends.
-func newToken() string { return fmt.Sprintf("token-%s\n", noise(20)) }
+func newToken() string { return fmt.Sprintf("token-%s\n", randomLetters(20)) }

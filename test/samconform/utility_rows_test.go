@@ -6,24 +6,24 @@ const (
 )
 
 var utilityRows = []row{
-	{ping, "3.2", "PING is answered PONG, without a session", func(c *check) { c.hello(newest).requestLocal("PING").pong("PONG") }, ""},
+	{ping, "3.2", "PING is answered PONG, without a session", func(c *check) { c.hello(newest).requestLocal("PING").wantLine("PONG") }, ""},
 	{ping, "3.2", "PING with text is answered PONG with that text", func(c *check) {
-		c.hello(newest).requestLocal("PING some arbitrary=text 1").pong("PONG some arbitrary=text 1")
+		c.hello(newest).requestLocal("PING some arbitrary=text 1").wantLine("PONG some arbitrary=text 1")
 	}, ""},
 	{ping, "3.2", "repeated PINGs", func(c *check) {
 		d := c.hello(newest)
 		for _, text := range []string{"a", "b", "c"} {
-			d.requestLocal("PING %s", text).pong("PONG " + text)
+			d.requestLocal("PING %s", text).wantLine("PONG " + text)
 		}
 	}, ""},
 	{ping, "3.2", "PING on the socket of a session, which stays open", onPair(func(_ *check, a, _ *session) {
-		a.requestLocal("PING 1").pong("PONG 1")
+		a.requestLocal("PING 1").wantLine("PONG 1")
 		a.requestLocal("NAMING LOOKUP NAME=ME").is("NAMING REPLY", "RESULT=OK")
 	}), ""},
 	{ping, "3.2", "an unsolicited PONG is ignored", func(c *check) {
 		c.hello(newest).requestLocal("PONG 1\nDEST GENERATE SIGNATURE_TYPE=7").is("DEST REPLY", "PUB")
 	}, java},
-	quits("QUIT"), quits("STOP"), quits("EXIT"),
+	quitCommandRow("QUIT"), quitCommandRow("STOP"), quitCommandRow("EXIT"),
 	{quit, "3.2", "QUIT closes the session", func(c *check) {
 		s := c.create(newest, "STREAM", "")
 		s.sendLine("QUIT")
@@ -48,14 +48,14 @@ var utilityRows = []row{
 	}, "optional in the specification"},
 }
 
-// pong fails unless the reply is exactly line.
-func (r reply) pong(line string) {
+// wantLine fails unless the reply is exactly line.
+func (r reply) wantLine(line string) {
 	if r.line != line {
 		r.c.fail("%s; want %s", r, line)
 	}
 }
 
-func quits(command string) row {
+func quitCommandRow(command string) row {
 	return row{quit, "3.2", command + " closes the socket", func(c *check) {
 		d := c.hello(newest)
 		d.sendLine("%s", command)
