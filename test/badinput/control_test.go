@@ -23,9 +23,9 @@ func hello(name string) *controlpb.FrontendMessage {
 	}}
 }
 
-// pool returns a report with the given number of leases, each with a gateway hash of the given
-// length in bytes.
-func pool(leases, gateway int, end time.Time) *controlpb.FrontendMessage {
+// poolReport returns a report with the given number of leases, each with a gateway hash of the
+// given length in bytes.
+func poolReport(leases, gateway int, end time.Time) *controlpb.FrontendMessage {
 	p := &controlpb.Pool{Up: true, Requested: true}
 	for i := range leases {
 		p.Leases = append(p.Leases, &controlpb.Lease{Gateway: make([]byte, gateway), TunnelId: uint32(i), EndMs: end.UnixMilli()})
@@ -50,18 +50,18 @@ func TestBadFrontends(t *testing.T) {
 			code     codes.Code // OK accepts any code
 			want     []string
 		}{
-			{"no Hello", []*controlpb.FrontendMessage{pool(3, 32, soon)}, codes.InvalidArgument, []string{"first message must be Hello"}},
+			{"no Hello", []*controlpb.FrontendMessage{poolReport(3, 32, soon)}, codes.InvalidArgument, []string{"first message must be Hello"}},
 			{"an empty message", []*controlpb.FrontendMessage{{}}, codes.InvalidArgument, []string{"first message must be Hello"}},
 			{"another version", []*controlpb.FrontendMessage{named(func(h *controlpb.Hello) { h.Version = 99 })}, codes.FailedPrecondition, []string{"version 99", "speaks 1"}},
 			{"no role", []*controlpb.FrontendMessage{named(func(h *controlpb.Hello) { h.Member = false })}, codes.InvalidArgument, []string{"bad", "neither member nor publisher"}},
 			{"no name", []*controlpb.FrontendMessage{hello("")}, codes.OK, []string{"1 to 64 characters"}},
 			{"a bad name", []*controlpb.FrontendMessage{hello("Bad Name")}, codes.OK, []string{`"Bad Name"`, "a-z"}},
 			{"a name of 1 MB", []*controlpb.FrontendMessage{hello(strings.Repeat("x", 1<<20))}, codes.OK, []string{"1 to 64 characters"}},
-			{"1000 leases", []*controlpb.FrontendMessage{hello("bad"), pool(1000, 32, soon)}, codes.InvalidArgument, []string{"frontend bad", "1000 leases", "at most 18"}},
-			{"a gateway of 5 bytes", []*controlpb.FrontendMessage{hello("bad"), pool(3, 5, soon)}, codes.InvalidArgument, []string{"frontend bad", "gateway of 5 bytes"}},
-			{"no gateway", []*controlpb.FrontendMessage{hello("bad"), pool(3, 0, soon)}, codes.InvalidArgument, []string{"frontend bad", "gateway of 0 bytes"}},
-			{"an end before 1970", []*controlpb.FrontendMessage{hello("bad"), pool(3, 32, time.UnixMilli(-1<<60))}, codes.InvalidArgument, []string{"frontend bad", "an expiry of"}},
-			{"an end after 2106", []*controlpb.FrontendMessage{hello("bad"), pool(3, 32, time.UnixMilli(1<<60))}, codes.InvalidArgument, []string{"frontend bad", "an expiry of"}},
+			{"1000 leases", []*controlpb.FrontendMessage{hello("bad"), poolReport(1000, 32, soon)}, codes.InvalidArgument, []string{"frontend bad", "1000 leases", "at most 18"}},
+			{"a gateway of 5 bytes", []*controlpb.FrontendMessage{hello("bad"), poolReport(3, 5, soon)}, codes.InvalidArgument, []string{"frontend bad", "gateway of 5 bytes"}},
+			{"no gateway", []*controlpb.FrontendMessage{hello("bad"), poolReport(3, 0, soon)}, codes.InvalidArgument, []string{"frontend bad", "gateway of 0 bytes"}},
+			{"an end before 1970", []*controlpb.FrontendMessage{hello("bad"), poolReport(3, 32, time.UnixMilli(-1<<60))}, codes.InvalidArgument, []string{"frontend bad", "an expiry of"}},
+			{"an end after 2106", []*controlpb.FrontendMessage{hello("bad"), poolReport(3, 32, time.UnixMilli(1<<60))}, codes.InvalidArgument, []string{"frontend bad", "an expiry of"}},
 			{"a second Hello", []*controlpb.FrontendMessage{hello("bad"), hello("bad")}, codes.InvalidArgument, []string{"frontend bad", "unexpected"}},
 			{"a message of 5 MB", []*controlpb.FrontendMessage{hello("bad"), hello(strings.Repeat("x", 5<<20))}, codes.ResourceExhausted, []string{"larger than max"}},
 			{"silence", []*controlpb.FrontendMessage{hello("bad"), heartbeat}, codes.DeadlineExceeded, []string{"frontend bad", "silent for 2s"}},

@@ -62,7 +62,7 @@ func declarations(path string) (map[string]bool, error) {
 		case *ast.FuncDecl:
 			name := d.Name.Name
 			if d.Recv != nil {
-				name = receiver(d.Recv.List[0].Type) + "." + name
+				name = receiverTypeName(d.Recv.List[0].Type) + "." + name
 			}
 			names[name] = true
 		case *ast.GenDecl:
@@ -76,12 +76,12 @@ func declarations(path string) (map[string]bool, error) {
 	return names, nil
 }
 
-func receiver(expr ast.Expr) string {
+func receiverTypeName(expr ast.Expr) string {
 	switch expr := expr.(type) {
 	case *ast.StarExpr:
-		return receiver(expr.X)
+		return receiverTypeName(expr.X)
 	case *ast.IndexExpr:
-		return receiver(expr.X)
+		return receiverTypeName(expr.X)
 	case *ast.Ident:
 		return expr.Name
 	}

@@ -13,11 +13,12 @@ const (
 	passphrase = "correct horse battery"
 )
 
-var cluster = sealed("--identity-file", identity())
+var cluster = encryptedClusterCommands("--identity-file", newAgeIdentity())
 
-// sealed returns commands that start a cluster whose keys are encrypted with secret, passed in the
-// file named by flag. A passphrase takes seconds to process while other pages run in parallel.
-func sealed(flag, secret string) []string {
+// encryptedClusterCommands returns commands that start a cluster whose keys are encrypted with
+// secret, passed in the file named by flag. A passphrase takes seconds to process while other pages
+// run in parallel.
+func encryptedClusterCommands(flag, secret string) []string {
 	secretFlag := " " + flag + " given/secret"
 	return []string{
 		simnet,
@@ -29,8 +30,8 @@ func sealed(flag, secret string) []string {
 	}
 }
 
-// identity returns a new age identity.
-func identity() string {
+// newAgeIdentity returns a new age identity.
+func newAgeIdentity() string {
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		panic(err)
@@ -38,8 +39,8 @@ func identity() string {
 	return id.String()
 }
 
-// join returns the commands that create a node's directory by joining the cluster.
-func join(role, name, dir string) []string {
+// joinCommands returns the commands that create a node's directory by joining the cluster.
+func joinCommands(role, name, dir string) []string {
 	return []string{
 		"onelease cluster invite --dir given/b1 --role " + role + " --name " + name + " > given/token",
 		"onelease cluster join --dir " + dir + " --token-file given/token",
@@ -131,7 +132,7 @@ var plans = map[string]Plan{
 		Notes: []Note{{Of: "onelease lookup zzz.i2p --console", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"}},
 	},
 	"docs/metrics.md": {
-		Given: concat(sealed("--passphrase-file", passphrase), join("frontend", "router-1", "router-1"), []string{"ln -s given/b1 b1"}),
+		Given: concat(encryptedClusterCommands("--passphrase-file", passphrase), joinCommands("frontend", "router-1", "router-1"), []string{"ln -s given/b1 b1"}),
 		Notes: []Note{
 			{Of: "onelease frontend", Stop: []string{"onelease balancer"}},
 			{Of: "onelease balancer", Typed: []string{passphrase}},
@@ -162,7 +163,7 @@ var plans = map[string]Plan{
 		{Of: "1|1|unix|", Not: "output of a plugin"},
 	}},
 	"docs/plugins.md": {
-		Given: concat(cluster, join("frontend", "router-1", "given/router-1"), join("backend", "web", "/var/lib/onelease/web"), []string{
+		Given: concat(cluster, joinCommands("frontend", "router-1", "given/router-1"), joinCommands("backend", "web", "/var/lib/onelease/web"), []string{
 			"onelease frontend --dir given/router-1 --sam 10.0.0.5:7670",
 			buildSite, "cp site site-1.3", siteSettings("/etc/onelease/site.toml"),
 		}),
@@ -207,8 +208,8 @@ var plans = map[string]Plan{
 		}},
 	}},
 	"docs/troubleshooting.md": {
-		Given: concat(cluster, join("frontend", "router-1", "/var/lib/onelease/router-1"), join("frontend", "router-2", "given/router-2"),
-			join("frontend", "router-3", "given/router-3"), join("backend", "web", "given/web"), []string{
+		Given: concat(cluster, joinCommands("frontend", "router-1", "/var/lib/onelease/router-1"), joinCommands("frontend", "router-2", "given/router-2"),
+			joinCommands("frontend", "router-3", "given/router-3"), joinCommands("backend", "web", "given/web"), []string{
 				"onelease frontend --dir /var/lib/onelease/router-1 --member --sam 127.0.0.1:7670",
 				"onelease backend --dir given/web --frontend router-1=127.0.0.1:7670 --builtin echo",
 				"onelease frontend --dir given/router-2 --member --router 127.0.0.1:7664",

@@ -41,7 +41,7 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 		return err
 	}
 	defer log.Close()
-	watched, ready := readiness(command, r.Dir, filepath.Join(os.TempDir(), name+".sock"))
+	watched, ready := readinessCheck(command, r.Dir, filepath.Join(os.TempDir(), name+".sock"))
 	p := &process{command: command, log: log.Name(), ready: ready, exited: make(chan struct{})}
 	if ready == nil {
 		p.ready = p.hasPrinted
@@ -173,10 +173,10 @@ var (
 	role      = regexp.MustCompile(`^onelease (up|router|balancer|frontend|backend|sam)\b`)
 )
 
-// readiness returns the command to run, with an admin address added if it supports one, and a
+// readinessCheck returns the command to run, with an admin address added if it supports one, and a
 // function that checks readiness at that address or at the ports that the command opens. The
 // function is nil if readiness cannot be checked.
-func readiness(command, workDir, socket string) (string, func(context.Context) error) {
+func readinessCheck(command, workDir, socket string) (string, func(context.Context) error) {
 	if dir, ok := strings.CutPrefix(command, "i2pd --datadir "); ok {
 		return command, func(context.Context) error {
 			_, err := os.Stat(filepath.Join(inDir(workDir, dir), "router.info"))
@@ -185,7 +185,7 @@ func readiness(command, workDir, socket string) (string, func(context.Context) e
 	}
 	if !role.MatchString(command) {
 		if ports := listens.FindAllStringSubmatch(command, -1); ports != nil && !strings.HasPrefix(command, "onelease status") {
-			return command, func(ctx context.Context) error { return reachable(ctx, ports[len(ports)-1][1]) }
+			return command, func(ctx context.Context) error { return checkReachable(ctx, ports[len(ports)-1][1]) }
 		}
 		return command, nil
 	}
@@ -195,7 +195,7 @@ func readiness(command, workDir, socket string) (string, func(context.Context) e
 		return role.ReplaceAllString(command, "$0 --admin "+addr), func(ctx context.Context) error { return checkReady(ctx, addr) }
 	}
 	if strings.Contains(command, "--admin-tls-cert") {
-		return command, func(ctx context.Context) error { return reachable(ctx, given[1]) }
+		return command, func(ctx context.Context) error { return checkReachable(ctx, given[1]) }
 	}
 	return command, func(ctx context.Context) error { return checkReady(ctx, given[1]) }
 }
@@ -219,7 +219,7 @@ func checkReady(ctx context.Context, addr string) error {
 	return err
 }
 
-func reachable(ctx context.Context, addr string) error {
+func checkReachable(ctx context.Context, addr string) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err == nil {
 		conn.Close()

@@ -68,8 +68,9 @@ func (r *Runner) shell(ctx context.Context, command string) *exec.Cmd {
 
 var shortened = regexp.MustCompile(`\b[a-z2-7]+\.\.\.[a-z2-7]*\.b32\.i2p\b`)
 
-// address replaces abbreviated b32 addresses in command with the Destination's full address.
-func (r *Runner) address(ctx context.Context, command string) (string, error) {
+// expandAddresses replaces abbreviated b32 addresses in command with the Destination's full
+// address.
+func (r *Runner) expandAddresses(ctx context.Context, command string) (string, error) {
 	if !shortened.MatchString(command) {
 		return command, nil
 	}

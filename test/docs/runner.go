@@ -50,7 +50,7 @@ func (r *Runner) Run(ctx context.Context, steps []Step) error {
 		return err
 	}
 	for _, command := range r.Plan.Given {
-		if err := r.command(ctx, command, Note{}, expected{}); err != nil {
+		if err := r.command(ctx, command, Note{}, expectedOutput{}); err != nil {
 			return fmt.Errorf("setup command: %w", err)
 		}
 	}
@@ -59,9 +59,9 @@ func (r *Runner) Run(ctx context.Context, steps []Step) error {
 			r.log("line %d: skipped: %s: %s", step.Line, step.Start(), why)
 			continue
 		}
-		next := expected{}
+		next := expectedOutput{}
 		if i+1 < len(steps) && notes[i+1].skipReason(r.Long) == "" {
-			next = expected{steps[i+1].Shown, notes[i+1].Except}
+			next = expectedOutput{steps[i+1].Shown, notes[i+1].Except}
 		}
 		if err := r.step(ctx, step, notes[i], next); err != nil {
 			return fmt.Errorf("line %d: %s: %w", step.Line, step.Start(), err)
@@ -71,15 +71,15 @@ func (r *Runner) Run(ctx context.Context, steps []Step) error {
 }
 
 // step runs one step. next is the output that the page shows after it.
-func (r *Runner) step(ctx context.Context, step Step, note Note, next expected) error {
+func (r *Runner) step(ctx context.Context, step Step, note Note, next expectedOutput) error {
 	for _, command := range note.Stop {
 		if err := errors.Join(r.awaitReady(ctx), r.Stop(command)); err != nil {
 			return err
 		}
 	}
-	shown := expected{step.Shown, note.Except}
+	shown := expectedOutput{step.Shown, note.Except}
 	for i, command := range note.Before {
-		own := expected{}
+		own := expectedOutput{}
 		if i == len(note.Before)-1 {
 			own = shown
 		}
@@ -97,11 +97,11 @@ func (r *Runner) step(ctx context.Context, step Step, note Note, next expected) 
 // they succeed if the page shows none, because the state takes time to converge.
 var statusCommand = regexp.MustCompile(`^onelease (status|lookup|cluster (status|members)|backend status) `)
 
-func (r *Runner) command(ctx context.Context, command string, note Note, next expected) error {
+func (r *Runner) command(ctx context.Context, command string, note Note, next expectedOutput) error {
 	if r.Rewrite != nil {
 		command = r.Rewrite(command)
 	}
-	command, err := r.address(ctx, command)
+	command, err := r.expandAddresses(ctx, command)
 	if err != nil {
 		return err
 	}

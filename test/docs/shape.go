@@ -11,9 +11,9 @@ var (
 	number  = regexp.MustCompile(`[+-]?\d+`)
 )
 
-// shape returns a pattern that matches line, but accepts any numbers, any b32 address and any
+// linePattern returns a pattern that matches line, but accepts any numbers, any b32 address and any
 // spacing between words.
-func shape(line string) *regexp.Regexp {
+func linePattern(line string) *regexp.Regexp {
 	var words []string
 	for _, word := range strings.Fields(line) {
 		rest, prefix := word, ""
@@ -29,15 +29,15 @@ func shape(line string) *regexp.Regexp {
 	return regexp.MustCompile(`^\s*` + strings.Join(words, `\s+`) + `\s*$`)
 }
 
-// An expected is the output that a page shows for a command.
-type expected struct {
+// An expectedOutput is the output that a page shows for a command.
+type expectedOutput struct {
 	lines  []string
 	except string // lines with this prefix are not compared; empty for none
 }
 
 // match returns nil if output contains lines that match the shown lines (see shape), in the same
 // order. Other lines may come between them, and a shown line "..." stands for such lines.
-func (e expected) match(output string) error {
+func (e expectedOutput) match(output string) error {
 	remaining := strings.Split(output, "\n")
 next:
 	for _, line := range e.lines {
@@ -45,7 +45,7 @@ next:
 		if text == "..." || e.except != "" && strings.HasPrefix(text, e.except) {
 			continue
 		}
-		want := shape(line)
+		want := linePattern(line)
 		for i, got := range remaining {
 			if want.MatchString(got) {
 				remaining = remaining[i+1:]

@@ -35,15 +35,15 @@ var (
 // Steps returns the steps of a Markdown page in order. It reads indented blocks, and fenced blocks
 // that have no language or a shell language.
 func Steps(page string) (steps []Step) {
-	p := reader{lines: strings.Split(page, "\n")}
+	p := pageReader{lines: strings.Split(page, "\n")}
 	for p.next < len(p.lines) {
 		line := p.lines[p.next]
 		switch fence, fenced := strings.CutPrefix(line, "```"); {
 		case fenced:
 			p.next++
-			steps = append(steps, p.fenced(fence)...)
+			steps = append(steps, p.readFencedBlock(fence)...)
 		case strings.HasPrefix(line, "    ") && strings.TrimSpace(line) != "":
-			steps = append(steps, p.block(p.indented)...)
+			steps = append(steps, p.readBlock(p.nextIndentedLine)...)
 		default:
 			p.next++
 		}
@@ -51,14 +51,15 @@ func Steps(page string) (steps []Step) {
 	return steps
 }
 
-// A reader iterates over the lines of a page.
-type reader struct {
+// A pageReader iterates over the lines of a page.
+type pageReader struct {
 	lines []string
 	next  int
 }
 
-// indented returns the next line without its indent, and reports whether the block continues.
-func (p *reader) indented() (string, bool) {
+// nextIndentedLine returns the next line without its indent, and reports whether the block
+// continues.
+func (p *pageReader) nextIndentedLine() (string, bool) {
 	for i := p.next; i < len(p.lines); i++ {
 		if text, ok := strings.CutPrefix(p.lines[i], "    "); ok && strings.TrimSpace(text) != "" {
 			p.next = i
@@ -71,12 +72,12 @@ func (p *reader) indented() (string, bool) {
 	return "", false
 }
 
-// fenced returns the steps up to the closing fence, or nil if the language is not a shell.
-func (p *reader) fenced(language string) (steps []Step) {
+// readFencedBlock returns the steps up to the closing fence, or nil if the language is not a shell.
+func (p *pageReader) readFencedBlock(language string) (steps []Step) {
 	inside := func() (string, bool) {
 		return p.lines[p.next], p.next < len(p.lines)-1 && p.lines[p.next] != "```"
 	}
-	steps = p.block(inside)
+	steps = p.readBlock(inside)
 	p.next++
 	switch strings.TrimSpace(language) {
 	case "", "sh", "bash", "console":
@@ -85,8 +86,9 @@ func (p *reader) fenced(language string) (steps []Step) {
 	return nil
 }
 
-// block returns the steps of one block. peek returns the block's next line, or false at its end.
-func (p *reader) block(peek func() (string, bool)) (steps []Step) {
+// readBlock returns the steps of one block. peek returns the block's next line, or false at its
+// end.
+func (p *pageReader) readBlock(peek func() (string, bool)) (steps []Step) {
 	for {
 		line, more := peek()
 		if !more {
@@ -108,7 +110,7 @@ func (p *reader) block(peek func() (string, bool)) (steps []Step) {
 }
 
 // completeCommand appends the continuation lines that the first line of command requires.
-func (p *reader) completeCommand(command string, peek func() (string, bool)) string {
+func (p *pageReader) completeCommand(command string, peek func() (string, bool)) string {
 	isLast := func(line string) bool { return !strings.HasSuffix(line, `\`) }
 	switch document := heredoc.FindStringSubmatch(command); {
 	case document != nil:

@@ -84,7 +84,7 @@ func TestFits(t *testing.T) {
 		{"other\nother", false},
 		{"netDB  not looked up yet\nother", true},
 	} {
-		if err := (expected{lines: strings.Split(test.shown, "\n"), except: "netDB"}).match(output); (err == nil) != test.wantMatch {
+		if err := (expectedOutput{lines: strings.Split(test.shown, "\n"), except: "netDB"}).match(output); (err == nil) != test.wantMatch {
 			t.Errorf("match with shown lines %q = %v, want match = %v", test.shown, err, test.wantMatch)
 		}
 	}

@@ -63,7 +63,7 @@ func BenchmarkWAN(b *testing.B) {
 	logs := cmp.Or(*logsFlag, b.TempDir()) // a sub-benchmark's TempDir would be too long for socket paths
 	for number := range strings.SplitSeq(*profilesFlag, ",") {
 		p, err := strconv.Atoi(number)
-		if err != nil || profile(p) < withDelay || profile(p) > withChurn {
+		if err != nil || networkProfile(p) < withDelay || networkProfile(p) > withChurn {
 			b.Fatalf("unknown profile %q: want 1, 2 or 3", number)
 		}
 		for i, group := range strings.Fields(*sitesFlag) {
@@ -73,7 +73,7 @@ func BenchmarkWAN(b *testing.B) {
 				if _, err := os.Stat(dir); err == nil {
 					b.Fatalf("%s exists: choose another directory for -logs", dir)
 				}
-				w := newWorld(b, worldConfig{dir: dir, program: program, profile: profile(p), hops: 24, hopRate: *hopRateFlag * kB, seed: *seedFlag})
+				w := newWorld(b, worldConfig{dir: dir, program: program, profile: networkProfile(p), hops: 24, hopRate: *hopRateFlag * kB, seed: *seedFlag})
 				newComparison(w, strings.Split("i2pd,"+group, ",")).run(names)
 			})
 		}
@@ -82,17 +82,17 @@ func BenchmarkWAN(b *testing.B) {
 
 // A comparison runs the same phases on several sites at the same time.
 type comparison struct {
-	*world
-	audience
+	*testNetwork
+	visitorPool
 	sites     []*site
 	results   []samples            // by site
 	last      []map[string]float64 // by site: its counters after the previous phase
 	discarded []string
 }
 
-func newComparison(w *world, specs []string) *comparison {
+func newComparison(w *testNetwork, specs []string) *comparison {
 	warm := time.After(warmUp)
-	c := &comparison{world: w, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
+	c := &comparison{testNetwork: w, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
 	c.scouts = w.newProxies("scout", 2)
 	c.readers = w.newProxies("reader", 12)
 	c.strangers = w.newProxies("stranger", *strangers)
@@ -132,13 +132,13 @@ func (c *comparison) phase(name string, run func(*trial)) {
 			turn.Lock()
 			defer turn.Unlock()
 		}
-		trials[i] = &trial{world: c.world, audience: &c.audience, site: s, timeout: pageTimeout}
+		trials[i] = &trial{testNetwork: c.testNetwork, visitorPool: &c.visitorPool, site: s, timeout: pageTimeout}
 		run(trials[i])
 	})
 	late := c.net.Stats().LateSince(before)
 	fmt.Printf("%s %s: %.1f %% of packets late\n", time.Now().Format(time.TimeOnly), name, 100*late)
 	for i, t := range trials {
-		c.count(i, t, time.Since(begin))
+		c.recordCounters(i, t, time.Since(begin))
 	}
 	if late > maxLate {
 		c.discarded = append(c.discarded, name)
@@ -151,10 +151,10 @@ func (c *comparison) phase(name string, run func(*trial)) {
 	}
 }
 
-// count records how the counters of site i changed in a trial. False alarms count even if the phase
-// is discarded, because a busy machine does not excuse them. The other counters are recorded only
-// for trials without faults.
-func (c *comparison) count(i int, t *trial, took time.Duration) {
+// recordCounters records how the counters of site i changed in a trial. False alarms count even if
+// the phase is discarded, because a busy machine does not excuse them. The other counters are
+// recorded only for trials without faults.
+func (c *comparison) recordCounters(i int, t *trial, took time.Duration) {
 	before, after := c.last[i], c.counters(t.site)
 	c.last[i] = after
 	if before == nil { // the start is not steady state
@@ -163,7 +163,7 @@ func (c *comparison) count(i int, t *trial, took time.Duration) {
 	for name, value := range after {
 		change := value - before[name]
 		if name == suspicions || name == losses {
-			c.results[i].add(unexplained(name), max(0, change-float64(t.faults)))
+			c.results[i].add(unexplainedKind(name), max(0, change-float64(t.faults)))
 		} else if t.faults == 0 {
 			t.add(name, change)
 		}

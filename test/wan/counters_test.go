@@ -30,7 +30,7 @@ const (
 )
 
 // counters returns the counters of a site and its routers, by name and also by name with labels.
-func (w *world) counters(s *site) map[string]float64 {
+func (w *testNetwork) counters(s *site) map[string]float64 {
 	all := map[string]float64{leaseSets: float64(w.leaseSetsSeen(s))}
 	if s.control {
 		return all
@@ -60,7 +60,7 @@ func (w *world) counters(s *site) map[string]float64 {
 }
 
 // awaitLeases waits until a site has a lease on one of its routers.
-func (w *world) awaitLeases(s *site, router *node) error {
+func (w *testNetwork) awaitLeases(s *site, router *node) error {
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
 	defer cancel()
 	metric := fmt.Sprintf("onelease_balancer_frontend_leases{frontend=%q} ", strings.TrimPrefix(router.String(), s.name+"-"))
@@ -74,7 +74,7 @@ func (w *world) awaitLeases(s *site, router *node) error {
 }
 
 // scrape returns a node's metrics, and keeps a copy next to its log.
-func (w *world) scrape(n *node) (string, error) {
+func (w *testNetwork) scrape(n *node) (string, error) {
 	ctx, cancel := context.WithTimeout(w.tb.Context(), pageTimeout)
 	defer cancel()
 	client := &http.Client{Transport: &http.Transport{
@@ -94,7 +94,7 @@ func (w *world) scrape(n *node) (string, error) {
 
 // leaseSetsSeen returns the highest number of versions of a site's LeaseSet that any floodfill has
 // stored. This is the only count taken from a log, because i2pd has no metrics.
-func (w *world) leaseSetsSeen(s *site) (highest int) {
+func (w *testNetwork) leaseSetsSeen(s *site) (highest int) {
 	for _, r := range w.floodfills {
 		lines, err := r.Mentions("LeaseSet2 updated: " + strings.TrimSuffix(s.b32, ".b32.i2p"))
 		if err != nil {

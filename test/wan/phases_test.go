@@ -47,8 +47,8 @@ func pauseOf(f fault, d direction, unit string) string {
 
 func recoveryOf(f fault) string { return fmt.Sprintf("edge %s: from repair to a lease, s", f) }
 
-// An audience holds the visitors, which all sites share.
-type audience struct {
+// A visitorPool holds the visitors, which all sites share.
+type visitorPool struct {
 	scouts    []*visitor // wait for a site's first page
 	readers   []*visitor // at least five
 	strangers []*visitor // begin with parallel requests
@@ -57,8 +57,8 @@ type audience struct {
 
 // A trial is one phase on one site.
 type trial struct {
-	*world
-	*audience
+	*testNetwork
+	*visitorPool
 	samples
 	site    *site
 	timeout time.Duration // timeout for one page
@@ -66,27 +66,27 @@ type trial struct {
 }
 
 var phases = map[string]func(*trial){
-	"pages": (*trial).pages,
-	"six":   (*trial).six,
+	"pages": (*trial).browsePages,
+	"six":   (*trial).fetchSixFiles,
 	"kill":  func(t *trial) { t.failover(killed) },
 	"hole":  func(t *trial) { t.failover(blackHoled) },
-	"back":  (*trial).back,
-	"down1": func(t *trial) { t.bulk(download, 1) },
-	"down8": func(t *trial) { t.bulk(download, 8) },
-	"up1":   func(t *trial) { t.bulk(upload, 1) },
-	"up8":   func(t *trial) { t.bulk(upload, 8) },
+	"back":  (*trial).returnAfterIdle,
+	"down1": func(t *trial) { t.measureThroughput(download, 1) },
+	"down8": func(t *trial) { t.measureThroughput(download, 8) },
+	"up1":   func(t *trial) { t.measureThroughput(upload, 1) },
+	"up8":   func(t *trial) { t.measureThroughput(upload, 8) },
 	"idle":  func(*trial) { time.Sleep(time.Minute) },
 }
 
-// page fetches a page, records how long that took, and reports whether it succeeded.
-func (t *trial) page(v *visitor, kind string, size int) bool {
+// fetchPage fetches a page, records how long that took, and reports whether it succeeded.
+func (t *trial) fetchPage(v *visitor, kind string, size int) bool {
 	ctx, cancel := context.WithTimeout(t.tb.Context(), t.timeout)
 	defer cancel()
-	return t.timed(ctx, v, kind, download, source{size: size}, new(meter))
+	return t.timedTransfer(ctx, v, kind, download, contentReader{size: size}, new(transferMeter))
 }
 
-// timed runs a transfer and records its duration or failure.
-func (t *trial) timed(ctx context.Context, v *visitor, kind string, d direction, body source, m *meter) bool {
+// timedTransfer runs a transfer and records its duration or failure.
+func (t *trial) timedTransfer(ctx context.Context, v *visitor, kind string, d direction, body contentReader, m *transferMeter) bool {
 	begin := time.Now()
 	err := v.transfer(ctx, t.site, d, body, m)
 	took := time.Since(begin).Seconds()
@@ -95,7 +95,7 @@ func (t *trial) timed(ctx context.Context, v *visitor, kind string, d direction,
 		t.tb.Errorf("%s to %s: %v", t.site.name, v.name, err)
 	}
 	if err != nil {
-		t.add(failed(kind), took)
+		t.add(failedKind(kind), took)
 		return false
 	}
 	t.add(kind, took)
@@ -120,15 +120,15 @@ func (t *trial) start() {
 	defer requests.Wait()
 	for i := 0; sleep(ctx, time.Second); i++ {
 		requests.Go(func() {
-			if t.scouts[i%len(t.scouts)].transfer(ctx, t.site, download, source{size: kB}, new(meter)) == nil {
+			if t.scouts[i%len(t.scouts)].transfer(ctx, t.site, download, contentReader{size: kB}, new(transferMeter)) == nil {
 				served()
 			}
 		})
 	}
 }
 
-// pages makes visitors arrive one after another and browse for two minutes.
-func (t *trial) pages() {
+// browsePages makes visitors arrive one after another and browse for two minutes.
+func (t *trial) browsePages() {
 	end := time.Now().Add(2 * time.Minute)
 	visitors := slices.Concat(t.others, t.readers)
 	each(visitors, func(i int, v *visitor) {
@@ -136,35 +136,36 @@ func (t *trial) pages() {
 		for n := 0; time.Now().Before(end); n++ {
 			switch _, visited := t.site.visited.Load(v); {
 			case i < len(t.others):
-				t.page(v, pageOf(v.name), 30*kB)
+				t.fetchPage(v, pageOf(v.name), 30*kB)
 			case !visited:
-				t.page(v, firstVisit, 30*kB)
+				t.fetchPage(v, firstVisit, 30*kB)
 			case n%2 == 0:
-				t.page(v, repeatVisit, 30*kB)
+				t.fetchPage(v, repeatVisit, 30*kB)
 			default:
-				t.page(v, smallPage, kB)
+				t.fetchPage(v, smallPage, kB)
 			}
 			time.Sleep(min(4*time.Second+rand.N(6*time.Second), time.Until(end)))
 		}
 	})
 }
 
-// six makes visitors request six files in parallel, as browsers do. The strangers have no session
-// if their last request was over two minutes ago.
-func (t *trial) six() {
+// fetchSixFiles makes visitors request six files in parallel, as browsers do. The strangers have no
+// session if their last request was over two minutes ago.
+func (t *trial) fetchSixFiles() {
 	each(slices.Concat(t.strangers, t.readers[:2]), func(i int, v *visitor) {
 		time.Sleep(time.Duration(i) * 3 * time.Second)
 		kind := sixCold
 		if i >= len(t.strangers) {
 			kind = sixWarm
-			t.page(v, unreported, kB)
+			t.fetchPage(v, unreported, kB)
 		}
-		runConcurrently(6, func(int) { t.page(v, kind, 60*kB) })
+		runConcurrently(6, func(int) { t.fetchPage(v, kind, 60*kB) })
 	})
 }
 
-// bulk measures the throughput of some visitors over a minute from the request, slow start included.
-func (t *trial) bulk(d direction, streams int) {
+// measureThroughput measures the throughput of some visitors over a minute from the request, slow
+// start included.
+func (t *trial) measureThroughput(d direction, streams int) {
 	const duration = time.Minute
 	size := 1 << 30 // more than can arrive
 	if d == upload {
@@ -172,17 +173,17 @@ func (t *trial) bulk(d direction, streams int) {
 	}
 	each(rand.Perm(len(t.readers))[:min(*transfersFlag, len(t.readers))], func(_, reader int) {
 		v := t.readers[reader]
-		t.page(v, unreported, kB)
+		t.fetchPage(v, unreported, kB)
 		ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
 		defer cancel()
-		begin, meters := time.Now(), make([]meter, streams)
-		runConcurrently(streams, func(i int) { t.timed(ctx, v, unreported, d, source{size: size}, &meters[i]) })
+		begin, meters := time.Now(), make([]transferMeter, streams)
+		runConcurrently(streams, func(i int) { t.timedTransfer(ctx, v, unreported, d, contentReader{size: size}, &meters[i]) })
 		total := 0
 		for i := range meters {
 			total += meters[i].received()
 			pause, kind := meters[i].longestPause(begin), steadyOf(d, streams)
 			if pause >= stall || meters[i].received() == 0 {
-				kind = failed(kind)
+				kind = failedKind(kind)
 			}
 			t.add(kind, pause.Seconds())
 			t.events.Printf("%s: %s: longest pause %.1f s", t.site.name, v.name, pause.Seconds())
@@ -202,17 +203,17 @@ func (t *trial) failover(f fault) {
 	)
 	directions := []direction{download, download, download, upload, upload}
 	each(t.readers, func(_ int, v *visitor) {
-		if t.page(v, unreported, kB) {
-			t.page(v, roundTripLen, 100)
+		if t.fetchPage(v, unreported, kB) {
+			t.fetchPage(v, roundTripLen, 100)
 		}
 	})
 	ctx, cancel := context.WithTimeout(t.tb.Context(), before+watch+t.timeout)
 	defer cancel()
 	var requests sync.WaitGroup
-	meters := make([]meter, len(directions))
-	body := source{size: rate * int((before + watch).Seconds()), rate: rate}
+	meters := make([]transferMeter, len(directions))
+	body := contentReader{size: rate * int((before + watch).Seconds()), rate: rate}
 	for i, d := range directions {
-		requests.Go(func() { t.timed(ctx, t.readers[i], survivors, d, body, &meters[i]) })
+		requests.Go(func() { t.timedTransfer(ctx, t.readers[i], survivors, d, body, &meters[i]) })
 	}
 	time.Sleep(before / 2)
 	victim := t.site.busiestRouter(before / 2)
@@ -222,7 +223,7 @@ func (t *trial) failover(f fault) {
 		defer t.restore(victim, f)
 	}
 	for _, v := range t.readers[len(directions):] {
-		requests.Go(func() { t.page(v, pageAtFault, kB) })
+		requests.Go(func() { t.fetchPage(v, pageAtFault, kB) })
 	}
 	time.Sleep(watch)
 	longest := map[direction]float64{}
@@ -238,10 +239,10 @@ func (t *trial) failover(f fault) {
 	requests.Wait()
 }
 
-// back kills a router while the visitors are idle and their sessions are old enough to be replaced.
-// They return 72 s later, so that their replies to the site's handshakes are late.
-func (t *trial) back() {
-	each(t.readers, func(_ int, v *visitor) { t.page(v, unreported, kB) })
+// returnAfterIdle kills a router while the visitors are idle and their sessions are old enough to
+// be replaced. They return 72 s later, so that their replies to the site's handshakes are late.
+func (t *trial) returnAfterIdle() {
+	each(t.readers, func(_ int, v *visitor) { t.fetchPage(v, unreported, kB) })
 	time.Sleep(125 * time.Second)
 	returnAt := time.Now().Add(72 * time.Second)
 	if !t.site.control {
@@ -251,7 +252,7 @@ func (t *trial) back() {
 	each(t.readers, func(_ int, v *visitor) {
 		runConcurrently(3, func(i int) {
 			time.Sleep(time.Until(returnAt) + time.Duration(i)*8*time.Second)
-			t.page(v, pageAfter, kB)
+			t.fetchPage(v, pageAfter, kB)
 		})
 	})
 }

@@ -65,12 +65,12 @@ type site struct {
 	b32     string
 	server  *node
 	routers []*node
-	origin  origin
+	origin  originServer
 	visited sync.Map // the visitors that have received a page
 }
 
 // newSite prepares a site from KIND or KIND=PROGRAM; the second form compares builds of onelease.
-func (w *world) newSite(spec string) *site {
+func (w *testNetwork) newSite(spec string) *site {
 	name, program, _ := strings.Cut(spec, "=")
 	kind, ok := siteKinds[name]
 	if !ok {
@@ -119,7 +119,7 @@ func (w *world) newSite(spec string) *site {
 }
 
 // newOnelease prepares a onelease command. The test fails if the command exits unexpectedly.
-func (w *world) newOnelease(name string, host *netem.Host, program string, args ...string) *node {
+func (w *testNetwork) newOnelease(name string, host *netem.Host, program string, args ...string) *node {
 	p := i2pd.NewProcess(name, w.path(name+"/log"))
 	w.tb.Cleanup(func() {
 		if err := p.Crash(); err != nil {
@@ -134,7 +134,7 @@ func (w *world) newOnelease(name string, host *netem.Host, program string, args 
 	return &node{Process: p, host: host, launch: func() error { return p.Launch(exec.Command(program, args...)) }}
 }
 
-func (w *world) newOwnRouter(name, program string) *node {
+func (w *testNetwork) newOwnRouter(name, program string) *node {
 	host := w.newHost(edgeLink)
 	return w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--network", w.path("network.toml"),
 		"--address", host.Addr.String()+":20000", "--clients", host.Addr.String()+":7670", "--admin", adminAddr,
@@ -142,7 +142,7 @@ func (w *world) newOwnRouter(name, program string) *node {
 }
 
 // newRouterBehindEdge prepares an Onelease router, and an i2pd in front of it that carries transit.
-func (w *world) newRouterBehindEdge(name, program string) *node {
+func (w *testNetwork) newRouterBehindEdge(name, program string) *node {
 	host := w.newHost(edgeLink)
 	edge, r := w.newI2pd(name+"-i2pd", host, i2pd.RouterConfig{Args: []string{"--reservedrange"}})
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
@@ -158,11 +158,11 @@ func (w *world) newRouterBehindEdge(name, program string) *node {
 	return router
 }
 
-func (w *world) accessFile(router *node) string {
+func (w *testNetwork) accessFile(router *node) string {
 	return filepath.Join(w.dir, router.String(), "state", "router.access")
 }
 
-func (w *world) awaitAccessFile(ctx context.Context, router *node) error {
+func (w *testNetwork) awaitAccessFile(ctx context.Context, router *node) error {
 	return router.Await(ctx, "write its access file", func() error {
 		_, err := os.Stat(w.accessFile(router))
 		return err
@@ -171,7 +171,7 @@ func (w *world) awaitAccessFile(ctx context.Context, router *node) error {
 
 // newStockRouter prepares an i2pd, and forwards an address on the client's loopback to its I2CP port,
 // as an operator's SSH tunnel would.
-func (w *world) newStockRouter(name string, client *netem.Host) (_ *node, i2cpAddr string) {
+func (w *testNetwork) newStockRouter(name string, client *netem.Host) (_ *node, i2cpAddr string) {
 	host := w.newHost(edgeLink)
 	n, r := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: []string{"--i2cp.address=" + host.Addr.String()}})
 	target := netip.AddrPortFrom(host.Addr, netip.MustParseAddrPort(r.I2CPAddr()).Port())
@@ -201,7 +201,7 @@ func forward(ctx context.Context, local net.Conn, from *netem.Host, target strin
 	_, _ = io.Copy(local, remote)
 }
 
-func (w *world) listen(host *netem.Host, addr string) net.Listener {
+func (w *testNetwork) listen(host *netem.Host, addr string) net.Listener {
 	ln, err := host.Listen(addr)
 	w.check(err)
 	w.tb.Cleanup(func() { ln.Close() })
@@ -209,7 +209,7 @@ func (w *world) listen(host *netem.Host, addr string) net.Listener {
 }
 
 // startSite starts a site's processes.
-func (w *world) startSite(ctx context.Context, s *site) error {
+func (w *testNetwork) startSite(ctx context.Context, s *site) error {
 	for _, r := range s.routers {
 		// Start the edge late. In so small a network, visitors that knew it earlier would build their own
 		// tunnels through it, and lose those too when it fails.

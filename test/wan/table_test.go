@@ -17,8 +17,8 @@ type samples struct {
 	values map[string][]float64
 }
 
-// failed returns the kind under which failed requests are recorded.
-func failed(kind string) string { return kind + " (failed)" }
+// failedKind returns the kind under which failed requests are recorded.
+func failedKind(kind string) string { return kind + " (failed)" }
 
 func (s *samples) add(kind string, values ...float64) {
 	s.mu.Lock()
@@ -42,10 +42,10 @@ func (s *samples) sum(kind string) (sum float64) {
 	return sum
 }
 
-// served returns how many requests of a kind succeeded, and how many there were.
-func (s *samples) served(kind string) (ok, all int) {
+// successCount returns how many requests of a kind succeeded, and how many there were.
+func (s *samples) successCount(kind string) (ok, all int) {
 	ok = len(s.sorted(kind))
-	return ok, ok + len(s.sorted(failed(kind)))
+	return ok, ok + len(s.sorted(failedKind(kind)))
 }
 
 func quantile(sorted []float64, q float64) float64 {
@@ -64,14 +64,14 @@ type row struct {
 
 func pageRow(kind string) row {
 	return row{kind + ": served, p50, p95 s", kind, func(s *samples) string {
-		ok, all := s.served(kind)
+		ok, all := s.successCount(kind)
 		return fmt.Sprintf("%d/%d %.1f %.1f", ok, all, quantile(s.sorted(kind), 0.5), quantile(s.sorted(kind), 0.95))
 	}}
 }
 
 func countRow(kind string) row {
 	return row{kind, kind, func(s *samples) string {
-		ok, all := s.served(kind)
+		ok, all := s.successCount(kind)
 		return fmt.Sprintf("%d/%d", ok, all)
 	}}
 }
@@ -123,14 +123,14 @@ func rows() []row {
 		ratioRow("lookups that found, %", lookups+`{result="found"}`, lookups, 100),
 		sumRow("messages that routers dropped", drops),
 		ratioRow("LeaseSets at a floodfill per 10 min", leaseSets, seconds, 600),
-		sumRow("false router suspicions", unexplained(suspicions)),
-		sumRow("false router losses", unexplained(losses)),
+		sumRow("false router suspicions", unexplainedKind(suspicions)),
+		sumRow("false router losses", unexplainedKind(losses)),
 	)
 }
 
-// unexplained returns the sample kind for the part of a counter that injected faults do not
+// unexplainedKind returns the sample kind for the part of a counter that injected faults do not
 // explain.
-func unexplained(counter string) string { return counter + " (false)" }
+func unexplainedKind(counter string) string { return counter + " (false)" }
 
 // table formats a column for each site, without the rows that have no samples.
 func table(sites []*site, results []samples) string {
@@ -144,7 +144,7 @@ func table(sites []*site, results []samples) string {
 		cells, empty := []string{r.title}, true
 		for i := range results {
 			cell := "-"
-			if _, n := results[i].served(r.kind); n > 0 {
+			if _, n := results[i].successCount(r.kind); n > 0 {
 				cell, empty = r.format(&results[i]), false
 			}
 			cells = append(cells, cell)

@@ -26,11 +26,11 @@ var content = func() []byte {
 	return b
 }()
 
-// A source is a Reader of size bytes of content. Unless rate is 0, it is limited to rate bytes per
-// second.
-type source struct{ size, rate, offset int }
+// A contentReader is a Reader of size bytes of content. Unless rate is 0, it is limited to rate
+// bytes per second.
+type contentReader struct{ size, rate, offset int }
 
-func (s *source) Read(b []byte) (int, error) {
+func (s *contentReader) Read(b []byte) (int, error) {
 	n := min(len(b), s.size-s.offset)
 	if n == 0 {
 		return 0, io.EOF
@@ -44,14 +44,15 @@ func (s *source) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// A meter is the receiving end of a transfer. It verifies the bytes and times their arrival.
-type meter struct {
+// A transferMeter is the receiving end of a transfer. It verifies the bytes and times their
+// arrival.
+type transferMeter struct {
 	mu       sync.Mutex
 	bytes    int
 	arrivals []time.Time
 }
 
-func (m *meter) Write(b []byte) (int, error) {
+func (m *transferMeter) Write(b []byte) (int, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, c := range b {
@@ -64,7 +65,7 @@ func (m *meter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (m *meter) received() int {
+func (m *transferMeter) received() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.bytes
@@ -72,7 +73,7 @@ func (m *meter) received() int {
 
 // longestPause returns the longest gap between arrivals that ended after since, including the gap
 // from the last arrival until now.
-func (m *meter) longestPause(since time.Time) (longest time.Duration) {
+func (m *transferMeter) longestPause(since time.Time) (longest time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	end := time.Now()
@@ -82,19 +83,19 @@ func (m *meter) longestPause(since time.Time) (longest time.Duration) {
 	return longest
 }
 
-// An origin is a site's web server.
-type origin struct {
+// An originServer is a site's web server.
+type originServer struct {
 	uploads sync.Map // meters by path
 }
 
-func (o *origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (o *originServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m, ok := o.uploads.LoadAndDelete(r.URL.Path); ok {
-		if _, err := io.Copy(m.(*meter), r.Body); err != nil {
+		if _, err := io.Copy(m.(*transferMeter), r.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		}
 		return
 	}
-	var body source
+	var body contentReader
 	if _, err := fmt.Sscanf(r.URL.Path, "/%d/%d", &body.size, &body.rate); err != nil {
 		http.NotFound(w, r)
 		return
@@ -119,7 +120,7 @@ const (
 )
 
 // transfer moves body between the visitor and a site. It returns nil if all of it arrived at m.
-func (v *visitor) transfer(ctx context.Context, s *site, d direction, body source, m *meter) (err error) {
+func (v *visitor) transfer(ctx context.Context, s *site, d direction, body contentReader, m *transferMeter) (err error) {
 	if d == download {
 		err = get(ctx, v.client, s.url("/%d/%d", body.size, body.rate), m)
 	} else {
@@ -141,7 +142,7 @@ func get(ctx context.Context, client *http.Client, url string, to io.Writer) err
 	return roundTrip(client, request, to)
 }
 
-func post(ctx context.Context, client *http.Client, url string, body source) error {
+func post(ctx context.Context, client *http.Client, url string, body contentReader) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, &body)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ type visitor struct {
 }
 
 // newProxies starts an i2pd with n HTTP proxies. They do not publish their LeaseSets.
-func (w *world) newProxies(name string, n int) []*visitor {
+func (w *testNetwork) newProxies(name string, n int) []*visitor {
 	host := w.newHost(edgeLink)
 	var conf strings.Builder
 	var visitors []*visitor
@@ -47,7 +47,7 @@ func (w *world) newProxies(name string, n int) []*visitor {
 }
 
 // newJavaVisitor starts Java I2P in the test's own namespace, where package javai2p can reach it.
-func (w *world) newJavaVisitor(hops int) *visitor {
+func (w *testNetwork) newJavaVisitor(hops int) *visitor {
 	host, err := w.net.AddSelf(edgeLink)
 	w.check(err)
 	router := javai2p.Start(w.tb, w, javai2p.Config{Addrs: []netip.Addr{host.Addr}})[0]
@@ -55,7 +55,7 @@ func (w *world) newJavaVisitor(hops int) *visitor {
 }
 
 // newOneleaseVisitor starts a client of "onelease sam" on an Onelease router.
-func (w *world) newOneleaseVisitor() *visitor {
+func (w *testNetwork) newOneleaseVisitor() *visitor {
 	const samAddr = "127.0.0.1:7656"
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
 	defer cancel()

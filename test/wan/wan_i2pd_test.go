@@ -34,11 +34,11 @@ func TestWAN(t *testing.T) {
 		}
 	})
 	proxies := w.newProxies("proxy", 9)
-	visitors := &audience{scouts: proxies[:1], strangers: proxies[1:3], readers: proxies[3:]}
+	visitors := &visitorPool{scouts: proxies[:1], strangers: proxies[1:3], readers: proxies[3:]}
 	// On a busy machine Java I2P may be left with too few peers for longer tunnels.
 	visitors.others = []*visitor{w.newOneleaseVisitor(), w.newJavaVisitor(1)}
-	far := &trial{world: w, audience: visitors, site: w.newSite("far"), timeout: 90 * time.Second}
-	stock := &trial{world: w, audience: visitors, site: w.newSite("stock"), timeout: 90 * time.Second}
+	far := &trial{testNetwork: w, visitorPool: visitors, site: w.newSite("far"), timeout: 90 * time.Second}
+	stock := &trial{testNetwork: w, visitorPool: visitors, site: w.newSite("stock"), timeout: 90 * time.Second}
 
 	each([]*trial{far, stock}, func(_ int, tr *trial) {
 		tr.start()
@@ -48,13 +48,13 @@ func TestWAN(t *testing.T) {
 			}
 		})
 		if tr == far {
-			tr.six()
+			tr.fetchSixFiles()
 			tr.failover(blackHoled)
 		}
 	})
 
 	for _, kind := range []string{sixCold, sixWarm, survivors, pageAtFault} {
-		if ok, all := far.served(kind); ok != all || all == 0 {
+		if ok, all := far.successCount(kind); ok != all || all == 0 {
 			t.Errorf("%s: %d of %d succeeded, want all", kind, ok, all)
 		}
 	}
@@ -67,7 +67,7 @@ func TestWAN(t *testing.T) {
 // started may lack tunnels.
 func (t *trial) eventuallyServes(v *visitor) bool {
 	for range 4 {
-		if t.page(v, pageOf(v.name), 30*kB) {
+		if t.fetchPage(v, pageOf(v.name), 30*kB) {
 			return true
 		}
 		time.Sleep(10 * time.Second)

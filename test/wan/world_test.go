@@ -32,13 +32,13 @@ const (
 	startTimeout = 4 * time.Minute
 )
 
-// A profile is a kind of network. Each includes the ones before it.
-type profile int
+// A networkProfile is a kind of network. Each includes the ones before it.
+type networkProfile int
 
 const (
-	withDelay    profile = 1 + iota // 20 to 150 ms between two hops, one way
-	withSlowHops                    // every fourth hop is slow, some of them lossy
-	withChurn                       // half of the netDB is dead; hops refuse tunnels, lack a transport, are firewalled, and fail
+	withDelay    networkProfile = 1 + iota // 20 to 150 ms between two hops, one way
+	withSlowHops                           // every fourth hop is slow, some of them lossy
+	withChurn                              // half of the netDB is dead; hops refuse tunnels, lack a transport, are firewalled, and fail
 )
 
 // firewall admits only replies. i2pd detects it by peer tests, and publishes introducers.
@@ -60,14 +60,14 @@ var slowHops = []struct {
 type worldConfig struct {
 	dir     string // for logs and keys
 	program string // onelease
-	profile profile
+	profile networkProfile
 	hops    int
 	hopRate int    // bytes per second; 0 is defaultHopRate
 	seed    uint64 // for the hops' delays and the order of churn
 }
 
-// A world is a running network of i2pd hops, which sites and visitors join.
-type world struct {
+// A testNetwork is a running network of i2pd hops, which sites and visitors join.
+type testNetwork struct {
 	worldConfig
 	tb         testing.TB
 	net        *netem.Network
@@ -87,8 +87,8 @@ type node struct {
 
 func (n *node) start() error { return n.host.Do(n.launch) }
 
-func newWorld(tb testing.TB, cfg worldConfig) *world {
-	w := &world{worldConfig: cfg, tb: tb}
+func newWorld(tb testing.TB, cfg worldConfig) *testNetwork {
+	w := &testNetwork{worldConfig: cfg, tb: tb}
 	events, err := os.Create(w.path("events"))
 	w.check(err)
 	tb.Cleanup(func() { events.Close() })
@@ -105,7 +105,7 @@ func newWorld(tb testing.TB, cfg worldConfig) *world {
 }
 
 // startHops creates all hops, introduces them to each other, and starts the live ones.
-func (w *world) startHops() {
+func (w *testNetwork) startHops() {
 	total := w.hops
 	if w.profile >= withChurn {
 		total *= 2
@@ -155,7 +155,7 @@ func (w *world) startHops() {
 }
 
 // describeHop returns the link and settings of hop i, which has the given rank by delay.
-func (w *world) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
+func (w *testNetwork) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
 	link := netem.Link{Delay: 10*ms + 65*ms*time.Duration(rank)/time.Duration(w.hops-1), Rate: cmp.Or(w.hopRate, defaultHopRate)}
 	var cfg i2pd.RouterConfig
 	switch {
@@ -174,14 +174,14 @@ func (w *world) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
 	return link, cfg
 }
 
-func (w *world) newHost(link netem.Link) *netem.Host {
+func (w *testNetwork) newHost(link netem.Link) *netem.Host {
 	host, err := w.net.Add(link)
 	w.check(err)
 	return host
 }
 
 // newI2pd prepares an i2pd that knows the hops and has i2pd's default exploratory tunnels.
-func (w *world) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConfig) (*node, *i2pd.Router) {
+func (w *testNetwork) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConfig) (*node, *i2pd.Router) {
 	cfg.Version, cfg.Dir, cfg.Addr = i2pd.Newest, w.path(name), host.Addr
 	cfg.Args = append(cfg.Args, "--exploratory.inbound.length=2", "--exploratory.outbound.length=2",
 		"--exploratory.inbound.quantity=3", "--exploratory.outbound.quantity=3")
@@ -191,18 +191,18 @@ func (w *world) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConfig) (*
 }
 
 // newTunnels prepares an i2pd that runs the given tunnels.conf and carries no transit.
-func (w *world) newTunnels(name string, host *netem.Host, conf string) *node {
+func (w *testNetwork) newTunnels(name string, host *netem.Host, conf string) *node {
 	args := []string{"--tunconf=" + w.write(name+"/tunnels.conf", []byte(conf))}
 	n, _ := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: args})
 	return n
 }
 
 // RouterInfos implements javai2p.Network.
-func (w *world) RouterInfos() ([][]byte, error) { return w.infos, nil }
+func (w *testNetwork) RouterInfos() ([][]byte, error) { return w.infos, nil }
 
 // startChurn makes one hop fail every minute, for two minutes. Hops are alternately killed and
 // black-holed.
-func (w *world) startChurn() {
+func (w *testNetwork) startChurn() {
 	var churn sync.WaitGroup
 	w.tb.Cleanup(churn.Wait)
 	order := rand.New(rand.NewPCG(w.seed, 1)).Perm(w.hops)
@@ -243,7 +243,7 @@ func (f fault) inject(n *node) {
 	}
 }
 
-func (w *world) repair(n *node, f fault) {
+func (w *testNetwork) repair(n *node, f fault) {
 	if f == blackHoled {
 		n.host.SetBlackHole(false)
 		n.host.SetUplinkCut(false)
@@ -253,20 +253,20 @@ func (w *world) repair(n *node, f fault) {
 }
 
 // path returns a path in the world's directory, and creates its parent.
-func (w *world) path(name string) string {
+func (w *testNetwork) path(name string) string {
 	path := filepath.Join(w.dir, name)
 	w.check(os.MkdirAll(filepath.Dir(path), 0o700))
 	return path
 }
 
-func (w *world) write(name string, content []byte) (path string) {
+func (w *testNetwork) write(name string, content []byte) (path string) {
 	path = w.path(name)
 	w.check(os.WriteFile(path, content, 0o600))
 	return path
 }
 
 // check stops the test if err is not nil. It must be called from the test's own goroutine.
-func (w *world) check(err error) {
+func (w *testNetwork) check(err error) {
 	w.tb.Helper()
 	if err != nil {
 		w.tb.Fatal(err)

@@ -72,7 +72,7 @@ func (h *Host) configure() error {
 // goroutines that it starts do not.
 func (h *Host) Do(f func() error) error {
 	return onThread(func() error {
-		if err := enter(h.namespace); err != nil {
+		if err := enterNamespace(h.namespace); err != nil {
 			return err
 		}
 		return f()
@@ -116,13 +116,13 @@ func onThread(f func() error) error {
 	}
 	defer home.Close()
 	defer func() {
-		if err := enter(home); err != nil {
+		if err := enterNamespace(home); err != nil {
 			panic(err) // other goroutines would run in the wrong namespace
 		}
 	}()
 	return f()
 }
 
-func enter(namespace *os.File) error {
+func enterNamespace(namespace *os.File) error {
 	return os.NewSyscallError("setns", unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET))
 }

@@ -10,16 +10,16 @@ import (
 
 const ms = time.Millisecond
 
-// A pair is a sender and a receiver on a virtual clock.
-type pair struct {
+// A testLink is a sender and a receiver on a virtual clock.
+type testLink struct {
 	scheduler
 	from, to   *port
 	now, first time.Duration
 	got        []uint32
 }
 
-func newPair(from, to Link) *pair {
-	p := &pair{scheduler: scheduler{random: rand.New(rand.NewPCG(1, 2))}}
+func newPair(from, to Link) *testLink {
+	p := &testLink{scheduler: scheduler{random: rand.New(rand.NewPCG(1, 2))}}
 	p.from = &port{link: from, paths: map[*port]*path{}}
 	p.to = &port{link: to, deliver: func(b []byte) {
 		if len(p.got) == 0 {
@@ -31,7 +31,7 @@ func newPair(from, to Link) *pair {
 }
 
 // run sends 1,000 packets of 1,000 bytes, one per step, and waits for them.
-func (p *pair) run(step time.Duration) {
+func (p *testLink) run(step time.Duration) {
 	p.got = p.got[:0]
 	for i := range uint32(1500) {
 		if i < 1000 {
