@@ -16,7 +16,7 @@ import (
 // canceled.
 func (v *target) startVisitors(ctx context.Context, wg *sync.WaitGroup) {
 	v.t.Helper()
-	v.until("the LeaseSet is in the netDB", func() bool { return v.listed() == 6 })
+	v.until("the LeaseSet is in the netDB", func() bool { return v.listedLeases() == 6 })
 	v.tally = tally.New(2)
 	for number := range 2 {
 		remote := v.network.NewRemote(simnet.RemoteConfig{

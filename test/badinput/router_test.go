@@ -113,8 +113,8 @@ func message(payload []byte) []byte {
 	return b
 }
 
-// bomb returns 30 KB of gzip data that expands to 30 MB.
-func bomb() []byte {
+// gzipBomb returns 30 KB of gzip data that expands to 30 MB.
+func gzipBomb() []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
 	w.Write(make([]byte, 30<<20))
@@ -156,7 +156,7 @@ func TestBadRouter(t *testing.T) {
 			{"garbage of every type", true, allTypes(noise), false, ""},
 			{"empty frames", true, bytes.Repeat(frame(i2cp.TypeMessagePayload, 0, nil), 1000), false, ""},
 			{"messages of garbage", true, bytes.Repeat(message(noise[:60000]), 100), false, ""},
-			{"gzip bombs", true, bytes.Repeat(message(bomb()), 20), false, ""},
+			{"gzip bombs", true, bytes.Repeat(message(gzipBomb()), 20), false, ""},
 			{"a tunnel list cut short", true, frame(i2cp.TypeRequestVariableLeaseSet, 3, []byte{0, fakeSession, 16}), false, ""},
 			{"tunnels of another session", true, tunnelList(fakeSession+1, 3), false, ""},
 		} {

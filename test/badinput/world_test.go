@@ -59,7 +59,7 @@ func whileServing(t *testing.T, test func(v *target)) {
 		v.startVisitors(ctx, &visitors)
 		v.until("the visitors receive replies", func() bool { return v.requests().Answered >= 20 })
 
-		before := memory()
+		before := readMemStats()
 		test(v)
 		time.Sleep(5 * time.Second)
 		cancel()
@@ -102,9 +102,9 @@ func (v *target) start() (stop func()) {
 	}
 }
 
-// listed returns the number of the two serving routers' leases in the netDB. Any other lease fails
-// the test.
-func (v *target) listed() int {
+// listedLeases returns the number of the two serving routers' leases in the netDB. Any other lease
+// fails the test.
+func (v *target) listedLeases() int {
 	v.t.Helper()
 	raw, ok := v.network.Lookup(v.keys.Destination.Hash())
 	if !ok {
@@ -136,7 +136,7 @@ func (v *target) listed() int {
 // check verifies the invariants that must hold after the bad input.
 func (v *target) check(before runtime.MemStats) {
 	v.t.Helper()
-	after, q := memory(), v.requests()
+	after, q := readMemStats(), v.requests()
 	heapGrowth, sysGrowth := int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(after.Sys)-int64(before.Sys)
 	v.t.Logf("requests: %+v; heap grew by %d KB, OS memory by %d KB", q, heapGrowth>>10, sysGrowth>>10)
 	if q.Lost > 0 || q.Sent < 50 {
@@ -145,12 +145,12 @@ func (v *target) check(before runtime.MemStats) {
 	if heapGrowth > maxHeapGrowth || sysGrowth > maxSysGrowth {
 		v.t.Errorf("heap grew by %d bytes and OS memory by %d, want at most %d and %d", heapGrowth, sysGrowth, maxHeapGrowth, maxSysGrowth)
 	}
-	if n := v.listed(); n != 6 {
+	if n := v.listedLeases(); n != 6 {
 		v.t.Errorf("netDB lists %d leases of serving routers, want 6", n)
 	}
 }
 
-func memory() runtime.MemStats {
+func readMemStats() runtime.MemStats {
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)

@@ -25,19 +25,19 @@ var errNotYet = errors.New("not yet")
 // boot starts every router twice. The first run only generates keys and a router.info. The routers
 // are then introduced to each other, so that they need not reseed, and are started again.
 func (n *Network) boot(ctx context.Context) error {
-	if err := n.each(func(r *Router) error { return r.makeIdentity(ctx) }); err != nil {
+	if err := n.forEachRouter(func(r *Router) error { return r.makeIdentity(ctx) }); err != nil {
 		return err
 	}
-	if err := n.introduce(); err != nil {
+	if err := n.shareRouterInfos(); err != nil {
 		return err
 	}
-	if err := n.each((*Router).Start); err != nil {
+	if err := n.forEachRouter((*Router).Start); err != nil {
 		return err
 	}
-	return n.ready(ctx, n.routers...)
+	return n.awaitReady(ctx, n.routers...)
 }
 
-func (n *Network) each(do func(*Router) error) error {
+func (n *Network) forEachRouter(do func(*Router) error) error {
 	var group errgroup.Group
 	for _, r := range n.routers {
 		group.Go(func() error { return do(r) })
@@ -51,7 +51,7 @@ func (r *Router) makeIdentity(ctx context.Context) error {
 	if err := r.Start(); err != nil {
 		return err
 	}
-	err := r.Await(ctx, "generate its keys", func() error { return dialable(ctx, r.I2CPAddr()) })
+	err := r.Await(ctx, "generate its keys", func() error { return checkDialable(ctx, r.I2CPAddr()) })
 	r.Kill()
 	if err != nil {
 		return err
@@ -59,8 +59,8 @@ func (r *Router) makeIdentity(ctx context.Context) error {
 	return r.markReachable()
 }
 
-// dialable returns nil if the TCP address accepts connections.
-func dialable(ctx context.Context, addr string) error {
+// checkDialable returns nil if the TCP address accepts connections.
+func checkDialable(ctx context.Context, addr string) error {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", addr)
 	if err == nil {
@@ -69,8 +69,8 @@ func dialable(ctx context.Context, addr string) error {
 	return err
 }
 
-// introduce puts every router.info into every router's netDb.
-func (n *Network) introduce() error {
+// shareRouterInfos puts every router.info into every router's netDb.
+func (n *Network) shareRouterInfos() error {
 	for _, r := range n.routers {
 		info, err := r.RouterInfo()
 		if err != nil {
@@ -89,7 +89,7 @@ func (n *Network) introduce() error {
 			if i == r.index {
 				continue
 			}
-			if err := r.learn(i, info); err != nil {
+			if err := r.storeRouterInfo(i, info); err != nil {
 				return fmt.Errorf("add RouterInfo to the netDb of %s: %w", r, err)
 			}
 		}
@@ -111,9 +111,9 @@ func (n *Network) RouterInfos() ([][]byte, error) {
 	return infos, nil
 }
 
-// learn stores a router.info in the router's netDb. i2pd reads the files there regardless of their
-// names.
-func (r *Router) learn(index int, info []byte) error {
+// storeRouterInfo stores a router.info in the router's netDb. i2pd reads the files there regardless
+// of their names.
+func (r *Router) storeRouterInfo(index int, info []byte) error {
 	dir := filepath.Join(r.dir, "netDb", "rA")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

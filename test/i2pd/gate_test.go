@@ -28,23 +28,23 @@ func TestFindBinarySaysWhatIsMissing(t *testing.T) {
 	}
 }
 
-// An outcome records whether a test would have been skipped or failed. It implements only the
+// A recordingTB records whether a test would have been skipped or failed. It implements only the
 // methods that Require calls.
-type outcome struct {
+type recordingTB struct {
 	testing.TB
 	skipped, failed string
 }
 
-func (o *outcome) Helper() {}
-func (o *outcome) Skip(args ...any) {
+func (o *recordingTB) Helper() {}
+func (o *recordingTB) Skip(args ...any) {
 	o.skipped = args[0].(error).Error()
 	runtime.Goexit()
 }
-func (o *outcome) Skipf(string, ...any) {
+func (o *recordingTB) Skipf(string, ...any) {
 	o.skipped = "disabled"
 	runtime.Goexit()
 }
-func (o *outcome) Fatalf(_ string, args ...any) {
+func (o *recordingTB) Fatalf(_ string, args ...any) {
 	o.failed = args[len(args)-1].(error).Error()
 	runtime.Goexit()
 }
@@ -52,10 +52,10 @@ func (o *outcome) Fatalf(_ string, args ...any) {
 func TestRequire(t *testing.T) {
 	for _, c := range []struct {
 		name, tests string
-		want        outcome
+		want        recordingTB
 	}{
-		{"disabled", "tools", outcome{skipped: "disabled"}},
-		{"enabled but missing", "tools,i2pd=/nowhere", outcome{failed: ErrNoBinary.Error()}},
+		{"disabled", "tools", recordingTB{skipped: "disabled"}},
+		{"enabled but missing", "tools,i2pd=/nowhere", recordingTB{failed: ErrNoBinary.Error()}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv(switches.Env, c.tests)
@@ -68,8 +68,8 @@ func TestRequire(t *testing.T) {
 	}
 }
 
-func requireOutcome() outcome {
-	var o outcome
+func requireOutcome() recordingTB {
+	var o recordingTB
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -67,23 +67,23 @@ func Tail(path string, max int) ([]string, error) {
 	return lines[len(lines)-min(max, len(lines)):], nil
 }
 
-// dump logs the last warnings of every router, and its output on stderr, which includes any crash
-// report.
-func (n *Network) dump(tb testing.TB) {
+// dumpLogs logs the last warnings of every router, and its output on stderr, which includes any
+// crash report.
+func (n *Network) dumpLogs(tb testing.TB) {
 	for _, r := range n.routers {
 		lines, err := r.Log(logTail)
 		if err != nil {
 			tb.Log(err)
 		}
 		output := r.LastWords(dumpTail)
-		text := strings.Join(append(warnings(lines, dumpTail), output...), "\n")
+		text := strings.Join(append(lastWarnings(lines, dumpTail), output...), "\n")
 		tb.Logf("%s (%s, pid %d), last warnings:\n%s", r, r.addr, r.Pid(), text)
 	}
 }
 
-// warnings returns up to max of the last lines at level warn or above, each truncated to dumpLine
-// bytes.
-func warnings(lines []string, max int) []string {
+// lastWarnings returns up to max of the last lines at level warn or above, each truncated to
+// dumpLine bytes.
+func lastWarnings(lines []string, max int) []string {
 	var found []string
 	for _, line := range lines {
 		if strings.Contains(line, "/warn - ") || strings.Contains(line, "/error - ") || strings.Contains(line, "/critical - ") {

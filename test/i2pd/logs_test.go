@@ -32,7 +32,7 @@ func TestWarningsAreBounded(t *testing.T) {
 		"10:00:00@1/info - fine", "10:00:01@1/warn - first", "10:00:02@1/error - second",
 		"10:00:03@1/critical - " + strings.Repeat("x", 1000),
 	}
-	got := warnings(lines, 2)
+	got := lastWarnings(lines, 2)
 	if len(got) != 2 || got[0] != lines[2] || len(got[1]) != dumpLine {
 		t.Errorf("warnings = %q, want the last 2 lines, truncated to dumpLine bytes", got)
 	}

@@ -42,7 +42,7 @@ func Main(m *testing.M) int {
 // runInside runs this binary again with the same arguments inside new namespaces, and
 // returns its exit code, or an error if it could not be started.
 func runInside() (int, error) {
-	sweep(os.TempDir())
+	removeStaleRunDirs(os.TempDir())
 	dir, err := newRunDir()
 	if err != nil {
 		return 0, err
@@ -59,7 +59,7 @@ func runInside() (int, error) {
 		return 0, err
 	}
 	done := make(chan struct{})
-	go forward(signals, child.Process, done)
+	go forwardSignals(signals, child.Process, done)
 	err = child.Wait()
 	close(done)
 	dir.remove() // before any output, because writing to a closed pipe kills this process
@@ -99,10 +99,10 @@ func namespaces() *syscall.SysProcAttr {
 	return attr
 }
 
-// forward relays signals to the child until done is closed, and kills the child if it is still
-// running exitTimeout after the first one. It also kills the child if this process's parent exits,
-// because "go test" sends no signal when it is killed with SIGKILL.
-func forward(signals <-chan os.Signal, child *os.Process, done <-chan struct{}) {
+// forwardSignals relays signals to the child until done is closed, and kills the child if it is
+// still running exitTimeout after the first one. It also kills the child if this process's parent
+// exits, because "go test" sends no signal when it is killed with SIGKILL.
+func forwardSignals(signals <-chan os.Signal, child *os.Process, done <-chan struct{}) {
 	var kill <-chan time.Time
 	parent := os.Getppid()
 	parentCheck := time.NewTicker(time.Second)

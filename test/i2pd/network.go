@@ -195,7 +195,7 @@ func (n *Network) shutdown(tb testing.TB) {
 		r.Kill()
 	}
 	if tb.Failed() {
-		n.dump(tb)
+		n.dumpLogs(tb)
 	}
 	if err := os.RemoveAll(n.dir); err != nil {
 		tb.Errorf("remove the routers' files: %v", err)

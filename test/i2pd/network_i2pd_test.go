@@ -117,7 +117,7 @@ func checkRestart(ctx context.Context, t *testing.T, r *Router) {
 	if err := r.Crash(); err != nil {
 		t.Errorf("Crash after Kill = %v, want nil", err)
 	}
-	if err := dialable(ctx, r.I2CPAddr()); err == nil {
+	if err := checkDialable(ctx, r.I2CPAddr()); err == nil {
 		t.Error("router still accepts I2CP connections after Kill")
 	}
 	begin := time.Now()

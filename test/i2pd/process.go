@@ -22,11 +22,11 @@ type Process struct {
 	out  string // path of the file that receives stdout and stderr
 
 	mu     sync.Mutex
-	latest *run // nil before the first Launch
+	latest *execution // nil before the first Launch
 }
 
-// A run is one execution of a Process.
-type run struct {
+// An execution is one execution of a Process.
+type execution struct {
 	cmd    *exec.Cmd
 	killed atomic.Bool   // set by Kill
 	exited chan struct{} // closed when the process has exited and err is set
@@ -50,7 +50,7 @@ func (p *Process) Launch(cmd *exec.Cmd) error {
 	}
 	defer out.Close()
 	cmd.Stdout, cmd.Stderr = out, out
-	r := &run{cmd: cmd, exited: make(chan struct{})}
+	r := &execution{cmd: cmd, exited: make(chan struct{})}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p, err)
 	}
@@ -64,7 +64,7 @@ func (p *Process) Launch(cmd *exec.Cmd) error {
 	return nil
 }
 
-func (p *Process) current() *run {
+func (p *Process) current() *execution {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.latest

@@ -28,12 +28,12 @@ var remoteParams = []string{
 	"inbound.length=1", "outbound.length=0", "inbound.quantity=2", "outbound.quantity=1", "i2cp.leaseSetEncType=4",
 }
 
-// ready waits until the routers can serve clients: on each, a probe session has built inbound
+// awaitReady waits until the routers can serve clients: on each, a probe session has built inbound
 // tunnels through other routers, and its LeaseSet has been found at a floodfill. It polls the netDB
 // rather than SAM, because 2.45.1 answers SESSION CREATE either immediately or after 20 s. A router
 // that exits before it is ready is restarted once, because 2.45.1 occasionally aborts before a test
 // has even used it.
-func (n *Network) ready(ctx context.Context, routers ...*Router) error {
+func (n *Network) awaitReady(ctx context.Context, routers ...*Router) error {
 	ctx, cancel := context.WithCancel(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	watch := n.newWatch()

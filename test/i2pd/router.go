@@ -71,12 +71,12 @@ func (r *Router) Addr() netip.AddrPort { return r.addr }
 
 // HTTPAddr, SAMAddr, SAMUDPAddr and I2CPAddr return the host:port of the web console, the SAM
 // bridge, its datagram port, and the I2CP server.
-func (r *Router) HTTPAddr() string   { return local(httpPort + r.number) }
-func (r *Router) SAMAddr() string    { return local(samPort + r.number) }
-func (r *Router) SAMUDPAddr() string { return local(samPort + r.number - 1) }
-func (r *Router) I2CPAddr() string   { return local(r.i2cp) }
+func (r *Router) HTTPAddr() string   { return loopbackAddr(httpPort + r.number) }
+func (r *Router) SAMAddr() string    { return loopbackAddr(samPort + r.number) }
+func (r *Router) SAMUDPAddr() string { return loopbackAddr(samPort + r.number - 1) }
+func (r *Router) I2CPAddr() string   { return loopbackAddr(r.i2cp) }
 
-func local(port int) string { return "127.0.0.1:" + strconv.Itoa(port) }
+func loopbackAddr(port int) string { return "127.0.0.1:" + strconv.Itoa(port) }
 
 // Hash returns the router's identity hash, which identifies it as a gateway in leases.
 func (r *Router) Hash() [32]byte { return r.hash }
@@ -103,7 +103,7 @@ func (r *Router) Restart(ctx context.Context) error {
 	if err := r.Start(); err != nil {
 		return err
 	}
-	return r.network.ready(ctx, r)
+	return r.network.awaitReady(ctx, r)
 }
 
 // Start starts the process and does not wait for it. It sets TZ because the web console shows local

@@ -27,7 +27,7 @@ func TestSweepSparesLiveRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	dead.lock.Close() // as the kernel does when the owner dies
-	sweep(os.TempDir())
+	removeStaleRunDirs(os.TempDir())
 	if _, err := os.Stat(live.path); err != nil {
 		t.Errorf("sweep removed the directory of a live run: %v", err)
 	}
@@ -53,7 +53,7 @@ func TestVictim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.each((*Router).Start); err != nil {
+	if err := n.forEachRouter((*Router).Start); err != nil {
 		t.Fatal(err)
 	}
 	os.Stdout.WriteString(victimReady + "\n")
@@ -71,7 +71,7 @@ func TestKilledRunLeavesNothing(t *testing.T) {
 	}
 	shell := []string{"sh", "-c", `"$0" "$@"; exit`, self} // two commands, because sh would exec a single one
 	noCleanup := func(string) {}
-	t.Run("killed", func(t *testing.T) { killRun(t, os.Kill, sweep, self) }) // the next run would call sweep
+	t.Run("killed", func(t *testing.T) { killRun(t, os.Kill, removeStaleRunDirs, self) }) // the next run would call sweep
 	t.Run("interrupt", func(t *testing.T) { killRun(t, os.Interrupt, noCleanup, self) })
 	t.Run("parent killed", func(t *testing.T) { killRun(t, os.Kill, noCleanup, shell...) })
 }

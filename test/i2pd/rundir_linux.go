@@ -43,9 +43,9 @@ func (d *runDir) remove() {
 	d.lock.Close()
 }
 
-// sweep deletes the directories in parent that earlier runs could not clean up. It leaves those of
-// other users alone.
-func sweep(parent string) {
+// removeStaleRunDirs deletes the directories in parent that earlier runs could not clean up. It
+// leaves those of other users alone.
+func removeStaleRunDirs(parent string) {
 	paths, _ := filepath.Glob(filepath.Join(parent, runDirPrefix+"*")) // the pattern is valid
 	for _, path := range paths {
 		if lock, err := tryLock(path); err == nil {

@@ -54,7 +54,7 @@ func (r *Router) MakeIdentity(ctx context.Context) ([]byte, error) {
 // Learn stores RouterInfos for the router's next start.
 func (r *Router) Learn(infos [][]byte) error {
 	for i, info := range infos {
-		if err := r.learn(i, info); err != nil {
+		if err := r.storeRouterInfo(i, info); err != nil {
 			return err
 		}
 	}

@@ -18,7 +18,7 @@ func (r *Router) probe(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p := &probe{cancel: cancel}
+	p := &probeHandler{cancel: cancel}
 	client := i2cp.New(i2cp.Config{Addr: r.I2CPAddr(), SignedConfig: func(context.Context) ([]byte, error) {
 		options := i2cp.SessionOptions()
 		options["inbound.length"], options["outbound.length"] = "1", "1"
@@ -33,9 +33,9 @@ func (r *Router) probe(ctx context.Context) error {
 	return errors.Join(p.down, err)
 }
 
-// A probe is an I2CP handler that cancels its session when the first leases arrive or the session
-// fails.
-type probe struct {
+// A probeHandler is an I2CP handler that cancels its session when the first leases arrive or the
+// session fails.
+type probeHandler struct {
 	cancel context.CancelFunc
 
 	mu     sync.Mutex
@@ -43,23 +43,23 @@ type probe struct {
 	down   error // why the session failed
 }
 
-func (p *probe) SessionUp() {}
+func (p *probeHandler) SessionUp() {}
 
-func (p *probe) SessionDown(err error) {
+func (p *probeHandler) SessionDown(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.down = err
 	p.cancel()
 }
 
-func (p *probe) LeasesRequested(leases []i2p.Lease) {
+func (p *probeHandler) LeasesRequested(leases []i2p.Lease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.leases = len(leases) > 0
 	p.cancel()
 }
 
-func (p *probe) Message(i2cp.Payload)              {}
-func (p *probe) MessageStatus(uint32, i2cp.Status) {}
+func (p *probeHandler) Message(i2cp.Payload)              {}
+func (p *probeHandler) MessageStatus(uint32, i2cp.Status) {}
 
-var _ i2cp.Handler = (*probe)(nil)
+var _ i2cp.Handler = (*probeHandler)(nil)

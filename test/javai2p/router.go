@@ -48,7 +48,7 @@ type Network interface {
 type Router struct {
 	*i2pd.Process
 	dir  string
-	java java
+	java javaInstallation
 	addr netip.AddrPort
 	i2cp netip.AddrPort
 }
@@ -100,7 +100,7 @@ func (c Config) addr(tb testing.TB, index int) netip.Addr {
 
 // newRouter assigns a router its addresses. The I2CP server listens on a loopback address that
 // shares its last three bytes with the public address.
-func newRouter(tb testing.TB, java java, index int, addr netip.Addr) *Router {
+func newRouter(tb testing.TB, java javaInstallation, index int, addr netip.Addr) *Router {
 	dir := tb.TempDir()
 	local := addr.As4()
 	local[0] = 127

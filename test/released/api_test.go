@@ -36,7 +36,7 @@ const module = "github.com/onelease/onelease"
 // of each later release. To rename something, keep the old name as an alias.
 func TestAPI(t *testing.T) {
 	t.Parallel()
-	current, aliases := exported(t)
+	current, aliases := exportedAPI(t)
 	if *record {
 		lines := slices.Sorted(maps.Keys(current))
 		if err := os.WriteFile("api.txt", []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
@@ -91,8 +91,9 @@ func publicPackages(t *testing.T) (packages []*types.Package) {
 	return packages
 }
 
-// exported returns a description of each item in the public API, and the targets of type aliases.
-func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
+// exportedAPI returns a description of each item in the public API, and the targets of type
+// aliases.
+func exportedAPI(t *testing.T) (all map[string]bool, aliases map[string]string) {
 	t.Helper()
 	all, aliases = map[string]bool{}, map[string]string{}
 	for _, pkg := range publicPackages(t) {
@@ -102,7 +103,7 @@ func exported(t *testing.T) (all map[string]bool, aliases map[string]string) {
 					all[line] = true
 				}
 				if alias, ok := object.Type().(*types.Alias); ok {
-					aliases[short(pkg.Path())+"."+name] = typeString(types.Unalias(alias))
+					aliases[relativePath(pkg.Path())+"."+name] = typeString(types.Unalias(alias))
 				}
 			}
 		}
@@ -119,15 +120,15 @@ func isReleased(pkg string) bool {
 
 func isInternal(pkg string) bool { return strings.Contains(pkg+"/", "/internal/") }
 
-// short returns a package's path relative to the module.
-func short(pkg string) string {
+// relativePath returns a package's path relative to the module.
+func relativePath(pkg string) string {
 	return cmp.Or(strings.TrimPrefix(strings.TrimPrefix(pkg, module), "/"), "onelease")
 }
 
 // describe returns a line "NAME: TYPE" for an object and, for a type, one for each exported field
 // and method.
 func describe(o types.Object) (lines []string) {
-	name := short(o.Pkg().Path()) + "." + o.Name()
+	name := relativePath(o.Pkg().Path()) + "." + o.Name()
 	if _, isType := o.(*types.TypeName); !isType {
 		return []string{name + ": " + strings.ToLower(strings.TrimPrefix(fmt.Sprintf("%T ", o), "*types.")) + typeString(o.Type())}
 	}
@@ -212,7 +213,7 @@ func typeString(t types.Type) string {
 		}
 		return "func(" + strings.Join(list(t.Params()), ", ") + variadic + ") (" + strings.Join(list(t.Results()), ", ") + ")"
 	default:
-		return types.TypeString(t, func(p *types.Package) string { return short(p.Path()) })
+		return types.TypeString(t, func(p *types.Package) string { return relativePath(p.Path()) })
 	}
 }
 

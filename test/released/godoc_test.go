@@ -61,7 +61,7 @@ func TestInternalTypesAreDocumented(t *testing.T) {
 			}
 			lines := describe(object)
 			if _, isType := object.(*types.TypeName); isType {
-				lines = append(lines, short(pkg.Path())+"."+name+": "+typeString(object.Type())) // an alias's target
+				lines = append(lines, relativePath(pkg.Path())+"."+name+": "+typeString(object.Type())) // an alias's target
 			}
 			for _, line := range lines {
 				if name, signature, _ := strings.Cut(line, ": "); internal.MatchString(signature) {

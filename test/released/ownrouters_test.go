@@ -73,7 +73,7 @@ func testRouterDirectory(t *testing.T, release string) {
 		if hash := info.Hash(); i2p.Base64.EncodeToString(hash[:]) != stored.Router {
 			t.Errorf("router hash = %v, want %s", hash, stored.Router)
 		}
-		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, release+"/router"), Network: &router.Network{ID: 99, Sockets: unplugged{}}, Log: slog.New(slog.DiscardHandler)})
+		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, release+"/router"), Network: &router.Network{ID: 99, Sockets: offlineNetwork{}}, Log: slog.New(slog.DiscardHandler)})
 		testkit.Check(t, err)
 		defer upgraded.Close()
 		mode := cmp.Or(router.SSU2Mode(stored.SSU2), router.SSU2Outbound) // 4a45c36 had no SSU2
@@ -163,15 +163,15 @@ func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {
 	}
 }
 
-// unplugged simulates a machine without network connectivity.
-type unplugged struct{}
+// offlineNetwork simulates a machine without network connectivity.
+type offlineNetwork struct{}
 
-func (unplugged) Listen(netip.AddrPort) (net.Listener, error) { return nil, net.ErrClosed }
+func (offlineNetwork) Listen(netip.AddrPort) (net.Listener, error) { return nil, net.ErrClosed }
 
-func (unplugged) Dial(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) {
+func (offlineNetwork) Dial(context.Context, netip.Addr, netip.AddrPort) (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-func (unplugged) ListenPacket(addr netip.AddrPort) (ssu2.PacketConn, error) {
+func (offlineNetwork) ListenPacket(addr netip.AddrPort) (ssu2.PacketConn, error) {
 	return udpsim.New(0, udpsim.Link{}).Listen(addr, udpsim.Open), nil
 }
