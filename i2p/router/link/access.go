@@ -163,22 +163,22 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 	if side == clientSide {
 		other = serverSide
 	}
-	own, err := a.pair(side)
+	localKey, err := a.deriveKey(side)
 	if err != nil {
 		return nil, err
 	}
-	peer, err := a.pair(other)
+	peer, err := a.deriveKey(other)
 	if err != nil {
 		return nil, err
 	}
 	cert := x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)}
-	der, err := x509.CreateCertificate(rand.Reader, &cert, &cert, own.Public(), own)
+	der, err := x509.CreateCertificate(rand.Reader, &cert, &cert, localKey.Public(), localKey)
 	if err != nil {
 		return nil, err
 	}
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,
-		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: own}},
+		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: localKey}},
 		ClientAuth:   tls.RequireAnyClientCert,
 		// There is no name or authority to verify, only the peer's key.
 		InsecureSkipVerify:     true,
@@ -192,7 +192,7 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 	}, nil
 }
 
-func (a *Access) pair(side string) (ed25519.PrivateKey, error) {
+func (a *Access) deriveKey(side string) (ed25519.PrivateKey, error) {
 	seed, err := hkdf.Key(sha256.New, a.key[:], nil, side, ed25519.SeedSize)
 	if err != nil {
 		return nil, err

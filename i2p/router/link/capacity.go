@@ -13,8 +13,8 @@ var ErrRefused = errors.New("the router has refused a packet of this flow")
 // Capacity returns the result of router.Router.Capacity. It returns zeros until the router has
 // reported it, and for a router of the first release.
 func (s *Session) Capacity() (send, receive int) {
-	both := s.conn.capacity.Load()
-	return int(both >> 32 & math.MaxInt32), int(both & math.MaxInt32)
+	packed := s.conn.capacity.Load()
+	return int(packed >> 32 & math.MaxInt32), int(packed & math.MaxInt32)
 }
 
 // Capacity is like Session.Capacity.

@@ -71,11 +71,11 @@ type Conn struct {
 	done      chan struct{}
 	err       error // valid once done is closed
 
-	mu       sync.Mutex
-	last     uint32
-	sessions map[uint32]*Session // nil after close
-	// silent and edgeSilent are true while the router or its edge is suspected.
-	silent, edgeSilent bool
+	mu                sync.Mutex
+	lastSessionNumber uint32
+	sessions          map[uint32]*Session // nil after close
+	// routerSuspected and edgeSuspected are true while the router or its edge is suspected.
+	routerSuspected, edgeSuspected bool
 }
 
 // NewConn returns a Conn that owns conn.
@@ -83,8 +83,8 @@ func NewConn(conn net.Conn) *Conn {
 	c := &Conn{wire: newWire(conn), done: make(chan struct{}), sessions: map[uint32]*Session{}}
 	c.wire.timeout.Store(int64(liveness.MinLossTimeout))
 	go c.run()
-	go c.wire.beat(c.done, func() []byte { return nil })
-	go c.pulse.Watch(c.done, c.ping, func(suspected bool) { c.suspect(&c.silent, suspected) })
+	go c.wire.keepAlive(c.done, func() []byte { return nil })
+	go c.pulse.Watch(c.done, c.ping, func(suspected bool) { c.suspect(&c.routerSuspected, suspected) })
 	return c
 }
 
@@ -99,7 +99,7 @@ func (c *Conn) suspect(reason *bool, suspected bool) {
 	defer c.mu.Unlock()
 	*reason = suspected
 	for _, s := range c.sessions {
-		setLatest(s.suspicions, c.silent || c.edgeSilent)
+		setLatest(s.suspicions, c.routerSuspected || c.edgeSuspected)
 	}
 }
 
@@ -128,7 +128,7 @@ func (c *Conn) run() {
 			c.capacity.Store(binary.BigEndian.Uint64(body))
 		}
 		if kind == frameSuspect && len(body) == 1 {
-			c.suspect(&c.edgeSilent, body[0] != 0)
+			c.suspect(&c.edgeSuspected, body[0] != 0)
 		}
 		if kind == framePing {
 			c.pulse.Answered()
@@ -154,29 +154,29 @@ func (c *Conn) run() {
 
 // A Session is a Destination's use of one router.
 type Session struct {
-	config     Config
-	conn       *Conn
-	number     uint32
-	opened     chan openReply
-	router     i2p.Hash
-	resumed    bool
-	exact      bool
-	edge       bool
-	out        atomic.Int32  // outbound tunnels
-	refused    atomic.Uint64 // the flow of the last frameRefused
-	clock      atomic.Pointer[clockReading]
-	suspicions chan bool // holds the newest value
-	done       chan struct{}
-	err        error // valid once done is closed
+	config          Config
+	conn            *Conn
+	number          uint32
+	opened          chan openReply
+	router          i2p.Hash
+	resumed         bool
+	specApplied     bool
+	hasEdge         bool
+	outboundTunnels atomic.Int32  // outbound tunnels
+	refusedFlow     atomic.Uint64 // the flow of the last frameRefused
+	clock           atomic.Pointer[clockReading]
+	suspicions      chan bool // holds the newest value
+	done            chan struct{}
+	err             error // valid once done is closed
 
-	mu      sync.Mutex
-	last    uint32
-	waiting map[uint32]chan reply
+	mu              sync.Mutex
+	lastRequestID   uint32
+	pendingRequests map[uint32]chan reply
 }
 
 // Open asks the router for tunnels.
 func (c *Conn) Open(ctx context.Context, config Config) (*Session, error) {
-	s := &Session{config: config, conn: c, opened: make(chan openReply, 1), suspicions: make(chan bool, 1), done: make(chan struct{}), waiting: map[uint32]chan reply{}}
+	s := &Session{config: config, conn: c, opened: make(chan openReply, 1), suspicions: make(chan bool, 1), done: make(chan struct{}), pendingRequests: map[uint32]chan reply{}}
 	if err := c.add(s); err != nil {
 		return nil, err
 	}
@@ -195,11 +195,11 @@ func (c *Conn) add(s *Session) error {
 		return fmt.Errorf("router connection lost: %w", c.err)
 	}
 	for s.number == 0 || c.sessions[s.number] != nil {
-		c.last++
-		s.number = c.last
+		c.lastSessionNumber++
+		s.number = c.lastSessionNumber
 	}
 	c.sessions[s.number] = s
-	if c.edgeSilent {
+	if c.edgeSuspected {
 		setLatest(s.suspicions, true)
 	}
 	return nil
@@ -236,7 +236,7 @@ func (s *Session) open(ctx context.Context) error {
 	}
 	select {
 	case r := <-s.opened:
-		return s.begin(r)
+		return s.applyOpenReply(r)
 	case <-s.done:
 		err = s.err
 	case <-ctx.Done():
@@ -244,19 +244,19 @@ func (s *Session) open(ctx context.Context) error {
 	}
 	select {
 	case r := <-s.opened: // the reply may have arrived at the same time
-		return s.begin(r)
+		return s.applyOpenReply(r)
 	default:
 		return err
 	}
 }
 
-func (s *Session) begin(r openReply) (err error) {
+func (s *Session) applyOpenReply(r openReply) (err error) {
 	if r.Error == ErrTakenOver.Error() {
 		return ErrTakenOver
 	} else if r.Error != "" {
 		return errors.New(r.Error)
 	}
-	s.resumed, s.exact, s.edge = r.Resumed, r.Exact, r.Edge
+	s.resumed, s.specApplied, s.hasEdge = r.Resumed, r.Exact, r.Edge
 	s.router, err = parseHash(r.Router)
 	return err
 }
@@ -273,19 +273,19 @@ func (s *Session) handleFrame(kind byte, body []byte) {
 			s.config.Receive(body[4:])
 		}
 	case frameTunnels:
-		s.tunnels(body)
+		s.handleTunnels(body)
 	case frameStatus:
-		s.sendStatus(body)
+		s.handleStatus(body)
 	case frameRefused:
 		if len(body) == 8 {
-			s.refused.Store(binary.BigEndian.Uint64(body))
+			s.refusedFlow.Store(binary.BigEndian.Uint64(body))
 		}
 	case frameClock:
 		if len(body) == 8 {
 			s.clock.Store(&clockReading{time.UnixMilli(int64(binary.BigEndian.Uint64(body))), time.Now()})
 		}
 	case frameReply:
-		s.answer(body)
+		s.handleReply(body)
 	case frameOpened:
 		var r openReply
 		if err := json.Unmarshal(body, &r); err != nil {
@@ -305,11 +305,11 @@ func (s *Session) handleFrame(kind byte, body []byte) {
 	}
 }
 
-func (s *Session) tunnels(b []byte) {
+func (s *Session) handleTunnels(b []byte) {
 	if len(b) < 1 {
 		return
 	}
-	s.out.Store(int32(b[0]))
+	s.outboundTunnels.Store(int32(b[0]))
 	var leases []i2p.Lease
 	for b = b[1:]; len(b) >= i2p.Lease2Size && len(leases) < i2p.MaxLeases; b = b[i2p.Lease2Size:] {
 		if lease, err := i2p.ParseLease2(b); err == nil {
@@ -321,16 +321,16 @@ func (s *Session) tunnels(b []byte) {
 	}
 }
 
-func (s *Session) answer(b []byte) {
+func (s *Session) handleReply(b []byte) {
 	var r reply
 	if json.Unmarshal(b, &r) != nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if waiting := s.waiting[r.ID]; waiting != nil {
-		waiting <- r // buffered
-		delete(s.waiting, r.ID)
+	if replies := s.pendingRequests[r.ID]; replies != nil {
+		replies <- r // buffered
+		delete(s.pendingRequests, r.ID)
 	}
 }
 
@@ -338,12 +338,12 @@ func (s *Session) answer(b []byte) {
 func (s *Session) Router() i2p.Hash { return s.router }
 
 // CanSend reports whether the router has an outbound tunnel for the session.
-func (s *Session) CanSend() bool { return s.out.Load() > 0 }
+func (s *Session) CanSend() bool { return s.outboundTunnels.Load() > 0 }
 
 // Exact reports whether the router has applied Config.Tunnels. A router of the first release uses
 // the greater length in both directions, without variance, and does not change tunnels that it has
 // kept.
-func (s *Session) Exact() bool { return s.exact }
+func (s *Session) Exact() bool { return s.specApplied }
 
 // Resumed reports whether the router had kept the tunnels of an earlier session.
 func (s *Session) Resumed() bool { return s.resumed }
@@ -386,34 +386,34 @@ func (s *Session) Configure(settings Settings) {
 }
 
 // A clockReading holds the router's time and the local time at which it was received.
-type clockReading struct{ theirs, ours time.Time }
+type clockReading struct{ routerTime, localTime time.Time }
 
 // Now returns the router's time, by which it dates its leases, or the local time if the router has
 // not reported its time.
 func (s *Session) Now() time.Time {
 	if c := s.clock.Load(); c != nil {
-		return c.theirs.Add(time.Since(c.ours))
+		return c.routerTime.Add(time.Since(c.localTime))
 	}
 	return time.Now()
 }
 
 func (s *Session) roundTrip(ctx context.Context, q request) (reply, error) {
-	answer := make(chan reply, 1)
+	replies := make(chan reply, 1)
 	s.mu.Lock()
-	s.last++
-	q.ID = s.last
-	s.waiting[q.ID] = answer
+	s.lastRequestID++
+	q.ID = s.lastRequestID
+	s.pendingRequests[q.ID] = replies
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.waiting, q.ID)
+		delete(s.pendingRequests, q.ID)
 	}()
 	if err := s.conn.wire.writeJSON(frameAsk, s.number, q); err != nil {
 		return reply{}, err
 	}
 	select {
-	case r := <-answer:
+	case r := <-replies:
 		switch {
 		case r.NotFound:
 			return r, ErrNotFound
@@ -437,7 +437,7 @@ func (s *Session) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.Lease
 	return leaseplan.Find(ctx, remote, s.FindSigned)
 }
 
-// FindSigned is like FindLeaseSet, but returns the router's answer unparsed and unverified.
+// FindSigned is like FindLeaseSet, but returns the router's reply unparsed and unverified.
 func (s *Session) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
 	r, err := s.roundTrip(ctx, request{Method: methodFind, Hash: remote[:]})
 	return r.LeaseSet, err

@@ -6,7 +6,7 @@ import "github.com/onelease/onelease/i2p/router"
 // whenever its edge does, and refuses sessions until the edge is connected again.
 
 // HasEdge reports whether the router runs behind an edge.
-func (s *Session) HasEdge() bool { return s.edge }
+func (s *Session) HasEdge() bool { return s.hasEdge }
 
 // HasEdge is like Session.HasEdge.
 func (l *Local) HasEdge() bool { return l.router.HasEdge() }

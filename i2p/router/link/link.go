@@ -263,8 +263,8 @@ func (w *wire) read() (kind byte, session uint32, body []byte, err error) {
 	return b[0], binary.BigEndian.Uint32(b[1:]), b[frameHead:], nil
 }
 
-// beat keeps the link alive until done is closed.
-func (w *wire) beat(done <-chan struct{}, body func() []byte) {
+// keepAlive keeps the link alive until done is closed.
+func (w *wire) keepAlive(done <-chan struct{}, body func() []byte) {
 	for range liveness.Ticks(done, aliveInterval) {
 		_ = w.write(frameAlive, 0, body()) // a full queue keeps the link alive anyway
 	}

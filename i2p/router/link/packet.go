@@ -37,10 +37,10 @@ func (s *Session) SendPacket(p Packet) error {
 	if !s.CanSend() {
 		return ErrNoTunnel
 	}
-	if p.Outbound != 0 && !s.exact {
+	if p.Outbound != 0 && !s.specApplied {
 		return errOldRouter
 	}
-	if p.Flow != 0 && s.refused.CompareAndSwap(p.Flow, 0) {
+	if p.Flow != 0 && s.refusedFlow.CompareAndSwap(p.Flow, 0) {
 		return ErrRefused
 	}
 	var head [optionsHead + sendHead]byte
@@ -48,7 +48,7 @@ func (s *Session) SendPacket(p Packet) error {
 	binary.BigEndian.PutUint32(head[4:], p.Outbound)
 	binary.BigEndian.AppendUint64(p.To.AppendLease2(head[:optionsHead]), p.Flow)
 	s.conn.pulse.Sent()
-	if s.exact && (p.ID != 0 || p.Outbound != 0) {
+	if s.specApplied && (p.ID != 0 || p.Outbound != 0) {
 		return s.conn.wire.write(frameSendVia, s.number, head[:], p.Garlic)
 	}
 	err := s.conn.wire.write(frameSend, s.number, head[optionsHead:], p.Garlic)
@@ -58,8 +58,8 @@ func (s *Session) SendPacket(p Packet) error {
 	return err
 }
 
-// sendStatus handles a frameStatus.
-func (s *Session) sendStatus(b []byte) {
+// handleStatus handles a frameStatus.
+func (s *Session) handleStatus(b []byte) {
 	if len(b) < 4 || s.config.Status == nil {
 		return
 	}
@@ -72,19 +72,19 @@ func (s *Session) sendStatus(b []byte) {
 
 // send handles a frameSend or frameSendVia.
 func (c *client) send(kind byte, b []byte) {
-	d := c.served
+	d := c.servedPool
 	var p Packet
 	if kind == frameSendVia && len(b) >= optionsHead {
 		p.ID, p.Outbound, b = binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:]), b[optionsHead:]
 	}
 	var err error
 	if p.To, err = i2p.ParseLease2(b); err != nil || len(b) < sendHead {
-		d.server.invalid.Add(1)
+		d.server.droppedInvalid.Add(1)
 		return
 	}
 	p.Flow, p.Garlic = binary.BigEndian.Uint64(b[i2p.Lease2Size:]), b[sendHead:]
 	if err := d.send(p); err != nil {
-		d.server.unsent.Add(1)
+		d.server.droppedUnsent.Add(1)
 		if p.Outbound == 0 {
 			c.write(frameRefused, binary.BigEndian.AppendUint64(nil, p.Flow))
 		}

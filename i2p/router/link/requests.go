@@ -26,12 +26,12 @@ func (s *Server) handleRequest(ctx context.Context, c *client, body []byte) erro
 		defer func() { <-c.pending }()
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		_ = c.wire.writeJSON(frameReply, c.number, s.answer(ctx, c.served, q))
+		_ = c.wire.writeJSON(frameReply, c.number, s.serveRequest(ctx, c.servedPool, q))
 	}()
 	return nil
 }
 
-func (s *Server) answer(ctx context.Context, d *servedPool, q request) reply {
+func (s *Server) serveRequest(ctx context.Context, d *servedPool, q request) reply {
 	r := reply{ID: q.ID}
 	var err error
 	switch q.Method {

@@ -32,8 +32,8 @@ type Server struct {
 	// Log defaults to slog.Default().
 	Log *slog.Logger
 
-	held                          atomic.Int64 // bytes buffered for all disconnected clients
-	slow, absent, unsent, invalid atomic.Uint64
+	heldBytes                                                 atomic.Int64 // bytes buffered for all disconnected clients
+	droppedSlow, droppedAbsent, droppedUnsent, droppedInvalid atomic.Uint64
 
 	mu    sync.Mutex // acquired before servedPool.mu
 	pools map[sessionName]*servedPool
@@ -44,7 +44,7 @@ type Server struct {
 // messages from the network; "client_unsent" and "client_invalid" count messages from clients.
 func (s *Server) Drops() map[string]uint64 {
 	return map[string]uint64{
-		"client_slow": s.slow.Load(), "client_absent": s.absent.Load(), "client_unsent": s.unsent.Load(), "client_invalid": s.invalid.Load(),
+		"client_slow": s.droppedSlow.Load(), "client_absent": s.droppedAbsent.Load(), "client_unsent": s.droppedUnsent.Load(), "client_invalid": s.droppedInvalid.Load(),
 	}
 }
 
@@ -64,13 +64,13 @@ type servedPool struct {
 	spec   i2p.TunnelSpec
 	builds atomic.Int32
 
-	mu     sync.Mutex
-	client *client // nil while disconnected
-	fence  []byte  // the highest fencing token of its clients
-	held   [][]byte
-	size   int
-	expiry *time.Timer
-	closed bool
+	mu        sync.Mutex
+	client    *client // nil while disconnected
+	fence     []byte  // the highest fencing token of its clients
+	held      [][]byte
+	heldBytes int
+	expiry    *time.Timer
+	closed    bool
 }
 
 // A client is a session of a Destination on one connection.
@@ -78,7 +78,7 @@ type client struct {
 	wire          *wire
 	number        uint32
 	fence         []byte
-	served        *servedPool
+	servedPool    *servedPool
 	pending       chan struct{} // holds one element per open request
 	outbound      int           // outbound tunnels last reported
 	reportPending atomic.Bool   // the last report did not fit into the queue
@@ -120,14 +120,14 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	done := make(chan struct{})
 	defer close(done)
-	go w.beat(done, s.capacity)
+	go w.keepAlive(done, s.capacity)
 	if s.Router.HasEdge() {
 		go s.followEdge(w, done)
 	}
 	clients := map[uint32]*client{}
 	err := s.readLoop(ctx, w, clients)
 	for _, c := range clients {
-		c.served.leave(c)
+		c.servedPool.leave(c)
 	}
 	if ctx.Err() == nil && len(clients) == 0 {
 		s.log().Debug("connection without sessions closed", "err", err)
@@ -162,7 +162,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 		return refuse(err)
 	}
 	reply.Resumed, reply.Exact = resumed, q.Tunnels == d.spec
-	c := &client{wire: w, number: number, fence: q.Fence, served: d, pending: make(chan struct{}, maxRequests)}
+	c := &client{wire: w, number: number, fence: q.Fence, servedPool: d, pending: make(chan struct{}, maxRequests)}
 	self := s.Router.Hash()
 	reply.Router, reply.Edge = self[:], s.Router.HasEdge()
 	_ = w.writeJSON(frameOpened, number, reply) // if the connection is closed, the client leaves next
@@ -208,10 +208,10 @@ func (s *Server) find(q openRequest) (d *servedPool, resumed bool, err error) {
 func (s *Server) end(c *client) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !c.served.leave(c) {
+	if !c.servedPool.leave(c) {
 		return
 	}
-	if s.ended = append(s.ended, c.served); len(s.ended) > maxEndedPools {
+	if s.ended = append(s.ended, c.servedPool); len(s.ended) > maxEndedPools {
 		s.forgetLocked(s.ended[0])
 	}
 }
@@ -267,11 +267,11 @@ func (d *servedPool) setClientLocked(c *client) {
 	d.client = c
 	for _, m := range d.held {
 		if c == nil || !c.write(frameReceive, m) {
-			d.server.absent.Add(1)
+			d.server.droppedAbsent.Add(1)
 		}
 	}
-	d.server.held.Add(-int64(d.size))
-	d.held, d.size = nil, 0
+	d.server.heldBytes.Add(-int64(d.heldBytes))
+	d.held, d.heldBytes = nil, 0
 }
 
 // serves reports whether c is the client, and is not locked out.
@@ -305,14 +305,14 @@ func (d *servedPool) receive(tunnel uint32, garlic []byte) {
 	switch s := d.server; {
 	case d.client != nil:
 		if !d.client.write(frameReceive, head, garlic) {
-			s.slow.Add(1)
+			s.droppedSlow.Add(1)
 		}
-	case d.closed || d.size+len(garlic) > maxHeld || s.held.Load() > maxHeldTotal:
-		s.absent.Add(1)
+	case d.closed || d.heldBytes+len(garlic) > maxHeld || s.heldBytes.Load() > maxHeldTotal:
+		s.droppedAbsent.Add(1)
 	default:
 		d.held = append(d.held, append(head, garlic...))
-		d.size += len(garlic)
-		s.held.Add(int64(len(garlic)))
+		d.heldBytes += len(garlic)
+		s.heldBytes.Add(int64(len(garlic)))
 	}
 }
 
@@ -357,7 +357,7 @@ func (s *Server) readLoop(ctx context.Context, w *wire, clients map[uint32]*clie
 		case kind == frameEnd:
 			s.end(c)
 			delete(clients, number)
-		case !c.served.serves(c): // a replaced client may have sent more frames before it was notified
+		case !c.servedPool.serves(c): // a replaced client may have sent more frames before it was notified
 		case kind == frameSend || kind == frameSendVia:
 			c.send(kind, body)
 		case kind == frameSettings:
@@ -365,7 +365,7 @@ func (s *Server) readLoop(ctx context.Context, w *wire, clients map[uint32]*clie
 				return err
 			}
 		case kind == frameList && len(body) == 1:
-			c.served.pool.List(min(int(body[0]), maxTunnels))
+			c.servedPool.pool.List(min(int(body[0]), maxTunnels))
 		case kind == frameAsk:
 			if err := s.handleRequest(ctx, c, body); err != nil {
 				return err
@@ -377,9 +377,9 @@ func (s *Server) readLoop(ctx context.Context, w *wire, clients map[uint32]*clie
 // pollOutbound reports changes of outbound tunnels, since the router's Changed callback covers only
 // inbound ones.
 func (c *client) pollOutbound() {
-	if _, out := c.served.pool.Tunnels(); len(out) != c.outbound || c.reportPending.Load() {
+	if _, out := c.servedPool.pool.Tunnels(); len(out) != c.outbound || c.reportPending.Load() {
 		c.outbound = len(out)
-		c.served.reportTunnels()
+		c.servedPool.reportTunnels()
 	}
 }
 
@@ -390,7 +390,7 @@ func (c *client) configure(body []byte) error {
 	}
 	settings, err := q.settings()
 	if err == nil {
-		c.served.Configure(settings)
+		c.servedPool.Configure(settings)
 	}
 	return err
 }

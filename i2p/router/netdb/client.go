@@ -22,11 +22,11 @@ const (
 	minTimeout    = 1600 * time.Millisecond
 	maxTimeout    = 6 * time.Second
 	timeoutJitter = 200 * time.Millisecond
-	// When no floodfill is left to ask, a reply is awaited for lateFactor times its timeout.
+	// When no floodfill is left to query, a reply is awaited for lateFactor times its timeout.
 	lateFactor = 3
 
-	// maxAsked is the number of floodfills that one lookup or store tries.
-	maxAsked = 7
+	// maxQueries is the number of floodfills that one lookup or store tries.
+	maxQueries = 7
 )
 
 var (
@@ -72,16 +72,16 @@ type Client struct {
 	expect func(i2np.ReplyKey, func([]i2np.Clove)) (cancel func())
 	log    *slog.Logger
 
-	mu      sync.Mutex
-	rtt     rtt.Estimator
-	waiting map[uint32]*query     // stores, by token
-	asked   map[i2p.Hash][]*query // lookups, by key, oldest first
+	mu             sync.Mutex
+	rtt            rtt.Estimator
+	pendingStores  map[uint32]*query     // by token
+	pendingLookups map[i2p.Hash][]*query // by key, oldest first
 }
 
 // NewClient returns a client. The function expect must pass garlic that arrives with the key's
 // tag to its second argument, until it is canceled.
 func NewClient(db *Database, expect func(i2np.ReplyKey, func([]i2np.Clove)) (cancel func()), log *slog.Logger) *Client {
-	return &Client{db: db, expect: expect, log: log, waiting: map[uint32]*query{}, asked: map[i2p.Hash][]*query{}}
+	return &Client{db: db, expect: expect, log: log, pendingStores: map[uint32]*query{}, pendingLookups: map[i2p.Hash][]*query{}}
 }
 
 // Handle handles a message that arrived without garlic, and reports whether it was a reply to this
@@ -93,7 +93,7 @@ func (c *Client) Handle(m i2np.Message) bool {
 		status, err := i2np.ParseDeliveryStatus(m.Body)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		q := c.waiting[status.ID]
+		q := c.pendingStores[status.ID]
 		if err != nil || q == nil {
 			return false
 		}
@@ -105,7 +105,7 @@ func (c *Client) Handle(m i2np.Message) bool {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		queries := c.asked[i2p.Hash(m.Body)]
+		queries := c.pendingLookups[i2p.Hash(m.Body)]
 		for _, q := range queries {
 			q.deliver(m, q.inClear)
 		}
@@ -124,15 +124,15 @@ type exchange struct {
 
 // A query is one message to one floodfill.
 type query struct {
-	to       *i2p.RouterInfo
-	key      i2p.Hash
-	route    Route
-	inClear  bool // the floodfill may reply without encryption
-	sent     time.Time
-	timeout  time.Duration
-	answered bool
-	replies  chan<- reply
-	cancel   func()
+	to      *i2p.RouterInfo
+	key     i2p.Hash
+	route   Route
+	inClear bool // the floodfill may reply without encryption
+	sentAt  time.Time
+	timeout time.Duration
+	replied bool
+	replies chan<- reply
+	cancel  func()
 }
 
 type reply struct {
@@ -143,7 +143,7 @@ type reply struct {
 }
 
 // replyQueue has room for a reply to every query of an exchange, and as many unsolicited ones.
-const replyQueue = 2 * maxAsked * (1 + maxNamed)
+const replyQueue = 2 * maxQueries * (1 + maxReferrals)
 
 func (q *query) deliver(m i2np.Message, attributed bool) {
 	if !attributed && len(q.replies) >= replyQueue/2 {
@@ -156,7 +156,7 @@ func (q *query) deliver(m i2np.Message, attributed bool) {
 	}
 }
 
-func (q *query) due() time.Time { return q.sent.Add(q.timeout) }
+func (q *query) deadline() time.Time { return q.sentAt.Add(q.timeout) }
 
 func (c *Client) newExchange() *exchange {
 	return &exchange{Client: c, replies: make(chan reply, replyQueue)}
@@ -166,7 +166,7 @@ func (x *exchange) newQuery(to *i2p.RouterInfo, key i2p.Hash, route Route) *quer
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return &query{
-		to: to, key: key, route: route, inClear: route.Tunnel == 0 || route.Gateway == to.Hash(), replies: x.replies, sent: time.Now(),
+		to: to, key: key, route: route, inClear: route.Tunnel == 0 || route.Gateway == to.Hash(), replies: x.replies, sentAt: time.Now(),
 		timeout: min(max(x.rtt.Timeout(minTimeout), minTimeout), maxTimeout) + mathrand.N(timeoutJitter),
 	}
 }
@@ -187,15 +187,15 @@ func (x *exchange) sendLookup(to *i2p.RouterInfo, l i2np.DatabaseLookup, route R
 		})
 	}
 	x.mu.Lock()
-	x.asked[q.key] = append(x.asked[q.key], q)
+	x.pendingLookups[q.key] = append(x.pendingLookups[q.key], q)
 	x.mu.Unlock()
 	q.cancel = func() {
 		forgetKey()
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		x.asked[q.key] = slices.DeleteFunc(x.asked[q.key], func(other *query) bool { return other == q })
-		if len(x.asked[q.key]) == 0 {
-			delete(x.asked, q.key)
+		x.pendingLookups[q.key] = slices.DeleteFunc(x.pendingLookups[q.key], func(other *query) bool { return other == q })
+		if len(x.pendingLookups[q.key]) == 0 {
+			delete(x.pendingLookups, q.key)
 		}
 	}
 	return q, x.send(q, i2np.New(i2np.TypeDatabaseLookup, l.Body()))
@@ -206,12 +206,12 @@ func (x *exchange) sendStore(to *i2p.RouterInfo, s i2np.DatabaseStore, route Rou
 	q := x.newQuery(to, s.Key, route)
 	s.Token, s.Gateway, s.Tunnel = i2np.RandomID(), route.Gateway, route.Tunnel
 	x.mu.Lock()
-	x.waiting[s.Token] = q
+	x.pendingStores[s.Token] = q
 	x.mu.Unlock()
 	q.cancel = func() {
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		delete(x.waiting, s.Token)
+		delete(x.pendingStores, s.Token)
 	}
 	return q, x.send(q, i2np.New(i2np.TypeDatabaseStore, s.Body()))
 }
@@ -233,14 +233,14 @@ func (x *exchange) receive(ctx context.Context, deadline time.Time) (reply, bool
 	for time.Now().Before(deadline) {
 		select {
 		case r := <-x.replies:
-			if r.query.answered {
+			if r.query.replied {
 				continue
 			}
 			if r.attributed {
-				r.query.answered = true
-				x.db.update(r.query.to.Hash(), (*record).noteAnswer)
+				r.query.replied = true
+				x.db.update(r.query.to.Hash(), (*record).noteReply)
 				x.mu.Lock()
-				x.rtt.Add(time.Since(r.query.sent))
+				x.rtt.Add(time.Since(r.query.sentAt))
 				x.mu.Unlock()
 			}
 			return r, true
@@ -252,25 +252,25 @@ func (x *exchange) receive(ctx context.Context, deadline time.Time) (reply, bool
 	return reply{}, false
 }
 
-// lateDeadline returns when the last unanswered query is given up, or zero if there is none.
+// lateDeadline returns when the last query without a reply is abandoned, or zero if there is none.
 func (x *exchange) lateDeadline() (deadline time.Time) {
 	for _, q := range x.queries {
-		if late := q.sent.Add(lateFactor * q.timeout); !q.answered && late.After(deadline) {
+		if late := q.sentAt.Add(lateFactor * q.timeout); !q.replied && late.After(deadline) {
 			deadline = late
 		}
 	}
 	return deadline
 }
 
-// close stops accepting replies, and records the floodfills that answered none of their queries.
+// close stops accepting replies, and records the floodfills that replied to none of their queries.
 func (x *exchange) close() {
 	for _, q := range x.queries {
 		q.cancel()
-		if q.answered || time.Now().Before(q.due()) {
+		if q.replied || time.Now().Before(q.deadline()) {
 			continue
 		}
 		x.db.counters.timeouts.Add(1)
-		if !slices.ContainsFunc(x.queries, func(other *query) bool { return other.to == q.to && other.answered }) {
+		if !slices.ContainsFunc(x.queries, func(other *query) bool { return other.to == q.to && other.replied }) {
 			x.db.update(q.to.Hash(), (*record).noteTimeout)
 			x.log.Debug("floodfill did not answer", "router", q.to.Hash())
 		}

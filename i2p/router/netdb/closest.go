@@ -56,10 +56,10 @@ func (db *Database) Floodfills(key i2p.Hash, except map[i2p.Hash]bool) []*i2p.Ro
 
 // A record tracks how a floodfill has responded to us.
 type record struct {
-	answered  time.Time
-	failures  int       // time of the last timeout
-	failed    time.Time // the last of them
-	lostStore time.Time // when it acknowledged a store that no other floodfill received
+	repliedAt   time.Time
+	failures    int       // timeouts since the last reply
+	failedAt    time.Time // time of the last timeout
+	lostStoreAt time.Time // when it acknowledged a store that no other floodfill received
 }
 
 const (
@@ -67,8 +67,8 @@ const (
 	// further timeout.
 	failurePenalty = 2 * time.Minute
 	maxDoublings   = 6
-	// Fewer than manyFailures timeouts may be the fault of our tunnels.
-	manyFailures     = 3
+	// Fewer than failureThreshold timeouts may be the fault of our tunnels.
+	failureThreshold = 3
 	lostStorePenalty = 30 * time.Minute
 
 	// A fork with fewer usable floodfills than forkMinimum copies those of its parent.
@@ -85,15 +85,15 @@ func (db *Database) update(floodfill i2p.Hash, change func(r *record, now time.T
 	}
 }
 
-func (r *record) noteAnswer(now time.Time)    { r.answered, r.failures = now, 0 }
-func (r *record) noteTimeout(now time.Time)   { r.failed, r.failures = now, r.failures+1 }
-func (r *record) noteLostStore(now time.Time) { r.lostStore = now }
-func (r *record) noteServed(time.Time)        { r.lostStore = time.Time{} }
+func (r *record) noteReply(now time.Time)     { r.repliedAt, r.failures = now, 0 }
+func (r *record) noteTimeout(now time.Time)   { r.failedAt, r.failures = now, r.failures+1 }
+func (r *record) noteLostStore(now time.Time) { r.lostStoreAt = now }
+func (r *record) noteServed(time.Time)        { r.lostStoreAt = time.Time{} }
 
 // maintainFork expires and refills a fork.
 func (db *Database) maintainFork() {
 	db.mu.RLock()
-	due := db.config.Now().Sub(db.expired).Abs() > forkExpireInterval
+	due := db.config.Now().Sub(db.expiredAt).Abs() > forkExpireInterval
 	db.mu.RUnlock()
 	if due {
 		db.Expire()
@@ -104,7 +104,7 @@ func (db *Database) maintainFork() {
 	db.parent.mu.RLock()
 	defer db.parent.mu.RUnlock()
 	for _, e := range db.parent.floodfills {
-		// The record is not copied, because a floodfill controls whether it answers the router.
+		// The record is not copied, because a floodfill controls whether it replies to the router.
 		_ = db.insert(entry{Addresses: e.Addresses, info: e.info, eligible: e.eligible}) // may be known already
 	}
 }
@@ -127,14 +127,15 @@ type selection struct {
 	// networks counts the networks of the used floodfills. Only one floodfill per network is used,
 	// so that one operator cannot occupy all positions around a key.
 	networks traits.Census
-	// named holds the floodfills that replies referred to, including those that db had no room for.
-	named map[i2p.Hash]*entry
+	// referrals holds the floodfills that replies referred to, including those that db had no room
+	// for.
+	referrals map[i2p.Hash]*entry
 }
 
 func (db *Database) selection(key i2p.Hash) *selection {
 	return &selection{
 		db: db, target: RoutingKey(key, db.config.Now()),
-		used: map[i2p.Hash]bool{}, networks: traits.Census{}, named: map[i2p.Hash]*entry{},
+		used: map[i2p.Hash]bool{}, networks: traits.Census{}, referrals: map[i2p.Hash]*entry{},
 	}
 }
 
@@ -144,11 +145,11 @@ func (s *selection) use(ri *i2p.RouterInfo) {
 	s.networks.Add(s.db.newEntry(ri).Addresses, 1)
 }
 
-// name adds a router that a reply referred to, and reports whether it is worth querying.
-func (s *selection) name(ri *i2p.RouterInfo) bool {
+// addReferral adds a router that a reply referred to, and reports whether it is worth querying.
+func (s *selection) addReferral(ri *i2p.RouterInfo) bool {
 	e := s.db.newEntry(ri)
 	if e.eligible {
-		s.named[ri.Hash()] = &e
+		s.referrals[ri.Hash()] = &e
 	}
 	return e.eligible && s.available(&e)
 }
@@ -167,11 +168,11 @@ func (s *selection) next(route Route) *i2p.RouterInfo {
 	defer s.db.mu.RUnlock()
 	// A lost store counts against the floodfill's whole network. Otherwise its operator could drop
 	// each store with a new identity.
-	losing := traits.Census{}
+	lossyNetworks := traits.Census{}
 	if s.store {
 		for _, e := range s.db.floodfills {
 			if e.losesStores(now) {
-				losing.Add(e.Addresses, 1)
+				lossyNetworks.Add(e.Addresses, 1)
 			}
 		}
 	}
@@ -182,14 +183,14 @@ func (s *selection) next(route Route) *i2p.RouterInfo {
 		if !closer && bestStanding == good || !s.available(e) || route.Reachable != nil && !route.Reachable(e.info) {
 			return
 		}
-		if st := s.standing(e, losing, now); best == nil || st < bestStanding || st == bestStanding && closer {
+		if st := s.standing(e, lossyNetworks, now); best == nil || st < bestStanding || st == bestStanding && closer {
 			best, bestStanding = e.info, st
 		}
 	}
 	for hash, e := range s.db.floodfills {
 		consider(hash, e)
 	}
-	for hash, e := range s.named {
+	for hash, e := range s.referrals {
 		if s.db.floodfills[hash] == nil {
 			consider(hash, e)
 		}
@@ -200,20 +201,20 @@ func (s *selection) next(route Route) *i2p.RouterInfo {
 	return best
 }
 
-func (s *selection) standing(e *entry, losing traits.Census, now time.Time) standing {
+func (s *selection) standing(e *entry, lossyNetworks traits.Census, now time.Time) standing {
 	switch {
 	case !e.eligible:
 		return ineligible
-	case s.store && (e.losesStores(now) || losing.Max(e.Addresses) > 0 || s.db.networks.Crowded(e.Addresses)):
+	case s.store && (e.losesStores(now) || lossyNetworks.Max(e.Addresses) > 0 || s.db.networks.Crowded(e.Addresses)):
 		return suspect
-	case s.named[e.info.Hash()] != nil && e.failures < manyFailures:
+	case s.referrals[e.info.Hash()] != nil && e.failures < failureThreshold:
 		return good // another floodfill reports that it is running
-	case e.failures > 0 && now.Sub(e.failed).Abs() < failurePenalty<<min(e.failures-1, maxDoublings), e.age(now) > maxAge:
+	case e.failures > 0 && now.Sub(e.failedAt).Abs() < failurePenalty<<min(e.failures-1, maxDoublings), e.age(now) > maxAge:
 		return suspect
 	}
 	return good
 }
 
 func (r *record) losesStores(now time.Time) bool {
-	return !r.lostStore.IsZero() && now.Sub(r.lostStore).Abs() < lostStorePenalty
+	return !r.lostStoreAt.IsZero() && now.Sub(r.lostStoreAt).Abs() < lostStorePenalty
 }

@@ -83,7 +83,7 @@ type Database struct {
 	floodfills  map[i2p.Hash]*entry
 	networks    traits.Census
 	unaddressed int
-	expired     time.Time // when Expire last ran
+	expiredAt   time.Time // when Expire last ran
 }
 
 // An entry is one router.
@@ -98,8 +98,8 @@ type entry struct {
 // as old.
 func (e *entry) age(now time.Time) time.Duration {
 	age := now.Sub(e.info.Published).Abs()
-	if !e.answered.IsZero() {
-		age = min(age, now.Sub(e.answered))
+	if !e.repliedAt.IsZero() {
+		age = min(age, now.Sub(e.repliedAt))
 	}
 	return age
 }
@@ -110,7 +110,7 @@ func New(c Config) *Database {
 		c.Now = time.Now
 	}
 	return &Database{
-		config: c, counters: &counters{}, expired: c.Now(),
+		config: c, counters: &counters{}, expiredAt: c.Now(),
 		routers: map[i2p.Hash]*entry{}, floodfills: map[i2p.Hash]*entry{}, networks: traits.Census{},
 	}
 }
@@ -259,11 +259,11 @@ func (db *Database) Usable() (routers, floodfills int) {
 	db.mu.RLock()
 	defer db.mu.RUnlock()
 	for _, e := range db.routers {
-		if e.info.Published.Before(oldest) && e.answered.Before(oldest) {
+		if e.info.Published.Before(oldest) && e.repliedAt.Before(oldest) {
 			continue
 		}
 		routers++
-		if e.eligible && e.failures < manyFailures {
+		if e.eligible && e.failures < failureThreshold {
 			floodfills++
 		}
 	}
@@ -284,7 +284,7 @@ func (db *Database) Expire() {
 func (db *Database) expiring(now time.Time) (old []*i2p.RouterInfo) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	db.expired = now
+	db.expiredAt = now
 	if len(db.routers) <= minRouters {
 		return nil
 	}

@@ -17,10 +17,10 @@ type Floodfill struct {
 	send func(to i2p.Hash, tunnel uint32, m i2np.Message)
 
 	mu        sync.Mutex
-	leaseSets map[i2p.Hash]stored
+	leaseSets map[i2p.Hash]storedLeaseSet
 }
 
-type stored struct {
+type storedLeaseSet struct {
 	data      []byte
 	published time.Time
 	expires   time.Time
@@ -31,7 +31,7 @@ const floodFanout = 3
 
 // NewFloodfill returns a floodfill that stores RouterInfos in db.
 func NewFloodfill(db *Database, send func(to i2p.Hash, tunnel uint32, m i2np.Message)) *Floodfill {
-	return &Floodfill{db: db, send: send, leaseSets: map[i2p.Hash]stored{}}
+	return &Floodfill{db: db, send: send, leaseSets: map[i2p.Hash]storedLeaseSet{}}
 }
 
 // Handle handles a store or a lookup, and returns false for all other messages.
@@ -44,7 +44,7 @@ func (f *Floodfill) Handle(m i2np.Message) bool {
 		return true
 	case i2np.TypeDatabaseLookup:
 		if l, err := i2np.ParseDatabaseLookup(m.Body); err == nil {
-			f.answer(l)
+			f.handleLookup(l)
 		}
 		return true
 	}
@@ -52,7 +52,7 @@ func (f *Floodfill) Handle(m i2np.Message) bool {
 }
 
 func (f *Floodfill) store(s i2np.DatabaseStore) {
-	if !f.keep(s) || s.Token == 0 {
+	if !f.save(s) || s.Token == 0 {
 		return
 	}
 	f.send(s.Gateway, s.Tunnel, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: time.Now()}.Body()))
@@ -63,7 +63,7 @@ func (f *Floodfill) store(s i2np.DatabaseStore) {
 	}
 }
 
-func (f *Floodfill) keep(s i2np.DatabaseStore) bool {
+func (f *Floodfill) save(s i2np.DatabaseStore) bool {
 	if s.Type == i2p.StoreRouterInfo {
 		ri, err := s.RouterInfo()
 		return err == nil && (f.db.Add(ri) == nil || f.db.Get(s.Key) != nil)
@@ -80,12 +80,12 @@ func (f *Floodfill) keep(s i2np.DatabaseStore) bool {
 		}
 	}
 	if old, ok := f.leaseSets[s.Key]; !ok || ls.Published.After(old.published) {
-		f.leaseSets[s.Key] = stored{slices.Clone(s.Data), ls.Published, ls.Expires}
+		f.leaseSets[s.Key] = storedLeaseSet{slices.Clone(s.Data), ls.Published, ls.Expires}
 	}
 	return true
 }
 
-func (f *Floodfill) answer(l i2np.DatabaseLookup) {
+func (f *Floodfill) handleLookup(l i2np.DatabaseLookup) {
 	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, Peers: f.referrals(l), From: f.db.config.Self}.Body())
 	if s, ok := f.find(l); ok {
 		m = i2np.New(i2np.TypeDatabaseStore, s.Body())
@@ -123,11 +123,11 @@ func (f *Floodfill) referrals(l i2np.DatabaseLookup) []i2p.Hash {
 	if l.Kind == i2np.LookupExploration {
 		known = f.db.Routers()
 	}
-	var names []i2p.Hash
+	var hashes []i2p.Hash
 	for _, ri := range known {
-		if hash := ri.Hash(); len(names) < floodFanout && !except[hash] && (l.Kind != i2np.LookupExploration || !IsFloodfill(ri)) {
-			names = append(names, hash)
+		if hash := ri.Hash(); len(hashes) < floodFanout && !except[hash] && (l.Kind != i2np.LookupExploration || !IsFloodfill(ri)) {
+			hashes = append(hashes, hash)
 		}
 	}
-	return names
+	return hashes
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
-// maxNamed is the maximum number of unknown routers in one reply whose RouterInfos are fetched.
-const maxNamed = 3
+// maxReferrals is the maximum number of unknown routers in one reply whose RouterInfos are fetched.
+const maxReferrals = 3
 
 // errStale means that a floodfill returned a valid entry that is older than the wanted one.
 var errStale = errors.New("entry is outdated")
@@ -134,7 +134,7 @@ type lookup struct {
 	attributedOnly bool
 
 	excluded []i2p.Hash // routers that later replies must not refer to
-	awaited  []*query   // the next floodfill is asked once these are answered or overdue
+	awaited  []*query   // the next floodfill is queried once these have a reply or are overdue
 	added    int        // number of RouterInfos added to the database
 	source   i2p.Hash   // the floodfill that had the entry
 	failure  error      // the most informative error so far
@@ -143,7 +143,7 @@ type lookup struct {
 func (c *Client) newLookup(key i2p.Hash, kind i2np.LookupKind, route func() (Route, error)) *lookup {
 	return &lookup{
 		exchange: c.newExchange(), key: key, kind: kind, route: route,
-		floodfills: c.db.selection(key), budget: maxAsked, failure: ErrNoFloodfill,
+		floodfills: c.db.selection(key), budget: maxQueries, failure: ErrNoFloodfill,
 	}
 }
 
@@ -151,13 +151,13 @@ func (c *Client) newLookup(key i2p.Hash, kind i2np.LookupKind, route func() (Rou
 func (l *lookup) run(ctx context.Context) error {
 	defer l.close()
 	for ctx.Err() == nil {
-		l.awaited = slices.DeleteFunc(l.awaited, func(q *query) bool { return q.answered || !time.Now().Before(q.due()) })
+		l.awaited = slices.DeleteFunc(l.awaited, func(q *query) bool { return q.replied || !time.Now().Before(q.deadline()) })
 		if len(l.awaited) == 0 {
-			l.askNext()
+			l.queryNext()
 		}
 		deadline := l.lateDeadline()
 		if len(l.awaited) > 0 {
-			deadline = l.awaited[0].due()
+			deadline = l.awaited[0].deadline()
 		} else if !time.Now().Before(deadline) {
 			return l.failure
 		}
@@ -169,8 +169,8 @@ func (l *lookup) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// askNext sends the lookup to one more floodfill, if possible.
-func (l *lookup) askNext() {
+// queryNext sends the lookup to one more floodfill, if possible.
+func (l *lookup) queryNext() {
 	for l.budget > 0 {
 		route, err := l.route()
 		if err != nil {
@@ -199,7 +199,7 @@ func (l *lookup) exclude(router i2p.Hash) {
 	}
 }
 
-// fail records err unless a floodfill's answer has given a better reason.
+// fail records err unless a floodfill's reply has provided a better reason.
 func (l *lookup) fail(err error) {
 	if errors.Is(err, i2p.ErrUnsupported) || l.failure != ErrNotFound && !errors.Is(l.failure, i2p.ErrUnsupported) {
 		l.failure = err
@@ -221,15 +221,15 @@ func (l *lookup) handle(r reply) bool {
 	case r.Type == i2np.TypeSearchReply && q.key == l.key:
 		var hints i2np.SearchReply
 		if hints, err = i2np.ParseSearchReply(r.Body); err == nil && (r.attributed || hints.From == q.to.Hash()) {
-			q.answered = true
+			q.replied = true
 			l.follow(q, hints.Peers)
 		}
 	}
-	if q.answered {
+	if q.replied {
 		l.fail(ErrNotFound)
 	}
 	switch {
-	case errors.Is(err, i2p.ErrUnsupported) && q.key == l.key && q.answered:
+	case errors.Is(err, i2p.ErrUnsupported) && q.key == l.key && q.replied:
 		l.fail(err)
 	case err != nil && err != errStale:
 		l.db.counters.invalidReplies.Add(1)
@@ -275,23 +275,23 @@ func (l *lookup) learn(s i2np.DatabaseStore) (*i2p.RouterInfo, error) {
 // consider reports whether a router that a reply referred to is worth querying. If not, the router
 // is excluded from later replies.
 func (l *lookup) consider(ri *i2p.RouterInfo) bool {
-	ok := l.floodfills.name(ri)
-	if !ok && len(l.excluded) < maxAsked*(1+maxNamed) {
+	ok := l.floodfills.addReferral(ri)
+	if !ok && len(l.excluded) < maxQueries*(1+maxReferrals) {
 		l.exclude(ri.Hash())
 	}
 	return ok
 }
 
 // follow fetches the RouterInfos of unknown routers from the floodfill that referred to them.
-func (l *lookup) follow(q *query, named []i2p.Hash) {
+func (l *lookup) follow(q *query, referrals []i2p.Hash) {
 	var fetches []*query
-	ready := false // a named floodfill can be asked immediately
-	for _, router := range named {
+	ready := false // a referred floodfill can be queried immediately
+	for _, router := range referrals {
 		if ri := l.db.Get(router); ri != nil {
 			ready = l.consider(ri) || ready
 			continue
 		}
-		if len(fetches) == maxNamed || slices.ContainsFunc(l.queries, func(q *query) bool { return q.key == router && (q.answered || time.Now().Before(q.due())) }) {
+		if len(fetches) == maxReferrals || slices.ContainsFunc(l.queries, func(q *query) bool { return q.key == router && (q.replied || time.Now().Before(q.deadline())) }) {
 			continue
 		}
 		if fetch, err := l.sendLookup(q.to, i2np.DatabaseLookup{Key: router, Kind: i2np.LookupRouterInfo}, q.route); err == nil {

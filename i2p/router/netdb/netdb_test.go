@@ -371,8 +371,8 @@ func TestFindFails(t *testing.T) {
 		if _, err := n.client.FindLeaseSet(t.Context(), i2p.Hash{9}, n.route); !errors.Is(err, ErrNotFound) {
 			t.Errorf("FindLeaseSet = %v, want ErrNotFound", err)
 		}
-		if n.queries > maxAsked {
-			t.Errorf("%d floodfills were queried, want at most %d", n.queries, maxAsked)
+		if n.queries > maxQueries {
+			t.Errorf("%d floodfills were queried, want at most %d", n.queries, maxQueries)
 		}
 		for _, r := range n.all {
 			r.silent = true
@@ -385,7 +385,7 @@ func TestFindFails(t *testing.T) {
 		if _, err := n.client.FindLeaseSet(ctx, i2p.Hash{9}, n.route); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("FindLeaseSet with a short deadline = %v, want context.DeadlineExceeded", err)
 		}
-		if len(n.client.asked)+len(n.client.waiting)+len(n.tagged) != 0 {
+		if len(n.client.pendingLookups)+len(n.client.pendingStores)+len(n.tagged) != 0 {
 			t.Error("queries are still registered after all lookups returned")
 		}
 	})

@@ -37,7 +37,7 @@ func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (
 	floodfills.store = true
 	var ack reply
 	acknowledged, failure := false, ErrNoFloodfill
-	for i := 0; i < maxAsked && !acknowledged && ctx.Err() == nil; i++ {
+	for i := 0; i < maxQueries && !acknowledged && ctx.Err() == nil; i++ {
 		via, err := route()
 		if err != nil {
 			failure = err
@@ -50,7 +50,7 @@ func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (
 		q, err := x.sendStore(floodfill, s, via)
 		if failure = err; err == nil {
 			failure = ErrNoAnswer
-			ack, acknowledged = x.receive(ctx, q.due())
+			ack, acknowledged = x.receive(ctx, q.deadline())
 		}
 	}
 	if !acknowledged {

@@ -124,11 +124,11 @@ func TestSilentFloodfills(t *testing.T) {
 		"no address":    {func() string { return "" }, 1},
 		"IPv6 only":     {func() string { return "2a00::1" }, 1},
 		"one network":   {func() string { return "99.1.0.1" }, 2},
-		"many networks": {nextHost, maxAsked + 1},
+		"many networks": {nextHost, maxQueries + 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n, key := newNetwork(t, 20), i2p.Hash{1}
-			for _, r := range n.closest(key)[:maxAsked] {
+			for _, r := range n.closest(key)[:maxQueries] {
 				r.silent = true
 				r.sign(t, "XfR", time.Now().Add(time.Second), row.host())
 				n.add(t, r, true)
@@ -161,8 +161,8 @@ func TestForkIsIsolated(t *testing.T) {
 		if _, err := n.client.FindLeaseSet(t.Context(), key, n.route); !errors.Is(err, ErrNotFound) {
 			t.Fatal(err)
 		}
-		if n.queries != maxAsked+3 || n.client.db.Get(self.info.Hash()) == nil {
-			t.Errorf("%d queries, want %d plus one for each of 3 listed routers", n.queries, maxAsked)
+		if n.queries != maxQueries+3 || n.client.db.Get(self.info.Hash()) == nil {
+			t.Errorf("%d queries, want %d plus one for each of 3 listed routers", n.queries, maxQueries)
 		}
 		if sibling.maintainFork(); n.db.Get(unknown.info.Hash()) != nil || sibling.Get(unknown.info.Hash()) != nil {
 			t.Error("a floodfill that a Destination learned leaked to the router or another Destination")
@@ -316,8 +316,8 @@ func FuzzReply(f *testing.F) {
 				return nil
 			}}
 			_, err := n.client.FindLeaseSet(t.Context(), key, func() (Route, error) { return route, nil })
-			if queries := n.db.Stats().Queries; err == nil || queries > 1+maxNamed || len(n.client.asked) > 0 {
-				t.Errorf("FindLeaseSet = %v after %d queries with %d still registered, want an error, bounded queries and none registered", err, queries, len(n.client.asked))
+			if queries := n.db.Stats().Queries; err == nil || queries > 1+maxReferrals || len(n.client.pendingLookups) > 0 {
+				t.Errorf("FindLeaseSet = %v after %d queries with %d still registered, want an error, bounded queries and none registered", err, queries, len(n.client.pendingLookups))
 			}
 		})
 	})

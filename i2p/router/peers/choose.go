@@ -117,19 +117,19 @@ func (c *chooser) extend(neighbour *peer) []*i2p.RouterInfo {
 
 // next draws the hop after the given ones from the best tier that has a candidate.
 func (c *chooser) next(hops []*peer) *peer {
-	from := [][]*peer{c.fast, c.reliable, c.usable}
+	sources := [][]*peer{c.fast, c.reliable, c.usable}
 	if c.Listed && len(hops) == c.Length-1 {
-		from = from[2:]
+		sources = sources[2:]
 	} else if c.Exploratory {
-		from = from[1:]
+		sources = sources[1:]
 	}
-	for _, tier := range append(from, c.fallback...) {
-		for left := slices.Clone(tier); len(left) > 0; left = left[1:] {
-			i := c.config.IntN(len(left))
-			if c.fits(left[i], hops) {
-				return left[i]
+	for _, tier := range append(sources, c.fallback...) {
+		for remaining := slices.Clone(tier); len(remaining) > 0; remaining = remaining[1:] {
+			i := c.config.IntN(len(remaining))
+			if c.fits(remaining[i], hops) {
+				return remaining[i]
 			}
-			left[i] = left[0]
+			remaining[i] = remaining[0]
 		}
 	}
 	return nil
@@ -157,7 +157,7 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 		return false
 	case c.networks && position == c.Length-1 && p.Transports&traits.IPv4 == 0:
 		return false // the far end exchanges messages with arbitrary routers
-	case c.networks && position == 0 && c.known.Crowded(p.Addresses):
+	case c.networks && position == 0 && c.census.Crowded(p.Addresses):
 		return false
 	case c.share && !givenGateway && c.Used[p.hash] > 0 && 3*(c.Used[p.hash]+1) > c.Tunnels+1:
 		return false

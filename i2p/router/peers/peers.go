@@ -59,7 +59,7 @@ type Table struct {
 	tiers       tiers
 	provisional map[i2p.Hash]checkpoint
 	parsed      map[*i2p.RouterInfo]*peer // results of newPeer
-	swept       time.Time                 // when old profiles were last removed
+	sweptAt     time.Time                 // when old profiles were last removed
 }
 
 // New returns an empty table.
@@ -87,8 +87,8 @@ func (t *Table) Exclude(routers ...i2p.Hash) {
 // profileLocked returns a peer's profile for an update.
 func (t *Table) profileLocked(router i2p.Hash) *profile {
 	now := t.now()
-	if !within(t.swept, sweepInterval, now) {
-		t.swept = now
+	if !within(t.sweptAt, sweepInterval, now) {
+		t.sweptAt = now
 		maps.DeleteFunc(t.profiles, func(_ i2p.Hash, p *profile) bool { return p.forgotten(now) })
 		maps.DeleteFunc(t.provisional, func(router i2p.Hash, _ checkpoint) bool { return t.profiles[router] == nil })
 	}
@@ -106,7 +106,7 @@ func (t *Table) Accepted(routers []i2p.Hash, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, r := range routers {
-		t.answeredLocked(r, func(p *profile) {
+		t.recordReplyLocked(r, func(p *profile) {
 			p.Accepted++
 			p.Silent = time.Time{}
 			latency := took / time.Duration(len(routers))
@@ -124,7 +124,7 @@ func (t *Table) Slow(routers []i2p.Hash, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, r := range routers {
-		t.answeredLocked(r, func(p *profile) {
+		t.recordReplyLocked(r, func(p *profile) {
 			p.Accepted /= 2
 			p.Refused += 1 / float64(len(routers))
 			p.Latency = max(p.Latency, took/time.Duration(len(routers)))
@@ -137,20 +137,20 @@ func (t *Table) Slow(routers []i2p.Hash, took time.Duration) {
 func (t *Table) Declined(router i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.answeredLocked(router, func(p *profile) {
+	t.recordReplyLocked(router, func(p *profile) {
 		p.Refused++
 		p.Declined = t.now()
 	})
 	t.tiers.drop(router)
 }
 
-// Silent records that a build through these routers was not answered, or that their tunnel broke.
-// The penalty is divided among them.
+// Silent records that a build through these routers got no reply, or that their tunnel broke. The
+// penalty is divided among them.
 func (t *Table) Silent(routers []i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, r := range routers {
-		p := t.blameLocked(r)
+		p := t.penalizeLocked(r)
 		p.Refused += 1 / float64(len(routers))
 		if len(routers) == 1 || p.capacity(t.now()) < 0.4 {
 			p.Silent = t.now()
@@ -163,7 +163,7 @@ func (t *Table) Silent(routers []i2p.Hash) {
 func (t *Table) Unreachable(router i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	p := t.blameLocked(router)
+	p := t.penalizeLocked(router)
 	p.Accepted /= 2
 	p.Refused++
 	p.Unreachable = t.now()
@@ -172,12 +172,12 @@ func (t *Table) Unreachable(router i2p.Hash) {
 
 // A checkpoint is a copy of a profile from before failures that a local outage may have caused.
 type checkpoint struct {
-	profile profile
-	at      time.Time
+	profile   profile
+	createdAt time.Time
 }
 
-// answeredLocked records a peer's answer, which Forgive does not undo.
-func (t *Table) answeredLocked(router i2p.Hash, update func(*profile)) {
+// recordReplyLocked records a peer's reply, which Forgive does not undo.
+func (t *Table) recordReplyLocked(router i2p.Hash, update func(*profile)) {
 	update(t.profileLocked(router))
 	if c, ok := t.provisional[router]; ok {
 		c.profile.decay(t.now())
@@ -186,8 +186,8 @@ func (t *Table) answeredLocked(router i2p.Hash, update func(*profile)) {
 	}
 }
 
-// blameLocked is like profileLocked, for a change that Forgive can undo.
-func (t *Table) blameLocked(router i2p.Hash) *profile {
+// penalizeLocked is like profileLocked, for a change that Forgive can undo.
+func (t *Table) penalizeLocked(router i2p.Hash) *profile {
 	p := t.profileLocked(router)
 	if _, ok := t.provisional[router]; !ok {
 		t.provisional[router] = checkpoint{*p, t.now()}
@@ -201,7 +201,7 @@ func (t *Table) blameLocked(router i2p.Hash) *profile {
 func (t *Table) Confirm(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.provisional, func(_ i2p.Hash, c checkpoint) bool { return c.at.Before(before) })
+	maps.DeleteFunc(t.provisional, func(_ i2p.Hash, c checkpoint) bool { return c.createdAt.Before(before) })
 }
 
 // Forgive undoes the unconfirmed failures that Silent and Unreachable recorded. It is called after

@@ -29,8 +29,8 @@ const (
 // A profile holds our own measurements of a peer. The peer's claims are ignored, since it could
 // lie.
 type profile struct {
-	// Accepted and Refused are decaying counts of tunnel builds; a build without an answer counts
-	// as a partial refusal by each of its hops.
+	// Accepted and Refused are decaying counts of tunnel builds; a build without a reply counts as
+	// a partial refusal by each of its hops.
 	Accepted, Refused float64
 	// Latency is the mean build time per hop of tunnels through the peer.
 	Latency     time.Duration
@@ -94,8 +94,8 @@ func (p *profile) cost(now time.Time) float64 {
 	return p.Latency.Seconds() / (capacity * capacity * capacity)
 }
 
-// saved is the format of the file.
-type saved struct {
+// A profileFile is the format of the file that Save writes.
+type profileFile struct {
 	Version  int
 	Profiles map[string]*profile
 }
@@ -105,7 +105,7 @@ const fileVersion = 1
 // Save writes the profiles to a file.
 func (t *Table) Save(path string) error {
 	t.mu.Lock()
-	s := saved{Version: fileVersion, Profiles: map[string]*profile{}}
+	s := profileFile{Version: fileVersion, Profiles: map[string]*profile{}}
 	for hash, p := range t.profiles {
 		if c, ok := t.provisional[hash]; ok {
 			p = &c.profile
@@ -131,7 +131,7 @@ func (t *Table) Load(path string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var s saved
+	var s profileFile
 	if err == nil {
 		err = json.Unmarshal(b, &s)
 	}

@@ -74,7 +74,7 @@ type tiers struct {
 	usable   []*peer // for listed gateways, in random order
 	spare    []*peer // slow, stale or (unless Config.Strict) over the limit of their network
 	failed   []*peer // penalized for a recent failure: the last resort
-	known    traits.Census
+	census   traits.Census
 }
 
 func (t *tiers) outdated(now time.Time) bool {
@@ -98,8 +98,8 @@ func (t *tiers) drop(router i2p.Hash) {
 	}
 }
 
-// A ranked pairs a peer with its current measurements.
-type ranked struct {
+// A rankedPeer pairs a peer with its current measurements.
+type rankedPeer struct {
 	*peer
 	profile  *profile
 	capacity float64
@@ -108,10 +108,10 @@ type ranked struct {
 }
 
 // rankLocked returns the eligible peers, the most likely to accept a tunnel first.
-func (t *Table) rankLocked(now time.Time) []*ranked {
+func (t *Table) rankLocked(now time.Time) []*rankedPeer {
 	routers := t.config.Routers()
 	parsed := make(map[*i2p.RouterInfo]*peer, len(routers))
-	var all []*ranked
+	var all []*rankedPeer
 	for _, ri := range routers {
 		p, ok := t.parsed[ri]
 		if !ok {
@@ -119,12 +119,12 @@ func (t *Table) rankLocked(now time.Time) []*ranked {
 		}
 		if parsed[ri] = p; p != nil && !t.siblings[p.hash] && !t.misplaced(p) && !(p.outdated && t.config.Strict) {
 			profile := t.profiles[p.hash]
-			all = append(all, &ranked{p, profile, profile.capacity(now), profile.cost(now), now.Sub(ri.Published).Truncate(time.Hour)})
+			all = append(all, &rankedPeer{p, profile, profile.capacity(now), profile.cost(now), now.Sub(ri.Published).Truncate(time.Hour)})
 		}
 	}
 	t.parsed = parsed
 	shuffle(all, t.config.IntN)
-	slices.SortFunc(all, func(a, b *ranked) int {
+	slices.SortFunc(all, func(a, b *rankedPeer) int {
 		return cmp.Or(cmp.Compare(b.capacity, a.capacity), cmp.Compare(a.cost, b.cost), cmp.Compare(a.age, b.age), cmp.Compare(b.bandwidth, a.bandwidth))
 	})
 	return all
@@ -147,21 +147,21 @@ func (t *Table) tiersLocked() tiers {
 		return t.tiers
 	}
 	all := t.rankLocked(now)
-	next := tiers{builtAt: now, known: make(traits.Census, len(all))}
-	fresh, quick := 0, 0
+	next := tiers{builtAt: now, census: make(traits.Census, len(all))}
+	fresh, notSlow := 0, 0
 	for _, r := range all {
-		next.known.Add(r.Addresses, 1)
+		next.census.Add(r.Addresses, 1)
 		if !r.slow {
-			quick++
+			notSlow++
 			if r.age <= staleAge {
 				fresh++
 			}
 		}
 	}
-	var reliable, reserve, declined []*ranked
+	var reliable, reserve, declined []*rankedPeer
 	taken, failed := make(traits.Census, len(all)), traits.Census{}
 	for _, r := range all {
-		slow := r.slow && quick > 0
+		slow := r.slow && notSlow > 0
 		if !r.profile.usable(now) {
 			if failed.Add(r.Addresses, 1); !t.config.Strict || failed.Max(r.Addresses) <= usablePerNetwork {
 				next.failed = append(next.failed, r.peer)
@@ -178,14 +178,14 @@ func (t *Table) tiersLocked() tiers {
 			next.spare = append(next.spare, r.peer)
 		case rank > usablePerNetwork:
 			next.spare, reserve = append(next.spare, r.peer), append(reserve, r)
-		case rank > 1 || next.known.Crowded(r.Addresses) || len(reliable) == maxReliable:
+		case rank > 1 || next.census.Crowded(r.Addresses) || len(reliable) == maxReliable:
 			next.usable, reserve = append(next.usable, r.peer), append(reserve, r)
 		default:
 			next.usable, reliable = append(next.usable, r.peer), append(reliable, r)
 		}
 	}
 	if !t.config.Strict && len(reliable) < minFast { // a small network needs all its peers
-		slices.SortStableFunc(declined, func(a, b *ranked) int { return a.profile.Declined.Compare(b.profile.Declined) })
+		slices.SortStableFunc(declined, func(a, b *rankedPeer) int { return a.profile.Declined.Compare(b.profile.Declined) })
 		reserve = append(reserve, declined...)
 		for _, r := range reserve[:min(len(reserve), minFast-len(reliable))] {
 			if reliable = append(reliable, r); !slices.Contains(next.usable, r.peer) {
@@ -195,7 +195,7 @@ func (t *Table) tiersLocked() tiers {
 	}
 	shuffle(next.usable, t.config.IntN)
 	shuffle(next.spare, t.config.IntN)
-	slices.SortStableFunc(reliable, func(a, b *ranked) int { return cmp.Compare(a.cost, b.cost) })
+	slices.SortStableFunc(reliable, func(a, b *rankedPeer) int { return cmp.Compare(a.cost, b.cost) })
 	for _, r := range reliable {
 		next.reliable = append(next.reliable, r.peer)
 	}

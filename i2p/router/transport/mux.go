@@ -27,12 +27,12 @@ const (
 // A Mux combines transports. It sends on the first one that has a session, and dials them in order.
 // Its choice never depends on the message, so it does not reveal which traffic is ours.
 type Mux struct {
-	all     []Transport
-	failed  func(i2p.Hash, error)
-	ctx     context.Context // canceled by Close
-	cancel  context.CancelFunc
-	dialing sync.WaitGroup
-	dropped atomic.Uint64
+	transports []Transport
+	onFailure  func(i2p.Hash, error)
+	ctx        context.Context // canceled by Close
+	cancel     context.CancelFunc
+	dialing    sync.WaitGroup
+	dropped    atomic.Uint64
 
 	mu    sync.RWMutex
 	dials map[i2p.Hash]*dial
@@ -49,7 +49,7 @@ type dial struct {
 // NewMux returns a Mux that owns the transports. It calls failed when it drops messages because no
 // transport could connect.
 func NewMux(failed func(peer i2p.Hash, err error), transports ...Transport) *Mux {
-	x := &Mux{all: transports, failed: failed, dials: map[i2p.Hash]*dial{}}
+	x := &Mux{transports: transports, onFailure: failed, dials: map[i2p.Hash]*dial{}}
 	x.ctx, x.cancel = context.WithCancel(context.Background())
 	return x
 }
@@ -87,7 +87,7 @@ func (x *Mux) SendConnected(to i2p.Hash, m i2np.Message) error {
 }
 
 func (x *Mux) send(to i2p.Hash, m i2np.Message) error {
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		// NTCP2 would also accept the message for a dial that is still hanging.
 		if _, connected := t.Remote(to); connected {
 			if err := t.SendConnected(to, m); err != ErrNotConnected {
@@ -149,7 +149,7 @@ func (x *Mux) dialLocked(to *i2p.RouterInfo) (*dial, error) {
 	if d := x.dials[hash]; d != nil {
 		return d, nil
 	}
-	usable := slices.DeleteFunc(slices.Clone(x.all), func(t Transport) bool { return !t.Reachable(to) })
+	usable := slices.DeleteFunc(slices.Clone(x.transports), func(t Transport) bool { return !t.Reachable(to) })
 	if len(usable) == 0 {
 		return nil, ErrNoAddress
 	}
@@ -168,7 +168,7 @@ func (x *Mux) dialLocked(to *i2p.RouterInfo) (*dial, error) {
 		x.mu.Unlock()
 		close(d.done)
 		if dropped && d.err != nil && x.ctx.Err() == nil {
-			x.failed(hash, d.err)
+			x.onFailure(hash, d.err)
 		}
 	})
 	return d, nil
@@ -176,14 +176,14 @@ func (x *Mux) dialLocked(to *i2p.RouterInfo) (*dial, error) {
 
 // Serve implements Transport.
 func (x *Mux) Serve() {
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		t.Serve()
 	}
 }
 
 // Reset implements Transport.
 func (x *Mux) Reset() {
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		t.Reset()
 	}
 }
@@ -193,7 +193,7 @@ func (x *Mux) Close() (err error) {
 	x.mu.Lock()
 	x.cancel()
 	x.mu.Unlock()
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		err = errors.Join(err, t.Close())
 	}
 	x.dialing.Wait()
@@ -202,12 +202,12 @@ func (x *Mux) Close() (err error) {
 
 // Reachable implements Transport.
 func (x *Mux) Reachable(ri *i2p.RouterInfo) bool {
-	return slices.ContainsFunc(x.all, func(t Transport) bool { return t.Reachable(ri) })
+	return slices.ContainsFunc(x.transports, func(t Transport) bool { return t.Reachable(ri) })
 }
 
 // Remote returns the peer's address in the session that messages are sent on.
 func (x *Mux) Remote(peer i2p.Hash) (netip.Addr, bool) {
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		if a, ok := t.Remote(peer); ok {
 			return a, true
 		}
@@ -218,7 +218,7 @@ func (x *Mux) Remote(peer i2p.Hash) (netip.Addr, bool) {
 // Peers returns each connected peer once, with the session that messages are sent on.
 func (x *Mux) Peers() (all []Peer) {
 	listed := map[i2p.Hash]bool{}
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		for _, p := range t.Peers() {
 			if !listed[p.Router] {
 				all, listed[p.Router] = append(all, p), true
@@ -231,7 +231,7 @@ func (x *Mux) Peers() (all []Peer) {
 // Stats returns the sums over all transports.
 func (x *Mux) Stats() Stats {
 	sum := Stats{Dropped: x.dropped.Load()}
-	for _, t := range x.all {
+	for _, t := range x.transports {
 		sum.Add(t.Stats())
 	}
 	return sum
