@@ -180,7 +180,7 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 func (t *Transport) newSession(conn net.Conn) *session {
 	conn.SetDeadline(time.Time{})
 	s := &session{
-		t: t, conn: rawio.Conn(conn), remote: addrPort(conn.RemoteAddr()), since: time.Now(),
+		t: t, conn: rawio.Conn(conn), remote: addrPort(conn.RemoteAddr()), createdAt: time.Now(),
 		wake: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	boundUnsent(conn)

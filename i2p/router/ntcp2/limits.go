@@ -16,7 +16,7 @@ type connTracker struct {
 	sites      map[netip.Prefix]int
 	total      int
 	handshakes map[net.Conn]time.Time // connections in a handshake, with their start times
-	failures   recent[netip.Prefix]
+	failures   recentCounter[netip.Prefix]
 }
 
 const (
@@ -33,10 +33,10 @@ const (
 // admit decides whether to accept a new connection. The caller must call established when the
 // handshake has finished, and connTracker.leave when the connection has closed.
 func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(error), ok bool) {
-	c, at := &t.incoming, transport.Site(from)
+	c, site := &t.incoming, transport.Site(from)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !t.cfg.Private && (!IsPublic(from) || c.sites[at] >= t.cfg.MaxPerAddress || c.failures.count(at) >= maxFailures) {
+	if !t.cfg.Private && (!IsPublic(from) || c.sites[site] >= t.cfg.MaxPerAddress || c.failures.count(site) >= maxFailures) {
 		return nil, false
 	}
 	if c.total >= t.cfg.MaxIncoming || len(c.handshakes) >= t.cfg.MaxHandshakes && !c.closeSlowestLocked() {
@@ -45,7 +45,7 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 	if c.sites == nil {
 		c.sites, c.handshakes = map[netip.Prefix]int{}, map[net.Conn]time.Time{}
 	}
-	c.sites[at]++
+	c.sites[site]++
 	c.total++
 	c.handshakes[conn] = time.Now()
 	return func(err error) {
@@ -53,7 +53,7 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 		defer c.mu.Unlock()
 		delete(c.handshakes, conn)
 		if err != nil {
-			c.failures.add(at, failureWindow, maxSites)
+			c.failures.add(site, failureWindow, maxSites)
 		}
 	}, true
 }
@@ -61,10 +61,10 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 // closeSlowestLocked frees a handshake slot, so that silent connections cannot keep others out.
 func (c *connTracker) closeSlowestLocked() bool {
 	var slowest net.Conn
-	began := time.Now().Add(-slowHandshakeTimeout)
+	oldest := time.Now().Add(-slowHandshakeTimeout)
 	for conn, at := range c.handshakes {
-		if at.Before(began) {
-			slowest, began = conn, at
+		if at.Before(oldest) {
+			slowest, oldest = conn, at
 		}
 	}
 	if slowest == nil {
@@ -84,21 +84,22 @@ func (c *connTracker) leave(from netip.Addr) {
 	}
 }
 
-// recent counts keys for a limited time, in two generations, so that no key needs a timestamp.
-type recent[K comparable] struct {
-	young, old map[K]uint8
-	since      time.Time // when young was started
+// A recentCounter counts keys for a limited time, in two generations, so that no key needs a
+// timestamp.
+type recentCounter[K comparable] struct {
+	current, previous map[K]uint8
+	rotatedAt         time.Time // when current was started
 }
 
-func (r *recent[K]) count(k K) int { return int(r.young[k]) + int(r.old[k]) }
+func (r *recentCounter[K]) count(k K) int { return int(r.current[k]) + int(r.previous[k]) }
 
 // add counts k, and remembers it for at least d, unless more than limit others arrive meanwhile.
-func (r *recent[K]) add(k K, d time.Duration, limit int) {
-	if now := time.Now(); r.young == nil || now.Sub(r.since) > d || len(r.young) >= limit {
-		r.old, r.young, r.since = r.young, map[K]uint8{}, now
+func (r *recentCounter[K]) add(k K, d time.Duration, limit int) {
+	if now := time.Now(); r.current == nil || now.Sub(r.rotatedAt) > d || len(r.current) >= limit {
+		r.previous, r.current, r.rotatedAt = r.current, map[K]uint8{}, now
 	}
-	if r.young[k] < 100 {
-		r.young[k]++
+	if r.current[k] < 100 {
+		r.current[k]++
 	}
 }
 
@@ -112,7 +113,7 @@ const (
 // bytes identify them.
 type replayFilter struct {
 	mu   sync.Mutex
-	keys recent[uint64]
+	keys recentCounter[uint64]
 }
 
 // add returns false if the key was added before.
@@ -120,7 +121,7 @@ func (f *replayFilter) add(key [keySize]byte) bool {
 	k := binary.LittleEndian.Uint64(key[:])
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	known := f.keys.count(k) > 0
+	seen := f.keys.count(k) > 0
 	f.keys.add(k, replayWindow, maxReplays)
-	return !known
+	return !seen
 }

@@ -101,7 +101,7 @@ type Sockets interface {
 	Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 }
 
-func (c *Config) complete() error {
+func (c *Config) setDefaults() error {
 	if c.Keys.Static == nil || c.Info == nil || c.Router == (i2p.Hash{}) {
 		return errors.New("ntcp2: Config needs Router, Keys and Info")
 	}
@@ -145,21 +145,21 @@ func (c *Config) complete() error {
 
 // A Transport manages the sessions with all peers.
 type Transport struct {
-	cfg      Config
-	ctx      context.Context // canceled by Close
-	cancel   context.CancelFunc
-	group    sync.WaitGroup
-	ports    []net.Listener
-	in, out  *transport.Limiter
-	incoming connTracker
-	replays  replayFilter
-	dials    chan struct{} // one element per outgoing handshake
-	stats    counters
-	connect  func(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
+	cfg       Config
+	ctx       context.Context // canceled by Close
+	cancel    context.CancelFunc
+	group     sync.WaitGroup
+	listeners []net.Listener
+	in, out   *transport.Limiter
+	incoming  connTracker
+	replays   replayFilter
+	dials     chan struct{} // one element per outgoing handshake
+	stats     counters
+	connect   func(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 
-	mu      sync.RWMutex
-	peers   map[i2p.Hash]*peer
-	refused map[i2p.Hash]time.Time // when a peer that refused us may be dialed again
+	mu           sync.RWMutex
+	peers        map[i2p.Hash]*peer
+	refusedUntil map[i2p.Hash]time.Time // when a peer that refused us may be dialed again
 }
 
 // A peer is a router that we have a session with, or are connecting to. The Transport's mutex
@@ -184,17 +184,17 @@ type attempt struct {
 // New returns a Transport that can dial, and opens its ports. It accepts connections once Serve is
 // called. The caller must call Close.
 func New(cfg Config) (*Transport, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
 	t := &Transport{
-		cfg:     cfg,
-		in:      cmp.Or(cfg.In, transport.NewLimiter(cfg.BytesIn)),
-		out:     cmp.Or(cfg.Out, transport.NewLimiter(cfg.BytesOut)),
-		dials:   make(chan struct{}, cfg.MaxHandshakes),
-		connect: connect,
-		peers:   map[i2p.Hash]*peer{},
-		refused: map[i2p.Hash]time.Time{},
+		cfg:          cfg,
+		in:           cmp.Or(cfg.In, transport.NewLimiter(cfg.BytesIn)),
+		out:          cmp.Or(cfg.Out, transport.NewLimiter(cfg.BytesOut)),
+		dials:        make(chan struct{}, cfg.MaxHandshakes),
+		connect:      connect,
+		peers:        map[i2p.Hash]*peer{},
+		refusedUntil: map[i2p.Hash]time.Time{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	open := func(at netip.AddrPort) (net.Listener, error) { return listen(at, cfg.ListenEarly) }
@@ -207,7 +207,7 @@ func New(cfg Config) (*Transport, error) {
 			t.Close()
 			return nil, fmt.Errorf("ntcp2: %w", err)
 		}
-		t.ports = append(t.ports, ln)
+		t.listeners = append(t.listeners, ln)
 	}
 	return t, nil
 }
@@ -220,7 +220,7 @@ func (t *Transport) Serve() {
 	if t.ctx.Err() != nil {
 		return
 	}
-	for _, ln := range t.ports {
+	for _, ln := range t.listeners {
 		t.group.Go(func() {
 			if err := accept.Each(t.ctx, accept.WithRetry(ln, t.cfg.Logger), "accept NTCP2 connections", t.accept); err != nil {
 				t.cfg.Logger.Error("NTCP2 listener failed", "err", err)
@@ -232,7 +232,7 @@ func (t *Transport) Serve() {
 // Ports returns the addresses that the Transport listens at, in the order of
 // Config.Listen.
 func (t *Transport) Ports() (all []netip.AddrPort) {
-	for _, ln := range t.ports {
+	for _, ln := range t.listeners {
 		all = append(all, addrPort(ln.Addr()))
 	}
 	return all
@@ -243,7 +243,7 @@ func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.cancel()
 	t.mu.Unlock()
-	for _, ln := range t.ports {
+	for _, ln := range t.listeners {
 		ln.Close()
 	}
 	t.group.Wait()
@@ -285,7 +285,7 @@ func (t *Transport) SendConnected(to i2p.Hash, m i2np.Message) error {
 func (t *Transport) Reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	clear(t.refused)
+	clear(t.refusedUntil)
 	for _, p := range t.peers {
 		for _, s := range p.sessions {
 			s.conn.Close()
@@ -334,7 +334,7 @@ func (t *Transport) connectLocked(to *i2p.RouterInfo) (*peer, *attempt, error) {
 		if hash == t.cfg.Router || len(t.reachable(to)) == 0 {
 			return nil, nil, ErrNoAddress
 		}
-		if time.Now().Before(t.refused[hash]) {
+		if time.Now().Before(t.refusedUntil[hash]) {
 			return nil, nil, ErrRefused
 		}
 		p = t.newPeerLocked(hash)
@@ -385,18 +385,18 @@ func (t *Transport) attemptLocked(p *peer) {
 // close their outgoing one. Our outgoing session therefore stays the current one.
 func (t *Transport) joinLocked(p *peer, s *session) {
 	s.peer = p
-	at := len(p.sessions)
+	index := len(p.sessions)
 	if s.incoming {
-		delete(t.refused, p.hash)
-		if at > 0 && !p.sessions[at-1].incoming && time.Since(p.sessions[at-1].since) < simultaneousWindow {
-			at--
+		delete(t.refusedUntil, p.hash)
+		if index > 0 && !p.sessions[index-1].incoming && time.Since(p.sessions[index-1].createdAt) < simultaneousWindow {
+			index--
 		}
 	}
-	p.sessions = slices.Insert(p.sessions, at, s)
+	p.sessions = slices.Insert(p.sessions, index, s)
 	if len(p.sessions) > maxSessions {
 		p.sessions[0].conn.Close()
 	}
-	p.choose()
+	p.selectCurrent()
 }
 
 // simultaneousWindow is how long after our outgoing session an incoming one counts as a
@@ -406,8 +406,8 @@ const simultaneousWindow = 3 * time.Second
 // maxSessions is how many sessions there may be with one peer.
 const maxSessions = 3
 
-// choose makes the newest session the sending one.
-func (p *peer) choose() {
+// selectCurrent makes the newest session the sending one.
+func (p *peer) selectCurrent() {
 	for i, s := range p.sessions {
 		s.current.Store(i == len(p.sessions)-1)
 		s.notify()
@@ -420,19 +420,19 @@ func (t *Transport) leave(s *session, err error) {
 	t.mu.Lock()
 	s.current.Store(false)
 	p.sessions = slices.DeleteFunc(p.sessions, func(other *session) bool { return other == s })
-	p.choose()
+	p.selectCurrent()
 	refused := s.refused(err)
 	if refused {
 		t.stats.rejected.Add(1)
 		t.refuseLocked(p.hash)
 	}
-	gone := len(p.sessions) == 0 && p.attempt == nil
-	if gone && !refused && t.ctx.Err() == nil && p.info != nil && p.queue.len() > 0 {
+	disconnected := len(p.sessions) == 0 && p.attempt == nil
+	if disconnected && !refused && t.ctx.Err() == nil && p.info != nil && p.queue.len() > 0 {
 		// These messages were queued just as the peer closed an idle session.
 		t.attemptLocked(p)
-		gone = false
+		disconnected = false
 	}
-	if gone {
+	if disconnected {
 		t.forgetLocked(p)
 	}
 	t.mu.Unlock()
@@ -440,7 +440,7 @@ func (t *Transport) leave(s *session, err error) {
 		return
 	}
 	t.cfg.Logger.Debug("NTCP2 session closed", "peer", p.hash, "err", err)
-	if gone {
+	if disconnected {
 		t.cfg.Closed(p.hash, err)
 	}
 }
@@ -452,11 +452,11 @@ const (
 
 func (t *Transport) refuseLocked(peer i2p.Hash) {
 	now := time.Now()
-	if len(t.refused) >= maxRefusals {
-		maps.DeleteFunc(t.refused, func(_ i2p.Hash, until time.Time) bool { return until.Before(now) })
+	if len(t.refusedUntil) >= maxRefusals {
+		maps.DeleteFunc(t.refusedUntil, func(_ i2p.Hash, until time.Time) bool { return until.Before(now) })
 	}
-	if len(t.refused) < maxRefusals {
-		t.refused[peer] = now.Add(refusalBackoff)
+	if len(t.refusedUntil) < maxRefusals {
+		t.refusedUntil[peer] = now.Add(refusalBackoff)
 	}
 }
 
@@ -505,7 +505,7 @@ func (t *Transport) Peers() []Peer {
 		}
 		s := p.sessions[len(p.sessions)-1]
 		all = append(all, Peer{
-			Router: p.hash, Address: s.remote, Incoming: s.incoming, Since: s.since,
+			Router: p.hash, Address: s.remote, Incoming: s.incoming, Since: s.createdAt,
 			Received: s.received.Load(), Sent: s.sent.Load(), Queued: p.queue.len(),
 		})
 	}

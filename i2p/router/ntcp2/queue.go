@@ -159,10 +159,10 @@ func (q *queue) fullLocked(size int, urgent bool) bool {
 func (q *queue) dropExpiredLocked() {
 	now := uint32(time.Now().Unix())
 	q.frames = slices.DeleteFunc(q.frames, func(f *frame) bool {
-		before := len(f.b)
+		oldSize := len(f.b)
 		dropped := f.dropExpired(now)
 		q.messages -= dropped
-		q.bytes -= before - len(f.b)
+		q.bytes -= oldSize - len(f.b)
 		q.expired.Add(uint64(dropped))
 		if f.messages > 0 {
 			return false

@@ -77,22 +77,22 @@ type session struct {
 	conn       net.Conn
 	remote     netip.AddrPort
 	incoming   bool
-	since      time.Time
+	createdAt  time.Time
 	reader     frameReader
 	tx         direction // owned by the writer until it returns
 	info       []byte    // the RouterInfo that the peer sent last
 	gotMessage bool      // the peer has sent a message
 
-	current atomic.Bool
-	wake    chan struct{} // wakes the writer: the queue has data, or the session became current
-	stop    chan struct{} // closed when the reader has returned
-	active  atomic.Int64  // when the last whole frame was sent or received, in nanoseconds after since
-	frames  atomic.Uint64 // valid frames received
+	current      atomic.Bool
+	wake         chan struct{} // wakes the writer: the queue has data, or the session became current
+	stop         chan struct{} // closed when the reader has returned
+	lastActivity atomic.Int64  // when the last whole frame was sent or received, in nanoseconds after createdAt
+	frames       atomic.Uint64 // valid frames received
 
 	received, sent atomic.Uint64 // bytes
 }
 
-func (s *session) touch() { s.active.Store(int64(time.Since(s.since))) }
+func (s *session) touch() { s.lastActivity.Store(int64(time.Since(s.createdAt))) }
 
 func (s *session) notify() {
 	select {
@@ -134,8 +134,8 @@ func (s *session) run() {
 
 // refused reports whether the peer closed our session as soon as it had identified us.
 func (s *session) refused(err error) bool {
-	_, ours := err.(*terminationError)
-	return !s.incoming && !ours && !errors.Is(err, net.ErrClosed) && !s.gotMessage && time.Since(s.since) < 5*time.Second
+	_, closedLocally := err.(*terminationError)
+	return !s.incoming && !closedLocally && !errors.Is(err, net.ErrClosed) && !s.gotMessage && time.Since(s.createdAt) < 5*time.Second
 }
 
 // errStopped means that the writer has stopped because the reader has stopped.
@@ -163,11 +163,11 @@ func (s *session) write() error {
 		case <-s.stop:
 			return errStopped
 		case <-timer.C:
-			left := idle - (time.Since(s.since) - time.Duration(s.active.Load()))
-			if left <= 0 {
+			remaining := idle - (time.Since(s.createdAt) - time.Duration(s.lastActivity.Load()))
+			if remaining <= 0 {
 				return errIdle
 			}
-			timer.Reset(left)
+			timer.Reset(remaining)
 		case <-s.wake:
 			for s.current.Load() {
 				f := s.peer.queue.pop()
@@ -271,7 +271,7 @@ func (s *session) handle(kind byte, data []byte) error {
 		s.t.cfg.Receive(s.peer.hash, m)
 	case blockRouterInfo:
 		if len(data) > 1 {
-			s.learn(data[1:])
+			s.handleRouterInfo(data[1:])
 		}
 	case blockDateTime:
 		if len(data) < 4 {
@@ -290,8 +290,8 @@ func (s *session) handle(kind byte, data []byte) error {
 	return nil // padding, options and unknown block types
 }
 
-// learn handles a RouterInfo that the peer sent about itself.
-func (s *session) learn(raw []byte) {
+// handleRouterInfo handles a RouterInfo that the peer sent about itself.
+func (s *session) handleRouterInfo(raw []byte) {
 	if bytes.Equal(raw, s.info) || len(raw) > i2p.MaxRouterInfo {
 		return
 	}
@@ -322,7 +322,7 @@ type frameReader struct {
 
 // next returns the blocks of the next frame. They are valid until the next call.
 func (r *frameReader) next() ([]byte, error) {
-	length, err := r.need(lengthSize)
+	length, err := r.readN(lengthSize)
 	if err != nil {
 		return nil, err
 	}
@@ -330,7 +330,7 @@ func (r *frameReader) next() ([]byte, error) {
 	if size < noise.TagSize {
 		return nil, errFrame
 	}
-	sealed, err := r.need(size)
+	sealed, err := r.readN(size)
 	if err != nil {
 		return nil, err
 	}
@@ -341,19 +341,19 @@ func (r *frameReader) next() ([]byte, error) {
 	return blocks, nil
 }
 
-// need returns the next n bytes. They are valid until the next call.
-func (r *frameReader) need(n int) ([]byte, error) {
+// readN returns the next n bytes. They are valid until the next call.
+func (r *frameReader) readN(n int) ([]byte, error) {
 	if r.from == r.to {
 		r.free()
 		r.buf, r.from, r.to = r.small[:], 0, 0
 	}
 	if r.from+n > len(r.buf) {
-		have := r.buf[r.from:r.to]
+		buffered := r.buf[r.from:r.to]
 		if n > len(r.buf) {
 			r.large = largeFrames.Get().(*frame)
 			r.buf = r.large.b[:cap(r.large.b)]
 		}
-		r.from, r.to = 0, copy(r.buf, have)
+		r.from, r.to = 0, copy(r.buf, buffered)
 	}
 	for r.to-r.from < n {
 		r.beforeRead()
