@@ -64,16 +64,16 @@ func runRow(ctx context.Context, t *target, r row) result {
 	begin, done := time.Now(), make(chan struct{})
 	go func() {
 		defer close(done)
-		defer c.clean()
+		defer c.runCleanups()
 		r.run(c)
 	}()
 	<-done
 	return result{r, c.failure, c.skipped, time.Since(begin)}
 }
 
-// cleanup releases everything that the row opened, in reverse order. Errors during cleanup do not
-// fail the row.
-func (c *check) clean() {
+// runCleanups releases everything that the row opened, in reverse order. Errors during cleanup do
+// not fail the row.
+func (c *check) runCleanups() {
 	failure := c.failure
 	for i := len(c.cleanup) - 1; i >= 0; i-- {
 		runIsolated(c.cleanup[i])

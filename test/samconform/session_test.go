@@ -113,8 +113,8 @@ func (c *check) newPair(version, style string) pair {
 	wg.Wait()
 	for _, side := range sides {
 		if side.failure != "" {
-			c.addCleanup(sides[0].clean)
-			c.addCleanup(sides[1].clean)
+			c.addCleanup(sides[0].runCleanups)
+			c.addCleanup(sides[1].runCleanups)
 			c.fail("cannot create a session for the row: %s", side.failure)
 		}
 	}
