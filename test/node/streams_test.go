@@ -501,7 +501,7 @@ func (r *streamRun) lastReadTime() time.Time {
 	return r.reads[len(r.reads)-1]
 }
 
-// streamRuns holds the streams of a world and implements the service that they connect to.
+// streamRuns holds the streams of a test and implements the service that they connect to.
 type streamRuns struct {
 	w *testNetwork
 

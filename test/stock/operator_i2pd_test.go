@@ -140,8 +140,8 @@ func (o *operatorFixture) routerFlags(quirk string) []string {
 	}
 }
 
-// actualQuirk returns how this version of i2pd interprets i2cp.dontPublishLeaseSet, and wrong
-// returns the opposite.
+// actualQuirk returns how this version of i2pd interprets i2cp.dontPublishLeaseSet, and
+// oppositeQuirk returns the opposite.
 func (o *operatorFixture) actualQuirk() string { return string(quirkOf(o.net.Version)) }
 func (o *operatorFixture) oppositeQuirk() string {
 	return map[string]string{"normal": "inverted", "inverted": "normal"}[o.actualQuirk()]

@@ -55,7 +55,8 @@ func (p *program) finish(cmd *exec.Cmd, stdin string) commandResult {
 	return commandResult{out.String(), stderr.String(), cmd.ProcessState.ExitCode(), time.Since(began)}
 }
 
-// mustRun is like pipe, but stops the test if the command fails. It returns the standard output.
+// mustRun is like runWithStdin, but stops the test if the command fails. It returns the standard
+// output.
 func (p *program) mustRun(stdin string, args ...string) string {
 	p.t.Helper()
 	r := p.runWithStdin(stdin, args...)
