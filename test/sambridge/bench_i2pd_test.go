@@ -201,7 +201,7 @@ func dial(ctx context.Context, s *samclient.Streams, f *benchServer) (net.Conn, 
 	return conn, err
 }
 
-// A measurement runs one turn of a side and returns the result.
+// A measurement measures one bridge once and returns the result.
 type measurement func(*benchBridge) (float64, error)
 
 // compare measures the sides in turns, and reports each side's median and its ratio to the first

@@ -42,7 +42,7 @@ func TestOfflineSignedStreams(t *testing.T) {
 	}
 }
 
-// An offlineKeysFixture is an interop whose Destination signs with transient keys.
+// An offlineKeysFixture is an interopFixture whose Destination signs with transient keys.
 type offlineKeysFixture struct {
 	interopFixture
 	credentials *backendtest.Credentials
