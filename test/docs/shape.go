@@ -35,7 +35,7 @@ type expectedOutput struct {
 	except string // lines with this prefix are not compared; empty for none
 }
 
-// match returns nil if output contains lines that match the shown lines (see shape), in the same
+// match returns nil if output contains lines that match the shown lines (see linePattern), in the same
 // order. Other lines may come between them, and a shown line "..." stands for such lines.
 func (e expectedOutput) match(output string) error {
 	remaining := strings.Split(output, "\n")
