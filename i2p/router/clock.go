@@ -11,10 +11,10 @@ import (
 
 // A clock compares our time with the times that peers send in handshakes.
 type clock struct {
-	mu     sync.Mutex
-	peers  map[i2p.Hash]time.Duration // how far each peer's clock is ahead of ours
-	median time.Duration
-	warned time.Time
+	mu       sync.Mutex
+	peers    map[i2p.Hash]time.Duration // how far each peer's clock is ahead of ours
+	median   time.Duration
+	warnedAt time.Time
 }
 
 const (
@@ -37,14 +37,14 @@ func (c *clock) record(peer i2p.Hash, offset time.Duration) time.Duration {
 	evict(c.peers, clockPeers)
 	c.peers[peer] = offset
 	c.median = c.medianLocked()
-	if len(c.peers) < clockAgreement || c.median.Abs() < clockWarnOffset || time.Since(c.warned) < clockWarnInterval {
+	if len(c.peers) < clockAgreement || c.median.Abs() < clockWarnOffset || time.Since(c.warnedAt) < clockWarnInterval {
 		return 0
 	}
-	c.warned = time.Now()
+	c.warnedAt = time.Now()
 	return c.median
 }
 
-func (c *clock) ahead() (median time.Duration, peers int) {
+func (c *clock) offset() (median time.Duration, peers int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.median, len(c.peers)
@@ -55,18 +55,18 @@ func (c *clock) medianLocked() time.Duration {
 	if len(c.peers) == 0 {
 		return 0
 	}
-	all := make([]time.Duration, 0, len(c.peers))
+	offsets := make([]time.Duration, 0, len(c.peers))
 	for _, ahead := range c.peers {
-		all = append(all, ahead)
+		offsets = append(offsets, ahead)
 	}
-	slices.Sort(all)
-	return all[(len(all)-1)/2]
+	slices.Sort(offsets)
+	return offsets[(len(offsets)-1)/2]
 }
 
 // compareClock warns the operator if our clock is wrong.
 func (r *Router) compareClock(peer i2p.Hash, offset time.Duration) {
-	if wrong := r.clock.record(peer, offset); wrong != 0 {
-		r.log.Warn("this machine's clock is wrong: run NTP; other routers reject this one once it is a minute off", "behind", wrong.Round(time.Second))
+	if clockError := r.clock.record(peer, offset); clockError != 0 {
+		r.log.Warn("this machine's clock is wrong: run NTP; other routers reject this one once it is a minute off", "behind", clockError.Round(time.Second))
 	}
 }
 
@@ -80,7 +80,7 @@ func (c *clock) reset() {
 
 // problem returns the text of ProblemClock, or "".
 func (c *clock) problem() string {
-	ahead, peers := c.ahead()
+	ahead, peers := c.offset()
 	if peers < clockAgreement || ahead.Abs() < clockRejectOffset {
 		return ""
 	}

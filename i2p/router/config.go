@@ -106,11 +106,11 @@ const (
 	defaultShare     = 80
 )
 
-func (c *Config) complete() error {
+func (c *Config) setDefaults() error {
 	if c.Dir == "" {
 		return errors.New("router: Config.Dir is empty; it is required to store the router's keys")
 	}
-	if err := c.completeEdge(); err != nil {
+	if err := c.setEdgeDefaults(); err != nil {
 		return fmt.Errorf("router: %w", err)
 	}
 	if c.Network == nil && testing.Testing() {

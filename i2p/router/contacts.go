@@ -94,8 +94,8 @@ var errTooManyLookups = errors.New("too many lookups of unknown routers in progr
 func (f *pendingLookups) send(r *Router, to i2p.Hash, m i2np.Message) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	list, known := f.waiting[to]
-	if !known && len(f.waiting) >= maxPendingLookups || len(list) >= maxMessages {
+	list, inProgress := f.waiting[to]
+	if !inProgress && len(f.waiting) >= maxPendingLookups || len(list) >= maxMessages {
 		r.counters.noRoute.Add(1)
 		return errTooManyLookups
 	}
@@ -104,7 +104,7 @@ func (f *pendingLookups) send(r *Router, to i2p.Hash, m i2np.Message) error {
 	}
 	m.Body = slices.Clone(m.Body)
 	f.waiting[to] = append(list, m)
-	if known {
+	if inProgress {
 		return nil
 	}
 	r.running.Go(func() {

@@ -84,7 +84,7 @@ func TestReconnectIsUniform(t *testing.T) {
 		for range 2 { // the second time the tunnel has expired
 			for _, peer := range []*i2p.RouterInfo{previous, next, unrelated} {
 				r.addContact(peer)
-				r.closed(peer.Hash(), nil)
+				r.onSessionClosed(peer.Hash(), nil)
 				synctest.Wait()
 			}
 			time.Sleep(neighbourLifetime + time.Second)
@@ -139,7 +139,7 @@ func TestBuildThroughItself(t *testing.T) {
 func TestUnpublishableAddress(t *testing.T) {
 	for address, ok := range map[string]bool{"0.0.0.0:20000": false, "[::]:20000": false, "192.168.1.5:20000": false, "100.64.0.1:20000": false, "91.1.1.2:20000": true} {
 		c := Config{Dir: "unused", Network: &Network{ID: 99, Simulated: &recorder{}}, Addresses: []netip.AddrPort{netip.MustParseAddrPort(address)}}
-		if err := c.complete(); (err == nil) != ok {
+		if err := c.setDefaults(); (err == nil) != ok {
 			t.Errorf("address %s: complete = %v, want accepted: %v", address, err, ok)
 		}
 	}

@@ -23,9 +23,9 @@ import (
 // enforces its own limits, and this router carries no transit traffic.
 const defaultEdgeBandwidth = 8 << 20
 
-// completeEdge sets the defaults for a router behind an edge. It returns an error if a setting
+// setEdgeDefaults sets the defaults for a router behind an edge. It returns an error if a setting
 // conflicts with an edge, or if the edge is unsuitable.
-func (c *Config) completeEdge() error {
+func (c *Config) setEdgeDefaults() error {
 	if c.Edge == "" {
 		if c.EdgeAddress.IsValid() {
 			return errors.New("an edge address is set without an edge")
@@ -71,7 +71,7 @@ func (c *Config) checkEdge(edge *edgedir.Edge) error {
 
 // CheckEdge returns the error that Start would return for Config.Edge and the settings that
 // conflict with it. It reads the edge's directory, but opens no connection.
-func (c Config) CheckEdge() error { return c.completeEdge() }
+func (c Config) CheckEdge() error { return c.setEdgeDefaults() }
 
 // openEdge sets up the link to the edge as the only transport. Serve connects it.
 func (r *Router) openEdge() error {
@@ -80,7 +80,7 @@ func (r *Router) openEdge() error {
 		return fmt.Errorf("router: %w", err)
 	}
 	r.info.Store(edge.Info)
-	r.own.ssu2, r.edge = SSU2Off, newEdgeLink(r)
+	r.ownInfo.ssu2, r.edge = SSU2Off, newEdgeLink(r)
 	r.tcp, r.transport = r.edge, transport.NewMux(func(i2p.Hash, error) {}, r.edge)
 	return nil
 }
@@ -125,9 +125,9 @@ func (r *Router) reportEdge(edge *edgedir.Edge) {
 // router reports a problem.
 const maxEdgeRefusals = 5
 
-// edgeIsToBlame records the result of a tunnel build or test. It reports whether the result should
-// be attributed to the edge instead of the public hops.
-func (r *Router) edgeIsToBlame(hops []tunnel.Hop, err error) bool {
+// attributeToEdge records the result of a tunnel build or test. It reports whether the result
+// should be attributed to the edge instead of the public hops.
+func (r *Router) attributeToEdge(hops []tunnel.Hop, err error) bool {
 	if refusal, ok := errors.AsType[*tunnel.RefusedError](err); ok && refusal.Router == r.Hash() {
 		r.edge.refusals.Add(1)
 	} else if err == nil {
@@ -150,8 +150,8 @@ type edgeSiblings struct {
 // maxEdgeSiblings limits how many routers one Destination can exclude from the exploratory tunnels.
 const maxEdgeSiblings = i2p.MaxLeases * 4
 
-// avoid records the siblings of a pool, or deletes the pool's entry if siblings is empty.
-func (r *Router) avoid(p *tunnel.Pool, siblings []i2p.Hash) {
+// setSiblings records the siblings of a pool, or deletes the pool's entry if siblings is empty.
+func (r *Router) setSiblings(p *tunnel.Pool, siblings []i2p.Hash) {
 	if r.edge == nil {
 		return
 	}
@@ -173,13 +173,13 @@ func (r *Router) avoid(p *tunnel.Pool, siblings []i2p.Hash) {
 // routers.
 func (p Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.Pool.Direct(directed, avoid)
-	p.r.avoid(p.Pool, avoid)
+	p.r.setSiblings(p.Pool, avoid)
 }
 
 // Close destroys the pool's tunnels.
 func (p Pool) Close() {
 	p.Pool.Close()
-	p.r.avoid(p.Pool, nil)
+	p.r.setSiblings(p.Pool, nil)
 }
 
 // Availability describes whether a router can carry traffic. A router without an edge is always

@@ -41,12 +41,12 @@ var yggdrasilAddr = netip.MustParseAddrPort("[200::1]:9")
 // the edge, and is the only part of such a router that dials. Sending a message never causes a
 // dial.
 type edgeLink struct {
-	r        *Router
-	limiter  *transport.Limiter
-	session  atomic.Pointer[edgeSession] // nil while disconnected
-	self     atomic.Pointer[i2p.Hash]    // our identity in the latest session
-	refusals atomic.Int32                // consecutive builds that the edge refused
-	arrived  atomic.Uint64               // messages received from the network beyond the edge
+	r               *Router
+	limiter         *transport.Limiter
+	session         atomic.Pointer[edgeSession] // nil while disconnected
+	self            atomic.Pointer[i2p.Hash]    // our identity in the latest session
+	refusals        atomic.Int32                // consecutive builds that the edge refused
+	networkMessages atomic.Uint64               // messages received from the network beyond the edge
 
 	mu          sync.Mutex
 	state       Availability
@@ -58,19 +58,19 @@ type edgeLink struct {
 // never saved and which only the edge learns.
 type edgeSession struct {
 	transport.Transport
-	edge   *edgedir.Edge
-	hash   i2p.Hash // the edge's router hash
-	keys   *keys
-	info   atomic.Pointer[i2p.RouterInfo] // our RouterInfo
-	close  context.CancelCauseFunc
-	pulse  liveness.Pulse
-	pinged atomic.Bool // an echo request is outstanding
-	// unanswered is the time of the first tunnel message that was sent after the last tunnel
+	edge        *edgedir.Edge
+	hash        i2p.Hash // the edge's router hash
+	keys        *keys
+	info        atomic.Pointer[i2p.RouterInfo] // our RouterInfo
+	close       context.CancelCauseFunc
+	pulse       liveness.Pulse
+	echoPending atomic.Bool // an echo request is outstanding
+	// awaitingSince is the time of the first tunnel message that was sent after the last tunnel
 	// message was received. It is nil if no message has been sent since then.
-	unanswered atomic.Pointer[time.Time]
-	// proven is true once a tunnel message has been received. cutOff is true while the edge's
-	// uplink is suspected because tunnel messages have stopped arriving.
-	proven, cutOff atomic.Bool
+	awaitingSince atomic.Pointer[time.Time]
+	// uplinkVerified is true once a tunnel message has been received. uplinkSilent is true while
+	// the edge's uplink is suspected because tunnel messages have stopped arriving.
+	uplinkVerified, uplinkSilent atomic.Bool
 }
 
 func newEdgeLink(r *Router) *edgeLink {
@@ -102,8 +102,8 @@ func (l *edgeLink) run() {
 func (l *edgeLink) update(change func(*Availability)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before := l.state
-	if change(&l.state); l.state != before {
+	oldState := l.state
+	if change(&l.state); l.state != oldState {
 		close(l.changed)
 		l.changed = make(chan struct{})
 	}
@@ -218,7 +218,7 @@ func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
 	s.pulse.Received()
 	switch m.Type {
 	case i2np.TypeDeliveryStatus:
-		if s.pinged.Swap(false) {
+		if s.echoPending.Swap(false) {
 			s.pulse.Answered()
 		}
 		return
@@ -230,9 +230,9 @@ func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
 		}
 		return
 	case i2np.TypeTunnelData: // unlike a build reply, this cannot originate at the edge
-		l.arrived.Add(1)
-		s.proven.Store(true)
-		s.unanswered.Store(nil)
+		l.networkMessages.Add(1)
+		s.uplinkVerified.Store(true)
+		s.awaitingSince.Store(nil)
 	}
 	l.r.handleFromEdge(from, m)
 }
@@ -241,7 +241,7 @@ func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
 func (l *edgeLink) carriesTraffic() bool {
 	s := l.session.Load()
 	state, _ := l.r.Availability()
-	return s != nil && s.proven.Load() && !state.Suspected
+	return s != nil && s.uplinkVerified.Load() && !state.Suspected
 }
 
 // Hop implements tunnel.Edge.
@@ -283,8 +283,8 @@ func (l *edgeLink) SendConnected(to i2p.Hash, m i2np.Message) error {
 	if s == nil {
 		return transport.ErrNotConnected
 	}
-	if s.pulse.Sent(); m.Type == i2np.TypeTunnelData && s.unanswered.Load() == nil {
-		s.unanswered.Store(new(time.Now()))
+	if s.pulse.Sent(); m.Type == i2np.TypeTunnelData && s.awaitingSince.Load() == nil {
+		s.awaitingSince.Store(new(time.Now()))
 	}
 	return s.SendConnected(to, m)
 }
@@ -314,7 +314,7 @@ func (l *edgeLink) Stats() transport.Stats {
 	if s := l.session.Load(); s != nil {
 		stats.Add(s.Stats())
 	}
-	stats.MessagesReceived = l.arrived.Load()
+	stats.MessagesReceived = l.networkMessages.Load()
 	return stats
 }
 

@@ -15,19 +15,19 @@ import (
 // When the edge's process exits, the connection closes. Two other failures leave the connection
 // open:
 //
-// If the edge hangs, it stops answering echo requests. The timeouts for this failure are derived
+// If the edge hangs, it stops replying to echo requests. The timeouts for this failure are derived
 // from the round-trip time of the echoes (see package liveness).
 //
-// If the edge's uplink fails, the edge still answers echo requests, but no tunnel delivers
+// If the edge's uplink fails, the edge still replies to echo requests, but no tunnel delivers
 // messages. The timeouts for this failure are derived from the round-trip time of the tunnels.
 //
 // In both cases the edge is first marked as suspected, so that traffic moves to other routers.
 // Later the session is closed, which discards all tunnels.
 
 const (
-	// edgeWatchInterval is the interval between checks of the session. An unanswered echo request
-	// is repeated at the same interval, because i2pd can leave a message in its netDB queue until
-	// the next message arrives.
+	// edgeWatchInterval is the interval between checks of the session. An echo request without a
+	// reply is retransmitted at the same interval, because i2pd can leave a message in its netDB
+	// queue until the next message arrives.
 	edgeWatchInterval = 2 * liveness.CheckInterval
 	edgeReadInterval  = 10 * time.Second
 	// edgeInfoLifetime is the age at which our RouterInfo is renewed. It keeps the RouterInfo
@@ -56,12 +56,12 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 		lossTimeout atomic.Int64
 	)
 	defer watching.Wait()
-	suspect := func() { l.update(func(a *Availability) { a.Suspected = hung.Load() || s.cutOff.Load() }) }
+	suspect := func() { l.update(func(a *Availability) { a.Suspected = hung.Load() || s.uplinkSilent.Load() }) }
 	edgeInfo := i2np.StoredRouterInfo(s.edge.Info)
 	watching.Go(func() {
 		s.pulse.Watch(ctx.Done(), func(timeout time.Duration) error {
 			lossTimeout.Store(int64(timeout))
-			s.pinged.Store(true)
+			s.echoPending.Store(true)
 			return s.echo(edgeInfo)
 		}, func(suspected bool) {
 			hung.Store(suspected)
@@ -78,19 +78,19 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 		if s.Stats().Connected > 1 { // the transport has reconnected with the same identity
 			s.close(errors.New("the edge closed the connection"))
 		}
-		if !s.pinged.Load() {
+		if !s.echoPending.Load() {
 			echoWait = 0
 		} else if echoWait += edgeWatchInterval; echoWait > time.Duration(lossTimeout.Load()) {
 			s.close(errEdgeHangs)
 		} else if echoWait > edgeWatchInterval {
 			_ = s.echo(edgeInfo) // a failed send counts as an unanswered request
 		}
-		if !s.proven.Load() {
+		if !s.uplinkVerified.Load() {
 			continue // the first tunnels may be slow to build, and there are no leases to withdraw yet
 		}
-		before := uplink.step
-		switch step := uplink.advance(s.unanswered.Load(), l.r.exploratory); {
-		case step == before:
+		oldStep := uplink.step
+		switch step := uplink.advance(s.awaitingSince.Load(), l.r.exploratory); {
+		case step == oldStep:
 			continue
 		case step == uplinkTested:
 			l.r.exploratory.Doubt()
@@ -99,14 +99,15 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 		case step == uplinkLost:
 			s.close(errEdgeCutOff)
 		}
-		s.cutOff.Store(uplink.step >= uplinkSuspected)
+		s.uplinkSilent.Store(uplink.step >= uplinkSuspected)
 		suspect()
 	}
 	return context.Cause(ctx)
 }
 
 // echo sends an echo request: a DatabaseStore message with the edge's own RouterInfo, which the
-// edge acknowledges and discards. Unless i2pd is a floodfill, it answers no other kind of request.
+// edge acknowledges and discards. Unless i2pd is a floodfill, it replies to no other kind of
+// request.
 func (s *edgeSession) echo(edgeInfo []byte) error {
 	store := i2np.DatabaseStore{Key: s.hash, Type: i2p.StoreRouterInfo, Token: 1 + i2np.RandomID()>>1, Gateway: s.info.Load().Hash(), Data: edgeInfo}
 	m := i2np.New(i2np.TypeDatabaseStore, store.Body())
@@ -159,18 +160,18 @@ type uplinkWatch struct {
 }
 
 // advance updates and returns the step. It must be called every edgeWatchInterval, with the current
-// value of edgeSession.unanswered.
-func (w *uplinkWatch) advance(unanswered *time.Time, tunnels *Pool) uplinkStep {
-	if unanswered == nil || unanswered != w.since {
-		*w = uplinkWatch{since: unanswered}
+// value of edgeSession.awaitingSince.
+func (w *uplinkWatch) advance(awaitingSince *time.Time, tunnels *Pool) uplinkStep {
+	if awaitingSince == nil || awaitingSince != w.since {
+		*w = uplinkWatch{since: awaitingSince}
 		return w.step
 	}
-	usual, overdue := tunnels.RoundTrip()
+	smoothedRTT, overdue := tunnels.RoundTrip()
 	if overdue == 0 {
 		overdue = initialUplinkTimeout
 	}
 	limits := [...]time.Duration{
-		uplinkWorking:   max(usual, minUplinkTestDelay),
+		uplinkWorking:   max(smoothedRTT, minUplinkTestDelay),
 		uplinkTested:    max(overdue, minUplinkSuspectDelay),
 		uplinkSuspected: max(4*overdue, minUplinkLossDelay),
 	}

@@ -40,9 +40,9 @@ func ProblemKinds() []ProblemKind {
 }
 
 type health struct {
-	mu        sync.Mutex
-	problems  map[ProblemKind]string
-	recovered time.Time // time of the router's start, or of the end of the last local outage
+	mu          sync.Mutex
+	problems    map[ProblemKind]string
+	recoveredAt time.Time // time of the router's start, or of the end of the last local outage
 }
 
 func (h *health) list() (all []Problem) {
@@ -64,18 +64,18 @@ func (h *health) has(kinds ...ProblemKind) bool {
 func (h *health) sinceOutage() time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return time.Since(h.recovered)
+	return time.Since(h.recoveredAt)
 }
 
 // report sets a problem, or clears it if text is empty. It logs when a problem begins and ends.
 func (r *Router) report(kind ProblemKind, text string) {
 	r.health.mu.Lock()
-	before := r.health.problems[kind]
+	oldText := r.health.problems[kind]
 	r.health.problems[kind] = text
 	r.health.mu.Unlock()
-	if before == "" && text != "" {
+	if oldText == "" && text != "" {
 		r.log.Warn(text, "problem", kind)
-	} else if before != "" && text == "" {
+	} else if oldText != "" && text == "" {
 		r.log.Info("router problem resolved", "problem", kind)
 	}
 }
@@ -105,9 +105,9 @@ type monitor struct {
 	*Router
 	meter
 	tick, wall    time.Time       // monotonic and wall time of the previous tick
-	silent        int             // ticks since a message arrived
+	silentTicks   int             // ticks since a message arrived
 	atLastMessage transport.Stats // statistics when the last message arrived
-	missing       netip.Addr      // an address of Config.Listen that the machine does not have
+	missingAddr   netip.Addr      // an address of Config.Listen that the machine does not have
 }
 
 func (r *Router) monitor() {
@@ -147,7 +147,7 @@ func (m *monitor) clockStepped(step time.Duration) {
 
 func (m *monitor) checkTraffic(stats transport.Stats) {
 	if stats.MessagesReceived == m.atLastMessage.MessagesReceived {
-		switch m.silent++; m.silent {
+		switch m.silentTicks++; m.silentTicks {
 		case probeTicks:
 			m.exploreNow.signal()
 		case offlineTicks:
@@ -159,13 +159,13 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 		return
 	}
 	failures := stats.FailedOut + stats.Rejected - m.atLastMessage.FailedOut - m.atLastMessage.Rejected
-	if m.silent >= offlineTicks || m.silent > 1 && failures >= outageFailures {
+	if m.silentTicks >= offlineTicks || m.silentTicks > 1 && failures >= outageFailures {
 		m.endOutage()
 	} else {
 		m.peers.Confirm(m.tick)
 	}
 	m.report(ProblemOffline, "")
-	m.silent, m.atLastMessage = 0, stats
+	m.silentTicks, m.atLastMessage = 0, stats
 }
 
 // disconnect drops all sessions and our tunnels, so that pools stop reporting their leases.
@@ -180,7 +180,7 @@ func (m *monitor) disconnect() {
 // endOutage clears the penalties that peers received during a local outage.
 func (r *Router) endOutage() {
 	r.health.mu.Lock()
-	r.health.recovered = time.Now()
+	r.health.recoveredAt = time.Now()
 	r.health.mu.Unlock()
 	r.peers.Forgive()
 }
@@ -190,10 +190,10 @@ func (m *monitor) checkAddresses() {
 	if err != nil {
 		return // a sandbox may hide the addresses
 	}
-	m.missing = netip.Addr{}
+	m.missingAddr = netip.Addr{}
 	for _, listen := range m.config.Listen {
 		if a := listen.Addr().Unmap(); a.IsGlobalUnicast() && !slices.Contains(local, a) {
-			m.missing = a
+			m.missingAddr = a
 		}
 	}
 	if only := m.config.ipv6Only(local); m.edge == nil && len(local) > 0 && m.facts().ipv6Only != only {
@@ -205,8 +205,8 @@ func (m *monitor) checkAddresses() {
 func (m *monitor) addressProblem(stats transport.Stats) string {
 	const fix = "correct the router's address setting and restart it, or set it to auto, or remove the setting"
 	switch {
-	case m.missing.IsValid():
-		return fmt.Sprintf("this machine does not have the address %v: %s", m.missing, fix)
+	case m.missingAddr.IsValid():
+		return fmt.Sprintf("this machine does not have the address %v: %s", m.missingAddr, fix)
 	case len(m.config.Addresses) > 0 && stats.Rejected-m.atLastMessage.Rejected >= addressRejections:
 		return fmt.Sprintf("peers reject this router, probably because it publishes the address %v and connects from another: %s", m.config.Addresses, fix)
 	}

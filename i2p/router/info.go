@@ -44,9 +44,9 @@ type ownInfo struct {
 }
 
 func (r *Router) facts() facts {
-	r.own.mu.Lock()
-	defer r.own.mu.Unlock()
-	return r.own.facts
+	r.ownInfo.mu.Lock()
+	defer r.ownInfo.mu.Unlock()
+	return r.ownInfo.facts
 }
 
 // capabilities returns the letters of the "caps" option, in i2pd's order.
@@ -79,11 +79,11 @@ func (c *Config) capabilities(reachable bool, load float64) string {
 
 // families returns the IP versions that the router uses.
 func (c *Config) families(ipv6Only bool) [2]bool {
-	given := c.Addresses
+	addresses := c.Addresses
 	if c.AutoAddress {
-		given = c.Listen
+		addresses = c.Listen
 	}
-	if first := byFamily(given); len(given) > 0 {
+	if first := byFamily(addresses); len(addresses) > 0 {
 		return [2]bool{first[ssu2.IPv4].IsValid(), first[ssu2.IPv6].IsValid()}
 	}
 	return [2]bool{!ipv6Only || !c.strict(), ipv6Only} // a private network may be on the IPv4 loopback
@@ -135,19 +135,19 @@ func describe(c *Config, k *keys, f facts) i2p.RouterInfo {
 
 // updateInfo changes the facts, and renews the RouterInfo if that changes its content.
 func (r *Router) updateInfo(change func(*facts)) {
-	r.own.mu.Lock()
-	defer r.own.mu.Unlock()
-	change(&r.own.facts)
-	if old, next := r.Info(), describe(&r.config, r.keys, r.own.facts); !reflect.DeepEqual(old.Addresses, next.Addresses) || !maps.Equal(old.Options, next.Options) {
+	r.ownInfo.mu.Lock()
+	defer r.ownInfo.mu.Unlock()
+	change(&r.ownInfo.facts)
+	if old, next := r.Info(), describe(&r.config, r.keys, r.ownInfo.facts); !reflect.DeepEqual(old.Addresses, next.Addresses) || !maps.Equal(old.Options, next.Options) {
 		r.signLocked(next)
 	}
 }
 
 // renewInfo gives the RouterInfo a new date.
 func (r *Router) renewInfo() {
-	r.own.mu.Lock()
-	defer r.own.mu.Unlock()
-	r.signLocked(describe(&r.config, r.keys, r.own.facts))
+	r.ownInfo.mu.Lock()
+	defer r.ownInfo.mu.Unlock()
+	r.signLocked(describe(&r.config, r.keys, r.ownInfo.facts))
 }
 
 // signLocked makes next the current RouterInfo and triggers its publication.
@@ -175,7 +175,7 @@ func (r *Router) signLocked(next i2p.RouterInfo) {
 // Describe returns the RouterInfo that a Config's router would publish, generating its keys if
 // necessary. The routers of a new private network must know each other before they start.
 func Describe(config Config) (*i2p.RouterInfo, error) {
-	if err := config.complete(); err != nil {
+	if err := config.setDefaults(); err != nil {
 		return nil, err
 	}
 	if config.Edge != "" {

@@ -28,7 +28,7 @@ const (
 
 // A meter holds the monitor's traffic measurements.
 type meter struct {
-	last          transport.Stats
+	lastStats     transport.Stats
 	in, out       float64 // bytes per second
 	load          float64
 	congestionDue time.Time
@@ -48,9 +48,9 @@ func nextCongestionUpdate(now time.Time) time.Time {
 // measure updates the traffic rates, and the flags of the RouterInfo that depend on traffic.
 func (m *monitor) measure(stats transport.Stats, now time.Time) {
 	seconds := now.Sub(m.tick).Seconds()
-	m.in += (float64(stats.BytesReceived-m.last.BytesReceived)/seconds - m.in) / rateTicks
-	m.out += (float64(stats.BytesSent-m.last.BytesSent)/seconds - m.out) / rateTicks
-	m.last = stats
+	m.in += (float64(stats.BytesReceived-m.lastStats.BytesReceived)/seconds - m.in) / rateTicks
+	m.out += (float64(stats.BytesSent-m.lastStats.BytesSent)/seconds - m.out) / rateTicks
+	m.lastStats = stats
 	m.counters.rateIn.Store(int64(m.in))
 	m.counters.rateOut.Store(int64(m.out))
 

@@ -41,7 +41,7 @@ func (r *Router) NewPool(config PoolConfig) *Pool {
 	}
 	p.Pool = r.tunnels.NewPool(config)
 	if !config.Exploratory {
-		r.avoid(p.Pool, config.Avoid)
+		r.setSiblings(p.Pool, config.Avoid)
 	}
 	return p
 }

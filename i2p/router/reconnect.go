@@ -14,10 +14,10 @@ import (
 // reconnectTimeout allows for a handshake with two lost segments.
 const reconnectTimeout = 8 * time.Second
 
-// closed reconnects to a peer that shares a tunnel with us, since the peer may only have closed an
-// idle session. It treats our own and transit tunnels alike, so that the peer cannot distinguish
-// them.
-func (r *Router) closed(peer i2p.Hash, cause error) {
+// onSessionClosed reconnects to a peer that shares a tunnel with us, since the peer may only have
+// closed an idle session. It treats our own and transit tunnels alike, so that the peer cannot
+// distinguish them.
+func (r *Router) onSessionClosed(peer i2p.Hash, cause error) {
 	r.log.Debug("session closed", "peer", peer, "err", cause)
 	r.running.Go(func() {
 		if !r.neighbours.has(peer) {
@@ -36,9 +36,9 @@ func (r *Router) closed(peer i2p.Hash, cause error) {
 // tunnel. Membership depends only on messages that the peer has seen itself, not on whether the
 // tunnel is ours or a transit tunnel.
 type neighbours struct {
-	mu    sync.Mutex
-	last  map[i2p.Hash]time.Time
-	swept time.Time
+	mu          sync.Mutex
+	lastBuildAt map[i2p.Hash]time.Time
+	sweptAt     time.Time
 }
 
 const (
@@ -54,29 +54,29 @@ func (n *neighbours) note(peer i2p.Hash, m i2np.Message) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := time.Now()
-	if n.last == nil {
-		n.last = map[i2p.Hash]time.Time{}
+	if n.lastBuildAt == nil {
+		n.lastBuildAt = map[i2p.Hash]time.Time{}
 	}
-	if now.Sub(n.swept) > time.Minute {
-		n.swept = now
-		maps.DeleteFunc(n.last, func(_ i2p.Hash, at time.Time) bool { return now.Sub(at) > neighbourLifetime })
+	if now.Sub(n.sweptAt) > time.Minute {
+		n.sweptAt = now
+		maps.DeleteFunc(n.lastBuildAt, func(_ i2p.Hash, at time.Time) bool { return now.Sub(at) > neighbourLifetime })
 	}
-	evict(n.last, maxNeighbours)
-	n.last[peer] = now
+	evict(n.lastBuildAt, maxNeighbours)
+	n.lastBuildAt[peer] = now
 }
 
 func (n *neighbours) has(peer i2p.Hash) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return time.Since(n.last[peer]) <= neighbourLifetime
+	return time.Since(n.lastBuildAt[peer]) <= neighbourLifetime
 }
 
 // take returns all neighbours and forgets them.
 func (n *neighbours) take() []i2p.Hash {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	defer clear(n.last)
-	return slices.Collect(maps.Keys(n.last))
+	defer clear(n.lastBuildAt)
+	return slices.Collect(maps.Keys(n.lastBuildAt))
 }
 
 // evict removes random entries until m has fewer than limit.

@@ -53,7 +53,7 @@ type Router struct {
 	tunnels     *tunnel.Tunnels
 	exploratory *Pool
 	info        atomic.Pointer[i2p.RouterInfo]
-	own         ownInfo
+	ownInfo     ownInfo
 	clock       clock
 	neighbours  neighbours
 	health      health
@@ -93,7 +93,7 @@ const (
 // Start starts a router. Its first tunnels take some seconds; see Pool.Ready. The router closes
 // when ctx is canceled.
 func Start(ctx context.Context, config Config) (*Router, error) {
-	if err := config.complete(); err != nil {
+	if err := config.setDefaults(); err != nil {
 		return nil, err
 	}
 	keys, err := config.openDir()
@@ -102,7 +102,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	}
 	r := &Router{
 		config: config, keys: keys, hash: keys.router.Identity.Hash(), log: config.Log, machine: config.machine(),
-		health:     health{problems: map[ProblemKind]string{}, recovered: time.Now()},
+		health:     health{problems: map[ProblemKind]string{}, recoveredAt: time.Now()},
 		publishNow: newTrigger(), exploreNow: newTrigger(), reseedNow: newTrigger(), serving: make(chan struct{}),
 	}
 	r.peers = peers.New(peers.Config{
@@ -164,7 +164,7 @@ func (r *Router) open(ctx context.Context) error {
 			}
 		},
 	})
-	exposure := r.config.exposure(r.own.ssu2)
+	exposure := r.config.exposure(r.ownInfo.ssu2)
 	close(r.serving)
 	r.transport.Serve()
 	if known, _ := r.db.Len(); r.config.Network == nil {
@@ -367,7 +367,7 @@ func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, 
 	}
 	r.counters.built(err)
 	switch {
-	case r.edge != nil && r.edgeIsToBlame(hops, err):
+	case r.edge != nil && r.attributeToEdge(hops, err):
 	case err == nil:
 		r.peers.Accepted(routers, took)
 	case errors.Is(err, tunnel.ErrSlow):

@@ -139,7 +139,7 @@ func (r *Router) Status() Status {
 		s.NetDB.RoutersRejected += r.contacts.Stats().RoutersRejected
 	}
 	s.Known, s.Floodfills = r.db.Len()
-	s.ClockAhead, s.ClockPeers = r.clock.ahead()
+	s.ClockAhead, s.ClockPeers = r.clock.offset()
 	r.transportStatus(&s)
 	return s
 }

@@ -44,10 +44,10 @@ func (r *Router) openTransports() (err error) {
 	}
 	local, err := r.machine.Addresses()
 	booting := err == nil && len(local) == 0 // the network is not up yet
-	r.own.facts = facts{ssu2: c.ssu2Mode(r.hash), ipv6Only: c.ipv6Only(local)}
+	r.ownInfo.facts = facts{ssu2: c.ssu2Mode(r.hash), ipv6Only: c.ipv6Only(local)}
 	if c.AutoAddress && len(c.Listen) == 0 {
 		c.Listen = []netip.AddrPort{netip.AddrPortFrom(wildcards[ssu2.IPv4], r.keys.port)}
-		if r.own.ipv6Only {
+		if r.ownInfo.ipv6Only {
 			c.Listen[0] = netip.AddrPortFrom(wildcards[ssu2.IPv6], r.keys.port)
 		}
 	}
@@ -56,13 +56,13 @@ func (r *Router) openTransports() (err error) {
 	r.tcp, err = r.machine.NewTransport(ntcp2.Config{
 		Network: byte(c.networkID()), Private: !c.strict(), Router: r.hash, Keys: r.keys.ntcp2, Info: r.info.Load,
 		Listen: c.Listen, ListenEarly: booting, Sockets: c.sockets(), In: in, Out: out,
-		Receive: r.handle, Learned: r.addContact, Closed: r.closed, Skew: r.compareClock, Logger: r.log,
+		Receive: r.handle, Learned: r.addContact, Closed: r.onSessionClosed, Skew: r.compareClock, Logger: r.log,
 	})
 	if err != nil {
 		return err
 	}
 	all := []transport.Transport{r.tcp}
-	if r.own.ssu2 != SSU2Off {
+	if r.ownInfo.ssu2 != SSU2Off {
 		switch err := r.openSSU2(booting, in, out); {
 		case err == nil:
 			all = append(all, r.udp)
@@ -72,12 +72,12 @@ func (r *Router) openTransports() (err error) {
 		case c.needsSSU2():
 			return errors.Join(fmt.Errorf("ssu2: %w", err), r.tcp.Close())
 		default: // without an explicit SSU2 setting, the router must still start
-			r.own.ssu2 = SSU2Off
+			r.ownInfo.ssu2 = SSU2Off
 			r.report(ProblemUDP, fmt.Sprintf("SSU2 is off, which makes this router stand out: free its UDP port and restart it: %v", err))
 		}
 	}
-	r.transport = transport.NewMux(r.closed, all...)
-	info, err := i2p.SignRouterInfo(describe(c, r.keys, r.own.facts), r.keys.router)
+	r.transport = transport.NewMux(r.onSessionClosed, all...)
+	info, err := i2p.SignRouterInfo(describe(c, r.keys, r.ownInfo.facts), r.keys.router)
 	if err != nil {
 		return errors.Join(err, r.transport.Close())
 	}
@@ -108,9 +108,9 @@ func (r *Router) openSSU2(early bool, in, out *transport.Limiter) error {
 	if err == nil {
 		r.udp, err = ssu2.New(ssu2.Config{
 			Network: byte(c.networkID()), Private: !c.strict(), Router: r.keys.router, Keys: r.keys.ssu2, Info: r.info.Load,
-			Conns: conns, OutboundOnly: r.own.ssu2 == SSU2Outbound, Fixed: byFamily(c.Addresses), In: in, Out: out,
+			Conns: conns, OutboundOnly: r.ownInfo.ssu2 == SSU2Outbound, Fixed: byFamily(c.Addresses), In: in, Out: out,
 			Candidates: r.candidatePeers, Find: r.findIntroducer, Changed: r.reachabilityChanged,
-			Receive: r.handle, Learned: r.addContact, Closed: r.closed, Skew: r.compareClock, Logger: r.log,
+			Receive: r.handle, Learned: r.addContact, Closed: r.onSessionClosed, Skew: r.compareClock, Logger: r.log,
 		})
 	}
 	if err != nil {
@@ -134,7 +134,7 @@ func (r *Router) listenUDP(early bool) (conns []ssu2.PacketConn, err error) {
 			if err != nil {
 				return conns, err
 			}
-			conns, r.own.mtu[f] = append(conns, conn), interfaceMTU(at.Addr())
+			conns, r.ownInfo.mtu[f] = append(conns, conn), interfaceMTU(at.Addr())
 		}
 	}
 	if conns != nil {
