@@ -16,7 +16,7 @@ import (
 
 // A cost is what a site spends on new visitors. Allocations are a proxy for CPU time, which a test
 // cannot assert on.
-type cost struct{ diskEach, allocationsEach, heap int64 }
+type cost struct{ diskPerVisitor, allocationsPerVisitor, heap int64 }
 
 // newcomerCost sends a site first messages from perSecond new Destinations per second for two
 // seconds, and returns the cost.
@@ -62,9 +62,9 @@ func TestStrangersCostIsConstant(t *testing.T) {
 	if testing.Short() {
 		t.Skip("2,200 handshakes")
 	}
-	usual, tenfold := newcomerCost(t, 100), newcomerCost(t, 1000)
-	t.Logf("100 a second: %+v; 1,000 a second: %+v", usual, tenfold)
-	if tenfold.diskEach > usual.diskEach*5/4 || tenfold.allocationsEach > usual.allocationsEach*5/4 || tenfold.heap > 150*30_000 {
-		t.Errorf("cost at ten times the rate = %+v, want at most 25%% above %+v per visitor, and a heap of at most 4.5 MB", tenfold, usual)
+	baseline, tenfold := newcomerCost(t, 100), newcomerCost(t, 1000)
+	t.Logf("100 a second: %+v; 1,000 a second: %+v", baseline, tenfold)
+	if tenfold.diskPerVisitor > baseline.diskPerVisitor*5/4 || tenfold.allocationsPerVisitor > baseline.allocationsPerVisitor*5/4 || tenfold.heap > 150*30_000 {
+		t.Errorf("cost at ten times the rate = %+v, want at most 25%% above %+v per visitor, and a heap of at most 4.5 MB", tenfold, baseline)
 	}
 }

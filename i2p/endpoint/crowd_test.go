@@ -33,24 +33,24 @@ type crowdSite struct {
 	host
 	*sessiontest.Destination
 
-	mu   sync.Mutex
-	sent func(to i2p.Hash, garlic []byte, leaves time.Time)
+	mu       sync.Mutex
+	sendHook func(to i2p.Hash, garlic []byte, leaves time.Time)
 }
 
-// A narrowRouter is a fake router that is limited to the default bandwidth.
-type narrowRouter struct {
+// A limitedRouter is a fake router that is limited to the default bandwidth.
+type limitedRouter struct {
 	sink
-	site *crowdSite
-	busy time.Time
+	site      *crowdSite
+	busyUntil time.Time
 }
 
-func (r *narrowRouter) Capacity() (send, receive int) { return defaultBandwidth, defaultBandwidth }
+func (r *limitedRouter) Capacity() (send, receive int) { return defaultBandwidth, defaultBandwidth }
 
-func (r *narrowRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
+func (r *limitedRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 	r.site.mu.Lock()
 	defer r.site.mu.Unlock()
-	r.busy = time.Now().Add(max(time.Until(r.busy), 0) + time.Duration(capacity.Cost(len(garlic)))*time.Second/defaultBandwidth)
-	r.site.sent(to.Gateway, garlic, r.busy)
+	r.busyUntil = time.Now().Add(max(time.Until(r.busyUntil), 0) + time.Duration(capacity.Cost(len(garlic)))*time.Second/defaultBandwidth)
+	r.site.sendHook(to.Gateway, garlic, r.busyUntil)
 	return nil
 }
 
@@ -67,7 +67,7 @@ func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
 	testkit.Must(s.stack.Listen(0))
 	s.endpoint.Attach(&s.host)
 	for range routers {
-		s.links = append(s.links, s.endpoint.Connect("", &narrowRouter{site: s}))
+		s.links = append(s.links, s.endpoint.Connect("", &limitedRouter{site: s}))
 	}
 	t.Cleanup(func() {
 		s.onSend(func(i2p.Hash, []byte, time.Time) {})
@@ -80,7 +80,7 @@ func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
 func (s *crowdSite) onSend(sent func(i2p.Hash, []byte, time.Time)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sent = sent
+	s.sendHook = sent
 }
 
 // admit makes 400 new visitors per second complete a handshake, through each router in turn. The
@@ -147,10 +147,10 @@ func TestManyVisitors(t *testing.T) {
 		before := liveHeap()
 		s.admit(t, visitors, streams)
 		time.Sleep(14 * time.Minute) // wait until the visitors have freed their side
-		each, sessions, open := (liveHeap()-before)/visitors, s.endpoint.Usage().Sessions, s.stack.Stats().Open
-		t.Logf("%d sessions and %d streams, %d bytes for each session", sessions, open, each)
-		if sessions != visitors || open != streams || each > 15_000 {
-			t.Errorf("%d sessions of %d bytes each and %d streams, want %d sessions of at most 15,000 bytes and %d streams", sessions, each, open, visitors, streams)
+		bytesPerSession, sessions, open := (liveHeap()-before)/visitors, s.endpoint.Usage().Sessions, s.stack.Stats().Open
+		t.Logf("%d sessions and %d streams, %d bytes for each session", sessions, open, bytesPerSession)
+		if sessions != visitors || open != streams || bytesPerSession > 15_000 {
+			t.Errorf("%d sessions of %d bytes each and %d streams, want %d sessions of at most 15,000 bytes and %d streams", sessions, bytesPerSession, open, visitors, streams)
 		}
 	})
 }
@@ -186,9 +186,9 @@ func TestNoticesInACrowd(t *testing.T) {
 			}
 		}
 		t.Logf("lost router's visitors notified after %v (among the first %d), %d of %d visitors after %v; longest queue %v", affected, last+1, len(notified), visitors, all, queue)
-		// Some other visitors were also answered through the lost router, hence the factor of 2.
+		// Some other visitors also got replies through the lost router, hence the factor of 2.
 		if affected > 3*time.Second || last > 2*visitors/routers || len(notified) != visitors || queue > 2*time.Second {
-			t.Errorf("notices were too slow or incomplete, want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", 2*visitors/routers, visitors)
+			t.Errorf("lost router's visitors notified after %v and among the first %d, %d visitors notified, queue %v; want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", affected, last+1, len(notified), queue, 2*visitors/routers, visitors)
 		}
 	})
 }
@@ -214,23 +214,23 @@ func TestFullRouterPushesBack(t *testing.T) {
 	})
 }
 
-// An answerer replies to each message, and marks it done.
-type answerer struct {
+// A replyingUser is an endpoint.User that replies to each message, and then calls done.Done.
+type replyingUser struct {
 	*host
 	done *sync.WaitGroup
 }
 
-func (a answerer) Receive(p endpoint.Packet) {
+func (a replyingUser) Receive(p endpoint.Packet) {
 	a.endpoint.Send(p.From, payload.Payload{})
 	a.done.Done()
 }
 
-// BenchmarkHandshake measures answering new ML-KEM visitors that all arrive through one router. Run
-// it with -cpu 1,2.
+// BenchmarkHandshake measures replying to new ML-KEM visitors that all arrive through one router.
+// Run it with -cpu 1,2.
 func BenchmarkHandshake(b *testing.B) {
 	s := newCrowdSite(b, ratchet.Config{MaxNewPerSecond: 1 << 30}, 0)
 	var done sync.WaitGroup
-	s.endpoint.Attach(answerer{&s.host, &done})
+	s.endpoint.Attach(replyingUser{&s.host, &done})
 	l, messages := s.endpoint.Connect("", &sink{}), make([][]byte, b.N)
 	for i := range messages {
 		messages[i] = sessiontest.New(b, ratchet.Config{}, nil).Message(s.Destination, payload.Payload{})

@@ -22,9 +22,9 @@ type fakeNetwork struct {
 	leaseSets map[i2p.Hash]*i2p.LeaseSet2
 	delay     time.Duration // one way
 
-	lose func(from *fakeRouter, flow uint64) bool // may be nil
-	// queue, if set, returns how long a message is queued before the delay starts.
-	queue func(from, to *fakeRouter, flow uint64, size int) time.Duration
+	shouldDrop func(from *fakeRouter, flow uint64) bool // may be nil
+	// queueDelay, if set, returns how long a message is queued before the delay starts.
+	queueDelay func(from, to *fakeRouter, flow uint64, size int) time.Duration
 
 	lookups, stores atomic.Int32
 }
@@ -40,6 +40,7 @@ type fakeRouter struct {
 	messages  chan message
 }
 
+// A message is a garlic message in transit to a fakeRouter.
 type message struct {
 	tunnel uint32
 	garlic []byte
@@ -111,13 +112,13 @@ func (r *fakeRouter) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 	}
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
-	if r.net.lose != nil && r.net.lose(r, flow) {
+	if r.net.shouldDrop != nil && r.net.shouldDrop(r, flow) {
 		return nil
 	}
 	if end := r.net.byTunnel[to.Tunnel]; end != nil && !r.hung.Load() && time.Now().Before(to.End) {
 		var wait time.Duration
-		if r.net.queue != nil {
-			wait = r.net.queue(r, end, flow, len(garlic))
+		if r.net.queueDelay != nil {
+			wait = r.net.queueDelay(r, end, flow, len(garlic))
 		}
 		m := message{to.Tunnel, bytes.Clone(garlic), time.Now().Add(wait + r.net.delay)}
 		if wait == 0 {
@@ -172,7 +173,7 @@ func TestDoubt(t *testing.T) {
 			}
 		}()
 		conn := visitor.dial(ctx, t, site.keys.Destination)
-		longest := func(duration time.Duration) (pause time.Duration) {
+		readLongestPause := func(duration time.Duration) (pause time.Duration) {
 			b := make([]byte, 64<<10)
 			for end, last := time.Now().Add(duration), time.Now(); last.Before(end); last = time.Now() {
 				if _, err := conn.Read(b); err != nil && err != io.EOF {
@@ -182,7 +183,7 @@ func TestDoubt(t *testing.T) {
 			}
 			return pause
 		}
-		longest(5 * time.Second)
+		readLongestPause(5 * time.Second)
 		busiest := 0
 		for i, s := range site.endpoint.Stats() {
 			if s.Remotes > 0 {
@@ -196,7 +197,7 @@ func TestDoubt(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		if pause := longest(10 * time.Second); pause > suspectDelay+5*defaultDelay {
+		if pause := readLongestPause(10 * time.Second); pause > suspectDelay+5*defaultDelay {
 			t.Errorf("download paused for %v, want at most %v", pause, suspectDelay+5*defaultDelay)
 		}
 		if n := site.publisher.Status().Leases; n != 2 {
@@ -206,7 +207,7 @@ func TestDoubt(t *testing.T) {
 		if err := site.publisher.Doubt(lost.link, false); err != nil {
 			t.Error(err)
 		}
-		if pause := longest(10 * time.Second); pause > 5*defaultDelay {
+		if pause := readLongestPause(10 * time.Second); pause > 5*defaultDelay {
 			t.Errorf("download paused for %v when the router recovered, want at most %v", pause, 5*defaultDelay)
 		}
 		if n := site.publisher.Status().Leases; n != 3 {

@@ -99,6 +99,7 @@ func (h *host) Receive(p endpoint.Packet) {
 	}
 }
 
+// A link adapts a host's endpoint to streaming.Link.
 type link host
 
 func (l *link) Heard(from *streaming.Remote, via any) {

@@ -12,11 +12,11 @@ import (
 // TestForeignKey checks that a visitor still receives replies at its own tunnels after the site has
 // looked up another Destination's LeaseSet that contains the visitor's encryption key.
 func TestForeignKey(t *testing.T) {
-	for name, early := range map[string]bool{"before the first visit": true, "after the first visit": false} {
+	for name, forgeFirst := range map[string]bool{"before the first visit": true, "after the first visit": false} {
 		t.Run(name, func(t *testing.T) {
 			withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
-				site, visitor, thief := newHost(ctx, t, false), newHost(ctx, t, true), newHost(ctx, t, true)
-				for _, h := range []*host{site, visitor, thief} {
+				site, visitor, attacker := newHost(ctx, t, false), newHost(ctx, t, true), newHost(ctx, t, true)
+				for _, h := range []*host{site, visitor, attacker} {
 					network.join(ctx, h)
 					if err := h.endpoint.Ready(ctx); err != nil {
 						t.Fatal(err)
@@ -43,14 +43,14 @@ func TestForeignKey(t *testing.T) {
 						t.Errorf("visitor read %q, %v; want %q", page, err, "page")
 					}
 				}
-				if !early {
+				if !forgeFirst {
 					visit()
 				}
 				end := time.Now().Add(9 * time.Minute)
-				forged := &i2p.LeaseSet2{Destination: thief.keys.Destination, Published: time.Now().Add(time.Second), Expires: end, Keys: visitor.endpoint.Keys(),
-					Leases: []i2p.Lease{{Tunnel: 3, End: end}}} // the thief's tunnel
-				network.leaseSets[thief.keys.Destination.Hash()] = forged
-				_ = site.endpoint.Find(ctx, thief.keys.Destination.Hash())
+				forged := &i2p.LeaseSet2{Destination: attacker.keys.Destination, Published: time.Now().Add(time.Second), Expires: end, Keys: visitor.endpoint.Keys(),
+					Leases: []i2p.Lease{{Tunnel: 3, End: end}}} // the attacker's tunnel
+				network.leaseSets[attacker.keys.Destination.Hash()] = forged
+				_ = site.endpoint.Find(ctx, attacker.keys.Destination.Hash())
 				visit()
 			})
 		})

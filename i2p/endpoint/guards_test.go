@@ -173,14 +173,15 @@ func TestFalseConfirmation(t *testing.T) {
 	})
 }
 
-type counter struct {
+// A countingUser is an endpoint.User that counts packets and records the last sender.
+type countingUser struct {
 	packets int
 	from    i2p.Hash
 }
 
-func (c *counter) Receive(p endpoint.Packet) { c.packets++; c.from = p.From }
-func (*counter) Active(i2p.Hash) bool        { return false }
-func (*counter) Moved(i2p.Hash, time.Time)   {}
+func (c *countingUser) Receive(p endpoint.Packet) { c.packets++; c.from = p.From }
+func (*countingUser) Active(i2p.Hash) bool        { return false }
+func (*countingUser) Moved(i2p.Hash, time.Time)   {}
 
 // FuzzReceive checks that, after any input from a visitor or a router, the visitor's next packet is
 // delivered with the right sender.
@@ -192,7 +193,7 @@ func FuzzReceive(f *testing.F) {
 	f.Fuzz(func(t *testing.T, store bool, body []byte) {
 		synctest.Test(t, func(t *testing.T) {
 			config := ratchet.Config{Types: []i2p.CryptoType{i2p.CryptoX25519}}
-			site, visitor, user := sessiontest.New(t, config, nil), sessiontest.New(t, config, nil), &counter{}
+			site, visitor, user := sessiontest.New(t, config, nil), sessiontest.New(t, config, nil), &countingUser{}
 			e := site.Endpoint()
 			e.Attach(user)
 			l := e.Connect("", &sink{})
@@ -202,9 +203,9 @@ func FuzzReceive(f *testing.F) {
 			}
 			l.Receive(bytes.Clone(body))
 			l.Receive(visitor.Seal(site, clove))
-			*user = counter{}
+			*user = countingUser{}
 			l.Receive(visitor.Message(site, payload.Payload{}))
-			if time.Sleep(time.Second); *user != (counter{1, visitor.Hash}) {
+			if time.Sleep(time.Second); *user != (countingUser{1, visitor.Hash}) {
 				t.Errorf("received %d packets from %v, want 1 from %v", user.packets, user.from, visitor.Hash)
 			}
 		})

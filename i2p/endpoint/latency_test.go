@@ -27,6 +27,8 @@ type wan struct {
 	routers []*fakeRouter
 }
 
+// onWAN runs a test against a site on the given number of routers. serve handles each of the site's
+// streams.
 func onWAN(t *testing.T, routers int, serve func(net.Conn), test func(*testing.T, *wan)) {
 	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		network.delay = roundTrip / 2
@@ -68,8 +70,8 @@ func (w *wan) visitor() (*host, *fakeRouter) {
 
 func (w *wan) dial(from *host) net.Conn { return from.dial(w.ctx, w.t, w.site.keys.Destination) }
 
-// serving returns the router of the site's only visitor.
-func (w *wan) serving() *fakeRouter {
+// servingRouter returns the router of the site's only visitor.
+func (w *wan) servingRouter() *fakeRouter {
 	for i, s := range w.site.endpoint.Stats() {
 		if s.Remotes > 0 {
 			return w.routers[i]
@@ -87,12 +89,14 @@ func (w *wan) failTunnel(r *fakeRouter) {
 	r.replaceTunnel(w.site)
 }
 
-func (w *wan) knows(visitor *host, r *fakeRouter) bool {
+// hasLease reports whether the visitor's copy of the site's LeaseSet lists r's tunnel.
+func (w *wan) hasLease(visitor *host, r *fakeRouter) bool {
 	return slices.ContainsFunc(visitor.endpoint.LeaseSet(w.site.keys.Destination.Hash()).Leases, r.lease.SameTunnel)
 }
 
 func echo(conn net.Conn) { io.Copy(conn, conn) }
 
+// trickle writes 1,500 bytes every 100 ms until a write fails.
 func trickle(conn net.Conn) {
 	for err := error(nil); err == nil; time.Sleep(100 * time.Millisecond) {
 		_, err = conn.Write(make([]byte, 1500))
@@ -109,6 +113,7 @@ func sendByte(t *testing.T, from, to net.Conn, timeout time.Duration) {
 	}
 }
 
+// longestPause reads from conn for the given duration, and returns the longest wait for data.
 func longestPause(t *testing.T, conn net.Conn, duration time.Duration) (pause time.Duration) {
 	t.Helper()
 	b := make([]byte, 1<<20)
@@ -126,15 +131,15 @@ func TestParallelFirstRequests(t *testing.T) {
 	onWAN(t, 3, func(conn net.Conn) { conn.Write(make([]byte, size)) }, func(t *testing.T, w *wan) {
 		visitor, _ := w.visitor()
 		start := time.Now()
-		var all sync.WaitGroup
+		var wg sync.WaitGroup
 		for range 6 {
-			all.Go(func() {
+			wg.Go(func() {
 				if _, err := io.ReadFull(w.dial(visitor), make([]byte, size)); err != nil {
 					t.Error(err)
 				}
 			})
 		}
-		all.Wait()
+		wg.Wait()
 		if took, retransmits := time.Since(start), w.site.stack.Stats().Retransmits; took > 5*roundTrip || retransmits > 0 {
 			t.Errorf("six files took %v with %d retransmissions, want at most %v and none", took, retransmits, 5*roundTrip)
 		}
@@ -148,7 +153,7 @@ func TestFailoverPause(t *testing.T) {
 			visitor, _ := w.visitor()
 			conn := w.dial(visitor)
 			longestPause(t, conn, 30*time.Second)
-			r := w.serving()
+			r := w.servingRouter()
 			r.hung.Store(true)
 			go func() {
 				if name == "black hole" {
@@ -172,7 +177,7 @@ func (w *wan) watchFlows(tenths int) (count func() int) {
 	random, flows, first := rand.New(rand.NewPCG(1, 2)), map[uint64]int{}, uint64(0)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.lose = func(from *fakeRouter, flow uint64) bool {
+	w.shouldDrop = func(from *fakeRouter, flow uint64) bool {
 		if !slices.Contains(w.routers, from) {
 			return false
 		}
@@ -218,7 +223,7 @@ func TestLossyPathIsLeft(t *testing.T) {
 }
 
 // TestWorkingPathIsKept checks that a working path is kept for a visitor's next page, although i2pd
-// never acks the CLOSE that answers its own.
+// never acks the CLOSE that is sent in reply to its own.
 func TestWorkingPathIsKept(t *testing.T) {
 	onWAN(t, 1, echo, func(t *testing.T, w *wan) {
 		visitor, r := w.visitor()
@@ -241,7 +246,7 @@ func TestSuspicionIsCheap(t *testing.T) {
 		visitor, _ := w.visitor()
 		conn := w.dial(visitor)
 		longestPause(t, conn, 10*time.Second)
-		serving, stores := w.serving(), w.stores.Load()
+		serving, stores := w.servingRouter(), w.stores.Load()
 		suspect := func(r *fakeRouter) {
 			w.site.publisher.Doubt(r.link, true)
 			longestPause(t, conn, time.Second)
@@ -252,13 +257,13 @@ func TestSuspicionIsCheap(t *testing.T) {
 			if r == serving {
 				continue
 			}
-			if suspect(r); !w.knows(visitor, r) || w.site.stack.Stats().Retransmits > 0 {
+			if suspect(r); !w.hasLease(visitor, r) || w.site.stack.Stats().Retransmits > 0 {
 				t.Error("suspecting another router removed its lease from the visitor or caused retransmissions")
 			}
 		}
 		suspect(serving)
-		if n := w.site.stack.Stats().Retransmits; w.knows(visitor, serving) || n > 2 {
-			t.Errorf("visitor still has the suspected router's lease: %v, %d retransmissions; want false and at most 2", w.knows(visitor, serving), n)
+		if n := w.site.stack.Stats().Retransmits; w.hasLease(visitor, serving) || n > 2 {
+			t.Errorf("visitor still has the suspected router's lease: %v, %d retransmissions; want false and at most 2", w.hasLease(visitor, serving), n)
 		}
 		if n := w.stores.Load() - stores; n != 0 {
 			t.Errorf("%d LeaseSets were published because of suspicions, want 0", n)
@@ -316,9 +321,9 @@ func TestLeaseEndsEarly(t *testing.T) {
 				conn.Close()
 			}
 			time.Sleep(time.Minute)
-			r := w.serving()
+			r := w.servingRouter()
 			w.failTunnel(r)
-			if time.Sleep(roundTrip); !w.knows(visitor, r) {
+			if time.Sleep(roundTrip); !w.hasLease(visitor, r) {
 				t.Errorf("stream open: %v: the visitor still has the dead lease", open)
 			}
 		})

@@ -25,7 +25,7 @@ func (w *wan) limitRouters(routers, bandwidth int) {
 	in, out := map[*fakeRouter]time.Time{}, map[*fakeRouter]time.Time{}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.queue = func(from, to *fakeRouter, _ uint64, size int) time.Duration {
+	w.queueDelay = func(from, to *fakeRouter, _ uint64, size int) time.Duration {
 		r, busy := from, out
 		if to.limit.Load() > 0 {
 			r, busy = to, in
@@ -36,8 +36,8 @@ func (w *wan) limitRouters(routers, bandwidth int) {
 	}
 }
 
-// crowd makes each of n new visitors use a stream until stop is called.
-func (w *wan) crowd(n int, use func(net.Conn)) (visitors []*host, stop func()) {
+// startVisitors makes each of n new visitors use a stream until stop is called.
+func (w *wan) startVisitors(n int, use func(net.Conn)) (visitors []*host, stop func()) {
 	time.Sleep(time.Minute) // wait until the netDB has all leases
 	var running sync.WaitGroup
 	for range n {
@@ -73,12 +73,12 @@ func TestManyRouters(t *testing.T) {
 	}
 	for _, c := range sites {
 		t.Run(fmt.Sprint(c.routers), func(t *testing.T) {
-			onWAN(t, c.leases, endless, func(t *testing.T, w *wan) {
+			onWAN(t, c.leases, writeForever, func(t *testing.T, w *wan) {
 				w.limitRouters(c.routers, c.bandwidth)
 				for _, r := range w.routers[c.routers-c.slow:] {
 					r.limit.Store(int64(c.bandwidth / 4))
 				}
-				visitors, stop := w.crowd(2*c.routers+4*c.slow, discard)
+				visitors, stop := w.startVisitors(2*c.routers+4*c.slow, discard)
 				defer stop()
 				receivedAfter := func(d time.Duration) (n uint64) {
 					time.Sleep(d)
@@ -95,7 +95,7 @@ func TestManyRouters(t *testing.T) {
 				percent := rate / ((4*c.routers - 3*c.slow) * c.bandwidth / 400)
 				t.Logf("%d KiB/s, %d %% of the limits; highest inbound load %.2f", rate>>10, percent, inbound)
 				if percent < 75 || w.site.endpoint.Usage().InboundLimited {
-					t.Errorf("downloads use %d%% of the bandwidth, want at least 75%% without InboundLimited", percent)
+					t.Errorf("downloads use %d%% of the bandwidth with InboundLimited = %v, want at least 75%% without InboundLimited", percent, w.site.endpoint.Usage().InboundLimited)
 				}
 			})
 		})
@@ -105,7 +105,7 @@ func TestManyRouters(t *testing.T) {
 func TestInboundLimited(t *testing.T) {
 	onWAN(t, 1, discard, func(t *testing.T, w *wan) {
 		w.limitRouters(4, 64<<10)
-		_, stop := w.crowd(4, endless)
+		_, stop := w.startVisitors(4, writeForever)
 		time.Sleep(20 * time.Second)
 		during := w.site.endpoint.Usage().InboundLimited
 		stop()

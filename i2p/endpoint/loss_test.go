@@ -39,10 +39,10 @@ func TestLostWithLeader(t *testing.T) {
 		}
 		visitor.dial(ctx, t, site.keys.Destination).Close()
 		time.Sleep(time.Minute)
-		knows := func() bool {
+		hasLostLease := func() bool {
 			return slices.ContainsFunc(visitor.endpoint.LeaseSet(site.keys.Destination.Hash()).Leases, lost.lease.SameTunnel)
 		}
-		if !knows() {
+		if !hasLostLease() {
 			t.Fatal("the visitor lacks the router's lease before the loss")
 		}
 		leaderDown.Store(true)
@@ -54,7 +54,7 @@ func TestLostWithLeader(t *testing.T) {
 		time.Sleep(time.Second)
 		leaderDown.Store(false)
 		time.Sleep(3 * time.Second)
-		if knows() {
+		if hasLostLease() {
 			t.Error("the visitor still has the lost router's lease after a new leader signed")
 		}
 	})

@@ -14,10 +14,10 @@ func TestRetire(t *testing.T) {
 		network.join(ctx, site)
 		for i := range 20 {
 			time.Sleep(20 * time.Second)
-			successors := site.publisher.Retire(time.Now())
+			successorDate := site.publisher.Retire(time.Now())
 			time.Sleep(time.Second)
-			if ours := site.publisher.Status().Published; !ours.After(successors) {
-				t.Fatalf("the successor's LeaseSet %d is dated %v after the one sent to existing visitors, want it earlier", i, successors.Sub(ours))
+			if published := site.publisher.Status().Published; !published.After(successorDate) {
+				t.Fatalf("the successor's LeaseSet %d is dated %v after the one sent to existing visitors, want it earlier", i, successorDate.Sub(published))
 			}
 		}
 	})

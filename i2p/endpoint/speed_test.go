@@ -13,7 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
-func endless(conn net.Conn) {
+// writeForever writes to conn until a write fails.
+func writeForever(conn net.Conn) {
 	for b, err := make([]byte, 64<<10), error(nil); err == nil; {
 		_, err = conn.Write(b)
 	}
@@ -24,11 +25,11 @@ const probesPerPath = 2
 
 // A download holds the statistics of a one-minute download.
 type download struct {
-	rate         int // bytes per second
-	pause, queue time.Duration
-	repeated     float64 // fraction of packets retransmitted
-	paths        int     // paths that carried data
-	probed       int     // paths that were only probed
+	rate          int // bytes per second
+	pause, queue  time.Duration
+	retransmitted float64 // fraction of packets retransmitted
+	paths         int     // paths that carried data
+	probed        int     // paths that were only probed
 }
 
 // runDownload runs the given number of streams to one visitor. The site's nth path has the
@@ -45,24 +46,24 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 		}
 		network.delay = roundTrip / 2
 		w := &wan{fakeNetwork: network, ctx: ctx, t: t}
-		w.start(startHostWith(ctx, t, config, keys, false), 3, endless)
-		visitor, home := w.visitor()
+		w.start(startHostWith(ctx, t, config, keys, false), 3, writeForever)
+		visitor, visitorRouter := w.visitor()
 		rates, busy, start, stores := map[uint64]int{}, map[uint64]time.Time{}, time.Now(), w.stores.Load()
 		w.mu.Lock()
 		messages := map[uint64]int{}
-		w.lose = func(from *fakeRouter, flow uint64) bool {
-			if from != home {
+		w.shouldDrop = func(from *fakeRouter, flow uint64) bool {
+			if from != visitorRouter {
 				if messages[flow]++; messages[flow] == probesPerPath+1 {
 					d.paths++
 				}
 			}
-			if _, known := rates[flow]; !known && from != home {
+			if _, known := rates[flow]; !known && from != visitorRouter {
 				rates[flow] = rate(len(rates))
 			}
-			return from != home && rates[flow] == 0
+			return from != visitorRouter && rates[flow] == 0
 		}
-		w.queue = func(from, _ *fakeRouter, flow uint64, size int) time.Duration {
-			if from == home {
+		w.queueDelay = func(from, _ *fakeRouter, flow uint64, size int) time.Duration {
+			if from == visitorRouter {
 				return 0
 			}
 			wait := max(time.Until(busy[flow]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(rates[flow])
@@ -72,9 +73,9 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 			return wait
 		}
 		w.mu.Unlock()
-		var all sync.WaitGroup
+		var wg sync.WaitGroup
 		for range streams {
-			all.Go(func() {
+			wg.Go(func() {
 				conn := w.dial(visitor)
 				io.CopyN(io.Discard, conn, 1)
 				pause := longestPause(t, conn, time.Until(start.Add(time.Minute)))
@@ -83,9 +84,9 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 				d.pause, d.probed = max(d.pause, pause), len(rates)-d.paths
 			})
 		}
-		all.Wait()
+		wg.Wait()
 		sent := w.site.stack.Stats()
-		d.rate, d.repeated = int(visitor.stack.Stats().BytesIn/60), float64(sent.Retransmits)/float64(sent.PacketsOut)
+		d.rate, d.retransmitted = int(visitor.stack.Stats().BytesIn/60), float64(sent.Retransmits)/float64(sent.PacketsOut)
 		if n := w.stores.Load() - stores; n > 1 { // the last router's lease may still have been pending
 			t.Errorf("the download caused %d publications, want at most 1", n)
 		}
@@ -100,7 +101,7 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 func TestAllPathsSlow(t *testing.T) {
 	for _, streams := range []int{1, 8} {
 		d := runDownload(t, endpoint.Config{}, streams, func(int) int { return 100_000 })
-		if d.rate < 55_000 || d.pause >= 2*roundTrip || d.repeated > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 || d.paths+d.probed > 13 {
+		if d.rate < 55_000 || d.pause >= 2*roundTrip || d.retransmitted > 0.01 || d.queue > roundTrip*5/4 || d.paths > 5 || d.paths+d.probed > 13 {
 			t.Errorf("%d streams: download = %+v; want at least 55000 B/s, short pauses and queues, few retransmissions, and at most 5 paths used of 13 tried", streams, d)
 		}
 	}
@@ -108,10 +109,10 @@ func TestAllPathsSlow(t *testing.T) {
 
 func TestSlowPathIsLeft(t *testing.T) {
 	thirdIsFast := func(n int) int { return []int{48_000, 32_000, 1_000_000}[n%3] }
-	kept := runDownload(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
-	left := runDownload(t, endpoint.Config{}, 1, thirdIsFast)
-	if kept.paths != 1 || kept.probed != 0 || left.paths != 2 || left.rate < 3*kept.rate || left.repeated > 0.01 {
-		t.Errorf("download without path selection = %+v, with it = %+v; want 1 path without, and 2 paths at three times the rate with it", kept, left)
+	withoutSelection := runDownload(t, endpoint.Config{NoPathSelection: true}, 1, thirdIsFast)
+	withSelection := runDownload(t, endpoint.Config{}, 1, thirdIsFast)
+	if withoutSelection.paths != 1 || withoutSelection.probed != 0 || withSelection.paths != 2 || withSelection.rate < 3*withoutSelection.rate || withSelection.retransmitted > 0.01 {
+		t.Errorf("download without path selection = %+v, with it = %+v; want 1 path without, and 2 paths at three times the rate with it", withoutSelection, withSelection)
 	}
 }
 
@@ -129,7 +130,7 @@ func TestBestPathIsKept(t *testing.T) {
 func TestProbesRejectBadPaths(t *testing.T) {
 	for _, others := range []int{0, 5_000} {
 		d := runDownload(t, endpoint.Config{}, 8, func(n int) int { return []int{128_000, others}[min(n, 1)] })
-		if d.paths != 1 || d.probed == 0 || d.probed > 12 || d.repeated > 0 || d.rate < 85_000 {
+		if d.paths != 1 || d.probed == 0 || d.probed > 12 || d.retransmitted > 0 || d.rate < 85_000 {
 			t.Errorf("other paths at %d B/s: download = %+v, want 1 path, 1 to 12 probed, no retransmissions, and at least 85000 B/s", others, d)
 		}
 	}

@@ -22,8 +22,8 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// A subject is a router in its own process, through which others build tunnels.
-type subject struct {
+// A routerProcess is a router in its own process, through which others build tunnels.
+type routerProcess struct {
 	name    string
 	view    *view
 	command *exec.Cmd
@@ -41,16 +41,16 @@ func TestSoakBesideI2PD(t *testing.T) {
 	load, _ := os.ReadFile("/proc/loadavg")
 	t.Logf("load of the machine: %s", load)
 	for range 2 {
-		for _, s := range []*subject{ourProcess(t), stockProcess(t, binary)} {
+		for _, s := range []*routerProcess{ourProcess(t), stockProcess(t, binary)} {
 			s.measure(t)
 		}
 	}
 }
 
-func stockProcess(t *testing.T, binary string) *subject {
+func stockProcess(t *testing.T, binary string) *routerProcess {
 	v := startWitnesses(t)
 	dir := stockDir(t, v, 1_000_000)
-	return &subject{name: "i2pd", view: v, command: stockCommand(binary, dir), info: func() *i2p.RouterInfo {
+	return &routerProcess{name: "i2pd", view: v, command: stockCommand(binary, dir), info: func() *i2p.RouterInfo {
 		b, err := os.ReadFile(filepath.Join(dir, "router.info"))
 		if err != nil {
 			return nil
@@ -70,7 +70,7 @@ func processConfig(dir, address string) router.Config {
 	}
 }
 
-func ourProcess(t *testing.T) *subject {
+func ourProcess(t *testing.T) *routerProcess {
 	v := startWitnesses(t)
 	dir, address := stockDir(t, v, 0), netip.AddrPortFrom(i2pd.NewAddr(t), 20000).String()
 	info, err := router.Describe(processConfig(dir, address))
@@ -79,7 +79,7 @@ func ourProcess(t *testing.T) *subject {
 	}
 	command := exec.Command("/proc/self/exe", "-test.run=^TestRouterProcess$")
 	command.Env = append(os.Environ(), envDir+"="+dir, envAddress+"="+address)
-	return &subject{name: "ours", view: v, command: command, info: func() *i2p.RouterInfo { return info }}
+	return &routerProcess{name: "ours", view: v, command: command, info: func() *i2p.RouterInfo { return info }}
 }
 
 // TestRouterProcess is not a real test. It runs a router in a child process until it is killed.
@@ -97,7 +97,7 @@ func TestRouterProcess(t *testing.T) {
 }
 
 // usage returns the process's CPU time so far, and its resident memory.
-func (s *subject) usage() (busy time.Duration, megabytes float64) {
+func (s *routerProcess) usage() (busy time.Duration, megabytes float64) {
 	memory, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", s.command.Process.Pid))
 	if fields := strings.Fields(string(memory)); len(fields) > 1 {
 		pages, _ := strconv.Atoi(fields[1])
@@ -106,7 +106,7 @@ func (s *subject) usage() (busy time.Duration, megabytes float64) {
 	return i2pd.ProcessorTime(s.command.Process.Pid), megabytes
 }
 
-func (s *subject) measure(t *testing.T) {
+func (s *routerProcess) measure(t *testing.T) {
 	s.view.runs = []*run{{lifetimes: map[i2np.Type]time.Duration{}, sizes: map[i2np.Type]map[int]bool{}, requests: map[int]bool{}}}
 	s.command.Stdout, s.command.Stderr = io.Discard, io.Discard
 	start := time.Now()
@@ -131,10 +131,10 @@ func (s *subject) measure(t *testing.T) {
 		key, _ := ri.Identity.EncryptionKey()
 		return tunnel.Hop{Router: ri.Hash(), Key: key}
 	}
-	near := []tunnel.Hop{hop(s.view.infos[2])}
+	oneHop := []tunnel.Hop{hop(s.view.infos[2])}
 	hops := []tunnel.Hop{hop(s.info()), hop(s.view.infos[1])}
-	driver.tunnels.NewPool(tunnel.PoolConfig{Exploratory: true, Inbound: 1, Outbound: 1, InboundHops: near, OutboundHops: near})
-	pool := driver.tunnels.NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1, InboundHops: near, OutboundHops: hops})
+	driver.tunnels.NewPool(tunnel.PoolConfig{Exploratory: true, Inbound: 1, Outbound: 1, InboundHops: oneHop, OutboundHops: oneHop})
+	pool := driver.tunnels.NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1, InboundHops: oneHop, OutboundHops: hops})
 	for pool.Outbound(0) == nil {
 		select {
 		case <-time.After(20 * time.Millisecond):
@@ -164,7 +164,7 @@ func (v *view) lifetime(kind i2np.Type) time.Duration {
 
 // load sends through a tunnel as fast as messages arrive at its end, and returns the rate in MB/s
 // and the CPU time per MB.
-func (s *subject) load(t *testing.T, out *tunnel.Outbound, to i2p.Hash) (megabytes float64, cost time.Duration) {
+func (s *routerProcess) load(t *testing.T, out *tunnel.Outbound, to i2p.Hash) (megabytes float64, cost time.Duration) {
 	const size, window, total = 10_000, 6, 2000
 	busy, _ := s.usage()
 	start := time.Now()
@@ -197,11 +197,11 @@ func (s *subject) load(t *testing.T, out *tunnel.Outbound, to i2p.Hash) (megabyt
 // buildMany tries to build n more tunnels, and returns how many succeeded.
 func buildMany(ctx context.Context, pool *tunnel.Pool, hops []tunnel.Hop, n int) (built int) {
 	var mu sync.Mutex
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	slots := make(chan struct{}, 10)
 	for range n {
 		slots <- struct{}{}
-		all.Go(func() {
+		wg.Go(func() {
 			defer func() { <-slots }()
 			if _, _, err := pool.Build(ctx, hops, false); err == nil {
 				mu.Lock()
@@ -210,6 +210,6 @@ func buildMany(ctx context.Context, pool *tunnel.Pool, hops []tunnel.Hop, n int)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return built
 }
