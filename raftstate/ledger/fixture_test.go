@@ -22,8 +22,8 @@ import (
 // -write-fixtures flag creates the missing files for a new version.
 var writeFixtures = flag.Bool("write-fixtures", false, "create missing fixture files")
 
-// fixture returns the content of a file in testdata.
-func fixture(t *testing.T, name string, content func(io.Writer) error) []byte {
+// readFixture returns the content of a file in testdata.
+func readFixture(t *testing.T, name string, content func(io.Writer) error) []byte {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if _, err := os.Stat(path); *writeFixtures && errors.Is(err, os.ErrNotExist) {
@@ -71,8 +71,8 @@ func writeState(cmds []*statepb.Command) func(io.Writer) error {
 // version.
 func readFixtures(t *testing.T, version string, cmds []*statepb.Command) map[string]*ledger.State {
 	t.Helper()
-	commands := bytes.NewReader(fixture(t, "commands-"+version+".bin", writeCommands(cmds)))
-	snapshot := fixture(t, "snapshot-"+version+".bin", writeState(cmds))
+	commands := bytes.NewReader(readFixture(t, "commands-"+version+".bin", writeCommands(cmds)))
+	snapshot := readFixture(t, "snapshot-"+version+".bin", writeState(cmds))
 	restored, err := ledger.Read(bytes.NewReader(snapshot))
 	if err != nil {
 		t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// run applies commands to an empty state in term 1 and fails the test if one is refused.
-func run(t *testing.T, cmds ...*statepb.Command) *ledger.State {
+// applyAll applies commands to an empty state in term 1 and fails the test if one is refused.
+func applyAll(t *testing.T, cmds ...*statepb.Command) *ledger.State {
 	t.Helper()
 	s := ledger.New()
 	for i, cmd := range cmds {
@@ -44,7 +44,7 @@ func checkRefused(t *testing.T, s *ledger.State, term uint64, cmd *statepb.Comma
 func TestFrontends(t *testing.T) {
 	member, publisher := ledger.Roles{Member: true}, ledger.Roles{Publisher: true}
 	pool := ledger.Pool{Up: true, Leases: ledgertest.Leases(3)}
-	s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), member), ledger.ReportPool("a", pool), ledger.PutFrontend("b", ledgertest.Hash(1), publisher),
+	s := applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), member), ledger.ReportPool("a", pool), ledger.PutFrontend("b", ledgertest.Hash(1), publisher),
 		ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{Member: true, Publisher: true}))
 	a := s.Frontends["a"]
 	if a.Name != "a" || a.Destination != ledgertest.Hash(1) || !a.Roles.Member || !a.Roles.Publisher {
@@ -62,21 +62,21 @@ func TestFrontends(t *testing.T) {
 }
 
 func TestRemoveFrontendDropsItsRecordOnly(t *testing.T) {
-	s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("b", ledgertest.Hash(1), ledger.Roles{}),
+	s := applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("b", ledgertest.Hash(1), ledger.Roles{}),
 		ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""), ledgertest.Record(2, "a"), ledgertest.Record(3, "b")), ledger.RemoveFrontend("a"))
 	d := s.Destination(ledgertest.Hash(1))
 	if _, ok := d.Own["a"]; ok || d.Own["b"].Seq != 3 || d.Merged.Seq != 1 {
 		t.Errorf("Destination after removing a = %+v, want only a's record dropped", d)
 	}
 	checkRefused(t, s, 1, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(4, "a")), ledger.ErrUnknownFrontend)
-	s = run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "a")), ledger.RemoveFrontend("a"))
+	s = applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "a")), ledger.RemoveFrontend("a"))
 	if d := s.Destination(ledgertest.Hash(1)); d.LastSeq != 1 || d.LastPublished != ledgertest.Record(1, "").Published {
 		t.Errorf("Destination after removing its last frontend = %+v, want the last seq and published time kept", d)
 	}
 }
 
 func TestIssue(t *testing.T) {
-	s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("other", ledgertest.Hash(2), ledger.Roles{}))
+	s := applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("other", ledgertest.Hash(2), ledger.Roles{}))
 	s, result, err := s.Apply(7, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""), ledgertest.Record(2, "a")))
 	if want := (ledger.Result{Term: 7, Seq: 2, Published: ledgertest.Record(2, "").Published}); err != nil || result != want {
 		t.Fatalf("Apply = %+v, %v; want %+v", result, err, want)
@@ -112,7 +112,7 @@ func TestIssue(t *testing.T) {
 }
 
 func TestEpoch(t *testing.T) {
-	s := run(t, ledger.SetEpoch(ledgertest.Hash(1), 3, "member lost"))
+	s := applyAll(t, ledger.SetEpoch(ledgertest.Hash(1), 3, "member lost"))
 	if d := s.Destination(ledgertest.Hash(1)); d.Epoch != 3 || d.EpochReason != "member lost" {
 		t.Errorf("Destination = %+v, want epoch 3 with its reason", d)
 	}
@@ -122,7 +122,7 @@ func TestEpoch(t *testing.T) {
 }
 
 func TestCommandLimits(t *testing.T) {
-	s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}))
+	s := applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{}))
 	issue := func(edit func(*statepb.Record)) *statepb.Command {
 		cmd := ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, ""))
 		edit(cmd.GetIssue().GetRecords()[0])
@@ -156,7 +156,7 @@ func TestCommandLimits(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { checkRefused(t, s, 1, cmd, ledger.ErrInvalid) })
 	}
-	run(t, ledger.PutFrontend(strings.Repeat("a", 64), ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("a.-_09z", ledgertest.Hash(1), ledger.Roles{}),
+	applyAll(t, ledger.PutFrontend(strings.Repeat("a", 64), ledgertest.Hash(1), ledger.Roles{}), ledger.PutFrontend("a.-_09z", ledgertest.Hash(1), ledger.Roles{}),
 		ledger.ReportPool("a.-_09z", ledger.Pool{Leases: ledgertest.Leases(18)}), ledger.Issue(ledgertest.Hash(1), ledgertest.Records(1, 257)...))
 }
 
@@ -176,15 +176,15 @@ func TestStateLimits(t *testing.T) {
 	}
 	checkRefused(t, s, 1, ledger.Issue(ledgertest.Hash(0), ledgertest.Record(1, "")), ledger.ErrInvalid)
 	checkRefused(t, s, 1, ledger.SetEpoch(ledgertest.Hash(0), 1, ""), ledger.ErrInvalid)
-	fill(t, s)
+	fillToLimits(t, s)
 	b, err := s.Encode()
 	if err != nil || len(b) > 2<<20 {
 		t.Errorf("snapshot of a full state has %d bytes, err %v; want at most 2 MiB", len(b), err)
 	}
 }
 
-// fill fills s up to its limits.
-func fill(t *testing.T, s *ledger.State) {
+// fillToLimits fills s up to its limits.
+func fillToLimits(t *testing.T, s *ledger.State) {
 	t.Helper()
 	long := strings.Repeat("n", ledger.MaxNameLength)
 	for name, f := range maps.Clone(s.Frontends) {
@@ -233,7 +233,7 @@ func TestNext(t *testing.T) {
 }
 
 func TestGeneration(t *testing.T) {
-	s := run(t, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
+	s := applyAll(t, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(1, "")))
 	s, _, err := s.Apply(9, ledger.Issue(ledgertest.Hash(1), ledgertest.Record(2, "")))
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +252,7 @@ func TestGeneration(t *testing.T) {
 }
 
 func TestPolicy(t *testing.T) {
-	s := run(t, ledger.PutPolicy(ledgertest.Hash(1), ledgertest.FullPolicy))
+	s := applyAll(t, ledger.PutPolicy(ledgertest.Hash(1), ledgertest.FullPolicy))
 	if p := s.Destination(ledgertest.Hash(1)).Policy; p == nil || *p != ledgertest.FullPolicy {
 		t.Errorf("policy = %+v, want FullPolicy", p)
 	}
@@ -284,7 +284,7 @@ func TestPolicy(t *testing.T) {
 func TestDelegations(t *testing.T) {
 	second := ledgertest.Delegation("b")
 	second.Key, second.Expires = []byte(strings.Repeat("x", 132)), second.Expires+1
-	s := run(t, ledger.Delegate(ledgertest.Hash(1), ledgertest.Delegation("a")), ledger.Delegate(ledgertest.Hash(1), ledgertest.Delegation("b")), ledger.Delegate(ledgertest.Hash(1), second))
+	s := applyAll(t, ledger.Delegate(ledgertest.Hash(1), ledgertest.Delegation("a")), ledger.Delegate(ledgertest.Hash(1), ledgertest.Delegation("b")), ledger.Delegate(ledgertest.Hash(1), second))
 	d := s.Destination(ledgertest.Hash(1)).Delegations
 	if len(d) != 2 || string(d["b"].Key) != string(second.Key) || d["b"].Expires != second.Expires || d["a"].SigType != 7 {
 		t.Errorf("delegations = %+v, want a and the second delegation of b", d)
@@ -312,7 +312,7 @@ func TestDelegations(t *testing.T) {
 
 func TestInvites(t *testing.T) {
 	end := time.Unix(1_700_000_100, 0)
-	s := run(t, ledger.PutInvite(ledgertest.Invite("a"), ledgertest.InviteTime), ledger.PutInvite(ledgertest.Invite("b"), ledgertest.InviteTime), ledger.PutInvite(ledgertest.Invite("b"), ledgertest.InviteTime))
+	s := applyAll(t, ledger.PutInvite(ledgertest.Invite("a"), ledgertest.InviteTime), ledger.PutInvite(ledgertest.Invite("b"), ledgertest.InviteTime), ledger.PutInvite(ledgertest.Invite("b"), ledgertest.InviteTime))
 	if s.Invites["a"] != ledgertest.Invite("a") || len(s.Invites) != 2 {
 		t.Errorf("invites = %+v, want a and b", s.Invites)
 	}
@@ -370,7 +370,7 @@ func TestRefugeIsRefused(t *testing.T) {
 			checkRefused(t, ledger.New(), 1, ledger.PutFrontend("a", ledgertest.Hash(1), roles), ledger.ErrInvalid)
 		})
 	}
-	s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{Refuge: true}))
+	s := applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{Refuge: true}))
 	if s.Version != 2 || s.Frontends["a"].Roles != (ledger.Roles{Refuge: true}) {
 		t.Errorf("state = %+v, want version 2 with a standby router", s)
 	}
@@ -389,7 +389,7 @@ func TestOperationsOfVersion2NeedIt(t *testing.T) {
 			checkRefused(t, ledger.New(), 1, old, ledger.ErrInvalid)
 		}
 	}
-	if s := run(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{})); s.Version != 1 {
+	if s := applyAll(t, ledger.PutFrontend("a", ledgertest.Hash(1), ledger.Roles{})); s.Version != 1 {
 		t.Errorf("state version after a version 1 command = %d, want 1", s.Version)
 	}
 }
