@@ -22,10 +22,10 @@ func TestClusterAway(t *testing.T) {
 	w.settle()
 	w.sleep(30 * time.Second) // a newly started service has no fallback LeaseSets yet
 	lastToken, outageStart := w.history.highestToken(), time.Now()
-	w.each((*process).kill)
+	w.forEachBalancer((*process).kill)
 	w.watchOutage(outage)
 	restarted := time.Now()
-	w.each((*process).start)
+	w.forEachBalancer((*process).start)
 	first := w.history.awaitTerm(t, lastToken, 2*time.Minute)
 	publishDelay := w.until(2*time.Minute, "publishing resumes", func() bool { return w.history.publishedSince(restarted) > 0 })
 	w.settle()

@@ -29,7 +29,7 @@ func (w *world) formCluster(identity string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { w.each((*process).kill) })
+	w.t.Cleanup(func() { w.forEachBalancer((*process).kill) })
 	first.start()
 	w.leader()
 	for _, p := range w.balancers[1:] {
@@ -65,7 +65,7 @@ const queryTimeout = time.Second
 // currentLeader returns a balancer that reports being the leader, or nil if there is none.
 func (w *world) currentLeader() (leader *process) {
 	for _, p := range w.balancers {
-		if a, err := p.state(false, queryTimeout); err == nil && a.Leads {
+		if a, err := p.queryState(false, queryTimeout); err == nil && a.Leads {
 			leader = p
 		}
 	}

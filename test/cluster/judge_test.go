@@ -31,7 +31,7 @@ func (w *world) readIssued() error {
 	var a nodeState
 	var err error
 	w.history.recordOperation(issuedRead{}, func() any {
-		if a, err = leader.state(true, 10*time.Second); err != nil {
+		if a, err = leader.queryState(true, 10*time.Second); err != nil {
 			return nil
 		}
 		return lastIssued{fencingToken{a.Generation, a.LastTerm, a.LastSeq}, int64(a.LastPublished)}

@@ -66,7 +66,7 @@ const maxDateLead = 20 * time.Second
 func (w *world) awaitCurrentDates() {
 	w.t.Helper()
 	w.until(2*time.Minute, "LeaseSets are dated near the clock", func() bool {
-		a, err := w.leader().state(false, queryTimeout)
+		a, err := w.leader().queryState(false, queryTimeout)
 		return err == nil && time.Until(time.Unix(int64(a.LastPublished), 0)) < maxDateLead
 	})
 }
@@ -114,9 +114,9 @@ func (w *world) settle() {
 }
 
 func (w *world) allBalancersFollow(leader *process) bool {
-	last, err := leader.state(true, queryTimeout)
+	last, err := leader.queryState(true, queryTimeout)
 	for _, p := range w.balancers {
-		a, queryErr := p.state(false, queryTimeout)
+		a, queryErr := p.queryState(false, queryTimeout)
 		if err != nil || queryErr != nil || a.Leader != leader.name || a.LastSeq < last.LastSeq {
 			return false
 		}
@@ -125,7 +125,7 @@ func (w *world) allBalancersFollow(leader *process) bool {
 }
 
 func (w *world) allFrontendsAttached(leader *process) bool {
-	for _, name := range w.frontends() {
+	for _, name := range w.frontendNames() {
 		if w.node.Frontend(name).Status().Balancer != leader.network.address(leader.number) {
 			return false
 		}

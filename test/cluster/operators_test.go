@@ -157,11 +157,11 @@ func (o *operators) read() (a nodeState) {
 	o.w.until(time.Minute, "the leader's state is read", func() bool {
 		began := time.Now()
 		var err error
-		if a, err = o.w.leader().state(true, 10*time.Second); err != nil {
+		if a, err = o.w.leader().queryState(true, 10*time.Second); err != nil {
 			return false
 		}
 		o.w.history.recordRead("policy", policyOf(a), began)
-		for _, name := range o.w.frontends() {
+		for _, name := range o.w.frontendNames() {
 			drained := int64(0)
 			if slices.Contains(a.Drained, name) {
 				drained = 1

@@ -74,13 +74,13 @@ func (p *process) start() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.cmd, p.stdin, p.exited, p.pendingQueries = cmd, stdin, make(chan struct{}), map[int]chan nodeState{}
-	go p.read(cmd, stdout, p.exited)
+	go p.readReplies(cmd, stdout, p.exited)
 }
 
 func (p *process) logPath() string { return p.cfg.Dir + ".log" }
 
-// read delivers replies to pending queries until the process exits.
-func (p *process) read(cmd *exec.Cmd, stdout io.Reader, exited chan struct{}) {
+// readReplies delivers replies to pending queries until the process exits.
+func (p *process) readReplies(cmd *exec.Cmd, stdout io.Reader, exited chan struct{}) {
 	defer close(exited)
 	lines := bufio.NewScanner(stdout)
 	lines.Buffer(nil, 1<<20)
@@ -102,8 +102,8 @@ func (p *process) read(cmd *exec.Cmd, stdout io.Reader, exited chan struct{}) {
 
 var errNoAnswer = errors.New("balancer does not answer")
 
-// state queries the balancer's state. A stopped or exited process does not reply.
-func (p *process) state(barrier bool, timeout time.Duration) (nodeState, error) {
+// queryState queries the balancer's state. A stopped or exited process does not reply.
+func (p *process) queryState(barrier bool, timeout time.Duration) (nodeState, error) {
 	return p.send(query{Barrier: barrier}, timeout)
 }
 
@@ -194,8 +194,8 @@ func (p *process) signal(s os.Signal) {
 	}
 }
 
-// tail returns the end of the process's log.
-func (p *process) tail() string {
+// logTail returns the end of the process's log.
+func (p *process) logTail() string {
 	b, err := os.ReadFile(p.logPath())
 	if err != nil {
 		return err.Error()

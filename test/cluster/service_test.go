@@ -16,11 +16,11 @@ const (
 	streamPort = 80
 )
 
-// A service echoes datagrams and stream data.
-type service struct{}
+// An echoService echoes datagrams and stream data.
+type echoService struct{}
 
 // Serve implements backend.Service.
-func (service) Serve(ctx context.Context, node backend.Node) error {
+func (echoService) Serve(ctx context.Context, node backend.Node) error {
 	ln, err := node.Listen(streamPort)
 	if err != nil {
 		return err
@@ -34,4 +34,4 @@ func (service) Serve(ctx context.Context, node backend.Node) error {
 	return group.Wait()
 }
 
-var _ backend.Service = service{}
+var _ backend.Service = echoService{}

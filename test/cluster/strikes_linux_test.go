@@ -61,9 +61,9 @@ func (w *chaosWorld) restart(p *process, change func()) {
 // drainAndKill checks that a drain started by an operator persists under the next leader. In a soak
 // run, sessions are old enough for visitors to be migrated.
 func (w *chaosWorld) drainAndKill() {
-	members := w.frontends()[:1]
+	members := w.frontendNames()[:1]
 	if soak() {
-		members = w.frontends()[:w.members]
+		members = w.frontendNames()[:w.members]
 	}
 	for _, member := range members {
 		for _, on := range []bool{true, false} {
@@ -97,7 +97,7 @@ func (w *chaosWorld) killRandomly() {
 func (w *chaosWorld) killRouterAndLeader() {
 	w.t.Helper()
 	w.settle()
-	lost := w.frontends()[0]
+	lost := w.frontendNames()[0]
 	pool := w.node.Frontend(lost).Status().Pool
 	owns := func(l i2p.Lease) bool {
 		for _, own := range pool {

@@ -79,7 +79,7 @@ func (w *world) startTraffic() {
 	}
 	w.until(time.Minute, "all streams have echoed data", func() bool {
 		for _, c := range t.clients {
-			if echoes, _, _ := c.stream(); echoes == 0 {
+			if echoes, _, _ := c.streamStats(); echoes == 0 {
 				return false
 			}
 		}
@@ -186,8 +186,8 @@ func (c *client) record(took time.Duration, err error) {
 	c.gap = max(c.gap, took)
 }
 
-// stream returns the statistics of the client's stream.
-func (c *client) stream() (echoes int, gap time.Duration, broken error) {
+// streamStats returns the statistics of the client's stream.
+func (c *client) streamStats() (echoes int, gap time.Duration, broken error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.echoes, c.gap, c.broken
@@ -210,7 +210,7 @@ func (t *traffic) finish() trafficSummary {
 	}
 	sum := trafficSummary{Requests: t.tally.Requests(time.Now(), 0)}
 	for _, c := range t.clients {
-		echoes, gap, broken := c.stream()
+		echoes, gap, broken := c.streamStats()
 		sum.Gap = max(sum.Gap, gap)
 		if broken != nil {
 			sum.Broken++

@@ -41,7 +41,7 @@ func TestRollingUpgrade(t *testing.T) {
 	began := time.Now()
 	w.checkFormats(0)
 	for i, p := range w.balancers {
-		drained := w.frontends()[i]
+		drained := w.frontendNames()[i]
 		w.settle()
 		ops.drain(drained, true)
 		ops.setPolicy()
@@ -79,7 +79,7 @@ func newerProgram(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "newer")
-	args := []string{"test", "-c", "-vet=off", "-overlay", overlay(t, dir), "-ldflags=-s -w", "-o", path}
+	args := []string{"test", "-c", "-vet=off", "-overlay", writeOverlay(t, dir), "-ldflags=-s -w", "-o", path}
 	info, _ := debug.ReadBuildInfo() // test binaries have it
 	for _, s := range info.Settings {
 		if s.Key == "-race" { // match this binary, so that dependencies come from the build cache
@@ -92,8 +92,9 @@ func newerProgram(t *testing.T) string {
 	return path
 }
 
-// overlay writes the go command's -overlay file that puts nextFormat in place, and returns its path.
-func overlay(t *testing.T, dir string) string {
+// writeOverlay writes the go command's -overlay file that puts nextFormat in place, and returns its
+// path.
+func writeOverlay(t *testing.T, dir string) string {
 	t.Helper()
 	replaced, err := filepath.Abs("../../raftstate/ledger/format.go")
 	if err != nil {
@@ -154,7 +155,7 @@ func (w *world) checkFormats(upgraded int) {
 		if reported := formatOf(reply, p.name); reported != reads {
 			w.t.Errorf("%d upgraded: reported read format of %s = %d, want %d", upgraded, p.name, reported, reads)
 		}
-		if a, err := p.state(false, queryTimeout); err != nil || a.Written > written {
+		if a, err := p.queryState(false, queryTimeout); err != nil || a.Written > written {
 			w.t.Errorf("%d upgraded: %s has applied format %d, want at most %d (err %v)", upgraded, p.name, a.Written, written, err)
 		}
 	}
@@ -192,7 +193,7 @@ func (w *world) commitNewer(leader *process, all bool) {
 	}
 	w.until(consensusTimeout, "all balancers have applied the command of the newer format", func() bool {
 		return !slices.ContainsFunc(w.balancers, func(p *process) bool {
-			a, err := p.state(false, queryTimeout)
+			a, err := p.queryState(false, queryTimeout)
 			return err != nil || a.Written != newFormat || !slices.Contains(a.Invites, witness)
 		})
 	})
@@ -205,7 +206,7 @@ func (w *world) tryDowngrade(p *process) {
 	newer := p.program
 	p.stop()
 	p.program = ""
-	before := p.stored()
+	before := p.raftDBDigest()
 	p.start()
 	w.until(time.Minute, "a balancer that cannot read the state exits", func() bool { return !p.running() })
 	lastLine := p.lastLine()
@@ -214,7 +215,7 @@ func (w *world) tryDowngrade(p *process) {
 		w.t.Errorf("last log line = %q, want it to name the state's version and suggest an upgrade", lastLine)
 	}
 	p.kill()
-	if p.stored() != before {
+	if p.raftDBDigest() != before {
 		w.t.Error("the old program modified a database that it cannot read")
 	}
 	p.program = newer
@@ -222,8 +223,8 @@ func (w *world) tryDowngrade(p *process) {
 	w.settle()
 }
 
-// stored returns a digest of the raft database. The process must not be running.
-func (p *process) stored() (digest [sha256.Size]byte) {
+// raftDBDigest returns a digest of the raft database. The process must not be running.
+func (p *process) raftDBDigest() (digest [sha256.Size]byte) {
 	p.t.Helper()
 	all := sha256.New()
 	db, err := bbolt.Open(filepath.Join(p.cfg.Dir, "raft", "raft.db"), 0o600, &bbolt.Options{ReadOnly: true})

@@ -49,7 +49,7 @@ func newWorld(t *testing.T, g testNetwork, members int) *world {
 	}
 	w := &world{t: t, members: members, dir: t.TempDir(), keys: keys, history: newHistory(keys.Destination.Hash())}
 	t.Cleanup(w.showLogs)
-	identity := w.identity()
+	identity := w.writeIdentity()
 	for i := range balancers {
 		name := fmt.Sprintf("b%d", i+1)
 		w.balancers = append(w.balancers, &process{
@@ -62,9 +62,9 @@ func newWorld(t *testing.T, g testNetwork, members int) *world {
 	return w
 }
 
-// identity writes an age identity file and returns its path. Unlike a passphrase, an identity
+// writeIdentity writes an age identity file and returns its path. Unlike a passphrase, an identity
 // decrypts the keys quickly.
-func (w *world) identity() string {
+func (w *world) writeIdentity() string {
 	const identity = "AGE-SECRET-KEY-184JMZMVQH3E6U0PSL869004Y3U2NYV7R30EU99CSEDNPH02YUVFSZW44VU\n"
 	path := filepath.Join(w.dir, "identity")
 	if err := os.WriteFile(path, []byte(identity), 0o600); err != nil {
@@ -87,11 +87,11 @@ func (w *world) serve() {
 	w.t.Cleanup(w.network.Close)
 	cfg := onelease.Config{
 		Cluster: &onelease.Cluster{Dir: w.dirOf(backendName), Balancers: w.addresses()},
-		Service: service{},
+		Service: echoService{},
 		Logger:  slog.New(offerRecorder{Handler: w.logHandler(), history: w.history}),
 	}
-	for _, name := range w.frontends() {
-		cfg.Routers = append(cfg.Routers, w.router(name, name != publisher))
+	for _, name := range w.frontendNames() {
+		cfg.Routers = append(cfg.Routers, w.addRouter(name, name != publisher))
 	}
 	w.join(pki.Backend, backendName)
 	node, err := onelease.Start(cfg)
@@ -107,16 +107,16 @@ func (w *world) serve() {
 	w.until(time.Minute, "the netDB lists the tunnels of all serving routers", w.published)
 }
 
-// router adds a router to the network and joins a frontend for it to the cluster.
-func (w *world) router(name string, member bool) onelease.Router {
+// addRouter adds a router to the network and joins a frontend for it to the cluster.
+func (w *world) addRouter(name string, member bool) onelease.Router {
 	w.t.Helper()
 	r := w.network.NewRouter(simnet.RouterConfig{Name: name, Profile: simnet.I2PD245})
 	w.join(pki.Frontend, name)
 	return onelease.Router{Name: name, Dial: r.DialI2CP, Member: member, Publisher: !member, Dir: w.dirOf(name)}
 }
 
-// frontends returns the names of all frontends, which are also the names of their routers.
-func (w *world) frontends() (names []string) {
+// frontendNames returns the names of all frontends, which are also the names of their routers.
+func (w *world) frontendNames() (names []string) {
 	for i := range w.members {
 		names = append(names, fmt.Sprintf("m%d", i+1))
 	}
@@ -135,7 +135,7 @@ func (w *world) published() bool {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	for _, name := range w.frontends() {
+	for _, name := range w.frontendNames() {
 		pool := w.node.Frontend(name).Status().Pool
 		if name != publisher && (len(pool) == 0 || !listsAll(ls, pool)) {
 			return false
@@ -168,7 +168,7 @@ func (w *world) showLogs() {
 		return
 	}
 	for _, p := range w.balancers {
-		w.t.Log(p.tail())
+		w.t.Log(p.logTail())
 	}
 	if b, err := os.ReadFile(filepath.Join(w.dir, "service.log")); err == nil {
 		w.t.Logf("--- service.log\n%s", b[max(0, len(b)-6000):])
@@ -195,8 +195,8 @@ func (w *world) until(timeout time.Duration, what string, ok func() bool) time.D
 	}
 }
 
-// each calls do for all balancers concurrently.
-func (w *world) each(do func(*process)) {
+// forEachBalancer calls do for all balancers concurrently.
+func (w *world) forEachBalancer(do func(*process)) {
 	var group sync.WaitGroup
 	for _, p := range w.balancers {
 		group.Go(func() { do(p) })

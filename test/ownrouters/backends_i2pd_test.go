@@ -44,8 +44,8 @@ func TestBackends(t *testing.T) {
 	}
 	t.Cleanup(func() { balancers.Close() })
 	var firstConns connSet
-	w.backend(ctx, balancers, dir, "web-1", &firstConns, "", handler)
-	second := w.backend(ctx, balancers, dir, "web-2", &connSet{}, "", handler)
+	w.startBackend(ctx, balancers, dir, "web-1", &firstConns, "", handler)
+	second := w.startBackend(ctx, balancers, dir, "web-2", &connSet{}, "", handler)
 
 	java := javai2p.Start(t, w.net, javai2p.Config{})
 	visitors := []visitor{
@@ -98,10 +98,10 @@ func TestBackends(t *testing.T) {
 	killed := make(chan struct{})
 	mux := http.NewServeMux()
 	mux.Handle("/", handler)
-	mux.HandleFunc("/gated", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.Copy(w, gated(killed)) })
-	owner := w.backend(ctx, balancers, dir, "web-3", &ownerConns, "127.0.0.1:0", mux)
-	successor := w.backend(ctx, balancers, dir, "web-4", &connSet{}, "127.0.0.1:0", mux)
-	w.backend(ctx, balancers, dir, "web-5", &connSet{}, "127.0.0.1:0", mux)
+	mux.HandleFunc("/gated", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.Copy(w, gatedReader(killed)) })
+	owner := w.startBackend(ctx, balancers, dir, "web-3", &ownerConns, "127.0.0.1:0", mux)
+	successor := w.startBackend(ctx, balancers, dir, "web-4", &connSet{}, "127.0.0.1:0", mux)
+	w.startBackend(ctx, balancers, dir, "web-5", &connSet{}, "127.0.0.1:0", mux)
 	if err := errors.Join(owner.Host().SetWeight(0), successor.Host().SetWeight(0), second.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -115,9 +115,9 @@ func TestBackends(t *testing.T) {
 
 const gatedSize = 2_000_000
 
-// gated returns a reader that yields content(gatedSize) slowly, and its last quarter only after
-// open is closed.
-func gated(open <-chan struct{}) io.Reader {
+// gatedReader returns a reader that yields content(gatedSize) slowly, and its last quarter only
+// after open is closed.
+func gatedReader(open <-chan struct{}) io.Reader {
 	b := randomContent(gatedSize)
 	return slowReader{io.MultiReader(bytes.NewReader(b[:gatedSize*3/4]), gate(open), bytes.NewReader(b[gatedSize*3/4:]))}
 }
@@ -149,7 +149,7 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 			t.Logf("%s: the download paused for %v", v.name, down.longest)
 		})
 		all.Go(func() {
-			got, err := v.request(ctx, http.MethodPost, "", io.TeeReader(gated(killed), up), nil)
+			got, err := v.request(ctx, http.MethodPost, "", io.TeeReader(gatedReader(killed), up), nil)
 			want := sha256.Sum256(randomContent(gatedSize))
 			pause, same := bytes.CutPrefix(got, want[:])
 			if err != nil || !same {
@@ -169,9 +169,9 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 	all.Wait()
 }
 
-// backend starts a backend on the routers. Its connections are tracked in conns, so that the test
-// can cut them.
-func (w *testNetwork) backend(ctx context.Context, balancers *cluster.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
+// startBackend starts a backend on the routers. Its connections are tracked in conns, so that the
+// test can cut them.
+func (w *testNetwork) startBackend(ctx context.Context, balancers *cluster.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
 	w.t.Helper()
 	if _, err := balancers.Join(ctx, pki.Backend, name); err != nil {
 		w.t.Fatal(err)

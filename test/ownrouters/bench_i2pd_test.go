@@ -81,7 +81,7 @@ func BenchmarkDownload(b *testing.B) {
 					}
 					ctx, cancel := context.WithTimeout(b.Context(), 20*time.Second)
 					began, busy := time.Now(), processorTime(site.processes)
-					var received counter
+					var received byteCounter
 					var all errgroup.Group
 					for range streams {
 						all.Go(func() error {
@@ -197,14 +197,14 @@ func limitCPU(b *testing.B, name string, processes []*i2pd.Process) {
 	}
 }
 
-// A counter counts the bytes of all downloads.
-type counter struct {
+// A byteCounter counts the bytes of all downloads.
+type byteCounter struct {
 	mu    sync.Mutex
 	bytes int
 	last  time.Time // time of the last write
 }
 
-func (c *counter) Write(b []byte) (int, error) {
+func (c *byteCounter) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bytes += len(b)
@@ -213,7 +213,7 @@ func (c *counter) Write(b []byte) (int, error) {
 }
 
 // since returns how much data was received, and the time from began to the last write.
-func (c *counter) since(began time.Time) (megabytes float64, took time.Duration) {
+func (c *byteCounter) since(began time.Time) (megabytes float64, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return float64(c.bytes) / 1e6, c.last.Sub(began)

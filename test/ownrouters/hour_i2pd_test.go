@@ -51,7 +51,7 @@ func TestSoakHour(t *testing.T) {
 					t.Error(err)
 				}
 			})
-			now = w.memory()
+			now = w.routerMemoryKB()
 			if minute == 15 {
 				early = now
 			}
@@ -159,8 +159,8 @@ func withoutTunnels(node *onelease.Node) (n int) {
 	return n
 }
 
-// memory returns the resident memory of each Onelease router, in KB.
-func (w *testNetwork) memory() (kb [3]int) {
+// routerMemoryKB returns the resident memory of each Onelease router, in KB.
+func (w *testNetwork) routerMemoryKB() (kb [3]int) {
 	w.t.Helper()
 	for i, r := range w.routers {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.Pid()))

@@ -23,7 +23,7 @@ func (w *testNetwork) changeKeys(server string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	host := w.client(ctx, sessions)
+	host := w.newClientHost(ctx, sessions)
 	conn, err := host.DialContext(ctx, "i2p", server)
 	if err != nil {
 		w.t.Fatal(err)
@@ -42,8 +42,8 @@ func (w *testNetwork) changeKeys(server string) {
 	w.t.Logf("%d key changes within %d KB each way", changes, echoed/1000)
 }
 
-// client returns a Host that dials through the first router and uses the given sessions.
-func (w *testNetwork) client(ctx context.Context, sessions *ratchet.Sessions) *backend.Host {
+// newClientHost returns a Host that dials through the first router and uses the given sessions.
+func (w *testNetwork) newClientHost(ctx context.Context, sessions *ratchet.Sessions) *backend.Host {
 	w.t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
