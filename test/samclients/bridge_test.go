@@ -16,14 +16,14 @@ import (
 // timeout limits the run time of the clients, which run concurrently.
 const timeout = 4 * time.Minute
 
-// A bridge holds the addresses of an "onelease demo --sam" process.
-type bridge struct {
+// A bridgeAddrs holds the addresses of an "onelease demo --sam" process.
+type bridgeAddrs struct {
 	SAM []string `json:"sam"`
 	UDP string   `json:"udp"`
 }
 
 // startBridge starts a bridge on the default SAM ports and stops it when the test finishes.
-func startBridge(t *testing.T) bridge {
+func startBridge(t *testing.T) bridgeAddrs {
 	t.Helper()
 	demo := exec.Command(programs.Build(t, "cmd/onelease"), "demo", "--sam", "127.0.0.1:7656", "--json")
 	var stderr bytes.Buffer
@@ -36,7 +36,7 @@ func startBridge(t *testing.T) bridge {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { stopBridge(t, demo, &stderr) })
-	var b bridge
+	var b bridgeAddrs
 	if err := json.NewDecoder(out).Decode(&b); err != nil {
 		t.Fatalf("cannot read the bridge's addresses: %v", err)
 	}
@@ -57,8 +57,8 @@ func stopBridge(t *testing.T, demo *exec.Cmd, stderr *bytes.Buffer) {
 	}
 }
 
-// run runs a client, checks that it succeeds, and returns its output.
-func run(t *testing.T, dir, name string, args ...string) []byte {
+// runClient runs a client, checks that it succeeds, and returns its output.
+func runClient(t *testing.T, dir, name string, args ...string) []byte {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()

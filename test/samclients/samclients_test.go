@@ -47,7 +47,7 @@ func runSAM3(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte(module), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out := run(t, dir, "go", "test", "-mod=mod", "-count=1", "-vet=off", "-v", "-timeout", (timeout - time.Minute).String(), "github.com/eyedeekay/sam3/...")
+	out := runClient(t, dir, "go", "test", "-mod=mod", "-count=1", "-vet=off", "-v", "-timeout", (timeout - time.Minute).String(), "github.com/eyedeekay/sam3/...")
 	for _, test := range []string{"Test_PrimaryDatagramServerClient", "Test_StreamingServerClient", "ExampleDatagramSession", "ExampleStreamListener"} {
 		if !bytes.Contains(out, []byte("--- PASS: "+test+" ")) {
 			t.Errorf("sam3's %s did not pass", test)
@@ -64,7 +64,7 @@ func runNode(t *testing.T, args ...string) {
 	}
 	install := []string{"ci", "--prefix", dir, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline"}
 	requireTool(t, "npm could not install the library; is there a network?", "npm", install...)
-	run(t, dir, "node", append([]string{"clients.mjs"}, args...)...)
+	runClient(t, dir, "node", append([]string{"clients.mjs"}, args...)...)
 }
 
 // runPython runs a program that needs a Debian package. It uses the system's Python, because
@@ -72,7 +72,7 @@ func runNode(t *testing.T, args ...string) {
 func runPython(t *testing.T, module, debian, program string, args ...string) {
 	const python = "/usr/bin/python3"
 	requireTool(t, "install python3-"+debian, python, "-c", "import "+module)
-	run(t, "", python, append([]string{program}, args...)...)
+	runClient(t, "", python, append([]string{program}, args...)...)
 }
 
 // runLibtorrent requires libtorrent 2.0.9 or later. Earlier versions, including Debian 12's, start

@@ -21,8 +21,8 @@ func (c *conn) Read(b []byte) (int, error) { return c.lines.Read(b) }
 // RemoteAddr returns the peer's Destination as an Addr.
 func (c *conn) RemoteAddr() net.Addr { return Addr(c.to) }
 
-// An accepted is an incoming stream. Its first line holds the peer's Destination.
-type accepted struct {
+// An acceptedConn is an incoming stream. Its first line holds the peer's Destination.
+type acceptedConn struct {
 	net.Conn
 	once  sync.Once
 	lines *bufio.Reader
@@ -31,7 +31,7 @@ type accepted struct {
 }
 
 // Read reads the data that follows the Destination line.
-func (c *accepted) Read(b []byte) (int, error) {
+func (c *acceptedConn) Read(b []byte) (int, error) {
 	c.once.Do(c.readFrom)
 	if c.err != nil {
 		return 0, c.err
@@ -40,12 +40,12 @@ func (c *accepted) Read(b []byte) (int, error) {
 }
 
 // RemoteAddr returns the peer's Destination as an Addr.
-func (c *accepted) RemoteAddr() net.Addr {
+func (c *acceptedConn) RemoteAddr() net.Addr {
 	c.once.Do(c.readFrom)
 	return Addr(c.from)
 }
 
-func (c *accepted) readFrom() {
+func (c *acceptedConn) readFrom() {
 	c.lines = bufio.NewReader(c.Conn)
 	line, err := c.lines.ReadString('\n')
 	if err != nil {
@@ -65,5 +65,5 @@ func (a Addr) String() string { return string(a) }
 
 var (
 	_ net.Conn = (*conn)(nil)
-	_ net.Conn = (*accepted)(nil)
+	_ net.Conn = (*acceptedConn)(nil)
 )

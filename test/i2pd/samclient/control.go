@@ -16,22 +16,22 @@ var ErrRefused = errors.New("sam: refused")
 // ErrProtocol means that a reply is not valid SAM 3.1.
 var ErrProtocol = errors.New("sam: unexpected reply")
 
-// A control is a control connection to a bridge, after the handshake.
-type control struct {
+// A controlConn is a control connection to a bridge, after the handshake.
+type controlConn struct {
 	conn  net.Conn
 	lines *bufio.Reader
 }
 
 // dial connects to the bridge and performs the handshake. The connection is closed if ctx is done
 // before release is called.
-func dial(ctx context.Context, bridge string) (c *control, release func() bool, err error) {
+func dial(ctx context.Context, bridge string) (c *controlConn, release func() bool, err error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", bridge)
 	if err != nil {
 		return nil, nil, fmt.Errorf("sam: dial bridge: %w", err)
 	}
 	release = context.AfterFunc(ctx, func() { conn.Close() })
-	c = &control{conn, bufio.NewReader(conn)}
+	c = &controlConn{conn, bufio.NewReader(conn)}
 	if _, err := c.roundTrip("HELLO VERSION MIN=3.1 MAX=3.1", "HELLO REPLY"); err != nil {
 		release()
 		conn.Close()
@@ -42,7 +42,7 @@ func dial(ctx context.Context, bridge string) (c *control, release func() bool, 
 
 // roundTrip sends one command and returns the KEY=VALUE pairs of the reply. The reply must begin
 // with the words in answer, and its RESULT, if present, must be OK.
-func (c *control) roundTrip(command, answer string) (map[string]string, error) {
+func (c *controlConn) roundTrip(command, answer string) (map[string]string, error) {
 	if _, err := c.conn.Write([]byte(command + "\n")); err != nil {
 		return nil, fmt.Errorf("sam: send command: %w", err)
 	}

@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-// A vector is one set of keys that a real i2pd generated.
-type vector struct{ signature, b32, public, private string }
+// A keyVector is one set of keys that a real i2pd generated.
+type keyVector struct{ signature, b32, public, private string }
 
-func vectors(tb testing.TB) (all []vector) {
+func vectors(tb testing.TB) (all []keyVector) {
 	tb.Helper()
 	text, err := os.ReadFile("../../../i2p/testdata/dest-generate.tsv")
 	if err != nil {
@@ -23,7 +23,7 @@ func vectors(tb testing.TB) (all []vector) {
 	for line := range strings.Lines(string(text)) {
 		f := strings.Fields(line)
 		if len(f) == 5 && f[0] != "#" {
-			all = append(all, vector{f[0], f[2], f[3], f[4]})
+			all = append(all, keyVector{f[0], f[2], f[3], f[4]})
 		}
 	}
 	if len(all) == 0 {
@@ -77,17 +77,17 @@ func FuzzParseDatagram(f *testing.F) {
 	})
 }
 
-// A bridge is a fake i2pd SAM bridge for one client. It answers commands, and echoes every datagram
-// as if the destination had sent it back.
-type bridge struct {
+// A fakeBridge is a fake i2pd SAM bridge for one client. It answers commands, and echoes every
+// datagram as if the destination had sent it back.
+type fakeBridge struct {
 	tcp net.Listener
 	udp *net.UDPConn
-	key vector
+	key keyVector
 }
 
-func newBridge(t *testing.T) *bridge {
+func newBridge(t *testing.T) *fakeBridge {
 	t.Helper()
-	b := &bridge{key: vectors(t)[8]}
+	b := &fakeBridge{key: vectors(t)[8]}
 	var err error
 	if b.tcp, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func newBridge(t *testing.T) *bridge {
 
 // serve answers the commands on one connection. It replies to SESSION CREATE with status, and then
 // returns the connection and that command.
-func (b *bridge) serve(t *testing.T, status string) (conn net.Conn, forward string) {
+func (b *fakeBridge) serve(t *testing.T, status string) (conn net.Conn, forward string) {
 	conn, err := b.tcp.Accept()
 	if err != nil {
 		t.Error(err)
@@ -123,7 +123,7 @@ func (b *bridge) serve(t *testing.T, status string) (conn net.Conn, forward stri
 	return conn, ""
 }
 
-func (b *bridge) echo() {
+func (b *fakeBridge) echo() {
 	buf := make([]byte, 64<<10)
 	for {
 		n, from, err := b.udp.ReadFromUDP(buf)

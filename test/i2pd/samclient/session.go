@@ -11,7 +11,7 @@ type session struct {
 	id          string
 	privateKey  string
 	destination string
-	control     *control
+	control     *controlConn
 }
 
 // create opens the session and waits until the router has built its tunnels, which i2pd 2.45.1

@@ -94,7 +94,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &accepted{Conn: tcp}, nil
+	return &acceptedConn{Conn: tcp}, nil
 }
 
 // Close stops the forwarding.

@@ -13,7 +13,7 @@ import (
 // serveStreams acts as a bridge until its listener is closed. It creates sessions, connects to
 // "GOOD", which echoes a line, refuses "BAD", and delivers one incoming stream in response to
 // STREAM FORWARD.
-func (b *bridge) serveStreams(t *testing.T) {
+func (b *fakeBridge) serveStreams(t *testing.T) {
 	for {
 		conn, err := b.tcp.Accept()
 		if err != nil {
@@ -24,7 +24,7 @@ func (b *bridge) serveStreams(t *testing.T) {
 	}
 }
 
-func (b *bridge) serveCommands(t *testing.T, conn net.Conn) {
+func (b *fakeBridge) serveCommands(t *testing.T, conn net.Conn) {
 	lines := bufio.NewScanner(conn)
 	lines.Buffer(nil, 1<<16)
 	for lines.Scan() {
@@ -55,7 +55,7 @@ func (b *bridge) serveCommands(t *testing.T, conn net.Conn) {
 }
 
 // forward delivers one incoming stream.
-func (b *bridge) forward(t *testing.T, command string) {
+func (b *fakeBridge) forward(t *testing.T, command string) {
 	_, rest, _ := strings.Cut(command, " PORT=")
 	port, _, _ := strings.Cut(rest, " ")
 	conn, err := net.Dial("tcp", "127.0.0.1:"+port)
