@@ -115,7 +115,7 @@ func TestBackends(t *testing.T) {
 
 const gatedSize = 2_000_000
 
-// gatedReader returns a reader that yields content(gatedSize) slowly, and its last quarter only
+// gatedReader returns a reader that yields randomContent(gatedSize) slowly, and its last quarter only
 // after open is closed.
 func gatedReader(open <-chan struct{}) io.Reader {
 	b := randomContent(gatedSize)
