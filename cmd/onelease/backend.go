@@ -98,7 +98,7 @@ func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Co
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	fmt.Fprintln(cmd.OutOrStdout(), d.Address())
-	return misuse(cmd, d.Run(cmd.Context(), abort), operatorErrors...)
+	return asUsageError(cmd, d.Run(cmd.Context(), abort), operatorErrors...)
 }
 
 // onSecondSignal returns a context that is canceled by the second SIGINT or SIGTERM.
@@ -163,7 +163,7 @@ func (f *backendFlags) config(cmd *cobra.Command) (cfg daemon.Config, err error)
 		if !f.services.any() {
 			err = f.file.locate(cmd, err)
 		}
-		return cfg, misuse(cmd, err, daemon.ErrConfig)
+		return cfg, asUsageError(cmd, err, daemon.ErrConfig)
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err

@@ -184,7 +184,7 @@ signed until three balancers have a vote.`,
 				return err
 			}
 			if err := cfg.Check(); err != nil {
-				return misuse(cmd, err, cluster.ErrInvalid)
+				return asUsageError(cmd, err, cluster.ErrInvalid)
 			}
 			if cfg.Secret, err = newSecret(cmd, secret, noStoredKeys); err != nil {
 				return err
@@ -209,10 +209,10 @@ signed until three balancers have a vote.`,
 
 func needInit(cmd *cobra.Command) error {
 	return cmp.Or(
-		need(cmd, "dir", "name a new directory for the balancer"),
-		need(cmd, "name", "give the balancer a name, such as b1"),
-		need(cmd, "address", "give the host:port at which other nodes reach it"),
-		need(cmd, "keys", "name the Destination's private key file"),
+		requireFlag(cmd, "dir", "name a new directory for the balancer"),
+		requireFlag(cmd, "name", "give the balancer a name, such as b1"),
+		requireFlag(cmd, "address", "give the host:port at which other nodes reach it"),
+		requireFlag(cmd, "keys", "name the Destination's private key file"),
 	)
 }
 
@@ -319,8 +319,8 @@ Roles:
 
 func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
 	if err := cmp.Or(needDir(cmd),
-		need(cmd, "role", "give the role of the node: balancer, frontend, backend, guest or operator"),
-		need(cmd, "name", "give the node a name"),
+		requireFlag(cmd, "role", "give the role of the node: balancer, frontend, backend, guest or operator"),
+		requireFlag(cmd, "name", "give the node a name"),
 	); err != nil {
 		return err
 	}
@@ -379,7 +379,7 @@ first starts.`,
   ssh b1 onelease cluster invite --dir b1 --role frontend --name router-1 | onelease cluster join --dir router-1`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if err := need(cmd, "dir", "name a new directory for the node"); err != nil {
+			if err := requireFlag(cmd, "dir", "name a new directory for the node"); err != nil {
 				return err
 			}
 			if cfg.Token, err = readToken(cmd, tokenFile); err != nil {
@@ -442,7 +442,7 @@ func checkJoin(cmd *cobra.Command, cfg cluster.JoinConfig) error {
 	role := cfg.Token.Node.Role
 	switch {
 	case role == pki.Balancer && cfg.Address == "":
-		return need(cmd, "address", "the token is for a balancer: give the host:port at which other nodes reach it")
+		return requireFlag(cmd, "address", "the token is for a balancer: give the host:port at which other nodes reach it")
 	case role != pki.Balancer && cfg.Address != "":
 		return wrongUse(cmd, fmt.Errorf("--address %s: the token is for a %s, and only balancers accept connections", cfg.Address, role))
 	}
@@ -488,7 +488,7 @@ address would receive them.`,
   onelease cluster unlock --dir .onelease --keys site.dat --balancer 10.0.0.1:7660 --balancer 10.0.0.2:7660`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := cmp.Or(needDir(cmd), need(cmd, "keys", "name the Destination's private key file"))
+			err := cmp.Or(needDir(cmd), requireFlag(cmd, "keys", "name the Destination's private key file"))
 			if err != nil {
 				return err
 			}

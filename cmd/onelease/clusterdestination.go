@@ -90,7 +90,7 @@ releases serve only the first Destination.`,
 				return err
 			}
 			if err := cluster.CheckDestination(args[0], keys); err != nil {
-				return misuse(cmd, err, cluster.ErrInvalid)
+				return asUsageError(cmd, err, cluster.ErrInvalid)
 			}
 			return access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 				return addDestination(ctx, cmd, leader, access.dir, args[0], keys, newFile)

@@ -111,16 +111,16 @@ func membersOf(r *clusterpb.MembersReply) membersView {
 //
 // The texts appear in JSON output that released programs may match, so they must not change.
 func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
-	silent := time.Duration(m.GetSilentMs()) * time.Millisecond
+	silence := time.Duration(m.GetSilentMs()) * time.Millisecond
 	switch {
 	case m.GetLeader():
 		return "leads"
 	case r.GetSelf() != r.GetLeader():
 		return "not known"
-	case silent < 0:
+	case silence < 0:
 		return fmt.Sprintf("not heard since %s leads", r.GetLeader())
-	case silent > maxSilence:
-		return "silent for " + span(silent)
+	case silence > maxSilence:
+		return "silent for " + span(silence)
 	}
 	return "follows"
 }
@@ -144,8 +144,8 @@ func (v membersView) text(w io.Writer) {
 var _ view = membersView{}
 
 // changeCommand sets up cmd to request one membership change from the leader. On success the
-// command prints done, which is a format string with a %s for the balancer's ID.
-func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, done string) *cobra.Command {
+// command prints successFormat, which is a format string with a %s for the balancer's ID.
+func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, successFormat string) *cobra.Command {
 	var access accessFlags
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
@@ -162,7 +162,7 @@ func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, done st
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), done+"\n", id)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), successFormat+"\n", id)
 		return err
 	}
 	access.add(cmd)
@@ -172,8 +172,8 @@ func changeCommand(cmd *cobra.Command, request *clusterpb.ChangeRequest, done st
 // A removal describes how to remove a node of one role: the request to send to the leader, and the
 // message to print on success, with a %s for the node's name.
 type removal struct {
-	kind clusterpb.ChangeRequest_Kind
-	done string
+	kind          clusterpb.ChangeRequest_Kind
+	successFormat string
 }
 
 var removals = map[pki.Role]removal{
@@ -231,7 +231,7 @@ expire.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), removals[nodeRole].done+"\n", name)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), removals[nodeRole].successFormat+"\n", name)
 			return err
 		},
 	}
@@ -316,17 +316,17 @@ func removeRoleCommand(role pki.Role) *cobra.Command {
 		Long:    "The same as \"onelease cluster remove NAME --role " + string(role) + "\". See its help for details.",
 		Example: "  onelease cluster " + name + " NAME --dir b1",
 		Args:    oneArg(string(role) + "'s name"),
-	}, request, removals[role].done)
+	}, request, removals[role].successFormat)
 	cmd.Flags().BoolVar(&request.Force, "force", false, "remove the node even if it has never connected")
 	return cmd
 }
 
-// drainCommand returns the legacy form of "onelease drain" or, if off is set, of "onelease
+// drainCommand returns the legacy form of "onelease drain" or, if undrain is set, of "onelease
 // undrain".
-func drainCommand(off bool) *cobra.Command {
-	name, done := "drain", "Frontend %s is draining."
-	if off {
-		name, done = "undrain", "Frontend %s is in service."
+func drainCommand(undrain bool) *cobra.Command {
+	name, successFormat := "drain", "Frontend %s is draining."
+	if undrain {
+		name, successFormat = "undrain", "Frontend %s is in service."
 	}
 	var access accessFlags
 	cmd := &cobra.Command{
@@ -336,10 +336,10 @@ func drainCommand(off bool) *cobra.Command {
 		Example: "  onelease cluster " + name + " router-2 --dir b1",
 		Args:    oneArg("frontend's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := access.drain(cmd, args[0], off); err != nil {
+			if err := access.drain(cmd, args[0], undrain); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), done+"\n", args[0])
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), successFormat+"\n", args[0])
 			return err
 		},
 	}
@@ -347,11 +347,11 @@ func drainCommand(off bool) *cobra.Command {
 	return cmd
 }
 
-// drain asks the leader to drain a frontend's router or, if off is set, to return it to service.
-func (a *accessFlags) drain(cmd *cobra.Command, frontend string, off bool) error {
+// drain asks the leader to drain a frontend's router or, if undrain is set, to return it to service.
+func (a *accessFlags) drain(cmd *cobra.Command, frontend string, undrain bool) error {
 	return a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		defer noteStateVersion(ctx, cmd, leader)()
-		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: off})
+		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: undrain})
 		return err
 	})
 }
@@ -399,8 +399,8 @@ func policyShowCommand() *cobra.Command {
 
 func policySetCommand() *cobra.Command {
 	var (
-		access accessFlags
-		wanted policyView
+		access     accessFlags
+		flagValues policyView
 	)
 	cmd := &cobra.Command{
 		Use:   "set --dir DIR [flags]",
@@ -414,7 +414,7 @@ of the balancers.`,
   onelease cluster policy set --dir b1 --drain-limit 0s      # restores the default`,
 		Args: noArgs,
 	}
-	fields := wanted.flags(cmd)
+	fields := flagValues.flags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !anyChanged(cmd, fields) {
 			return wrongUse(cmd, errors.New("nothing to set: give a flag"))
@@ -442,7 +442,7 @@ of the balancers.`,
 		if err != nil {
 			return err
 		}
-		if wanted.Hops != 0 && wanted.Hops < 3 {
+		if flagValues.Hops != 0 && flagValues.Hops < 3 {
 			fmt.Fprintln(cmd.ErrOrStderr(), "Onelease routers keep 3 hops until their frontends or backends run with --allow-shorter-tunnels.")
 		}
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), "The policy is set.")
@@ -465,10 +465,10 @@ func anyChanged(cmd *cobra.Command, fields map[string]func(*policyView)) bool {
 // noteStateVersion records the version of the cluster's state, and returns a function that notifies
 // the operator if the version has increased since.
 func noteStateVersion(ctx context.Context, cmd *cobra.Command, leader *cluster.Conn) func() {
-	before, _ := leader.Members(ctx, &clusterpb.MembersRequest{})
+	oldMembers, _ := leader.Members(ctx, &clusterpb.MembersRequest{})
 	return func() {
-		if after, _ := leader.Members(ctx, &clusterpb.MembersRequest{}); after.GetFormat() > max(before.GetFormat(), ledger.BaseVersion) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "The cluster's state now has version %d. This rules out a downgrade of the balancers.\n", after.GetFormat())
+		if newMembers, _ := leader.Members(ctx, &clusterpb.MembersRequest{}); newMembers.GetFormat() > max(oldMembers.GetFormat(), ledger.BaseVersion) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "The cluster's state now has version %d. This rules out a downgrade of the balancers.\n", newMembers.GetFormat())
 		}
 	}
 }

@@ -110,7 +110,7 @@ func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) 
 func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
 	var down []string
 	for _, m := range r.GetMembers() {
-		if silent := time.Duration(m.GetSilentMs()) * time.Millisecond; !m.GetLeader() && (silent < 0 || silent > maxSilence) {
+		if silence := time.Duration(m.GetSilentMs()) * time.Millisecond; !m.GetLeader() && (silence < 0 || silence > maxSilence) {
 			down = append(down, m.GetId())
 		}
 	}
@@ -143,8 +143,8 @@ func drainProgressIn(s watch.DestinationSummary, name string) (d drainProgress, 
 		if f.Name == name {
 			listed := slices.ContainsFunc(f.Tunnels, func(t watch.ListedTunnel) bool { return t.Listed })
 			return drainProgress{
-				visitors: -1, own: f.OwnRouter, unlisted: f.OwnRouter && published && !listed,
-				draining: f.Draining, until: f.DrainUntil, closed: !f.RouterUp,
+				visitors: -1, isOwnRouter: f.OwnRouter, unlisted: f.OwnRouter && published && !listed,
+				draining: f.Draining, until: f.DrainUntil, sessionClosed: !f.RouterUp,
 			}, true
 		}
 	}
@@ -250,11 +250,11 @@ func (v statusView) writeTables(w io.Writer) {
 
 // writeProblems writes the checks that have failed.
 func (v statusView) writeProblems(w io.Writer) {
-	lead := "\n"
+	separator := "\n"
 	for _, c := range v.Checks {
 		if !c.OK {
-			fmt.Fprintf(w, "%s[!] %s: %s\n", lead, c.Name, c.Text)
-			lead = ""
+			fmt.Fprintf(w, "%s[!] %s: %s\n", separator, c.Name, c.Text)
+			separator = ""
 		}
 	}
 }

@@ -134,16 +134,16 @@ func (v configView) text(w io.Writer) {
 
 // err returns an error if any file is invalid.
 func (v configView) err() error {
-	bad := 0
+	invalidFiles := 0
 	for _, f := range v {
 		if !f.OK {
-			bad++
+			invalidFiles++
 		}
 	}
-	if bad == 0 {
+	if invalidFiles == 0 {
 		return nil
 	}
-	return usageError{fmt.Errorf("%s of %d failed validation", counted(uint32(bad), "file"), len(v))}
+	return usageError{fmt.Errorf("%s of %d failed validation", counted(uint32(invalidFiles), "file"), len(v))}
 }
 
 // checkFile validates a file. It returns an error only if the role is unknown.
@@ -172,12 +172,12 @@ func checkFile(path, roleName string) (fileView, error) {
 func problemsOf(err error) []problemView {
 	views := []problemView{}
 	var all tomlconf.Problems
-	var one *tomlconf.Problem
+	var problem *tomlconf.Problem
 	switch {
 	case err == nil:
-	case errors.As(err, &one) && !errors.As(err, &all):
+	case errors.As(err, &problem) && !errors.As(err, &all):
 		// The outer error only adds the role's name.
-		views = append(views, problemView{one.Line, one.Key, one.Error()})
+		views = append(views, problemView{problem.Line, problem.Key, problem.Error()})
 	case errors.As(err, &all):
 		for _, p := range all {
 			views = append(views, problemView{p.Line, p.Key, p.Error()})

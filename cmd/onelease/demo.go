@@ -97,9 +97,9 @@ func demoCommand() *cobra.Command {
 
 // wantsStockRouters reports whether any flag is set that applies only to the network of stock
 // routers. That is every flag except --json.
-func wantsStockRouters(cmd *cobra.Command) (wants bool) {
-	cmd.Flags().Visit(func(f *pflag.Flag) { wants = wants || f.Name != "json" })
-	return wants
+func wantsStockRouters(cmd *cobra.Command) (anySet bool) {
+	cmd.Flags().Visit(func(f *pflag.Flag) { anySet = anySet || f.Name != "json" })
+	return anySet
 }
 
 func addDemoFlags(cmd *cobra.Command, cfg *demo.Config) {
@@ -167,7 +167,7 @@ func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, adminAddr string) err
 	if err := sam.Check(); err != nil {
 		return wrongUse(cmd, err)
 	}
-	return misuse(cmd, demo.RunSAM(cmd.Context(), sam), samd.ErrConfig, admin.ErrConfig)
+	return asUsageError(cmd, demo.RunSAM(cmd.Context(), sam), samd.ErrConfig, admin.ErrConfig)
 }
 
 // portBelow returns addr with its port decremented, which is where SAM clients send datagrams (7655

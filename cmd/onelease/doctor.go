@@ -213,11 +213,11 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 	if err := cmp.Or(f.edgeAddress.applyToSAM(bridge.OwnRouters), addOwnRouters(cfg, bridge.OwnRouters)); err != nil {
 		return wrongUse(cmd, err)
 	}
-	written, err := bridge.Written()
+	stockRouters, err := bridge.Written()
 	if err != nil {
-		return misuse(cmd, err, samd.ErrConfig)
+		return asUsageError(cmd, err, samd.ErrConfig)
 	}
-	for _, r := range written {
+	for _, r := range stockRouters {
 		cfg.Routers = append(cfg.Routers, toDoctorRouter(r))
 		cfg.Secrets = appendNonEmpty(cfg.Secrets, r.PasswordFile)
 	}

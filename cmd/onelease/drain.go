@@ -16,7 +16,7 @@ import (
 )
 
 func siteDrainCommand() *cobra.Command {
-	f := siteDrain{done: "Router %s is draining."}
+	f := siteDrain{successFormat: "Router %s is draining."}
 	cmd := &cobra.Command{
 		Use:   "drain NAME --dir DIR",
 		Short: "Take a router out of service before maintenance",
@@ -42,7 +42,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 }
 
 func siteUndrainCommand() *cobra.Command {
-	f := siteDrain{off: true, done: "Router %s is in service."}
+	f := siteDrain{undrain: true, successFormat: "Router %s is in service."}
 	return f.complete(&cobra.Command{
 		Use:   "undrain NAME --dir DIR",
 		Short: "Put a drained router back into service",
@@ -54,13 +54,13 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 	})
 }
 
-// A siteDrain is the drain command or, if off is set, the undrain command.
+// A siteDrain is the drain command or, if undrain is set, the undrain command.
 type siteDrain struct {
-	access  accessFlags
-	control string // the socket of onelease up, if it is not in --dir
-	off     bool
-	wait    bool
-	done    string // success message, with a %s for the name
+	access        accessFlags
+	control       string // the socket of onelease up, if it is not in --dir
+	undrain       bool
+	wait          bool
+	successFormat string // success message, with a %s for the name
 }
 
 func (f *siteDrain) complete(cmd *cobra.Command) *cobra.Command {
@@ -89,13 +89,13 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 		return err
 	}
 	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
-		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.off) }
+		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.undrain) }
 		poll = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
 	}
 	if err := drain(cmd, name); err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.done+"\n", name); err != nil || !f.wait {
+	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.successFormat+"\n", name); err != nil || !f.wait {
 		return err
 	}
 	return awaitDrained(cmd, name, poll)
@@ -106,7 +106,7 @@ func (f *siteDrain) check(cmd *cobra.Command) error {
 		return atMostOne(cmd, "dir", "control")
 	}
 	return cmp.Or(
-		need(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
+		requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
 		f.access.check(cmd), needExistingDir(cmd, f.access.dir),
 	)
 }
@@ -122,7 +122,7 @@ func (f *siteDrain) socket() string {
 func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
 	defer cancel()
-	_, err := upd.Drain(ctx, f.socket(), name, f.off)
+	_, err := upd.Drain(ctx, f.socket(), name, f.undrain)
 	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
 		return fmt.Errorf("onelease up is not running with --dir %s: start it, or give the --dir that it uses: %w", f.access.dir, err)
 	}
@@ -131,21 +131,21 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 
 // drainProgress is the state of a drain.
 type drainProgress struct {
-	draining bool
-	own      bool // the router is an Onelease router
+	draining    bool
+	isOwnRouter bool // the router is an Onelease router
 	// until is when a stock router's session will be closed, or when the last listed lease of an
 	// Onelease router expires. It is nil once that lease has expired.
-	until    *time.Time
-	closed   bool
-	unlisted bool // removed from the published LeaseSet, with its visitors moved; only on Onelease routers
-	visitors int  // visitors that use the router, or -1 if unknown
+	until         *time.Time
+	sessionClosed bool
+	unlisted      bool // removed from the published LeaseSet, with its visitors moved; only on Onelease routers
+	visitors      int  // visitors that use the router, or -1 if unknown
 }
 
 // done reports whether the router can be stopped, and why.
 func (d drainProgress) done() (ok bool, reason string) {
 	switch {
-	case d.own && d.until != nil:
-	case d.closed:
+	case d.isOwnRouter && d.until != nil:
+	case d.sessionClosed:
 		return true, "its session is closed"
 	case d.unlisted:
 		return true, "all of its published leases have expired"
@@ -156,9 +156,9 @@ func (d drainProgress) done() (ok bool, reason string) {
 }
 
 func (d drainProgress) String() string {
-	if d.own && d.until != nil {
+	if d.isOwnRouter && d.until != nil {
 		return "idle visitors may use its leases for another " + span(max(0, time.Until(*d.until)))
-	} else if d.own {
+	} else if d.isOwnRouter {
 		return "waiting for a LeaseSet without it to be published"
 	}
 	text := "its session is still open"
@@ -184,22 +184,22 @@ const (
 
 // awaitDrained waits until a router can be stopped, and prints the progress meanwhile.
 func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (drainProgress, error)) error {
-	var reported time.Time
-	seen, start := false, time.Now()
+	var lastReport time.Time
+	drainSeen, start := false, time.Now()
 	for {
 		d, err := poll(cmd.Context())
-		seen = seen || d.draining
+		drainSeen = drainSeen || d.draining
 		switch ok, reason := d.done(); {
 		case err != nil:
 			return err
-		case !seen && time.Since(start) < propagationTimeout:
+		case !drainSeen && time.Since(start) < propagationTimeout:
 		case !d.draining:
 			return fmt.Errorf("router %s: %w", name, errUndrained)
 		case ok:
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Router %s can be stopped: %s.\n", name, reason)
 			return err
-		case time.Since(reported) >= drainReportInterval:
-			reported = time.Now()
+		case time.Since(lastReport) >= drainReportInterval:
+			lastReport = time.Now()
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s is draining: %v\n", name, d)
 		}
 		select {
@@ -214,9 +214,9 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
 	d, known := drainProgress{visitors: -1}, false
 	for _, s := range all {
-		one, uses := drainProgressIn(s, name)
-		if done, _ := d.done(); uses && (!known || d.draining && (done || !one.draining)) {
-			d, known = one, true
+		progress, uses := drainProgressIn(s, name)
+		if done, _ := d.done(); uses && (!known || d.draining && (done || !progress.draining)) {
+			d, known = progress, true
 		}
 	}
 	return d
@@ -238,7 +238,7 @@ func upDrain(status upd.Status, name string) drainProgress {
 	for _, s := range sites {
 		summaries = append(summaries, s.Balancer.All()...)
 	}
-	if d := slowestDrain(summaries, name); d.own {
+	if d := slowestDrain(summaries, name); d.isOwnRouter {
 		return d
 	}
 	d, open := drainProgress{visitors: -1}, false
@@ -247,7 +247,7 @@ func upDrain(status upd.Status, name string) drainProgress {
 			if f.Name != name {
 				continue
 			}
-			d.draining, d.closed, open = d.draining || f.Draining, !open && !f.RouterUp, open || f.RouterUp
+			d.draining, d.sessionClosed, open = d.draining || f.Draining, !open && !f.RouterUp, open || f.RouterUp
 			if f.DrainUntil != nil && (d.until == nil || f.DrainUntil.After(*d.until)) {
 				d.until = f.DrainUntil
 			}

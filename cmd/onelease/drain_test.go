@@ -25,7 +25,7 @@ func TestDrainedOver(t *testing.T) {
 		{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, closing in 90 s"},
 		{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, closing in 90 s"},
 		{drainProgress{draining: true}, "it has no visitors", ""},
-		{drainProgress{draining: true, closed: true, visitors: 2}, "its session is closed", ""},
+		{drainProgress{draining: true, sessionClosed: true, visitors: 2}, "its session is closed", ""},
 	} {
 		over, why := c.done()
 		if over != (c.why != "") || why != c.why || c.text != "" && c.String() != c.text {

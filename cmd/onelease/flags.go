@@ -30,8 +30,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// need returns an error if the flag is not given.
-func need(cmd *cobra.Command, flag, hint string) error {
+// requireFlag returns an error if the flag is not given.
+func requireFlag(cmd *cobra.Command, flag, hint string) error {
 	if f := cmd.Flags().Lookup(flag); f == nil || f.Value.String() == "" {
 		return wrongUse(cmd, fmt.Errorf("--%s is not set: %s", flag, hint))
 	}
@@ -45,7 +45,7 @@ const noDirHint = `name the node's directory, which "onelease cluster init" or "
 var errNoDir = errors.New("--dir is not set: " + noDirHint)
 
 // needDir returns an error if --dir is not given.
-func needDir(cmd *cobra.Command) error { return need(cmd, "dir", noDirHint) }
+func needDir(cmd *cobra.Command) error { return requireFlag(cmd, "dir", noDirHint) }
 
 // needExistingDir returns an error if --dir does not exist. It is for commands that query the
 // process running in that directory.
@@ -102,8 +102,8 @@ var operatorErrors = []error{
 	catalog.ErrNotFound, catalog.ErrUnsafe, catalog.ErrChecksum, catalog.ErrInvalid,
 }
 
-// misuse returns a usageError if err matches one of kinds, and err unchanged otherwise.
-func misuse(cmd *cobra.Command, err error, kinds ...error) error {
+// asUsageError returns a usageError if err matches one of kinds, and err unchanged otherwise.
+func asUsageError(cmd *cobra.Command, err error, kinds ...error) error {
 	for _, kind := range kinds {
 		if errors.Is(err, kind) {
 			return wrongUse(cmd, err)
@@ -133,7 +133,7 @@ func startError(cmd *cobra.Command, err error) error {
 			return usageError{err}
 		}
 	}
-	return misuse(cmd, err, append(operatorErrors, samd.ErrConfig, upd.ErrConfig, routerd.ErrConfig)...)
+	return asUsageError(cmd, err, append(operatorErrors, samd.ErrConfig, upd.ErrConfig, routerd.ErrConfig)...)
 }
 
 // checkAddresses returns a usage error if a flag has an invalid host:port.
@@ -202,7 +202,7 @@ func expandFlag(cmd *cobra.Command, f *pflag.Flag, text string) (string, error) 
 	if at < 0 || at > 0 && !strings.ContainsAny(text[at-1:at], "=:") {
 		return text, nil
 	}
-	before, path := text[:at], text[at:]
+	prefix, path := text[:at], text[at:]
 	expanded, moved, err := userfile.Expand(path, ".")
 	if err != nil {
 		return "", wrongUse(cmd, fmt.Errorf("--%s %w", f.Name, err))
@@ -210,7 +210,7 @@ func expandFlag(cmd *cobra.Command, f *pflag.Flag, text string) (string, error) 
 	if moved != "" {
 		fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: --%s %s\n", f.Name, moved)
 	}
-	return before + expanded, nil
+	return prefix + expanded, nil
 }
 
 // secretHelp is part of the help of each command that uses secretFlags.
@@ -298,28 +298,28 @@ var errInterrupted = errors.New("interrupted")
 // exits.
 func prompt(cmd *cobra.Command, question string) ([]byte, error) {
 	fd := int(os.Stdin.Fd())
-	before, err := term.GetState(fd)
+	oldState, err := term.GetState(fd)
 	if err != nil {
 		return nil, fmt.Errorf("prompt at the terminal: %w", err)
 	}
 	fmt.Fprint(cmd.ErrOrStderr(), question)
 	defer fmt.Fprintln(cmd.ErrOrStderr())
-	type answer struct {
+	type readResult struct {
 		text []byte
 		err  error
 	}
-	answered := make(chan answer, 1)
+	results := make(chan readResult, 1)
 	go func() {
 		text, err := term.ReadPassword(fd)
-		answered <- answer{text, err}
+		results <- readResult{text, err}
 	}()
 	select {
-	case a := <-answered:
+	case a := <-results:
 		if a.err != nil {
 			return nil, fmt.Errorf("read from the terminal: %w", a.err)
 		}
 		return a.text, nil
 	case <-cmd.Context().Done():
-		return nil, errors.Join(errInterrupted, term.Restore(fd, before))
+		return nil, errors.Join(errInterrupted, term.Restore(fd, oldState))
 	}
 }

@@ -175,22 +175,22 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	if err != nil {
 		return err
 	}
-	host, serveGuests, err := guests.server(f, cfg, client.Credentials())
+	guestHost, serveGuests, err := guests.server(f, cfg, client.Credentials())
 	if err != nil {
 		return err
 	}
-	var last admin.LastReload
+	var lastReload admin.LastReload
 	source := func() *admin.Snapshot {
-		snapshot := watchFrontend(f, host)
+		snapshot := watchFrontend(f, guestHost)
 		watch.AddFrontendDestinations(snapshot, f.Status(), f.Added(), time.Now())
 		if own := cfg.Router.Own; own != nil {
 			routerd.AddEmbedded(snapshot, cfg.Name, own.Embedded)
 		}
-		return last.AddTo(snapshot)
+		return lastReload.AddTo(snapshot)
 	}
 	defer endpoint.Serve(source)()
 	defer serveOwnStatus(cfg.Dir, source, cfg.Logger)()
-	defer serveManager(ctx, source, &last, "certificates", reload, cfg.Logger)()
+	defer serveManager(ctx, source, &lastReload, "certificates", reload, cfg.Logger)()
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
 	ctx, stop := context.WithCancel(ctx)
@@ -327,12 +327,12 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 	if err != nil {
 		return nil, nil, fmt.Errorf("listen for guests: %w", err)
 	}
-	ln, secure := f.Guard(ln, guestTLS(creds, guest.ALPN))
-	own := f.Status()
+	ln, tlsConfig := f.Guard(ln, guestTLS(creds, guest.ALPN))
+	status := f.Status()
 	server, err = guest.NewServer(guest.ServerConfig{
 		Frontend: func() (frontend.Config, error) { return guestTemplate(f.Status(), cfg) },
-		Name:     cfg.Name, Member: own.Member && !own.Refuge, Publisher: own.Publisher, Refuge: own.Refuge,
-		TLS: secure, BackendName: guestName,
+		Name:     cfg.Name, Member: status.Member && !status.Refuge, Publisher: status.Publisher, Refuge: status.Refuge,
+		TLS: tlsConfig, BackendName: guestName,
 		Backends: g.GuestsOf, MaxGuests: g.GuestsMax, MaxPerBackend: g.GuestsPerBackend, Logger: cfg.Logger,
 	})
 	if err != nil {
@@ -358,11 +358,11 @@ func guestName(cert *x509.Certificate) (string, error) {
 
 // guestTemplate returns the configuration template for guests' frontends, which inherit the router
 // compatibility settings that this frontend has detected.
-func guestTemplate(own frontend.Status, cfg frontend.Config) (frontend.Config, error) {
-	if own.Quirk == frontend.Auto {
+func guestTemplate(status frontend.Status, cfg frontend.Config) (frontend.Config, error) {
+	if status.Quirk == frontend.Auto {
 		return frontend.Config{}, errors.New("the frontend is still testing how its router reads i2cp.dontPublishLeaseSet")
 	}
 	return frontend.Config{
-		Router: cfg.Router, DontPublish: own.Quirk, Hybrid: func(context.Context) bool { return own.Hybrid },
+		Router: cfg.Router, DontPublish: status.Quirk, Hybrid: func(context.Context) bool { return status.Hybrid },
 	}, nil
 }

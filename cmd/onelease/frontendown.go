@@ -27,24 +27,24 @@ func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
 
 // checkKind rejects settings that do not apply to the configured kind of router.
 func (f *frontendFile) checkKind() error {
-	r, own := f.ownRouter()
-	embedded := own && r.Access == ""
+	r, isOwnRouter := f.ownRouter()
+	embedded := isOwnRouter && r.Access == ""
 	for _, setting := range []struct {
 		key          string
 		set, applies bool
 	}{
-		{"router-user", f.RouterUser != "", !own}, {"router-password-file", f.RouterPasswordFile != "", !own},
-		{"member", f.Member, !own}, {"publisher", f.Publisher, !own}, {"refuge", f.Refuge, !own}, {"guests", f.Guests != "", !own},
-		{"dont-publish", f.DontPublish != string(frontend.Normal), !own},
-		{"advertise", f.Advertise != "", own}, {"allow-shorter-tunnels", f.AllowShorterTunnels, own},
+		{"router-user", f.RouterUser != "", !isOwnRouter}, {"router-password-file", f.RouterPasswordFile != "", !isOwnRouter},
+		{"member", f.Member, !isOwnRouter}, {"publisher", f.Publisher, !isOwnRouter}, {"refuge", f.Refuge, !isOwnRouter}, {"guests", f.Guests != "", !isOwnRouter},
+		{"dont-publish", f.DontPublish != string(frontend.Normal), !isOwnRouter},
+		{"advertise", f.Advertise != "", isOwnRouter}, {"allow-shorter-tunnels", f.AllowShorterTunnels, isOwnRouter},
 		{"address", len(f.Addresses) > 0, embedded}, {"bandwidth", f.Bandwidth != 0, embedded}, {"network", f.Network != "", embedded},
-		{"ssu2", f.SSU2 != "", embedded}, {"edge-address", f.EdgeAddress != "", r.Edge != ""}, {"allow-direct", f.AllowDirect, own && r.Edge == ""},
+		{"ssu2", f.SSU2 != "", embedded}, {"edge-address", f.EdgeAddress != "", r.Edge != ""}, {"allow-direct", f.AllowDirect, isOwnRouter && r.Edge == ""},
 	} {
 		if setting.set && !setting.applies {
 			return tomlconf.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)
 		}
 	}
-	if !own {
+	if !isOwnRouter {
 		return f.checkRouter()
 	}
 	if len(f.SAM) == 0 {

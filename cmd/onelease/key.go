@@ -198,11 +198,11 @@ func (o *offlineView) describe(now time.Time) string {
 	if o.Expired {
 		return "expired on " + until + ": replace it with onelease key rotate"
 	}
-	return "valid until " + until + " (" + days(o.Expires.Sub(now)) + ")"
+	return "valid until " + until + " (" + formatDays(o.Expires.Sub(now)) + ")"
 }
 
-// days formats a duration, in days if it is at least two days long.
-func days(d time.Duration) string {
+// formatDays formats a duration, in days if it is at least two days long.
+func formatDays(d time.Duration) string {
 	if d < 48*time.Hour {
 		return span(d.Truncate(time.Minute))
 	}
@@ -282,7 +282,7 @@ func (f *generateFlags) run(cmd *cobra.Command, path string) error {
 	if cmd.Flags().Changed("vanity") {
 		search, searchErr = vanity.New(f.vanity)
 	}
-	err := cmp.Or(kindErr, formatErr, misuse(cmd, searchErr, vanity.ErrPrefix), checkCreatable(path))
+	err := cmp.Or(kindErr, formatErr, asUsageError(cmd, searchErr, vanity.ErrPrefix), checkCreatable(path))
 	if err != nil {
 		return err
 	}
@@ -380,8 +380,8 @@ func (p *progress) show(now time.Time) {
 func describeSearch(tried, expected float64, elapsed time.Duration) string {
 	rate := tried / elapsed.Seconds()
 	chance := 100 * (1 - math.Exp(-tried/expected))
-	left := time.Duration(min(expected/max(rate, 1)*float64(time.Second), math.MaxInt64/2))
-	return fmt.Sprintf("%s tried, %s/s; chance so far %.0f %%; about %s more", roughCount(tried), roughCount(rate), chance, longDuration(left))
+	remaining := time.Duration(min(expected/max(rate, 1)*float64(time.Second), math.MaxInt64/2))
+	return fmt.Sprintf("%s tried, %s/s; chance so far %.0f %%; about %s more", roughCount(tried), roughCount(rate), chance, longDuration(remaining))
 }
 
 // roughCount formats a large number approximately, such as "1.5 million".
@@ -484,7 +484,7 @@ be readable only by you.
 		Args: oneArg("key file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			form, err := format.get(cmd)
-			if err := cmp.Or(err, need(cmd, "output", "name a new file, or - for stdout")); err != nil {
+			if err := cmp.Or(err, requireFlag(cmd, "output", "name a new file, or - for stdout")); err != nil {
 				return err
 			}
 			keys, err := readKeys(args[0])
@@ -541,7 +541,7 @@ func (f *transientFlags) add(cmd *cobra.Command) {
 // check returns the key's type and expiry.
 func (f *transientFlags) check(cmd *cobra.Command) (i2p.SigType, time.Time, error) {
 	kind, kindErr := f.kind.get(cmd)
-	err := cmp.Or(kindErr, need(cmd, "for", "give the validity of the transient key, such as 90d"))
+	err := cmp.Or(kindErr, requireFlag(cmd, "for", "give the validity of the transient key, such as 90d"))
 	if err != nil {
 		return 0, time.Time{}, err
 	}
@@ -573,15 +573,15 @@ func parseLong(s string) (time.Duration, error) {
 
 // transientKeys generates transient keys and signs them with master.
 func transientKeys(master *i2p.Keys, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
-	fresh, err := i2p.GenerateKeysOf(kind)
+	transient, err := i2p.GenerateKeysOf(kind)
 	if err != nil {
 		return nil, err
 	}
-	offline, err := i2p.SignOffline(master, fresh.Destination.SigningKey(), expires)
+	offline, err := i2p.SignOffline(master, transient.Destination.SigningKey(), expires)
 	if err != nil {
 		return nil, err
 	}
-	return &i2p.Keys{Destination: master.Destination, Encryption: master.Encryption, Signing: fresh.Signing, Offline: offline}, nil
+	return &i2p.Keys{Destination: master.Destination, Encryption: master.Encryption, Signing: transient.Signing, Offline: offline}, nil
 }
 
 func keyOfflineCommand() *cobra.Command {
@@ -648,14 +648,14 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 		Args:    oneArg("file with a transient key"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			kind, expires, err := f.check(cmd)
-			if err := cmp.Or(err, need(cmd, "own", "name the file with the master key")); err != nil {
+			if err := cmp.Or(err, requireFlag(cmd, "own", "name the file with the master key")); err != nil {
 				return err
 			}
 			old, form, err := readAnyKeys(cmd, args[0])
 			if err != nil {
 				return err
 			}
-			keys, err := rotated(args[0], old, masterFile, kind, expires)
+			keys, err := rotateKeys(args[0], old, masterFile, kind, expires)
 			if err != nil {
 				return err
 			}
@@ -670,8 +670,8 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 	return cmd
 }
 
-// rotated generates the keys that replace the old ones in path.
-func rotated(path string, old *i2p.Keys, masterFile string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
+// rotateKeys generates the keys that replace the old ones in path.
+func rotateKeys(path string, old *i2p.Keys, masterFile string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
 	if old.Offline == nil {
 		return nil, fmt.Errorf("%s has a master key, which defines the address and cannot be replaced; create a transient key with onelease key offline", path)
 	}

@@ -89,7 +89,7 @@ func (f *routerFlags) config(cmd *cobra.Command) (routerd.Config, error) {
 		return cfg, err
 	}
 	if err := cfg.Check(); err != nil {
-		return cfg, misuse(cmd, f.file.locate(cmd, err), routerd.ErrConfig)
+		return cfg, asUsageError(cmd, f.file.locate(cmd, err), routerd.ErrConfig)
 	}
 	var err error
 	cfg.Logger, err = f.log.logger(cmd)

@@ -151,7 +151,7 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 		cfg.Frontends = append(cfg.Frontends, r)
 	}
 	if err := cfg.Check(); err != nil {
-		return cfg, misuse(cmd, f.file.locate(cmd, err), samd.ErrConfig)
+		return cfg, asUsageError(cmd, f.file.locate(cmd, err), samd.ErrConfig)
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
@@ -220,7 +220,7 @@ func usersFlag(cmd *cobra.Command) *string {
 
 // openUsers opens the file of --users.
 func openUsers(cmd *cobra.Command, path string) (*sambridge.Users, error) {
-	if err := need(cmd, "users", "name the file with the users"); err != nil {
+	if err := requireFlag(cmd, "users", "name the file with the users"); err != nil {
 		return nil, err
 	}
 	return sambridge.OpenUsers(path)

@@ -130,7 +130,7 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 		return fmt.Errorf("no node responds in %s: start it, or give the --dir that it uses; a Go program does not respond there, but onelease cluster status --dir lists a cluster's backends", f.access.dir)
 	}
 	if err != nil {
-		return misuse(cmd, err, admin.ErrConfig)
+		return asUsageError(cmd, err, admin.ErrConfig)
 	}
 	if f.site != "" {
 		if report, err = reportOfSite(report, f.site); err != nil {

@@ -133,7 +133,7 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	defer stop()
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), process.Watch, &process.LastReload, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
-	return misuse(cmd, process.Run(cmd.Context(), abort), operatorErrors...)
+	return asUsageError(cmd, process.Run(cmd.Context(), abort), operatorErrors...)
 }
 
 // config returns the validated configuration: the file, overridden by flags.
@@ -157,7 +157,7 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 		if !f.namesServices() && len(f.routers) == 0 {
 			err = f.file.locate(cmd, err)
 		}
-		return cfg, misuse(cmd, err, upd.ErrConfig, daemon.ErrConfig)
+		return cfg, asUsageError(cmd, err, upd.ErrConfig, daemon.ErrConfig)
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
