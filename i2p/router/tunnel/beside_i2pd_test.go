@@ -25,7 +25,7 @@ import (
 // A routerProcess is a router in its own process, through which others build tunnels.
 type routerProcess struct {
 	name    string
-	view    *view
+	view    *observer
 	command *exec.Cmd
 	info    func() *i2p.RouterInfo // returns nil until the router has a RouterInfo
 }
@@ -125,7 +125,7 @@ func (s *routerProcess) measure(t *testing.T) {
 	}
 	ready := time.Since(start)
 
-	driver, end := s.view.all[0], s.view.all[1]
+	driver, end := s.view.witnesses[0], s.view.witnesses[1]
 	_ = driver.db.Add(s.info()) // it may already be known
 	hop := func(ri *i2p.RouterInfo) tunnel.Hop {
 		key, _ := ri.Identity.EncryptionKey()
@@ -156,7 +156,7 @@ func (s *routerProcess) measure(t *testing.T) {
 }
 
 // lifetime returns the lifetime of messages of a type, or 0 if none was seen.
-func (v *view) lifetime(kind i2np.Type) time.Duration {
+func (v *observer) lifetime(kind i2np.Type) time.Duration {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.runs[0].lifetimes[kind]

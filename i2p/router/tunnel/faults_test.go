@@ -24,11 +24,12 @@ func startPool(t testing.TB, net *network, cfg PoolConfig) *Pool {
 	n := net.order[0]
 	n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 	p := n.tunnels.NewPool(cfg)
-	waitFull(t, p, 10*time.Minute)
+	waitForFullPool(t, p, 10*time.Minute)
 	return p
 }
 
-func waitFull(t testing.TB, p *Pool, limit time.Duration) {
+// waitForFullPool waits until p has all its tunnels, and fails the test after limit.
+func waitForFullPool(t testing.TB, p *Pool, limit time.Duration) {
 	t.Helper()
 	waitFor(t, "full pool", limit, func() bool {
 		in, out := p.Tunnels()
@@ -120,18 +121,18 @@ func TestDeadHops(t *testing.T) {
 		}
 		// Hops are chosen at random here, so one that stayed dead could fail every replacement.
 		net.nodes[neighbour].down.Store(false)
-		waitFull(t, p, 30*time.Second)
+		waitForFullPool(t, p, 30*time.Second)
 
 		in, out := p.Tunnels()
-		for _, far := range []i2p.Hash{in[0].Hops()[0], out[0].Hops()[1]} {
-			net.nodes[far].mute.Store(true)
+		for _, distantHop := range []i2p.Hash{in[0].Hops()[0], out[0].Hops()[1]} {
+			net.nodes[distantHop].dropsMessages.Store(true)
 			start = time.Now()
-			waitFor(t, "removal of a dead tunnel", time.Minute, func() bool { return !uses(far) })
+			waitFor(t, "removal of a dead tunnel", time.Minute, func() bool { return !uses(distantHop) })
 			if took := time.Since(start); took > 30*time.Second {
 				t.Errorf("a tunnel with a dead hop was used for %v, want at most 30s", took)
 			}
-			net.nodes[far].mute.Store(false)
-			waitFull(t, p, time.Minute)
+			net.nodes[distantHop].dropsMessages.Store(false)
+			waitForFullPool(t, p, time.Minute)
 		}
 	})
 }
@@ -141,7 +142,7 @@ func TestBadHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, func(i int, cfg *Config) { cfg.Transit.Off = i%8 == 1 })
 		for i, n := range net.order {
-			n.mute.Store(i%8 == 2)
+			n.dropsMessages.Store(i%8 == 2)
 		}
 		net.intercept = func(from, _ *node, m i2np.Message) (int, time.Duration) {
 			if m.Type == i2np.TypeShortBuild && slices.Index(net.order, from)%8 == 3 {
@@ -155,8 +156,8 @@ func TestBadHops(t *testing.T) {
 		// With random hops about one build in five succeeds, and the last listed tunnel gets one
 		// attempt every 15 s. By chance that can take longer than the lifetime of the first
 		// tunnels.
-		waitFull(t, p, 6*tunnelLifetime)
-		results := net.order[0].built()
+		waitForFullPool(t, p, 6*tunnelLifetime)
+		results := net.order[0].buildResults()
 		if results["refused"] == 0 || len(results) < 3 {
 			t.Errorf("build results = %v, want refused and garbled builds too", results)
 		}
@@ -184,14 +185,14 @@ func TestGivenHops(t *testing.T) {
 		if _, _, err = p.Build(t.Context(), hops(1, 3, 2), false); !errors.As(err, &refusal) || refusal.Router != net.order[3].Hash() {
 			t.Errorf("Build through a refusing hop = %v, want a RefusedError for that hop", err)
 		}
-		net.order[4].mute.Store(true)
+		net.order[4].dropsMessages.Store(true)
 		if _, _, err = p.Build(t.Context(), hops(1, 4), false); !errors.Is(err, ErrNoReply) {
 			t.Errorf("Build through a silent hop = %v, want ErrNoReply", err)
 		}
-		net.order[4].mute.Store(false) // the router's own tunnels may go through it
+		net.order[4].dropsMessages.Store(false) // the router's own tunnels may go through it
 		p.Close()
 		p = net.order[0].tunnels.NewPool(PoolConfig{Inbound: 2, Outbound: 1, InboundHops: hops(1, 6), OutboundHops: hops(7, 8, 9)})
-		waitFull(t, p, 10*time.Second)
+		waitForFullPool(t, p, 10*time.Second)
 		ins, outs := p.Tunnels()
 		for _, in := range ins {
 			if !slices.Equal(in.Hops(), []i2p.Hash{net.order[1].Hash(), net.order[6].Hash()}) {
@@ -317,14 +318,14 @@ func TestJunk(t *testing.T) {
 	})
 }
 
-// A discard is a Router that drops all messages.
-type discard struct{ keys *i2p.RouterKeys }
+// A discardRouter is a Router that drops all messages.
+type discardRouter struct{ keys *i2p.RouterKeys }
 
-func (d discard) Hash() i2p.Hash                        { return d.keys.Identity.Hash() }
-func (discard) Send(i2p.Hash, i2np.Message) error       { return nil }
-func (discard) Connect(context.Context, i2p.Hash) error { return nil }
-func (discard) Choose(Request) ([]Hop, error)           { return nil, ErrNoTunnel }
-func (discard) Built([]Hop, time.Duration, int, error)  {}
+func (d discardRouter) Hash() i2p.Hash                        { return d.keys.Identity.Hash() }
+func (discardRouter) Send(i2p.Hash, i2np.Message) error       { return nil }
+func (discardRouter) Connect(context.Context, i2p.Hash) error { return nil }
+func (discardRouter) Choose(Request) ([]Hop, error)           { return nil, ErrNoTunnel }
+func (discardRouter) Built([]Hop, time.Duration, int, error)  {}
 
 // FuzzHandle checks that Handle survives any sequence of messages that a neighbour sends to its
 // existing tunnels.
@@ -333,7 +334,7 @@ func FuzzHandle(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	tunnels := New(Config{Router: discard{keys}, Keys: keys, Logger: slog.New(slog.DiscardHandler)})
+	tunnels := New(Config{Router: discardRouter{keys}, Keys: keys, Logger: slog.New(slog.DiscardHandler)})
 	f.Cleanup(tunnels.Close)
 	neighbour := i2p.Hash{1}
 	var k hopKeys
@@ -383,13 +384,13 @@ func FuzzHandle(f *testing.F) {
 func TestNoLinkBetweenPools(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 30, nil)
-		one := startPool(t, net, PoolConfig{})
+		waitingPool := startPool(t, net, PoolConfig{})
 		other := net.order[0].tunnels.NewPool(PoolConfig{})
-		waitFull(t, other, time.Minute)
+		waitForFullPool(t, other, time.Minute)
 		key := i2np.ReplyKey{Tag: [8]byte{1, 2, 3}}
 		var got atomic.Int32
-		defer one.Expect(key, func([]i2np.Clove) { got.Add(1) })()
-		for i, p := range []*Pool{other, one} {
+		defer waitingPool.Expect(key, func([]i2np.Clove) { got.Add(1) })()
+		for i, p := range []*Pool{other, waitingPool} {
 			lease := p.Leases()[0]
 			m := i2np.SealTagged(key, i2np.Clove{Message: i2np.New(i2np.TypeData, nil)})
 			if err := other.Outbound(1).SendToTunnel(lease.Gateway, lease.Tunnel, m); err != nil {

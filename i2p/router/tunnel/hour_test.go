@@ -11,7 +11,7 @@ import (
 )
 
 // TestHour checks that, for more than an hour, no pool runs out of tunnels, no neighbour receives
-// more requests than it answers, and memory use does not grow.
+// more requests than it replies to, and memory use does not grow.
 func TestHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, nil)
@@ -23,7 +23,7 @@ func TestHour(t *testing.T) {
 		}
 		defer func() {
 			for _, n := range net.order[:2] {
-				t.Log(n.built(), n.tunnels.transits.count.Load())
+				t.Log(n.buildResults(), n.tunnels.transits.count.Load())
 			}
 		}()
 		waitFor(t, "full set of tunnels in every pool", time.Minute, func() bool {
@@ -40,25 +40,25 @@ func TestHour(t *testing.T) {
 			runtime.ReadMemStats(&m)
 			return m.HeapAlloc
 		}
-		var early uint64
-		fewest := 100
+		var earlyHeap uint64
+		minTunnelCount := 100
 		for i := range 62 * 60 {
 			time.Sleep(time.Second)
 			for _, p := range pools {
 				in, out := p.Tunnels()
-				fewest = min(fewest, len(in), len(out))
+				minTunnelCount = min(minTunnelCount, len(in), len(out))
 			}
 			if i == 15*60 {
-				early = memory()
+				earlyHeap = memory()
 			}
 		}
-		late := memory()
-		t.Logf("at least %d tunnels, %d lease changes, memory %d KB, then %d KB", fewest, changes.Load(), early/1024, late/1024)
-		if fewest < defaultQuantity/2 {
-			t.Errorf("a pool had only %d tunnels in one direction, want at least %d", fewest, defaultQuantity/2)
+		lateHeap := memory()
+		t.Logf("at least %d tunnels, %d lease changes, memory %d KB, then %d KB", minTunnelCount, changes.Load(), earlyHeap/1024, lateHeap/1024)
+		if minTunnelCount < defaultQuantity/2 {
+			t.Errorf("a pool had only %d tunnels in one direction, want at least %d", minTunnelCount, defaultQuantity/2)
 		}
-		if late > early*5/4 {
-			t.Errorf("memory grew from %d to %d KB, want at most 25%% growth", early/1024, late/1024)
+		if lateHeap > earlyHeap*5/4 {
+			t.Errorf("memory grew from %d to %d KB, want at most 25%% growth", earlyHeap/1024, lateHeap/1024)
 		}
 	})
 }

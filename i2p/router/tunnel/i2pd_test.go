@@ -25,15 +25,15 @@ func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
 // joinI2PD starts an Onelease router in a network of i2pd routers. Each of others may start more
 // routers, and returns the path of their RouterInfos.
 func joinI2PD(t *testing.T, version string, others ...func(*i2pd.Network) string) (*i2pd.Network, *router.Router) {
-	const ours = 8 // index of the router whose address is taken over
-	network := i2pd.Start(t, i2pd.Config{Version: version, Routers: ours + 1, Floodfills: 6, Killable: []int{ours}})
-	place := network.Router(ours)
-	place.Kill()
+	const replacedIndex = 8 // index of the router whose address is taken over
+	network := i2pd.Start(t, i2pd.Config{Version: version, Routers: replacedIndex + 1, Floodfills: 6, Killable: []int{replacedIndex}})
+	replaced := network.Router(replacedIndex)
+	replaced.Kill()
 	cfg := router.Config{
-		Dir: t.TempDir(), Addresses: []netip.AddrPort{netip.AddrPortFrom(place.Addr().Addr(), 20000)},
+		Dir: t.TempDir(), Addresses: []netip.AddrPort{netip.AddrPortFrom(replaced.Addr().Addr(), 20000)},
 		Network: &router.Network{ID: 99}, Bandwidth: 1 << 30,
 	}
-	for _, r := range network.Routers()[:ours] {
+	for _, r := range network.Routers()[:replacedIndex] {
 		cfg.Network.Routers = append(cfg.Network.Routers, filepath.Join(r.Dir(), "router.info"))
 	}
 	for _, other := range others {
@@ -99,7 +99,7 @@ func TestSoakJavaI2P(t *testing.T) {
 func checkRoundTrips(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 	var mu sync.Mutex
 	missing := map[uint32]bool{}
-	back := make(chan struct{}, 1)
+	returned := make(chan struct{}, 1)
 	cfg.Inbound, cfg.Outbound = 3, 3
 	cfg.Receive = func(_ *tunnel.Inbound, m i2np.Message) {
 		if !bytes.Equal(m.Body, bytes.Repeat([]byte{byte(m.ID)}, len(m.Body))) {
@@ -109,7 +109,7 @@ func checkRoundTrips(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 		defer mu.Unlock()
 		delete(missing, m.ID)
 		select {
-		case back <- struct{}{}:
+		case returned <- struct{}{}:
 		default:
 		}
 	}
@@ -136,7 +136,7 @@ func checkRoundTrips(t *testing.T, r *router.Router, cfg router.PoolConfig) {
 		}
 		// i2pd 2.59 sometimes holds back the end of a message until another one arrives.
 		select {
-		case <-back:
+		case <-returned:
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
@@ -173,14 +173,14 @@ func TestSoakI2PD(t *testing.T) {
 	if err := pool.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
-	n, empty := 0, 0
+	n, noTunnelCount := 0, 0
 	start := time.Now()
-	killed := start
+	killedAt := start
 	for time.Since(start) < duration {
 		time.Sleep(50 * time.Millisecond)
-		if time.Since(killed) > killInterval {
+		if time.Since(killedAt) > killInterval {
 			victim := network.Router(6 + n%2)
-			killed = time.Now()
+			killedAt = time.Now()
 			victim.Kill()
 			t.Logf("%v: killed %v", time.Since(start).Round(time.Second), victim)
 			time.AfterFunc(time.Minute, func() {
@@ -191,13 +191,13 @@ func TestSoakI2PD(t *testing.T) {
 		}
 		leases := pool.Leases()
 		if len(leases) == 0 {
-			empty++
+			noTunnelCount++
 			continue
 		}
 		lease := leases[rand.IntN(len(leases))]
 		out := pool.Outbound(uint64(n), lease.Gateway)
 		if out == nil {
-			empty++
+			noTunnelCount++
 			continue
 		}
 		m := i2np.New(i2np.TypeGarlic, make([]byte, 100+rand.IntN(3000)))
@@ -216,8 +216,8 @@ func TestSoakI2PD(t *testing.T) {
 	for _, at := range sent {
 		seconds[at.Sub(start).Truncate(time.Second)]++
 	}
-	t.Logf("%d of %d messages were lost, %d times there was no tunnel; losses by second: %v", len(sent), n, empty, seconds)
-	if len(sent) > n/200 || empty > 0 {
-		t.Errorf("%d of %d messages lost, %d times no tunnel; want at most 0.5%% lost and a tunnel at all times", len(sent), n, empty)
+	t.Logf("%d of %d messages were lost, %d times there was no tunnel; losses by second: %v", len(sent), n, noTunnelCount, seconds)
+	if len(sent) > n/200 || noTunnelCount > 0 {
+		t.Errorf("%d of %d messages lost, %d times no tunnel; want at most 0.5%% lost and a tunnel at all times", len(sent), n, noTunnelCount)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // router with few tunnels. Requests beyond them get no reply. Private networks of Java routers have
 // these limits turned off.
 type javaLimits struct {
-	subject *node // the router whose requests are counted
+	observed *node // the router whose requests are counted
 
 	mu       sync.Mutex
 	requests map[i2p.Hash][]time.Time // times of its requests to each peer
@@ -26,22 +26,22 @@ type javaLimits struct {
 }
 
 // allow records an event and reports true, unless limit events have already occurred in the window.
-func allow(times map[i2p.Hash][]time.Time, at i2p.Hash, limit int, window time.Duration) bool {
-	list := times[at]
+func allow(times map[i2p.Hash][]time.Time, peer i2p.Hash, limit int, window time.Duration) bool {
+	list := times[peer]
 	for len(list) > 0 && time.Since(list[0]) >= window {
 		list = list[1:]
 	}
-	times[at] = list
+	times[peer] = list
 	if len(list) >= limit {
 		return false
 	}
-	times[at] = append(list, time.Now())
+	times[peer] = append(list, time.Now())
 	return true
 }
 
 // intercept applies the limits. It is used as network.intercept.
 func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, delay time.Duration) {
-	if m.Type != i2np.TypeShortBuild || to == j.subject || from == to {
+	if m.Type != i2np.TypeShortBuild || to == j.observed || from == to {
 		return 1, 0
 	}
 	r := records(bytes.Clone(m.Body))
@@ -51,14 +51,14 @@ func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, dela
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if from == j.subject && !allow(j.requests, to.Hash(), 7, 110*time.Second) {
+	if from == j.observed && !allow(j.requests, to.Hash(), 7, 110*time.Second) {
 		j.exceeded["requests"]++
 		return 0, 0
 	}
 	q, _, err := r.open(position, to.keys.Encryption)
-	adjacent := from == j.subject && !q.gateway || q.nextRouter == j.subject.Hash() && !q.endpoint
+	adjacent := from == j.observed && !q.gateway || q.nextRouter == j.observed.Hash() && !q.endpoint
 	if err == nil && adjacent && !allow(j.tunnels, to.Hash(), 4, 220*time.Second) {
-		if from == j.subject { // otherwise other routers requested too many tunnels through it
+		if from == j.observed { // otherwise other routers requested too many tunnels through it
 			j.exceeded["tunnels"]++
 		}
 		return 0, 0
@@ -81,7 +81,7 @@ func TestJavaLimits(t *testing.T) {
 			}
 		})
 		self := net.order[0]
-		limits := &javaLimits{subject: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, exceeded: map[string]int{}}
+		limits := &javaLimits{observed: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, exceeded: map[string]int{}}
 		net.intercept = limits.intercept
 		var infos []*i2p.RouterInfo
 		for i, n := range net.order[1:] {
@@ -109,23 +109,23 @@ func TestJavaLimits(t *testing.T) {
 		}
 		start := time.Now()
 		for _, p := range pools {
-			waitFull(t, p, 2*time.Minute)
+			waitForFullPool(t, p, 2*time.Minute)
 		}
 		t.Logf("all tunnels after %v", time.Since(start))
-		fewest := 100
+		minTunnelCount := 100
 		for range 25 * 60 {
 			time.Sleep(time.Second)
 			for _, p := range pools {
 				in, out := p.Tunnels()
-				fewest = min(fewest, len(in), len(out))
+				minTunnelCount = min(minTunnelCount, len(in), len(out))
 			}
 		}
 		limits.mu.Lock()
 		defer limits.mu.Unlock()
-		builds := self.built()
-		t.Logf("at least %d tunnels; builds %v; %d transit tunnels", fewest, builds, self.tunnels.Stats().Transit)
-		if fewest < defaultQuantity/2 || limits.exceeded["requests"] > 0 || limits.exceeded["tunnels"] > builds["ok"]/100 {
-			t.Errorf("smallest pool had %d tunnels, neighbours' limits exceeded: %v; want at least %d tunnels, no excess requests and at most 1%% excess tunnels", fewest, limits.exceeded, defaultQuantity/2)
+		builds := self.buildResults()
+		t.Logf("at least %d tunnels; builds %v; %d transit tunnels", minTunnelCount, builds, self.tunnels.Stats().Transit)
+		if minTunnelCount < defaultQuantity/2 || limits.exceeded["requests"] > 0 || limits.exceeded["tunnels"] > builds["ok"]/100 {
+			t.Errorf("smallest pool had %d tunnels, neighbours' limits exceeded: %v; want at least %d tunnels, no excess requests and at most 1%% excess tunnels", minTunnelCount, limits.exceeded, defaultQuantity/2)
 		}
 	})
 }

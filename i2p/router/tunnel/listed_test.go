@@ -30,46 +30,46 @@ func TestListedTunnels(t *testing.T) {
 		}
 		leases := func() []i2p.Lease { return slices.Concat(pools[0].Leases(), pools[1].Leases()) }
 		waitFor(t, "full set of listed tunnels", time.Minute, func() bool { return len(leases()) == mimic.Tunnels })
-		first := time.Now()
-		kept, others, fewer := 0, 0, 0 // new leases with and without the previous gateway, and seconds with leases missing
-		before := leases()
-		for time.Since(first) < 70*time.Minute {
+		start := time.Now()
+		sameGateway, newGateway, incompleteSeconds := 0, 0, 0 // new leases with and without the previous gateway, and seconds with leases missing
+		oldLeases := leases()
+		for time.Since(start) < 70*time.Minute {
 			time.Sleep(time.Second)
-			now := leases()
-			for _, l := range now {
-				if slices.Contains(before, l) {
+			newLeases := leases()
+			for _, l := range newLeases {
+				if slices.Contains(oldLeases, l) {
 					continue
 				}
 				if left := time.Until(l.End); left > tunnelLifetime || left < tunnelLifetime-minBuildTimeout {
 					t.Errorf("a new lease expires in %v, want nearly the full tunnel lifetime", left)
 				}
-				if step := l.End.Unix() % 15; time.Since(first) > tunnelLifetime && step != renewal && step != replacement {
+				if step := l.End.Unix() % 15; time.Since(start) > tunnelLifetime && step != renewal && step != replacement {
 					t.Errorf("a lease expires at %v, want the renewal or replacement phase of the 15 s schedule", l.End)
 				}
-				if slices.ContainsFunc(before, func(old i2p.Lease) bool { return old.Gateway == l.Gateway }) {
-					kept++
+				if slices.ContainsFunc(oldLeases, func(old i2p.Lease) bool { return old.Gateway == l.Gateway }) {
+					sameGateway++
 				} else {
-					others++
+					newGateway++
 				}
 			}
-			for _, old := range before {
-				if age := tunnelLifetime - time.Until(old.End); !slices.Contains(now, old) && age < 570*time.Second {
+			for _, old := range oldLeases {
+				if age := tunnelLifetime - time.Until(old.End); !slices.Contains(newLeases, old) && age < 570*time.Second {
 					t.Errorf("a tunnel was replaced after %v, want at least 570s", age)
 				}
 			}
-			if len(now) == 0 || len(now) > mimic.Tunnels {
-				t.Errorf("the two pools list %d leases, want %d", len(now), mimic.Tunnels)
+			if len(newLeases) == 0 || len(newLeases) > mimic.Tunnels {
+				t.Errorf("the two pools list %d leases, want %d", len(newLeases), mimic.Tunnels)
 			}
-			if len(now) < mimic.Tunnels {
-				fewer++
+			if len(newLeases) < mimic.Tunnels {
+				incompleteSeconds++
 			}
-			before = now
+			oldLeases = newLeases
 		}
-		if fewer > 5*60 {
-			t.Errorf("for %d s there were fewer than %d leases, want at most 300 s", fewer, mimic.Tunnels)
+		if incompleteSeconds > 5*60 {
+			t.Errorf("for %d s there were fewer than %d leases, want at most 300 s", incompleteSeconds, mimic.Tunnels)
 		}
-		if kept < 5*others || kept < 25 {
-			t.Errorf("%d new leases kept a previous gateway and %d did not, want at least 25 and five times as many kept", kept, others)
+		if sameGateway < 5*newGateway || sameGateway < 25 {
+			t.Errorf("%d new leases kept a previous gateway and %d did not, want at least 25 and five times as many kept", sameGateway, newGateway)
 		}
 
 		pools[1].List(mimic.Tunnels) // the other router is lost
@@ -101,7 +101,7 @@ func TestBlipAtRenewal(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	long := 0
+	longOutages := 0
 	for rhythm := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
 			net := newNetwork(t, 60, nil)
@@ -121,20 +121,20 @@ func TestBlipAtRenewal(t *testing.T) {
 			offline.Store(true)
 			time.Sleep(5 * time.Second)
 			offline.Store(false)
-			without := 0
+			secondsWithoutLease := 0
 			for range 120 {
 				time.Sleep(time.Second)
 				if len(p.Leases()) == 0 {
-					without++
+					secondsWithoutLease++
 				}
 			}
-			if without > 5 {
-				long++
+			if secondsWithoutLease > 5 {
+				longOutages++
 			}
 		})
 	}
-	if long > 1 {
-		t.Errorf("in %d of 15 cases the site had no lease for more than 5 s, want at most 1", long)
+	if longOutages > 1 {
+		t.Errorf("in %d of 15 cases the site had no lease for more than 5 s, want at most 1", longOutages)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestNeighboursExhausted(t *testing.T) {
 			n.tunnels.NewPool(PoolConfig{})
 		}
 		time.Sleep(time.Hour)
-		if built := n.built()["ok"]; built < 70 {
+		if built := n.buildResults()["ok"]; built < 70 {
 			t.Errorf("%d tunnels were built in an hour, want about 140", built)
 		}
 	})
@@ -205,7 +205,7 @@ func TestSetRhythm(t *testing.T) {
 		p := startPool(t, newNetwork(t, 10, unlimited), PoolConfig{Inbound: 2, Outbound: 2, Rhythm: 1})
 		p.SetRhythm(7*15 + 7) // both phases are 7 s
 		time.Sleep(2*tunnelLifetime + time.Minute)
-		waitFull(t, p, time.Minute)
+		waitForFullPool(t, p, time.Minute)
 		for _, lease := range p.Leases() {
 			if phase := lease.End.Unix() % 15; phase != 7 {
 				t.Errorf("a lease expires at phase %d, want 7", phase)

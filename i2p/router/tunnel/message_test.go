@@ -178,11 +178,11 @@ func benchmarkTunnel(b *testing.B, hops int) {
 		keys[i].layer[0], keys[i].iv[0] = byte(i), byte(i)
 		chain = append(chain, newLayer(&keys[i]))
 	}
-	ours := undoLayers(keys)
+	creatorLayers := undoLayers(keys)
 	received := 0
 	a := assembler{limit: maxOwnFragments, deliver: func(_ target, m i2np.Message) { received += len(m.Body) }}
 	p := newPacker(func(m []byte) error {
-		ours.undo(m) // the sender
+		creatorLayers.undo(m) // the sender
 		for i := range chain {
 			chain[i].encrypt(m) // the hops
 		}

@@ -14,16 +14,17 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 )
 
+// unlimited raises the per-neighbour quota so that it does not affect a test.
 func unlimited(_ int, c *Config) { c.PerNeighbour = 1000 }
 
 func TestModifiedOwnRecordFailsBuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
-		us := net.order[0]
+		self := net.order[0]
 		var modify atomic.Bool
 		net.intercept = func(_, to *node, m i2np.Message) (int, time.Duration) {
-			if r := records(m.Body); modify.Load() && to == us && m.Type == i2np.TypeShortBuild {
-				r.at(r.find(us.Hash()))[100] ^= 1
+			if r := records(m.Body); modify.Load() && to == self && m.Type == i2np.TypeShortBuild {
+				r.at(r.find(self.Hash()))[100] ^= 1
 			}
 			return 1, 0
 		}
@@ -79,11 +80,11 @@ func TestDrops(t *testing.T) {
 func TestNoClientBuildsThroughStartupTunnels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 5, unlimited)
-		us := net.order[0].tunnels
-		own := us.NewPool(PoolConfig{Exploratory: true, InboundLength: 5, OutboundLength: 5}) // longer than the network allows
-		p := us.NewPool(PoolConfig{})
+		tunnels := net.order[0].tunnels
+		exploratory := tunnels.NewPool(PoolConfig{Exploratory: true, InboundLength: 5, OutboundLength: 5}) // longer than the network allows
+		p := tunnels.NewPool(PoolConfig{})
 		time.Sleep(time.Minute)
-		if in, out := own.Tunnels(); len(in)+len(out) == 0 {
+		if in, out := exploratory.Tunnels(); len(in)+len(out) == 0 {
 			t.Fatal("the router built no startup tunnel within a minute")
 		}
 		if in, out := p.Tunnels(); len(in)+len(out) > 0 {
@@ -95,9 +96,9 @@ func TestNoClientBuildsThroughStartupTunnels(t *testing.T) {
 				t.Errorf("Build = %v, want ErrNoTunnel", err)
 			}
 		}
-		if _, _, err := own.Build(t.Context(), hops, own.Inbound() == nil); err != nil {
+		if _, _, err := exploratory.Build(t.Context(), hops, exploratory.Inbound() == nil); err != nil {
 			t.Fatal(err)
 		}
-		waitFull(t, p, time.Minute)
+		waitForFullPool(t, p, time.Minute)
 	})
 }

@@ -31,22 +31,23 @@ type network struct {
 
 // A node is one router.
 type node struct {
-	net     *network
-	name    string
-	hop     Hop
-	keys    *i2p.RouterKeys
-	tunnels *Tunnels
-	queue   chan arrival
-	down    atomic.Bool // drops all messages and refuses connections
-	mute    atomic.Bool // accepts connections, but drops all messages
+	net           *network
+	name          string
+	hop           Hop
+	keys          *i2p.RouterKeys
+	tunnels       *Tunnels
+	queue         chan arrival
+	down          atomic.Bool // drops all messages and refuses connections
+	dropsMessages atomic.Bool // accepts connections, but drops all messages
 	// table, if set, chooses the node's peers as a complete router does.
 	table *peers.Table
 
-	mu      sync.Mutex
-	got     []i2np.Message // messages that were not for tunnels
-	results map[string]int
+	mu        sync.Mutex
+	unhandled []i2np.Message // messages that were not for tunnels
+	results   map[string]int
 }
 
+// An arrival is a message that is due at a node at a given time.
 type arrival struct {
 	from *node
 	at   time.Time
@@ -94,7 +95,7 @@ func (n *node) run(ctx context.Context) {
 			return
 		case a := <-n.queue:
 			time.Sleep(time.Until(a.at))
-			if !n.down.Load() && !n.mute.Load() {
+			if !n.down.Load() && !n.dropsMessages.Load() {
 				n.handle(a.from.hop.Router, a.m)
 			}
 			clear(a.m.Body) // detects handlers that retain the body
@@ -117,7 +118,7 @@ func (n *node) handle(from i2p.Hash, m i2np.Message) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m.Body = slices.Clone(m.Body)
-	n.got = append(n.got, m)
+	n.unhandled = append(n.unhandled, m)
 }
 
 func (n *node) Hash() i2p.Hash { return n.hop.Router }
@@ -167,11 +168,11 @@ func (n *node) Choose(r Request) ([]Hop, error) {
 	peers := slices.Clone(n.net.order)
 	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	peers = slices.DeleteFunc(peers, func(peer *node) bool { return peer == n })
-	near := slices.IndexFunc(peers, func(peer *node) bool { return !r.Busy[peer.hop.Router] })
-	if near < 0 || len(peers) < r.Length {
+	neighbourIndex := slices.IndexFunc(peers, func(peer *node) bool { return !r.Busy[peer.hop.Router] })
+	if neighbourIndex < 0 || len(peers) < r.Length {
 		return nil, ErrNoTunnel
 	}
-	peers[0], peers[near] = peers[near], peers[0]
+	peers[0], peers[neighbourIndex] = peers[neighbourIndex], peers[0]
 	var hops []Hop
 	for _, peer := range peers[:r.Length] {
 		hops = append(hops, peer.hop)
@@ -224,7 +225,8 @@ func (n *node) Built(hops []Hop, took time.Duration, failed int, err error) {
 	}
 }
 
-func (n *node) built() map[string]int {
+// buildResults returns the number of the node's tunnel builds by result.
+func (n *node) buildResults() map[string]int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return maps.Clone(n.results)

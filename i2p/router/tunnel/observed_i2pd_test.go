@@ -30,11 +30,11 @@ import (
 func TestSeenByOthers(t *testing.T) {
 	binary := i2pd.BinaryOf(t, i2pd.Newest)
 	ours, stock := startWitnesses(t), startWitnesses(t)
-	stock.quick = true
-	var both sync.WaitGroup
-	both.Go(func() { ours.observe(t, startOurs(t, ours)) })
-	both.Go(func() { stock.observe(t, startStock(t, binary, stock)) })
-	both.Wait()
+	stock.skipGarlic = true
+	var wg sync.WaitGroup
+	wg.Go(func() { ours.observe(t, startOurs(t, ours)) })
+	wg.Go(func() { stock.observe(t, startStock(t, binary, stock)) })
+	wg.Wait()
 	if t.Failed() {
 		return
 	}
@@ -49,7 +49,7 @@ func TestSeenByOthers(t *testing.T) {
 
 // startOurs returns a function that starts the Onelease router, always with the same files, and
 // returns a function that stops it.
-func startOurs(t *testing.T, v *view) func() (stop func()) {
+func startOurs(t *testing.T, v *observer) func() (stop func()) {
 	cfg := router.Config{
 		Dir: t.TempDir(), Addresses: []netip.AddrPort{netip.AddrPortFrom(i2pd.NewAddr(t), 20000)},
 		Network: &router.Network{ID: 99, Infos: v.infos}, Bandwidth: 1 << 20, Log: slog.New(slog.DiscardHandler),
@@ -94,7 +94,7 @@ enabled = false
 enabled = false
 `
 
-func startStock(t *testing.T, binary string, v *view) func() (stop func()) {
+func startStock(t *testing.T, binary string, v *observer) func() (stop func()) {
 	dir := stockDir(t, v, 1024)
 	process := i2pd.NewProcess("i2pd", filepath.Join(dir, "i2pd.out"))
 	t.Cleanup(process.Kill)
@@ -111,7 +111,7 @@ func stockCommand(binary, dir string) *exec.Cmd {
 }
 
 // stockDir creates the directory of an i2pd that knows the routers of v.
-func stockDir(t *testing.T, v *view, bandwidth int) string {
+func stockDir(t *testing.T, v *observer, bandwidth int) string {
 	dir := t.TempDir()
 	files := map[string][]byte{"i2pd.conf": fmt.Appendf(nil, stockConf, i2pd.NewAddr(t), bandwidth)}
 	for i, ri := range v.infos {
@@ -126,17 +126,17 @@ func stockDir(t *testing.T, v *view, bandwidth int) string {
 	return dir
 }
 
-// A view is what the routers that surround an observed router see of it. The observed router knows
-// no others.
-type view struct {
-	infos   []*i2p.RouterInfo // RouterInfos of the surrounding routers
-	all     []*witness        // the surrounding routers
-	ring    map[i2p.Hash]bool
-	changed chan struct{}
-	data    chan int // sizes of Data messages that come out of tunnels, for the benchmark
-	// quick skips waiting for build requests in garlic, because i2pd may take half a minute to send
-	// one.
-	quick bool
+// An observer records what the routers that surround an observed router see of it. The observed
+// router knows no others.
+type observer struct {
+	infos     []*i2p.RouterInfo // RouterInfos of the surrounding routers
+	witnesses []*witness        // the surrounding routers
+	isWitness map[i2p.Hash]bool
+	changed   chan struct{}
+	data      chan int // sizes of Data messages that come out of tunnels, for the benchmark
+	// skipGarlic skips waiting for build requests in garlic, because i2pd may take half a minute to
+	// send one.
+	skipGarlic bool
 
 	mu   sync.Mutex
 	runs []*run
@@ -145,7 +145,7 @@ type view struct {
 // A run holds the observations from one start of the router until it stops.
 type run struct {
 	info      *i2p.RouterInfo // the first RouterInfo that it published
-	published time.Duration   // the age of info when it was published
+	infoAge   time.Duration   // the age of info when it was published
 	overhead  int             // overhead of the message that carried info
 	lifetimes map[i2np.Type]time.Duration
 	sizes     map[i2np.Type]map[int]bool
@@ -158,7 +158,7 @@ func (r *run) complete() bool {
 }
 
 // observe observes two runs of a router.
-func (v *view) observe(t *testing.T, start func() (stop func())) {
+func (v *observer) observe(t *testing.T, start func() (stop func())) {
 	for range 2 {
 		r := &run{lifetimes: map[i2np.Type]time.Duration{}, sizes: map[i2np.Type]map[int]bool{}, requests: map[int]bool{}}
 		v.mu.Lock()
@@ -170,7 +170,7 @@ func (v *view) observe(t *testing.T, start func() (stop func())) {
 			select {
 			case <-v.changed:
 				v.mu.Lock()
-				seen = r.complete() && (v.quick || len(r.requests) > 0)
+				seen = r.complete() && (v.skipGarlic || len(r.requests) > 0)
 				v.mu.Unlock()
 			case <-timeout:
 				v.mu.Lock()
@@ -182,7 +182,7 @@ func (v *view) observe(t *testing.T, start func() (stop func())) {
 	}
 }
 
-func (v *view) note(m i2np.Message) {
+func (v *observer) note(m i2np.Message) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	r := v.runs[len(v.runs)-1]
@@ -193,21 +193,21 @@ func (v *view) note(m i2np.Message) {
 	r.sizes[m.Type][len(m.Body)] = true
 	if s, err := i2np.ParseDatabaseStore(m.Body); err == nil && m.Type == i2np.TypeDatabaseStore && s.Token != 0 && r.info == nil {
 		if ri, err := s.RouterInfo(); err == nil {
-			r.info, r.published, r.overhead = ri, time.Since(ri.Published), len(m.Body)-len(ri.Bytes())
+			r.info, r.infoAge, r.overhead = ri, time.Since(ri.Published), len(m.Body)-len(ri.Bytes())
 		}
 	}
 	v.notify()
 }
 
 // noteRequest records a garlic message that a gateway received through the router's tunnels.
-func (v *view) noteRequest(m i2np.Message) {
+func (v *observer) noteRequest(m i2np.Message) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.runs[len(v.runs)-1].requests[len(m.Body)] = true
 	v.notify()
 }
 
-func (v *view) notify() {
+func (v *observer) notify() {
 	select {
 	case v.changed <- struct{}{}:
 	default:
@@ -215,12 +215,12 @@ func (v *view) notify() {
 }
 
 // summary returns the properties that a stock router and an Onelease router should have in common.
-func (v *view) summary() map[string]string {
+func (v *observer) summary() map[string]string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	all := map[string]string{}
+	properties := map[string]string{}
 	for i, r := range v.runs {
-		set := func(what string, value any) { all[fmt.Sprintf("run %d: %s", i+1, what)] = fmt.Sprint(value) }
+		set := func(what string, value any) { properties[fmt.Sprintf("run %d: %s", i+1, what)] = fmt.Sprint(value) }
 		options := maps.Clone(r.info.Options)
 		options["caps"] = strings.TrimSuffix(options["caps"], "R") // i2pd adds R once others have tested its port
 		set("options", options)
@@ -229,7 +229,7 @@ func (v *view) summary() map[string]string {
 				set("address", fmt.Sprint("cost ", a.Cost, " ", slices.Sorted(maps.Keys(a.Options))))
 			}
 		}
-		set("age of the RouterInfo at publication", r.published.Round(5*time.Second))
+		set("age of the RouterInfo at publication", r.infoAge.Round(5*time.Second))
 		set("overhead of a RouterInfo store", r.overhead)
 		for _, kind := range []i2np.Type{i2np.TypeDatabaseStore, i2np.TypeTunnelData, i2np.TypeShortBuild} {
 			// Round coarsely, since a busy machine takes a second or two to forward a message.
@@ -244,13 +244,13 @@ func (v *view) summary() map[string]string {
 		first := v.runs[0].info
 		set("same identity and addresses", first.Hash() == r.info.Hash() && fmt.Sprint(first.Addresses) == fmt.Sprint(r.info.Addresses))
 	}
-	return all
+	return properties
 }
 
 // A witness is one of the routers that surround the observed one. It acts as neighbour, hop and
 // floodfill.
 type witness struct {
-	view      *view
+	view      *observer
 	keys      *i2p.RouterKeys
 	db        *netdb.Database
 	transport *ntcp2.Transport
@@ -259,31 +259,31 @@ type witness struct {
 }
 
 // startWitnesses starts the routers that will surround an observed router.
-func startWitnesses(t *testing.T) *view {
+func startWitnesses(t *testing.T) *observer {
 	const size = 8
-	v := &view{ring: map[i2p.Hash]bool{}, changed: make(chan struct{}, 1), data: make(chan int, 1000)}
-	ring, configs := make([]*witness, size), make([]ntcp2.Config, size)
+	v := &observer{isWitness: map[i2p.Hash]bool{}, changed: make(chan struct{}, 1), data: make(chan int, 1000)}
+	witnesses, configs := make([]*witness, size), make([]ntcp2.Config, size)
 	check := func(err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	for i := range ring {
+	for i := range witnesses {
 		keys, err := i2p.GenerateRouterKeys()
 		check(err)
-		own, err := ntcp2.GenerateKeys()
+		transportKeys, err := ntcp2.GenerateKeys()
 		check(err)
 		at := netip.AddrPortFrom(i2pd.NewAddr(t), 20000)
 		info, err := i2p.SignRouterInfo(i2p.RouterInfo{
-			Published: time.Now(), Addresses: []i2p.RouterAddress{own.Address(at)},
+			Published: time.Now(), Addresses: []i2p.RouterAddress{transportKeys.Address(at)},
 			Options: i2p.Mapping{"caps": "XfR", "netId": "99", "router.version": "0.9.68"},
 		}, keys)
 		check(err)
-		v.infos, v.ring[info.Hash()] = append(v.infos, info), true
-		ring[i] = &witness{view: v, keys: keys}
-		configs[i] = ntcp2.Config{Network: 99, Private: true, Router: info.Hash(), Keys: own, Info: func() *i2p.RouterInfo { return info }, Listen: []netip.AddrPort{at}}
+		v.infos, v.isWitness[info.Hash()] = append(v.infos, info), true
+		witnesses[i] = &witness{view: v, keys: keys}
+		configs[i] = ntcp2.Config{Network: 99, Private: true, Router: info.Hash(), Keys: transportKeys, Info: func() *i2p.RouterInfo { return info }, Listen: []netip.AddrPort{at}}
 	}
-	for i, w := range ring {
+	for i, w := range witnesses {
 		quiet := slog.New(slog.DiscardHandler)
 		w.db = netdb.New(netdb.Config{Network: 99, Self: w.Hash()})
 		for _, ri := range v.infos {
@@ -306,12 +306,12 @@ func startWitnesses(t *testing.T) *view {
 		w.transport.Serve()
 		t.Cleanup(func() { w.tunnels.Close(); w.transport.Close() })
 	}
-	v.all = ring
+	v.witnesses = witnesses
 	return v
 }
 
 func (w *witness) receive(from i2p.Hash, m i2np.Message) {
-	if !w.view.ring[from] {
+	if !w.view.isWitness[from] {
 		w.view.note(m)
 	}
 	w.handle(from, m)
@@ -327,7 +327,7 @@ func (w *witness) handle(from i2p.Hash, m i2np.Message) {
 	}
 	cloves, _ := i2np.OpenForRouter(w.keys.Encryption, m.Body)
 	for _, c := range cloves {
-		if c.Message.Type == i2np.TypeShortBuild && w.view.ring[from] {
+		if c.Message.Type == i2np.TypeShortBuild && w.view.isWitness[from] {
 			w.view.noteRequest(m)
 		}
 		w.handle(i2p.Hash{}, c.Message)

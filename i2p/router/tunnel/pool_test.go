@@ -18,9 +18,9 @@ func TestThereAndBack(t *testing.T) {
 			net := newNetwork(t, 24, unlimited)
 			a, b := net.order[0], net.order[1]
 			var pa, pb *Pool
-			back := make(chan i2np.Message, 100)
+			returned := make(chan i2np.Message, 100)
 			cfg := PoolConfig{InboundLength: length, OutboundLength: length}
-			cfg.Receive = func(_ *Inbound, m i2np.Message) { m.Body = bytes.Clone(m.Body); back <- m }
+			cfg.Receive = func(_ *Inbound, m i2np.Message) { m.Body = bytes.Clone(m.Body); returned <- m }
 			a.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 			b.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 			pa = a.tunnels.NewPool(cfg)
@@ -45,7 +45,7 @@ func TestThereAndBack(t *testing.T) {
 					t.Fatal(err)
 				}
 				select {
-				case m := <-back:
+				case m := <-returned:
 					if !bytes.Equal(m.Body, body) {
 						t.Fatalf("a message of %d bytes came back modified", size)
 					}
@@ -62,7 +62,7 @@ func TestThereAndBack(t *testing.T) {
 				}
 				t.Log(len(in), len(out))
 			}
-			t.Log(a.built(), b.built())
+			t.Log(a.buildResults(), b.buildResults())
 		})
 	}
 }

@@ -73,7 +73,7 @@ func TestPlan(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, refuses := records(bytes.Clone(p.records)), hops/2
+			r, refusingHop := records(bytes.Clone(p.records)), hops/2
 			next := p.firstTunnelID
 			for i, hop := range path {
 				position := r.find(hop.Router)
@@ -89,7 +89,7 @@ func TestPlan(t *testing.T) {
 				}
 				next = q.nextID
 				code := byte(accepted)
-				if i == refuses {
+				if i == refusingHop {
 					code = refused
 				}
 				r.writeReply(position, &k, code)
@@ -98,8 +98,8 @@ func TestPlan(t *testing.T) {
 				t.Errorf("%d hops, inbound %v: the last hop sends to tunnel %d, own record present: %v; want 99, and present only if inbound",
 					hops, inbound, next, r.find(self) >= 0)
 			}
-			if failed, err := p.check(r); failed != refuses || err == nil {
-				t.Errorf("hop %d refused, but check = %d, %v", refuses, failed, err)
+			if failed, err := p.check(r); failed != refusingHop || err == nil {
+				t.Errorf("hop %d refused, but check = %d, %v", refusingHop, failed, err)
 			}
 		}
 	}

@@ -61,10 +61,10 @@ func TestSlowNetwork(t *testing.T) {
 		net.latency = 1700 * time.Millisecond
 		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
 		time.Sleep(time.Minute)
-		before := net.order[0].built()[ErrNoReply.Error()]
+		before := net.order[0].buildResults()[ErrNoReply.Error()]
 		time.Sleep(2 * tunnelLifetime)
-		waitFull(t, p, time.Minute)
-		if results := net.order[0].built(); results[ErrDied.Error()] > 0 || results[ErrNoReply.Error()] > before {
+		waitForFullPool(t, p, time.Minute)
+		if results := net.order[0].buildResults(); results[ErrDied.Error()] > 0 || results[ErrNoReply.Error()] > before {
 			t.Errorf("results = %v, want no dead tunnel, and only the %d initial timeouts", results, before)
 		}
 	})
@@ -83,8 +83,8 @@ func TestFullSendQueue(t *testing.T) {
 		}
 		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
 		time.Sleep(tunnelLifetime)
-		waitFull(t, p, time.Minute)
-		if results := net.order[0].built(); len(results) != 1 {
+		waitForFullPool(t, p, time.Minute)
+		if results := net.order[0].buildResults(); len(results) != 1 {
 			t.Errorf("build results with a full send queue = %v, want only successes", results)
 		}
 	})
@@ -111,8 +111,8 @@ func TestCongestedOutbound(t *testing.T) {
 				t.Fatal("the congested tunnel is still used")
 			}
 		}
-		if _, out := p.Tunnels(); len(out) < 5 || net.order[0].built()[ErrSlow.Error()] != 1 {
-			t.Errorf("pool has %d outbound tunnels with build results %v; want one replacement for the congested tunnel", len(out), net.order[0].built())
+		if _, out := p.Tunnels(); len(out) < 5 || net.order[0].buildResults()[ErrSlow.Error()] != 1 {
+			t.Errorf("pool has %d outbound tunnels with build results %v; want one replacement for the congested tunnel", len(out), net.order[0].buildResults())
 		}
 	})
 }
