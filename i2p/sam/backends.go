@@ -22,12 +22,12 @@ const defaultWeight = 1
 
 // A sessionTable holds the attached sessions.
 type sessionTable struct {
-	plain    []*session // each gets every packet that matches its filter
+	unnamed  []*session // each gets every packet that matches its filter
 	backends []*session // named backends: each packet goes to one of them
 }
 
 func (r *sessionTable) all() []*session {
-	return append(append([]*session(nil), r.plain...), r.backends...)
+	return append(append([]*session(nil), r.unnamed...), r.backends...)
 }
 
 // A backend is the state of a session whose backend has a name. Packets of existing streams are
@@ -46,7 +46,7 @@ type backend struct {
 	// set once that is more than silenceTimeout ago.
 	lastRead atomic.Int64
 	quiet    atomic.Bool
-	syns     atomic.Uint64
+	synCount atomic.Uint64
 }
 
 // A BackendInfo describes a backend that has a name.
@@ -80,7 +80,7 @@ func (ss *session) backendInfo(all []*session) *BackendInfo {
 	}
 	return &BackendInfo{
 		Name: n.name, Weight: int(n.weight.Load()), Standby: n.standby,
-		Quiet: n.quiet.Load(), Unhealthy: n.unhealthy.Load(), Begun: n.syns.Load(),
+		Quiet: n.quiet.Load(), Unhealthy: n.unhealthy.Load(), Begun: n.synCount.Load(),
 		Outranked: slices.ContainsFunc(all, func(other *session) bool {
 			return other.backend != nil && other.backend.weight.Load() > 0 && other.backend.priority() < n.priority() &&
 				other.matches(&Packet{Protocol: ss.listenProtocol, ToPort: ss.listenPort})
@@ -95,8 +95,8 @@ func (s *Server) SetIDKey(key []byte) error {
 	if len(key) == 0 {
 		return nil
 	}
-	if have := s.ids.Load(); have != nil {
-		if string(have.Key()) != string(key) {
+	if current := s.ids.Load(); current != nil {
+		if string(current.Key()) != string(key) {
 			return fmt.Errorf("the key of stream IDs has changed: restart the frontend")
 		}
 		return nil
@@ -191,7 +191,7 @@ func (s *Server) appendBackendReply(b []byte, ss *session) []byte {
 func (s *Server) deliverToBackend(live *sessionTable, p Packet, taken bool) int {
 	c := affinity.Of(p.Protocol, p.FromPort, p.ToPort, p.Data)
 	var to *session
-	lost := &s.stats.orphaned
+	dropCounter := &s.stats.orphaned
 	switch c.Kind {
 	case affinity.ByStreamID:
 		to = live.byTag(s.ids.Load().Tag(c.ID))
@@ -202,11 +202,11 @@ func (s *Server) deliverToBackend(live *sessionTable, p Packet, taken bool) int 
 		}
 		to = live.byTag(b.tag)
 	case affinity.NewStream:
-		to, lost = s.chooseForSYN(live, &p, &c), &s.stats.unserved
+		to, dropCounter = s.chooseForSYN(live, &p, &c), &s.stats.unserved
 	case affinity.BySender:
-		to, lost = live.choose(&p, &c), &s.stats.unserved
+		to, dropCounter = live.choose(&p, &c), &s.stats.unserved
 	default:
-		lost = &s.stats.unmatched
+		dropCounter = &s.stats.unmatched
 	}
 	switch {
 	case to != nil && to.matches(&p):
@@ -214,7 +214,7 @@ func (s *Server) deliverToBackend(live *sessionTable, p Packet, taken bool) int 
 			return 1
 		}
 	case !taken:
-		lost.Add(1)
+		dropCounter.Add(1)
 	}
 	return 0
 }
@@ -250,7 +250,7 @@ func (s *Server) chooseForSYN(live *sessionTable, p *Packet, c *affinity.Affinit
 	ss := live.choose(p, c)
 	if ss != nil {
 		s.syns.put(c.ID, synOwner{key, ss.backend.tag})
-		ss.backend.syns.Add(1)
+		ss.backend.synCount.Add(1)
 	}
 	return ss
 }
@@ -345,15 +345,15 @@ func (ss *session) watchSilence(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
-		left := silenceTimeout - time.Since(ss.conn.s.started) + time.Duration(ss.backend.lastRead.Load())
-		if left <= 0 && !ss.backend.quiet.Swap(true) {
+		remaining := silenceTimeout - time.Since(ss.conn.s.started) + time.Duration(ss.backend.lastRead.Load())
+		if remaining <= 0 && !ss.backend.quiet.Swap(true) {
 			ss.conn.s.log.Warn("backend is silent, new streams go to others", "backend", ss.backend.name)
 		}
-		if ss.wantsPeers && silenceTimeout-left >= peerSilenceTimeout {
+		if ss.wantsPeers && silenceTimeout-remaining >= peerSilenceTimeout {
 			ss.conn.closeWith("the backend was silent for too long: send PING every second")
 			return
 		}
-		timer.Reset(max(left, silenceTimeout/8))
+		timer.Reset(max(remaining, silenceTimeout/8))
 	}
 }
 

@@ -117,14 +117,14 @@ func (c ClientConfig) withDefaults() ClientConfig {
 // A PacketClient is a backend's session on one server. It does not reconnect: after Done is closed,
 // the caller must dial this or another server again. It is safe for concurrent use.
 type PacketClient struct {
-	cfg     ClientConfig
-	nc      net.Conn
-	r       *Reader
-	w       *coalesce.Writer
-	names   NameCache
-	senders lru.Cache[string, i2p.Hash] // cache keyed by b32 address; only readLoop uses it
-	dest    i2p.Destination
-	refuge  bool
+	cfg      ClientConfig
+	nc       net.Conn
+	r        *Reader
+	w        *coalesce.Writer
+	names    NameCache
+	senders  lru.Cache[string, i2p.Hash] // cache keyed by b32 address; only readLoop uses it
+	dest     i2p.Destination
+	isRefuge bool
 	// frontend, idKey and weight are set for a session with a Backend.
 	frontend  string
 	idKey     []byte
@@ -173,7 +173,7 @@ func (c *PacketClient) Destination() i2p.Destination { return c.dest }
 
 // Refuge reports whether the router behind the server is a standby router, through which nothing
 // new should be sent. It is known only with ClientConfig.OnDrain.
-func (c *PacketClient) Refuge() bool { return c.refuge }
+func (c *PacketClient) Refuge() bool { return c.isRefuge }
 
 // Send queues a packet and returns immediately; it does not retain p.Data. The error is ErrFull,
 // ErrClosed or ErrSize.
@@ -251,7 +251,7 @@ func (c *PacketClient) handshake(ctx context.Context) error {
 		c.dest, err = publicPart(cmd.Value("DESTINATION"))
 	}
 	if err == nil {
-		c.refuge, err = cmd.Bool("REFUGE", false)
+		c.isRefuge, err = cmd.Bool("REFUGE", false)
 	}
 	if err == nil {
 		err = c.readBackendReply(cmd)
@@ -615,13 +615,13 @@ func (c *PacketClient) keepAlive() {
 			return
 		case <-timer.C:
 		}
-		left := c.cfg.PingTimeout - time.Since(c.start) + time.Duration(c.lastRead.Load())
-		if left <= 0 {
+		remaining := c.cfg.PingTimeout - time.Since(c.start) + time.Duration(c.lastRead.Load())
+		if remaining <= 0 {
 			c.cancel(fmt.Errorf("nothing received for %v: %w", c.cfg.PingTimeout, ErrHung))
 			return
 		}
 		c.w.Append(func(b []byte) []byte { return append(AppendCommand(b, KindPing), '\n') })
-		timer.Reset(min(c.cfg.PingInterval, left))
+		timer.Reset(min(c.cfg.PingInterval, remaining))
 	}
 }
 

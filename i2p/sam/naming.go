@@ -22,7 +22,8 @@ const (
 )
 
 // onNamingLookup replies immediately if no router is needed, and otherwise when the Host has
-// answered. The connection keeps serving commands in the meantime, so replies may be out of order.
+// returned a result. The connection keeps serving commands in the meantime, so replies may be out
+// of order.
 func (c *conn) onNamingLookup() error {
 	name := c.Command.Value("NAME")
 	host, ok := c.s.cfg.Host.(OptionsHost)
@@ -61,7 +62,7 @@ func (c *conn) lookupOptions(host OptionsHost, name string) {
 		}
 		query = d.Base32()
 	}
-	started := c.start(func(ctx context.Context) {
+	started := c.goLookup(func(ctx context.Context) {
 		d, options, err := host.LookupOptions(ctx, query)
 		found := Named{Destination: d, Options: options, Asked: true}
 		c.w.Append(func(b []byte) []byte { return AppendNamingReply(b, name, found, lookupError(err)) })
@@ -93,7 +94,7 @@ func (c *conn) lookupLocal(name string) (d i2p.Destination, err error, known boo
 // startLookup queries the Host in a new goroutine and calls done with the result. It returns false
 // if too many lookups are in progress.
 func (c *conn) startLookup(name string, done func(i2p.Destination, error)) bool {
-	return c.start(func(ctx context.Context) {
+	return c.goLookup(func(ctx context.Context) {
 		d, err := c.s.cfg.Host.Lookup(ctx, name)
 		if _, e := i2p.ParseBase32(name); err == nil && e == nil {
 			c.dests.put(name, d)
@@ -102,8 +103,8 @@ func (c *conn) startLookup(name string, done func(i2p.Destination, error)) bool 
 	})
 }
 
-// start runs a lookup in the background. It returns false if no slot is free.
-func (c *conn) start(lookup func(ctx context.Context)) bool {
+// goLookup runs a lookup in the background. It returns false if no slot is free.
+func (c *conn) goLookup(lookup func(ctx context.Context)) bool {
 	select {
 	case c.lookupSlots <- struct{}{}:
 	default:
@@ -156,31 +157,31 @@ func AppendNamingReply(b []byte, name string, found Named, err error) []byte {
 		return append(AppendMessage(b, err), '\n')
 	}
 	b = AppendOption(b, "VALUE", found.Destination.Base64())
-	return append(appendFound(b, found.Options), '\n')
+	return append(appendLeaseSetOptions(b, found.Options), '\n')
 }
 
 // optionPrefix precedes the key of each LeaseSet option in a reply.
 const optionPrefix = "OPTION:"
 
-// appendFound appends the options of a LeaseSet, sorted by key. They come from an untrusted peer,
-// so those that would break the line are skipped.
-func appendFound(b []byte, options i2p.Mapping) []byte {
+// appendLeaseSetOptions appends the options of a LeaseSet, sorted by key. They come from an
+// untrusted peer, so those that would break the line are skipped.
+func appendLeaseSetOptions(b []byte, options i2p.Mapping) []byte {
 	start := len(b)
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		value := options[key]
 		if strings.ContainsAny(key, "= \t\r\n\"\\") || key == "" || strings.ContainsAny(value, "\r\n") || !utf8.ValidString(key+value) {
 			continue
 		}
-		before := len(b)
-		if b = AppendOption(b, optionPrefix+key, value); len(b)-start > maxFound {
-			return b[:before]
+		oldLen := len(b)
+		if b = AppendOption(b, optionPrefix+key, value); len(b)-start > maxOptionsSize {
+			return b[:oldLen]
 		}
 	}
 	return b
 }
 
-// maxFound limits the size of the options in a reply, so that the line stays within MaxLine.
-const maxFound = MaxLine - 2<<10
+// maxOptionsSize limits the size of the options in a reply, so that the line stays within MaxLine.
+const maxOptionsSize = MaxLine - 2<<10
 
 // isBase64 reports whether name is the base64 of a Destination: the shortest has 516
 // characters, the longest host name 255.

@@ -37,10 +37,10 @@ var ErrLineTooLong = errors.New("line too long")
 type Reader struct {
 	src io.Reader
 	// buf[from:to] was read from src and not yet returned.
-	buf      []byte
-	from, to int
-	err      error // from src; returned once buf is drained
-	payloads bool
+	buf         []byte
+	from, to    int
+	err         error // from src; returned once buf is drained
+	hasPayloads bool
 }
 
 // NewReader returns a Reader on r.
@@ -70,7 +70,7 @@ func (r *Reader) Line() ([]byte, error) {
 // Payload returns the next n bytes, which are valid until the next call. n must be at most
 // MaxPayload.
 func (r *Reader) Payload(n int) ([]byte, error) {
-	r.payloads = true
+	r.hasPayloads = true
 	for r.to-r.from < n {
 		if err := r.fill(); err == io.EOF {
 			return nil, io.ErrUnexpectedEOF
@@ -128,7 +128,7 @@ func (r *Reader) fill() error {
 // then be read at a time.
 func (r *Reader) makeRoom() {
 	full := r.to == len(r.buf)
-	if full && len(r.buf) < maxBuffer && (r.payloads || r.from == 0) {
+	if full && len(r.buf) < maxBuffer && (r.hasPayloads || r.from == 0) {
 		grown := make([]byte, max(minBuffer, min(2*len(r.buf), maxBuffer)))
 		r.from, r.to = 0, copy(grown, r.buf[r.from:r.to])
 		r.buf = grown

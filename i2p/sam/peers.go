@@ -33,7 +33,7 @@ type PeerEventType string
 const (
 	PeerMoved      PeerEventType = "MOVED"    // the path to Peer failed Age ago: retransmit now
 	PeerReroute    PeerEventType = "REROUTE"  // the path to Peer loses too many packets
-	PeerDone       PeerEventType = "DONE"     // Peer need not answer the last packet
+	PeerDone       PeerEventType = "DONE"     // Peer need not reply to the last packet
 	PeerIdentified PeerEventType = "IDENTIFY" // Peer has signed a packet of the anonymous session ID
 	PeerStream     PeerEventType = "STREAM"   // stream ID is open, or closed if there is no Record
 )

@@ -130,16 +130,16 @@ func (c *conn) replyStatus(id uint32, err error) {
 	})
 }
 
-// pendingSize is how many packets may wait for their status. A router answers
-// within a minute or never; at 4,000 packets/s this is 16 s.
+// pendingSize is how many packets may wait for their status. A router reports a status within a
+// minute or never; at 4,000 packets/s this is 16 s.
 const pendingSize = 1 << 16
 
 // A statusRing holds the packets whose status the Host has not reported yet. When it is full, the
 // newest overwrites the oldest.
 type statusRing struct {
-	mu    sync.Mutex
-	last  uint32
-	slots []statusRequest
+	mu     sync.Mutex
+	lastID uint32
+	slots  []statusRequest
 }
 
 // A statusRequest is a packet that awaits its status. The Host identifies it by id, and the client
@@ -156,12 +156,12 @@ func (r *statusRing) put(c *conn, clientID uint32) (id uint32, replaced statusRe
 	if r.slots == nil {
 		r.slots = make([]statusRequest, pendingSize)
 	}
-	if r.last++; r.last == 0 {
-		r.last = 1
+	if r.lastID++; r.lastID == 0 {
+		r.lastID = 1
 	}
-	slot := &r.slots[r.last%pendingSize]
-	replaced, *slot = *slot, statusRequest{r.last, clientID, c}
-	return r.last, replaced
+	slot := &r.slots[r.lastID%pendingSize]
+	replaced, *slot = *slot, statusRequest{r.lastID, clientID, c}
+	return r.lastID, replaced
 }
 
 // take removes and returns the request of that id, if it is still there.
@@ -191,9 +191,9 @@ func (r *statusRing) forget(c *conn) {
 // trackPacket returns the ID under which the Host reports a packet's status. If the packet
 // displaces a pending request, that request's client receives TIMEOUT.
 func (s *Server) trackPacket(c *conn, clientID uint32) uint32 {
-	id, lost := s.pending.put(c, clientID)
-	if lost.c != nil {
-		lost.c.replyStatus(lost.clientID, ResultTimeout)
+	id, displaced := s.pending.put(c, clientID)
+	if displaced.c != nil {
+		displaced.c.replyStatus(displaced.clientID, ResultTimeout)
 	}
 	return id
 }
@@ -221,8 +221,8 @@ const (
 // When a router is lost, all backends ping the peers that they share through the same frontend. Its
 // router would start a session for each ping that arrives while it looks up the peer's LeaseSet,
 // and only one of these sessions survives. So only one ping is sent, and the other backends share
-// its status. Each backend learns of the answer through its streams, or through SESSION HEARD from
-// the backend whose ping was answered.
+// its status. Each backend learns of the reply through its streams, or through SESSION HEARD from
+// the backend whose ping got the reply.
 type pingTable struct {
 	mu     sync.Mutex
 	byPeer map[i2p.Destination]*ping
@@ -230,10 +230,10 @@ type pingTable struct {
 }
 
 type ping struct {
-	id     uint32
-	peer   i2p.Destination
-	since  time.Time
-	shared []statusRequest
+	id      uint32
+	peer    i2p.Destination
+	sentAt  time.Time
+	waiters []statusRequest
 }
 
 // trackStatus assigns p, which requests a status, the ID under which the Host reports it. It
@@ -248,12 +248,12 @@ func (ss *session) trackStatus(p *Packet) bool {
 	r := &s.pings
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if inFlight := r.byPeer[p.Peer]; inFlight != nil && time.Since(inFlight.since) < pingTimeout && len(inFlight.shared) < maxShared {
-		inFlight.shared = append(inFlight.shared, statusRequest{clientID: p.ID, c: ss.conn})
+	if inFlight := r.byPeer[p.Peer]; inFlight != nil && time.Since(inFlight.sentAt) < pingTimeout && len(inFlight.waiters) < maxShared {
+		inFlight.waiters = append(inFlight.waiters, statusRequest{clientID: p.ID, c: ss.conn})
 		return false
 	}
 	p.ID = s.trackPacket(ss.conn, p.ID)
-	r.addLocked(&ping{id: p.ID, peer: p.Peer, since: time.Now()})
+	r.addLocked(&ping{id: p.ID, peer: p.Peer, sentAt: time.Now()})
 	return true
 }
 
@@ -268,7 +268,7 @@ func (r *pingTable) addLocked(p *ping) {
 	}
 	if len(r.byID) >= maxPings {
 		for _, old := range r.byID {
-			if time.Since(old.since) > pingTimeout {
+			if time.Since(old.sentAt) > pingTimeout {
 				r.removeLocked(old)
 			}
 		}
@@ -300,7 +300,7 @@ func (r *pingTable) remove(id uint32) *ping {
 // finishPing reports the result of a ping to the backends that share its status.
 func (s *Server) finishPing(id uint32, err error) {
 	if p := s.pings.remove(id); p != nil {
-		for _, waiter := range p.shared {
+		for _, waiter := range p.waiters {
 			waiter.c.replyStatus(waiter.clientID, err)
 		}
 	}

@@ -141,7 +141,7 @@ func (s *Server) ServeConn(nc net.Conn) { s.serve(s.ctx, nc) }
 func (s *Server) serve(ctx context.Context, nc net.Conn) {
 	c := newConn(s, nc)
 	if err := s.addConn(c); err != nil {
-		c.explain(err)
+		c.sendCloseReason(err)
 	}
 	stop := context.AfterFunc(ctx, func() { c.closeWith("the server is shutting down; use another") })
 	c.run(ctx)
@@ -220,7 +220,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 func (c *conn) run(ctx context.Context) {
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.Conn.SetReadDeadline(time.Now().Add(c.s.cfg.HelloTimeout))
-	c.shutdown(c.explain(c.Serve(c)))
+	c.shutdown(c.sendCloseReason(c.Serve(c)))
 }
 
 // Next stops the read loop once the last reply is queued.
@@ -254,9 +254,10 @@ func (c *conn) TimedOut() error {
 	return Refusef(ResultI2PError, "no command in %v", c.s.cfg.HelloTimeout)
 }
 
-// explain sends the client the reason why its connection is closing, unless a reason was already
-// sent or the client closed the connection. It reports whether the client has been sent a reason.
-func (c *conn) explain(err error) bool {
+// sendCloseReason sends the client the reason why its connection is closing, unless a reason was
+// already sent or the client closed the connection. It reports whether the client has been sent a
+// reason.
+func (c *conn) sendCloseReason(err error) bool {
 	if c.closing.Load() {
 		return true
 	}
@@ -355,7 +356,7 @@ func (c *conn) onHello() error {
 	return nil
 }
 
-// onHelp answers HELP, and HELP with a verb.
+// onHelp replies to HELP, with or without a verb.
 func (c *conn) onHelp() error {
 	c.w.Append(func(b []byte) []byte { return AppendHelp(b, ByFrontend, c.HelpTopic()) })
 	return nil

@@ -77,7 +77,7 @@ func TestStatusOverrun(t *testing.T) {
 		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
 		k.send(rawSend(Packet{Peer: h.peer, ID: 5, Data: []byte("x")}))
 		id := (<-h.sent).ID
-		s.pending.last = id + pendingSize - 1
+		s.pending.lastID = id + pendingSize - 1
 		k.send(rawSend(Packet{Peer: h.peer, ID: 6, Data: []byte("x")}))
 		k.expect("RAW STATUS ID=5 RESULT=TIMEOUT*")
 		s.Status(id, nil) // too late

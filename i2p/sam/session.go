@@ -317,7 +317,7 @@ func (s *Server) refreshLiveLocked() {
 	live := new(sessionTable)
 	for _, ss := range s.sessions {
 		if ss.backend == nil {
-			live.plain = append(live.plain, ss)
+			live.unnamed = append(live.unnamed, ss)
 		} else {
 			live.backends = append(live.backends, ss)
 		}
@@ -353,7 +353,7 @@ func (s *Server) Deliver(p Packet) int {
 	}
 	live := s.live.Load()
 	matched, n := false, 0
-	for _, ss := range live.plain {
+	for _, ss := range live.unnamed {
 		if ss.matches(&p) {
 			matched = true
 			if ss.deliver(p) {
