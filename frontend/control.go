@@ -45,7 +45,7 @@ type controlClient struct {
 	unreachable string // the last balancer that could not be reached; used only by run
 
 	mu             sync.Mutex
-	attached       string // the leader's address, empty if none
+	leaderAddr     string // the leader's address, empty if none
 	poolPending    bool   // the pool needs to be reported
 	request        *controlpb.SessionRequest
 	requestPending bool // request needs to be sent
@@ -60,7 +60,7 @@ func newControlClient(f *Frontend) *controlClient {
 // helloMessage identifies this frontend.
 func (c *controlClient) helloMessage() *controlpb.Hello {
 	cfg := &c.frontend.cfg
-	if c.frontend.own != nil {
+	if c.frontend.ownDriver != nil {
 		return &controlpb.Hello{Version: controlVersion, Name: cfg.Name, Own: true, Unreachable: c.unreachable}
 	}
 	return &controlpb.Hello{
@@ -81,13 +81,13 @@ func (c *controlClient) run(ctx context.Context) {
 	var failures quietlog.Repeats
 	for ctx.Err() == nil {
 		target := search.Next()
-		began := time.Now()
+		start := time.Now()
 		attached, leader, err := c.attach(ctx, target)
 		if ctx.Err() != nil {
 			return
 		}
 		if attached {
-			search.Lost(target, time.Since(began))
+			search.Lost(target, time.Since(start))
 		}
 		c.unreachable = ""
 		if leader != "" {
@@ -121,7 +121,7 @@ func (c *controlClient) attach(ctx context.Context, target string) (attached boo
 		err = i2p.ErrInvalid
 	}
 	if err == nil {
-		err = c.welcome(dest, welcome.GetStreamIdKey())
+		err = c.handleWelcome(dest, welcome.GetStreamIdKey())
 	}
 	if err != nil {
 		return false, "", fmt.Errorf("welcome from balancer %s: %w", target, err)
@@ -129,7 +129,7 @@ func (c *controlClient) attach(ctx context.Context, target string) (attached boo
 	c.log.Info("attached to the leading balancer", "balancer", target, "term", welcome.GetTerm())
 	c.setLeader(target)
 	defer c.setLeader("")
-	if own := c.frontend.own; own != nil {
+	if own := c.frontend.ownDriver; own != nil {
 		own.SetLeader(func(m *controlpb.FromRouter) {
 			c.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Router{Router: m}})
 		})
@@ -207,11 +207,11 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 	timeout := time.AfterFunc(handshakeTimeout, func() { s.cancel(fmt.Errorf("no answer in %v", handshakeTimeout)) })
 	defer timeout.Stop()
 	var err error
-	begin := time.Now()
+	start := time.Now()
 	if s.stream, err = s.client.Attach(s.ctx); err != nil {
 		return nil, s.wrapError(err)
 	}
-	s.roundTrip = dialerFor(&s.c.frontend.cfg.Control).RoundTrip(time.Since(begin))
+	s.roundTrip = dialerFor(&s.c.frontend.cfg.Control).RoundTrip(time.Since(start))
 	timeout.Reset(rtt.Silence(handshakeTimeout, s.roundTrip))
 	hello := s.c.helloMessage()
 	if cfg := &s.c.frontend.cfg; cfg.isAdded() {
@@ -257,8 +257,8 @@ func (s *controlStream) serve(ctx context.Context) error {
 
 // sendLoop sends messages until the stream closes or ctx is canceled.
 func (s *controlStream) sendLoop(ctx context.Context) {
-	beat := time.NewTicker(heartbeatInterval)
-	defer beat.Stop()
+	heartbeatTicker := time.NewTicker(heartbeatInterval)
+	defer heartbeatTicker.Stop()
 	for {
 		if err := s.send(s.c.takePending()...); err != nil {
 			return // receiveLoop records the reason
@@ -271,7 +271,7 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 			s.stream.CloseSend()
 			return
 		case <-s.c.wake:
-		case <-beat.C:
+		case <-heartbeatTicker.C:
 			s.sendHeartbeat()
 		case <-s.c.backendsWake:
 			s.sendHeartbeat()
@@ -297,13 +297,13 @@ func (s *controlStream) send(messages ...*controlpb.FrontendMessage) error {
 // receiveLoop handles the leader's messages, and closes the stream if the leader is silent.
 func (s *controlStream) receiveLoop() {
 	timeout := rtt.Silence(silenceTimeout, s.roundTrip)
-	silence := time.AfterFunc(timeout, func() {
+	idleTimer := time.AfterFunc(timeout, func() {
 		s.cancel(fmt.Errorf("%w: no message for %v", errLeaderLost, timeout))
 	})
-	defer silence.Stop()
+	defer idleTimer.Stop()
 	for {
 		m, err := s.stream.Recv()
-		silence.Reset(timeout)
+		idleTimer.Reset(timeout)
 		if err != nil {
 			if errors.Is(err, io.EOF) {
 				err = fmt.Errorf("%w: stream closed by the balancer", errLeaderLost)
@@ -323,7 +323,7 @@ func (s *controlStream) receiveLoop() {
 		case *controlpb.BalancerMessage_Drain:
 			s.c.frontend.setDrain(kind.Drain)
 		case *controlpb.BalancerMessage_Router:
-			if own := s.c.frontend.own; own != nil {
+			if own := s.c.frontend.ownDriver; own != nil {
 				own.Handle(kind.Router)
 			}
 		case *controlpb.BalancerMessage_Revocations:
@@ -342,15 +342,15 @@ func (s *controlStream) receiveLoop() {
 func (c *controlClient) setLeader(leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.attached, c.replies = leader, nil
-	c.poolPending, c.requestPending = c.frontend.own == nil, c.request != nil
+	c.leaderAddr, c.replies = leader, nil
+	c.poolPending, c.requestPending = c.frontend.ownDriver == nil, c.request != nil
 }
 
 // attachedTo returns the leader's address, empty if there is none.
 func (c *controlClient) attachedTo() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.attached
+	return c.leaderAddr
 }
 
 // poolChanged schedules a report of the pool.
@@ -364,7 +364,7 @@ func (c *controlClient) poolChanged() {
 // reply sends m to the current leader. If there is none, m is dropped.
 func (c *controlClient) reply(m *controlpb.FrontendMessage) {
 	c.mu.Lock()
-	if c.attached != "" {
+	if c.leaderAddr != "" {
 		c.replies = append(c.replies, m)
 	}
 	c.mu.Unlock()
@@ -446,14 +446,14 @@ func installedReply(term, seq uint64, err error) *controlpb.FrontendMessage {
 	return &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Installed{Installed: m}}
 }
 
-// welcome handles the leader's Welcome message, which carries the Destination and its stream ID
+// handleWelcome handles the leader's Welcome message, which carries the Destination and its stream ID
 // key.
-func (c *controlClient) welcome(dest i2p.Destination, idKey []byte) error {
+func (c *controlClient) handleWelcome(dest i2p.Destination, idKey []byte) error {
 	f := c.frontend
 	if f.cfg.isAdded() && dest.Hash() != f.cfg.added {
 		return fmt.Errorf("%w: the balancer serves only %s", errOtherDestination, dest.Base32())
 	}
-	if err := f.leases.setDestination(dest); err != nil || f.own != nil {
+	if err := f.leases.setDestination(dest); err != nil || f.ownDriver != nil {
 		return err
 	}
 	if err := f.server.SetIDKey(idKey); err != nil {

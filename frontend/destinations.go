@@ -23,9 +23,9 @@ import (
 type addedFrontends struct {
 	changed chan struct{} // wakes runAdded
 
-	mu      sync.Mutex
-	wanted  map[i2p.Hash]string // the names that the leader announced last
-	running map[i2p.Hash]*addedFrontend
+	mu        sync.Mutex
+	announced map[i2p.Hash]string // the names that the leader announced last
+	running   map[i2p.Hash]*addedFrontend
 }
 
 type addedFrontend struct {
@@ -38,14 +38,14 @@ type addedFrontend struct {
 func (c *Config) isAdded() bool { return c.added != i2p.Hash{} }
 
 func (a *addedFrontends) announce(m *controlpb.Destinations) {
-	wanted := map[i2p.Hash]string{}
+	announced := map[i2p.Hash]string{}
 	for _, d := range m.GetAdded() {
 		if len(d.GetHash()) == i2p.HashSize && ValidName(d.GetName()) {
-			wanted[i2p.Hash(d.GetHash())] = d.GetName()
+			announced[i2p.Hash(d.GetHash())] = d.GetName()
 		}
 	}
 	a.mu.Lock()
-	a.wanted = wanted
+	a.announced = announced
 	a.mu.Unlock()
 	select {
 	case a.changed <- struct{}{}:
@@ -63,18 +63,18 @@ func (f *Frontend) runAdded(ctx context.Context) {
 		case <-retryAfter:
 		}
 		f.added.mu.Lock()
-		wanted, running := f.added.wanted, maps.Clone(f.added.running)
+		announced, running := f.added.announced, maps.Clone(f.added.running)
 		f.added.mu.Unlock()
 		if running == nil {
 			running = map[i2p.Hash]*addedFrontend{}
 		}
 		for hash, a := range running {
-			if wanted[hash] != a.name || a.err != nil || ctx.Err() != nil {
+			if announced[hash] != a.name || a.err != nil || ctx.Err() != nil {
 				a.stop()
 				delete(running, hash)
 			}
 		}
-		for hash, name := range wanted {
+		for hash, name := range announced {
 			if running[hash] == nil && ctx.Err() == nil {
 				if running[hash] = f.startAdded(ctx, hash, name); running[hash].err != nil {
 					retryAfter = time.After(maxRetryDelay)

@@ -24,39 +24,39 @@ import (
 
 // A Frontend serves one router. It is safe for concurrent use before, during and after Run.
 type Frontend struct {
-	cfg      Config
-	log      *slog.Logger
-	server   *sam.Server
-	leases   *leaseSets
-	control  *controlClient
-	upstream *upstream      // nil unless Config.Router.SAM is set
-	own      *driver.Driver // nil unless Config.Router.Own is set
-	revoked  revoke.List
-	added    addedFrontends
-	traffic  traffic
-	drain    *drain
+	cfg       Config
+	log       *slog.Logger
+	server    *sam.Server
+	leases    *leaseSets
+	control   *controlClient
+	upstream  *upstream      // nil unless Config.Router.SAM is set
+	ownDriver *driver.Driver // nil unless Config.Router.Own is set
+	revoked   revoke.List
+	added     addedFrontends
+	traffic   traffic
+	drain     *drain
 	// firstPackets is used only by the goroutine that reads from the router.
 	firstPackets *firstPackets
 
-	client   atomic.Pointer[i2cp.Client] // nil before the first session
-	ran      atomic.Bool
-	running  context.Context // canceled when Run returns
-	stop     context.CancelFunc
-	serving  sync.WaitGroup // connections of DialSAM and ServeSAM; no Add after stop
-	probing  sync.WaitGroup // tests of the router
-	probeMu  sync.Mutex     // allows one self-test at a time
-	lookupMu sync.Mutex     // allows one lookup for a balancer at a time
+	client       atomic.Pointer[i2cp.Client] // nil before the first session
+	ran          atomic.Bool
+	runCtx       context.Context // canceled when Run returns
+	stop         context.CancelFunc
+	backendConns sync.WaitGroup // connections of DialSAM and ServeSAM; no Add after stop
+	probes       sync.WaitGroup // tests of the router
+	probeMu      sync.Mutex     // allows one self-test at a time
+	lookupMu     sync.Mutex     // allows one lookup for a balancer at a time
 
-	mu           sync.Mutex
-	routerError  string
-	router       i2cp.Router // the router that answered last
-	quirk        Quirk
-	probed       bool
-	tested       i2cp.Router // the router whose quirk a test has determined
-	lastConfig   []byte      // the newest signed session configuration
-	sessionID    int         // counts the router's sessions from 1
-	hybridTested int         // the last session for which Config.Hybrid was called
-	hybrid       bool        // the router supports encryption types 5 to 7
+	mu                  sync.Mutex
+	routerError         string
+	router              i2cp.Router // the router that answered last
+	quirk               Quirk
+	probed              bool
+	tested              i2cp.Router // the router whose quirk a test has determined
+	lastConfig          []byte      // the newest signed session configuration
+	sessionID           int         // counts the router's sessions from 1
+	hybridTestedSession int         // the last session for which Config.Hybrid was called
+	hybrid              bool        // the router supports encryption types 5 to 7
 }
 
 // traffic counts packets.
@@ -71,7 +71,7 @@ func New(cfg Config) (*Frontend, error) {
 	}
 	f := &Frontend{cfg: cfg, quirk: cfg.DontPublish, drain: newDrain(), firstPackets: newFirstPackets()}
 	f.log, f.added.changed = newLogger(&cfg), make(chan struct{}, 1)
-	f.running, f.stop = context.WithCancel(context.Background())
+	f.runCtx, f.stop = context.WithCancel(context.Background())
 	var host sam.Host = i2cpHost{f}
 	if cfg.Router.SAM != nil {
 		f.upstream = newUpstream(f)
@@ -85,7 +85,7 @@ func New(cfg Config) (*Frontend, error) {
 		f.upstream.enableBackendNames()
 	}
 	if cfg.Router.Own != nil {
-		f.own = driver.New(*cfg.Router.Own, f.acceptToken, cfg.Logger.With("router", cfg.Name))
+		f.ownDriver = driver.New(*cfg.Router.Own, f.acceptToken, cfg.Logger.With("router", cfg.Name))
 	}
 	f.control = newControlClient(f)
 	f.leases = newLeaseSets(f)
@@ -121,8 +121,8 @@ func (f *Frontend) Run(ctx context.Context) error {
 		group.Go(func() error { f.runAdded(groupCtx); return nil })
 	}
 	switch {
-	case f.own != nil:
-		f.own.Run(groupCtx)
+	case f.ownDriver != nil:
+		f.ownDriver.Run(groupCtx)
 	case f.upstream != nil:
 		group.Go(func() error { return f.upstream.run(groupCtx) })
 	default:
@@ -133,8 +133,8 @@ func (f *Frontend) Run(ctx context.Context) error {
 	f.stop()
 	f.mu.Unlock()
 	f.server.Close()
-	f.serving.Wait()
-	f.probing.Wait()
+	f.backendConns.Wait()
+	f.probes.Wait()
 	stopControl()
 	control.Wait()
 	f.drain.stop()
@@ -151,12 +151,12 @@ func (f *Frontend) DialSAM(ctx context.Context) (net.Conn, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if err := f.enter(); err != nil {
+	if err := f.addBackendConn(); err != nil {
 		return nil, err
 	}
 	client, server := memconn.Pair("SAM of " + f.cfg.Name)
 	go func() {
-		defer f.serving.Done()
+		defer f.backendConns.Done()
 		f.server.ServeConn(server)
 	}()
 	return client, nil
@@ -165,18 +165,18 @@ func (f *Frontend) DialSAM(ctx context.Context) (net.Conn, error) {
 // ServeSAM serves a backend until conn closes. The caller must have authenticated the backend. The
 // errors are those of DialSAM.
 func (f *Frontend) ServeSAM(conn net.Conn) error {
-	if err := f.enter(); err != nil {
+	if err := f.addBackendConn(); err != nil {
 		return err
 	}
-	defer f.serving.Done()
+	defer f.backendConns.Done()
 	f.server.ServeConn(conn)
 	return nil
 }
 
-// enter registers a backend connection, so that Run waits for it. The caller must call
+// addBackendConn registers a backend connection, so that Run waits for it. The caller must call
 // serving.Done.
-func (f *Frontend) enter() error {
-	if f.own != nil {
+func (f *Frontend) addBackendConn() error {
+	if f.ownDriver != nil {
 		return fmt.Errorf("frontend %s: %w", f.cfg.Name, errSealed)
 	}
 	if !f.cfg.Member {
@@ -184,10 +184,10 @@ func (f *Frontend) enter() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running.Err() != nil {
+	if f.runCtx.Err() != nil {
 		return fmt.Errorf("frontend %s: %w", f.cfg.Name, net.ErrClosed)
 	}
-	f.serving.Add(1)
+	f.backendConns.Add(1)
 	return nil
 }
 
@@ -285,7 +285,7 @@ func (f *Frontend) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.RouterError, s.Quirk, s.QuirkProbed, s.Hybrid = f.routerError, f.quirk, f.probed, f.hybrid
-	if f.own != nil {
+	if f.ownDriver != nil {
 		f.describeOwn(&s)
 	}
 	return s
@@ -298,8 +298,8 @@ func (f *Frontend) describeBackends(s *Status) {
 			s.Named = append(s.Named, *session.Backend)
 		}
 	}
-	lost := f.server.Stats()
-	s.Orphaned, s.Unserved = lost.Orphaned, lost.Unserved
+	stats := f.server.Stats()
+	s.Orphaned, s.Unserved = stats.Orphaned, stats.Unserved
 }
 
 // attachedBackends describes the SAM sessions to the leader.
@@ -380,9 +380,9 @@ func (s *seenWarnings) repeated(r slog.Record) bool {
 	if r.Level != slog.LevelWarn {
 		return false
 	}
-	before := s.texts[text]
+	seenBefore := s.texts[text]
 	s.texts[text] = true
-	return before
+	return seenBefore
 }
 
 func warningText(r slog.Record) string {

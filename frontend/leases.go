@@ -23,9 +23,9 @@ const (
 	// minReuseLifetime is the remaining lifetime that a held LeaseSet needs to be reused for a
 	// router's request.
 	minReuseLifetime = 20 * time.Second
-	// answerTimeout is how long a router's request waits for a balancer before the router gets the
+	// replyTimeout is how long a router's request waits for a balancer before the router gets the
 	// held LeaseSet. i2pd closes the session after 10 s.
-	answerTimeout = 8 * time.Second
+	replyTimeout = 8 * time.Second
 )
 
 // ErrOlder means that a LeaseSet is older than a LeaseSet that the frontend has already accepted,
@@ -35,13 +35,13 @@ var ErrOlder = errors.New("LeaseSet is older than the current one")
 // leaseSets holds the router's tunnels and its newest LeaseSet. It answers each of the router's
 // requests in time, with a LeaseSet from a balancer if possible:
 //
-//	request --> control reports the tunnels --> a balancer signs --> install --> give
-//	   \--answerTimeout: no balancer has answered--> give the held one again
+//	request --> control reports the tunnels --> a balancer signs --> install --> router
+//	   \--replyTimeout: no balancer has replied--> reinstall the held LeaseSet
 type leaseSets struct {
-	log     *slog.Logger
-	control *controlClient        // reports new tunnels and installed LeaseSets
-	server  *sam.Server           // lets backends attach once the router has a LeaseSet
-	give    func(*leaseSet) error // installs a LeaseSet on the router
+	log             *slog.Logger
+	control         *controlClient        // reports new tunnels and installed LeaseSets
+	server          *sam.Server           // lets backends attach once the router has a LeaseSet
+	installOnRouter func(*leaseSet) error // installs a LeaseSet on the router
 
 	mu           sync.Mutex
 	dest         i2p.Destination // zero until a balancer has named it
@@ -51,7 +51,7 @@ type leaseSets struct {
 	pool         []i2p.Lease
 	knownTunnels map[tunnel]time.Time // expiry of every tunnel that has been in the pool
 	held         *leaseSet            // the newest accepted LeaseSet, or nil
-	deadline     *time.Timer          // fires after answerTimeout; set while requested
+	replyTimer   *time.Timer          // fires after replyTimeout; set while requested
 
 	dir        string       // directory in which highest is saved across restarts; may be empty
 	saved      tokenFile    // the token file left by an earlier run
@@ -75,7 +75,7 @@ type tunnel struct {
 func tunnelOf(l i2p.Lease) tunnel { return tunnel{l.Gateway, l.Tunnel} }
 
 func newLeaseSets(f *Frontend) *leaseSets {
-	return &leaseSets{log: f.log, control: f.control, server: f.server, give: f.installLeaseSet, knownTunnels: make(map[tunnel]time.Time)}
+	return &leaseSets{log: f.log, control: f.control, server: f.server, installOnRouter: f.installLeaseSet, knownTunnels: make(map[tunnel]time.Time)}
 }
 
 // setDestination sets the Destination, which cannot change later.
@@ -114,17 +114,17 @@ func (s *leaseSets) sessionDown() bool {
 }
 
 func (s *leaseSets) resetLocked(up bool) {
-	s.answeredLocked()
+	s.clearRequestLocked()
 	s.up, s.served, s.pool = up, false, nil
 	s.control.poolChanged()
 }
 
-// answeredLocked records that the router's request was answered.
-func (s *leaseSets) answeredLocked() {
+// clearRequestLocked records that the router's request was answered.
+func (s *leaseSets) clearRequestLocked() {
 	s.requested = false
-	if s.deadline != nil {
-		s.deadline.Stop()
-		s.deadline = nil
+	if s.replyTimer != nil {
+		s.replyTimer.Stop()
+		s.replyTimer = nil
 	}
 }
 
@@ -133,18 +133,18 @@ func (s *leaseSets) request(leases []i2p.Lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	s.rememberLocked(leases, now)
+	s.setPoolLocked(leases, now)
 	s.requested = true
-	if s.held != nil && s.freshLocked(now) {
-		s.giveLocked(s.held)
+	if s.held != nil && s.isReusableLocked(now) {
+		s.installOnRouterLocked(s.held)
 	}
-	if s.requested && s.deadline == nil {
-		s.deadline = time.AfterFunc(answerTimeout, s.answerWithHeld)
+	if s.requested && s.replyTimer == nil {
+		s.replyTimer = time.AfterFunc(replyTimeout, s.reinstallHeld)
 	}
 	s.control.poolChanged()
 }
 
-func (s *leaseSets) rememberLocked(leases []i2p.Lease, now time.Time) {
+func (s *leaseSets) setPoolLocked(leases []i2p.Lease, now time.Time) {
 	s.pool = append(s.pool[:0:0], leases...)
 	for t, end := range s.knownTunnels {
 		if end.Before(now) {
@@ -156,16 +156,16 @@ func (s *leaseSets) rememberLocked(leases []i2p.Lease, now time.Time) {
 	}
 }
 
-// freshLocked reports whether the router can get the held LeaseSet again: it remains valid for long
+// isReusableLocked reports whether the router can get the held LeaseSet again: it remains valid for long
 // enough, and lists no tunnel that the router has lost.
-func (s *leaseSets) freshLocked(now time.Time) bool {
-	_, gone := s.ownLeasesLocked()
+func (s *leaseSets) isReusableLocked(now time.Time) bool {
+	_, gone := s.countOwnLeasesLocked()
 	return gone == 0 && s.held.parsed.Expires.After(now.Add(minReuseLifetime))
 }
 
-// ownLeasesLocked counts the router's own leases in the held LeaseSet. The
+// countOwnLeasesLocked counts the router's own leases in the held LeaseSet. The
 // frontend knows nothing of other routers' tunnels.
-func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
+func (s *leaseSets) countOwnLeasesLocked() (alive, gone int) {
 	pool := make(map[tunnel]bool, len(s.pool))
 	for _, l := range s.pool {
 		pool[tunnelOf(l)] = true
@@ -180,23 +180,23 @@ func (s *leaseSets) ownLeasesLocked() (alive, gone int) {
 	return alive, gone
 }
 
-// answerWithHeld gives the router the held LeaseSet again to keep the session open, even if some of
+// reinstallHeld gives the router the held LeaseSet again to keep the session open, even if some of
 // its tunnels have expired. If all of them have expired, it does not, since the LeaseSet would only
 // mislead visitors.
-func (s *leaseSets) answerWithHeld() {
+func (s *leaseSets) reinstallHeld() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.requested {
 		return
 	}
-	s.deadline = nil
+	s.replyTimer = nil
 	if s.held == nil || !s.held.parsed.Expires.After(time.Now()) {
 		s.log.Warn("no valid LeaseSet for the router's request; the router may close the session")
 		return
 	}
-	if alive, gone := s.ownLeasesLocked(); alive > 0 || gone == 0 {
+	if alive, gone := s.countOwnLeasesLocked(); alive > 0 || gone == 0 {
 		s.log.Info("no balancer responds; reinstalling the last LeaseSet")
-		s.giveLocked(s.held)
+		s.installOnRouterLocked(s.held)
 	}
 }
 
@@ -266,7 +266,7 @@ func (s *leaseSets) acceptLocked(l *leaseSet) error {
 	}
 	err := i2cp.ErrNoSession
 	if s.up {
-		err = s.giveLocked(l)
+		err = s.installOnRouterLocked(l)
 	}
 	if err != nil && !errors.Is(err, i2cp.ErrNoSession) && !errors.Is(err, i2cp.ErrTooEarly) {
 		return err
@@ -277,12 +277,12 @@ func (s *leaseSets) acceptLocked(l *leaseSet) error {
 	return nil
 }
 
-// giveLocked installs l on the router.
-func (s *leaseSets) giveLocked(l *leaseSet) error {
-	if err := s.give(l); err != nil {
+// installOnRouterLocked installs l on the router.
+func (s *leaseSets) installOnRouterLocked(l *leaseSet) error {
+	if err := s.installOnRouter(l); err != nil {
 		return err
 	}
-	s.answeredLocked()
+	s.clearRequestLocked()
 	if !s.served {
 		s.served = true
 		s.server.HostUp()
@@ -307,11 +307,11 @@ func (s *leaseSets) serving() (i2p.Destination, bool) {
 	return s.dest, s.up && s.served
 }
 
-// hasFresh reports whether there is a LeaseSet for a router that has no tunnels yet.
-func (s *leaseSets) hasFresh() bool {
+// hasReusable reports whether there is a LeaseSet for a router that has no tunnels yet.
+func (s *leaseSets) hasReusable() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.held != nil && s.freshLocked(time.Now())
+	return s.held != nil && s.isReusableLocked(time.Now())
 }
 
 // report returns the pool as a control message.
@@ -462,8 +462,8 @@ func (s *leaseSets) startFallbackTimerLocked() {
 	}
 	s.onFallback = false
 	if held := s.held; held.fallback != nil {
-		at := time.Until(held.parsed.Expires.Add(-fallbackMargin))
-		s.fallbackTimer = time.AfterFunc(max(0, at), func() { s.useFallback(held) })
+		delay := time.Until(held.parsed.Expires.Add(-fallbackMargin))
+		s.fallbackTimer = time.AfterFunc(max(0, delay), func() { s.useFallback(held) })
 	}
 }
 
@@ -487,7 +487,7 @@ func (s *leaseSets) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
-	for _, timer := range []*time.Timer{s.fallbackTimer, s.deadline, s.resendTimer} {
+	for _, timer := range []*time.Timer{s.fallbackTimer, s.replyTimer, s.resendTimer} {
 		if timer != nil {
 			timer.Stop()
 		}
@@ -534,10 +534,10 @@ func (s *leaseSets) nextResend() {
 // resendLocked reinstalls the held LeaseSet. It does nothing for publishers: each LeaseSet delays
 // their publishing by another 20 s.
 func (s *leaseSets) resendLocked() {
-	if !s.up || !s.served || s.held == nil || s.held.merged || !s.freshLocked(time.Now()) {
+	if !s.up || !s.served || s.held == nil || s.held.merged || !s.isReusableLocked(time.Now()) {
 		return
 	}
-	if err := s.giveLocked(s.held); err != nil {
+	if err := s.installOnRouterLocked(s.held); err != nil {
 		s.log.Debug("cannot reinstall LeaseSet", "err", err)
 	}
 }

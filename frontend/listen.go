@@ -28,7 +28,7 @@ var errUnknownDestination = errors.New("this frontend does not serve the Destina
 
 // serveSAM serves one listener until ctx is canceled, and then closes it.
 func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
-	allowPlain := f.own == nil && isLocal(ln.Addr())
+	allowPlain := f.ownDriver == nil && isLocal(ln.Addr())
 	var config *tls.Config
 	if !allowPlain || f.cfg.AllDestinations {
 		_, config = f.Guard(ln, f.cfg.SAMTLS)
@@ -38,13 +38,13 @@ func (f *Frontend) serveSAM(ctx context.Context, ln net.Listener) error {
 		defer conn.Close()
 		if config != nil {
 			unauthenticated.Add(conn)
-			secured, err := f.authenticate(ctx, conn, config, allowPlain)
+			authenticated, err := f.authenticate(ctx, conn, config, allowPlain)
 			unauthenticated.Remove(conn)
 			if err != nil {
 				f.log.Debug("backend connection rejected", "err", err)
 				return
 			}
-			conn = secured
+			conn = authenticated
 			defer conn.Close()
 		}
 		if target := f.frontendFor(conn); target != nil {
@@ -76,12 +76,12 @@ func (f *Frontend) authenticate(ctx context.Context, raw net.Conn, config *tls.C
 		}
 	}
 	tracked := f.revoked.Track(conn)
-	secured := tls.Server(tracked, config)
-	if err := secured.Handshake(); err != nil {
+	tlsConn := tls.Server(tracked, config)
+	if err := tlsConn.Handshake(); err != nil {
 		tracked.Close()
 		return nil, err
 	}
-	return secured, nil
+	return tlsConn, nil
 }
 
 // A peekedConn returns bytes that were already read before it continues with the connection.
@@ -111,9 +111,9 @@ func (c *peekedConn) CloseWrite() error {
 func (f *Frontend) serveBackend(ctx context.Context, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(f.running, cancel)()
+	defer context.AfterFunc(f.runCtx, cancel)()
 	switch {
-	case f.own != nil:
+	case f.ownDriver != nil:
 		f.serveSealed(ctx, conn)
 	case !f.cfg.Member:
 		refuse(ctx, conn, ErrPublisherOnly)
@@ -125,11 +125,11 @@ func (f *Frontend) serveBackend(ctx context.Context, conn net.Conn) {
 
 // destinationOf returns the b32 address of the added Destination in a backend's certificate, or "".
 func destinationOf(conn net.Conn) string {
-	secured, ok := conn.(*tls.Conn)
+	tlsConn, ok := conn.(*tls.Conn)
 	if !ok {
 		return ""
 	}
-	id, _ := pki.PeerIdentity(secured.ConnectionState()) // zero if the certificate is from a program's own CA
+	id, _ := pki.PeerIdentity(tlsConn.ConnectionState()) // zero if the certificate is from a program's own CA
 	return id.Destination
 }
 
@@ -140,11 +140,11 @@ func (c *Config) backendName(nc net.Conn) (string, error) {
 	if b32 := destinationOf(nc); b32 != "" && b32 != c.added.Base32() {
 		return "", errUnknownDestination
 	}
-	secured, ok := nc.(*tls.Conn)
+	tlsConn, ok := nc.(*tls.Conn)
 	if !ok || c.BackendName == nil {
 		return "", nil
 	}
-	return c.BackendName(secured.ConnectionState().PeerCertificates[0]) // SAMTLS requires one
+	return c.BackendName(tlsConn.ConnectionState().PeerCertificates[0]) // SAMTLS requires one
 }
 
 // refuse answers the backend's HELLO with an error. It reads HELLO first, because closing a

@@ -23,7 +23,7 @@ var errSealed = errors.New("packets of an Onelease router are encrypted, and onl
 
 // Driver returns the part that runs an Onelease router, or nil. It is for use by the packages of
 // this module.
-func (f *Frontend) Driver() *driver.Driver { return f.own }
+func (f *Frontend) Driver() *driver.Driver { return f.ownDriver }
 
 // runsInOwner reports whether this frontend runs in the owner's process, which relays the leader's
 // messages to it.
@@ -61,28 +61,28 @@ func (f *Frontend) serveSealed(ctx context.Context, conn net.Conn) {
 	backend, err := f.cfg.backendName(conn)
 	if err == nil {
 		err = sealed.Serve(ctx, conn, func(ctx context.Context, fence []byte, sink sealed.Sink) (func(), error) {
-			return f.own.Attach(ctx, backend, fence, sink)
+			return f.ownDriver.Attach(ctx, backend, fence, sink)
 		})
 	}
 	f.log.Debug("backend connection closed", "backend", backend, "err", err)
 }
 
 func (f *Frontend) describeOwn(s *Status) {
-	own := f.own.Status()
-	s.Mode, s.Quirk, s.Owner, s.Outbound = ModeOwnRouter, "", own.Owner, own.Sends
-	s.RouterUp, s.Draining, s.Pool = own.Err == nil, own.Draining, append([]i2p.Lease(nil), own.Leases...)
-	s.PacketsIn, s.PacketsOut, s.Dropped = own.In, own.Out, own.Dropped
-	if own.Err != nil {
-		s.RouterError = fmt.Sprint(own.Err)
+	driverStatus := f.ownDriver.Status()
+	s.Mode, s.Quirk, s.Owner, s.Outbound = ModeOwnRouter, "", driverStatus.Owner, driverStatus.Sends
+	s.RouterUp, s.Draining, s.Pool = driverStatus.Err == nil, driverStatus.Draining, append([]i2p.Lease(nil), driverStatus.Leases...)
+	s.PacketsIn, s.PacketsOut, s.Dropped = driverStatus.In, driverStatus.Out, driverStatus.Dropped
+	if driverStatus.Err != nil {
+		s.RouterError = fmt.Sprint(driverStatus.Err)
 	}
-	if own.Owned {
+	if driverStatus.Owned {
 		s.Backends = 1
 	}
-	if f.cfg.runsInOwner() && own.Attached {
+	if f.cfg.runsInOwner() && driverStatus.Attached {
 		s.Balancer = "local"
 	}
-	if ls := own.LeaseSet; ls != nil {
-		s.Serving, s.Expires = s.RouterUp && own.Owned, time.Unix(ls.GetExpires(), 0)
-		s.Generation, s.Term, s.Seq = own.Generation, ls.GetTerm(), ls.GetSeq()
+	if ls := driverStatus.LeaseSet; ls != nil {
+		s.Serving, s.Expires = s.RouterUp && driverStatus.Owned, time.Unix(ls.GetExpires(), 0)
+		s.Generation, s.Term, s.Seq = driverStatus.Generation, ls.GetTerm(), ls.GetSeq()
 	}
 }

@@ -64,16 +64,16 @@ func (f *Frontend) prober() *prober {
 // Destination that is found shows how the router interprets the option, unless the router's version
 // already determines that. If neither is found there is no result, since a router may also fail to
 // publish. Finally the test looks up dests.
-func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(error)) (probeResult, error) {
+func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, onError func(error)) (probeResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var group sync.WaitGroup
 	defer group.Wait()
 	defer cancel()
-	hidden, err := p.newProbeSession(ctx, true, failed)
+	hidden, err := p.newProbeSession(ctx, true, onError)
 	if err != nil {
 		return probeResult{}, err
 	}
-	open, err := p.newProbeSession(ctx, false, failed)
+	open, err := p.newProbeSession(ctx, false, onError)
 	if err != nil {
 		return probeResult{}, err
 	}
@@ -92,12 +92,12 @@ func (p *prober) selfTest(ctx context.Context, dests []i2p.Hash, failed func(err
 		}
 		return err
 	}
-	limit := time.AfterFunc(sessionTimeout, cancel)
-	defer limit.Stop()
+	timeout := time.AfterFunc(sessionTimeout, cancel)
+	defer timeout.Stop()
 	if !await(ctx, hidden.up) || !await(ctx, open.up) {
 		return probeResult{}, explain(ErrProbeSession)
 	}
-	limit.Reset(probeTimeout)
+	timeout.Reset(probeTimeout)
 	if !await(ctx, hidden.ready) || !await(ctx, open.ready) {
 		return probeResult{}, explain(ErrProbeTunnels)
 	}
@@ -126,14 +126,14 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 	if router.SharesStore() {
 		return lookInStore(ctx, open.client, dests), nil
 	}
-	searching, stop := context.WithCancel(ctx)
+	searchCtx, stop := context.WithCancel(ctx)
 	var group sync.WaitGroup
-	seen := make(chan probeResult, 2)
-	group.Go(func() { hidden.renew(searching) })
-	group.Go(func() { open.renew(searching) })
+	results := make(chan probeResult, 2)
+	group.Go(func() { hidden.renew(searchCtx) })
+	group.Go(func() { open.renew(searchCtx) })
 	search := func(from, to *probeSession, inverted bool) {
-		if find(searching, from.client, to.hash()) {
-			seen <- probeResult{inverted: inverted}
+		if find(searchCtx, from.client, to.hash()) {
+			results <- probeResult{inverted: inverted}
 		}
 	}
 	if inverts || !known {
@@ -146,7 +146,7 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 	defer stop()
 	var result probeResult
 	select {
-	case result = <-seen:
+	case result = <-results:
 	case <-ctx.Done():
 		return probeResult{}, ErrProbeNetDB
 	}
@@ -217,8 +217,8 @@ func exists(ctx context.Context, client *i2cp.Client, hash i2p.Hash) (bool, erro
 func (f *Frontend) startProbe(id uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running.Err() == nil {
-		f.probing.Go(func() { f.replyProbe(id) })
+	if f.runCtx.Err() == nil {
+		f.probes.Go(func() { f.replyProbe(id) })
 	}
 }
 
@@ -232,7 +232,7 @@ func (f *Frontend) replyProbe(id uint64) {
 		dests = append(dests, dest.Hash())
 	}
 	reply := &controlpb.ProbeReply{Id: id}
-	result, err := f.prober().selfTest(f.running, dests, func(error) {})
+	result, err := f.prober().selfTest(f.runCtx, dests, func(error) {})
 	if err = cmp.Or(err, result.lookupErr); err != nil {
 		reply.Error = err.Error()
 	}
@@ -249,7 +249,7 @@ type probeSession struct {
 	options  i2p.Mapping
 	client   *i2cp.Client
 	types    []i2p.CryptoType // the key types in its LeaseSets
-	failed   func(error)      // called with the reason when there is no session
+	onError  func(error)      // called with the reason when there is no session
 	testDone <-chan struct{}  // closed when the test is over
 
 	upOnce, readyOnce, loopedOnce sync.Once
@@ -278,7 +278,7 @@ var probeTunnels = i2p.Mapping{"inbound.length": "1", "outbound.length": "1", "i
 
 // newProbeSession returns a session for a new Destination, with i2cp.dontPublishLeaseSet set to
 // dontPublish.
-func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, failed func(error)) (*probeSession, error) {
+func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, onError func(error)) (*probeSession, error) {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		return nil, err
@@ -287,7 +287,7 @@ func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, failed f
 	if err != nil {
 		return nil, fmt.Errorf("generate keys: %w", err)
 	}
-	t := &probeSession{log: p.log, keys: keys, private: private, types: []i2p.CryptoType{i2p.CryptoX25519}, failed: failed, testDone: ctx.Done()}
+	t := &probeSession{log: p.log, keys: keys, private: private, types: []i2p.CryptoType{i2p.CryptoX25519}, onError: onError, testDone: ctx.Done()}
 	t.received = make(chan struct{}, hybridReplies)
 	t.up, t.ready, t.looped = make(chan struct{}), make(chan struct{}), make(chan struct{})
 	t.err = i2cp.ErrNoSession
@@ -318,7 +318,7 @@ func (t *probeSession) setError(err error) {
 	t.mu.Lock()
 	t.err = err
 	t.mu.Unlock()
-	t.failed(err)
+	t.onError(err)
 }
 
 // SessionUp implements i2cp.Handler.
@@ -423,8 +423,8 @@ const lookupTimeout = 45 * time.Second
 func (f *Frontend) startLookup(id uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running.Err() == nil && f.lookupMu.TryLock() { // a running lookup was requested by an earlier leader; the new leader will retry
-		f.probing.Go(func() {
+	if f.runCtx.Err() == nil && f.lookupMu.TryLock() { // a running lookup was requested by an earlier leader; the new leader will retry
+		f.probes.Go(func() {
 			defer f.lookupMu.Unlock()
 			f.control.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_LookReply{LookReply: f.lookUpDestination(id)}})
 		})
@@ -436,7 +436,7 @@ func (f *Frontend) startLookup(id uint64) {
 // frontend gave it.
 func (f *Frontend) lookUpDestination(id uint64) *controlpb.LookReply {
 	reply := &controlpb.LookReply{Id: id}
-	ctx, cancel := context.WithTimeout(f.running, lookupTimeout)
+	ctx, cancel := context.WithTimeout(f.runCtx, lookupTimeout)
 	defer cancel()
 	dest, _ := f.leases.serving()
 	err := i2cp.Visit(ctx, f.cfg.Router.client(slog.New(slog.DiscardHandler), nil), func(ctx context.Context, c *i2cp.Client) error {

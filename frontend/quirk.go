@@ -220,13 +220,13 @@ func (f *Frontend) sessionStarted() {
 func (f *Frontend) testHybrid() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.cfg.Hybrid == nil || f.hybridTested == f.sessionID || !f.router.MayReadHybrid() || f.running.Err() != nil {
+	if f.cfg.Hybrid == nil || f.hybridTestedSession == f.sessionID || !f.router.MayReadHybrid() || f.runCtx.Err() != nil {
 		return
 	}
-	f.hybridTested = f.sessionID
+	f.hybridTestedSession = f.sessionID
 	sessionID := f.sessionID
-	f.probing.Go(func() {
-		if f.cfg.Hybrid(f.running) && f.recordHybrid(sessionID) {
+	f.probes.Go(func() {
+		if f.cfg.Hybrid(f.runCtx) && f.recordHybrid(sessionID) {
 			f.log.Info("router supports post-quantum encryption")
 			f.control.poolChanged()
 		}

@@ -124,7 +124,7 @@ func (f *Frontend) useConfig(config []byte) error {
 
 // reusableConfig returns the last configuration, or nil if it should not be used again.
 func (f *Frontend) reusableConfig() []byte {
-	if f.control.attachedTo() != "" || !f.cfg.Member && !f.leases.hasFresh() {
+	if f.control.attachedTo() != "" || !f.cfg.Member && !f.leases.hasReusable() {
 		return nil
 	}
 	f.mu.Lock()

@@ -112,12 +112,12 @@ type Client struct {
 	cfg Config
 	log *slog.Logger
 
-	mu      sync.Mutex
-	running bool
-	origin  *datagram.Origin
-	changed chan struct{} // closed, and replaced, when origin changes
-	renewed uint64
-	lastErr error // the error of the last attempt, or nil
+	mu       sync.Mutex
+	running  bool
+	origin   *datagram.Origin
+	changed  chan struct{} // closed, and replaced, when origin changes
+	renewals uint64
+	lastErr  error // the error of the last attempt, or nil
 }
 
 // New returns a Client that is idle until Run is called. Errors match ErrConfig.
@@ -144,7 +144,7 @@ func (c *Client) Run(ctx context.Context) error {
 		if origin == nil {
 			return nil
 		}
-		c.use(origin)
+		c.setOrigin(origin)
 		if origin.Offline == nil { // a handed-over key does not expire
 			<-ctx.Done()
 			return nil
@@ -206,12 +206,12 @@ func (c *Client) recordFailure(balancer string, err error) {
 	}
 }
 
-// use replaces the current delegation.
-func (c *Client) use(origin *datagram.Origin) {
+// setOrigin replaces the current delegation.
+func (c *Client) setOrigin(origin *datagram.Origin) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.origin, c.lastErr = origin, nil
-	c.renewed++
+	c.renewals++
 	close(c.changed)
 	c.changed = make(chan struct{})
 	if origin.Offline == nil {
@@ -265,7 +265,7 @@ func (c *Client) Status() Status {
 	s := Status{Destination: c.destination()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.Renewed = c.renewed
+	s.Renewed = c.renewals
 	if c.lastErr != nil {
 		s.Error = c.lastErr.Error()
 	}

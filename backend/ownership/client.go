@@ -152,14 +152,14 @@ type leaderConn struct {
 	planHandler atomic.Pointer[func(*controlpb.ToOwner)]
 
 	hasStandbys bool          // guarded by Client.mu
-	copied      uint64        // Ownership.Number whose sessions are being sent; used only by Copy
+	copiedOwner uint64        // Ownership.Number whose sessions are being sent; used only by Copy
 	copyAll     chan struct{} // signals that a new standby needs all sessions
 	forwarded   chan struct{} // signals that the last sessions sent were forwarded
 
-	sendMu  syncutil.Mutex
-	mu      sync.Mutex
-	lastID  uint64
-	waiting map[uint64]chan *clusterpb.SignedLeaseSet
+	sendMu       syncutil.Mutex
+	mu           sync.Mutex
+	lastID       uint64
+	pendingSigns map[uint64]chan *clusterpb.SignedLeaseSet
 }
 
 // New returns a Client that is idle until Run is called.
@@ -211,16 +211,16 @@ func (c *Client) await(ctx context.Context, ok func() bool) bool {
 // it is disconnected. If the leader replaces it and cannot notify it, the routers refuse its
 // fencing token.
 func (c *Client) Run(ctx context.Context) {
-	var following sync.WaitGroup
-	following.Go(func() { c.watchOwnership(ctx) })
-	defer following.Wait()
+	var watcher sync.WaitGroup
+	watcher.Go(func() { c.watchOwnership(ctx) })
+	defer watcher.Wait()
 	search := dialer.NewLeaderSearch(c.dialer(), c.config.Balancers, minRetryDelay)
 	search.Discover = c.config.Discover
 	for ctx.Err() == nil {
-		balancer, began := search.Next(), time.Now()
+		balancer, start := search.Next(), time.Now()
 		leader, connected, err := c.connect(ctx, balancer)
 		if connected {
-			search.Lost(balancer, time.Since(began))
+			search.Lost(balancer, time.Since(start))
 		}
 		if leader != "" {
 			if err = search.Follow(leader); err == nil {
@@ -260,19 +260,19 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	silence := time.AfterFunc(silenceTimeout, cancel)
-	defer silence.Stop()
-	begin := time.Now()
+	idleTimer := time.AfterFunc(silenceTimeout, cancel)
+	defer idleTimer.Stop()
+	start := time.Now()
 	stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
 	if err != nil {
 		return "", false, stripGRPC(err)
 	}
 	l := &leaderConn{
 		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), forwarded: make(chan struct{}, 1),
-		waiting: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(begin)),
+		pendingSigns: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(start)),
 	}
 	timeout := rtt.Silence(silenceTimeout, l.roundTrip)
-	silence.Reset(timeout)
+	idleTimer.Reset(timeout)
 	health := c.config.Health()
 	c.mu.Lock()
 	hello := &clusterpb.BackendHello{
@@ -294,7 +294,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		if err != nil {
 			return "", connected, stripGRPC(err)
 		}
-		silence.Reset(timeout)
+		idleTimer.Reset(timeout)
 		if redirect := m.GetElsewhere(); redirect != nil {
 			return redirect.GetLeader(), false, nil
 		}
@@ -399,12 +399,12 @@ func (c *Client) watchOwnership(ctx context.Context) {
 		next := current
 		c.await(ctx, func() bool {
 			next = c.owned
-			return !next.same(current)
+			return !next.equal(current)
 		})
 		if ctx.Err() != nil {
 			next = Ownership{}
 		}
-		if current.Number != 0 && !next.same(current) {
+		if current.Number != 0 && !next.equal(current) {
 			c.log.Info("ownership of the Destination ended")
 			c.config.End()
 		}
@@ -426,7 +426,7 @@ func (c *Client) watchOwnership(ctx context.Context) {
 	}
 }
 
-func (o Ownership) same(other Ownership) bool {
+func (o Ownership) equal(other Ownership) bool {
 	return o.Generation == other.Generation && o.Number == other.Number
 }
 
@@ -497,22 +497,22 @@ func (c *Client) Sign(ls *i2p.LeaseSet2) ([]byte, error) {
 }
 
 func (l *leaderConn) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
-	answer := make(chan *clusterpb.SignedLeaseSet, 1)
+	replyCh := make(chan *clusterpb.SignedLeaseSet, 1)
 	l.mu.Lock()
 	l.lastID++
 	request.Id = l.lastID
-	l.waiting[request.Id] = answer
+	l.pendingSigns[request.Id] = replyCh
 	l.mu.Unlock()
 	defer func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		delete(l.waiting, request.Id)
+		delete(l.pendingSigns, request.Id)
 	}()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Sign{Sign: request}}); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoLeader, stripGRPC(err))
 	}
 	select {
-	case reply := <-answer:
+	case reply := <-replyCh:
 		if reply.GetError() != "" {
 			return nil, fmt.Errorf("%w: %s", ErrRefused, reply.GetError())
 		}
@@ -526,8 +526,8 @@ func (l *leaderConn) sign(request *clusterpb.SignLeaseSet) ([]byte, error) {
 func (l *leaderConn) deliverSigned(reply *clusterpb.SignedLeaseSet) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if answer := l.waiting[reply.GetId()]; answer != nil {
-		answer <- reply // buffered
-		delete(l.waiting, reply.GetId())
+	if replyCh := l.pendingSigns[reply.GetId()]; replyCh != nil {
+		replyCh <- reply // buffered
+		delete(l.pendingSigns, reply.GetId())
 	}
 }

@@ -110,8 +110,8 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 		if !c.await(ctx, func() bool { l = c.conn; return l != nil && l.hasStandbys }) {
 			return nil
 		}
-		if l.copied != o.Number { // a new connection: the standbys may have nothing yet
-			l.copied = o.Number
+		if l.copiedOwner != o.Number { // a new connection: the standbys may have nothing yet
+			l.copiedOwner = o.Number
 			store.ChangeAll()
 		}
 		select {

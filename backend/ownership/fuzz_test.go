@@ -40,7 +40,7 @@ func FuzzMessages(f *testing.F) {
 	f.Add(signed, signed)
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		c := New(Config{Name: "a"})
-		l := &leaderConn{waiting: map[uint64]chan *clusterpb.SignedLeaseSet{1: make(chan *clusterpb.SignedLeaseSet, 1)}}
+		l := &leaderConn{pendingSigns: map[uint64]chan *clusterpb.SignedLeaseSet{1: make(chan *clusterpb.SignedLeaseSet, 1)}}
 		for _, b := range [][]byte{first, second} {
 			var m clusterpb.ToBackend
 			if proto.Unmarshal(b, &m) != nil || c.handle(l, &m) != nil {

@@ -64,23 +64,23 @@ func checkUnknownSettings(t *testing.T, cfg plugin.Config) {
 func checkLifecycle(t *testing.T, cfg plugin.Config) {
 	s := supervise(t, cfg)
 	w := Start(t, s, Options{})
-	waitForStats(t, s, "open a port", func(st plugin.Stats) bool { return running(st, 0) && st.Ports > 0 })
-	ports, first := s.Stats().Ports, s.Stats().Instances[0].PID
-	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
+	waitForStats(t, s, "open a port", func(st plugin.Stats) bool { return hasNewProcess(st, 0) && st.Ports > 0 })
+	ports, firstPID := s.Stats().Ports, s.Stats().Instances[0].PID
+	if err := syscall.Kill(firstPID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	waitForStats(t, s, "restart after being killed", func(st plugin.Stats) bool { return running(st, first) && st.Restarts > 0 })
-	second := s.Stats().Instances[0].PID
+	waitForStats(t, s, "restart after being killed", func(st plugin.Stats) bool { return hasNewProcess(st, firstPID) && st.Restarts > 0 })
+	secondPID := s.Stats().Instances[0].PID
 	if err := s.Reload(t.Context()); err != nil {
 		t.Errorf("Reload: %v", err)
 	}
-	waitForStats(t, s, "hand over to a new process", func(st plugin.Stats) bool { return running(st, second) && len(st.Instances) == 1 })
+	waitForStats(t, s, "hand over to a new process", func(st plugin.Stats) bool { return hasNewProcess(st, secondPID) && len(st.Instances) == 1 })
 	waitForStats(t, s, "reopen its ports", func(st plugin.Stats) bool { return st.Ports >= ports })
-	began := time.Now()
+	start := time.Now()
 	if err := w.Stop(); err != nil {
 		t.Errorf("Stop: %v", err)
 	}
-	if took := time.Since(began); took > stepTimeout {
+	if took := time.Since(start); took > stepTimeout {
 		t.Errorf("Stop with no open streams took %v, want at most %v", took, stepTimeout)
 	}
 }
@@ -94,8 +94,8 @@ func supervise(t *testing.T, cfg plugin.Config) *plugin.Supervisor {
 	return s
 }
 
-// running reports whether a process is serving whose PID differs from oldPID.
-func running(st plugin.Stats, oldPID int) bool {
+// hasNewProcess reports whether a process is serving whose PID differs from oldPID.
+func hasNewProcess(st plugin.Stats, oldPID int) bool {
 	return len(st.Instances) > 0 && st.Instances[0].State == plugin.Running && st.Instances[0].PID != oldPID
 }
 
