@@ -110,8 +110,8 @@ func CheckRouters(routers []Router, policy balancer.Policy) (members, publishers
 			return 0, 0, err
 		}
 		names[r.Name] = true
-		members += count(r.Member)
-		publishers += count(r.Publisher)
+		members += boolToInt(r.Member)
+		publishers += boolToInt(r.Publisher)
 	}
 	if err := checkEdges(routers); err != nil {
 		return 0, 0, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -119,7 +119,7 @@ func CheckRouters(routers []Router, policy balancer.Policy) (members, publishers
 	return members, publishers, nil
 }
 
-func count(yes bool) int {
+func boolToInt(yes bool) int {
 	if yes {
 		return 1
 	}

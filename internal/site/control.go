@@ -42,7 +42,7 @@ func (s *Site) startBalancer() error {
 	config := spec.Balancer
 	config.Keys, config.Store, config.Logger = spec.Keys, s.store, s.log
 	for _, r := range spec.Routers {
-		config.Expect += count(r.Member)
+		config.Expect += boolToInt(r.Member)
 	}
 	if spec.Replaces != nil {
 		config.Predecessor = spec.Replaces.Retire
@@ -53,7 +53,7 @@ func (s *Site) startBalancer() error {
 	}
 	b, err := balancer.New(config)
 	if err == nil {
-		s.lead = startLead(b, s.recordExit)
+		s.lead = startLocalLeader(b, s.recordExit)
 	}
 	return err
 }
@@ -87,13 +87,13 @@ func (s *Site) Balancer() *balancer.Balancer {
 	return nil
 }
 
-// A lead is a Balancer that runs in this process, together with its control service. Frontends in
+// A localLeader is a Balancer that runs in this process, together with its control service. Frontends in
 // this process call the service directly. Frontends in other processes use gRPC over an in-memory
 // connection. The gRPC server is created on first use.
-type lead struct {
+type localLeader struct {
 	balancer *balancer.Balancer
 	local    *localrpc.Conn
-	note     func(part string, err error)
+	onExit   func(part string, err error)
 	part
 
 	mu      sync.Mutex
@@ -101,22 +101,22 @@ type lead struct {
 	server  *grpc.Server
 }
 
-// startLead runs b. It calls note with the result of each part that exits.
-func startLead(b *balancer.Balancer, note func(part string, err error)) *lead {
-	l := &lead{balancer: b, note: note, local: localrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
+// startLocalLeader runs b. It calls onExit with the result of each part that exits.
+func startLocalLeader(b *balancer.Balancer, onExit func(part string, err error)) *localLeader {
+	l := &localLeader{balancer: b, onExit: onExit, local: localrpc.New(&controlpb.Control_ServiceDesc, b.Control())}
 	l.init()
-	l.Go(func() { note("balancer", b.Run(l.ctx)) })
+	l.Go(func() { onExit("balancer", b.Run(l.ctx)) })
 	return l
 }
 
 // config returns the configuration with which frontends connect to l. Frontends in this process use
 // its Conn, and frontends in other processes use its Dial.
-func (l *lead) config() frontend.ControlConfig {
+func (l *localLeader) config() frontend.ControlConfig {
 	return frontend.ControlConfig{Balancers: []string{"local"}, Conn: l.local, Dial: l.dial}
 }
 
 // dial connects to the control service.
-func (l *lead) dial(ctx context.Context, _ string) (net.Conn, error) {
+func (l *localLeader) dial(ctx context.Context, _ string) (net.Conn, error) {
 	control, err := l.listener()
 	if err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (l *lead) dial(ctx context.Context, _ string) (net.Conn, error) {
 }
 
 // serveConn passes conn to the control service, which closes it when done.
-func (l *lead) serveConn(ctx context.Context, conn net.Conn) error {
+func (l *localLeader) serveConn(ctx context.Context, conn net.Conn) error {
 	control, err := l.listener()
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func (l *lead) serveConn(ctx context.Context, conn net.Conn) error {
 	return control.Hand(ctx, conn)
 }
 
-func (l *lead) listener() (*memconn.Listener, error) {
+func (l *localLeader) listener() (*memconn.Listener, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
@@ -142,12 +142,12 @@ func (l *lead) listener() (*memconn.Listener, error) {
 	if l.control == nil {
 		l.control, l.server = memconn.Listen("balancer"), grpc.NewServer(dialer.ServerBuffers()...)
 		controlpb.RegisterControlServer(l.server, l.balancer.Control())
-		l.Go(func() { l.note("control service", l.server.Serve(l.control)) })
+		l.Go(func() { l.onExit("control service", l.server.Serve(l.control)) })
 	}
 	return l.control, nil
 }
 
-func (l *lead) end() {
+func (l *localLeader) end() {
 	l.local.Close()
 	l.mu.Lock()
 	l.stop() // prevents a new server

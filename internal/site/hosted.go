@@ -25,31 +25,31 @@ import (
 // A Hosted is one Destination of a Hosting: a balancer, a frontend at each of its
 // routers, and a Host.
 type Hosted struct {
-	hosting     *Hosting
-	keys        *i2p.Keys
-	hash        i2p.Hash
-	owner       string
-	options     sessionOptions
-	unpublished bool // never published
-	supplied    bool // the caller supplied the keys, which may have been used before
+	hosting      *Hosting
+	keys         *i2p.Keys
+	hash         i2p.Hash
+	owner        string
+	options      sessionOptions
+	unpublished  bool // never published
+	keysSupplied bool // the caller supplied the keys, which may have been used before
 
 	// Set by Hosting.claim.
 	published  uint32        // the first LeaseSet's published date must be later than this
 	members    []*assignment // some may also publish
 	publishers []*assignment
 
-	site    *Site
-	refused chan error  // buffered: one per member
-	expiry  *time.Timer // nil if its keys do not expire
+	site     *Site
+	refusals chan error  // buffered: one per member
+	expiry   *time.Timer // nil if its keys do not expire
 
-	mu     sync.Mutex // held while parts start or stop
-	public bool       // Publish was called
-	closed bool
+	mu         sync.Mutex // held while parts start or stop
+	publishing bool       // Publish was called
+	closed     bool
 }
 
 // newHosted validates o and returns a Hosted that is not started yet.
 func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
-	d := &Hosted{hosting: h, keys: o.Keys, owner: o.Owner, supplied: o.Keys != nil && !o.Fresh, site: newSite()}
+	d := &Hosted{hosting: h, keys: o.Keys, owner: o.Owner, keysSupplied: o.Keys != nil && !o.Fresh, site: newSite()}
 	if d.options, err = parseOptions(o.Options); err != nil {
 		return nil, err
 	}
@@ -86,10 +86,10 @@ func (d *Hosted) Publish() {
 }
 
 func (d *Hosted) publishLocked() {
-	if d.public || d.closed || d.unpublished {
+	if d.publishing || d.closed || d.unpublished {
 		return
 	}
-	d.public = true
+	d.publishing = true
 	d.site.Publish()
 	for _, p := range d.publishers {
 		if _, err := d.site.startFrontend(p.roles()); err != nil {
@@ -130,7 +130,7 @@ func (d *Hosted) start(o Opening) error {
 	if d.closed {
 		return net.ErrClosed
 	}
-	d.refused = make(chan error, len(d.members))
+	d.refusals = make(chan error, len(d.members))
 	spec, err := d.spec(o)
 	if err == nil {
 		err = d.site.start(spec)
@@ -159,7 +159,7 @@ var errExpired = errors.New("the transient key's delegation has expired: open th
 // published until just now.
 func (d *Hosted) spec(o Opening) (Spec, error) {
 	h, now, published := d.hosting, time.Now(), d.published
-	if d.supplied {
+	if d.keysSupplied {
 		published = max(published, publishedBefore(h.started, now))
 	}
 	spec := Spec{
@@ -167,7 +167,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		Backend: o.Backend, Backends: []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
 		Balancer: balancer.Config{
 			Policy: h.cfg.Policy, LeaseSet: d.options.leaseSet, EncryptionTypes: d.options.encryption,
-			Unpublished: d.unpublished || !o.Publish && !d.supplied,
+			Unpublished: d.unpublished || !o.Publish && !d.keysSupplied,
 		},
 		store: solo.Memory(d.hash, published, uint64(now.UnixMilli())), links: h.links, open: d.openFrontend,
 	}
@@ -186,7 +186,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	// The first release listed at least one lease of each router. That rule still applies to
 	// supplied keys, and to clients that request fewer tunnels than there are routers.
 	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // validated by parseOptions
-	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.supplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
+	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.keysSupplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
 	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
 	for _, r := range spec.Routers {
 		config := spec.Driver(r.Own)
@@ -207,10 +207,10 @@ func (p *assignment) roles() Router {
 	return r
 }
 
-func (d *Hosted) openFrontend(cfg frontend.Config, lead *lead) (routerFrontend, error) {
+func (d *Hosted) openFrontend(cfg frontend.Config, lead *localLeader) (routerFrontend, error) {
 	if cfg.Member {
 		var once sync.Once
-		cfg.Refused = func(err error) { once.Do(func() { d.refused <- err }) }
+		cfg.Refused = func(err error) { once.Do(func() { d.refusals <- err }) }
 	}
 	routers := d.hosting.routers
 	return routers[slices.IndexFunc(routers, func(r *sharedRouter) bool { return r.Name == cfg.Name })].open(cfg, lead)
@@ -224,7 +224,7 @@ func (d *Hosted) awaitReady(ctx context.Context) error {
 		var refusals []error
 		for range d.site.spec.Routers {
 			select {
-			case err := <-d.refused:
+			case err := <-d.refusals:
 				refusals = append(refusals, err)
 			case <-d.Done():
 				cancel(net.ErrClosed)

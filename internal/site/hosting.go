@@ -57,11 +57,11 @@ type Hosting struct {
 	ctx     context.Context // canceled by Close
 	stop    context.CancelFunc
 
-	mu      sync.Mutex
-	routers []*sharedRouter
-	hosted  map[i2p.Hash]*Hosted // includes those that are opening or closing
-	owners  map[string]int       // number of Destinations by owner
-	past    lastPublished
+	mu             sync.Mutex
+	routers        []*sharedRouter
+	hosted         map[i2p.Hash]*Hosted // includes those that are opening or closing
+	owners         map[string]int       // number of Destinations by owner
+	publishedDates lastPublished
 
 	names     *addressbook.Book
 	neighbors backend.Neighbors
@@ -91,7 +91,7 @@ func NewHosting(cfg HostingConfig) (*Hosting, error) {
 	h := &Hosting{
 		cfg: cfg, log: cfg.Logger.With("part", "hosting"), started: time.Now(),
 		neighbors: backend.Neighbors{Apart: !cfg.Near},
-		hosted:    map[i2p.Hash]*Hosted{}, owners: map[string]int{}, past: lastPublished{},
+		hosted:    map[i2p.Hash]*Hosted{}, owners: map[string]int{}, publishedDates: lastPublished{},
 	}
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	if err := h.connect(); err != nil {
@@ -108,7 +108,7 @@ func NewHosting(cfg HostingConfig) (*Hosting, error) {
 		return h, nil
 	}
 	for _, r := range cfg.Routers {
-		s := &sharedRouter{Router: r, log: h.log.With("router", r.Name), tested: newQuirkTest()}
+		s := &sharedRouter{Router: r, log: h.log.With("router", r.Name), quirkCache: newQuirkTest()}
 		s.hybrid.Store(newHybridTest())
 		h.routers = append(h.routers, s)
 		h.conns.Go(func() { s.run(h.conns.ctx) })
@@ -173,8 +173,8 @@ func (h *Hosting) claim(d *Hosted) error {
 	}
 	h.hosted[d.hash] = d
 	h.owners[d.owner]++
-	d.published = h.past.last(d.hash)
-	d.members, d.publishers = choose(h.routers, h.cfg.Members, d.unpublished)
+	d.published = h.publishedDates.last(d.hash)
+	d.members, d.publishers = assignRouters(h.routers, h.cfg.Members, d.unpublished)
 	return nil
 }
 
@@ -189,7 +189,7 @@ func (h *Hosting) release(d *Hosted, published uint32) {
 	if h.owners[d.owner]--; h.owners[d.owner] == 0 {
 		delete(h.owners, d.owner)
 	}
-	h.past.record(d.hash, published, time.Now())
+	h.publishedDates.record(d.hash, published, time.Now())
 	for _, p := range slices.Concat(d.members, d.publishers) {
 		p.router.load--
 	}

@@ -67,20 +67,20 @@ func (h *Hosting) lookup(ctx context.Context, q lookupRequest) lookupResult {
 		return h.lookupOwn(ctx, q)
 	}
 	defer context.AfterFunc(h.ctx, cancel)()
-	answers, order := make(chan lookupResult, len(h.routers)), rand.Perm(len(h.routers))
-	next := time.NewTimer(0)
-	defer next.Stop()
+	results, order := make(chan lookupResult, len(h.routers)), rand.Perm(len(h.routers))
+	fallbackTimer := time.NewTimer(0)
+	defer fallbackTimer.Stop()
 	var last lookupResult // the last failure; it keeps the Destination if any router returned one
 	for failed := 0; failed < len(h.routers); {
 		select {
-		case <-next.C:
+		case <-fallbackTimer.C:
 			if len(order) > 0 {
 				s := h.routers[order[0]]
 				order = order[1:]
-				go func() { answers <- s.lookup(ctx, q) }()
-				next.Reset(lookupFallbackDelay)
+				go func() { results <- s.lookup(ctx, q) }()
+				fallbackTimer.Reset(lookupFallbackDelay)
 			}
-		case a := <-answers:
+		case a := <-results:
 			if a.err == nil {
 				return a
 			}
@@ -90,7 +90,7 @@ func (h *Hosting) lookup(ctx context.Context, q lookupRequest) lookupResult {
 				a.dest = last.dest
 			}
 			last = a
-			next.Reset(0)
+			fallbackTimer.Reset(0)
 		}
 	}
 	if h.ctx.Err() != nil {

@@ -31,17 +31,17 @@ type sharedRouter struct {
 	guests *guest.Client // nil unless its frontends run in another process
 
 	// These fields are used only if the router's frontends run in this process; see run.
-	log    *slog.Logger
-	client atomic.Pointer[i2cp.Client] // nil while the router is disconnected
-	tested quirkTest
-	hybrid atomic.Pointer[hybridTest]
+	log        *slog.Logger
+	client     atomic.Pointer[i2cp.Client] // nil while the router is disconnected
+	quirkCache quirkTest
+	hybrid     atomic.Pointer[hybridTest]
 
 	load int // number of Destinations assigned; guarded by Hosting.mu
 }
 
 // open returns a frontend for a Destination, without starting it. cfg specifies the frontend's
 // roles, and lead is the Destination's balancer.
-func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, error) {
+func (s *sharedRouter) open(cfg frontend.Config, lead *localLeader) (routerFrontend, error) {
 	if s.guests == nil {
 		cfg.Quirk, cfg.Hybrid = s.testQuirk, s.testHybrid
 		return frontend.New(cfg)
@@ -51,12 +51,12 @@ func (s *sharedRouter) open(cfg frontend.Config, lead *lead) (routerFrontend, er
 	}), nil
 }
 
-// down returns 1 if the router is known to be unreachable, and otherwise 0.
-func (s *sharedRouter) down() int {
+// downRank returns 1 if the router is known to be unreachable, and otherwise 0.
+func (s *sharedRouter) downRank() int {
 	if s.guests != nil {
-		return count(!s.guests.Connected())
+		return boolToInt(!s.guests.Connected())
 	}
-	return count(s.client.Load() == nil)
+	return boolToInt(s.client.Load() == nil)
 }
 
 // An assignment holds the roles that a sharedRouter has for one Destination.
@@ -68,15 +68,15 @@ type assignment struct {
 // maxPublishers is the number of routers that publish a Destination, including one spare.
 const maxPublishers = 2
 
-// choose assigns routers to a Destination, preferring reachable routers with the least load. The
+// assignRouters assigns routers to a Destination, preferring reachable routers with the least load. The
 // publishers are routers that do not serve the Destination, and they open no session until it is
 // published. Members publish only if there is no other router, because a publishing member makes
 // visitors switch routers. In that case the members publish from the start.
-func choose(routers []*sharedRouter, members int, unpublished bool) (serve, publish []*assignment) {
+func assignRouters(routers []*sharedRouter, members int, unpublished bool) (serve, publish []*assignment) {
 	routers = slices.Clone(routers)
 	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })
 	slices.SortStableFunc(routers, func(a, b *sharedRouter) int {
-		return cmp.Or(a.down()-b.down(), count(a.Member && a.Publisher)-count(b.Member && b.Publisher), a.load-b.load)
+		return cmp.Or(a.downRank()-b.downRank(), boolToInt(a.Member && a.Publisher)-boolToInt(b.Member && b.Publisher), a.load-b.load)
 	})
 	for _, s := range routers {
 		switch {
@@ -146,23 +146,23 @@ func newQuirkTest() quirkTest { return quirkTest{sem: make(chan struct{}, 1)} }
 // testQuirk returns the cached result, and repeats the test when the router's version changes.
 func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 	select {
-	case s.tested.sem <- struct{}{}:
-		defer func() { <-s.tested.sem }()
+	case s.quirkCache.sem <- struct{}{}:
+		defer func() { <-s.quirkCache.sem }()
 	case <-ctx.Done():
 		return frontend.Auto
 	}
-	router := s.tested.router
+	router := s.quirkCache.router
 	if c := s.client.Load(); c != nil {
 		router, _ = c.Router()
 	}
-	if s.tested.quirk == "" || s.tested.router != router {
+	if s.quirkCache.quirk == "" || s.quirkCache.router != router {
 		quirk := frontend.FindQuirk(ctx, s.Router.frontend().Router, nil, s.log)
 		if quirk == frontend.Auto {
 			return quirk // ctx is done
 		}
-		s.tested.quirk, s.tested.router = quirk, router
+		s.quirkCache.quirk, s.quirkCache.router = quirk, router
 	}
-	return s.tested.quirk
+	return s.quirkCache.quirk
 }
 
 // A hybridTest caches, for all Destinations, whether a router supports encryption types 5 to 7. The

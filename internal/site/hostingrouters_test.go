@@ -32,7 +32,7 @@ func TestChoose(t *testing.T) {
 		{"bbp", 2, false, "MMp"},
 	} {
 		shared := sharedRoutersOf(test.routers)
-		serve, publish := choose(shared, test.members, test.unpublished)
+		serve, publish := assignRouters(shared, test.members, test.unpublished)
 		if got := describe(serve, publish); got != test.want {
 			t.Errorf("choose(%s, %d, %v) = %s, want %s", test.routers, test.members, test.unpublished, got, test.want)
 		}

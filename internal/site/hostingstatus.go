@@ -30,7 +30,7 @@ func (h *Hosting) Routers() []RouterStatus {
 		all = append(all, RouterStatus{Name: r.Name, Up: r.Up, Destinations: len(h.hosted)})
 	}
 	for _, s := range h.routers {
-		all = append(all, RouterStatus{Name: s.Name, Up: s.down() == 0, Destinations: s.load})
+		all = append(all, RouterStatus{Name: s.Name, Up: s.downRank() == 0, Destinations: s.load})
 	}
 	return all
 }

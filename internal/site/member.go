@@ -70,11 +70,11 @@ func (m *member) balancerTLS() *tls.Config { return pki.ClientTLS(m.Credentials,
 // dialFrontend returns the dial function for the frontend of a stock router. The backend of an added
 // Destination uses TLS even on the loopback, because its certificate selects the Destination.
 func (m *member) dialFrontend(address string) func(context.Context) (net.Conn, error) {
-	secure := pki.ClientTLS(m.Credentials, pki.Frontend, "")
+	tlsConfig := pki.ClientTLS(m.Credentials, pki.Frontend, "")
 	if m.Credentials.Credentials().Identity().Destination == "" {
-		return dialer.ToFrontend(address, m.Dial, secure)
+		return dialer.ToFrontend(address, m.Dial, tlsConfig)
 	}
-	return func(ctx context.Context) (net.Conn, error) { return dialer.Secure(ctx, address, m.Dial, secure) }
+	return func(ctx context.Context) (net.Conn, error) { return dialer.Secure(ctx, address, m.Dial, tlsConfig) }
 }
 
 // dialSealed connects to a frontend at the address received from the leader. It uses TLS even for a

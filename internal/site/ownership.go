@@ -23,20 +23,20 @@ type candidate struct {
 	client  *ownership.Client
 	sharing *sharingState // nil without Cluster.SAM
 	running part
-	left    chan struct{} // closed by leave
+	leaving chan struct{} // closed by leave
 	owning  *part         // the goroutines of the current ownership; only the client's callbacks use it
 
-	fallback atomic.Pointer[fleet.Fleet] // see planLocally
-	probed   atomic.Pointer[error]       // see keepProbing
+	localPlanner atomic.Pointer[fleet.Fleet] // see planLocally
+	probeErr     atomic.Pointer[error]       // see keepProbing
 }
 
 func newCandidate(o *ownPath) (_ *candidate, err error) {
-	c, m := &candidate{ownPath: o, left: make(chan struct{})}, o.site.member
+	c, m := &candidate{ownPath: o, leaving: make(chan struct{})}, o.site.member
 	c.running.init()
-	c.probed.Store(&errNotProbed)
+	c.probeErr.Store(&errNotProbed)
 	config := ownership.Config{
 		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
-		Begin: c.takeOver, End: c.giveUp, Health: c.health, Logger: o.site.log,
+		Begin: c.takeOver, End: c.releaseOwnership, Health: c.health, Logger: o.site.log,
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
 		if c.sharing, err = listenForBackends(cluster); err != nil {
@@ -54,7 +54,7 @@ func (c *candidate) start() {
 	c.running.Go(func() { c.keepProbing(ctx) })
 	c.running.Go(func() {
 		select {
-		case <-c.left:
+		case <-c.leaving:
 			c.running.Go(func() { c.keepResigning(ctx) })
 			c.dropDeadStreams(ctx)
 		case <-ctx.Done():
@@ -76,12 +76,12 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 	owning.init()
 	c.owning = owning
 	var own *owner.Owner
-	err := c.take(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number})
+	err := c.loadSessions(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number})
 	if err == nil && c.sharing != nil {
 		err = c.beginSharing(o)
 	}
 	if err == nil {
-		own, err = c.begin(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
+		own, err = c.startOwner(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
 	}
 	if err != nil {
 		c.site.recordExit("take over the Destination", err)
@@ -94,9 +94,9 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 	owning.Go(func() { c.followLeaders(owning.ctx, o, own) })
 }
 
-func (c *candidate) giveUp() {
+func (c *candidate) releaseOwnership() {
 	c.owning.end()
-	c.end()
+	c.stopOwner()
 	c.endpoint.Take(nil)
 }
 
@@ -144,7 +144,7 @@ func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own 
 	})
 	defer planner.Close()
 	c.attach(own, planner, o.Fence())
-	c.fallback.Store(planner)
+	c.localPlanner.Store(planner)
 	for ctx.Err() == nil {
 		select {
 		case <-time.After(planner.Step()):
@@ -171,7 +171,7 @@ func (c *candidate) leave() {
 		}
 	}
 	c.handOver()
-	close(c.left)
+	close(c.leaving)
 }
 
 // keepResigning periodically repeats the resignation of a stopping owner, because a new leader does

@@ -44,7 +44,7 @@ func (c *candidate) health() *controlpb.Health {
 func (c *candidate) routersErr() error {
 	own, _ := c.current()
 	if own == nil {
-		return *c.probed.Load()
+		return *c.probeErr.Load()
 	}
 	frontends := c.frontends()
 	return routesErr(slices.DeleteFunc(own.Routes(), func(r owner.RouteStatus) bool { return c.routers[r.Name] == nil && frontends[r.Name] == "" }))
@@ -78,7 +78,7 @@ func (c *candidate) keepProbing(ctx context.Context) {
 		if own, _ := c.current(); own == nil {
 			last, err = c.probeAny(ctx, last)
 		}
-		c.probed.Store(&err)
+		c.probeErr.Store(&err)
 	}
 }
 

@@ -123,20 +123,20 @@ func (o *ownPath) resume() error {
 		return err
 	}
 	if spec.Dir == "" {
-		return o.take(ratchet.Config{Key: key})
+		return o.loadSessions(ratchet.Config{Key: key})
 	}
 	store, err := ratchet.NewFileStore(filepath.Join(spec.Dir, "sessions"), ctlwire.Derive(spec.Keys, "onelease: stored sessions, version 1"))
 	if err != nil {
 		return err
 	}
 	o.closers = append(o.closers, store)
-	if err = o.take(ratchet.Config{Key: key, Store: store}); err == nil && store.Discarded() != nil {
+	if err = o.loadSessions(ratchet.Config{Key: key, Store: store}); err == nil && store.Discarded() != nil {
 		o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", store.Discarded())
 	}
 	return err
 }
 
-func (o *ownPath) take(config ratchet.Config) error {
+func (o *ownPath) loadSessions(config ratchet.Config) error {
 	// ML-KEM-512 is not implemented. The default, ML-KEM-768, replaces it.
 	if types := o.site.spec.Balancer.EncryptionTypes; types != nil && !slices.Contains(types, i2p.CryptoMLKEM512) {
 		config.Types = append(slices.Clone(types), i2p.CryptoX25519)
@@ -242,7 +242,7 @@ func (o *ownPath) start() error {
 	if err != nil {
 		return err
 	}
-	own, err := o.begin(owner.Config{})
+	own, err := o.startOwner(owner.Config{})
 	if err == nil {
 		o.attach(own, planner, nil)
 	}
@@ -255,8 +255,8 @@ func (o *ownPath) attach(own *owner.Owner, planner *fleet.Fleet, fence []byte) {
 	own.SetLeader(planner.AttachOwner(fleet.Identity{Fence: fence, Keys: keys, Check: o.endpoint.CheckStore}, own.Handle).Handle, false)
 }
 
-// begin starts the owner and its frontends.
-func (o *ownPath) begin(config owner.Config) (*owner.Owner, error) {
+// startOwner starts the owner and its frontends.
+func (o *ownPath) startOwner(config owner.Config) (*owner.Owner, error) {
 	frontends := map[string]*frontend.Frontend{}
 	config.Endpoint, config.Frontends, config.Log = o.endpoint, map[string]*driver.Driver{}, o.site.log
 	for name, router := range o.routers {
@@ -276,8 +276,8 @@ func (o *ownPath) begin(config owner.Config) (*owner.Owner, error) {
 	return o.owner, nil
 }
 
-// end undoes begin.
-func (o *ownPath) end() {
+// stopOwner undoes startOwner.
+func (o *ownPath) stopOwner() {
 	if hub := o.hub.Swap(nil); hub != nil {
 		hub.Close()
 	}
@@ -336,7 +336,7 @@ func (o *ownPath) close() (err error) {
 	if o.cluster != nil {
 		o.cluster.running.end()
 	}
-	o.end()
+	o.stopOwner()
 	for _, c := range slices.Backward(o.closers) {
 		err = errors.Join(err, c.Close())
 	}

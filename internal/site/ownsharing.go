@@ -31,7 +31,7 @@ type sharingState struct {
 	port           *dispatch.Port
 	revoked        revoke.List
 	hasRevocations atomic.Bool           // a leader has sent the revocation list
-	failure        atomic.Pointer[error] // why the last connection to an owner failed
+	attachErr      atomic.Pointer[error] // why the last connection to an owner failed
 }
 
 const (
@@ -56,7 +56,7 @@ func CheckAdvertised(address string) error {
 
 func listenForBackends(c *Cluster) (s *sharingState, err error) {
 	s = &sharingState{address: cmp.Or(c.Advertise, c.SAM)}
-	s.failure.Store(&dispatch.ErrDetached)
+	s.attachErr.Store(&dispatch.ErrDetached)
 	if c.Listen != nil {
 		s.listener, err = c.Listen(c.SAM)
 	} else {
@@ -153,7 +153,7 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 			return
 		}
 		err = fmt.Errorf("attach to the owner, backend %s: %w", owner, err)
-		c.sharing.failure.Store(&err)
+		c.sharing.attachErr.Store(&err)
 		switch {
 		case time.Since(start) > maxRedialDelay:
 			c.site.log.Warn("lost connection to the owner; retrying", "err", err)
@@ -176,17 +176,17 @@ func (c *candidate) addressOf(name string) string {
 	return ""
 }
 
-// detached returns OwnStatus.Detached.
-func (c *candidate) detached() error {
+// detachedErr returns OwnStatus.Detached.
+func (c *candidate) detachedErr() error {
 	if c.sharing == nil || c.sharing.port.Attached() {
 		return nil
 	}
-	return *c.sharing.failure.Load()
+	return *c.sharing.attachErr.Load()
 }
 
 // attaching reports whether the backend should be attached to the owner but is not attached yet.
 func (c *candidate) attaching() bool {
-	return c.detached() != nil && (c.site.Leader() == nil || c.addressOf(c.client.Status().Owner) != "")
+	return c.detachedErr() != nil && (c.site.Leader() == nil || c.addressOf(c.client.Status().Owner) != "")
 }
 
 // streamsSurvive reports whether the next owner will let this backend finish its streams.

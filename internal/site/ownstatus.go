@@ -15,12 +15,12 @@ import (
 
 func (o *ownPath) leader() *controlpb.Status {
 	c := o.cluster
-	known := c.client.Status()
-	if planner := c.fallback.Load(); planner != nil && known.Owns && known.Site == nil {
-		known.Site = planner.Status()
-		known.Site.Owner = known.Owner
+	clientStatus := c.client.Status()
+	if planner := c.localPlanner.Load(); planner != nil && clientStatus.Owns && clientStatus.Site == nil {
+		clientStatus.Site = planner.Status()
+		clientStatus.Site.Owner = clientStatus.Owner
 	}
-	return known.Site
+	return clientStatus.Site
 }
 
 func (o *ownPath) awaitRouter(ctx context.Context) error { return o.endpoint.Ready(ctx) }
@@ -44,12 +44,12 @@ func (o *ownPath) status() *OwnStatus {
 	o.drops.AddTo(s.Drops)
 	own, published := o.current()
 	if c := o.cluster; c != nil {
-		known := c.client.Status()
-		s.LeaderErr = known.Err
-		if s.Owner, s.Copies, s.StandsBy = known.Owner, known.Copies, own == nil; s.StandsBy {
-			s.Unfit = cmp.Or(known.Err, c.routersErr(), o.site.host.Health())
+		clientStatus := c.client.Status()
+		s.LeaderErr = clientStatus.Err
+		if s.Owner, s.Copies, s.StandsBy = clientStatus.Owner, clientStatus.Copies, own == nil; s.StandsBy {
+			s.Unfit = cmp.Or(clientStatus.Err, c.routersErr(), o.site.host.Health())
 		}
-		s.Shares, s.Detached = c.sharing != nil, c.detached()
+		s.Shares, s.Detached = c.sharing != nil, c.detachedErr()
 	}
 	if own == nil {
 		for _, r := range o.site.Routers() {

@@ -61,7 +61,7 @@ type Spec struct {
 	// A Hosting sets these.
 	store *solo.Store
 	links map[string]*link.Shared
-	open  func(cfg frontend.Config, lead *lead) (routerFrontend, error)
+	open  func(cfg frontend.Config, lead *localLeader) (routerFrontend, error)
 }
 
 // OwnRouters reports whether the Site is on Onelease routers.
@@ -79,15 +79,15 @@ type Site struct {
 	closing atomic.Bool
 	once    sync.Once
 
-	store  *solo.Store // nil unless the Site has a balancer of its own
-	lead   *lead       // nil unless the Site has a balancer of its own
-	member *member     // nil without a Cluster
+	store  *solo.Store  // nil unless the Site has a balancer of its own
+	lead   *localLeader // nil unless the Site has a balancer of its own
+	member *member      // nil without a Cluster
 	path   dataPath
 	names  *addressbook.Book // nil without Spec.Names
 	upkeep part              // renews certificates and delegations
 
 	served chan struct{} // closed when the services of Spec.Backends have returned
-	done   chan struct{} // closed when failed is set
+	done   chan struct{} // closed when firstErr is set
 
 	changeMu sync.Mutex // held by SetRouters; acquired before mu
 	stopped  bool       // guarded by changeMu
@@ -97,7 +97,7 @@ type Site struct {
 	frontends map[string]*runningFrontend
 	host      *backend.Host // the first backend's host
 	workers   map[string]*worker
-	failed    error
+	firstErr  error
 }
 
 // A part is a group of goroutines that stop together.
@@ -163,8 +163,8 @@ func (s *Site) recordExit(part string, err error) {
 func (s *Site) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed == nil {
-		s.failed = err
+	if s.firstErr == nil {
+		s.firstErr = err
 		close(s.done)
 	}
 }
@@ -173,7 +173,7 @@ func (s *Site) fail(err error) {
 func (s *Site) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.failed
+	return s.firstErr
 }
 
 // Done returns a channel that is closed when a part has failed.

@@ -44,28 +44,28 @@ type Pulse struct {
 	answered atomic.Pointer[time.Time] // time of the ping reply, if one arrived since the last check
 
 	// The remaining fields are owned by Watch.
-	rtt       rtt.Estimator // has no sample with routers that are too old to answer pings
-	pinged    bool          // a ping is unanswered
-	pingedAt  time.Time
-	sincePing time.Duration // counted by checks, so it excludes pauses of this process
-	silence   time.Duration // since the ping or the last frame
-	longest   time.Duration // longest recent silence
-	suspected bool
+	rtt            rtt.Estimator // has no sample with routers that are too old to answer pings
+	pingPending    bool          // a ping is unanswered
+	pingedAt       time.Time
+	sincePing      time.Duration // counted by checks, so it excludes pauses of this process
+	silence        time.Duration // since the ping or the last frame
+	longestSilence time.Duration // longest recent silence
+	suspected      bool
 }
 
-// retransmitted returns how long an answer takes if a segment is lost n times.
-func (p *Pulse) retransmitted(n int) time.Duration {
+// replyTimeAfterLosses returns how long a reply takes if a segment is lost n times.
+func (p *Pulse) replyTimeAfterLosses(n int) time.Duration {
 	return p.rtt.Timeout(0) + (1<<n-1)*(p.rtt.Smoothed()+MinRetransmission)
 }
 
 // suspectTimeout returns the silence after which the peer is suspected. It grows after a false
 // alarm.
 func (p *Pulse) suspectTimeout() time.Duration {
-	return min(max(p.retransmitted(2), 2*p.longest), maxSuspectTimeout)
+	return min(max(p.replyTimeAfterLosses(2), 2*p.longestSilence), maxSuspectTimeout)
 }
 
 func (p *Pulse) lossTimeout() time.Duration {
-	return min(max(p.retransmitted(4), MinLossTimeout), MaxLossTimeout)
+	return min(max(p.replyTimeAfterLosses(4), MinLossTimeout), MaxLossTimeout)
 }
 
 // check advances the state by one CheckInterval, and reports whether to ping the router now.
@@ -73,18 +73,18 @@ func (p *Pulse) check() (ping bool) {
 	p.sincePing += CheckInterval
 	if at := p.answered.Swap(nil); at != nil {
 		p.rtt.Add(min(at.Sub(p.pingedAt), p.sincePing))
-		p.pinged, p.suspected = false, false
+		p.pingPending, p.suspected = false, false
 	}
 	measured := p.rtt.Smoothed() > 0
-	if p.received.Swap(false) || !p.pinged {
-		p.longest, p.silence = max(p.silence, p.longest-p.longest/decayChecks), 0
+	if p.received.Swap(false) || !p.pingPending {
+		p.longestSilence, p.silence = max(p.silence, p.longestSilence-p.longestSilence/decayChecks), 0
 	} else if p.silence += CheckInterval; measured && p.silence >= p.suspectTimeout() {
 		p.suspected = true
 	}
-	if measured && p.pinged && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
+	if measured && p.pingPending && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
 		p.suspected = true // the peer sends but does not receive
 	}
-	return !p.pinged && p.sincePing >= pingInterval && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
+	return !p.pingPending && p.sincePing >= pingInterval && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
 }
 
 // Sent records that a message was sent, which increases the ping rate.
@@ -101,12 +101,12 @@ func (p *Pulse) Answered() { p.answered.Store(new(time.Now())) }
 // suspected and when it responds again.
 func (p *Pulse) Watch(done <-chan struct{}, ping func(lossTimeout time.Duration) error, notify func(suspected bool)) {
 	for range Ticks(done, CheckInterval) {
-		before := p.suspected
+		wasSuspected := p.suspected
 		if p.check() {
 			p.pingedAt, p.sincePing = time.Now(), 0
-			p.pinged = ping(p.lossTimeout()) == nil // the queue may be full
+			p.pingPending = ping(p.lossTimeout()) == nil // the queue may be full
 		}
-		if p.suspected != before {
+		if p.suspected != wasSuspected {
 			notify(p.suspected)
 		}
 	}

@@ -72,12 +72,12 @@ func (c *Conn) invoke(ctx context.Context, m *grpc.MethodDesc, args, reply any) 
 	if err != nil {
 		return err
 	}
-	var answer any
+	var handlerReply any
 	var handlerErr error
 	done := make(chan struct{})
 	err = c.serve(func() {
 		defer close(done)
-		answer, handlerErr = m.Handler(c.service, ctx, func(m any) error { return decode(request, m) }, nil)
+		handlerReply, handlerErr = m.Handler(c.service, ctx, func(m any) error { return decode(request, m) }, nil)
 	})
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (c *Conn) invoke(ctx context.Context, m *grpc.MethodDesc, args, reply any) 
 	if handlerErr != nil {
 		return asStatus(handlerErr)
 	}
-	response, err := encode(answer)
+	response, err := encode(handlerReply)
 	if err != nil {
 		return err
 	}

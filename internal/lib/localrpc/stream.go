@@ -16,9 +16,9 @@ const queueSize = 8
 
 // A stream is the state of one call, shared by the client and the server.
 type stream struct {
-	ctx      context.Context // canceled with the client's context, on Conn.Close, or when the handler returns
-	cancel   context.CancelFunc
-	up, down chan []byte
+	ctx                context.Context // canceled with the client's context, on Conn.Close, or when the handler returns
+	cancel             context.CancelFunc
+	toServer, toClient chan []byte
 
 	closeOnce sync.Once
 	closed    chan struct{} // closed by CloseSend
@@ -27,7 +27,7 @@ type stream struct {
 }
 
 func newStream(ctx, conn context.Context) *stream {
-	s := &stream{up: make(chan []byte, queueSize), down: make(chan []byte, queueSize), closed: make(chan struct{}), done: make(chan struct{})}
+	s := &stream{toServer: make(chan []byte, queueSize), toClient: make(chan []byte, queueSize), closed: make(chan struct{}), done: make(chan struct{})}
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(conn, cancel)
 	s.ctx, s.cancel = ctx, func() { stop(); cancel() }
@@ -66,7 +66,7 @@ func (s clientStream) SendMsg(m any) error {
 		return io.EOF // RecvMsg returns the cause
 	}
 	select {
-	case s.up <- b:
+	case s.toServer <- b:
 		return nil
 	case <-s.ctx.Done():
 		return io.EOF
@@ -76,17 +76,17 @@ func (s clientStream) SendMsg(m any) error {
 // RecvMsg returns buffered messages before it reports the end of the call.
 func (s clientStream) RecvMsg(m any) error {
 	select {
-	case b := <-s.down:
+	case b := <-s.toClient:
 		return decode(b, m)
 	default:
 	}
 	select {
-	case b := <-s.down:
+	case b := <-s.toClient:
 		return decode(b, m)
 	case <-s.ctx.Done():
 	}
 	select {
-	case b := <-s.down:
+	case b := <-s.toClient:
 		return decode(b, m)
 	default:
 		return s.result()
@@ -111,7 +111,7 @@ func (s serverStream) SendMsg(m any) error {
 		return err
 	}
 	select {
-	case s.down <- b:
+	case s.toClient <- b:
 		return nil
 	case <-s.ctx.Done():
 		return status.FromContextError(s.ctx.Err()).Err()
@@ -121,14 +121,14 @@ func (s serverStream) SendMsg(m any) error {
 // RecvMsg returns buffered messages before it reports io.EOF.
 func (s serverStream) RecvMsg(m any) error {
 	select {
-	case b := <-s.up:
+	case b := <-s.toServer:
 		return decode(b, m)
 	case <-s.ctx.Done():
 		return status.FromContextError(s.ctx.Err()).Err()
 	case <-s.closed:
 	}
 	select {
-	case b := <-s.up:
+	case b := <-s.toServer:
 		return decode(b, m)
 	default:
 		return io.EOF

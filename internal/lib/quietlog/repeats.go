@@ -8,8 +8,8 @@ import (
 // Repeats keeps a retry loop from flooding the log. The zero value is ready to use. It is not safe
 // for concurrent use.
 type Repeats struct {
-	since    time.Time
-	warnings int
+	windowStart time.Time
+	warnings    int
 }
 
 const (
@@ -20,8 +20,8 @@ const (
 // Level returns the level for one more failure: a warning for the first few in each minute, and
 // debug for the rest.
 func (r *Repeats) Level() slog.Level {
-	if time.Since(r.since) >= repeatInterval {
-		r.since, r.warnings = time.Now(), 0
+	if time.Since(r.windowStart) >= repeatInterval {
+		r.windowStart, r.warnings = time.Now(), 0
 	}
 	if r.warnings++; r.warnings > repeatBurst {
 		return slog.LevelDebug
