@@ -92,7 +92,7 @@ func (p *Plan) Check() error {
 		return fmt.Errorf("cannot sign a LeaseSet: %w", p.signErr)
 	case p.current == nil:
 		return errUnsigned
-	case p.config.Unpublished || p.retired || time.Since(p.findable) <= publishGrace:
+	case p.config.Unpublished || p.retired || time.Since(p.findableAt) <= publishGrace:
 		return nil
 	case p.netDB.Err != nil:
 		return fmt.Errorf("%w: %w", errUnconfirmed, p.netDB.Err)
@@ -100,11 +100,11 @@ func (p *Plan) Check() error {
 	return errUnconfirmed
 }
 
-// trackFindableLocked updates p.findable. It must be called before the routers' leases or the
+// trackFindableLocked updates p.findableAt. It must be called before the routers' leases or the
 // confirmed leases change.
 func (p *Plan) trackFindableLocked(now time.Time) {
 	if p.anyLiveLocked(p.confirmed, now) {
-		p.findable = time.Now()
+		p.findableAt = time.Now()
 	}
 }
 

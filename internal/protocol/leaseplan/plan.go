@@ -76,28 +76,28 @@ type Plan struct {
 	// These fields are owned by Step.
 	publication    publication
 	stopPublishing context.CancelFunc
-	recheck        time.Time
-	refresh        time.Time // when a retired Destination's LeaseSet is next renewed
-	failing        bool
+	recheckAt      time.Time
+	refreshAt      time.Time // when a retired Destination's LeaseSet is next renewed
+	signFailing    bool
 
-	mu      sync.Mutex
-	routers map[any]*routerState
-	joined  int       // number of routers added so far
-	next    time.Time // when Step has work; zero if it has none
-	current *Signed
-	listed  []i2p.Lease // leases in current
+	mu           sync.Mutex
+	routers      map[any]*routerState
+	routersAdded int       // number of routers added so far
+	next         time.Time // when Step has work; zero if it has none
+	current      *Signed
+	listed       []i2p.Lease // leases in current
 	// signedAt and signedDate are when the last LeaseSet or detour was signed, by the machine's
-	// clock and by Config.Now respectively. dated is that LeaseSet's Published field.
-	signedAt, signedDate, dated time.Time
-	signErr                     error
-	// confirmed holds the leases last seen in the netDB. findable is the last time that one of them
+	// clock and by Config.Now respectively. lastPublished is that LeaseSet's Published field.
+	signedAt, signedDate, lastPublished time.Time
+	signErr                             error
+	// confirmed holds the leases last seen in the netDB. findableAt is the last time that one of them
 	// was live.
-	confirmed []i2p.Lease
-	findable  time.Time
-	stale     bool // another LeaseSet is due, even if no lease has changed
-	urgent    bool // the LeaseSet must be published immediately
-	retired   bool
-	netDB     NetDB
+	confirmed  []i2p.Lease
+	findableAt time.Time
+	stale      bool // another LeaseSet is due, even if no lease has changed
+	urgent     bool // the LeaseSet must be published immediately
+	retired    bool
+	netDB      NetDB
 }
 
 type routerState struct {
@@ -153,8 +153,8 @@ func (p *Plan) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 		}
 		r := p.routers[router]
 		if r == nil {
-			p.joined++
-			r = &routerState{order: p.joined}
+			p.routersAdded++
+			r = &routerState{order: p.routersAdded}
 			p.routers[router] = r
 		}
 		r.leases, r.publish, r.misdated = leases, publish, len(validLeases(leases, 1, now)) == 0
@@ -202,18 +202,18 @@ func (p *Plan) Step(ctx context.Context) time.Duration {
 	now, date := time.Now(), p.config.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !now.Before(p.recheck) {
-		if p.recheck = now.Add(recheckInterval); p.dueLocked(p.draftLocked(date, nil).Leases, date) {
+	if !now.Before(p.recheckAt) {
+		if p.recheckAt = now.Add(recheckInterval); p.dueLocked(p.draftLocked(date, nil).Leases, date) {
 			p.scheduleLocked(0)
 		}
 	}
 	if !p.next.IsZero() && !now.Before(p.next) {
 		p.advanceLocked(ctx, now)
 	}
-	if !p.next.IsZero() && p.next.Before(p.recheck) {
+	if !p.next.IsZero() && p.next.Before(p.recheckAt) {
 		return time.Until(p.next)
 	}
-	return time.Until(p.recheck)
+	return time.Until(p.recheckAt)
 }
 
 // advanceLocked does the scheduled work. It releases the lock while signing.
@@ -222,28 +222,28 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 	p.next, p.urgent = time.Time{}, false
 	if p.retired {
 		p.stopPublishing()
-		if p.stale = p.stale || !now.Before(p.refresh); p.stale {
-			p.refresh = now.Add(retiredRefresh)
+		if p.stale = p.stale || !now.Before(p.refreshAt); p.stale {
+			p.refreshAt = now.Add(retiredRefresh)
 		}
-		p.scheduleLocked(p.refresh.Sub(now))
+		p.scheduleLocked(p.refreshAt.Sub(now))
 	}
 	p.mu.Unlock()
 	delay, err := p.sign(false)
 	p.mu.Lock()
 	if err != nil {
-		if delay = signRetryDelay; !p.failing && ctx.Err() == nil {
+		if delay = signRetryDelay; !p.signFailing && ctx.Err() == nil {
 			p.config.Log.Error("cannot sign LeaseSet, retrying", "err", err)
 		}
 	}
-	p.failing = err != nil
-	hidden := p.current == nil || p.current.Flags&i2p.FlagUnpublished != 0 || p.retired
+	p.signFailing = err != nil
+	unpublished := p.current == nil || p.current.Flags&i2p.FlagUnpublished != 0 || p.retired
 	if delay > 0 {
 		p.scheduleLocked(delay)
 	}
-	if delay > 0 || hidden {
+	if delay > 0 || unpublished {
 		p.urgent, urgent = p.urgent || urgent, false
 	}
-	if hidden || err != nil || p.current == p.publication.last {
+	if unpublished || err != nil || p.current == p.publication.last {
 		return
 	}
 	if wait := p.publication.begin(p.current, urgent, time.Now()); wait > 0 {

@@ -35,20 +35,20 @@ const (
 // A publication schedules when LeaseSets are stored at floodfills. Storing each LeaseSet
 // immediately would distinguish the site from sites on i2pd.
 type publication struct {
-	last, next *Signed // the last published LeaseSet and the pending one
-	sent, at   time.Time
+	last, next    *Signed // the last published LeaseSet and the pending one
+	sentAt, dueAt time.Time
 }
 
 // begin returns how long to wait before publishing ls. If the result is 0, ls is recorded as
 // published.
 func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duration {
 	if ls != p.next {
-		p.next, p.at = ls, now.Add(mimic.PublishIn(p.sent, now))
+		p.next, p.dueAt = ls, now.Add(mimic.PublishIn(p.sentAt, now))
 	}
-	if !urgent && now.Before(p.at) {
-		return p.at.Sub(now)
+	if !urgent && now.Before(p.dueAt) {
+		return p.dueAt.Sub(now)
 	}
-	p.last, p.sent = ls, now
+	p.last, p.sentAt = ls, now
 	return 0
 }
 
@@ -57,7 +57,7 @@ func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duratio
 func (p *Plan) publish(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil && !p.Retired() {
-		for _, router := range p.responsive() {
+		for _, router := range p.responsiveRouters() {
 			now := p.config.Now()
 			p.mu.Lock()
 			r, signed, leases, delay := p.routers[router], p.current, p.listed, verifyInterval
@@ -70,8 +70,8 @@ func (p *Plan) publish(ctx context.Context) {
 				delay = crossCheckDelay
 			}
 			p.mu.Unlock()
-			attempt, cancel := context.WithTimeout(ctx, publishTimeout)
-			err := publish(attempt, signed)
+			attemptCtx, cancel := context.WithTimeout(ctx, publishTimeout)
+			err := publish(attemptCtx, signed)
 			cancel()
 			if ctx.Err() != nil {
 				return
@@ -101,8 +101,8 @@ func (p *Plan) publish(ctx context.Context) {
 	}
 }
 
-// responsive returns the routers that are not suspected, in random order.
-func (p *Plan) responsive() []any {
+// responsiveRouters returns the routers that are not suspected, in random order.
+func (p *Plan) responsiveRouters() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	routers := slices.DeleteFunc(slices.Collect(maps.Keys(p.routers)), p.config.Suspected)
@@ -120,8 +120,8 @@ func (p *Plan) watch(ctx context.Context, ls *Signed, router any, delay time.Dur
 			return
 		case <-time.After(delay):
 		}
-		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
-		found, by, err := p.config.Find(lookup, ls.Destination.Hash(), router)
+		lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		found, by, err := p.config.Find(lookupCtx, ls.Destination.Hash(), router)
 		cancel()
 		switch {
 		case ctx.Err() != nil:

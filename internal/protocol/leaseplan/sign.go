@@ -88,10 +88,10 @@ func (p *Plan) dueLocked(leases []i2p.Lease, now time.Time) bool {
 // maxAhead. If the dates are further ahead, for example after the clock was set back, signing slows
 // down so that the clock catches up.
 func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
-	if p.retired || p.dated.IsZero() {
+	if p.retired || p.lastPublished.IsZero() {
 		return 0
 	}
-	clockLead, since := p.dated.Add(time.Second).Sub(now), time.Since(p.signedAt)
+	clockLead, since := p.lastPublished.Add(time.Second).Sub(now), time.Since(p.signedAt)
 	if urgent {
 		return min(clockLead-maxAhead, 2*time.Second-since)
 	}
@@ -151,6 +151,6 @@ func (p *Plan) signDraft(draft *i2p.LeaseSet2) (*Signed, error) {
 	now := p.config.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.signedAt, p.signedDate, p.dated = time.Now(), now.Round(0), ls.Published
+	p.signedAt, p.signedDate, p.lastPublished = time.Now(), now.Round(0), ls.Published
 	return ls, nil
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// addrFixed is the size of an address without its Destination: port, hash, length.
-const addrFixed = addrKeySize + 2
+// addrFixedSize is the size of an address without its Destination: port, hash, length.
+const addrFixedSize = addrKeySize + 2
 
 // addrKeySize is the size of the port and hash, which identify an address.
 const addrKeySize = 2 + i2p.HashSize
@@ -31,10 +31,10 @@ func AppendAddr(b []byte, a *i2p.Addr) []byte {
 
 // addrSize returns the size of the encoded address at the start of b.
 func addrSize(b []byte) (int, error) {
-	if len(b) < addrFixed {
+	if len(b) < addrFixedSize {
 		return 0, fmt.Errorf("address of %d bytes: %w", len(b), i2p.ErrTruncated)
 	}
-	size := addrFixed + int(binary.BigEndian.Uint16(b[addrKeySize:]))
+	size := addrFixedSize + int(binary.BigEndian.Uint16(b[addrKeySize:]))
 	if len(b) < size {
 		return 0, fmt.Errorf("address of %d bytes, want %d: %w", len(b), size, i2p.ErrTruncated)
 	}
@@ -49,14 +49,14 @@ func ParseAddr(b []byte) (*i2p.Addr, int, error) {
 		return nil, 0, err
 	}
 	a := &i2p.Addr{Port: binary.BigEndian.Uint16(b), Hash: i2p.Hash(b[2:addrKeySize])}
-	if size == addrFixed {
+	if size == addrFixedSize {
 		return a, size, nil
 	}
-	dest, n, err := i2p.ParseDestination(b[addrFixed:size])
+	dest, n, err := i2p.ParseDestination(b[addrFixedSize:size])
 	if err == nil && a.Hash == (i2p.Hash{}) {
 		a.Hash = dest.Hash()
 	}
-	if err == nil && (n != size-addrFixed || dest.Hash() != a.Hash) {
+	if err == nil && (n != size-addrFixedSize || dest.Hash() != a.Hash) {
 		err = fmt.Errorf("address hash or length does not match its Destination: %w", i2p.ErrInvalid)
 	}
 	if err != nil {

@@ -21,13 +21,13 @@ import (
 type Conn struct {
 	raw           net.Conn
 	local, remote *i2p.Addr
-	released      sync.Once
+	releaseOnce   sync.Once
 	done          chan struct{} // closed when raw is closed
 	onDone        func()
 
-	rmu    sync.Mutex // held by a Read
-	reader *bufio.Reader
-	left   int // unread bytes of the current DATA frame
+	rmu           sync.Mutex // held by a Read
+	reader        *bufio.Reader
+	dataRemaining int // unread bytes of the current DATA frame
 
 	wmu         sync.Mutex // held by a Write
 	writeErr    error      // permanent write error
@@ -110,9 +110,9 @@ func (c *Conn) readState() error {
 	return nil
 }
 
-// end records why the incoming direction ended and returns the recorded error. The first error is
+// endRead records why the incoming direction ended and returns the recorded error. The first error is
 // kept, except that io.EOF may be replaced, since a RESET may follow END.
-func (c *Conn) end(err error) error {
+func (c *Conn) endRead(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.readErr == nil || c.readErr == io.EOF {
@@ -124,8 +124,8 @@ func (c *Conn) end(err error) error {
 	return c.readErr
 }
 
-// ended returns the error recorded by end, or nil.
-func (c *Conn) ended() error {
+// readEndErr returns the error recorded by endRead, or nil.
+func (c *Conn) readEndErr() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.readErr
@@ -133,7 +133,7 @@ func (c *Conn) ended() error {
 
 // release closes raw. Nothing may be written afterwards.
 func (c *Conn) release() {
-	c.released.Do(func() {
+	c.releaseOnce.Do(func() {
 		c.raw.Close()
 		close(c.done)
 		if c.onDone != nil {

@@ -14,13 +14,13 @@ func (c *Conn) Read(p []byte) (int, error) {
 	if err := c.readState(); err != nil || len(p) == 0 {
 		return 0, err
 	}
-	for c.left == 0 {
+	for c.dataRemaining == 0 {
 		if err := c.nextFrame(); err != nil {
 			return 0, err
 		}
 	}
-	n, err := c.reader.Read(p[:min(len(p), c.left)])
-	c.left -= n
+	n, err := c.reader.Read(p[:min(len(p), c.dataRemaining)])
+	c.dataRemaining -= n
 	if n == 0 {
 		return 0, c.readFailed(err)
 	}
@@ -30,7 +30,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 // nextFrame reads the header of the next DATA frame, or returns the error for Read. If the deadline
 // passes, the state is unchanged.
 func (c *Conn) nextFrame() error {
-	if err := c.ended(); err != nil {
+	if err := c.readEndErr(); err != nil {
 		return err
 	}
 	b, err := c.reader.Peek(headerSize)
@@ -40,11 +40,11 @@ func (c *Conn) nextFrame() error {
 	t, n, err := parseHeader(b)
 	switch {
 	case err != nil:
-		return c.end(err)
+		return c.endRead(err)
 	case t != typeData:
 		return c.lastFrame(t, n)
 	}
-	c.left = n
+	c.dataRemaining = n
 	c.reader.Discard(headerSize)
 	return nil
 }
@@ -52,7 +52,7 @@ func (c *Conn) nextFrame() error {
 // lastFrame reads an END or RESET frame whose header has been peeked.
 func (c *Conn) lastFrame(t frameType, n int) error {
 	if t != typeEnd && t != typeReset {
-		return c.end(unexpectedFrame(t))
+		return c.endRead(unexpectedFrame(t))
 	}
 	b, err := c.reader.Peek(headerSize + n)
 	if err != nil {
@@ -60,9 +60,9 @@ func (c *Conn) lastFrame(t frameType, n int) error {
 	}
 	c.reader.Discard(len(b))
 	if t == typeEnd {
-		return c.end(io.EOF)
+		return c.endRead(io.EOF)
 	}
-	return c.end(parseReset(b[headerSize:]))
+	return c.endRead(parseReset(b[headerSize:]))
 }
 
 // unexpectedFrame returns the error for a frame type that is invalid in a stream.
@@ -88,7 +88,7 @@ func (c *Conn) readFailed(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return os.ErrDeadlineExceeded // the deadline has been extended since
 	}
-	return c.end(ErrBroken)
+	return c.endRead(ErrBroken)
 }
 
 // AwaitClose waits for the end of the stream. The host calls it after Read has returned io.EOF. It
@@ -104,9 +104,9 @@ func (c *Conn) AwaitClose() error {
 	t, n, err := parseHeader(b)
 	switch {
 	case err != nil:
-		return c.end(err)
+		return c.endRead(err)
 	case t != typeReset:
-		return c.end(fmt.Errorf("frame of type %d after END: %w", t, ErrProtocol))
+		return c.endRead(fmt.Errorf("frame of type %d after END: %w", t, ErrProtocol))
 	}
 	return c.lastFrame(t, n)
 }

@@ -124,13 +124,13 @@ func (c *Conn) closeReason() error {
 	c.raw.SetReadDeadline(time.Now().Add(drainTimeout))
 	c.rmu.Lock()
 	defer c.rmu.Unlock()
-	end := c.ended()
+	end := c.readEndErr()
 	if end != nil && end != io.EOF {
 		return end
 	}
 	rest, _ := io.ReadAll(io.LimitReader(c.reader, maxDrain))
 	c.reader.Reset(bytes.NewReader(rest))
-	return resetError(rest, c.left, end)
+	return resetError(rest, c.dataRemaining, end)
 }
 
 // resetError scans the frames in b, which begin at offset left, and returns the error of a RESET

@@ -20,7 +20,7 @@ const (
 	typeDial
 	typePacket
 	typeLost
-	frameTypes
+	numFrameTypes
 )
 
 // MaxFrame is the maximum payload size of a frame.
@@ -64,7 +64,7 @@ func appendFrame(b []byte, t frameType, add func([]byte) []byte) []byte {
 func parseHeader(b []byte) (frameType, int, error) {
 	h := binary.BigEndian.Uint32(b)
 	t, n := frameType(h>>24), int(h&0xffffff)
-	if t >= frameTypes {
+	if t >= numFrameTypes {
 		return 0, 0, fmt.Errorf("frame of type %d: %w", t, ErrProtocol)
 	}
 	if n > t.limit() {

@@ -119,16 +119,16 @@ func (c *Conn) ReadDial() (address string, timeout time.Duration, err error) {
 // between ReadDial and Begin, and must call the returned function before using c again.
 func (c *Conn) Watch(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		if _, err := c.reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			cancel(ErrBroken)
 		}
 	}()
 	return ctx, func() {
 		c.raw.SetReadDeadline(time.Unix(1, 0))
-		<-ended
+		<-done
 		c.raw.SetReadDeadline(time.Time{})
 		cancel(nil)
 	}

@@ -95,7 +95,7 @@ func TestAddrCache(t *testing.T) {
 		t.Errorf("parse of an address without a Destination = %v, %v; want no Destination", short, err)
 	}
 	forged := AppendAddr(nil, full)
-	forged[addrFixed+3]++
+	forged[addrFixedSize+3]++
 	if _, _, err := c.parse(forged); !errors.Is(err, i2p.ErrInvalid) {
 		t.Errorf("parse with a mismatched hash: error = %v, want ErrInvalid", err)
 	}
