@@ -442,5 +442,5 @@ func (b *Balancer) perRouterRefreshLocked(f *frontend, members int) time.Duratio
 	if f.isDraining() || f.publisher { // a publisher has a per-router LeaseSet only after Retire
 		return b.effectivePolicyLocked().drainRefresh(members)
 	}
-	return b.policy.ownRefresh(members)
+	return b.policy.perRouterRefresh(members)
 }

@@ -120,9 +120,9 @@ func (o *batch) add(s *signedLeaseSet) (err error) {
 		return err
 	}
 	s.install.Reserve = &controlpb.Reserve{Seq: o.seq}
-	longer := s.pendingLeaseSet
-	longer.lifetime = i2p.MaxLeaseSetLife
-	s.fallback, err = o.record(longer, s.key)
+	longLived := s.pendingLeaseSet
+	longLived.lifetime = i2p.MaxLeaseSetLife
+	s.fallback, err = o.record(longLived, s.key)
 	return err
 }
 
@@ -171,7 +171,7 @@ func (b *Balancer) epochKeys(pending []pendingLeaseSet) (map[uint64]*ecdh.Privat
 
 // leaseSet returns the unsigned LeaseSet for d. Lease lifetimes are measured from now.
 func (b *Balancer) leaseSet(d pendingLeaseSet, key *ecdh.PrivateKey, now, published time.Time) *i2p.LeaseSet2 {
-	leases := clip(d.leases, now.Add(d.lifetime))
+	leases := capExpiry(d.leases, now.Add(d.lifetime))
 	if d.draft == nil {
 		sortByTunnel(leases)
 	}

@@ -56,7 +56,7 @@ func (b *Balancer) startFleetLocked() {
 		configured = configured.with(*b.storedPolicy)
 	}
 	c := fleet.Config{
-		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.removed,
+		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.isRemoved,
 		Key:     func(router string) [32]byte { return ctlwire.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters) },
 		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
 		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
@@ -92,7 +92,7 @@ func (b *Balancer) claimForStock() error {
 	return nil
 }
 
-func (b *Balancer) removed(frontend string) bool {
+func (b *Balancer) isRemoved(frontend string) bool {
 	return slices.ContainsFunc(b.revocations().GetNodes(), func(r *controlpb.Revocation) bool {
 		return r.GetRole() == RoleFrontend && r.GetName() == frontend
 	})

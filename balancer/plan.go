@@ -44,7 +44,7 @@ func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 		pending = append(pending, d)
 		b.renewListedLocked()
 	}
-	return append(pending, b.planOwnLocked(now, &next, issued, ok && b.merged == nil)...), next
+	return append(pending, b.planPerRouterLocked(now, &next, issued, ok && b.merged == nil)...), next
 }
 
 // typesOf returns the key types for a LeaseSet. The hybrid argument reports whether all of the
@@ -100,16 +100,16 @@ func (b *Balancer) minLeaseEndLocked(now time.Time, issued ledger.Destination) t
 	return time.Unix(int64(published), 0).Add(time.Duration(2*len(b.frontends)+2) * time.Second)
 }
 
-// planOwnLocked returns the per-router LeaseSets that are due. The LeaseSets of drained routers
+// planPerRouterLocked returns the per-router LeaseSets that are due. The LeaseSets of drained routers
 // come first and make those of the other routers due, so that the other routers' LeaseSets are
 // newer. Otherwise a drained router's LeaseSet could pull back a visitor that has moved.
 //
 // Normally a LeaseSet is postponed if its published date would be far ahead of the clock. If first
 // is set, the LeaseSets follow the first published LeaseSet and are not postponed, since replies to
 // new visitors are lost without them.
-func (b *Balancer) planOwnLocked(now time.Time, next *time.Time, issued ledger.Destination, first bool) []pendingLeaseSet {
+func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued ledger.Destination, first bool) []pendingLeaseSet {
 	members := b.countLocked((*frontend).hasVisitors)
-	lifetime := b.effectivePolicyLocked().ownLifetime(members)
+	lifetime := b.effectivePolicyLocked().perRouterLifetime(members)
 	notBefore := b.localLocked(time.Unix(int64(issued.LastPublished), 0).Add(-MaxAhead), now)
 	minEnd := b.minLeaseEndLocked(now, issued)
 	var pending []pendingLeaseSet
@@ -147,7 +147,7 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	if len(pools) <= b.policy.Leases {
 		turn = 0 // all routers fit, and rotating the leases would only cause a publication
 	}
-	leases := choose(pools, b.minLeaseEndLocked(now, issued), minLeaseLifetime, turn)
+	leases := chooseLeases(pools, b.minLeaseEndLocked(now, issued), minLeaseLifetime, turn)
 	leases = leases[:min(len(leases), b.maxLeasesLocked())]
 	if publishers == 0 || len(leases) == 0 || !b.successorDate.IsZero() {
 		return pendingLeaseSet{}, false
@@ -171,16 +171,16 @@ func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
 		}
 		return b.mergedAt.Add(b.policy.MergedRefresh)
 	}
-	gap := b.mergedAt.Add(b.publishGapLocked())
+	earliest := b.mergedAt.Add(b.publishGapLocked())
 	if b.readyLocked() && b.allReportedLocked() {
-		return later(now, gap)
+		return later(now, earliest)
 	}
 	due := b.firstPoolAt.Add(b.policy.FirstWait)
 	switch {
 	case b.firstPoolAt.IsZero():
 		return now.Add(idleInterval)
 	case b.tunnelsKept: // an earlier leader's last LeaseSet is still valid
-		due = later(b.takeoverDeadline, gap)
+		due = later(b.takeoverDeadline, earliest)
 	}
 	for _, f := range b.frontends {
 		if f.publisher && !f.requestedAt.IsZero() {
@@ -234,11 +234,11 @@ func keyOf(l i2p.Lease) tunnelKey { return tunnelKey{l.Gateway, l.Tunnel} }
 // readyLocked reports whether all expected serving routers have all their tunnels. Drained routers
 // need no tunnels to count as ready.
 func (b *Balancer) readyLocked() bool {
-	full := b.countLocked(func(f *frontend) bool {
+	readyRouters := b.countLocked(func(f *frontend) bool {
 		return f.isMember() && (f.isDraining() || f.up && len(f.leases) >= b.policy.Tunnels)
 	})
-	all := b.countLocked((*frontend).isMember)
-	return full > 0 && full >= max(all, b.cfg.Expect)
+	servingRouters := b.countLocked((*frontend).isMember)
+	return readyRouters > 0 && readyRouters >= max(servingRouters, b.cfg.Expect)
 }
 
 // allReportedLocked reports whether all frontends of an earlier leader have attached and reported.
@@ -274,11 +274,11 @@ type pool struct {
 	leases   []i2p.Lease
 }
 
-// choose picks up to i2p.MaxLeases leases for the published LeaseSet, round-robin and longest-lived
+// chooseLeases picks up to i2p.MaxLeases leases for the published LeaseSet, round-robin and longest-lived
 // first, so that the routers' shares differ by at most one while they have leases. Leases that
 // expire within minLifetime are used only if no router has a longer-lived lease. If there are more
 // pools than fit, turn selects the first pool, so that every router is listed eventually.
-func choose(pools []pool, now time.Time, minLifetime time.Duration, turn int) []i2p.Lease {
+func chooseLeases(pools []pool, now time.Time, minLifetime time.Duration, turn int) []i2p.Lease {
 	if chosen := roundRobin(pools, now.Add(minLifetime), turn); len(chosen) > 0 {
 		return chosen
 	}
@@ -296,13 +296,13 @@ func roundRobin(pools []pool, after time.Time, turn int) []i2p.Lease {
 	}
 	chosen := make([]i2p.Lease, 0, i2p.MaxLeases)
 	for round := 0; len(chosen) < i2p.MaxLeases; round++ {
-		before := len(chosen)
+		prevLen := len(chosen)
 		for _, leases := range sorted {
 			if round < len(leases) && len(chosen) < i2p.MaxLeases {
 				chosen = append(chosen, leases[round])
 			}
 		}
-		if len(chosen) == before {
+		if len(chosen) == prevLen {
 			break
 		}
 	}
@@ -329,8 +329,8 @@ func sortByTunnel(leases []i2p.Lease) {
 	})
 }
 
-// clip caps each lease's expiry at the given time, so that visitors soon repeat their lookup.
-func clip(leases []i2p.Lease, end time.Time) []i2p.Lease {
+// capExpiry caps each lease's expiry at the given time, so that visitors soon repeat their lookup.
+func capExpiry(leases []i2p.Lease, end time.Time) []i2p.Lease {
 	clipped := slices.Clone(leases)
 	for i := range clipped {
 		if clipped[i].End.After(end) {

@@ -38,18 +38,18 @@ func TestChooseFourRoutersThreeTunnels(t *testing.T) {
 	for router := range 4 {
 		pools = append(pools, poolOf(router, 3, 5*time.Minute))
 	}
-	if got := choose(pools, epochStart, time.Minute, 0); len(got) != 12 {
+	if got := chooseLeases(pools, epochStart, time.Minute, 0); len(got) != 12 {
 		t.Errorf("chose %d leases, want all 12 of 4 routers with 3 tunnels", len(got))
 	}
 }
 
 func TestChooseListsShortLeasesOnlyWhenNothingElseIsLeft(t *testing.T) {
 	short, long := poolOf(0, 2, 30*time.Second), poolOf(1, 2, 5*time.Minute)
-	got := choose([]pool{short, long}, epochStart, time.Minute, 0)
+	got := chooseLeases([]pool{short, long}, epochStart, time.Minute, 0)
 	if len(got) != 2 || got[0].Gateway[0] != 1 {
 		t.Errorf("chose %v, want the two long leases", got)
 	}
-	if got := choose([]pool{short}, epochStart, time.Minute, 0); len(got) != 2 {
+	if got := chooseLeases([]pool{short}, epochStart, time.Minute, 0); len(got) != 2 {
 		t.Errorf("chose %v, want the short leases since there are no others", got)
 	}
 }
@@ -61,7 +61,7 @@ func TestChooseListsEveryRouterInTurn(t *testing.T) {
 	}
 	seen := map[byte]bool{}
 	for turn := range 100 {
-		for _, l := range choose(pools, epochStart, time.Minute, turn) {
+		for _, l := range chooseLeases(pools, epochStart, time.Minute, turn) {
 			seen[l.Gateway[0]] = true
 		}
 	}
@@ -73,7 +73,7 @@ func TestChooseListsEveryRouterInTurn(t *testing.T) {
 func TestChooseIsFair(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pools := drawPools(t)
-		chosen := choose(pools, epochStart, time.Minute, rapid.IntRange(0, 1000).Draw(t, "turn"))
+		chosen := chooseLeases(pools, epochStart, time.Minute, rapid.IntRange(0, 1000).Draw(t, "turn"))
 		if len(chosen) > i2p.MaxLeases {
 			t.Fatalf("chose %d leases, want at most %d", len(chosen), i2p.MaxLeases)
 		}
@@ -121,7 +121,7 @@ func checkFair(t *rapid.T, pools []pool, chosen []i2p.Lease) {
 
 func TestClipLeavesTheOriginalAlone(t *testing.T) {
 	leases := []i2p.Lease{leaseOf(0, 0, time.Minute), leaseOf(0, 1, time.Hour)}
-	got := clip(leases, epochStart.Add(2*time.Minute))
+	got := capExpiry(leases, epochStart.Add(2*time.Minute))
 	if got[0].End != epochStart.Add(time.Minute) || got[1].End != epochStart.Add(2*time.Minute) {
 		t.Errorf("clip = %v, want leases ending after 1m and 2m", got)
 	}
@@ -493,7 +493,7 @@ func BenchmarkMergeAndSign(b *testing.B) {
 		pools = append(pools, poolOf(router, i2p.MaxLeases, 5*time.Minute))
 	}
 	for turn := 0; b.Loop(); turn++ {
-		d := pendingLeaseSet{leases: choose(pools, epochStart, minLeaseLifetime, turn), lifetime: leader.policy.MergedLife}
+		d := pendingLeaseSet{leases: chooseLeases(pools, epochStart, minLeaseLifetime, turn), lifetime: leader.policy.MergedLife}
 		built, _, err := leader.build([]pendingLeaseSet{d}, epochStart)
 		if err != nil {
 			b.Fatal(err)

@@ -271,11 +271,11 @@ const perIssue = 1250 * time.Millisecond
 // expiryMargin is slightly more than the 51 s before expiry at which i2pd replaces a lease.
 const expiryMargin = 60 * time.Second
 
-// ownRefresh returns the renewal interval for the per-router LeaseSets of the given number of
+// perRouterRefresh returns the renewal interval for the per-router LeaseSets of the given number of
 // routers, such that the published date does not run ahead of the clock. With up to eight routers,
 // the LeaseSets are renewed every OwnRefresh, and some are issued without a fallback. With more
 // routers, the interval is longer, and leaves enough dates for every LeaseSet to have a fallback.
-func (p Policy) ownRefresh(members int) time.Duration {
+func (p Policy) perRouterRefresh(members int) time.Duration {
 	round := time.Duration(members) * perIssue
 	if round <= p.OwnRefresh {
 		return p.OwnRefresh
@@ -283,16 +283,16 @@ func (p Policy) ownRefresh(members int) time.Duration {
 	return 2 * round
 }
 
-// ownLifetime returns the lifetime of leases in per-router LeaseSets. It grows with ownRefresh, so
+// perRouterLifetime returns the lifetime of leases in per-router LeaseSets. It grows with perRouterRefresh, so
 // that LeaseSets are renewed in time.
-func (p Policy) ownLifetime(members int) time.Duration {
-	return min(max(p.OwnLife, p.ownRefresh(members)+expiryMargin), i2p.MaxLeaseSetLife)
+func (p Policy) perRouterLifetime(members int) time.Duration {
+	return min(max(p.OwnLife, p.perRouterRefresh(members)+expiryMargin), i2p.MaxLeaseSetLife)
 }
 
-// drainRefresh is like ownRefresh, but for a drained router. Each LeaseSet of a drained router
+// drainRefresh is like perRouterRefresh, but for a drained router. Each LeaseSet of a drained router
 // could pull back a visitor that has moved to another router, so these LeaseSets are renewed
 // rarely, but still before visitors replace their leases.
 func (p Policy) drainRefresh(members int) time.Duration {
-	lifetime := p.ownLifetime(members)
-	return max(p.ownRefresh(members), min(lifetime/3, lifetime-expiryMargin))
+	lifetime := p.perRouterLifetime(members)
+	return max(p.perRouterRefresh(members), min(lifetime/3, lifetime-expiryMargin))
 }

@@ -18,18 +18,18 @@ import (
 // it, or "" if they can be served.
 func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) string {
 	date := b.dateLocked(now)
-	receives := func(f *frontend) bool {
+	hasLiveTunnel := func(f *frontend) bool {
 		return f.isMember() && f.attached && f.up && slices.ContainsFunc(f.leases, func(l i2p.Lease) bool { return l.End.After(date) })
 	}
-	serves := func(f *frontend) bool {
-		return receives(f) && (f.backends == nil || f.backends.GetUnnamed() > 0 || slices.ContainsFunc(f.backends.GetNamed(), healthy))
+	hasWorkingBackend := func(f *frontend) bool {
+		return hasLiveTunnel(f) && (f.backends == nil || f.backends.GetUnnamed() > 0 || slices.ContainsFunc(f.backends.GetNamed(), healthy))
 	}
 	switch {
 	case len(b.frontends) == 0:
 		return "no router has joined"
-	case b.countLocked(receives) == 0:
+	case b.countLocked(hasLiveTunnel) == 0:
 		return "no member has an inbound tunnel"
-	case b.countLocked(serves) == 0:
+	case b.countLocked(hasWorkingBackend) == 0:
 		return "no working backend is attached to a member"
 	case !b.successorDate.IsZero(): // another process publishes
 	case int64(issued.Merged.Expires) <= date.Unix():

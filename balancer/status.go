@@ -94,7 +94,7 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 		Draining:     f.isDraining(),
 		DrainUntilMs: b.drainUntilMsLocked(f),
 		Refuge:       f.refuge,
-		Listed:       uint32(b.listedLocked(f)),
+		Listed:       uint32(b.countListedLocked(f)),
 		ClockKnown:   f.clockKnown,
 		ClockOffMs:   f.clockOffset.Milliseconds(),
 	}
@@ -104,8 +104,8 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 	return s
 }
 
-// listedLocked counts f's leases in the published LeaseSet.
-func (b *Balancer) listedLocked(f *frontend) (count int) {
+// countListedLocked counts f's leases in the published LeaseSet.
+func (b *Balancer) countListedLocked(f *frontend) (count int) {
 	if b.merged == nil {
 		return 0
 	}
@@ -229,11 +229,11 @@ type netDB struct {
 	due             time.Time // time of the next lookup, or the deadline for its answer; zero if nothing is published yet
 	pendingFrontend string    // the frontend that is doing the lookup; empty while idle
 	id              uint64    // ID of the lookup
-	by              string    // the frontend that answered last
-	at              time.Time // time of that answer; zero if none
+	lastFrontend    string    // the frontend that answered last
+	repliedAt       time.Time // time of that answer; zero if none
 	foundAt         time.Time // time of the last successful lookup; zero if none
 	found           bool
-	failure         string // why the last lookup was not possible
+	errText         string // why the last lookup was not possible
 	misses          uint32 // consecutive failed lookups
 }
 
@@ -280,7 +280,7 @@ func (b *Balancer) nextLookupFrontendLocked() *frontend {
 	for _, name := range b.namesLocked() {
 		switch f := b.frontends[name]; {
 		case !eligible(f):
-		case name > b.netDB.by:
+		case name > b.netDB.lastFrontend:
 			return f
 		case first == nil:
 			first = f
@@ -301,15 +301,15 @@ func (b *Balancer) handleLookup(f *frontend, reply *controlpb.LookReply) {
 
 func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time) {
 	n := &b.netDB
-	n.by, n.at, n.pendingFrontend = n.pendingFrontend, now, ""
-	n.found, n.failure = reply.GetFound(), reply.GetError()
+	n.lastFrontend, n.repliedAt, n.pendingFrontend = n.pendingFrontend, now, ""
+	n.found, n.errText = reply.GetFound(), reply.GetError()
 	n.due = now.Add(lookupRetryDelay)
 	switch {
-	case n.failure != "":
-		b.log.Debug("netDB lookup failed", "frontend", n.by, "err", n.failure)
+	case n.errText != "":
+		b.log.Debug("netDB lookup failed", "frontend", n.lastFrontend, "err", n.errText)
 	case n.found:
 		if n.misses >= MissesUntilGone {
-			b.log.Info("Destination found in the netDB again", "frontend", n.by)
+			b.log.Info("Destination found in the netDB again", "frontend", n.lastFrontend)
 		}
 		n.foundAt, n.misses, n.due = now, 0, now.Add(b.cfg.LookEvery)
 	default:
@@ -333,10 +333,10 @@ func (n *netDB) frontendLeft(f *frontend, now time.Time) {
 // netDBStatusLocked returns the lookup results for a Status, or nil if no lookup has finished yet.
 func (b *Balancer) netDBStatusLocked() *controlpb.NetDB {
 	n := &b.netDB
-	if n.at.IsZero() {
+	if n.repliedAt.IsZero() {
 		return nil
 	}
-	s := &controlpb.NetDB{AtMs: b.dateLocked(n.at).UnixMilli(), By: n.by, Found: n.found, Error: n.failure, Misses: n.misses}
+	s := &controlpb.NetDB{AtMs: b.dateLocked(n.repliedAt).UnixMilli(), By: n.lastFrontend, Found: n.found, Error: n.errText, Misses: n.misses}
 	if !n.foundAt.IsZero() {
 		s.FoundMs = b.dateLocked(n.foundAt).UnixMilli()
 	}

@@ -140,7 +140,7 @@ func unseal(sealed []byte, s *Secret) (*i2p.Keys, error) {
 	if mismatch := new(age.NoIdentityMatchError); errors.As(err, &mismatch) && s.openLegacy != nil {
 		if old, oldErr := decrypt(sealed, s.openLegacy); oldErr == nil {
 			r, err = old, nil
-			s.marked.Store(true)
+			s.usedLegacy.Store(true)
 		}
 	}
 	if err != nil {

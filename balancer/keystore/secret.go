@@ -34,16 +34,16 @@ type Secret struct {
 	seal func() (age.Recipient, error)
 	open func() (age.Identity, error)
 	// openLegacy is like open, but with the passphrase as earlier versions read it from the same
-	// file; nil if there is no such variant. marked records that openLegacy was needed.
+	// file; nil if there is no such variant. usedLegacy records that openLegacy was needed.
 	openLegacy func() (age.Identity, error)
-	marked     *atomic.Bool
+	usedLegacy *atomic.Bool
 	// logN is the work factor of new files.
 	logN int
 }
 
 // Marked reports whether the keys opened only with the passphrase as earlier versions read it,
 // including a byte-order mark and empty lines in the file.
-func (s Secret) Marked() bool { return s.marked != nil && s.marked.Load() }
+func (s Secret) Marked() bool { return s.usedLegacy != nil && s.usedLegacy.Load() }
 
 // The names of the kinds of secrets, for errors.
 const (
@@ -110,7 +110,7 @@ func newPassphrase(text []byte, source string, legacy []byte) (*Secret, error) {
 		return nil, fmt.Errorf("passphrase from %s has %d bytes: %w: want 1 to %d", source, len(text), ErrInvalid, maxPassphrase)
 	}
 	passphrase := string(text) // age needs a string, which cannot be cleared
-	s := &Secret{kind: passphraseKind, source: source, logN: workFactor, marked: new(atomic.Bool)}
+	s := &Secret{kind: passphraseKind, source: source, logN: workFactor, usedLegacy: new(atomic.Bool)}
 	s.seal = func() (age.Recipient, error) { return scryptRecipient(passphrase, s.logN) }
 	s.open = func() (age.Identity, error) { return scryptIdentity(passphrase) }
 	old := "\ufeff" + passphrase
