@@ -43,7 +43,7 @@ var (
 	ErrRefused = errors.New("router refuses another session")
 	// ErrDisconnected means that the router has closed the connection.
 	ErrDisconnected = errors.New("router closed the connection")
-	// ErrUnresponsive means that the router is connected but does not answer.
+	// ErrUnresponsive means that the router is connected but does not respond.
 	ErrUnresponsive = errors.New("router does not answer")
 )
 
@@ -96,8 +96,8 @@ type Config struct {
 
 	// Logger receives the client's log; nil discards it.
 	Logger *slog.Logger
-	// HandshakeTimeout limits dialing, the wait for each of the router's answers until the session
-	// is created, and the wait for an answer to Reconfigure. 0 means 10 s.
+	// HandshakeTimeout limits dialing, the wait for each of the router's replies until the session
+	// is created, and the wait for a reply to Reconfigure. 0 means 10 s.
 	HandshakeTimeout time.Duration
 	// KeepAlive is how long an unresponsive router may go unnoticed. Five keep-alives are sent in
 	// that time, and the session is closed if four in a row are not answered. 0 means 2 s.

@@ -187,8 +187,8 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 	if ss.wantsPeers, err = cmd.Bool("SEND_PEERS", false); err != nil {
 		return nil, err
 	}
-	_, atOwner := c.s.cfg.Host.(PeerHost)
-	if ss.wantsPeers && !atOwner {
+	_, isPeerHost := c.s.cfg.Host.(PeerHost)
+	if ss.wantsPeers && !isPeerHost {
 		return nil, Refusef(ResultI2PError, "SEND_PEERS: a stock router does not name senders")
 	}
 	ss.header = cmd.Flag("HEADER", false)
@@ -196,7 +196,7 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 		return nil, err
 	}
 	if ss.backend != nil {
-		ss.backend.dedicated = atOwner && ss.listenPort != 0
+		ss.backend.dedicated = isPeerHost && ss.listenPort != 0
 	}
 	ss.forward, err = c.forwardAddr(cmd)
 	return ss, err
@@ -264,7 +264,7 @@ func (s *Server) add(ss *session, destination string) error {
 	if !up {
 		return errHostDown
 	}
-	answer, err := checkDestination(destination, hosted)
+	replyDestination, err := checkDestination(destination, hosted)
 	if err != nil {
 		return err
 	}
@@ -280,7 +280,7 @@ func (s *Server) add(ss *session, destination string) error {
 		// none that arrives after it misses the session.
 		s.refreshLiveLocked()
 		b = AppendOption(AppendCommand(b, KindSessionStatus), "RESULT", string(ResultOK))
-		b = AppendOption(b, "DESTINATION", answer)
+		b = AppendOption(b, "DESTINATION", replyDestination)
 		if ss.wantsDrain && s.cfg.Refuge {
 			b = AppendOption(b, "REFUGE", "true")
 		}
