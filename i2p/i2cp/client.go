@@ -272,7 +272,7 @@ func (c *Client) InstallLeaseSet(leaseSet []byte, keys []PrivateKey) error {
 	switch {
 	case s == nil:
 		return ErrNoSession
-	case !s.requested.Load():
+	case !s.leasesRequested.Load():
 		return ErrTooEarly
 	}
 	ls, err := checkLeaseSet(leaseSet, keys, s.destination, s.routerNow())

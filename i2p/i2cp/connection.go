@@ -35,25 +35,25 @@ type session struct {
 	router      Router        // from the handshake
 	done        chan struct{} // closed by close
 
-	requested    atomic.Bool  // the router has asked for a LeaseSet
-	alive        atomic.Bool  // the router has answered since the last keep-alive
-	unresponsive atomic.Bool  // keepAlive has closed the connection
-	skew         atomic.Int64 // the router's clock minus ours, in nanoseconds
-	roundTrip    atomic.Int64 // round-trip time of the first GetDate, in nanoseconds
+	leasesRequested atomic.Bool  // the router has asked for a LeaseSet
+	alive           atomic.Bool  // the router has replied since the last keep-alive
+	unresponsive    atomic.Bool  // keepAlive has closed the connection
+	skew            atomic.Int64 // the router's clock minus ours, in nanoseconds
+	roundTrip       atomic.Int64 // round-trip time of the first GetDate, in nanoseconds
 
-	reconfigureMu sync.Mutex        // held by Reconfigure
-	changed       chan SessionState // receives the router's answer to Reconfigure
-	lookups       lookups
+	reconfigureMu      sync.Mutex        // held by Reconfigure
+	reconfigureReplies chan SessionState // receives the router's reply to Reconfigure
+	lookups            lookups
 }
 
 func newSession(c *Client, conn net.Conn) *session {
 	s := &session{
-		client:  c,
-		conn:    conn,
-		in:      NewFrameReader(conn),
-		done:    make(chan struct{}),
-		changed: make(chan SessionState, 1),
-		lookups: newLookups(),
+		client:             c,
+		conn:               conn,
+		in:                 NewFrameReader(conn),
+		done:               make(chan struct{}),
+		reconfigureReplies: make(chan SessionState, 1),
+		lookups:            newLookups(),
 	}
 	s.out = coalesce.New(progressWriter{s}, c.cfg.QueueSize)
 	return s
@@ -114,19 +114,19 @@ func (s *session) routerNow() time.Time {
 	return time.Now().Add(time.Duration(s.skew.Load()))
 }
 
-// reconfigure sends a configuration and waits for the router's answer.
+// reconfigure sends a configuration and waits for the router's reply.
 func (s *session) reconfigure(ctx context.Context, signed []byte) error {
 	s.reconfigureMu.Lock()
 	defer s.reconfigureMu.Unlock()
 	select {
-	case <-s.changed: // a late answer to the previous call
+	case <-s.reconfigureReplies: // a late reply to the previous call
 	default:
 	}
 	if err := s.sendFrame(ReconfigureSession{s.id, signed}); err != nil {
 		return err
 	}
 	select {
-	case state := <-s.changed:
+	case state := <-s.reconfigureReplies:
 		if state == SessionUpdated {
 			return nil
 		}
@@ -216,7 +216,7 @@ func (s *session) getRouter() error {
 	sentAt := time.Now()
 	body, err := s.await(TypeSetDate)
 	if err != nil {
-		return s.explain(err)
+		return s.annotateError(err)
 	}
 	s.roundTrip.Store(int64(time.Since(sentAt)))
 	m, err := ParseSetDate(body)
@@ -240,15 +240,15 @@ var otherServers = []struct{ prefix, name string }{
 	{"HTTP", "an HTTP server"}, {"<", "an HTTP server"}, {"HELLO", "a SAM bridge"}, {"SSH-", "an SSH server"}, {"\x15\x03", "a TLS server"},
 }
 
-// explain annotates the error from a first response that was not a SetDate. If the server appears
-// to speak another protocol, the error names it.
-func (s *session) explain(err error) error {
+// annotateError annotates the error from a first response that was not a SetDate. If the server
+// appears to speak another protocol, the error names it.
+func (s *session) annotateError(err error) error {
 	addr := s.client.cfg.Addr
-	silent := errors.Is(err, ErrUnresponsive)
+	timedOut := errors.Is(err, ErrUnresponsive)
 	switch {
 	case errors.Is(err, errClosedByRouter):
 		return fmt.Errorf("%w: is the router running, and is %s its I2CP port?", err, addr)
-	case silent: // the server may be waiting for the end of a line
+	case timedOut: // the server may be waiting for the end of a line
 		s.conn.SetDeadline(time.Now().Add(closeTimeout))
 		s.conn.Write([]byte("\r\n\r\n"))
 	case !errors.Is(err, ErrTooBig):
@@ -260,14 +260,14 @@ func (s *session) explain(err error) error {
 			return fmt.Errorf("%w: %s answers at %s: use the router's I2CP port (7654 by default)", ErrProtocol, other.name, addr)
 		}
 	}
-	if silent && errors.Is(peekErr, io.EOF) {
+	if timedOut && errors.Is(peekErr, io.EOF) {
 		return fmt.Errorf("%w: %s speaks a line-based text protocol: use the router's I2CP port (7654 by default)", ErrProtocol, addr)
 	}
 	return err
 }
 
-// create sends the signed configuration and reads the router's answer. It tries once per
-// connection: after a second attempt i2pd confuses its sessions.
+// create sends the signed configuration and reads the router's reply. It tries once per connection:
+// after a second attempt i2pd confuses its sessions.
 func (s *session) create(ctx context.Context) error {
 	if err := s.router.checkVersion(); err != nil {
 		return err
@@ -295,7 +295,7 @@ func (s *session) create(ctx context.Context) error {
 	return s.checkCreated(body)
 }
 
-// checkCreated reads the router's answer to CreateSession.
+// checkCreated reads the router's reply to CreateSession.
 func (s *session) checkCreated(body []byte) error {
 	m, err := ParseSessionStatus(body)
 	if err != nil {
@@ -400,7 +400,7 @@ func (s *session) handleMessageStatus(body []byte) error {
 func (s *session) handleRequest(body []byte) error {
 	m, err := ParseRequestVariableLeaseSet(body)
 	if err == nil && s.isOurs(m.Session) {
-		s.requested.Store(true)
+		s.leasesRequested.Store(true)
 		s.client.handler.LeasesRequested(m.Leases)
 	}
 	return err
@@ -422,7 +422,7 @@ func (s *session) handleReply(body []byte) error {
 	return err
 }
 
-// handleSessionStatus handles a SessionStatus that arrives after the session was created: an answer
+// handleSessionStatus handles a SessionStatus that arrives after the session was created: a reply
 // to Reconfigure, or the session's destruction.
 func (s *session) handleSessionStatus(body []byte) error {
 	m, err := ParseSessionStatus(body)
@@ -433,7 +433,7 @@ func (s *session) handleSessionStatus(body []byte) error {
 	switch m.State {
 	case SessionUpdated, SessionInvalid:
 		select {
-		case s.changed <- m.State:
+		case s.reconfigureReplies <- m.State:
 		default: // no Reconfigure is waiting
 		}
 	case SessionDestroyed:
@@ -453,7 +453,7 @@ func disconnectError(body []byte) error {
 	}
 	err = ErrDisconnected
 	for _, known := range disconnectReasons {
-		if strings.Contains(strings.ToLower(m.Reason), known.part) {
+		if strings.Contains(strings.ToLower(m.Reason), known.substring) {
 			err = known.err
 		}
 	}
@@ -463,8 +463,8 @@ func disconnectError(body []byte) error {
 // disconnectReasons maps the reasons that Java I2P sends instead of a SessionStatus
 // (ClientMessageEventListener), in lower case, to errors.
 var disconnectReasons = []struct {
-	part string
-	err  error
+	substring string
+	err       error
 }{
 	{"authorization required", ErrUnauthorized},
 	{"authorization failed", ErrUnauthorized},
@@ -493,25 +493,25 @@ func (s *session) keepAlive() {
 	interval := s.client.cfg.KeepAlive / pingsPerKeepAlive
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	for silent := 0; silent < s.maxSilent(interval); {
+	for silentIntervals := 0; silentIntervals < s.maxSilentIntervals(interval); {
 		s.sendFrame(s.getDate()) // if the queue is full, the router still has queued messages to answer
 		select {
 		case <-s.done:
 			return
 		case <-ticker.C:
 		}
-		silent++
+		silentIntervals++
 		if s.alive.Swap(false) {
-			silent = 0
+			silentIntervals = 0
 		}
 	}
 	s.unresponsive.Store(true)
 	s.conn.Close()
 }
 
-// maxSilent returns maxUnanswered, plus the number of intervals that TCP's retransmissions to a
-// distant router may take.
-func (s *session) maxSilent(interval time.Duration) int {
+// maxSilentIntervals returns maxUnanswered, plus the number of intervals that TCP's retransmissions
+// to a distant router may take.
+func (s *session) maxSilentIntervals(interval time.Duration) int {
 	return int(rtt.Silence(maxUnanswered*interval, time.Duration(s.roundTrip.Load())).Round(interval) / interval)
 }
 
@@ -527,22 +527,22 @@ const (
 )
 
 // A progressWriter writes to the router. A chunk that blocks and then completes shows that the
-// router is reading, which counts as an answer to a keep-alive. This matters because a flooded
-// router answers GetDate only after the thousands of messages before it: at 5,000 messages/s, i2pd
-// 2.45.1 was measured to answer up to 7 s late.
+// router is reading, which counts as a reply to a keep-alive. This matters because a flooded router
+// replies to GetDate only after the thousands of messages before it: at 5,000 messages/s, i2pd
+// 2.45.1 was measured to reply up to 7 s late.
 type progressWriter struct{ s *session }
 
 func (w progressWriter) Write(b []byte) (int, error) {
 	written := 0
 	for written < len(b) {
 		chunk := b[written:min(written+writeChunk, len(b))]
-		began := time.Now()
+		start := time.Now()
 		n, err := w.s.conn.Write(chunk)
 		written += n
 		if err != nil {
 			return written, err
 		}
-		if len(chunk) == writeChunk && time.Since(began) >= minBlockedWriteTime {
+		if len(chunk) == writeChunk && time.Since(start) >= minBlockedWriteTime {
 			w.s.alive.Store(true)
 		}
 	}
@@ -598,14 +598,14 @@ func (c *Client) send(to i2p.Destination, p Payload, o SendOptions) error {
 
 // append queues one frame. If encode fails, nothing is queued.
 func (s *session) append(encode func(b []byte) ([]byte, error)) error {
-	var failed error
+	var encodeErr error
 	err := s.out.Append(func(b []byte) []byte {
-		b, failed = encode(b)
+		b, encodeErr = encode(b)
 		return b
 	})
 	switch {
-	case failed != nil:
-		return failed
+	case encodeErr != nil:
+		return encodeErr
 	case err == coalesce.ErrFull:
 		return ErrQueueFull
 	case errors.Is(err, coalesce.ErrClosed):

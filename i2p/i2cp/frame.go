@@ -83,11 +83,11 @@ const (
 type FrameReader struct {
 	src io.Reader
 	// buf[from:to] holds the bytes that were read and not yet discarded.
-	buf      []byte
-	from, to int
-	busy     bool  // the last read filled buf: there may be more
-	last     int   // size of the frame that Next returned and has not yet discarded
-	err      error // from src; returned once buf is drained
+	buf           []byte
+	from, to      int
+	filled        bool  // the last read filled buf: there may be more
+	lastFrameSize int   // size of the frame that Next returned and has not yet discarded
+	err           error // from src; returned once buf is drained
 }
 
 // NewFrameReader reads frames from r.
@@ -111,8 +111,8 @@ func (f *FrameReader) ReadProtocolByte() error {
 // next call. Errors are final: io.EOF between two frames,
 // io.ErrUnexpectedEOF within one, ErrTooBig, or the connection's own.
 func (f *FrameReader) Next() (MessageType, []byte, error) {
-	f.from += f.last
-	f.last = 0
+	f.from += f.lastFrameSize
+	f.lastFrameSize = 0
 	header, err := f.peek(HeaderSize)
 	if err != nil {
 		return 0, nil, midFrame(err, len(header))
@@ -125,7 +125,7 @@ func (f *FrameReader) Next() (MessageType, []byte, error) {
 	if err != nil {
 		return 0, nil, midFrame(err, len(frame))
 	}
-	f.last = len(frame)
+	f.lastFrameSize = len(frame)
 	return MessageType(frame[4]), frame[HeaderSize:], nil
 }
 
@@ -149,7 +149,7 @@ func (f *FrameReader) fill() {
 	for range maxEmptyReads {
 		n, err := f.src.Read(f.buf[f.to:])
 		f.to += n
-		f.busy, f.err = f.to == len(f.buf), err
+		f.filled, f.err = f.to == len(f.buf), err
 		if n > 0 || err != nil {
 			return
 		}
@@ -159,13 +159,13 @@ func (f *FrameReader) fill() {
 
 // makeRoom moves the unread bytes to the start of buf, and lets buf grow if it was full.
 func (f *FrameReader) makeRoom() {
-	left := f.to - f.from
+	unread := f.to - f.from
 	target := f.buf
-	if (f.busy || left == len(f.buf)) && len(f.buf) < maxBuffer {
+	if (f.filled || unread == len(f.buf)) && len(f.buf) < maxBuffer {
 		target = make([]byte, min(max(minBuffer, 2*len(f.buf)), maxBuffer))
 	}
 	copy(target, f.buf[f.from:f.to])
-	f.buf, f.from, f.to = target, 0, left
+	f.buf, f.from, f.to = target, 0, unread
 }
 
 // midFrame returns io.ErrUnexpectedEOF for an end of input within a frame.

@@ -139,11 +139,11 @@ func checkLeaseSet(b []byte, keys []PrivateKey, dest i2p.Destination, now time.T
 }
 
 func checkDates(ls *i2p.LeaseSet2, now time.Time) error {
-	switch left := ls.Expires.Sub(now); {
-	case left <= 0:
-		return fmt.Errorf("expired %v ago", -left)
-	case left > maxAhead:
-		return fmt.Errorf("expires in %v, routers accept %v", left, maxAhead)
+	switch lifetime := ls.Expires.Sub(now); {
+	case lifetime <= 0:
+		return fmt.Errorf("expired %v ago", -lifetime)
+	case lifetime > maxAhead:
+		return fmt.Errorf("expires in %v, routers accept %v", lifetime, maxAhead)
 	}
 	for i, lease := range ls.Leases {
 		if remaining := lease.End.Sub(now); remaining > maxAhead {

@@ -14,7 +14,7 @@ import (
 // lookupTimeout limits a lookup whose context has no deadline. i2pd gives up after 12 s.
 const lookupTimeout = 15 * time.Second
 
-// maxLookups is how many lookups may wait for an answer.
+// maxLookups is how many lookups may wait for a reply.
 const maxLookups = 1000
 
 // LookupHash asks the router for the Destination of a hash. i2pd needs tunnels for that, and fails
@@ -108,7 +108,7 @@ func (c *Client) query(ctx context.Context, m HostLookup) (HostReply, error) {
 	return s.lookup(ctx, m)
 }
 
-// lookup sends m with a new request number and waits for the answer.
+// lookup sends m with a new request number and waits for the reply.
 func (s *session) lookup(ctx context.Context, m HostLookup) (HostReply, error) {
 	request, reply, err := s.lookups.add()
 	if err != nil {
@@ -129,7 +129,7 @@ func (s *session) lookup(ctx context.Context, m HostLookup) (HostReply, error) {
 	}
 }
 
-// lookups are the lookups that wait for an answer, by request number.
+// lookups are the lookups that wait for a reply, by request number.
 type lookups struct {
 	mu      sync.Mutex
 	next    uint32

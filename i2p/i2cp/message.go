@@ -33,13 +33,13 @@ type SendMessage struct {
 // AppendFrame appends m as a frame.
 func (m SendMessage) AppendFrame(b []byte) ([]byte, error) {
 	start := len(b)
-	b = m.begin(b)
+	b = m.appendHead(b)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(m.Payload)))
-	return m.end(append(b, m.Payload...), start)
+	return m.appendTail(append(b, m.Payload...), start)
 }
 
-// begin appends the fields before the payload's length.
-func (m *SendMessage) begin(b []byte) []byte {
+// appendHead appends the fields before the payload's length.
+func (m *SendMessage) appendHead(b []byte) []byte {
 	t := TypeSendMessage
 	if m.expires() {
 		t = TypeSendMessageExpires
@@ -48,8 +48,8 @@ func (m *SendMessage) begin(b []byte) []byte {
 	return m.To.AppendTo(b)
 }
 
-// end appends the fields after the payload.
-func (m *SendMessage) end(b []byte, start int) ([]byte, error) {
+// appendTail appends the fields after the payload.
+func (m *SendMessage) appendTail(b []byte, start int) ([]byte, error) {
 	b = binary.BigEndian.AppendUint32(b, m.Nonce)
 	if m.expires() {
 		b = binary.BigEndian.AppendUint64(b, uint64(m.Flags)<<48|millis(m.Expires)&(1<<48-1))
@@ -62,9 +62,9 @@ func (m *SendMessage) expires() bool { return m.Flags != 0 || !m.Expires.IsZero(
 // appendWith appends m as a frame, with the framed p instead of m.Payload.
 func (m *SendMessage) appendWith(b []byte, p Payload) ([]byte, error) {
 	start := len(b)
-	b = m.begin(b)
+	b = m.appendHead(b)
 	b = binary.BigEndian.AppendUint32(b, uint32(p.FramedSize()))
-	return m.end(AppendPayload(b, p.FromPort, p.ToPort, p.Protocol, p.Data), start)
+	return m.appendTail(AppendPayload(b, p.FromPort, p.ToPort, p.Protocol, p.Data), start)
 }
 
 // ParseSendMessage reads the body of a SendMessage or a SendMessageExpires, according to t. Payload

@@ -55,8 +55,8 @@ func (r Router) number() int {
 	return major*1_000_000 + minor*1_000 + patch
 }
 
-// before reports whether the router's version is older than api.
-func (r Router) before(api int) bool { return r.number() != 0 && r.number() < api }
+// olderThan reports whether the router's version is older than api.
+func (r Router) olderThan(api int) bool { return r.number() != 0 && r.number() < api }
 
 // LooksUpOptions reports whether the router supports a HostLookup for the options of a
 // LeaseSet.
@@ -83,11 +83,11 @@ func (r Router) MayReadHybrid() bool { return r.number() >= apiHybrid }
 
 // SharesStore reports whether all clients of the router share one store of LeaseSets. A lookup
 // may then find the LeaseSet of another client, published or not.
-func (r Router) SharesStore() bool { return r.before(apiOwnStores) }
+func (r Router) SharesStore() bool { return r.olderThan(apiOwnStores) }
 
 // checkVersion returns ErrOutdated if the router cannot serve a Client.
 func (r Router) checkVersion() error {
-	if r.before(apiX25519) {
+	if r.olderThan(apiX25519) {
 		return fmt.Errorf("%w: API version is %.20s, but 0.9.46 is needed", ErrOutdated, r.API)
 	}
 	return nil
