@@ -100,30 +100,30 @@ func (c *Config) reseedServers() *reseed.Config {
 // reseed fetches RouterInfos whenever the router knows too few working peers.
 func (r *Router) reseed() {
 	var (
-		next                    time.Time // earliest next attempt
+		nextAttempt             time.Time // earliest next attempt
 		retryDelay, repeatDelay time.Duration
 		failure                 error // error of the last attempt
-		working                 = time.Now()
+		lastWorkingAt           = time.Now()
 	)
 	if r.config.reseedServers() == nil {
-		next = working.Add(reseedCheckInterval) // Start has just read the files
+		nextAttempt = lastWorkingAt.Add(reseedCheckInterval) // Start has just read the files
 	}
 	for r.ctx.Err() == nil {
 		hasTunnels := r.hasTunnels()
 		if hasTunnels || r.health.has(ProblemClock, ProblemAddress) { // other peers would not help
-			working = time.Now()
+			lastWorkingAt = time.Now()
 		}
 		routers, floodfills := r.db.Usable()
-		few := routers < minRouters || floodfills < minFloodfills
+		tooFewRouters := routers < minRouters || floodfills < minFloodfills
 		if !r.config.strict() && hasTunnels && floodfills > 0 {
-			few = false // a private network may be that small
+			tooFewRouters = false // a private network may be that small
 		}
 		switch {
-		case !few && time.Since(working) < strandedTimeout:
-			if failure = nil; time.Since(next) > repeatDelay {
+		case !tooFewRouters && time.Since(lastWorkingAt) < strandedTimeout:
+			if failure = nil; time.Since(nextAttempt) > repeatDelay {
 				retryDelay, repeatDelay = 0, 0
 			}
-		case !time.Now().Before(next):
+		case !time.Now().Before(nextAttempt):
 			if failure = r.fetchSeeds(failure != nil); r.ctx.Err() != nil {
 				return
 			}
@@ -131,15 +131,15 @@ func (r *Router) reseed() {
 			if errors.Is(failure, reseed.ErrUnreachable) {
 				retryDelay = min(retryDelay, maxUnreachableDelay)
 			}
-			next = time.Now().Add(retryDelay + rand.N(retryDelay))
+			nextAttempt = time.Now().Add(retryDelay + rand.N(retryDelay))
 			if failure == nil && r.config.reseedServers() != nil {
 				retryDelay, repeatDelay = 0, min(max(2*repeatDelay, minRepeatDelay), maxRepeatDelay)
-				next = time.Now().Add(repeatDelay + rand.N(repeatDelay/4))
+				nextAttempt = time.Now().Add(repeatDelay + rand.N(repeatDelay/4))
 			}
 		}
 		r.report(ProblemSeeds, r.seedProblem(failure, hasTunnels))
 		if r.reseedNow.wait(r.ctx, reseedCheckInterval) && failure != nil {
-			next = time.Time{} // certificates and files were checked against a wrong clock
+			nextAttempt = time.Time{} // certificates and files were checked against a wrong clock
 		}
 	}
 }

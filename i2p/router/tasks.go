@@ -59,9 +59,9 @@ func (t trigger) wait(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// direct returns a route without tunnels. It is used for our RouterInfo, whose origin is not
+// directRoute returns a route without tunnels. It is used for our RouterInfo, whose origin is not
 // secret.
-func (r *Router) direct() (netdb.Route, error) {
+func (r *Router) directRoute() (netdb.Route, error) {
 	return netdb.Route{Gateway: r.Hash(), Send: r.transport.Send, Reachable: r.transport.Reachable}, nil
 }
 
@@ -79,7 +79,7 @@ func (r *Router) publish() {
 		if r.health.has(ProblemOffline) {
 			continue // the floodfills would be penalised for our outage
 		}
-		_, err := r.client.Store(r.ctx, r.hash, i2p.StoreRouterInfo, i2np.StoredRouterInfo(r.Info()), r.direct)
+		_, err := r.client.Store(r.ctx, r.hash, i2p.StoreRouterInfo, i2np.StoredRouterInfo(r.Info()), r.directRoute)
 		if err == nil {
 			pause, failures = publishInterval-r.machine.Now().Sub(r.Info().Published)+rand.N(publishJitter), 0
 			continue

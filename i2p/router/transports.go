@@ -204,10 +204,10 @@ func (r *Router) reachabilityChanged() {
 	r.updateInfo(func(f *facts) {
 		for i, old := range f.reach {
 			family := ssu2.Family(i)
-			now := r.udp.Reachability(family)
-			f.reach[i], moved = now, moved || old.External.IsValid() && old.External != now.External
-			if now.State != old.State {
-				r.log.Info("UDP reachability changed", "family", family.String(), "state", now.State.String())
+			current := r.udp.Reachability(family)
+			f.reach[i], moved = current, moved || old.External.IsValid() && old.External != current.External
+			if current.State != old.State {
+				r.log.Info("UDP reachability changed", "family", family.String(), "state", current.State.String())
 			}
 		}
 	})
