@@ -41,7 +41,7 @@ const (
 
 var errSealedKeys = errors.New("the sealed keys are damaged, or belong to another Destination or cluster")
 
-func keySeal(first *i2p.Keys) (cipher.AEAD, error) {
+func newKeyAEAD(first *i2p.Keys) (cipher.AEAD, error) {
 	key := ctlwire.Derive(first, sealPurpose)
 	defer clear(key[:])
 	block, err := aes.NewCipher(key[:])
@@ -52,7 +52,7 @@ func keySeal(first *i2p.Keys) (cipher.AEAD, error) {
 }
 
 func sealKeys(first, keys *i2p.Keys) ([]byte, error) {
-	aead, err := keySeal(first)
+	aead, err := newKeyAEAD(first)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func sealKeys(first, keys *i2p.Keys) ([]byte, error) {
 }
 
 func openKeys(first *i2p.Keys, hash i2p.Hash, sealed []byte) (*i2p.Keys, error) {
-	aead, err := keySeal(first)
+	aead, err := newKeyAEAD(first)
 	if err != nil {
 		return nil, err
 	}
@@ -210,21 +210,21 @@ func (n *Node) fetchKeys(missing []i2p.Hash) error {
 	}
 	var errs []error
 	for _, addr := range addrs {
-		var left []i2p.Hash
+		var stillMissing []i2p.Hash
 		for batch := range slices.Chunk(missing, maxFetch) {
 			reply, err := n.requestKeys(addr, batch)
 			errs = append(errs, err)
 			for i, hash := range batch {
 				if i >= len(reply.GetSealed()) || len(reply.GetSealed()[i]) == 0 {
-					left = append(left, hash)
+					stillMissing = append(stillMissing, hash)
 				} else if err := n.storeKeys(hash, reply.GetSealed()[i]); err != nil {
-					left, errs = append(left, hash), append(errs, err)
+					stillMissing, errs = append(stillMissing, hash), append(errs, err)
 				} else {
 					n.wakeSync()
 				}
 			}
 		}
-		if missing = left; len(missing) == 0 {
+		if missing = stillMissing; len(missing) == 0 {
 			return nil
 		}
 	}

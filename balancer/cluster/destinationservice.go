@@ -159,11 +159,11 @@ func (s service) ListDestinations(ctx context.Context, _ *clusterpb.ListDestinat
 		all = append(all, &clusterpb.Destination{Name: state.Destination(hash).Name, Address: hash.Base32()})
 	}
 	if id, _, _ := caller(ctx); id.Role == pki.Backend {
-		own, err := n.resolve(id.Destination)
+		backendDest, err := n.resolve(id.Destination)
 		if err != nil {
 			return nil, err
 		}
-		all = slices.DeleteFunc(all, func(d *clusterpb.Destination) bool { return d.GetAddress() != own.Base32() })
+		all = slices.DeleteFunc(all, func(d *clusterpb.Destination) bool { return d.GetAddress() != backendDest.Base32() })
 	}
 	return &clusterpb.ListDestinationsReply{Destinations: all}, nil
 }

@@ -50,8 +50,8 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 		}
 		// A new leader does not know the owner's round-trip time, so it estimates the latency from
 		// Raft's timing.
-		find := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
-		if wait := max(o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leaderSince.Add(find).Sub(now)); wait > 0 {
+		searchTimeout := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
+		if wait := max(o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leaderSince.Add(searchTimeout).Sub(now)); wait > 0 {
 			return nil, wait
 		}
 	}

@@ -205,16 +205,16 @@ func (c *JoinConfig) check() error {
 
 // redeem requests a certificate from the token's balancers. It retries during an election.
 func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinReply, error) {
-	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
 		reply, electing, err := c.redeemOnce(ctx, csr)
-		if !electing || waiting.Err() != nil {
+		if !electing || waitCtx.Err() != nil {
 			return reply, err
 		}
 		select {
 		case <-time.After(retryDelay):
-		case <-waiting.Done():
+		case <-waitCtx.Done():
 		}
 	}
 }
@@ -309,7 +309,7 @@ func newDir(dir string) error {
 	if info, err := nodedir.Read(dir); err == nil {
 		return fmt.Errorf("%s belongs to %s %q: use another directory: %w", dir, info.Role, info.Name, ErrExists)
 	}
-	if left, err := os.ReadDir(dir); err == nil && len(left) > 0 {
+	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
 		return fmt.Errorf("%s is not empty: use another directory, or remove what an interrupted attempt has left: %w", dir, ErrExists)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -265,7 +265,7 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 	}
 	at := slices.IndexFunc(roles, func(role pki.Role) bool {
 		id = pki.Identity{Cluster: n.info.Cluster, Role: role, Name: invite.Name, Destination: scopeOf(invite)}
-		return redeems(ca, r, id, invite)
+		return provesInvite(ca, r, id, invite)
 	})
 	if at < 0 {
 		return invite, id, inviteError(ledger.ErrUnknownInvite)
@@ -277,8 +277,8 @@ func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.
 	return invite, id, nil
 }
 
-// redeems reports whether the request proves the secret of an invitation for id.
-func redeems(ca *pki.CA, r *clusterpb.JoinRequest, id pki.Identity, invite ledger.Invite) bool {
+// provesInvite reports whether the request proves the secret of an invitation for id.
+func provesInvite(ca *pki.CA, r *clusterpb.JoinRequest, id pki.Identity, invite ledger.Invite) bool {
 	expires := time.Unix(int64(invite.Expires), 0)
 	if r.GetVersion() == legacyJoinVersion {
 		return ca.Redeems(r.GetSecret(), invite.ID, id, expires)

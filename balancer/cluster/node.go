@@ -123,7 +123,7 @@ func Start(cfg Config) (*Node, error) {
 	n.added.Store(&map[i2p.Hash]*destination{})
 	for _, step := range []func() error{n.load, n.unlock, n.listen, n.open} {
 		if err := step(); err != nil {
-			n.abandon()
+			n.cleanUpFailedStart()
 			return nil, err
 		}
 	}
@@ -133,7 +133,7 @@ func Start(cfg Config) (*Node, error) {
 		n.serveSocket()
 	}
 	n.running.Go(n.becomeMember)
-	n.running.Go(n.work)
+	n.running.Go(n.runBalancer)
 	n.running.Go(n.renew)
 	n.running.Go(n.watchIsolation)
 	n.running.Go(n.closeRefusedConns)
@@ -256,8 +256,8 @@ func (n *Node) serve() {
 	n.running.Go(func() { _ = n.server.Serve(n.port.grpc) }) // returns when the port closes
 }
 
-// abandon cleans up after a failed Start.
-func (n *Node) abandon() {
+// cleanUpFailedStart cleans up after a failed Start.
+func (n *Node) cleanUpFailedStart() {
 	n.stop()
 	if n.store != nil {
 		n.store.Close()
@@ -336,10 +336,10 @@ func (n *Node) Reload() error { return n.creds.Reload() }
 // checkInterval is the time between checks for changes that cause no event.
 const checkInterval = time.Second
 
-// work runs a balancer.Balancer whenever this node can lead.
+// runBalancer runs a balancer.Balancer whenever this node can lead.
 //
 //	locked --keys--> waiting for voters --Expect--> following or leading --keys removed--> locked
-func (n *Node) work() {
+func (n *Node) runBalancer() {
 	for n.ctx.Err() == nil {
 		changed := n.memory.Changed()
 		keys, ok := n.memory.Keys()
@@ -446,14 +446,14 @@ func (n *Node) becomeMember() {
 	if n.hasMembers() || n.info.First {
 		return
 	}
-	last := ""
+	lastErrText := ""
 	for n.ctx.Err() == nil {
 		err := n.client().becomeMember(n.ctx, n.info.Address, n.info.Voter)
 		if err == nil {
 			return
 		}
-		if n.ctx.Err() == nil && err.Error() != last {
-			last = err.Error()
+		if n.ctx.Err() == nil && err.Error() != lastErrText {
+			lastErrText = err.Error()
 			n.cfg.Logger.Warn("cannot become a cluster member; retrying", "err", err)
 		}
 		n.wait(nil)
