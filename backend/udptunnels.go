@@ -33,14 +33,14 @@ const maxTunnelAcks = 32
 
 // udpTunnels tracks the UDP tunnels that have sent a datagram.
 type udpTunnels struct {
-	waiting chan struct{} // semaphore for the acks that wait for a lookup
+	lookupSem chan struct{} // semaphore for the acks that wait for a lookup
 
-	mu   sync.Mutex
-	last lru.Cache[i2p.Hash, string] // each tunnel's last sequence number
+	mu       sync.Mutex
+	lastSeqn lru.Cache[i2p.Hash, string] // each tunnel's last sequence number
 }
 
 func newUDPTunnels() udpTunnels {
-	return udpTunnels{waiting: make(chan struct{}, maxTunnelAcks)}
+	return udpTunnels{lookupSem: make(chan struct{}, maxTunnelAcks)}
 }
 
 // ackTunnel handles a received datagram's options. It reports whether the datagram is otherwise
@@ -65,10 +65,10 @@ func (t *udpTunnels) lastNumber(tunnel i2p.Hash, seqn string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, err := strconv.ParseUint(seqn, 10, 32); err == nil {
-		t.last.Put(tunnel, seqn)
+		t.lastSeqn.Put(tunnel, seqn)
 		return seqn
 	}
-	last, _ := t.last.Get(tunnel)
+	last, _ := t.lastSeqn.Get(tunnel)
 	return cmp.Or(last, "0")
 }
 
@@ -98,13 +98,13 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 		return
 	}
 	select {
-	case h.tunnels.waiting <- struct{}{}:
+	case h.tunnels.lookupSem <- struct{}{}:
 	default:
 		return // the tunnel will repeat its request
 	}
 	go func() {
 		defer h.recoverPanic("a UDP tunnel gets no ack")
-		defer func() { <-h.tunnels.waiting }()
+		defer func() { <-h.tunnels.lookupSem }()
 		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 		defer cancel()
 		if found, err := h.resolveHash(ctx, to.Hash, h.Lookup); err == nil {

@@ -20,10 +20,10 @@ type peer struct {
 	deliver     func(sam.Packet) // handles a received packet
 	stop        func()
 
-	mu       sync.Mutex
-	frontend int
-	since    time.Time // when the session started
-	sent     []int     // packets sent, by frontend
+	mu           sync.Mutex
+	frontend     int
+	sessionStart time.Time // when the session started
+	sent         []int     // packets sent, by frontend
 }
 
 // newPeer returns a peer that starts a session with the given frontend. The caller must then call
@@ -36,7 +36,7 @@ func (n *Net) newPeer(frontend int, unpublished bool) *peer {
 	}
 	return &peer{
 		Keys: keys, net: n, unpublished: unpublished, in: newWire(), out: newWire(),
-		frontend: frontend, since: time.Now(), sent: make([]int, len(n.frontends)),
+		frontend: frontend, sessionStart: time.Now(), sent: make([]int, len(n.frontends)),
 	}
 }
 
@@ -62,8 +62,8 @@ func (r *peer) receive(frontend int, p sam.Packet) {
 			r.mu.Unlock()
 			return
 		}
-		if time.Since(r.since) > SessionAge {
-			r.frontend, r.since = frontend, time.Now()
+		if time.Since(r.sessionStart) > SessionAge {
+			r.frontend, r.sessionStart = frontend, time.Now()
 		}
 	}
 	r.mu.Unlock()
@@ -86,7 +86,7 @@ func (r *peer) send(p sam.Packet) {
 func (r *peer) Use(frontend int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.frontend, r.since = frontend, time.Now()
+	r.frontend, r.sessionStart = frontend, time.Now()
 }
 
 // Frontend returns the frontend that r sends through.

@@ -12,36 +12,36 @@ type pipe struct {
 	closed chan struct{}
 	once   sync.Once
 
-	mu   sync.Mutex
-	flow chan struct{} // closed while the pipe is not frozen
+	mu       sync.Mutex
+	unfrozen chan struct{} // closed while the pipe is not frozen
 }
 
 func newPipe(c *memconn.Conn) *pipe {
-	p := &pipe{Conn: c, closed: make(chan struct{}), flow: make(chan struct{})}
-	close(p.flow)
+	p := &pipe{Conn: c, closed: make(chan struct{}), unfrozen: make(chan struct{})}
+	close(p.unfrozen)
 	return p
 }
 
 func (p *pipe) freeze() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.flow = make(chan struct{})
+	p.unfrozen = make(chan struct{})
 }
 
 func (p *pipe) thaw() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	select {
-	case <-p.flow:
+	case <-p.unfrozen:
 	default:
-		close(p.flow)
+		close(p.unfrozen)
 	}
 }
 
 // wait blocks while the pipe is frozen and open.
 func (p *pipe) wait() {
 	p.mu.Lock()
-	flow := p.flow
+	flow := p.unfrozen
 	p.mu.Unlock()
 	select {
 	case <-flow:

@@ -45,7 +45,7 @@ func (i *instance) receive() error {
 		case *pluginpb.FromPlugin_Lookup:
 			i.lookUp(m.Lookup)
 		case *pluginpb.FromPlugin_Health:
-			i.reported.Store(m.Health)
+			i.reportedHealth.Store(m.Health)
 		default: // from a later version of the protocol
 			i.log.Debug("ignoring unknown message from plugin", "message", fmt.Sprintf("%T", m))
 		}
@@ -73,10 +73,10 @@ func (i *instance) open(m *pluginpb.Open) {
 	case i.opened <- struct{}{}:
 	default:
 	}
-	answer := &pluginpb.Opened{Id: m.GetId()}
-	answer.Error, answer.Code = encodeError(err)
+	reply := &pluginpb.Opened{Id: m.GetId()}
+	reply.Error, reply.Code = encodeError(err)
 	i.log.Debug("plugin opened a port", "kind", m.GetKind(), "port", m.GetPort(), "err", err)
-	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: answer}})
+	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Opened{Opened: reply}})
 }
 
 func encodeError(err error) (string, pluginpb.ErrorCode) {
@@ -100,9 +100,9 @@ func (i *instance) lookUp(m *pluginpb.Lookup) {
 		ctx, cancel := context.WithTimeout(i.ctx, lookupTimeout)
 		defer cancel()
 		dest, err := i.s.node.Lookup(ctx, m.GetName())
-		answer := &pluginpb.LookedUp{Id: m.GetId(), Destination: dest.Bytes()}
-		answer.Error, answer.Code = encodeError(err)
-		i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_LookedUp{LookedUp: answer}})
+		reply := &pluginpb.LookedUp{Id: m.GetId(), Destination: dest.Bytes()}
+		reply.Error, reply.Code = encodeError(err)
+		i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_LookedUp{LookedUp: reply}})
 	}()
 }
 
@@ -145,16 +145,16 @@ func (i *instance) watchHealth(ctx context.Context) {
 func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.HealthClient) bool {
 	ctx, cancel := context.WithTimeout(ctx, i.s.timing.health)
 	defer cancel()
-	answer, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: "plugin"})
-	return err == nil && answer.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING
+	reply, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: "plugin"})
+	return err == nil && reply.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING
 }
 
-// problem returns the value for InstanceStats.Problem.
-func (i *instance) problem() string {
+// healthError returns the value for InstanceStats.Problem.
+func (i *instance) healthError() string {
 	if sentAt := i.checkSentAt.Load(); sentAt != nil && time.Since(*sentAt) > i.s.timing.health*3/4 {
 		return "plugin is not responding to health checks"
 	}
-	return shorten(i.reported.Load().GetError(), 500)
+	return shorten(i.reportedHealth.Load().GetError(), 500)
 }
 
 // Health returns why the plugin cannot serve new visitors, or nil.

@@ -23,10 +23,10 @@ type dataSocket struct {
 
 	loggedAt time.Time // when the limit was last logged; owned by accept
 
-	mu     sync.Mutex
-	closed bool
-	conns  map[net.Conn]struct{}
-	all    sync.WaitGroup
+	mu       sync.Mutex
+	closed   bool
+	conns    map[net.Conn]struct{}
+	handlers sync.WaitGroup
 }
 
 func (i *instance) listenData() (*dataSocket, error) {
@@ -86,7 +86,7 @@ func (d *dataSocket) track(conn net.Conn) {
 		return
 	}
 	d.conns[conn] = struct{}{}
-	d.all.Go(func() {
+	d.handlers.Go(func() {
 		d.serve(conn)
 		conn.Close()
 		d.mu.Lock()
@@ -145,7 +145,7 @@ func (d *dataSocket) close(limit time.Duration) {
 	defer time.AfterFunc(limit, d.closeConns).Stop()
 	stop := context.AfterFunc(d.i.s.closing, d.closeConns)
 	defer stop()
-	d.all.Wait()
+	d.handlers.Wait()
 }
 
 func (d *dataSocket) closeConns() {

@@ -20,13 +20,13 @@ import (
 
 // An instance is one process of the plugin.
 type instance struct {
-	s     *Supervisor
-	spec  *spec
-	log   *slog.Logger
-	logs  *logs
-	dir   string // directory of the instance's sockets
-	token pluginwire.Token
-	since time.Time
+	s         *Supervisor
+	spec      *spec
+	log       *slog.Logger
+	logs      *logs
+	dir       string // directory of the instance's sockets
+	token     pluginwire.Token
+	startTime time.Time
 
 	client         *goplugin.Client
 	conn           *grpc.ClientConn
@@ -38,7 +38,7 @@ type instance struct {
 	traffic        traffic
 	unhealthy      atomic.Int32
 	checkSentAt    atomic.Pointer[time.Time] // when the oldest unanswered health check was sent
-	reported       atomic.Pointer[pluginpb.Health]
+	reportedHealth atomic.Pointer[pluginpb.Health]
 	misuseLoggedAt atomic.Int64 // when a misuse was logged, in Unix seconds
 
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
@@ -63,7 +63,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		return nil, err
 	}
 	i := &instance{
-		s: s, spec: spec.use(), dir: dir, since: time.Now(), state: Starting,
+		s: s, spec: spec.use(), dir: dir, startTime: time.Now(), state: Starting,
 		log: s.log, logs: &logs{log: s.log, limit: &s.logLimit},
 		out: newOutbox(), lookups: make(chan struct{}, maxLookups),
 		opened: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cleanedUp: make(chan struct{}),
@@ -88,8 +88,8 @@ func (i *instance) killProcess() {
 	}
 }
 
-// started records the instance's process once it has started.
-func (i *instance) started(p *process) {
+// setProcess records the instance's process once it has started.
+func (i *instance) setProcess(p *process) {
 	i.mu.Lock()
 	i.process = p
 	i.mu.Unlock()
@@ -179,7 +179,7 @@ func (i *instance) cleanUp() {
 }
 
 func (i *instance) exitAttrs() []any {
-	attrs := []any{"pid", i.pid(), "status", i.status(), "duration", time.Since(i.since).Round(time.Millisecond)}
+	attrs := []any{"pid", i.pid(), "status", i.status(), "duration", time.Since(i.startTime).Round(time.Millisecond)}
 	if i.err != nil {
 		attrs = append(attrs, "err", i.err)
 		if last := i.logs.last(); len(last) > 0 {

@@ -50,12 +50,12 @@ func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) 
 	if err != nil {
 		return nil, err
 	}
-	if err := i.startWithin(ctx, i.begin); err != nil {
+	if err := i.startWithin(ctx, i.startService); err != nil {
 		i.discard(err)
 		return nil, err
 	}
 	i.log.Info("plugin ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum,
-		"duration", time.Since(i.since).Round(time.Millisecond))
+		"duration", time.Since(i.startTime).Round(time.Millisecond))
 	go i.run()
 	return i, nil
 }
@@ -165,8 +165,8 @@ func (i *instance) describe() error {
 	return nil
 }
 
-// begin requests the plugin's description, and starts its service.
-func (i *instance) begin() (err error) {
+// startService requests the plugin's description, and starts its service.
+func (i *instance) startService() (err error) {
 	if err := i.describe(); err != nil {
 		return err
 	}

@@ -33,15 +33,15 @@ type logs struct {
 // writer.
 func (l *logs) readFrom(r io.Reader) {
 	in := bufio.NewReaderSize(r, 64<<10)
-	flood := 0
+	suppressedBytes := 0
 	for {
 		line, cut, err := readLine(in)
 		if len(line) > 0 || cut > 0 {
-			if l.line(line, cut) {
-				flood = 0
-			} else if flood += len(line) + cut + 1; flood >= floodRate/32 {
-				time.Sleep(throttle(flood))
-				flood = 0
+			if l.logLine(line, cut) {
+				suppressedBytes = 0
+			} else if suppressedBytes += len(line) + cut + 1; suppressedBytes >= floodRate/32 {
+				time.Sleep(throttle(suppressedBytes))
+				suppressedBytes = 0
 			}
 		}
 		if err != nil {
@@ -70,15 +70,15 @@ func readLine(in *bufio.Reader) (line []byte, cut int, err error) {
 	return line, 0, err
 }
 
-// line logs a line. It returns false if the rate limit suppressed the line.
-func (l *logs) line(line []byte, cut int) bool {
+// logLine logs a line. It returns false if the rate limit suppressed the line.
+func (l *logs) logLine(line []byte, cut int) bool {
 	ok, suppressed := l.limit.allow(time.Now())
 	l.logSuppressed(suppressed)
 	if !ok {
 		return false
 	}
 	parsed := parseLine(line, cut)
-	l.keep(parsed)
+	l.addToTail(parsed)
 	l.log.LogAttrs(context.Background(), parsed.level, parsed.text, parsed.attrs...)
 	return true
 }
@@ -89,7 +89,7 @@ func (l *logs) logSuppressed(n uint64) {
 	}
 }
 
-func (l *logs) keep(line logLine) {
+func (l *logs) addToTail(line logLine) {
 	text := shorten(line.text, maxTailLine)
 	for _, a := range line.attrs {
 		text = shorten(text+" "+a.String(), maxTailLine)
@@ -119,9 +119,9 @@ func (l *logs) last() []string {
 // A lineWriter receives the log fragments that go-plugin forwards: a Go program's os.Stdout and
 // os.Stderr.
 type lineWriter struct {
-	logs *logs
-	part []byte
-	cut  int
+	logs    *logs
+	partial []byte
+	cut     int
 }
 
 func (w *lineWriter) Write(p []byte) (int, error) {
@@ -132,18 +132,18 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 			break
 		}
 		w.add(p[:at])
-		if !w.logs.line(w.part, w.cut) {
+		if !w.logs.logLine(w.partial, w.cut) {
 			time.Sleep(throttle(at))
 		}
-		w.part, w.cut, p = w.part[:0], 0, p[at+1:]
+		w.partial, w.cut, p = w.partial[:0], 0, p[at+1:]
 	}
 	w.add(p)
 	return n, nil
 }
 
 func (w *lineWriter) add(p []byte) {
-	fits := min(len(p), maxLine-len(w.part))
-	w.part = append(w.part, p[:fits]...)
+	fits := min(len(p), maxLine-len(w.partial))
+	w.partial = append(w.partial, p[:fits]...)
 	w.cut += len(p) - fits
 }
 

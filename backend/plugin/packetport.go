@@ -24,11 +24,11 @@ type packetPort struct {
 	conn net.PacketConn
 	sink atomic.Pointer[packetSink]
 
-	mu     sync.Mutex
-	owner  *binding
-	sinks  map[*binding]*packetSink
-	change chan struct{} // closed when sink changes
-	closed bool
+	mu          sync.Mutex
+	owner       *binding
+	sinks       map[*binding]*packetSink
+	sinkChanged chan struct{} // closed when sink changes
+	closed      bool
 }
 
 // A packetSink is an instance's connection for the datagrams of a port.
@@ -40,7 +40,7 @@ type packetSink struct {
 }
 
 func newPacketPort(conn net.PacketConn) *packetPort {
-	return &packetPort{conn: conn, sinks: make(map[*binding]*packetSink), change: make(chan struct{})}
+	return &packetPort{conn: conn, sinks: make(map[*binding]*packetSink), sinkChanged: make(chan struct{})}
 }
 
 func (p *packetPort) close() {
@@ -49,7 +49,7 @@ func (p *packetPort) close() {
 	if !p.closed {
 		p.closed = true
 		p.conn.Close()
-		close(p.change)
+		close(p.sinkChanged)
 	}
 }
 
@@ -66,8 +66,8 @@ func (p *packetPort) assignLocked() {
 	if p.closed || p.sink.Swap(sink) == sink {
 		return
 	}
-	close(p.change)
-	p.change = make(chan struct{})
+	close(p.sinkChanged)
+	p.sinkChanged = make(chan struct{})
 }
 
 func (p *packetPort) attach(b *binding, sink *packetSink) bool {
@@ -120,7 +120,7 @@ func (p *packetPort) await() *packetSink {
 			return sink
 		}
 		p.mu.Lock()
-		sink, change, closed := p.sink.Load(), p.change, p.closed
+		sink, change, closed := p.sink.Load(), p.sinkChanged, p.closed
 		p.mu.Unlock()
 		if sink != nil || closed {
 			return sink

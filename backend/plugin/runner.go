@@ -100,7 +100,7 @@ type processRunner struct {
 func (r *processRunner) Start(context.Context) (err error) {
 	r.process, err = startProcess(r.cmd, r.instance.spec.limits, r.instance.logs)
 	if err == nil {
-		r.instance.started(r.process)
+		r.instance.setProcess(r.process)
 	}
 	return err
 }

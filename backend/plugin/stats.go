@@ -112,8 +112,8 @@ func (t Traffic) plus(o Traffic) Traffic {
 
 func (i *instance) stats(t Traffic) InstanceStats {
 	return InstanceStats{
-		PID: i.pid(), State: i.getState(), Version: i.version(), SHA256: i.spec.sum, Since: i.since,
-		Traffic: t, Unhealthy: int(i.unhealthy.Load()), Problem: i.problem(),
+		PID: i.pid(), State: i.getState(), Version: i.version(), SHA256: i.spec.sum, Since: i.startTime,
+		Traffic: t, Unhealthy: int(i.unhealthy.Load()), Problem: i.healthError(),
 	}
 }
 

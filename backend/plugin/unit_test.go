@@ -105,9 +105,9 @@ func TestReadLine(t *testing.T) {
 
 func TestTail(t *testing.T) {
 	l := &logs{log: slog.New(slog.DiscardHandler), limit: new(logLimit)}
-	l.line([]byte("panic: lost"), 0)
+	l.logLine([]byte("panic: lost"), 0)
 	for i := range 20 {
-		l.line(fmt.Append(nil, "goroutine ", i), 0)
+		l.logLine(fmt.Append(nil, "goroutine ", i), 0)
 	}
 	last := l.last()
 	if len(last) != tailLines+1 || last[0] != "panic: lost" || last[tailLines] != "goroutine 19" {
