@@ -221,20 +221,20 @@ func (b *Bridge) Run(ctx context.Context) error {
 func (b *Bridge) accept(ln net.Listener) error {
 	local := onLoopback(ln.Addr())
 	ln = accept.WithRetry(ln, b.log)
-	for try := time.Duration(1); ; {
+	for attempt := time.Duration(1); ; {
 		nc, err := ln.Accept()
 		switch {
 		case err == nil:
-			try = 1
+			attempt = 1
 			b.group.Go(func() { b.serve(nc, local) })
 		case errors.Is(err, net.ErrClosed) || b.ctx.Err() != nil:
 			return nil
-		case try == maxTries:
+		case attempt == maxTries:
 			return fmt.Errorf("accept SAM clients on %v: %w", ln.Addr(), err)
 		default: // a temporary error
 			b.stats.refused.Add(1)
-			time.Sleep(try * 20 * time.Millisecond)
-			try++
+			time.Sleep(attempt * 20 * time.Millisecond)
+			attempt++
 		}
 	}
 }
@@ -382,16 +382,16 @@ func (q *queues) add(c *conn) {
 
 // victim returns the oldest connection of the network that has the most connections, or nil.
 func (q *queues) victim() *conn {
-	var fullest []*conn
+	var longest []*conn
 	for _, conns := range q.byNetwork {
-		if len(conns) > len(fullest) {
-			fullest = conns
+		if len(conns) > len(longest) {
+			longest = conns
 		}
 	}
-	if len(fullest) == 0 {
+	if len(longest) == 0 {
 		return nil
 	}
-	return fullest[0]
+	return longest[0]
 }
 
 // remove removes c, and reports whether it was present.

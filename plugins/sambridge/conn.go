@@ -314,14 +314,14 @@ var handlers = [sam.Kinds]func(*conn) error{
 
 // unknown replies to an unknown command with "VERB STATUS", as Java I2P does.
 func (c *conn) unknown() error {
-	verb, problem := c.Command.Verb, "unsupported command"
+	verb, reason := c.Command.Verb, "unsupported command"
 	if c.Command.Action == "" {
-		problem = "missing or unknown subcommand"
+		reason = "missing or unknown subcommand"
 	}
 	if !printable(verb) {
 		return sam.Refusef(sam.ResultI2PError, "unsupported command, enter HELP for help")
 	}
-	return c.status(verb, sam.Refusef(sam.ResultI2PError, "%s, enter HELP for help", problem))
+	return c.status(verb, sam.Refusef(sam.ResultI2PError, "%s, enter HELP for help", reason))
 }
 
 // status sends "VERB STATUS" with the result of err.

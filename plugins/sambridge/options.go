@@ -78,8 +78,8 @@ func (s *session) readOptions(cmd *sam.Command, o *onelease.Opening) error {
 		return sam.Refusef(sam.ResultI2PError, "option i2cp.accessList: %v", err)
 	}
 	limits := &o.Backend.Streams.Limits
-	if own := s.b.cfg.Limits.Streams; limits.Streams <= 0 || limits.Streams > own {
-		limits.Streams = own
+	if bridgeLimit := s.b.cfg.Limits.Streams; limits.Streams <= 0 || limits.Streams > bridgeLimit {
+		limits.Streams = bridgeLimit
 	}
 	limits.StreamsPerRemote = limits.Streams // one peer may use all of them, as in Java I2P
 	limits.Allow = set.access.filter()
@@ -156,11 +156,11 @@ const (
 	styleDatagram3
 	styleRaw
 	stylePrimary
-	styles
+	numStyles
 )
 
 // styleRows holds the names of the styles, and their I2CP protocols.
-var styleRows = [styles]struct {
+var styleRows = [numStyles]struct {
 	name     string
 	protocol uint8
 }{
@@ -183,7 +183,7 @@ func styleOf(name string) (style, bool) {
 	if name == "MASTER" {
 		return stylePrimary, true
 	}
-	for s := range styles {
+	for s := range numStyles {
 		if styleRows[s].name == name {
 			return s, true
 		}

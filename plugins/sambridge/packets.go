@@ -146,22 +146,22 @@ func (c *conn) onPacketSend(raw bool) error {
 		c.reply(kind.Row().Reply, sam.Refusef(sam.ResultI2PError, "%v needs SIZE=n, from 1 to %d", kind, sam.MaxPayload))
 		return errDone
 	}
-	s, refused := c.packetSession(raw)
+	s, sendErr := c.packetSession(raw)
 	var out outgoingPacket
-	if refused == nil {
+	if sendErr == nil {
 		to, _ := c.Command.Bytes("DESTINATION")
-		out, refused = s.readPacket(&c.Command, to)
+		out, sendErr = s.readPacket(&c.Command, to)
 	}
 	payload, err := c.Reader.Payload(size)
 	if err != nil {
 		return err
 	}
-	if refused == nil {
-		refused = s.sendPacket(out, payload, func(err error) { c.reply(kind.Row().Reply, err) })
+	if sendErr == nil {
+		sendErr = s.sendPacket(out, payload, func(err error) { c.reply(kind.Row().Reply, err) })
 	}
-	if refused != nil {
+	if sendErr != nil {
 		c.b.stats.unsentDatagrams.Add(1)
-		return c.reply(kind.Row().Reply, refused)
+		return c.reply(kind.Row().Reply, sendErr)
 	}
 	return nil
 }
@@ -379,10 +379,10 @@ func (s *session) endForward() {
 // address, or the bridge could be used to send to any machine that it can reach. Datagrams are not
 // encrypted, so they are forwarded to another machine only with Config.AllowPlain.
 func (s *session) forwardIP() (netip.Addr, error) {
-	own := ipOf(s.control.Conn.RemoteAddr())
-	ip, err := own, error(nil)
+	clientIP := ipOf(s.control.Conn.RemoteAddr())
+	ip, err := clientIP, error(nil)
 	switch s.ForwardHost {
-	case "", own.String():
+	case "", clientIP.String():
 	case "localhost":
 		ip = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	default:
@@ -392,10 +392,10 @@ func (s *session) forwardIP() (netip.Addr, error) {
 		ip = ip.Unmap()
 	}
 	switch {
-	case ip.IsLoopback() && own.IsLoopback():
+	case ip.IsLoopback() && clientIP.IsLoopback():
 		return ip, nil
-	case ip != own:
-		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is not your own address, %v; datagrams are forwarded to no other", ip, own)
+	case ip != clientIP:
+		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is not your own address, %v; datagrams are forwarded to no other", ip, clientIP)
 	case !s.b.cfg.AllowPlain:
 		return ip, sam.Refusef(sam.ResultI2PError, "HOST=%v is another machine, and forwarded datagrams are not encrypted; omit PORT to receive them on this connection", ip)
 	}

@@ -27,9 +27,9 @@ type proxyConn struct {
 	halfClosed   atomic.Bool
 	outboundDone atomic.Bool // the client has closed its side
 	once         sync.Once
-	// answeredAt is the time of the reply to CONNECT, or zero if no reply was sent. clientSent is
+	// repliedAt is the time of the reply to CONNECT, or zero if no reply was sent. clientSent is
 	// closed when the client first sends data after that reply.
-	answeredAt time.Time
+	repliedAt  time.Time
 	clientSent chan struct{}
 	hasSent    bool // clientSent is closed; used only by the goroutine that reads from the client
 }
@@ -41,11 +41,11 @@ type proxyConn struct {
 const firstBytesDelay = 100 * time.Millisecond
 
 // startDelay starts the firstBytesDelay.
-func (j *proxyConn) startDelay() { j.answeredAt, j.clientSent = time.Now(), make(chan struct{}) }
+func (j *proxyConn) startDelay() { j.repliedAt, j.clientSent = time.Now(), make(chan struct{}) }
 
 // delayFirstBytes waits until the client can be assumed to have read its reply.
 func (j *proxyConn) delayFirstBytes() {
-	wait := time.Until(j.answeredAt.Add(firstBytesDelay))
+	wait := time.Until(j.repliedAt.Add(firstBytesDelay))
 	if wait <= 0 {
 		return
 	}
@@ -91,7 +91,7 @@ func (j *proxyConn) copyOutbound(early []byte) {
 		return
 	}
 	j.outboundDone.Store(true)
-	j.halfOpen()
+	j.markHalfOpen()
 	if err := j.st.CloseWrite(); err != nil {
 		j.abort()
 	}
@@ -103,7 +103,7 @@ func (j *proxyConn) finishInbound(err error) {
 		j.abort()
 		return
 	}
-	j.halfOpen()
+	j.markHalfOpen()
 	if closer, ok := j.nc.(interface{ CloseWrite() error }); ok {
 		closer.CloseWrite()
 	} else {
@@ -111,14 +111,14 @@ func (j *proxyConn) finishInbound(err error) {
 	}
 }
 
-// halfOpen starts the idle timeout for the remaining direction.
-func (j *proxyConn) halfOpen() {
+// markHalfOpen starts the idle timeout for the remaining direction.
+func (j *proxyConn) markHalfOpen() {
 	j.halfClosed.Store(true)
-	j.extend()
+	j.extendDeadline()
 }
 
-// extend restarts the idle timeout of a half-open connection.
-func (j *proxyConn) extend() {
+// extendDeadline restarts the idle timeout of a half-open connection.
+func (j *proxyConn) extendDeadline() {
 	if j.halfClosed.Load() {
 		deadline := time.Now().Add(j.s.b.cfg.Limits.HalfOpenTime)
 		j.nc.SetReadDeadline(deadline)
@@ -157,7 +157,7 @@ func reset(nc net.Conn) {
 
 // copyIn copies from the stream to the client. It returns nil at the stream's EOF.
 func (j *proxyConn) copyIn() error {
-	for first := !j.answeredAt.IsZero(); ; first = false {
+	for first := !j.repliedAt.IsZero(); ; first = false {
 		j.st.AwaitRead()
 		if first {
 			j.delayFirstBytes()
@@ -174,7 +174,7 @@ func (j *proxyConn) copyIn() error {
 		if err != nil {
 			return err
 		}
-		j.extend()
+		j.extendDeadline()
 	}
 }
 
@@ -205,7 +205,7 @@ func (j *proxyConn) copyOut() error {
 		if err != nil {
 			return err
 		}
-		j.extend()
+		j.extendDeadline()
 	}
 }
 
