@@ -43,15 +43,15 @@ func (c Config) describePlugin(ctx context.Context) (*PluginReport, error) {
 
 func (w *world) pluginsReady() bool {
 	for _, s := range w.plugins {
-		if running(s) == 0 {
+		if runningPID(s) == 0 {
 			return false
 		}
 	}
 	return true
 }
 
-// running returns the PID of the serving process, or 0 if there is none.
-func running(s *plugin.Supervisor) int {
+// runningPID returns the PID of the serving process, or 0 if there is none.
+func runningPID(s *plugin.Supervisor) int {
 	for _, i := range s.Stats().Instances {
 		if i.State == plugin.Running {
 			return i.PID
@@ -67,7 +67,7 @@ var errNoPlugin = errors.New("no plugin process is running, so none can be kille
 func (r *run) killPlugin() error {
 	pid := 0
 	for _, s := range r.world.plugins {
-		pid = cmp.Or(pid, running(s))
+		pid = cmp.Or(pid, runningPID(s))
 	}
 	if pid == 0 {
 		return errNoPlugin

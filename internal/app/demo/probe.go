@@ -32,27 +32,27 @@ const (
 type probes struct {
 	mu     sync.Mutex
 	byCode map[string]int
-	// answers holds the start and completion times of the answered requests.
-	answers [][2]time.Time
-	notHTTP bool // a response was not HTTP
+	// completed holds the start and completion times of the answered requests.
+	completed [][2]time.Time
+	notHTTP   bool // a response was not HTTP
 }
 
 func newProbes() *probes { return &probes{byCode: map[string]int{}} }
 
-func (p *probes) answered(start time.Time, code int) {
+func (p *probes) recordResponse(start time.Time, code int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.byCode[strconv.Itoa(code)]++
-	p.answers = append(p.answers, [2]time.Time{start, time.Now()})
+	p.completed = append(p.completed, [2]time.Time{start, time.Now()})
 }
 
 // errNotHTTP means that the plugin does not serve a web site.
 var errNotHTTP = errors.New("the plugin does not speak HTTP, and the demo's visitors load web pages; " +
 	"\"onelease up --plugin PATH\" runs any plugin")
 
-// failed records a failed request if the cause is that the plugin does not speak HTTP. Package
+// recordFailure records a failed request if the cause is that the plugin does not speak HTTP. Package
 // net/http has no sentinel error for that.
-func (p *probes) failed(err error) {
+func (p *probes) recordFailure(err error) {
 	if strings.Contains(err.Error(), "malformed HTTP") {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -78,7 +78,7 @@ func (p *probes) check() error {
 func (p *probes) firstAfter(at time.Time) (first time.Time, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, a := range p.answers {
+	for _, a := range p.completed {
 		if a[0].After(at) && (!ok || a[1].Before(first)) {
 			first, ok = a[1], true
 		}
@@ -107,16 +107,16 @@ func (p *prober) run(ctx context.Context) {
 	if !retry.Sleep(ctx, rand.N(time.Second)) {
 		return
 	}
-	fetching, stop := context.WithCancel(context.WithoutCancel(ctx))
+	fetchCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(responseTimeout, stop) })()
 	for ctx.Err() == nil && !p.isServed() {
-		p.fetch(fetching)
+		p.fetch(fetchCtx)
 	}
-	var all sync.WaitGroup
-	defer all.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for retry.Sleep(ctx, probeInterval) {
-		all.Go(func() { p.fetch(fetching) })
+		wg.Go(func() { p.fetch(fetchCtx) })
 	}
 }
 
@@ -125,17 +125,17 @@ func (p *prober) run(ctx context.Context) {
 func (p *prober) fetch(ctx context.Context) {
 	start := time.Now()
 	number := p.tally.Send(p.number, start)
-	code, err := p.try(ctx)
+	code, err := p.roundTrip(ctx)
 	if err != nil {
-		p.probes.failed(err)
+		p.probes.recordFailure(err)
 		return
 	}
 	p.tally.Answer(p.number, number)
-	p.probes.answered(start, code)
-	p.first.Do(func() { close(p.served) })
+	p.probes.recordResponse(start, code)
+	p.servedOnce.Do(func() { close(p.served) })
 }
 
-func (p *prober) try(ctx context.Context) (code int, err error) {
+func (p *prober) roundTrip(ctx context.Context) (code int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url, nil)

@@ -43,8 +43,8 @@ type client struct {
 	// served is closed when the first response has arrived. Further requests and the download wait
 	// for that, because a visitor that sends two first packets at once may start sessions with two
 	// members, and alternate between them.
-	served chan struct{}
-	first  sync.Once
+	served     chan struct{}
+	servedOnce sync.Once
 }
 
 // newClient adds a visitor. It publishes its LeaseSet, as SAM programs do, unless cfg.Unpublished
@@ -124,5 +124,5 @@ func (c *client) receive(m i2cp.Payload) {
 		return
 	}
 	c.tally.Answer(c.number, int(binary.BigEndian.Uint64(d.Payload)))
-	c.first.Do(func() { close(c.served) })
+	c.servedOnce.Do(func() { close(c.served) })
 }

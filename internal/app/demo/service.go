@@ -61,14 +61,14 @@ func (s service) serveDownload(ctx context.Context, conn net.Conn) {
 	s.served.add(seed)
 	bytes := seeded(seed)
 	buffer := make([]byte, chunk)
-	left := int64(binary.BigEndian.Uint64(request[8:]))
-	for due := time.Now(); left > 0 && retry.Sleep(ctx, time.Until(due)); due = due.Add(chunkInterval) {
-		b := buffer[:min(left, chunk)]
+	remaining := int64(binary.BigEndian.Uint64(request[8:]))
+	for due := time.Now(); remaining > 0 && retry.Sleep(ctx, time.Until(due)); due = due.Add(chunkInterval) {
+		b := buffer[:min(remaining, chunk)]
 		bytes.Read(b)
 		if _, err := conn.Write(b); err != nil {
 			return
 		}
-		left -= int64(len(b))
+		remaining -= int64(len(b))
 	}
 }
 

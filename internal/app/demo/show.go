@@ -21,12 +21,12 @@ const plainInterval = 5 * time.Second
 // A display shows the demo's progress: as a table that is redrawn in place on a terminal, and
 // otherwise as plain lines. Messages stay on the screen.
 type display struct {
-	w        io.Writer
-	live     bool       // w is a terminal
-	width    func() int // of the terminal, in columns
-	drawn    int        // lines of the table on the screen
-	last     time.Time
-	lastLine string
+	w          io.Writer
+	live       bool       // w is a terminal
+	width      func() int // of the terminal, in columns
+	drawnLines int        // lines of the table on the screen
+	lastUpdate time.Time
+	lastLine   string
 }
 
 func newDisplay(cfg Config) display {
@@ -50,14 +50,14 @@ func (s *display) print(line string) {
 
 // clear erases the table.
 func (s *display) clear() {
-	if s.drawn > 0 {
-		fmt.Fprintf(s.w, "\x1b[%dA\x1b[J", s.drawn)
-		s.drawn = 0
+	if s.drawnLines > 0 {
+		fmt.Fprintf(s.w, "\x1b[%dA\x1b[J", s.drawnLines)
+		s.drawnLines = 0
 	}
 }
 
 // end leaves the last table on the screen.
-func (s *display) end() { s.drawn = 0 }
+func (s *display) end() { s.drawnLines = 0 }
 
 // progress shows the routers' progress in building tunnels, if it has changed.
 func (s *display) progress(status *controlpb.Status) {
@@ -89,10 +89,10 @@ func (s *display) table(r *run) {
 		interval = tableInterval
 	}
 	now := time.Now()
-	if now.Sub(s.last) < interval {
+	if now.Sub(s.lastUpdate) < interval {
 		return
 	}
-	s.last = now
+	s.lastUpdate = now
 	if s.live {
 		s.draw(r.lines(now))
 	} else {
@@ -109,7 +109,7 @@ func (s *display) draw(lines []string) {
 		lines[i] = line[:min(len(line), width)]
 	}
 	fmt.Fprintln(s.w, strings.Join(lines, "\n"))
-	s.drawn = len(lines)
+	s.drawnLines = len(lines)
 }
 
 // line returns the state of r in one line.
@@ -157,7 +157,7 @@ func (r *run) served(now time.Time) string {
 	var words []string
 	for _, s := range r.world.plugins {
 		state := "plugin: none is ready"
-		if pid, stats := running(s), s.Stats(); pid != 0 {
+		if pid, stats := runningPID(s), s.Stats(); pid != 0 {
 			state = fmt.Sprintf("plugin: process %d, %d streams open of %d", pid, stats.StreamsOpen, stats.Streams)
 		}
 		words = append(words, state)

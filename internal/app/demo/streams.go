@@ -109,9 +109,9 @@ func (c *client) servedBy(leases []i2p.Lease) bool {
 	return 2*n > len(ls.Leases)
 }
 
-// waiting returns the number of stalled downloads, and the time until the youngest of their
+// stalledDownloads returns the number of stalled downloads, and the time until the youngest of their
 // sessions can be taken over.
-func (w *world) waiting(now time.Time) (streams int, left time.Duration) {
+func (w *world) stalledDownloads(now time.Time) (streams int, left time.Duration) {
 	for _, c := range w.downloading() {
 		if !c.download.stalled(now) {
 			continue
@@ -127,7 +127,7 @@ func (w *world) waiting(now time.Time) (streams int, left time.Duration) {
 // streamsLine describes the state of the downloads in a few words.
 func (w *world) streamsLine(now time.Time) string {
 	s := w.streams()
-	waiting, left := w.waiting(now)
+	waiting, left := w.stalledDownloads(now)
 	line := fmt.Sprintf("streams: %d opened, %.1f MB", s.Opened, float64(s.Bytes)/1e6)
 	switch {
 	case waiting > 0 && left > 0:

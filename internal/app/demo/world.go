@@ -63,13 +63,13 @@ func newWorld(cfg Config) (*world, error) {
 	if err != nil {
 		return nil, fmt.Errorf("directory for the balancer's state: %w", err)
 	}
-	quiet := slog.New(slog.DiscardHandler)
+	discardLog := slog.New(slog.DiscardHandler)
 	w := &world{
-		network: simnet.New(simnet.Config{Seed: cfg.Seed, Tunnels: simnet.TunnelTimes{Opening: cfg.firstTunnelDelay}, Logger: quiet}),
+		network: simnet.New(simnet.Config{Seed: cfg.Seed, Tunnels: simnet.TunnelTimes{Opening: cfg.firstTunnelDelay}, Logger: discardLog}),
 		dir:     dir,
 		dest:    keys.Destination,
 	}
-	if err := w.start(cfg, keys, quiet); err != nil {
+	if err := w.start(cfg, keys, discardLog); err != nil {
 		return nil, errors.Join(err, w.close())
 	}
 	w.findHosts()
@@ -78,9 +78,9 @@ func newWorld(cfg Config) (*world, error) {
 }
 
 // start starts the node, and the balancers before it if there are several.
-func (w *world) start(cfg Config, keys *i2p.Keys, quiet *slog.Logger) (err error) {
+func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err error) {
 	policy := balancer.Policy{Tunnels: cfg.Tunnels}
-	node := onelease.Config{Keys: keys, Routers: w.routers(cfg), Logger: quiet}
+	node := onelease.Config{Keys: keys, Routers: w.routers(cfg), Logger: discardLog}
 	if err := w.configureBackends(cfg, &node); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (w *world) start(cfg Config, keys *i2p.Keys, quiet *slog.Logger) (err error
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	w.local, err = cluster.StartLocal(ctx, cluster.LocalConfig{
-		Dir: w.dir, Balancers: cfg.Balancers, Keys: keys, Policy: policy, Logger: quiet,
+		Dir: w.dir, Balancers: cfg.Balancers, Keys: keys, Policy: policy, Logger: discardLog,
 	})
 	if err != nil {
 		return err

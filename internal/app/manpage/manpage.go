@@ -32,7 +32,7 @@ const columns = 72
 // Write writes a page for cmd and for each visible subcommand into dir, which must exist. The page
 // for "a b" is a-b.1.
 func Write(dir string, cmd *cobra.Command, h Header) error {
-	if err := os.WriteFile(filepath.Join(dir, name(cmd)+".1"), Page(cmd, h), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, pageName(cmd)+".1"), Page(cmd, h), 0o644); err != nil {
 		return fmt.Errorf("man page of %s: %w", cmd.CommandPath(), err)
 	}
 	for _, c := range cmd.Commands() {
@@ -49,9 +49,9 @@ func Write(dir string, cmd *cobra.Command, h Header) error {
 // Page returns the man page of one command, in troff's man macros; see man(7).
 func Page(cmd *cobra.Command, h Header) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, ".TH %s 1 %s %s %s\n", quoted(strings.ToUpper(name(cmd))), quoted(h.Date.Format(time.DateOnly)), quoted(h.Source), quoted("User Commands"))
-	fmt.Fprintf(&b, ".SH NAME\n%s \\- %s\n", line(name(cmd)), line(cmd.Short))
-	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n", line(cmd.UseLine()))
+	fmt.Fprintf(&b, ".TH %s 1 %s %s %s\n", quoted(strings.ToUpper(pageName(cmd))), quoted(h.Date.Format(time.DateOnly)), quoted(h.Source), quoted("User Commands"))
+	fmt.Fprintf(&b, ".SH NAME\n%s \\- %s\n", escapeLine(pageName(cmd)), escapeLine(cmd.Short))
+	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n", escapeLine(cmd.UseLine()))
 	if cmd.Long != "" {
 		b.WriteString(".SH DESCRIPTION\n")
 		writeText(&b, cmd.Long)
@@ -73,7 +73,7 @@ func writeText(b *bytes.Buffer, long string) {
 		if l == "" {
 			l = ".PP"
 		} else {
-			l = line(l)
+			l = escapeLine(l)
 		}
 		b.WriteString(l + "\n")
 	}
@@ -89,7 +89,7 @@ func writeVerbatim(b *bytes.Buffer, title, body string) {
 	}
 	fmt.Fprintf(b, ".SH %s\n.nf\n", title)
 	for l := range strings.SplitSeq(body, "\n") {
-		b.WriteString(line(l) + "\n")
+		b.WriteString(escapeLine(l) + "\n")
 	}
 	b.WriteString(".fi\n")
 }
@@ -98,11 +98,11 @@ func writeVerbatim(b *bytes.Buffer, title, body string) {
 func seeAlso(b *bytes.Buffer, cmd *cobra.Command) {
 	var pages []string
 	if cmd.HasParent() {
-		pages = append(pages, name(cmd.Parent()))
+		pages = append(pages, pageName(cmd.Parent()))
 	}
 	for _, c := range cmd.Commands() {
 		if hasPage(c) {
-			pages = append(pages, name(c))
+			pages = append(pages, pageName(c))
 		}
 	}
 	if len(pages) == 0 {
@@ -114,21 +114,21 @@ func seeAlso(b *bytes.Buffer, cmd *cobra.Command) {
 		if i == len(pages)-1 {
 			end = ""
 		}
-		fmt.Fprintf(b, ".BR %s (1)%s\n", line(page), end)
+		fmt.Fprintf(b, ".BR %s (1)%s\n", escapeLine(page), end)
 	}
 }
 
 // hasPage reports whether a command has a page.
 func hasPage(cmd *cobra.Command) bool { return cmd.IsAvailableCommand() && cmd.Name() != "help" }
 
-func name(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
+func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
 // escapes replaces characters that troff would change. For example, a plain "-" becomes a hyphen,
 // which cannot be copied into a shell.
 var escapes = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, "^", `\(ha`, "~", `\(ti`)
 
-// line escapes a line of text for troff, in which a leading dot would start a request.
-func line(s string) string {
+// escapeLine escapes a line of text for troff, in which a leading dot would start a request.
+func escapeLine(s string) string {
 	s = escapes.Replace(s)
 	if strings.HasPrefix(s, ".") {
 		s = `\&` + s
@@ -138,5 +138,5 @@ func line(s string) string {
 
 // quoted returns s as one argument of a macro.
 func quoted(s string) string {
-	return `"` + strings.ReplaceAll(line(s), `"`, `\(dq`) + `"`
+	return `"` + strings.ReplaceAll(escapeLine(s), `"`, `\(dq`) + `"`
 }

@@ -107,7 +107,7 @@ func (t *Tally) between(start, cutoff time.Time) Requests {
 			case r.answered[n]:
 				sum.Answered++
 			case sent.After(cutoff):
-			case t.excusedLocked(r, sent):
+			case t.explainedByKillLocked(r, sent):
 				sum.Cut++
 			default:
 				sum.Lost++
@@ -117,12 +117,12 @@ func (t *Tally) between(start, cutoff time.Time) Requests {
 	return sum
 }
 
-// excusedLocked reports whether a kill explains that a request of r went unanswered.
-func (t *Tally) excusedLocked(r *remoteTally, sent time.Time) bool {
+// explainedByKillLocked reports whether a kill explains that a request of r went unanswered.
+func (t *Tally) explainedByKillLocked(r *remoteTally, sent time.Time) bool {
 	for _, kill := range t.kills {
 		until := kill.Add(t.recoverTime)
-		if back, ok := r.recovered(kill); ok && back.Before(until) {
-			until = back
+		if recoveredAt, ok := r.recovered(kill); ok && recoveredAt.Before(until) {
+			until = recoveredAt
 		}
 		if sent.After(kill.Add(-maxFlightTime)) && sent.Before(until) {
 			return true
@@ -148,11 +148,11 @@ func (t *Tally) Recovery(kill time.Time) (time.Duration, bool) {
 	defer t.mu.Unlock()
 	var longest time.Duration
 	for i := range t.remotes {
-		back, ok := t.remotes[i].recovered(kill)
+		recoveredAt, ok := t.remotes[i].recovered(kill)
 		if !ok {
 			return 0, false
 		}
-		longest = max(longest, back.Sub(kill))
+		longest = max(longest, recoveredAt.Sub(kill))
 	}
 	return longest, true
 }

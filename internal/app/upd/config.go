@@ -100,8 +100,8 @@ func (c Config) complete() (Config, error) {
 	if c.Control == "" && c.Dir != "" {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
-	own := len(c.OwnRouters) > 0
-	err := cmp.Or(c.check(), c.TunnelSettings.check(own), c.checkRouters(), c.Visitors.Validate(own), c.Names.Validate(), c.checkSites(), c.Address.Check(), tomlconf.CheckAddresses(c))
+	ownRouters := len(c.OwnRouters) > 0
+	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.Address.Check(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}

@@ -123,14 +123,14 @@ func (p *Process) drain(router string, on bool) (err error) {
 			continue
 		}
 		wasDrained := s.drained()[router]
-		failed := s.wrap(s.node.Drain(router, on))
-		if failed != nil && on {
+		drainErr := s.wrap(s.node.Drain(router, on))
+		if drainErr != nil && on {
 			for _, s := range changed {
-				failed = errors.Join(failed, s.wrap(s.node.Drain(router, false)))
+				drainErr = errors.Join(drainErr, s.wrap(s.node.Drain(router, false)))
 			}
-			return failed
+			return drainErr
 		}
-		if err = cmp.Or(err, failed); !wasDrained {
+		if err = cmp.Or(err, drainErr); !wasDrained {
 			changed = append(changed, s)
 		}
 	}
