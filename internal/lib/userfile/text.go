@@ -145,13 +145,13 @@ func ExplainJSON(err error, text []byte) error {
 	if at < 0 || at > int64(len(text)) {
 		return err
 	}
-	before := text[:max(at-1, 0)] // the offending character is the last one that was read
-	start := 1 + bytes.LastIndexByte(before, '\n')
+	prefix := text[:max(at-1, 0)] // the offending character is the last one that was read
+	start := 1 + bytes.LastIndexByte(prefix, '\n')
 	line, _, _ := bytes.Cut(text[start:], []byte("\n"))
 	if pasted := Pasted(string(line)); pasted != "" {
 		err = errors.New(pasted)
 	}
-	return fmt.Errorf("line %d: %w", 1+bytes.Count(before, []byte("\n")), err)
+	return fmt.Errorf("line %d: %w", 1+bytes.Count(prefix, []byte("\n")), err)
 }
 
 // quoted matches a quoted string, which may contain any character, or a comment.

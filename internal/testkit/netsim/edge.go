@@ -35,7 +35,7 @@ const (
 
 // An edge is the state of a peer that models an i2pd in front of a real router.
 type edge struct {
-	active map[i2p.Hash]time.Time // when each of its connections was last used
+	lastUsed map[i2p.Hash]time.Time // when each of its connections was last used
 }
 
 // NewMachineBehindEdge returns a machine whose router connects only to a model of an i2pd on the
@@ -47,7 +47,7 @@ func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	m.Config.Edge = n.t.TempDir()
 	n.mu.Lock()
 	p := n.newPeerLocked(-len(n.peers)-1, 0, time.Now())
-	p.edge, p.crowd, p.floodfill = &edge{active: map[i2p.Hash]time.Time{}}, false, false
+	p.edge, p.crowd, p.floodfill = &edge{lastUsed: map[i2p.Hash]time.Time{}}, false, false
 	p.caps, p.ipv4, p.delay = "XR", m.address, localDelay
 	if firewalled {
 		p.caps, p.ipv4, m.address = "XU", netip.Addr{}, edgedir.LinkAddress
@@ -64,7 +64,7 @@ func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 		write("router.info", p.info(time.Now()).Bytes())
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		maps.DeleteFunc(p.edge.active, func(_ i2p.Hash, at time.Time) bool { return time.Since(at) > idleTimeout })
+		maps.DeleteFunc(p.edge.lastUsed, func(_ i2p.Hash, at time.Time) bool { return time.Since(at) > idleTimeout })
 		if time.Since(netDbSaved) < netDbInterval {
 			return
 		}
@@ -108,14 +108,14 @@ func (p *peer) echoLocked(s i2np.DatabaseStore) {
 // message arrives. Only the connections of edges are modelled; Config.BuildSuccess accounts for the
 // failures of other peers' connections.
 func (n *Network) crossUplinkLocked(from, to *peer) (delay time.Duration, ok bool) {
-	own, other := from, to
-	if own.edge == nil {
-		own, other = to, from
+	edgePeer, other := from, to
+	if edgePeer.edge == nil {
+		edgePeer, other = to, from
 	}
-	if own.edge == nil {
+	if edgePeer.edge == nil {
 		return 0, true
 	}
-	if time.Since(own.edge.active[other.hash]) > idleTimeout && !to.ipv4.IsValid() {
+	if time.Since(edgePeer.edge.lastUsed[other.hash]) > idleTimeout && !to.ipv4.IsValid() {
 		failure := introductionFailure
 		if !from.ipv4.IsValid() {
 			failure *= 2
@@ -125,6 +125,6 @@ func (n *Network) crossUplinkLocked(from, to *peer) (delay time.Duration, ok boo
 		}
 		delay = introductionTrips * medianDelay
 	}
-	own.edge.active[other.hash] = time.Now()
+	edgePeer.edge.lastUsed[other.hash] = time.Now()
 	return delay, true
 }

@@ -100,19 +100,19 @@ func (p *peer) storeLocked(s i2np.DatabaseStore) {
 
 // floodLocked stores a LeaseSet and floods it, if it is new.
 func (p *peer) floodLocked(key i2p.Hash, ls leaseSet) {
-	if !p.keepLocked(key, ls) {
+	if !p.putLeaseSetLocked(key, ls) {
 		return
 	}
 	now := time.Now()
 	for _, other := range slices.Concat(
 		p.n.closestLocked(key, now, copies, p.knows), p.n.closestLocked(key, now.Add(handover), copiesForTomorrow, p.knows),
 	) {
-		other.keepLocked(key, ls)
+		other.putLeaseSetLocked(key, ls)
 	}
 }
 
-func (p *peer) keepLocked(key i2p.Hash, ls leaseSet) bool {
-	if old, ok := p.heldLocked(key); p.crowd || !p.running() || ok && !ls.Published.After(old.Published) {
+func (p *peer) putLeaseSetLocked(key i2p.Hash, ls leaseSet) bool {
+	if old, ok := p.leaseSetLocked(key); p.crowd || !p.running() || ok && !ls.Published.After(old.Published) {
 		return false
 	}
 	if p.n.leaseSets[key] == nil {
@@ -122,7 +122,7 @@ func (p *peer) keepLocked(key i2p.Hash, ls leaseSet) bool {
 	return true
 }
 
-func (p *peer) heldLocked(key i2p.Hash) (leaseSet, bool) {
+func (p *peer) leaseSetLocked(key i2p.Hash) (leaseSet, bool) {
 	ls, ok := p.n.leaseSets[key][p]
 	return ls, ok && time.Now().Before(ls.Expires)
 }
@@ -136,10 +136,10 @@ func (n *Network) expireLocked() {
 	}
 }
 
-func (p *peer) answerLocked(l i2np.DatabaseLookup) {
+func (p *peer) handleLookupLocked(l i2np.DatabaseLookup) {
 	n := p.n
 	var m i2np.Message
-	if ls, ok := p.heldLocked(l.Key); ok {
+	if ls, ok := p.leaseSetLocked(l.Key); ok {
 		m = i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: l.Key, Type: i2p.StoreLeaseSet2, Data: ls.signed}.Body())
 	} else if other := n.peers[l.Key]; other != nil && p.hasLocked(other) {
 		m = i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: l.Key, Data: i2np.StoredRouterInfo(other.info(time.Now()))}.Body())
@@ -159,20 +159,20 @@ func (p *peer) hasLocked(other *peer) bool {
 
 // searchReplyPeersLocked returns the peers for a search reply: the closest floodfills or, for an
 // exploration, routers that are not floodfills.
-func (p *peer) searchReplyPeersLocked(l i2np.DatabaseLookup) (named []i2p.Hash) {
+func (p *peer) searchReplyPeersLocked(l i2np.DatabaseLookup) (hashes []i2p.Hash) {
 	n := p.n
 	if ordinary := len(n.slots) - len(n.floodfills); l.Kind == i2np.LookupExploration && !p.crowd {
-		for try := 0; try < min(100, ordinary) && len(named) < copies; try++ {
+		for try := 0; try < min(100, ordinary) && len(hashes) < copies; try++ {
 			if other := n.peerLocked(len(n.floodfills) + n.rand.IntN(ordinary)); p.knows(other) {
-				named = append(named, other.hash)
+				hashes = append(hashes, other.hash)
 			}
 		}
-		return named
+		return hashes
 	}
 	for _, other := range n.closestLocked(l.Key, time.Now(), copies, func(other *peer) bool { return p.knows(other) && !slices.Contains(l.Excluded, other.hash) }) {
-		named = append(named, other.hash)
+		hashes = append(hashes, other.hash)
 	}
-	return named
+	return hashes
 }
 
 // A stock router knows visitorKnownPercent percent of the floodfills, and queries up to
@@ -193,7 +193,7 @@ func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 			if l.Excluded = append(l.Excluded, p.hash); !p.running() {
 				continue
 			}
-			if ls, ok := p.heldLocked(destination); ok {
+			if ls, ok := p.leaseSetLocked(destination); ok {
 				return ls.LeaseSet2
 			}
 			named = append(named, p.searchReplyPeersLocked(l)...)

@@ -20,10 +20,10 @@ type Machine struct {
 	// logs nothing.
 	Config router.Config
 
-	n         *Network
-	address   netip.Addr
-	unplugged bool
-	clock     time.Duration
+	n           *Network
+	address     netip.Addr
+	unplugged   bool
+	clockOffset time.Duration
 }
 
 // NewMachine returns a working machine with an IPv4 address and an empty router directory.
@@ -69,7 +69,7 @@ func (m *Machine) SetUnplugged(unplugged bool) {
 func (m *Machine) SetClock(offset time.Duration) {
 	m.n.mu.Lock()
 	defer m.n.mu.Unlock()
-	m.clock = offset
+	m.clockOffset = offset
 }
 
 func (m *Machine) onlineLocked() bool { return m.address.IsValid() && !m.unplugged }
@@ -78,7 +78,7 @@ func (m *Machine) onlineLocked() bool { return m.address.IsValid() && !m.unplugg
 func (m *Machine) Now() time.Time {
 	m.n.mu.Lock()
 	defer m.n.mu.Unlock()
-	return time.Now().Add(m.clock).Round(0)
+	return time.Now().Add(m.clockOffset).Round(0)
 }
 
 // Addresses implements routerenv.Machine.
@@ -103,7 +103,7 @@ func (n *Network) Introduce(to i2p.Hash, strangers int) (received func() int) {
 	n.mu.Unlock()
 	for _, p := range all {
 		t.config.Learned(p.info(time.Now()))
-		t.config.Receive(p.hash, p.greeting())
+		t.config.Receive(p.hash, p.routerInfoMessage())
 	}
 	return func() (sum int) {
 		n.mu.Lock()

@@ -55,7 +55,7 @@ type peer struct {
 	quality    float64 // multiplies the network's acceptance rate
 
 	generation    uint64
-	leaves        time.Time
+	leavesAt      time.Time
 	period, phase time.Duration // period is 0 if it always runs
 
 	received int // number of messages received
@@ -67,15 +67,15 @@ func (n *Network) peerLocked(slot int) *peer {
 	if p == nil {
 		p = n.newPeerLocked(slot, 0, n.start)
 	}
-	for time.Since(p.leaves) > listedFor {
+	for time.Since(p.leavesAt) > listedFor {
 		delete(n.peers, p.hash)
-		p = n.newPeerLocked(slot, p.generation+1, p.leaves)
+		p = n.newPeerLocked(slot, p.generation+1, p.leavesAt)
 	}
 	n.slots[slot] = p
 	return p
 }
 
-func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *peer {
+func (n *Network) newPeerLocked(slot int, generation uint64, joinsAt time.Time) *peer {
 	r := rand.New(rand.NewPCG(n.config.Seed<<32|generation, uint64(slot)))
 	random := func() (b [32]byte) {
 		for i := 0; i < len(b); i += 8 {
@@ -89,14 +89,14 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *p
 		floodfill: slot < n.config.Crowd+n.config.Floodfills, caps: "XfR",
 		ipv4:  netip.AddrFrom4([4]byte{20 + host[0]%60, host[1], host[2], 1}),
 		delay: time.Duration(float64(medianDelay) * math.Exp(r.NormFloat64()/2)), quality: 0.75 + r.Float64()/2,
-		generation: generation, leaves: joins.Add(time.Duration(r.ExpFloat64() * float64(meanLifetime))),
+		generation: generation, leavesAt: joinsAt.Add(time.Duration(r.ExpFloat64() * float64(meanLifetime))),
 		phase: time.Duration(r.Int64N(int64(24 * time.Hour))),
 	}
 	p.hash = p.keys.Identity.Hash()
 	p.position = binary.BigEndian.Uint64(p.hash[:])
 	n.peers[p.hash] = p
 	if slot < n.config.Crowd { // includes the peers of Introduce, whose slots are negative
-		p.crowd, p.delay, p.quality, p.leaves = true, medianDelay/4, math.MaxFloat64, joins.AddDate(100, 0, 0)
+		p.crowd, p.delay, p.quality, p.leavesAt = true, medianDelay/4, math.MaxFloat64, joinsAt.AddDate(100, 0, 0)
 		if slot >= 0 {
 			p.ipv4 = netip.AddrFrom4([4]byte{99, 1, host[2], host[3]})
 		}
@@ -130,8 +130,8 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joins time.Time) *p
 
 // lastSeen returns the latest time, no later than at, when the peer was running.
 func (p *peer) lastSeen(at time.Time) time.Time {
-	if at.After(p.leaves) {
-		at = p.leaves
+	if at.After(p.leavesAt) {
+		at = p.leavesAt
 	}
 	if p.period == 0 {
 		return at
@@ -215,7 +215,7 @@ func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
 	case m.Type == i2np.TypeDatabaseStore && p.edge != nil:
 		p.echoLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
 	case m.Type == i2np.TypeDatabaseLookup && p.floodfill:
-		p.answerLocked(testkit.Must(i2np.ParseDatabaseLookup(m.Body)))
+		p.handleLookupLocked(testkit.Must(i2np.ParseDatabaseLookup(m.Body)))
 	case m.Type == i2np.TypeShortBuild:
 		return p.decideLocked()
 	case n.hops[p] != nil:

@@ -13,8 +13,8 @@ type Peer struct {
 	Hash i2p.Hash
 	Caps string
 
-	peer  *peer
-	joins time.Time
+	peer    *peer
+	joinsAt time.Time
 }
 
 // Population returns all peers that exist between start and end in a Network created at start.
@@ -23,8 +23,8 @@ func Population(c Config, start, end time.Time) (all []*Peer) {
 	for slot := range n.slots {
 		for generation, joins := uint64(0), start; joins.Before(end); generation++ {
 			p := n.newPeerLocked(slot, generation, joins)
-			all = append(all, &Peer{Hash: p.hash, Caps: p.caps, peer: p, joins: joins})
-			joins = p.leaves
+			all = append(all, &Peer{Hash: p.hash, Caps: p.caps, peer: p, joinsAt: joins})
+			joins = p.leavesAt
 		}
 	}
 	return all
@@ -32,7 +32,7 @@ func Population(c Config, start, end time.Time) (all []*Peer) {
 
 // Known reports whether floodfills list the peer at the given time.
 func (p *Peer) Known(at time.Time) bool {
-	return !at.Before(p.joins) && at.Sub(p.peer.lastSeen(at)) < listedFor
+	return !at.Before(p.joinsAt) && at.Sub(p.peer.lastSeen(at)) < listedFor
 }
 
 // Running reports whether the peer is running at the given time.

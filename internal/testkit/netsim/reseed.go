@@ -52,7 +52,7 @@ func (s reseedServers) RoundTrip(*http.Request) (*http.Response, error) {
 	if !s.onlineLocked() {
 		return nil, errUnreachable
 	}
-	made := time.Now().Add(-n.seedAge)
+	createdAt := time.Now().Add(-n.seedAge)
 	var content bytes.Buffer
 	archive := zip.NewWriter(&content)
 	for i := 0; i < bundleSize; {
@@ -60,27 +60,27 @@ func (s reseedServers) RoundTrip(*http.Request) (*http.Response, error) {
 		if i < bundleFloodfills {
 			slots = len(n.floodfills)
 		}
-		if p := n.peerLocked(n.rand.IntN(slots)); made.Sub(p.lastSeen(made)) < listedFor {
+		if p := n.peerLocked(n.rand.IntN(slots)); createdAt.Sub(p.lastSeen(createdAt)) < listedFor {
 			file := testkit.Must(archive.CreateHeader(&zip.FileHeader{Name: fmt.Sprintf("routerInfo-%d.dat", i)}))
-			testkit.Must(file.Write(p.info(made).Bytes()))
+			testkit.Must(file.Write(p.info(createdAt).Bytes()))
 			i++
 		}
 	}
 	if err := archive.Close(); err != nil {
 		return nil, err
 	}
-	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(su3(content.Bytes(), made)))}, nil
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(su3(content.Bytes(), createdAt)))}, nil
 }
 
 // su3 signs a zip file. Package reseed describes the format.
-func su3(content []byte, made time.Time) []byte {
+func su3(content []byte, createdAt time.Time) []byte {
 	const headerSize, versionSize, rsa4096, contentReseed = 40, 16, 6, 3
 	b := make([]byte, headerSize+versionSize)
 	copy(b, "I2Psu3")
 	b[9], b[13], b[15], b[27] = rsa4096, versionSize, byte(len(signerName)), contentReseed
 	binary.BigEndian.PutUint16(b[10:], uint16(signer().Size()))
 	binary.BigEndian.PutUint64(b[16:], uint64(len(content)))
-	copy(b[headerSize:], strconv.FormatInt(made.Unix(), 10))
+	copy(b[headerSize:], strconv.FormatInt(createdAt.Unix(), 10))
 	b = append(append(b, signerName...), content...)
 	sum := sha512.Sum512(b)
 	return append(b, testkit.Must(rsa.SignPKCS1v15(nil, signer(), 0, sum[:]))...)

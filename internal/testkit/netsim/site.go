@@ -77,16 +77,16 @@ func (s *Site) Detach(i int) {
 	}
 	s.links[i].Close()
 	s.links[i] = nil
-	s.share()
+	s.rebalanceLeases()
 }
 
 // Attach replaces the site's detached i-th router with r.
 func (s *Site) Attach(i int, r *router.Router) {
 	s.connect(i, r)
-	s.share()
+	s.rebalanceLeases()
 }
 
-func (s *Site) share() {
+func (s *Site) rebalanceLeases() {
 	var attached []*router.Pool
 	for i, pool := range s.Pools {
 		if s.links[i] != nil {

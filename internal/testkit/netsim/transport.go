@@ -58,8 +58,8 @@ type session struct {
 	established   bool
 	rejected      bool
 	queue         []i2np.Message // while dialing
-	active        time.Time
-	unacked       time.Time // when sent data was first lost; zero if none was
+	lastActive    time.Time
+	unackedSince  time.Time // when sent data was first lost; zero if none was
 }
 
 // NewTransport implements routerenv.Machine.
@@ -98,8 +98,8 @@ func (t *transport) Reset() {
 
 // target returns the address of ri that the router's own RouterInfo allows it to dial.
 func (t *transport) target(ri *i2p.RouterInfo) netip.Addr {
-	own := t.config.Info().Addresses[0].Options
-	ipv6 := own["caps"] == "6" || strings.Contains(own["host"], ":")
+	localOptions := t.config.Info().Addresses[0].Options
+	ipv6 := localOptions["caps"] == "6" || strings.Contains(localOptions["host"], ":")
 	for _, a := range ri.Addresses {
 		if host, err := netip.ParseAddr(a.Options["host"]); err == nil && host.Is6() == ipv6 {
 			return host
@@ -161,12 +161,12 @@ func (t *transport) run(ctx context.Context, hash i2p.Hash, s *session) {
 
 func (t *transport) dial(ctx context.Context, s *session) error {
 	t.n.mu.Lock()
-	works, clock := t.worksLocked(s), t.clock
+	connected, clock := t.isConnectedLocked(s), t.clockOffset
 	t.n.mu.Unlock()
 	switch {
 	case s.local.BitLen() != s.remote.BitLen():
 		return errUnreachable
-	case !works:
+	case !connected:
 		retry.Sleep(ctx, dialTimeout)
 		return os.ErrDeadlineExceeded
 	case !retry.Sleep(ctx, handshakeTrips*s.peer.delay):
@@ -185,13 +185,13 @@ func (t *transport) establish(s *session) {
 	info := t.config.Info()
 	age, host := time.Since(info.Published), info.Addresses[0].Options["host"]
 	s.rejected = age > maxInfoAge || age < -maxInfoAhead || host != "" && host != s.local.String()
-	s.established, s.active = true, time.Now()
+	s.established, s.lastActive = true, time.Now()
 	t.stats.Connected++
 	if s.peer.edge != nil && t.ctx.Err() == nil { // a router behind an edge does not call Serve
 		t.n.transports[t.config.Router] = t
 	}
 	if s.peer.inSample(0, 50) { // i2pd sends its RouterInfo on connect, Java I2P does not
-		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.greeting(), 2*s.peer.delay)
+		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.routerInfoMessage(), 2*s.peer.delay)
 	}
 	for _, m := range s.queue {
 		t.writeLocked(s, m)
@@ -199,8 +199,8 @@ func (t *transport) establish(s *session) {
 	s.queue = nil
 }
 
-// greeting returns the message in which a peer sends its own RouterInfo.
-func (p *peer) greeting() i2np.Message {
+// routerInfoMessage returns the message in which a peer sends its own RouterInfo.
+func (p *peer) routerInfoMessage() i2np.Message {
 	return i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: p.hash, Data: i2np.StoredRouterInfo(p.info(time.Now()))}.Body())
 }
 
@@ -211,13 +211,13 @@ func (t *transport) remaining(s *session) time.Duration {
 	switch {
 	case s.rejected:
 		return 0
-	case !s.unacked.IsZero():
-		return writeTimeout - time.Since(s.unacked)
+	case !s.unackedSince.IsZero():
+		return writeTimeout - time.Since(s.unackedSince)
 	}
-	return min(writeTimeout, idleTimeout-time.Since(s.active))
+	return min(writeTimeout, idleTimeout-time.Since(s.lastActive))
 }
 
-func (t *transport) worksLocked(s *session) bool {
+func (t *transport) isConnectedLocked(s *session) bool {
 	return t.onlineLocked() && s.local == t.address && s.peer != nil && s.peer.running() && !s.rejected
 }
 
@@ -258,12 +258,12 @@ func (t *transport) SendConnected(to i2p.Hash, m i2np.Message) error {
 
 func (t *transport) writeLocked(s *session, m i2np.Message) {
 	t.stats.MessagesSent++
-	s.active = time.Now()
-	if t.worksLocked(s) {
-		s.unacked = time.Time{}
+	s.lastActive = time.Now()
+	if t.isConnectedLocked(s) {
+		s.unackedSince = time.Time{}
 		t.n.sendLocked(t.config.Router, s.peer.hash, m, s.peer.delayLocked())
-	} else if s.unacked.IsZero() {
-		s.unacked = s.active
+	} else if s.unackedSince.IsZero() {
+		s.unackedSince = s.lastActive
 	}
 }
 
@@ -271,11 +271,11 @@ func (t *transport) writeLocked(s *session, m i2np.Message) {
 func (t *transport) receive(from i2p.Hash, m i2np.Message) {
 	t.n.mu.Lock()
 	s := t.sessions[from]
-	if t.ctx.Err() != nil || s == nil || !s.established || !t.worksLocked(s) {
+	if t.ctx.Err() != nil || s == nil || !s.established || !t.isConnectedLocked(s) {
 		t.n.mu.Unlock()
 		return
 	}
-	s.active = time.Now()
+	s.lastActive = time.Now()
 	t.stats.MessagesReceived++
 	t.running.Add(1)
 	defer t.running.Done()
