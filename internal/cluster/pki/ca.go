@@ -101,15 +101,15 @@ func newCA(certPEM, keyPEM []byte) (*CA, error) {
 	if err != nil {
 		return nil, fmt.Errorf("key: %w", err)
 	}
-	at := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
-	if at < 0 { // there are several while a CA is replaced
+	i := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return key.PublicKey.Equal(c.PublicKey) })
+	if i < 0 { // there are several while a CA is replaced
 		return nil, fmt.Errorf("the key does not match the certificate: %w", ErrInvalid)
 	}
-	cluster, err := clusterOf(certs[at])
+	cluster, err := clusterOf(certs[i])
 	if err != nil {
 		return nil, err
 	}
-	return &CA{cluster, certs[at], hide(key)}, nil
+	return &CA{cluster, certs[i], hide(key)}, nil
 }
 
 // String names the CA without its key.

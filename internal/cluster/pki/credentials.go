@@ -40,11 +40,11 @@ func NewCredentials(key *ecdsa.PrivateKey, certPEM, caPEM []byte) (*Credentials,
 	if c.identity, err = IdentityOf(c.leaf); err != nil {
 		return nil, err
 	}
-	return c, c.trust()
+	return c, c.initPool()
 }
 
-// trust fills the pool, and determines which CA issued the certificate.
-func (c *Credentials) trust() error {
+// initPool fills the pool, and determines which CA issued the certificate.
+func (c *Credentials) initPool() error {
 	for _, ca := range c.cas {
 		cluster, err := clusterOf(ca)
 		if err != nil {

@@ -51,9 +51,9 @@ const addressInterval = 30 * time.Second
 
 // Maintain calls Upkeep every hour, and updates the addresses more often, until ctx is canceled.
 func (n Node) Maintain(ctx context.Context, log *slog.Logger) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() { Hourly(ctx, log, func() error { return errors.Join(n.Credentials.Reload(), n.Upkeep(ctx)) }) })
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { Hourly(ctx, log, func() error { return errors.Join(n.Credentials.Reload(), n.Upkeep(ctx)) }) })
 	for !n.Pinned && retry.Sleep(ctx, addressInterval) {
 		if err := n.updateAddresses(ctx); err != nil {
 			log.Debug("cannot update the balancers' addresses", "err", err)
