@@ -96,7 +96,7 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	if err := f.json.show(cmd, v); err != nil {
 		return err
 	}
-	return v.outcome(cmd.Context())
+	return v.resultError(cmd.Context())
 }
 
 // check rejects addresses that would expose the looked-up names to a network.
@@ -385,8 +385,8 @@ func (v *lookupView) setDestination(dest i2p.Destination) {
 	v.Address, v.Destination, v.SignatureType = dest.Base32(), dest.Base64(), dest.SigType().Code()
 }
 
-// outcome returns an error unless a router or the netDB has the Destination now.
-func (v *lookupView) outcome(ctx context.Context) error {
+// resultError returns an error unless a router or the netDB has the Destination now.
+func (v *lookupView) resultError(ctx context.Context) error {
 	answered := false
 	for _, r := range v.Routers {
 		if r.Result == resultFound {
@@ -427,13 +427,13 @@ func (v lookupView) text(w io.Writer) {
 		}
 		if r.LeaseSet != nil {
 			fmt.Fprintf(w, "\nRouter %s: %s\n", r.Router, floodfillResult{LeaseSet: r.LeaseSet}.describe(time.Now()))
-			r.LeaseSet.leases(w, v.Cluster != nil, time.Now())
+			r.LeaseSet.printLeases(w, v.Cluster != nil, time.Now())
 		}
 	}
 	for _, f := range v.Floodfills {
 		fmt.Fprintf(w, "\nWebconsole %s: %s\n", f.Console, f.describe(time.Now()))
 		if f.LeaseSet != nil && len(f.LeaseSet.Leases) > 0 {
-			f.LeaseSet.leases(w, v.Cluster != nil, time.Now())
+			f.LeaseSet.printLeases(w, v.Cluster != nil, time.Now())
 		}
 	}
 }
@@ -445,19 +445,19 @@ func (r routerResult) describe(address string) string {
 	case resultNotFound:
 		return "not found"
 	}
-	words := either(r.Result == resultFound, "found", "known, but the netDB has no LeaseSet")
-	return words + either(r.Address == address, "", ", with a different address: "+r.Address)
+	text := either(r.Result == resultFound, "found", "known, but the netDB has no LeaseSet")
+	return text + either(r.Address == address, "", ", with a different address: "+r.Address)
 }
 
 func describeOptions(r routerResult) string {
 	if r.Options == nil {
 		return either(r.Result == resultFound, "not reported", "")
 	}
-	var all []string
+	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(r.Options)) {
-		all = append(all, strconv.Quote(key+"="+r.Options[key])) // quoted because it is untrusted
+		pairs = append(pairs, strconv.Quote(key+"="+r.Options[key])) // quoted because it is untrusted
 	}
-	return either(len(all) == 0, "none", strings.Join(all, " "))
+	return either(len(pairs) == 0, "none", strings.Join(pairs, " "))
 }
 
 func (f floodfillResult) describe(now time.Time) string {
@@ -473,7 +473,7 @@ func (f floodfillResult) describe(now time.Time) string {
 	return "not stored here: the LeaseSet is on other floodfills, or not published"
 }
 
-func (ls *storedView) leases(w io.Writer, compared bool, now time.Time) {
+func (ls *storedView) printLeases(w io.Writer, compared bool, now time.Time) {
 	rows := [][]string{{"GATEWAY", "TUNNEL", "END", "FRONTEND"}}
 	for _, l := range ls.Leases {
 		unmatched := either(compared, "none", "")

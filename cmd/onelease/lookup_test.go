@@ -199,11 +199,11 @@ func consolePage(t *testing.T, raw []byte) string {
 // TestLookupOutcome checks that a lookup succeeds if only a floodfill has the LeaseSet.
 func TestLookupOutcome(t *testing.T) {
 	v := lookupView{Name: "x", Routers: []routerResult{{Result: resultNoLeaseSet}}, Floodfills: []floodfillResult{{}}}
-	if err := v.outcome(t.Context()); err == nil {
+	if err := v.resultError(t.Context()); err == nil {
 		t.Error("outcome without a LeaseSet = nil, want an error")
 	}
 	v.Floodfills[0].LeaseSet = &storedView{}
-	if err := v.outcome(t.Context()); err != nil {
+	if err := v.resultError(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if got := (routerResult{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
