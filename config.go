@@ -252,13 +252,13 @@ func (c Config) check() error {
 			return fmt.Errorf("%w: Backends[%d] has no Name or no Service: set both", ErrConfig, i)
 		}
 	}
-	elsewhere := c.Cluster != nil && len(c.Routers) == 0
+	remoteRouters := c.Cluster != nil && len(c.Routers) == 0
 	switch {
 	case len(c.Backends) > 0 && (c.Service != nil || c.Cluster != nil):
 		return fmt.Errorf("%w: Backends cannot be combined with a Service or a Cluster: choose one", ErrConfig)
 	case len(c.Frontends) > 0 && c.Cluster == nil:
 		return fmt.Errorf("%w: Frontends require a Cluster: without one, set backend.Config.Frontends instead", ErrConfig)
-	case members == 0 && !elsewhere:
+	case members == 0 && !remoteRouters:
 		return fmt.Errorf("%w: no Router is a Member, so no router would serve visitors", ErrConfig)
 	case publishers == 0 && c.Cluster == nil:
 		return fmt.Errorf("%w: no Router is a Publisher, so visitors could not find the Destination", ErrConfig)
