@@ -32,7 +32,7 @@ func TestBalancerGoneAndBackWithRedirect(t *testing.T) {
 		follower, leader := startBalancer(t, w.keys), startBalancer(t, w.keys)
 		defer follower.stop()
 		defer leader.stop()
-		follower.set(func() { follower.leads = false })
+		follower.set(func() { follower.isLeader = false })
 		seq := w.leader.lastSeq()
 		leader.set(func() { leader.term, leader.seq, leader.published = 2, seq, time.Now().Add(5*time.Second) })
 		w.control.add("b2", follower)
@@ -59,14 +59,14 @@ func TestRedirectsInACircle(t *testing.T) {
 		other := startBalancer(t, w.keys)
 		defer other.stop()
 		w.control.add("b2", other)
-		w.leader.set(func() { w.leader.leads, w.leader.redirect = false, "b2" })
-		other.set(func() { other.leads, other.redirect = false, "b1" })
+		w.leader.set(func() { w.leader.isLeader, w.leader.redirect = false, "b2" })
+		other.set(func() { other.isLeader, other.redirect = false, "b1" })
 		time.Sleep(time.Minute)
 		n := w.leader.count(func() int { return w.leader.attaches }) + other.count(func() int { return other.attaches })
 		if n < 10 || n > 200 { // four attempts, and then a pause of 1 to 2 s
 			t.Errorf("%d attempts in a minute, want 10 to 200", n)
 		}
-		w.leader.set(func() { w.leader.leads = true })
+		w.leader.set(func() { w.leader.isLeader = true })
 		w.untilServing()
 	})
 }
@@ -77,7 +77,7 @@ func TestRedirectsInACircle(t *testing.T) {
 func TestLeavesALeaderThatHangsOrWasDeposed(t *testing.T) {
 	change := map[string]func(*fakeBalancer){
 		"hangs":   func(b *fakeBalancer) { b.mute = true },
-		"deposed": func(b *fakeBalancer) { b.leads, b.redirect = false, "b2" },
+		"deposed": func(b *fakeBalancer) { b.isLeader, b.redirect = false, "b2" },
 	}
 	for name, change := range change {
 		t.Run(name, func(t *testing.T) {

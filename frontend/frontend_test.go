@@ -32,7 +32,7 @@ func TestReportsPoolAndInstallsLeaseSet(t *testing.T) {
 		if h.GetName() != "f1" || h.GetVersion() != 1 || !h.GetMember() || h.GetPublisher() {
 			t.Errorf("Hello = %v, want version 1 from serving frontend f1", h)
 		}
-		count := func() int { return w.leader.count(func() int { return w.leader.beats }) }
+		count := func() int { return w.leader.count(func() int { return w.leader.heartbeats }) }
 		beats := count()
 		time.Sleep(10 * time.Second)
 		if got := count() - beats; got < 19 || got > 21 {

@@ -138,8 +138,8 @@ func TestDrainedFrontendStops(t *testing.T) {
 	})
 }
 
-// dialWantsPassword connects to a Java I2P router with i2cp.auth set.
-func dialWantsPassword(user, password string) func(context.Context) (net.Conn, error) {
+// dialAuthRouter connects to a Java I2P router with i2cp.auth set.
+func dialAuthRouter(user, password string) func(context.Context) (net.Conn, error) {
 	return func(context.Context) (net.Conn, error) {
 		client, server := memconn.Pair("router")
 		go func() {
@@ -166,7 +166,7 @@ func dialWantsPassword(user, password string) func(context.Context) (net.Conn, e
 
 func TestWrongPassword(t *testing.T) {
 	inWorld(t, simnet.JavaI2P, func(cfg *Config) {
-		cfg.Router = RouterConfig{Dial: dialWantsPassword("me", "right"), User: "me", Password: "wrong-secret"}
+		cfg.Router = RouterConfig{Dial: dialAuthRouter("me", "right"), User: "me", Password: "wrong-secret"}
 	}, func(w *world) {
 		w.until("the error is logged", func() bool { return w.log.count("set Router.User and Router.Password") == 1 })
 		time.Sleep(5 * time.Minute)
@@ -181,7 +181,7 @@ func TestWrongPassword(t *testing.T) {
 		}
 	})
 	inWorld(t, simnet.JavaI2P, func(cfg *Config) {
-		cfg.Router = RouterConfig{Dial: dialWantsPassword("me", "right"), User: "me", Password: "right"}
+		cfg.Router = RouterConfig{Dial: dialAuthRouter("me", "right"), User: "me", Password: "right"}
 	}, func(w *world) {
 		w.until("a session is requested", func() bool { return w.sessionRequests() == 1 })
 	})

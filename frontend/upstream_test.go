@@ -53,13 +53,13 @@ func runUpstream(t *testing.T) (*fakeBridge, *Frontend, *logBuffer) {
 	return bridge, f, out
 }
 
-// opened is the log line that the frontend writes for each session with the bridge.
-const opened = "level=INFO msg=\"SAM bridge session opened\""
+// sessionOpenedLog is the log line that the frontend writes for each session with the bridge.
+const sessionOpenedLog = "level=INFO msg=\"SAM bridge session opened\""
 
 // attachBackend waits until the nth bridge session is open and then attaches a backend.
 func attachBackend(t *testing.T, f *Frontend, out *logBuffer, n int, cfg sam.ClientConfig) *sam.PacketClient {
 	t.Helper()
-	out.await(t, opened, n)
+	out.await(t, sessionOpenedLog, n)
 	cfg.Dial = f.DialSAM
 	client, err := sam.Dial(t.Context(), cfg)
 	if err != nil {
@@ -259,13 +259,13 @@ func (b *fakeBridge) serve(c net.Conn) {
 		if err != nil {
 			return
 		}
-		if answer := b.answer(strings.TrimSpace(line)); answer != "" {
-			fmt.Fprintf(c, "%s\n", answer)
+		if reply := b.reply(strings.TrimSpace(line)); reply != "" {
+			fmt.Fprintf(c, "%s\n", reply)
 		}
 	}
 }
 
-func (b *fakeBridge) answer(line string) string {
+func (b *fakeBridge) reply(line string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {

@@ -252,7 +252,7 @@ type fakeBalancer struct {
 	mu              sync.Mutex
 	listener        *memconn.Listener // nil while the balancer is down
 	server          *grpc.Server
-	leads           bool
+	isLeader        bool
 	redirect        string // the leader that it redirects to while it is not the leader
 	mute            bool   // if set, it sends no heartbeats
 	noSession       bool   // if set, it signs no session configurations
@@ -266,13 +266,13 @@ type fakeBalancer struct {
 	installed       []*controlpb.Installed
 	probes          []*controlpb.ProbeReply
 	looks           []*controlpb.LookReply
-	beats           int
+	heartbeats      int
 	attaches        int
 }
 
 // startBalancer starts a fake balancer that is the leader.
 func startBalancer(t *testing.T, keys *i2p.Keys) *fakeBalancer {
-	b := &fakeBalancer{keys: keys, leads: true, term: 1}
+	b := &fakeBalancer{keys: keys, isLeader: true, term: 1}
 	b.options = i2p.Mapping{"inbound.quantity": "3", "i2cp.dontPublishLeaseSet": "true"}
 	b.start()
 	t.Cleanup(b.stop)
@@ -322,7 +322,7 @@ func (b *fakeBalancer) set(change func()) {
 // Attach implements controlpb.ControlServer.
 func (b *fakeBalancer) Attach(stream controlpb.Control_AttachServer) error {
 	b.mu.Lock()
-	leads, redirect, term := b.leads, b.redirect, b.term
+	leads, redirect, term := b.isLeader, b.redirect, b.term
 	b.attaches++
 	b.mu.Unlock()
 	if !leads {
@@ -362,7 +362,7 @@ func (b *fakeBalancer) sendHeartbeats(stream controlpb.Control_AttachServer) {
 		case <-ticker.C:
 		}
 		b.mu.Lock()
-		if b.leads && !b.mute {
+		if b.isLeader && !b.mute {
 			stream.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{}}})
 		}
 		b.mu.Unlock()
@@ -390,7 +390,7 @@ func (b *fakeBalancer) handle(stream controlpb.Control_AttachServer, m *controlp
 	case *controlpb.FrontendMessage_LookReply:
 		b.looks = append(b.looks, kind.LookReply)
 	case *controlpb.FrontendMessage_Heartbeat:
-		b.beats++
+		b.heartbeats++
 	}
 }
 

@@ -84,9 +84,9 @@ func (s *site) dial(backend string) (net.Conn, error) {
 	return client, nil
 }
 
-// cut resets the connections of a backend. If refuse is true, new connections are refused from then
+// resetConns resets the connections of a backend. If refuse is true, new connections are refused from then
 // on.
-func (s *site) cut(backend string, refuse bool) {
+func (s *site) resetConns(backend string, refuse bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refusing = refuse

@@ -105,7 +105,7 @@ func TestReconnect(t *testing.T) {
 	v.checkHello(t)
 	<-v.controlConns
 	before := s.onlyGuest()
-	s.cut("sam-1", false)
+	s.resetConns("sam-1", false)
 	testkit.Until(t, "the guest is open again", func() bool { return v.isOpen() && s.server.Status().Lingering == 0 })
 	<-v.controlConns // the frontend reconnects to the balancer
 	v.checkHello(t)
@@ -136,7 +136,7 @@ func TestGrace(t *testing.T) {
 	c, stop := s.client("sam-1")
 	v := s.startGuest(c, Config{Member: true})
 	v.checkHello(t)
-	s.cut("sam-1", true)
+	s.resetConns("sam-1", true)
 	testkit.Until(t, "the guest is removed", func() bool { return s.server.Status().Guests == 0 })
 	if _, err := v.DialSAM(timeout(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("DialSAM without a connection = %v, want context.DeadlineExceeded", err)
@@ -158,11 +158,11 @@ func TestRestartedBackend(t *testing.T) {
 	first, stopFirst := s.client("sam-1")
 	v := s.startGuest(first, Config{Member: true})
 	v.checkHello(t)
-	s.cut("sam-1", true)
+	s.resetConns("sam-1", true)
 	testkit.Until(t, "the guest is lingering", func() bool { return s.server.Status().Lingering == 1 })
 	v.stop()
 	stopFirst()
-	s.cut("sam-1", false)
+	s.resetConns("sam-1", false)
 	second, stopSecond := s.client("sam-1")
 	defer stopSecond()
 	w := s.startGuest(second, Config{Member: true})
