@@ -14,14 +14,14 @@ const backlog = 128
 // A Listener accepts the connections created by its Dial method.
 type Listener struct {
 	name      Addr
-	waiting   chan net.Conn
+	pending   chan net.Conn
 	closeOnce sync.Once
 	closed    chan struct{}
 }
 
 // Listen returns a Listener. The name is used only in messages.
 func Listen(name string) *Listener {
-	return &Listener{name: Addr(name), waiting: make(chan net.Conn, backlog), closed: make(chan struct{})}
+	return &Listener{name: Addr(name), pending: make(chan net.Conn, backlog), closed: make(chan struct{})}
 }
 
 // Dial connects to the Listener. It fails with ECONNREFUSED if the Listener is closed, and blocks
@@ -42,7 +42,7 @@ func (l *Listener) Hand(ctx context.Context, conn net.Conn) error {
 	default:
 	}
 	select {
-	case l.waiting <- conn:
+	case l.pending <- conn:
 		l.resetIfClosed() // Close may have run concurrently
 		return nil
 	case <-l.closed:
@@ -60,7 +60,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	default:
 	}
 	select {
-	case c := <-l.waiting:
+	case c := <-l.pending:
 		return c, nil
 	case <-l.closed:
 		return nil, fmt.Errorf("accept on %s: %w", l.name, net.ErrClosed)
@@ -83,9 +83,9 @@ func (l *Listener) resetIfClosed() {
 			return
 		}
 		select {
-		case c := <-l.waiting:
-			if own, ok := c.(*Conn); ok {
-				own.Reset()
+		case c := <-l.pending:
+			if mc, ok := c.(*Conn); ok {
+				mc.Reset()
 			} else {
 				c.Close()
 			}

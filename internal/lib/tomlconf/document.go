@@ -226,8 +226,8 @@ const maxPath = 1024
 
 // socket is the prefix of an address that is a socket's path, relative to the working directory.
 const (
-	socket     = "unix:"
-	socketHome = socket + "~/"
+	socketPrefix     = "unix:"
+	socketHomePrefix = socketPrefix + "~/"
 )
 
 // errNoPath does not include the value, because it may be a private key.
@@ -253,7 +253,7 @@ func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 					return err
 				}
 			}
-		case isPath[tag.Get("value")], field.Kind() == reflect.String && strings.HasPrefix(field.String(), socketHome):
+		case isPath[tag.Get("value")], field.Kind() == reflect.String && strings.HasPrefix(field.String(), socketHomePrefix):
 			if err := d.resolvePath(field, dir, at); err != nil {
 				return err
 			}
@@ -264,10 +264,10 @@ func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 
 // resolvePath resolves the path in one string field, whose key is at.
 func (d *Document) resolvePath(text reflect.Value, dir string, at []any) error {
-	path, isSocket := strings.CutPrefix(text.String(), socket)
+	path, isSocket := strings.CutPrefix(text.String(), socketPrefix)
 	resolved, moved, err := resolve(path, dir)
 	if isSocket {
-		resolved = socket + resolved
+		resolved = socketPrefix + resolved
 	}
 	if moved != "" {
 		d.warnings = append(d.warnings, moved)

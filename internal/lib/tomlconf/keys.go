@@ -125,8 +125,8 @@ func (k *Key) Kind() string {
 	return "number"
 }
 
-// empty returns the zero value of the key's kind, for an example that has no better one.
-func (k *Key) empty() string {
+// zeroValue returns the zero value of the key's kind, for an example that has no better one.
+func (k *Key) zeroValue() string {
 	switch k.Kind() {
 	case "list":
 		return "[]"
@@ -140,8 +140,8 @@ func (k *Key) empty() string {
 	return "false"
 }
 
-// width is the maximum length of an example's comment lines, in characters.
-const width = 96
+// commentWidth is the maximum length of an example's comment lines, in characters.
+const commentWidth = 96
 
 // Example returns a document with all keys, each with its comment. Optional keys are commented out,
 // with their default or an example.
@@ -185,7 +185,7 @@ func exampleLine(k *Key) string {
 		value, note = k.Example, "example"
 	}
 	if value == "" {
-		value, note = k.empty(), "default"
+		value, note = k.zeroValue(), "default"
 	}
 	text := k.Comment
 	if note == "example" && !k.Shown && !strings.Contains(text, "default") {
@@ -206,7 +206,7 @@ func comment(text string) string {
 	var b strings.Builder
 	line := "#"
 	for word := range strings.FieldsSeq(text) {
-		if len(line)+1+len(word) > width {
+		if len(line)+1+len(word) > commentWidth {
 			b.WriteString(line + "\n")
 			line = "#"
 		}

@@ -131,14 +131,14 @@ func dotted(path []string) string {
 
 // problemOf rewrites a decoder error for the people who write configurations.
 func problemOf(err error, text []byte, t reflect.Type) *Problem {
-	var at *toml.DecodeError
-	if !errors.As(err, &at) {
+	var decodeErr *toml.DecodeError
+	if !errors.As(err, &decodeErr) {
 		return &Problem{Err: err}
 	}
-	msg := strings.TrimPrefix(at.Error(), "toml: ")
-	p := &Problem{Key: strings.Join(at.Key(), "."), Err: errors.New(msg)}
-	p.Line, _ = at.Position()
-	typ := typeAt(t, at.Key())
+	msg := strings.TrimPrefix(decodeErr.Error(), "toml: ")
+	p := &Problem{Key: strings.Join(decodeErr.Key(), "."), Err: errors.New(msg)}
+	p.Line, _ = decodeErr.Position()
+	typ := typeAt(t, decodeErr.Key())
 	switch pasted := userfile.Pasted(lineOf(text, p.Line)); {
 	case pasted != "":
 		p.Err = errors.New(pasted)
