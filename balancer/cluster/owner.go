@@ -35,8 +35,8 @@ import (
 const (
 	// serveVersion is the version of the protocol between backends and the leader.
 	serveVersion = 1
-	// ownedBy precedes the backend's name in the reason of an epoch.
-	ownedBy = "owned by backend "
+	// ownerReasonPrefix precedes the backend's name in the reason of an epoch.
+	ownerReasonPrefix = "owned by backend "
 	// aliveInterval is the maximum interval between two messages of either side. silenceTimeout is
 	// how long a side may be silent before it is considered lost; rtt.Silence extends it.
 	aliveInterval  = 500 * time.Millisecond
@@ -57,7 +57,7 @@ type ownership struct {
 func (d *destination) ownership() ownership {
 	state := d.node.store.State()
 	issued := state.Destination(d.hash)
-	name, ok := strings.CutPrefix(issued.EpochReason, ownedBy)
+	name, ok := strings.CutPrefix(issued.EpochReason, ownerReasonPrefix)
 	if !ok {
 		name = ""
 	}
@@ -96,12 +96,12 @@ type backendConn struct {
 	roundTrip  time.Duration // as measured by the backend
 	signing    chan struct{} // semaphore for signing requests
 
-	out       chan *clusterpb.ToBackend
-	copies    chan *clusterpb.ToBackend // the owner's sessions; senders may block
-	orders    chan *clusterpb.ToBackend // the planner's messages; senders may block
-	done      chan struct{}
-	close     func()
-	forwardMu syncutil.Mutex // held while the backend's sessions are forwarded
+	out         chan *clusterpb.ToBackend
+	sessionsOut chan *clusterpb.ToBackend // the owner's sessions; senders may block
+	planOut     chan *clusterpb.ToBackend // the planner's messages; senders may block
+	done        chan struct{}
+	close       func()
+	forwardMu   syncutil.Mutex // held while the backend's sessions are forwarded
 
 	// Guarded by owners.mu.
 	heldOwnership  ownership         // as claimed by the backend, or as appointed
@@ -186,7 +186,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	if err := n.catchUp(ctx); err != nil {
 		return err
 	}
-	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, ownedBy+l.name)); err != nil {
+	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, ownerReasonPrefix+l.name)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
 	next := ownership{l.name, last.generation, last.number + 1}
@@ -266,8 +266,8 @@ func (o *owners) dropLocked(l *backendConn) {
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendConn, error) {
 	last, now := o.dest.ownership(), time.Now()
 	l := &backendConn{name: name, since: now, lastReceived: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
-		out: make(chan *clusterpb.ToBackend, maxQueued), copies: make(chan *clusterpb.ToBackend, 1),
-		orders: make(chan *clusterpb.ToBackend), health: hello.GetHealth(),
+		out: make(chan *clusterpb.ToBackend, maxQueued), sessionsOut: make(chan *clusterpb.ToBackend, 1),
+		planOut: make(chan *clusterpb.ToBackend), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {

@@ -48,13 +48,13 @@ func (o *owners) handlePlan(l *backendConn, m *controlpb.FromOwner) {
 	}
 }
 
-var detached = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: &controlpb.ToOwner{Detached: true}}}
+var detachedMessage = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: &controlpb.ToOwner{Detached: true}}}
 
 func (o *owners) attachPlanLocked(l *backendConn) {
 	l.detachPlanLocked()
 	planner, err := o.dest.fleet()
 	if err != nil || l.heldOwnership != o.dest.ownership() || o.conns[l.name] != l {
-		o.sendLocked(l, detached)
+		o.sendLocked(l, detachedMessage)
 		return
 	}
 	plan := planner.AttachOwner(fleet.Identity{
@@ -62,7 +62,7 @@ func (o *owners) attachPlanLocked(l *backendConn) {
 		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.dest.sessionKeys(types, true) },
 	}, func(m *controlpb.ToOwner) {
 		select {
-		case l.orders <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: m}}:
+		case l.planOut <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Plan{Plan: m}}:
 		case <-l.done:
 		}
 	})
@@ -73,7 +73,7 @@ func (o *owners) attachPlanLocked(l *backendConn) {
 		defer o.mu.Unlock()
 		if l.plan == plan {
 			l.detachPlanLocked()
-			o.sendLocked(l, detached)
+			o.sendLocked(l, detachedMessage)
 		}
 	}()
 }

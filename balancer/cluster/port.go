@@ -115,8 +115,8 @@ func (p *port) dispatch(raw net.Conn) error {
 		return err
 	}
 	state := conn.ConnectionState()
-	id, known := pki.PeerIdentity(state)
-	if known {
+	id, authenticated := pki.PeerIdentity(state)
+	if authenticated {
 		p.setCertificate(raw, state.PeerCertificates[0])
 	} else {
 		conn.joinTimer = time.AfterFunc(joinTimeout, func() { raw.Close() })
@@ -124,7 +124,7 @@ func (p *port) dispatch(raw net.Conn) error {
 	switch {
 	case state.NegotiatedProtocol == alpnGRPC:
 		return p.grpc.put(conn)
-	case state.NegotiatedProtocol == alpnRaft && known && id.Role == pki.Balancer:
+	case state.NegotiatedProtocol == alpnRaft && authenticated && id.Role == pki.Balancer:
 		return p.raft.put(conn)
 	}
 	return fmt.Errorf("%v negotiated %q, but raft is for balancers only", id, state.NegotiatedProtocol)
@@ -312,9 +312,9 @@ func authorize(ctx context.Context, role, name string) error {
 }
 
 var (
-	nonGuests = []pki.Role{pki.Balancer, pki.Frontend, pki.Backend, pki.Operator}
-	everyone  = append([]pki.Role{pki.Guest}, nonGuests...)
-	operator  = []pki.Role{pki.Operator}
+	nonGuests    = []pki.Role{pki.Balancer, pki.Frontend, pki.Backend, pki.Operator}
+	allRoles     = append([]pki.Role{pki.Guest}, nonGuests...)
+	operatorOnly = []pki.Role{pki.Operator}
 )
 
 // permissions lists the roles that may call each method, except Join. Unlisted methods require an
@@ -323,7 +323,7 @@ var (
 // Unlock, which requires the Destination's keys anyway.
 var permissions = map[string][]pki.Role{
 	clusterpb.Cluster_Renew_FullMethodName:            {pki.Frontend, pki.Backend, pki.Guest, pki.Operator},
-	clusterpb.Cluster_Members_FullMethodName:          everyone,
+	clusterpb.Cluster_Members_FullMethodName:          allRoles,
 	clusterpb.Cluster_Enter_FullMethodName:            {pki.Balancer},
 	clusterpb.Cluster_Serve_FullMethodName:            {pki.Backend},
 	clusterpb.Cluster_Unlock_FullMethodName:           {pki.Operator, pki.Balancer},
@@ -351,7 +351,7 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	}
 	roles, listed := permissions[method]
 	if !listed {
-		roles = operator
+		roles = operatorOnly
 	}
 	if !slices.Contains(roles, id.Role) {
 		return status.Errorf(codes.PermissionDenied, "the certificate belongs to %s %q: this request is for %v only%s", id.Role, id.Name, roles, roleHint(id.Role))
@@ -390,18 +390,18 @@ func (n *Node) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.Str
 // authorizePeer checks the peer's certificate on a raft connection. The peer of an inbound
 // connection must be a member.
 func (n *Node) authorizePeer(conn net.Conn, id string) error {
-	secure, ok := conn.(interface{ ConnectionState() tls.ConnectionState })
+	tlsConn, ok := conn.(interface{ ConnectionState() tls.ConnectionState })
 	if !ok {
 		return fmt.Errorf("unexpected connection type %T", conn)
 	}
-	peer, ok := pki.PeerIdentity(secure.ConnectionState())
+	peer, ok := pki.PeerIdentity(tlsConn.ConnectionState())
 	if !ok || peer.Role != pki.Balancer || peer.Name != id {
 		return fmt.Errorf("the certificate belongs to %v, not to balancer %q", peer, id)
 	}
 	if _, inbound := conn.(*trackedConn); !inbound {
 		return nil // the leader probes a new balancer before adding it
 	}
-	return n.checkPeer(id, secure.ConnectionState().PeerCertificates[0])
+	return n.checkPeer(id, tlsConn.ConnectionState().PeerCertificates[0])
 }
 
 // checkPeer refuses raft connections from non-members. It accepts them while there is no leader,

@@ -69,18 +69,18 @@ func (n *Node) awaitLeader(ctx context.Context) ledger.Leader {
 
 // serve exchanges messages with a backend until its connection closes.
 func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) error {
-	failed := make(chan error, 1)
-	go func() { failed <- o.receive(l, stream) }() // returns when the stream closes
+	recvErr := make(chan error, 1)
+	go func() { recvErr <- o.receive(l, stream) }() // returns when the stream closes
 	ticker := time.NewTicker(aliveInterval)
 	defer ticker.Stop()
 	for {
 		var m *clusterpb.ToBackend
 		select {
-		case m = <-l.orders:
-		case m = <-l.copies:
+		case m = <-l.planOut:
+		case m = <-l.sessionsOut:
 		case m = <-l.out:
 			select { // a new owner must receive pending sessions first
-			case last := <-l.copies:
+			case last := <-l.sessionsOut:
 				if err := stream.Send(last); err != nil {
 					return err
 				}
@@ -88,7 +88,7 @@ func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) err
 			}
 		case <-ticker.C:
 			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.dest.leaderStatus(), Revocations: o.dest.revocations()}}}
-		case err := <-failed:
+		case err := <-recvErr:
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
@@ -143,7 +143,7 @@ func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 	o.mu.Unlock()
 	for _, other := range others {
 		select {
-		case other.copies <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Sessions{Sessions: m}}:
+		case other.sessionsOut <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Sessions{Sessions: m}}:
 		case <-other.done:
 		case <-l.done:
 			return

@@ -106,15 +106,15 @@ func (s service) Members(ctx context.Context, _ *clusterpb.MembersRequest) (*clu
 }
 
 func memberMessage(m raftstate.Member, leader string) *clusterpb.Member {
-	silent := int64(-1)
+	silentMS := int64(-1)
 	switch {
 	case m.Self:
-		silent = 0
+		silentMS = 0
 	case !m.LastContact.IsZero():
-		silent = time.Since(m.LastContact).Milliseconds()
+		silentMS = time.Since(m.LastContact).Milliseconds()
 	}
 	return &clusterpb.Member{
-		Id: m.ID, Address: m.Addr, Voter: m.Voter, Leader: m.ID == leader, SilentMs: silent, Version: m.Version,
+		Id: m.ID, Address: m.Addr, Voter: m.Voter, Leader: m.ID == leader, SilentMs: silentMS, Version: m.Version,
 	}
 }
 
@@ -196,8 +196,8 @@ func (s service) SetPolicy(ctx context.Context, r *clusterpb.SetPolicyRequest) (
 	if _, err := d.store.Apply(ctx, ledger.PutPolicy(d.hash, policy)); err != nil {
 		return nil, grpcError(err)
 	}
-	by, _, _ := caller(ctx)
-	d.log.Info("policy set", "by", by.Name, "hand_over_keys", policy.HandOverKeys)
+	callerID, _, _ := caller(ctx)
+	d.log.Info("policy set", "by", callerID.Name, "hand_over_keys", policy.HandOverKeys)
 	d.restartWork()
 	return &clusterpb.SetPolicyReply{}, nil
 }
