@@ -130,22 +130,22 @@ func (o *Watcher) join() *pendingSnapshot {
 		s := o.source()
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		g.s = o.noteLocked(s, time.Now())
+		g.s = o.recordSnapshotLocked(s, time.Now())
 		o.pending = nil
 		close(g.done)
 	}()
 	return g
 }
 
-// noteLocked returns a copy of s that records since when each check has failed, and adds it to the
+// recordSnapshotLocked returns a copy of s that records since when each check has failed, and adds it to the
 // history.
-func (o *Watcher) noteLocked(s *Snapshot, now time.Time) *Snapshot {
+func (o *Watcher) recordSnapshotLocked(s *Snapshot, now time.Time) *Snapshot {
 	if s == nil {
 		return nil
 	}
 	seen := *s
 	seen.at, seen.Checks = now.UTC().Truncate(time.Millisecond), slices.Clone(s.Checks)
-	o.faults.note(&seen)
+	o.faults.record(&seen)
 	if o.history != nil {
 		o.recordLocked(now, append(seen.common(), seen.samples...))
 	}
@@ -158,8 +158,8 @@ type faultTimes struct {
 	notReadySince *time.Time           // when the node stopped being ready; nil while it is ready
 }
 
-// note records in s when each of its failures began, and forgets the failures that have cleared.
-func (l *faultTimes) note(s *Snapshot) {
+// record records in s when each of its failures began, and forgets the failures that have cleared.
+func (l *faultTimes) record(s *Snapshot) {
 	before := l.checks
 	l.checks = map[string]time.Time{}
 	for i := range s.Checks {
