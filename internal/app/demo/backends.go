@@ -102,7 +102,7 @@ func (r *run) killBackend() {
 			victim = b
 		}
 	}
-	e := r.begin(killBackend, victim.name)
+	e := r.startEvent(killBackend, victim.name)
 	r.world.tally.Kill(e.at)
 	victim.killed = true
 	for _, c := range r.world.downloading() {

@@ -48,20 +48,20 @@ func (d *download) run(ctx context.Context, served <-chan struct{}) {
 	case <-ctx.Done():
 	case <-served:
 	}
-	err := d.try(ctx)
+	err := d.attempt(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.done, d.err = err == nil, err
 }
 
-func (d *download) try(ctx context.Context) error {
+func (d *download) attempt(ctx context.Context) error {
 	conn, err := d.remote.Stack().Dial(ctx, streaming.NewRemote(d.target), 0, downloadPort)
 	if err != nil {
 		return fmt.Errorf("dial: %w", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	d.note(nil, nil)
+	d.recordData(nil, nil)
 	request := binary.BigEndian.AppendUint64(nil, d.seed)
 	request = binary.BigEndian.AppendUint64(request, uint64(d.size))
 	if _, err := conn.Write(request); err != nil {
@@ -77,7 +77,7 @@ func (d *download) read(conn net.Conn) error {
 	for left := d.size; left > 0; {
 		n, err := conn.Read(got[:min(left, chunk)])
 		expected.Read(want[:n])
-		d.note(got[:n], want[:n])
+		d.recordData(got[:n], want[:n])
 		left -= int64(n)
 		if err != nil && left > 0 {
 			return fmt.Errorf("%d bytes missing: %w", left, err)
@@ -98,7 +98,7 @@ func expectEnd(conn net.Conn) error {
 	return nil
 }
 
-func (d *download) note(got, want []byte) {
+func (d *download) recordData(got, want []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.opened, d.last = true, time.Now()
@@ -106,8 +106,8 @@ func (d *download) note(got, want []byte) {
 	d.corrupt = d.corrupt || !bytes.Equal(got, want)
 }
 
-// noteLoss records that the member that serves the download was lost.
-func (d *download) noteLoss(unreachable bool) {
+// recordLoss records that the member that serves the download was lost.
+func (d *download) recordLoss(unreachable bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.opened && !d.done && d.err == nil {

@@ -37,7 +37,7 @@ func (r *run) killNext(part string) error {
 		return nil
 	}
 	name := r.victim()
-	e := r.begin(part, name)
+	e := r.startEvent(part, name)
 	e.leases = r.leasesOf(name)
 	r.noteLosses(e)
 	if part == killDrain {
@@ -54,8 +54,8 @@ func (r *run) killNext(part string) error {
 	return nil
 }
 
-// begin records an event that happens now.
-func (r *run) begin(kind, target string) *event {
+// startEvent records an event that happens now.
+func (r *run) startEvent(kind, target string) *event {
 	e := &event{at: time.Now(), report: EventReport{Kind: kind, Target: target}}
 	e.report.AtMS = e.at.Sub(r.start).Milliseconds()
 	r.events = append(r.events, e)
@@ -74,7 +74,7 @@ func (r *run) killLeader() error {
 		return errors.New("there is no leader to kill: this machine is too busy for 250 ms elections")
 	}
 	term, _ := r.world.local.Issued()
-	e := r.begin(killLeader, leader.Name())
+	e := r.startEvent(killLeader, leader.Name())
 	signed := make(chan time.Duration, 1)
 	e.signed = signed
 	leader.Kill()

@@ -72,7 +72,7 @@ func (r *run) killPlugin() error {
 	if pid == 0 {
 		return errNoPlugin
 	}
-	e := r.begin(killPlugin, fmt.Sprintf("process %d", pid))
+	e := r.startEvent(killPlugin, fmt.Sprintf("process %d", pid))
 	r.world.tally.Kill(e.at)
 	process, err := os.FindProcess(pid)
 	if err == nil {

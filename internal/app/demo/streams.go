@@ -86,7 +86,7 @@ func (r *run) noteLosses(e *event) {
 			continue
 		}
 		_, found := r.world.network.Lookup(c.remote.Destination().Hash())
-		c.download.noteLoss(e.report.Kind != killDrain && !found)
+		c.download.recordLoss(e.report.Kind != killDrain && !found)
 	}
 }
 
