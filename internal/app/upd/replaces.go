@@ -236,9 +236,9 @@ func (r *retirement) begin(now time.Time) bool {
 	return true
 }
 
-// note records the count of visitors' messages, and reports whether the site has been idle for
+// recordTraffic records the count of visitors' messages, and reports whether the site has been idle for
 // idleTimeout.
-func (r *retirement) note(messages uint64, now time.Time) (idle bool) {
+func (r *retirement) recordTraffic(messages uint64, now time.Time) (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if messages != r.messages {
@@ -279,7 +279,7 @@ func (s *Site) watchVisitors(ctx context.Context) {
 		for _, f := range s.state().Frontends {
 			messages += f.PacketsIn
 		}
-		if s.retirement.note(messages, time.Now()) {
+		if s.retirement.recordTraffic(messages, time.Now()) {
 			close(s.retirement.idle)
 			return
 		}

@@ -13,7 +13,7 @@ import (
 func TestRetirement(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	var r retirement
-	if r.note(1, start.Add(time.Hour)) || r.status() != nil {
+	if r.recordTraffic(1, start.Add(time.Hour)) || r.status() != nil {
 		t.Error("retirement is active before begin")
 	}
 	if !r.begin(start) || r.begin(start.Add(time.Minute)) {
@@ -24,7 +24,7 @@ func TestRetirement(t *testing.T) {
 		messages uint64
 		over     bool
 	}{{10 * time.Minute, 1, false}, {10*time.Minute + time.Second, 2, false}, {20 * time.Minute, 2, false}, {21*time.Minute + time.Second, 2, true}} {
-		if over := r.note(step.messages, start.Add(step.after)); over != step.over {
+		if over := r.recordTraffic(step.messages, start.Add(step.after)); over != step.over {
 			t.Errorf("note after %v = %v, want %v", step.after, over, step.over)
 		}
 	}
