@@ -32,7 +32,7 @@ type settings struct {
 // unknown ones.
 var optionRows = []optionRow{
 	{"i2cp.dontPublishLeaseSet", func(s *settings, v string) { s.session.dontPublish = sam.ParseFlag(v) }},
-	{connectTimeout, func(s *settings, v string) { setConnectTime(&s.session.connectTime, v) }},
+	{connectTimeoutOption, func(s *settings, v string) { setConnectTime(&s.session.connectTime, v) }},
 	{"i2p.streaming.inactivityTimeout", func(s *settings, v string) {
 		setTime(&s.streams.IdleTimeout, v, 10*time.Second, 24*time.Hour)
 	}},
@@ -66,7 +66,7 @@ func (s *session) readOptions(cmd *sam.Command, o *onelease.Opening) error {
 		if value == "" { // KEY, KEY= and KEY="" mean true, as in Java I2P
 			value = "true"
 		}
-		s.noteOption(name, value)
+		s.recordOption(name, value)
 		if row := optionOf(name); row != nil {
 			row.set(&set, value)
 		}

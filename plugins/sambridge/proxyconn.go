@@ -234,14 +234,14 @@ func (r *waitingReader) read() ([]byte, error) {
 	if r.small == nil {
 		r.small = make([]byte, smallSize)
 	}
-	into := r.small
+	buf := r.small
 	if r.more {
 		r.borrow()
-		into = r.chunk[:]
+		buf = r.chunk[:]
 	}
-	n, err := r.nc.Read(into)
+	n, err := r.nc.Read(buf)
 	r.more = n >= smallSize
-	return into[:n], err
+	return buf[:n], err
 }
 
 func (r *waitingReader) borrow() {

@@ -277,9 +277,9 @@ func (r *registry) closeKept() (found bool) {
 // isStopped reports whether a Destination is no longer served.
 func isStopped(h *onelease.Hosted) bool { return syncutil.IsClosed(h.Done()) }
 
-// noteOption records an option that changes how a Destination is served. It skips nicknames, which
+// recordOption records an option that changes how a Destination is served. It skips nicknames, which
 // have no such effect and may contain the session ID.
-func (s *session) noteOption(name, value string) {
+func (s *session) recordOption(name, value string) {
 	if !strings.HasSuffix(name, ".nickname") {
 		s.options[name] = value
 	}

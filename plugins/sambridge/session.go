@@ -54,7 +54,7 @@ func (c *conn) createSession() (*session, error) {
 		}
 	})
 	if err == nil && connected {
-		err = s.begin()
+		err = s.markReady()
 	}
 	if err != nil || !connected {
 		s.close()
@@ -171,8 +171,8 @@ func openError(err error) error {
 	return sam.Refusef(sam.ResultI2PError, "%v", err)
 }
 
-// begin makes the session ready. The routers must already serve its Destination.
-func (s *session) begin() error {
+// markReady makes the session ready. The routers must already serve its Destination.
+func (s *session) markReady() error {
 	if err := s.beginPackets(); err != nil {
 		return err
 	}
@@ -281,11 +281,11 @@ func (s *session) removeStream() {
 func (s *session) close() {
 	s.retire()
 	s.once.Do(func() {
-		var group sync.WaitGroup
+		var wg sync.WaitGroup
 		for _, sub := range s.subsessions() {
-			group.Go(sub.close)
+			wg.Go(sub.close)
 		}
-		group.Wait()
+		wg.Wait()
 		s.settle()
 		if s.primary == nil && s.Hosted != nil && !s.b.sessions.keep(s) {
 			s.b.sessions.close(s.Hosted)

@@ -83,7 +83,7 @@ func (c *conn) connect(s *session) (*streaming.Stream, error) {
 		return nil, sam.Refusef(sam.ResultInvalidKey, "DESTINATION: want a Destination in base64, a .b32.i2p address or a host name")
 	}
 	timeout := s.connectTime
-	setConnectTime(&timeout, c.Command.Value(connectTimeout))
+	setConnectTime(&timeout, c.Command.Value(connectTimeoutOption))
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
 	c.clearDeadline()
@@ -94,9 +94,9 @@ func (c *conn) connect(s *session) (*streaming.Stream, error) {
 	return st, nil
 }
 
-// connectTimeout is the name of an option that applies to sessions and, as in Java I2P, to STREAM
+// connectTimeoutOption is the name of an option that applies to sessions and, as in Java I2P, to STREAM
 // CONNECT.
-const connectTimeout = "i2p.streaming.connectTimeout"
+const connectTimeoutOption = "i2p.streaming.connectTimeout"
 
 func setConnectTime(to *time.Duration, value string) {
 	setTime(to, value, time.Second, 10*time.Minute)
@@ -105,10 +105,10 @@ func setConnectTime(to *time.Duration, value string) {
 // dial opens a stream. It retries if the netDB has no LeaseSet for the peer, which may still be
 // publishing it. This happens when a program creates two sessions at the same time.
 func (s *session) dial(ctx context.Context, name string, from, to uint16) (*streaming.Stream, error) {
-	began := time.Now()
+	start := time.Now()
 	for {
 		st, err := s.Hosted.Host().DialPorts(ctx, name, from, to)
-		if !errors.Is(err, sam.ResultKeyNotFound) || formOf(name) == byName || time.Since(began) > retryTimeout {
+		if !errors.Is(err, sam.ResultKeyNotFound) || formOf(name) == byName || time.Since(start) > retryTimeout {
 			return st, err
 		}
 		select {

@@ -151,11 +151,11 @@ func (u *Users) check(name, password string) (admin bool, err error) {
 	u.mu.Lock()
 	found := u.byName[name]
 	u.mu.Unlock()
-	against := found
-	if against == nil || len(password) > maxPassword {
-		against, found = dummyUser(), nil
+	candidate := found
+	if candidate == nil || len(password) > maxPassword {
+		candidate, found = dummyUser(), nil
 	}
-	valid := subtle.ConstantTimeCompare(against.derive(password[:min(len(password), maxPassword)]), against.hash) == 1
+	valid := subtle.ConstantTimeCompare(candidate.derive(password[:min(len(password), maxPassword)]), candidate.hash) == 1
 	if found == nil || !valid {
 		return false, ErrPassword
 	}
