@@ -139,15 +139,15 @@ func (n *Node) restoreMarks(ctx context.Context, marks []ledger.Invite) error {
 
 // BackupTo writes the leader's state to w, and checks the result.
 func (c *Conn) BackupTo(ctx context.Context, w io.Writer) (raftstate.BackupInfo, error) {
-	var none raftstate.BackupInfo
+	var zero raftstate.BackupInfo
 	stream, err := c.ClusterClient.Backup(ctx, &clusterpb.BackupRequest{})
 	if err != nil {
-		return none, plainError(err)
+		return zero, plainError(err)
 	}
 	var file bytes.Buffer
 	backup, err := raftstate.ReadBackup(io.TeeReader(&chunkReader{recv: stream.Recv}, &file))
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	_, err = w.Write(file.Bytes())
 	return backup.BackupInfo, err

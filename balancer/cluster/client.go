@@ -77,8 +77,8 @@ func (c *Client) To(addr string) (*Conn, error) {
 	return connect(addr, c.dial, pki.ClientTLS(c.creds, pki.Balancer, ""))
 }
 
-func connect(addr string, dial DialFunc, secure *tls.Config) (*Conn, error) {
-	conn, err := dialer.Dialer{Dial: dial, TLS: secure}.Connect(addr)
+func connect(addr string, dial DialFunc, tlsConfig *tls.Config) (*Conn, error) {
+	conn, err := dialer.Dialer{Dial: dial, TLS: tlsConfig}.Connect(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +92,8 @@ func (c *Client) Members(ctx context.Context) (*clusterpb.MembersReply, error) {
 	if err != nil || reply.GetLeaderAddress() == "" || reply.GetLeader() == reply.GetSelf() {
 		return reply, err
 	}
-	if better, err := c.membersAt(ctx, reply.GetLeaderAddress()); err == nil {
-		return better, nil
+	if leaderReply, err := c.membersAt(ctx, reply.GetLeaderAddress()); err == nil {
+		return leaderReply, nil
 	}
 	return reply, nil
 }
@@ -198,23 +198,23 @@ const (
 // if the leader that others name is unreachable. The error is ErrNoLeader with the reason, or
 // explains why no balancer answers.
 func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
-	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	ticker := time.NewTicker(retryDelay)
 	defer ticker.Stop()
-	var last error
+	var lastErr error
 	for {
-		conn, err := c.confirmedLeader(waiting)
-		if err == nil || waiting.Err() == nil && !errors.Is(err, ErrNoLeader) {
+		conn, err := c.confirmedLeader(waitCtx)
+		if err == nil || waitCtx.Err() == nil && !errors.Is(err, ErrNoLeader) {
 			return conn, err
 		}
-		if waiting.Err() != nil {
-			return nil, cmp.Or(last, err)
+		if waitCtx.Err() != nil {
+			return nil, cmp.Or(lastErr, err)
 		}
-		last = err
+		lastErr = err
 		select {
 		case <-ticker.C:
-		case <-waiting.Done():
+		case <-waitCtx.Done():
 		}
 	}
 }
