@@ -114,7 +114,7 @@ func TestManyConnections(t *testing.T) {
 			defer conn.Close()
 		}
 		synctest.Wait() // wait until all are accepted
-		v.expect("one too many", v.sam(samHello), "HELLO REPLY RESULT=I2P_ERROR", "connections are in use", "close some")
+		v.expect("one too many", v.sam(samHello), "HELLO REPLY RESULT=I2P_ERROR", "connections are taken", "close some")
 		time.Sleep(90 * time.Second) // idle clients time out
 		v.expect("later", v.sam(samHello), "HELLO REPLY RESULT=OK")
 	})
