@@ -143,7 +143,7 @@ func TestRedirectsInACircle(t *testing.T) {
 			if n := len(r.leader.requests()) + len(other.requests()); n < 10 || n > 150 {
 				t.Errorf("%d requests in a minute, want 10 to 150", n)
 			}
-			if s := r.Status(); !strings.Contains(s.Error, "name each other") {
+			if s := r.Status(); !strings.Contains(s.Error, "too many redirects") {
 				t.Errorf("status = %+v, want an error about the redirect loop", s)
 			}
 			other.set(func() { other.redirect = &controlpb.Redirect{} })

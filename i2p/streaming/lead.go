@@ -8,10 +8,10 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 )
 
-// replyLead is the head start that the SYN reply and one more packet get over later ones, unless
-// they are acked sooner. A packet that an intermediate router has to retransmit is overtaken by
+// replyLead is how long later packets are delayed after the SYN reply and the next packet, unless
+// those are acked sooner. A packet that an intermediate router has to retransmit is overtaken by
 // later ones, and i2pd closes a stream immediately if two packets arrive before the SYN reply
-// (libi2pd/Streaming.cpp, HandleNextPacket: the second one resets its timer, which makes it fire).
+// (libi2pd/Streaming.cpp, HandleNextPacket: the second early packet triggers its close timer).
 // i2pd itself sends the second packet after 150 ms, and the following ones at the same interval.
 const replyLead = 150 * time.Millisecond
 
@@ -32,8 +32,8 @@ func (st *Stream) afterReplyLocked() time.Duration {
 }
 
 const (
-	// lossyLead separates the first three packets on a path that has recently lost or reordered some.
-	// It covers one retransmission between two hops: i2pd also drops a stream whose first or second
+	// lossyLead is the delay between the first three packets on a path that has recently lost or
+	// reordered packets. It covers one retransmission between two hops: i2pd also drops a stream whose first or second
 	// packet is overtaken by 200 ms. An ack ends the wait.
 	lossyLead = 700 * time.Millisecond
 	// lossMemory is how long a peer's path counts as lossy after a loss. It equals the lifetime of

@@ -185,7 +185,7 @@ var Table = []Check{
 		{"router-loopback", Warn, "Clients of a publish-only Java I2P cannot reach the site",
 			"Set i2cp.disableLoopback=true in router.config and restart it, make it a member, or publish through i2pd"},
 	}},
-	{checkNetDB, "The netDB has a LeaseSet of the Destination, while it runs", time.Minute, []Fault{
+	{checkNetDB, "The netDB has the running site's LeaseSet", time.Minute, []Fault{
 		{"netdb-nothing", Fail, "The running site is not in the netDB",
 			"Wait a minute after starting. Then check that a publisher has its session, and that publish-option passes"},
 	}},
@@ -232,12 +232,12 @@ var Table = []Check{
 			"Give the I2P site its own server or loopback port, on which it is the default host"},
 	}},
 	{checkTarget, "A proxy's target is on this machine, and reachable only from it", 10 * time.Second, []Fault{
-		{"target-key", Fail, "The target shows visitors a key that it also shows the Internet",
+		{"target-key", Fail, "The target presents the same key to visitors and to the Internet",
 			"Run a separate instance on 127.0.0.1 with its own host key or certificate"},
 		{"target-exposed", Warn, "The target also listens beyond loopback, where scanners can match its content",
 			"Bind it to 127.0.0.1 (Apache: Listen 127.0.0.1:8080; nginx: listen 127.0.0.1:8080) or to a Unix socket"},
-		{"target-remote", Warn, "The target is another machine or a DNS name, so visitors can cause and time traffic to it",
-			"Run the target on this machine, and give it as 127.0.0.1"},
+		{"target-remote", Warn, "The target is another machine or a DNS name, so visitors can trigger network traffic and correlate its timing",
+			"Run the target on this machine, and specify it as 127.0.0.1"},
 	}},
 }
 

@@ -168,7 +168,7 @@ func TestMessages(t *testing.T) {
 		{javaSite + "option.useSSL=true", `target = "https://127.0.0.1:80"`, true},
 	} {
 		if got, ok := d.run(Options{}, d.write("tunnels", c.text)); ok != c.ok || !strings.Contains(got, c.want) {
-			t.Errorf("%q: want %q in\n%s", c.text, c.want, got)
+			t.Errorf("import of %q: ok = %v, want %v and %q in\n%s", c.text, ok, c.ok, c.want, got)
 		}
 	}
 	if got, _ := d.run(Options{}, d.write("tunnels", i2pdSite+second+"inport = 0\n")); strings.Contains(got, "default-port") {
@@ -210,7 +210,7 @@ func TestDirectories(t *testing.T) {
 	}
 	copied := filepath.Join(options.CopyKeys, "web.dat")
 	if got, ok := d.run(options, d.write("etc/tunnels.conf", strings.Replace(i2pdSite, "blog", "shop", 1))); ok {
-		t.Errorf("the copy of another Destination was accepted:\n%s", got)
+		t.Errorf("import with a conflicting key file succeeded, want an error:\n%s", got)
 	}
 	if info, _ := os.Stat(source); read(t, copied) != read(t, source) || i2p.CheckKeyFile(copied) != nil || info.Mode().Perm() != 0o644 {
 		t.Error("the copy differs or is not private, or the source was changed")

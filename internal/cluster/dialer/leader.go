@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// ErrNoLeader means that a balancer does not lead, and knows no other that does.
+// ErrNoLeader means that a balancer is not the leader and does not know the leader.
 var ErrNoLeader = errors.New("no balancer leads now")
 
 const (
@@ -98,9 +98,9 @@ func Union(known, more []string) []string {
 func (s *LeaderSearch) Follow(leader string) error {
 	switch {
 	case !s.dialer.Reaches(leader):
-		return fmt.Errorf("%w: the balancer names %s, which is not on the loopback: set TLS", ErrNoLeader, leader)
+		return fmt.Errorf("%w: redirected to %s, which is not a loopback address: set TLS", ErrNoLeader, leader)
 	case s.redirects == maxRedirects:
-		return fmt.Errorf("%w: the balancers name each other", ErrNoLeader)
+		return fmt.Errorf("%w: too many redirects between balancers", ErrNoLeader)
 	}
 	s.redirects++
 	s.redirect = leader
