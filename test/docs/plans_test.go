@@ -154,6 +154,8 @@ var plans = map[string]Plan{
 		{Of: "make ", Each: true, Not: "one of these targets runs packaging/test.sh"},
 		{Of: "onelease config example", Each: true, Not: "packaging/testunits.sh runs the units"},
 		{Of: "sudo", Each: true, Not: "packaging/testunits.sh runs the units"},
+		{Of: "own-router = ", Not: "configuration, covered by packaging/testedge.sh"},
+		{Of: "[Service]", Not: "configuration, covered by packaging/testedge.sh"},
 		{Of: "ready()", Not: "packaging/testupgrade.sh runs it"},
 		{Of: "for ", Each: true, Not: "packaging/testupgrade.sh runs it"},
 		{Of: "podman", Each: true, Not: "packaging/testimage.sh runs the image"},
