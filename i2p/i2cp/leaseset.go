@@ -121,7 +121,7 @@ func checkLeaseSet(b []byte, keys []PrivateKey, dest i2p.Destination, now time.T
 		err = fmt.Errorf("%d trailing bytes", len(b)-n)
 	}
 	if err == nil && ls.Destination != dest {
-		err = fmt.Errorf("Destination differs from the session's")
+		err = fmt.Errorf("the LeaseSet's Destination differs from the session's")
 	}
 	if err == nil {
 		err = checkDates(ls, now)
