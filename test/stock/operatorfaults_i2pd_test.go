@@ -1,6 +1,7 @@
 package stock
 
 import (
+	"crypto/tls"
 	"encoding/binary"
 	"fmt"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -23,6 +25,14 @@ func (o *operatorFixture) checkHealthy() {
 // checkPorts passes doctor ports that are not I2CP ports, and one on which nothing listens.
 func (o *operatorFixture) checkPorts() {
 	r := o.net.Router(portsRouter)
+	// i2pd opens this port before it generates an RSA key for it, which takes long on a busy machine.
+	testkit.Within(o.t, 3*time.Minute, "I2PControl completes a TLS handshake", func() bool {
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", controlPort, &tls.Config{InsecureSkipVerify: true})
+		if err == nil {
+			conn.Close()
+		}
+		return err == nil
+	})
 	d := o.doctor("--quick", "--router=sam="+r.SAMAddr(), "--router=console="+r.HTTPAddr(), "--router=proxy="+httpProxyPort,
 		"--router=socks="+socksPort, "--router=control="+controlPort, "--router=nobody=127.0.0.1:24001",
 		o.routerFlag("open", portsRouter, "member"))
