@@ -84,7 +84,7 @@ staticcheck: # with GOGC it takes a quarter less, and some more memory
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
 # beside them need. The same code runs with it in "test-race", on simulated routers.
-I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 25m -v
+I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 30m -v
 
 .PHONY: test-i2pd
 test-i2pd: routers ## The tests against real routers, i2pd and Java I2P, which it installs if it may
