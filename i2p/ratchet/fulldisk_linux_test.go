@@ -1,11 +1,33 @@
 package ratchet
 
 import (
+	"bytes"
+	"os"
+	"os/exec"
 	"os/signal"
 	"testing"
 
 	"golang.org/x/sys/unix"
 )
+
+// ranInChild runs the calling test in a child process and returns true. In the child it returns
+// false. The limit of limitFiles applies to the whole process, so in the parent it could also fail a
+// write to the log that "go test" keeps for its cache.
+func ranInChild(t *testing.T) bool {
+	t.Helper()
+	const marker = "ONELEASE_FULL_DISK_CHILD"
+	if os.Getenv(marker) != "" {
+		signal.Ignore(unix.SIGXFSZ)
+		return false
+	}
+	child := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
+	child.Env = append(os.Environ(), marker+"=1")
+	output, err := child.CombinedOutput()
+	if err != nil || !bytes.Contains(output, []byte("--- PASS: "+t.Name())) {
+		t.Errorf("the test did not pass in the child process (%v):\n%s", err, output)
+	}
+	return true
+}
 
 // limitFiles prevents files from growing beyond size, like a full disk.
 func limitFiles(t *testing.T, size uint64) {
@@ -23,8 +45,9 @@ func limitFiles(t *testing.T, size uint64) {
 // TestFileStoreFullDisk checks that a file that could not be replaced while the disk was full is
 // replaced later. It would otherwise grow without bound.
 func TestFileStoreFullDisk(t *testing.T) {
-	signal.Ignore(unix.SIGXFSZ)
-	defer signal.Reset(unix.SIGXFSZ)
+	if ranInChild(t) {
+		return
+	}
 	store, _ := take(t, t.TempDir())
 	put(t, store, 1, "one", false)
 	store.file.limit = 1
@@ -45,8 +68,9 @@ func TestFileStoreFullDisk(t *testing.T) {
 // TestCheckStore checks that CheckStore reports a full disk, and reports the recovery even without
 // traffic. The session then continues.
 func TestCheckStore(t *testing.T) {
-	signal.Ignore(unix.SIGXFSZ)
-	defer signal.Reset(unix.SIGXFSZ)
+	if ranInChild(t) {
+		return
+	}
 	store, err := NewFileStore(t.TempDir(), [32]byte{1})
 	if err != nil {
 		t.Fatal(err)
