@@ -47,6 +47,9 @@ type Backup struct {
 	State *ledger.State
 	// SealedKeys holds the encrypted keys of added Destinations. A Store neither sets nor reads it.
 	SealedKeys map[i2p.Hash][]byte
+	// Origin describes the directory that the backup was made from. It is nil in the backups of
+	// earlier releases. A Store neither sets nor reads it.
+	Origin *statepb.BackupOrigin
 }
 
 // Backup writes the state to w while the node runs. A leader's backup includes all earlier commits.
@@ -120,7 +123,7 @@ func (b *Backup) Write(w io.Writer) error {
 	}
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(&statepb.Backup{
 		Cluster: b.Cluster, Node: b.Node, Index: b.Index, Term: b.Term,
-		CreatedMs: uint64(b.Created.UnixMilli()), State: b.State.ToPB(), Keys: keys,
+		CreatedMs: uint64(b.Created.UnixMilli()), State: b.State.ToPB(), Keys: keys, Origin: b.Origin,
 	})
 	if err != nil {
 		return err
@@ -187,7 +190,7 @@ func decodeBackup(body []byte) (*Backup, error) {
 		}
 		keys[i2p.Hash(k.GetDestinationHash())] = k.GetSealed()
 	}
-	return &Backup{State: state, SealedKeys: keys, BackupInfo: BackupInfo{
+	return &Backup{State: state, SealedKeys: keys, Origin: pb.GetOrigin(), BackupInfo: BackupInfo{
 		Cluster: pb.GetCluster(), Node: pb.GetNode(), Index: pb.GetIndex(), Term: pb.GetTerm(),
 		Generation: state.Generation, Created: time.UnixMilli(int64(pb.GetCreatedMs())),
 	}}, nil

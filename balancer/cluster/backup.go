@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -61,7 +62,7 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 	}
 	backup.SealedKeys = map[i2p.Hash][]byte{}
 	for _, hash := range backup.State.Added() {
-		if backup.SealedKeys[hash], err = n.keyDir.read(hash); err != nil {
+		if backup.SealedKeys[hash], err = n.keyDir.Read(hash); err != nil {
 			return nil, status.Errorf(codes.Unavailable, "Destination %s: %s", backup.State.Destination(hash).Name, n.missingKeysMessage())
 		}
 	}
@@ -269,7 +270,7 @@ func RestoreDir(dir string, backup *raftstate.Backup) error {
 		return fmt.Errorf("backup belongs to cluster %s, but %s belongs to cluster %s: %w", backup.Cluster, dir, info.Cluster, ErrInvalid)
 	}
 	for hash, sealed := range backup.SealedKeys {
-		if err := keyDirOf(dir).write(hash, sealed); err != nil {
+		if err := sealedkeys.DirOf(dir).Write(hash, sealed); err != nil {
 			return fmt.Errorf("restore keys: %w", err)
 		}
 	}

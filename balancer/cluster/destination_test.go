@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -116,7 +117,7 @@ func TestBalancerFetchesKeys(t *testing.T) {
 		t.Errorf("pending balancers = %v, want b3", pending)
 	}
 	hash := keys.Destination.Hash()
-	if err := keyDirOf(r.nodeDir(2)).write(hash, []byte("damaged")); err != nil {
+	if err := sealedkeys.DirOf(r.nodeDir(2)).Write(hash, []byte("damaged")); err != nil {
 		t.Fatal(err)
 	}
 	n := testkit.Must(Start(Config{Dir: r.nodeDir(2), Listen: address, Secret: r.secret, Preset: r.preset, Logger: r.logger}))
@@ -149,7 +150,7 @@ func TestAddDestinationNeedsVersion4(t *testing.T) {
 	n := r.awaitLeader()
 	_, err := r.leader().AddDestination(t.Context(), &clusterpb.AddDestinationRequest{Name: "shop", PrivateKeys: testkit.Must(i2p.GenerateKeys()).Bytes()})
 	wantCode(t, "AddDestination", err, codes.FailedPrecondition, `"b2"`, "version 4")
-	r.until("the keys are deleted", func() bool { return len(n.keyDir.list()) == 0 })
+	r.until("the keys are deleted", func() bool { return len(n.keyDir.List()) == 0 })
 	if got := n.store.State().Version; got != ledger.BaseVersion {
 		t.Errorf("state version = %d, want %d", got, ledger.BaseVersion)
 	}
@@ -157,16 +158,16 @@ func TestAddDestinationNeedsVersion4(t *testing.T) {
 
 func FuzzOpenKeys(f *testing.F) {
 	first, keys := testkit.Must(i2p.GenerateKeys()), testkit.Must(i2p.GenerateKeys())
-	hash, sealed := keys.Destination.Hash(), testkit.Must(sealKeys(first, keys))
-	if _, err := openKeys(first, i2p.Hash{1}, sealed); err == nil {
-		f.Error("openKeys for another Destination succeeded, want an error")
+	hash, sealed := keys.Destination.Hash(), testkit.Must(sealedkeys.Seal(first, keys))
+	if _, err := sealedkeys.Open(first, i2p.Hash{1}, sealed); err == nil {
+		f.Error("Open for another Destination succeeded, want an error")
 	}
 	f.Add(sealed)
 	f.Add(sealed[:20])
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, file []byte) {
-		if _, err := openKeys(first, hash, file); (err == nil) != bytes.Equal(file, sealed) {
-			t.Errorf("openKeys = %v, want success only for the original file", err)
+		if _, err := sealedkeys.Open(first, hash, file); (err == nil) != bytes.Equal(file, sealed) {
+			t.Errorf("Open = %v, want success only for the original file", err)
 		}
 	})
 }

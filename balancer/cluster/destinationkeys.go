@@ -2,111 +2,25 @@ package cluster
 
 import (
 	"context"
-	"crypto/aes"
-	"crypto/cipher"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/quietlog"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
-// The keys of an added Destination are never in Raft. Each balancer stores them in
-// destinations/B32.sealed, encrypted under a key derived from the first Destination's, and fetches
+// Each balancer stores the keys of added Destinations as package sealedkeys describes, and fetches
 // missing files from the other balancers. A locked balancer can store and pass on the files, but
 // cannot open them.
-//
-// A file is a format byte, a random nonce, and the private key file encrypted with AES-256-GCM. The
-// Destination's hash is the associated data.
 
-const (
-	destinationsName = "destinations"
-	sealedSuffix     = ".sealed"
-	sealedFormat     = 1
-	sealPurpose      = "onelease: seal of the keys of added Destinations, version 1"
-	// maxFetch is the maximum number of keys in one FetchKeys request.
-	maxFetch = 128
-)
-
-var errSealedKeys = errors.New("the sealed keys are damaged, or belong to another Destination or cluster")
-
-func newKeyAEAD(first *i2p.Keys) (cipher.AEAD, error) {
-	key := ctlwire.Derive(first, sealPurpose)
-	defer clear(key[:])
-	block, err := aes.NewCipher(key[:])
-	if err != nil {
-		return nil, err
-	}
-	return cipher.NewGCMWithRandomNonce(block)
-}
-
-func sealKeys(first, keys *i2p.Keys) ([]byte, error) {
-	aead, err := newKeyAEAD(first)
-	if err != nil {
-		return nil, err
-	}
-	plain, hash := keys.Bytes(), keys.Destination.Hash()
-	defer clear(plain)
-	return aead.Seal([]byte{sealedFormat}, nil, plain, hash[:]), nil
-}
-
-func openKeys(first *i2p.Keys, hash i2p.Hash, sealed []byte) (*i2p.Keys, error) {
-	aead, err := newKeyAEAD(first)
-	if err != nil {
-		return nil, err
-	}
-	if len(sealed) == 0 || sealed[0] != sealedFormat {
-		return nil, errSealedKeys
-	}
-	plain, err := aead.Open(nil, nil, sealed[1:], hash[:])
-	if err != nil {
-		return nil, errSealedKeys
-	}
-	defer clear(plain)
-	return i2p.ParseKeys(plain)
-}
-
-// A keyDir is the directory of a balancer's sealed keys.
-type keyDir string
-
-func keyDirOf(dir string) keyDir { return keyDir(filepath.Join(dir, destinationsName)) }
-
-func (k keyDir) path(hash i2p.Hash) string {
-	return filepath.Join(string(k), hash.Base32()+sealedSuffix)
-}
-
-func (k keyDir) read(hash i2p.Hash) ([]byte, error) { return os.ReadFile(k.path(hash)) }
-
-func (k keyDir) write(hash i2p.Hash, sealed []byte) error {
-	if err := os.MkdirAll(string(k), 0o700); err != nil {
-		return err
-	}
-	return atomicfile.Replace(k.path(hash), sealed, 0o600)
-}
-
-func (k keyDir) list() map[i2p.Hash]bool {
-	entries, _ := os.ReadDir(string(k)) // the directory is missing until a Destination is added
-	hashes := map[i2p.Hash]bool{}
-	for _, entry := range entries {
-		if name, ok := strings.CutSuffix(entry.Name(), sealedSuffix); ok {
-			if hash, err := i2p.ParseBase32(name); err == nil {
-				hashes[hash] = true
-			}
-		}
-	}
-	return hashes
-}
+// maxFetch is the maximum number of keys in one FetchKeys request.
+const maxFetch = 128
 
 func (n *Node) wakeSync() {
 	select {
@@ -144,7 +58,7 @@ func (n *Node) followDestinations() {
 // Destinations that lack a usable key file, and the key files that the state does not list. The
 // caller must hold n.changeMu.
 func (n *Node) reconcileLocked() (missing, unused []i2p.Hash) {
-	state, files := n.store.State(), n.keyDir.list()
+	state, files := n.store.State(), n.keyDir.List()
 	first, unlocked := n.memory.Keys()
 	running := maps.Clone(*n.added.Load())
 	for hash, d := range running {
@@ -172,11 +86,11 @@ func (n *Node) reconcileLocked() (missing, unused []i2p.Hash) {
 
 // startAdded opens the keys of an added Destination and starts its balancer and election.
 func (n *Node) startAdded(first *i2p.Keys, name string, hash i2p.Hash) (*destination, error) {
-	sealed, err := n.keyDir.read(hash)
+	sealed, err := n.keyDir.Read(hash)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := openKeys(first, hash, sealed)
+	keys, err := sealedkeys.Open(first, hash, sealed)
 	if err != nil {
 		return nil, err
 	}
@@ -234,11 +148,11 @@ func (n *Node) fetchKeys(missing []i2p.Hash) error {
 // storeKeys writes a key file, after checking it if this balancer is unlocked.
 func (n *Node) storeKeys(hash i2p.Hash, sealed []byte) error {
 	if first, unlocked := n.memory.Keys(); unlocked {
-		if _, err := openKeys(first, hash, sealed); err != nil {
+		if _, err := sealedkeys.Open(first, hash, sealed); err != nil {
 			return fmt.Errorf("%s: %w", hash.Base32(), err)
 		}
 	}
-	return n.keyDir.write(hash, sealed)
+	return n.keyDir.Write(hash, sealed)
 }
 
 func (n *Node) requestKeys(addr string, hashes []i2p.Hash) (*clusterpb.FetchKeysReply, error) {
@@ -272,22 +186,12 @@ func (n *Node) deleteKeys(candidates []i2p.Hash) error {
 		n.changeMu.Lock()
 		defer n.changeMu.Unlock()
 		unused, err := n.unusedLocked(n.ctx, candidates)
-		return errors.Join(err, n.keyDir.remove(unused))
+		return errors.Join(err, n.keyDir.Remove(unused))
 	}
 	reply, err := n.requestKeys(leader.Addr, candidates)
-	return errors.Join(err, n.keyDir.remove(slices.DeleteFunc(candidates, func(hash i2p.Hash) bool {
+	return errors.Join(err, n.keyDir.Remove(slices.DeleteFunc(candidates, func(hash i2p.Hash) bool {
 		return !slices.ContainsFunc(reply.GetUnused(), func(b []byte) bool { return slices.Equal(b, hash[:]) })
 	})))
-}
-
-func (k keyDir) remove(hashes []i2p.Hash) error {
-	var errs []error
-	for _, hash := range hashes {
-		if err := atomicfile.Remove(k.path(hash)); !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // unusedLocked returns the hashes that the cluster does not serve. The barrier proves that this

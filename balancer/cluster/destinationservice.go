@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -65,9 +66,9 @@ func (n *Node) addDestination(ctx context.Context, name string, keys *i2p.Keys) 
 	}
 	n.changeMu.Lock()
 	defer n.changeMu.Unlock()
-	sealed, err := sealKeys(first, keys)
+	sealed, err := sealedkeys.Seal(first, keys)
 	if err == nil {
-		err = n.keyDir.write(hash, sealed)
+		err = n.keyDir.Write(hash, sealed)
 	}
 	if err != nil {
 		return status.Errorf(codes.Internal, "store the keys: %v", err)
@@ -177,7 +178,7 @@ func (s service) FetchKeys(ctx context.Context, r *clusterpb.FetchKeysRequest) (
 	reply := &clusterpb.FetchKeysReply{}
 	var hashes []i2p.Hash
 	for _, b := range r.GetHashes() {
-		sealed, err := n.keyDir.read(i2p.Hash(b))
+		sealed, err := n.keyDir.Read(i2p.Hash(b))
 		if err != nil && !n.store.Leader().Self {
 			n.wakeSync() // the leader asks right after it has added a Destination
 		}

@@ -19,12 +19,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/hostport"
 )
 
 // Names in a node's directory, besides those of packages pki and nodedir.
 const (
-	keysName  = "destination.age"
+	keysName  = sealedkeys.FirstFile
 	stateName = "raft"
 )
 
@@ -135,11 +136,7 @@ func (c *InitConfig) makeCA(id pki.Identity) error {
 	if err != nil {
 		return err
 	}
-	seal, err := sealOf(c.Keys)
-	if err != nil {
-		return err
-	}
-	return errors.Join(ca.SaveSealed(c.Dir, seal), creds.Save(c.Dir))
+	return errors.Join(ca.SaveSealed(c.Dir, sealedkeys.CASeal(c.Keys)), creds.Save(c.Dir))
 }
 
 // A JoinConfig configures a node that joins a cluster.
@@ -152,6 +149,10 @@ type JoinConfig struct {
 	Address string
 	// Dial connects to the balancers; TCP if nil.
 	Dial DialFunc
+	// Name and StoreKeys are required with a node token, and unused otherwise. Name names the
+	// machine's balancer. StoreKeys receives the first Destination's keys before Dir is complete.
+	Name      string
+	StoreKeys func(*i2p.Keys) error
 }
 
 // Join exchanges an invitation for a certificate, and creates the node's directory. A balancer
@@ -190,7 +191,13 @@ func (c *JoinConfig) check() error {
 	if c.Token == nil {
 		return fmt.Errorf("no token: create one with \"onelease cluster invite\": %w", ErrInvalid)
 	}
-	switch balancer := c.Token.Node.Role == pki.Balancer; {
+	machine := c.Token.Node.Role == pki.Machine
+	if !machine {
+		c.Name = "" // a name in the request means a node token
+	}
+	switch balancer := machine || c.Token.Node.Role == pki.Balancer; {
+	case machine && (c.Name == "" || c.StoreKeys == nil):
+		return fmt.Errorf("the token is for a whole machine: use it with \"onelease up --cluster ADDRESS --join FILE\": %w", ErrInvalid)
 	case balancer && c.Address == "":
 		return fmt.Errorf("no address: specify the host:port at which the other balancers and the frontends reach this one: %w", ErrInvalid)
 	case balancer:
@@ -248,7 +255,7 @@ func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte) (*cl
 	defer conn.Close()
 	return conn.Join(ctx, &clusterpb.JoinRequest{
 		Version: joinVersion, Invite: c.Token.Invite, Secret: c.Token.Proof(csr),
-		Request: csr, ClockMs: time.Now().UnixMilli(),
+		Request: csr, ClockMs: time.Now().UnixMilli(), Name: c.Name,
 	})
 }
 
@@ -287,11 +294,34 @@ func (c *JoinConfig) write(creds *pki.Credentials, reply *clusterpb.JoinReply) e
 			return err
 		}
 	}
+	if c.Token.Node.Role == pki.Machine {
+		if err := c.storeKeys(dest, reply.GetKeys()); err != nil {
+			return fmt.Errorf("join: %w", err)
+		}
+	}
 	id := creds.Identity()
 	return nodedir.Info{
 		Cluster: id.Cluster, Role: string(id.Role), Name: id.Name, Destination: dest.Base64(),
 		Address: c.Address, Balancers: c.Token.Balancers, Voter: reply.GetVoter(), DestinationName: reply.GetDestinationName(),
+		FirstSite: reply.GetFirstSite(),
 	}.Write(c.Dir)
+}
+
+// storeKeys decrypts the keys that a node token grants, and passes them to StoreKeys.
+func (c *JoinConfig) storeKeys(dest i2p.Destination, sealed []byte) error {
+	plain, err := c.Token.OpenKeys(sealed)
+	if err != nil {
+		return err
+	}
+	defer clear(plain)
+	keys, err := i2p.ParseKeys(plain)
+	if err != nil {
+		return err
+	}
+	if keys.Destination.Hash() != dest.Hash() {
+		return fmt.Errorf("the balancer sent the keys of another Destination: %w", ErrInvalid)
+	}
+	return c.StoreKeys(keys)
 }
 
 // caOf returns the CA's certificate, which follows the node's own in PEM.

@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -246,10 +247,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seal, err := sealOf(r.keys)
-	if err != nil {
-		t.Fatal(err)
-	}
+	seal := sealedkeys.CASeal(r.keys)
 	secrets := map[string][]byte{
 		"the signing key": r.keys.Signing, "the epoch's key": epoch.Bytes(), "the token's secret": token.Secret(),
 		"the token": []byte(token.Text()), "the seal of the CA's key": seal[:],

@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -54,6 +55,10 @@ type Config struct {
 	Now func() time.Time
 	// Logger is slog.Default if nil.
 	Logger *slog.Logger
+	// Forward, if set, receives the authenticated connections of backends that want to reach a
+	// frontend or a backend in this process, and must close them. "onelease up" uses it to serve
+	// all roles on one port.
+	Forward func(conn net.Conn, client tls.ConnectionState)
 
 	// inProcess disables the command socket.
 	inProcess bool
@@ -84,7 +89,7 @@ type Node struct {
 	memory *keystore.Memory
 	server *grpc.Server
 	first  *destination
-	keyDir keyDir
+	keyDir sealedkeys.Dir
 
 	// changeMu is held while Destinations are added, removed, started or stopped.
 	changeMu syncutil.Mutex
@@ -117,7 +122,7 @@ func Start(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: keyDirOf(cfg.Dir)}
+	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: sealedkeys.DirOf(cfg.Dir)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.idleReason.Store("starting")
 	n.added.Store(&map[i2p.Hash]*destination{})
@@ -187,7 +192,7 @@ func (n *Node) listen() (err error) {
 			return fmt.Errorf("listen for balancers and frontends: %w", err)
 		}
 	}
-	n.port = newPort(ln, n.creds, n.cfg.Logger)
+	n.port = newPort(ln, n.creds, n.cfg.Forward, n.cfg.Logger)
 	return nil
 }
 

@@ -235,7 +235,7 @@ func (d *destination) addOwnerKeys(m *clusterpb.Owner) error {
 	if !ok {
 		return errLocked
 	}
-	key, err := keys.EpochKey(endpoint.KeyEpoch)
+	key, err := keys.EpochKey(endpoint.KeyEpoch + ctlwire.KeyEpochOf(m.GetNumber()))
 	if err != nil {
 		return err
 	}

@@ -174,7 +174,7 @@ func (d *destination) sessionKeys(types []i2p.CryptoType, keyPerType bool) (all 
 	if !ok {
 		return nil, errLocked
 	}
-	key, err := keys.EpochKey(endpoint.KeyEpoch)
+	key, err := keys.EpochKey(endpoint.KeyEpoch + ctlwire.KeyEpochOf(d.issued().Epoch))
 	if err != nil {
 		return nil, err
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/accept"
 )
@@ -48,6 +49,7 @@ type port struct {
 	tls             *tls.Config
 	log             *slog.Logger
 	raft, grpc      *queue
+	forward         func(net.Conn, tls.ConnectionState) // see Config.Forward
 	unauthenticated accept.Limiter
 	handshakes      sync.WaitGroup
 	closed          chan struct{}
@@ -62,9 +64,13 @@ type client struct {
 	since time.Time         // when cert was presented
 }
 
-func newPort(ln net.Listener, creds *pki.Reloader, log *slog.Logger) *port {
+func newPort(ln net.Listener, creds *pki.Reloader, forward func(net.Conn, tls.ConnectionState), log *slog.Logger) *port {
+	protocols := []string{alpnRaft, alpnGRPC}
+	if forward != nil {
+		protocols = append(protocols, dialer.ForwardProtocol)
+	}
 	p := &port{
-		ln: accept.WithRetry(ln, log), tls: pki.ServerTLS(creds, alpnRaft, alpnGRPC), log: log,
+		ln: accept.WithRetry(ln, log), tls: pki.ServerTLS(creds, protocols...), forward: forward, log: log,
 		raft: newQueue(ln.Addr()), grpc: newQueue(ln.Addr()),
 		closed: make(chan struct{}), conns: map[net.Conn]client{},
 	}
@@ -106,7 +112,7 @@ func (p *port) pause(err error) bool {
 	}
 }
 
-// dispatch does the TLS handshake and passes the connection to raft or gRPC.
+// dispatch does the TLS handshake and passes the connection to raft, gRPC or another member.
 func (p *port) dispatch(raw net.Conn) error {
 	conn := &trackedConn{Conn: tls.Server(raw, p.tls), port: p, raw: raw}
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
@@ -126,8 +132,11 @@ func (p *port) dispatch(raw net.Conn) error {
 		return p.grpc.put(conn)
 	case state.NegotiatedProtocol == alpnRaft && authenticated && id.Role == pki.Balancer:
 		return p.raft.put(conn)
+	case state.NegotiatedProtocol == dialer.ForwardProtocol && authenticated && id.Role == pki.Backend:
+		p.forward(conn, state)
+		return nil
 	}
-	return fmt.Errorf("%v negotiated %q, but raft is for balancers only", id, state.NegotiatedProtocol)
+	return fmt.Errorf("%v may not use protocol %q", id, state.NegotiatedProtocol)
 }
 
 // track records an open connection, unless the port is closed.

@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -250,10 +251,7 @@ func (r *rig) unsealCAKey(dir string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	seal, err := sealOf(r.keys)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	seal := sealedkeys.CASeal(r.keys)
 	key, _ := pem.Decode(sealed)
 	ca, _ := pem.Decode(cert)
 	block, _ := aes.NewCipher(seal[:])

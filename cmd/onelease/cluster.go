@@ -270,17 +270,20 @@ func inviteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "invite --dir DIR --role ROLE --name NAME",
 		Short: "Create a token with which a node joins",
-		Long: `Invite creates a token with which one node joins under the given role and name. The token
-works once, and expires after --for. Treat it as a password. Only the token is written to
-stdout, so that it can be piped.
+		Long: `Invite creates a token with which a node joins under the given role and name. The token
+works once, or --uses times, and expires after --for. Treat it as a password. Only the token
+is written to stdout, so that it can be piped.
 
 Roles:
+  node      a whole machine, for "onelease up --cluster ADDRESS --join FILE". The token has no
+            name, admits --uses machines, and hands them the keys of all sites
   balancer  replicates the state, and gets the encrypted CA and Destination keys
   frontend  connects one router
   backend   runs services, and may sign for one Destination (--destination)
   guest     opens its own Destinations on frontends with --guests, as "onelease sam" does
   operator  may run the cluster commands`,
-		Example: `  onelease cluster invite --dir b1 --role balancer --name b2 > b2.token
+		Example: `  onelease cluster invite --dir site --role node --uses 2 > token
+  onelease cluster invite --dir b1 --role balancer --name b2 > b2.token
   onelease cluster invite --dir b1 --role frontend --name router-1 --for 24h > router-1.token
   onelease cluster invite --dir b1 --role guest --name sam-1 > sam-1.token
   onelease cluster invite --dir b1 --role operator --name alice | ssh alice@laptop onelease cluster join --dir .onelease`,
@@ -293,7 +296,7 @@ Roles:
 				return wrongUse(cmd, fmt.Errorf("--destination with --role %s: only a backend belongs to one Destination", request.GetRole()))
 			}
 			request.LifeMs, request.Destination = lifetime.Milliseconds(), access.destination
-			invite.Role, invite.Name = request.GetRole(), request.GetName()
+			invite.Role, invite.Name, invite.Uses = request.GetRole(), request.GetName(), request.GetUses()
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 				reply, err := leader.Invite(ctx, &request)
 				invite.Token, invite.Expires = reply.GetToken(), time.UnixMilli(reply.GetExpiresMs()).UTC()
@@ -307,8 +310,9 @@ Roles:
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&request.Role, "role", "", "role of the node: balancer, frontend, backend, guest or operator")
+	flags.StringVar(&request.Role, "role", "", "role of the node: node, balancer, frontend, backend, guest or operator")
 	flags.StringVar(&request.Name, "name", "", "name of the node: 1 to 64 of a-z 0-9 . - _")
+	flags.Uint32Var(&request.Uses, "uses", 1, "with --role node: number of machines that may join, up to 8")
 	flags.DurationVar(&lifetime, "for", time.Hour, "how long the token is valid")
 	flags.BoolVar(&request.NonVoter, "non-voter", false, "invite a balancer that replicates the state but does not vote")
 	access.add(cmd)
@@ -319,18 +323,24 @@ Roles:
 
 func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
 	if err := cmp.Or(needDir(cmd),
-		requireFlag(cmd, "role", "give the role of the node: balancer, frontend, backend, guest or operator"),
-		requireFlag(cmd, "name", "give the node a name"),
+		requireFlag(cmd, "role", "give the role of the node: node, balancer, frontend, backend, guest or operator"),
+		oneOf(cmd, "role", r.GetRole(), "node", "balancer", "frontend", "backend", "guest", "operator"),
 	); err != nil {
 		return err
 	}
-	if err := oneOf(cmd, "role", r.GetRole(), "balancer", "frontend", "backend", "guest", "operator"); err != nil {
-		return err
-	}
-	if r.GetNonVoter() && r.GetRole() != string(pki.Balancer) {
+	switch machine := r.GetRole() == string(pki.Machine); {
+	case machine && r.GetName() != "":
+		return wrongUse(cmd, errors.New("--name with --role node: each machine takes its name from onelease up --name"))
+	case machine && (r.GetUses() < 1 || r.GetUses() > 8):
+		return wrongUse(cmd, fmt.Errorf("--uses %d: want 1 to 8", r.GetUses()))
+	case machine:
+		return nil
+	case r.GetUses() != 1:
+		return wrongUse(cmd, fmt.Errorf("--uses with --role %s: only a token for --role node has several uses", r.GetRole()))
+	case r.GetNonVoter() && r.GetRole() != string(pki.Balancer):
 		return wrongUse(cmd, fmt.Errorf("--non-voter with --role %s: only balancers vote", r.GetRole()))
 	}
-	return nil
+	return requireFlag(cmd, "name", "give the node a name")
 }
 
 // An invitation is a token with its role, name and expiry.
@@ -338,12 +348,20 @@ type invitation struct {
 	Token   string    `json:"token"`
 	Role    string    `json:"role"`
 	Name    string    `json:"name"`
+	Uses    uint32    `json:"uses"`
 	Expires time.Time `json:"expires"`
 }
 
 func (i invitation) text(w io.Writer) { fmt.Fprintln(w, i.Token) }
 
 func (i invitation) explain(cmd *cobra.Command) {
+	if i.Role == string(pki.Machine) {
+		fmt.Fprintf(cmd.ErrOrStderr(), `This token admits %s until %s. It is worth the keys of all sites: keep it secret.
+On each new machine, add these flags to the same "onelease up" command:
+  --cluster HOST:PORT --join FILE
+`, counted(i.Uses, "machine"), i.Expires.Format("2006-01-02 15:04 MST"))
+		return
+	}
 	address := ""
 	if i.Role == string(pki.Balancer) {
 		address = " --address HOST:PORT"
@@ -441,6 +459,8 @@ func tokenText(cmd *cobra.Command, path string) (string, error) {
 func checkJoin(cmd *cobra.Command, cfg cluster.JoinConfig) error {
 	role := cfg.Token.Node.Role
 	switch {
+	case role == pki.Machine:
+		return wrongUse(cmd, errors.New(`the token is for a whole machine: use it with "onelease up --cluster HOST:PORT --join FILE"`))
 	case role == pki.Balancer && cfg.Address == "":
 		return requireFlag(cmd, "address", "the token is for a balancer: give the host:port at which other nodes reach it")
 	case role != pki.Balancer && cfg.Address != "":

@@ -42,7 +42,8 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 	return m, nil
 }
 
-// joinCluster configures the backend to sign with a delegation from the leader.
+// joinCluster configures the backend to sign with a delegation from the leader, unless it has
+// Spec.Keys.
 func (s *Site) joinCluster() (err error) {
 	if s.member, err = s.openMember(s.spec.Cluster.Dir, pki.Backend, ""); err != nil {
 		return fmt.Errorf("backend: %w", err)
@@ -57,7 +58,10 @@ func (s *Site) joinCluster() (err error) {
 	if err != nil {
 		return err
 	}
-	if config.Credentials, config.Failover = m.delegate, true; !s.spec.OwnRouters() || s.spec.Cluster.SAM != "" {
+	if s.spec.Keys == nil {
+		config.Credentials = m.delegate
+	}
+	if config.Failover = true; !s.spec.OwnRouters() || s.spec.Cluster.SAM != "" {
 		b := &s.spec.Backends[0] // frontends and the owner compare its name with the certificate
 		b.Name, b.Weight, b.Standby = m.info.Name, cmp.Or(b.Weight, s.spec.Cluster.Weight), b.Standby || s.spec.Cluster.Standby
 	}
@@ -70,18 +74,19 @@ func (m *member) balancerTLS() *tls.Config { return pki.ClientTLS(m.Credentials,
 // dialFrontend returns the dial function for the frontend of a stock router. The backend of an added
 // Destination uses TLS even on the loopback, because its certificate selects the Destination.
 func (m *member) dialFrontend(address string) func(context.Context) (net.Conn, error) {
-	tlsConfig := pki.ClientTLS(m.Credentials, pki.Frontend, "")
-	if m.Credentials.Credentials().Identity().Destination == "" {
-		return dialer.ToFrontend(address, m.Dial, tlsConfig)
+	if m.Credentials.Credentials().Identity().Destination == "" && dialer.Loopback(address) {
+		return dialer.ToFrontend(address, m.Dial, nil)
 	}
-	return func(ctx context.Context) (net.Conn, error) { return dialer.Secure(ctx, address, m.Dial, tlsConfig) }
+	return func(ctx context.Context) (net.Conn, error) {
+		return dialer.Member(ctx, address, m.Dial, m.Credentials, pki.Frontend, "")
+	}
 }
 
 // dialSealed connects to a frontend at the address received from the leader. It uses TLS even for a
 // loopback address, because the address was reported by that frontend and not configured by the
 // operator.
 func (m *member) dialSealed(ctx context.Context, name, address string) (net.Conn, error) {
-	return dialer.Secure(ctx, address, m.Dial, pki.ClientTLS(m.Credentials, pki.Frontend, name))
+	return dialer.Member(ctx, address, m.Dial, m.Credentials, pki.Frontend, name)
 }
 
 // ReloadCertificate reads the backend's certificate again, if it has one.

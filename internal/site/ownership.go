@@ -72,7 +72,7 @@ func (c *candidate) start() {
 }
 
 func (c *candidate) takeOver(o ownership.Ownership) {
-	owning, store := &part{}, ratchet.NewCopyStore(o.Sessions)
+	owning, store := &part{}, ratchet.NewCopyStore(c.withSingleSessions(o))
 	owning.init()
 	c.owning = owning
 	var own *owner.Owner

@@ -6,17 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 
+	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 	"github.com/onelease/onelease/internal/ownrouter/driver"
@@ -125,7 +128,7 @@ func (o *ownPath) resume() error {
 	if spec.Dir == "" {
 		return o.loadSessions(ratchet.Config{Key: key})
 	}
-	store, err := ratchet.NewFileStore(filepath.Join(spec.Dir, "sessions"), ctlwire.Derive(spec.Keys, "onelease: stored sessions, version 1"))
+	store, err := spec.sessionStore()
 	if err != nil {
 		return err
 	}
@@ -134,6 +137,33 @@ func (o *ownPath) resume() error {
 		o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", store.Discarded())
 	}
 	return err
+}
+
+func (s *Spec) sessionsDir() string { return filepath.Join(s.Dir, "sessions") }
+
+func (s *Spec) sessionStore() (*ratchet.FileStore, error) {
+	return ratchet.NewFileStore(s.sessionsDir(), ctlwire.Derive(s.Keys, "onelease: stored sessions, version 1"))
+}
+
+// withSingleSessions returns the sessions that a new owner resumes. If no earlier owner has left
+// any, these are the sessions that the site stored in Spec.Dir before it became a cluster.
+func (o *ownPath) withSingleSessions(owned ownership.Ownership) map[uint64][]byte {
+	spec := &o.site.spec
+	if spec.Dir == "" || len(owned.Sessions) > 0 || !userfile.Exists(spec.sessionsDir()) {
+		return owned.Sessions
+	}
+	var sessions map[uint64][]byte
+	store, err := spec.sessionStore()
+	if err == nil {
+		sessions, err = store.Convert(ratchet.Config{Key: owned.Key, Owner: owned.Number, MaxSessions: spec.Visitors.MaxSessions})
+	}
+	if err == nil {
+		err = cmp.Or(os.RemoveAll(spec.sessionsDir()), store.Discarded())
+	}
+	if err != nil {
+		o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", err)
+	}
+	return sessions
 }
 
 func (o *ownPath) loadSessions(config ratchet.Config) error {

@@ -146,7 +146,7 @@ func (c *candidate) stayAttached(ctx context.Context, owner string) {
 		// A new leader may not know the owner yet.
 		if address = cmp.Or(c.addressOf(owner), address); address != "" {
 			err = c.sharing.port.Connect(ctx, func(ctx context.Context) (net.Conn, error) {
-				return dialer.Secure(ctx, address, m.Dial, pki.ClientTLS(m.Credentials, pki.Backend, owner))
+				return dialer.Member(ctx, address, m.Dial, m.Credentials, pki.Backend, owner)
 			})
 		}
 		if ctx.Err() != nil {

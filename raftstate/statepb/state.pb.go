@@ -2108,7 +2108,9 @@ type Backup struct {
 	CreatedMs uint64    `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
 	State     *Snapshot `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
 	// The keys of the added Destinations, sorted by hash.
-	Keys          []*SealedKeys `protobuf:"bytes,7,rep,name=keys,proto3" json:"keys,omitempty"`
+	Keys []*SealedKeys `protobuf:"bytes,7,rep,name=keys,proto3" json:"keys,omitempty"`
+	// Unset in the backups of earlier releases.
+	Origin        *BackupOrigin `protobuf:"bytes,8,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2192,6 +2194,97 @@ func (x *Backup) GetKeys() []*SealedKeys {
 	return nil
 }
 
+func (x *Backup) GetOrigin() *BackupOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+// BackupOrigin holds what is needed, besides the state and the first Destination's keys or
+// passphrase, to restore onto an empty disk.
+type BackupOrigin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first Destination.
+	Destination []byte `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"`
+	// The name that "onelease up" uses for the first Destination; empty if it did not create it.
+	FirstSite string `protobuf:"bytes,2,opt,name=first_site,json=firstSite,proto3" json:"first_site,omitempty"`
+	// The address of the balancer that wrote the backup; empty for "onelease up" without a cluster.
+	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	// The CA's certificate and its key, sealed by the first Destination's keys.
+	Authority []byte `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`
+	// The first Destination's keys as the balancer stores them, encrypted with the operator's
+	// passphrase or identity; empty if it has no such file.
+	SealedKeys    []byte `protobuf:"bytes,5,opt,name=sealed_keys,json=sealedKeys,proto3" json:"sealed_keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupOrigin) Reset() {
+	*x = BackupOrigin{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupOrigin) ProtoMessage() {}
+
+func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
+func (*BackupOrigin) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *BackupOrigin) GetDestination() []byte {
+	if x != nil {
+		return x.Destination
+	}
+	return nil
+}
+
+func (x *BackupOrigin) GetFirstSite() string {
+	if x != nil {
+		return x.FirstSite
+	}
+	return ""
+}
+
+func (x *BackupOrigin) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *BackupOrigin) GetAuthority() []byte {
+	if x != nil {
+		return x.Authority
+	}
+	return nil
+}
+
+func (x *BackupOrigin) GetSealedKeys() []byte {
+	if x != nil {
+		return x.SealedKeys
+	}
+	return nil
+}
+
 // SealedKeys is a Destination's encrypted key file. It is never part of a log
 // entry or a snapshot.
 type SealedKeys struct {
@@ -2204,7 +2297,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2216,7 +2309,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2229,7 +2322,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -2401,7 +2494,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\tfrontends\x18\v \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\"U\n" +
 	"\fIssuedRecord\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.onelease.state.v1.RecordR\x06record\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\"\xe5\x01\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"\x9e\x02\n" +
 	"\x06Backup\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -2410,7 +2503,16 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x05 \x01(\x04R\tcreatedMs\x121\n" +
 	"\x05state\x18\x06 \x01(\v2\x1b.onelease.state.v1.SnapshotR\x05state\x121\n" +
-	"\x04keys\x18\a \x03(\v2\x1d.onelease.state.v1.SealedKeysR\x04keys\"O\n" +
+	"\x04keys\x18\a \x03(\v2\x1d.onelease.state.v1.SealedKeysR\x04keys\x127\n" +
+	"\x06origin\x18\b \x01(\v2\x1f.onelease.state.v1.BackupOriginR\x06origin\"\xa8\x01\n" +
+	"\fBackupOrigin\x12 \n" +
+	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1d\n" +
+	"\n" +
+	"first_site\x18\x02 \x01(\tR\tfirstSite\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x1c\n" +
+	"\tauthority\x18\x04 \x01(\fR\tauthority\x12\x1f\n" +
+	"\vsealed_keys\x18\x05 \x01(\fR\n" +
+	"sealedKeys\"O\n" +
 	"\n" +
 	"SealedKeys\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x16\n" +
@@ -2433,7 +2535,7 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
@@ -2463,7 +2565,8 @@ var file_raftstate_statepb_state_proto_goTypes = []any{
 	(*Destination)(nil),       // 25: onelease.state.v1.Destination
 	(*IssuedRecord)(nil),      // 26: onelease.state.v1.IssuedRecord
 	(*Backup)(nil),            // 27: onelease.state.v1.Backup
-	(*SealedKeys)(nil),        // 28: onelease.state.v1.SealedKeys
+	(*BackupOrigin)(nil),      // 28: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 29: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
 	6,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
@@ -2499,12 +2602,13 @@ var file_raftstate_statepb_state_proto_depIdxs = []int32{
 	24, // 30: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
 	11, // 31: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
 	23, // 32: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	28, // 33: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	29, // 33: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	28, // 34: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -2535,7 +2639,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

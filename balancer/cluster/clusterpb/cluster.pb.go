@@ -508,6 +508,7 @@ type JoinRequest struct {
 	Secret        []byte                 `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`                   // 32 bytes: HMAC-SHA256 of the request under the token's secret; in version 1, the secret itself
 	Request       []byte                 `protobuf:"bytes,4,opt,name=request,proto3" json:"request,omitempty"`                 // PKCS #10 certificate request, PEM; only its key is used
 	ClockMs       int64                  `protobuf:"varint,5,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // the joining node's Unix time in milliseconds
+	Name          string                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`                       // with a node token only: the name that the machine has chosen
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -577,6 +578,13 @@ func (x *JoinRequest) GetClockMs() int64 {
 	return 0
 }
 
+func (x *JoinRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 type JoinReply struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Certificates []byte                 `protobuf:"bytes,1,opt,name=certificates,proto3" json:"certificates,omitempty"` // PEM: the joining node's certificate, then the cluster's CA
@@ -587,8 +595,12 @@ type JoinReply struct {
 	SealedKeys      []byte `protobuf:"bytes,5,opt,name=sealed_keys,json=sealedKeys,proto3" json:"sealed_keys,omitempty"`                // the Destination's keys, as stored on the leader's disk; empty if the leader holds them only in memory
 	Voter           bool   `protobuf:"varint,6,opt,name=voter,proto3" json:"voter,omitempty"`                                           // as specified in the invitation
 	DestinationName string `protobuf:"bytes,7,opt,name=destination_name,json=destinationName,proto3" json:"destination_name,omitempty"` // for a backend of an added Destination
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// With a node token only: the first Destination's private key file, encrypted under the token's
+	// secret.
+	Keys          []byte `protobuf:"bytes,8,opt,name=keys,proto3" json:"keys,omitempty"`
+	FirstSite     string `protobuf:"bytes,9,opt,name=first_site,json=firstSite,proto3" json:"first_site,omitempty"` // for a balancer: the name that "onelease up" uses for the first Destination
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinReply) Reset() {
@@ -666,6 +678,20 @@ func (x *JoinReply) GetVoter() bool {
 func (x *JoinReply) GetDestinationName() string {
 	if x != nil {
 		return x.DestinationName
+	}
+	return ""
+}
+
+func (x *JoinReply) GetKeys() []byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *JoinReply) GetFirstSite() string {
+	if x != nil {
+		return x.FirstSite
 	}
 	return ""
 }
@@ -848,11 +874,12 @@ func (*EnterReply) Descriptor() ([]byte, []int) {
 
 type InviteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                          // balancer, frontend, backend, guest or operator
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                          // the invited node: 1-64 of [a-z0-9._-]
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                          // balancer, frontend, backend, guest, operator, or node for a machine with the first three
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                          // the invited node: 1-64 of [a-z0-9._-]; empty for the role node
 	NonVoter      bool                   `protobuf:"varint,3,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"` // a balancer that follows without a vote
 	LifeMs        int64                  `protobuf:"varint,4,opt,name=life_ms,json=lifeMs,proto3" json:"life_ms,omitempty"`       // 0 means one hour
 	Destination   string                 `protobuf:"bytes,5,opt,name=destination,proto3" json:"destination,omitempty"`            // for a backend: name or b32 address; empty for the first Destination
+	Uses          uint32                 `protobuf:"varint,6,opt,name=uses,proto3" json:"uses,omitempty"`                         // for the role node: the number of machines to admit; 0 means one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -920,6 +947,13 @@ func (x *InviteRequest) GetDestination() string {
 		return x.Destination
 	}
 	return ""
+}
+
+func (x *InviteRequest) GetUses() uint32 {
+	if x != nil {
+		return x.Uses
+	}
+	return 0
 }
 
 type InviteReply struct {
@@ -2949,13 +2983,14 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06hashes\x18\x01 \x03(\fR\x06hashes\"@\n" +
 	"\x0eFetchKeysReply\x12\x16\n" +
 	"\x06sealed\x18\x01 \x03(\fR\x06sealed\x12\x16\n" +
-	"\x06unused\x18\x02 \x03(\fR\x06unused\"\x8c\x01\n" +
+	"\x06unused\x18\x02 \x03(\fR\x06unused\"\xa0\x01\n" +
 	"\vJoinRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
 	"\x06invite\x18\x02 \x01(\tR\x06invite\x12\x16\n" +
 	"\x06secret\x18\x03 \x01(\fR\x06secret\x12\x18\n" +
 	"\arequest\x18\x04 \x01(\fR\arequest\x12\x19\n" +
-	"\bclock_ms\x18\x05 \x01(\x03R\aclockMs\"\xeb\x01\n" +
+	"\bclock_ms\x18\x05 \x01(\x03R\aclockMs\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\"\x9e\x02\n" +
 	"\tJoinReply\x12\"\n" +
 	"\fcertificates\x18\x01 \x01(\fR\fcertificates\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12 \n" +
@@ -2964,7 +2999,10 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\vsealed_keys\x18\x05 \x01(\fR\n" +
 	"sealedKeys\x12\x14\n" +
 	"\x05voter\x18\x06 \x01(\bR\x05voter\x12)\n" +
-	"\x10destination_name\x18\a \x01(\tR\x0fdestinationName\"(\n" +
+	"\x10destination_name\x18\a \x01(\tR\x0fdestinationName\x12\x12\n" +
+	"\x04keys\x18\b \x01(\fR\x04keys\x12\x1d\n" +
+	"\n" +
+	"first_site\x18\t \x01(\tR\tfirstSite\"(\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"0\n" +
 	"\n" +
@@ -2974,13 +3012,14 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter\"\f\n" +
 	"\n" +
-	"EnterReply\"\x8f\x01\n" +
+	"EnterReply\"\xa3\x01\n" +
 	"\rInviteRequest\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
 	"\tnon_voter\x18\x03 \x01(\bR\bnonVoter\x12\x17\n" +
 	"\alife_ms\x18\x04 \x01(\x03R\x06lifeMs\x12 \n" +
-	"\vdestination\x18\x05 \x01(\tR\vdestination\"B\n" +
+	"\vdestination\x18\x05 \x01(\tR\vdestination\x12\x12\n" +
+	"\x04uses\x18\x06 \x01(\rR\x04uses\"B\n" +
 	"\vInviteReply\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +

@@ -41,6 +41,9 @@ type Info struct {
 	Destination string `json:"destination"`
 	// DestinationName is set for a backend of an added Destination.
 	DestinationName string `json:"destination_name,omitempty"`
+	// FirstSite is the name that "onelease up" uses for the first Destination. It is set on the
+	// balancers of a cluster that began as such a process.
+	FirstSite string `json:"first_site,omitempty"`
 	// Address is the host:port at which other nodes reach a balancer.
 	Address string `json:"address,omitempty"`
 	// Balancers are the addresses of the balancers that were known when the node joined.

@@ -23,7 +23,7 @@ const (
 	maxAddressLength = 255
 )
 
-// A Token lets one node join. Only Text and Secret reveal its secret: when printed, logged or
+// A Token lets one node join, or several machines (see Machine). Only Text and Secret reveal its secret: when printed, logged or
 // encoded as JSON, it is Redacted.
 type Token struct {
 	// Invite names the invite in the cluster's state.
@@ -105,7 +105,11 @@ func (t *Token) validate() error {
 	if err := validName("invite", t.Invite); err != nil {
 		return err
 	}
-	if err := t.Node.Validate(); err != nil {
+	node := t.Node
+	if node.Role == Machine {
+		node.Role = Balancer
+	}
+	if err := node.Validate(); err != nil {
 		return err
 	}
 	if t.Expires.Unix() <= 0 {
