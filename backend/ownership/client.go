@@ -29,6 +29,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/rtt"
 	"github.com/onelease/onelease/internal/lib/syncutil"
@@ -81,7 +82,8 @@ type Ownership struct {
 	// Client.Copy.
 	Sessions map[uint64][]byte
 
-	secret []byte
+	secret  []byte
+	lineage uint64
 }
 
 // Fence returns the fencing token with which the owner locks out all earlier owners. A later
@@ -127,6 +129,8 @@ const (
 	// minRetryDelay and maxRetryDelay bound the delay before the next balancer is tried.
 	minRetryDelay = 20 * time.Millisecond
 	maxRetryDelay = time.Second
+	// ownerRetryDelay replaces maxRetryDelay for the owner, which must not return later than a standby.
+	ownerRetryDelay = 250 * time.Millisecond
 )
 
 // A Client maintains a backend's connection to the leader.
@@ -139,6 +143,8 @@ type Client struct {
 	owned   Ownership   // its Number is 0 while another backend owns the Destination
 	conn    *leaderConn // nil while disconnected
 	copies  copies      // received as a standby
+	lineage lineage
+	store   *ratchet.CopyStore // the sessions of the current ownership, once Copy has them
 	changed chan struct{}
 }
 
@@ -151,6 +157,7 @@ type leaderConn struct {
 	leaderPlans bool // the leader plans LeaseSets; set before this connection is stored in Client.conn
 	planHandler atomic.Pointer[func(*controlpb.ToOwner)]
 
+	hasLineage  bool          // a generation has been received; guarded by Client.mu
 	hasStandbys bool          // guarded by Client.mu
 	copiedOwner uint64        // Ownership.Number whose sessions are being sent; used only by Copy
 	copyAll     chan struct{} // signals that a new standby needs all sessions
@@ -219,8 +226,10 @@ func (c *Client) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		balancer, start := search.Next(), time.Now()
 		leader, connected, err := c.connect(ctx, balancer)
-		if connected {
-			search.Lost(balancer, time.Since(start))
+		if took := time.Since(start); connected {
+			search.Lost(balancer, took)
+		} else if leader == "" && took >= silenceTimeout { // do not wait twice in a row for one that hangs
+			search.Lost(balancer, 0)
 		}
 		if leader != "" {
 			if err = search.Follow(leader); err == nil {
@@ -228,7 +237,11 @@ func (c *Client) Run(ctx context.Context) {
 			}
 		}
 		c.recordFailure(balancer, err)
-		search.Pause(ctx, maxRetryDelay)
+		if c.Status().Owns {
+			search.Pause(ctx, ownerRetryDelay)
+		} else {
+			search.Pause(ctx, maxRetryDelay)
+		}
 	}
 }
 
@@ -283,6 +296,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
 		return "", false, stripGRPC(err)
 	}
+	helloAt := time.Now()
 	go l.heartbeat(c.config.Health)
 	defer func() {
 		if connected {
@@ -293,6 +307,9 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		m, err := stream.Recv()
 		if err != nil {
 			return "", connected, stripGRPC(err)
+		}
+		if !connected { // a second sample, since a stall while connecting would delay noticing the next hang
+			timeout = min(timeout, rtt.Silence(silenceTimeout, time.Since(helloAt)))
 		}
 		idleTimer.Reset(timeout)
 		if redirect := m.GetElsewhere(); redirect != nil {
@@ -316,7 +333,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 	switch kind := m.GetKind().(type) {
 	case *clusterpb.ToBackend_Owner:
-		return c.handleOwner(kind.Owner)
+		return c.handleOwner(l, kind.Owner)
 	case *clusterpb.ToBackend_Plan:
 		if handle := l.planHandler.Load(); handle != nil {
 			(*handle)(kind.Plan)
@@ -337,7 +354,7 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 		signal(l.forwarded)
 	case *clusterpb.ToBackend_Sessions:
 		c.mu.Lock()
-		c.copies.apply(kind.Sessions)
+		c.copies.apply(kind.Sessions, c.lineage.observe(l, kind.Sessions.GetGeneration()))
 		c.mu.Unlock()
 	}
 	return nil
@@ -369,15 +386,19 @@ func (l *leaderConn) heartbeat(health func() *controlpb.Health) {
 		case <-l.done:
 			return
 		case <-ticker.C:
-			if l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Alive{Alive: &clusterpb.Alive{Health: health()}}}) != nil {
+			if l.sendHealth(health()) != nil {
 				return
 			}
 		}
 	}
 }
 
+func (l *leaderConn) sendHealth(health *controlpb.Health) error {
+	return l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Alive{Alive: &clusterpb.Alive{Health: health}}})
+}
+
 // handleOwner records the owner that the leader announced.
-func (c *Client) handleOwner(m *clusterpb.Owner) error {
+func (c *Client) handleOwner(l *leaderConn, m *clusterpb.Owner) error {
 	next := Ownership{Generation: m.GetGeneration(), Number: m.GetNumber(), secret: m.GetSecret()}
 	owns := m.GetBackend() == c.config.Name && len(next.secret) > 0
 	if owns {
@@ -388,7 +409,10 @@ func (c *Client) handleOwner(m *clusterpb.Owner) error {
 	} else {
 		next = Ownership{}
 	}
-	c.update(func() { c.owned, c.status.Owner, c.status.Owns = next, m.GetBackend(), owns })
+	c.update(func() {
+		next.lineage = c.lineage.observe(l, m.GetGeneration())
+		c.owned, c.status.Owner, c.status.Owns = next, m.GetBackend(), owns
+	})
 	return nil
 }
 
@@ -411,15 +435,9 @@ func (c *Client) watchOwnership(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		sessions := c.inherit(current, next)
 		if current = next; current.Number != 0 {
-			c.mu.Lock()
-			copied := c.copies
-			c.copies = copies{}
-			c.mu.Unlock()
-			var err error
-			if current.Sessions, err = copied.open(current); err != nil {
-				c.log.Error("cannot restore the previous owner's sessions", "err", err)
-			}
+			current.Sessions = sessions
 			c.log.Info("ownership of the Destination acquired", "number", current.Number, "values-copied", len(current.Sessions))
 			c.config.Begin(current)
 		}
@@ -432,11 +450,15 @@ func (o Ownership) equal(other Ownership) bool {
 
 // Resign asks the leader to appoint another owner, and returns when the leader has done so or ctx
 // is canceled. Call it before a planned shutdown. It does nothing unless this backend is the owner.
+// Unless Config.Health reports Stopping, the leader appoints only a backend that can serve.
 func (c *Client) Resign(ctx context.Context) {
 	c.mu.Lock()
 	l, owns := c.conn, c.status.Owns
 	c.mu.Unlock()
-	if !owns || l == nil || l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Resign{Resign: &clusterpb.Resign{}}}) != nil {
+	if !owns || l == nil || l.sendHealth(c.config.Health()) != nil {
+		return
+	}
+	if l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Resign{Resign: &clusterpb.Resign{}}}) != nil {
 		return
 	}
 	c.await(ctx, func() bool { return !c.status.Owns })

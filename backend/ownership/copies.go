@@ -31,17 +31,36 @@ type sealedValue struct {
 	fresh bool // received since the end of the last full copy
 }
 
+// A lineage tracks which generations of the cluster's state count their owners together. Sessions
+// may pass only between such owners, because two owners with the same number would use the same
+// nonces. A restore into a running cluster begins a generation and continues the count. An offline
+// restore resets the count to the backup's, but also ends every connection. So the generations that
+// one connection reports belong together, and any other change begins a new lineage.
+type lineage struct {
+	id         uint64
+	generation uint64 // the latest
+}
+
+// observe records a generation received on l, and returns its lineage.
+func (n *lineage) observe(l *leaderConn, generation uint64) uint64 {
+	if !l.hasLineage && generation != n.generation {
+		*n = lineage{id: n.id + 1}
+	}
+	l.hasLineage, n.generation = true, max(n.generation, generation)
+	return n.id
+}
+
 // copies holds the values that a standby has received.
 type copies struct {
-	generation uint64
-	values     map[uint64]sealedValue
-	sessions   int // number of values that are sessions
+	lineage  uint64
+	values   map[uint64]sealedValue
+	sessions int // number of values that are sessions
 }
 
 // apply applies a batch of changes.
-func (c *copies) apply(m *clusterpb.Sessions) {
-	if c.values == nil || c.generation != m.GetGeneration() {
-		*c = copies{generation: m.GetGeneration(), values: map[uint64]sealedValue{}}
+func (c *copies) apply(m *clusterpb.Sessions, lineage uint64) {
+	if c.values == nil || c.lineage != lineage {
+		*c = copies{lineage: lineage, values: map[uint64]sealedValue{}}
 	}
 	for _, v := range m.GetValues() {
 		if c.remove(v.GetKey()); len(v.GetValue()) > 0 {
@@ -78,11 +97,10 @@ func (o Ownership) cipher() (cipher.AEAD, error) {
 }
 
 // open decrypts the previous owner's values. It discards values that cannot be decrypted. It also
-// discards all copies from another generation of the cluster's state, since owner numbers restart
-// with each generation.
+// discards all copies from another lineage.
 func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	aead, err := o.cipher()
-	if err != nil || c.generation != o.Generation {
+	if err != nil || c.lineage != o.lineage {
 		return nil, err
 	}
 	values := make(map[uint64][]byte, len(c.values))
@@ -98,6 +116,28 @@ func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	return values, nil
 }
 
+// inherit returns the sessions with which the ownership next begins, after previous has ended. They
+// are the copies, or the backend's own sessions if it succeeds itself, as it does after a restore.
+func (c *Client) inherit(previous, next Ownership) map[uint64][]byte {
+	c.mu.Lock()
+	copied, store := c.copies, c.store
+	if c.store = nil; next.Number != 0 {
+		c.copies = copies{}
+	}
+	c.mu.Unlock()
+	if next.Number == 0 {
+		return nil
+	}
+	sessions, err := copied.open(next)
+	if len(sessions) == 0 && store != nil && next.lineage == previous.lineage && next.Number > previous.Number {
+		sessions, err = store.Take()
+	}
+	if err != nil {
+		c.log.Error("cannot restore the previous owner's sessions", "err", err)
+	}
+	return sessions
+}
+
 // Copy sends the changes in store to the standbys until ctx is canceled. The owner calls it once,
 // with the store that holds its Sessions.
 func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore) error {
@@ -105,6 +145,9 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 	if err != nil {
 		return err
 	}
+	c.mu.Lock()
+	c.store = store
+	c.mu.Unlock()
 	for ctx.Err() == nil {
 		var l *leaderConn
 		if !c.await(ctx, func() bool { l = c.conn; return l != nil && l.hasStandbys }) {

@@ -50,6 +50,8 @@ func FuzzMessages(f *testing.F) {
 		if c.Status().Owns && c.owned.Key == nil {
 			t.Error("client owns the Destination but has no key")
 		}
+		owner := owner
+		owner.lineage = c.copies.lineage
 		values, err := c.copies.open(owner)
 		if err != nil {
 			t.Fatal(err)

@@ -13,10 +13,20 @@ import (
 // because another backend has become a better candidate, so ownership does not flap.
 
 const (
-	// reconnectTimeout is how long the owner has to reconnect after its connection broke, and
-	// findTimeout how long it has to find a new leader. Both are extended on high-latency networks.
+	// reconnectTimeout is how long the owner has to reconnect after its connection broke.
+	// findTimeout is how long it has to find a new leader once it has noticed the loss of the old
+	// one. rejoinTimeout is how much later than the other backends it may return after all have lost
+	// the leader. All are extended on high-latency networks.
 	reconnectTimeout = 300 * time.Millisecond
 	findTimeout      = time.Second
+	rejoinTimeout    = 1500 * time.Millisecond
+	// minRoundTrip is the least round-trip time that is assumed for a missing owner.
+	minRoundTrip = 50 * time.Millisecond
+	// resignTimeout is how long a resignation waits for a successor that can serve. It allows for one
+	// more health report from each standby.
+	resignTimeout = aliveInterval + 300*time.Millisecond
+	// recheckInterval is how often a pending decision is reconsidered.
+	recheckInterval = 50 * time.Millisecond
 	// unfitTimeout is how long the owner must be unable to serve, while another backend could,
 	// before it is replaced. A fault that affects all backends shows on all of them within this
 	// time.
@@ -41,24 +51,33 @@ func (l *backendConn) serviceError() string {
 	return l.health.GetServiceError()
 }
 
+// stopping reports whether a backend is shutting down. A backend that does not report its health
+// resigns for no other reason.
+func (l *backendConn) stopping() bool {
+	return l.health.GetStopping() || l.health == nil && !l.resignedAt.IsZero()
+}
+
 // electLocked returns the backend to appoint now, or else the delay until the next check.
 func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.Duration) {
-	current, next := o.conns[last.backend], o.successorLocked(now)
+	current, next := o.conns[last.backend], o.successorLocked(now, nil)
 	if current == nil {
-		if o.lostAt.IsZero() {
-			o.lostAt = now
+		if wait := o.graceLocked(last, now); wait > 0 && len(o.conns) > 0 {
+			return nil, min(wait, aliveInterval)
 		}
-		// A new leader does not know the owner's round-trip time, so it estimates the latency from
-		// Raft's timing.
-		searchTimeout := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
-		if wait := max(o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip)).Sub(now), o.leaderSince.Add(searchTimeout).Sub(now)); wait > 0 {
-			return nil, wait
-		}
-	}
-	if current == nil || current.heldOwnership != last || current.resigned { // holds differs if the backend has restarted and lost its sessions
 		return next, aliveInterval
 	}
-	o.lostAt, o.ownerRoundTrip = time.Time{}, current.roundTrip
+	if held := current.heldOwnership; held != last {
+		// A restore has begun a new generation, and the owner has the newest sessions. Otherwise the
+		// backend has restarted and lost them.
+		if held.number == last.number && current.canServe() && !current.stopping() {
+			return current, aliveInterval
+		}
+		return next, aliveInterval
+	}
+	o.lostAt, o.ownerRoundTrip, o.ownerSeen = time.Time{}, current.roundTrip, true
+	if !current.resignedAt.IsZero() {
+		return o.relieveLocked(current, now)
+	}
 	if current.canServe() && now.Sub(o.appointedAt) > unfitTimeout { // an earlier report may predate the appointment
 		o.appointedAt = time.Time{}
 	}
@@ -78,10 +97,57 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 	return nil, aliveInterval
 }
 
-// successorLocked returns the best backend that is not stopping, or nil. Among equally good
-// backends it prefers the one that has been connected longest, since that backend has copied the
-// most sessions.
-func (o *owners) successorLocked(now time.Time) (best *backendConn) {
+// graceLocked returns how much longer the missing owner is awaited. Its absence counts only once
+// the leader knows that the fault is not its own, or the previous leader's.
+func (o *owners) graceLocked(last ownership, now time.Time) time.Duration {
+	if o.lostAt.IsZero() {
+		o.lostAt = now
+	}
+	// A new leader does not know the owner's round-trip time, so it estimates the latency from Raft's
+	// timing and from the other backends.
+	searchTimeout := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
+	if last.backend == "" {
+		return max(o.lostAt.Add(reconnectTimeout).Sub(now), o.leaderSince.Add(searchTimeout).Sub(now))
+	}
+	roundTrip, deadline := max(o.ownerRoundTrip, minRoundTrip), o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip))
+	var witness *backendConn // the longest connection that still works
+	for _, l := range o.conns {
+		roundTrip = max(roundTrip, l.roundTrip)
+		if now.Sub(l.lastReceived) <= 2*aliveInterval+l.roundTrip && (witness == nil || l.since.Before(witness.since)) {
+			witness = l
+		}
+	}
+	if witness == nil {
+		return recheckInterval
+	}
+	wait := deadline.Sub(now)
+	if !witness.since.Before(o.lostAt) {
+		wait = max(wait, witness.since.Add(rtt.Reconnect(rejoinTimeout, roundTrip)).Sub(now))
+	}
+	if !o.ownerSeen { // it may still be waiting for a leader that hangs
+		wait = max(wait, o.leaderSince.Add(rtt.Silence(silenceTimeout, roundTrip)+searchTimeout).Sub(now))
+	}
+	return wait
+}
+
+// relieveLocked returns the successor of an owner that has resigned. An owner that keeps running is
+// relieved only by a backend that can serve; otherwise its resignation lapses.
+func (o *owners) relieveLocked(current *backendConn, now time.Time) (*backendConn, time.Duration) {
+	next := o.successorLocked(now, current)
+	if current.stopping() || next != nil && next.canServe() {
+		return next, aliveInterval
+	}
+	if now.Sub(current.resignedAt) >= resignTimeout {
+		o.dest.log.Warn("handover declined: no other backend can serve", "backend", current.name)
+		current.resignedAt = time.Time{}
+	}
+	return nil, recheckInterval
+}
+
+// successorLocked returns the best backend other than except that is not stopping, or nil. Among
+// equally good backends it prefers the one that has been connected longest, since that backend has
+// copied the most sessions.
+func (o *owners) successorLocked(now time.Time, except *backendConn) (best *backendConn) {
 	rank := func(l *backendConn) (rank int) {
 		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.canServe(), now.Before(l.probationUntil), l.standby, l.health.GetSam() == ""} {
 			if rank *= 2; worse {
@@ -91,7 +157,7 @@ func (o *owners) successorLocked(now time.Time) (best *backendConn) {
 		return rank
 	}
 	for _, l := range o.conns {
-		if !l.resigned && !l.health.GetStopping() && (best == nil || cmp.Or(rank(l)-rank(best), l.since.Compare(best.since)) < 0) {
+		if l != except && !l.stopping() && (best == nil || cmp.Or(rank(l)-rank(best), l.since.Compare(best.since)) < 0) {
 			best = l
 		}
 	}

@@ -84,6 +84,8 @@ type owners struct {
 	unfitSince, appointedAt time.Time
 	// ownerRoundTrip is the round-trip time of the owner's last connection.
 	ownerRoundTrip time.Duration
+	// ownerSeen means that the owner has been connected since leaderSince.
+	ownerSeen bool
 }
 
 // A backendConn is the Serve stream of a backend.
@@ -99,6 +101,7 @@ type backendConn struct {
 	out         chan *clusterpb.ToBackend
 	sessionsOut chan *clusterpb.ToBackend // the owner's sessions; senders may block
 	planOut     chan *clusterpb.ToBackend // the planner's messages; senders may block
+	sendAll     chan struct{}             // a request for all sessions is pending
 	done        chan struct{}
 	close       func()
 	forwardMu   syncutil.Mutex // held while the backend's sessions are forwarded
@@ -109,7 +112,7 @@ type backendConn struct {
 	signed         *leaseplan.Signed // the last LeaseSet that it planned itself
 	plan           *fleet.Owner      // nil unless it is attached to the planner
 	probationUntil time.Time
-	resigned       bool
+	resignedAt     time.Time // zero unless a resignation is pending
 	lastReceived   time.Time
 }
 
@@ -153,7 +156,7 @@ func (o *owners) step(now time.Time) time.Duration {
 	}
 	o.mu.Lock()
 	if o.leaderSince.IsZero() {
-		o.leaderSince, o.lostAt = now, time.Time{}
+		o.leaderSince, o.lostAt, o.ownerSeen = now, time.Time{}, false
 	}
 	for _, l := range o.conns {
 		if now.Sub(l.lastReceived) > l.silenceTimeout() {
@@ -194,8 +197,11 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l.heldOwnership, o.lostAt, o.ownerRoundTrip = next, time.Time{}, l.roundTrip
-	o.unfitSince, o.appointedAt = time.Time{}, time.Now()
+	o.unfitSince, o.appointedAt, o.ownerSeen = time.Time{}, time.Now(), true
 	for _, other := range o.conns {
+		if !other.stopping() { // a former owner is a standby like any other
+			other.resignedAt = time.Time{}
+		}
 		other.detachPlanLocked()
 		o.notifyLocked(other, next)
 	}
@@ -214,7 +220,10 @@ func (o *owners) notifyLocked(l *backendConn, current ownership) {
 	}
 	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Owner{Owner: m}})
 	if owner := o.conns[current.backend]; owner != nil && owner.heldOwnership == current && len(o.conns) > 1 {
-		o.sendLocked(owner, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_SendAll{SendAll: &clusterpb.SendAll{}}})
+		select { // one full copy serves any number of standbys
+		case owner.sendAll <- struct{}{}:
+		default:
+		}
 	}
 }
 
@@ -264,10 +273,10 @@ func (o *owners) dropLocked(l *backendConn) {
 
 // attach adds a backend's connection, replacing any earlier one.
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendConn, error) {
-	last, now := o.dest.ownership(), time.Now()
+	now := time.Now()
 	l := &backendConn{name: name, since: now, lastReceived: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
 		out: make(chan *clusterpb.ToBackend, maxQueued), sessionsOut: make(chan *clusterpb.ToBackend, 1),
-		planOut: make(chan *clusterpb.ToBackend), health: hello.GetHealth(),
+		planOut: make(chan *clusterpb.ToBackend), sendAll: make(chan struct{}, 1), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {
@@ -282,7 +291,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 		o.dropLocked(old)
 	}
 	o.conns[name] = l
-	o.notifyLocked(l, last)
+	o.notifyLocked(l, o.dest.ownership()) // read under mu, so that no appointment is missed
 	o.wakeUp()
 	return l, nil
 }

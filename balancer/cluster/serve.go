@@ -86,6 +86,8 @@ func (o *owners) serve(l *backendConn, stream clusterpb.Cluster_ServeServer) err
 				}
 			default:
 			}
+		case <-l.sendAll:
+			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_SendAll{SendAll: &clusterpb.SendAll{}}}
 		case <-ticker.C:
 			m = &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Alive{Alive: &clusterpb.Alive{Status: o.dest.leaderStatus(), Revocations: o.dest.revocations()}}}
 		case err := <-recvErr:
@@ -121,7 +123,9 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 			go o.forward(l, kind.Sessions)
 		case *clusterpb.FromBackend_Resign:
 			o.mu.Lock()
-			l.resigned = true
+			if l.heldOwnership == o.dest.ownership() {
+				l.resignedAt = time.Now()
+			}
 			o.mu.Unlock()
 			o.wakeUp()
 		}

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
@@ -208,6 +210,12 @@ func (s *Site) stopBackends(cause error) {
 	for _, w := range workers {
 		w.stop(cause)
 	}
+	if s.member != nil && s.host != nil && !s.spec.OwnRouters() { // see also candidate.dropDeadStreams
+		var watcher part
+		watcher.init()
+		watcher.Go(func() { s.dropUnroutedStreams(watcher.ctx) })
+		defer watcher.end()
+	}
 	timer := time.NewTimer(cmp.Or(s.spec.Patience, defaultShutdownTimeout))
 	defer timer.Stop()
 	for _, w := range workers {
@@ -217,5 +225,27 @@ func (s *Site) stopBackends(cause error) {
 			s.recordExit("service", ErrPatience)
 			return
 		}
+	}
+}
+
+// cutOffTimeout is how long a stopping backend of a Cluster keeps streams that no router carries. A
+// backend that was removed from the cluster would otherwise wait out its drain limit.
+const cutOffTimeout = 15 * time.Second
+
+// dropUnroutedStreams resets the streams once no frontend has been up for cutOffTimeout.
+func (s *Site) dropUnroutedStreams(ctx context.Context) {
+	isUp := func(f backend.FrontendStats) bool { return f.State == backend.LinkUp }
+	for connected := time.Now(); retry.Sleep(ctx, time.Second); {
+		if slices.ContainsFunc(s.host.Stats().Frontends, isUp) {
+			connected = time.Now()
+		} else if time.Since(connected) >= cutOffTimeout {
+			s.resetStreams("the backend reaches no frontend")
+		}
+	}
+}
+
+func (s *Site) resetStreams(reason string) {
+	if n := s.host.ResetStreams(); n > 0 {
+		s.log.Warn("streams reset", "streams", n, "reason", reason)
 	}
 }

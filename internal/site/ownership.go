@@ -188,16 +188,18 @@ func (c *candidate) resign(ctx context.Context) {
 	c.client.Resign(ctx)
 }
 
-// dropDeadStreams resets the local streams that another owner has already reset, so that a stopping
-// backend does not wait for them.
+// dropDeadStreams resets the local streams that another owner has already reset, or that no router
+// carries any more, so that a stopping backend does not wait for them.
 func (c *candidate) dropDeadStreams(ctx context.Context) {
 	for connected := time.Now(); retry.Sleep(ctx, ownerPollInterval); {
-		if own, _ := c.current(); own != nil || c.sharing != nil && c.sharing.port.Attached() {
+		own, _ := c.current()
+		switch {
+		case own != nil && c.routersErr() == nil, own == nil && c.sharing != nil && c.sharing.port.Attached():
 			connected = time.Now()
-		} else if c.sharing == nil || time.Since(connected) > 3*orphanTimeout {
-			if n := c.site.Host().ResetStreams(); n > 0 {
-				c.site.log.Warn("streams reset: they survive a handover only between backends with --sam", "streams", n)
-			}
+		case own == nil && c.sharing == nil:
+			c.site.resetStreams("streams survive a handover only between backends with --sam")
+		case time.Since(connected) > cutOffTimeout: // a removed owner never learns of its successor
+			c.site.resetStreams("the backend reaches neither a router nor the owner")
 		}
 	}
 }

@@ -3,6 +3,7 @@ package faults
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -41,7 +43,12 @@ func TestSoakFaults(t *testing.T) {
 func runSeeds(t *testing.T, seeds uint64) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			runCluster(t, 3, 3, 3, func(t *testing.T, w *testCluster) {
+			runCluster(t, 3, 3, 0, func(t *testing.T, c *testCluster) {
+				w := &faultyCluster{testCluster: c, sharing: seed%2 == 1, removed: map[string]bool{}}
+				for _, name := range backends {
+					w.addBackend(name)
+				}
+				w.backup = w.takeBackup()
 				random, returningVisitor := rand.New(rand.NewPCG(seed, 0)), w.newVisitor()
 				for range 3 {
 					for range 1 + random.IntN(4) {
@@ -60,13 +67,30 @@ func runSeeds(t *testing.T, seeds uint64) {
 	}
 }
 
+// A faultyCluster is the cluster of one seed.
+type faultyCluster struct {
+	*testCluster
+	sharing bool            // the backends have SAM addresses
+	backup  []byte          // taken before the first fault
+	removed map[string]bool // nodes whose removal was requested; repair joins them again
+}
+
+func (w *faultyCluster) addBackend(name string) {
+	if w.sharing {
+		w.addSharingBackend(name, 1, false)
+		return
+	}
+	w.AddBackend(name, nil)
+	w.awaitReady(name)
+}
+
 // injectFault applies one random fault, and returns its description.
-func (w *testCluster) injectFault(random *rand.Rand) string {
+func (w *faultyCluster) injectFault(random *rand.Rand) string {
 	a, b := machines[random.IntN(9)], machines[random.IntN(9)]
 	if s := w.Status(); random.IntN(3) == 0 {
 		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
 	}
-	switch random.IntN(6) {
+	switch random.IntN(11) {
 	case 0, 1:
 		w.Kill(a)
 		return "kill " + a
@@ -82,6 +106,26 @@ func (w *testCluster) injectFault(random *rand.Rand) string {
 			w.LAN.Block(other, a)
 		}
 		return fmt.Sprint("block ", group, " to ", a)
+	case 5, 6:
+		return w.failMachine(a[1:], random.IntN(2) == 0)
+	case 7:
+		owner := w.Status().GetOwner()
+		if !w.Runs(owner) {
+			return "none"
+		}
+		w.Backends[owner].HandOver()
+		return "hand-over by " + owner
+	case 8:
+		if slices.Contains(balancers, a) || w.Leader() == nil {
+			return "none"
+		}
+		w.removed[a] = true
+		return fmt.Sprint("remove ", a, ": ", w.remove(a))
+	case 9:
+		if w.Leader() == nil {
+			return "none"
+		}
+		return fmt.Sprint("restore: ", w.restore(w.backup))
 	}
 	name, offset := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
 	if w.Leader() == nil || w.Node(name).Store().Leader().Self {
@@ -92,22 +136,64 @@ func (w *testCluster) injectFault(random *rand.Rand) string {
 	return fmt.Sprint("clock of ", name, " ", offset)
 }
 
-func (w *testCluster) repair() {
+// failMachine kills the balancer, frontend and backend with the given number together, or hangs them.
+func (w *faultyCluster) failMachine(number string, kill bool) string {
+	for _, role := range []string{"b", "f", "w"} {
+		if kill {
+			w.Kill(role + number)
+		} else {
+			w.LAN.Hang(role + number)
+		}
+	}
+	return fmt.Sprint("machine ", number, " fails, killed: ", kill)
+}
+
+// remove removes a frontend or backend from the cluster. The node keeps running.
+func (w *faultyCluster) remove(name string) error {
+	if slices.Contains(frontends, name) {
+		return w.change(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, name)
+	}
+	return w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, name)
+}
+
+// rejoin replaces a removed node with a new one of the same name.
+func (w *faultyCluster) rejoin(name string) {
+	_ = w.remove(name) // the first request may have failed, or not
+	w.Kill(name)
+	if slices.Contains(frontends, name) {
+		ct.Check(os.RemoveAll(w.Dir(pki.Frontend, name)))
+		w.AddFrontend(name, ct.OnRouter(w.routers[name]))
+		return
+	}
+	ct.Check(os.RemoveAll(w.Dir(pki.Backend, name)))
+	w.Dir(pki.Backend, name)
+	w.Revive(name)
+}
+
+func (w *faultyCluster) repair() {
 	w.Log.Warn("REPAIR")
 	w.LAN.Heal()
 	for _, name := range machines {
 		w.Revive(name)
 	}
+	if len(w.removed) == 0 {
+		return
+	}
+	time.Sleep(30 * time.Second) // joining needs a stable leader
+	for _, name := range slices.Sorted(maps.Keys(w.removed)) {
+		w.rejoin(name)
+	}
+	clear(w.removed)
 }
 
 // canServe reports whether a quorum of balancers, a frontend and a backend can all reach each
 // other.
-func (w *testCluster) canServe() bool {
+func (w *faultyCluster) canServe() bool {
 	for i := range 27 {
 		group, connected := []string{balancers[i%3], balancers[(i+1)%3], frontends[i/3%3], backends[i/9]}, true
 		for _, a := range group {
 			for _, b := range group {
-				connected = connected && w.Runs(a) && w.LAN.Connected(a, b)
+				connected = connected && w.Runs(a) && !w.removed[a] && w.LAN.Connected(a, b)
 			}
 		}
 		if connected {
@@ -126,7 +212,7 @@ func (w *testCluster) reachableCheckPasses() bool {
 
 // awaitRecovery waits until a new visitor is served, if that is possible, and until the status
 // agrees.
-func (w *testCluster) awaitRecovery() {
+func (w *faultyCluster) awaitRecovery() {
 	w.t.Helper()
 	defer w.checkRecords()
 	start := time.Now()

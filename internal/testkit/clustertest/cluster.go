@@ -86,6 +86,11 @@ type Cluster struct {
 // New starts a cluster with the given number of balancers. The log of all nodes is printed if the
 // test fails.
 func New(t testing.TB, balancers int, roundTrip func(a, b string) time.Duration) *Cluster {
+	return NewWithPreset(t, balancers, raftstate.WAN(), roundTrip)
+}
+
+// NewWithPreset is like New, with another Raft timing than raftstate.WAN.
+func NewWithPreset(t testing.TB, balancers int, preset raftstate.Preset, roundTrip func(a, b string) time.Duration) *Cluster {
 	log := new(logtest.Buffer)
 	c := &Cluster{
 		t: t, dir: t.TempDir(), Keys: Must(i2p.GenerateKeys()), Log: slog.New(slog.NewTextHandler(log, nil)),
@@ -93,7 +98,7 @@ func New(t testing.TB, balancers int, roundTrip func(a, b string) time.Duration)
 	}
 	c.LAN.RoundTrip = roundTrip
 	c.Local = Must(cluster.StartLocal(t.Context(), cluster.LocalConfig{
-		Dir: c.dir, Balancers: balancers, Keys: c.Keys, Preset: raftstate.WAN(), LookEvery: balancer.LookEvery, Logger: c.Log,
+		Dir: c.dir, Balancers: balancers, Keys: c.Keys, Preset: preset, LookEvery: balancer.LookEvery, Logger: c.Log,
 		Configure: c.configureBalancer,
 	}))
 	t.Cleanup(func() {

@@ -1,0 +1,62 @@
+package ownership
+
+import (
+	"bytes"
+	"encoding/binary"
+	"testing"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p/ratchet"
+)
+
+// TestSessionsAcrossGenerations checks that sessions pass to an owner of a later generation only if
+// one connection has seen both. After an offline restore, owner 3 may not be the first with that
+// number.
+func TestSessionsAcrossGenerations(t *testing.T) {
+	secret := bytes.Repeat([]byte{1}, 32)
+	announce := func(c *Client, l *leaderConn, backend string, generation, number uint64) Ownership {
+		if err := c.handleOwner(l, &clusterpb.Owner{Backend: backend, Generation: generation, Number: number, Key: secret, Secret: secret}); err != nil {
+			t.Fatal(err)
+		}
+		return c.owned
+	}
+	holders := map[string]func(*Client, *leaderConn) Ownership{
+		"standby": func(c *Client, l *leaderConn) Ownership {
+			aead, err := Ownership{secret: secret}.cipher()
+			if err != nil {
+				t.Fatal(err)
+			}
+			nonce := make([]byte, aead.NonceSize())
+			value := &clusterpb.SessionValue{Key: 4, Value: aead.Seal(nonce, nonce, []byte("session"), binary.BigEndian.AppendUint64(nil, 4))}
+			previous := announce(c, l, "other", 10, 2)
+			c.handle(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Sessions{Sessions: &clusterpb.Sessions{Generation: 10, Number: 2, Values: []*clusterpb.SessionValue{value}}}})
+			return previous
+		},
+		"owner": func(c *Client, l *leaderConn) Ownership {
+			c.store = ratchet.NewCopyStore(map[uint64][]byte{4: []byte("session")})
+			return announce(c, l, "a", 10, 2)
+		},
+	}
+	for holder, hold := range holders {
+		for _, test := range []struct {
+			name       string
+			reconnect  bool
+			generation uint64
+			want       int
+		}{
+			{"new leader", true, 10, 1},
+			{"restore", false, 20, 1},
+			{"offline restore", true, 20, 0},
+		} {
+			c, l := New(Config{Name: "a"}), &leaderConn{}
+			previous := hold(c, l)
+			if test.reconnect {
+				l = &leaderConn{}
+				announce(c, l, "other", test.generation, 2)
+			}
+			if got := len(c.inherit(previous, announce(c, l, "a", test.generation, 3))); got != test.want {
+				t.Errorf("%s, %s: inherited %d sessions, want %d", holder, test.name, got, test.want)
+			}
+		}
+	}
+}
