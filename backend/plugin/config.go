@@ -44,6 +44,9 @@ type Config struct {
 
 	// StartLimit is how long a plugin may take to become ready. The default is 10 s.
 	StartLimit time.Duration
+	// Probation is how long a new instance must serve before Reload lets the old one drain. The
+	// default is 5 s.
+	Probation time.Duration
 	// DrainLimit is how long a stopping plugin may take to finish its streams. The default is 30 s.
 	DrainLimit time.Duration
 	// MustStart makes Serve fail if the first start fails. Otherwise that is logged and retried,
@@ -58,6 +61,7 @@ type Config struct {
 
 const (
 	defaultStartLimit = 10 * time.Second
+	defaultProbation  = 5 * time.Second
 	defaultDrainLimit = 30 * time.Second
 	defaultStreams    = 4096
 )
@@ -74,8 +78,8 @@ func (c Config) check() error {
 		return fmt.Errorf("%w: plugin %s: SHA256, Settings, NoTLS and Limits come from the Catalog: leave them unset", ErrConfig, c.Name)
 	case c.Settings != "" && c.SettingsFile != "":
 		return fmt.Errorf("%w: plugin %s: set either Settings or SettingsFile", ErrConfig, c.Name)
-	case c.StartLimit < 0 || c.DrainLimit < 0:
-		return fmt.Errorf("%w: plugin %s: StartLimit and DrainLimit must not be negative", ErrConfig, c.Name)
+	case c.StartLimit < 0 || c.DrainLimit < 0 || c.Probation < 0:
+		return fmt.Errorf("%w: plugin %s: Probation, StartLimit and DrainLimit must not be negative", ErrConfig, c.Name)
 	}
 	if sum, err := hex.DecodeString(c.SHA256); err != nil || len(sum) != 32 && len(sum) != 0 {
 		return fmt.Errorf("%w: plugin %s: SHA256 %.80q, want 64 hexadecimal digits", ErrConfig, c.Name, c.SHA256)
@@ -88,6 +92,7 @@ func (c Config) check() error {
 
 func (c *Config) setDefaults() {
 	c.StartLimit = cmp.Or(c.StartLimit, defaultStartLimit)
+	c.Probation = cmp.Or(c.Probation, defaultProbation)
 	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrainLimit)
 }
 

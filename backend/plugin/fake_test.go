@@ -19,6 +19,8 @@ import (
 
 // A fake is a plugin that implements the protocol directly.
 type fake struct {
+	otherPort uint32 // a further stream port to open
+	problem   string // reported as the plugin's health
 	pluginpb.UnimplementedPluginServer
 	version                    string
 	run                        func(*fake) error
@@ -95,6 +97,12 @@ const (
 // work runs a well-behaved plugin. The ID of each stream listener is its port number.
 func (f *fake) work() error {
 	f.ready()
+	if f.otherPort != 0 {
+		f.open(uint64(f.otherPort), 6, f.otherPort)
+	}
+	if f.problem != "" {
+		f.out.Send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Health{Health: &pluginpb.Health{Error: f.problem}}})
+	}
 	if !f.portless {
 		for _, port := range []uint32{echoPort, proxyPort, versionPort} {
 			f.open(uint64(port), 6, port)

@@ -113,6 +113,12 @@ var fakes = map[string]func(*fake) error{
 	"sleeps":   func(f *fake) error { f.ignore = true; return f.work() },
 	"late":     func(f *fake) error { time.Sleep(300 * time.Millisecond); return f.work() },
 	"portless": func(f *fake) error { f.portless = true; return f.work() },
+	"moves":    func(f *fake) error { f.portless, f.otherPort = true, 81; return f.work() },
+	"stumbles": func(f *fake) error { // fails after it has opened all ports
+		time.AfterFunc(100*time.Millisecond, func() { os.Exit(3) })
+		return f.work()
+	},
+	"ails": func(f *fake) error { f.problem = "the database is away"; return f.work() },
 	"deaf": func(f *fake) error {
 		f.ready()
 		f.open(1, 6, 7)

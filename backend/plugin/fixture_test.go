@@ -44,6 +44,7 @@ type rig struct {
 
 // fast shortens the Supervisor's timeouts.
 func fast(s *Supervisor) {
+	s.cfg.Probation = 200 * time.Millisecond
 	s.timing.health = 200 * time.Millisecond
 	s.timing.accept = 2 * time.Second
 	s.timing.preface = 200 * time.Millisecond

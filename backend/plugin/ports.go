@@ -179,6 +179,18 @@ func (t *portTable) hasOpenedAll(next, old *instance) bool {
 	return true
 }
 
+// hasOpenedAny reports whether i has a port open.
+func (t *portTable) hasOpenedAny(i *instance) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.ports {
+		if slices.ContainsFunc(p.bindings, func(b *binding) bool { return b.i == i }) {
+			return true
+		}
+	}
+	return false
+}
+
 // waitingAtLocked returns the streams that wait at a port, oldest first.
 func (t *portTable) waitingAtLocked(p *port) []*incoming {
 	var all []*incoming

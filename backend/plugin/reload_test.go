@@ -148,13 +148,13 @@ func TestReloadMayDropPorts(t *testing.T) {
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path}, fast)
 	c := r.node.await(t, echoPort)
-	p.put("portless-2")
+	p.put("moves-2")
 	if err := r.sup.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	echo(t, c, "still served")
 	c.Close()
-	testkit.Until(t, "the ports to close", func() bool { return r.sup.Stats().Ports == 0 })
+	testkit.Until(t, "the old ports to close", func() bool { return r.sup.Stats().Ports == 1 })
 }
 
 func TestReloadWhenTheOldOneDies(t *testing.T) {
@@ -201,7 +201,7 @@ func TestReloadFromTheCatalog(t *testing.T) {
 		return e
 	}
 	first := add("good-1")
-	r := start(t, Config{Catalog: c}, fast)
+	r := start(t, Config{Catalog: c}, fast, func(s *Supervisor) { s.timing.backoff.stable = time.Second })
 	r.untilRunning()
 	add("good-2")
 	r.sup.killAll()
@@ -229,5 +229,87 @@ func TestReloadFromTheCatalog(t *testing.T) {
 	r.stop()
 	if left, _ := filepath.Glob(filepath.Join(c.Dir(), "*.plugin")); len(left) != 0 {
 		t.Errorf("programs left in the catalog = %v, want none", left)
+	}
+}
+
+// TestReloadRollsBack checks that a version that starts but cannot serve is refused, and that the old
+// one serves and can be restarted, although its file has been replaced.
+func TestReloadRollsBack(t *testing.T) {
+	for _, test := range []struct {
+		kind, want string
+		probation  time.Duration
+	}{
+		{"stumbles-2", "new process exited", time.Minute},
+		{"portless-2", "opened no port", time.Minute},
+		{"ails-2", "the database is away", 200 * time.Millisecond},
+	} {
+		t.Run(test.kind, func(t *testing.T) {
+			p := install(t, "good-1")
+			r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.cfg.Probation, s.timing.health = test.probation, time.Minute })
+			stream := r.node.await(t, echoPort)
+			defer stream.Close()
+			echo(t, stream, "before the reload")
+			p.put(test.kind)
+			if err := r.sup.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), test.want) {
+				t.Fatalf("Reload = %v, want an error with %q", err, test.want)
+			}
+			echo(t, stream, "after the reload")
+			if v := r.version(); v != "1" {
+				t.Errorf("version after the reload = %q, want 1", v)
+			}
+			if got := r.sup.Stats().RolledBack; !strings.Contains(got, test.want) {
+				t.Errorf("RolledBack = %q, want it to contain %q", got, test.want)
+			}
+			r.restart()
+			if v := r.version(); v != "1" {
+				t.Errorf("version after a restart = %q, want 1", v)
+			}
+		})
+	}
+}
+
+// restart kills the plugin, and waits for its next process.
+func (r *rig) restart() {
+	r.t.Helper()
+	old := r.untilRunning()
+	r.sup.killAll()
+	testkit.Until(r.t, "the plugin to be restarted", func() bool { pid := r.pid(); return pid != 0 && pid != old })
+}
+
+// TestLateFailureRollsBack checks that a version that fails twice soon after its probation is replaced
+// by the previous one.
+func TestLateFailureRollsBack(t *testing.T) {
+	p := install(t, "good-1")
+	r := start(t, Config{Path: p.path}, fast)
+	r.untilRunning()
+	p.put("good-2")
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	for _, want := range []string{"2", "1"} {
+		r.restart()
+		if v := r.version(); v != want {
+			t.Errorf("version after a restart = %q, want %s", v, want)
+		}
+	}
+	if r.sup.Stats().RolledBack == "" {
+		t.Error("RolledBack is empty, want a reason")
+	}
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	if got := r.sup.Stats().RolledBack; got != "" {
+		t.Errorf("RolledBack after a successful reload = %q, want none", got)
+	}
+}
+
+// TestReloadBetweenRestarts checks reloads while no process runs.
+func TestReloadBetweenRestarts(t *testing.T) {
+	p := install(t, "fails")
+	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.backoff.first, s.timing.backoff.limit = time.Hour, time.Hour })
+	testkit.Until(t, "the plugin to wait for its restart", func() bool { return time.Until(r.sup.Stats().NextStart) > time.Minute })
+	p.put("garbage")
+	if err := r.sup.Reload(t.Context()); !errors.Is(err, ErrNotPlugin) {
+		t.Errorf("Reload = %v, want ErrNotPlugin", err)
+	}
+	testkit.Check(t, r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: program(t, "good-3")}))
+	if v := r.version(); v != "3" {
+		t.Errorf("version = %q, want 3", v)
 	}
 }

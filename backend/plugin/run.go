@@ -35,14 +35,16 @@ func (b *backoff) next(ran time.Duration) time.Duration {
 
 // run starts one instance after another, until ctx is canceled or the service finishes.
 func (s *Supervisor) run(ctx context.Context) error {
-	var spec *spec // nil until there is something to run
-	defer func() { spec.release() }()
+	var v versions
+	defer func() {
+		v.confirm()
+		v.current.release()
+	}()
 	pause := s.timing.backoff
-	var request *reload // answered by the next start
+	var reloaded *instance // started by a reload while no instance was running
 	for first := true; ; first = false {
 		began := time.Now()
-		err := s.runOnce(ctx, &spec, request)
-		request = nil
+		err := s.runOnce(ctx, &v, reloaded)
 		switch {
 		case errors.Is(err, errServiceDone):
 			s.log.Info("plugin service finished")
@@ -52,8 +54,16 @@ func (s *Supervisor) run(ctx context.Context) error {
 		case first && s.cfg.MustStart && errors.Is(err, errStart):
 			return err
 		}
-		if request, err = s.wait(ctx, pause.next(time.Since(began))); err != nil {
+		if v.fail() {
+			s.log.Error("new plugin version keeps failing; returning to the old one", "err", err)
+			s.keep(v.current, fmt.Errorf("new version failed repeatedly: %w", err))
+			pause.failures = 0
+		}
+		if reloaded, err = s.wait(ctx, pause.next(time.Since(began)), &v); err != nil {
 			return nil
+		}
+		if reloaded != nil {
+			continue
 		}
 		s.mu.Lock()
 		s.restarts++
@@ -64,12 +74,17 @@ func (s *Supervisor) run(ctx context.Context) error {
 // errStart wraps the errors of a failed start.
 var errStart = errors.New("the plugin was not started")
 
-// runOnce runs one instance and any instances that replace it by a reload. It resolves the spec
-// again if there is no current spec or request is not nil, and it replies to request.
-func (s *Supervisor) runOnce(ctx context.Context, current **spec, request *reload) error {
-	i, err := s.startOnce(ctx, current, request != nil)
-	if request != nil {
-		request.result <- err
+// runOnce runs one instance and any instances that replace it by a reload. It starts the instance if
+// i is nil.
+func (s *Supervisor) runOnce(ctx context.Context, v *versions, i *instance) (err error) {
+	if i != nil {
+		return s.supervise(ctx, i, v)
+	}
+	if v.current == nil {
+		v.current, err = s.source.resolve()
+	}
+	if err == nil {
+		i, err = s.launch(ctx, v.current)
 	}
 	if err != nil {
 		if ctx.Err() == nil {
@@ -79,19 +94,7 @@ func (s *Supervisor) runOnce(ctx context.Context, current **spec, request *reloa
 		return fmt.Errorf("%w: %w", errStart, err)
 	}
 	s.activate(i)
-	return s.supervise(ctx, i, current)
-}
-
-func (s *Supervisor) startOnce(ctx context.Context, current **spec, reresolve bool) (*instance, error) {
-	if *current == nil || reresolve {
-		next, err := s.cfg.resolve()
-		if err != nil {
-			return nil, err
-		}
-		(*current).release()
-		*current = next
-	}
-	return s.launch(ctx, *current)
+	return s.supervise(ctx, i, v)
 }
 
 func (s *Supervisor) noteFailure(err error) {
@@ -103,18 +106,22 @@ func (s *Supervisor) noteFailure(err error) {
 }
 
 // supervise waits until an instance and its replacements have exited.
-func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec) error {
+func (s *Supervisor) supervise(ctx context.Context, i *instance, v *versions) error {
 	for {
+		var stable <-chan time.Time
+		if v.previous != nil {
+			stable = time.After(s.timing.backoff.stable - time.Since(i.startTime))
+		}
 		select {
+		case <-stable:
+			v.confirm()
 		case <-i.done:
 			if i.err == nil {
 				return errServiceDone
 			}
 			return i.err
 		case r := <-s.reloads:
-			var err error
-			i, err = s.replace(r.ctx, i, current)
-			r.result <- err
+			i = s.replace(ctx, r, i, v)
 		case <-ctx.Done():
 			s.log.Info("draining plugin", "limit", s.cfg.DrainLimit)
 			i.drain(s.cfg.DrainLimit)
@@ -124,9 +131,9 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, current **spec)
 	}
 }
 
-// wait waits before a restart. A Reload interrupts the wait, and is returned so that the next start
-// can reply to it.
-func (s *Supervisor) wait(ctx context.Context, pause time.Duration) (*reload, error) {
+// wait waits before a restart. A Reload interrupts the wait, and wait returns its instance if it
+// succeeds.
+func (s *Supervisor) wait(ctx context.Context, pause time.Duration, v *versions) (*instance, error) {
 	s.mu.Lock()
 	s.nextStart = time.Now().Add(pause)
 	s.mu.Unlock()
@@ -136,7 +143,7 @@ func (s *Supervisor) wait(ctx context.Context, pause time.Duration) (*reload, er
 	case <-timer.C:
 		return nil, nil
 	case r := <-s.reloads:
-		return &r, nil
+		return s.replace(ctx, r, nil, v), nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -2,7 +2,12 @@ package plugin
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
+	"io"
+	"math"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -22,6 +27,10 @@ type spec struct {
 
 	users atomic.Int32  // reference count, held by instances and reloads
 	held  *catalog.Held // nil if it is not from a catalog
+	// file is the program if it is not from a catalog. It stays readable after another program has
+	// been moved to its path. copyDir holds the copy that preserve has made, if any.
+	file    *os.File
+	copyDir string
 }
 
 // resolve reads the current program and settings, and returns them as a spec. The caller must
@@ -61,7 +70,11 @@ func (c Config) find() (*spec, error) {
 		return nil, fmt.Errorf("%s has SHA-256 %s, want %s: %w", path, sum, c.SHA256, ErrChecksum)
 	}
 	settings, err := c.settings()
-	return &spec{path: path, sum: sum, settings: settings, noTLS: c.NoTLS, limits: c.Limits}, err
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.Open(path)
+	return &spec{path: path, sum: sum, settings: settings, noTLS: c.NoTLS, limits: c.Limits, file: file}, err
 }
 
 func (c Config) fromCatalog() (*spec, error) {
@@ -99,7 +112,38 @@ func (c Config) settings() (string, error) {
 func (s *spec) use() *spec { s.users.Add(1); return s }
 
 func (s *spec) release() {
-	if s != nil && s.users.Add(-1) == 0 && s.held != nil {
+	switch {
+	case s == nil || s.users.Add(-1) > 0:
+	case s.held != nil:
 		s.held.Release()
+	default:
+		s.file.Close()
+		os.RemoveAll(s.copyDir)
 	}
+}
+
+// preserve makes the spec use a private copy of its program if another has been moved to its path. A
+// catalog keeps its programs itself.
+func (s *spec) preserve(tempDir string) error {
+	if s == nil || s.file == nil || s.copyDir != "" || s.check() == nil {
+		return nil
+	}
+	program, err := io.ReadAll(io.NewSectionReader(s.file, 0, math.MaxInt64))
+	if err != nil {
+		return err
+	}
+	if sum := sha256.Sum256(program); hex.EncodeToString(sum[:]) != s.sum {
+		return fmt.Errorf("%s was overwritten: move a new program into place instead: %w", s.path, ErrChecksum)
+	}
+	dir, err := os.MkdirTemp(tempDir, "onelease-")
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(dir, filepath.Base(s.path))
+	if err := os.WriteFile(path, program, 0o500); err != nil {
+		os.RemoveAll(dir)
+		return err
+	}
+	s.path, s.copyDir = path, dir
+	return nil
 }

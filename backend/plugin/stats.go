@@ -31,6 +31,9 @@ type Stats struct {
 	Restarts uint64
 	// Reloads counts successful reloads.
 	Reloads uint64
+	// RolledBack is why the version of the last Reload is not in use, or empty if it is. The Config
+	// may then still name a version that does not work.
+	RolledBack string
 	// Ports counts open ports, and Waiting the streams that no process has accepted yet.
 	Ports, Waiting int
 	// Unaccepted counts streams that were reset because no plugin accepted them in time.

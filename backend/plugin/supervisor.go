@@ -37,6 +37,7 @@ type Supervisor struct {
 	cfg     Config
 	timing  timing
 	reloads chan reload
+	source  *Config // where the next Reload finds the program; only Serve's goroutine uses it
 
 	// These fields are valid while Serve runs.
 	log      *slog.Logger
@@ -47,14 +48,15 @@ type Supervisor struct {
 	closing  context.Context // canceled when shutdown gives up waiting for remaining data
 	closeNow context.CancelFunc
 
-	mu        sync.Mutex
-	serving   bool
-	instances []*instance // running, or with open streams; oldest first
-	past      Traffic     // total traffic of the removed instances
-	restarts  uint64
-	reloaded  uint64
-	nextStart time.Time
-	lastExit  Exit
+	mu         sync.Mutex
+	serving    bool
+	instances  []*instance // running, or with open streams; oldest first
+	past       Traffic     // total traffic of the removed instances
+	restarts   uint64
+	reloaded   uint64
+	rolledBack string
+	nextStart  time.Time
+	lastExit   Exit
 }
 
 // New validates a Config and returns its Supervisor. The program or catalog entry must exist and be
@@ -70,7 +72,7 @@ func New(c Config) (*Supervisor, error) {
 	}
 	spec.release()
 	c.setDefaults()
-	return &Supervisor{cfg: c, timing: defaultTiming, reloads: make(chan reload)}, nil
+	return &Supervisor{cfg: c, source: &c, timing: defaultTiming, reloads: make(chan reload)}, nil
 }
 
 // Serve runs the plugin until ctx is canceled, then drains it and returns nil. It also returns nil
@@ -122,9 +124,15 @@ func (s *Supervisor) finish() {
 func (s *Supervisor) activate(i *instance) {
 	i.setState(Running)
 	s.ports.reassign()
+	s.reapLater(i)
+}
+
+// reapLater closes unused ports after i has had time to open its own.
+func (s *Supervisor) reapLater(i *instance) {
+	ports := s.ports
 	time.AfterFunc(s.timing.portGrace, func() {
 		if i.getState() == Running && i.ctx.Err() == nil {
-			s.ports.reap()
+			ports.reap()
 		}
 	})
 }
@@ -156,7 +164,7 @@ func (s *Supervisor) Stats() Stats {
 	defer s.mu.Unlock()
 	stats := Stats{
 		Name: s.cfg.Name, Restarts: s.restarts, Reloads: s.reloaded, NextStart: s.nextStart,
-		LastExit: s.lastExit, Traffic: s.past, LogSuppressed: s.logLimit.totalSuppressed(),
+		LastExit: s.lastExit, RolledBack: s.rolledBack, Traffic: s.past, LogSuppressed: s.logLimit.totalSuppressed(),
 	}
 	for _, i := range slices.Backward(s.instances) {
 		traffic := i.traffic.snapshot()

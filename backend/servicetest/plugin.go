@@ -1,6 +1,7 @@
 package servicetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"syscall"
@@ -22,7 +23,7 @@ const stepTimeout = 30 * time.Second
 // the service itself use Start, which also accepts the result of plugin.New. Conform does not work
 // inside testing/synctest, since a process has its own clock.
 func Conform(t *testing.T, cfg plugin.Config) {
-	cfg.MustStart = true
+	cfg.MustStart, cfg.Probation = true, cmp.Or(cfg.Probation, time.Second)
 	t.Run("describes itself", func(t *testing.T) { checkDescription(t, cfg) })
 	t.Run("rejects unknown settings", func(t *testing.T) { checkUnknownSettings(t, cfg) })
 	t.Run("lifecycle", func(t *testing.T) { checkLifecycle(t, cfg) })

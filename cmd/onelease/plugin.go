@@ -526,9 +526,9 @@ func pluginReloadCommand() *cobra.Command {
 		Use:   "reload NAME --dir DIR",
 		Short: "Replace a running plugin without interrupting service",
 		Long: `Reload makes the process that runs with --dir restart a plugin, with its current program and
-settings. The new process starts beside the old one, and gets new streams once it is ready,
-while the old one finishes its streams. If the new one fails, the old one keeps serving, and
-the command reports why.
+settings. The new process starts beside the old one, and gets new streams once it is ready.
+If it is still healthy after 5 s, the old one finishes its streams and exits. Otherwise the
+old one keeps serving, also across its restarts, and the command reports why.
 
 NAME is the service's name in "onelease status". SIGHUP does the same for all changed
 plugins, and reports to the log.

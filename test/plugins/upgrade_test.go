@@ -30,6 +30,7 @@ func TestHotUpgrade(t *testing.T) {
 	root, want := writeRandomSite(t, size)
 	s, err := plugin.New(plugin.Config{
 		Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q", root),
+		Probation: 100 * time.Millisecond, // the old process must drain while its downloads run
 	})
 	if err != nil {
 		t.Fatal(err)

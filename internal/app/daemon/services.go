@@ -210,7 +210,11 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 	}
 	for _, u := range set.current() {
 		if u.plugin != nil {
-			MeasureService(s, u.Name, u.plugin.Stats())
+			stats := u.plugin.Stats()
+			MeasureService(s, u.Name, stats)
+			if stats.RolledBack != "" {
+				s.Advise("version "+u.Name, false, "", "the last reload was rolled back, and a restart of Onelease would use the version that failed: fix or revert it, and reload: "+stats.RolledBack)
+			}
 		}
 	}
 }
@@ -222,8 +226,8 @@ var errBuiltin = errors.New("built-in services have no process to reload: SIGHUP
 
 // A unit is one service of a Set.
 type unit struct {
-	Service                        // mu guards its Settings and SettingsFile
-	catalog       *catalog.Catalog // nil unless the plugin is from a catalog
+	Service              // mu guards its Plugin, Path, Settings and SettingsFile
+	plugins       string // the catalog's directory
 	impl          backend.Service
 	plugin        *plugin.Supervisor // nil for a built-in service
 	finished      atomic.Bool        // the service returned without an error
@@ -244,28 +248,33 @@ type unit struct {
 
 // newUnit prepares a service. It creates plugin sockets in the directory temp.
 func newUnit(c Config, s Service, temp string) (*unit, error) {
-	u := &unit{Service: s}
+	u := &unit{Service: s, plugins: c.Plugins}
 	if s.Builtin != "" {
 		return u, u.initBuiltin()
 	}
-	cfg := plugin.Config{
-		Name: s.Name, Path: s.Path, Edit: func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) }, MustStart: true,
-		DrainLimit: time.Duration(c.DrainLimit), TempDir: temp,
+	cfg, err := u.source(&s)
+	if err != nil {
+		return nil, err
 	}
-	if s.Plugin != "" {
-		var err error
-		if u.catalog, err = catalog.Open(c.Plugins); err != nil {
-			return nil, markMissing(err)
-		}
-		cfg.Catalog, cfg.Entry = u.catalog, s.Plugin
-	}
-	var err error
+	cfg.MustStart, cfg.DrainLimit, cfg.TempDir, cfg.Probation = true, time.Duration(c.DrainLimit), temp, probation
 	if u.plugin, err = plugin.New(cfg); err != nil {
 		return nil, markMissing(err)
 	}
 	u.impl = u.plugin
 	u.activeFingerprint, err = u.fingerprint(&s)
 	return u, err
+}
+
+// source returns the Config with which a supervisor finds the program of s, and u's settings.
+func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
+	cfg = plugin.Config{
+		Name: s.Name, Path: s.Path, Entry: s.Plugin,
+		Edit: func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
+	}
+	if s.Plugin != "" {
+		cfg.Catalog, err = catalog.Open(u.plugins)
+	}
+	return cfg, markMissing(err)
 }
 
 // markMissing marks a "file does not exist" error as ErrConfig.
@@ -330,24 +339,28 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		settings, err := s.mergeSettings("")
 		return settings + fileContents(u.Builtin, settings), err
 	}
-	if u.catalog == nil {
-		sum, err := catalog.Sum(u.Path)
+	if s.Plugin == "" {
+		sum, err := catalog.Sum(s.Path)
 		if err != nil {
 			return "", err
 		}
 		settings, err := s.mergeSettings("")
-		return sum + settings, err
+		return s.Path + sum + settings, err
 	}
-	entry, err := u.catalog.Info(u.Plugin)
+	plugins, err := catalog.Open(u.plugins)
 	if err != nil {
 		return "", err
 	}
-	settings, err := u.catalog.Settings(entry)
+	entry, err := plugins.Info(s.Plugin)
+	if err != nil {
+		return "", err
+	}
+	settings, err := plugins.Settings(entry)
 	if err != nil {
 		return "", err
 	}
 	settings, err = s.mergeSettings(settings)
-	return fmt.Sprint(entry.SHA256, entry.NoTLS, entry.Limits, settings), err
+	return fmt.Sprint(s.Plugin, entry.SHA256, entry.NoTLS, entry.Limits, settings), err
 }
 
 // reload replaces a plugin's process, using the current program and settings.
@@ -360,7 +373,11 @@ func (u *unit) reload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := u.plugin.Reload(ctx); err != nil {
+	source, err := u.source(&s)
+	if err != nil {
+		return err
+	}
+	if err := u.plugin.ReloadFrom(ctx, source); err != nil {
 		return err
 	}
 	u.mu.Lock()
@@ -370,17 +387,20 @@ func (u *unit) reload(ctx context.Context) error {
 }
 
 // changed reports whether the program, or the settings in s, differ from those that u is running
-// with.
+// with. A plugin that was rolled back counts as changed.
 func (u *unit) changed(s *Service) (bool, error) {
 	next, err := u.fingerprint(s)
+	if u.plugin != nil && u.plugin.Stats().RolledBack != "" {
+		return true, err
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return next != u.activeFingerprint, err
 }
 
-// setSettings replaces the settings with those of s. The next reload uses them.
+// setSettings replaces the program and settings with those of s. The next reload uses them.
 func (u *unit) setSettings(s *Service) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.Settings, u.SettingsFile = s.Settings, s.SettingsFile
+	u.Plugin, u.Path, u.Settings, u.SettingsFile = s.Plugin, s.Path, s.Settings, s.SettingsFile
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -82,8 +83,11 @@ func (set *Set) Plan(next []Service) (*Change, error) {
 
 func (c *Change) plan(s Service) error {
 	for _, u := range c.set.current() {
-		if u.Name != s.Name || u.Plugin != s.Plugin || u.Path != s.Path || u.Builtin != s.Builtin {
+		if u.Name != s.Name || u.Builtin != s.Builtin {
 			continue
+		}
+		if running := c.set.group != nil && !u.finished.Load(); !running && (u.Plugin != s.Plugin || u.Path != s.Path) {
+			break
 		}
 		changed, err := u.changed(&s)
 		if err != nil {
@@ -132,28 +136,47 @@ func (c *Change) Prepare(ctx context.Context) error {
 			continue
 		}
 		c.set.start(u)
-		if err := u.awaitStart(ctx); err != nil {
+		if err := u.awaitStart(ctx, c.retiresAny()); err != nil {
 			return fmt.Errorf("service %s: %w", u.Name, err)
 		}
 	}
 	return nil
 }
 
-// startPollInterval is how often a new plugin is checked until it runs.
-const startPollInterval = 20 * time.Millisecond
+// retiresAny reports whether Commit will stop a service.
+func (c *Change) retiresAny() bool {
+	return slices.ContainsFunc(c.set.current(), func(u *unit) bool { return !slices.Contains(c.next, u) })
+}
 
-// awaitStart waits until a plugin runs, or has failed to start. Its supervisor enforces the
-// timeout.
-func (u *unit) awaitStart(ctx context.Context) error {
-	running := func(i plugin.InstanceStats) bool { return i.State == plugin.Running }
+const (
+	// probation is how long a plugin's new version, or an added plugin, must run before it is accepted.
+	probation = 5 * time.Second
+	// startPollInterval is how often an added plugin is checked meanwhile.
+	startPollInterval = 20 * time.Millisecond
+)
+
+// awaitStart waits until an added plugin has passed its probation, or has failed. Its supervisor
+// enforces the timeout of the start. If portsChange, the plugin may fail for a port that Commit will
+// release.
+func (u *unit) awaitStart(ctx context.Context, portsChange bool) error {
+	passed := func(i plugin.InstanceStats) bool {
+		return i.State == plugin.Running && time.Since(i.Since) >= probation
+	}
 	for retry.Sleep(ctx, startPollInterval) {
 		select {
 		case <-u.done:
 			return u.err
 		default:
 		}
-		if stats := u.plugin.Stats(); stats.Restarts > 0 || slices.ContainsFunc(stats.Instances, running) {
+		switch stats := u.plugin.Stats(); {
+		case stats.Restarts == 0:
+			if slices.ContainsFunc(stats.Instances, passed) {
+				return nil
+			}
+		case portsChange && strings.Contains(stats.LastExit.Reason, backend.ErrPortInUse.Error()):
 			return nil
+		default:
+			return fmt.Errorf("new process exited: %s", stats.LastExit.Reason)
 		}
 	}
 	return context.Cause(ctx)

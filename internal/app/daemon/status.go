@@ -216,7 +216,7 @@ func statusOfInstance(i plugin.InstanceStats) InstanceStatus {
 
 func (u *unit) kind() string {
 	switch {
-	case u.catalog != nil:
+	case u.snapshot().Plugin != "":
 		return "plugin"
 	case u.plugin != nil:
 		return "program"
