@@ -78,7 +78,8 @@ type Config struct {
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.
 	Credentials backend.Credentials
-	// Logger receives the log of all parts. If nil, warnings and errors go to slog.Default.
+	// Logger receives the log of all parts. If nil, warnings and errors go to slog.Default, as
+	// does the start of a Cluster's backend.
 	Logger *slog.Logger
 }
 

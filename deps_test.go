@@ -18,8 +18,9 @@ func TestImports(t *testing.T) {
 		unwanted []string
 	}{
 		// HashiCorp's go-plugin is allowed: backend.Serve needs it.
-		{"a program that links onelease", []string{".", "./backend/...", "./plugins/...", "./examples/..."},
-			[]string{"hashicorp/raft", "bbolt", "boltdb", "spf13/cobra", "prometheus", "filippo.io/age", "onelease/cmd"}},
+		{"a program that links onelease", []string{".", "./backend/...", "./plugins/...", "./examples/...", "./monitor"},
+			[]string{"hashicorp/raft", "bbolt", "boltdb", "spf13/cobra", "prometheus", "filippo.io/age", "onelease/cmd", "net/http/pprof", "expvar"}},
+		{"the root package", []string{"."}, []string{"onelease/internal/app", "onelease/monitor"}},
 		{"package balancer/cluster", []string{"./balancer/cluster"},
 			[]string{"onelease/frontend", "onelease/backend", "sam3", "i2pkeys", "spf13/cobra", "onelease/cmd"}},
 	} {

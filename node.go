@@ -1,6 +1,7 @@
 package onelease
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -49,6 +50,9 @@ func Start(cfg Config) (*Node, error) {
 	s, err := site.Start(cfg.spec())
 	if err != nil {
 		return nil, err
+	}
+	if cfg.Cluster != nil { // like "onelease backend", even without a Logger
+		cmp.Or(cfg.Logger, slog.Default()).Info("backend started", "dir", cfg.Cluster.Dir, "destination", s.Host().Destination().Base32())
 	}
 	return &Node{site: s, config: cfg}, nil
 }

@@ -17,6 +17,8 @@
 // of routers, which follow simplified rules of stock routers (backendtest.Net). For whole routers,
 // with tunnels and a netDB, see package test/embedded.
 //
+// A service that is to run in a cluster should also pass with Options.Cluster.
+//
 // Conform checks a plugin program against the protocol.
 //
 // This is a separate package, since the tests of package backend use backendtest.
@@ -29,10 +31,12 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // Options describe the network. The zero value has no loss.
@@ -46,6 +50,10 @@ type Options struct {
 	Seed uint64
 	// Logger is for the service and its Host; nil discards the log.
 	Logger *slog.Logger
+	// Cluster makes the Host behave as a cluster's backend. It signs with transient keys, which
+	// change every hour, so ports of kind backend.Datagram cannot be opened. backend.HasFailover
+	// reports true.
+	Cluster bool
 }
 
 // A World is a running service and its network.
@@ -77,6 +85,9 @@ func Start(t testing.TB, service backend.Service, options Options) *World {
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	w := &World{t: t, options: options, keys: keys, done: make(chan struct{})}
 	config := backend.Config{Destination: keys.Destination, Signer: keys, Logger: options.Logger}
+	if options.Cluster {
+		config.Signer, config.Credentials, config.Failover = nil, delegate(t, keys), true
+	}
 	for i := range options.Frontends {
 		f := backendtest.NewFrontend(keys.Destination)
 		w.frontends = append(w.frontends, f)
@@ -89,6 +100,27 @@ func Start(t testing.TB, service backend.Service, options Options) *World {
 	w.net.Lose(options.Loss, options.Seed)
 	w.run(service)
 	return w
+}
+
+// A cluster's transient keys last a day. They change more often here, so that a test need not run
+// as long.
+const (
+	delegationLifetime = 24 * time.Hour
+	rotationInterval   = time.Hour
+)
+
+// delegate returns Credentials whose transient key changes until the test ends.
+func delegate(t testing.TB, keys *i2p.Keys) backend.Credentials {
+	credentials := backendtest.NewCredentials(t, keys)
+	credentials.Permit(delegationLifetime)
+	var rotating sync.WaitGroup
+	rotating.Go(func() {
+		for retry.Sleep(t.Context(), rotationInterval) {
+			credentials.Permit(delegationLifetime)
+		}
+	})
+	t.Cleanup(rotating.Wait)
+	return credentials
 }
 
 // run runs the service on a goroutine, and registers a cleanup that shuts down in the order that

@@ -202,3 +202,29 @@ func (f *failureRecorder) Cleanup(do func()) { f.cleanup = do }
 func (f *failureRecorder) Errorf(format string, args ...any) {
 	f.message = fmt.Sprintf(format, args...)
 }
+
+// TestCluster checks that Options.Cluster refuses what a cluster refuses, and keeps serving when the
+// transient key changes.
+func TestCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := servicetest.Start(t, site, servicetest.Options{Cluster: true})
+		synctest.Wait()
+		if _, err := w.Host().ListenPacket(backend.Datagram, 7); !errors.Is(err, backend.ErrConfig) {
+			t.Errorf("ListenPacket(Datagram) = %v, want ErrConfig", err)
+		}
+		if _, err := w.Host().ListenPacket(backend.Datagram2, 7); err != nil {
+			t.Errorf("ListenPacket(Datagram2) = %v, want nil", err)
+		}
+		if !backend.HasFailover(w.Host()) {
+			t.Error("HasFailover = false, want true")
+		}
+		first := w.Host().Stats().SignsUntil
+		time.Sleep(90 * time.Minute)
+		if got := w.Host().Stats().SignsUntil; !got.After(first) {
+			t.Errorf("SignsUntil after 90 minutes = %v, want later than %v", got, first)
+		}
+		if err := get(w.Remote(), w.Address(80)); err != nil {
+			t.Errorf("GET with the second key: %v", err)
+		}
+	})
+}

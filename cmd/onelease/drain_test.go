@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
@@ -44,7 +45,7 @@ func TestDrainedOfSites(t *testing.T) {
 	var status upd.Status
 	for visitors, up := range []bool{false, true, true, false} {
 		var s upd.SiteStatus
-		s.Frontends, s.Backend.Frontends = []watch.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []daemon.FrontendStatus{{Name: "a", Remotes: visitors}}
+		s.Frontends, s.Backend.Frontends = []watch.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []backendwatch.FrontendStatus{{Name: "a", Remotes: visitors}}
 		status.Sites = append(status.Sites, s)
 	}
 	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, status, nil) }), slog.Default())()

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -63,7 +63,7 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 				ct.Check(awaitDrained(cmd, "a", func(context.Context) (drainProgress, error) {
 					status := node.Status()
 					parts := upd.Parts{Balancer: watch.ClusterStatusOf(status.Leader, time.Now())}
-					parts.Backend.Frontends = []daemon.FrontendStatus{{Name: "a"}} // it has no known visitors
+					parts.Backend.Frontends = []backendwatch.FrontendStatus{{Name: "a"}} // it has no known visitors
 					return upDrain(upd.Status{Parts: parts}, "a"), nil
 				}))
 				if late := time.Since(needed); late < 0 || late > 3*time.Minute {

@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	_ "github.com/onelease/onelease/internal/app/admin/diagnostics" // profiles and runtime metrics at the admin address
 )
 
 // Exit codes.

@@ -127,7 +127,7 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 	defer cancel()
 	report, err := f.client.Report(ctx)
 	if errors.Is(err, admin.ErrNotRunning) && f.access.dir != "" {
-		return fmt.Errorf("no node responds in %s: start it, or give the --dir that it uses; a Go program does not respond there, but onelease cluster status --dir lists a cluster's backends", f.access.dir)
+		return fmt.Errorf("no node responds in %s: start it, or give the --dir that it uses; a Go program responds only at the --admin address where it serves package monitor, and a balancer's --dir lists the cluster's backends", f.access.dir)
 	}
 	if err != nil {
 		return asUsageError(cmd, err, admin.ErrConfig)

@@ -6,6 +6,7 @@
 //
 //	go run ./examples/embed-http
 //	go run ./examples/embed-http --serve        # keeps running until Ctrl-C
+//	go run ./examples/embed-http --serve --admin 127.0.0.1:7680   # with a status page and metrics
 //
 // To run it on real routers, pass their I2CP addresses:
 //
@@ -18,6 +19,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -25,6 +27,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/monitor"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -47,6 +50,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("embed-http", flag.ContinueOnError)
 	flags.StringVar(&config.Dir, "dir", "", "directory for the Destination's keys and state (real routers only)")
 	serve := flags.Bool("serve", false, "keep running until Ctrl-C after fetching the page")
+	admin := flags.String("admin", "", "loopback host:port for the status page, checks and metrics")
 	flags.Func("member", "I2CP host:port of a serving router (repeatable)", func(addr string) error {
 		return addRouter(&config, onelease.Router{Addr: addr, Member: true})
 	})
@@ -58,13 +62,41 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	config.Service = backend.HTTP(80, http.HandlerFunc(page))
 	if len(config.Routers) == 0 {
-		return runEmbedded(ctx, config, *serve, out)
+		return runEmbedded(ctx, config, *serve, *admin, out)
 	}
 	config.Service = backend.Services(config.Service, backend.ServiceFunc(func(_ context.Context, node backend.Node) error {
 		fmt.Fprintf(out, "the site is http://%s/\n", node.Destination().Base32())
 		return nil
 	}))
-	return onelease.Run(ctx, config)
+	return runNode(ctx, config, *admin, out)
+}
+
+// runNode is like onelease.Run, but also serves the Node's status at the admin address, if there is one.
+func runNode(ctx context.Context, config onelease.Config, admin string, out io.Writer) error {
+	if admin == "" {
+		return onelease.Run(ctx, config)
+	}
+	ln, err := net.Listen("tcp", admin)
+	if err != nil {
+		return err
+	}
+	defer ln.Close()
+	fmt.Fprintf(out, "the status page is http://%s/\n", ln.Addr())
+	node, err := onelease.Start(config)
+	if err != nil {
+		return err
+	}
+	handler, err := monitor.New(node, monitor.Options{})
+	if err != nil {
+		return errors.Join(err, node.Close())
+	}
+	defer handler.Close()
+	go http.Serve(ln, handler)
+	select {
+	case <-ctx.Done():
+	case <-node.Done():
+	}
+	return node.Close()
 }
 
 func addRouter(config *onelease.Config, r onelease.Router) error {
@@ -75,7 +107,7 @@ func addRouter(config *onelease.Config, r onelease.Router) error {
 
 // runEmbedded runs the site on an in-process network and prints the page as a visitor receives it.
 // The fetch runs as a service, because the address is known only once services start.
-func runEmbedded(ctx context.Context, config onelease.Config, serve bool, out io.Writer) error {
+func runEmbedded(ctx context.Context, config onelease.Config, serve bool, admin string, out io.Writer) error {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
 	config.Routers = network.Routers()
@@ -91,7 +123,7 @@ func runEmbedded(ctx context.Context, config onelease.Config, serve bool, out io
 		return nil
 	})
 	config.Service = backend.Services(config.Service, visit)
-	return onelease.Run(ctx, config)
+	return runNode(ctx, config, admin, out)
 }
 
 // fetch requests the page through remote and prints it.

@@ -6,5 +6,6 @@
 //	endpoint, err := admin.Open(admin.Config{Listen: "127.0.0.1:7680"})
 //	defer endpoint.Serve(func() *admin.Snapshot { ... })()
 //
-// It is for the commands only: no package that applications link imports it.
+// Applications link it through package monitor, so it must register nothing on
+// http.DefaultServeMux: see Diagnostics.
 package admin

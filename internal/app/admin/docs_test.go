@@ -103,7 +103,7 @@ func TestExamples(t *testing.T) {
 
 // known reports whether any role exports a metric with that name.
 func known(name string) bool {
-	for f := range descriptions {
+	for f := range families {
 		if f.name == name {
 			return true
 		}

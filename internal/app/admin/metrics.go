@@ -1,12 +1,6 @@
 package admin
 
-import (
-	"context"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-)
+import "time"
 
 // A Metric is a row of the table of metrics.
 type Metric struct {
@@ -73,30 +67,6 @@ func MeasureSeconds(s *Snapshot, metric string, d time.Duration, labels ...strin
 	Measure(s, metric, d.Seconds(), labels...)
 }
 
-// registry returns a private registry, so that metrics that libraries register globally are not
-// exposed.
-func (o *Watcher) registry() *prometheus.Registry {
-	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), o)
-	return r
-}
-
-// Describe implements prometheus.Collector. It describes nothing, since a role's metrics are
-// known only when they are collected.
-func (o *Watcher) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (o *Watcher) Collect(into chan<- prometheus.Metric) {
-	s, err := o.snapshot(context.Background())
-	if err != nil {
-		into <- prometheus.NewInvalidMetric(prometheus.NewDesc("onelease_ready", "", nil, nil), err)
-		return
-	}
-	for _, m := range append(s.common(), s.samples...) { // s is shared, so do not append to s.samples
-		into <- m.collected()
-	}
-}
-
 // common returns the samples that every role has.
 func (s *Snapshot) common() []sample {
 	var c Snapshot
@@ -107,60 +77,3 @@ func (s *Snapshot) common() []sample {
 	}
 	return c.samples
 }
-
-// descriptions holds the Prometheus descriptions of the metrics in Groups.
-var descriptions = describeAll()
-
-// A family identifies a metric by its name and number of labels. The name alone is not enough,
-// because a node with several frontends reports the frontend metrics with an additional label.
-type family struct {
-	name   string
-	labels int
-}
-
-type metricDesc struct {
-	desc, ofSite *prometheus.Desc
-	kind         prometheus.ValueType
-}
-
-func describeAll() map[family]metricDesc {
-	all := map[family]metricDesc{}
-	for _, g := range Groups {
-		for _, m := range g.Metrics {
-			kind := prometheus.GaugeValue
-			if m.Counter {
-				kind = prometheus.CounterValue
-			}
-			all[family{m.Name, len(m.Labels)}] = metricDesc{
-				prometheus.NewDesc(m.Name, m.Help, m.Labels, nil), prometheus.NewDesc(m.Name, m.Help, append([]string{siteLabel}, m.Labels...), nil), kind,
-			}
-		}
-	}
-	return all
-}
-
-// collected converts m to a prometheus.Metric. The result is invalid if the table has no metric
-// with that name and number of labels.
-func (m sample) collected() prometheus.Metric {
-	d, ok := descriptions[family{m.metric, len(m.labels)}]
-	if !ok {
-		return prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(errUnknown(m.metric)), errUnknown(m.metric))
-	}
-	if m.site != "" {
-		d.desc, m.labels = d.ofSite, append([]string{m.site}, m.labels...)
-	}
-	metric, err := prometheus.NewConstMetric(d.desc, d.kind, m.value, m.labels...)
-	if err != nil {
-		return prometheus.NewInvalidMetric(d.desc, err)
-	}
-	return metric
-}
-
-type errUnknown string
-
-// Error implements error.
-func (e errUnknown) Error() string {
-	return "the table has no metric " + string(e) + " with that number of labels"
-}
-
-var _ prometheus.Collector = (*Watcher)(nil)

@@ -10,11 +10,8 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/http/pprof"
 	"strings"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/onelease/onelease/internal/cluster/dialer"
 )
@@ -47,7 +44,7 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 		return func() {}
 	}
 	server := &http.Server{
-		Handler: e.guard(w.Handler()), ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
+		Handler: guard(w.Handler(), e.token, e.path != ""), ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug),
 	}
 	done := make(chan struct{})
@@ -69,13 +66,13 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 // server listens on the loopback and any local program may connect. To keep out web pages in a
 // local browser whose host name resolves to this address, guard then requires a loopback address in
 // the Host header.
-func (e *Endpoint) guard(next http.Handler) http.Handler {
+func guard(next http.Handler, tokenSum []byte, unixSocket bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case len(e.token) > 0 && !isPage(r) && !e.authorized(r):
+		case len(tokenSum) > 0 && !isPage(r) && !authorized(r, tokenSum):
 			w.Header().Set("WWW-Authenticate", `Bearer realm="onelease"`)
 			http.Error(w, "a token is required: Authorization: Bearer TOKEN", http.StatusUnauthorized)
-		case len(e.token) == 0 && e.path == "" && !localHost(r.Host):
+		case len(tokenSum) == 0 && !unixSocket && !localHost(r.Host):
 			http.Error(w, "the Host header must be a loopback address", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
@@ -83,9 +80,9 @@ func (e *Endpoint) guard(next http.Handler) http.Handler {
 	})
 }
 
-func (e *Endpoint) authorized(r *http.Request) bool {
+func authorized(r *http.Request, tokenSum []byte) bool {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	return ok && subtle.ConstantTimeCompare(digest(token), e.token) == 1
+	return ok && subtle.ConstantTimeCompare(digest(token), tokenSum) == 1
 }
 
 func digest(token string) []byte {
@@ -104,15 +101,14 @@ func localHost(host string) bool {
 // Handler serves metrics, status and page, to any client that can reach it.
 func (o *Watcher) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(o.registry(), promhttp.HandlerOpts{MaxRequestsInFlight: 4, ErrorHandling: promhttp.HTTPErrorOnError}))
+	mux.HandleFunc("GET /metrics", o.serveMetrics)
 	mux.HandleFunc("GET /livez", o.serveLive)
 	mux.HandleFunc("GET /readyz", o.serveReady)
 	mux.HandleFunc("GET /status.json", o.serveStatus)
 	mux.HandleFunc("GET /history.json", o.serveHistory)
-	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
-	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
-	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
-	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	if Diagnostics.Profiles != nil {
+		mux.Handle("GET /debug/pprof/", Diagnostics.Profiles)
+	}
 	mux.HandleFunc("GET /{$}", servePage)
 	for path := range pages {
 		if path != "/" {

@@ -254,7 +254,7 @@ func TestToken(t *testing.T) {
 			t.Errorf("%s: error = %v, want one containing %q; report = %+v", name, err, c.wantErr, report)
 		}
 	}
-	h := e.guard(newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler())
+	h := guard(newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler(), e.token, false)
 	for _, path := range []string{"/metrics", "/livez", "/readyz", "/status.json", "/history.json", "/debug/pprof/", "/page.html", "/page/page.js", "/debug/pprof/profile"} {
 		if code, text := get(h, path); code != 401 || strings.Contains(text, "onelease_") || strings.Contains(text, "session held") {
 			t.Errorf("GET %s without a token: status %d, want 401 and no data: %s", path, code, text)

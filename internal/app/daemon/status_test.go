@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/admin/admintest"
+	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -23,9 +23,9 @@ var links = []backend.FrontendStats{
 func TestWatchMetrics(t *testing.T) {
 	s := &admin.Snapshot{Role: admin.RoleBackend}
 	s.Need("drain", true, "none", "")
-	Measure(s, backend.Stats{Frontends: links, SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
+	backendwatch.Measure(s, backend.Stats{Frontends: links, SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
 	MeasureService(s, "site", plugin.Stats{})
-	MeasureOwn(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
+	backendwatch.MeasureOwn(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	admintest.Complete(t, s)
 }
 
@@ -54,14 +54,6 @@ func TestWatchChecks(t *testing.T) {
 		code int
 		line string
 	}{
-		{"one link of two", func(s *admin.Snapshot) { CheckFrontends(s, links) }, 200, "[!] all-frontends: 1 of 2 up; router-2 is waiting: refused\n"},
-		{"no link", func(s *admin.Snapshot) { CheckFrontends(s, links[1:]) }, 503, "[-] frontends: 0 of 1 up"},
-		{"unreachable owner", func(s *admin.Snapshot) {
-			checkOwner(s, &onelease.OwnStatus{Unreachable: errors.New("no lease"), Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}})
-		}, 503, "[-] reachable: no lease\n[!] serving a: the router has no tunnels"},
-		{"suspected router", func(s *admin.Snapshot) {
-			checkOwner(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Suspected: true}}})
-		}, 200, "[!] serving a: the router is connected but unresponsive"},
 		{"plugin", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "site", Kind: "plugin", Instances: []InstanceStatus{{State: "running"}, {State: "draining"}}})
 		}, 200, "[+] service site: 1 running\n"},
@@ -71,13 +63,6 @@ func TestWatchChecks(t *testing.T) {
 		{"built-in service without its target", func(s *admin.Snapshot) {
 			checkService(s, ServiceStatus{Name: "proxy", Kind: "builtin", Error: "start the target"})
 		}, 503, "[-] service proxy: start the target\n"},
-		{"master key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: with the master key\n"},
-		{"valid delegation", func(s *admin.Snapshot) {
-			checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, nil, soon)
-		}, 200, "[+] signing: delegation valid for 1h0m0s\n"},
-		{"expired delegation", func(s *admin.Snapshot) {
-			checkSigning(s, backend.Stats{SignsUntil: soon}, nil, soon)
-		}, 503, "[-] signing: the delegation has expired"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleBackend}
 		c.add(s)

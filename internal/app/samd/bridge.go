@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -276,7 +276,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 
 // watchOwn adds the checks and metrics that a bridge has only on Onelease routers.
 func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
-	daemon.CheckReachable(s, own)
+	backendwatch.CheckReachable(s, own)
 	for _, r := range own.Routers {
 		admin.Measure(s, "onelease_sam_router_suspicions_total", r.Suspicions, r.Name)
 		admin.Measure(s, "onelease_sam_router_losses_total", r.Losses, r.Name)

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/admin/admintest"
+	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/watch"
@@ -101,12 +102,12 @@ func TestWatch(t *testing.T) {
 		}
 	}
 	rare := &admin.Snapshot{Role: admin.RoleUp} // holds the metrics that a site without losses or plugins lacks
-	daemon.Measure(rare, backend.Stats{SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
+	backendwatch.Measure(rare, backend.Stats{SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
 	daemon.MeasureService(rare, "site", plugin.Stats{})
 	watch.MeasureLeader(rare, &controlpb.Status{
 		RefugeUntilMs: 1, NetDb: &controlpb.NetDB{AtMs: 1}, Frontends: []*controlpb.FrontendStatus{{ClockKnown: true, Leases: []*controlpb.Lease{{EndMs: 1}}}},
 	})
-	daemon.MeasureOwn(rare, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
+	backendwatch.MeasureOwn(rare, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	rare.Join(routerd.Health(router.Status{}), "a")
 	admintest.Complete(t, snapshot, rare)
 }

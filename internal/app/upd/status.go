@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/watch"
@@ -120,17 +121,17 @@ func (v *View) snapshotOf(st *state, set *daemon.Set) *admin.Snapshot {
 	snap.Need("disk", st.StoreErr == nil, "the last write succeeded",
 		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", st.StoreErr))
 	if st.Own != nil {
-		daemon.CheckReachable(snap, st.Own)
-		daemon.MeasureOwn(snap, st.Own)
+		backendwatch.CheckReachable(snap, st.Own)
+		backendwatch.MeasureOwn(snap, st.Own)
 	} else {
 		snap.Need("reachable", st.Leader.GetLeader() && st.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(st.Leader.GetUnreachable(), "the balancer is not running"))
 	}
 	checkLeader(snap, st.Leader, st.at)
 	checkRoles(snap, st.Frontends)
 	st.retired.addCheck(snap, st.at)
-	daemon.CheckFrontends(snap, st.Backend.Frontends)
+	backendwatch.CheckFrontends(snap, st.Backend.Frontends)
 	set.Watch(snap, status.Backend.Services)
-	daemon.Measure(snap, st.Backend, st.draining)
+	backendwatch.Measure(snap, st.Backend, st.draining)
 	if st.Leader.GetLeader() { // otherwise the counters would drop to 0, and later jump back
 		watch.MeasureLeader(snap, st.Leader)
 	}

@@ -1,0 +1,111 @@
+package backendwatch
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/delegate"
+	"github.com/onelease/onelease/internal/app/admin"
+)
+
+// Check adds the checks of whether a backend reaches its visitors and can sign, and on Onelease
+// routers the metrics of MeasureOwn.
+func Check(s *admin.Snapshot, parts onelease.Status) {
+	if own := parts.Own; own != nil {
+		checkOwner(s, own)
+		if own.StandsBy && own.LeaderErr == nil && parts.Leader != nil {
+			s.Need("reachable", parts.Leader.GetUnreachable() == "", "new visitors can be served", parts.Leader.GetUnreachable())
+		}
+		MeasureOwn(s, own)
+	} else {
+		CheckFrontends(s, parts.Backend.Frontends)
+	}
+	checkSigning(s, parts.Backend, parts.Delegation, time.Now())
+}
+
+// checkOwner adds the checks of a backend on Onelease routers. The backend is ready if it is a
+// standby for another backend, or if it can serve new visitors.
+func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
+	if own.StandsBy {
+		state := "is a standby"
+		if own.Shares {
+			s.Advise("share", own.Detached == nil, "attached to the owner", fmt.Sprint("this backend gets no visitors: ", own.Detached))
+			if own.Detached == nil {
+				state = "is attached to it"
+			}
+		}
+		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+state, "no leader has named the owner yet")
+		s.Need("takeover", own.Unfit == nil, "this backend could take over", fmt.Sprint("this backend could not take over: ", own.Unfit))
+		return
+	}
+	s.Advise("owner", own.LeaderErr == nil, "this backend owns the Destination", fmt.Sprint("no leader confirms that this backend is still the owner: ", own.LeaderErr))
+	CheckReachable(s, own)
+	up, down := 0, ""
+	for _, r := range own.Routers {
+		if r.Up {
+			up++
+		} else {
+			down += fmt.Sprintf("; %s: %v", r.Name, r.Err)
+		}
+	}
+	text := fmt.Sprintf("%d of %d up", up, len(own.Routers))
+	s.Need("routers", up > 0, text, text+down)
+	s.Advise("all-routers", down == "", text, text+down)
+}
+
+// CheckReachable adds the check of whether new visitors can be served on Onelease routers, and
+// names the routers that are connected but unusable.
+func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
+	s.Need("reachable", own.Unreachable == nil, "new visitors can be served", fmt.Sprint(own.Unreachable))
+	if u := own.Usage; u.Refusing {
+		s.Advise("visitor-limit", false, "", fmt.Sprintf("new visitors were refused in the last minute, with %d of %d sessions in use: raise --max-handshakes or --max-sessions", u.Sessions, u.MaxSessions))
+	}
+	if own.Usage.InboundLimited {
+		s.Advise("inbound", false, "", "inbound tunnels are the bottleneck: raise the bandwidth of the routers with leases, or --leases if some have none")
+	}
+	for _, r := range own.Routers {
+		switch {
+		case !r.Up || r.Draining: // other checks report these
+		case r.Suspected:
+			s.Advise("serving "+r.Name, false, "", "the router is connected but unresponsive")
+		default:
+			// Serving stays true after the router's last lease has gone. That is harmless only
+			// while other routers keep the site reachable.
+			serving := r.Serving && (len(r.Leases) > 0 || own.Unreachable == nil)
+			s.Advise("serving "+r.Name, serving, "the router has tunnels", "the router has no tunnels for this Destination: see the router's status")
+		}
+	}
+}
+
+// CheckFrontends adds the checks of the links to frontends: the backend is ready while one of them
+// is up.
+func CheckFrontends(s *admin.Snapshot, frontends []backend.FrontendStats) {
+	up, down := 0, ""
+	for _, f := range frontends {
+		if f.State == backend.LinkUp {
+			up++
+			continue
+		}
+		down += fmt.Sprintf("; %s is %s", f.Name, f.State)
+		if f.Error != "" {
+			down += ": " + f.Error
+		}
+	}
+	text := fmt.Sprintf("%d of %d up", up, len(frontends))
+	s.Need("frontends", up > 0, text, text+down)
+	s.Advise("all-frontends", up == len(frontends), text, text+down)
+}
+
+func checkSigning(s *admin.Snapshot, stats backend.Stats, delegation *delegate.Status, now time.Time) {
+	until := stats.SignsUntil
+	switch {
+	case until.IsZero() && delegation == nil:
+		s.Need("signing", true, "with the master key", "")
+	case until.IsZero():
+		s.Need("signing", delegation.HandedOver, "with the master key", "no delegation from the leader yet: "+delegation.Error)
+	default:
+		s.Need("signing", now.Before(until), "delegation valid for "+until.Sub(now).Round(time.Second).String(), "the delegation has expired: no balancer has renewed it")
+	}
+}
