@@ -51,7 +51,8 @@ type Frontend struct {
 
 // Config configures a Host. Frontends or Endpoint must be set; other fields have working defaults.
 type Config struct {
-	// Frontends all serve the same Destination.
+	// Frontends all serve the same Destination. A cluster's backend, which sets Destination and
+	// Failover, may start without any, and add them with AddFrontend.
 	Frontends []Frontend
 	// Endpoint replaces Frontends on Onelease routers, and holds the Destination's encrypted
 	// sessions. It requires Destination and Signer. Its creator connects the routers and signs the
@@ -152,7 +153,7 @@ func (c Config) check() error {
 		return errors.New("field Endpoint requires Destination, and excludes Frontends and Name")
 	case c.Owner != nil && (c.Endpoint == nil || c.Name == ""):
 		return errors.New("field Owner requires Endpoint and Name")
-	case len(c.Frontends) == 0 && c.Endpoint == nil:
+	case len(c.Frontends) == 0 && c.Endpoint == nil && (!c.Failover || c.Destination.IsZero()):
 		return errors.New("field Frontends is empty: add at least one SAM address")
 	case c.Neighbors != nil && (c.Destination.IsZero() || c.Name != ""):
 		return errors.New("field Neighbors requires Destination, and excludes Name")

@@ -56,7 +56,7 @@ func (b *Balancer) startFleetLocked() {
 		configured = configured.with(*b.storedPolicy)
 	}
 	c := fleet.Config{
-		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.isRemoved,
+		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.isRemoved, Edges: b.hasEdges,
 		Key:     func(router string) [32]byte { return ctlwire.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters) },
 		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
 		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
@@ -90,6 +90,16 @@ func (b *Balancer) claimForStock() error {
 	}
 	b.closeFleetLocked()
 	return nil
+}
+
+// hasEdges reports whether the node list has a frontend behind an edge.
+func (b *Balancer) hasEdges() bool {
+	for _, n := range b.cfg.Store.State().Nodes {
+		if n.Edge {
+			return true
+		}
+	}
+	return false
 }
 
 func (b *Balancer) isRemoved(frontend string) bool {

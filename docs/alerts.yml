@@ -44,12 +44,54 @@ groups:
           description: Start it, or remove it with onelease cluster remove.
 
       - alert: OneleaseNoLeader
-        expr: sum(onelease_balancer_leads) == 0
+        expr: max(onelease_cluster_majority) == 0 or sum(onelease_balancer_leads) == 0 unless max(onelease_cluster_majority) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: There is no leader
-          description: Traffic is unaffected for about five minutes and stops after ten, since new tunnels cannot be listed.
+          description: New tunnels cannot be listed, so the site expires within ten minutes, and may do so at once. onelease status gives the time.
+
+      - alert: OneleaseSiteExpires
+        expr: max by (destination) (onelease_cluster_destination_expires_timestamp_seconds) - time() < 120 and on () max(onelease_cluster_majority) == 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "Destination {{ $labels.destination }} expires within two minutes, and there is no leader"
+          description: Start a majority of the voters.
+
+      - alert: OneleaseDestinationDown
+        expr: min by (destination) (onelease_cluster_destination_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Destination {{ $labels.destination }} cannot serve new visitors"
+          description: "onelease status has the reason."
+
+      - alert: OneleaseMachineDown
+        expr: max by (machine) (onelease_cluster_machine_up) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "machine {{ $labels.machine }} is down"
+          description: Start it, or remove it with onelease cluster remove.
+
+      - alert: OneleaseNodeNotWorking
+        expr: >-
+          max by (machine, role, node, destination) (onelease_cluster_node_working) == 0
+          and on (machine) max by (machine) (onelease_cluster_machine_up) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.role }} {{ $labels.node }} is down, locked or unhealthy"
+          description: "The machines check in onelease status has the reason."
+
+      - alert: OneleaseNoRedundancy
+        expr: max(onelease_cluster_failures_tolerated) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster tolerates no further failure
+          description: The tolerance check names what is scarce. Remove this rule if the cluster has only one machine.
 
       - alert: OneleaseBalancerLocked
         expr: onelease_balancer_able == 0

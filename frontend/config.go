@@ -74,6 +74,9 @@ type Config struct {
 	// SAM holds the listeners for backends, in addition to DialSAM. Run closes them. TCP listeners
 	// must be bound to the loopback unless SAMTLS is set.
 	SAM []net.Listener
+	// Advertise is the host:port at which a cluster's backends reach the frontend of a stock
+	// router, if that is not the address of a listener in SAM.
+	Advertise string
 	// SAMTLS secures TCP listeners that are not on the loopback. It must require client
 	// certificates.
 	SAMTLS *tls.Config
@@ -222,6 +225,9 @@ func checkListeners(c *Config) error {
 		if c.SAMTLS == nil && !isLocal(ln.Addr()) {
 			return fmt.Errorf("SAM listener on %v: not on the loopback: bind 127.0.0.1, or set SAMTLS", ln.Addr())
 		}
+	}
+	if c.Advertise != "" && (len(c.SAM) == 0 || c.Router.Own != nil) && !c.isAdded() {
+		return errors.New("field Advertise needs SAM and a stock router; an Onelease router has Router.Own.Address")
 	}
 	if c.AllDestinations && len(c.SAM) > 0 && c.SAMTLS == nil {
 		return errors.New("AllDestinations needs SAMTLS, because a backend's certificate selects its Destination")

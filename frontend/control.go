@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,6 +15,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/lib/quietlog"
 	"github.com/onelease/onelease/internal/lib/rtt"
 )
@@ -42,7 +44,8 @@ type controlClient struct {
 	wake         chan struct{} // signaled when a message is pending
 	backendsWake chan struct{} // signaled when the backends have changed
 
-	unreachable string // the last balancer that could not be reached; used only by run
+	unreachable string      // the last balancer that could not be reached; used only by run
+	removed     atomic.Bool // see Status.Removed
 
 	mu             sync.Mutex
 	leaderAddr     string // the leader's address, empty if none
@@ -97,9 +100,24 @@ func (c *controlClient) run(ctx context.Context) {
 		} else if !errors.Is(err, dialer.ErrNoLeader) {
 			c.unreachable = target
 		}
-		c.log.Log(ctx, failures.Level(), "not attached to a balancer", "balancer", target, "err", err)
+		c.logFailure(ctx, failures.Level(), target, err)
 		search.Pause(ctx, maxSearchDelay)
 	}
+}
+
+// logFailure logs a failed attempt, with the time until which the router can serve without a leader.
+func (c *controlClient) logFailure(ctx context.Context, level slog.Level, target string, err error) {
+	if revoke.IsRemoval(err) && !c.removed.Swap(true) {
+		c.log.Error("frontend was removed from the cluster", "hint", "stop it, or join again with a new invitation")
+	}
+	if c.removed.Load() {
+		level = slog.LevelDebug
+	}
+	attrs := []any{"balancer", target, "err", err}
+	if until := c.frontend.Status().ServesUntil; !until.IsZero() {
+		attrs = append(attrs, "serves-until", until.UTC())
+	}
+	c.log.Log(ctx, level, "not attached to a balancer", attrs...)
 }
 
 // attach connects to one balancer, and serves the connection if that balancer is the leader.
@@ -127,6 +145,7 @@ func (c *controlClient) attach(ctx context.Context, target string) (attached boo
 		return false, "", fmt.Errorf("welcome from balancer %s: %w", target, err)
 	}
 	c.log.Info("attached to the leading balancer", "balancer", target, "term", welcome.GetTerm())
+	c.removed.Store(false)
 	c.setLeader(target)
 	defer c.setLeader("")
 	if own := c.frontend.ownDriver; own != nil {

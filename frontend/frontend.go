@@ -242,6 +242,11 @@ type Status struct {
 	// zero until the first LeaseSet arrives.
 	Generation, Term, Seq uint64
 	Expires               time.Time
+	// ServesUntil is when the router stops serving unless a leader sends another LeaseSet. It is
+	// Expires, or the expiry of the fallback LeaseSet.
+	ServesUntil time.Time
+	// Removed means that the balancers refuse the frontend because an operator has removed it.
+	Removed bool
 	// OnReserve means that no balancer has sent a recent LeaseSet, so the router uses the fallback
 	// LeaseSet. The router has no LeaseSet after Expires.
 	OnReserve bool
@@ -271,6 +276,7 @@ func (f *Frontend) Status() Status {
 	s := Status{
 		Name: f.cfg.Name, Mode: ModeOneLease, Member: f.cfg.Member, Publisher: f.cfg.Publisher, Refuge: f.cfg.Refuge,
 		Balancer:   f.control.attachedTo(),
+		Removed:    f.control.removed.Load(),
 		PacketsIn:  f.traffic.in.Load(),
 		PacketsOut: f.traffic.out.Load(),
 		Dropped:    f.traffic.dropped.Load(),

@@ -337,6 +337,7 @@ func (s *leaseSets) describe(status *Status) {
 	if s.held != nil {
 		status.Generation, status.Term, status.Seq = s.held.token.Generation, s.held.token.Term, s.held.token.Seq
 		status.Expires, status.OnReserve = s.held.parsed.Expires, s.onFallback
+		status.ServesUntil = cmp.Or(s.held.fallback, s.held).parsed.Expires
 	}
 	status.FenceError = s.tokenError
 }

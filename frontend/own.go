@@ -83,6 +83,6 @@ func (f *Frontend) describeOwn(s *Status) {
 	}
 	if ls := driverStatus.LeaseSet; ls != nil {
 		s.Serving, s.Expires = s.RouterUp && driverStatus.Owned, time.Unix(ls.GetExpires(), 0)
-		s.Generation, s.Term, s.Seq = driverStatus.Generation, ls.GetTerm(), ls.GetSeq()
+		s.Generation, s.Term, s.Seq, s.ServesUntil = driverStatus.Generation, ls.GetTerm(), ls.GetSeq(), s.Expires
 	}
 }

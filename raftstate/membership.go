@@ -278,14 +278,19 @@ func (s *Store) Demote(ctx context.Context, id string) error {
 // idle, and must not be started with its state again. The errors are ErrUnknownMember, and
 // ErrQuorum if the remaining voters could not commit.
 func (s *Store) Remove(ctx context.Context, id string) error {
+	if err := s.CheckRemove(id); err != nil {
+		return err
+	}
+	return s.remove(ctx, id)
+}
+
+// CheckRemove returns the error with which Remove would refuse to remove a member, or nil.
+func (s *Store) CheckRemove(id string) error {
 	m, err := s.member(id)
 	if err == nil && m.Voter {
 		err = s.checkQuorum(id)
 	}
-	if err != nil {
-		return fmt.Errorf("remove member %q: %w", id, err)
-	}
-	return s.remove(ctx, id)
+	return wrapError(err, "remove member %q", id)
 }
 
 // ForceRemove is like Remove, but skips the quorum check: the cluster may stop until other voters

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,8 +20,10 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
+	"github.com/onelease/onelease/internal/cluster/roster"
 )
 
 // A Client sends requests to the balancers of a cluster, with the certificate in a node's
@@ -110,25 +113,63 @@ func (c *Client) membersAt(ctx context.Context, addr string) (*clusterpb.Members
 	return conn.Members(ctx, &clusterpb.MembersRequest{})
 }
 
-// anyMembers queries the balancers in turn until a reply names a leader. It does not retry, since a
-// user is waiting; if none replies, it returns all their errors. Nodes that must stay connected to
-// the leader use a dialer.LeaderSearch.
+// anyMembers queries the balancers until a reply names a leader.
 func (c *Client) anyMembers(ctx context.Context) (*clusterpb.MembersReply, error) {
-	var best *clusterpb.MembersReply
-	var errs []error
-	for _, addr := range c.addrs {
-		reply, err := c.membersAt(ctx, addr)
-		switch {
-		case err != nil:
-			errs = append(errs, fmt.Errorf("balancer %s: %w", addr, plainError(err)))
-		case reply.GetLeaderAddress() != "":
-			return reply, nil
-		default:
-			best = reply
+	return askInTurn(ctx, c.addrs, c.membersAt, func(r *clusterpb.MembersReply) bool { return r.GetLeaderAddress() != "" })
+}
+
+// Nodes returns the node list, for use by the packages of this module. It works without a leader,
+// and then prefers a balancer that knows when the Destinations expire.
+func (c *Client) Nodes(ctx context.Context) (*nodepb.NodeList, error) {
+	listAt := func(ctx context.Context, addr string) (*nodepb.NodeList, error) {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		conn, err := c.To(addr)
+		if err != nil {
+			return nil, err
+		}
+		defer conn.Close()
+		return conn.Nodes().List(ctx, &nodepb.ListRequest{})
+	}
+	return askInTurn(ctx, c.addrs, listAt, func(l *nodepb.NodeList) bool { return l.GetLeader() != "" || roster.FirstToExpire(l) != nil })
+}
+
+// hedgeDelay is how long a request may be unanswered before the next balancer is asked as well, so
+// that a balancer that hangs does not stall a command.
+const hedgeDelay = 500 * time.Millisecond
+
+// askInTurn asks the balancers in turn until a reply is final, and otherwise returns the last
+// reply. It does not retry, since a user is waiting; if none replies, it returns all their errors.
+// Nodes that must stay connected to the leader use a dialer.LeaderSearch.
+func askInTurn[R any](ctx context.Context, addrs []string, ask func(context.Context, string) (*R, error), final func(*R) bool) (last *R, _ error) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replies, errs := make(chan *R, len(addrs)), make([]error, len(addrs))
+	for next, answered := 0, 0; answered < len(addrs); {
+		var hedge <-chan time.Time
+		if i := next; i < len(addrs) {
+			next, hedge = next+1, time.After(hedgeDelay)
+			asking.Go(func() {
+				reply, err := ask(ctx, addrs[i])
+				if err != nil {
+					errs[i] = fmt.Errorf("balancer %s: %w", addrs[i], plainError(err))
+				}
+				replies <- reply
+			})
+		}
+		select {
+		case <-hedge:
+		case reply := <-replies:
+			if answered++; reply != nil && final(reply) {
+				return reply, nil
+			}
+			last = cmp.Or(reply, last)
 		}
 	}
-	if best != nil {
-		return best, nil
+	if last != nil {
+		return last, nil
 	}
 	return nil, errors.Join(errs...)
 }
@@ -200,21 +241,47 @@ const (
 func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	ticker := time.NewTicker(retryDelay)
-	defer ticker.Stop()
-	var lastErr error
-	for {
+	returned := make(chan struct{})
+	defer close(returned)
+	type result struct {
+		conn *Conn
+		err  error
+	}
+	results := make(chan result)
+	attempt := func() {
 		conn, err := c.confirmedLeader(waitCtx)
-		if err == nil || waitCtx.Err() == nil && !errors.Is(err, ErrNoLeader) {
-			return conn, err
-		}
-		if waitCtx.Err() != nil {
-			return nil, cmp.Or(lastErr, err)
-		}
-		lastErr = err
 		select {
-		case <-ticker.C:
-		case <-waitCtx.Done():
+		case results <- result{conn, err}:
+		case <-returned:
+			if conn != nil {
+				conn.Close()
+			}
+		}
+	}
+	var lastErr error
+	next := time.NewTimer(0)
+	defer next.Stop()
+	for pending := 0; ; {
+		select {
+		case <-next.C:
+			pending++
+			go attempt()
+			if waitCtx.Err() == nil {
+				next.Reset(2 * hedgeDelay) // the leader that this attempt waits for may hang
+			}
+		case r := <-results:
+			pending--
+			switch {
+			case r.err == nil || waitCtx.Err() == nil && !errors.Is(r.err, ErrNoLeader):
+				return r.conn, r.err
+			case waitCtx.Err() == nil:
+				lastErr = r.err
+				next.Reset(retryDelay)
+			case pending == 0 || errors.Is(r.err, ErrNoLeader):
+				return nil, cmp.Or(lastErr, r.err)
+			default:
+				next.Stop()
+			}
 		}
 	}
 }

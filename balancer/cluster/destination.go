@@ -122,6 +122,7 @@ func (d *destination) leaderStatus() *controlpb.Status {
 		return nil
 	}
 	if s.GetOwnRouters() {
+		d.node.nodes.addMissingFrontends(s)
 		d.owners.describe(s)
 	}
 	return s

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -133,6 +134,7 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 	if err := n.store.AddMember(ctx, id.Name, r.GetAddress(), r.GetVoter()); err != nil {
 		return nil, grpcError(fmt.Errorf("balancer %s is not a member yet: %w", id.Name, err))
 	}
+	n.nodes.wakeUp()
 	n.cfg.Logger.Info("balancer added", "name", id.Name, "addr", r.GetAddress(), "voter", r.GetVoter())
 	return &clusterpb.EnterReply{}, nil
 }
@@ -196,7 +198,8 @@ func (n *Node) removeFrontend(ctx context.Context, name string, force bool) erro
 			commands = append(commands, ledger.InScope(hash, ledger.RemoveFrontend(name)))
 		}
 	}
-	if _, known := state.Frontends[name]; !known && len(fleetDestinations)+len(commands) == 0 && !force {
+	id := ledger.NodeID{Role: ledger.RoleFrontend, Name: name}
+	if _, known := state.Frontends[name]; !known && !n.nodes.has(id) && len(fleetDestinations)+len(commands) == 0 && !force {
 		return fmt.Errorf("remove frontend %.80q: %w; force it if it has a certificate", name, ledger.ErrUnknownFrontend)
 	}
 	if err := n.revoke(ctx, pki.Frontend, name); err != nil {
@@ -212,20 +215,23 @@ func (n *Node) removeFrontend(ctx context.Context, name string, force bool) erro
 			return err
 		}
 	}
-	return nil
+	return n.nodes.forget(ctx, id)
 }
 
 // removeBackend removes a backend. The backend's delegation cannot be revoked, and stays valid
 // until it expires.
 func (d *destination) removeBackend(ctx context.Context, name string, force bool) error {
-	if _, known := d.issued().Delegations[name]; !known && !force {
+	id := nodeID(d.backendIdentity(name))
+	if !d.node.nodes.has(id) && !force {
 		return errUnknownBackend
 	}
 	if err := d.node.revokeIdentity(ctx, d.backendIdentity(name)); err != nil {
 		return err
 	}
-	_, err := d.store.Apply(ctx, ledger.RemoveDelegation(d.hash, name))
-	return err
+	if _, err := d.store.Apply(ctx, ledger.RemoveDelegation(d.hash, name)); err != nil {
+		return err
+	}
+	return d.node.nodes.forget(ctx, id)
 }
 
 // Certificates are valid for a year, and no list of them is kept. A removed node therefore gets a
@@ -238,7 +244,7 @@ func (d *destination) removeBackend(ctx context.Context, name string, force bool
 const markPrefix = "removed-"
 
 // errRemoved means that a valid certificate is refused because of a mark.
-var errRemoved = errors.New("was removed from the cluster: it can join again with a new invitation")
+var errRemoved = revoke.ErrRemoved
 
 func markID(id pki.Identity) string {
 	sum := sha256.Sum256([]byte(id.String()))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/syncutil"
@@ -88,8 +90,10 @@ type Node struct {
 	store  *raftstate.Store
 	memory *keystore.Memory
 	server *grpc.Server
+	socket net.Listener // for commands; nil if there is none
 	first  *destination
 	keyDir sealedkeys.Dir
+	nodes  *nodeList
 
 	// changeMu is held while Destinations are added, removed, started or stopped.
 	changeMu syncutil.Mutex
@@ -126,15 +130,16 @@ func Start(cfg Config) (*Node, error) {
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.idleReason.Store("starting")
 	n.added.Store(&map[i2p.Hash]*destination{})
-	for _, step := range []func() error{n.load, n.unlock, n.listen, n.open} {
+	for _, step := range []func() error{n.load, n.listenSocket, n.unlock, n.listen, n.open} {
 		if err := step(); err != nil {
 			n.cleanUpFailedStart()
 			return nil, err
 		}
 	}
 	n.first = n.newDestination(FirstDestination, n.dest.Hash(), n.store, n.memory)
+	n.nodes = newNodeList(n)
 	n.serve()
-	if !n.cfg.inProcess {
+	if n.socket != nil {
 		n.serveSocket()
 	}
 	n.running.Go(n.becomeMember)
@@ -144,6 +149,7 @@ func Start(cfg Config) (*Node, error) {
 	n.running.Go(n.closeRefusedConns)
 	n.running.Go(n.first.owners.run)
 	n.running.Go(n.followDestinations)
+	n.running.Go(n.nodes.run)
 	return n, nil
 }
 
@@ -258,6 +264,7 @@ func (n *Node) serve() {
 	)
 	controlpb.RegisterControlServer(n.server, controlServer{node: n})
 	clusterpb.RegisterClusterServer(n.server, service{node: n})
+	nodepb.RegisterNodesServer(n.server, nodeService{node: n})
 	n.running.Go(func() { _ = n.server.Serve(n.port.grpc) }) // returns when the port closes
 }
 
@@ -266,6 +273,10 @@ func (n *Node) cleanUpFailedStart() {
 	n.stop()
 	if n.store != nil {
 		n.store.Close()
+	}
+	if n.socket != nil {
+		n.socket.Close()
+		os.Remove(socketPath(n.cfg.Dir))
 	}
 	if n.port != nil {
 		n.port.close()

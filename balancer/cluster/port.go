@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/accept"
 )
@@ -341,6 +342,8 @@ var permissions = map[string][]pki.Role{
 	controlpb.Control_Attach_FullMethodName:           {pki.Frontend},
 	controlpb.Control_Delegate_FullMethodName:         {pki.Backend},
 	controlpb.Control_GetStatus_FullMethodName:        nonGuests,
+	nodepb.Nodes_Follow_FullMethodName:                allRoles,
+	nodepb.Nodes_List_FullMethodName:                  nonGuests,
 }
 
 // beforeMembership lists the methods that a balancer may call before it is a member.

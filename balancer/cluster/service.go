@@ -128,6 +128,7 @@ func (s service) Change(ctx context.Context, r *clusterpb.ChangeRequest) (*clust
 	if err != nil {
 		return nil, grpcError(err)
 	}
+	n.nodes.wakeUp()
 	n.cfg.Logger.Info("cluster changed", "kind", r.GetKind(), "id", r.GetId())
 	return &clusterpb.ChangeReply{Leader: n.store.Leader().ID}, nil
 }

@@ -34,20 +34,29 @@ const (
 	maxRequest = 16 << 10
 	// shutdownTimeout is how long requests in progress may take when the balancer stops.
 	shutdownTimeout = time.Second
+	// socketTimeout limits a request, which waits while a starting balancer decrypts its keys.
+	socketTimeout = 20 * time.Second
 )
 
 // socketPath returns the path of the balancer's socket for users of its machine.
 func socketPath(dir string) string { return filepath.Join(dir, "commands.sock") }
 
+// listenSocket opens the command socket. That is done before the keys are decrypted, which takes
+// seconds, so that a command waits for a starting balancer instead of failing.
+func (n *Node) listenSocket() (err error) {
+	if n.cfg.inProcess {
+		return nil
+	}
+	if n.socket, err = unixsock.Listen(socketPath(n.cfg.Dir)); err != nil {
+		n.cfg.Logger.Warn("cannot listen on the command socket; use an operator's directory for commands", "err", err)
+	}
+	return nil
+}
+
 // serveSocket serves local users until the node stops. It issues operator certificates, and accepts
 // the keys that unlock the balancer, so that they cross no network.
 func (n *Node) serveSocket() {
-	path := socketPath(n.cfg.Dir)
-	ln, err := unixsock.Listen(path)
-	if err != nil {
-		n.cfg.Logger.Warn("cannot listen on the command socket; use an operator's directory for commands", "err", err)
-		return
-	}
+	ln, path := n.socket, socketPath(n.cfg.Dir)
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /pass", n.handleOperatorCert)
 	mux.HandleFunc("POST /unlock", n.handleUnlock)
@@ -183,7 +192,7 @@ func requestOperatorCert(ctx context.Context, dir string, csr []byte) ([]byte, e
 
 func callSocket(ctx context.Context, dir, route string, content []byte) ([]byte, error) {
 	path := socketPath(dir)
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, socketTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://balancer"+route, bytes.NewReader(content))
 	if err != nil {

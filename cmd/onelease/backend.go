@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
@@ -36,10 +38,10 @@ Several backends can serve together. Each new visitor is assigned to one by --we
 stays there. A --standby takes over when no other is left. A backend whose service or
 proxy target is down gets no new visitors while another is healthy.
 
-On Onelease routers, omit --frontend: the leader names the frontends, or each --router
-names an access file. One backend, the owner, decrypts, and another takes over if it
-fails. All backends with --sam serve together. Without it only the owner serves, and a
-handover resets its streams after 5 s. See docs/backends.md.
+In a cluster, omit --frontend: the leader names the frontends. On Onelease routers, each
+--router may name an access file instead. There one backend, the owner, decrypts, and
+another takes over if it fails. All backends with --sam serve together. Without it only
+the owner serves, and a handover resets its streams after 5 s. See docs/backends.md.
 
 A service is a plugin registered with "onelease plugin add" (--run), a plugin program
 (--plugin), or built in (--builtin: ` + strings.Join(daemon.Builtins(), ", ") + `). Each opens its own ports. A
@@ -79,11 +81,22 @@ reset by the limit or a second signal; 2 invalid usage.`,
 			if err != nil {
 				return err
 			}
-			d, err := daemon.New(cfg)
-			if err != nil {
-				return startError(cmd, err)
+			for first := true; ; first = false {
+				d, err := daemon.New(cfg)
+				if err != nil {
+					return startError(cmd, err)
+				}
+				if first {
+					fmt.Fprintln(cmd.OutOrStdout(), d.Address())
+				}
+				if err := f.serve(cmd, d, cfg); !errors.Is(err, daemon.ErrRouterKind) {
+					return err
+				}
+				cfg.Logger.Info("cluster uses the other kind of router; restarting")
+				if !retry.Sleep(cmd.Context(), time.Second) {
+					return nil
+				}
 			}
-			return f.serve(cmd, d, cfg)
 		},
 	}
 	f.add(cmd)
@@ -97,7 +110,6 @@ func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Co
 	defer stop()
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
-	fmt.Fprintln(cmd.OutOrStdout(), d.Address())
 	return asUsageError(cmd, d.Run(cmd.Context(), abort), operatorErrors...)
 }
 

@@ -79,11 +79,14 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	download := ct.Must(client.Do(request)).Body
 	defer download.Close()
 
-	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.stdout, shop) || !strings.Contains(r.stderr, "rules out a downgrade") {
-		t.Fatalf("destination add = %+v, want the address and a downgrade warning", r)
+	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.stdout, shop) || strings.Contains(r.stderr, "downgrade") {
+		t.Fatalf("destination add = %+v, want the address, and no downgrade warning since the node list has raised the version", r)
 	}
 	if r := command("status", "--check"); r.code != exitFailed || !strings.Contains(r.stdout, "[!] destination shop: reachable: ") {
 		t.Errorf("status --check without a backend = %+v, want shop reported as unreachable", r)
+	}
+	if r := try(t, "", "doctor", "--running", "--dir", s.nodeDir("operator")); r.code != exitFailed || !strings.Contains(r.stdout, "cluster shop") {
+		t.Errorf("doctor without a backend = %+v, want a failure of shop", r)
 	}
 	serve("shop")
 	awaitPage(shop, "shop")
@@ -92,7 +95,7 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	before := decode[statusView](t, command("status", "--destination", "shop", "--json").stdout)
 	s.kill(before.Leader)
 	ct.Await(t, "a new leader to be elected", func() bool { return command("status").code == 0 })
-	s.start(before.Leader) // the frontends joined before the other balancers, and know only this one
+	s.start(before.Leader)
 	ct.Await(t, "shop to be healthy under the new leader", func() bool {
 		r := command("status", "--destination", shop, "--json", "--check")
 		return r.code == 0 && decode[statusView](t, r.stdout).Term > before.Term

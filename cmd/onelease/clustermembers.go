@@ -8,21 +8,22 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
-
-// maxSilence is how long the leader may receive nothing from a balancer and still report it as up.
-// With any preset, the leader receives a message from each balancer several times a second.
-const maxSilence = 2 * time.Second
 
 func membersCommand() *cobra.Command {
 	var (
@@ -54,7 +55,14 @@ version that the cluster writes.`,
 				return access.hint(err)
 			}
 			upkeep(ctx, client)
-			return asJSON.show(cmd, membersOf(reply))
+			view := membersOf(reply)
+			list, _ := client.Nodes(ctx) // balancers of an earlier release have none
+			for _, b := range roster.OfRole(list, pki.Balancer) {
+				if b.GetLocked() {
+					view.Locked = append(view.Locked, b.GetName())
+				}
+			}
+			return asJSON.show(cmd, view)
 		},
 	}
 	access.add(cmd)
@@ -72,6 +80,7 @@ type membersView struct {
 	Generation    uint64        `json:"generation"`
 	Asked         responderView `json:"asked"`
 	Members       []memberView  `json:"members"`
+	Locked        []string      `json:"locked,omitempty"` // the balancers that are known to be locked
 }
 
 // A responderView describes the balancer that responded.
@@ -119,7 +128,7 @@ func memberState(m *clusterpb.Member, r *clusterpb.MembersReply) string {
 		return "not known"
 	case silence < 0:
 		return fmt.Sprintf("not heard since %s leads", r.GetLeader())
-	case silence > maxSilence:
+	case silence > roster.BalancerSilence:
 		return "silent for " + span(silence)
 	}
 	return "follows"
@@ -136,6 +145,9 @@ func (v membersView) text(w io.Writer) {
 	}
 	table(w, rows)
 	fmt.Fprintf(w, "\nDestination %s, cluster %s, format %d; leader: %s\n", v.Destination, v.Cluster, v.Format, cmp.Or(v.Leader, "none"))
+	if len(v.Locked) > 0 {
+		fmt.Fprintf(w, "Locked, and unable to sign: %s\n", strings.Join(v.Locked, ", "))
+	}
 	if v.Leader == "" || !v.Asked.Unlocked {
 		fmt.Fprintf(w, "Balancer %s, which answered: %s\n", v.Asked.ID, v.Asked.Office)
 	}
@@ -192,9 +204,11 @@ func removeCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "remove NAME --dir DIR",
-		Short: "Remove a balancer, frontend, backend, guest or operator from the cluster",
+		Short: "Remove a machine, balancer, frontend, backend, guest or operator from the cluster",
 		Long: `Remove revokes a node's certificate and closes its connections. The node can join again
-with a new token. Balancers and frontends are found by name; other nodes need --role.
+with a new token. Without --role, NAME is a machine as "onelease status" lists it: removing
+balancer M also removes the frontends and backends named M or M.x. With --role only that
+node is removed. Guests and operators need --role.
 
 A removed balancer no longer counts toward the majority, and may be the leader. Its
 directory still has the encrypted keys: delete it, and do not start it again. The removal
@@ -219,32 +233,45 @@ expire.`,
 				return wrongUse(cmd, errors.New("--destination requires --role backend"))
 			}
 			nodeRole, name := pki.Role(role), args[0]
+			var removed []*nodepb.Node
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
 				if nodeRole == "" {
 					if nodeRole, err = findRole(ctx, leader, name); err != nil {
 						return err
 					}
 				}
+				if role == "" && nodeRole != pki.Frontend {
+					reply, err := leader.Nodes().RemoveMachine(ctx, &nodepb.RemoveMachineRequest{Name: name, Force: force})
+					switch removed = reply.GetRemoved(); {
+					case status.Code(err) == codes.NotFound, status.Code(err) == codes.Unimplemented && nodeRole == "":
+						return fmt.Errorf("no balancer or frontend is named %q: give --role if it is a backend, a guest or an operator", name)
+					case status.Code(err) != codes.Unimplemented: // from a leader of an earlier release
+						return err
+					}
+				}
+				removed = []*nodepb.Node{{Role: string(nodeRole), Name: name}}
 				_, err = leader.Change(ctx, &clusterpb.ChangeRequest{Kind: removals[nodeRole].kind, Id: name, Force: force, Destination: access.destination})
 				return err
 			})
-			if err != nil {
-				return err
+			for i := 0; err == nil && i < len(removed); i++ {
+				n, called := removed[i], removed[i].GetName()
+				if d := n.GetDestination(); d != "" && d != cluster.FirstDestination {
+					called += " of " + d
+				}
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), removals[pki.Role(n.GetRole())].successFormat+"\n", called)
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), removals[nodeRole].successFormat+"\n", name)
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&role, "role", "", "the node's role, if it is neither balancer nor frontend: backend, guest or operator")
+	cmd.Flags().StringVar(&role, "role", "", "remove only the node of this role: balancer, frontend, backend, guest or operator")
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no reachable majority remains, or it has never connected")
 	access.add(cmd)
 	access.addDestination(cmd, "of the backend (default: the first)")
 	return cmd
 }
 
-// findRole asks the leader for a node's role. The leader lists only balancers and frontends. If a
-// balancer and a frontend have the same name, findRole returns the balancer role, for compatibility
-// with earlier releases.
+// findRole asks the leader whether a name is that of a balancer or else of a frontend. It returns ""
+// if it is neither.
 func findRole(ctx context.Context, leader *cluster.Conn, name string) (pki.Role, error) {
 	members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
 	if err != nil {
@@ -253,14 +280,14 @@ func findRole(ctx context.Context, leader *cluster.Conn, name string) (pki.Role,
 	if slices.ContainsFunc(members.GetMembers(), func(m *clusterpb.Member) bool { return m.GetId() == name }) {
 		return pki.Balancer, nil
 	}
-	status, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
+	site, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})
 	if err != nil {
 		return "", err
 	}
-	if slices.ContainsFunc(status.GetFrontends(), func(f *controlpb.FrontendStatus) bool { return f.GetName() == name }) {
+	if slices.ContainsFunc(site.GetFrontends(), func(f *controlpb.FrontendStatus) bool { return f.GetName() == name }) {
 		return pki.Frontend, nil
 	}
-	return "", fmt.Errorf("no balancer or frontend is named %q: give --role if it is a backend, a guest or an operator", name)
+	return "", nil
 }
 
 func promoteCommand() *cobra.Command {

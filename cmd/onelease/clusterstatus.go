@@ -8,13 +8,11 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
@@ -55,11 +53,12 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 	if f.check && f.watch.on {
 		return errCheckWithWatch(cmd)
 	}
-	if _, err := f.access.client(cmd); err != nil {
+	client, err := f.access.client(cmd)
+	if err != nil {
 		return err // retrying would not help
 	}
 	return f.watch.run(cmd, f.json, func() error {
-		status, err := f.query(cmd)
+		status, err := f.query(cmd, client)
 		if err == nil {
 			status.Checks = append(status.Checks, failedReload(cmd.Context(), f.access.dir)...)
 			err = f.json.show(cmd, status)
@@ -71,24 +70,22 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 	})
 }
 
-func (f *clusterStatus) query(cmd *cobra.Command) (status statusView, err error) {
-	err = f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
+func (f *clusterStatus) query(cmd *cobra.Command, client *cluster.Client) (statusView, error) {
+	var status watch.ClusterStatus
+	err := f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+		if f.access.destination == "" {
+			status, err = watch.AskCluster(ctx, leader)
+		} else {
+			var reply *controlpb.Status
+			reply, err = leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: f.access.destination})
+			status = watch.ClusterStatus(statusOf(reply, time.Now()))
+		}
 		if err != nil {
 			return err
 		}
-		if f.access.destination == "" {
-			all, err := watch.AskCluster(ctx, leader)
-			status = statusView(all)
-			status.Checks = append(status.Checks, balancerProblems(members)...)
-			return err
-		}
-		reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: f.access.destination})
-		status = statusOf(reply, time.Now())
-		status.Checks = append(status.Checks, balancerProblems(members)...)
-		return err
+		return status.AskNodes(ctx, leader)
 	})
-	return status, err
+	return statusView(status), watch.WithExpiry(cmd.Context(), client, err)
 }
 
 // failedReload returns a failed check if a node runs in dir and its last reload (SIGHUP) failed.
@@ -103,23 +100,6 @@ func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) 
 		}
 	}
 	return checks
-}
-
-// balancerProblems returns a failed check if the leader has lost contact with any balancer.
-// Visitors do not notice one lost balancer, but the cluster may lose its majority if another fails.
-func balancerProblems(r *clusterpb.MembersReply) []watch.CheckResult {
-	var down []string
-	for _, m := range r.GetMembers() {
-		if silence := time.Duration(m.GetSilentMs()) * time.Millisecond; !m.GetLeader() && (silence < 0 || silence > maxSilence) {
-			down = append(down, m.GetId())
-		}
-	}
-	if len(down) == 0 {
-		return nil
-	}
-	total := len(r.GetMembers())
-	return []watch.CheckResult{{Name: "balancers", Text: fmt.Sprintf(
-		"%d of %d up; no response from %s: see onelease cluster members", total-len(down), total, strings.Join(down, ", "))}}
 }
 
 // clusterDrained returns the progress of a router's drain across all Destinations that use the
@@ -177,6 +157,10 @@ func (v statusView) writeSummary(w io.Writer) {
 			fmt.Fprintf(w, "Owner        %s\n", c.Text)
 		}
 	}
+	if tolerance := v.Overview.Tolerance(); tolerance != "" {
+		fmt.Fprintf(w, "Tolerates    %s\n", tolerance)
+	}
+	defer machinesText(v.Overview, w)
 	if len(v.Destinations) > 0 {
 		defer func() {
 			fmt.Fprintln(w)

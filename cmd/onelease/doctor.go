@@ -14,7 +14,6 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
@@ -340,22 +339,17 @@ func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zer
 	}
 	leader, err := client.AwaitLeader(ctx)
 	if err != nil {
-		return zero, err
+		return zero, watch.WithExpiry(ctx, client, err)
 	}
 	defer leader.Close()
 	if client.Credentials().Credentials().Identity().Role == pki.Guest {
 		return zero, doctor.ErrNotTold
 	}
 	status, err := watch.AskCluster(ctx, leader)
-	if err != nil {
-		return zero, cluster.Plain(err)
+	if err == nil {
+		err = status.AskNodes(ctx, leader)
 	}
-	members, err := leader.Members(ctx, &clusterpb.MembersRequest{})
-	if err != nil {
-		return zero, cluster.Plain(err)
-	}
-	status.Checks = append(status.Checks, balancerProblems(members)...)
-	return status, nil
+	return status, cluster.Plain(err)
 }
 
 // isRouter reports whether a directory with an access file belongs to "onelease router", rather

@@ -225,6 +225,15 @@ func TestClusterBehindEdges(t *testing.T) {
 	access := router.AccessFile(t)
 	direct := frontend("direct", access)
 	awaitStatus(t, s.nodeDir("b1"), "--allow-direct")
+
+	// After a cold restart the refusal holds before any frontend behind an edge has attached.
+	a.stop()
+	direct.stop()
+	s.kill("b1")
+	s.start("b1")
+	direct = frontend("direct", access)
+	awaitStatus(t, s.nodeDir("b1"), "--allow-direct", "a is disconnected")
+	a = frontend("a", w.a.Dir)
 	frontend("b", w.b.Dir)
 	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
 	a.stop()

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/renew"
 	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/hostport"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -52,9 +53,9 @@ join" with a frontend's token.
 becomes an edge: the only peer of an embedded Onelease router. For a running Onelease
 router give its access file, or "own" to embed one that connects directly. In a cluster
 with edges, a directly connected router is refused without --allow-direct. Packets
-then stay encrypted, and the frontend has no key for them. Backends learn the --sam
-address from the cluster, and always use TLS. The next three paragraphs apply only to
-stock routers.
+then stay encrypted, and the frontend has no key for them. On either kind of router,
+backends learn the --sam address from the cluster. The next three paragraphs apply only
+to stock routers.
 
 Run a stock router on the same machine, because I2CP carries keys unencrypted. A --member
 (the default) serves visitors, and a --publisher publishes the LeaseSet. A cluster needs
@@ -72,7 +73,7 @@ this router, in this frontend's roles. --guests-of restricts who may do so.
 example frontend".
 
 The certificate is renewed automatically, and SIGHUP reloads it. Without a balancer the
-frontend keeps serving with its last LeaseSet for about ten minutes.`,
+frontend keeps serving until its last LeaseSet expires: its status gives the time.`,
 		Example: `  onelease frontend --dir router-1 --router /var/lib/i2pd --sam 10.0.0.5:7670
   onelease frontend --dir /var/lib/onelease/router-1 --router 127.0.0.1:7654 --sam 127.0.0.1:7670
   onelease frontend --dir router-3 --router 127.0.0.1:7674 --publisher --dont-publish auto
@@ -141,6 +142,7 @@ func (f *frontendFlags) configure(cmd *cobra.Command, file *frontendFile) (cfg f
 	cfg.Name, cfg.Dir, cfg.DontPublish = id.Name, file.Dir, frontend.Quirk(file.DontPublish)
 	cfg.Hybrid = cfg.Router.HybridTest(cfg.Logger)
 	cfg.Control = frontend.ControlConfig{Balancers: client.Balancers(), Discover: client.Discover, TLS: pki.ClientTLS(creds, pki.Balancer, "")}
+	cfg.Advertise = file.Advertise
 	cfg.SAM, err = listenSAM(file.SAM)
 	cfg.SAMTLS, cfg.BackendName, cfg.AllDestinations = backendTLS(creds), backendName, true
 	return cfg, client, err
@@ -195,7 +197,8 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	defer renewing.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	renewing.Go(func() { client.KeepRenewed(ctx, cfg.Logger) })
+	node := renew.Node{Dir: cfg.Dir, Credentials: client.Credentials(), Balancers: client.Balancers(), Pinned: len(guests.Balancers) > 0, Report: f.NodeReport}
+	renewing.Go(func() { node.Maintain(ctx, cfg.Logger) })
 	cfg.Logger.Info("frontend started", "name", cfg.Name, "router", guests.Router, "sam", addresses(cfg.SAM))
 	defer cfg.Logger.Info("frontend stopped")
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -229,7 +232,7 @@ type frontendFile struct {
 	GuestsMax          int      `toml:"guests-max" default:"1000" comment:"maximum Destinations of all guests"`
 	GuestsPerBackend   int      `toml:"guests-per-backend" example:"100" comment:"maximum Destinations per guest: guests-max by default"`
 
-	Advertise           string   `toml:"advertise" value:"host:port" example:"10.0.0.5:7670" comment:"on an Onelease router: host:port at which backends reach sam, if that differs"`
+	Advertise           string   `toml:"advertise" value:"host:port" example:"10.0.0.5:7670" comment:"host:port at which backends reach sam, if that differs"`
 	AllowShorterTunnels bool     `toml:"allow-shorter-tunnels" default:"false" comment:"on an Onelease router: apply a cluster policy of fewer than 3 hops instead of warning"`
 	EdgeAddress         string   `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"with an edge: ip:port at which it accepts NTCP2; by default its port at a public address of this machine"`
 	AllowDirect         bool     `toml:"allow-direct" default:"false" comment:"on a directly connected Onelease router: serve beside routers behind an edge, although that exposes the site"`

@@ -36,7 +36,7 @@ func (f *frontendFile) checkKind() error {
 		{"router-user", f.RouterUser != "", !isOwnRouter}, {"router-password-file", f.RouterPasswordFile != "", !isOwnRouter},
 		{"member", f.Member, !isOwnRouter}, {"publisher", f.Publisher, !isOwnRouter}, {"refuge", f.Refuge, !isOwnRouter}, {"guests", f.Guests != "", !isOwnRouter},
 		{"dont-publish", f.DontPublish != string(frontend.Normal), !isOwnRouter},
-		{"advertise", f.Advertise != "", isOwnRouter}, {"allow-shorter-tunnels", f.AllowShorterTunnels, isOwnRouter},
+		{"allow-shorter-tunnels", f.AllowShorterTunnels, isOwnRouter},
 		{"address", len(f.Addresses) > 0, embedded}, {"bandwidth", f.Bandwidth != 0, embedded}, {"network", f.Network != "", embedded},
 		{"ssu2", f.SSU2 != "", embedded}, {"edge-address", f.EdgeAddress != "", r.Edge != ""}, {"allow-direct", f.AllowDirect, isOwnRouter && r.Edge == ""},
 	} {
@@ -44,7 +44,7 @@ func (f *frontendFile) checkKind() error {
 			return tomlconf.At(fmt.Errorf("--%s does not apply to --router %s: leave it out", setting.key, f.Router), setting.key)
 		}
 	}
-	if !isOwnRouter {
+	if !isOwnRouter && f.Advertise == "" {
 		return f.checkRouter()
 	}
 	if len(f.SAM) == 0 {
@@ -53,6 +53,9 @@ func (f *frontendFile) checkKind() error {
 	address := cmp.Or(f.Advertise, f.SAM[0])
 	if host, _, err := net.SplitHostPort(address); err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
 		return tomlconf.At(fmt.Errorf("backends cannot connect to %q: give this machine's host:port with --sam or --advertise", address), "advertise")
+	}
+	if !isOwnRouter {
+		return f.checkRouter()
 	}
 	return r.Check()
 }
@@ -66,7 +69,7 @@ func (f *frontendFile) openOwnRouter(cfg *frontend.Config) (io.Closer, error) {
 	}
 	own := &frontend.OwnConfig{Address: cmp.Or(f.Advertise, cfg.SAM[0].Addr().String()), AllowShorterTunnels: f.AllowShorterTunnels}
 	own.HasEdge, own.AllowDirect = opened.Own.HasEdge, f.AllowDirect
-	cfg.Router, cfg.Hybrid = frontend.RouterConfig{Own: own}, nil
+	cfg.Router, cfg.Hybrid, cfg.Advertise = frontend.RouterConfig{Own: own}, nil, ""
 	if opened.Own.Dial != nil {
 		own.Link = link.Share(opened.Own.Dial)
 		return own.Link, nil

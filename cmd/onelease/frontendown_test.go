@@ -64,7 +64,7 @@ func TestFrontendSettingsOfAnotherKind(t *testing.T) {
 		"--router a.access --sam 127.0.0.1:1 --refuge":      "--refuge does not apply",
 		"--router a.access --sam 127.0.0.1:1 --bandwidth 9": "--bandwidth does not apply",
 		"--router a.access --sam 127.0.0.1:1 --ssu2 off":    "--ssu2 does not apply",
-		"--advertise 10.0.0.1:7670":                         "--advertise does not apply",
+		"--advertise 10.0.0.1:7670":                         "--sam is not set",
 	} {
 		fails(t, 2, []string{want}, "", append([]string{"frontend", "--dir", t.TempDir()}, strings.Fields(flags)...)...)
 	}

@@ -101,3 +101,18 @@ func TestMonitoringOnStockRouters(t *testing.T) {
 	web.kill()
 	awaitCommand(t, 1, []string{"[!] reachable: no working backend", "web is down"}, status...)
 }
+
+// TestBackendBeforeStockFrontends checks that a backend without --frontend attaches to the
+// frontends of stock routers, even if it was started first.
+func TestBackendBeforeStockFrontends(t *testing.T) {
+	t.Parallel()
+	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
+	t.Cleanup(w.network.Close)
+	w.join("backend", "web")
+	start(t, "backend", "--dir", w.nodeDir("web"), "--builtin", "echo").awaitLog("backend started")
+	w.startFrontend("member-2", nil, nil)
+	awaitCommand(t, 0, []string{"[+] frontends: 1 of 1 up", "member-2"}, "status", "--dir", w.nodeDir("web"))
+
+	w.cluster("remove", "web")
+	awaitCommand(t, 0, []string{`"backends": []`}, "status", "--json", "--dir", w.nodeDir("b1"))
+}

@@ -381,7 +381,7 @@ func openAdmin(cmd *cobra.Command, addr admin.Address, log *slog.Logger) (*admin
 }
 
 func watchBalancer(node *cluster.Node) *admin.Snapshot {
-	return watch.Balancer(node.Status(), node.Destination(), time.Now())
+	return watch.BalancerNode(node, time.Now())
 }
 
 // watchFrontend returns the frontend's checks, metrics and status; guests is nil without --guests.

@@ -46,8 +46,9 @@ its role follow.
 
 With the --dir of "onelease up", a backend or a router, that process answers. With the --dir of
 a balancer, frontend or operator, the cluster's leader answers: it reports the LeaseSet, the
-netDB, each frontend's tunnels, and then any problems. In its table, SEQ is the number of the
-last LeaseSet that a router received, OWN is the age of its per-router LeaseSet, and CLOCK is
+netDB, each frontend's tunnels, the machines, and then any problems. Without a leader, status
+gives the time at which the site expires. In the table of frontends, SEQ is the number of the last
+LeaseSet that a router received, OWN is the age of its per-router LeaseSet, and CLOCK is
 how far its clock is ahead of the leader's.
 
 --admin asks a node of any role at its admin address. Except on loopback this uses TLS and
@@ -264,9 +265,11 @@ func balancerText(s watch.BalancerStatus, w io.Writer) {
 	fmt.Fprintf(w, "Leadership   %s\n", s.Office)
 	fmt.Fprintf(w, "Issued       seq %d of term %d\n", s.IssuedSeq, s.IssuedTerm)
 	if s.Cluster == nil {
-		fmt.Fprintf(w, "The leader, %s, has the cluster's status: ask it, or give this balancer's --dir.\n", either(s.Leader == "", "none at present", s.Leader))
+		overviewText(s.Overview, w)
+		fmt.Fprintf(w, "\nThe leader, %s, has the routers' status: ask it, or give this balancer's --dir.\n", either(s.Leader == "", "none at present", s.Leader))
 		return
 	}
+	s.Cluster.Overview = s.Overview
 	statusView(*s.Cluster).writeSummary(w)
 }
 

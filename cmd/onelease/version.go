@@ -9,11 +9,19 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/cluster/roster"
 )
 
 // version and commit are set by package builds (-X main.version=...). If they are empty, the module
 // and VCS information that go build embeds is used.
 var version, commit string
+
+func init() {
+	if version != "" {
+		roster.Version = strings.Join(strings.Fields(version), "-")
+	}
+}
 
 func versionCommand() *cobra.Command {
 	var j jsonFlag

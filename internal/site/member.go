@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/backend/delegate"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
 )
@@ -21,9 +22,23 @@ type member struct {
 	delegate *delegate.Client // nil unless the node is a backend
 }
 
-// openMember reads the directory of a node, and keeps its certificate renewed. The node must have
-// the given role and, unless name is empty, the given name.
+// openMember is like loadMember, and also keeps the node's certificate renewed and its entry in
+// the node list current.
 func (s *Site) openMember(dir string, role pki.Role, name string) (*member, error) {
+	m, err := s.loadMember(dir, role, name)
+	if err != nil {
+		return nil, err
+	}
+	if m.Report = func() *nodepb.Report { return &nodepb.Report{} }; role == pki.Backend {
+		m.Report, m.Update = s.backendReport, s.receiveNodes
+	}
+	s.upkeep.Go(func() { m.Maintain(s.upkeep.ctx, s.log) })
+	return m, nil
+}
+
+// loadMember reads the directory of a node. The node must have the given role and, unless name is
+// empty, the given name.
+func (s *Site) loadMember(dir string, role pki.Role, name string) (*member, error) {
 	info, err := nodedir.Read(dir)
 	if err != nil {
 		return nil, err
@@ -38,7 +53,6 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 	if m.Credentials, err = pki.NewReloader(dir); err != nil {
 		return nil, err
 	}
-	s.upkeep.Go(func() { m.Maintain(s.upkeep.ctx, s.log) })
 	return m, nil
 }
 

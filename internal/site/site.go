@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
@@ -42,9 +43,10 @@ type Spec struct {
 
 	Routers []Router
 	// Frontends lists, by Name and Addr, the frontends of stock routers that run in other
-	// processes. The frontends of Onelease routers are not listed here, because the leader sends
-	// their addresses.
+	// processes. Without Frontends and Routers, a Cluster's leader sends the frontends' addresses.
+	// StockRouters then declares that they are those of stock routers; otherwise Start finds out.
 	Frontends           []backend.Frontend
+	StockRouters        bool
 	AllowShorterTunnels bool
 	// Unpublished keeps a LeaseSet on Onelease routers out of the netDB until Publish.
 	Unpublished bool
@@ -69,7 +71,7 @@ func (s *Spec) OwnRouters() bool {
 	if len(s.Routers) > 0 {
 		return s.Routers[0].Own != nil
 	}
-	return s.Cluster != nil && len(s.Frontends) == 0
+	return s.Cluster != nil && len(s.Frontends) == 0 && !s.StockRouters
 }
 
 // A Site is a running Destination. Its methods are documented at onelease.Node.
@@ -85,6 +87,10 @@ type Site struct {
 	path   dataPath
 	names  *addressbook.Book // nil without Spec.Names
 	upkeep part              // renews certificates and delegations
+
+	kindLearned bool                   // spec.StockRouters is from the balancers
+	digest      atomic.Pointer[string] // see SetDigest
+	nodes       chan *nodepb.NodeList  // holds the leader's newest node list
 
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when firstErr is set
@@ -129,7 +135,7 @@ func Start(spec Spec) (*Site, error) {
 
 func newSite() *Site {
 	s := &Site{frontends: map[string]*runningFrontend{}, workers: map[string]*worker{}, served: make(chan struct{}), done: make(chan struct{})}
-	s.path = &stockPath{s}
+	s.path, s.nodes = &stockPath{s}, make(chan *nodepb.NodeList, 1)
 	s.upkeep.init()
 	return s
 }
@@ -141,7 +147,10 @@ func (s *Site) start(spec Spec) error {
 	}
 	s.spec.Backends = slices.Clone(spec.Backends)
 	s.setRouters(slices.Clone(spec.Routers))
-	if spec.OwnRouters() {
+	if spec.learnsRouterKind() {
+		s.learnRouterKind()
+	}
+	if s.spec.OwnRouters() {
 		s.path = newOwnPath(s)
 	}
 	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.startBackends, s.path.start} {

@@ -40,6 +40,13 @@ func (p *stockPath) open() error {
 	return nil
 }
 
+func (p *stockPath) start() error {
+	if s := p.site; s.member != nil && len(s.spec.Backend.Frontends) == 0 {
+		s.upkeep.Go(func() { p.followFrontends(s.upkeep.ctx) })
+	}
+	return nil
+}
+
 func (p *stockPath) addRouter(r Router) error {
 	s := p.site
 	started, err := s.startFrontend(r)
@@ -48,7 +55,12 @@ func (p *stockPath) addRouter(r Router) error {
 	}
 	f := backend.Frontend{Name: r.Name, Dial: started.DialSAM}
 	s.spec.Backend.Frontends = append(slices.Clone(s.spec.Backend.Frontends), f)
-	for _, w := range s.allWorkers() {
+	return p.addFrontend(f)
+}
+
+// addFrontend attaches the running backends to a frontend.
+func (p *stockPath) addFrontend(f backend.Frontend) (err error) {
+	for _, w := range p.site.allWorkers() {
 		killable := w.config(backend.Config{Frontends: []backend.Frontend{f}}, Backend{}).Frontends[0]
 		err = errors.Join(err, w.host.AddFrontend(killable))
 	}
@@ -88,7 +100,6 @@ func (p *stockPath) atPublisher() bool {
 
 // The remaining methods concern the owner, which stock routers do not have.
 
-func (p *stockPath) start() error                    { return nil }
 func (p *stockPath) leave()                          {}
 func (p *stockPath) close() error                    { return nil }
 func (p *stockPath) newPort(Backend) *dispatch.Port  { return nil }

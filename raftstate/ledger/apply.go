@@ -46,6 +46,11 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		err = next.addDestination(op.AddDestination)
 	case *statepb.Command_RemoveDestination:
 		err = next.removeDestination(i2p.Hash(op.RemoveDestination.GetDestinationHash()))
+	case *statepb.Command_PutNode:
+		err = next.putNode(op.PutNode)
+	case *statepb.Command_RemoveNode:
+		removed := nodeFromPB(op.RemoveNode).NodeID
+		next.keepNodes(func(id NodeID) bool { return id != removed })
 	default:
 		err = next.applyVersion2(cmd)
 	}
@@ -292,11 +297,11 @@ func (s *State) removeInvite(id string) error {
 	return nil
 }
 
-// A restored state differs from its backup in three ways. It begins a new generation, so that
+// A restored state differs from its backup in four ways. It begins a new generation, so that
 // frontends accept its LeaseSets although seq and term may restart. It reuses no number: LastSeq,
 // LastPublished and Epoch are each the maximum of the values in the backup and in the replaced
-// state. And it has no invites, since an invite that was used after the backup would be valid
-// again.
+// state. It has no invites, since an invite that was used after the backup would be valid again.
+// And it has the node list of the replaced state, since a restore starts and stops no node.
 
 // Restored returns the state that replaces current when the backup s is restored at time now.
 func (s *State) Restored(current *State, now time.Time) *State {
@@ -313,6 +318,8 @@ func (s *State) Restored(current *State, now time.Time) *State {
 			s.Destinations[hash] = Destination{}.forNewGeneration(d)
 		}
 	}
+	s.Nodes = current.Nodes
+	s.keepNodes(s.hasDestinationOf)
 	return s
 }
 

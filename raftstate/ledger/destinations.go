@@ -114,6 +114,7 @@ func (s *State) removeDestination(hash i2p.Hash) error {
 		return fmt.Errorf("%v: %w", hash, ErrUnknownDestination)
 	}
 	s.Destinations[hash] = Destination{LastSeq: d.LastSeq, LastPublished: d.LastPublished, LastTerm: d.LastTerm, Epoch: d.Epoch}
+	s.keepNodes(s.hasDestinationOf)
 	return nil
 }
 

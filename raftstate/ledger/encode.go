@@ -25,7 +25,7 @@ func (s *State) Encode() ([]byte, error) {
 // ToPB returns s as a protobuf message. For a State of version 1, it sets no fields of later
 // versions.
 func (s *State) ToPB() *statepb.Snapshot {
-	pb := &statepb.Snapshot{Version: s.Version, Generation: s.Generation}
+	pb := &statepb.Snapshot{Version: s.Version, Generation: s.Generation, Nodes: s.nodesToPB()}
 	for _, name := range slices.Sorted(maps.Keys(s.Frontends)) {
 		pb.Frontends = append(pb.Frontends, frontendToPB(s.Frontends[name]))
 	}
@@ -121,7 +121,7 @@ func FromPB(pb *statepb.Snapshot) (*State, error) {
 			return nil, err
 		}
 	}
-	if err := s.restoreInvites(pb.GetInvites()); err != nil {
+	if err := cmp.Or(s.restoreInvites(pb.GetInvites()), s.restoreNodes(pb.GetNodes())); err != nil {
 		return nil, err
 	}
 	return s, nil

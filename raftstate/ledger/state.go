@@ -27,6 +27,8 @@ type State struct {
 	Destinations map[i2p.Hash]Destination
 	// Invites holds the unused invites by ID.
 	Invites map[string]Invite
+	// Nodes is the node list. It is nil while it is empty, and needs version 5.
+	Nodes map[NodeID]Node
 }
 
 // Roles are the roles of a frontend's router. A known frontend without any is drained.

@@ -78,6 +78,10 @@ func Validate(cmd *statepb.Command) error {
 		return cmp.Or(validAddedDestination(cmd.GetVersion(), op.AddDestination.GetDestinationHash()), ValidName("Destination", op.AddDestination.GetName()))
 	case *statepb.Command_RemoveDestination:
 		return validAddedDestination(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
+	case *statepb.Command_PutNode:
+		return validNode(cmd.GetVersion(), op.PutNode)
+	case *statepb.Command_RemoveNode:
+		return validNode(cmd.GetVersion(), op.RemoveNode)
 	}
 	if cmd.GetVersion() < 2 {
 		return fmt.Errorf("command has no operation that version 1 supports: %w", ErrInvalid)

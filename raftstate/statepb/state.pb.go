@@ -84,7 +84,7 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 // Command is one entry of the raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The format version, 1 to 4. A node stops when it encounters an unknown version, since skipping
+	// The format version, 1 to 5. A node stops when it encounters an unknown version, since skipping
 	// the command would make its state diverge.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Types that are valid to be assigned to Op:
@@ -104,6 +104,8 @@ type Command struct {
 	//	*Command_RewindDate
 	//	*Command_AddDestination
 	//	*Command_RemoveDestination
+	//	*Command_PutNode
+	//	*Command_RemoveNode
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// Since version 4: the hash of the added Destination that op applies to. Empty for the cluster's
 	// first Destination.
@@ -291,6 +293,24 @@ func (x *Command) GetRemoveDestination() *RemoveDestination {
 	return nil
 }
 
+func (x *Command) GetPutNode() *Node {
+	if x != nil {
+		if x, ok := x.Op.(*Command_PutNode); ok {
+			return x.PutNode
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveNode() *Node {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RemoveNode); ok {
+			return x.RemoveNode
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetScope() []byte {
 	if x != nil {
 		return x.Scope
@@ -365,6 +385,15 @@ type Command_RemoveDestination struct {
 	RemoveDestination *RemoveDestination `protobuf:"bytes,16,opt,name=remove_destination,json=removeDestination,proto3,oneof"`
 }
 
+type Command_PutNode struct {
+	// Since version 5. remove_node uses only the role, the name and the Destination.
+	PutNode *Node `protobuf:"bytes,18,opt,name=put_node,json=putNode,proto3,oneof"`
+}
+
+type Command_RemoveNode struct {
+	RemoveNode *Node `protobuf:"bytes,19,opt,name=remove_node,json=removeNode,proto3,oneof"`
+}
+
 func (*Command_PutFrontend) isCommand_Op() {}
 
 func (*Command_RemoveFrontend) isCommand_Op() {}
@@ -395,6 +424,109 @@ func (*Command_AddDestination) isCommand_Op() {}
 
 func (*Command_RemoveDestination) isCommand_Op() {}
 
+func (*Command_PutNode) isCommand_Op() {}
+
+func (*Command_RemoveNode) isCommand_Op() {}
+
+// Node is an entry of the node list.
+type Node struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// balancer, frontend or backend.
+	Role string `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	// 1 to 64 characters of a-z 0-9 . - _
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The added Destination of a backend; otherwise empty.
+	DestinationHash []byte `protobuf:"bytes,3,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	// A host:port of up to 260 characters, or empty.
+	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	// The version of the node's program, up to 64 characters.
+	Version string `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
+	// Whether a frontend's router is an Onelease router, and whether it is behind an edge.
+	OwnRouter     bool `protobuf:"varint,6,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"`
+	Edge          bool `protobuf:"varint,7,opt,name=edge,proto3" json:"edge,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Node) Reset() {
+	*x = Node{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Node) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Node) ProtoMessage() {}
+
+func (x *Node) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Node.ProtoReflect.Descriptor instead.
+func (*Node) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Node) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Node) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Node) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+func (x *Node) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Node) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Node) GetOwnRouter() bool {
+	if x != nil {
+		return x.OwnRouter
+	}
+	return false
+}
+
+func (x *Node) GetEdge() bool {
+	if x != nil {
+		return x.Edge
+	}
+	return false
+}
+
 // AddDestination makes the cluster serve another Destination.
 type AddDestination struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -407,7 +539,7 @@ type AddDestination struct {
 
 func (x *AddDestination) Reset() {
 	*x = AddDestination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +551,7 @@ func (x *AddDestination) String() string {
 func (*AddDestination) ProtoMessage() {}
 
 func (x *AddDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[1]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +564,7 @@ func (x *AddDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDestination.ProtoReflect.Descriptor instead.
 func (*AddDestination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{1}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AddDestination) GetDestinationHash() []byte {
@@ -459,7 +591,7 @@ type RemoveDestination struct {
 
 func (x *RemoveDestination) Reset() {
 	*x = RemoveDestination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +603,7 @@ func (x *RemoveDestination) String() string {
 func (*RemoveDestination) ProtoMessage() {}
 
 func (x *RemoveDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +616,7 @@ func (x *RemoveDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDestination.ProtoReflect.Descriptor instead.
 func (*RemoveDestination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RemoveDestination) GetDestinationHash() []byte {
@@ -509,7 +641,7 @@ type RewindDate struct {
 
 func (x *RewindDate) Reset() {
 	*x = RewindDate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -521,7 +653,7 @@ func (x *RewindDate) String() string {
 func (*RewindDate) ProtoMessage() {}
 
 func (x *RewindDate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -534,7 +666,7 @@ func (x *RewindDate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RewindDate.ProtoReflect.Descriptor instead.
 func (*RewindDate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RewindDate) GetDestinationHash() []byte {
@@ -574,7 +706,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +718,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +731,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Roles) GetMember() bool {
@@ -638,7 +770,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -650,7 +782,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -663,7 +795,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -697,7 +829,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +841,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +854,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -746,7 +878,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -758,7 +890,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -771,7 +903,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -809,7 +941,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +953,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +966,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -871,7 +1003,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +1015,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +1028,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -940,7 +1072,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1084,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1097,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -1023,7 +1155,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1167,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1180,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -1077,7 +1209,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1221,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1234,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -1144,7 +1276,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1288,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1301,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1274,7 +1406,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1418,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1431,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -1328,7 +1460,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1472,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1485,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -1387,7 +1519,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1531,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1544,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -1454,7 +1586,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1466,7 +1598,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1479,7 +1611,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -1519,7 +1651,7 @@ type Invite struct {
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1663,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1676,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Invite) GetId() string {
@@ -1608,7 +1740,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1752,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1765,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -1661,7 +1793,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1805,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1818,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UseInvite) GetId() string {
@@ -1713,7 +1845,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1857,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1870,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -1761,14 +1893,16 @@ type Snapshot struct {
 	// Since version 2.
 	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Sorted by id.
-	Invites       []*Invite `protobuf:"bytes,5,rep,name=invites,proto3" json:"invites,omitempty"`
+	Invites []*Invite `protobuf:"bytes,5,rep,name=invites,proto3" json:"invites,omitempty"`
+	// Since version 5. Sorted by role, name and Destination.
+	Nodes         []*Node `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1780,7 +1914,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1793,7 +1927,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1831,6 +1965,13 @@ func (x *Snapshot) GetInvites() []*Invite {
 	return nil
 }
 
+func (x *Snapshot) GetNodes() []*Node {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
 // Frontend is the state of one frontend in a Snapshot.
 type Frontend struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1845,7 +1986,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +1998,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +2011,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Frontend) GetName() string {
@@ -1935,7 +2076,7 @@ type Destination struct {
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2088,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2101,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -2052,7 +2193,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2064,7 +2205,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2077,7 +2218,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -2117,7 +2258,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2270,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2283,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Backup) GetCluster() string {
@@ -2222,7 +2363,7 @@ type BackupOrigin struct {
 
 func (x *BackupOrigin) Reset() {
 	*x = BackupOrigin{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2375,7 @@ func (x *BackupOrigin) String() string {
 func (*BackupOrigin) ProtoMessage() {}
 
 func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2388,7 @@ func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
 func (*BackupOrigin) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BackupOrigin) GetDestination() []byte {
@@ -2297,7 +2438,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2309,7 +2450,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2322,7 +2463,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -2343,7 +2484,7 @@ var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xc8\b\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xba\t\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -2366,9 +2507,21 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\vrewind_date\x18\x0e \x01(\v2\x1d.onelease.state.v1.RewindDateH\x00R\n" +
 	"rewindDate\x12L\n" +
 	"\x0fadd_destination\x18\x0f \x01(\v2!.onelease.state.v1.AddDestinationH\x00R\x0eaddDestination\x12U\n" +
-	"\x12remove_destination\x18\x10 \x01(\v2$.onelease.state.v1.RemoveDestinationH\x00R\x11removeDestination\x12\x14\n" +
+	"\x12remove_destination\x18\x10 \x01(\v2$.onelease.state.v1.RemoveDestinationH\x00R\x11removeDestination\x124\n" +
+	"\bput_node\x18\x12 \x01(\v2\x17.onelease.state.v1.NodeH\x00R\aputNode\x12:\n" +
+	"\vremove_node\x18\x13 \x01(\v2\x17.onelease.state.v1.NodeH\x00R\n" +
+	"removeNode\x12\x14\n" +
 	"\x05scope\x18\x11 \x01(\fR\x05scopeB\x04\n" +
-	"\x02op\"O\n" +
+	"\x02op\"\xc0\x01\n" +
+	"\x04Node\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
+	"\x10destination_hash\x18\x03 \x01(\fR\x0fdestinationHash\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\x12\x1d\n" +
+	"\n" +
+	"own_router\x18\x06 \x01(\bR\townRouter\x12\x12\n" +
+	"\x04edge\x18\a \x01(\bR\x04edge\"O\n" +
 	"\x0eAddDestination\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\">\n" +
@@ -2464,7 +2617,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bnow_unix\x18\x02 \x01(\rR\anowUnix\"\x1e\n" +
 	"\fRemoveInvite\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xf8\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xa7\x02\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x129\n" +
 	"\tfrontends\x18\x02 \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\x12B\n" +
@@ -2472,7 +2625,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x123\n" +
-	"\ainvites\x18\x05 \x03(\v2\x19.onelease.state.v1.InviteR\ainvites\"\xbb\x01\n" +
+	"\ainvites\x18\x05 \x03(\v2\x19.onelease.state.v1.InviteR\ainvites\x12-\n" +
+	"\x05nodes\x18\x06 \x03(\v2\x17.onelease.state.v1.NodeR\x05nodes\"\xbb\x01\n" +
 	"\bFrontend\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10destination_hash\x18\x02 \x01(\fR\x0fdestinationHash\x12.\n" +
@@ -2535,80 +2689,84 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
-	(*AddDestination)(nil),    // 2: onelease.state.v1.AddDestination
-	(*RemoveDestination)(nil), // 3: onelease.state.v1.RemoveDestination
-	(*RewindDate)(nil),        // 4: onelease.state.v1.RewindDate
-	(*Roles)(nil),             // 5: onelease.state.v1.Roles
-	(*PutFrontend)(nil),       // 6: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),    // 7: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),             // 8: onelease.state.v1.Lease
-	(*ReportPool)(nil),        // 9: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),          // 10: onelease.state.v1.SetEpoch
-	(*Record)(nil),            // 11: onelease.state.v1.Record
-	(*Issue)(nil),             // 12: onelease.state.v1.Issue
-	(*SetGeneration)(nil),     // 13: onelease.state.v1.SetGeneration
-	(*Policy)(nil),            // 14: onelease.state.v1.Policy
-	(*PutPolicy)(nil),         // 15: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),          // 16: onelease.state.v1.Delegate
-	(*Delegation)(nil),        // 17: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil),  // 18: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),            // 19: onelease.state.v1.Invite
-	(*PutInvite)(nil),         // 20: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),         // 21: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),      // 22: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),          // 23: onelease.state.v1.Snapshot
-	(*Frontend)(nil),          // 24: onelease.state.v1.Frontend
-	(*Destination)(nil),       // 25: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),      // 26: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),            // 27: onelease.state.v1.Backup
-	(*BackupOrigin)(nil),      // 28: onelease.state.v1.BackupOrigin
-	(*SealedKeys)(nil),        // 29: onelease.state.v1.SealedKeys
+	(*Node)(nil),              // 2: onelease.state.v1.Node
+	(*AddDestination)(nil),    // 3: onelease.state.v1.AddDestination
+	(*RemoveDestination)(nil), // 4: onelease.state.v1.RemoveDestination
+	(*RewindDate)(nil),        // 5: onelease.state.v1.RewindDate
+	(*Roles)(nil),             // 6: onelease.state.v1.Roles
+	(*PutFrontend)(nil),       // 7: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),    // 8: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),             // 9: onelease.state.v1.Lease
+	(*ReportPool)(nil),        // 10: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),          // 11: onelease.state.v1.SetEpoch
+	(*Record)(nil),            // 12: onelease.state.v1.Record
+	(*Issue)(nil),             // 13: onelease.state.v1.Issue
+	(*SetGeneration)(nil),     // 14: onelease.state.v1.SetGeneration
+	(*Policy)(nil),            // 15: onelease.state.v1.Policy
+	(*PutPolicy)(nil),         // 16: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),          // 17: onelease.state.v1.Delegate
+	(*Delegation)(nil),        // 18: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil),  // 19: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),            // 20: onelease.state.v1.Invite
+	(*PutInvite)(nil),         // 21: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),         // 22: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),      // 23: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),          // 24: onelease.state.v1.Snapshot
+	(*Frontend)(nil),          // 25: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 26: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 27: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 28: onelease.state.v1.Backup
+	(*BackupOrigin)(nil),      // 29: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 30: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	6,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	7,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	9,  // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	10, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	12, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	13, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	15, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	16, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	18, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	20, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	21, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	22, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
-	4,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
-	2,  // 13: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
-	3,  // 14: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
-	5,  // 15: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	8,  // 16: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 17: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	11, // 18: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	14, // 19: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	17, // 20: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	19, // 21: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	24, // 22: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	25, // 23: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	19, // 24: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	5,  // 25: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	8,  // 26: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	26, // 27: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	14, // 28: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	17, // 29: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	24, // 30: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
-	11, // 31: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	23, // 32: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	29, // 33: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	28, // 34: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	7,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	8,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	10, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	11, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	13, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	14, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	16, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	17, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	19, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	21, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	22, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	23, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	5,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
+	3,  // 13: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
+	4,  // 14: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
+	2,  // 15: onelease.state.v1.Command.put_node:type_name -> onelease.state.v1.Node
+	2,  // 16: onelease.state.v1.Command.remove_node:type_name -> onelease.state.v1.Node
+	6,  // 17: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	9,  // 18: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 19: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	12, // 20: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	15, // 21: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	18, // 22: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	20, // 23: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	25, // 24: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	26, // 25: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	20, // 26: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	2,  // 27: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
+	6,  // 28: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	9,  // 29: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	27, // 30: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	15, // 31: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	18, // 32: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	25, // 33: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	12, // 34: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	24, // 35: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	30, // 36: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	29, // 37: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -2632,6 +2790,8 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_RewindDate)(nil),
 		(*Command_AddDestination)(nil),
 		(*Command_RemoveDestination)(nil),
+		(*Command_PutNode)(nil),
+		(*Command_RemoveNode)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2639,7 +2799,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -136,11 +136,8 @@ func (w *world) upgrade(p *process, program string) {
 // number of upgraded balancers.
 func (w *world) checkFormats(upgraded int) {
 	w.t.Helper()
-	written := oldFormat
-	switch upgraded {
-	case 0:
-		written = ledger.BaseVersion
-	case balancers:
+	written := oldFormat // which the node list needs
+	if upgraded == balancers {
 		written = newFormat
 	}
 	reply, err := w.listMembers()

@@ -18,7 +18,11 @@ import (
 // TestRoutersAtRunTime checks that a visitor keeps getting pages from one backend while routers are
 // added, drained and removed.
 func TestRoutersAtRunTime(t *testing.T) {
-	runCluster(t, 3, 1, 1, func(t *testing.T, w *testCluster) {
+	runCluster(t, 3, 0, 0, func(t *testing.T, w *testCluster) {
+		w.LimitVersion(4, "b3") // otherwise the node list would hide which version a drain needs
+		w.addFrontend("f1")
+		w.AddBackend("w1", nil)
+		w.awaitReady("w1")
 		v := w.newVisitor()
 		step := func(published string, version uint32) {
 			t.Helper()

@@ -114,8 +114,8 @@ func TestAddedDestination(t *testing.T) {
 	})
 
 	state := local.Nodes()[0].Store().State()
-	if policy := state.Destination(shop.Hash()).Policy; state.Version != 4 || policy == nil || policy.OwnLife != 70*time.Second {
-		t.Errorf("state version = %d, policy of shop = %+v; want version 4 and OwnLife 70s", state.Version, policy)
+	if policy := state.Destination(shop.Hash()).Policy; state.Version != 5 || policy == nil || policy.OwnLife != 70*time.Second {
+		t.Errorf("state version = %d, policy of shop = %+v; want version 5, for the node list, and OwnLife 70s", state.Version, policy)
 	}
 }
 

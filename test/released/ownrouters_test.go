@@ -146,7 +146,8 @@ func TestClusterOnOwnRouters(t *testing.T) {
 func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {
 	t.Parallel()
 	dir, keys := copyOf(t, name), siteKeys(t)
-	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
+	withoutNodeList := func(_ string, c *cluster.Config) { c.MaxVersion = 4 }
+	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t), Configure: withoutNodeList})
 	testkit.Check(t, err)
 	defer local.Close()
 	var before uint64

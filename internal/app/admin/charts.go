@@ -42,6 +42,8 @@ var Charts = []Chart{
 		{metric: "onelease_backend_frontend_up", name: "connected frontends", sum: true}, {metric: "onelease_sam_router_up", name: "of the bridge", sum: true},
 	}},
 	{"reachable", "Site reachable", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_reachable"}}},
+	{"served", "Destinations up", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_cluster_destination_up"}}},
+	{"machines", "Machines up", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_cluster_machine_up"}}},
 	{"backends", "Backends up", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_backend_up"}}},
 	{"owner", "Owner", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_backend_owner"}}},
 	{"usable", "Routers usable", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_frontend_usable"}}},

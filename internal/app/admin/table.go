@@ -23,6 +23,7 @@ var Groups = []Group{
 	{"", commonMetrics},
 	{RoleFrontend, slices.Concat(frontendMetrics, guestMetrics, frontendDestinationMetrics)},
 	{RoleBalancer, slices.Concat(balancerMetrics, leaderMetrics, balancerDestinationMetrics)},
+	{clusterGroup, clusterMetrics},
 	{RoleBackend, backendMetrics},
 	{RoleSAM, samMetrics},
 	{RoleUp, upMetrics()},

@@ -220,6 +220,10 @@ func (d *Daemon) reloadCertificate() error {
 	return nil
 }
 
+// ErrRouterKind is returned by Run if the Daemon has prepared for the wrong kind of router. A new
+// Daemon uses the right one.
+var ErrRouterKind = site.ErrRouterKind
+
 // ErrCut means that streams were closed prematurely, because the process had to exit immediately or
 // the shutdown timed out.
 var ErrCut = errors.New("exited with open streams")

@@ -81,6 +81,11 @@ func (r *run) noLeader(target string, err error) []Result {
 	return unknown(checkCluster, target, "no leader responds, as expected while the cluster is stopped: "+err.Error())
 }
 
+// clusterFaults maps the checks of a cluster's node list to faults.
+var clusterFaults = map[string]string{
+	"balancers": "balancer-down", "locked": "balancer-locked", "voters": "two-voters", "sites": "machines-differ", "settings": "machines-differ",
+}
+
 // evaluateSite checks the leader's status.
 func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
 	// Visitors may find a first LeaseSet some seconds before a lookup has confirmed it.
@@ -98,10 +103,12 @@ func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
 	for _, c := range s.Checks {
 		switch name, added := strings.CutPrefix(c.Name, "destination "); {
 		case c.OK:
+		case added && slices.ContainsFunc(s.Destinations, func(d watch.DestinationSummary) bool { return d.Name == name && d.Unreachable != "" }):
+			results = append(results, faultResult("unreachable", name, c.Text)...)
 		case added:
 			results = append(results, faultResult("destination-problem", name, c.Text)...)
-		case c.Name == "balancers":
-			results = append(results, faultResult("balancer-down", target, c.Text)...)
+		case clusterFaults[c.Name] != "":
+			results = append(results, faultResult(clusterFaults[c.Name], target, c.Text)...)
 		}
 	}
 	if s.Owner != "" && len(s.Frontends) == 0 {

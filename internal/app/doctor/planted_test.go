@@ -77,6 +77,9 @@ var planted = map[string]func(s *setup){
 		s.withLeader(nil)
 		s.status.Checks = []watch.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}
 	},
+	"balancer-locked": failedCheck("locked"),
+	"two-voters":      failedCheck("voters"),
+	"machines-differ": failedCheck("settings"),
 	"destination-problem": func(s *setup) {
 		s.withLeader(nil)
 		s.status.Checks = []watch.CheckResult{{Name: "destination blog", Text: "no backend"}}
@@ -313,5 +316,13 @@ func ownRouter(check admin.Check) func(*setup) {
 		s.cfg.Status = func(context.Context) ([]admin.Check, error) {
 			return []admin.Check{{Name: "builds", OK: true}, check}, nil
 		}
+	}
+}
+
+// failedCheck returns a fault that makes one of the leader's checks fail.
+func failedCheck(name string) func(*setup) {
+	return func(s *setup) {
+		s.withLeader(nil)
+		s.status.Checks = []watch.CheckResult{{Name: name, Text: "planted"}}
 	}
 }

@@ -1,13 +1,13 @@
 package watch
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/cluster/roster"
 )
 
 // A ClusterBackend is a backend as the leader knows it.
@@ -26,7 +26,7 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 	all := []ClusterBackend{}
 	for _, b := range s.GetBackends() {
 		health := b.GetHealth()
-		v := ClusterBackend{Name: b.GetName(), Owner: b.GetName() == s.GetOwner(), Weight: b.GetWeight(), State: "up", Error: cmp.Or(health.GetRoutersError(), health.GetServiceError())}
+		v := ClusterBackend{Name: b.GetName(), Owner: b.GetName() == s.GetOwner(), Weight: b.GetWeight(), State: "up", Error: roster.BackendProblem(s, b)}
 		switch {
 		case !b.GetAttached():
 			v.State, v.Error = "down", "start it, or remove it with onelease cluster remove"

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/cluster/roster"
 )
 
 // A BalancerStatus is the status of a balancer, in its JSON form.
@@ -24,9 +25,23 @@ type BalancerStatus struct {
 	IssuedTerm  uint64         `json:"issued_term"`
 	IssuedSeq   uint64         `json:"issued_seq"`
 	Cluster     *ClusterStatus `json:"cluster"` // null if another balancer leads
+	Overview    *Overview      `json:"overview,omitempty"`
 }
 
-// Balancer returns the checks, metrics and status of a balancer.
+// BalancerNode returns the checks, metrics and status of a running balancer and of its cluster.
+func BalancerNode(node *cluster.Node, now time.Time) *admin.Snapshot {
+	snap := Balancer(node.Status(), node.Destination(), now)
+	status := snap.Status.(BalancerStatus)
+	add := AddCluster
+	if status.Cluster != nil {
+		add = addNodes
+	}
+	status.Overview = add(snap, node.Nodes(), now)
+	snap.Status = status
+	return snap
+}
+
+// Balancer returns the checks, metrics and status of a balancer, without the node list.
 func Balancer(s cluster.Status, destination string, now time.Time) *admin.Snapshot {
 	status := BalancerStatus{
 		Name: s.Name, Address: s.Address, Destination: destination, Office: s.Office, Able: s.Able, Leader: s.Leader,
@@ -104,7 +119,7 @@ func measureLeader(snap *admin.Snapshot, s *controlpb.Status, added []cluster.De
 	}
 	for _, f := range s.GetFrontends() {
 		measureFrontendOf(snap, f)
-		admin.MeasureIf(snap, "onelease_balancer_frontend_usable", f.GetAttached() && f.GetUp() && unusableReason(s, f) == "", f.GetName())
+		admin.MeasureIf(snap, "onelease_balancer_frontend_usable", f.GetAttached() && f.GetUp() && roster.RouterProblem(s, f) == "", f.GetName())
 	}
 }
 
@@ -243,27 +258,12 @@ func checkFrontends(snap *admin.Snapshot, s *controlpb.Status) {
 			problems = append(problems, f.GetName()+" is disconnected")
 		case !f.GetUp():
 			problems = append(problems, f.GetName()+" has no router")
-		case unusableReason(s, f) != "":
-			problems = append(problems, f.GetName()+": "+unusableReason(s, f))
+		case roster.RouterProblem(s, f) != "":
+			problems = append(problems, f.GetName()+": "+roster.RouterProblem(s, f))
 		}
 	}
 	text := fmt.Sprintf("%d of %d are connected with a working router", len(frontends)-len(problems), len(frontends))
 	snap.Advise("frontends", len(problems) == 0 && len(frontends) > 0, text, strings.Join(append([]string{text}, problems...), "; "))
-}
-
-// unusableReason returns why visitors cannot use an Onelease router that is up, or "".
-func unusableReason(s *controlpb.Status, f *controlpb.FrontendStatus) string {
-	switch {
-	case !s.GetOwnRouters() || !f.GetUp():
-		return ""
-	case f.GetError() != "":
-		return f.GetError()
-	case f.GetSuspected():
-		return "the router does not respond to the owner"
-	case !f.GetServing() && !f.GetDraining() && len(f.GetLeases()) == 0:
-		return "the router has no tunnels"
-	}
-	return ""
 }
 
 func checkClocks(snap *admin.Snapshot, frontends []*controlpb.FrontendStatus) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/roster"
 )
 
 // A ClusterStatus is the leader's view of the Destination and its routers, in its JSON form. It is
@@ -34,6 +35,8 @@ type ClusterStatus struct {
 	Checks []CheckResult `json:"checks"`
 	// Destinations are the added Destinations. All other fields except Checks describe the first.
 	Destinations []DestinationSummary `json:"destinations,omitempty"`
+	// Overview is set by AskNodes.
+	Overview *Overview `json:"overview,omitempty"`
 }
 
 // A CheckResult is the result of one of the LeaderChecks.
@@ -140,7 +143,7 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	for _, f := range s.GetFrontends() {
 		frontend := clusterFrontendOf(f, listed, now)
 		if frontend.OwnRouter = s.GetOwnRouters(); frontend.OwnRouter {
-			frontend.Error = cmp.Or(frontend.Error, unusableReason(s, f))
+			frontend.Error = cmp.Or(frontend.Error, roster.RouterProblem(s, f))
 			frontend.Pools = &Pools{f.GetFastPeers(), f.GetInboundTunnels(), f.GetOutboundTunnels(), f.GetBuilt(), f.GetBuildsFailed()}
 		}
 		v.Frontends = append(v.Frontends, frontend)

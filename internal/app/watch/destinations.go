@@ -59,9 +59,14 @@ func AskCluster(ctx context.Context, leader *cluster.Conn) (all ClusterStatus, e
 	return all, nil
 }
 
-// add appends an added Destination, and returns its check.
+// add appends an added Destination, and returns its check. That omits the problems which the first
+// Destination already has, such as a frontend or a machine that is down, unless they make the added
+// one unreachable.
 func (v *ClusterStatus) add(name string, s *controlpb.Status, now time.Time) admin.Check {
-	check := summarize(name, LeaderChecks(s, now), "new visitors can be served")
+	checks := slices.DeleteFunc(LeaderChecks(s, now), func(c admin.Check) bool {
+		return c.Name != "reachable" && slices.Contains(v.Checks, CheckResult{c.Name, c.OK, c.Text})
+	})
+	check := summarize(name, checks, "new visitors can be served")
 	v.Destinations = append(v.Destinations, ClusterStatusOf(s, now).summary(name))
 	v.Checks = append(v.Checks, CheckResult{check.Name, check.OK, check.Text})
 	return check

@@ -128,11 +128,25 @@ func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 		snap.Need("leaseset", valid, fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, timeLeft(s.Expires, now)),
 			fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq))
 	}
+	if s.Removed {
+		snap.Need("member", false, "", "removed from the cluster")
+	}
 	snap.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
 	snap.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
-	snap.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, "none can be reached: the frontend keeps serving for about ten minutes")
+	snap.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, detachedText(s, now))
 	snap.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
 	snap.Advise("fence", s.FenceError == "", "stored", "a restart could forget which LeaseSets are older: "+s.FenceError)
+}
+
+// detachedText describes a frontend that has no leader.
+func detachedText(s frontend.Status, now time.Time) string {
+	switch {
+	case s.Removed:
+		return "this frontend was removed from the cluster: stop it, or join again with a new invitation"
+	case s.ServesUntil.IsZero():
+		return "none can be reached"
+	}
+	return "none can be reached as the leader: the last LeaseSet " + expiresAt(s.ServesUntil, now)
 }
 
 func measureFrontend(snap *admin.Snapshot, s frontend.Status) {

@@ -46,8 +46,10 @@ type Info struct {
 	FirstSite string `json:"first_site,omitempty"`
 	// Address is the host:port at which other nodes reach a balancer.
 	Address string `json:"address,omitempty"`
-	// Balancers are the addresses of the balancers that were known when the node joined.
+	// Balancers are the addresses of the balancers as the node last learned them.
 	Balancers []string `json:"balancers,omitempty"`
+	// Routers is the kind of router that a backend's cluster used last: "stock", "own" or empty.
+	Routers string `json:"routers,omitempty"`
 	// Voter means that the balancer has a vote.
 	Voter bool `json:"voter,omitempty"`
 	// First means that this balancer created the cluster.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
@@ -18,8 +17,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // requestTimeout bounds a request to one balancer, so that the others are tried too.
@@ -34,6 +33,9 @@ type Node struct {
 	Pinned bool
 	// Dial, if set, replaces TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// Report and Update, if set, are as in roster.Follow. Maintain calls them.
+	Report func() *nodepb.Report
+	Update func(*nodepb.NodeList)
 }
 
 // Stored returns the balancers' addresses that are currently stored in Dir, or none if they are
@@ -46,24 +48,26 @@ func (n Node) Stored() []string {
 	return info.Balancers
 }
 
-// addressInterval is how often the balancers' addresses are refreshed.
-const addressInterval = 30 * time.Second
-
-// Maintain calls Upkeep every hour, and updates the addresses more often, until ctx is canceled.
+// Maintain renews the certificate when that is due, and follows the leader's node list, until ctx is
+// canceled.
 func (n Node) Maintain(ctx context.Context, log *slog.Logger) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { Hourly(ctx, log, func() error { return errors.Join(n.Credentials.Reload(), n.Upkeep(ctx)) }) })
-	for !n.Pinned && retry.Sleep(ctx, addressInterval) {
-		if err := n.updateAddresses(ctx); err != nil {
-			log.Debug("cannot update the balancers' addresses", "err", err)
-		}
+	wg.Go(func() { Hourly(ctx, log, func() error { return errors.Join(n.Credentials.Reload(), n.renew(ctx)) }) })
+	if len(n.Balancers) > 0 {
+		n.follow(ctx, log)
 	}
 }
 
 // Upkeep renews the certificate if that is due, and stores the balancers' addresses.
 func (n Node) Upkeep(ctx context.Context) error {
-	err := Certificate(n.Dir, n.Credentials, func(csr []byte) (cert []byte, err error) {
+	renewErr := n.renew(ctx)
+	_, err := n.pollAddresses(ctx)
+	return errors.Join(renewErr, err)
+}
+
+func (n Node) renew(ctx context.Context) error {
+	return Certificate(n.Dir, n.Credentials, func(csr []byte) (cert []byte, err error) {
 		err = n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
 			reply, err := c.Renew(ctx, &clusterpb.RenewRequest{Request: csr})
 			cert = reply.GetCertificates()
@@ -71,12 +75,12 @@ func (n Node) Upkeep(ctx context.Context) error {
 		})
 		return cert, err
 	})
-	return errors.Join(err, n.updateAddresses(ctx))
 }
 
-func (n Node) updateAddresses(ctx context.Context) error {
+// pollAddresses stores the balancers' addresses, and returns the leader's if there is one.
+func (n Node) pollAddresses(ctx context.Context) (leader string, err error) {
 	var members *clusterpb.MembersReply
-	err := n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
+	err = n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
 		reply, err := c.Members(ctx, &clusterpb.MembersRequest{})
 		if members = cmp.Or(reply, members); err == nil && reply.GetLeaderAddress() == "" {
 			return dialer.ErrNoLeader // another balancer may know the leader
@@ -84,25 +88,24 @@ func (n Node) updateAddresses(ctx context.Context) error {
 		return err
 	})
 	if members == nil {
-		return err
+		return "", err
 	}
 	var addrs []string
 	for _, m := range members.GetMembers() {
 		addrs = append(addrs, m.GetAddress())
 	}
-	info, err := nodedir.Read(n.Dir)
-	if err != nil || len(addrs) == 0 || slices.Equal(addrs, info.Balancers) {
-		return err
-	}
-	info.Balancers = addrs
-	return info.Write(n.Dir)
+	return members.GetLeaderAddress(), n.store(addrs, "")
+}
+
+func (n Node) dialer() dialer.Dialer {
+	return dialer.Dialer{Dial: n.Dial, TLS: pki.ClientTLS(n.Credentials, pki.Balancer, "")}
 }
 
 // call sends a request to each balancer in turn, until one succeeds.
 func (n Node) call(ctx context.Context, request func(context.Context, clusterpb.ClusterClient) error) error {
 	var errs []error
 	for _, addr := range dialer.Union(n.Balancers, n.Stored()) {
-		conn, err := dialer.Dialer{Dial: n.Dial, TLS: pki.ClientTLS(n.Credentials, pki.Balancer, "")}.Connect(addr)
+		conn, err := n.dialer().Connect(addr)
 		if err == nil {
 			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 			err = request(ctx, clusterpb.NewClusterClient(conn))

@@ -5,13 +5,27 @@ package revoke
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 )
+
+// ErrRemoved means that a valid certificate is refused because an operator has removed its node.
+// IsRemoval matches the text across releases, so it must not change.
+var ErrRemoved = errors.New("was removed from the cluster: it can join again with a new invitation")
+
+// IsRemoval reports whether err is a balancer's refusal of a removed node.
+func IsRemoval(err error) bool {
+	return status.Code(err) == codes.PermissionDenied && strings.Contains(err.Error(), ErrRemoved.Error())
+}
 
 // Guard returns a listener and a TLS configuration that must be used together. They refuse and
 // disconnect the nodes that an operator has removed from the cluster.

@@ -53,3 +53,11 @@ func (d *Driver) checkEdge(s session) error {
 	}
 	return nil
 }
+
+// Edge reports whether the router was behind an edge when it was last seen, and whether the router
+// itself has confirmed that.
+func (d *Driver) Edge() (hasEdge, confirmed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.edges.routerHasEdge, d.status.Err == nil || d.status.Err == ctlwire.ErrDirect
+}

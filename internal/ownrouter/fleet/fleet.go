@@ -27,7 +27,7 @@ import (
 
 var errNoOwner = errors.New("no backend owns the Destination")
 
-// Config connects a Fleet to its balancer. All functions are required, and must not call the Fleet.
+// Config connects a Fleet to its balancer. Functions are required unless noted, and must not call the Fleet.
 type Config struct {
 	// Sign commits and signs a draft LeaseSet, whose leases, keys and flags are already set.
 	Sign func(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error)
@@ -42,6 +42,9 @@ type Config struct {
 	Program uint64
 	// Drained and Removed report whether an operator has drained or removed a router.
 	Drained, Removed func(router string) bool
+	// Edges, which may be nil, reports whether the node list has a frontend behind an edge. That
+	// frontend need not have attached yet.
+	Edges func() bool
 
 	// Tunnels, Hops, Leases, SelectHops, Gateways and TakeoverTime are as in balancer.Policy.
 	Tunnels, Hops, Leases, Gateways int

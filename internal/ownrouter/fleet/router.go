@@ -206,7 +206,7 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 
 // hasEdgesLocked reports whether any router is behind an edge, even one that is down.
 func (f *Fleet) hasEdgesLocked() bool {
-	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.hasEdge })
+	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.hasEdge }) || f.config.Edges != nil && f.config.Edges()
 }
 
 // refuseDirectLocked treats directly connected routers as down if other routers are behind an edge,

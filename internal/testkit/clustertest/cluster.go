@@ -81,6 +81,8 @@ type Cluster struct {
 	start    map[string]func()
 	kill     map[string]func() // has an entry for each running node
 	stopping sync.WaitGroup
+
+	maxVersions sync.Map // balancer name to uint32; see LimitVersion
 }
 
 // New starts a cluster with the given number of balancers. The log of all nodes is printed if the
@@ -120,6 +122,9 @@ func (c *Cluster) configureBalancer(name string, config *cluster.Config) {
 	config.Now = func() time.Time {
 		offset, _ := c.clocks.LoadOrStore(name, time.Duration(0))
 		return time.Now().Add(offset.(time.Duration))
+	}
+	if version, ok := c.maxVersions.Load(name); ok {
+		config.MaxVersion = version.(uint32)
 	}
 	config.Dial = c.boot(name, func() { c.Node(name).Kill() })
 	c.start[name] = func() { Check(c.Local.Restart(name)) }
@@ -213,7 +218,9 @@ func (c *Cluster) AddFrontend(name string, configure func(*frontend.Config)) {
 				running.Wait()
 			})},
 		}
-		configure(&config)
+		if configure(&config); config.Router.Own == nil {
+			config.Advertise = name + ":7670"
+		}
 		f := Must(frontend.New(config))
 		c.Frontends[name] = f
 		running.Go(func() {

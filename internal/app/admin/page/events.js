@@ -73,13 +73,15 @@ function told(past, name) {
           if (line.points.length < past.points) add(time(-1), "start", "Onelease started");
           changes(line, time, (is, at) => is ? add(at, "ready", "Ready again", "good") : all.push(unready(at)));
           break;
-        case "reachable":
-          if (past.role === "balancer") changes(line, time, (is, at) => is ? add(at, "reachable", "The site is reachable again", "good") : add(at, "unreachable", "The site went down", "bad"));
+        case "served": {
+          const site = chart.lines.length > 1 ? `Destination ${line.name}` : "The site";
+          changes(line, time, (is, at) => is ? add(at, "reachable", `${site} is reachable again`, "good", who) : add(at, "unreachable", `${site} went down`, "bad", who));
           break;
+        }
         case "owner":
           line.points.forEach((v, i) => v > 0 && line.points[i - 1] === 0 && add(time(i), "owner", `${who} became the owner`, "", who));
           break;
-        case named: case "backends":
+        case named: case "backends": case "machines":
           changes(line, time, (is, at) => all.push(is ? back(who, at) : down(who, at)));
           break;
         case "routers":

@@ -81,12 +81,43 @@ function drawRouters(report, routers) {
   show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
 }
 
+const stateKinds = { up: "good", degraded: "warn", down: "bad", unknown: "" };
+
+// stateCell is a state with its mark, and below it the reasons.
+const stateCell = (state, suffix, reasons) => make("div", {},
+  make("span", { class: `mark-${stateKinds[state]} ${stateKinds[state]}` }, state + suffix), ...reasons.map((reason) => make("span", { class: "soft" }, reason)));
+
+const machineColumns = [
+  ["Machine", (m) => make("div", {}, make("b", {}, m.name), make("span", { class: "soft" }, m.roles))],
+  ["State", (m) => stateCell(m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
+  ["Address", (m) => m.address || "–"],
+  ["Version", (m) => m.version || "–"],
+];
+
+// Without a leader only the time that a Destination has left is known.
+const destinationColumns = (known) => [
+  ["Destination", (d) => make("div", {}, make("b", {}, d.name), make("a", { class: "soft", href: `http://${d.address}/`, rel: "noreferrer" }, `${d.address.slice(0, 8)}….b32.i2p`))],
+  ["State", (d) => stateCell(d.state, "", d.unreachable ? [d.unreachable] : [])],
+  ["Backends up", (d) => `${d.backends_up} of ${d.backends}`, () => known],
+  ["Owner", (d) => d.owner || "–", (d) => d.owner],
+  ["Expires in", (d) => !d.expires ? "–" : left(d.expires) > 0 ? span(left(d.expires)) : "expired"],
+];
+
+function drawCluster(overview) {
+  byId("machines").hidden = byId("destinations").hidden = !overview;
+  show(byId("machine-table"), ...(overview ? [table(overview.machines, machineColumns)] : []));
+  show(byId("destination-table"), ...(overview ? [table(overview.destinations, destinationColumns(overview.tolerates !== null))] : []));
+}
+
 const siteColumns = [
   ["Site", (s) => s.name === site.name ? make("b", {}, s.name) : make("a", { href: `?site=${s.name}` }, s.name)],
   ["State", (s) => make("span", { class: s.ready ? "mark-good good" : "mark-bad bad" }, s.ready ? "serving" : "not serving")],
   ["Visitors", (s) => String(s.backend.remotes)],
   ["Address", (s) => make("code", {}, s.destination)],
 ];
+
+// These checks of a process are about its cluster, and so concern each of its sites.
+const clusterChecks = ["majority", "balancers", "locked", "voters", "machines", "sites", "settings", "destinations", "tolerance"];
 
 // chooseSite lists the sites of a process that has several, and narrows the report to one: that in the
 // page's address, or else one that is not ready, or else the first.
@@ -97,8 +128,9 @@ function chooseSite(report) {
   byId("sites").hidden = !site;
   show(byId("site-table"), ...(site ? [table(sites, siteColumns)] : []));
   if (!site) return report;
+  const ofCluster = (c) => report.status.overview && clusterChecks.includes(c.name);
   const prefix = site.main ? "" : site.name + "/";
-  const checks = report.checks.filter((c) => prefix ? c.name.startsWith(prefix) : !c.name.includes("/")).map((c) => ({ ...c, name: c.name.slice(prefix.length) }));
+  const checks = report.checks.filter((c) => prefix ? c.name.startsWith(prefix) || ofCluster(c) : !c.name.includes("/")).map((c) => ({ ...c, name: ofCluster(c) ? c.name : c.name.slice(prefix.length) }));
   const since = checks.filter((c) => !c.ok && !c.advisory).map((c) => c.since).sort()[0] ?? null;
   return { ...report, name: site.name, ready: site.ready, not_ready_since: since, checks, status: site };
 }
@@ -127,7 +159,7 @@ function say(v) {
 
 // values are all of an object that the page does not show elsewhere.
 function values(thing) {
-  return make("dl", {}, ...Object.entries(thing).filter(([k]) => !["frontends", "routers", "tunnels", "checks"].includes(k)).flatMap(([k, v]) => {
+  return make("dl", {}, ...Object.entries(thing).filter(([k]) => !["frontends", "routers", "tunnels", "checks", "overview"].includes(k)).flatMap(([k, v]) => {
     const things = Array.isArray(v) && v.some(isThing) ? v.map(values) : isThing(v) && !Array.isArray(v) ? [values(v)] : [say(v)];
     return [make("dt", {}, k.replaceAll("_", " ")), make("dd", {}, ...things)];
   }));
@@ -150,7 +182,7 @@ function verdict({ text, kind, since, why }) {
 }
 
 function draw(whole) {
-  const report = chooseSite(whole);
+  const report = { ...chooseSite(whole), overview: whole.status.overview };
   setClock(report.at);
   const routers = routersOf(report), state = verdictOf(report, routers), title = titleOf(report), address = addressOf(report);
   watch(report, routers);
@@ -163,6 +195,7 @@ function draw(whole) {
   byId("ask").hidden = true;
   byId("report").hidden = false;
   show(byId("figures"), ...[...figuresOf(report, routers, traffic()), eventFigure(events)].map(figure));
+  drawCluster(report.overview);
   drawRouters(report, routers);
   drawEvents(events);
   drawDetails(report, routers, state.check);
@@ -173,7 +206,7 @@ function askToken() {
   token = "";
   byId("ask").hidden = false;
   byId("report").hidden = true;
-  for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "router-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
+  for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "machine-table", "destination-table", "router-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
   show(byId("address"), "Onelease");
   verdict({ text: "Locked", kind: "warn" });
 }

@@ -1,6 +1,6 @@
 // Answers of /status.json in the same form for every role: a row for each router, the faults,
 // and the figures at the top of the page.
-import { ago, bytes, counted, left, short, span } from "./dom.js";
+import { ago, bytes, clock, counted, left, short, span } from "./dom.js";
 
 const measured = 5000; // ms over which a rate is taken
 
@@ -65,20 +65,30 @@ export function routersOf({ role, status, name, checks, at }) {
 // These checks say in other words that a router is down.
 const ofRouters = (c) => /^(router|router .*|frontends|all-frontends|all-routers)$/.test(c.name);
 
-// phrases say in a few words that a check fails, where its own text needs the check's name before it.
+// phrases say in a clause that a check fails. The key is the first word of the check's name, and a
+// function receives the rest of the name.
 const phrases = {
-  balancer: "no balancer is reachable", clock: "this machine's clock is wrong", drain: "it is drained", leader: "there is no leader",
-  reachable: "visitors cannot be served", owner: "no backend is confirmed as the owner", takeover: "it could not take over",
-  leaseset: "there is no valid LeaseSet", members: "no serving router is up", peers: "it has no peers", publishers: "no publisher is up",
-  seeds: "it knows no working floodfills", tunnels: "there are no tunnels",
+  address: "its published address does not work", backends: "not all backends are working", balancer: "no balancer is reachable",
+  balancers: "not all balancers are up", builds: "few tunnel builds succeed", clock: "this machine's clock is wrong",
+  clocks: "the machines' clocks differ", destination: (name) => `Destination ${name} has a problem`,
+  "destination-keys": "it lacks the keys of some Destinations", destinations: "not all Destinations are up", disk: "it cannot write its state",
+  drain: (name) => name ? `${name} is being drained` : "it is drained", edge: "its edge is not connected", fence: "it cannot store its fencing token",
+  floodfills: "it knows no floodfills", frontends: "not all frontends are working", keys: "it is locked", leader: "there is no leader",
+  leaseset: "there is no valid LeaseSet", locked: "not all balancers can sign", machines: "not all machines are working",
+  majority: "the cluster has no majority", member: "it is not a member of the cluster", members: "no serving router is up",
+  netdb: "the site is not found in the netDB", owner: "no backend is confirmed as the owner", peers: "it has no peers",
+  publication: "the LeaseSet has not been published", publishers: "no publisher is up", reachable: "visitors cannot be served",
+  reload: "the last reload failed", reserve: "it is using its fallback LeaseSet", routers: "no router is up", seeds: "it knows no working floodfills",
+  service: (name) => `service ${name} has a problem`, serving: (name) => `router ${name} carries no visitors`,
+  settings: "the machines have different service settings", share: "it is not attached to the owner", signing: "it cannot sign",
+  sites: "the machines serve different sites", takeover: "it could not take over", tunnels: "there are no tunnels",
+  voters: "the cluster has only two voters",
 };
 
-// problemOf is a check that fails in a few words, and why it does or what to do.
+// problemOf is a check that fails as a clause, and why it does or what to do.
 function problemOf({ name, text, advisory }) {
-  const [, head, rest] = text.match(/^(.*?)(?:[;:] (.*))?$/s);
-  const drained = name.match(/^drain (.*)/)?.[1];
-  const short = drained ? `${drained} is being drained` : phrases[name];
-  return { name, text: short ?? `${name}: ${head}`, why: name === "reachable" ? text : rest ?? (short ? text : ""), needed: !advisory };
+  const [word, ...rest] = name.split(" "), phrase = phrases[word] ?? `the check “${name}” fails`;
+  return { name, text: typeof phrase === "function" ? phrase(rest.join(" ")) : phrase, why: text, needed: !advisory };
 }
 
 // peersFigures describe a router's connections to the network. Behind an edge it has only one.
@@ -91,32 +101,59 @@ function peersFigures(status) {
   ];
 }
 
-// unexplained are the checks that fail, but for those that a router which is down explains.
-export function unexplained({ role, checks }, routers) {
-  const down = routers.filter((r) => !r.up);
-  const follows = (c) => ofRouters(c) || down.some((r) => c.name === `drain ${r.name}`) || role === "frontend" && ["leaseset", "tunnels"].includes(c.name);
-  return checks.filter((c) => !c.ok && !(down.length && follows(c)));
+const lostMachines = (overview) => overview?.machines.filter((m) => m.state === "down") ?? [];
+
+// These checks say in other words that a machine is down.
+const ofMachines = (c) => c.advisory && (ofRouters(c) || ["machines", "balancers", "backends"].includes(c.name));
+
+// unexplained are the checks that fail, but for those that a machine or router which is down explains.
+export function unexplained({ role, checks, overview }, routers) {
+  const down = routers.filter((r) => !r.up), failed = checks.filter((c) => !c.ok);
+  const ofRouter = (c) => ofRouters(c) || down.some((r) => c.name === `drain ${r.name}`) || role === "frontend" && ["leaseset", "tunnels"].includes(c.name);
+  // The check "machines" repeats the more specific ones, and "leader" repeats "majority".
+  const repeats = { machines: ["frontends", "backends", "balancers", "locked", "sites"], leader: ["majority"] };
+  return failed.filter((c) => !(down.length && ofRouter(c) || lostMachines(overview).length && ofMachines(c) || failed.some((other) => repeats[c.name]?.includes(other.name))));
 }
 
-// problemsOf has what is wrong in a few words each, first what keeps the node from its work.
+// downText says that some of several things are down.
+function downText(down, all, noun) {
+  const names = down.length > 3 ? "" : ": " + down.map((one) => one.name).join(", ");
+  return `${down.length} of ${counted(all.length, noun)} ${down.length === 1 ? "is" : "are"} down${names}`;
+}
+
+// toleranceText says how many more failures a cluster tolerates.
+const toleranceText = ({ tolerates, limit }) => `The cluster tolerates ${tolerates ? counted(tolerates, "more failure") : "no further failure"}: ${limit}.`;
+
+// problemsOf has what is wrong in a clause each, first what keeps the node from its work.
 function problemsOf(report, routers) {
-  const down = routers.filter((r) => !r.up);
+  const down = routers.filter((r) => !r.up), { overview } = report, lost = lostMachines(overview);
   const problems = unexplained(report, routers).map(problemOf);
-  if (down.length) {
-    const names = down.length > 3 ? "" : ": " + down.map((r) => r.name).join(", ");
-    const needed = report.checks.some((c) => !c.ok && ofRouters(c) && !c.advisory);
-    const text = `${down.length} of ${counted(routers.length, "router")} ${down.length === 1 ? "is" : "are"} down${names}`;
-    problems.unshift({ text: report.role === "frontend" ? "its router is down" : text, needed });
+  const needed = report.checks.some((c) => !c.ok && ofRouters(c) && !c.advisory);
+  if (down.length && (needed || !down.every((r) => lost.some((m) => m.nodes.some((n) => n.name === r.name))))) {
+    problems.unshift({ text: report.role === "frontend" ? "its router is down" : downText(down, routers, "router"), needed });
   }
+  if (lost.length) problems.unshift({ text: downText(lost, overview.machines, "machine"), why: toleranceText(overview), needed: false });
   return problems.sort((a, b) => b.needed - a.needed);
+}
+
+// clusterVerdict is the verdict if a cluster has lost its majority or a Destination.
+function clusterVerdict({ overview, checks }) {
+  const failing = (...names) => checks.find((c) => !c.ok && names.includes(c.name));
+  const { destinations } = overview, down = destinations.filter((d) => d.state === "down"), majority = failing("majority");
+  if (!down.length && !majority) return null;
+  const check = majority ?? failing(down[0] === destinations[0] ? "reachable" : `destination ${down[0].name}`, "destinations");
+  const outage = destinations.length === 1 ? "The site is down" : down.length === 1 ? `Destination ${down[0].name} is down` : downText(down, destinations, "Destination");
+  const text = !majority ? outage : down.length ? `${outage}, and the cluster has no majority` : "The cluster has no majority";
+  return { text, kind: "bad", since: check?.since, why: majority?.text ?? down[0].unreachable, check: check?.name };
 }
 
 // verdictOf says how the node is in one line: its text, its class and since when, and of the
 // check that it is about the name, and why it fails.
 export function verdictOf(report, routers) {
   const [first, ...others] = problemsOf(report, routers);
-  const { role, status, checks } = report, outage = checks.find((c) => c.name === "reachable" && !c.ok);
-  if (role === "balancer" && outage) return { text: "The site is down", kind: "bad", since: outage.since, why: outage.text, check: outage.name };
+  const { role, status, checks, overview } = report, outage = overview && clusterVerdict(report);
+  if (outage) return outage;
+  if (!first && overview && overview.tolerates !== null) return { text: "All is well", kind: "good", why: toleranceText(overview) };
   if (!first && role === "balancer" && !status.cluster) return { text: "This balancer is healthy", kind: "good", why: `The site's state is shown on the leader, ${status.leader}.` };
   if (!first) return { text: "All is well", kind: "good", why: checks.find((c) => c.name === "owner")?.text };
   const [, works, fails] = roles[report.role] ?? roles.router;
@@ -151,6 +188,21 @@ function leaderFigure(status) {
 // elsewhere is a figure that only the leader has.
 const elsewhere = (label, { leader }) => ({ label, value: "–", note: leader ? `see ${leader}` : "unknown without a leader" });
 
+function machinesFigure(status) {
+  const { machines, tolerates } = status.overview ?? {};
+  if (!machines || tolerates === null) return elsewhere("Machines up", status);
+  const up = machines.filter((m) => m.state !== "down").length;
+  return { label: "Machines up", value: `${up} of ${machines.length}`, note: `${tolerates} more may fail`, kind: up < machines.length ? "warn" : "" };
+}
+
+// expiryFigure is how long the first Destination to expire lasts if no leader signs again.
+function expiryFigure(status) {
+  const [expires] = status.overview?.destinations.map((d) => d.expires).filter(Boolean).sort() ?? [];
+  if (!expires) return elsewhere("LeaseSet", status);
+  const value = left(expires) > 0 ? `${span(left(expires))} left` : "expired";
+  return { label: "LeaseSet", value, note: status.leader ? `renewed by ${status.leader}` : `until ${clock(expires)}`, kind: status.leader ? "" : "bad" };
+}
+
 function leaseSetFigure({ leaseset: set }) {
   if (!set) return { label: "LeaseSet", value: "–", note: "none signed yet" };
   return { label: "LeaseSet", value: counted(set.leases, "lease"), note: `${span(ago(set.published))} old, expires in ${span(Math.max(0, left(set.expires)))}` };
@@ -163,7 +215,7 @@ export function figuresOf({ role, status, at }, routers, traffic) {
     case "up": return [routersFigure(routers), visitorsFigure(status.backend), inAndOut("Traffic", traffic, bytes)];
     case "backend": return [routersFigure(routers), visitorsFigure(status), inAndOut("Traffic", traffic, bytes)];
     case "balancer": return status.cluster ? [routersFigure(routers), leaderFigure(status), leaseSetFigure(status.cluster)]
-      : [elsewhere("Routers up", status), leaderFigure(status), elsewhere("LeaseSet", status)];
+      : [machinesFigure(status), leaderFigure(status), expiryFigure(status)];
     case "frontend": return [
       { ...routersFigure(routers), label: "Router", value: status.router_up ? "up" : "down", note: counted(routers[0].tunnels.length, "tunnel") },
       { label: "Backends", value: String(status.backends), note: status.balancer ? "balancer attached" : "no balancer" },

@@ -1,0 +1,315 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/raftstate/statepb"
+)
+
+// A nodeList is a balancer's copy of the node list. The leader compiles the list from the
+// replicated state and from its contacts with the nodes, commits new entries, and pushes the list to
+// the nodes. The other balancers receive it. See DESIGN.md.
+type nodeList struct {
+	node *Node
+	wake chan struct{}
+
+	// changeMu is held while entries are committed or removed, so that a removed node is not
+	// committed again. It is acquired before mu.
+	changeMu syncutil.Mutex
+
+	mu       sync.Mutex
+	contacts map[ledger.NodeID]*contact
+	views    views
+	current  bool          // views are from this leader, or from the leader that this balancer follows
+	changed  chan struct{} // closed when views change
+	// hadLeader means that there has been a leader since the start. Before that, Raft has not
+	// replayed its log, and the state may be outdated.
+	hadLeader bool
+}
+
+// A contact holds what a leader knows about a node, beyond the replicated state.
+type contact struct {
+	ledger.Node
+	last   time.Time
+	locked bool
+	digest string
+	// firsthand means that the node has contacted this balancer in its current leadership.
+	firsthand bool
+	// stream is the node's open Follow stream, or nil.
+	stream nodepb.Nodes_FollowServer
+}
+
+// views holds the parts of the list that each role receives. The messages are immutable, and are
+// replaced only if their content changes.
+type views struct{ balancer, backend, other *nodepb.NodeList }
+
+func (v views) of(role pki.Role) *nodepb.NodeList {
+	switch role {
+	case pki.Balancer:
+		return v.balancer
+	case pki.Backend:
+		return v.backend
+	}
+	return v.other
+}
+
+func newNodeList(n *Node) *nodeList {
+	return &nodeList{node: n, wake: make(chan struct{}, 1), contacts: map[ledger.NodeID]*contact{}, changed: make(chan struct{})}
+}
+
+// Nodes returns the cluster's node list, for use by the packages of this module. The caller must
+// not modify it. On a follower it is the list that the leader has sent. Without a leader it has
+// only what this balancer knows itself.
+func (n *Node) Nodes() *nodepb.NodeList {
+	l, leader := n.nodes, n.store.Leader()
+	l.mu.Lock()
+	list, current := l.views.balancer, l.current
+	l.mu.Unlock()
+	if current && list.GetLeader() == leader.ID {
+		return list
+	}
+	list, _ = l.compile(false)
+	return list
+}
+
+// refreshDelay is the minimum time between two refreshes, since all nodes connect at the same time
+// after an election.
+const refreshDelay = 100 * time.Millisecond
+
+// run maintains the list until the node stops.
+func (l *nodeList) run() {
+	n := l.node
+	var outage outageLog
+	for n.ctx.Err() == nil {
+		changed, leader, delay := n.store.LeaderChanged(), n.store.Leader(), checkInterval
+		switch {
+		case leader.Self:
+			outage.end(n.cfg.Logger)
+			if err := l.refresh(n.ctx); err != nil {
+				n.cfg.Logger.Debug("cannot commit the node list", "err", err)
+			}
+			retry.Sleep(n.ctx, refreshDelay)
+			delay -= refreshDelay
+		case leader.ID != "":
+			outage.end(n.cfg.Logger)
+			if err := l.follow(leader.Addr, changed); status.Code(err) == codes.Unimplemented {
+				delay = time.Hour // the leader runs an earlier release
+			}
+		default:
+			l.stepDown()
+			outage.continues(n.cfg.Logger, n.Nodes, time.Now())
+		}
+		timer := time.NewTimer(delay)
+		select {
+		case <-changed:
+		case <-l.wake:
+		case <-timer.C:
+		case <-n.ctx.Done():
+		}
+		timer.Stop()
+	}
+}
+
+func (l *nodeList) wakeUp() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// refresh compiles and publishes the list, and commits the entries that have changed. While a
+// balancer cannot read a state with a node list, they stay in memory.
+func (l *nodeList) refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := l.node.catchUp(ctx); err != nil {
+		return err
+	}
+	l.changeMu.Lock()
+	defer l.changeMu.Unlock()
+	list, uncommitted := l.compile(true)
+	l.publish(list)
+	var commands []*statepb.Command
+	state := l.node.store.State()
+	for _, entry := range uncommitted {
+		// A balancer's entry adds only its version, which does not justify a new state version.
+		if entry.Role != ledger.RoleBalancer || state.Version >= ledger.NodesVersion {
+			commands = append(commands, ledger.PutNode(entry))
+		}
+	}
+	for id := range state.Nodes {
+		if id.Role == ledger.RoleBalancer && !l.node.isMember(id.Name) {
+			commands = append(commands, ledger.RemoveNode(id))
+		}
+	}
+	for _, command := range commands {
+		if _, err := l.node.store.Apply(ctx, command); errors.Is(err, ledger.ErrVersion) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// publish makes list the current one.
+func (l *nodeList) publish(list *nodepb.NodeList) {
+	next := views{list, addressesFor(pki.Backend, list), addressesFor(pki.Frontend, list)}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current, l.hadLeader = true, true
+	if proto.Equal(list, l.views.balancer) {
+		return
+	}
+	if proto.Equal(next.backend, l.views.backend) {
+		next.backend = l.views.backend
+	}
+	if proto.Equal(next.other, l.views.other) {
+		next.other = l.views.other
+	}
+	close(l.changed)
+	l.views, l.changed = next, make(chan struct{})
+}
+
+// addressesFor returns the part of list that a node needs to find its peers. In particular, a
+// backend does not learn the other Destinations.
+func addressesFor(role pki.Role, list *nodepb.NodeList) *nodepb.NodeList {
+	part := &nodepb.NodeList{}
+	if role == pki.Backend {
+		part.Replicated, part.Routers = list.GetReplicated(), list.GetRouters()
+	}
+	for _, n := range list.GetNodes() {
+		if n.GetRole() == ledger.RoleBalancer || n.GetRole() == ledger.RoleFrontend && role == pki.Backend {
+			part.Nodes = append(part.Nodes, &nodepb.Node{Role: n.GetRole(), Name: n.GetName(), Address: n.GetAddress(), OwnRouter: n.GetOwnRouter()})
+		}
+	}
+	return part
+}
+
+// stepDown marks the list and the contacts as outdated.
+func (l *nodeList) stepDown() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current = false
+	for _, c := range l.contacts {
+		c.firsthand = false
+	}
+}
+
+// follow reports to the leader and receives its list, until the leader changes or the stream fails.
+func (l *nodeList) follow(leader string, changed <-chan struct{}) error {
+	n := l.node
+	l.stepDown()
+	defer l.stepDown()
+	l.mu.Lock()
+	l.hadLeader = true
+	l.mu.Unlock()
+	ctx, cancel := context.WithCancel(n.ctx)
+	defer cancel()
+	n.running.Go(func() {
+		select {
+		case <-changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	d := dialer.Dialer{Dial: n.cfg.Dial, TLS: pki.ClientTLS(n.creds, pki.Balancer, "")}
+	_, followed, err := roster.Follow(ctx, d, leader, func() *nodepb.Report { return &nodepb.Report{Locked: n.isLocked()} }, l.publish)
+	if followed {
+		l.inherit(time.Now())
+	}
+	return err
+}
+
+func (n *Node) isLocked() bool {
+	_, unlocked := n.memory.Keys()
+	return !unlocked
+}
+
+// inherit replaces the contacts by those of the leader's last list. If this balancer becomes the
+// leader, it then knows the nodes that failed together with the old one, even while the list is
+// not replicated.
+func (l *nodeList) inherit(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	scopes := map[string]i2p.Hash{}
+	for _, d := range l.views.balancer.GetDestinations() {
+		if d.GetName() != FirstDestination {
+			scopes[d.GetName()], _ = i2p.ParseBase32(d.GetAddress()) // the leader has formatted it
+		}
+	}
+	old := l.contacts
+	l.contacts = map[ledger.NodeID]*contact{}
+	for _, m := range l.views.balancer.GetNodes() {
+		id := ledger.NodeID{Role: m.GetRole(), Name: m.GetName(), Destination: scopes[m.GetDestination()]}
+		c := &contact{Node: ledger.Node{NodeID: id, Address: m.GetAddress(), Version: m.GetVersion(), OwnRouter: m.GetOwnRouter(), Edge: m.GetEdge()}, locked: m.GetLocked()}
+		if m.GetState() == nodepb.Node_STATE_UP {
+			c.last = now
+		} else if ms := m.GetLastContactMs(); ms != 0 {
+			c.last = time.UnixMilli(ms)
+		}
+		l.contacts[id] = c
+	}
+	for id, c := range old {
+		if c.stream != nil { // this balancer has just been elected, and the node has found it
+			l.contacts[id] = c
+		}
+	}
+}
+
+// contactLocked returns the contact with a node, which has just been heard from.
+func (l *nodeList) contactLocked(id ledger.NodeID, state *ledger.State, now time.Time) *contact {
+	c := l.contacts[id]
+	if c == nil {
+		c = &contact{Node: ledger.Node{NodeID: id}}
+		l.contacts[id] = c
+	}
+	if committed, ok := state.Nodes[id]; ok && !c.firsthand {
+		c.Node = committed
+	}
+	c.last, c.firsthand = now, true
+	return c
+}
+
+// forget removes a frontend or a backend from the list. Its certificates must have been revoked.
+func (l *nodeList) forget(ctx context.Context, id ledger.NodeID) (err error) {
+	l.changeMu.Lock()
+	defer l.changeMu.Unlock()
+	l.mu.Lock()
+	delete(l.contacts, id)
+	l.mu.Unlock()
+	if _, committed := l.node.store.State().Nodes[id]; committed {
+		_, err = l.node.store.Apply(ctx, ledger.RemoveNode(id))
+	}
+	list, _ := l.compile(true)
+	l.publish(list)
+	return err
+}
+
+// has reports whether a node is listed.
+func (l *nodeList) has(id ledger.NodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, listed := l.entriesLocked(l.node.store.State(), nil)[id]
+	return listed
+}
+
+// nodeID returns the ID under which the node with a certificate is listed.
+func nodeID(id pki.Identity) ledger.NodeID {
+	return ledger.NodeID{Role: string(id.Role), Name: id.Name, Destination: scopeHash(id)}
+}

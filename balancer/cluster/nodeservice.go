@@ -1,0 +1,224 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// nodeService serves the node list. authorizeCall has checked the caller.
+type nodeService struct {
+	nodepb.UnimplementedNodesServer
+	node *Node
+}
+
+// Nodes returns the client of the node list, for use by the packages of this module.
+func (c *Conn) Nodes() nodepb.NodesClient { return nodepb.NewNodesClient(c.conn) }
+
+// Follow implements nodepb.NodesServer.
+func (s nodeService) Follow(stream nodepb.Nodes_FollowServer) error {
+	n, l, ctx := s.node, s.node.nodes, stream.Context()
+	if leader := n.awaitLeader(ctx); !leader.Self {
+		return stream.Send(&nodepb.Update{LeaderAddress: leader.Addr})
+	}
+	if err := n.requireLeader(ctx); err != nil {
+		return err
+	}
+	id, _, _ := caller(ctx)
+	reports, recvErr := make(chan *nodepb.Report), make(chan error, 1)
+	go func() { recvErr <- receiveReports(stream, reports) }() // returns when the stream closes
+	defer l.disconnect(nodeID(id), stream)
+	heartbeat, silence := time.NewTicker(roster.HeartbeatInterval), time.NewTimer(roster.SilenceTimeout)
+	defer heartbeat.Stop()
+	defer silence.Stop()
+	var sent *nodepb.NodeList
+	for {
+		leaderChanged := n.store.LeaderChanged()
+		if leader := n.store.Leader(); !leader.Self {
+			return stream.Send(&nodepb.Update{LeaderAddress: leader.Addr})
+		}
+		list, listChanged := l.view(id.Role)
+		if list != nil && list != sent {
+			if err := stream.Send(&nodepb.Update{Leads: true, List: list}); err != nil {
+				return err
+			}
+			sent = list
+		}
+		var err error
+		select {
+		case report := <-reports:
+			silence.Reset(roster.SilenceTimeout)
+			err = l.record(stream, report)
+		case <-heartbeat.C:
+			err = stream.Send(&nodepb.Update{Leads: true})
+		case <-silence.C:
+			err = status.Errorf(codes.DeadlineExceeded, "no report for %v", roster.SilenceTimeout)
+		case err = <-recvErr:
+		case <-listChanged:
+		case <-leaderChanged:
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func receiveReports(stream nodepb.Nodes_FollowServer, reports chan<- *nodepb.Report) error {
+	for {
+		report, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		select {
+		case reports <- report:
+		case <-stream.Context().Done():
+			return stream.Context().Err()
+		}
+	}
+}
+
+// view returns this leader's list for a role, and a channel that is closed when it changes. The
+// list is nil until it has been compiled.
+func (l *nodeList) view(role pki.Role) (*nodepb.NodeList, <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.current || l.views.balancer.GetSource() != l.node.info.Name {
+		return nil, l.changed
+	}
+	return l.views.of(role), l.changed
+}
+
+// maxDigestLength limits Report.Digest, in bytes.
+const maxDigestLength = 64
+
+// record applies a node's report. Guests and operators only receive addresses, and are not listed.
+func (l *nodeList) record(stream nodepb.Nodes_FollowServer, r *nodepb.Report) error {
+	id, cert, _ := caller(stream.Context())
+	if id.Role == pki.Guest || id.Role == pki.Operator {
+		return nil
+	}
+	reported := ledger.Node{NodeID: nodeID(id), Address: completeAddress(stream.Context(), r.GetAddress()), Version: r.GetVersion()}
+	if err := ledger.Validate(ledger.PutNode(reported)); err != nil {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if len(r.GetDigest()) > maxDigestLength {
+		return status.Errorf(codes.InvalidArgument, "digest of %d bytes, want at most %d", len(r.GetDigest()), maxDigestLength)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.node.checkCertificate(cert); err != nil { // checked with mu held, so that forget is final
+		return status.Error(codes.PermissionDenied, err.Error())
+	}
+	c := l.contactLocked(reported.NodeID, l.node.store.State(), time.Now())
+	before := *c
+	c.stream, c.Version = stream, r.GetVersion()
+	switch {
+	case r.GetVersion() == "": // only a heartbeat
+	case id.Role == pki.Balancer:
+		c.locked = r.GetLocked()
+	case id.Role == pki.Backend:
+		c.digest = r.GetDigest()
+	default:
+		c.Address, c.OwnRouter = reported.Address, r.GetOwnRouter()
+		c.Edge = c.OwnRouter && (r.GetExposure() == nodepb.Exposure_EXPOSURE_EDGE || r.GetExposure() == nodepb.Exposure_EXPOSURE_UNKNOWN && c.Edge)
+	}
+	if *c != before {
+		l.wakeUp()
+	}
+	return nil
+}
+
+// completeAddress replaces the unspecified host of a listen address by the caller's host.
+func completeAddress(ctx context.Context, address string) string {
+	host, port, err := net.SplitHostPort(address)
+	if p, ok := peer.FromContext(ctx); ok && err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		if host, _, err = net.SplitHostPort(p.Addr.String()); err == nil {
+			return net.JoinHostPort(host, port)
+		}
+	}
+	return address
+}
+
+// disconnect records that a node's stream has closed, unless the node has opened another.
+func (l *nodeList) disconnect(id ledger.NodeID, stream nodepb.Nodes_FollowServer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c := l.contacts[id]; c != nil && c.stream == stream {
+		c.stream = nil
+		l.wakeUp()
+	}
+}
+
+// List implements nodepb.NodesServer.
+func (s nodeService) List(ctx context.Context, _ *nodepb.ListRequest) (*nodepb.NodeList, error) {
+	list := s.node.Nodes()
+	if s.node.requireLeader(ctx) == nil {
+		list, _ = s.node.nodes.compile(true)
+	}
+	if id, _, _ := caller(ctx); id.Role == pki.Backend {
+		return addressesFor(id.Role, list), nil
+	}
+	return list, nil
+}
+
+// RemoveMachine implements nodepb.NodesServer. It removes the balancer last, since that may be the
+// leader. If it fails, it can be repeated.
+func (s nodeService) RemoveMachine(ctx context.Context, r *nodepb.RemoveMachineRequest) (*nodepb.RemoveMachineReply, error) {
+	n, name := s.node, r.GetName()
+	if err := n.requireLeader(ctx); err != nil {
+		return nil, err
+	}
+	list, _ := n.nodes.compile(true)
+	balancers := roster.Names(roster.OfRole(list, pki.Balancer))
+	if slices.Contains(balancers, name) && !r.GetForce() {
+		if err := n.store.CheckRemove(name); err != nil {
+			return nil, grpcError(err)
+		}
+	}
+	balancers = append(balancers, name) // the machine's balancer may have been removed already
+	reply := &nodepb.RemoveMachineReply{}
+	for _, role := range []pki.Role{pki.Backend, pki.Frontend, pki.Balancer} {
+		for _, m := range roster.OfRole(list, role) {
+			if roster.MachineOf(m.GetName(), balancers) != name {
+				continue
+			}
+			if err := n.removeListed(ctx, m, r.GetForce()); err != nil {
+				return nil, grpcError(fmt.Errorf("remove %s %s: %w", role, m.GetName(), err))
+			}
+			reply.Removed = append(reply.Removed, m)
+		}
+	}
+	if len(reply.Removed) == 0 {
+		return nil, grpcError(fmt.Errorf("remove machine %.80q: %w", name, raftstate.ErrUnknownMember))
+	}
+	n.cfg.Logger.Info("machine removed", "name", name, "nodes", len(reply.Removed))
+	return reply, nil
+}
+
+func (n *Node) removeListed(ctx context.Context, m *nodepb.Node, force bool) error {
+	switch m.GetRole() {
+	case ledger.RoleBalancer:
+		return n.removeBalancer(ctx, m.GetName(), force)
+	case ledger.RoleFrontend:
+		return n.removeFrontend(ctx, m.GetName(), true)
+	}
+	d, err := n.lookup(m.GetDestination())
+	if err != nil {
+		return err
+	}
+	return d.removeBackend(ctx, m.GetName(), true)
+}
+
+var _ nodepb.NodesServer = nodeService{}

@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/roster"
+)
+
+const (
+	// outageDelay is how long there must be no leader before that is logged. Elections take less.
+	outageDelay = 5 * time.Second
+	// outageLogInterval is the time between repetitions of the warning.
+	outageLogInterval = time.Minute
+)
+
+// An outageLog logs when the Destinations will expire while there is no leader.
+type outageLog struct {
+	next   time.Time // when to log; zero while there is a leader
+	logged bool
+}
+
+// continues is called periodically while there is no leader.
+func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, now time.Time) {
+	if o.next.IsZero() {
+		o.next = now.Add(outageDelay)
+	}
+	if now.Before(o.next) {
+		return
+	}
+	o.next, o.logged = now.Add(outageLogInterval), true
+	first := roster.FirstToExpire(list())
+	switch expires := time.Unix(first.GetExpires(), 0).UTC(); {
+	case first == nil:
+		log.Warn("no majority of the balancers; no LeaseSet can be signed")
+	case expires.After(now):
+		log.Warn("no majority of the balancers; site will expire", "destination", first.GetName(), "expires", expires, "left", expires.Sub(now).Round(time.Second))
+		if expires.Before(o.next) {
+			o.next = expires
+		}
+	default:
+		log.Warn("no majority of the balancers; site has expired", "destination", first.GetName(), "expired", expires)
+	}
+}
+
+// end is called while there is a leader.
+func (o *outageLog) end(log *slog.Logger) {
+	if o.logged {
+		log.Info("majority of the balancers restored")
+	}
+	*o = outageLog{}
+}

@@ -1,0 +1,22 @@
+package main
+
+import "testing"
+
+// TestLockedFollowers checks that status, doctor and members report balancers that could not sign
+// if the leader failed, and that status warns about two voters.
+func TestLockedFollowers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for _, name := range []string{"b2", "b3"} {
+		s.addrs[name] = freeAddr(t)
+		s.join("balancer", name, "--address", s.addrs[name])
+		s.running[name] = start(t, "balancer", "--dir", s.nodeDir(name))
+		s.await(name+" has a vote", func(m membersView) bool { return m.member(name).Voter })
+		if name == "b2" {
+			awaitCommand(t, 1, []string{"[!] voters: with 2 voters"}, "status", "--check", "--dir", s.nodeDir("b1"))
+		}
+	}
+	awaitCommand(t, 1, []string{"[!] locked: b2, b3 are locked", "Tolerates    no further failure", "MACHINE", "degraded"}, "status", "--check", "--dir", s.nodeDir("b1"))
+	awaitCommand(t, 0, []string{"Locked, and unable to sign: b2, b3"}, "cluster", "members", "--dir", s.nodeDir("b1"))
+	awaitCommand(t, 1, []string{"b2, b3 are locked"}, "doctor", "--running", "--dir", s.nodeDir("b1"))
+}

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/onelease/onelease/internal/app/watch"
+)
+
+// overviewText writes the tables of a cluster's machines and Destinations, if o is not nil.
+func overviewText(o *watch.Overview, w io.Writer) {
+	if o == nil {
+		return
+	}
+	if tolerance := o.Tolerance(); tolerance != "" {
+		fmt.Fprintf(w, "Tolerates    %s\n", tolerance)
+	}
+	machinesText(o, w)
+	rows := [][]string{{"DESTINATION", "STATE", "BACKENDS", "EXPIRES IN", "ADDRESS"}}
+	for _, d := range o.Destinations {
+		backends, expires := fmt.Sprintf("%d of %d", d.BackendsUp, d.Backends), "-"
+		if d.Expires != nil {
+			expires = span(max(0, time.Until(*d.Expires)))
+		}
+		rows = append(rows, []string{d.Name, d.State, either(o.Tolerates == nil, "-", backends), expires, d.Address})
+	}
+	fmt.Fprintln(w)
+	table(w, rows)
+}
+
+// machinesText writes the table of a cluster's machines, if o is not nil.
+func machinesText(o *watch.Overview, w io.Writer) {
+	if o == nil {
+		return
+	}
+	rows := [][]string{{"MACHINE", "STATE", "ROLES", "ADDRESS", "VERSION"}}
+	for _, m := range o.Machines {
+		if m.LastContact != nil {
+			m.State += " for " + span(max(0, time.Since(*m.LastContact)))
+		}
+		rows = append(rows, []string{m.Name, m.State, m.Roles, cmp.Or(m.Address, "-"), cmp.Or(m.Version, "-")})
+	}
+	fmt.Fprintln(w)
+	table(w, rows)
+}

@@ -1,0 +1,50 @@
+package roster
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+)
+
+// RouterProblem returns why visitors cannot use an Onelease router that is up, or "".
+func RouterProblem(s *controlpb.Status, f *controlpb.FrontendStatus) string {
+	switch {
+	case !s.GetOwnRouters() || !f.GetUp():
+		return ""
+	case f.GetError() != "":
+		return f.GetError()
+	case f.GetSuspected():
+		return "the router does not respond to the owner"
+	case !f.GetServing() && !f.GetDraining() && len(f.GetLeases()) == 0:
+		return "the router has no tunnels"
+	}
+	return ""
+}
+
+// BackendProblem returns why an attached backend cannot serve visitors, or "".
+func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
+	health := b.GetHealth()
+	if problem := cmp.Or(health.GetRoutersError(), health.GetServiceError()); problem != "" || health.GetSam() == "" || health.GetStopping() || b.GetName() == s.GetOwner() {
+		return problem
+	}
+	for _, owner := range s.GetBackends() {
+		shares := owner.GetHealth().GetShares() // none unless the owner serves other backends
+		if owner.GetName() == s.GetOwner() && len(shares) > 0 && !slices.ContainsFunc(shares, func(share *controlpb.Share) bool { return share.GetName() == b.GetName() }) {
+			return "not attached to the owner, so it gets no visitors: check that it can reach " + owner.GetName() + " at " + owner.GetHealth().GetSam()
+		}
+	}
+	return ""
+}
+
+// FirstToExpire returns the Destination that becomes unreachable first if no leader signs again, or
+// nil if no expiry is known.
+func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
+	for _, d := range list.GetDestinations() {
+		if d.GetExpires() != 0 && (first == nil || d.GetExpires() < first.GetExpires()) {
+			first = d
+		}
+	}
+	return first
+}

@@ -1,0 +1,105 @@
+// Package roster is the nodes' side of a cluster's node list: the stream on which a node reports
+// itself and receives changes, and the rules by which the list is read. The leader's side is in
+// package balancer/cluster. Like package renew, it does not link Raft.
+//
+//	leader, followed, err := roster.Follow(ctx, d, balancer, report, func(list *nodepb.NodeList) { ... })
+package roster
+
+import (
+	"context"
+	"errors"
+	"io"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+)
+
+const (
+	// HeartbeatInterval is the maximum time between two messages of either side.
+	HeartbeatInterval = 2 * time.Second
+	// SilenceTimeout is how long a side may be silent before the other closes the stream. No
+	// failover depends on this stream, so the timeout allows for several retransmissions.
+	SilenceTimeout = 3 * HeartbeatInterval
+	// BalancerSilence is how long the leader may receive nothing from a balancer and still list it
+	// as up. With any preset, Raft exchanges messages with each several times a second.
+	BalancerSilence = 2 * time.Second
+)
+
+// Version is the version of Onelease that nodes report. A program may set it before it starts a
+// node.
+var Version = linkedVersion()
+
+// linkedVersion returns the version of this module, or "devel" if the build does not record one.
+func linkedVersion() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range append(info.Deps, &info.Main) {
+			if m.Path == "github.com/onelease/onelease" && strings.HasPrefix(m.Version, "v") {
+				return m.Version
+			}
+		}
+	}
+	return "devel"
+}
+
+// Follow reports a node to the balancer at addr for as long as that balancer leads, and calls
+// update with each list that it receives. If the balancer does not lead, Follow returns the address
+// of the leader, if there is one. The result followed reports whether the balancer was the leader.
+//
+// The report function is called for each heartbeat, and must return a new message. If it is nil,
+// the leader learns only that the node is running.
+func Follow(ctx context.Context, d dialer.Dialer, addr string, report func() *nodepb.Report, update func(*nodepb.NodeList)) (leader string, followed bool, err error) {
+	conn, err := d.Connect(addr)
+	if err != nil {
+		return "", false, err
+	}
+	defer conn.Close()
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(SilenceTimeout, cancel)
+	defer silence.Stop()
+	stream, err := nodepb.NewNodesClient(conn).Follow(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	sender.Go(func() { sendReports(ctx, stream, report) })
+	for ; ; followed = true {
+		silence.Reset(SilenceTimeout)
+		m, err := stream.Recv()
+		switch {
+		case errors.Is(err, io.EOF):
+			return "", followed, dialer.ErrNoLeader
+		case err != nil:
+			return "", followed, err
+		case !m.GetLeads():
+			return m.GetLeaderAddress(), followed, dialer.ErrNoLeader
+		case m.GetList() != nil:
+			update(m.GetList())
+		}
+	}
+}
+
+func sendReports(ctx context.Context, stream nodepb.Nodes_FollowClient, report func() *nodepb.Report) {
+	ticker := time.NewTicker(HeartbeatInterval)
+	defer ticker.Stop()
+	for {
+		m := &nodepb.Report{}
+		if report != nil {
+			m = report()
+			m.Version = Version
+		}
+		if stream.Send(m) != nil {
+			return // Recv returns the reason
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
