@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/reloadpb"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/raftstate"
@@ -265,6 +266,7 @@ func (n *Node) serve() {
 	controlpb.RegisterControlServer(n.server, controlServer{node: n})
 	clusterpb.RegisterClusterServer(n.server, service{node: n})
 	nodepb.RegisterNodesServer(n.server, nodeService{node: n})
+	reloadpb.RegisterReloadsServer(n.server, newReloads(n))
 	n.running.Go(func() { _ = n.server.Serve(n.port.grpc) }) // returns when the port closes
 }
 

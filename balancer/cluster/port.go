@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/reloadpb"
 	"github.com/onelease/onelease/internal/lib/accept"
 )
 
@@ -342,6 +343,8 @@ var permissions = map[string][]pki.Role{
 	controlpb.Control_Attach_FullMethodName:           {pki.Frontend},
 	controlpb.Control_Delegate_FullMethodName:         {pki.Backend},
 	controlpb.Control_GetStatus_FullMethodName:        nonGuests,
+	reloadpb.Reloads_Next_FullMethodName:              {pki.Backend},
+	reloadpb.Reloads_Finish_FullMethodName:            {pki.Backend},
 	nodepb.Nodes_Follow_FullMethodName:                allRoles,
 	nodepb.Nodes_List_FullMethodName:                  nonGuests,
 }

@@ -519,8 +519,9 @@ continues, restarts included, and its copy of the program is deleted when it sto
 
 func pluginReloadCommand() *cobra.Command {
 	var (
-		access controlFlags
-		asJSON jsonFlag
+		access     controlFlags
+		asJSON     jsonFlag
+		everywhere bool
 	)
 	cmd := &cobra.Command{
 		Use:   "reload NAME --dir DIR",
@@ -533,10 +534,23 @@ old one keeps serving, also across its restarts, and the command reports why.
 NAME is the service's name in "onelease status". SIGHUP does the same for all changed
 plugins, and reports to the log.
 
-Exit codes: 0 the new process took over; 1 it did not; 2 invalid usage.`,
-		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1`,
-		Args:    oneArg("service's name"),
+--cluster reloads the plugin on all backends of a cluster, one at a time, and stops at the
+first failure. --dir is then the directory of an operator or a balancer, and --timeout
+applies to each backend. SITE/NAME selects one Destination. Nothing is copied: first run
+"onelease plugin add" on each machine.
+
+Exit codes: 0 the new process took over, with --cluster everywhere; 1 it did not; 2 invalid
+usage.`,
+		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1
+  onelease plugin reload site --cluster --dir /var/lib/onelease/b1`,
+		Args: oneArg("service's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case everywhere && access.control != "":
+				return wrongUse(cmd, errors.New("--cluster cannot be combined with --control: give the --dir of an operator or a balancer"))
+			case everywhere:
+				return reloadCluster(cmd, &accessFlags{dir: access.dir, timeout: access.timeout}, asJSON, args[0])
+			}
 			return access.withControl(cmd, func(ctx context.Context, control string) error {
 				status, err := daemon.Reload(ctx, control, args[0])
 				if err != nil {
@@ -546,6 +560,7 @@ Exit codes: 0 the new process took over; 1 it did not; 2 invalid usage.`,
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&everywhere, "cluster", false, "reload on all backends of the cluster, one at a time")
 	access.add(cmd)
 	asJSON.add(cmd)
 	return cmd

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -61,4 +63,107 @@ func TestReloadRollsBack(t *testing.T) {
 	}
 	d.wantPage("one")
 	b.stop()
+}
+
+// TestReloadCluster checks that a reload across a cluster stops at the backend whose version fails, and
+// reaches all once that is fixed.
+func TestReloadCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	d := newDeployment(t)
+	settings := testkit.WriteFile(t, filepath.Join(d.dir, "site.toml"), `root = "`+page(t, "one")+`"`, 0o644)
+	catalog := func(backend string) string { return filepath.Join(d.dir, "plugins-"+backend) }
+	add := func(backend, program string) {
+		do(t, "plugin", "add", program, "--settings", settings, "--plugins", catalog(backend))
+	}
+	backends, next := []string{"k1", "k2", "k3"}, sitePlugin(t, "2.0")
+	for _, name := range backends {
+		d.join("backend", name)
+		add(name, sitePlugin(t, "1.0"))
+		d.backend("--dir", d.nodeDir(name), "--plugins", catalog(name), "--run", "site").awaitLog("plugin ready")
+		add(name, next)
+	}
+	wantVersions := func(want ...string) {
+		t.Helper()
+		for i, name := range backends {
+			if _, got := d.plugin(d.nodeDir(name)); got != want[i] {
+				t.Errorf("version on %s = %s, want %s", name, got, want[i])
+			}
+		}
+		d.wantPage("one")
+	}
+	reload := func(name, dir string) []string {
+		return []string{"plugin", "reload", name, "--cluster", "--dir", d.nodeDir(dir)}
+	}
+	testkit.Until(t, "the leader lists all backends", func() bool {
+		r := try(t, "", reload("other", "b1")...)
+		return strings.Count(r.stdout, "has no service other") == len(backends) && r.code == exitFailed
+	})
+
+	bad, arm := failingPlugin(t, "2.0")
+	add("k2", bad)
+	arm()
+	if r := try(t, "", reload("site", "b1")...); r.code != exitFailed || !strings.Contains(r.stderr, "stopped at backend k2, with 1 backend left") {
+		t.Errorf("reload with a bad version on k2 = %+v, want it to stop there", r)
+	}
+	wantVersions("2.0", "1.0", "1.0")
+
+	if r := try(t, "", reload("site", "k1")...); r.code == 0 {
+		t.Errorf("reload with a backend's certificate = %+v, want a failure", r)
+	}
+	fails(t, exitFailed, []string{`does not serve Destination "blog"`}, "", reload("blog/site", "b1")...)
+
+	add("k2", next)
+	if out := do(t, reload("main/site", "b1")...); !strings.Contains(out, "Reloaded site on 3 backends.") || strings.Contains(out, "differ") {
+		t.Errorf("reload printed %q, want 3 backends with the same program", out)
+	}
+	wantVersions("2.0", "2.0", "2.0")
+}
+
+func TestRolloutReportsBackendsThatAreDown(t *testing.T) {
+	steps := testkit.Must(planRollout(&nodepb.NodeList{Nodes: []*nodepb.Node{
+		{Role: "backend", Name: "k2", Destination: "default", State: nodepb.Node_STATE_DOWN},
+		{Role: "backend", Name: "k1", Destination: "default", State: nodepb.Node_STATE_UP},
+	}}, ""))
+	steps[0].Result = stepReloaded
+	if err := (rolloutView{"site", steps}).err(); err == nil || !strings.Contains(err.Error(), "backend k2 is down") {
+		t.Errorf("error = %v, want one that names k2 as down", err)
+	}
+}
+
+// TestHangupRefusesFailingPrograms checks that SIGHUP refuses a program that fails, whether it replaces a
+// service's path or is a new service.
+func TestHangupRefusesFailingPrograms(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	d := newDeployment(t)
+	d.join("backend", "worker")
+	root, file, worker := page(t, "one"), filepath.Join(d.dir, "backend.toml"), d.nodeDir("worker")
+	service := func(name, program string, port int) string {
+		return fmt.Sprintf("[[service]]\nname = %q\npath = %q\nsettings = { root = %q, port = %d }\n", name, program, root, port)
+	}
+	good := service("site", sitePlugin(t, "1.0"), 80)
+	b := d.backend("--dir", worker, "--config", testkit.WriteFile(t, file, good, 0o644))
+	d.wantPage("one")
+	bad, arm := failingPlugin(t, "2.0")
+	arm()
+	for i, text := range []string{service("site", bad, 80), good + service("more", bad, 81)} {
+		testkit.WriteFile(t, file, text, 0o644)
+		b.cmd.Process.Signal(syscall.SIGHUP)
+		testkit.Until(t, "the reload is refused", func() bool { return strings.Count(b.log(), "not reloaded") > i })
+		if _, version := d.plugin(worker); version != "1.0" {
+			t.Errorf("reload %d: version = %s, want 1.0", i, version)
+		}
+		d.wantPage("one")
+	}
+	testkit.WriteFile(t, file, service("site", sitePlugin(t, "3.0"), 80), 0o644)
+	b.cmd.Process.Signal(syscall.SIGHUP)
+	b.awaitLog("plugins reloaded")
+	if _, version := d.plugin(worker); version != "3.0" {
+		t.Errorf("version after the path has changed = %s, want 3.0", version)
+	}
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/reload"
 	"github.com/onelease/onelease/internal/protocol/addressbook"
 )
 
@@ -59,6 +60,8 @@ type Spec struct {
 	Names    Names
 	Patience time.Duration
 	Logger   *slog.Logger
+	// ReloadPlugin carries out "onelease plugin reload --cluster". It may be nil.
+	ReloadPlugin reload.Func
 
 	// A Hosting sets these.
 	store *solo.Store
@@ -153,7 +156,7 @@ func (s *Site) start(spec Spec) error {
 	if s.spec.OwnRouters() {
 		s.path = newOwnPath(s)
 	}
-	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.startBackends, s.path.start} {
+	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.startBackends, s.path.start, s.serveReloads} {
 		if err := step(); err != nil {
 			return err
 		}

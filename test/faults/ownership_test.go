@@ -12,13 +12,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/site"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/embedded"
 )
 
 // An election is a cluster without routers, whose backends only compete for the ownership. Its
@@ -240,14 +244,46 @@ func TestRemovedBackendStops(t *testing.T) {
 				})
 				w.awaitReady("w1")
 				w.openEcho(w.newVisitor())
-				ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w1"))
-				time.Sleep(2 * time.Second)
-				start := time.Now()
-				ct.Check(w.Backends["w1"].Close())
-				if took := time.Since(start); took > 25*time.Second {
-					t.Errorf("Close returned after %v, want at most 25s", took)
-				}
+				w.expectRemovedBackendStops("w1")
 			})
 		})
+	}
+}
+
+// TestRemovedBackendStopsOnStockRouters is TestRemovedBackendStops for a backend that attaches to
+// frontends itself.
+func TestRemovedBackendStopsOnStockRouters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		network := embedded.Start(embedded.Config{Members: 2, Profile: simnet.I2PD245})
+		t.Cleanup(network.Close)
+		w := &testCluster{t: t, Cluster: ct.New(t, 1, nil)}
+		for i, name := range []string{"member-1", "member-2"} {
+			w.AddFrontend(name, func(config *frontend.Config) {
+				config.Router.Dial, config.Publisher = network.Router(name).DialI2CP, i == 1
+			})
+		}
+		w.AddBackend("w1", func(spec *site.Spec) {
+			spec.Frontends = []backend.Frontend{{Name: "member-1", Addr: "member-1:7670"}}
+			spec.Backends[0].Service, spec.Patience = pageAndEcho("w1"), 5*time.Minute
+		})
+		ct.Await(t, "the LeaseSet to be found", func() bool { return w.Status().GetNetDb().GetFound() })
+		conn := ct.Must(network.Remote().DialContext(t.Context(), "tcp", fmt.Sprint(w.Keys.Destination.Base32(), ":", echoPort)))
+		defer backend.Reset(conn)
+		w.expectEcho(conn, time.Minute)
+		w.expectRemovedBackendStops("w1")
+	})
+}
+
+func (w *testCluster) expectRemovedBackendStops(name string) {
+	w.t.Helper()
+	ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, name))
+	time.Sleep(2 * time.Second)
+	start := time.Now()
+	ct.Check(w.Backends[name].Close())
+	if took := time.Since(start); took > 25*time.Second {
+		w.t.Errorf("Close returned after %v, want at most 25s", took)
+	} else {
+		w.t.Logf("Close returned after %v", took)
 	}
 }

@@ -13,9 +13,11 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/cluster/reloadpb"
 	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -126,6 +128,20 @@ func (set *Set) reload(ctx context.Context, name string) (ServiceStatus, error) 
 		}
 	}
 	return ServiceStatus{}, fmt.Errorf("no service %q is running here: %w", name, errUnknownService)
+}
+
+// ReloadPlugin reloads a service for the leader of a cluster. It is a reload.Func.
+func (set *Set) ReloadPlugin(ctx context.Context, name string) *reloadpb.Result {
+	status, err := set.reload(ctx, name)
+	switch {
+	case errors.Is(err, errUnknownService):
+		return &reloadpb.Result{Absent: true}
+	case err != nil:
+		return &reloadpb.Result{Error: strings.ToValidUTF8(err.Error(), "?")}
+	case len(status.Instances) == 0:
+		return &reloadpb.Result{Error: "the new process has exited"}
+	}
+	return &reloadpb.Result{Version: strings.ToValidUTF8(status.Instances[0].Version, "?"), Sha256: status.Instances[0].SHA256}
 }
 
 // ErrNotRunning means that no process listens on the control socket.

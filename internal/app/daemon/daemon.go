@@ -88,7 +88,7 @@ func (d *Daemon) Address() string { return d.b32 }
 // its plugins. Run may be called only once.
 func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.set.Close()
-	d.spec.Backends[0].Service = d.set
+	d.spec.Backends[0].Service, d.spec.ReloadPlugin = d.set, d.set.ReloadPlugin
 	running, err := site.Start(d.spec)
 	if err != nil {
 		d.admin.Close()

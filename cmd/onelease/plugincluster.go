@@ -1,0 +1,160 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
+)
+
+// A rolloutView is the result of "plugin reload --cluster", with a step for each backend.
+type rolloutView struct {
+	Service  string        `json:"service"`
+	Backends []rolloutStep `json:"backends"`
+}
+
+// A rolloutStep is the result of one backend.
+type rolloutStep struct {
+	Name        string `json:"name"`
+	Destination string `json:"destination"`
+	Result      string `json:"result"` // one of the step constants
+	Version     string `json:"version"`
+	SHA256      string `json:"sha256"`
+	Error       string `json:"error"`
+}
+
+// The results of a rolloutStep.
+const (
+	stepReloaded = "reloaded"
+	stepFailed   = "failed"
+	stepAbsent   = "absent"  // the backend has no such service
+	stepDown     = "down"    // the backend was not asked
+	stepPending  = "pending" // an earlier backend failed
+)
+
+// reloadCluster reloads SERVICE or DESTINATION/SERVICE on one backend after another, until one fails.
+func reloadCluster(cmd *cobra.Command, access *accessFlags, asJSON jsonFlag, name string) error {
+	destination, service, qualified := strings.Cut(name, "/")
+	if !qualified {
+		destination, service = "", name
+	}
+	v := rolloutView{Service: service}
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		list, err := leader.Nodes().List(ctx, &nodepb.ListRequest{})
+		if err == nil {
+			v.Backends, err = planRollout(list, destination)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for i := range v.Backends {
+		step := &v.Backends[i]
+		if step.Result == stepPending {
+			step.run(cmd, access, service)
+		}
+		if !asJSON.on {
+			step.text(cmd.OutOrStdout(), service)
+		}
+		if step.Result == stepFailed {
+			break
+		}
+	}
+	return errors.Join(asJSON.show(cmd, v), v.err())
+}
+
+// planRollout returns a step for each backend of a Destination, or of all, ordered by name so that a
+// machine's backends follow each other.
+func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep, err error) {
+	named := func(d *nodepb.Destination) bool { return d.GetName() == destination }
+	switch {
+	case destination == "" || slices.ContainsFunc(list.GetDestinations(), named):
+	case destination == upd.MainSite:
+		destination = cluster.FirstDestination
+	default:
+		return nil, fmt.Errorf("the cluster does not serve Destination %.80q: see \"onelease cluster destination list\"", destination)
+	}
+	for _, n := range roster.OfRole(list, pki.Backend) {
+		if destination == "" || n.GetDestination() == destination {
+			result := either(n.GetState() == nodepb.Node_STATE_DOWN, stepDown, stepPending)
+			steps = append(steps, rolloutStep{Name: n.GetName(), Destination: n.GetDestination(), Result: result})
+		}
+	}
+	slices.SortStableFunc(steps, func(a, b rolloutStep) int { return strings.Compare(a.Name, b.Name) })
+	return steps, nil
+}
+
+// run reloads the service on the step's backend. Each step finds the leader again, and has its own
+// timeout.
+func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service string) {
+	var r cluster.ReloadResult
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+		r, err = leader.ReloadPlugin(ctx, s.Destination, s.Name, service)
+		return err
+	})
+	switch s.Version, s.SHA256, s.Error = r.Version, r.SHA256, r.Error; {
+	case err != nil:
+		s.Result, s.Error = stepFailed, err.Error()
+	case r.Error != "":
+		s.Result = stepFailed
+	case r.Absent:
+		s.Result = stepAbsent
+	default:
+		s.Result = stepReloaded
+	}
+}
+
+func (s rolloutStep) label() string {
+	return s.Name + either(s.Destination == cluster.FirstDestination, "", " of "+s.Destination)
+}
+
+func (s rolloutStep) text(w io.Writer, service string) {
+	fmt.Fprintf(w, "backend %s: %s\n", s.label(), map[string]string{
+		stepReloaded: fmt.Sprintf("reloaded, version %s, SHA-256 %.16s", cmp.Or(s.Version, "unknown"), s.SHA256),
+		stepFailed:   "FAILED",
+		stepAbsent:   "skipped, has no service " + service,
+		stepDown:     "skipped, is down",
+	}[s.Result])
+}
+
+// with returns the steps with the given result.
+func (v rolloutView) with(result string) []rolloutStep {
+	return slices.DeleteFunc(slices.Clone(v.Backends), func(s rolloutStep) bool { return s.Result != result })
+}
+
+// text writes the summary. The steps are written as they finish.
+func (v rolloutView) text(w io.Writer) {
+	done := v.with(stepReloaded)
+	fmt.Fprintf(w, "Reloaded %s on %s.\n", v.Service, counted(uint32(len(done)), "backend"))
+	if slices.ContainsFunc(done, func(s rolloutStep) bool { return s.SHA256 != done[0].SHA256 }) {
+		fmt.Fprintln(w, "Their programs differ. Unless that is intended, run onelease plugin add on each machine, and reload again.")
+	}
+}
+
+// err returns an error unless every backend that may have the service has reloaded it.
+func (v rolloutView) err() error {
+	if failed := v.with(stepFailed); len(failed) > 0 {
+		return fmt.Errorf("stopped at backend %s, with %s left: %s", failed[0].label(), counted(uint32(len(v.with(stepPending))), "backend"), failed[0].Error)
+	}
+	if down := v.with(stepDown); len(down) > 0 {
+		return fmt.Errorf("backend %s is down: reload again when it is back, or remove it from the cluster", down[0].label())
+	}
+	if len(v.with(stepReloaded)) == 0 {
+		return fmt.Errorf("no backend has a service %q: see onelease status on their machines", v.Service)
+	}
+	return nil
+}
+
+var _ view = rolloutView{}

@@ -1,0 +1,71 @@
+// Package reload is a backend's side of "onelease plugin reload --cluster". The backend asks the
+// leader for orders, so it needs no open port. An order names a service and nothing else.
+//
+//	reload.Serve(ctx, d, dialer.NewLeaderSearch(d, balancers, time.Second), reloadService)
+package reload
+
+import (
+	"context"
+	"time"
+
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/reloadpb"
+)
+
+const (
+	// PollInterval is how long the leader holds a request for which it has no order.
+	PollInterval = 10 * time.Second
+	// PickupTimeout is how long a running backend may take to receive an order, even if it is still
+	// waiting for a previous leader that hangs.
+	PickupTimeout = PollInterval + 2*requestTimeout + maxRetryDelay
+
+	requestTimeout = 5 * time.Second
+	maxRetryDelay  = 5 * time.Second
+)
+
+// A Func reloads the named service. If it is nil, the backend has no plugins.
+type Func func(ctx context.Context, service string) *reloadpb.Result
+
+// Serve carries out the leader's orders, one at a time, until ctx is canceled.
+func Serve(ctx context.Context, d dialer.Dialer, search *dialer.LeaderSearch, reload Func) {
+	for ctx.Err() == nil {
+		balancer, start := search.Next(), time.Now()
+		leader, led := poll(ctx, d, balancer, reload)
+		if led {
+			search.Lost(balancer, time.Since(start))
+		}
+		if leader == "" || search.Follow(leader) != nil {
+			search.Pause(ctx, maxRetryDelay)
+		}
+	}
+}
+
+// poll takes orders from a balancer for as long as that leads, and returns the leader that it names.
+// Errors are not reported, since the backend's other connections to the leader have the same ones.
+func poll(ctx context.Context, d dialer.Dialer, balancer string, reload Func) (leader string, led bool) {
+	conn, err := d.Connect(balancer)
+	if err != nil {
+		return "", false
+	}
+	defer conn.Close()
+	client := reloadpb.NewReloadsClient(conn)
+	for ; ; led = true {
+		request, cancel := context.WithTimeout(ctx, PollInterval+requestTimeout)
+		order, err := client.Next(request, &reloadpb.NextRequest{})
+		cancel()
+		if err != nil || !order.GetLeads() {
+			return order.GetLeaderAddress(), led
+		}
+		if order.GetId() == 0 {
+			continue
+		}
+		result := &reloadpb.Result{Absent: true}
+		if reload != nil {
+			result = reload(ctx, order.GetService())
+		}
+		result.Id = order.GetId()
+		request, cancel = context.WithTimeout(ctx, requestTimeout)
+		_, _ = client.Finish(request, result) // if it fails, the operator's request times out
+		cancel()
+	}
+}

@@ -1,0 +1,4 @@
+// Package reloadpb is generated from reload.proto: the service through which an operator reloads a
+// plugin on a cluster's backends. Package reload is the backends' side, and balancer/cluster the
+// leader's.
+package reloadpb
