@@ -53,8 +53,8 @@ test-long: ## Hours of a simulated network, and overload, on a virtual clock
 	$(PROGRAM) go test -vet=off -timeout 25m $(TESTFLAGS) $(SIMULATIONS)
 
 .PHONY: soak-faults
-soak-faults: ## 200 seeds of faults in a whole cluster, on a virtual clock
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakFaults$$' ./test/faults
+soak-faults: ## 200 seeds of faults in a whole cluster and 100 hung leaders, on a virtual clock
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|HungLeaderKeepsOwner)$$' ./test/faults
 
 .PHONY: soak-upgrade
 soak-upgrade: ## Running clusters of release 4a45c36, upgraded node by node under traffic; needs the git history

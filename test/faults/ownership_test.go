@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -76,12 +77,12 @@ func (c contender) resign() {
 }
 
 // TestHungLeaderKeepsOwner hangs the leader at random moments. In every other trial the owner also
-// pauses for 0.8 s just when the standby finds a leader again.
+// pauses for 0.8 s just when the standby finds a leader again. "make soak-faults" runs all trials.
 func TestHungLeaderKeepsOwner(t *testing.T) {
 	for _, c := range []struct{ balancers, trials int }{{3, 100}, {1, 20}} {
 		t.Run(fmt.Sprint(c.balancers, " balancers"), func(t *testing.T) {
-			if testing.Short() {
-				c.trials = 4
+			if os.Getenv("ONELEASE_SOAK") == "" {
+				c.trials /= 5
 			}
 			runElection(t, c.balancers, func(t *testing.T, e *election) {
 				owner, standby := e.add("w1", &controlpb.Health{}), e.add("w2", &controlpb.Health{})
