@@ -141,7 +141,8 @@ func (c *InitConfig) makeCA(id pki.Identity) error {
 
 // A JoinConfig configures a node that joins a cluster.
 type JoinConfig struct {
-	// Dir is the new node's directory. It must be empty or missing.
+	// Dir is the new node's directory. It must be empty or missing, unless a node other than a
+	// balancer joins again after its removal.
 	Dir string
 	// Token is the invitation, which contains the node's role and name.
 	Token *pki.Token
@@ -162,6 +163,13 @@ func Join(ctx context.Context, c JoinConfig) error {
 	if err := c.check(); err != nil {
 		return err
 	}
+	save := (*pki.Credentials).Overwrite
+	if !c.isRejoin(ctx) {
+		if err := newDir(c.Dir); err != nil {
+			return err
+		}
+		save = (*pki.Credentials).Save
+	}
 	key, err := pki.NewKey()
 	if err != nil {
 		return err
@@ -181,7 +189,7 @@ func Join(ctx context.Context, c JoinConfig) error {
 	if creds.CAPin() != c.Token.CA {
 		return fmt.Errorf("join: the certificate is not from the CA that the token names: %w", ErrInvalid)
 	}
-	return c.write(creds, reply)
+	return c.write(creds, save, reply)
 }
 
 func (c *JoinConfig) check() error {
@@ -207,7 +215,7 @@ func (c *JoinConfig) check() error {
 	case c.Address != "":
 		return fmt.Errorf("an address was given for a %s, but only balancers accept connections: %w", c.Token.Node.Role, ErrInvalid)
 	}
-	return newDir(c.Dir)
+	return nil
 }
 
 // redeem requests a certificate from the token's balancers. It retries during an election.
@@ -276,12 +284,12 @@ func isFinal(err error) bool {
 }
 
 // write writes the node's directory.
-func (c *JoinConfig) write(creds *pki.Credentials, reply *clusterpb.JoinReply) error {
+func (c *JoinConfig) write(creds *pki.Credentials, save func(*pki.Credentials, string) error, reply *clusterpb.JoinReply) error {
 	dest, _, err := i2p.ParseDestination(reply.GetDestination())
 	if err != nil {
 		return fmt.Errorf("join: invalid reply from balancer: %w", err)
 	}
-	if err := creds.Save(c.Dir); err != nil {
+	if err := save(creds, c.Dir); err != nil {
 		return err
 	}
 	if len(reply.GetAuthority()) > 0 {

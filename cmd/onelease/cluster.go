@@ -475,12 +475,15 @@ func printJoin(cmd *cobra.Command, cfg cluster.JoinConfig) {
 	next, dir := "", userfile.Quote(cfg.Dir)
 	switch node.Role {
 	case pki.Balancer:
-		next = "onelease balancer --dir " + dir
+		next = "onelease balancer --dir " + dir + " --passphrase-file FILE\nGive the first balancer's passphrase, or its --identity-file. Without it this balancer is locked, and cannot sign."
+		if !cluster.HasKeys(cfg.Dir) {
+			next = "onelease balancer --dir " + dir + "\nand, after each start:\n  onelease cluster unlock --dir " + dir + " --keys FILE"
+		}
 	case pki.Frontend:
-		next = "onelease frontend --dir " + dir + " --router 127.0.0.1:7654" +
-			"\nor, on an Onelease router:\n  onelease frontend --dir " + dir + " --router ACCESS-FILE --sam HOST:PORT"
+		next = "onelease frontend --dir " + dir + " --router ROUTER --sam HOST:PORT" +
+			"\nROUTER is an i2pd's data directory, own, an access file, or a stock router's I2CP address such as 127.0.0.1:7654."
 	case pki.Backend:
-		next = "onelease backend --dir " + dir + " --frontend NAME=HOST:PORT --run PLUGIN\nOn Onelease routers, leave out --frontend."
+		next = "onelease backend --dir " + dir + " --run PLUGIN\nOn Onelease routers, add --sam HOST:PORT so that all backends serve together."
 	case pki.Guest:
 		next = "onelease sam --dir " + dir + " --frontend NAME=HOST:PORT"
 	case pki.Operator:

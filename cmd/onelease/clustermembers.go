@@ -206,9 +206,10 @@ func removeCommand() *cobra.Command {
 		Use:   "remove NAME --dir DIR",
 		Short: "Remove a machine, balancer, frontend, backend, guest or operator from the cluster",
 		Long: `Remove revokes a node's certificate and closes its connections. The node can join again
-with a new token. Without --role, NAME is a machine as "onelease status" lists it: removing
-balancer M also removes the frontends and backends named M or M.x. With --role only that
-node is removed. Guests and operators need --role.
+with a new token, and all but a balancer may keep their directory. Without --role, NAME is
+a machine as "onelease status" lists it: removing balancer M also removes the frontends and
+backends named M or M.x. With --role only that node is removed. Guests and operators need
+--role.
 
 A removed balancer no longer counts toward the majority, and may be the leader. Its
 directory still has the encrypted keys: delete it, and do not start it again. The removal

@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // TestLockedFollowers checks that status, doctor and members report balancers that could not sign
 // if the leader failed, and that status warns about two voters.
@@ -19,4 +22,19 @@ func TestLockedFollowers(t *testing.T) {
 	awaitCommand(t, 1, []string{"[!] locked: b2, b3 are locked", "Tolerates    no further failure", "MACHINE", "degraded"}, "status", "--check", "--dir", s.nodeDir("b1"))
 	awaitCommand(t, 0, []string{"Locked, and unable to sign: b2, b3"}, "cluster", "members", "--dir", s.nodeDir("b1"))
 	awaitCommand(t, 1, []string{"b2, b3 are locked"}, "doctor", "--running", "--dir", s.nodeDir("b1"))
+}
+
+func TestJoinHints(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for role, want := range map[string]string{"balancer": "--passphrase-file", "frontend": "own", "backend": "--sam"} {
+		args := []string{"cluster", "join", "--dir", s.nodeDir(role)}
+		if role == "balancer" {
+			args = append(args, "--address", freeAddr(t))
+		}
+		r := try(t, s.cluster("invite", "--role", role, "--name", "x"), args...)
+		if _, hint, _ := strings.Cut(r.stdout, "Next:"); !strings.Contains(strings.ReplaceAll(hint, s.dir, ""), want) {
+			t.Errorf("hint for a %s = %q, want it to contain %q", role, hint, want)
+		}
+	}
 }

@@ -156,6 +156,22 @@ func (c *Credentials) Save(dir string) error {
 	return nil
 }
 
+// Overwrite writes the files of a node that has joined again to dir, replacing its earlier key. If
+// it is interrupted, the key may not match the certificate.
+func (c *Credentials) Overwrite(dir string) error {
+	key, err := encodeKey(c.key())
+	if err != nil {
+		return fmt.Errorf("save certificate: %w", err)
+	}
+	defer clear(key)
+	for _, f := range []file{c.caFile(), {nodeKeyFile, secretMode, key}, c.certFile()} {
+		if err := replaceFile(dir, f); err != nil {
+			return fmt.Errorf("save certificate: %w", err)
+		}
+	}
+	return nil
+}
+
 // Replace writes renewed credentials to dir. It returns ErrChanged unless the existing files have
 // c's identity and key. A renewal keeps the key, so that the key and the certificate match at all
 // times. A running node's Reloader picks up the new files.
