@@ -41,7 +41,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "backend {{ $labels.backend }} is down or unhealthy"
-          description: Start it, or remove it with onelease cluster remove.
+          description: Start it, or remove it with onelease cluster remove --role backend.
 
       - alert: OneleaseNoLeader
         expr: max(onelease_cluster_majority) == 0 or sum(onelease_balancer_leads) == 0 unless max(onelease_cluster_majority) == 1
