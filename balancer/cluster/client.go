@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -134,44 +133,12 @@ func (c *Client) Nodes(ctx context.Context) (*nodepb.NodeList, error) {
 	return askInTurn(ctx, c.addrs, listAt, func(l *nodepb.NodeList) bool { return l.GetLeader() != "" || roster.FirstToExpire(l) != nil })
 }
 
-// hedgeDelay is how long a request may be unanswered before the next balancer is asked as well, so
-// that a balancer that hangs does not stall a command.
-const hedgeDelay = 500 * time.Millisecond
-
-// askInTurn asks the balancers in turn until a reply is final, and otherwise returns the last
-// reply. It does not retry, since a user is waiting; if none replies, it returns all their errors.
-// Nodes that must stay connected to the leader use a dialer.LeaderSearch.
-func askInTurn[R any](ctx context.Context, addrs []string, ask func(context.Context, string) (*R, error), final func(*R) bool) (last *R, _ error) {
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	replies, errs := make(chan *R, len(addrs)), make([]error, len(addrs))
-	for next, answered := 0, 0; answered < len(addrs); {
-		var hedge <-chan time.Time
-		if i := next; i < len(addrs) {
-			next, hedge = next+1, time.After(hedgeDelay)
-			asking.Go(func() {
-				reply, err := ask(ctx, addrs[i])
-				if err != nil {
-					errs[i] = fmt.Errorf("balancer %s: %w", addrs[i], plainError(err))
-				}
-				replies <- reply
-			})
-		}
-		select {
-		case <-hedge:
-		case reply := <-replies:
-			if answered++; reply != nil && final(reply) {
-				return reply, nil
-			}
-			last = cmp.Or(reply, last)
-		}
-	}
-	if last != nil {
-		return last, nil
-	}
-	return nil, errors.Join(errs...)
+// askInTurn is dialer.AskInTurn with plain errors.
+func askInTurn[R any](ctx context.Context, addrs []string, ask func(context.Context, string) (*R, error), final func(*R) bool) (*R, error) {
+	return dialer.AskInTurn(ctx, addrs, func(ctx context.Context, addr string) (*R, error) {
+		reply, err := ask(ctx, addr)
+		return reply, plainError(err)
+	}, final)
 }
 
 // Leader connects to the leader. The errors are ErrNoLeader and those of the connections.
@@ -267,7 +234,7 @@ func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
 			pending++
 			go attempt()
 			if waitCtx.Err() == nil {
-				next.Reset(2 * hedgeDelay) // the leader that this attempt waits for may hang
+				next.Reset(2 * dialer.HedgeDelay) // the leader that this attempt waits for may hang
 			}
 		case r := <-results:
 			pending--

@@ -72,13 +72,13 @@ func TestReports(t *testing.T) {
 	wantCode(t, "RemoveMachine by a backend", err, codes.PermissionDenied)
 }
 
-// TestHungBalancerDoesNotStallCommands checks that the leader is found while the request to the
-// first balancer is still unanswered.
+// TestHungBalancerDoesNotStallCommands checks that a command and its upkeep finish while the request
+// to the first balancer is still unanswered.
 func TestHungBalancerDoesNotStallCommands(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
 	const hung = "hung:7660"
-	client := r.client()
+	client := r.clientOf(r.join("operator", "alice"))
 	client.addrs = append([]string{hung}, client.addrs...)
 	client.dial = func(ctx context.Context, addr string) (net.Conn, error) {
 		if addr == hung {
@@ -91,7 +91,7 @@ func TestHungBalancerDoesNotStallCommands(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), requestTimeout-time.Second)
 		defer cancel()
 		conn, err := client.AwaitLeader(ctx)
-		return err == nil && conn.Close() == nil
+		return err == nil && conn.Close() == nil && client.Upkeep(ctx) == nil
 	})
 }
 

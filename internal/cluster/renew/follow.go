@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -83,7 +83,7 @@ func (n Node) store(addrs []string, routers string) error {
 }
 
 // Routers returns the kind of router that a backend's cluster uses. If Dir does not record it,
-// Routers asks all balancers, and waits briefly for one that knows.
+// Routers asks the balancers, and waits briefly for one that knows.
 func (n Node) Routers(ctx context.Context) nodepb.Routers {
 	info, _ := nodedir.Read(n.Dir) // Upkeep reports an unreadable directory
 	for kind, name := range routerKinds {
@@ -91,29 +91,10 @@ func (n Node) Routers(ctx context.Context) nodepb.Routers {
 			return kind
 		}
 	}
-	var asking sync.WaitGroup
-	defer asking.Wait()
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answers := make(chan *nodepb.NodeList, len(n.Balancers))
-	for _, addr := range n.Balancers {
-		asking.Go(func() { answers <- n.listAt(ctx, addr) })
-	}
-	for range n.Balancers {
-		if kind := (<-answers).GetRouters(); kind != nodepb.Routers_ROUTERS_UNKNOWN {
-			return kind
-		}
-	}
-	return nodepb.Routers_ROUTERS_UNKNOWN
-}
-
-// listAt returns one balancer's node list, or nil if it does not answer.
-func (n Node) listAt(ctx context.Context, addr string) *nodepb.NodeList {
-	conn, err := n.dialer().Connect(addr)
-	if err != nil {
-		return nil
-	}
-	defer conn.Close()
-	list, _ := nodepb.NewNodesClient(conn).List(ctx, &nodepb.ListRequest{})
-	return list
+	list, _ := call(ctx, n, func(ctx context.Context, conn *grpc.ClientConn) (*nodepb.NodeList, error) {
+		return nodepb.NewNodesClient(conn).List(ctx, &nodepb.ListRequest{})
+	}, func(list *nodepb.NodeList) bool { return list.GetRouters() != nodepb.Routers_ROUTERS_UNKNOWN })
+	return list.GetRouters()
 }

@@ -3,15 +3,14 @@
 package renew
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
@@ -67,26 +66,19 @@ func (n Node) Upkeep(ctx context.Context) error {
 }
 
 func (n Node) renew(ctx context.Context) error {
-	return Certificate(n.Dir, n.Credentials, func(csr []byte) (cert []byte, err error) {
-		err = n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
-			reply, err := c.Renew(ctx, &clusterpb.RenewRequest{Request: csr})
-			cert = reply.GetCertificates()
-			return err
-		})
-		return cert, err
+	return Certificate(n.Dir, n.Credentials, func(csr []byte) ([]byte, error) {
+		reply, err := call(ctx, n, func(ctx context.Context, conn *grpc.ClientConn) (*clusterpb.RenewReply, error) {
+			return clusterpb.NewClusterClient(conn).Renew(ctx, &clusterpb.RenewRequest{Request: csr})
+		}, func(*clusterpb.RenewReply) bool { return true })
+		return reply.GetCertificates(), err
 	})
 }
 
 // pollAddresses stores the balancers' addresses, and returns the leader's if there is one.
 func (n Node) pollAddresses(ctx context.Context) (leader string, err error) {
-	var members *clusterpb.MembersReply
-	err = n.call(ctx, func(ctx context.Context, c clusterpb.ClusterClient) error {
-		reply, err := c.Members(ctx, &clusterpb.MembersRequest{})
-		if members = cmp.Or(reply, members); err == nil && reply.GetLeaderAddress() == "" {
-			return dialer.ErrNoLeader // another balancer may know the leader
-		}
-		return err
-	})
+	members, err := call(ctx, n, func(ctx context.Context, conn *grpc.ClientConn) (*clusterpb.MembersReply, error) {
+		return clusterpb.NewClusterClient(conn).Members(ctx, &clusterpb.MembersRequest{})
+	}, func(r *clusterpb.MembersReply) bool { return r.GetLeaderAddress() != "" })
 	if members == nil {
 		return "", err
 	}
@@ -101,23 +93,22 @@ func (n Node) dialer() dialer.Dialer {
 	return dialer.Dialer{Dial: n.Dial, TLS: pki.ClientTLS(n.Credentials, pki.Balancer, "")}
 }
 
-// call sends a request to each balancer in turn, until one succeeds.
-func (n Node) call(ctx context.Context, request func(context.Context, clusterpb.ClusterClient) error) error {
-	var errs []error
-	for _, addr := range dialer.Union(n.Balancers, n.Stored()) {
+// call sends a request to n's balancers, as dialer.AskInTurn does.
+func call[R any](ctx context.Context, n Node, request func(context.Context, *grpc.ClientConn) (*R, error), final func(*R) bool) (*R, error) {
+	return dialer.AskInTurn(ctx, dialer.Union(n.Balancers, n.Stored()), func(ctx context.Context, addr string) (*R, error) {
 		conn, err := n.dialer().Connect(addr)
-		if err == nil {
-			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-			err = request(ctx, clusterpb.NewClusterClient(conn))
-			cancel()
-			conn.Close()
+		if err != nil {
+			return nil, err
 		}
-		if err == nil {
-			return nil
+		defer conn.Close()
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		reply, err := request(ctx, conn)
+		if err != nil {
+			return nil, errors.New(status.Convert(err).Message())
 		}
-		errs = append(errs, fmt.Errorf("balancer %s: %s", addr, status.Convert(err).Message()))
-	}
-	return errors.Join(errs...)
+		return reply, nil
+	}, final)
 }
 
 // Hourly calls renew immediately and then every hour, until ctx is canceled.
