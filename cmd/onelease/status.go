@@ -266,7 +266,9 @@ func balancerText(s watch.BalancerStatus, w io.Writer) {
 	fmt.Fprintf(w, "Issued       seq %d of term %d\n", s.IssuedSeq, s.IssuedTerm)
 	if s.Cluster == nil {
 		overviewText(s.Overview, w)
-		fmt.Fprintf(w, "\nThe leader, %s, has the routers' status: ask it, or give this balancer's --dir.\n", either(s.Leader == "", "none at present", s.Leader))
+		if s.Leader != "" {
+			fmt.Fprintf(w, "\nThe leader, %s, has the routers' status: ask it, or give this balancer's --dir.\n", s.Leader)
+		}
 		return
 	}
 	s.Cluster.Overview = s.Overview

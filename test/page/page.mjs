@@ -12,6 +12,7 @@ import { createInterface } from 'node:readline';
 import { launch } from 'puppeteer-core';
 import { accessible } from './accessible.mjs';
 import { glance } from './glance.mjs';
+import { headlines } from './headlines.mjs';
 import { narrow } from './narrow.mjs';
 import { secret } from './secret.mjs';
 import { clean, heard } from './traffic.mjs';
@@ -152,6 +153,7 @@ try {
   const pages = await opened();
   await looks(pages, 'well', ({ well }) => well ?? 'good', ({ figures }) => figures);
   await looksBelow(pages);
+  await headlines(pages.balancer);
   await kills(pages);
   await looks(pages, 'without a router', ({ kind }) => kind, () => []);
   await reloads(pages);

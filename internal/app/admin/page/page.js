@@ -100,7 +100,7 @@ const destinationColumns = (known) => [
   ["State", (d) => stateCell(d.state, "", d.unreachable ? [d.unreachable] : [])],
   ["Backends up", (d) => `${d.backends_up} of ${d.backends}`, () => known],
   ["Owner", (d) => d.owner || "–", (d) => d.owner],
-  ["Expires in", (d) => !d.expires ? "–" : left(d.expires) > 0 ? span(left(d.expires)) : "expired"],
+  ["LeaseSet", (d) => !d.expires ? "–" : left(d.expires) > 0 ? `${span(left(d.expires))} left` : "expired"],
 ];
 
 function drawCluster(overview) {
