@@ -83,7 +83,8 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	wantMetrics("reachable 0")
 }
 
-// TestMonitoringOnStockRouters checks that the frontends report their backends to the leader.
+// TestMonitoringOnStockRouters checks that the frontends report their backends to the leader, and
+// that status gives the site's expiry without a majority.
 func TestMonitoringOnStockRouters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a publication in real time")
@@ -100,6 +101,11 @@ func TestMonitoringOnStockRouters(t *testing.T) {
 	awaitCommand(t, 0, []string{"web"}, status...)
 	web.kill()
 	awaitCommand(t, 1, []string{"[!] reachable: no working backend", "web is down"}, status...)
+
+	w.add("b2")
+	w.kill("b2")
+	w.running["b1"].awaitLog("site will expire")
+	fails(t, exitFailed, []string{"no balancer leads", "without a leader the site expires at "}, "", append(status, "--timeout", "2s")...)
 }
 
 // TestBackendBeforeStockFrontends checks that a backend without --frontend attaches to the
