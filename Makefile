@@ -57,8 +57,8 @@ soak-faults: ## 200 seeds of faults in a whole cluster and 100 hung leaders, on 
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|HungLeaderKeepsOwner)$$' ./test/faults
 
 .PHONY: soak-upgrade
-soak-upgrade: ## Running clusters of release 4a45c36, upgraded node by node under traffic; needs the git history
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 20m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
+soak-upgrade: ## Running clusters of releases 4a45c36 and 3aa7bf25, upgraded node by node under traffic; needs the git history
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 40m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint
 lint: vet staticcheck ## Vet and staticcheck on both modules, then shellcheck, ruff and mypy, which must be installed

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 )
 
@@ -148,59 +149,111 @@ func (r *rollout) startRouters(own bool) (flags []string) {
 	return flags
 }
 
-// TestSoakUpgrade checks that no request fails while a running cluster of release 4a45c36 is
-// upgraded node by node.
+// startFrontends starts the network and a frontend with an embedded Onelease router for each name.
+func (r *rollout) startFrontends(names ...string) {
+	start(r.t, "simnet", "--http-proxy", r.proxy, "--network", r.path("network.toml"))
+	ct.Await(r.t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
+	for _, name := range names {
+		r.join("frontend", name)
+		r.start("frontend", name, "--router", "own", "--network", r.path("network.toml"), "--sam", freeAddr(r.t))
+	}
+}
+
+// format returns the version in which the cluster writes its state.
+func (r *rollout) format() uint32 {
+	return decode[membersView](r.t, do(r.t, "cluster", "members", "--json", "--dir", r.path("b1"))).Format
+}
+
+// TestSoakUpgrade checks that no request fails while a running cluster of a release is upgraded
+// node by node, and that the node list is replicated only after the last balancer.
 func TestSoakUpgrade(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") == "" {
-		t.Skip("builds a release, and waits for drains: make soak-upgrade")
+		t.Skip("builds the releases, and waits for drains: make soak-upgrade")
 	}
-	old := buildRelease(t, "4a45c36")
-	for kind, order := range map[string]string{
-		"stock": "b1 b2 b3 publisher member-1 member-2 w1 w2", "own": "b1 b2 b3 r1 r2 w1 w2", "reverse": "w1 w2 r1 r2 b1 b2 b3",
+	const stock = "b1 b2 b3 publisher member-1 member-2 w1 w2"
+	for release, orders := range map[string]map[string]string{
+		"4a45c36":  {"stock": stock, "own": "b1 b2 b3 r1 r2 w1 w2", "reverse": "w1 w2 r1 r2 b1 b2 b3"},
+		"3aa7bf25": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "frontends-reverse": "w1 w2 f1 f2 b1 b2 b3"},
 	} {
-		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
-			defer func() {
-				for name, p := range r.running {
-					if t.Failed() {
-						t.Logf("log of %s:\n%s", name, p.log())
-					}
-				}
-			}()
-			r.address = r.command("", "key", "generate", r.path("site.dat"))
-			identity := identityFile(t)
-			r.command("", "cluster", "init", "--dir", r.path("b1"), "--name", "b1", "--address", freeAddr(t), "--keys", r.path("site.dat"), "--identity-file", identity)
-			for _, name := range []string{"b1", "b2", "b3"} {
-				if name != "b1" {
-					r.join("balancer", name, "--address", freeAddr(t))
-				}
-				r.start("balancer", name, "--identity-file", identity)
-				r.awaitReady(name)
+		t.Run(release, func(t *testing.T) {
+			old := buildRelease(t, release)
+			for kind, order := range orders {
+				t.Run(kind, func(t *testing.T) {
+					t.Parallel()
+					testUpgrade(t, old, kind, strings.Fields(order))
+				})
 			}
-			ct.Await(t, "all three balancers to become voters", func() bool {
-				return strings.Count(r.command("", "cluster", "members", "--dir", r.path("b1"), "--json"), `"voter": true`) == 3
-			})
-			flags := append(r.startRouters(kind != "stock"), "--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello")))
-			for _, name := range []string{"w1", "w2"} {
-				r.join("backend", name)
-				r.start("backend", name, flags...)
-				r.awaitReady(name)
-			}
-			defer r.visit()()
-			for name := range strings.FieldsSeq(order) {
-				if strings.HasPrefix(name, "member") {
-					r.command("", "drain", name, "--dir", r.path("b1"))
-					time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
-				}
-				r.upgrade(name)
-			}
-			awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2"}, "status", "--check", "--dir", r.path("b1"))
-
-			// No new feature was used, so the release can still read the state.
-			r.running["b3"].stop()
-			r.start("balancer", "b3", "--identity-file", identity)
-			r.awaitReady("b3")
 		})
 	}
+}
+
+func testUpgrade(t *testing.T, old, kind string, order []string) {
+	r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	defer func() {
+		for name, p := range r.running {
+			if t.Failed() {
+				t.Logf("log of %s:\n%s", name, p.log())
+			}
+		}
+	}()
+	r.address = r.command("", "key", "generate", r.path("site.dat"))
+	identity := identityFile(t)
+	r.command("", "cluster", "init", "--dir", r.path("b1"), "--name", "b1", "--address", freeAddr(t), "--keys", r.path("site.dat"), "--identity-file", identity)
+	for _, name := range []string{"b1", "b2", "b3"} {
+		if name != "b1" {
+			r.join("balancer", name, "--address", freeAddr(t))
+		}
+		r.start("balancer", name, "--identity-file", identity)
+		r.awaitReady(name)
+	}
+	ct.Await(t, "all three balancers to become voters", func() bool {
+		return strings.Count(r.command("", "cluster", "members", "--dir", r.path("b1"), "--json"), `"voter": true`) == 3
+	})
+	flags, withFrontends := []string{"--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello"))}, strings.HasPrefix(kind, "frontends")
+	if withFrontends {
+		r.startFrontends("f1", "f2")
+	} else {
+		flags = append(flags, r.startRouters(kind != "stock")...)
+	}
+	for _, name := range []string{"w1", "w2"} {
+		r.join("backend", name)
+		if withFrontends {
+			r.start("backend", name, append([]string{"--sam", freeAddr(t)}, flags...)...)
+		} else {
+			r.start("backend", name, flags...)
+		}
+		r.awaitReady(name)
+	}
+	defer r.visit()()
+	for _, name := range order {
+		switch {
+		case strings.HasPrefix(name, "member"):
+			r.command("", "drain", name, "--dir", r.path("b1"))
+			time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
+		case name == "b3":
+			r.upgradeLastBalancer(name, identity)
+			continue
+		}
+		r.upgrade(name)
+	}
+	awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2", "MACHINE"}, "status", "--check", "--dir", r.path("b1"))
+}
+
+// upgradeLastBalancer checks that a balancer can be rolled back while it limits the state version,
+// and that the node list is replicated once it no longer does.
+func (r *rollout) upgradeLastBalancer(name, identity string) {
+	restart := func(start func()) {
+		if got := r.format(); got >= ledger.NodesVersion {
+			r.t.Fatalf("state version = %d while %s cannot read it", got, name)
+		}
+		r.running[name].stop()
+		start()
+		r.awaitReady(name)
+		time.Sleep(3 * time.Second) // in which the leader would commit the list
+	}
+	args := r.running[name].cmd.Args[1:]
+	restart(func() { r.running[name] = start(r.t, append([]string{args[0], "--max-format", "4"}, args[1:]...)...) })
+	restart(func() { r.start("balancer", name, "--identity-file", identity) })
+	restart(func() { r.running[name] = start(r.t, args...) })
+	ct.Await(r.t, "the node list to be replicated", func() bool { return r.format() == ledger.NodesVersion })
 }
