@@ -14,7 +14,7 @@ other() { [ "$(shows "$1" "$2")" != "$3" ]; }
 inside() {
 	small_buffers
 	install_version 1.0
-	onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --http-proxy 127.0.0.1:4444 &
+	onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 --http-proxy 127.0.0.1:4444 &
 	first_balancer
 	local n
 	for n in 1 2; do frontend r$n $n "member = true" "publisher = true" "sam = [\"127.0.0.1:767$n\"]"; done
@@ -60,6 +60,7 @@ inside() {
 	reloads
 	hangs
 	ends "$site"
+	grows "$site"
 
 	systemctl restart onelease-sam && fail "a bridge with a mistake in its file starts"
 	[ "$(shows onelease-sam ActiveState) $(shows onelease-sam ExecMainStatus)" = "failed 2" ] || fail "it does not end with 2"
@@ -115,6 +116,26 @@ ends() {
 	echo "a stop took $SECONDS s"
 	[ "$SECONDS" -ge 4 ] && [ "$(shows onelease-up@site Result)" = success ] || fail "the stop did not wait: $(shows onelease-up@site Result)"
 	wait $fetch || fail "the download was cut"
+}
+
+# grows ADDRESS: the site becomes a cluster, and a second unit joins it.
+grows() {
+	echo 'cluster = "127.0.0.1:7661"' >>/etc/onelease/up-site.toml
+	systemctl start onelease-up@site
+	await "the converted site is ready" ready site
+	as onelease cluster invite --dir /var/lib/onelease/site --role node >/etc/onelease/token
+	chown onelease /etc/onelease/token
+	settings up-second <<-X
+		dir = "/var/lib/onelease/second"
+		cluster = "127.0.0.1:7662"
+		join = "/etc/onelease/token"
+		admin = "unix:/run/onelease/second.sock"
+		router = [{ name = "a", address = "127.0.0.1:7674", roles = ["member"], dont-publish = "normal" }]
+		service = [{ builtin = "site", settings = { root = "/srv/www" } }]
+	X
+	systemctl start onelease-up@second
+	await "the second machine is ready" ready second
+	onelease status --admin unix:/run/onelease/second.sock | grep "$1" || fail "the second machine serves another address"
 }
 
 open_stream() { curl -sS --unix-socket /run/onelease/site.sock http://onelease/metrics | grep '^onelease_streams_open.* [1-9]'; }

@@ -291,6 +291,11 @@ func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) 
 	}
 	now := time.Now()
 	state := b.State.RestoredAlone(now)
+	for id, invite := range b.State.Invites {
+		if invite.SecretDigest == [32]byte{} { // it admits nobody, and records the removal of a node
+			state.Invites[id] = invite
+		}
+	}
 	_, transport := raft.NewInmemTransport(members.Servers[0].Address)
 	index, term := max(b.Index, 1), max(b.Term, 1)
 	sink, err := f.snapshots.Create(raft.SnapshotVersionMax, index, term, members, 1, transport)

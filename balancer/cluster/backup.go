@@ -16,12 +16,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/raftstate/statepb"
 )
 
 const (
@@ -48,7 +50,7 @@ func (s service) Backup(_ *clusterpb.BackupRequest, stream grpc.ServerStreamingS
 	return nil
 }
 
-// backup returns the replicated state with the sealed keys of all added Destinations.
+// backup returns the replicated state with the sealed keys of the CA and of all Destinations.
 func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 	n.changeMu.Lock()
 	defer n.changeMu.Unlock()
@@ -60,6 +62,9 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 	if err != nil {
 		return nil, err
 	}
+	if backup.Origin, err = n.origin(); err != nil {
+		return nil, err
+	}
 	backup.SealedKeys = map[i2p.Hash][]byte{}
 	for _, hash := range backup.State.Added() {
 		if backup.SealedKeys[hash], err = n.keyDir.Read(hash); err != nil {
@@ -67,6 +72,19 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 		}
 	}
 	return backup, nil
+}
+
+// origin returns what a restore onto an empty disk needs from this balancer's directory. It reads
+// the sealed files, so that a locked leader can make a complete backup too.
+func (n *Node) origin() (origin *statepb.BackupOrigin, err error) {
+	origin = &statepb.BackupOrigin{Destination: n.dest.Bytes(), FirstSite: n.info.FirstSite, Address: n.info.Address}
+	if pki.HasSealed(n.cfg.Dir) {
+		origin.Authority, err = pki.ReadAuthority(n.cfg.Dir)
+	}
+	if err == nil && HasKeys(n.cfg.Dir) {
+		origin.SealedKeys, err = keystore.ReadSealed(filepath.Join(n.cfg.Dir, keysName))
+	}
+	return origin, err
 }
 
 // restore stores the backup's keys and replaces the state. It refuses to drop a Destination, since

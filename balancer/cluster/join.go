@@ -124,19 +124,7 @@ func (c *InitConfig) makeCA(id pki.Identity) error {
 	if err != nil {
 		return err
 	}
-	key, err := pki.NewKey()
-	if err != nil {
-		return err
-	}
-	cert, err := ca.Issue(id, key.Public(), pki.DefaultLife, time.Now())
-	if err != nil {
-		return err
-	}
-	creds, err := pki.NewCredentials(key, cert, ca.CertPEM())
-	if err != nil {
-		return err
-	}
-	return errors.Join(ca.SaveSealed(c.Dir, sealedkeys.CASeal(c.Keys)), creds.Save(c.Dir))
+	return errors.Join(ca.SaveSealed(c.Dir, sealedkeys.CASeal(c.Keys)), ca.SaveCredentials(id, c.Dir))
 }
 
 // A JoinConfig configures a node that joins a cluster.

@@ -82,6 +82,22 @@ func read(dir string) (term uint64, state *ledger.State, err error) {
 	return term, state, nil
 }
 
+// Read returns the state in dir without opening it, or a new one if there is none. Another process
+// may be using dir. The errors are ledger.ErrCorrupt, ErrVersion and those of the file system.
+func Read(dir string) (*ledger.State, error) {
+	_, state, err := read(dir)
+	return state, err
+}
+
+// Create writes a state, such as one from a backup, to an existing directory that has none.
+func Create(dir string, state *ledger.State) error {
+	b, err := encode(0, state)
+	if err != nil {
+		return err
+	}
+	return atomicfile.New(filepath.Join(dir, ledger.SoloFile), b, 0o600)
+}
+
 func write(dir string, term uint64, state *ledger.State) error {
 	b, err := encode(term, state)
 	if err != nil {

@@ -28,17 +28,19 @@ func clusterCommand() *cobra.Command {
 LeaseSets. A majority of the voters elects it, so three balancers tolerate one failure
 and five tolerate two.
 
-Init creates a cluster of one. Every other node (balancer, frontend, backend, guest or
-operator) joins with a single-use token, and gets a certificate from the cluster's CA.
+"onelease up --cluster" runs a balancer, frontends and backends in one process, and creates a
+cluster from its sites. Init instead creates a cluster of one separate balancer. Every other node
+joins with a token, and gets a certificate from the cluster's CA.
 
-"onelease status", "onelease drain" and "onelease undrain" also work with a cluster.
+"onelease status", "drain", "undrain", "backup" and "restore" also work with a cluster.
 
 The commands use the operator's certificate in --dir. With a balancer's directory they
 request one from the balancer that runs there, which requires its user or root: a copy
 of the directory is not enough. They find the leader, and wait during an election.
 
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
-		Example: `  onelease cluster init --dir b1 --name b1 --address 10.0.0.1:7660 --keys site.dat
+		Example: `  onelease cluster invite --dir site --role node --uses 2 > token
+  onelease cluster init --dir b1 --name b1 --address 10.0.0.1:7660 --keys site.dat
   onelease balancer --dir b1
   onelease cluster invite --dir b1 --role balancer --name b2 > b2.token
   onelease cluster join --dir b2 --address 10.0.0.2:7660 --token-file b2.token   # on the other machine
@@ -49,8 +51,14 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		removeCommand(), promoteCommand(), demoteCommand(), transferCommand(),
 		removeRoleCommand(pki.Frontend), removeRoleCommand(pki.Backend), removeRoleCommand(pki.Guest), removeRoleCommand(pki.Operator), drainCommand(false), drainCommand(true),
 		unlockCommand(), policyCommand(), destinationCommand(),
-		backupCommand(), restoreCommand(), recoverCommand(),
+		underCluster(backupCommand()), underCluster(restoreCommand()), recoverCommand(),
 	)
+}
+
+// underCluster adapts a top-level command for its older place, as a subcommand of "onelease cluster".
+func underCluster(cmd *cobra.Command) *cobra.Command {
+	cmd.Example = strings.ReplaceAll(cmd.Example, "onelease "+cmd.Name(), "onelease cluster "+cmd.Name())
+	return cmd
 }
 
 // accessFlags holds the flags that select the client certificate, the balancers to contact, and the

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/samd"
@@ -156,6 +157,9 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	case cfg.Dir != "":
 		cfg.Cluster = func(ctx context.Context) (watch.ClusterStatus, error) {
 			return queryLeaderStatus(ctx, cfg.Dir, cfg.Balancers)
+		}
+		if machine.Is(cfg.Dir) {
+			cfg.Status = checksAt(cmp.Or(f.control, daemon.ControlPath(cfg.Dir)))
 		}
 	case cfg.Site != "" && userfile.Exists(cfg.Site):
 		addSite(cmd.Context(), &cfg, cmp.Or(f.control, daemon.ControlPath(cfg.Site)))

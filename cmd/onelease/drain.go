@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
@@ -27,7 +28,7 @@ restarts, until "onelease undrain". In a cluster on Onelease routers it needs st
 which rules out a downgrade of the balancers.
 
 --dir belongs to "onelease up" on this machine, or to a cluster's operator or balancer; in a
-cluster NAME is the router's frontend. --wait returns when the router can be stopped, which
+cluster NAME is a router of this machine, or any frontend. --wait returns when the router can be stopped, which
 takes up to eleven minutes. A stock router then has no known visitors, or its session is closed.
 On an Onelease router all published leases have expired, because idle visitors may know no
 others. "onelease status" shows the progress too.
@@ -89,6 +90,7 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 		return err
 	}
 	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
+		name = machine.FrontendName(f.access.dir, name)
 		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.undrain) }
 		poll = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
 	}

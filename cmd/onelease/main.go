@@ -49,16 +49,17 @@ const rootHelp = `Onelease serves an I2P site through several routers at once, s
 when one fails. Start with the demo.
 
   onelease demo               watch a download survive its router
-  onelease up                 serve sites, on your routers or an embedded one
+  onelease up                 serve sites, on one machine or as a cluster
   onelease status             show the state of a site or any other part
   onelease drain, undrain     take a router out of service, and put it back
+  onelease backup, restore    save sites, and restore them on a new machine
   onelease doctor             find faults and suggest fixes
   onelease key, lookup        manage keys; look up a Destination
   onelease plugin             manage services that run as separate programs
   onelease sam                run a multihomed SAM bridge
   onelease router             run an Onelease router
   onelease simnet             run a private I2P network for experiments
-  onelease cluster            manage several machines, which run these:
+  onelease cluster            manage a cluster, whose roles can run separately:
   onelease balancer, frontend, backend
   onelease config, completion, version
 
@@ -69,7 +70,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.
 // legacyCommands have been replaced by newer commands. They remain for scripts, but --help does not
 // list them.
 var legacyCommands = []string{
-	"backend status", "cluster status", "cluster drain", "cluster undrain",
+	"backend status", "cluster status", "cluster drain", "cluster undrain", "cluster backup", "cluster restore",
 	"cluster remove-frontend", "cluster remove-backend", "cluster remove-guest", "cluster remove-operator",
 }
 
@@ -87,7 +88,7 @@ func root() *cobra.Command {
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
 	group(cmd, demoCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
-		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), simnetCommand(), versionCommand(), manCommand())
+		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {
 			old.Hidden = true

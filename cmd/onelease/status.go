@@ -15,11 +15,13 @@ import (
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // errNotReady makes the command fail after it has printed the reasons why the node is not ready.
@@ -92,7 +94,9 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 		if errors.Is(err, nodedir.ErrInvalid) {
 			return err
 		}
-		if err == nil && node.Role != string(pki.Backend) {
+		// A running machine reports its own checks as well as the cluster's, even without a leader.
+		running := machine.Is(dir) && userfile.Exists(daemon.ControlPath(dir)) && f.access.destination == "" && len(f.access.balancers) == 0
+		if err == nil && node.Role != string(pki.Backend) && !running {
 			if f.site != "" {
 				return wrongUse(cmd, errSiteFlag)
 			}
@@ -291,9 +295,14 @@ func upText(s upd.Status, w io.Writer) {
 			rows = append(rows, []string{site.Name, either(site.Ready, "ready", "NOT READY"), strconv.Itoa(site.Backend.Streams), strconv.Itoa(site.Backend.Remotes), site.Destination})
 		}
 		table(w, rows)
+		if s.Overview != nil {
+			fmt.Fprintln(w)
+			overviewText(s.Overview, w)
+		}
 		fmt.Fprintf(w, "\nProcess %d. Add --site NAME for the checks, routers and services of one site.\n", s.Backend.PID)
 		return
 	}
+	s.Balancer.Overview = s.Overview
 	statusView(s.Balancer).writeSummary(w)
 	fmt.Fprintln(w)
 	backendView(s.Backend).text(w)

@@ -16,8 +16,8 @@ import (
 )
 
 var upLong = `Up serves one or more sites on routers of this machine, in one process, until SIGINT or
-SIGTERM. It needs no cluster, certificates or passphrase. The sites survive the loss of a
-router, but not of this process or machine; for that, see "onelease cluster --help".
+SIGTERM. It needs no certificates or passphrase. The sites survive the loss of a router, and
+with --cluster also that of a machine.
 
 Routers. --router NAME=DIR is an i2pd 2.54 or later, by its data directory. This is recommended.
 The i2pd becomes an edge: the only peer of an embedded Onelease router, so the network meets only
@@ -60,9 +60,16 @@ tunnels of i2pd or Java I2P. SIGHUP adds and removes sites, routers and services
 changed service settings and plugins. Other changes need a restart: the log names them, and
 nothing changes.
 
-"onelease status", "drain", "undrain" and "plugin reload" reach this process by the same --dir.
---replaces takes the sites over from the process with that --dir, to move them to other
-routers of either kind. The old process serves its remaining visitors, and then exits.
+Cluster. --cluster converts the sites in --dir into a cluster, with this process as its first
+machine. Create a token with "onelease cluster invite --dir DIR --role node --uses 2", and run the
+same command on two more machines, each with its own --cluster and with --join TOKEN-FILE. Three
+machines tolerate the loss of one. Each needs one open port, and serves the sites that its own
+configuration names. A site that is new to the cluster is added to it. See docs/cluster.md.
+
+"onelease status", "drain", "undrain", "backup" and "plugin reload" reach
+this process by the same --dir. --replaces takes the sites over from the process with that
+--dir, to move them to other routers of either kind. The old process serves its remaining
+visitors, and then exits.
 
 After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
 --drain-limit. A second signal exits immediately.
@@ -73,9 +80,10 @@ func upCommand() *cobra.Command {
 	f := upFlags{values: upd.Default()}
 	cmd := &cobra.Command{
 		Use:   "up --dir DIR --router NAME=DIR --proxy URL",
-		Short: "Serve sites on routers of this machine, in one process",
+		Short: "Serve sites on routers of this machine, alone or in a cluster",
 		Long:  upLong,
 		Example: `  onelease up --dir site-1 --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080
+  onelease up --dir site-1 --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080 --cluster 10.0.0.2:7660 --join token
   onelease up --keys site.dat --dir site-1 --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher --proxy http://127.0.0.1:8080
   onelease up --dir site-1 --router a=127.0.0.1:7654 --site ./public
   onelease up --dir site-1 --router own --site ./public
@@ -220,6 +228,8 @@ type upView struct {
 	upSiteView
 	Control string         `json:"control"`
 	Routers []upRouterView `json:"routers"`
+	// Machine is the machine's name in its cluster.
+	Machine string `json:"machine,omitempty"`
 	// Sites is set if there is a [[site]].
 	Sites []upSiteView `json:"sites,omitempty"`
 }
@@ -240,7 +250,7 @@ type upRouterView struct {
 }
 
 func upViewOf(process *upd.Process, cfg *upd.Config) upView {
-	v := upView{Control: process.Control(), Routers: []upRouterView{}}
+	v := upView{Control: process.Control(), Machine: process.Machine(), Routers: []upRouterView{}}
 	for i, site := range process.Sites() {
 		s := upSiteView{Destination: site.Address(), URL: site.URL(), MadeKeys: site.MadeKeys()}
 		for _, service := range site.Services() {
@@ -273,6 +283,9 @@ func (v upView) text(w io.Writer) {
 	}
 	for i, r := range v.Routers {
 		fmt.Fprintf(w, "%-13s%s, %s: %s\n", either(i == 0, "Routers", ""), r.Name, r.Address, strings.Join(r.Roles, ", "))
+	}
+	if v.Machine != "" {
+		fmt.Fprintf(w, "Machine      %s\n", v.Machine)
 	}
 }
 

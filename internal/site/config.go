@@ -69,8 +69,8 @@ type Backend struct {
 // ErrConfig means that a Config is invalid. The message names the field.
 var ErrConfig = errors.New("onelease configuration")
 
-// frontend returns the settings of r's frontend.
-func (r *Router) frontend() frontend.Config {
+// Frontend returns the settings of r's frontend.
+func (r *Router) Frontend() frontend.Config {
 	return frontend.Config{
 		Name:        r.Name,
 		Member:      r.Member,

@@ -24,7 +24,7 @@ type runningFrontend struct {
 }
 
 func (s *Site) startFrontend(r Router) (f routerFrontend, err error) {
-	config := r.frontend()
+	config := r.Frontend()
 	config.Logger = s.log
 	switch config.Control, err = s.controlFor(r); {
 	case err != nil:

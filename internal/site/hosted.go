@@ -301,15 +301,15 @@ func (p lastPublished) record(hash i2p.Hash, published uint32, now time.Time) {
 	}
 }
 
-// maxExitLead is how far `published` may be ahead of the clock when a program exits: at most
+// MaxExitLead is how far `published` may be ahead of the clock when a program exits: at most
 // balancer.MaxAhead for an ordinary LeaseSet, and a few seconds more for an urgent one.
-const maxExitLead = balancer.MaxAhead + 10*time.Second
+const MaxExitLead = balancer.MaxAhead + 10*time.Second
 
 // publishedBefore returns a lower bound for the date of the first LeaseSet signed with supplied
 // keys. An earlier run of this program may have used the same keys and exited just before this
 // Hosting started, with `published` ahead of the clock.
 func publishedBefore(started, now time.Time) uint32 {
-	if until := started.Add(maxExitLead); now.Before(until) {
+	if until := started.Add(MaxExitLead); now.Before(until) {
 		return uint32(until.Unix())
 	}
 	return 0

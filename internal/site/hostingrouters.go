@@ -156,7 +156,7 @@ func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 		router, _ = c.Router()
 	}
 	if s.quirkCache.quirk == "" || s.quirkCache.router != router {
-		quirk := frontend.FindQuirk(ctx, s.Router.frontend().Router, nil, s.log)
+		quirk := frontend.FindQuirk(ctx, s.Router.Frontend().Router, nil, s.log)
 		if quirk == frontend.Auto {
 			return quirk // ctx is done
 		}
@@ -180,7 +180,7 @@ func (s *sharedRouter) startHybrid(ctx context.Context) (wait func()) {
 	go func() {
 		defer close(t.done)
 		if !s.Embedded {
-			t.supported = s.Router.frontend().Router.HybridTest(s.log)(ctx)
+			t.supported = s.Router.Frontend().Router.HybridTest(s.log)(ctx)
 		}
 	}()
 	return func() {

@@ -90,7 +90,7 @@ func TestPast(t *testing.T) {
 	if len(p) != 1 || p.last(hash(0)) == 0 {
 		t.Errorf("%d entries remain after pruning, want only the newest", len(p))
 	}
-	if got := publishedBefore(now, now.Add(maxExitLead)); got != 0 {
-		t.Errorf("publishedBefore after maxExitLead = %d, want 0", got)
+	if got := publishedBefore(now, now.Add(MaxExitLead)); got != 0 {
+		t.Errorf("publishedBefore after MaxExitLead = %d, want 0", got)
 	}
 }

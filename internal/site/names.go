@@ -34,7 +34,7 @@ const subscribedFile = "subscribed-hosts.txt"
 // openNames gives the backends the address book of Spec.Names.
 func (s *Site) openNames() (err error) {
 	names := s.spec.Names
-	if len(names.Subscriptions) > 0 && len(s.spec.Routers) == 0 {
+	if len(names.Subscriptions) > 0 && len(s.spec.Routers) == 0 && s.spec.SharedRouters == nil {
 		return fmt.Errorf("%w: subscriptions need routers of this process, for a transient Destination: use hosts files", ErrConfig)
 	}
 	if len(names.Subscriptions) > 0 && names.HostsCache == "" && s.spec.Dir != "" {
@@ -50,8 +50,15 @@ func (s *Site) openNames() (err error) {
 // routers.
 func (s *Site) transientConfig() HostingConfig {
 	cfg := HostingConfig{Policy: balancer.Policy{Hops: s.spec.Balancer.Policy.Hops}, AllowShorterTunnels: s.spec.AllowShorterTunnels, Logger: s.log}
+	var routers []Router
+	if s.spec.SharedRouters != nil {
+		routers = s.spec.SharedRouters()
+	}
 	for _, r := range s.Routers() {
-		if r = s.path.shareRouter(r); r.Member || r.Own != nil {
+		routers = append(routers, s.path.shareRouter(r))
+	}
+	for _, r := range routers {
+		if r.Member || r.Own != nil {
 			r.Publisher = true // a Hosting needs one, although nothing is published
 			cfg.Routers = append(cfg.Routers, r)
 		}

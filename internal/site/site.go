@@ -49,6 +49,9 @@ type Spec struct {
 	Frontends           []backend.Frontend
 	StockRouters        bool
 	AllowShorterTunnels bool
+	// SharedRouters, if set, returns running routers whose frontends the caller runs. The Site uses
+	// them only to fetch the subscriptions of Names.
+	SharedRouters func() []Router
 	// Unpublished keeps a LeaseSet on Onelease routers out of the netDB until Publish.
 	Unpublished bool
 

@@ -64,7 +64,7 @@ func (s *Site) Status() Status {
 	if b := s.Balancer(); b != nil {
 		status.StoreErr = b.StoreError()
 	}
-	if s.member != nil {
+	if s.member != nil && s.spec.Keys == nil {
 		status.Delegation = new(s.member.delegate.Status())
 	}
 	if status.Own != nil && status.Own.StandsBy {

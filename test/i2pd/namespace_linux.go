@@ -41,3 +41,6 @@ func (ns Namespace) Shell(tb testing.TB, format string, args ...any) {
 		tb.Fatalf("shell script failed: %v: %s", err, out)
 	}
 }
+
+// StartIn is like Start, but runs the router in the given namespace.
+func (r *Router) StartIn(ns Namespace) error { return r.start(ns.Command) }

@@ -109,8 +109,11 @@ func (r *Router) Restart(ctx context.Context) error {
 // Start starts the process and does not wait for it. It sets TZ because the web console shows local
 // times.
 func (r *Router) Start() error {
-	args := append([]string{"--datadir=" + r.dir, "--conf=" + filepath.Join(r.dir, "i2pd.conf")}, r.args...)
-	cmd := exec.Command(r.release.path, args...)
+	return r.start(func(args ...string) *exec.Cmd { return exec.Command(args[0], args[1:]...) })
+}
+
+func (r *Router) start(command func(args ...string) *exec.Cmd) error {
+	cmd := command(append([]string{r.release.path, "--datadir=" + r.dir, "--conf=" + filepath.Join(r.dir, "i2pd.conf")}, r.args...)...)
 	cmd.Env = append(os.Environ(), "TZ=UTC", "HOME="+r.dir)
 	return r.Launch(cmd)
 }

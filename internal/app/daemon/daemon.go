@@ -116,11 +116,15 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 // leaveTimeout is how long frontends have to confirm that they send no new visitors here.
 const leaveTimeout = time.Second
 
-// leave directs new visitors to other backends, if there are any.
+// leave begins the shutdown.
 func (d *Daemon) leave() {
 	d.draining.Store(true)
 	d.log.Info("backend draining", "limit", d.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
-	running := d.site.Load()
+	Leave(d.site.Load())
+}
+
+// Leave directs a stopping backend's new visitors to other backends, if there are any.
+func Leave(running *site.Site) {
 	if running.Leave(); running.Host().Stats().Name == "" {
 		return
 	}

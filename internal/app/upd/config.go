@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -35,6 +36,7 @@ type Config struct {
 	DrainLimit  backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long open streams may continue when a service stops"`
 	Control     string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
 	AllowDirect bool             `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
+	ClusterSettings
 	admin.Address
 	onelease.Visitors
 	onelease.Names
@@ -60,7 +62,7 @@ type SiteConfig struct {
 }
 
 // MainSite is how commands and the status refer to the site that has no [[site]] table.
-const MainSite = "main"
+const MainSite = machine.MainSite
 
 // A Router is like routers.Router, but its handling of i2cp.dontPublishLeaseSet is detected by
 // default. With a wrong setting, each member would overwrite the published LeaseSet with its
@@ -101,7 +103,7 @@ func (c Config) complete() (Config, error) {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
 	ownRouters := len(c.OwnRouters) > 0
-	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.Address.Check(), tomlconf.CheckAddresses(c))
+	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.checkCluster(), c.Address.Check(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -181,7 +183,7 @@ func SiteDir(dir, name string) string {
 	if name == "" {
 		return dir
 	}
-	return filepath.Join(dir, "sites", name)
+	return machine.SiteDir(dir, name)
 }
 
 func (c *Config) checkRouters() error {
@@ -212,6 +214,9 @@ func (c *Config) checkRouters() error {
 		}
 		names[r.Name] = true
 	}
+	if c.Cluster != "" {
+		return nil // the other machines' routers may have the missing roles
+	}
 	return routers.CheckRoles(routers.Count(all), "the site")
 }
 
@@ -230,6 +235,9 @@ func (c *Config) warnings() (all []string) {
 			all = append(all, fmt.Sprintf("router %s is member and publisher: it occasionally loses visitors to other members; add a small router that only publishes", r.Name))
 		}
 		refuge, dedicatedPublisher = refuge || r.Has(routers.Refuge), dedicatedPublisher || publisher && !member
+	}
+	if c.Cluster != "" {
+		return all
 	}
 	if len(c.Routers) > 0 && members < 2 {
 		all = append(all, "only one router is a member: if it fails the site is down; add another")

@@ -28,6 +28,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 			daemon.Answer(w, s.status(), nil)
 		}
 	}))
+	mux.HandleFunc("GET /backup", p.serveBackup)
 	mux.HandleFunc("GET /services", p.describeServices)
 	mux.HandleFunc("POST /retire/{seconds}", p.forSite((*Site).retire))
 	mux.HandleFunc("POST /reload/{name}", p.reloadService)
@@ -107,7 +108,12 @@ func (p *Process) siteWith(service string) (name string, err error) {
 
 func (p *Process) serveDrain(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		err := p.drain(r.PathValue("name"), on)
+		var err error
+		if p.machine != nil {
+			err = p.machine.Drain(r.Context(), r.PathValue("name"), on)
+		} else {
+			err = p.drain(r.PathValue("name"), on)
+		}
 		daemon.Answer(w, p.Watch().Status, err)
 	}
 }
@@ -143,6 +149,9 @@ func (p *Process) drain(router string, on bool) (err error) {
 // drained returns the routers that the site has drained.
 func (s *Site) drained() map[string]bool {
 	all := map[string]bool{}
+	if s.node == nil { // a cluster applies drains to new sites itself
+		return all
+	}
 	if b := s.node.Balancer(); b != nil {
 		for _, f := range b.Status().GetFrontends() {
 			if f.GetDraining() {

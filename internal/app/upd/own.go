@@ -139,8 +139,8 @@ func (c *Config) ownWarnings() (all []string) {
 	if embedded && !slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Edge != "" }) {
 		all = append(all, "the router is embedded, so a restart loses its tunnels: \"onelease router\" runs one that keeps them")
 	}
-	if len(c.OwnRouters) == 1 {
-		all = append(all, "there is only one router: if it fails the site is down; add one on another machine")
+	if len(c.OwnRouters) == 1 && c.Cluster == "" {
+		all = append(all, "there is only one router: if it fails the site is down; add a machine with --cluster, or a router on another machine")
 	}
 	return all
 }

@@ -1,6 +1,7 @@
 // Package upd implements "onelease up", which runs one or more Destinations on shared routers in
 // one process, configured by a file or by flags. Each Destination is a Node of package onelease,
-// with its own balancer, state and services.
+// with its own balancer, state and services. With Config.Cluster it is instead a backend of the
+// cluster that package machine runs.
 //
 //	cfg := upd.Default()
 //	cfg.Dir = "/var/lib/onelease/site-1"
@@ -22,7 +23,9 @@ import (
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -36,6 +39,7 @@ type Process struct {
 	control *daemon.Control
 	admin   *admin.Endpoint // nil without Config.Admin
 	routers routerSet
+	machine *machine.Machine // nil without Config.Cluster
 
 	ctx, abort context.Context // Run's contexts; valid once running is closed
 	running    chan struct{}
@@ -98,16 +102,35 @@ func (p *Process) open() error {
 	if p.control, err = daemon.OpenControl(c.Control); err != nil {
 		return err
 	}
+	if c.Cluster != "" {
+		if err := p.startMachine(); err != nil {
+			return err
+		}
+	}
 	p.routers.set(routers)
-	if err := (&routerChange{add: routers}).start(); err != nil {
+	change := &routerChange{next: routers, add: routers}
+	if err := change.start(); err != nil {
 		return err
 	}
+	if p.machine != nil {
+		if err := p.changeFrontends(change); err != nil {
+			return err
+		}
+	}
 	for _, s := range p.sites {
-		if err := s.start(routersOf(routers)); err != nil {
+		if err := p.startSite(s, routers); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// startSite starts all parts of a site but its services, which wait for launch.
+func (p *Process) startSite(s *Site, routers []sharedRouter) error {
+	if p.machine != nil {
+		return p.startInCluster(s)
+	}
+	return s.start(routersOf(routers))
 }
 
 // checkDistinct refuses two sites with one Destination, which would overwrite each other's LeaseSet.
@@ -123,16 +146,20 @@ func checkDistinct(sites []*Site) error {
 	return nil
 }
 
-// checkDir refuses the directory of a cluster's node.
+// checkDir refuses the directory of a cluster's node, unless the process is to be a machine of that
+// cluster.
 func (c *Config) checkDir() error {
 	info, err := nodedir.Read(c.Dir)
 	if errors.Is(err, nodedir.ErrInvalid) {
 		return userfile.Mark(err, ErrConfig)
 	}
-	if err == nil {
-		return userfile.Mark(fmt.Errorf("--dir %s belongs to %s %s of a cluster: give another directory, which may be new", c.Dir, info.Role, info.Name), ErrConfig)
+	switch {
+	case err != nil || c.Cluster != "" && info.Role == string(pki.Balancer):
+		return nil
+	case machine.Is(c.Dir) || info.FirstSite != "":
+		return userfile.Mark(fmt.Errorf("--dir %s belongs to machine %s of a cluster: add --cluster %s", c.Dir, info.Name, info.Address), ErrConfig)
 	}
-	return nil
+	return userfile.Mark(fmt.Errorf("--dir %s belongs to %s %s of a cluster: give another directory, which may be new", c.Dir, info.Role, info.Name), ErrConfig)
 }
 
 func makeDir(dir string) error {
@@ -148,6 +175,14 @@ func (p *Process) Close() (err error) {
 	p.admin.Close()
 	for _, s := range p.Sites() {
 		err = errors.Join(err, s.close())
+	}
+	return errors.Join(err, p.closeShared())
+}
+
+// closeShared stops the parts that all sites have used.
+func (p *Process) closeShared() (err error) {
+	if p.machine != nil {
+		err = p.machine.Close()
 	}
 	return errors.Join(err, closeRouters(p.routers.current()))
 }
@@ -203,12 +238,14 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 		case <-time.After(drainRetryInterval):
 		case <-abort.Done():
 			return daemon.ErrCut
+		case <-p.machineFailed():
+			return fmt.Errorf("machine %s cannot continue: %w: install the version that the others run", p.machine.Name(), p.machine.Node().Err())
 		}
 	}
 	for _, s := range p.Sites() {
 		err = errors.Join(err, s.err)
 	}
-	return errors.Join(err, closeRouters(p.routers.current()))
+	return errors.Join(err, p.closeShared())
 }
 
 // step applies inherited drains, and reports whether all sites have stopped.

@@ -54,12 +54,12 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 	}
 	r := new(reload)
 	if err = p.plan(r, &next); err == nil {
-		err = r.prepare(ctx)
+		err = p.prepare(ctx, r)
 	}
 	if err != nil {
 		return errors.Join(err, r.abort(ctx))
 	}
-	return p.commit(r)
+	return p.commit(r, &next)
 }
 
 func (p *Process) plan(r *reload, next *Config) error {
@@ -87,6 +87,11 @@ func (p *Process) plan(r *reload, next *Config) error {
 			if !old.stopped() && !slices.Contains(r.next, old) && (old.name == s.name || old.b32 == s.b32) {
 				return fmt.Errorf("site %s has the keys or the name of site %s, which has not stopped yet: remove that, and add this one when its streams have drained", s.Name(), old.Name())
 			}
+		}
+	}
+	if p.machine != nil {
+		if err := p.machine.CheckSites(next.machineSites(r.next)); err != nil {
+			return err
 		}
 	}
 	return checkDistinct(r.next)
@@ -119,7 +124,7 @@ func fixedKeys(prev, next SiteConfig) []string {
 	return tomlconf.Changed(tomlconf.Keys(prev), reflect.ValueOf(prev), reflect.ValueOf(next))
 }
 
-func (r *reload) prepare(ctx context.Context) error {
+func (p *Process) prepare(ctx context.Context, r *reload) error {
 	if err := r.routers.start(); err != nil {
 		return err
 	}
@@ -129,7 +134,7 @@ func (r *reload) prepare(ctx context.Context) error {
 		}
 	}
 	for _, s := range r.added { // last, because they create directories and keys
-		if err := s.start(routersOf(r.routers.next)); err != nil {
+		if err := p.startSite(s, r.routers.next); err != nil {
 			return err
 		}
 	}
@@ -149,13 +154,18 @@ func (r *reload) abort(ctx context.Context) (err error) {
 	return err
 }
 
-func (p *Process) commit(r *reload) (err error) {
+func (p *Process) commit(r *reload, next *Config) (err error) {
 	old, drained := p.Sites(), p.drainedRouters()
 	for _, s := range r.kept {
 		s.change.Commit()
 		s.mu.Lock()
 		s.cfg.Services = s.services
 		s.mu.Unlock()
+		s.announceServices()
+	}
+	if p.machine != nil {
+		p.machine.Configure(next.routerNames(), next.machineSites(r.next))
+		err = p.changeFrontends(r.routers)
 	}
 	for _, s := range slices.Concat(old, p.removedSites()) { // draining sites need routers too
 		if failed := r.routers.apply(s); !errors.Is(failed, net.ErrClosed) {

@@ -254,6 +254,10 @@ func (s *Site) retire(w http.ResponseWriter, r *http.Request) {
 		daemon.Answer(w, nil, fmt.Errorf("retire: %w", err))
 		return
 	}
+	if s.node == nil {
+		daemon.Answer(w, nil, errors.New("a site in a cluster cannot be replaced: add the new routers to the cluster, and drain the old ones"))
+		return
+	}
 	published, err := s.node.Retire(r.Context(), time.Unix(int64(seconds), 0))
 	if err == nil && s.retirement.begin(time.Now()) {
 		s.log.Info("site taken over by another process; serving the remaining visitors until idle", "destination", s.b32, "timeout", idleTimeout.String())

@@ -106,7 +106,7 @@ func (c *routerChange) apply(s *Site) error {
 		names = append(names, r.Name)
 		delete(s.drains, r.Name)
 	}
-	if len(names)+len(c.add) == 0 {
+	if len(names)+len(c.add) == 0 || s.node == nil { // in a cluster the machine runs the frontends
 		return nil
 	}
 	return s.wrap(s.node.ChangeRouters(s.cfg.adapt(routersOf(c.add)), names...))

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -28,7 +29,9 @@ type Site struct {
 	drainLimit backend.Duration
 	log        *slog.Logger
 	set        *daemon.Set
-	node       *onelease.Node
+	node       *onelease.Node   // nil in a cluster
+	member     *machine.Backend // nil without a cluster
+	running    runningSite      // node or member
 	since      time.Time
 	b32        string
 	view       View
@@ -56,6 +59,12 @@ type Site struct {
 
 	mu  sync.Mutex
 	cfg SiteConfig
+}
+
+// A runningSite is a started site's parts.
+type runningSite interface {
+	Done() <-chan struct{}
+	Close() error
 }
 
 // stopTimeout is added to the drain limit to get the timeout for stopping a site.
@@ -125,7 +134,7 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: s.keys, Dir: s.dir, Replaces: s.replaces, Routers: s.cfg.adapt(routers), Service: backend.ServiceFunc(s.serve), Logger: s.log,
 		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Names: s.cfg.Names,
-		Patience: time.Duration(s.drainLimit) + stopTimeout,
+		Patience: s.patience(),
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
 		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination but not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
@@ -133,18 +142,20 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	if err != nil {
 		return s.wrap(err)
 	}
-	s.b32 = s.node.Destination().Base32()
+	s.running, s.b32 = s.node, s.node.Destination().Base32()
 	s.view = View{Node: s.node, Destination: s.b32, Since: s.since}
 	return nil
 }
 
+func (s *Site) patience() time.Duration { return time.Duration(s.drainLimit) + stopTimeout }
+
 // close releases a Site that has not run.
 func (s *Site) close() error {
 	defer s.set.Close()
-	if s.node == nil {
+	if s.running == nil {
 		return nil
 	}
-	return s.node.Close()
+	return s.running.Close()
 }
 
 // stopped reports whether the site has run and is no longer served.
@@ -216,9 +227,19 @@ func (s *Site) run(ctx, abort context.Context) error {
 	defer s.logProgress(ctx)()
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	go s.watchVisitors(watching)
-	shutdown := daemon.Shutdown{Limit: s.drainLimit, Leave: func() { s.draining.Store(true) }, Set: s.set}
+	if s.node != nil {
+		go s.watchVisitors(watching)
+	}
+	shutdown := daemon.Shutdown{Limit: s.drainLimit, Leave: s.leave, Set: s.set}
 	return s.wrap(shutdown.Run(ctx, abort, s.runServices))
+}
+
+// leave begins a shutdown. In a cluster it directs new visitors to the other machines.
+func (s *Site) leave() {
+	s.draining.Store(true)
+	if s.member != nil {
+		daemon.Leave(s.member.Site)
+	}
 }
 
 // runServices runs the services until they return or ctx is canceled, and then stops all parts.
@@ -232,9 +253,9 @@ func (s *Site) runServices(ctx context.Context) error {
 		cancel(&backend.Ending{Limit: time.Duration(s.drainLimit)})
 	case <-ctx.Done():
 	case <-s.served:
-	case <-s.node.Done():
+	case <-s.running.Done():
 	}
-	err := s.node.Close()
+	err := s.running.Close()
 	select {
 	case <-s.served: // the Node may have been closed before it received the error
 		err = cmp.Or(err, s.serviceErr)

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/lib/mirror"
 )
 
 // A Status is the status of a Process: its first site's status, and a list of all sites if there is
@@ -24,6 +25,8 @@ import (
 type Status struct {
 	Parts
 	Sites []SiteStatus `json:"sites,omitempty"`
+	// Overview describes the machines and Destinations of a cluster.
+	Overview *watch.Overview `json:"overview,omitempty"`
 }
 
 // Parts holds the status of each part of a site, as if that part ran alone.
@@ -47,7 +50,12 @@ type SiteStatus struct {
 }
 
 func (s *Site) state() *state {
-	st := s.view.state()
+	var st *state
+	if s.member != nil {
+		st = newState(mirror.Copy[onelease.Status](s.member.Status()))
+	} else {
+		st = s.view.state()
+	}
 	st.draining, st.retired = s.draining.Load(), s.retirement.status()
 	if st.retired != nil { // the frontends of publish-only routers have stopped
 		st.Frontends = slices.DeleteFunc(st.Frontends, func(f frontend.Status) bool { return f.Publisher && !f.Member })
@@ -88,8 +96,10 @@ type state struct {
 	retired  *Retirement // nil while the site publishes
 }
 
-func (v *View) state() *state {
-	s := &state{Status: v.Node.Status(), at: time.Now()}
+func (v *View) state() *state { return newState(v.Node.Status()) }
+
+func newState(status onelease.Status) *state {
+	s := &state{Status: status, at: time.Now()}
 	s.Leader = cmp.Or(s.Leader, &controlpb.Status{})
 	return s
 }
@@ -130,19 +140,29 @@ func (v *View) snapshotOf(st *state, set *daemon.Set) *admin.Snapshot {
 	checkRoles(snap, st.Frontends)
 	st.retired.addCheck(snap, st.at)
 	backendwatch.CheckFrontends(snap, st.Backend.Frontends)
-	set.Watch(snap, status.Backend.Services)
-	backendwatch.Measure(snap, st.Backend, st.draining)
 	if st.Leader.GetLeader() { // otherwise the counters would drop to 0, and later jump back
 		watch.MeasureLeader(snap, st.Leader)
 	}
-	for _, f := range st.Frontends {
-		snap.Join(watch.Frontend(f, nil, st.at), f.Name)
-	}
+	addParts(snap, st, set, status.Backend.Services)
 	return snap
 }
 
+// addParts adds the checks of the services, and the metrics of the backend and the frontends.
+func addParts(snap *admin.Snapshot, st *state, set *daemon.Set, services []daemon.ServiceStatus) {
+	set.Watch(snap, services)
+	backendwatch.Measure(snap, st.Backend, st.draining)
+	for _, f := range st.Frontends {
+		snap.Join(watch.Frontend(f, nil, st.at), f.Name)
+	}
+}
+
 func (s *Site) watch() *admin.Snapshot {
-	snap := s.view.snapshotOf(s.state(), s.set)
+	var snap *admin.Snapshot
+	if s.member != nil {
+		snap = s.memberSnapshot(s.state())
+	} else {
+		snap = s.view.snapshotOf(s.state(), s.set)
+	}
 	if s.stopped() {
 		snap.Checks = nil
 		snap.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))
@@ -162,11 +182,15 @@ func (p *Process) Watch() *admin.Snapshot {
 	for _, r := range p.routers.embedded() {
 		routerd.AddEmbedded(shared, r.Name, r.Own.Running)
 	}
+	var overview *watch.Overview
+	if p.machine != nil {
+		overview = watch.AddCluster(shared, p.machine.Node().Nodes(), time.Now())
+	}
 	var status Status
 	for i, s := range sites {
 		part := s.watch()
 		for _, c := range shared.Checks {
-			if !c.OK && s.name != "" { // so that the view of one site shows the problem
+			if !c.OK && s.name != "" && (overview == nil || !c.Advisory) { // so that the view of one site shows the problem
 				part.Checks = append(part.Checks, c)
 			}
 		}
@@ -183,6 +207,7 @@ func (p *Process) Watch() *admin.Snapshot {
 		snap.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
 	}
 	snap.JoinSite("", shared)
+	status.Overview = overview
 	snap.Status = status
 	return snap
 }
@@ -214,12 +239,9 @@ func checkLeader(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 
 // checkRoles adds the routers' checks. The site is ready while a member and a publisher are up.
 func checkRoles(snap *admin.Snapshot, frontends []frontend.Status) {
+	checkRouters(snap, frontends)
 	members, publishers := 0, 0
 	for _, f := range frontends {
-		snap.Advise("router "+f.Name, f.RouterUp, "session held", "no session: "+orConnecting(f.RouterError))
-		if f.Draining {
-			snap.Advise("drain "+f.Name, false, "", watch.OutOfService(f.DrainUntil))
-		}
 		if f.RouterUp && f.Member && !f.Refuge {
 			members++
 		}
@@ -228,6 +250,16 @@ func checkRoles(snap *admin.Snapshot, frontends []frontend.Status) {
 		}
 	}
 	snap.NeedRoles(members, publishers)
+}
+
+// checkRouters adds an advisory check for each router, and for each drain.
+func checkRouters(snap *admin.Snapshot, frontends []frontend.Status) {
+	for _, f := range frontends {
+		snap.Advise("router "+f.Name, f.RouterUp, "session held", "no session: "+orConnecting(f.RouterError))
+		if f.Draining {
+			snap.Advise("drain "+f.Name, false, "", watch.OutOfService(f.DrainUntil))
+		}
+	}
 }
 
 func orConnecting(text string) string {
@@ -291,6 +323,9 @@ func (p *progress) log(st *state) {
 		if f.Member && !f.Refuge {
 			members++
 		}
+	}
+	if p.site.member != nil { // the other machines' routers serve too
+		members = max(members, st.Leader.GetMerged().GetRouters())
 	}
 	m := st.Leader.GetMerged()
 	if m == nil || st.StoreErr != nil || st.Own != nil && st.Own.Unreachable != nil {

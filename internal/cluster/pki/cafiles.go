@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"time"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -21,6 +22,23 @@ func (ca *CA) SaveSealed(dir string, s Seal) error {
 		return fmt.Errorf("save CA: %w", err)
 	}
 	return nil
+}
+
+// SaveCredentials creates a key and a certificate for id, and writes them to dir.
+func (ca *CA) SaveCredentials(id Identity, dir string) error {
+	key, err := NewKey()
+	if err != nil {
+		return err
+	}
+	cert, err := ca.Issue(id, key.Public(), DefaultLife, time.Now())
+	if err != nil {
+		return err
+	}
+	creds, err := NewCredentials(key, cert, ca.CertPEM())
+	if err != nil {
+		return err
+	}
+	return creds.Save(dir)
 }
 
 // SaveAuthority writes the result of another balancer's MarshalSealed to dir. A balancer of an
@@ -42,6 +60,19 @@ func SaveAuthority(dir string, b []byte) error {
 		return fmt.Errorf("save CA: %w", err)
 	}
 	return nil
+}
+
+// ReadAuthority returns the files that SaveSealed has written, in the format of MarshalSealed.
+func ReadAuthority(dir string) ([]byte, error) {
+	cert, err := readSmall(filepath.Join(dir, caCertFile))
+	if err != nil {
+		return nil, fmt.Errorf("read CA: %w", err)
+	}
+	key, err := readSecret(filepath.Join(dir, caSealedFile))
+	if err != nil {
+		return nil, fmt.Errorf("read CA: %w", err)
+	}
+	return append(cert, key...), nil
 }
 
 // LoadSealed reads the files that SaveSealed writes. It returns ErrInvalid, ErrSealed,

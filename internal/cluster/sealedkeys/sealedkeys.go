@@ -1,6 +1,6 @@
 // Package sealedkeys encrypts a cluster's secrets under the signing key of its first Destination:
-// the CA's key, and the keys of added Destinations. Whoever has the first Destination's keys can
-// therefore open a balancer's directory or a backup, and nobody else can.
+// the CA's key, and the keys of added Destinations. The first Destination's keys are therefore
+// necessary and sufficient to open a balancer's directory or a backup.
 //
 // The keys of an added Destination are never in Raft. Each balancer stores them in
 // destinations/B32.sealed. A file is a format byte, a random nonce, and the private key file

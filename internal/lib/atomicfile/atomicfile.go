@@ -36,6 +36,15 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 	return syncDir(filepath.Dir(path))
 }
 
+// Move renames a file or directory and syncs its new directory, so that moves survive a power
+// failure in the order in which they were made.
+func Move(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(to))
+}
+
 // Remove removes a file and syncs its directory, so that the removal survives a power failure.
 func Remove(path string) error {
 	if err := os.Remove(path); err != nil {

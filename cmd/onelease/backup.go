@@ -1,0 +1,264 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/raftstate"
+)
+
+func backupCommand() *cobra.Command {
+	var (
+		access  accessFlags
+		control string
+	)
+	cmd := &cobra.Command{
+		Use:   "backup FILE --dir DIR",
+		Short: "Write the state of running sites or of a cluster to a file",
+		Long: `Backup writes the state of "onelease up" or of a cluster to a new file, and verifies it. The
+file has the drains, policies and LeaseSet counters, a cluster's CA, and the keys of all sites but
+the first. The first site's keys encrypt the other keys.
+
+To restore everything you need the backup and the first site's key file. If a cluster stores
+its keys with a passphrase or an identity, that is enough instead of the key file. Configuration
+files, plugins and the sites' content are not in the backup.`,
+		Example: `  onelease backup onelease-$(date +%F).backup --dir site-1`,
+		Args:    oneArg("file"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := access.check(cmd); err != nil {
+				return err
+			}
+			if _, err := nodedir.Read(access.dir); errors.Is(err, fs.ErrNotExist) {
+				return backupSingle(cmd, &access, cmp.Or(control, daemon.ControlPath(access.dir)), args[0])
+			}
+			if control != "" {
+				return wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
+			}
+			return backupCluster(cmd, &access, args[0])
+		},
+	}
+	access.add(cmd)
+	cmd.Flags().Lookup("dir").Usage = "`directory` of onelease up, or of an operator or a balancer of a cluster"
+	cmd.Flags().StringVar(&control, "control", "", "`path` of the control socket of onelease up, if that is not in --dir")
+	return cmd
+}
+
+func backupCluster(cmd *cobra.Command, access *accessFlags, path string) error {
+	var info raftstate.BackupInfo
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		return writeNew(path, func(w io.Writer) (err error) {
+			info, err = leader.BackupTo(ctx, w)
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Backed up the state of cluster %s from balancer %s: entry %d, term %d.\n",
+		info.Cluster, info.Node, info.Index, info.Term)
+	return err
+}
+
+// backupSingle backs up the "onelease up" process at a control socket.
+func backupSingle(cmd *cobra.Command, access *accessFlags, control, path string) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), access.timeout)
+	defer cancel()
+	file, err := upd.Backup(ctx, control)
+	if errors.Is(err, daemon.ErrNotRunning) {
+		return fmt.Errorf("%s is not the directory of a node, and onelease up is not running there: start it, or give the --dir that it uses: %w", access.dir, err)
+	}
+	if err != nil {
+		return err
+	}
+	backup, err := raftstate.ReadBackup(bytes.NewReader(file))
+	if err == nil {
+		err = writeNew(path, backup.Write)
+	}
+	if err != nil {
+		return err
+	}
+	dest, _, err := i2p.ParseDestination(backup.Origin.GetDestination())
+	if err == nil {
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Backed up %s. To restore the backup you also need the key file of %s.\n",
+			counted(uint32(len(backup.State.Destinations)), "site"), dest.Base32())
+	}
+	return err
+}
+
+// writeNew atomically creates a file that must not exist yet.
+func writeNew(path string, write func(io.Writer) error) error {
+	if _, err := os.Lstat(path); err == nil {
+		return fmt.Errorf("%s already exists: give a new file", path)
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	err = write(f)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	return os.Link(f.Name(), path) // does not replace a file that another process has created in the meantime
+}
+
+// restoreFlags holds the flags of the restore command.
+type restoreFlags struct {
+	access  accessFlags
+	offline bool
+	keys    string
+	secret  secretFlags
+	into    machine.Restoration
+}
+
+func restoreCommand() *cobra.Command {
+	var f restoreFlags
+	cmd := &cobra.Command{
+		Use:   "restore FILE --dir DIR",
+		Short: "Restore a backup into a new directory, or into a running cluster",
+		Long: `Restore creates --dir from a backup and the first site's key file or the passphrase, after
+everything was lost. Make sure that the lost machines never return. Then run "onelease up" or
+"onelease balancer" with that directory.
+
+A cluster begins again with one balancer, which has the name and address of the one that made
+the backup unless you give others. Invite the other machines and balancers again. Frontends and
+backends that have survived keep their certificates.
+
+With the directory of a running cluster's node, restore replaces that cluster's state. The
+balancers stay members, and LeaseSet counters never go back. Unused tokens become invalid. A
+backup that lacks a current Destination is refused.`,
+		Example: `  onelease restore onelease-2030-01-31.backup --dir site-1 --keys site.dat
+  onelease restore onelease-2030-01-31.backup --dir b1 --passphrase-file passphrase --address 10.0.1.1:7660
+  onelease restore onelease-2030-01-31.backup --dir b1    # while the cluster runs`,
+		Args: oneArg("file"),
+		RunE: f.run,
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&f.offline, "offline", false, "restore into the directory of a stopped balancer that has its files but no state")
+	flags.StringVar(&f.keys, "keys", "", "for a new directory: the first site's private key `file`")
+	flags.StringVar(&f.into.Name, "name", "", "for a cluster's new directory: the balancer's `name`")
+	flags.StringVar(&f.into.Address, "address", "", "for a cluster's new directory: `host:port` at which other nodes reach the balancer")
+	f.secret.add(cmd)
+	f.access.add(cmd)
+	flags.Lookup("dir").Usage = "new `directory`, or that of a cluster's operator or balancer"
+	return cmd
+}
+
+func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
+	if err := needDir(cmd); err != nil {
+		return err
+	}
+	backup, err := readBackup(args[0])
+	if err != nil {
+		return err
+	}
+	forNewDir := slices.ContainsFunc([]string{"keys", "name", "address", "passphrase-file", "passphrase-fd", "identity-file"}, cmd.Flags().Changed)
+	switch _, err := nodedir.Read(f.access.dir); {
+	case errors.Is(err, fs.ErrNotExist) || forNewDir || machine.IsSingle(backup):
+		return f.restoreNew(cmd, backup)
+	case f.offline:
+		return restoreOffline(cmd, f.access.dir, backup)
+	}
+	return restore(cmd, &f.access, args[0], backup)
+}
+
+// restoreNew creates a directory from a backup.
+func (f *restoreFlags) restoreNew(cmd *cobra.Command, backup *raftstate.Backup) (err error) {
+	r := &f.into
+	r.Dir, r.Backup = f.access.dir, backup
+	if f.keys != "" {
+		if r.Keys, err = readKeys(f.keys); err != nil {
+			return err
+		}
+	}
+	if r.Secret, err = f.secret.read(cmd); err != nil {
+		return err
+	}
+	if r.Keys == nil && r.Secret == nil && len(backup.Origin.GetSealedKeys()) > 0 && atTerminal() {
+		if r.Secret, err = askPassphrase(cmd); err != nil {
+			return err
+		}
+	}
+	if err := r.Run(); err != nil {
+		return startError(cmd, err)
+	}
+	out, dir := cmd.OutOrStdout(), userfile.Quote(r.Dir)
+	created := backup.Created.UTC().Format("2006-01-02 15:04:05 MST")
+	if machine.IsSingle(backup) {
+		_, err = fmt.Fprintf(out, "Restored the backup of %s. Next, with your routers and services:\n  onelease up --dir %s\n", created, dir)
+		return err
+	}
+	fmt.Fprintf(out, restoredFormat, backup.Node, created)
+	if r.NewCA {
+		fmt.Fprintln(out, "The backup lacks the cluster's CA, so there is a new one: all other nodes must join again.")
+	}
+	switch {
+	case backup.Origin.GetFirstSite() != "":
+		_, err = fmt.Fprintf(out, "Next, with your routers and services:\n  onelease up --dir %s --cluster %s%s\n", dir, r.Address, f.secret.args())
+	case r.Secret == nil:
+		_, err = fmt.Fprintf(out, "Next:\n  onelease balancer --dir %[1]s\n  onelease cluster unlock --dir %[1]s --keys %s\n", dir, userfile.Quote(f.keys))
+	default:
+		_, err = fmt.Fprintf(out, "Next:\n  onelease balancer --dir %s%s\n", dir, f.secret.args())
+	}
+	return err
+}
+
+func readBackup(path string) (*raftstate.Backup, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	backup, err := raftstate.ReadBackup(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return backup, nil
+}
+
+const restoredFormat = "Restored the backup that balancer %s made at %s.\n"
+
+func restore(cmd *cobra.Command, access *accessFlags, path string, backup *raftstate.Backup) error {
+	file, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	err = access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		_, err := leader.RestoreFrom(ctx, file)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), restoredFormat, backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"))
+	return err
+}
+
+func restoreOffline(cmd *cobra.Command, dir string, backup *raftstate.Backup) error {
+	if err := cluster.RestoreDir(dir, backup); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), restoredFormat+"Next:\n  onelease balancer --dir %s\n",
+		backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"), userfile.Quote(dir))
+	return err
+}

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/testkit"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+)
+
+// lose kills the machine and empties its disk.
+func (m *upMachine) lose() {
+	m.process.kill()
+	testkit.Check(m.t, os.RemoveAll(m.dir))
+}
+
+// keepKeys returns a copy of the main site's key file outside the machine's directory.
+func (m *upMachine) keepKeys() string {
+	return secretFile(m.t, string(ct.Must(os.ReadFile(filepath.Join(m.dir, onelease.KeysFile)))))
+}
+
+// TestRestoreSingle restores two sites and a drain from a backup and one key file.
+func TestRestoreSingle(t *testing.T) {
+	w := newEdgeWorld(t)
+	m := newUpMachine(t, edgeTable("a", w.a)+edgeTable("b", w.b)+siteTable("blog", page(t, "blog")), "home")
+	m.run()
+	ct.Await(t, "the drain of router b to be accepted", func() bool { return try(t, "", "drain", "b", "--dir", m.dir).code == 0 })
+	home, blog := destinationIn(m.dir), destinationIn(m.dir, "sites", "blog")
+	backup, keys := filepath.Join(t.TempDir(), "site.backup"), m.keepKeys()
+	do(t, "backup", backup, "--dir", m.dir)
+	m.lose()
+
+	fails(t, exitUsage, []string{"--keys"}, "", "restore", backup, "--dir", m.dir)
+	fails(t, exitUsage, []string{"not the backup's first site"}, "", "restore", backup, "--dir", m.dir, "--keys", keyFile(t))
+	do(t, "restore", backup, "--dir", m.dir, "--keys", keys)
+	fails(t, exitUsage, []string{"restore into a new directory"}, "", "restore", backup, "--dir", m.dir, "--keys", keys)
+	m.run()
+	w.awaitPages(home, "home")
+	w.awaitPages(blog, "blog")
+	awaitStatus(t, m.dir, "drain b")
+}
+
+// TestRestoreMachines follows docs/cluster.md after all machines of a cluster were lost.
+func TestRestoreMachines(t *testing.T) {
+	w := newEdgeWorld(t)
+	blogTable := siteTable("blog", page(t, "blog"))
+	old := newUpMachine(t, edgeTable("a", w.a)+blogTable, "home")
+	old.runInCluster()
+	awaitStatus(t, old.dir, "up is ready")
+	home, blog := destinationIn(old.dir), destinationIn(old.dir, "sites", "blog")
+	backup, keys := filepath.Join(t.TempDir(), "site.backup"), old.keepKeys()
+	do(t, "backup", backup, "--dir", old.dir)
+	old.lose()
+
+	one, two := newUpMachine(t, edgeTable("a", w.a)+blogTable, "home"), newUpMachine(t, edgeTable("a", w.b)+blogTable, "home")
+	if out := do(t, "restore", backup, "--dir", one.dir, "--keys", keys, "--address", one.address); !strings.Contains(out, "--cluster "+one.address) {
+		t.Errorf("restore printed %q, want the command that starts the machine", out)
+	}
+	one.runInCluster()
+	two.runInCluster("--join", one.invite(1))
+	w.awaitPages(home, "home")
+	w.awaitPages(blog, "blog")
+	awaitStatus(t, two.dir, "up is ready")
+	two.awaitPassed("machines") // the lost machine is not missed
+}
+
+// TestRestoreBalancer restores a cluster of separate processes from a backup and the identity alone.
+// A surviving operator keeps its access, and a removed one does not regain it.
+func TestRestoreBalancer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	t.Parallel()
+	s := newSite(t)
+	s.join("operator", "kept")
+	s.join("operator", "removed")
+	s.cluster("remove", "removed", "--role", "operator")
+	s.cluster("destination", "add", "shop", "--keys", keyFile(t))
+	backup := filepath.Join(t.TempDir(), "site.backup")
+	do(t, "backup", backup, "--dir", s.nodeDir("b1"))
+	s.kill("b1")
+	testkit.Check(t, os.RemoveAll(s.nodeDir("b1")))
+
+	fails(t, exitUsage, []string{"--passphrase-file"}, "", "restore", backup, "--dir", s.nodeDir("b1"))
+	fails(t, exitUsage, []string{"does not open"}, "", "restore", backup, "--dir", s.nodeDir("b1"), "--passphrase-file", secretFile(t, "not the secret of this cluster"))
+	do(t, "restore", backup, "--dir", s.nodeDir("b1"), "--identity-file", s.identity)
+	s.start("b1")
+	if list := do(t, "cluster", "destination", "list", "--dir", s.nodeDir("kept")); !strings.Contains(list, "shop") {
+		t.Errorf("Destinations after the restore:\n%s\nwant shop among them", list)
+	}
+	do(t, "cluster", "invite", "--dir", s.nodeDir("kept"), "--role", "backend", "--name", "web", "--destination", "shop") // needs the keys of shop
+	fails(t, exitFailed, []string{"was removed"}, "", "cluster", "members", "--dir", s.nodeDir("removed"))
+}

@@ -1,0 +1,22 @@
+package daemon
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+)
+
+// Digest returns a short hash of the services' names, kinds and settings, with which the leader
+// finds backends that serve one Destination differently. It ignores the order of the services, and
+// where their programs and settings files are.
+func Digest(services []Service) string {
+	var all []string
+	for _, s := range services {
+		settings, _ := s.mergeSettings("") // a Set has accepted them
+		all = append(all, fmt.Sprintf("%q %q %q", s.Called(), s.Builtin, settings))
+	}
+	slices.Sort(all)
+	sum := sha256.Sum256(fmt.Append(nil, all))
+	return hex.EncodeToString(sum[:16])
+}

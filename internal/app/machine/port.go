@@ -1,0 +1,120 @@
+package machine
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/memconn"
+)
+
+// forwardTimeout is how long a backend may take to name a member, and the member to accept it.
+const forwardTimeout = 5 * time.Second
+
+// A port is the machine's only listener. The balancer accepts all connections, and returns those
+// that are meant for a frontend or a backend: see dialer.Member.
+type port struct {
+	address  string
+	log      *slog.Logger
+	tcp      net.Listener
+	balancer *memconn.Listener // receives the connections of tcp and of this process
+	done     chan struct{}     // closed when tcp no longer accepts
+
+	mu      sync.Mutex
+	members map[target]*memconn.Listener
+}
+
+// A target identifies a member on this machine. destination is as in pki.Identity.
+type target struct {
+	role              pki.Role
+	name, destination string
+}
+
+func listen(address, local string, log *slog.Logger) (*port, error) {
+	tcp, err := net.Listen("tcp", local)
+	if err != nil {
+		return nil, fmt.Errorf("listen for other machines: %w", err)
+	}
+	p := &port{
+		address: address, log: log, tcp: accept.WithRetry(tcp, log), balancer: memconn.Listen(address),
+		done: make(chan struct{}), members: map[target]*memconn.Listener{},
+	}
+	go p.accept()
+	return p, nil
+}
+
+func (p *port) accept() {
+	defer close(p.done)
+	for {
+		conn, err := p.tcp.Accept()
+		if err != nil {
+			return
+		}
+		if p.balancer.Hand(context.Background(), conn) != nil {
+			conn.Close()
+		}
+	}
+}
+
+// dial connects to another machine, or in memory to this one, whose own address may be unreachable
+// from behind a NAT.
+func (p *port) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if addr == p.address {
+		return p.balancer.Dial(ctx)
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+// open returns the listener of a member, replacing any earlier one.
+func (p *port) open(t target) net.Listener {
+	ln := memconn.Listen(p.address)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.members[t] = ln
+	return remoteListener{ln}
+}
+
+// A remoteListener has an address that is not local, so that a frontend requires TLS on it.
+type remoteListener struct{ net.Listener }
+
+func (remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
+
+// forward implements cluster.Config.Forward. A backend reaches only the backend of its own
+// Destination.
+func (p *port) forward(conn net.Conn, client tls.ConnectionState) {
+	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout)
+	defer cancel()
+	conn.SetReadDeadline(time.Now().Add(forwardTimeout))
+	role, name, err := dialer.ReadTarget(conn)
+	conn.SetReadDeadline(time.Time{})
+	t := target{role: role, name: name}
+	if caller, _ := pki.PeerIdentity(client); role == pki.Backend {
+		t.destination = caller.Destination
+	}
+	p.mu.Lock()
+	ln := p.members[t]
+	p.mu.Unlock()
+	if err == nil && ln == nil {
+		err = fmt.Errorf("no %.20q named %.80q runs on this machine", role, name)
+	}
+	if err == nil {
+		err = ln.Hand(ctx, conn)
+	}
+	if err != nil {
+		p.log.Debug("cannot forward connection", "addr", conn.RemoteAddr(), "err", err)
+		conn.Close()
+	}
+}
+
+func (p *port) close() {
+	p.tcp.Close()
+	p.balancer.Close()
+	<-p.done
+}

@@ -1,0 +1,42 @@
+package upd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
+)
+
+// A backupResponse holds the content of a backup file. It has no unencrypted keys.
+type backupResponse struct {
+	File []byte `json:"file"`
+}
+
+// serveBackup responds with a backup of all sites. The process makes it, because only the process
+// knows where their key files are.
+func (p *Process) serveBackup(w http.ResponseWriter, _ *http.Request) {
+	if p.machine != nil {
+		daemon.Answer(w, nil, errors.New("the backup of a cluster is made by its leader: give the machine's --dir"))
+		return
+	}
+	var sites []machine.Site
+	for _, s := range p.Sites() {
+		sites = append(sites, machine.Site{Name: s.name, Dir: s.dir, Keys: s.keys})
+	}
+	var file bytes.Buffer
+	backup, err := machine.BackupSingle(sites)
+	if err == nil {
+		err = backup.Write(&file)
+	}
+	daemon.Answer(w, backupResponse{file.Bytes()}, err)
+}
+
+// Backup returns the content of a backup file from the process with that control socket.
+func Backup(ctx context.Context, control string) ([]byte, error) {
+	var response backupResponse
+	err := daemon.Command(ctx, control, http.MethodGet, "/backup", &response)
+	return response.File, err
+}

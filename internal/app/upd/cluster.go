@@ -1,0 +1,211 @@
+package upd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/raftstate"
+)
+
+// ClusterSettings make the process one machine of a cluster: see package machine.
+type ClusterSettings struct {
+	Cluster        string `toml:"cluster" value:"host:port" example:"10.0.0.1:7660" comment:"host:port at which other machines reach this one; makes the sites a cluster"`
+	Join           string `toml:"join" value:"file" example:"/etc/onelease/token" comment:"with cluster: file with a token for the role node; read at the first start only"`
+	Name           string `toml:"name" example:"east" comment:"with cluster: name of this machine; by default a random one"`
+	Listen         string `toml:"listen" value:"host:port" example:"0.0.0.0:7660" comment:"with cluster: host:port to listen on, if not that of cluster"`
+	Preset         string `toml:"preset" example:"wan" comment:"with cluster: Raft timing, the same on all machines: lan (the default) or wan"`
+	PassphraseFile string `toml:"passphrase-file" value:"file" example:"/etc/onelease/passphrase" comment:"with cluster: file with a passphrase that encrypts the stored keys; mode 0600"`
+}
+
+// maxMachineName leaves room for a router's name in the name of a frontend.
+const maxMachineName = 24
+
+// checkCluster validates the cluster settings, and refuses other settings that a cluster cannot
+// honor.
+func (c *Config) checkCluster() error {
+	for _, setting := range [][2]string{{"join", c.Join}, {"name", c.Name}, {"listen", c.Listen}, {"preset", c.Preset}, {"passphrase-file", c.PassphraseFile}} {
+		if key := setting[0]; c.Cluster == "" && setting[1] != "" {
+			return tomlconf.At(fmt.Errorf("--%s requires --cluster: give the host:port at which other machines reach this one", key), key)
+		}
+	}
+	switch {
+	case c.Cluster == "":
+		return nil
+	case site.CheckAdvertised(c.Cluster) != nil || strings.HasSuffix(c.Cluster, ":0"):
+		return tomlconf.At(fmt.Errorf("--cluster %q: want the host:port at which other machines reach this one; to listen on another address, add --listen", c.Cluster), "cluster")
+	case c.Name != "" && (!frontend.ValidName(c.Name) || len(c.Name) > maxMachineName || strings.Contains(c.Name, ".")):
+		return tomlconf.At(fmt.Errorf(`--name %q: want 1 to %d of a-z, 0-9, "_" and "-"`, c.Name, maxMachineName), "name")
+	case c.Preset != "" && c.Preset != "lan" && c.Preset != "wan":
+		return tomlconf.At(fmt.Errorf("--preset %q: want lan or wan", c.Preset), "preset")
+	case c.Replaces != "":
+		return tomlconf.At(errors.New("--replaces cannot be combined with --cluster: move the sites first, and then start the new directory with --cluster"), "replaces")
+	}
+	for _, name := range c.routerNames() {
+		if !frontend.ValidName(strings.Repeat("m", maxMachineName) + "." + name) {
+			return tomlconf.At(fmt.Errorf("router %q: in a cluster the name is too long: %w", name, routers.ErrName), "cluster")
+		}
+	}
+	for _, s := range c.sites() {
+		if _, err := s.clusterTunnels(len(c.OwnRouters) > 0); err != nil {
+			return tomlconf.At(fmt.Errorf("site %s: %w", cmp.Or(s.Name, MainSite), err), "cluster")
+		}
+	}
+	return nil
+}
+
+func (c *Config) routerNames() (names []string) {
+	for _, r := range c.Embedded {
+		names = append(names, r.Name)
+	}
+	for _, r := range c.OwnRouters {
+		names = append(names, r.Name)
+	}
+	for _, r := range c.Routers {
+		names = append(names, r.Name)
+	}
+	return names
+}
+
+// clusterTunnels expresses t as a cluster's policy, which has one length for both directions and
+// no variance.
+func (t *TunnelSettings) clusterTunnels(ownRouters bool) (machine.Tunnels, error) {
+	hops, tunnels, leases := cmp.Or(t.InboundLength, t.Hops), cmp.Or(t.OutboundQuantity, t.Tunnels), t.Leases
+	switch {
+	case t.InboundVariance != 0 || t.OutboundVariance != 0:
+		return machine.Tunnels{}, errors.New("a cluster's tunnels have no variance: remove inbound-variance and outbound-variance")
+	case hops != cmp.Or(t.OutboundLength, t.Hops):
+		return machine.Tunnels{}, errors.New("a cluster's tunnels have one length: replace inbound-length and outbound-length with hops")
+	case ownRouters:
+		leases = cmp.Or(t.InboundQuantity, leases, mimic.Tunnels)
+	case tunnels != cmp.Or(t.InboundQuantity, t.Tunnels):
+		return machine.Tunnels{}, errors.New("in a cluster, stock routers build as many tunnels in each direction: replace inbound-quantity and outbound-quantity with tunnels")
+	}
+	return machine.Tunnels{Tunnels: uint32(tunnels), Hops: int32(hops), Leases: uint32(leases), SelectHops: t.SelectHops, Gateways: uint32(t.Gateways)}, nil
+}
+
+// maxToken is an upper bound on the size of a token file, in bytes.
+const maxToken = 64 << 10
+
+// readToken reads the file of Join.
+func (c *ClusterSettings) readToken() (*pki.Token, error) {
+	content, err := userfile.Read(c.Join, maxToken, "token")
+	if err != nil {
+		return nil, userfile.Mistake(fmt.Errorf("--join: %w", err))
+	}
+	token, err := pki.ParseToken(string(userfile.Text(content)))
+	if err == nil && token.Node.Role != pki.Machine {
+		err = fmt.Errorf("the token is for a %s: create one with \"onelease cluster invite --role node\"", token.Node.Role)
+	}
+	if err != nil {
+		return nil, userfile.Mistake(fmt.Errorf("--join %s: %w", c.Join, err))
+	}
+	return token, nil
+}
+
+// startMachine starts the balancer of a cluster.
+func (p *Process) startMachine() (err error) {
+	c := &p.cfg
+	config := machine.Config{
+		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Preset: raftstate.LAN(), Logger: p.log,
+		Sites: c.machineSites(p.sites), Routers: c.routerNames(), OwnRouters: len(c.OwnRouters) > 0,
+	}
+	if c.Preset == "wan" {
+		config.Preset = raftstate.WAN()
+	}
+	if c.Join != "" {
+		config.Token = c.readToken
+	}
+	if c.PassphraseFile != "" {
+		if config.Secret, err = keystore.PassphraseFile(c.PassphraseFile); err != nil {
+			return userfile.Mistake(err)
+		}
+	}
+	p.machine, err = machine.Start(context.Background(), config)
+	return err
+}
+
+// machineSites describes sites for package machine.
+func (c *Config) machineSites(sites []*Site) (all []machine.Site) {
+	for _, s := range sites {
+		tunnels, _ := s.cfg.clusterTunnels(len(c.OwnRouters) > 0) // checkCluster has accepted them
+		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, Tunnels: tunnels})
+	}
+	return all
+}
+
+// changeFrontends stops and starts the frontends of a machine's routers.
+func (p *Process) changeFrontends(change *routerChange) (err error) {
+	for _, r := range change.remove {
+		err = errors.Join(err, p.machine.StopFrontend(r.Name))
+	}
+	for _, r := range change.add {
+		err = errors.Join(err, p.machine.StartFrontend(mirror.Copy[site.Router](r.Router)))
+	}
+	return err
+}
+
+// leaderTimeout is how long a site that is new to this machine waits for the cluster's leader.
+const leaderTimeout = time.Minute
+
+// startInCluster is like Site.start, for a machine of a cluster.
+func (p *Process) startInCluster(s *Site) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), leaderTimeout)
+	defer cancel()
+	config := p.cfg.machineSites([]*Site{s})[0]
+	if err := makeDir(s.dir); err != nil {
+		return s.wrap(err)
+	}
+	s.member, err = p.machine.StartBackend(ctx, config, site.Spec{
+		Backends: []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, ReloadPlugin: s.set.ReloadPlugin,
+		Visitors: site.Visitors(s.cfg.Visitors), Names: site.Names(s.cfg.Names), Patience: s.patience(), Logger: s.log,
+		Balancer: balancer.Config{Policy: balancer.Policy{Hops: int(config.Tunnels.Hops)}}, AllowShorterTunnels: true,
+		SharedRouters: func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) },
+	})
+	if err != nil {
+		return s.wrap(err)
+	}
+	s.running, s.b32, s.newKeys = s.member, s.member.Destination().Base32(), p.machine.Generated(s.Name())
+	s.view = View{Destination: s.b32, Since: s.since}
+	s.announceServices()
+	return nil
+}
+
+// announceServices lets the cluster compare the site's services with those on other machines.
+func (s *Site) announceServices() {
+	if s.member != nil {
+		s.member.SetDigest(daemon.Digest(s.Services()))
+	}
+}
+
+// machineFailed returns a channel that is closed when the balancer of a cluster cannot continue.
+func (p *Process) machineFailed() <-chan struct{} {
+	if p.machine == nil {
+		return nil
+	}
+	return p.machine.Node().Failed()
+}
+
+// Machine returns the name of the machine in its cluster, or "" without a cluster.
+func (p *Process) Machine() string {
+	if p.machine == nil {
+		return ""
+	}
+	return p.machine.Name()
+}
