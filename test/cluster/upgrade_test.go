@@ -38,6 +38,10 @@ func TestRollingUpgrade(t *testing.T) {
 	w := newWorld(t, newLoopback(t, balancers), 3)
 	w.startTraffic()
 	ops := w.startOperators()
+	w.until(consensusTimeout, "the node list is replicated", func() bool {
+		reply, _ := w.listMembers()
+		return reply.GetFormat() >= ledger.NodesVersion
+	})
 	began := time.Now()
 	w.checkFormats(0)
 	for i, p := range w.balancers {

@@ -113,6 +113,7 @@ func TestAddedDestination(t *testing.T) {
 		return err == nil && response.Body.Close() == nil
 	})
 
+	testkit.Until(t, "the node list is replicated", func() bool { return len(local.Nodes()[0].Store().State().Nodes) > 0 })
 	state := local.Nodes()[0].Store().State()
 	if policy := state.Destination(shop.Hash()).Policy; state.Version != 5 || policy == nil || policy.OwnLife != 70*time.Second {
 		t.Errorf("state version = %d, policy of shop = %+v; want version 5, for the node list, and OwnLife 70s", state.Version, policy)
