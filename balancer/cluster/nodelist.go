@@ -296,8 +296,9 @@ func (l *nodeList) forget(ctx context.Context, id ledger.NodeID) (err error) {
 	if _, committed := l.node.store.State().Nodes[id]; committed {
 		_, err = l.node.store.Apply(ctx, ledger.RemoveNode(id))
 	}
-	list, _ := l.compile(true)
-	l.publish(list)
+	if list, _ := l.compile(true); list.GetLeader() == list.GetSource() {
+		l.publish(list)
+	}
 	return err
 }
 

@@ -22,7 +22,7 @@ import (
 // virtual time, how long the site would last if the majority were lost.
 func TestExpiryWithoutMajority(t *testing.T) {
 	t.Run("onelease", func(t *testing.T) {
-		runCluster(t, 3, 3, 1, func(t *testing.T, w *testCluster) {
+		runCluster(t, 3, 2, 1, func(t *testing.T, w *testCluster) {
 			checkExpiry(t, w.Cluster, func() error {
 				v := w.newVisitor()
 				defer v.Close()
