@@ -105,7 +105,7 @@ var plans = map[string]Plan{
 			{Of: "onelease backend --dir /var/lib/onelease/web", Before: []string{
 				"onelease cluster invite --dir /var/lib/onelease/b1 --role backend --name plugins > plugins.token",
 				"onelease cluster join --dir /var/lib/onelease/web --token-file plugins.token",
-				buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
+				"rm -r site", buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
 			}},
 			{Of: "go run ./examples/site", Before: []string{"mkdir public"}},
 			{Of: "onelease cluster destination add shop", Before: []string{"mkdir site-1", "onelease key generate site-1/destination.dat"}},
