@@ -1,19 +1,11 @@
 #!/usr/bin/env bash
 # Grows one site into a cluster of three machines with the four commands of docs/cluster.md, and
-# then kills each machine in turn. Every machine is an "onelease up" process on the loopback. By
-# default the routers belong to an embedded I2P network:
+# then kills each machine in turn. Every machine is an "onelease up" process on the loopback. Each
+# embeds an Onelease router that joins a private network, where a real machine would name its i2pd.
 #
 #	examples/ha-cluster/run.sh
 #
-# To use Onelease routers in a private network:
-#
-#	ROUTERS=own examples/ha-cluster/run.sh
-#
-# To use your own routers, give three I2CP addresses on this machine, and the HTTP proxy of a fourth:
-#
-#	ROUTERS="127.0.0.1:7654 127.0.0.1:7664 127.0.0.1:7674" PROXY=127.0.0.1:4444 examples/ha-cluster/run.sh
-#
-# ONELEASE names the program, which is otherwise built. PORT is the first of the 16 ports that the
+# ONELEASE names the program, which is otherwise built. PORT is the first of the four ports that the
 # script may use. KEEP=1 leaves the cluster running until Ctrl-C. The script leaves nothing behind.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -46,7 +38,7 @@ stop() {
 }
 
 cleanup() {
-	for name in "${!pid[@]}"; do stop "$name" KILL; done
+	for name in "${!pid[@]}"; do stop "$name" TERM; done
 	rm -rf "$dir"
 }
 trap cleanup EXIT
@@ -71,11 +63,9 @@ visit() {
 	echo "the site was fetched in $(((${EPOCHREALTIME/[.,]/} - began) / 1000)) ms"
 }
 
-# up N FLAGS...: starts machine N. Only its directory and its router differ from the others'.
+# up N FLAGS...: starts machine N. Only its directory differs from the others'.
 up() {
-	local router=(--router own --network "$dir/network.toml")
-	if [ "${ROUTERS:-}" != own ]; then router=(--router "a=${routers[$1 - 1]}"); fi
-	start "machine-$1" up --dir "$dir/site-$1" "${router[@]}" --site "$dir/www" --drain-limit 5s "${@:2}"
+	start "machine-$1" up --dir "$dir/site-$1" --router own --network "$dir/network.toml" --site "$dir/www" --drain-limit 5s "${@:2}"
 }
 
 if [ -n "${ONELEASE:-}" ]; then
@@ -86,20 +76,10 @@ else
 	(cd "$here/../.." && go build -o "$onelease" ./cmd/onelease)
 fi
 
-proxy=127.0.0.1:$((port + 13))
-if [ "${ROUTERS:-}" = own ]; then
-	say "a private network of Onelease routers"
-	start simnet simnet --network "$dir/network.toml" --http-proxy "$proxy"
-	await "network runs" cat "$dir/simnet.log"
-elif [ -n "${ROUTERS:-}" ]; then
-	read -r -a routers <<<"$ROUTERS"
-	proxy=${PROXY:?name the HTTP proxy to fetch through}
-else
-	say "an embedded network with three routers"
-	routers=("127.0.0.1:$((port + 10))" "127.0.0.1:$((port + 11))" "127.0.0.1:$((port + 12))")
-	start simnet simnet --i2cp "${routers[0]}" --i2cp "${routers[1]}" --i2cp "${routers[2]}" --http-proxy "$proxy"
-	await "network" cat "$dir/simnet.log"
-fi
+say "a private network"
+proxy=127.0.0.1:$port
+start simnet simnet --network "$dir/network.toml" --http-proxy "$proxy"
+await "network runs" cat "$dir/simnet.log"
 
 say "a site on one machine"
 mkdir "$dir/www"

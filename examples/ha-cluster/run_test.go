@@ -17,7 +17,7 @@ import (
 )
 
 // ports is the number of consecutive ports that the script uses, starting at PORT.
-const ports = 16
+const ports = 4
 
 // TestRun checks that the unmodified script succeeds and leaves no files or processes behind.
 func TestRun(t *testing.T) {
@@ -35,14 +35,9 @@ func TestRun(t *testing.T) {
 		}
 	}
 	onelease := programs.Build(t, "cmd/onelease")
-	t.Run("stock", func(t *testing.T) { run(t, onelease, "") })
-	t.Run("own", func(t *testing.T) { run(t, onelease, "own") })
-}
-
-func run(t *testing.T, onelease, routers string) {
 	tmp := t.TempDir()
 	script := exec.Command("bash", "run.sh")
-	script.Env = append(os.Environ(), "ONELEASE="+onelease, "ROUTERS="+routers, "TMPDIR="+tmp, "PORT="+strconv.Itoa(freePorts(t)))
+	script.Env = append(os.Environ(), "ONELEASE="+onelease, "TMPDIR="+tmp, "PORT="+strconv.Itoa(freePorts(t)))
 	script.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var out bytes.Buffer
 	script.Stdout, script.Stderr = &out, &out
