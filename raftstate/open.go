@@ -284,8 +284,8 @@ func (p Preset) configure(c *raft.Config) {
 	c.LeaderLeaseTimeout, c.CommitTimeout = p.LeaderLease, p.Commit
 }
 
-// newRaftLogger returns a logger for raft that writes to l. A missing log entry is routine: it is how
-// raft finds that a new member needs a snapshot.
+// newRaftLogger returns a logger for raft that writes to l. Raft reports a member that is down
+// several times a second. A missing log entry is how it finds that a new member needs a snapshot.
 func newRaftLogger(l *slog.Logger) hclog.Logger {
-	return hlog.New(cmp.Or(l, slog.Default()).With("component", "raft"), raft.ErrLogNotFound)
+	return hlog.NewQuiet(cmp.Or(l, slog.Default()).With("component", "raft"), raft.ErrLogNotFound)
 }

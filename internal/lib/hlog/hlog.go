@@ -7,28 +7,45 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 )
 
 // New returns a logger that writes to l. It uses a silent intercept logger with a sink, which needs
-// one method instead of the twenty of hclog.Logger. A message that reports one of the expected
-// errors is logged at debug level.
-func New(l *slog.Logger, expected ...error) hclog.Logger {
+// one method instead of the twenty of hclog.Logger.
+func New(l *slog.Logger) hclog.Logger { return withSink(&slogSink{logger: l}) }
+
+// repeatInterval is how often a quiet logger repeats the same warning or error.
+const repeatInterval = time.Minute
+
+// NewQuiet is like New, for a library that logs every retry. A warning or error is logged at debug
+// level if it reports one of the expected errors, or if the same message was logged within the last
+// minute.
+func NewQuiet(l *slog.Logger, expected ...error) hclog.Logger {
+	return withSink(&slogSink{logger: l, expected: expected, logged: map[string]time.Time{}})
+}
+
+func withSink(sink *slogSink) hclog.Logger {
 	intercept := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
-	intercept.RegisterSink(&slogSink{l, expected})
+	intercept.RegisterSink(sink)
 	return intercept
 }
 
 type slogSink struct {
 	logger   *slog.Logger
 	expected []error
+
+	mu     sync.Mutex
+	logged map[string]time.Time // when each message was last logged; nil unless the logger is quiet
 }
 
 func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	ctx, to := context.Background(), Level(level)
-	if slices.ContainsFunc(args, s.isExpected) {
+	if to >= slog.LevelWarn && (slices.ContainsFunc(args, s.isExpected) || s.repeats(msg)) {
 		to = slog.LevelDebug
 	}
 	if !s.logger.Enabled(ctx, to) {
@@ -45,6 +62,21 @@ func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) 
 func (s *slogSink) isExpected(arg any) bool {
 	err, _ := arg.(error)
 	return err != nil && slices.ContainsFunc(s.expected, func(target error) bool { return errors.Is(err, target) })
+}
+
+// repeats reports whether msg was logged recently, and otherwise records it.
+func (s *slogSink) repeats(msg string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.logged == nil {
+		return false
+	}
+	maps.DeleteFunc(s.logged, func(_ string, at time.Time) bool { return time.Since(at) >= repeatInterval })
+	_, recent := s.logged[msg]
+	if !recent {
+		s.logged[msg] = time.Now()
+	}
+	return recent
 }
 
 // Level converts an hclog level to a slog level. Trace maps to Debug.
