@@ -1,6 +1,7 @@
 package released_test
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
@@ -137,6 +139,31 @@ func TestBackupsOfLaterVersions(t *testing.T) {
 		testkit.Check(t, cluster.RestoreDir(b1, backup))
 		checkLeads(t, b1, secret)
 		if keys, _ := filepath.Glob(filepath.Join(b1, "destinations", "*.sealed")); len(keys) != added {
+			t.Errorf("%s: restored keys %q, want %d", name, keys, added)
+		}
+	}
+}
+
+// TestBackupsRestoreIntoNewDirectories checks that the released backups, which lack the CA, need
+// nothing but the first Destination's keys.
+func TestBackupsRestoreIntoNewDirectories(t *testing.T) {
+	t.Parallel()
+	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "cluster"), "identity")))
+	for _, name := range []string{"cluster", "3aa7bf25/cluster-v3", "3aa7bf25/cluster-v4"} {
+		released := copyOf(t, name)
+		content := testkit.Must(os.ReadFile(filepath.Join(released, "state.backup")))
+		r := machine.Restoration{
+			Dir: filepath.Join(t.TempDir(), "b1"), Address: "127.0.0.1:7660", Secret: secret,
+			Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
+			Keys:   testkit.Must(keystore.Open(filepath.Join(released, "b1", "destination.age"), secret)),
+		}
+		added := len(r.Backup.SealedKeys)
+		testkit.Check(t, r.Run())
+		if !r.NewCA {
+			t.Errorf("%s: NewCA = false, want true", name)
+		}
+		checkLeads(t, r.Dir, secret)
+		if keys, _ := filepath.Glob(filepath.Join(r.Dir, "destinations", "*.sealed")); len(keys) != added {
 			t.Errorf("%s: restored keys %q, want %d", name, keys, added)
 		}
 	}
