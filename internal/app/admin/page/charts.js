@@ -10,6 +10,7 @@ const first = {
   up: { throughput: "Traffic", remotes: "Visitors", routers: "Routers up" },
   backend: { throughput: "Traffic", remotes: "Visitors", routers: "Routers up" },
   balancer: { routers: "Routers up", leases: "Tunnels per router", netdb: "Found in the netDB" },
+  member: { throughput: "Traffic", remotes: "Visitors", machines: "Machines up" },
   follower: { machines: "Machines up", served: "Destinations up" },
   frontend: { packets: "Packets", tunnels: "Tunnels", routers: "Router up" },
   sam: { streams: "Streams", destinations: "Destinations per router", routers: "Routers up" },
@@ -107,7 +108,8 @@ export function drawCharts(past) {
   const columns = Math.max(1, Math.floor((wide + gap) / (least + gap)));
   const each = Math.floor((wide - gap * (columns - 1)) / columns) - 2 * edge;
   const follows = past.role === "balancer" && !past.charts.some((chart) => chart.name === "routers");
-  const titles = first[follows ? "follower" : past.role] ?? {};
+  const member = past.role === "up" && past.charts.some((chart) => chart.name === "machines");
+  const titles = first[follows ? "follower" : member ? "member" : past.role] ?? {};
   const chosen = Object.keys(titles).map((name) => past.charts.find((chart) => chart.name === name)).filter(Boolean);
   // A site counts its routers in several ways, which are the same but for moments.
   const single = (chart) => chart.name === "routers" ? { ...chart, lines: chart.lines.slice(0, 1) } : chart;

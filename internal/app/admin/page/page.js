@@ -53,7 +53,7 @@ const columns = [
   }],
   ["Visitors", (r) => String(r.visitors ?? "–"), (r) => r.visitors !== undefined],
   ["Destinations", (r) => String(r.destinations), (r) => r.destinations !== undefined],
-  ["Packets in, out", (r) => r.packets.includes(null) ? "–" : r.packets.map((n) => `${Math.round(n)}/s`).join(", "), (r) => r.packets],
+  ["Packets in, out", (r) => !r.packets || r.packets.includes(null) ? "–" : r.packets.map((n) => `${Math.round(n)}/s`).join(", "), (r) => r.packets],
   ["Tunnels", tunnelsOf, (r) => r.tunnels],
 ];
 

@@ -38,10 +38,12 @@ const namedIn = (list, name) => list?.find((one) => one.name === name) ?? {};
 export const clusterOf = ({ role, status }) => role === "up" ? status.balancer : status.cluster;
 
 // routersOf has one row for each router, made of all that the parts of the node say about it.
-export function routersOf({ role, status, name, checks, at }) {
+export function routersOf({ role, status, name, checks, at, overview }) {
   const leader = clusterOf({ role, status });
   const links = role === "up" ? status.backend.frontends : role === "backend" ? status.frontends : [];
-  const all = { up: status.frontends, backend: leader?.frontends ?? links, frontend: [status], balancer: leader?.frontends, sam: status.routers }[role] ?? [];
+  // A machine of a cluster also lists the routers of the others, while a leader reports them.
+  const others = role === "up" && overview?.leader && leader?.frontends?.filter((f) => !namedIn(status.frontends, f.name).name) || [];
+  const all = { up: role === "up" && [...status.frontends ?? [], ...others], backend: leader?.frontends ?? links, frontend: [status], balancer: leader?.frontends, sam: status.routers }[role] ?? [];
   return all.map((r) => {
     const balancers = namedIn(leader?.frontends, r.name), link = namedIn(links, r.name);
     const unusable = balancers.own_router && balancers.error;
@@ -68,6 +70,8 @@ const ofRouters = (c) => /^(router|router .*|frontends|all-frontends|all-routers
 // phrases say in a clause that a check fails. The key is the first word of the check's name, and a
 // function receives the rest of the name.
 const phrases = {
+  "all-frontends": "not all frontends are connected", "all-routers": "not all routers are connected", bandwidth: "a router is at its bandwidth limit",
+  policy: "the cluster uses other tunnel settings than this machine", reachability: "a router's reachability is limited",
   address: "its published address does not work", backends: "not all backends are working", balancer: "no balancer is reachable",
   balancers: "not all balancers are up", builds: "few tunnel builds succeed", clock: "this machine's clock is wrong",
   clocks: "the machines' clocks differ", destination: (name) => `Destination ${name} has a problem`,
@@ -210,9 +214,9 @@ function leaseSetFigure({ leaseset: set }) {
 
 // figuresOf are the three figures that tell most about a role. traffic has how many bytes of streams
 // a second come and go, of the history.
-export function figuresOf({ role, status, at }, routers, traffic) {
+export function figuresOf({ role, status, at, overview }, routers, traffic) {
   switch (role) {
-    case "up": return [routersFigure(routers), visitorsFigure(status.backend), inAndOut("Traffic", traffic, bytes)];
+    case "up": return [overview && !overview.leader ? expiryFigure({ overview }) : routersFigure(routers), visitorsFigure(status.backend), inAndOut("Traffic", traffic, bytes)];
     case "backend": return [routersFigure(routers), visitorsFigure(status), inAndOut("Traffic", traffic, bytes)];
     case "balancer": return status.cluster ? [routersFigure(routers), leaderFigure(status), leaseSetFigure(status.cluster)]
       : [machinesFigure(status), leaderFigure(status), expiryFigure(status)];
