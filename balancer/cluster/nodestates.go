@@ -42,6 +42,8 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		if leads {
 			status := n.statusOf(hash)
 			s.statuses[scope], d.Unreachable, d.Owner, d.Leases = status, status.GetUnreachable(), status.GetOwner(), status.GetMerged().GetLeases()
+		} else if owner, ok := strings.CutPrefix(s.state.Destination(hash).EpochReason, ownerReasonPrefix); ok && !s.onStockRouters() {
+			d.Owner = owner // the last one appointed
 		}
 		list.Destinations = append(list.Destinations, d)
 	}
@@ -265,12 +267,19 @@ func backendProblem(s *controlpb.Status, name string) string {
 	return "" // frontends of earlier releases do not report their backends
 }
 
-// routers returns the kind of router that the cluster uses.
-func (s *survey) routers(list *nodepb.NodeList) nodepb.Routers {
+func (s *survey) onStockRouters() bool {
 	for _, f := range s.state.Frontends {
 		if f.Roles != (ledger.Roles{}) {
-			return nodepb.Routers_ROUTERS_STOCK
+			return true
 		}
+	}
+	return false
+}
+
+// routers returns the kind of router that the cluster uses.
+func (s *survey) routers(list *nodepb.NodeList) nodepb.Routers {
+	if s.onStockRouters() {
+		return nodepb.Routers_ROUTERS_STOCK
 	}
 	if slices.ContainsFunc(list.GetNodes(), (*nodepb.Node).GetOwnRouter) {
 		return nodepb.Routers_ROUTERS_OWN

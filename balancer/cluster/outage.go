@@ -35,7 +35,11 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 	case first == nil:
 		log.Warn("no majority of the balancers; no LeaseSet can be signed")
 	case expires.After(now):
-		log.Warn("no majority of the balancers; site will expire", "destination", first.GetName(), "expires", expires, "left", expires.Sub(now).Round(time.Second))
+		attrs := []any{"destination", first.GetName(), "expires", expires, "left", expires.Sub(now).Round(time.Second)}
+		if owner := first.GetOwner(); owner != "" {
+			attrs = append(attrs, "needs-backend", owner)
+		}
+		log.Warn("no majority of the balancers; site will expire", attrs...)
 		if expires.Before(o.next) {
 			o.next = expires
 		}

@@ -12,7 +12,7 @@ import (
 func TestOutageLog(t *testing.T) {
 	var out strings.Builder
 	log, start := slog.New(slog.NewTextHandler(&out, nil)), time.Unix(1_800_000_000, 0)
-	list := &nodepb.NodeList{Destinations: []*nodepb.Destination{{Name: "default", Expires: start.Unix() + 500}, {Name: "blog", Expires: start.Unix() + 30}}}
+	list := &nodepb.NodeList{Destinations: []*nodepb.Destination{{Name: "default", Expires: start.Unix() + 500}, {Name: "blog", Owner: "web", Expires: start.Unix() + 30}}}
 	var outage outageLog
 	for second := range 40 {
 		outage.continues(log, func() *nodepb.NodeList { return list }, start.Add(time.Duration(second)*time.Second))
@@ -20,7 +20,7 @@ func TestOutageLog(t *testing.T) {
 	outage.end(log)
 	outage.end(log)
 	want := []string{
-		`site will expire" destination=blog expires=2027-01-15T08:00:30.000Z left=25s`,
+		`site will expire" destination=blog expires=2027-01-15T08:00:30.000Z left=25s needs-backend=web`,
 		`site has expired" destination=blog expired=2027-01-15T08:00:30.000Z`,
 		`majority of the balancers restored"`,
 	}

@@ -72,12 +72,16 @@ func checkExpiry(t *testing.T, c *ct.Cluster, visit func() error) {
 		slices.Sort(left)
 		t.Logf("time left: minimum %v, 5th percentile %v, median %v, maximum %v", left[0], left[len(left)/20], left[len(left)/2], left[len(left)-1])
 	}
+	owner := c.Status().GetOwner()
 	c.Kill("b1")
 	c.Kill("b2")
 	awaitCheck(t, c, "majority", "[!] majority: no majority of the voters can be reached: the site expires at ")
 	expires := expiry()
 	clock := expires.UTC().Format("15:04:05Z")
 	awaitCheck(t, c, "majority", clock)
+	if got := checkOf(c, "b3", "majority").Text; strings.Contains(got, "backend w1, its owner") != (owner != "") {
+		t.Errorf("check = %q, want it to name the owner %q if there is one", got, owner)
+	}
 	var last time.Time
 	for _, f := range c.Frontends {
 		ct.Await(t, "a frontend to report its expiry", func() bool {

@@ -55,7 +55,12 @@ func expiryText(list *nodepb.NodeList, now time.Time) string {
 	if len(list.GetDestinations()) > 1 {
 		subject = "Destination " + first.GetName()
 	}
-	return subject + " " + expiresAt(time.Unix(first.GetExpires(), 0), now)
+	expires := time.Unix(first.GetExpires(), 0)
+	text := subject + " " + expiresAt(expires, now)
+	if first.GetOwner() != "" && now.Before(expires) { // only a leader can appoint another
+		text += "; it is down already if backend " + first.GetOwner() + ", its owner, is lost"
+	}
+	return text
 }
 
 // expiresAt returns a predicate such as "expires at 04:31:07Z, in 1m38s".
