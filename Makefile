@@ -174,13 +174,17 @@ bench-wan: routers ## Onelease beside i2pd in three networks with latency: over 
 
 .PHONY: soak
 soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
-	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -skip '^Test(Soak)?Observer$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
+	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -skip '^TestObserver$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
 		$$(go list ./test/... | grep -v /test/simulated)
 
 .PHONY: soak-simulated
-soak-simulated: ## Seven days of the simulated network, and a day of the netDB observer
+soak-simulated: ## Seven days of the simulated network
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v ./test/simulated
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestSoakObserver$$' ./test/observer
+
+.PHONY: bench-observer
+bench-observer: ## Can an observer count a site's routers? ARGS='-sites 12 -routers 3 -dump FILE' is shorter, and keeps the LeaseSets
+	$(PROGRAM) go test -vet=off -c -o bin/observer.test ./test/observer
+	GOGC=400 bin/observer.test -test.run '^TestInvisibility$$' -sites 48 $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## Every fuzz target for 20 s each, and property tests with new seeds

@@ -122,9 +122,14 @@ func (n *Node) Frontend(name string) *frontend.Frontend { return n.site.Frontend
 
 // Drain takes a router out of service before maintenance, or puts it back. New visitors use the
 // other routers. A stock router serves its current visitors until Policy.DrainLimit has passed. On
-// Onelease routers replies move to the others immediately, and packets that still arrive through
-// the drained router are served. The router must be a member, and not the last one.
+// Onelease routers replies move to the others immediately, and the router's leases stay listed
+// until they expire, so that the netDB does not show the drain. The router must be a member, and not
+// the last one.
 func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on) }
+
+// DrainFast is like Drain, but also unlists an Onelease router's leases immediately. Anybody who
+// watches the LeaseSet can then infer that there are several routers.
+func (n *Node) DrainFast(name string) error { return n.site.DrainFast(name) }
 
 // ChangeRouters adds routers, and removes routers by name, while the Node runs. A router that is
 // both removed and added is replaced. The visitors of a removed router move to the remaining

@@ -241,7 +241,8 @@ const drainTimeout = 5 * time.Second
 // session until the drain is undone. Drains are replicated, so they survive elections and restarts.
 // Drain is idempotent.
 //
-// On Onelease routers visitors move immediately, and the router keeps its tunnels.
+// On Onelease routers replies move immediately, and the router's leases stay listed until they
+// expire, so that the netDB does not show the drain.
 //
 // Only the leader can drain. The errors are those above and those of package ledger.
 func (b *Balancer) Drain(name string, on bool) error {
@@ -268,6 +269,17 @@ func (b *Balancer) Drain(name string, on bool) error {
 	b.log.Info("drain state changed", "frontend", name, "draining", on)
 	b.setDrain(name, on)
 	return nil
+}
+
+// DrainFast is like Drain, but also removes an Onelease router's leases from the LeaseSet
+// immediately. Anybody who watches the LeaseSet can then infer that there are several routers. On
+// stock routers every drain is fast.
+func (b *Balancer) DrainFast(name string) error {
+	err := b.Drain(name, true)
+	if routerFleet := b.fleet.Load(); err == nil && routerFleet != nil {
+		routerFleet.Unlist(name)
+	}
+	return err
 }
 
 // drained reports whether the frontend is drained in the replicated state, which records it as a

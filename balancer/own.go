@@ -57,7 +57,7 @@ func (b *Balancer) startFleetLocked() {
 	}
 	c := fleet.Config{
 		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.isRemoved, Edges: b.hasEdges,
-		Key:     func(router string) [32]byte { return ctlwire.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters) },
+		Key:     b.poolKey,
 		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
 		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
 		Survey: b.cfg.LookEvery > 0, Log: b.log,
@@ -68,6 +68,11 @@ func (b *Balancer) startFleetLocked() {
 	b.routerClocks = map[string]time.Duration{}
 	b.fleet.Store(fleet.New(c))
 	b.wake()
+}
+
+// poolKey implements fleet.Config.Key. The schedule's seed is the same with and without a cluster.
+func (b *Balancer) poolKey(router string) [32]byte {
+	return ctlwire.PoolKey(b.cfg.Keys, router, !b.cfg.OwnRouters || router == fleet.SeedName)
 }
 
 func (b *Balancer) closeFleetLocked() {

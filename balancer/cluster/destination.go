@@ -216,14 +216,16 @@ func (n *Node) statusOf(hash i2p.Hash) *controlpb.Status {
 }
 
 // drain drains a router, or returns it to service, for every Destination that uses it.
-func (n *Node) drain(frontend string, on bool) error {
+func (n *Node) drain(frontend string, on, fast bool) error {
 	var failed []error
 	var unknown error
 	known := false
 	all := n.destinations()
 	for _, d := range all {
 		err := ledger.ErrNotLeader
-		if b := d.balancer.Load(); b != nil {
+		if b := d.balancer.Load(); b != nil && on && fast {
+			err = b.DrainFast(frontend)
+		} else if b != nil {
 			err = b.Drain(frontend, on)
 		}
 		switch {

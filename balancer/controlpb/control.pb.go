@@ -86,6 +86,7 @@ const (
 	RouterRequest_METHOD_PUBLISH_LEASE_SET RouterRequest_Method = 4 // with install, which has no keys
 	RouterRequest_METHOD_FIND_LEASE_SET    RouterRequest_Method = 5 // with destination_hash
 	RouterRequest_METHOD_CANCEL            RouterRequest_Method = 6 // cancels the request with this ID
+	RouterRequest_METHOD_GET_GATEWAYS      RouterRequest_Method = 7 // a random sample of the peers that the router accepts as gateways
 )
 
 // Enum value maps for RouterRequest_Method.
@@ -98,6 +99,7 @@ var (
 		4: "METHOD_PUBLISH_LEASE_SET",
 		5: "METHOD_FIND_LEASE_SET",
 		6: "METHOD_CANCEL",
+		7: "METHOD_GET_GATEWAYS",
 	}
 	RouterRequest_Method_value = map[string]int32{
 		"METHOD_UNSPECIFIED":       0,
@@ -107,6 +109,7 @@ var (
 		"METHOD_PUBLISH_LEASE_SET": 4,
 		"METHOD_FIND_LEASE_SET":    5,
 		"METHOD_CANCEL":            6,
+		"METHOD_GET_GATEWAYS":      7,
 	}
 )
 
@@ -134,7 +137,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 // FrontendMessage is a message from a frontend. The first is a Hello.
@@ -3074,17 +3077,21 @@ type RouterOrders struct {
 	Hops    int32                  `protobuf:"varint,4,opt,name=hops,proto3" json:"hops,omitempty"`
 	// How long to wait before other tunnels replace the current ones, so that routers take turns.
 	RebuildDelayMs int64    `protobuf:"varint,5,opt,name=rebuild_delay_ms,json=rebuildDelayMs,proto3" json:"rebuild_delay_ms,omitempty"`
-	Share          uint32   `protobuf:"varint,6,opt,name=share,proto3" json:"share,omitempty"` // inbound tunnels for the LeaseSet
+	Share          uint32   `protobuf:"varint,6,opt,name=share,proto3" json:"share,omitempty"` // inbound tunnels for the LeaseSet, if the router cannot supply them on order
 	Rhythm         uint64   `protobuf:"varint,7,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
 	Directed       bool     `protobuf:"varint,8,opt,name=directed,proto3" json:"directed,omitempty"` // the leader selects the hops
 	Siblings       [][]byte `protobuf:"bytes,9,rep,name=siblings,proto3" json:"siblings,omitempty"`
 	Draining       bool     `protobuf:"varint,10,opt,name=draining,proto3" json:"draining,omitempty"`
 	// The backend that may use the router, and its fencing token. An earlier token is ignored.
-	Owner         string          `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
-	Fence         []byte          `protobuf:"bytes,12,opt,name=fence,proto3" json:"fence,omitempty"`
-	Generation    uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`            // the generation of lease_set
-	LeaseSet      *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // the newest, without its bytes
-	Edges         bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                      // a router of the Destination is behind an edge
+	Owner      string          `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
+	Fence      []byte          `protobuf:"bytes,12,opt,name=fence,proto3" json:"fence,omitempty"`
+	Generation uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`            // the generation of lease_set
+	LeaseSet   *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // the newest, without its bytes
+	Edges      bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                      // a router of the Destination is behind an edge
+	// The router builds inbound tunnels for the LeaseSet only on order. Frontends and routers of
+	// earlier releases apply share instead.
+	Supply        bool          `protobuf:"varint,16,opt,name=supply,proto3" json:"supply,omitempty"`
+	TunnelOrders  *TunnelOrders `protobuf:"bytes,17,opt,name=tunnel_orders,json=tunnelOrders,proto3" json:"tunnel_orders,omitempty"` // unset until the leader knows the router's tunnels
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3224,6 +3231,118 @@ func (x *RouterOrders) GetEdges() bool {
 	return false
 }
 
+func (x *RouterOrders) GetSupply() bool {
+	if x != nil {
+		return x.Supply
+	}
+	return false
+}
+
+func (x *RouterOrders) GetTunnelOrders() *TunnelOrders {
+	if x != nil {
+		return x.TunnelOrders
+	}
+	return nil
+}
+
+// TunnelOrders lists all inbound tunnels that a router should build or keep for the LeaseSet.
+type TunnelOrders struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Orders        []*TunnelOrders_Order  `protobuf:"bytes,1,rep,name=orders,proto3" json:"orders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelOrders) Reset() {
+	*x = TunnelOrders{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelOrders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelOrders) ProtoMessage() {}
+
+func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TunnelOrders.ProtoReflect.Descriptor instead.
+func (*TunnelOrders) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *TunnelOrders) GetOrders() []*TunnelOrders_Order {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+// SuppliedTunnel is an inbound tunnel of a router that supplies tunnels on order.
+type SuppliedTunnel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Order         uint64                 `protobuf:"varint,1,opt,name=order,proto3" json:"order,omitempty"` // 0 for a spare tunnel
+	Lease         *Lease                 `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuppliedTunnel) Reset() {
+	*x = SuppliedTunnel{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuppliedTunnel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuppliedTunnel) ProtoMessage() {}
+
+func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuppliedTunnel.ProtoReflect.Descriptor instead.
+func (*SuppliedTunnel) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *SuppliedTunnel) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *SuppliedTunnel) GetLease() *Lease {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
 // RouterReport is "Session Status". It is sent after each change, and every ten seconds.
 type RouterReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3239,13 +3358,15 @@ type RouterReport struct {
 	Rhythm        uint64                 `protobuf:"varint,10,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
 	Edge          bool                   `protobuf:"varint,11,opt,name=edge,proto3" json:"edge,omitempty"`                                  // the router is behind an edge; if it is down, it was when last seen
 	AllowDirect   bool                   `protobuf:"varint,12,opt,name=allow_direct,json=allowDirect,proto3" json:"allow_direct,omitempty"` // the operator has confirmed that it may serve without an edge beside routers with one
+	Supplies      bool                   `protobuf:"varint,13,opt,name=supplies,proto3" json:"supplies,omitempty"`                          // RouterOrders.supply is in effect
+	Supplied      []*SuppliedTunnel      `protobuf:"bytes,14,rep,name=supplied,proto3" json:"supplied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3257,7 +3378,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3270,7 +3391,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -3357,6 +3478,20 @@ func (x *RouterReport) GetAllowDirect() bool {
 	return false
 }
 
+func (x *RouterReport) GetSupplies() bool {
+	if x != nil {
+		return x.Supplies
+	}
+	return false
+}
+
+func (x *RouterReport) GetSupplied() []*SuppliedTunnel {
+	if x != nil {
+		return x.Supplied
+	}
+	return nil
+}
+
 type TunnelSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inbound       *TunnelSpec_Side       `protobuf:"bytes,1,opt,name=inbound,proto3" json:"inbound,omitempty"`
@@ -3367,7 +3502,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3514,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3527,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -3423,7 +3558,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3570,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3583,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -3510,7 +3645,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3657,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +3670,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -3607,7 +3742,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3619,7 +3754,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3632,7 +3767,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -3676,7 +3811,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3688,7 +3823,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3701,7 +3836,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -3744,7 +3879,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3756,7 +3891,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3769,7 +3904,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -3810,7 +3945,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3957,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3970,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -3863,7 +3998,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +4010,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +4023,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -3917,7 +4052,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3929,7 +4064,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3942,7 +4077,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -3976,7 +4111,7 @@ type Destinations_Entry struct {
 
 func (x *Destinations_Entry) Reset() {
 	*x = Destinations_Entry{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4123,7 @@ func (x *Destinations_Entry) String() string {
 func (*Destinations_Entry) ProtoMessage() {}
 
 func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,6 +4153,66 @@ func (x *Destinations_Entry) GetHash() []byte {
 	return nil
 }
 
+type TunnelOrders_Order struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`                             // only leaders interpret it
+	WithinMs      int64                  `protobuf:"varint,2,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"` // how soon the tunnel was needed when it was ordered; 0: build none
+	Gateways      [][]byte               `protobuf:"bytes,3,rep,name=gateways,proto3" json:"gateways,omitempty"`                  // to be tried in turn
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelOrders_Order) Reset() {
+	*x = TunnelOrders_Order{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelOrders_Order) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelOrders_Order) ProtoMessage() {}
+
+func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TunnelOrders_Order.ProtoReflect.Descriptor instead.
+func (*TunnelOrders_Order) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
+}
+
+func (x *TunnelOrders_Order) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TunnelOrders_Order) GetWithinMs() int64 {
+	if x != nil {
+		return x.WithinMs
+	}
+	return 0
+}
+
+func (x *TunnelOrders_Order) GetGateways() [][]byte {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
 type TunnelSpec_Side struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Length        int32                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`
@@ -4029,7 +4224,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4041,7 +4236,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4054,7 +4249,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -4088,7 +4283,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4295,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4308,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -4138,14 +4333,15 @@ type OwnerReport_Route struct {
 	State         ConnState              `protobuf:"varint,3,opt,name=state,proto3,enum=onelease.control.v1.ConnState" json:"state,omitempty"`
 	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	Suspected     bool                   `protobuf:"varint,5,opt,name=suspected,proto3" json:"suspected,omitempty"`
-	Drained       bool                   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"` // for as long as this backend is the owner
+	Drained       bool                   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"`   // for as long as this backend is the owner
+	Unlisted      bool                   `protobuf:"varint,7,opt,name=unlisted,proto3" json:"unlisted,omitempty"` // the drain is fast
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4157,7 +4353,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4170,7 +4366,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -4215,6 +4411,13 @@ func (x *OwnerReport_Route) GetDrained() bool {
 	return false
 }
 
+func (x *OwnerReport_Route) GetUnlisted() bool {
+	if x != nil {
+		return x.Unlisted
+	}
+	return false
+}
+
 type OwnerOrders_Route struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -4226,7 +4429,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4238,7 +4441,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4251,7 +4454,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -4513,7 +4716,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bToRouter\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\x06orders\x18\x02 \x01(\v2!.onelease.control.v1.RouterOrdersR\x06orders\x12<\n" +
-	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\xb8\x03\n" +
+	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\x98\x04\n" +
 	"\fRouterOrders\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aprogram\x18\x02 \x01(\x04R\aprogram\x12\x18\n" +
@@ -4532,7 +4735,18 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"generation\x18\r \x01(\x04R\n" +
 	"generation\x12@\n" +
 	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\x12\x14\n" +
-	"\x05edges\x18\x0f \x01(\bR\x05edges\"\x87\x03\n" +
+	"\x05edges\x18\x0f \x01(\bR\x05edges\x12\x16\n" +
+	"\x06supply\x18\x10 \x01(\bR\x06supply\x12F\n" +
+	"\rtunnel_orders\x18\x11 \x01(\v2!.onelease.control.v1.TunnelOrdersR\ftunnelOrders\"\xa1\x01\n" +
+	"\fTunnelOrders\x12?\n" +
+	"\x06orders\x18\x01 \x03(\v2'.onelease.control.v1.TunnelOrders.OrderR\x06orders\x1aP\n" +
+	"\x05Order\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
+	"\twithin_ms\x18\x02 \x01(\x03R\bwithinMs\x12\x1a\n" +
+	"\bgateways\x18\x03 \x03(\fR\bgateways\"X\n" +
+	"\x0eSuppliedTunnel\x12\x14\n" +
+	"\x05order\x18\x01 \x01(\x04R\x05order\x120\n" +
+	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\xe4\x03\n" +
 	"\fRouterReport\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
@@ -4546,7 +4760,9 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06rhythm\x18\n" +
 	" \x01(\x04R\x06rhythm\x12\x12\n" +
 	"\x04edge\x18\v \x01(\bR\x04edge\x12!\n" +
-	"\fallow_direct\x18\f \x01(\bR\vallowDirect\"\xe6\x01\n" +
+	"\fallow_direct\x18\f \x01(\bR\vallowDirect\x12\x1a\n" +
+	"\bsupplies\x18\r \x01(\bR\bsupplies\x12?\n" +
+	"\bsupplied\x18\x0e \x03(\v2#.onelease.control.v1.SuppliedTunnelR\bsupplied\"\xe6\x01\n" +
 	"\n" +
 	"TunnelSpec\x12>\n" +
 	"\ainbound\x18\x01 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\ainbound\x12@\n" +
@@ -4554,14 +4770,14 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x04Side\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x05R\x06length\x12\x1a\n" +
 	"\bvariance\x18\x02 \x01(\x05R\bvariance\x12\x1a\n" +
-	"\bquantity\x18\x03 \x01(\x05R\bquantity\"\xb2\x03\n" +
+	"\bquantity\x18\x03 \x01(\x05R\bquantity\"\xcb\x03\n" +
 	"\rRouterRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12A\n" +
 	"\x06method\x18\x02 \x01(\x0e2).onelease.control.v1.RouterRequest.MethodR\x06method\x12\x12\n" +
 	"\x04hops\x18\x03 \x03(\fR\x04hops\x12\x18\n" +
 	"\ainbound\x18\x04 \x01(\bR\ainbound\x126\n" +
 	"\ainstall\x18\x05 \x01(\v2\x1c.onelease.control.v1.InstallR\ainstall\x12)\n" +
-	"\x10destination_hash\x18\x06 \x01(\fR\x0fdestinationHash\"\xbc\x01\n" +
+	"\x10destination_hash\x18\x06 \x01(\fR\x0fdestinationHash\"\xd5\x01\n" +
 	"\x06Method\x12\x16\n" +
 	"\x12METHOD_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14METHOD_GET_FAST_TIER\x10\x01\x12\x18\n" +
@@ -4569,7 +4785,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x16METHOD_GET_TUNNEL_POOL\x10\x03\x12\x1c\n" +
 	"\x18METHOD_PUBLISH_LEASE_SET\x10\x04\x12\x19\n" +
 	"\x15METHOD_FIND_LEASE_SET\x10\x05\x12\x11\n" +
-	"\rMETHOD_CANCEL\x10\x06\"\xdf\x02\n" +
+	"\rMETHOD_CANCEL\x10\x06\x12\x17\n" +
+	"\x13METHOD_GET_GATEWAYS\x10\a\"\xdf\x02\n" +
 	"\vRouterReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1b\n" +
@@ -4592,19 +4809,20 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bdetached\x18\x01 \x01(\bR\bdetached\x128\n" +
 	"\x06orders\x18\x02 \x01(\v2 .onelease.control.v1.OwnerOrdersR\x06orders\x125\n" +
 	"\x06router\x18\x03 \x01(\v2\x1d.onelease.control.v1.ToRouterR\x06router\x126\n" +
-	"\arenewed\x18\x04 \x01(\v2\x1c.onelease.control.v1.RenewedR\arenewed\"\xe5\x02\n" +
+	"\arenewed\x18\x04 \x01(\v2\x1c.onelease.control.v1.RenewedR\arenewed\"\x81\x03\n" +
 	"\vOwnerReport\x12>\n" +
 	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerReport.RouteR\x06routes\x12\x1b\n" +
 	"\tkey_types\x18\x02 \x03(\rR\bkeyTypes\x12\x18\n" +
 	"\apublish\x18\x03 \x01(\bR\apublish\x12#\n" +
-	"\rwas_reachable\x18\x04 \x01(\bR\fwasReachable\x1a\xb9\x01\n" +
+	"\rwas_reachable\x18\x04 \x01(\bR\fwasReachable\x1a\xd5\x01\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x124\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12\x1c\n" +
 	"\tsuspected\x18\x05 \x01(\bR\tsuspected\x12\x18\n" +
-	"\adrained\x18\x06 \x01(\bR\adrained\"\xbb\x01\n" +
+	"\adrained\x18\x06 \x01(\bR\adrained\x12\x1a\n" +
+	"\bunlisted\x18\a \x01(\bR\bunlisted\"\xbb\x01\n" +
 	"\vOwnerOrders\x12>\n" +
 	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerOrders.RouteR\x06routes\x12\x1b\n" +
 	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x1aO\n" +
@@ -4641,7 +4859,7 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
@@ -4682,21 +4900,24 @@ var file_balancer_controlpb_control_proto_goTypes = []any{
 	(*FromRouter)(nil),         // 36: onelease.control.v1.FromRouter
 	(*ToRouter)(nil),           // 37: onelease.control.v1.ToRouter
 	(*RouterOrders)(nil),       // 38: onelease.control.v1.RouterOrders
-	(*RouterReport)(nil),       // 39: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 40: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 41: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 42: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 43: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 44: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 45: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 46: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 47: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 48: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 49: onelease.control.v1.Destinations.Entry
-	(*TunnelSpec_Side)(nil),    // 50: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 51: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 52: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 53: onelease.control.v1.OwnerOrders.Route
+	(*TunnelOrders)(nil),       // 39: onelease.control.v1.TunnelOrders
+	(*SuppliedTunnel)(nil),     // 40: onelease.control.v1.SuppliedTunnel
+	(*RouterReport)(nil),       // 41: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 42: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 43: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 44: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 45: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 46: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 47: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 48: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 49: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 50: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 51: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 52: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 53: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 54: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 55: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 56: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	5,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
@@ -4718,7 +4939,7 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	37, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
 	34, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
 	4,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	49, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	51, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
 	12, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
 	15, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
 	14, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
@@ -4734,42 +4955,46 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	29, // 32: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
 	12, // 33: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
 	33, // 34: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	40, // 35: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	42, // 35: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
 	35, // 36: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	39, // 37: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	42, // 38: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	41, // 37: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	44, // 38: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
 	38, // 39: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	41, // 40: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	43, // 40: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
 	33, // 41: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	0,  // 42: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	12, // 43: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	40, // 44: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	50, // 45: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	50, // 46: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	1,  // 47: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	13, // 48: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	51, // 49: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	51, // 50: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	45, // 51: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	36, // 52: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	47, // 53: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	46, // 54: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	37, // 55: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	48, // 56: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	52, // 57: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	53, // 58: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 59: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	2,  // 60: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	19, // 61: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	25, // 62: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	3,  // 63: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	20, // 64: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	26, // 65: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	63, // [63:66] is the sub-list for method output_type
-	60, // [60:63] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	39, // 42: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
+	52, // 43: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	12, // 44: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
+	0,  // 45: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	12, // 46: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	42, // 47: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	40, // 48: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
+	53, // 49: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	53, // 50: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	1,  // 51: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	13, // 52: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	54, // 53: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	54, // 54: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	47, // 55: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	36, // 56: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	49, // 57: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	48, // 58: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	37, // 59: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	50, // 60: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	55, // 61: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	56, // 62: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 63: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	2,  // 64: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	19, // 65: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	25, // 66: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	3,  // 67: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	20, // 68: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	26, // 69: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	67, // [67:70] is the sub-list for method output_type
+	64, // [64:67] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -4806,7 +5031,7 @@ func file_balancer_controlpb_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   52,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

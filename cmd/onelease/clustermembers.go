@@ -364,7 +364,7 @@ func drainCommand(undrain bool) *cobra.Command {
 		Example: "  onelease cluster " + name + " router-2 --dir b1",
 		Args:    oneArg("frontend's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := access.drain(cmd, args[0], undrain); err != nil {
+			if err := access.drain(cmd, args[0], undrain, false); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), successFormat+"\n", args[0])
@@ -376,10 +376,10 @@ func drainCommand(undrain bool) *cobra.Command {
 }
 
 // drain asks the leader to drain a frontend's router or, if undrain is set, to return it to service.
-func (a *accessFlags) drain(cmd *cobra.Command, frontend string, undrain bool) error {
+func (a *accessFlags) drain(cmd *cobra.Command, frontend string, undrain, fast bool) error {
 	return a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		defer noteStateVersion(ctx, cmd, leader)()
-		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: undrain})
+		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: undrain, Fast: fast})
 		return err
 	})
 }

@@ -21,9 +21,11 @@ func siteDrainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drain NAME --dir DIR",
 		Short: "Take a router out of service before maintenance",
-		Long: `Drain takes a router out of service for all sites. New visitors use the other routers. On a
-stock router the current visitors are moved or served until they leave, and after ten minutes
-its session is closed. On Onelease routers active visitors move immediately. A drain survives
+		Long: `Drain takes a router out of service for all sites. On a stock router new visitors use the
+other routers, the current visitors are moved or served until they leave, and after ten minutes
+its session is closed. An Onelease router gets no new leases, and keeps those that it has until
+they expire, so that the LeaseSet does not show the drain. --fast unlists them immediately, which
+shows anybody who watches the LeaseSet that the site has several routers. A drain survives
 restarts, until "onelease undrain". In a cluster on Onelease routers it needs state version 3,
 which rules out a downgrade of the balancers.
 
@@ -39,6 +41,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
   onelease drain router-2 --dir b1`,
 	}
 	cmd.Flags().BoolVar(&f.wait, "wait", false, "wait until the router can be stopped")
+	cmd.Flags().BoolVar(&f.fast, "fast", false, "unlist an Onelease router's leases immediately, which shows in the LeaseSet")
 	return f.complete(cmd)
 }
 
@@ -47,8 +50,8 @@ func siteUndrainCommand() *cobra.Command {
 	return f.complete(&cobra.Command{
 		Use:   "undrain NAME --dir DIR",
 		Short: "Put a drained router back into service",
-		Long: `Undrain returns a router to service: the LeaseSet lists its tunnels again. --dir is as for
-"onelease drain".
+		Long: `Undrain returns a router to service: the LeaseSet lists its tunnels again, on Onelease routers as
+the other leases expire. --dir is as for "onelease drain".
 
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease undrain a --dir /var/lib/onelease/site-1`,
@@ -60,7 +63,7 @@ type siteDrain struct {
 	access        accessFlags
 	control       string // the socket of onelease up, if it is not in --dir
 	undrain       bool
-	wait          bool
+	wait, fast    bool
 	successFormat string // success message, with a %s for the name
 }
 
@@ -91,11 +94,14 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 	}
 	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
 		name = machine.FrontendName(f.access.dir, name)
-		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.undrain) }
+		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.undrain, f.fast) }
 		poll = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
 	}
 	if err := drain(cmd, name); err != nil {
 		return err
+	}
+	if f.fast {
+		fmt.Fprintln(cmd.ErrOrStderr(), "A fast drain shows in the LeaseSet: an observer can infer that the site has several routers.")
 	}
 	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.successFormat+"\n", name); err != nil || !f.wait {
 		return err
@@ -124,7 +130,12 @@ func (f *siteDrain) socket() string {
 func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
 	defer cancel()
-	_, err := upd.Drain(ctx, f.socket(), name, f.undrain)
+	var err error
+	if f.fast {
+		_, err = upd.DrainFast(ctx, f.socket(), name)
+	} else {
+		_, err = upd.Drain(ctx, f.socket(), name, f.undrain)
+	}
 	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
 		return fmt.Errorf("onelease up is not running with --dir %s: start it, or give the --dir that it uses: %w", f.access.dir, err)
 	}

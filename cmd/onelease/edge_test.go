@@ -168,7 +168,7 @@ func TestUpBehindEdges(t *testing.T) {
 	up.awaitLog("the same edge")
 	reload(map[string]*edgetest.Edge{"a": w.a, "b": w.b})
 	awaitStatus(t, dir, "edge b: connected")
-	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--dir", dir).code == 0 })
+	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--fast", "--dir", dir).code == 0 })
 	reload(map[string]*edgetest.Edge{"b": w.b})
 	up.awaitLog("router removed")
 	w.awaitPage(keys, "old")

@@ -46,7 +46,8 @@ func TestProposal140(t *testing.T) {
 
 	start(t, "frontend", "--dir", s.nodeDir("b"), "--sam", "127.0.0.1:0", "--router", "own", "--network", file)
 	ct.Await(t, "the drain of router a to be accepted", func() bool { return try(t, "", "drain", "a", "--dir", s.nodeDir("b1")).code == 0 })
-	waiting := start(t, "drain", "a", "--dir", s.nodeDir("b1"), "--wait")
+	waiting := start(t, "drain", "a", "--dir", s.nodeDir("b1"), "--wait", "--fast")
+	waiting.awaitLog("A fast drain shows in the LeaseSet")
 	waiting.awaitLog("a is draining: idle visitors may use its leases for another ")
 	a.stop()
 	if err := waiting.cmd.Wait(); err != nil {

@@ -101,6 +101,10 @@ func (p *Publisher) Publish() { p.plan.Publish() }
 
 // Report sets the live inbound tunnels of a router, which is named by any comparable value.
 func (p *Publisher) Report(router any, leases []i2p.Lease, publish PublishFunc) {
+	if len(leases) == 0 {
+		p.plan.Report(router, nil, nil)
+		return
+	}
 	p.plan.Report(router, leases, func(ctx context.Context, ls *leaseplan.Signed) error { return publish(ctx, ls.Bytes) })
 }
 
@@ -158,11 +162,14 @@ func (p *Publisher) install(ls *leaseplan.Signed, urgent bool) error {
 	return p.config.Endpoint.ReplaceLeaseSet(ls.Bytes)
 }
 
-func (p *Publisher) find(ctx context.Context, destination i2p.Hash, except any) (*i2p.LeaseSet2, any, error) {
-	publisher, _ := except.(*Link)
+func (p *Publisher) find(ctx context.Context, destination i2p.Hash, router any, avoid bool) (*i2p.LeaseSet2, any, error) {
+	publisher, _ := router.(*Link)
 	links := append(p.config.Endpoint.otherLinks(publisher), p.config.Endpoint.otherLinks(nil)...)
 	if len(links) == 0 {
 		return nil, nil, ErrNoRouter
+	}
+	if !avoid && slices.Contains(links, publisher) {
+		links[0] = publisher
 	}
 	ls, err := links[0].router.FindLeaseSet(ctx, destination)
 	return ls, links[0], err

@@ -88,6 +88,11 @@ func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
 		if !s.uplinkVerified.Load() {
 			continue // the first tunnels may be slow to build, and there are no leases to withdraw yet
 		}
+		if l.refusals.Load() >= maxEdgeRefusals {
+			// The tunnels that could test the uplink are expiring without successors. Closing the
+			// session for that silence would unlist working leases, and so show which edge is full.
+			s.awaitingSince.Store(nil)
+		}
 		oldStep := uplink.step
 		switch step := uplink.advance(s.awaitingSince.Load(), l.r.exploratory); {
 		case step == oldStep:

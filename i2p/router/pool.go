@@ -46,12 +46,20 @@ func (r *Router) NewPool(config PoolConfig) *Pool {
 	return p
 }
 
+// Gateways returns up to n random peers among those that the router would accept as the gateways of
+// listed tunnels.
+func (r *Router) Gateways(n int) []i2p.Hash { return r.peers.Gateways(n) }
+
 // maxRoutes is the maximum number of outbound tunnels that netDB messages are spread over.
 const maxRoutes = 16
 
 // route returns an outbound and an inbound tunnel of the pool, varying between calls.
-func (p *Pool) route() (netdb.Route, error) {
-	out, in := p.Outbound(rand.Uint64N(maxRoutes)), p.Inbound()
+// In a supplying pool the inbound tunnel is a spare. If replies used any tunnel, a floodfill would
+// see which of the Destination's leases belong to one router.
+func (p *Pool) route() (netdb.Route, error) { return p.routeVia(p.Spare()) }
+
+func (p *Pool) routeVia(in *tunnel.Inbound) (netdb.Route, error) {
+	out := p.Outbound(rand.Uint64N(maxRoutes))
 	if out == nil || in == nil {
 		return netdb.Route{}, tunnel.ErrNoTunnel
 	}
@@ -62,11 +70,16 @@ func (p *Pool) route() (netdb.Route, error) {
 }
 
 // awaitRoute is like route, but the returned function waits while there are no tunnels, as at
-// startup.
+// startup. After spareTimeout it returns any inbound tunnel, in case the spare has died unnoticed.
 func (p *Pool) awaitRoute(ctx context.Context) func() (netdb.Route, error) {
+	const spareTimeout = 5 * time.Second
+	start := time.Now()
 	return func() (netdb.Route, error) {
 		if err := p.Ready(ctx); err != nil {
 			return netdb.Route{}, err
+		}
+		if time.Since(start) > spareTimeout {
+			return p.routeVia(p.Inbound())
 		}
 		return p.route()
 	}

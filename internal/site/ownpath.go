@@ -350,6 +350,20 @@ func (o *ownPath) drain(name string, on bool) error {
 	return err
 }
 
+// DrainFast is like Drain, but also unlists an Onelease router's leases immediately.
+func (s *Site) DrainFast(name string) error {
+	if b := s.Balancer(); b != nil {
+		return b.DrainFast(name)
+	}
+	err := s.Drain(name, true)
+	if o, ok := s.path.(*ownPath); ok && err == nil {
+		if own, _ := o.current(); own != nil {
+			own.DrainFast(name)
+		}
+	}
+	return err
+}
+
 func (o *ownPath) handOver() {
 	if o.cluster != nil {
 		o.cluster.handOver()

@@ -40,7 +40,7 @@ type deployment struct {
 	// listedLeases returns the number of a router's leases that the status shows as listed in the
 	// LeaseSet.
 	listedLeases func(router string) uint32
-	drain        func(router string, on bool) error
+	drain        func(router string, on bool) error // a fast drain
 	resolve      func(name string) error
 	// hasSubscription is set if resolve can look up the host names in the test network's
 	// subscription feed.
@@ -77,7 +77,13 @@ func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deploymen
 	config.Service, config.Logger, config.Patience = ct.Page(page), cmp.Or(config.Logger, ct.Quiet), time.Second
 	node := ct.Must(onelease.Start(config))
 	t.Cleanup(func() { node.Close() })
-	return node, &deployment{dest: node.Destination(), hasSubscription: !config.Names.Empty(), node: node, drain: node.Drain, resolve: func(name string) error {
+	drain := func(router string, on bool) error {
+		if on {
+			return node.DrainFast(router)
+		}
+		return node.Drain(router, false)
+	}
+	return node, &deployment{dest: node.Destination(), hasSubscription: !config.Names.Empty(), node: node, drain: drain, resolve: func(name string) error {
 		_, err := node.Lookup(t.Context(), name)
 		return err
 	}}
@@ -105,7 +111,11 @@ func deployWithUp(t *testing.T, k *testNetwork) *deployment {
 	up := ct.Must(upd.Start(c))
 	runInBackground(t, func(ctx context.Context) error { return up.Run(ctx, context.Background()) })
 	d := &deployment{dest: ct.Must(i2p.ReadKeyFile(c.KeptKeys())).Destination, drain: func(router string, on bool) error {
-		_, err := upd.Drain(t.Context(), up.Control(), router, !on)
+		if on {
+			_, err := upd.DrainFast(t.Context(), up.Control(), router)
+			return err
+		}
+		_, err := upd.Drain(t.Context(), up.Control(), router, true)
 		return err
 	}}
 	return d.useStatus(func() watch.ClusterStatus { return ct.Must(upd.Ask(t.Context(), up.Control())).Balancer })
@@ -134,7 +144,7 @@ func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
 		}
 		_, d := startNode(t, config)
 		d.certDir, d.drain = dir, func(router string, on bool) error {
-			return ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on})
+			return ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on, Fast: true})
 		}
 		return d.useStatus(func() watch.ClusterStatus { return watch.ClusterStatusOf(c.Status(), time.Now()) })
 	}

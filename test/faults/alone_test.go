@@ -73,7 +73,7 @@ func TestDrainIsKept(t *testing.T) {
 	runStandalone(t, 2, func(t *testing.T, a *standaloneSite) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
-		ct.Check(a.Drain("a", true))
+		ct.Check(a.DrainFast("a"))
 		a.restart("a", "b")
 		a.awaitListed("a:0 b:5")
 		a.lan.Hang("b")
@@ -109,7 +109,7 @@ func TestDefaultLeases(t *testing.T) {
 	runStandalone(t, 6, func(t *testing.T, a *standaloneSite) {
 		for _, want := range []int{5, 6} {
 			a.restart("a", "b", "c", "d", "e", "f")
-			time.Sleep(time.Minute)
+			time.Sleep(3 * time.Minute) // the sixth lease waits for its place in the schedule
 			if got := a.OwnRouters().LeaseSet; got.Leases != want || got.Routers != want {
 				t.Errorf("LeaseSet status = %+v, want %d leases and routers", got, want)
 			}

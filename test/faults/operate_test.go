@@ -33,7 +33,7 @@ func TestRoutersAtRunTime(t *testing.T) {
 			}
 		}
 		drain := func(name string, off bool) error {
-			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off})
+			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off, Fast: true})
 		}
 		step("f1:5", 2)
 		if drain("f1", false) == nil {
@@ -96,7 +96,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 			w.addFrontend(fmt.Sprint("f", i+1))
 		}
 		w.AddBackend("w1", nil)
-		time.Sleep(11 * time.Minute) // wait for the larger initial shares of the first routers to expire
+		time.Sleep(7 * time.Minute) // until the routers have renewed their outbound tunnels
 		w.awaitPublished("f1:3 f2:3 f3:3 f4:3")
 		w.expectPage(w.newVisitor(), "w1", 10*time.Second)
 		gateways := map[i2p.Hash]bool{}

@@ -108,12 +108,14 @@ func (w *testCluster) publishedLeases() string {
 	return strings.Trim(strings.TrimPrefix(fmt.Sprint(counts), "map"), "[]")
 }
 
+// awaitPublished waits for a LeaseSet. A planned change takes effect only as the leases expire, and
+// the schedule leaves gaps, so that can take two lease lifetimes.
 func (w *testCluster) awaitPublished(want string) {
 	w.t.Helper()
 	for start := time.Now(); ; time.Sleep(3 * time.Second) {
 		if got := w.publishedLeases(); got == want {
 			return
-		} else if time.Since(start) > 3*time.Minute {
+		} else if time.Since(start) > 20*time.Minute {
 			w.t.Fatalf("the netDB lists %q, want %q", got, want)
 		}
 	}

@@ -1,9 +1,10 @@
 package observer
 
 import (
-	"cmp"
+	"fmt"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"slices"
 )
 
@@ -42,75 +43,75 @@ func (g sampleGroup) featureStats(feature string) *stats {
 	return &v
 }
 
-// split returns the samples of every folds-th site, starting at index fold, and the samples of the
-// remaining sites.
-func (g sampleGroup) split(fold, folds int) (heldOut, training []sample) {
-	for i, site := range g {
-		if i%folds == fold {
-			heldOut = append(heldOut, site...)
-		} else {
-			training = append(training, site...)
-		}
-	}
-	return heldOut, training
-}
+const (
+	// Scores are cross-validated in folds parts, and averaged over repeats random partitions.
+	folds, repeats = 6, 8
+	resamples      = 2000
+)
 
-// A learner trains on two sets of samples, and returns a classifier that reports whether a sample
-// belongs with b instead of a.
-type learner func(a, b []sample, features []string) func(sample) bool
+// A score is the fraction of samples that are classified correctly if both groups are equally
+// likely, with its 95 % interval. Random guessing scores 0.5.
+type score struct{ accuracy, low, high float64 }
 
-// accuracy returns the fraction of samples that a learner classifies correctly if both groups are
-// equally likely; random guessing scores 0.5. The result is cross-validated: no site is classified
-// by a classifier that was trained on it.
-func accuracy(a, b sampleGroup, learn learner, features ...string) float64 {
-	correct, folds := featureAccumulator{}, min(len(b), 4)
-	for fold := range folds {
-		testA, trainA := a.split(fold, folds)
-		testB, trainB := b.split(fold, folds)
-		isB := learn(trainA, trainB, features)
-		for _, s := range testA {
-			correct.addBool("a", !isB(s))
-		}
-		for _, s := range testB {
-			correct.addBool("b", isB(s))
-		}
-	}
-	return (correct["a"].mean() + correct["b"].mean()) / 2
-}
+func (s score) String() string { return fmt.Sprintf("%.2f (%.2f-%.2f)", s.accuracy, s.low, s.high) }
 
-// bestAccuracy returns the higher of the accuracies of learnThreshold and learnDiscriminant.
-func bestAccuracy(a, b sampleGroup) float64 {
-	features := a.featureNames()
-	return max(accuracy(a, b, learnThreshold, features...), accuracy(a, b, learnDiscriminant, features...))
-}
-
-// learnThreshold finds the single feature and threshold that best separate a from b. Ties are
-// broken in favour of the widest gap.
-func learnThreshold(a, b []sample, features []string) func(sample) bool {
-	type value struct {
-		x      float64
-		weight int
-	}
-	bestScore, classifier := 0., func(sample) bool { return false }
-	for _, feature := range features {
-		var values []value
-		for _, s := range a {
-			values = append(values, value{s[feature], len(b)})
-		}
-		for _, s := range b {
-			values = append(values, value{s[feature], -len(a)})
-		}
-		slices.SortFunc(values, func(x, y value) int { return cmp.Compare(x.x, y.x) })
-		sum, span := 0, values[len(values)-1].x-values[0].x
-		for i, v := range values[:len(values)-1] {
-			sum += v.weight
-			gap, above := values[i+1].x-v.x, sum > 0
-			if score := math.Abs(float64(sum)) + gap/span; gap > 0 && score > bestScore {
-				bestScore, classifier = score, func(s sample) bool { return s[feature] > v.x+gap/2 == above }
+// classify scores learnDiscriminant on two groups. No site is classified by a classifier that was
+// trained on it, and the interval resamples whole sites. The result depends only on the arguments.
+func classify(a, b sampleGroup, sees observer) score {
+	features := slices.DeleteFunc(slices.Concat(a, b).featureNames(), func(name string) bool { return !sees(name) })
+	rng, groups := rand.New(rand.NewPCG(1, 1)), [2]sampleGroup{a, b}
+	correct := [2][]float64{make([]float64, len(a)), make([]float64, len(b))} // by site
+	for range repeats {
+		partition := [2][]int{rng.Perm(len(a)), rng.Perm(len(b))}
+		for fold := range folds {
+			var training [2][]sample
+			for side, g := range groups {
+				for i, site := range g {
+					if partition[side][i]%folds != fold {
+						training[side] = append(training[side], site...)
+					}
+				}
+			}
+			isB := learnDiscriminant(training[0], training[1], features)
+			for side, g := range groups {
+				for i, site := range g {
+					for _, s := range site {
+						if partition[side][i]%folds == fold && isB(s) == (side == 1) {
+							correct[side][i] += 1 / float64(repeats*len(site))
+						}
+					}
+				}
 			}
 		}
 	}
-	return classifier
+	balanced := func(pick func(i, n int) int) (accuracy float64) {
+		for _, sites := range correct {
+			for i := range sites {
+				accuracy += sites[pick(i, len(sites))] / float64(2*len(sites))
+			}
+		}
+		return accuracy
+	}
+	resampled := make([]float64, resamples)
+	for i := range resampled {
+		resampled[i] = balanced(func(_, n int) int { return rng.IntN(n) })
+	}
+	slices.Sort(resampled)
+	return score{balanced(func(i, _ int) int { return i }), resampled[resamples/40], resampled[resamples-1-resamples/40]}
+}
+
+// largestDifference returns the feature of a whose means differ most between two groups with one
+// sample for each site, and that difference in standard errors. Among 50 features, chance alone
+// gives about 2.5.
+func largestDifference(a, b sampleGroup) (feature string, distance float64) {
+	for _, name := range a.featureNames() {
+		x, y := a.featureStats(name), b.featureStats(name)
+		standardError := math.Hypot(x.deviation()/math.Sqrt(x.n-1), y.deviation()/math.Sqrt(y.n-1))
+		if d := math.Abs(x.mean()-y.mean()) / max(standardError, 1e-6); d > distance {
+			feature, distance = name, d
+		}
+	}
+	return feature, distance
 }
 
 // learnDiscriminant trains a classifier with Fisher's linear discriminant.
@@ -135,9 +136,10 @@ func learnDiscriminant(a, b []sample, features []string) func(sample) bool {
 			for i, feature := range features {
 				v[i] = (s[feature] - mean[i]) * scale[i]
 			}
-			for i := range v {
-				for j := range v {
-					rows[i][j] += v[i] * v[j] / float64(len(a)+len(b))
+			for i, x := range v {
+				x /= float64(len(a) + len(b))
+				for j, y := range v {
+					rows[i][j] += x * y
 				}
 			}
 		}

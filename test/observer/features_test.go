@@ -18,9 +18,10 @@ type sample map[string]float64
 
 // Names of the features that tests refer to.
 const (
-	leaseSetRateFeature = "Published: LeaseSets per hour"
-	storeRateFeature    = "Published: stores per hour"
-	endGridFeature      = "End: multiple of 5 s apart"
+	leaseSetRateFeature  = "Published: LeaseSets per hour"
+	storeRateFeature     = "Published: stores per hour"
+	earlyRemovalsFeature = "Crash: leases removed early"
+	endGridFeature       = "End: multiple of 5 s apart"
 )
 
 // samples splits each history into periods, and computes a sample for each period.
@@ -154,6 +155,7 @@ func (t featureAccumulator) addChangeFeatures(prev, ls *i2p.LeaseSet2) {
 	t.addBool("Leases: none is new", !hasNewLease)
 	if hasNewLease {
 		t.addDuration("Published: age of a new lease", min(age, maintenanceInterval*time.Second))
+		t.addBool("Published: new lease is over 5 s old", age > 5*time.Second)
 		t.addBool("Published: new lease is over 3 s old", age > 3*time.Second)
 	}
 	t.addBool("Published: removal between ticks", !hasNewLease && age%(poolCheckInterval*time.Second) > time.Second)

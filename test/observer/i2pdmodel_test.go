@@ -24,6 +24,11 @@ const (
 	confirmTimeout   = 1800 * time.Millisecond
 	declineTimeout   = 330 * time.Second
 	suspicionTimeout = 4400 * time.Second
+
+	// lateClock is the probability that a tunnel is dated a second after its tick, because i2pd reads
+	// the clock again for each tunnel. On real i2pd 2.59, 55 of 1,049 pairs of adjacent leases were a
+	// second off the 5 s grid.
+	lateClock = 0.03
 )
 
 // An i2pdSite models one run of an i2pd that hosts a site. It omits floodfill failures and the
@@ -77,32 +82,26 @@ type peerProfile struct {
 	lastRejectTime             time.Time
 }
 
-// i2pdSite models a site on one i2pd, which restarts once, and returns the LeaseSets that it
-// stored.
-func (n *network) i2pdSite() (stored history) {
-	header, profiles, restart := n.newHeader(), map[*netsim.Peer]peerProfile{}, n.restartTime()
-	floodfill := n.pickPeer(n.floodfills, (*netsim.Peer).Running, epoch)
+// i2pdSite models a site on one i2pd, and returns the LeaseSets that it stored.
+func (n *network) i2pdSite() history {
+	s := &i2pdSite{net: n, header: n.newHeader(), profiles: map[*netsim.Peer]peerProfile{}, floodfill: n.pickPeer(n.floodfills, (*netsim.Peer).Running, epoch)}
 	// The tunnel thread notices a new second only when a message wakes it, which happens sooner on
 	// a busy router.
 	lag := 1 + n.randDuration(time.Second)
-	for _, run := range [][2]time.Time{{epoch, restart}, {restart.Add(downtime), n.end}} {
-		s := &i2pdSite{net: n, header: header, profiles: profiles, floodfill: floodfill}
-		firstTick, poolPhase := run[0].Add(n.randDuration(maintenanceInterval*time.Second)).Truncate(time.Second), n.rng.IntN(maintenanceInterval/poolCheckInterval)
-		for i := 0; s.now.Before(run[1]); i++ {
-			s.advance(firstTick.Add(time.Duration(i)*poolCheckInterval*time.Second + n.randDuration(lag)))
-			if i%(maintenanceInterval/poolCheckInterval) == 0 {
-				s.renewTunnels(&s.in)
-				s.renewTunnels(&s.out)
-			}
-			if i%(maintenanceInterval/poolCheckInterval) == poolPhase {
-				s.buildMissing(&s.out)
-				s.buildMissing(&s.in)
-				s.testTunnels()
-			}
+	firstTick, poolPhase := epoch.Add(n.randDuration(maintenanceInterval*time.Second)).Truncate(time.Second), n.rng.IntN(maintenanceInterval/poolCheckInterval)
+	for i := 0; s.now.Before(n.end); i++ {
+		s.advance(firstTick.Add(time.Duration(i)*poolCheckInterval*time.Second + n.randDuration(lag)))
+		if i%(maintenanceInterval/poolCheckInterval) == 0 {
+			s.renewTunnels(&s.in)
+			s.renewTunnels(&s.out)
 		}
-		stored = append(stored, s.stored...)
+		if i%(maintenanceInterval/poolCheckInterval) == poolPhase {
+			s.buildMissing(&s.out)
+			s.buildMissing(&s.in)
+			s.testTunnels()
+		}
 	}
-	return stored
+	return s.stored
 }
 
 func (s *i2pdSite) schedule(t time.Time, do func()) *event {
@@ -196,6 +195,9 @@ func (s *i2pdSite) build(side *[]*tunnel, hops []*netsim.Peer, old *tunnel) {
 		return
 	}
 	t := &tunnel{hops: hops, lease: i2p.Lease{Gateway: hops[0].Hash, Tunnel: s.net.rng.Uint32(), End: s.now.Truncate(time.Second).Add(leaseLifetime * time.Second)}}
+	if s.net.rng.Float64() < lateClock {
+		t.lease.End = t.lease.End.Add(time.Second)
+	}
 	s.schedule(path.at, func() {
 		*side = slices.Insert(*side, s.net.rng.IntN(len(*side)+1), t) // memory addresses break ties
 		slices.SortStableFunc(*side, func(a, b *tunnel) int { return newestFirst(a.lease, b.lease) })

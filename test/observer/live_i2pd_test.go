@@ -1,6 +1,7 @@
 package observer
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"testing"
@@ -10,7 +11,13 @@ import (
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
 
-func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
+func TestMain(m *testing.M) {
+	code := i2pd.Main(m)
+	if verdict != "" {
+		fmt.Println(verdict)
+	}
+	os.Exit(code)
+}
 
 // TestRealSite checks that a site on a real i2pd matches the model in its number of leases, their
 // lifetime, and the interval between its LeaseSets.

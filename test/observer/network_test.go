@@ -4,13 +4,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
-	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
@@ -18,7 +14,7 @@ var epoch = time.Date(2027, 1, 1, 22, 0, 0, 0, time.UTC)
 
 const (
 	// warmup is how long a site runs before it is observed.
-	warmup = 30 * time.Minute
+	warmup = 20 * time.Minute
 	// downtime is how long a router takes to restart.
 	downtime = 30 * time.Second
 )
@@ -39,13 +35,15 @@ type network struct {
 
 // newNetwork returns a network that is small, to save CPU time. The router models know all of its
 // peers.
-func newNetwork(duration time.Duration) *network {
+func newNetwork(duration time.Duration) *network { return newNetworkOf(1500, duration) }
+
+func newNetworkOf(peers int, duration time.Duration) *network {
 	n := &network{
-		config: netsim.Config{Seed: 1, Routers: 1500, Floodfills: 400},
+		config: netsim.Config{Seed: 1, Routers: peers, Floodfills: min(peers*4/15, 2000)},
 		start:  epoch.Add(warmup), end: epoch.Add(warmup + duration),
 		rng: rand.New(rand.NewPCG(1, 2)), byHash: map[i2p.Hash]*netsim.Peer{},
 	}
-	for _, p := range netsim.Population(n.config, epoch, n.end) {
+	for _, p := range netsim.Population(n.config, epoch, n.end.Add(crashWindow)) {
 		n.byHash[p.Hash] = p
 		if !strings.ContainsAny(p.Caps, "LUDEG") {
 			n.hops = append(n.hops, p)
@@ -60,12 +58,6 @@ func newNetwork(duration time.Duration) *network {
 // randDuration returns a random duration below d.
 func (n *network) randDuration(d time.Duration) time.Duration {
 	return time.Duration(n.rng.Int64N(int64(d)))
-}
-
-// restartTime returns a random time at which a site restarts one router. Each site does so once
-// during the observation.
-func (n *network) restartTime() time.Time {
-	return n.start.Add(n.randDuration(n.end.Sub(n.start) - downtime))
 }
 
 // pickPeer returns a random peer that is known and eligible at the given time.
@@ -134,43 +126,3 @@ func newLeaseSet(ls i2p.LeaseSet2, published time.Time, leases []i2p.Lease) *i2p
 }
 
 func newestFirst(a, b i2p.Lease) int { return b.End.Compare(a.End) }
-
-// oneleaseSites runs sites on real Onelease routers, and returns their histories. Sites do not
-// share a router, because they would compete for the quotas of its neighbours and so change each
-// other's timing.
-func (n *network) oneleaseSites(t *testing.T, sites, routers int) (all []history) {
-	stored := map[i2p.Destination]history{} // the network calls Stored under its lock
-	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(epoch))
-		config := n.config
-		config.Stored = func(ls *i2p.LeaseSet2) { stored[ls.Destination] = append(stored[ls.Destination], ls) }
-		sim := netsim.New(t, config)
-		var restarts sync.WaitGroup
-		for range sites {
-			machines, running := make([]*netsim.Machine, routers), make([]*router.Router, routers)
-			for i := range machines {
-				machines[i] = sim.NewMachine()
-				running[i] = machines[i].Start()
-			}
-			site, i, restart := sim.NewSite(running...), n.rng.IntN(routers), n.restartTime()
-			restarts.Go(func() {
-				time.Sleep(time.Until(restart))
-				if err := running[i].Close(); err != nil {
-					t.Error(err)
-				}
-				site.Detach(i)
-				time.Sleep(downtime)
-				site.Attach(i, machines[i].Start())
-			})
-		}
-		restarts.Wait()
-		time.Sleep(time.Until(n.end))
-	})
-	for _, h := range stored {
-		all = append(all, h)
-	}
-	if len(all) != sites {
-		t.Fatalf("%d of %d sites were published", len(all), sites)
-	}
-	return all
-}

@@ -1,10 +1,7 @@
 package observer
 
 import (
-	"flag"
-	"fmt"
 	"math"
-	"os"
 	"regexp"
 	"testing"
 	"time"
@@ -12,8 +9,6 @@ import (
 
 // stockSites is the number of i2pd sites that the observer compares others with.
 const stockSites = 100
-
-var soakSites = flag.Int("sites", 4, "number of Onelease sites of each kind in TestSoakObserver, 2 to 80")
 
 // TestControls checks that the observer distinguishes sites that are known to differ, and does not
 // distinguish sites of the same kind. The models are seeded, so the results are deterministic.
@@ -32,7 +27,7 @@ func TestControls(t *testing.T) {
 		{"sites on Java I2P", generateSites(8, n.javaSite), 0.99, 1},
 		{"clusters on four i2pd", generateSites(8, n.clusterSite), 0.99, 1},
 	} {
-		got := bestAccuracy(stock, n.samples(test.sites, time.Hour))
+		got := classify(stock, n.samples(test.sites, time.Hour), floodfill).accuracy
 		if t.Logf("%s: %.2f", test.name, got); got < test.minAccuracy || got > test.maxAccuracy {
 			t.Errorf("%s: accuracy %.2f, want %v to %v", test.name, got, test.minAccuracy, test.maxAccuracy)
 		}
@@ -41,42 +36,24 @@ func TestControls(t *testing.T) {
 
 // TestObserver checks that sites on Onelease routers publish LeaseSets like those of a site on
 // i2pd, and about as often. A router costs two seconds of CPU time per simulated hour, so there are
-// too few samples here to assert an accuracy.
+// too few samples here to assert an accuracy: TestInvisibility does that.
 func TestObserver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a network")
 	}
-	t.Run("routers=1", func(t *testing.T) { observe(t, 3, 1, 2*time.Hour) })
-	t.Run("routers=3", func(t *testing.T) { observe(t, 2, 3, 2*time.Hour) })
-}
-
-// TestSoakObserver measures the accuracies in docs/performance.md.
-func TestSoakObserver(t *testing.T) {
-	if os.Getenv("ONELEASE_SOAK") != "1" {
-		t.Skip("takes a quarter of an hour: run make soak-simulated")
-	}
-	for _, routers := range []int{1, 3} {
-		t.Run(fmt.Sprintf("routers=%d", routers), func(t *testing.T) {
-			observe(t, *soakSites, routers, 24*time.Hour, time.Hour, 6*time.Hour, 24*time.Hour)
-		})
-	}
-}
-
-// observe compares Onelease sites with i2pd sites for the given duration. For each of the periods,
-// it logs the accuracy of an observer that has collected LeaseSets for that long.
-func observe(t *testing.T, sites, routers int, duration time.Duration, periods ...time.Duration) {
-	n := newNetwork(duration)
-	stock, control, oneleaseHistories := generateSites(stockSites, n.i2pdSite), generateSites(sites, n.i2pdSite), n.oneleaseSites(t, sites, routers)
-	requireAlike(t, n.samples(stock, time.Hour), n.samples(oneleaseHistories, time.Hour))
-	for _, period := range periods {
-		a, b := n.samples(stock, period), n.samples(oneleaseHistories, period)
-		t.Logf("accuracy after %v: %.2f; control with the same number of i2pd sites: %.2f", period, bestAccuracy(a, b), bestAccuracy(a, n.samples(control, period)))
-		logFeatures(t, a, b)
+	n := newNetwork(2 * time.Hour)
+	stock, sites := n.samples(generateSites(stockSites, n.i2pdSite), time.Hour), n.oneleaseSites(t, 1, 1, 1, 3, 3)
+	t.Run("routers=1", func(t *testing.T) { requireAlike(t, stock, group(sites[:3], hourly)) })
+	t.Run("routers=3", func(t *testing.T) { requireAlike(t, stock, group(sites[3:], hourly)) })
+	// Stores that alternate between routers come from a tunnel that was used in the last five minutes
+	// in less than a tenth of all cases, and those of one router in over a fifth.
+	if got := group(sites[3:], hourly).featureStats("Store: same sender").mean(); got < 0.12 {
+		t.Errorf("%.2f of the stores of three routers share their sender, want at least 0.12, as for one router", got)
 	}
 }
 
 // invariantFeatures matches the features that have the same value for every site on i2pd.
-var invariantFeatures = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last|^` + endGridFeature)
+var invariantFeatures = regexp.MustCompile(`^(Destination|Flags|Offline|Options|Keys|Signature):|^Expires: after the last`)
 
 // requireAlike compares the mean of each feature between two groups. The real routers' randomness
 // is not seeded, so each tolerance exceeds the usual difference by at least five standard errors of
@@ -84,7 +61,7 @@ var invariantFeatures = regexp.MustCompile(`^(Destination|Flags|Offline|Options|
 func requireAlike(t *testing.T, stock, onelease sampleGroup) {
 	tolerances := map[string]float64{
 		leaseSetRateFeature: 7, storeRateFeature: 12, "Leases: number": 0.9, "Expires: after Published": 30,
-		"Gateway: kept": 0.3, "Gateway: returns": 0.15, "Tunnel: bits set": 2, "Leases: newest first": 0.02,
+		"Gateway: kept": 0.3, "Gateway: returns": 0.15, "Tunnel: bits set": 2, "Leases: newest first": 0.02, endGridFeature: 0.2,
 	}
 	for _, name := range stock.featureNames() {
 		if invariantFeatures.MatchString(name) {
@@ -106,13 +83,4 @@ func generateSites(n int, generate func() history) (all []history) {
 		all = append(all, generate())
 	}
 	return all
-}
-
-// logFeatures logs each feature that is not the same for all sites, with its accuracy.
-func logFeatures(t *testing.T, stock, onelease sampleGroup) {
-	for _, name := range stock.featureNames() {
-		if a, b := stock.featureStats(name), onelease.featureStats(name); a.mean() != b.mean() {
-			t.Logf("    %-42s %.2f %8.3f ± %-7.3f i2pd %8.3f ± %.3f", name, accuracy(stock, onelease, learnThreshold, name), b.mean(), b.deviation(), a.mean(), a.deviation())
-		}
-	}
 }

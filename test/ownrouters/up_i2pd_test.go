@@ -54,7 +54,7 @@ func TestUp(t *testing.T) {
 	stop, worst := v.browse(ctx)
 	for i, r := range w.routers[:2] {
 		// The drain is refused until the other router has tunnels again.
-		if err := s.Await(ctx, "drain "+names[i], func() error { return s.run("drain", names[i]) }); err != nil {
+		if err := s.Await(ctx, "drain "+names[i], func() error { return s.run("drain", names[i], "--fast") }); err != nil {
 			t.Fatal(err)
 		}
 		r.Kill()

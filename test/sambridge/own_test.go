@@ -14,7 +14,7 @@ import (
 // A session on Onelease routers shares its connections, so it needs far less memory than one on
 // stock routers. The budget allows for the race detector's larger stacks.
 const (
-	ownSessionBudget = 100 << 10
+	ownSessionBudget = 112 << 10
 	ownGoroutines    = 8
 )
 

@@ -16,6 +16,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
@@ -50,7 +52,7 @@ func waitServed(t *testing.T, site *netsim.Site, limit time.Duration) time.Durat
 			return waited
 		}
 	}
-	t.Fatalf("no visitor served after %v; publisher: %+v", limit, site.Publisher.Status())
+	t.Fatalf("no visitor served after %v; status: %v", limit, site.Balancer.Status())
 	return 0
 }
 
@@ -91,7 +93,7 @@ func (s *availabilityProbe) run(t *testing.T, n *netsim.Network, site *netsim.Si
 	lookups.Go(func() {
 		for range d / time.Minute {
 			next := time.After(time.Minute)
-			s.lookUp(t, n, site.Pools[0])
+			s.lookUp(t, n, site.Drivers[0])
 			<-next
 		}
 	})
@@ -104,7 +106,7 @@ func (s *availabilityProbe) run(t *testing.T, n *netsim.Network, site *netsim.Si
 	}
 }
 
-func (s *availabilityProbe) lookUp(t *testing.T, n *netsim.Network, pool *router.Pool) {
+func (s *availabilityProbe) lookUp(t *testing.T, n *netsim.Network, frontend *driver.Driver) {
 	i := s.lookups.total % len(s.lookupTargets)
 	if s.lookupTargets[i] == nil || i%2 == 0 {
 		keys, err := i2p.GenerateKeys()
@@ -118,7 +120,7 @@ func (s *availabilityProbe) lookUp(t *testing.T, n *netsim.Network, pool *router
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	start := time.Now()
-	_, err := pool.FindLeaseSet(ctx, s.lookupTargets[i].Destination.Hash())
+	_, err := leaseplan.Find(ctx, s.lookupTargets[i].Destination.Hash(), frontend.FindSigned)
 	s.lookups.add(err == nil)
 	s.lookupTimes = append(s.lookupTimes, time.Since(start))
 }
@@ -162,7 +164,7 @@ func liveHeapMiB() float64 {
 // rotate.
 func TestAvailability(t *testing.T) {
 	var stores atomic.Int64
-	simulate(t, netsim.Config{Seed: 1, Stored: func(*i2p.LeaseSet2) { stores.Add(1) }}, func(t *testing.T, n *netsim.Network) {
+	simulate(t, netsim.Config{Seed: 1, Stored: func(netsim.Store) { stores.Add(1) }}, func(t *testing.T, n *netsim.Network) {
 		if soak {
 			n.Populate()
 		}
@@ -222,15 +224,15 @@ func TestSeveralRouters(t *testing.T) {
 		a, b := n.NewMachine(), n.NewMachine()
 		site := n.NewSite(n.NewMachine().Start(), a.Start(), b.Start())
 		time.Sleep(5 * time.Minute)
-		if s := site.Publisher.Status(); s.Routers < 2 || s.Found.IsZero() {
-			t.Errorf("publisher status = %+v, want at least 2 routers and a confirmed publication", s)
+		if s := site.Balancer.Status(); s.GetMerged().GetRouters() < 2 || s.GetNetDb().GetFoundMs() == 0 {
+			t.Errorf("status = %v, want at least 2 routers and a confirmed publication", s)
 		}
 		a.SetUnplugged(true)
 		b.SetUnplugged(true)
 		time.Sleep(12 * time.Minute)
 		waitServed(t, site, 2*time.Minute)
-		if s := site.Publisher.Status(); s.Routers != 1 {
-			t.Errorf("%d routers are listed, want 1", s.Routers)
+		if got := site.Balancer.Status().GetMerged().GetRouters(); got != 1 {
+			t.Errorf("%d routers are listed, want 1", got)
 		}
 	})
 }

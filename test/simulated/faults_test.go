@@ -97,7 +97,7 @@ func (h *host) wantProblem(kind router.ProblemKind, text string) {
 
 func (h *host) wantNoLeases() {
 	h.t.Helper()
-	if leases := h.site.Pools[0].Leases(); len(leases) > 0 {
+	if leases := h.site.Drivers[0].Status().Leases; len(leases) > 0 {
 		h.t.Errorf("%d leases are still reported, want 0", len(leases))
 	}
 }

@@ -1,12 +1,14 @@
 package simulated
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
@@ -18,8 +20,10 @@ func TestCrowd(t *testing.T) {
 		r := n.NewMachine().Start()
 		site := n.NewSite(r)
 		var crowdNeighbour, crowdAnyHop, confirmed, served, crowdOutbound ratio
-		seen := map[any]bool{}
-		recordTunnel := func(tunnel any, hops []i2p.Hash, neighbour int) {
+		seen := map[string]bool{}
+		recordTunnel := func(m *controlpb.RouterReply_Tunnel, neighbour int) {
+			hops := ctlwire.ParseHashes(m.GetHops())
+			tunnel := fmt.Sprint(hops, m.GetEndMs())
 			if seen[tunnel] {
 				return
 			}
@@ -40,16 +44,16 @@ func TestCrowd(t *testing.T) {
 		for range shortOrSoak(time.Hour, 12*time.Hour) / time.Minute {
 			time.Sleep(time.Minute - netsim.VisitDuration)
 			served.add(site.Visit().Served())
-			confirmed.add(time.Since(site.Publisher.Status().Found) < 5*time.Minute)
-			inbound, outbound := site.Pools[0].Tunnels()
+			confirmed.add(time.Since(time.UnixMilli(site.Balancer.Status().GetNetDb().GetFoundMs())) < 5*time.Minute)
+			inbound, outbound := site.Tunnels(0)
 			for _, in := range inbound {
-				recordTunnel(in, in.Hops(), len(in.Hops())-1)
+				recordTunnel(in, len(in.GetHops())-1)
 			}
 			for _, out := range outbound {
-				recordTunnel(out, out.Hops(), 0)
+				recordTunnel(out, 0)
 			}
 			// At worst, path selection gives such a tunnel all of the router's traffic while it lives.
-			crowdOutbound.add(slices.ContainsFunc(outbound, func(out *tunnel.Outbound) bool { return n.InCrowd(out.Hops()[0]) }))
+			crowdOutbound.add(slices.ContainsFunc(outbound, func(out *controlpb.RouterReply_Tunnel) bool { return n.InCrowd(i2p.Hash(out.GetHops()[0])) }))
 		}
 		t.Logf("neighbour in %v of tunnels, any hop in %v; publication confirmed %v; stock visitors served %v", crowdNeighbour, crowdAnyHop, confirmed, served)
 		t.Logf("neighbour for at most %v of outbound traffic", crowdOutbound)

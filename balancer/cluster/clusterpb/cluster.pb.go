@@ -1689,6 +1689,7 @@ type DrainRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Frontend      string                 `protobuf:"bytes,1,opt,name=frontend,proto3" json:"frontend,omitempty"`
 	Off           bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"`
+	Fast          bool                   `protobuf:"varint,3,opt,name=fast,proto3" json:"fast,omitempty"` // unlist an Onelease router's leases now, although the netDB shows that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1733,6 +1734,13 @@ func (x *DrainRequest) GetFrontend() string {
 func (x *DrainRequest) GetOff() bool {
 	if x != nil {
 		return x.Off
+	}
+	return false
+}
+
+func (x *DrainRequest) GetFast() bool {
+	if x != nil {
+		return x.Fast
 	}
 	return false
 }
@@ -3087,10 +3095,11 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x10SetPolicyRequest\x123\n" +
 	"\x06policy\x18\x01 \x01(\v2\x1b.onelease.cluster.v1.PolicyR\x06policy\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\"\x10\n" +
-	"\x0eSetPolicyReply\"<\n" +
+	"\x0eSetPolicyReply\"P\n" +
 	"\fDrainRequest\x12\x1a\n" +
 	"\bfrontend\x18\x01 \x01(\tR\bfrontend\x12\x10\n" +
-	"\x03off\x18\x02 \x01(\bR\x03off\"\f\n" +
+	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
+	"\x04fast\x18\x03 \x01(\bR\x04fast\"\f\n" +
 	"\n" +
 	"DrainReply\"2\n" +
 	"\rUnlockRequest\x12!\n" +

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/liveness"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
@@ -35,6 +36,9 @@ type Config struct {
 	// tunnel.PoolConfig.
 	Listed int
 	Rhythm uint64
+	// Supplying makes the router build listed tunnels only on Session.Order. A router of an earlier
+	// release applies Listed instead.
+	Supplying bool
 	// Directed makes the router take its hops from Session.BuildNext. Siblings are the
 	// Destination's other routers, which are never used as hops.
 	Directed bool
@@ -59,7 +63,9 @@ type Config struct {
 }
 
 // Settings returns the fields that Session.Configure can change.
-func (c *Config) Settings() Settings { return Settings{c.Listed, c.Rhythm, c.Directed, c.Siblings} }
+func (c *Config) Settings() Settings {
+	return Settings{c.Listed, c.Rhythm, c.Directed, c.Siblings, c.Supplying}
+}
 
 // A Conn is a connection to a router, for any number of Destinations. It is closed with ErrSilent
 // when the router stops responding.
@@ -165,7 +171,8 @@ type Session struct {
 	outboundTunnels atomic.Int32  // outbound tunnels
 	refusedFlow     atomic.Uint64 // the flow of the last frameRefused
 	clock           atomic.Pointer[clockReading]
-	suspicions      chan bool // holds the newest value
+	supplied        atomic.Pointer[[]tunnel.Supplied] // nil unless the pool is supplying
+	suspicions      chan bool                         // holds the newest value
 	done            chan struct{}
 	err             error // valid once done is closed
 
@@ -274,6 +281,8 @@ func (s *Session) handleFrame(kind byte, body []byte) {
 		}
 	case frameTunnels:
 		s.handleTunnels(body)
+	case frameSupplied:
+		s.handleSupplied(body)
 	case frameStatus:
 		s.handleStatus(body)
 	case frameRefused:

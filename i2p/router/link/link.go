@@ -48,6 +48,8 @@ const (
 	// The first release ignores these.
 	frameSendVia  = 'V' // packet's ID 4, number of the outbound tunnel 4, and the body of frameSend
 	frameSettings = 'C' // settingsRequest in JSON
+	// Releases up to 3aa7bf25 ignore this.
+	frameOrders = 'D' // all orderRequests in JSON
 
 	// From the router.
 	frameOpened  = 'o' // openReply in JSON
@@ -59,6 +61,8 @@ const (
 	frameClock   = 'c' // Unix milliseconds 8, before each frameTunnels
 	frameRefused = 'f' // key 8 of a packet that the router had no room for
 	frameSuspect = 'u' // with session 0: 1 while the router's edge is suspected, then 0; earlier clients ignore it
+	// Sent before frameOpened and each frameTunnels, but only to a client that has set Supplying.
+	frameSupplied = 'd' // 1 if the pool is supplying; for each inbound tunnel its order 8, lease 40
 
 	// Sent periodically by both sides, with session 0. The router's frame carries its send and
 	// receive capacities in bytes per second, 4 bytes each; in the first release it is empty.
@@ -109,21 +113,23 @@ type openRequest struct {
 
 // Settings are the fields of Config that can change during a session.
 type Settings struct {
-	Listed   int
-	Rhythm   uint64
-	Directed bool
-	Siblings []i2p.Hash
+	Listed    int
+	Rhythm    uint64
+	Directed  bool
+	Siblings  []i2p.Hash
+	Supplying bool
 }
 
 type settingsRequest struct {
-	Listed   int      `json:",omitempty"`
-	Rhythm   uint64   `json:",omitempty"`
-	Directed bool     `json:",omitempty"`
-	Siblings [][]byte `json:",omitempty"`
+	Listed    int      `json:",omitempty"`
+	Rhythm    uint64   `json:",omitempty"`
+	Directed  bool     `json:",omitempty"`
+	Siblings  [][]byte `json:",omitempty"`
+	Supplying bool     `json:",omitempty"`
 }
 
 func (s Settings) request() settingsRequest {
-	return settingsRequest{s.Listed, s.Rhythm, s.Directed, hashes(s.Siblings)}
+	return settingsRequest{s.Listed, s.Rhythm, s.Directed, hashes(s.Siblings), s.Supplying}
 }
 
 type openReply struct {
@@ -158,6 +164,7 @@ const (
 	methodPool     = "pool"       // "Get Tunnel Pool": In and Out
 	methodPublish  = "publish"    // "Publish LeaseSet"
 	methodFind     = "find"       // a LeaseSet by the Destination's hash
+	methodGateways = "gateways"   // a sample of possible gateways: Peers
 )
 
 type reply struct {

@@ -39,6 +39,7 @@ func openLocal(r *router.Router, c Config) *Local {
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.pool = r.NewPool(router.PoolConfig{
 		Key: c.Key, Listed: c.Listed, Rhythm: c.Rhythm, Directed: c.Directed, Avoid: c.Siblings, Changed: c.Changed,
+		Supplying: c.Supplying,
 		Receive: func(in *tunnel.Inbound, m i2np.Message) {
 			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
 				c.ReceiveFrom(in.Lease().Tunnel, garlic)
@@ -59,6 +60,7 @@ func (l *Local) Configure(s Settings) {
 	l.pool.Direct(s.Directed, s.Siblings)
 	l.pool.List(s.Listed)
 	l.pool.SetRhythm(s.Rhythm)
+	l.pool.SetSupplying(s.Supplying)
 }
 
 // CanSend reports whether there is an outbound tunnel.

@@ -49,7 +49,7 @@ func (q *settingsRequest) settings() (Settings, error) {
 		return Settings{}, fmt.Errorf("%d listed tunnels and %d siblings, want up to %d and %d: %w", q.Listed, len(q.Siblings), maxTunnels, maxSiblings, i2p.ErrInvalid)
 	}
 	siblings, err := parseHashes(q.Siblings)
-	return Settings{q.Listed, q.Rhythm, q.Directed, siblings}, err
+	return Settings{q.Listed, q.Rhythm, q.Directed, siblings, q.Supplying}, err
 }
 
 // spec returns the requested tunnels, with the defaults for a client of the first release.

@@ -37,6 +37,8 @@ func (s *Server) serveRequest(ctx context.Context, d *servedPool, q request) rep
 	switch q.Method {
 	case methodFastTier:
 		r.Peers = hashes(s.Router.FastTier())
+	case methodGateways:
+		r.Peers = hashes(s.Router.Gateways(gatewaySample))
 	case methodPool:
 		r.In, r.Out, err = d.Tunnels(ctx)
 	case methodPublish:

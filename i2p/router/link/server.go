@@ -82,6 +82,7 @@ type client struct {
 	pending       chan struct{} // holds one element per open request
 	outbound      int           // outbound tunnels last reported
 	reportPending atomic.Bool   // the last report did not fit into the queue
+	supplying     atomic.Bool   // it has been sent frameSupplied
 }
 
 // write reports whether the frame was queued.
@@ -163,6 +164,7 @@ func (s *Server) open(w *wire, number uint32, body []byte) *client {
 	}
 	reply.Resumed, reply.Exact = resumed, q.Tunnels == d.spec
 	c := &client{wire: w, number: number, fence: q.Fence, servedPool: d, pending: make(chan struct{}, maxRequests)}
+	c.reportSupplied() // so that a resumed session never appears to have lost its tunnels
 	self := s.Router.Hash()
 	reply.Router, reply.Edge = self[:], s.Router.HasEdge()
 	_ = w.writeJSON(frameOpened, number, reply) // if the connection is closed, the client leaves next
@@ -198,6 +200,7 @@ func (s *Server) find(q openRequest) (d *servedPool, resumed bool, err error) {
 	defer d.mu.Unlock()
 	d.Local = openLocal(s.Router, Config{
 		Key: name.key, Tunnels: spec, Listed: q.Listed, Rhythm: q.Rhythm, Directed: q.Directed, Siblings: settings.Siblings,
+		Supplying:   q.Supplying,
 		ReceiveFrom: d.receive, Changed: func([]i2p.Lease) { d.reportTunnels() },
 	})
 	s.pools[name] = d
@@ -329,7 +332,7 @@ func (d *servedPool) reportTunnels() {
 		b = lease.AppendLease2(b)
 	}
 	d.client.write(frameClock, binary.BigEndian.AppendUint64(nil, uint64(d.Now().UnixMilli())))
-	d.client.reportPending.Store(!d.client.write(frameTunnels, b))
+	d.client.reportPending.Store(!d.client.reportSupplied() || !d.client.write(frameTunnels, b))
 }
 
 // readLoop serves the clients on a connection until it closes.
@@ -364,6 +367,12 @@ func (s *Server) readLoop(ctx context.Context, w *wire, clients map[uint32]*clie
 			if err := c.configure(body); err != nil {
 				return err
 			}
+		case kind == frameOrders:
+			orders, err := parseOrders(body)
+			if err != nil {
+				return err
+			}
+			c.servedPool.Order(orders)
 		case kind == frameList && len(body) == 1:
 			c.servedPool.pool.List(min(int(body[0]), maxTunnels))
 		case kind == frameAsk:

@@ -30,9 +30,9 @@ type Request struct {
 	Busy map[i2p.Hash]bool
 	// Avoid are peers that must not be hops.
 	Avoid []i2p.Hash
-	// Given, if set, holds the only candidate for each position. All rules apply, except that a
-	// listed gateway may serve any number of tunnels, because a restricted set of gateways is
-	// deliberately small.
+	// Given, if set, holds the only candidate for each position, or zero for any. All rules apply,
+	// except that a listed gateway may serve any number of tunnels, because a restricted set of
+	// gateways is deliberately small.
 	Given []i2p.Hash
 	// Edge, if set, is the router that the first hop connects to instead of us. The diversity rules
 	// between hops apply to the edge too. Inbound is true if that hop must connect to the edge, and
@@ -123,6 +123,9 @@ func (c *chooser) next(hops []*peer) *peer {
 	} else if c.Exploratory {
 		sources = sources[1:]
 	}
+	if given := c.given(len(hops)); given != (i2p.Hash{}) {
+		return c.nextGiven(given, hops, append(sources, c.fallback...))
+	}
 	for _, tier := range append(sources, c.fallback...) {
 		for remaining := slices.Clone(tier); len(remaining) > 0; remaining = remaining[1:] {
 			i := c.config.IntN(len(remaining))
@@ -135,10 +138,41 @@ func (c *chooser) next(hops []*peer) *peer {
 	return nil
 }
 
+// given returns the only candidate for a position, or zero.
+func (c *chooser) given(position int) i2p.Hash {
+	if position < len(c.Given) {
+		return c.Given[position]
+	}
+	return i2p.Hash{}
+}
+
+// nextGiven returns the given peer if it is in one of the tiers, and may follow hops.
+func (c *chooser) nextGiven(given i2p.Hash, hops []*peer, tiers [][]*peer) *peer {
+	for _, tier := range tiers {
+		if i := slices.IndexFunc(tier, func(p *peer) bool { return p.hash == given }); i >= 0 && c.fits(tier[i], hops) {
+			return tier[i]
+		}
+	}
+	return nil
+}
+
+// Gateways returns up to n random peers among those that listed gateways are drawn from.
+func (t *Table) Gateways(n int) []i2p.Hash {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	usable := t.tiersLocked().usable
+	hashes := make([]i2p.Hash, len(usable))
+	for i, p := range usable {
+		hashes[i] = p.hash
+	}
+	shuffle(hashes, t.config.IntN)
+	return slices.Clone(hashes[:min(n, len(hashes))])
+}
+
 // fits reports whether p may follow the given hops.
 func (c *chooser) fits(p *peer, hops []*peer) bool {
 	position := len(hops)
-	if slices.Contains(c.Avoid, p.hash) || position < len(c.Given) && p.hash != c.Given[position] {
+	if slices.Contains(c.Avoid, p.hash) || p.hash != c.given(position) && slices.Contains(c.Given, p.hash) {
 		return false
 	}
 	givenGateway := c.Listed && position == len(c.Given)-1

@@ -327,6 +327,7 @@ type path struct {
 	congestedRounds int           // consecutive failed rounds that congestion may explain
 
 	listed   bool      // the tunnel is for a LeaseSet; the following fields apply only if this is set
+	order    uint64    // the ID of its Order, or 0
 	vacantAt time.Time // when it stops filling its slot, without a successor
 	renewed  bool      // its successor was requested
 	surplus  bool      // the pool had too many listed tunnels, so this one is not renewed

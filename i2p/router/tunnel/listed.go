@@ -10,9 +10,9 @@ import (
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
-// The tunnels in a Destination's LeaseSet are maintained on the schedule of package mimic, so that
-// in the netDB the site looks like one hosted on i2pd. Other tunnels are replaced earlier, and
-// immediately when they are lost.
+// Unless a balancer orders them (see supply.go), the tunnels in a Destination's LeaseSet are
+// maintained on i2pd's rhythm. That serves Destinations without a balancer, and the balancers of
+// earlier releases. Other tunnels are replaced earlier, and immediately when they are lost.
 
 // expiryMargin is how long before its expiry a tunnel is no longer relied on.
 const expiryMargin = 10 * time.Second
@@ -62,7 +62,7 @@ func (p *Pool) urgentLocked(now time.Time) bool {
 // placeLocked returns the side to which a tunnel built for s is added. A new inbound tunnel is
 // listed if no listed tunnel is alive, and becomes an ordinary tunnel if enough are listed already.
 func (p *Pool) placeLocked(s *side) *side {
-	if s == &p.outbound || p.cfg.Exploratory {
+	if s == &p.outbound || p.cfg.Exploratory || p.supplying {
 		return s
 	}
 	alive, soon := 0, time.Now().Add(expiryMargin)
@@ -86,7 +86,7 @@ func (p *Pool) requestTime(s *side) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if s.inbound && !p.cfg.Exploratory { // a spare tunnel may end up listed, if the LeaseSet needs one when it is built
+	if s.inbound && !p.cfg.Exploratory && !(s.listed && p.supplying) { // a spare tunnel may end up listed, if the LeaseSet needs one when it is built
 		return p.rhythm.Replaced(now)
 	}
 	return now
@@ -170,16 +170,20 @@ func (p *Pool) renewOne(old *path) {
 	p.addLocked(p.placeLocked(&p.listed), path)
 }
 
-// Leases returns the leases of the listed tunnels, the longest-lived first.
+// Leases returns the leases of the listed tunnels, the longest-lived first. For a supplying pool
+// it returns those of all inbound tunnels.
 func (p *Pool) Leases() []i2p.Lease {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var leases []i2p.Lease
 	now := time.Now()
 	for _, path := range p.listed.paths {
-		if !path.dead && path.isListed(now) {
+		if !p.supplying && !path.dead && path.isListed(now) {
 			leases = append(leases, path.in.lease)
 		}
+	}
+	for _, t := range p.suppliedLocked() {
+		leases = append(leases, t.Lease)
 	}
 	slices.SortFunc(leases, func(a, b i2p.Lease) int { return b.End.Compare(a.End) })
 	return leases[:min(len(leases), maxLeases)]

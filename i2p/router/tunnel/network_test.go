@@ -161,7 +161,24 @@ func (n *node) Connect(ctx context.Context, to i2p.Hash) error {
 	return nil
 }
 
+// Choose honours only the first of Request.Given.
 func (n *node) Choose(r Request) ([]Hop, error) {
+	hops, err := n.chooseAny(r)
+	if err != nil || len(r.Given) == 0 {
+		return hops, err
+	}
+	first := n.net.nodes[r.Given[0]]
+	if first == nil {
+		return nil, ErrNoTunnel
+	}
+	if i := slices.Index(hops, first.hop); i >= 0 {
+		hops[i] = hops[0]
+	}
+	hops[0] = first.hop
+	return hops, nil
+}
+
+func (n *node) chooseAny(r Request) ([]Hop, error) {
 	if n.table != nil {
 		return n.chooseFromTable(r)
 	}

@@ -58,6 +58,9 @@ type PoolConfig struct {
 	// that their listed tunnels are maintained at the same times, as if on one router. No other
 	// pool may share it. It is 0 if the Destination has only one pool.
 	Rhythm uint64
+	// Supplying makes the pool build listed tunnels only on Pool.Order, and ignore Inbound and
+	// Listed. Pool.SetSupplying changes it.
+	Supplying bool
 	// Key is the secret that determines the order of peers. It must be unique to the pool and last
 	// as long as its Destination, since a changing order exposes us to more routers. Zero means a
 	// random key.
@@ -96,7 +99,10 @@ type Pool struct {
 	onlyPool      bool // no other pool has tunnels of the Destination
 	listed        side // inbound tunnels in the LeaseSet
 	inbound       side // inbound tunnels that are not in the LeaseSet
+	reserve       side // a supplying pool's second spare tunnel
 	outbound      side
+	supplying     bool
+	orders        map[uint64]*order
 	leasesChanged bool             // the leases have changed since the last call of Changed
 	byKey         map[uint64]*path // the outbound tunnels that Outbound has returned
 	// retired holds inbound tunnels that were declared dead. They keep receiving until they expire,
@@ -135,7 +141,7 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	}
 	p := &Pool{
 		t: t, cfg: cfg, wakeups: make(chan struct{}, 1), testRequests: make(chan struct{}, 1), byKey: map[uint64]*path{},
-		rhythm: mimic.NewRhythm(cfg.Rhythm), onlyPool: alone,
+		rhythm: mimic.NewRhythm(cfg.Rhythm), onlyPool: alone, supplying: cfg.Supplying,
 		listed:  side{inbound: true, listed: true, length: cmp.Or(cfg.InboundLength, defaultLength), fixedHops: cfg.InboundHops},
 		inbound: side{inbound: true, length: cmp.Or(cfg.InboundLength, defaultLength), fixedHops: cfg.InboundHops},
 		outbound: side{
@@ -150,6 +156,8 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	}
 	p.inbound.key, p.outbound.key = hoporder.NewKey(cfg.Key, true), hoporder.NewKey(cfg.Key, false)
 	p.listed.key = p.inbound.key
+	p.reserve = p.inbound
+	p.reserve.quantity = 0
 	p.offers = map[bool]chan *offer{true: make(chan *offer), false: make(chan *offer)}
 	p.Direct(cfg.Directed, cfg.Avoid)
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
@@ -184,7 +192,7 @@ func (p *Pool) Close() {
 	p.expireRetiredLocked(time.Now())
 }
 
-func (p *Pool) sides() [3]*side { return [3]*side{&p.listed, &p.inbound, &p.outbound} }
+func (p *Pool) sides() [4]*side { return [4]*side{&p.listed, &p.inbound, &p.reserve, &p.outbound} }
 
 // sideOf returns the side for a tunnel whose hops the caller specified.
 func (p *Pool) sideOf(inbound bool) *side {
@@ -200,7 +208,7 @@ func (p *Pool) sideOf(inbound bool) *side {
 // pathsLocked returns all tunnels of one direction.
 func (p *Pool) pathsLocked(inbound bool) []*path {
 	if inbound {
-		return slices.Concat(p.listed.paths, p.inbound.paths)
+		return slices.Concat(p.listed.paths, p.inbound.paths, p.reserve.paths)
 	}
 	return p.outbound.paths
 }
@@ -262,12 +270,16 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 				alive++
 			}
 		}
-		urgent := !s.listed
+		if s.listed && p.supplying {
+			p.supplyLocked(now, wakeAt)
+			continue
+		}
+		quantity, urgent := p.quantityLocked(s), !s.listed
 		if s.listed && p.urgentLocked(now) {
 			urgent, alive = true, 0
 		}
-		missing, wait := s.quantity-alive, p.hedgeDelayLocked()
-		if alive >= s.quantity || !urgent { // the old tunnels, or others, are still alive
+		missing, wait := quantity-alive, p.hedgeDelayLocked()
+		if alive >= quantity || !urgent { // the old tunnels, or others, are still alive
 			wait = p.buildTimeoutLocked(s)
 		}
 		pending := 0 // builds that are not overdue
@@ -299,7 +311,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 				missing = 0 // no neighbour quota applies to an edge, so nothing else would stop repeated builds
 			}
 		}
-		for ; missing > 0 && len(s.buildStarts) < 2*s.quantity; missing-- {
+		for ; missing > 0 && len(s.buildStarts) < 2*quantity; missing-- {
 			s.buildStarts = append(s.buildStarts, now)
 			wakeAt(now.Add(wait))
 			p.t.running.Go(func() { p.attempt(s, now, time.Time{}, startup) })
@@ -363,10 +375,7 @@ func (p *Pool) buildOne(s *side, tick time.Time, startup bool) (path *path, err 
 func (p *Pool) buildAny(s *side, tick time.Time, startup bool) (_ *path, err error) {
 	hops := s.fixedHops
 	if len(hops) == 0 {
-		length := s.length
-		if variance := p.cfg.variance(s.inbound); variance > 0 {
-			length += rand.IntN(variance + 1)
-		}
+		length := p.drawLength(s)
 		if startup {
 			length = 1
 		}
@@ -378,12 +387,26 @@ func (p *Pool) buildAny(s *side, tick time.Time, startup bool) (_ *path, err err
 			if offered != nil {
 				offered.result <- err
 			}
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			s.pendingHops = slices.DeleteFunc(s.pendingHops, func(other []Hop) bool { return &other[0] == &hops[0] })
+			p.forgetPending(s, hops)
 		}()
 	}
-	path, err := p.t.build(p.ctx, p, hops, s.inbound, cmp.Or(tick, p.requestTime(s)))
+	return p.buildThrough(s, hops, cmp.Or(tick, p.requestTime(s)))
+}
+
+// drawLength returns the number of hops for a new tunnel.
+func (p *Pool) drawLength(s *side) int {
+	return s.length + rand.IntN(max(p.cfg.variance(s.inbound), 0)+1)
+}
+
+// forgetPending records that the build through hops, which choose has returned, is over.
+func (p *Pool) forgetPending(s *side, hops []Hop) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.pendingHops = slices.DeleteFunc(s.pendingHops, func(other []Hop) bool { return &other[0] == &hops[0] })
+}
+
+func (p *Pool) buildThrough(s *side, hops []Hop, requestedAt time.Time) (*path, error) {
+	path, err := p.t.build(p.ctx, p, hops, s.inbound, requestedAt)
 	if errors.Is(err, ErrNeighbour) && len(s.fixedHops) == 0 {
 		// The neighbour received no request. An outage would otherwise use up the quota of every
 		// neighbour.
@@ -410,7 +433,7 @@ func (p *Pool) choose(s *side, length int, offered []i2p.Hash) ([]Hop, error) {
 		Used: map[i2p.Hash]int{}, Busy: p.t.neighbours.atLimit(p.t.cfg.PerNeighbour),
 	}
 	p.mu.Lock()
-	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed, offered, p.avoid
+	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || p.supplying && s.inbound, offered, p.avoid
 	tunnels := slices.Clone(s.pendingHops)
 	for _, path := range p.pathsLocked(s.inbound) {
 		tunnels = append(tunnels, path.hops)
@@ -479,14 +502,14 @@ func (p *Pool) addLocked(s *side, path *path) {
 	}
 	path.dead = p.t.cfg.Edge != nil && !path.startup && slices.ContainsFunc(p.avoid, path.hasHop) // see Direct
 	s.paths = append(s.paths, path)
-	p.leasesChanged = p.leasesChanged || s.listed
+	p.leasesChanged = p.leasesChanged || s.listed || p.supplying && s.inbound
 }
 
 // removeLocked takes a tunnel out of use; the caller removes it from its side.
 func (p *Pool) removeLocked(path *path) {
 	if path.in != nil {
 		p.retired = append(p.retired, path)
-		p.leasesChanged = p.leasesChanged || path.dead && path.isListed(time.Now())
+		p.leasesChanged = p.leasesChanged || path.dead && (p.supplying || path.isListed(time.Now()))
 		return
 	}
 	for key, other := range p.byKey {

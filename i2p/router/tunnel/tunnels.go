@@ -91,7 +91,8 @@ type Request struct {
 	Busy map[i2p.Hash]bool
 	// Avoid are routers that must not be hops.
 	Avoid []i2p.Hash
-	// Given, if set, are the only hops to choose, in the order in which messages pass them.
+	// Given, if set, are the only hops to choose, in the order in which messages pass them. A zero
+	// hash leaves that hop to the router.
 	Given []i2p.Hash
 }
 

@@ -181,7 +181,12 @@ func pairTunnels(tunnels, partners []*path, paired map[*path]bool) (pairs []pair
 
 // testable reports whether a tunnel should be tested. It excludes startup tunnels, and tunnels that
 // would expire during a test, because no hop should be penalized for that.
-func testable(path *path) bool { return !path.startup && time.Until(path.expires) > lastUseMargin }
+func testable(path *path) bool {
+	if path.order != 0 { // its lease may end after its ten minutes
+		return time.Until(path.dropAt()) > lastUseMargin
+	}
+	return !path.startup && time.Until(path.expires) > lastUseMargin
+}
 
 // testPairs tests pairs concurrently, and returns when each has passed or timed out.
 func (p *Pool) testPairs(pairs []pair) {

@@ -50,14 +50,14 @@ func (m *Machine) dialLeader(ctx context.Context) (*cluster.Conn, error) {
 }
 
 // Drain takes a router out of service for all Destinations, or returns it to service. The router is
-// one of this machine's, or any frontend of the cluster.
-func (m *Machine) Drain(ctx context.Context, router string, on bool) error {
+// one of this machine's, or any frontend of the cluster. fast is as in clusterpb.DrainRequest.
+func (m *Machine) Drain(ctx context.Context, router string, on, fast bool) error {
 	leader, err := m.dialLeader(ctx)
 	if err != nil {
 		return err
 	}
 	defer leader.Close()
-	_, err = leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: FrontendName(m.cfg.Dir, router), Off: !on})
+	_, err = leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: FrontendName(m.cfg.Dir, router), Off: !on, Fast: fast})
 	return cluster.Plain(err)
 }
 

@@ -109,10 +109,11 @@ func (p *Process) siteWith(service string) (name string, err error) {
 func (p *Process) serveDrain(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var err error
+		name, fast := r.PathValue("name"), on && r.URL.Query().Has("fast")
 		if p.machine != nil {
-			err = p.machine.Drain(r.Context(), r.PathValue("name"), on)
-		} else {
-			err = p.drain(r.PathValue("name"), on)
+			err = p.machine.Drain(r.Context(), name, on, fast)
+		} else if err = p.drain(name, on); err == nil && fast {
+			err = p.unlist(name)
 		}
 		daemon.Answer(w, p.Watch().Status, err)
 	}
@@ -142,6 +143,18 @@ func (p *Process) drain(router string, on bool) (err error) {
 	}
 	for _, s := range p.Sites() {
 		delete(s.drains, router)
+	}
+	return err
+}
+
+// unlist turns a router's drain into a fast one.
+func (p *Process) unlist(router string) (err error) {
+	p.changeMu.Lock()
+	defer p.changeMu.Unlock()
+	for _, s := range p.Sites() {
+		if !s.stopped() {
+			err = errors.Join(err, s.wrap(s.node.DrainFast(router)))
+		}
 	}
 	return err
 }
@@ -185,6 +198,12 @@ func Drain(ctx context.Context, control, router string, off bool) (s Status, err
 		path = "/undrain/"
 	}
 	err = daemon.Command(ctx, control, http.MethodPost, path+url.PathEscape(router), &s)
+	return s, err
+}
+
+// DrainFast is like Drain, but also unlists an Onelease router's leases immediately.
+func DrainFast(ctx context.Context, control, router string) (s Status, err error) {
+	err = daemon.Command(ctx, control, http.MethodPost, "/drain/"+url.PathEscape(router)+"?fast", &s)
 	return s, err
 }
 

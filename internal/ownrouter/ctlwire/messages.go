@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -58,6 +59,40 @@ func LeaseMessages(leases []i2p.Lease) []*controlpb.Lease {
 		messages[i] = &controlpb.Lease{Gateway: l.Gateway[:], TunnelId: l.Tunnel, EndMs: l.End.UnixMilli()}
 	}
 	return messages
+}
+
+// maxSupplied bounds the tunnels in a report. A link passes on fewer.
+const maxSupplied = 4 * i2p.MaxLeases
+
+// ParseSupplied reads and checks the supplied tunnels of a report.
+func ParseSupplied(messages []*controlpb.SuppliedTunnel) (tunnels []tunnel.Supplied, err error) {
+	if len(messages) > maxSupplied {
+		return nil, fmt.Errorf("%d supplied tunnels, at most %d", len(messages), maxSupplied)
+	}
+	for _, m := range messages {
+		leases, err := ParseLeases([]*controlpb.Lease{m.GetLease()})
+		if err != nil {
+			return nil, err
+		}
+		tunnels = append(tunnels, tunnel.Supplied{Order: m.GetOrder(), Lease: leases[0]})
+	}
+	return tunnels, nil
+}
+
+// SuppliedMessages is the inverse of ParseSupplied.
+func SuppliedMessages(tunnels []tunnel.Supplied) (messages []*controlpb.SuppliedTunnel) {
+	for _, t := range tunnels[:min(len(tunnels), maxSupplied)] {
+		messages = append(messages, &controlpb.SuppliedTunnel{Order: t.Order, Lease: LeaseMessages([]i2p.Lease{t.Lease})[0]})
+	}
+	return messages
+}
+
+// ParseOrders reads a leader's tunnel orders.
+func ParseOrders(m *controlpb.TunnelOrders) (orders []tunnel.Order) {
+	for _, o := range m.GetOrders() {
+		orders = append(orders, tunnel.Order{ID: o.GetId(), Within: time.Duration(o.GetWithinMs()) * time.Millisecond, Gateways: ParseHashes(o.GetGateways())})
+	}
+	return orders
 }
 
 // ParseHashes returns the well-formed hashes of a message.

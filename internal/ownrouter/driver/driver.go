@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/ownrouter/sealed"
@@ -49,6 +50,8 @@ type session interface {
 	HasEdge() bool
 	Now() time.Time
 	Configure(link.Settings)
+	Order([]tunnel.Order)
+	Supplied() ([]tunnel.Supplied, bool)
 	CanSend() bool
 	Doubts() <-chan bool
 	Done() <-chan struct{}
@@ -195,7 +198,14 @@ func (d *Driver) desiredConfig() (link.Config, time.Duration) {
 	return link.Config{
 		Key: [32]byte(o.GetKey()), Program: o.GetProgram(), Fence: d.status.Fence, Tunnels: spec,
 		Listed: min(int(o.GetShare()), i2p.MaxLeases), Rhythm: o.GetRhythm(), Directed: o.GetDirected() && d.leader != nil, Siblings: d.siblings,
+		Supplying: o.GetSupply(),
 	}, time.Duration(o.GetRebuildDelayMs()) * time.Millisecond
+}
+
+func (d *Driver) tunnelOrders() *controlpb.TunnelOrders {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.orders.GetTunnelOrders()
 }
 
 func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
@@ -242,6 +252,7 @@ func (d *Driver) maintain(ctx context.Context, s session, config link.Config) er
 	defer ticker.Stop()
 	var rebuild <-chan time.Time
 	var lastReport time.Time
+	var ordered *controlpb.TunnelOrders
 	settings := config.Settings()
 	for canSend, suspected := false, false; ; {
 		if err := d.checkEdge(s); err != nil {
@@ -251,6 +262,11 @@ func (d *Driver) maintain(ctx context.Context, s session, config link.Config) er
 		if !reflect.DeepEqual(desired.Settings(), settings) {
 			settings = desired.Settings()
 			s.Configure(settings)
+			ordered = nil // a pool that was not supplying has ignored them
+		}
+		if orders := d.tunnelOrders(); orders != nil && orders != ordered {
+			ordered = orders
+			s.Order(ctlwire.ParseOrders(orders))
 		}
 		if desired.Tunnels == config.Tunnels {
 			rebuild = nil
@@ -292,6 +308,8 @@ func (d *Driver) report() {
 		hash := (*s).Router()
 		r.State, r.Hash, r.Leases = ctlwire.Up, hash[:], ctlwire.LeaseMessages(status.Leases)
 		r.Sends, r.ClockMs, r.Edge = (*s).CanSend(), (*s).Now().UnixMilli(), (*s).HasEdge()
+		tunnels, supplies := (*s).Supplied()
+		r.Supplied, r.Supplies = ctlwire.SuppliedMessages(tunnels), supplies
 	} else if status.Err != errConnecting {
 		r.State, r.Error = ctlwire.Down, ctlwire.Text(cmp.Or(status.Err, errStopped))
 	}

@@ -17,6 +17,7 @@ import (
 // commands are the operations that a leader can request from a router.
 type commands interface {
 	FastTier(ctx context.Context) ([]i2p.Hash, error)
+	Gateways(ctx context.Context) ([]i2p.Hash, error)
 	BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) error
 	Tunnels(ctx context.Context) (in, out []link.Tunnel, err error)
 	PublishLeaseSet(ctx context.Context, signed []byte) error
@@ -105,6 +106,10 @@ func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply 
 	switch s := *current; q.GetMethod() {
 	case controlpb.RouterRequest_METHOD_GET_FAST_TIER:
 		peers, err := s.FastTier(ctx)
+		reply.Peers = ctlwire.HashMessages(peers)
+		return err
+	case controlpb.RouterRequest_METHOD_GET_GATEWAYS:
+		peers, err := s.Gateways(ctx)
 		reply.Peers = ctlwire.HashMessages(peers)
 		return err
 	case controlpb.RouterRequest_METHOD_CREATE_TUNNEL:

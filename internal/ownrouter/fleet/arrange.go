@@ -11,82 +11,63 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
-	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // ErrLastRouter means that a drain would leave visitors without a router.
 var ErrLastRouter = errors.New("no other member could take this router's place: add one, or just stop the router")
 
-// An allotment holds a router's share of the leases in the LeaseSet.
-type allotment struct {
-	drained   bool
-	inService bool // the router carries replies
-	listed    bool // the router also has a place in the LeaseSet
-	// share is the number of inbound tunnels that the router keeps. An unlisted router keeps one,
-	// so that it can replace a listed router immediately.
-	share          int
-	inheritedShare int // the share that the previous leader assigned
-	// formerShare is an earlier, larger share. Tunnels built for it may exist until formerUntil.
-	formerShare   int
-	formerUntil   time.Time
-	offeredLeases []i2p.Lease // the leases last reported to the plan
-	listedUntil   time.Time   // when all leases ever offered have expired
-}
-
-func (a *allotment) setShare(share int) {
-	if share < a.share {
-		a.formerShare, a.formerUntil = a.allowance(), time.Now().Add(i2p.MaxLeaseSetLife)
-	}
-	a.share = share
-}
-
-// allowance returns how many of a router's leases may be listed. The limit keeps a faulty router
-// from attracting the other routers' visitors.
-func (a *allotment) allowance() int {
-	if time.Now().Before(a.formerUntil) {
-		return max(a.share, a.formerShare)
-	}
-	return a.share
-}
-
-// arrangeLocked divides the LeaseSet among the routers, and passes their leases to the plan.
+// arrangeLocked decides which routers serve, advances the pool, and passes its leases to the plan.
 func (f *Fleet) arrangeLocked() {
 	f.refuseDirectLocked()
-	listed := f.selectLocked(f.inServiceLocked())
-	freeSlots := f.config.Leases
+	p, now := &f.pool, f.config.Now()
 	for _, r := range f.routers {
-		i := slices.Index(listed, r)
-		if r.listed = i >= 0; r.listed {
-			r.setShare(mimic.Share(f.config.Leases, i, len(listed)))
-			freeSlots -= min(len(r.listableLeases()), r.share)
-		} else if r.share == 0 || r.inService {
-			r.setShare(1)
+		if r.usable() {
+			r.ready, r.reached = r.ready || r.up(), r.reached || r.ownerConnected()
+			continue
+		}
+		// A new leader cannot know whether a router that is down had leases.
+		unknown := !r.heard && !r.drained && time.Since(f.startTime) < inheritedGrace
+		r.displaced = r.displaced || unknown || slices.ContainsFunc(r.offeredLeases, func(l i2p.Lease) bool { return l.End.After(now) })
+		r.ready, r.reached, r.tunnels = false, false, nil
+	}
+	inService := f.inServiceLocked()
+	quantity := f.config.Leases
+	if f.config.ListAll && slices.ContainsFunc(inService, func(r *router) bool { return r.address == "" }) {
+		quantity = min(max(quantity, len(inService)), i2p.MaxLeases)
+	}
+	p.lanes = append(p.lanes[:min(len(p.lanes), quantity)], make([]lane, max(quantity-len(p.lanes), 0))...)
+	p.homes = slices.DeleteFunc(inService, func(r *router) bool { return !r.ready })
+	for _, r := range f.routers {
+		if r.route.GetUnlisted() && !r.inService {
+			f.unlistLocked(r, now)
 		}
 	}
+	for _, r := range p.homes {
+		if r.displaced {
+			r.displaced, p.spreadUntil = false, now.Add(spreadTime)
+		}
+	}
+	f.advanceLocked(now)
 	for _, r := range f.routers {
-		leases := r.listableLeases()
-		// Tunnels of a former share stay listed only until the other routers have built theirs.
-		if surplus := len(leases) - r.share; surplus > 0 {
-			surplus = min(surplus, max(freeSlots, 0))
-			leases, freeSlots = leases[:r.share+surplus], freeSlots-surplus
-		}
-		r.trackListed(leases, f.config.Now())
-		if !slices.Equal(leases, r.offeredLeases) {
-			f.renewalUrgent = f.renewalUrgent || !r.inService
-			r.offeredLeases = leases
-			f.plan.Report(r, leases, func(ctx context.Context, ls *leaseplan.Signed) error { return f.publish(ctx, r, ls) })
-		}
+		f.offerLocked(r, now)
 	}
 }
 
-// listableLeases returns the leases that may be listed. A new router's leases are withheld until the
-// owner is connected to it; a listed router's leases stay while a new owner connects.
-func (r *router) listableLeases() []i2p.Lease {
-	if !r.listed || !r.ownerConnected() && len(r.offeredLeases) == 0 {
-		return nil
+// offerLocked reports a router's listed leases to the plan, if they have changed. A router in
+// service may publish even while it has none.
+func (f *Fleet) offerLocked(r *router, now time.Time) {
+	leases := f.pool.leases(r)
+	publishes := len(leases) > 0 || r.inService && r.ready
+	r.trackListed(leases, now)
+	if slices.Equal(leases, r.offeredLeases) && publishes == r.publishes {
+		return
 	}
-	return r.leases[:min(len(r.leases), r.allowance())]
+	var publish leaseplan.PublishFunc
+	if r.offeredLeases, r.publishes = leases, publishes; publishes {
+		publish = func(ctx context.Context, ls *leaseplan.Signed) error { return f.publish(ctx, r, ls) }
+	}
+	f.plan.Report(r, leases, publish)
 }
 
 // inServiceLocked returns the routers that should serve. If all routers that are not drained are
@@ -107,29 +88,9 @@ func (f *Fleet) inServiceLocked() (all []*router) {
 	return all
 }
 
-// selectLocked returns the routers to list. If there are more routers than leases, those already
-// listed keep their place for as long as they serve.
-func (f *Fleet) selectLocked(routers []*router) []*router {
-	hosted := func(r *router) bool { return r.address == "" }
-	if len(routers) <= f.config.Leases || f.config.ListAll && slices.ContainsFunc(routers, hosted) {
-		return routers
-	}
-	now := f.config.Now()
-	rank := func(r *router) int {
-		switch {
-		case r.listed && now.Before(r.servingUntil):
-			return 0
-		case len(r.leases) > 0:
-			return 1
-		}
-		return 2
-	}
-	slices.SortStableFunc(routers, func(a, b *router) int { return rank(a) - rank(b) })
-	return routers[:f.config.Leases]
-}
-
 // Drain checks that a router can be drained or returned to service, calls commit, and applies the
-// result. commit must change what Config.Drained returns. Calls must not overlap.
+// result. A drained router gets no new leases, but keeps those that it has until they expire. commit
+// must change what Config.Drained returns. Calls must not overlap.
 func (f *Fleet) Drain(name string, on bool, commit func() error) error {
 	if err := CheckDrain(f.Status(), name, on); err != nil {
 		return err
@@ -138,10 +99,18 @@ func (f *Fleet) Drain(name string, on bool, commit func() error) error {
 		return err
 	}
 	f.update(func() {})
-	if on {
-		_ = f.renew() // the plan retries and logs
-	}
 	return nil
+}
+
+// Unlist removes a drained router's leases from the LeaseSet now, instead of letting them expire.
+// The netDB shows that.
+func (f *Fleet) Unlist(name string) {
+	f.update(func() {
+		if i, known := f.searchLocked(name); known {
+			f.unlistLocked(f.routers[i], f.config.Now())
+		}
+	})
+	_ = f.renew() // the plan retries and logs
 }
 
 // CheckDrain returns an error if a router cannot be drained or returned to service.

@@ -17,7 +17,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
-// A fixture is a Fleet whose owner and frontends are simulated by the test.
+// A fixture is a Fleet whose owner and frontends are simulated by the test. The frontends are of an
+// earlier release: they take no tunnel orders, and report leases of their own.
 type fixture struct {
 	*Fleet
 	conns   map[string]*Router
@@ -58,8 +59,13 @@ func (b *fixture) up(t *testing.T, name string) {
 	b.update(func() { conn.router.setRoute(&controlpb.OwnerReport_Route{Name: name, State: ctlwire.Up}) })
 }
 
+// drain starts a fast drain, or ends it.
 func (b *fixture) drain(name string, on bool) error {
-	return b.Drain(name, on, func() error { b.drained[name] = on; return nil })
+	err := b.Drain(name, on, func() error { b.drained[name] = on; return nil })
+	if err == nil && on {
+		b.Unlist(name)
+	}
+	return err
 }
 
 // offered returns the number of leases that each router has in the next LeaseSet.

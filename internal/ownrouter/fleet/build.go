@@ -17,7 +17,7 @@ import (
 
 // The leader periodically surveys each router's fast tier and tunnel pools. With SelectHops it also
 // keeps Create Tunnel requests pending, which the router carries out whenever it needs a tunnel.
-// The hops of a tunnel are chosen only from the fast tier of the router that builds it, so that a
+// The hops of a tunnel are chosen only from the peers of the router that builds it, so that a
 // hostile router cannot influence another router's hops.
 
 const (
@@ -127,6 +127,10 @@ func (f *Fleet) selectHopsLocked(r *router, inbound bool) []i2p.Hash {
 		peers := candidates(r.tier, hops, key, position, length)
 		if inbound && hops == nil && f.config.Gateways > 0 {
 			peers = f.gatewaysLocked(r, peers)
+		} else if inbound && hops == nil && length > 1 {
+			if drawn := f.pool.gateways(r); len(drawn) > 0 {
+				peers = drawn
+			}
 		}
 		if len(peers) == 0 {
 			return nil

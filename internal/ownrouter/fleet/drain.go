@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -15,7 +16,7 @@ import (
 // the first leases that a router reports, since an earlier leader may have listed them.
 func (r *router) trackListed(leases []i2p.Lease, now time.Time) {
 	if r.listedUntil.IsZero() {
-		leases = r.leases
+		leases = slices.Concat(leases, r.leases)
 	}
 	for _, l := range leases {
 		if l.End.After(r.listedUntil) && l.End.Sub(now) <= i2p.MaxLeaseSetLife { // the plan lists no later ones

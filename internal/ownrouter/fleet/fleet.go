@@ -1,6 +1,6 @@
 // Package fleet is the leading balancer's planner for Onelease routers. It tracks the frontends and
-// the owner, divides the LeaseSet among the routers, and controls them with the messages of
-// proposal 140. Package leaseplan schedules the LeaseSets, and the balancer signs them.
+// the owner, keeps one logical tunnel pool that all routers supply, and controls them with the
+// messages of proposal 140. Package leaseplan publishes the LeaseSets, and the balancer signs them.
 //
 //	f := fleet.New(config)
 //	router, err := f.AttachRouter(name, grace, toFrontend) // then router.Handle for each message
@@ -27,6 +27,9 @@ import (
 
 var errNoOwner = errors.New("no backend owns the Destination")
 
+// SeedName is the argument of Config.Key for the seed of the schedule. No router can have this name.
+const SeedName = "/schedule"
+
 // Config connects a Fleet to its balancer. Functions are required unless noted, and must not call the Fleet.
 type Config struct {
 	// Sign commits and signs a draft LeaseSet, whose leases, keys and flags are already set.
@@ -37,7 +40,8 @@ type Config struct {
 	Clock func(router string, ms int64)
 	// Wake requests a call to Step. It must not block.
 	Wake func()
-	// Key returns the secret of a router's pool. Program is as in link.Config.
+	// Key returns the secret of a router's pool, which must be the same at every leader. It is also
+	// called with SeedName. Program is as in link.Config.
 	Key     func(router string) [32]byte
 	Program uint64
 	// Drained and Removed report whether an operator has drained or removed a router.
@@ -50,8 +54,8 @@ type Config struct {
 	Tunnels, Hops, Leases, Gateways int
 	SelectHops                      bool
 	TakeoverTime                    time.Duration
-	// ListAll gives a lease to each router that the owner runs, even if that exceeds Leases, as
-	// Onelease's first release did.
+	// ListAll raises Leases to the number of routers, if the owner runs any of them, as Onelease's
+	// first release did. The LeaseSet then shows that number.
 	ListAll bool
 	// Survey makes the Fleet read fast tiers and pools for Status, even without SelectHops.
 	Survey bool
@@ -75,10 +79,10 @@ type Fleet struct {
 	routers           []*router  // sorted by name
 	owner             *Owner     // nil while none is attached
 	currentLeaseSet   *leaseplan.Signed
-	rhythm            uint64
+	pool              pool
 	lastRequestID     uint64 // starts at a random value, so that replies to an earlier leader match nothing
 	useDrained        bool   // drained routers serve, because all others are lost
-	renewalUrgent     bool   // a router has left, and the LeaseSet does not reflect that yet
+	renewalUrgent     bool   // a lease has died, and the LeaseSet does not reflect that yet
 	inheritedLeaseSet bool   // the previous leader's LeaseSet still serves
 }
 
@@ -87,8 +91,10 @@ func New(c Config) *Fleet {
 	c.Leases = cmp.Or(c.Leases, mimic.Tunnels)
 	f := &Fleet{config: c, startTime: time.Now(), quietUntil: time.Now().Add(startGrace), lastRequestID: rand.Uint64()}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
+	f.pool.schedule = mimic.NewSchedule(c.Key(SeedName))
 	f.plan = leaseplan.New(leaseplan.Config{
-		Sign: f.sign, Install: f.install, Find: f.find, Now: c.Now, Wake: c.Wake, Leases: c.Leases, Unpublished: true, Log: c.Log,
+		Sign: f.sign, Install: f.install, Find: f.find, Now: c.Now, Wake: c.Wake, Leases: i2p.MaxLeases, Unpublished: true, Log: c.Log,
+		TieKey: f.pool.schedule.TieKey(), Compare: func(a, b any) int { return cmp.Compare(a.(*router).name, b.(*router).name) },
 		Suspected: func(r any) bool { return r.(*router).suspected.Load() },
 	})
 	return f
@@ -105,22 +111,25 @@ const stepInterval = 2 * time.Second
 
 // Step does the work that is due, and returns the delay until it should be called again.
 func (f *Fleet) Step() time.Duration {
+	f.welcomeOwner()
 	f.mu.Lock()
 	f.arrangeLocked()
-	delay, canSign, urgent := stepInterval, f.canSignLocked(), f.renewalUrgent
+	start, delay, canSign, urgent := time.Now(), f.pool.wakeAt.Sub(f.config.Now()), f.pool.started && f.canSignLocked(), f.renewalUrgent
 	f.renewalUrgent = false
 	for _, r := range f.routers {
 		if remaining := time.Until(r.graceUntil); r.conn == nil && remaining > 0 {
 			delay = min(delay, remaining)
 		}
 		f.surveyLocked(r)
+		f.sampleLocked(r)
 	}
 	f.mu.Unlock()
 	if canSign && urgent {
 		_ = f.plan.Renew() // the plan retries and logs
 	}
+	planDelay := stepInterval
 	if canSign {
-		delay = min(delay, f.plan.Step(f.ctx))
+		planDelay = f.plan.Step(f.ctx)
 	}
 	f.mu.Lock()
 	f.orderRoutersLocked()
@@ -129,7 +138,7 @@ func (f *Fleet) Step() time.Duration {
 	}
 	f.mu.Unlock()
 	f.logReachability()
-	return delay
+	return min(delay-time.Since(start), planDelay)
 }
 
 // update applies a change, and acts on it.
@@ -158,17 +167,11 @@ func (f *Fleet) canSignLocked() (usable bool) {
 func (f *Fleet) sign(draft *i2p.LeaseSet2) (_ *leaseplan.Signed, err error) {
 	f.mu.Lock()
 	o := f.owner
-	var types []i2p.CryptoType
-	if o != nil {
-		for _, t := range o.report.GetKeyTypes() {
-			types = append(types, i2p.CryptoType(t))
-		}
-	}
 	f.mu.Unlock()
 	if o == nil {
 		return nil, errNoOwner
 	}
-	if draft.Keys, err = o.Keys(types); err != nil {
+	if draft.Keys, err = o.keys(); err != nil {
 		return nil, err
 	}
 	return f.config.Sign(f.ctx, draft)

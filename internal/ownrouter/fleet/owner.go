@@ -1,9 +1,11 @@
 package fleet
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -36,6 +38,7 @@ type Owner struct {
 	report   *controlpb.OwnerReport
 	orders   *controlpb.OwnerOrders
 	leaseSet []byte
+	welcomed bool // see Fleet.welcomeOwner
 }
 
 // maxRenewing bounds an owner's concurrent requests for LeaseSets.
@@ -56,8 +59,40 @@ func (f *Fleet) AttachOwner(id Identity, deliver func(*controlpb.ToOwner)) *Owne
 		f.owner.detachLocked()
 		f.owner = o
 	})
-	f.plan.Invalidate()
 	return o
+}
+
+// keys returns the public keys of the owner's sessions.
+func (o *Owner) keys() ([]i2p.EncryptionKey, error) {
+	o.fleet.mu.Lock()
+	var types []i2p.CryptoType
+	for _, t := range o.report.GetKeyTypes() {
+		types = append(types, i2p.CryptoType(t))
+	}
+	o.fleet.mu.Unlock()
+	return o.Keys(types)
+}
+
+// welcomeOwner gives a new owner the current LeaseSet if that has the owner's keys, so that the netDB
+// does not show the change. Otherwise it makes a new LeaseSet due.
+func (f *Fleet) welcomeOwner() {
+	f.mu.Lock()
+	o := f.owner
+	isNew := o != nil && o.report != nil && !o.welcomed
+	f.mu.Unlock()
+	if !isNew {
+		return
+	}
+	keys, err := o.keys()
+	sameKey := func(a, b i2p.EncryptionKey) bool { return a.Type == b.Type && bytes.Equal(a.Key, b.Key) }
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	o.welcomed = true
+	if ls := f.currentLeaseSet; ls != nil && err == nil && slices.EqualFunc(keys, ls.Keys, sameKey) && ls.Expires.After(f.config.Now()) {
+		o.leaseSet = ls.Bytes
+	} else {
+		f.plan.Invalidate()
+	}
 }
 
 // Done returns a channel that is closed when the owner is detached.
@@ -175,8 +210,9 @@ func (o *Owner) handleRenew(request *controlpb.Renew) {
 
 // renew signs a LeaseSet now, if one is due, and sends it to the owner.
 func (f *Fleet) renew() error {
+	f.welcomeOwner()
 	f.mu.Lock()
-	canSign := f.canSignLocked()
+	canSign := f.pool.started && f.canSignLocked()
 	f.mu.Unlock()
 	if !canSign {
 		return errNotReady

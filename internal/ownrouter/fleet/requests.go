@@ -60,13 +60,14 @@ func (f *Fleet) publish(ctx context.Context, r *router, ls *leaseplan.Signed) er
 	return err
 }
 
-// find looks up a Destination through a random router, other than except if possible.
-func (f *Fleet) find(ctx context.Context, destination i2p.Hash, except any) (*i2p.LeaseSet2, any, error) {
+// find looks up a Destination through the given router or, if avoid is set, through a random other
+// one. If that is not possible, it uses any router.
+func (f *Fleet) find(ctx context.Context, destination i2p.Hash, given any, avoid bool) (*i2p.LeaseSet2, any, error) {
 	f.mu.Lock()
 	routers := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.up() || r.suspected.Load() })
 	f.mu.Unlock()
-	if len(routers) > 1 {
-		routers = slices.DeleteFunc(routers, func(r *router) bool { return r == except })
+	if preferred := slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return (r == given) == avoid }); len(preferred) > 0 {
+		routers = preferred
 	}
 	if len(routers) == 0 {
 		return nil, nil, errNoRouterUp

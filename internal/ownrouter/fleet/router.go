@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -35,7 +35,13 @@ type router struct {
 	suspected    atomic.Bool
 	hasEdge      bool // it was behind an edge when last seen
 
-	allotment
+	drained       bool
+	inService     bool        // the router carries replies, and gets new leases
+	offeredLeases []i2p.Lease // the leases last reported to the plan
+	publishes     bool        // the plan may publish through it
+	listedUntil   time.Time   // when all leases that it has had, or was asked for, have expired
+
+	supplier
 	survey
 }
 
@@ -87,7 +93,7 @@ func (f *Fleet) removeLocked(match func(*router) bool) {
 			return false
 		}
 		r.conn.detachLocked()
-		f.renewalUrgent = f.renewalUrgent || len(r.offeredLeases) > 0
+		r.ready, r.tunnels = false, nil
 		f.plan.Report(r, nil, nil)
 		return true
 	})
@@ -103,8 +109,9 @@ type Router struct {
 	cancel context.CancelFunc
 
 	// Fleet.mu guards these.
-	hosted          bool // the owner runs the frontend
-	orders          *controlpb.RouterOrders
+	hosted          bool                    // the owner runs the frontend
+	orders          *controlpb.RouterOrders // as last sent, without the tunnel orders
+	tunnelOrders    string                  // their digestOrders
 	pendingReplies  map[uint64]chan *controlpb.RouterReply
 	buildersStarted bool
 }
@@ -134,7 +141,7 @@ func (f *Fleet) AttachRouter(name string, grace time.Duration, deliver func(*con
 
 func (f *Fleet) connectLocked(r *router, grace time.Duration, send func(*controlpb.ToRouter)) *Router {
 	if !r.present() && r.report != nil {
-		r.report, r.leases = nil, nil // outdated
+		r.report, r.leases, r.tunnels = nil, nil, nil // outdated
 	}
 	r.conn.detachLocked()
 	c := &Router{fleet: f, router: r, grace: grace, send: send, pendingReplies: map[uint64]chan *controlpb.RouterReply{}}
@@ -179,19 +186,31 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 	if err != nil {
 		return err
 	}
+	tunnels, err := ctlwire.ParseSupplied(report.GetSupplied())
+	if err != nil {
+		return err
+	}
 	if address := report.GetAddress(); c.hosted != (address == "") || len(address) > maxText {
 		return errors.New("invalid SAM address")
 	}
 	if report.GetEdge() || report.GetState() == ctlwire.Up || report.GetError() == ctlwire.ErrDirect.Error() {
 		r.hasEdge = report.GetEdge()
 	}
-	if r.report == nil {
-		r.inheritedShare = min(int(report.GetShare()), f.config.Leases)
+	if report.GetSupplies() { // a process may hold thousands of reports
+		report.Leases, report.Supplied = nil, nil
+	}
+	if report.GetState() == ctlwire.Up {
+		if r.supplies, r.tunnels = report.GetSupplies(), tunnels; !r.supplies {
+			r.tunnels = nil
+			for _, lease := range leases {
+				r.tunnels = append(r.tunnels, tunnel.Supplied{Lease: lease})
+			}
+		}
 	}
 	if len(report.GetHash()) == i2p.HashSize {
 		r.hash = report.GetHash()
 	}
-	r.report, r.leases, r.address, f.rhythm = report, leases, report.GetAddress(), cmp.Or(f.rhythm, report.GetRhythm())
+	r.report, r.leases, r.address = report, leases, report.GetAddress()
 	f.config.Clock(r.name, report.GetClockMs())
 	switch replaceDeadline := f.config.Now().Add(leaseReplaceTimeout); {
 	case report.GetState() != ctlwire.Up:
@@ -235,17 +254,14 @@ func (f *Fleet) orderRoutersLocked() {
 		if r.conn == nil || r.report == nil {
 			continue
 		}
-		if f.rhythm == 0 && len(f.routers) > 1 {
-			f.rhythm = rand.Uint64() | 1 // chosen again at each start, like i2pd's phases
-		}
 		c, key := &f.config, r.key
 		orders := &controlpb.RouterOrders{
 			Key: key[:], Program: c.Program, Tunnels: uint32(c.Tunnels), Hops: int32(c.Hops), Directed: c.SelectHops,
-			RebuildDelayMs: int64(i) * rebuildInterval.Milliseconds(), Share: uint32(r.share), Rhythm: f.rhythm, Draining: r.drained,
-			Edges: edges,
+			RebuildDelayMs: int64(i) * rebuildInterval.Milliseconds(), Draining: r.drained, Edges: edges,
+			Supply: true, Share: uint32(f.pool.share(r)), Rhythm: f.pool.schedule.RhythmNumber(),
 		}
-		if r.inheritedShare > 0 && time.Since(f.startTime) < c.TakeoverTime { // the other routers are still attaching
-			orders.Share = uint32(r.inheritedShare)
+		if share := r.report.GetShare(); share > 0 && !f.pool.started { // the other routers are still attaching
+			orders.Share = min(share, i2p.MaxLeases)
 		}
 		for _, other := range f.routers {
 			if other != r && other.hash != nil {
@@ -258,8 +274,13 @@ func (f *Fleet) orderRoutersLocked() {
 		if f.currentLeaseSet != nil {
 			orders.Generation, orders.LeaseSet = f.currentLeaseSet.Generation, Describe(f.currentLeaseSet)
 		}
-		if !proto.Equal(orders, r.conn.orders) {
-			r.conn.orders = orders
+		var tunnels *controlpb.TunnelOrders
+		if r.heard {
+			tunnels = f.pool.tunnelOrders(r)
+		}
+		if digest := digestOrders(tunnels); digest != r.conn.tunnelOrders || !proto.Equal(orders, r.conn.orders) {
+			r.conn.orders, r.conn.tunnelOrders = proto.CloneOf(orders), digest
+			orders.TunnelOrders = tunnels
 			r.conn.send(&controlpb.ToRouter{Name: r.name, Orders: orders})
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
@@ -55,7 +56,11 @@ func (f *Fleet) Status() *controlpb.Status {
 			DrainUntilMs: f.drainUntilMsLocked(r, now),
 		}
 		if status.Up {
-			status.Leases, status.FastPeers = ctlwire.LeaseMessages(r.leases), uint32(len(r.tier))
+			leases := r.leases
+			if r.supplies && len(r.offeredLeases) > 0 { // omit its spares and the tunnels built in advance
+				leases = slices.SortedFunc(slices.Values(r.offeredLeases), func(a, b i2p.Lease) int { return b.End.Compare(a.End) })
+			}
+			status.Leases, status.FastPeers = ctlwire.LeaseMessages(leases), uint32(len(r.tier))
 			status.InboundTunnels, status.OutboundTunnels = uint32(len(r.inbound)), uint32(len(r.outbound))
 		}
 		if plan.StoredBy == r {

@@ -114,7 +114,16 @@ func (o *Owner) Publish() { o.update(func() { o.config.Publish = true }) }
 func (o *Owner) Drain(name string, on bool) {
 	o.update(func() {
 		if r := o.routes[name]; r != nil {
-			r.Drained = on
+			r.Drained, r.unlisted = on, r.unlisted && on
+		}
+	})
+}
+
+// DrainFast is like Drain, and also asks the leader to unlist the router's leases now.
+func (o *Owner) DrainFast(name string) {
+	o.update(func() {
+		if r := o.routes[name]; r != nil {
+			r.Drained, r.unlisted = true, true
 		}
 	})
 }
@@ -140,6 +149,7 @@ func (o *Owner) reportLocked() *controlpb.OwnerReport {
 	for _, r := range o.routes {
 		report.Routes = append(report.Routes, &controlpb.OwnerReport_Route{
 			Name: r.Name, Address: r.address, State: r.state, Error: ctlwire.Text(r.Err), Suspected: r.Suspected, Drained: r.Drained,
+			Unlisted: r.unlisted,
 		})
 	}
 	return report

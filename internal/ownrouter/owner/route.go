@@ -41,8 +41,9 @@ type route struct {
 
 	// Owner.mu guards the rest.
 	RouteStatus
-	state  controlpb.ConnState
-	leftAt time.Time // when replies were moved to other routers; zero if they were not
+	state    controlpb.ConnState
+	unlisted bool      // the drain is fast
+	leftAt   time.Time // when replies were moved to other routers; zero if they were not
 }
 
 func (o *Owner) addLocked(name, address string) *route {

@@ -8,9 +8,11 @@
 package leaseplan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -21,17 +23,20 @@ import (
 // ErrTooSoon means that the rate limit has delayed a LeaseSet. Step signs it later.
 var ErrTooSoon = errors.New("the previous LeaseSet is too recent")
 
-// Config configures a Plan. All fields except Leases and Unpublished are required. A router is
-// identified by any comparable value.
+// Config configures a Plan. All fields except Leases, TieKey, Compare and Unpublished are required. A
+// router is identified by any comparable value.
 type Config struct {
 	// Sign signs a draft, which has only leases and flags. It must return within seconds.
 	Sign func(draft *i2p.LeaseSet2) (*Signed, error)
 	// Install receives each new LeaseSet, except those signed by Detour. urgent is set if Renew
 	// caused the LeaseSet.
 	Install func(ls *Signed, urgent bool) error
-	// Find looks up the Destination in the netDB. If possible, it uses a router other than the one
-	// passed as except.
-	Find func(ctx context.Context, destination i2p.Hash, except any) (ls *i2p.LeaseSet2, by any, err error)
+	// Find looks up the Destination in the netDB. If possible, it uses the given router or, if avoid is
+	// set, any other router.
+	Find func(ctx context.Context, destination i2p.Hash, router any, avoid bool) (ls *i2p.LeaseSet2, by any, err error)
+	// Compare orders routers by their preference as the publisher. By default the router that was
+	// reported first is preferred. It is called with a lock held.
+	Compare func(a, b any) int
 	// Suspected reports whether a router is unresponsive. It is called with a lock held.
 	Suspected func(router any) bool
 	// Now returns the time used to date leases and LeaseSets.
@@ -41,6 +46,8 @@ type Config struct {
 	// Leases is the maximum number of leases listed per router when there are several routers. 0
 	// means 5.
 	Leases int
+	// TieKey is as for mimic.List. 0 means a random key.
+	TieKey uint64
 	// Unpublished keeps the LeaseSet out of the netDB until Publish.
 	Unpublished bool
 	Log         *slog.Logger
@@ -74,7 +81,6 @@ type Plan struct {
 	signMu syncutil.Mutex // held while a LeaseSet is signed, and taken before mu
 
 	// These fields are owned by Step.
-	publication    publication
 	stopPublishing context.CancelFunc
 	recheckAt      time.Time
 	refreshAt      time.Time // when a retired Destination's LeaseSet is next renewed
@@ -90,14 +96,20 @@ type Plan struct {
 	// clock and by Config.Now respectively. lastPublished is that LeaseSet's Published field.
 	signedAt, signedDate, lastPublished time.Time
 	signErr                             error
+	publication                         publication
 	// confirmed holds the leases last seen in the netDB. findableAt is the last time that one of them
 	// was live.
-	confirmed  []i2p.Lease
-	findableAt time.Time
-	stale      bool // another LeaseSet is due, even if no lease has changed
-	urgent     bool // the LeaseSet must be published immediately
-	retired    bool
-	netDB      NetDB
+	confirmed   []i2p.Lease
+	findableAt  time.Time
+	stale       bool // another LeaseSet is due, even if no lease has changed
+	urgent      bool // the LeaseSet must be published immediately
+	retired     bool
+	netDB       NetDB
+	publisher   any       // the router that published last
+	auditAt     time.Time // when another router next checks the publisher
+	auditMissed bool      // the last such check did not find the LeaseSet
+	// presumed means that the netDB probably has an equivalent of the next LeaseSet; see Presume.
+	presumed bool
 }
 
 type routerState struct {
@@ -124,6 +136,7 @@ const (
 
 // New returns a Plan without routers.
 func New(c Config) *Plan {
+	c.TieKey = cmp.Or(c.TieKey, rand.Uint64())
 	return &Plan{config: c, routers: map[any]*routerState{}, stopPublishing: func() {}}
 }
 
@@ -142,12 +155,13 @@ func (p *Plan) scheduleLocked(delay time.Duration) {
 	}
 }
 
-// Report sets a router's live inbound tunnels. If leases is empty, the router is removed.
+// Report sets a router's listed tunnels. A router without leases can still publish. If publish is
+// nil, the router is removed.
 func (p *Plan) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 	now := p.config.Now()
 	p.change(func() {
 		p.trackFindableLocked(now)
-		if len(leases) == 0 {
+		if publish == nil {
 			delete(p.routers, router)
 			return
 		}
@@ -157,7 +171,7 @@ func (p *Plan) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 			r = &routerState{order: p.routersAdded}
 			p.routers[router] = r
 		}
-		r.leases, r.publish, r.misdated = leases, publish, len(validLeases(leases, 1, now)) == 0
+		r.leases, r.publish, r.misdated = leases, publish, len(leases) > 0 && len(validLeases(leases, 1, now)) == 0
 	})
 }
 
@@ -168,6 +182,24 @@ func (p *Plan) Publish() {
 			p.config.Unpublished, p.stale, p.urgent = false, true, true
 		}
 	})
+}
+
+// Inherit records that an earlier Plan has listed the given leases, so that Check presumes them to be
+// in the netDB until a lookup shows otherwise.
+func (p *Plan) Inherit(leases []i2p.Lease) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.netDB.Found.IsZero() && p.netDB.Misses == 0 {
+		p.confirmed = append(p.confirmed, leases...)
+	}
+}
+
+// Presume sets whether the netDB probably has the next LeaseSet already, with another date. That
+// LeaseSet is then looked up first, and only published if the netDB has other leases or keys.
+func (p *Plan) Presume(published bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.presumed = published
 }
 
 // Invalidate makes a new LeaseSet due, even if no lease has changed.
@@ -253,5 +285,6 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 	p.stopPublishing()
 	ctx, p.stopPublishing = context.WithCancel(ctx)
 	p.netDB.Publications++
-	go p.publish(ctx)
+	go p.publish(ctx, p.presumed)
+	p.presumed = false
 }

@@ -1,6 +1,7 @@
 package leaseplan
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
@@ -23,10 +25,16 @@ const (
 	// verifyInterval is how often a lookup checks that the netDB still has the LeaseSet, as in
 	// i2pd.
 	verifyInterval = 100 * time.Second
-	// crossCheckDelay is used instead of verifyInterval for the first lookup, if the previous
-	// LeaseSet in the netDB would expire before verifyInterval has passed. The early check guards
-	// against a faulty router that falsely confirms the new LeaseSet.
+	// crossCheckDelay is how soon another router looks up a new LeaseSet, if the previous one in
+	// the netDB would expire before verifyInterval has passed. The early check guards against a faulty
+	// router that falsely confirms the new LeaseSet.
 	crossCheckDelay = 10 * time.Second
+	// Another router checks the publisher at random intervals between these bounds, so that its
+	// lookups resemble those of visitors.
+	minAuditInterval = 20 * time.Second
+	maxAuditInterval = 180 * time.Second
+	// presumeTimeout bounds the lookup that may save a publication.
+	presumeTimeout = 8 * time.Second
 	// publishTimeout is how long one router may try to publish before the next router is used.
 	publishTimeout = time.Minute
 	lookupTimeout  = time.Minute
@@ -53,22 +61,23 @@ func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duratio
 }
 
 // publish tries the routers in turn until one publishes the current LeaseSet, and repeats this
-// whenever the netDB loses it.
-func (p *Plan) publish(ctx context.Context) {
+// whenever the netDB loses it. If presumed is set, it first checks whether that is necessary.
+func (p *Plan) publish(ctx context.Context, presumed bool) {
+	if presumed {
+		p.adopt(ctx)
+	}
 	failures := 0
 	for ctx.Err() == nil && !p.Retired() {
 		for _, router := range p.responsiveRouters() {
 			now := p.config.Now()
 			p.mu.Lock()
-			r, signed, leases, delay := p.routers[router], p.current, p.listed, verifyInterval
+			r, signed, leases := p.routers[router], p.current, p.listed
 			if r == nil {
 				p.mu.Unlock()
 				continue
 			}
-			publish := r.publish
-			if len(p.routers) > 1 && !p.anyLiveLocked(p.confirmed, now.Add(verifyInterval)) {
-				delay = crossCheckDelay
-			}
+			publish, expiring := r.publish, !p.anyLiveLocked(p.confirmed, now.Add(verifyInterval))
+			p.publisher = router
 			p.mu.Unlock()
 			attemptCtx, cancel := context.WithTimeout(ctx, publishTimeout)
 			err := publish(attemptCtx, signed)
@@ -79,9 +88,12 @@ func (p *Plan) publish(ctx context.Context) {
 			if err == nil {
 				p.mu.Lock()
 				p.netDB.Stored, p.netDB.StoredBy, p.netDB.StoredAt = signed, router, now
+				if soon := time.Now().Add(crossCheckDelay); expiring || p.auditAt.Before(soon) {
+					p.auditAt = soon
+				}
 				p.mu.Unlock()
 				p.confirm(leases, router)
-				if p.watch(ctx, signed, router, delay); ctx.Err() != nil || p.Retired() {
+				if p.watch(ctx, signed.LeaseSet2, router); ctx.Err() != nil || p.Retired() {
 					return
 				}
 				failures = 0
@@ -101,40 +113,118 @@ func (p *Plan) publish(ctx context.Context) {
 	}
 }
 
-// responsiveRouters returns the routers that are not suspected, in random order.
+// adopt looks up the Destination. If the netDB has an equivalent of the current LeaseSet, adopt
+// treats that as published, and blocks for as long as the netDB keeps it.
+func (p *Plan) adopt(ctx context.Context) {
+	routers := p.responsiveRouters()
+	if len(routers) == 0 {
+		return
+	}
+	p.mu.Lock()
+	signed := p.current
+	p.mu.Unlock()
+	lookupCtx, cancel := context.WithTimeout(ctx, presumeTimeout)
+	found, by, err := p.config.Find(lookupCtx, signed.Destination.Hash(), routers[0], false)
+	cancel()
+	if errors.Is(err, i2p.ErrNotFound) {
+		p.confirm(nil, by)
+	}
+	now := p.config.Now()
+	if err != nil || ctx.Err() != nil || !equivalent(found, signed.LeaseSet2, now) {
+		return
+	}
+	p.mu.Lock()
+	p.netDB.Stored, p.netDB.StoredBy, p.netDB.StoredAt, p.publisher = signed, by, found.Published, by
+	if p.publication.last == signed {
+		p.publication.sentAt = time.Now().Add(min(found.Published.Sub(now), 0))
+	}
+	if p.auditAt.IsZero() {
+		p.auditAt = time.Now().Add(crossCheckDelay)
+	}
+	p.mu.Unlock()
+	p.confirm(found.Leases, by)
+	p.watch(ctx, found, by)
+}
+
+// equivalent reports whether two LeaseSets differ only in their dates and expired leases.
+func equivalent(a, b *i2p.LeaseSet2, now time.Time) bool {
+	unexpired := func(ls *i2p.LeaseSet2) []i2p.Lease {
+		return slices.DeleteFunc(slices.Clone(ls.Leases), func(l i2p.Lease) bool { return !l.End.After(now) })
+	}
+	sameLease := func(a, b i2p.Lease) bool { return a.SameTunnel(b) && a.End.Unix() == b.End.Unix() }
+	sameKey := func(a, b i2p.EncryptionKey) bool { return a.Type == b.Type && bytes.Equal(a.Key, b.Key) }
+	return a.Flags == b.Flags && maps.Equal(a.Options, b.Options) && slices.EqualFunc(a.Keys, b.Keys, sameKey) &&
+		slices.EqualFunc(unexpired(a), unexpired(b), sameLease)
+}
+
+// responsiveRouters returns the routers that are not suspected, in the order in which they should
+// try to publish. The last publisher comes first: a floodfill would notice if the stores alternated
+// between several routers' tunnels and netDBs.
 func (p *Plan) responsiveRouters() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	routers := slices.DeleteFunc(slices.Collect(maps.Keys(p.routers)), p.config.Suspected)
-	rand.Shuffle(len(routers), func(i, j int) { routers[i], routers[j] = routers[j], routers[i] })
-	return routers
+	compare := p.config.Compare
+	if compare == nil {
+		compare = func(a, b any) int { return p.routers[a].order - p.routers[b].order }
+	}
+	routers := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.routers), compare), p.config.Suspected)
+	i := max(slices.Index(routers, p.publisher), 0)
+	return slices.Concat(routers[i:], routers[:i])
 }
 
 // watch blocks until the netDB no longer has the published LeaseSet, which happens as floodfills
-// join and leave. The first lookup is after delay. Lookups avoid the router that published the
-// LeaseSet.
-func (p *Plan) watch(ctx context.Context, ls *Signed, router any, delay time.Duration) {
-	for ; ; delay = verifyInterval {
-		select {
-		case <-ctx.Done():
+// join and leave. The publisher looks it up regularly, as a lone router would. Other routers audit
+// the publisher, which could lie.
+func (p *Plan) watch(ctx context.Context, ls *i2p.LeaseSet2, publisher any) {
+	for verifyAt := time.Now().Add(verifyInterval); ; {
+		p.mu.Lock()
+		at, audit := verifyAt, len(p.routers) > 1 && p.auditAt.Before(verifyAt)
+		if audit {
+			at = p.auditAt
+		}
+		p.mu.Unlock()
+		if !retry.Sleep(ctx, time.Until(at)) {
 			return
-		case <-time.After(delay):
 		}
 		lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
-		found, by, err := p.config.Find(lookupCtx, ls.Destination.Hash(), router)
+		found, by, err := p.config.Find(lookupCtx, ls.Destination.Hash(), publisher, audit)
 		cancel()
-		switch {
-		case ctx.Err() != nil:
+		missing := errors.Is(err, i2p.ErrNotFound) || err == nil && found.Published.Before(ls.Published)
+		if ctx.Err() != nil {
 			return
-		case errors.Is(err, i2p.ErrNotFound):
+		}
+		if !audit {
+			verifyAt = time.Now().Add(verifyInterval)
+		} else if p.forgives(found, err, missing) {
+			continue
+		}
+		if err == nil {
+			p.confirm(found.Leases, by)
+		} else if missing {
 			p.confirm(nil, by)
+		}
+		if missing {
 			return
-		case err == nil:
-			if p.confirm(found.Leases, by); found.Published.Before(ls.Published) {
-				return
-			}
 		}
 	}
+}
+
+// forgives schedules the next audit, and reports whether this one's miss is ignored. One lookup in
+// fifty misses a LeaseSet that the publisher's own lookup would find, and a store that followed only
+// such a miss would show that there are several routers. So it takes two misses in a row.
+func (p *Plan) forgives(found *i2p.LeaseSet2, err error, missing bool) bool {
+	now := p.config.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.auditAt = time.Now().Add(minAuditInterval + rand.N(maxAuditInterval-minAuditInterval))
+	if !missing || p.auditMissed {
+		p.auditMissed = p.auditMissed && err != nil && !missing
+		return false
+	}
+	if p.auditMissed = true; err != nil || !p.anyLiveLocked(found.Leases, now.Add(maxAuditInterval+lookupTimeout)) {
+		p.auditAt = time.Now() // visitors may depend on the answer
+	}
+	return true
 }
 
 // confirm records the leases that a router found in the netDB. leases is nil if it found no

@@ -103,7 +103,7 @@ func (p *Plan) delayLocked(now time.Time, urgent bool) time.Duration {
 func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.LeaseSet2 {
 	var routers []*routerState
 	for name, r := range p.routers {
-		if skip == nil || !skip(name) {
+		if len(r.leases) > 0 && (skip == nil || !skip(name)) {
 			routers = append(routers, r)
 		}
 	}
@@ -116,7 +116,7 @@ func (p *Plan) draftLocked(now time.Time, skip func(router any) bool) *i2p.Lease
 	for i, r := range routers {
 		lists[i] = validLeases(r.leases, limit, now)
 	}
-	ls := &i2p.LeaseSet2{Leases: mimic.List(lists, now)}
+	ls := &i2p.LeaseSet2{Leases: mimic.List(lists, now, p.config.TieKey)}
 	if p.retired {
 		for i, l := range ls.Leases {
 			if latest := now.Add(retiredLifetime); l.End.After(latest) {

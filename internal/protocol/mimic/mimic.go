@@ -1,12 +1,14 @@
 // Package mimic makes a Destination on several Onelease routers look, in the netDB, like a site on
 // a single i2pd router. It defines how many tunnels a LeaseSet lists, how old they get, when they
-// are replaced, and when the LeaseSet is published. The timings are those of i2pd 2.58 (Tunnel.h,
+// are replaced, and when the LeaseSet is published. A balancer follows a Schedule; a router without
+// orders follows only a Rhythm. The timings are those of i2pd 2.58 (Tunnel.h,
 // TunnelPool.h, Destination.h). Package test/observer measures the resemblance.
 package mimic
 
 import (
 	"cmp"
-	"hash/maphash"
+	"crypto/sha256"
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -16,8 +18,9 @@ import (
 // Tunnels is the default number of tunnels in a LeaseSet, across all routers.
 const Tunnels = 5
 
-// Share returns the number of tunnels assigned to the router with the given index. It is at least
-// one, so that every router is used.
+// Share divides a number among routers, and returns the part of the router with the given index. It
+// is at least one. It applies to the tunnels of routers that take no orders, and to restricted
+// gateway sets.
 func Share(tunnels, router, routers int) int {
 	share := tunnels / routers
 	if router < tunnels%routers {
@@ -99,16 +102,22 @@ func PublishIn(last, now time.Time) time.Duration {
 	return 0
 }
 
-// tieSeed orders leases that expire in the same second. i2pd orders them by memory address, which is
+// tieRank orders leases that expire in the same second. i2pd orders them by memory address, which is
 // stable while they live and unrelated to anything in the LeaseSet.
-var tieSeed = maphash.MakeSeed()
+func tieRank(key uint64, l i2p.Lease) uint64 {
+	sum := sha256.Sum256(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, key), l.Tunnel))
+	return binary.BigEndian.Uint64(sum[:])
+}
 
 // List merges the routers' leases into those of one LeaseSet. It takes the longest-lived remaining
 // lease from each router in turn, up to 16 in total. The result is sorted newest first, so that the
-// order reveals nothing about the routers.
-func List(routers [][]i2p.Lease, now time.Time) []i2p.Lease {
+// order reveals nothing about the routers. The secret tieKey orders leases that end together.
+func List(routers [][]i2p.Lease, now time.Time, tieKey uint64) []i2p.Lease {
 	newest := func(a, b i2p.Lease) int {
-		return cmp.Or(cmp.Compare(b.End.Unix(), a.End.Unix()), cmp.Compare(maphash.Comparable(tieSeed, a.Tunnel), maphash.Comparable(tieSeed, b.Tunnel)))
+		if a.End.Unix() != b.End.Unix() {
+			return b.End.Compare(a.End)
+		}
+		return cmp.Compare(tieRank(tieKey, a), tieRank(tieKey, b))
 	}
 	lists := make([][]i2p.Lease, len(routers))
 	for i, leases := range routers {

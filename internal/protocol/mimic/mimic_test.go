@@ -15,8 +15,8 @@ func TestOrderOfTies(t *testing.T) {
 	for i := range uint32(1000) {
 		a := []i2p.Lease{{Tunnel: 2 * i, End: now.Add(time.Minute)}}
 		b := []i2p.Lease{{Tunnel: 2*i + 1, End: now.Add(time.Minute + time.Millisecond)}}
-		listed := List([][]i2p.Lease{a, b}, now)
-		if !slices.Equal(listed, List([][]i2p.Lease{b, a}, now)) {
+		listed := List([][]i2p.Lease{a, b}, now, 1)
+		if !slices.Equal(listed, List([][]i2p.Lease{b, a}, now, 1)) {
 			t.Fatal("lease order depends on the order of the routers")
 		}
 		if listed[0] == a[0] {

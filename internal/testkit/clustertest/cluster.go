@@ -93,9 +93,18 @@ func New(t testing.TB, balancers int, roundTrip func(a, b string) time.Duration)
 
 // NewWithPreset is like New, with another Raft timing than raftstate.WAN.
 func NewWithPreset(t testing.TB, balancers int, preset raftstate.Preset, roundTrip func(a, b string) time.Duration) *Cluster {
+	return newCluster(t, Must(i2p.GenerateKeys()), balancers, preset, roundTrip)
+}
+
+// NewWithKeys is like New, for a Destination with the given keys.
+func NewWithKeys(t testing.TB, keys *i2p.Keys, balancers int, roundTrip func(a, b string) time.Duration) *Cluster {
+	return newCluster(t, keys, balancers, raftstate.WAN(), roundTrip)
+}
+
+func newCluster(t testing.TB, keys *i2p.Keys, balancers int, preset raftstate.Preset, roundTrip func(a, b string) time.Duration) *Cluster {
 	log := new(logtest.Buffer)
 	c := &Cluster{
-		t: t, dir: t.TempDir(), Keys: Must(i2p.GenerateKeys()), Log: slog.New(slog.NewTextHandler(log, nil)),
+		t: t, dir: t.TempDir(), Keys: keys, Log: slog.New(slog.NewTextHandler(log, nil)),
 		Frontends: map[string]*frontend.Frontend{}, Backends: map[string]*site.Site{}, start: map[string]func(){}, kill: map[string]func(){},
 	}
 	c.LAN.RoundTrip = roundTrip

@@ -36,6 +36,7 @@ const (
 // An edge is the state of a peer that models an i2pd in front of a real router.
 type edge struct {
 	lastUsed map[i2p.Hash]time.Time // when each of its connections was last used
+	refusing bool
 }
 
 // NewMachineBehindEdge returns a machine whose router connects only to a model of an i2pd on the
@@ -48,6 +49,7 @@ func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	n.mu.Lock()
 	p := n.newPeerLocked(-len(n.peers)-1, 0, time.Now())
 	p.edge, p.crowd, p.floodfill = &edge{lastUsed: map[i2p.Hash]time.Time{}}, false, false
+	m.edge = p.edge
 	p.caps, p.ipv4, p.delay = "XR", m.address, localDelay
 	if firewalled {
 		p.caps, p.ipv4, m.address = "XU", netip.Addr{}, edgedir.LinkAddress
@@ -84,6 +86,14 @@ func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	})
 	n.t.Cleanup(saving.Wait)
 	return m
+}
+
+// SetEdgeRefusing makes the machine's edge refuse all new tunnels, as an i2pd does whose transit
+// limits are reached, or accept them again. Existing tunnels keep working.
+func (m *Machine) SetEdgeRefusing(refusing bool) {
+	m.n.mu.Lock()
+	defer m.n.mu.Unlock()
+	m.edge.refusing = refusing
 }
 
 // withSSU2 adds an SSU2 address for each NTCP2 address, because a firewalled edge is reachable only

@@ -86,14 +86,14 @@ func (p *peer) replyLocked(gateway i2p.Hash, number uint32, m i2np.Message) {
 	p.n.sendLocked(p.hash, gateway, m, connectFactor*p.delayLocked())
 }
 
-func (p *peer) storeLocked(s i2np.DatabaseStore) {
+func (p *peer) storeLocked(from i2p.Hash, s i2np.DatabaseStore) {
 	p.replyLocked(s.Gateway, s.Tunnel, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: time.Now()}.Body()))
 	if s.Type != i2p.StoreLeaseSet2 {
 		return
 	}
 	ls := leaseSet{testkit.Must(i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))), s.Data}
 	if p.n.config.Stored != nil {
-		p.n.config.Stored(ls.LeaseSet2)
+		p.n.config.Stored(Store{ls.LeaseSet2, time.Now(), p.hash, from, i2p.Lease{Gateway: s.Gateway, Tunnel: s.Tunnel}})
 	}
 	p.floodLocked(s.Key, ls)
 }

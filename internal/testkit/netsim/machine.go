@@ -22,6 +22,7 @@ type Machine struct {
 
 	n           *Network
 	address     netip.Addr
+	edge        *edge // nil for a direct connection
 	unplugged   bool
 	clockOffset time.Duration
 }

@@ -47,7 +47,16 @@ type Config struct {
 	Crowd int
 	// Stored, if set, is called with each LeaseSet that a real router stores at a floodfill. It must
 	// not call the Network.
-	Stored func(*i2p.LeaseSet2)
+	Stored func(Store)
+}
+
+// A Store is a LeaseSet with all that a floodfill learns when it is stored.
+type Store struct {
+	*i2p.LeaseSet2
+	At        time.Time
+	Floodfill i2p.Hash
+	From      i2p.Hash  // the far end of the outbound tunnel
+	Reply     i2p.Lease // where the acknowledgement goes; End is zero
 }
 
 // A Network is a set of simulated peers and of Machines with real routers.

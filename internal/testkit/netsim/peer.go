@@ -190,6 +190,7 @@ func (p *peer) receive(from i2p.Hash, m i2np.Message) {
 	if !p.running() {
 		return
 	}
+	sender := from
 	if m.Type == i2np.TypeGarlic {
 		cloves, err := i2np.OpenForRouter(p.keys.Encryption, m.Body)
 		if err != nil || len(cloves) == 0 {
@@ -197,13 +198,13 @@ func (p *peer) receive(from i2p.Hash, m i2np.Message) {
 		}
 		from, m = i2p.Hash{}, cloves[0].Message
 	}
-	if tunnels := p.dispatch(m); tunnels != nil {
+	if tunnels := p.dispatch(sender, m); tunnels != nil {
 		tunnels.Handle(from, m)
 	}
 }
 
 // dispatch handles a netDB message, or returns the tunnels that a message is for.
-func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
+func (p *peer) dispatch(from i2p.Hash, m i2np.Message) *tunnel.Tunnels {
 	n := p.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -211,7 +212,7 @@ func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
 	switch {
 	case n.t.Context().Err() != nil:
 	case m.Type == i2np.TypeDatabaseStore && p.floodfill:
-		p.storeLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
+		p.storeLocked(from, testkit.Must(i2np.ParseDatabaseStore(m.Body)))
 	case m.Type == i2np.TypeDatabaseStore && p.edge != nil:
 		p.echoLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
 	case m.Type == i2np.TypeDatabaseLookup && p.floodfill:
@@ -228,6 +229,9 @@ func (p *peer) dispatch(m i2np.Message) *tunnel.Tunnels {
 func (p *peer) decideLocked() *tunnel.Tunnels {
 	n := p.n
 	accept, reply := p.drawDecision(n.rand)
+	if p.edge != nil && p.edge.refusing {
+		accept, reply = false, true
+	}
 	if !reply {
 		return nil
 	}

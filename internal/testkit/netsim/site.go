@@ -1,101 +1,109 @@
 package netsim
 
 import (
-	"crypto/sha256"
+	"context"
+	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"sync/atomic"
+	"sync"
 	"time"
 
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
+	"github.com/onelease/onelease/internal/ownrouter/owner"
 	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A Site is a Destination with default tunnel settings, published by a real endpoint.Publisher.
+// A Site is a Destination with default settings. It has a real balancer, owner and frontends,
+// assembled as in "onelease up", but no streams or services.
 type Site struct {
-	Keys      *i2p.Keys
-	Publisher *endpoint.Publisher
-	// Pools has one pool for each router.
-	Pools []*router.Pool
+	Keys     *i2p.Keys
+	Balancer *balancer.Balancer
+	// Drivers has the frontend of each router.
+	Drivers []*driver.Driver
 
-	n        *Network
-	endpoint *endpoint.Endpoint
-	links    []*endpoint.Link // nil for a router that is detached
-	schedule uint64
-	probes   atomic.Int32 // number of probes received
+	n       *Network
+	owner   *owner.Owner
+	stops   []func()
+	replies chan *controlpb.RouterReply // to the requests of Tunnels
 }
+
+var quiet = slog.New(slog.DiscardHandler)
 
 // NewSite starts a site on the given routers. It runs until the test ends.
 func (n *Network) NewSite(routers ...*router.Router) *Site {
-	log := slog.New(slog.DiscardHandler)
-	s := &Site{n: n, Keys: testkit.Must(i2p.GenerateKeys())}
-	e := endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: log})
-	s.Publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: s.Keys, Endpoint: e, Log: log})
-	s.endpoint, s.Pools, s.links = e, make([]*router.Pool, len(routers)), make([]*endpoint.Link, len(routers))
-	if len(routers) > 1 {
-		s.schedule = rand.Uint64() | 1
-	}
+	s := &Site{n: n, Keys: testkit.Must(i2p.GenerateKeys()), replies: make(chan *controlpb.RouterReply, 1)}
+	s.Balancer = testkit.Must(balancer.New(balancer.Config{
+		Keys: s.Keys, Store: solo.Memory(s.Keys.Destination.Hash(), 0, 1), OwnRouters: true,
+		Policy: balancer.Policy{Leases: mimic.Tunnels}, Logger: quiet,
+	}))
+	s.run(s.Balancer.Run)
+	e := endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: quiet})
+	s.owner = owner.New(owner.Config{Endpoint: e, Publish: true, Log: quiet})
+	n.t.Cleanup(s.owner.Close)
+	s.Drivers, s.stops = make([]*driver.Driver, len(routers)), make([]func(), len(routers))
 	for i, r := range routers {
-		s.connect(i, r)
+		s.Attach(i, r)
 	}
-	go s.Publisher.Run(n.t.Context())
+	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return e.Keys(), nil }
+	leader := testkit.Must(s.Balancer.Fleet()).AttachOwner(fleet.Identity{Keys: keys, Check: e.CheckStore}, s.owner.Handle)
+	s.owner.SetLeader(func(m *controlpb.FromOwner) {
+		if reply := m.GetRouter().GetReply(); reply != nil && reply.GetId() == 0 {
+			s.replies <- reply
+		} else {
+			leader.Handle(m)
+		}
+	}, false)
 	return s
 }
 
-func (s *Site) connect(i int, r *router.Router) {
-	var pool *router.Pool
-	var link *endpoint.Link
-	connected := make(chan struct{})
-	pool = r.NewPool(router.PoolConfig{
-		Listed: mimic.Share(mimic.Tunnels, i, len(s.Pools)), Rhythm: s.schedule,
-		Key: sha256.Sum256(append(s.Keys.Destination.Bytes(), byte(i))),
-		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
-			if m.Type == i2np.TypeData {
-				s.probes.Add(1)
-			}
-		},
-		Changed: func(leases []i2p.Lease) {
-			<-connected
-			s.Publisher.Report(link, leases, pool.PublishLeaseSet)
-		},
-	})
-	link = s.endpoint.Connect("", pool)
-	close(connected)
-	s.Pools[i], s.links[i] = pool, link
-}
-
-// Detach removes the site's i-th router, which has been closed. The others take over its share.
-func (s *Site) Detach(i int) {
-	if err := s.Publisher.Forget(s.links[i]); err != nil {
-		s.n.t.Error(err)
-	}
-	s.links[i].Close()
-	s.links[i] = nil
-	s.rebalanceLeases()
-}
-
-// Attach replaces the site's detached i-th router with r.
-func (s *Site) Attach(i int, r *router.Router) {
-	s.connect(i, r)
-	s.rebalanceLeases()
-}
-
-func (s *Site) rebalanceLeases() {
-	var attached []*router.Pool
-	for i, pool := range s.Pools {
-		if s.links[i] != nil {
-			attached = append(attached, pool)
+// run runs a part of the site until the test ends or stop is called.
+func (s *Site) run(part func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(s.n.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := part(ctx); err != nil {
+			s.n.t.Error(err)
 		}
+	})
+	stop = func() {
+		cancel()
+		running.Wait()
 	}
-	for i, pool := range attached {
-		pool.List(mimic.Share(mimic.Tunnels, i, len(attached)))
+	s.n.t.Cleanup(stop)
+	return stop
+}
+
+func routerName(i int) string { return fmt.Sprintf("r%02d", i) }
+
+// Detach stops the frontend of the site's i-th router, as if the router had crashed.
+func (s *Site) Detach(i int) { s.stops[i]() }
+
+// Attach starts a frontend for r, as the site's i-th router.
+func (s *Site) Attach(i int, r *router.Router) {
+	f := testkit.Must(frontend.New(frontend.Config{Name: routerName(i), Router: frontend.RouterConfig{Own: &driver.Config{Embedded: r}}, Logger: quiet}))
+	if s.Drivers[i] != nil {
+		s.owner.RemoveFrontend(routerName(i))
 	}
+	s.owner.AddFrontend(routerName(i), f.Driver())
+	s.Drivers[i], s.stops[i] = f.Driver(), s.run(f.Run)
+}
+
+// Tunnels returns the tunnels of the site's i-th router. Calls must not overlap.
+func (s *Site) Tunnels(i int) (in, out []*controlpb.RouterReply_Tunnel) {
+	s.Drivers[i].Handle(&controlpb.ToRouter{Request: &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_GET_TUNNEL_POOL}})
+	reply := <-s.replies
+	return reply.GetInbound(), reply.GetOutbound()
 }
 
 // A Visit is the result of a new visitor's attempt to reach the site from a stock router.
@@ -113,24 +121,28 @@ func (v Visit) Served() bool { return v.Live > 0 && v.CanReply }
 // VisitDuration is how long Site.Visit takes.
 const VisitDuration = 3 * time.Second
 
-// Visit looks up the site and sends a message to each lease. Calls must not overlap.
+// Visit looks up the site and sends a message to each lease. Calls must not overlap with each other
+// or with Attach.
 func (s *Site) Visit() (v Visit) {
-	s.probes.Store(0)
+	for _, d := range s.Drivers {
+		v.Live -= int(d.Status().In)
+	}
 	if ls := s.n.Lookup(s.Keys.Destination.Hash()); ls != nil {
 		s.n.mu.Lock()
 		for _, lease := range ls.Leases {
 			if time.Now().Before(lease.End) {
 				v.Leases++
-				s.n.sendLocked(i2p.Hash{}, lease.Gateway, tunnel.GatewayMessage(lease.Tunnel, i2np.New(i2np.TypeData, make([]byte, 4))), 0)
+				probe := i2np.New(i2np.TypeGarlic, []byte{0, 0, 0, 1, 0})
+				s.n.sendLocked(i2p.Hash{}, lease.Gateway, tunnel.GatewayMessage(lease.Tunnel, probe), 0)
 			}
 		}
 		s.n.mu.Unlock()
 	}
 	time.Sleep(VisitDuration)
-	v.Live = int(s.probes.Load())
-	for _, pool := range s.Pools {
-		_, out := pool.Tunnels()
-		v.CanReply = v.CanReply || len(out) > 0
+	for _, d := range s.Drivers {
+		status := d.Status()
+		v.Live, v.CanReply = v.Live+int(status.In), v.CanReply || status.Sends
 	}
+	v.Live = min(v.Live, v.Leases) // a floodfill's late reply arrives as a packet too
 	return v
 }
