@@ -90,7 +90,7 @@ func classify(a, b sampleGroup, sees observer) score {
 				accuracy += sites[pick(i, len(sites))] / float64(2*len(sites))
 			}
 		}
-		return accuracy
+		return min(accuracy, 1) // rounding errors can exceed it
 	}
 	resampled := make([]float64, resamples)
 	for i := range resampled {
