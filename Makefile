@@ -169,8 +169,12 @@ bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about thre
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
 
 .PHONY: bench-wan
-bench-wan: routers ## Onelease beside i2pd in three networks with latency: over two hours; flags in ARGS, see docs/performance.md
+bench-wan: routers ## Onelease beside i2pd in three networks with latency: many hours; flags in ARGS, see docs/performance.md
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles 1,2,3 $(ARGS)
+
+.PHONY: bench-wan-short
+bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profile 1: 15 minutes
+	$(MAKE) bench-wan ARGS='-profiles 1 -seeds 2 -sites edge,edge-far,cluster -others=false -strangers 0 -phases pages,down1:2,down8,up1 $(ARGS)'
 
 .PHONY: soak
 soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds

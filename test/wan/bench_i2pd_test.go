@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,7 +22,7 @@ import (
 
 var (
 	profilesFlag  = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
-	sitesFlag     = flag.String("sites", "edge,edge-far near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
+	sitesFlag     = flag.String("sites", "edge,edge-far,cluster near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
 	phasesFlag    = flag.String("phases", "pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
 	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
 	transfersFlag = flag.Int("transfers", 2, "number of visitors per site that download or upload concurrently; each is a sample")
@@ -30,7 +31,8 @@ var (
 	othersFlag    = flag.Bool("others", true, "add a Java I2P visitor and an Onelease visitor")
 	logsFlag      = flag.String("logs", "", "absolute path of a directory to keep logs, metrics and tables in")
 	programFlag   = flag.String("program", "", "onelease to measure; built from this checkout by default")
-	seedFlag      = flag.Uint64("seed", 1, "seed for the hops' delays and the order of churn")
+	seedFlag      = flag.Uint64("seed", 1, "first seed for the hops' delays and the order of churn")
+	seedsFlag     = flag.Uint64("seeds", 3, "number of networks, each with the next seed, in which every run is repeated")
 )
 
 const (
@@ -41,7 +43,8 @@ const (
 	warmUp = 40 * time.Second
 )
 
-// BenchmarkWAN prints a table for each profile and group of sites. It runs only with -profiles.
+// BenchmarkWAN prints a table for each run, and the ratios to i2pd over all runs of a profile. It
+// runs only with -profiles.
 func BenchmarkWAN(b *testing.B) {
 	if *profilesFlag == "" {
 		b.Skip("takes hours: run make bench-wan")
@@ -66,18 +69,33 @@ func BenchmarkWAN(b *testing.B) {
 		if err != nil || networkProfile(p) < withDelay || networkProfile(p) > withChurn {
 			b.Fatalf("unknown profile %q: want 1, 2 or 3", number)
 		}
+		measureProfile(b, worldConfig{dir: logs, program: program, profile: networkProfile(p), hops: 24, hopRate: *hopRateFlag * kB}, names)
+	}
+}
+
+// measureProfile runs the named phases for each seed and group of sites, and prints the ratios.
+func measureProfile(b *testing.B, cfg worldConfig, names []string) {
+	pairs, logs := pairedSamples{}, cfg.dir
+	var sites []string
+	for cfg.seed = *seedFlag; cfg.seed < *seedFlag+*seedsFlag; cfg.seed++ {
 		for i, group := range strings.Fields(*sitesFlag) {
-			name := fmt.Sprintf("profile%d-run%d", p, i+1)
+			name := fmt.Sprintf("p%d-seed%d-run%d", cfg.profile, cfg.seed, i+1)
 			b.Run(name, func(b *testing.B) {
-				dir := filepath.Join(logs, name)
-				if _, err := os.Stat(dir); err == nil {
-					b.Fatalf("%s exists: choose another directory for -logs", dir)
+				cfg.dir = filepath.Join(logs, name)
+				if _, err := os.Stat(cfg.dir); err == nil {
+					b.Fatalf("%s exists: choose another directory for -logs", cfg.dir)
 				}
-				w := newWorld(b, worldConfig{dir: dir, program: program, profile: networkProfile(p), hops: 24, hopRate: *hopRateFlag * kB, seed: *seedFlag})
-				newComparison(w, strings.Split("i2pd,"+group, ",")).run(names)
+				c := newComparison(newWorld(b, cfg), strings.Split("i2pd,"+group, ","), pairs)
+				for _, s := range c.sites[1:] {
+					if !slices.Contains(sites, s.name) {
+						sites = append(sites, s.name)
+					}
+				}
+				c.run(names)
 			})
 		}
 	}
+	fmt.Printf("profile %d, %d networks\n%s", cfg.profile, *seedsFlag, pairs.table(sites))
 }
 
 // A comparison runs the same phases on several sites at the same time.
@@ -87,12 +105,13 @@ type comparison struct {
 	sites     []*site
 	results   []samples            // by site
 	last      []map[string]float64 // by site: its counters after the previous phase
+	pairs     pairedSamples        // shared by the runs of a profile
 	discarded []string
 }
 
-func newComparison(w *testNetwork, specs []string) *comparison {
+func newComparison(w *testNetwork, specs []string, pairs pairedSamples) *comparison {
 	warm := time.After(warmUp)
-	c := &comparison{testNetwork: w, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
+	c := &comparison{testNetwork: w, pairs: pairs, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
 	c.scouts = w.newProxies("scout", 2)
 	c.readers = w.newProxies("reader", 12)
 	c.strangers = w.newProxies("stranger", *strangers)
@@ -127,12 +146,17 @@ func (c *comparison) phase(name string, run func(*trial)) {
 	begin, before := time.Now(), c.net.Stats()
 	trials := make([]*trial, len(c.sites))
 	var turn sync.Mutex
+	// Each site gets other readers while there are enough, so that sites share no visitor's tunnels.
+	order := rand.Perm(len(c.readers))
 	each(c.sites, func(i int, s *site) {
 		if *aloneFlag {
 			turn.Lock()
 			defer turn.Unlock()
 		}
 		trials[i] = &trial{testNetwork: c.testNetwork, visitorPool: &c.visitorPool, site: s, timeout: pageTimeout}
+		for j := range min(*transfersFlag, len(order)) {
+			trials[i].transferrers = append(trials[i].transferrers, c.readers[order[(i**transfersFlag+j)%len(order)]])
+		}
 		run(trials[i])
 	})
 	late := c.net.Stats().LateSince(before)
@@ -144,6 +168,7 @@ func (c *comparison) phase(name string, run func(*trial)) {
 		c.discarded = append(c.discarded, name)
 		return
 	}
+	c.pairs.add(c.seed, trials)
 	for i, t := range trials {
 		for kind, values := range t.values {
 			c.results[i].add(kind, values...)

@@ -36,7 +36,10 @@ func (w *testNetwork) counters(s *site) map[string]float64 {
 		return all
 	}
 	nodes := []*node{s.server}
-	if !s.stock {
+	switch {
+	case s.cluster:
+		nodes = s.routers
+	case !s.stock:
 		nodes = append(nodes, s.routers...)
 	}
 	for _, n := range nodes {
@@ -63,7 +66,11 @@ func (w *testNetwork) counters(s *site) map[string]float64 {
 func (w *testNetwork) awaitLeases(s *site, router *node) error {
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
 	defer cancel()
-	metric := fmt.Sprintf("onelease_balancer_frontend_leases{frontend=%q} ", strings.TrimPrefix(router.String(), s.name+"-"))
+	frontend := strings.TrimPrefix(router.String(), s.name+"-")
+	if s.cluster {
+		frontend += "." + machineRouter
+	}
+	metric := fmt.Sprintf("onelease_balancer_frontend_leases{frontend=%q} ", frontend)
 	return router.Await(ctx, "build a tunnel", func() error {
 		text, err := w.scrape(s.server)
 		if _, value, _ := strings.Cut(text, metric); err == nil && (value == "" || value[0] == '0') {

@@ -60,9 +60,10 @@ type trial struct {
 	*testNetwork
 	*visitorPool
 	samples
-	site    *site
-	timeout time.Duration // timeout for one page
-	faults  int           // number of injected router faults
+	site         *site
+	timeout      time.Duration // timeout for one page
+	transferrers []*visitor    // the readers that measure this site's throughput in this phase
+	faults       int           // number of injected router faults
 }
 
 var phases = map[string]func(*trial){
@@ -171,8 +172,7 @@ func (t *trial) measureThroughput(d direction, streams int) {
 	if d == upload {
 		size = 30 << 20 // within the proxy's limit for bodies
 	}
-	each(rand.Perm(len(t.readers))[:min(*transfersFlag, len(t.readers))], func(_, reader int) {
-		v := t.readers[reader]
+	each(t.transferrers, func(_ int, v *visitor) {
 		t.fetchPage(v, unreported, kB)
 		ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
 		defer cancel()

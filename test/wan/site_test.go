@@ -46,6 +46,7 @@ type siteKind struct {
 	stock   bool // the routers are i2pd: two serving routers and a publisher
 	edges   bool // each Onelease router is behind an i2pd on its host
 	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
+	cluster bool // three distant machines run "onelease up --cluster", each behind its edge
 }
 
 var siteKinds = map[string]siteKind{
@@ -54,6 +55,7 @@ var siteKinds = map[string]siteKind{
 	"far":       {far: true},
 	"edge":      {edges: true},
 	"edge-far":  {edges: true, far: true},
+	"cluster":   {edges: true, far: true, cluster: true},
 	"stock":     {stock: true},
 	"stock-far": {stock: true, far: true},
 }
@@ -64,7 +66,8 @@ type site struct {
 	name    string
 	b32     string
 	server  *node
-	routers []*node
+	routers []*node // in a cluster, the machines; server is the first
+	program string  // onelease; set only for a cluster
 	origin  originServer
 	visited sync.Map // the visitors that have received a page
 }
@@ -74,7 +77,7 @@ func (w *testNetwork) newSite(spec string) *site {
 	name, program, _ := strings.Cut(spec, "=")
 	kind, ok := siteKinds[name]
 	if !ok {
-		w.tb.Fatalf("unknown site %q: want near, far, edge, edge-far, stock or stock-far", name)
+		w.tb.Fatalf("unknown site %q: want near, far, edge, edge-far, cluster, stock or stock-far", name)
 	}
 	if program != "" {
 		name += "-" + filepath.Base(program)
@@ -84,6 +87,10 @@ func (w *testNetwork) newSite(spec string) *site {
 	w.check(err)
 	keyFile := w.write(name+"/site.dat", keys.Bytes())
 	s := &site{siteKind: kind, name: name, b32: keys.Destination.Base32()}
+	if s.cluster {
+		w.addMachines(s, program, keyFile)
+		return s
+	}
 	host := w.newHost(edgeLink)
 	go http.Serve(w.listen(host, originAddr), &s.origin)
 	if s.control {
@@ -108,7 +115,7 @@ func (w *testNetwork) newSite(spec string) *site {
 		}
 		link := netem.Link{Rate: edgeLink.Rate}
 		if s.far {
-			link.Delay, link.Loss = time.Duration(30+25*i)*ms, 0.01
+			link = farLink(i)
 		}
 		w.net.Connect(host, router.host, link)
 		s.routers = append(s.routers, router)
@@ -141,9 +148,18 @@ func (w *testNetwork) newOwnRouter(name, program string) *node {
 		"--bandwidth", "8192", "--share=-1")
 }
 
-// newRouterBehindEdge prepares an Onelease router, and an i2pd in front of it that carries transit.
+// newRouterBehindEdge prepares an Onelease router, and an edge in front of it.
 func (w *testNetwork) newRouterBehindEdge(name, program string) *node {
 	host := w.newHost(edgeLink)
+	edge, dir := w.newEdge(name, host)
+	router := w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--edge", dir,
+		"--clients", host.Addr.String()+":7670", "--admin", adminAddr)
+	router.edge = edge
+	return router
+}
+
+// newEdge prepares an i2pd that carries transit, and returns it with its data directory.
+func (w *testNetwork) newEdge(name string, host *netem.Host) (_ *node, dir string) {
 	edge, r := w.newI2pd(name+"-i2pd", host, i2pd.RouterConfig{Args: []string{"--reservedrange"}})
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
 	defer cancel()
@@ -152,10 +168,7 @@ func (w *testNetwork) newRouterBehindEdge(name, program string) *node {
 		return err
 	}))
 	w.check(r.Learn(w.infos))
-	router := w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--edge", r.Dir(),
-		"--clients", host.Addr.String()+":7670", "--admin", adminAddr)
-	router.edge = edge
-	return router
+	return edge, r.Dir()
 }
 
 func (w *testNetwork) accessFile(router *node) string {
@@ -210,6 +223,9 @@ func (w *testNetwork) listen(host *netem.Host, addr string) net.Listener {
 
 // startSite starts a site's processes.
 func (w *testNetwork) startSite(ctx context.Context, s *site) error {
+	if s.cluster {
+		return w.startMachines(ctx, s)
+	}
 	for _, r := range s.routers {
 		// Start the edge late. In so small a network, visitors that knew it earlier would build their own
 		// tunnels through it, and lose those too when it fails.

@@ -1,0 +1,76 @@
+//go:build linux
+
+package wan
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/onelease/onelease/test/wan/netem"
+)
+
+// machineRouter names the only router of each machine in a cluster.
+const machineRouter = "edge"
+
+// addMachines gives s three machines, each with an edge, "onelease up --cluster" and a web server.
+// They are as far from each other as the routers of a far site are from their server.
+func (w *testNetwork) addMachines(s *site, program, keyFile string) {
+	for i := range 3 {
+		label := string(rune('a' + i))
+		name, host := s.name+"-"+label, w.newHost(edgeLink)
+		go http.Serve(w.listen(host, originAddr), &s.origin)
+		edge, dir := w.newEdge(name, host)
+		args := []string{
+			"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr,
+			"--router", machineRouter + "=" + dir, "--cluster", host.Addr.String() + ":7660", "--name", label, "--preset", "wan",
+		}
+		if i > 0 {
+			args = append(args, "--join", w.path(s.name+"/token"))
+		}
+		for j, other := range s.routers {
+			w.net.Connect(host, other.host, farLink(i+j-1))
+		}
+		machine := w.newOnelease(name, host, program, args...)
+		machine.edge = edge
+		s.routers = append(s.routers, machine)
+	}
+	s.server, s.program = s.routers[0], program
+}
+
+// farLink returns the link to the i-th router of a far site.
+func farLink(i int) netem.Link {
+	return netem.Link{Rate: edgeLink.Rate, Delay: time.Duration(30+25*i) * ms, Loss: 0.01}
+}
+
+// startMachines starts a cluster as docs/cluster.md describes.
+func (w *testNetwork) startMachines(ctx context.Context, s *site) error {
+	for i, machine := range s.routers {
+		if err := machine.edge.start(); err != nil {
+			return err
+		}
+		if err := machine.start(); err != nil {
+			return err
+		}
+		if i > 0 {
+			continue
+		}
+		if err := machine.Await(ctx, "issue a token", func() error { return w.invite(s) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *testNetwork) invite(s *site) error {
+	return s.server.host.Do(func() error {
+		token, err := exec.Command(s.program, "cluster", "invite", "--dir", w.path(s.server.String()+"/state"), "--role", "node", "--uses", "2").Output()
+		if err != nil {
+			return fmt.Errorf("onelease cluster invite: %w", err)
+		}
+		return os.WriteFile(w.path(s.name+"/token"), token, 0o600)
+	})
+}
