@@ -37,7 +37,7 @@ func (s *Site) openStore() (err error) {
 		spec.Keys, err = storedKeys(spec.Dir, fresh)
 	}
 	if err == nil && fresh && spec.OwnRouters() {
-		err = os.WriteFile(filepath.Join(spec.Dir, fiveLeasesFile), nil, 0o600)
+		err = UseDefaultLeases(spec.Dir)
 	}
 	return err
 }
@@ -47,6 +47,11 @@ func (s *Site) openStore() (err error) {
 // each router, because a change would be visible in the netDB. The marker is kept outside the
 // balancer's state, so that the first release can still read that state.
 const fiveLeasesFile = "five-leases"
+
+// UseDefaultLeases marks a new directory as that of a site that lists five leases by default.
+func UseDefaultLeases(dir string) error {
+	return os.WriteFile(filepath.Join(dir, fiveLeasesFile), nil, 0o600)
+}
 
 func defaultLeases(dir string) int {
 	if _, err := os.Stat(filepath.Join(dir, fiveLeasesFile)); err != nil {

@@ -274,5 +274,5 @@ func (s singleSite) write(dir string) error {
 			return err
 		}
 	}
-	return solo.Create(dir, state)
+	return errors.Join(site.UseDefaultLeases(dir), solo.Create(dir, state))
 }
