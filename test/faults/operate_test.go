@@ -24,10 +24,10 @@ func TestRoutersAtRunTime(t *testing.T) {
 		w.AddBackend("w1", nil)
 		w.awaitReady("w1")
 		v := w.newVisitor()
-		step := func(published string, version uint32) {
+		step := func(await func(string), published string, version uint32) {
 			t.Helper()
 			w.expectPage(v, "w1", 10*time.Second)
-			w.awaitPublished(published)
+			await(published)
 			if got := w.Leader().Store().State().Version; got != version {
 				t.Errorf("state version %d, want %d", got, version)
 			}
@@ -35,26 +35,26 @@ func TestRoutersAtRunTime(t *testing.T) {
 		drain := func(name string, off bool) error {
 			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off, Fast: true})
 		}
-		step("f1:5", 2)
+		step(w.awaitPublished, "f1:5", 2)
 		if drain("f1", false) == nil {
 			t.Error("draining the only router succeeded, want an error")
 		}
 		w.addFrontend("f2")
-		step("f1:3 f2:2", 2)
+		step(w.awaitRenewed, "f1:3 f2:2", 2)
 		if got := w.routers["f1"].Siblings(); !slices.Equal(got, []i2p.Hash{w.routers["f2"].Hash()}) {
 			t.Errorf("siblings of f1 = %v, want only f2's router", got)
 		}
 
 		ct.Check(drain("f1", false))
-		step("f2:5", 3)
+		step(w.awaitPublished, "f2:5", 3)
 		w.Kill(w.Leader().Name())
 		time.Sleep(20 * time.Second)
-		step("f2:5", 3)
+		step(w.awaitPublished, "f2:5", 3)
 		ct.Check(drain("f1", true))
-		step("f1:3 f2:2", 3)
+		step(w.awaitRenewed, "f1:3 f2:2", 3)
 
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "f2"))
-		step("f1:5", 3)
+		step(w.awaitPublished, "f1:5", 3)
 		if s := w.Frontends["f2"].Status(); w.Router("f2") != nil || s.Backends != 0 || s.Balancer != "" {
 			t.Errorf("a removed frontend is still connected: %+v", s)
 		}
@@ -97,7 +97,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 		}
 		w.AddBackend("w1", nil)
 		time.Sleep(7 * time.Minute) // until the routers have renewed their outbound tunnels
-		w.awaitPublished("f1:3 f2:3 f3:3 f4:3")
+		w.awaitRenewed("f1:3 f2:3 f3:3 f4:3")
 		w.expectPage(w.newVisitor(), "w1", 10*time.Second)
 		gateways := map[i2p.Hash]bool{}
 		for _, lease := range w.network.Lookup(w.Keys.Destination.Hash()).Leases {

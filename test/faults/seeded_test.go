@@ -61,7 +61,7 @@ func runSeeds(t *testing.T, seeds uint64) {
 				}
 				w.repair()
 				w.awaitRecovery()
-				w.awaitPublished("f1:2 f2:2 f3:1")
+				w.awaitRenewed("f1:2 f2:2 f3:1")
 			})
 		})
 	}

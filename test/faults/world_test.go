@@ -108,14 +108,27 @@ func (w *testCluster) publishedLeases() string {
 	return strings.Trim(strings.TrimPrefix(fmt.Sprint(counts), "map"), "[]")
 }
 
-// awaitPublished waits for a LeaseSet. A planned change takes effect only as the leases expire, and
-// the schedule leaves gaps, so that can take two lease lifetimes.
+// awaitPublished waits for the LeaseSet that follows a start or a failure.
 func (w *testCluster) awaitPublished(want string) {
 	w.t.Helper()
+	w.awaitLeases(want, 3*time.Minute, func(got string) bool { return got == want })
+}
+
+// awaitRenewed waits for the LeaseSet that follows a planned change, or a router's return under
+// another leader. Dead leases must go as quickly as ever, but working ones move only as they expire.
+// The schedule also leaves gaps, so that can take two lease lifetimes.
+func (w *testCluster) awaitRenewed(want string) {
+	w.t.Helper()
+	w.awaitLeases("only working leases", 3*time.Minute, func(got string) bool { return got != "" && !strings.Contains(got, "dead") })
+	w.awaitLeases(want, 20*time.Minute, func(got string) bool { return got == want })
+}
+
+func (w *testCluster) awaitLeases(want string, limit time.Duration, done func(leases string) bool) {
+	w.t.Helper()
 	for start := time.Now(); ; time.Sleep(3 * time.Second) {
-		if got := w.publishedLeases(); got == want {
+		if got := w.publishedLeases(); done(got) {
 			return
-		} else if time.Since(start) > 20*time.Minute {
+		} else if time.Since(start) > limit {
 			w.t.Fatalf("the netDB lists %q, want %q", got, want)
 		}
 	}
