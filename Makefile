@@ -61,7 +61,7 @@ soak-upgrade: ## Running clusters of releases 4a45c36 and 3aa7bf25, upgraded nod
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 40m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint
-lint: vet staticcheck ## Vet and staticcheck on both modules, then shellcheck, ruff and mypy, which must be installed
+lint: vet staticcheck ## Vet and staticcheck on both modules, then the other linters: needs shellcheck, ruff, mypy and npm
 	.ci/lint
 
 .PHONY: apidiff
