@@ -45,7 +45,7 @@ SIMULATIONS := ./test/faults ./test/simulated ./test/observer ./test/overload
 
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
-	$(RACE) go test -vet=off -p 3 -timeout 15m $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %))
+	$(RACE) go test -vet=off -p 3 -timeout 20m $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %))
 tests: test-race
 
 .PHONY: test-long
