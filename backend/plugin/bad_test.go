@@ -22,8 +22,8 @@ func TestServicesThatFail(t *testing.T) {
 	testkit.Until(t, "the plugin to be restarted 3 times", func() bool { return r.sup.Stats().Restarts >= 3 })
 	n.check(t)
 	r.stop()
-	r.untilLogged("the database is away")
-	if s := r.sup.Stats(); !strings.Contains(s.LastExit.Reason, "the database is away") {
+	r.untilLogged("the database is unreachable")
+	if s := r.sup.Stats(); !strings.Contains(s.LastExit.Reason, "the database is unreachable") {
 		t.Errorf("stats = %+v, want the service's error in LastExit", s)
 	}
 }

@@ -70,7 +70,7 @@ var fakes = map[string]func(*fake) error{
 	"settings": func(f *fake) error { return status.Error(codes.InvalidArgument, "line 3: no such key: colour") },
 	"fails": func(f *fake) error {
 		f.ready()
-		return status.Error(codes.Internal, "the database is away")
+		return status.Error(codes.Internal, "the database is unreachable")
 	},
 	"done": func(f *fake) error { f.ready(); return nil },
 	"floods": func(f *fake) error {
@@ -118,7 +118,7 @@ var fakes = map[string]func(*fake) error{
 		time.AfterFunc(100*time.Millisecond, func() { os.Exit(3) })
 		return f.work()
 	},
-	"ails": func(f *fake) error { f.problem = "the database is away"; return f.work() },
+	"unhealthy": func(f *fake) error { f.problem = "the database is unreachable"; return f.work() },
 	"deaf": func(f *fake) error {
 		f.ready()
 		f.open(1, 6, 7)

@@ -241,7 +241,7 @@ func TestReloadRollsBack(t *testing.T) {
 	}{
 		{"stumbles-2", "new process exited", time.Minute},
 		{"portless-2", "opened no port", time.Minute},
-		{"ails-2", "the database is away", 200 * time.Millisecond},
+		{"unhealthy-2", "the database is unreachable", 200 * time.Millisecond},
 	} {
 		t.Run(test.kind, func(t *testing.T) {
 			p := install(t, "good-1")
