@@ -102,6 +102,13 @@ func (c *Client) Members(ctx context.Context) (*clusterpb.MembersReply, error) {
 
 // membersAt requests the members from the balancer at addr.
 func (c *Client) membersAt(ctx context.Context, addr string) (*clusterpb.MembersReply, error) {
+	return askAt(ctx, c, addr, func(ctx context.Context, conn *Conn) (*clusterpb.MembersReply, error) {
+		return conn.Members(ctx, &clusterpb.MembersRequest{})
+	})
+}
+
+// askAt makes one request to the balancer at addr, on a new connection.
+func askAt[Reply any](ctx context.Context, c *Client, addr string, request func(context.Context, *Conn) (*Reply, error)) (*Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	conn, err := c.To(addr)
@@ -109,7 +116,7 @@ func (c *Client) membersAt(ctx context.Context, addr string) (*clusterpb.Members
 		return nil, err
 	}
 	defer conn.Close()
-	return conn.Members(ctx, &clusterpb.MembersRequest{})
+	return request(ctx, conn)
 }
 
 // anyMembers queries the balancers until a reply names a leader.
@@ -121,14 +128,9 @@ func (c *Client) anyMembers(ctx context.Context) (*clusterpb.MembersReply, error
 // and then prefers a balancer that knows when the Destinations expire.
 func (c *Client) Nodes(ctx context.Context) (*nodepb.NodeList, error) {
 	listAt := func(ctx context.Context, addr string) (*nodepb.NodeList, error) {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-		conn, err := c.To(addr)
-		if err != nil {
-			return nil, err
-		}
-		defer conn.Close()
-		return conn.Nodes().List(ctx, &nodepb.ListRequest{})
+		return askAt(ctx, c, addr, func(ctx context.Context, conn *Conn) (*nodepb.NodeList, error) {
+			return conn.Nodes().List(ctx, &nodepb.ListRequest{})
+		})
 	}
 	return askInTurn(ctx, c.addrs, listAt, func(l *nodepb.NodeList) bool { return l.GetLeader() != "" || roster.FirstToExpire(l) != nil })
 }
