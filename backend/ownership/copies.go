@@ -116,7 +116,7 @@ func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	return values, nil
 }
 
-// inherit returns the sessions with which the ownership next begins, after previous has ended. They
+// inherit returns the sessions to resume when this backend next becomes the owner. They
 // are the copies, or the backend's own sessions if it succeeds itself, as it does after a restore.
 func (c *Client) inherit(previous, next Ownership) map[uint64][]byte {
 	c.mu.Lock()
