@@ -188,7 +188,7 @@ soak-simulated: ## Seven days of the simulated network
 .PHONY: bench-observer
 bench-observer: ## Can an observer count a site's routers? ARGS='-sites 12 -routers 3 -dump FILE' is shorter, and keeps the LeaseSets
 	$(PROGRAM) go test -vet=off -c -o bin/observer.test ./test/observer
-	GOGC=400 bin/observer.test -test.run '^TestInvisibility$$' -sites 48 $(ARGS)
+	GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## Every fuzz target for 20 s each, and property tests with new seeds

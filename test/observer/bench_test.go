@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	benchSites   = flag.Int("sites", 0, "sites on each side in TestInvisibility; make bench-observer sets 48")
+	benchSites   = flag.Int("sites", 0, "sites on each side in TestSoakInvisibility; make bench-observer sets 48")
 	benchRouters = flag.String("routers", "3,5,16", "numbers of routers to compare with one router")
 	benchHours   = flag.Int("hours", 3, "hours for which each site is observed")
 	benchPeers   = flag.Int("peers", 30_000, "peers in the simulated network")
@@ -25,12 +25,12 @@ var (
 // targetScore is the highest acceptable accuracy of an observer that counts a site's routers.
 const targetScore = 0.60
 
-// verdict is the last line of the output, if TestInvisibility has run.
+// verdict is the last line of the output, if TestSoakInvisibility has run.
 var verdict string
 
-// TestInvisibility measures how well observers tell a site on several Onelease routers from a site on
+// TestSoakInvisibility measures how well observers tell a site on several Onelease routers from a site on
 // one. docs/performance.md has the results.
-func TestInvisibility(t *testing.T) {
+func TestSoakInvisibility(t *testing.T) {
 	if *benchSites == 0 && *benchLoad == "" {
 		t.Skip("takes hours: run make bench-observer")
 	}

@@ -36,7 +36,7 @@ func TestControls(t *testing.T) {
 
 // TestObserver checks that sites on Onelease routers publish LeaseSets like those of a site on
 // i2pd, and about as often. A router costs two seconds of CPU time per simulated hour, so there are
-// too few samples here to assert an accuracy: TestInvisibility does that.
+// too few samples here to assert an accuracy: TestSoakInvisibility does that.
 func TestObserver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a network")
