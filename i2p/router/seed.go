@@ -113,7 +113,7 @@ func (r *Router) reseed() {
 		if hasTunnels || r.health.has(ProblemClock, ProblemAddress) { // other peers would not help
 			lastWorkingAt = time.Now()
 		}
-		routers, floodfills := r.db.Usable()
+		routers, floodfills := r.db.UsableUpTo(minRouters, minFloodfills)
 		tooFewRouters := routers < minRouters || floodfills < minFloodfills
 		if !r.config.strict() && hasTunnels && floodfills > 0 {
 			tooFewRouters = false // a private network may be that small
@@ -172,7 +172,7 @@ func (r *Router) seedProblem(failure error, hasTunnels bool) string {
 	if r.edge != nil {
 		fix = "wait until i2pd has reseeded, and check that this user can read its netDb folder"
 	}
-	switch _, floodfills := r.db.Usable(); {
+	switch _, floodfills := r.db.UsableUpTo(0, 1); {
 	case hasTunnels && floodfills > 0:
 	case failure != nil:
 		first, _, _ := strings.Cut(failure.Error(), "\n") // there is a line for each server

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"sync"
@@ -255,6 +256,11 @@ func (db *Database) Len() (routers, floodfills int) {
 // Usable is like Len, without routers older than 27 hours, and without floodfills that are
 // ineligible or have stopped answering.
 func (db *Database) Usable() (routers, floodfills int) {
+	return db.UsableUpTo(math.MaxInt, math.MaxInt)
+}
+
+// UsableUpTo is like Usable, but stops counting once it has reached both numbers.
+func (db *Database) UsableUpTo(enoughRouters, enoughFloodfills int) (routers, floodfills int) {
 	oldest := db.config.Now().Add(-maxAge)
 	db.mu.RLock()
 	defer db.mu.RUnlock()
@@ -265,6 +271,9 @@ func (db *Database) Usable() (routers, floodfills int) {
 		routers++
 		if e.eligible && e.failures < failureThreshold {
 			floodfills++
+		}
+		if routers >= enoughRouters && floodfills >= enoughFloodfills {
+			break
 		}
 	}
 	return routers, floodfills

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
@@ -74,4 +75,10 @@ func (c *Config) CheckTunnels() error {
 	}
 	spec, _ := c.Spec(0, 0)
 	return tunnel.CheckSpec(spec)
+}
+
+// sameSettings is like reflect.DeepEqual, which is too slow for a comparison every pollInterval.
+func sameSettings(a, b link.Settings) bool {
+	return a.Listed == b.Listed && a.Rhythm == b.Rhythm && a.Directed == b.Directed && a.Supplying == b.Supplying &&
+		slices.Equal(a.Siblings, b.Siblings)
 }

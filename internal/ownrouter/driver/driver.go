@@ -14,7 +14,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -259,7 +258,7 @@ func (d *Driver) maintain(ctx context.Context, s session, config link.Config) er
 			return err
 		}
 		desired, delay := d.desiredConfig()
-		if !reflect.DeepEqual(desired.Settings(), settings) {
+		if !sameSettings(desired.Settings(), settings) {
 			settings = desired.Settings()
 			s.Configure(settings)
 			ordered = nil // a pool that was not supplying has ignored them
