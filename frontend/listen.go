@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 )
 
 const (
@@ -65,6 +66,7 @@ func (f *Frontend) authenticate(ctx context.Context, raw net.Conn, config *tls.C
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
 	raw.SetDeadline(time.Now().Add(tlsTimeout))
 	defer raw.SetDeadline(time.Time{})
+	longhaul.Tune(raw)
 	conn := raw
 	if allowPlain {
 		first := make([]byte, 1)

@@ -55,6 +55,7 @@ for unit in packaging/systemd/*; do put 644 "$unit" "usr/lib/systemd/system/$(ba
 for dropin in packaging/dropins/*; do put 644 "$dropin" "usr/share/onelease/systemd/$(basename "$dropin")"; done
 put 644 packaging/onelease.sysusers usr/lib/sysusers.d/onelease.conf
 put 644 packaging/onelease.tmpfiles usr/lib/tmpfiles.d/onelease.conf
+put 644 packaging/onelease.modules usr/lib/modules-load.d/onelease.conf
 
 mkdir -p "$stage/usr/share/man/man1"
 "$program" man "$stage/usr/share/man/man1"

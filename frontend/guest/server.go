@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/quietlog"
 )
 
@@ -122,6 +123,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 
 // accept authenticates a connection and serves it.
 func (s *Server) accept(ctx context.Context, nc net.Conn) {
+	longhaul.Tune(nc)
 	tlsConn := tls.Server(nc, s.cfg.TLS)
 	backend, err := s.handshake(ctx, nc, tlsConn)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
@@ -167,7 +168,7 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	if c.cfg.Dial != nil {
 		return c.cfg.Dial(ctx)
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", c.cfg.Addr)
+	conn, err := longhaul.Dial(ctx, c.cfg.Addr)
 	if err == nil && c.cfg.TLS == nil && !isLoopback(conn.RemoteAddr()) {
 		c.cfg.Logger.Warn("I2CP without TLS to another machine: private keys cross the network unencrypted",
 			"router", c.cfg.Addr)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/lib/rtt"
 	"github.com/onelease/onelease/internal/protocol/affinity"
@@ -102,7 +103,7 @@ func (c ClientConfig) withDefaults() ClientConfig {
 	if c.Dial == nil {
 		addr := c.Addr
 		c.Dial = func(ctx context.Context) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+			return longhaul.Dial(ctx, addr)
 		}
 	}
 	if c.OnPacket == nil {

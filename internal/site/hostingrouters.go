@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -248,7 +249,7 @@ func (h *Hosting) connect() error {
 		f := h.cfg.Frontends[i]
 		cfg := guest.ClientConfig{Name: f.Name, Dial: f.Dial, TLS: f.TLS, Logger: h.cfg.Logger}
 		if cfg.Dial == nil {
-			cfg.Dial = func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", f.Addr) }
+			cfg.Dial = func(ctx context.Context) (net.Conn, error) { return longhaul.Dial(ctx, f.Addr) }
 		}
 		if cfg.TLS == nil && creds != nil {
 			cfg.TLS = pki.ClientTLS(creds, pki.Frontend, f.Name)

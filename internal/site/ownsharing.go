@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/internal/lib/hostport"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
@@ -60,7 +61,7 @@ func listenForBackends(c *Cluster) (s *sharingState, err error) {
 	if c.Listen != nil {
 		s.listener, err = c.Listen(c.SAM)
 	} else {
-		s.listener, err = net.Listen("tcp", c.SAM)
+		s.listener, err = longhaul.Listen(c.SAM)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen for other backends: %w", err)

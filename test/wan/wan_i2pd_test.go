@@ -3,13 +3,16 @@
 package wan
 
 import (
+	"bytes"
 	"os"
+	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -48,6 +51,7 @@ func TestWAN(t *testing.T) {
 			}
 		})
 		if tr == far {
+			tr.checkBBR()
 			tr.fetchSixFiles()
 			tr.failover(blackHoled)
 		}
@@ -60,6 +64,25 @@ func TestWAN(t *testing.T) {
 	}
 	if n := w.counters(far.site)[losses]; n != 1 {
 		t.Errorf("%v routers were declared lost, want only the black-holed one", n)
+	}
+}
+
+// checkBBR checks that both ends of the site's connections to its routers use BBR, although their
+// routes specify CUBIC. On a machine without BBR they must still work.
+func (t *trial) checkBBR() {
+	want := "bbr"
+	if longhaul.Check() != nil {
+		want = "cubic"
+	}
+	for _, n := range append([]*node{t.site.server}, t.site.routers...) {
+		var sockets []byte
+		err := n.host.Do(func() (err error) {
+			sockets, err = exec.Command("ss", "-tinHO", "state", "established", "( sport = :7670 or dport = :7670 )").Output()
+			return err
+		})
+		if lines := bytes.Count(sockets, []byte("\n")); err != nil || lines == 0 || bytes.Count(sockets, []byte(want+" wscale")) != lines {
+			t.tb.Errorf("connections of %s: %s, %v; want %s on each", n, sockets, err, want)
+		}
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/rawio"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -121,7 +122,7 @@ func (a *Access) Listen() (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	ln, err := net.Listen("tcp", a.Address)
+	ln, err := longhaul.Listen(a.Address)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +139,7 @@ func (a *Access) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", a.Address)
+	conn, err := longhaul.Dial(ctx, a.Address)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
@@ -65,6 +66,8 @@ type Config struct {
 	Space     func(path string) (Space, error)
 	Addresses func() ([]string, error)
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+	// BBR, if set, replaces the test for that TCP congestion control.
+	BBR func() error
 	// EdgeSources, if set, replaces the list of addresses from which an edge could be dialed.
 	EdgeSources func() ([]netip.Addr, error)
 	// Hostnames and Listening replace the machine's names and its table of sockets, if set.
@@ -125,6 +128,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Addresses == nil {
 		c.Addresses = addresses
+	}
+	if c.BBR == nil {
+		c.BBR = longhaul.Check
 	}
 	if c.EdgeSources == nil {
 		c.EdgeSources = routerenv.Host{}.Addresses

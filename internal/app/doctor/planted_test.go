@@ -73,6 +73,10 @@ var planted = map[string]func(s *setup){
 		s.withLeader(errors.New("no site"))
 		s.cfg.Life, s.cfg.Site, s.cfg.Routers = Running, s.t.TempDir(), nil
 	},
+	"no-bbr": func(s *setup) {
+		joined("b1:7660")(s).balancer("b1:7660")
+		s.cfg.BBR = func() error { return os.ErrNotExist }
+	},
 	"balancer-down": func(s *setup) {
 		s.withLeader(nil)
 		s.status.Checks = []watch.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}

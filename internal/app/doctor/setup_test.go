@@ -62,6 +62,7 @@ func newSetup(t *testing.T) *setup {
 			{Name: "c", Addr: addrC, Publisher: true},
 		},
 		Space:     func(string) (Space, error) { return Space{Free: 1 << 40, Inodes: 1 << 20}, nil },
+		BBR:       func() error { return nil },
 		Addresses: func() ([]string, error) { return nil, nil },
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			if dial := s.dials[addr]; dial != nil {

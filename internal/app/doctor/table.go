@@ -32,6 +32,7 @@ const (
 	checkDisk        = "disk"
 	checkBalancers   = "balancers"
 	checkAccess      = "access"
+	checkTCP         = "tcp"
 	checkEdge        = "edge"
 	checkRoles       = "roles"
 	checkRouter      = "router"
@@ -92,6 +93,10 @@ var Table = []Check{
 			"Free some space or move the directory: the node cannot store its state"},
 		{"disk-low", Warn, "Under 256 MiB are free",
 			"Free some space; check logs and core dumps"},
+	}},
+	{checkTCP, "Connections to other machines can use BBR", fileTimeout, []Fault{
+		{"no-bbr", Warn, "BBR is unavailable, so transfers are slow if the link to another machine loses packets",
+			"On Linux run modprobe tcp_bbr, and add tcp_bbr to /etc/modules. Then restart Onelease"},
 	}},
 	{checkBalancers, "Balancers respond with the cluster's certificates", 10 * time.Second, []Fault{
 		{"balancers-away", Fail, "No balancer responds",

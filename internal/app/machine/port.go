@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
@@ -38,7 +39,7 @@ type target struct {
 }
 
 func listen(address, local string, log *slog.Logger) (*port, error) {
-	tcp, err := net.Listen("tcp", local)
+	tcp, err := longhaul.Listen(local)
 	if err != nil {
 		return nil, fmt.Errorf("listen for other machines: %w", err)
 	}
@@ -69,7 +70,7 @@ func (p *port) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if addr == p.address {
 		return p.balancer.Dial(ctx)
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	return longhaul.Dial(ctx, addr)
 }
 
 // open returns the listener of a member, replacing any earlier one.

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/onelease/onelease/internal/lib/longhaul"
 )
 
 // A Dialer connects to balancers. The zero value uses unencrypted TCP.
@@ -106,7 +108,5 @@ func orTCP(dial dialFunc) dialFunc {
 	if dial != nil {
 		return dial
 	}
-	return func(ctx context.Context, addr string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", addr)
-	}
+	return longhaul.Dial
 }

@@ -1,0 +1,10 @@
+//go:build !linux
+
+package longhaul
+
+import "errors"
+
+func selectBBR(uintptr) error { return Check() }
+
+// Check returns an error if Tune would have no effect.
+func Check() error { return errors.New("the TCP congestion control BBR is selected only on Linux") }
