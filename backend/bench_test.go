@@ -180,7 +180,7 @@ func TestStreamPathAllocations(t *testing.T) {
 // hostPath returns a function that receives one packet and sends one.
 func hostPath(t testing.TB, host *Host) func() {
 	remote := streaming.NewRemote(testkit.Keys(t).Destination)
-	link, packet := streamLink{host}, make([]byte, 1800)
+	link, packet := streamLink{Host: host}, make([]byte, 1800)
 	return func() {
 		link.Heard(remote, frontendsOf(host).conns[0])
 		// The connection may be briefly full, since this loop does not wait.

@@ -56,7 +56,7 @@ type transport interface {
 
 	// sendStream and sendDatagram send to a peer that has sent us a packet, or that reach has
 	// prepared.
-	sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error
+	sendStream(to *streaming.Remote, path uint8, fromPort, toPort uint16, packet []byte) error
 	sendDatagram(p sam.Packet, to i2p.Hash) error
 	// noteStream, noteDatagram and noteRaw are called for each received packet. The via argument is
 	// the value that the transport passed to Host.receiveStream or receiveDatagram. The sender is

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/lib/lru"
@@ -59,6 +60,20 @@ func (o *viaOwner) Moved(peer i2p.Hash, lost time.Time) {
 	}
 }
 
+// PathOpened implements dispatch.User.
+func (o *viaOwner) PathOpened(peer i2p.Hash, n int) {
+	if stack := o.host.stack(); stack != nil {
+		stack.PathOpened(peer, n)
+	}
+}
+
+// PathChanged implements dispatch.User.
+func (o *viaOwner) PathChanged(peer i2p.Hash, n int, chosen bool) {
+	if stack := o.host.stack(); stack != nil {
+		stack.PathChanged(peer, n, chosen)
+	}
+}
+
 // EndOrphans implements dispatch.User.
 func (o *viaOwner) EndOrphans(records map[uint32][]byte) {
 	if stack := o.host.stack(); stack != nil {
@@ -77,8 +92,8 @@ func (o *viaOwner) noteStream(from *streaming.Remote, via any) {
 	}
 }
 
-func (o *viaOwner) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
-	return o.port.Send(sam.Packet{Peer: to.Destination, FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet}, to.Hash)
+func (o *viaOwner) sendStream(to *streaming.Remote, path uint8, fromPort, toPort uint16, packet []byte) error {
+	return o.port.Send(sam.Packet{Peer: to.Destination, Path: path, FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet}, to.Hash)
 }
 
 func (o *viaOwner) sendDatagram(p sam.Packet, to i2p.Hash) error { return o.port.Send(p, to) }
@@ -125,8 +140,19 @@ func (o *viaOwner) stats(s *Stats) {
 // An ownerLink is the pathLink of a viaOwner.
 type ownerLink struct{ pathLink }
 
+func (l ownerLink) Path(n int) streaming.NumberedLink {
+	l.path = uint8(n)
+	return l
+}
+
+func (l ownerLink) Open(to *streaming.Remote) bool { return l.cfg.Owner.OpenPath(to.Hash, l.path) }
+
+func (l ownerLink) Measured(to *streaming.Remote, r streaming.Round) (changed, chosen bool) {
+	return l.cfg.Owner.Measured(to.Hash, l.path, endpoint.Round(r))
+}
+
 func (l ownerLink) PathFailed(to *streaming.Remote) {
-	l.cfg.Owner.Notify(sam.PeerEvent{Type: sam.PeerReroute, Peer: to.Hash})
+	l.cfg.Owner.Notify(sam.PeerEvent{Type: sam.PeerReroute, Peer: to.Hash, Path: l.path})
 }
 
 func (l ownerLink) PeerDone(to *streaming.Remote) {

@@ -66,21 +66,28 @@ func (r ownRouters) receive(via any, p sam.Packet) {
 // Endpoint.
 type pathLink struct{ streamLink }
 
-func (l pathLink) PathFailed(to *streaming.Remote) { l.cfg.Endpoint.Reroute(to.Hash) }
+func (l pathLink) Path(n int) streaming.NumberedLink {
+	l.path = uint8(n)
+	return l
+}
+
+func (l pathLink) pathTo(to *streaming.Remote) endpoint.Path {
+	return l.cfg.Endpoint.Path(to.Hash, int(l.path))
+}
+
+func (l pathLink) Open(to *streaming.Remote) bool  { return l.pathTo(to).Open() }
+func (l pathLink) PathFailed(to *streaming.Remote) { l.pathTo(to).Reroute() }
 func (l pathLink) PeerDone(to *streaming.Remote)   { l.cfg.Endpoint.ExpectSilence(to.Hash) }
 
 func (l pathLink) Admit(to *streaming.Remote, burst bool) time.Duration {
-	return l.cfg.Endpoint.Admit(to.Hash, burst)
+	return l.pathTo(to).Admit(burst)
 }
 
 func (l pathLink) Measured(to *streaming.Remote, r streaming.Round) (changed, chosen bool) {
-	return l.cfg.Endpoint.Measured(to.Hash, endpoint.Round(r))
+	return l.pathTo(to).Measured(endpoint.Round(r))
 }
 
-var (
-	_ streaming.PathLink    = pathLink{}
-	_ streaming.MeteredLink = pathLink{}
-)
+var _ streaming.MultipathLink = pathLink{}
 
 // senderOf returns the peer whose encrypted session a packet arrived through. For stock routers,
 // which do not report the session, it returns the zero Sender.
@@ -119,8 +126,8 @@ func (r ownRouters) noteDatagram(_ any, from i2p.Hash, sender *datagram.Sender, 
 
 func (r ownRouters) noteRaw(any) {}
 
-func (r ownRouters) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
-	return r.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
+func (r ownRouters) sendStream(to *streaming.Remote, path uint8, fromPort, toPort uint16, packet []byte) error {
+	return r.endpoint.Path(to.Hash, int(path)).Deliver(payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
 }
 
 func (r ownRouters) sendDatagram(p sam.Packet, to i2p.Hash) error {

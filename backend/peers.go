@@ -264,7 +264,7 @@ func (f *frontends) remember(sender *datagram.Sender) {
 var errMigrating = errors.New("peer is migrating to another frontend and must be pinged first")
 
 // sendStream sends through the peer's current frontend.
-func (f *frontends) sendStream(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
+func (f *frontends) sendStream(to *streaming.Remote, _ uint8, fromPort, toPort uint16, packet []byte) error {
 	c, blocked := f.streamRoute(to.Hash)
 	if blocked {
 		return errMigrating

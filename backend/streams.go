@@ -26,11 +26,11 @@ func (h *Host) newStack(s *self) error {
 	}
 	cfg := h.cfg.Streams
 	cfg.Origin, cfg.Current = datagram.Origin{Destination: s.Destination}, s.origin
-	cfg.Link, cfg.NewID, cfg.Logger = streamLink{h}, h.newID, h.log
+	cfg.Link, cfg.NewID, cfg.Logger = streamLink{Host: h}, h.newID, h.log
 	if h.cfg.Owner != nil {
-		cfg.Link, cfg.Save = ownerLink{pathLink{streamLink{h}}}, h.cfg.Owner.SaveStream
+		cfg.Link, cfg.Save = ownerLink{pathLink{streamLink{Host: h}}}, h.cfg.Owner.SaveStream
 	} else if h.cfg.Endpoint != nil {
-		cfg.Link, cfg.Save = pathLink{streamLink{h}}, h.cfg.Endpoint.SaveStream
+		cfg.Link, cfg.Save = pathLink{streamLink{Host: h}}, h.cfg.Endpoint.SaveStream
 	}
 	stack, err := streaming.New(cfg)
 	if err != nil {
@@ -119,7 +119,10 @@ func (h *Host) receiveStream(via any, p sam.Packet) bool {
 }
 
 // streamLink connects the Stack to the transport.
-type streamLink struct{ *Host }
+type streamLink struct {
+	*Host
+	path uint8 // see streaming.MultipathLink
+}
 
 // Heard records the path of a stream packet whose sender the Stack has verified.
 func (l streamLink) Heard(from *streaming.Remote, via any) {
@@ -133,7 +136,7 @@ func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet [
 	if local := l.localHost(to.Hash); local != nil {
 		return local.deliverLocal(sam.Packet{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
 	}
-	return l.transport.sendStream(to, fromPort, toPort, packet)
+	return l.transport.sendStream(to, l.path, fromPort, toPort, packet)
 }
 
 var _ streaming.Link = streamLink{}

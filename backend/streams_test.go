@@ -220,7 +220,7 @@ func TestStreamsNeedASigner(t *testing.T) {
 	if _, err := host.Listen(1); !errors.Is(err, ErrNoFrontend) {
 		t.Errorf("Listen before the Destination is known = %v, want ErrNoFrontend", err)
 	}
-	cfg := Config{Frontends: []Frontend{{Addr: "x"}}, Streams: streaming.Config{Link: streamLink{host}}}
+	cfg := Config{Frontends: []Frontend{{Addr: "x"}}, Streams: streaming.Config{Link: streamLink{Host: host}}}
 	if _, err := NewHost(cfg); !errors.Is(err, ErrConfig) {
 		t.Errorf("NewHost with Streams.Link set = %v, want ErrConfig", err)
 	}

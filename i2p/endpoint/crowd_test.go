@@ -61,7 +61,7 @@ func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
 	s.endpoint = s.Endpoint()
 	var id uint32
 	s.stack = testkit.Must(streaming.New(streaming.Config{
-		Origin: datagram.Origin{Destination: s.Keys.Destination, Signer: s.Keys}, Link: (*link)(&s.host),
+		Origin: datagram.Origin{Destination: s.Keys.Destination, Signer: s.Keys}, Link: link{host: &s.host},
 		NewID: func() uint32 { id++; return id }, Limits: streaming.Limits{Backlog: -1},
 	}))
 	testkit.Must(s.stack.Listen(0))

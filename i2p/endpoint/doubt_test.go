@@ -34,6 +34,7 @@ type fakeRouter struct {
 	net       *fakeNetwork
 	hung      atomic.Bool
 	limit     atomic.Int64 // the bandwidth that it reports
+	roundTrip atomic.Int64 // the round trip that it reports
 	sendsFrom atomic.Int64 // when it has an outbound tunnel, in Unix nanoseconds
 	link      *endpoint.Link
 	lease     i2p.Lease
@@ -131,6 +132,8 @@ func (r *fakeRouter) Send(to i2p.Lease, flow uint64, garlic []byte) error {
 }
 
 func (r *fakeRouter) Capacity() (send, receive int) { return int(r.limit.Load()), int(r.limit.Load()) }
+
+func (r *fakeRouter) RoundTrip() time.Duration { return time.Duration(r.roundTrip.Load()) }
 
 func (r *fakeRouter) FindLeaseSet(_ context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	r.net.lookups.Add(1)

@@ -77,9 +77,9 @@ type Config struct {
 	Sessions *ratchet.Sessions
 	// Log defaults to slog.Default(). Peers are named only at debug level.
 	Log *slog.Logger
-	// NoPathSelection keeps a transfer on its path for as long as the path works. By default, slow
-	// transfers try other tunnels, which favours fast hops even if they are hostile; see
-	// docs/security.md.
+	// NoPathSelection keeps all traffic to a peer on one path for as long as that works. By default,
+	// parallel transfers use up to four paths and slow ones try other tunnels, which favours fast
+	// hops even if they are hostile; see docs/security.md.
 	NoPathSelection bool
 }
 
@@ -255,6 +255,7 @@ type Link struct {
 	connectedAt time.Time
 	endpoint    *Endpoint
 	router      Router
+	distant     DistantRouter // nil if the router reports no round trip
 	source      ratchet.Source
 	load        load
 
@@ -277,7 +278,8 @@ func (l *Link) Leave(on bool) {
 func (e *Endpoint) Connect(name string, r Router) *Link {
 	l := &Link{name: name, connectedAt: time.Now(), endpoint: e, router: r}
 	l.load.router, _ = r.(LimitedRouter)
-	l.load.transfers = map[*Peer]time.Time{}
+	l.distant, _ = r.(DistantRouter)
+	l.load.transfers = map[*path]time.Time{}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	links := append(slices.Clone(*e.links.Load()), l)
@@ -363,15 +365,15 @@ func (e *Endpoint) peer(remote i2p.Hash) *Peer {
 func (e *Endpoint) Send(remote i2p.Hash, payload payload.Payload) error {
 	framed := frame(&payload)
 	defer buffers.Put(framed)
-	return e.drops.count(e.send(remote, *framed))
+	return e.drops.count(e.send(remote, 0, *framed))
 }
 
-func (e *Endpoint) send(remote i2p.Hash, framed []byte) error {
+func (e *Endpoint) send(remote i2p.Hash, path int, framed []byte) error {
 	p := e.peer(remote)
 	if p == nil {
 		return ErrUnknown
 	}
-	return p.send(framed)
+	return p.send(path, framed)
 }
 
 // otherLinks returns all routers other than except, in random order, with leaving and suspected

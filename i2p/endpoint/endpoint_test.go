@@ -57,7 +57,7 @@ func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, ke
 	h := &host{keys: keys}
 	h.endpoint = endpoint.New(config)
 	h.publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: h.endpoint, Unpublished: unpublished})
-	h.stack, err = streaming.New(streaming.Config{Origin: datagram.Origin{Destination: keys.Destination, Signer: keys}, Link: (*link)(h)})
+	h.stack, err = streaming.New(streaming.Config{Origin: datagram.Origin{Destination: keys.Destination, Signer: keys}, Link: link{host: h}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,25 +100,34 @@ func (h *host) Receive(p endpoint.Packet) {
 }
 
 // A link adapts a host's endpoint to streaming.Link.
-type link host
+type link struct {
+	*host
+	path int
+}
 
-func (l *link) Heard(from *streaming.Remote, via any) {
+func (l link) Path(n int) streaming.NumberedLink { return link{l.host, n} }
+
+func (l link) to(r *streaming.Remote) endpoint.Path { return l.endpoint.Path(r.Hash, l.path) }
+
+func (l link) Open(to *streaming.Remote) bool { return l.to(to).Open() }
+
+func (l link) Heard(from *streaming.Remote, via any) {
 	l.endpoint.Identify(via.(*endpoint.Peer), from.Hash)
 }
 
-func (l *link) PathFailed(to *streaming.Remote) { l.endpoint.Reroute(to.Hash) }
-func (l *link) PeerDone(to *streaming.Remote)   { l.endpoint.ExpectSilence(to.Hash) }
+func (l link) PathFailed(to *streaming.Remote) { l.to(to).Reroute() }
+func (l link) PeerDone(to *streaming.Remote)   { l.endpoint.ExpectSilence(to.Hash) }
 
-func (l *link) Admit(to *streaming.Remote, burst bool) time.Duration {
-	return l.endpoint.Admit(to.Hash, burst)
+func (l link) Admit(to *streaming.Remote, burst bool) time.Duration {
+	return l.to(to).Admit(burst)
 }
 
-func (l *link) Measured(to *streaming.Remote, r streaming.Round) (changed, chosen bool) {
-	return l.endpoint.Measured(to.Hash, endpoint.Round(r))
+func (l link) Measured(to *streaming.Remote, r streaming.Round) (changed, chosen bool) {
+	return l.to(to).Measured(endpoint.Round(r))
 }
 
-func (l *link) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
-	return l.endpoint.Deliver(to.Hash, payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})
+func (l link) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
+	return l.to(to).Deliver(payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})
 }
 
 func (h *host) dial(ctx context.Context, t testing.TB, remote i2p.Destination) net.Conn {

@@ -19,7 +19,16 @@ type LimitedRouter interface {
 	Capacity() (send, receive int)
 }
 
+// A DistantRouter is a Router that may be on another machine.
+type DistantRouter interface {
+	Router
+	// RoundTrip returns the round-trip time to the router. It must not block.
+	RoundTrip() time.Duration
+}
+
 const (
+	// localRoundTrip is the longest round trip to a router that counts as local.
+	localRoundTrip = 5 * time.Millisecond
 	// usableFraction is the fraction of a router's capacity that is scheduled. The rest is left for
 	// building and testing tunnels.
 	usableFraction = 0.96
@@ -58,7 +67,7 @@ type load struct {
 	expected                      capacity.Meter // expected traffic of peers that have just moved to this router
 	busyUntil                     time.Time      // when the router will have sent what it was given
 	nextTurn                      time.Time      // like busyUntil, but including reserved turns
-	transfers                     map[*Peer]time.Time
+	transfers                     map[*path]time.Time
 }
 
 // lock acquires l.mu, and polls the router's capacity if capacityInterval has passed.
@@ -68,7 +77,7 @@ func (l *load) lock(now time.Time) {
 		return
 	}
 	l.polledAt = now
-	maps.DeleteFunc(l.transfers, func(_ *Peer, at time.Time) bool { return now.Sub(at) > transferTimeout })
+	maps.DeleteFunc(l.transfers, func(_ *path, at time.Time) bool { return now.Sub(at) > transferTimeout })
 	if l.router != nil {
 		send, receive := l.router.Capacity()
 		l.sendCapacity, l.receiveCapacity = usableFraction*float64(send), float64(receive)
@@ -113,9 +122,9 @@ func (l *load) backlog(now time.Time) time.Duration {
 	return l.busyUntil.Sub(now)
 }
 
-// reserve reserves the next free turn for p and returns its time. A peer holds one turn at a time,
+// reserve reserves the next free turn for p and returns its time. A path holds one turn at a time,
 // so scheduling is round robin.
-func (l *load) reserve(p *Peer, now time.Time) time.Time {
+func (l *load) reserve(p *path, now time.Time) time.Time {
 	l.lock(now)
 	defer l.mu.Unlock()
 	at := later(l.nextTurn, now.Add(-turnSlack))
@@ -140,7 +149,7 @@ func (l *load) offer(now time.Time) offer {
 
 // moveTo attributes p's transfer to another router immediately, so that the other transfers do not
 // all move there too.
-func (l *load) moveTo(to *load, p *Peer, rate float64, now time.Time) {
+func (l *load) moveTo(to *load, p *path, rate float64, now time.Time) {
 	l.mu.Lock()
 	delete(l.transfers, p)
 	l.mu.Unlock()
@@ -165,14 +174,20 @@ func (l *load) utilisation(now time.Time) (in, out float64) {
 // peer's turn at its router. A burst, which is the beginning of a response, has priority. See
 // streaming.MeteredLink.
 func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
-	p := e.peer(remote)
+	return e.Path(remote, 0).Admit(burst)
+}
+
+// Admit is like Endpoint.Admit, for this path.
+func (path Path) Admit(burst bool) time.Duration {
+	p := path.endpoint.peer(path.remote)
 	if p == nil {
 		return 0
 	}
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	current, l := &p.path, p.path.link
+	current := p.pathLocked(path.number)
+	l := current.link
 	if now.Before(current.refusedUntil) {
 		return current.refusedUntil.Sub(now)
 	}
@@ -183,7 +198,7 @@ func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
 		return 0
 	}
 	if current.turnLink != l {
-		current.turnAt, current.turnLink = l.load.reserve(p, now), l
+		current.turnAt, current.turnLink = l.load.reserve(current, now), l
 	}
 	if wait := current.turnAt.Sub(now); wait > turnSlack {
 		current.turnWait += min(wait, time.Second)
@@ -195,11 +210,21 @@ func (e *Endpoint) Admit(remote i2p.Hash, burst bool) time.Duration {
 
 // pickRouter returns one of the best-ranked routers other than except, chosen at random and
 // weighted by free capacity. It returns nil if there is none.
-func (e *Endpoint) pickRouter(except *Link, now time.Time) (chosen *Link) {
+func (e *Endpoint) pickRouter(except *Link, now time.Time) *Link {
+	return e.pickRouterBy(now, func(l *Link) int {
+		if l == except {
+			return -1
+		}
+		return rank(l)
+	})
+}
+
+// pickRouterBy is like pickRouter, with another ranking. It skips routers with a negative rank.
+func (e *Endpoint) pickRouterBy(now time.Time, rank func(*Link) int) (chosen *Link) {
 	best, sum := 0, 0.0
 	for _, l := range *e.links.Load() {
 		r := rank(l)
-		if l == except || chosen != nil && r > best {
+		if r < 0 || chosen != nil && r > best {
 			continue
 		}
 		if chosen == nil || r < best {
@@ -213,21 +238,46 @@ func (e *Endpoint) pickRouter(except *Link, now time.Time) (chosen *Link) {
 	return chosen
 }
 
-// firstRouter returns the initial router for a peer whose message arrived through l. It prefers l
-// while l has spare capacity, because a peer that depends on a single router is affected by fewer
-// failures.
+// firstRouter returns the initial router for a peer whose message arrived through l. While they
+// have spare capacity it prefers a local router, which saves the trip to another machine, and then
+// l, because a peer that depends on a single router is affected by fewer failures.
 func (e *Endpoint) firstRouter(l *Link, now time.Time) *Link {
 	other := e.pickRouter(nil, now)
-	if _, used := l.load.utilisation(now); other == nil || used < 0.5 && 2*l.load.offer(now).additional > other.load.offer(now).additional {
+	if other == nil {
+		return l
+	}
+	spare := func(l *Link) bool {
+		_, used := l.load.utilisation(now)
+		return used < 0.5 && 2*l.load.offer(now).additional > other.load.offer(now).additional
+	}
+	if l.roundTrip() > 2*localRoundTrip {
+		local := e.pickRouterBy(now, func(l *Link) int {
+			if l.roundTrip() > localRoundTrip || rank(l) > 0 || !spare(l) {
+				return -1
+			}
+			return 0
+		})
+		if local != nil {
+			return local
+		}
+	}
+	if spare(l) {
 		return l
 	}
 	return other
 }
 
+func (l *Link) roundTrip() time.Duration {
+	if l.distant == nil {
+		return 0
+	}
+	return l.distant.RoundTrip()
+}
+
 // rebalanceLocked moves a transfer that is limited by its router to a router that is unused or
 // offers clearly more bandwidth. It reports whether the transfer moved.
-func (p *Peer) rebalanceLocked(r Round, now time.Time) bool {
-	from := p.path.link
+func (p *Peer) rebalanceLocked(target *path, r Round, now time.Time) bool {
+	from := target.link
 	var best *Link
 	currentOffer := from.load.offer(now)
 	rate := max(currentOffer.perTransfer, r.Rate)
@@ -241,7 +291,7 @@ func (p *Peer) rebalanceLocked(r Round, now time.Time) bool {
 	if best == nil {
 		return false
 	}
-	from.load.moveTo(&best.load, p, bestRate, now)
-	p.path.link, p.path.changedAt = best, now
+	from.load.moveTo(&best.load, target, bestRate, now)
+	target.link, target.changedAt = best, now
 	return true
 }

@@ -1,6 +1,7 @@
 package endpoint_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -114,4 +115,32 @@ func TestInboundLimited(t *testing.T) {
 			t.Errorf("InboundLimited = %v during uploads and %v afterwards, want true and false", during, after)
 		}
 	})
+}
+
+// TestLocalRouterIsPreferred checks that visitors who arrive through a distant router are answered
+// through a local one, unless that one has much less bandwidth.
+func TestLocalRouterIsPreferred(t *testing.T) {
+	for localLimit, wantLocal := range map[int64]bool{1 << 20: true, 1 << 10: false} {
+		withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
+			w := &wan{fakeNetwork: network, ctx: ctx, t: t}
+			w.start(newHost(ctx, t, false), 1, echo)
+			listed := w.routers[0]
+			listed.limit.Store(1 << 20)
+			listed.roundTrip.Store(int64(60 * time.Millisecond))
+			local := &fakeRouter{net: network}
+			local.limit.Store(localLimit)
+			w.site.endpoint.Connect("local", local)
+			const visitors = 5
+			for range visitors {
+				visitor, _ := w.visitor()
+				conn := w.dial(visitor)
+				sendByte(t, conn, conn, 10*time.Second)
+			}
+			if got := w.site.endpoint.Stats()[1].Remotes; (got == visitors) != wantLocal {
+				t.Errorf("local router with %d B/s has %d of %d visitors, want all = %v", localLimit, got, visitors, wantLocal)
+			}
+			w.site.stack.Close()
+			time.Sleep(time.Second)
+		})
+	}
 }

@@ -63,9 +63,15 @@ func (e *Endpoint) Find(ctx context.Context, remote i2p.Hash) error {
 // Deliver is like Send, but holds a message for an unknown peer until a lookup has found it. If
 // the lookup fails, or one has just failed, the message is dropped and counted.
 func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
+	return e.Path(remote, 0).Deliver(payload)
+}
+
+// Deliver is like Endpoint.Deliver, for this path.
+func (path Path) Deliver(payload payload.Payload) error {
+	e, remote := path.endpoint, path.remote
 	framed := frame(&payload)
 	defer buffers.Put(framed)
-	err := e.send(remote, *framed)
+	err := e.send(remote, path.number, *framed)
 	if !errors.Is(err, ErrUnknown) {
 		return e.drops.count(err)
 	}
@@ -81,11 +87,11 @@ func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
 
 // leasesStaleLocked records that data was sent, and reports whether the netDB may have better
 // leases than the known ones, because those are expiring or the peer does not reply through them.
-func (p *Peer) leasesStaleLocked(now time.Time) bool {
+func (p *Peer) leasesStaleLocked(target *path, now time.Time) bool {
 	if p.awaitingReplySince.IsZero() || now.Sub(p.sentAt) > maxLookupInterval {
 		p.awaitingReplySince = now
 	}
-	if p.path.lease.End.Sub(now) > leaseMargin && !p.unresponsiveLocked(now) {
+	if target.lease.End.Sub(now) > leaseMargin && !p.unresponsiveLocked(now) {
 		return false
 	}
 	ls := p.session.LeaseSet()
@@ -136,7 +142,7 @@ func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
 		p.onNewLeaseSet()
 	}
 	for _, m := range held.messages {
-		e.drops.count(e.send(remote, m.framed))
+		e.drops.count(e.send(remote, 0, m.framed))
 	}
 	close(l.done)
 	time.AfterFunc(l.interval+exchangeGap, func() {

@@ -124,7 +124,7 @@ func (p *Peer) notify(n notice) {
 		p.mu.Unlock()
 		return
 	}
-	err := e.drops.count(p.sealLocked(n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
+	err := e.drops.count(p.sealLocked(&p.path, n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
 	p.mu.Unlock()
 	if n.affected {
 		(*e.user.Load()).Moved(p.remoteHash(), n.lostAt)

@@ -34,13 +34,16 @@ func (c course) same(d course) bool {
 	return c.link == d.link && c.flow == d.flow && c.lease.SameTunnel(d.lease)
 }
 
-// A path is the current course and its state.
+// A path is a course in use, and its state.
 type path struct {
 	course
 
 	waitingSince time.Time // when the first data without a reply was sent, or zero
 	changedAt    time.Time
-	failed       bool // see Endpoint.Reroute
+	sentAt       time.Time  // when data was last sent
+	failed       bool       // see Endpoint.Reroute
+	opened       bool       // Path.Open has set the course, and no data has used it
+	selection    *selection // nil before the first transfer
 
 	turnAt       time.Time // time of the turn reserved at turnLink; invalid if turnLink is nil
 	turnLink     *Link
@@ -56,12 +59,16 @@ func (p *path) moveTo(c course, now time.Time) {
 // Reroute makes the next message to a peer take another path, because the current one loses too
 // many messages. It does nothing within three round trips of the last change, whose effect is not
 // known yet, unless that change was only a trial.
-func (e *Endpoint) Reroute(remote i2p.Hash) {
-	if p := e.peer(remote); p != nil {
+func (e *Endpoint) Reroute(remote i2p.Hash) { e.Path(remote, 0).Reroute() }
+
+// Reroute is like Endpoint.Reroute, for this path.
+func (path Path) Reroute() {
+	if p := path.endpoint.peer(path.remote); p != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		trial := p.selection != nil && p.selection.fallback != nil
-		p.path.failed = trial || time.Since(p.path.changedAt) > p.timeout(minPathTimeout, 3)
+		target := p.pathLocked(path.number)
+		trial := target.selection != nil && target.selection.fallback != nil
+		target.failed = trial || time.Since(target.changedAt) > p.timeout(minPathTimeout, 3)
 	}
 }
 
@@ -71,17 +78,26 @@ func (e *Endpoint) ExpectSilence(remote i2p.Hash) {
 	if p := e.peer(remote); p != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.path.waitingSince, p.awaitingReplySince = time.Time{}, time.Time{}
+		p.stopWaitingLocked()
+	}
+}
+
+// stopWaitingLocked records that no reply is outstanding.
+func (p *Peer) stopWaitingLocked() {
+	p.awaitingReplySince = time.Time{}
+	for path := range p.pathsLocked {
+		path.waitingSince = time.Time{}
 	}
 }
 
 // pathFailedLocked records that data is sent, and reports whether it should take another path.
-func (p *Peer) pathFailedLocked(now time.Time) bool {
-	if p.path.waitingSince.IsZero() || now.Sub(p.sentAt) > exchangeGap {
-		p.path.waitingSince = now
+func (p *Peer) pathFailedLocked(target *path, now time.Time) bool {
+	if target.waitingSince.IsZero() || now.Sub(target.sentAt) > exchangeGap {
+		target.waitingSince = now
 	}
-	waited := now.Sub(p.path.waitingSince)
-	return p.path.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
+	target.sentAt, target.opened = now, false
+	waited := now.Sub(target.waitingSince)
+	return target.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
 }
 
 // choosePathLocked ensures that target has a router and a lease. It keeps both while they work. If
@@ -143,18 +159,18 @@ func (p *Peer) leasesEnd() (end time.Time) {
 
 // transmitLocked passes an encrypted message to the path's router, or to another router if the
 // path's router has no tunnel.
-func (p *Peer) transmitLocked(garlic []byte, now time.Time) error {
-	err := p.path.transmit(p.path.link, garlic, now)
+func (p *Peer) transmitLocked(target *path, garlic []byte, now time.Time) error {
+	err := target.transmit(target.link, garlic, now)
 	if err == nil {
 		return nil
 	}
-	for _, other := range p.endpoint.otherLinks(p.path.link) {
-		if p.path.transmit(other, garlic, now) == nil {
-			p.path.link = other
+	for _, other := range p.endpoint.otherLinks(target.link) {
+		if target.transmit(other, garlic, now) == nil {
+			target.link = other
 			return nil
 		}
 	}
-	p.path.refusedUntil = now.Add(refusalDelay)
+	target.refusedUntil = now.Add(refusalDelay)
 	return routerError{err}
 }
 

@@ -21,7 +21,7 @@ const (
 	minHandshakeTimeout = 1500 * time.Millisecond
 )
 
-// A Peer holds the state of the path to a remote Destination.
+// A Peer holds the state of the paths to a remote Destination.
 type Peer struct {
 	endpoint *Endpoint
 	session  *ratchet.Session
@@ -30,8 +30,9 @@ type Peer struct {
 	remote    i2p.Hash
 	verified  bool // remote's LeaseSet has the session's key
 	path      path
+	morePaths *[maxPaths - 1]path // nil until one is used
 	routes    []route
-	selection *selection // nil before the first transfer
+	search    *search // nil before the first transfer
 
 	receivedAt, sentAt time.Time // when a message was last received, and when data was last sent
 	awaitingReplySince time.Time // when data was first sent after receivedAt, or zero
@@ -107,8 +108,8 @@ func (p *Peer) onReceive(l *Link, tunnel uint32, acked []uint64) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.receivedAt, p.awaitingReplySince, p.handshakeAt, p.renewSession = now, time.Time{}, time.Time{}, false
-	if p.path.waitingSince = (time.Time{}); p.path.link == nil {
+	p.receivedAt, p.handshakeAt, p.renewSession = now, time.Time{}, false
+	if p.stopWaitingLocked(); p.path.link == nil {
 		p.path.link = p.endpoint.firstRouter(l, now)
 	}
 	p.recordRouteLocked(l, tunnel, now)
@@ -129,13 +130,13 @@ func frame(m *payload.Payload) *[]byte {
 	return b
 }
 
-// send sends a framed payload, or holds it until the handshake has completed.
-func (p *Peer) send(framed []byte) error {
+// send sends a framed payload on path n, or holds it until the handshake has completed.
+func (p *Peer) send(n int, framed []byte) error {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.held.messages) == 0 {
-		if err := p.sendDataLocked(framed, now); !errors.Is(err, ratchet.ErrUnanswered) {
+		if err := p.sendDataLocked(p.pathLocked(n), framed, now); !errors.Is(err, ratchet.ErrUnanswered) {
 			return err
 		}
 	}
@@ -148,7 +149,7 @@ func (p *Peer) send(framed []byte) error {
 func (p *Peer) flushLocked(now time.Time) {
 	p.held.expire(now, &p.endpoint.drops)
 	for len(p.held.messages) > 0 {
-		err := p.sendDataLocked(p.held.messages[0].framed, now)
+		err := p.sendDataLocked(&p.path, p.held.messages[0].framed, now)
 		if errors.Is(err, ratchet.ErrUnanswered) {
 			break
 		}
@@ -168,34 +169,34 @@ func (p *Peer) flushLocked(now time.Time) {
 }
 
 // sendDataLocked returns ratchet.ErrUnanswered if the message must wait for a handshake.
-func (p *Peer) sendDataLocked(framed []byte, now time.Time) error {
+func (p *Peer) sendDataLocked(target *path, framed []byte, now time.Time) error {
 	ready := p.session.Ready()
 	if !ready && now.Sub(p.handshakeAt) < p.timeout(minHandshakeTimeout, 2) {
 		return ratchet.ErrUnanswered
 	}
 	clove := ratchet.Clove{Delivery: ratchet.ToDestination, To: p.remote, Type: ratchet.TypeData, Body: framed}
-	err := p.sealLocked([]ratchet.Clove{clove}, ratchet.Options{Renew: p.renewSession}, p.pathFailedLocked(now), now)
+	err := p.sealLocked(target, []ratchet.Clove{clove}, ratchet.Options{Renew: p.renewSession}, p.pathFailedLocked(target, now), now)
 	if err == nil && !ready {
 		p.handshakeAt = now
 	}
-	if errors.Is(err, ErrUnknown) || err == nil && p.leasesStaleLocked(now) {
+	if errors.Is(err, ErrUnknown) || err == nil && p.leasesStaleLocked(target, now) {
 		p.endpoint.refresh(p.remote)
 	}
 	p.sentAt = now
 	return err
 }
 
-// sealLocked encrypts a message and sends it, on a different path if reroute is set.
-func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
-	if err := p.choosePathLocked(&p.path, now, reroute && !p.fallBackLocked(now)); err != nil {
+// sealLocked encrypts a message and sends it, on a different course if reroute is set.
+func (p *Peer) sealLocked(target *path, cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
+	if err := p.choosePathLocked(target, now, reroute && !target.fallBack(now)); err != nil {
 		return err
 	}
-	if p.path.link.load.backlog(now) > maxBacklog { // check before sealing, which consumes a message number
-		other := p.endpoint.pickRouter(p.path.link, now)
-		if other == nil || rank(other) > rank(p.path.link) || other.load.backlog(now) > maxBacklog {
+	if target.link.load.backlog(now) > maxBacklog { // check before sealing, which consumes a message number
+		other := p.endpoint.pickRouter(target.link, now)
+		if other == nil || rank(other) > rank(target.link) || other.load.backlog(now) > maxBacklog {
 			return routerError{ErrBusy}
 		}
-		p.path.link = other
+		target.link = other
 	}
 	buffer := buffers.Get().(*[]byte)
 	defer buffers.Put(buffer)
@@ -204,8 +205,8 @@ func (p *Peer) sealLocked(cloves []ratchet.Clove, o ratchet.Options, reroute boo
 		return err
 	}
 	*buffer, p.ourLeaseSetExpires = garlic, p.endpoint.leaseSetExpires()
-	err = p.transmitLocked(garlic, now)
-	p.recordRouteLocked(p.path.link, 0, now)
+	err = p.transmitLocked(target, garlic, now)
+	p.recordRouteLocked(target.link, 0, now)
 	return err
 }
 
@@ -226,7 +227,7 @@ func (p *Peer) scheduleAck() {
 		defer p.mu.Unlock()
 		p.ackScheduled = false
 		for p.session.Owes() { // once for each of the peer's handshakes
-			if err := p.sealLocked(nil, ratchet.Options{}, false, time.Now()); err != nil {
+			if err := p.sealLocked(&p.path, nil, ratchet.Options{}, false, time.Now()); err != nil {
 				p.endpoint.drops.count(err)
 				return
 			}

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -9,13 +10,16 @@ import (
 )
 
 const (
-	// candidates is the number of paths that a search probes.
-	candidates = 3
+	// candidates is the number of courses that a search probes.
+	candidates = maxPaths - 1
 	// probePadding is the size of a long probe. It is large enough to delay a slow hop noticeably,
 	// and fits into the initial window of a connection between two hops.
 	probePadding = 12_000
+	// A long probe must return within the transfers' current round trip, or within maxProbeRatio
+	// times their shortest.
+	maxProbeRatio = 1.5
 	// searchRounds is the number of round trips after which a search has failed.
-	searchRounds = 3
+	searchRounds = 4
 	// foundLifetime is how long the result of a search is valid.
 	foundLifetime = 30 * time.Second
 	// Each peer is allowed searchBurst searches, and then one per searchInterval.
@@ -23,19 +27,18 @@ const (
 	searchInterval = time.Minute
 )
 
-// A search probes other paths to a peer while its transfers stay on the current one. Probes are
-// messages without data, so a dead or slow path delays no stream.
+// A search probes other courses to a peer while its transfers stay on their paths. Probes are
+// messages without data, so a dead or slow course delays no stream.
 //
-// A short probe is first sent over each candidate path, which also makes the path's two tunnels
-// connect to each other. Once the short probe is acknowledged, a long probe follows. The search
-// selects the first candidate whose long probe returns within the round-trip time of the saturated
-// path.
+// A short probe is first sent over each candidate, which also makes its two tunnels connect to each
+// other. Once the short probe is acknowledged, a long probe follows. The candidates whose long
+// probes return in time are the results.
 type search struct {
-	probes    []probe       // probes that have not been acknowledged
-	maxRTT    time.Duration // maximum round-trip time of a long probe
-	found     *course
-	expires   time.Time // when the search or its result expires
-	paidUntil time.Time // rate-limit state; each search advances it by searchInterval
+	rtt, minRTT time.Duration // of the transfers: the last and the shortest that were reported
+	probes      []probe       // probes that have not been acknowledged
+	results     []result      // the fastest first
+	ends        time.Time     // when the probes have failed
+	paidUntil   time.Time     // rate-limit state; each search advances it by searchInterval
 }
 
 type probe struct {
@@ -45,68 +48,102 @@ type probe struct {
 	long   bool
 }
 
+// A result is a course whose long probe has returned.
+type result struct {
+	course
+	rtt     time.Duration
+	expires time.Time
+}
+
+// ensureSearchLocked returns the peer's search, which exists from its first transfer on.
+func (p *Peer) ensureSearchLocked() *search {
+	if p.search == nil {
+		p.search = &search{rtt: p.session.RoundTrip()}
+	}
+	return p.search
+}
+
+// noteRoundTrip records the round trip of a transfer.
+func (s *search) noteRoundTrip(rtt time.Duration) {
+	s.rtt, s.minRTT = rtt, min(cmp.Or(s.minRTT, rtt), rtt)
+}
+
 // searchLocked starts a search, unless the previous one is still running or the peer's allowance is
 // used up.
 func (p *Peer) searchLocked(now time.Time) {
-	sel := p.selection
-	s := &sel.search
+	s := p.ensureSearchLocked()
 	paid := later(s.paidUntil, now).Add(searchInterval)
-	if now.Before(s.expires) || paid.Sub(now) > searchBurst*searchInterval {
+	if len(s.probes) > 0 && now.Before(s.ends) || paid.Sub(now) > searchBurst*searchInterval {
 		return
 	}
-	*s = search{maxRTT: sel.current.rtt, expires: now.Add(searchRounds * sel.current.rtt), paidUntil: paid}
-	if sel.fallback != nil {
-		s.maxRTT = min(s.maxRTT, sel.fallback.rtt)
-	}
-	candidate := path{course: p.path.course}
+	s.probes, s.ends = nil, now.Add(searchRounds*s.rtt)
+	used := p.coursesLocked(now)
 	for range candidates {
-		if p.choosePathLocked(&candidate, now, true) == nil {
-			p.probeLocked(candidate.course, false, now)
+		if c, ok := p.disjointCourseLocked(used, now); ok {
+			used = append(used, c)
+			p.probeLocked(c, false, now)
 		}
+	}
+	if len(s.probes) > 0 {
+		s.paidUntil = paid
 	}
 }
 
 func (p *Peer) probeLocked(c course, long bool, now time.Time) {
-	if !p.session.Ready() || c.link.load.backlog(now) > maxBurstBacklog {
+	if _, used := c.link.load.utilisation(now); used >= fullLoad || !p.session.Ready() || c.link.load.backlog(now) > maxBurstBacklog {
 		return
 	}
 	o := ratchet.Options{Token: rand.Uint64() | 1}
 	if long {
 		o.Padding = probePadding
 	}
-	candidate := path{course: c}
-	if garlic, err := p.session.Seal(nil, nil, o); err == nil && candidate.transmit(c.link, garlic, now) == nil {
-		s := &p.selection.search
-		s.probes = append(s.probes, probe{c, o.Token, now, long})
+	if garlic, err := p.session.Seal(nil, nil, o); err == nil {
+		candidate := path{course: c}
+		_ = candidate.transmit(c.link, garlic, now) // an unsent probe fails like a lost one
+		p.search.probes = append(p.search.probes, probe{c, o.Token, now, long})
 	}
 }
 
 // probeAckedLocked advances the search when the peer acknowledges a probe.
 func (p *Peer) probeAckedLocked(token uint64, now time.Time) {
-	if p.selection == nil {
+	s := p.search
+	if s == nil {
 		return
 	}
-	s := &p.selection.search
 	i := slices.IndexFunc(s.probes, func(pr probe) bool { return pr.token == token })
-	if i < 0 || now.After(s.expires) {
+	if i < 0 || now.After(s.ends) {
 		return
 	}
 	acked := s.probes[i]
 	s.probes = slices.Delete(s.probes, i, i+1)
-	if !acked.long {
+	if rtt := now.Sub(acked.sentAt); !acked.long {
 		p.probeLocked(acked.course, true, now)
-	} else if now.Sub(acked.sentAt) <= s.maxRTT {
-		s.probes, s.found, s.expires = nil, &acked.course, now.Add(foundLifetime)
+	} else if rtt <= s.rtt || rtt.Seconds() <= maxProbeRatio*s.minRTT.Seconds() {
+		s.results = append(s.results, result{acked.course, rtt, now.Add(foundLifetime)})
+		slices.SortFunc(s.results, func(a, b result) int { return int(a.rtt - b.rtt) })
+		s.results = s.results[:min(len(s.results), candidates)]
 	}
 }
 
-// take returns the path that was found, if it is still usable, and finishes the search.
-func (s *search) take(now time.Time) (_ course, ok bool) {
-	found := s.found
-	if found == nil {
+// find returns the index of the fastest result that is still usable and is accepted, or -1. s may
+// be nil.
+func (s *search) find(now time.Time, accept func(result) bool) int {
+	if s == nil {
+		return -1
+	}
+	s.results = slices.DeleteFunc(s.results, func(r result) bool {
+		return now.After(r.expires) || r.link.closed.Load() || rank(r.link) > 0
+	})
+	return slices.IndexFunc(s.results, accept)
+}
+
+// take is like find, but removes the result and returns its course.
+func (s *search) take(now time.Time, accept func(result) bool) (_ course, ok bool) {
+	i := s.find(now, accept)
+	if i < 0 {
 		return course{}, false
 	}
-	ok = now.Before(s.expires) && !found.link.closed.Load() && rank(found.link) == 0
-	s.found, s.expires = nil, now
-	return *found, ok
+	found := s.results[i].course
+	s.results = slices.Delete(s.results, i, i+1)
+	return found, true
 }

@@ -19,7 +19,8 @@ const (
 	// minGain is the minimum ratio between the rates of two paths or routers that counts as a real
 	// difference.
 	minGain = 1.25
-	// fastRate is the rate in bytes per second above which a path is kept without trying others.
+	// fastRate is a peer's rate in bytes per second, on all paths together, above which they are
+	// kept without trying others.
 	fastRate = 160_000
 	// A trial ends when the path's rate is known, or after maxTrialRounds.
 	maxTrialRounds = 6
@@ -50,28 +51,33 @@ func (m *measurement) add(r Round) {
 type selection struct {
 	current    measurement
 	fallback   *measurement // the path to return to; nil unless a trial is in progress
-	search     search
 	reportedAt time.Time
 }
 
 // Measured records a round of a peer's streams, and may move them to a router with more free
 // capacity or to a path that may be faster. See streaming.MeteredLink.
 func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
-	p := e.peer(remote)
+	return e.Path(remote, 0).Measured(r)
+}
+
+// Measured is like Endpoint.Measured, for the streams on this path.
+func (path Path) Measured(r Round) (changed, chosen bool) {
+	p := path.endpoint.peer(path.remote)
 	if p == nil {
 		return false, false
 	}
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	current := &p.path
+	current := p.pathLocked(path.number)
 	if current.link == nil {
 		return false, false
 	}
-	if p.selection == nil {
-		p.selection = &selection{current: measurement{course: current.course}}
+	if current.selection == nil {
+		current.selection = &selection{current: measurement{course: current.course}}
 	}
-	s := p.selection
+	p.ensureSearchLocked().noteRoundTrip(r.RTT)
+	s := current.selection
 	if now.Sub(s.reportedAt) > exchangeGap {
 		s.current, s.fallback = measurement{course: s.current.course}, nil
 	}
@@ -82,9 +88,9 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 	case !s.current.same(current.course):
 		changed, s.fallback = true, nil
 	case limited && s.fallback == nil:
-		chosen = s.current.rounds > 1 && p.rebalanceLocked(r, now)
-	case e.selectPaths:
-		chosen = p.selectLocked(now)
+		chosen = s.current.rounds > 1 && p.rebalanceLocked(current, r, now)
+	case p.endpoint.selectPaths:
+		chosen = p.selectLocked(current, now)
 	}
 	if changed = changed || chosen; changed {
 		s.current = measurement{course: current.course}
@@ -93,14 +99,14 @@ func (e *Endpoint) Measured(remote i2p.Hash, r Round) (changed, chosen bool) {
 }
 
 // selectLocked starts or ends a trial, and reports whether that changed the path.
-func (p *Peer) selectLocked(now time.Time) bool {
-	s := p.selection
+func (p *Peer) selectLocked(target *path, now time.Time) bool {
+	s := target.selection
 	if s.fallback != nil && s.current.rate > minGain*s.fallback.rate {
 		s.fallback = nil
 		p.endpoint.trialsWon.Add(1)
 	}
-	slow := s.current.rate < fastRate
-	if slow && s.current.saturated {
+	slow := p.totalRateLocked(now) < fastRate
+	if slow && s.current.saturated && p.search.find(now, s.promises) < 0 {
 		p.searchLocked(now)
 	}
 	if s.fallback != nil {
@@ -109,36 +115,50 @@ func (p *Peer) selectLocked(now time.Time) bool {
 			return false
 		}
 		if minGain*s.current.rate < s.fallback.rate {
-			return p.tryFoundLocked(now) || p.fallBackLocked(now)
+			return p.tryFoundLocked(target, now) || target.fallBack(now)
 		}
 		s.fallback = nil // switching back would cost more than it gains
 	}
-	if !s.current.rateKnown || !slow || !p.tryFoundLocked(now) {
+	if !s.current.rateKnown || !slow || !p.tryFoundLocked(target, now) {
 		return false
 	}
 	s.fallback = new(s.current)
 	return true
 }
 
-// tryFoundLocked switches to the path that the last search found, and reports whether the search
-// found a path.
-func (p *Peer) tryFoundLocked(now time.Time) bool {
-	found, ok := p.selection.search.take(now)
+// totalRateLocked returns the rate of the peer's transfers on all paths.
+func (p *Peer) totalRateLocked(now time.Time) (rate float64) {
+	for path := range p.pathsLocked {
+		if s := path.selection; s != nil && now.Sub(s.reportedAt) <= 2*s.current.rtt {
+			rate += s.current.rate
+		}
+	}
+	return rate
+}
+
+// promises reports whether a long probe has returned within the round trip of the saturated path.
+func (s *selection) promises(r result) bool {
+	return r.rtt <= s.current.rtt && (s.fallback == nil || r.rtt <= s.fallback.rtt)
+}
+
+// tryFoundLocked switches to a course that a search has found, and reports whether there was one.
+func (p *Peer) tryFoundLocked(target *path, now time.Time) bool {
+	found, ok := p.search.take(now, target.selection.promises)
 	if ok {
 		p.endpoint.trials.Add(1)
-		p.path.moveTo(found, now)
+		target.moveTo(found, now)
 	}
 	return ok
 }
 
-// fallBackLocked ends a trial by returning to the previous path. It reports whether a trial was in
+// fallBack ends a trial by returning to the previous course. It reports whether a trial was in
 // progress.
-func (p *Peer) fallBackLocked(now time.Time) bool {
+func (p *path) fallBack(now time.Time) bool {
 	s := p.selection
 	if s == nil || s.fallback == nil {
 		return false
 	}
-	p.path.moveTo(s.fallback.course, now)
+	p.moveTo(s.fallback.course, now)
 	s.fallback = nil
 	return true
 }

@@ -1,8 +1,10 @@
 package endpoint_test
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"maps"
 	"net"
 	"sync"
 	"testing"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
@@ -30,6 +33,20 @@ type download struct {
 	retransmitted float64 // fraction of packets retransmitted
 	paths         int     // paths that carried data
 	probed        int     // paths that were only probed
+	atOnce        int     // the most paths that carried data at the same time
+	slowest       int     // rate of the slowest stream
+	stalled       int     // streams that paused for two round trips
+}
+
+type countingConn struct {
+	net.Conn
+	read int
+}
+
+func (c *countingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.read += n
+	return n, err
 }
 
 // runDownload runs the given number of streams to one visitor. The site's nth path has the
@@ -48,25 +65,30 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 		w := &wan{fakeNetwork: network, ctx: ctx, t: t}
 		w.start(startHostWith(ctx, t, config, keys, false), 3, writeForever)
 		visitor, visitorRouter := w.visitor()
-		rates, busy, start, stores := map[uint64]int{}, map[uint64]time.Time{}, time.Now(), w.stores.Load()
+		numbers, busy, start, stores := map[uint64]int{}, map[uint64]time.Time{}, time.Now(), w.stores.Load()
 		w.mu.Lock()
-		messages := map[uint64]int{}
+		messages, usedAt := map[uint64]int{}, map[uint64]time.Time{}
 		w.shouldDrop = func(from *fakeRouter, flow uint64) bool {
 			if from != visitorRouter {
 				if messages[flow]++; messages[flow] == probesPerPath+1 {
 					d.paths++
 				}
 			}
-			if _, known := rates[flow]; !known && from != visitorRouter {
-				rates[flow] = rate(len(rates))
+			if _, known := numbers[flow]; !known && from != visitorRouter {
+				numbers[flow] = len(numbers)
 			}
-			return from != visitorRouter && rates[flow] == 0
+			if messages[flow] > probesPerPath {
+				usedAt[flow] = time.Now()
+				maps.DeleteFunc(usedAt, func(_ uint64, at time.Time) bool { return time.Since(at) > roundTrip/10 })
+				d.atOnce = max(d.atOnce, len(usedAt))
+			}
+			return from != visitorRouter && rate(numbers[flow]) == 0
 		}
 		w.queueDelay = func(from, _ *fakeRouter, flow uint64, size int) time.Duration {
 			if from == visitorRouter {
 				return 0
 			}
-			wait := max(time.Until(busy[flow]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(rates[flow])
+			wait := max(time.Until(busy[flow]), 0) + time.Duration(capacity.Cost(size))*time.Second/time.Duration(rate(numbers[flow]))
 			if busy[flow] = time.Now().Add(wait); time.Since(start) > 40*time.Second {
 				d.queue = max(d.queue, wait)
 			}
@@ -78,10 +100,14 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 			wg.Go(func() {
 				conn := w.dial(visitor)
 				io.CopyN(io.Discard, conn, 1)
-				pause := longestPause(t, conn, time.Until(start.Add(time.Minute)))
+				counted := &countingConn{Conn: conn}
+				pause := longestPause(t, counted, time.Until(start.Add(time.Minute)))
 				w.mu.Lock()
 				defer w.mu.Unlock()
-				d.pause, d.probed = max(d.pause, pause), len(rates)-d.paths
+				d.pause, d.probed = max(d.pause, pause), len(numbers)-d.paths
+				if d.slowest = min(cmp.Or(d.slowest, counted.read/60), counted.read/60); pause >= 2*roundTrip {
+					d.stalled++
+				}
 			})
 		}
 		wg.Wait()
@@ -113,6 +139,50 @@ func TestSlowPathIsLeft(t *testing.T) {
 	withSelection := runDownload(t, endpoint.Config{}, 1, thirdIsFast)
 	if withoutSelection.paths != 1 || withoutSelection.probed != 0 || withSelection.paths != 2 || withSelection.rate < 3*withoutSelection.rate || withSelection.retransmitted > 0.01 {
 		t.Errorf("download without path selection = %+v, with it = %+v; want 1 path without, and 2 paths at three times the rate with it", withoutSelection, withSelection)
+	}
+}
+
+// TestParallelStreamsAddUp checks that parallel downloads use a bounded number of paths, whose rates
+// add up, and only one path without path selection.
+func TestParallelStreamsAddUp(t *testing.T) {
+	const rate = 80_000
+	one := runDownload(t, endpoint.Config{NoPathSelection: true}, 8, func(int) int { return rate })
+	if one.paths != 1 || one.probed != 0 {
+		t.Errorf("download without path selection = %+v, want 1 path and no probes", one)
+	}
+	for streams, want := range map[int]struct{ paths, gain int }{2: {2, 150}, 8: {streaming.MaxPaths, 280}} {
+		d := runDownload(t, endpoint.Config{}, streams, func(int) int { return rate })
+		if d.atOnce != want.paths || 100*d.rate < want.gain*one.rate || d.retransmitted > 0 || d.pause >= 2*roundTrip {
+			t.Errorf("%d streams: download = %+v; want %d paths at once, %d %% of %d B/s, no retransmissions and short pauses",
+				streams, d, want.paths, want.gain, one.rate)
+		}
+	}
+}
+
+// TestStreamsLeaveASlowPath checks that no stream stays on a path that gives it much less than the
+// others get, since a page is only as fast as its slowest part.
+func TestStreamsLeaveASlowPath(t *testing.T) {
+	d := runDownload(t, endpoint.Config{}, 8, func(n int) int { return []int{1_000_000, 32_000}[min(n, 1)] })
+	if d.paths < 2 || d.slowest < d.rate/8*2/3 || d.rate < 200_000 {
+		t.Errorf("download = %+v, want several paths tried, 200000 B/s, and two thirds of an equal share for each stream", d)
+	}
+}
+
+// TestDeadPathStallsOnlyItsStreams checks that the streams on other paths do not notice when one
+// path fails, and that its own streams resume.
+func TestDeadPathStallsOnlyItsStreams(t *testing.T) {
+	var start time.Time
+	d := runDownload(t, endpoint.Config{}, 8, func(n int) int {
+		if start.IsZero() {
+			start = time.Now()
+		}
+		if n == 1 && time.Since(start) > 30*time.Second {
+			return 0
+		}
+		return 80_000
+	})
+	if d.stalled == 0 || d.stalled > 3 || d.pause > 5*roundTrip {
+		t.Errorf("download = %+v, want 1 to 3 streams stalled, for at most 5 round trips", d)
 	}
 }
 

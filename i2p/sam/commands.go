@@ -456,6 +456,7 @@ var datagramRows = map[Kind]Row{
 		Meaning: "Sends the following bytes raw. Only errors are answered",
 		Options: concat([]Option{remoteOption, sizeOption, protocolOption}, sendOptions, []Option{
 			{Key: "ID", Value: "1-4294967295", Since: SinceUs, By: ByFrontend, Meaning: "asks for a `RAW STATUS`"},
+			{Key: "PATH", Value: "0-3", Since: SinceUs, By: ByFrontend, Meaning: "at an owner, with `SEND_PEERS`: the path to the peer; default 0"},
 		}),
 	},
 	KindRawReceived: {
@@ -562,11 +563,16 @@ var extensionRows = map[Kind]Row{
 		Verb: "SESSION", Action: "PEER", From: FromClient | FromServer, By: ByFrontend, Since: SinceUs,
 		Meaning: "An event between a backend's streams and the owner's encrypted sessions",
 		Options: []Option{
-			{Key: "EVENT", Value: "MOVED|REROUTE|DONE|IDENTIFY|STREAM", Required: true, Meaning: "its type"},
+			{Key: "EVENT", Value: "MOVED|REROUTE|DONE|IDENTIFY|STREAM|OPEN|OPENED|MEASURED|CHANGED|SWITCHED", Required: true, Meaning: "its type"},
 			{Key: "DESTINATION", Value: "b32", Meaning: "the peer"},
 			{Key: "ID", Value: "1-4294967295", Meaning: "of a stream, or of an anonymous session"},
 			{Key: "AGE", Value: "milliseconds", Meaning: "since the path failed"},
 			{Key: "RECORD", Value: "base64", Meaning: "of an open stream"},
+			{Key: "PATH", Value: "0-3", Meaning: "the path to the peer; default 0"},
+			{Key: "RTT", Value: "milliseconds", Meaning: "of a transfer"},
+			{Key: "RATE", Value: "number", Meaning: "acknowledged bytes per second"},
+			{Key: "LOSS", Value: "0-1000", Meaning: "lost packets, in thousandths"},
+			{Key: "SATURATED", Value: yesOrNo, Meaning: "the path limited the rate"},
 		},
 	},
 	KindSessionBegan: {

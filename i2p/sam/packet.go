@@ -28,6 +28,8 @@ type Packet struct {
 	ID uint32
 	// Anonymous is set instead of Sender if no Destination has claimed the session: see PeerIdentified.
 	Anonymous uint32
+	// Path is the number of the path that a PeerHost uses for an outgoing packet; see PeerOpen.
+	Path uint8
 	// Options are hints for the router that sends the packet.
 	Options SendOptions
 	// Data is the payload, 1 to MaxPayload bytes. It is owned by the caller of the function that
@@ -49,6 +51,9 @@ func appendRawSend(b []byte, destination string, p Packet) []byte {
 	b = appendPorts(b, p)
 	if p.ID != 0 {
 		b = AppendNumber(b, "ID", int(p.ID))
+	}
+	if p.Path != 0 {
+		b = AppendNumber(b, "PATH", int(p.Path))
 	}
 	b = append(p.Options.appendTo(b), '\n')
 	return append(b, p.Data...)

@@ -24,22 +24,36 @@ type PeerEvent struct {
 	ID     uint32
 	Age    time.Duration
 	Record []byte
+	// Path is the number of the path to Peer that the event concerns.
+	Path uint8
+	// RTT, Rate, Loss and Saturated are for PeerMeasured. Rate is in bytes per second, and Loss in
+	// thousandths of the packets.
+	RTT        time.Duration
+	Rate, Loss int
+	Saturated  bool
 }
 
 // A PeerEventType is the EVENT of a SESSION PEER line.
 type PeerEventType string
 
-// The server sends PeerMoved, and backends send the others.
+// The server sends PeerMoved, PeerOpened, PeerChanged and PeerSwitched. Backends send the others.
 const (
 	PeerMoved      PeerEventType = "MOVED"    // the path to Peer failed Age ago: retransmit now
 	PeerReroute    PeerEventType = "REROUTE"  // the path to Peer loses too many packets
 	PeerDone       PeerEventType = "DONE"     // Peer need not reply to the last packet
 	PeerIdentified PeerEventType = "IDENTIFY" // Peer has signed a packet of the anonymous session ID
 	PeerStream     PeerEventType = "STREAM"   // stream ID is open, or closed if there is no Record
+	PeerOpen       PeerEventType = "OPEN"     // Path needs a new, tested route
+	PeerOpened     PeerEventType = "OPENED"   // Path has such a route
+	PeerMeasured   PeerEventType = "MEASURED" // a round trip of a transfer over Path
+	PeerChanged    PeerEventType = "CHANGED"  // Path has another route, because its last one failed
+	PeerSwitched   PeerEventType = "SWITCHED" // Path has another route, and its last one still works
 )
 
-// maxRecord bounds PeerEvent.Record, in bytes.
-const maxRecord = 2048
+const (
+	maxRecord = 2048 // bounds PeerEvent.Record, in bytes
+	maxLoss   = 1000 // bounds PeerEvent.Loss
+)
 
 var b32 = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
@@ -48,11 +62,19 @@ func (e *PeerEvent) appendTo(b []byte) []byte {
 	if e.Peer != (i2p.Hash{}) {
 		b = AppendOption(b, "DESTINATION", e.Peer.Base32())
 	}
-	if e.ID != 0 {
-		b = AppendNumber(b, "ID", int(e.ID))
+	number := func(key string, value, limit int64) {
+		if value > 0 {
+			b = AppendNumber(b, key, int(min(value, limit)))
+		}
 	}
-	if e.Age > 0 {
-		b = AppendNumber(b, "AGE", int(min(e.Age.Milliseconds(), math.MaxInt32)))
+	number("ID", int64(e.ID), math.MaxUint32)
+	number("AGE", e.Age.Milliseconds(), math.MaxInt32)
+	number("PATH", int64(e.Path), math.MaxUint8)
+	number("RTT", e.RTT.Milliseconds(), math.MaxInt32)
+	number("RATE", int64(e.Rate), math.MaxInt32)
+	number("LOSS", int64(e.Loss), maxLoss)
+	if e.Saturated {
+		b = AppendOption(b, "SATURATED", "true")
 	}
 	if len(e.Record) > 0 {
 		b = i2p.Base64.AppendEncode(append(b, " RECORD="...), e.Record)
@@ -61,15 +83,25 @@ func (e *PeerEvent) appendTo(b []byte) []byte {
 }
 
 func parsePeerEvent(cmd *Command) (e PeerEvent, err error) {
-	id, err := cmd.Number("ID", 0, math.MaxUint32)
-	if err != nil {
-		return e, err
+	number := func(key string, limit int) (n int) {
+		if err == nil {
+			n, err = cmd.Number(key, 0, limit)
+		}
+		return n
 	}
-	age, err := cmd.Number("AGE", 0, math.MaxInt32)
-	if err != nil {
-		return e, err
+	e = PeerEvent{
+		Type:      PeerEventType(cmd.Value("EVENT")),
+		ID:        uint32(number("ID", math.MaxUint32)),
+		Age:       time.Duration(number("AGE", math.MaxInt32)) * time.Millisecond,
+		Path:      uint8(number("PATH", math.MaxUint8)),
+		RTT:       time.Duration(number("RTT", math.MaxInt32)) * time.Millisecond,
+		Rate:      number("RATE", math.MaxInt32),
+		Loss:      number("LOSS", maxLoss),
+		Saturated: cmd.Flag("SATURATED", false),
 	}
-	e = PeerEvent{Type: PeerEventType(cmd.Value("EVENT")), ID: uint32(id), Age: time.Duration(age) * time.Millisecond}
+	if err != nil {
+		return PeerEvent{}, err
+	}
 	if e.Record, err = i2p.Base64.DecodeString(cmd.Value("RECORD")); err != nil || len(e.Record) > maxRecord {
 		return e, Refusef(ResultI2PError, "RECORD must be up to %d bytes in I2P base64", maxRecord)
 	}

@@ -49,6 +49,13 @@ func (ss *session) readPacket(cmd *Command) (p Packet, name string, err error) {
 		}
 		p.ID = uint32(id)
 	}
+	if ss.wantsPeers {
+		path, err := cmd.Number("PATH", 0, math.MaxUint8)
+		if err != nil {
+			return p, "", err
+		}
+		p.Path = uint8(path)
+	}
 	if err := cmd.Ports(&p); err != nil {
 		return p, "", err
 	}

@@ -83,6 +83,20 @@ func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	return true
 }
 
+// ackBehindGapLocked schedules the ack of a packet that follows a gap which was already reported,
+// and reports whether it did so. i2pd retransmits only when its pacing timer fires, which takes up
+// to a seventh of a round trip after a change of tunnels. Each ack restarts that timer.
+func (st *Stream) ackBehindGapLocked(now time.Duration) bool {
+	interval := 2 * st.ackIntervalLocked()
+	if interval < 2*minAckInterval {
+		return false
+	}
+	if st.heldAck = 0; st.due.ack == 0 {
+		st.due.ack = max(now, st.ackedAt+interval)
+	}
+	return true
+}
+
 func (st *Stream) ackIntervalLocked() time.Duration {
 	return min(st.timing.minRTT.Get()/7, maxAckInterval)
 }

@@ -14,10 +14,14 @@ const (
 	initialWindow = 20
 	// largeWindow is about 100 kB/s through six hops.
 	largeWindow = 4 * initialWindow
+	// Up to maxFastStart, a new flow grows as fast as the session tags allow, despite some delay.
+	maxFastStart = 2 * largeWindow
 	// minWindow is the smallest window after a loss, and minDelayWindow is the smallest window
-	// after a reduction due to delay.
-	minWindow      = 2
-	minDelayWindow = 16
+	// after a reduction due to delay. Up to maxWeight transfers keep minTransferWindow each.
+	minWindow         = 2
+	minDelayWindow    = 16
+	minTransferWindow = 5
+	maxWeight         = 8
 	// maxWindow is the largest number of unacked packets. An ack has at most 255 NACKs; if more
 	// packets are missing, i2pd 2.45.1 acks a packet that it has not received
 	// (libi2pd/Streaming.cpp, SendQuickAck).
@@ -49,7 +53,7 @@ const (
 	floorPeriod = 30 * time.Second
 )
 
-// congestion is the congestion window that all streams with one peer share. It follows FAST TCP
+// congestion is the congestion window that the streams on one path share. It follows FAST TCP
 // (Wei, Jin, Low and Hegde, 2006), which keeps alpha packets queued on the path:
 //
 //	window = (window + flight*base/rtt + alpha) / 2
@@ -57,6 +61,7 @@ const (
 // DESIGN.md explains the choice and its adaptation to tunnels.
 type congestion struct {
 	window, limit float64
+	bulk          int                              // bulk transfers that share the window
 	threshold     float64                          // the window doubles up to here on a new path
 	growth        float64                          // added for each acked packet while there is no queue
 	beforeCut     struct{ window, growth float64 } // zero unless a cut can be undone
@@ -100,9 +105,21 @@ func newCongestion() congestion {
 	return congestion{window: initialWindow, limit: maxWindow, growth: startGrowth}
 }
 
+// starting reports whether the window is in its first growth: it has met no standing queue, loss or
+// change of path.
+func (c *congestion) starting() bool { return c.growth == startGrowth && c.pathChangedAt == 0 }
+
 // alpha returns the target queue length. A constant target would add seconds of delay on a slow
 // path and be lost in the noise on a fast one. The square root makes competing windows converge.
-func (c *congestion) alpha() float64 { return math.Sqrt(c.window)*3/4 + c.window/6 }
+// Several transfers get the sum of the targets that separate windows would have.
+func (c *congestion) alpha() float64 { return math.Sqrt(c.window*c.weight())*3/4 + c.window/6 }
+
+// weight returns the number of transfers for which the window competes with other senders. i2pd has
+// a window for each stream.
+func (c *congestion) weight() float64 { return float64(min(max(c.bulk, 1), maxWeight)) }
+
+// delayFloor returns the smallest window after a reduction due to delay.
+func (c *congestion) delayFloor() float64 { return max(minDelayWindow, minTransferWindow*c.weight()) }
 
 // delayOf returns how long d was queued.
 func (c *congestion) delayOf(d delivery) time.Duration {
@@ -137,7 +154,7 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 		growth = 1
 	}
 	grown := c.window + growth*float64(n)
-	if c.growth == startGrowth && c.pathChangedAt == 0 {
+	if c.starting() {
 		grown = max(grown, carried) // the path has carried the bursts of several streams
 	}
 	// Growth starts from what the path has carried, not from an unused window or a queue.
@@ -176,7 +193,7 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 	if c.queuedPeriods++; c.queuedPeriods > 1 {
 		c.threshold, c.growth = 0, min(c.growth, steadyGrowth)
 	}
-	if next := max((c.window+flight-queue+alpha)/2, min(c.window, minDelayWindow)); next < c.window || d.sentAt >= c.cutAt {
+	if next := max((c.window+flight-queue+alpha)/2, min(c.window, c.delayFloor())); next < c.window || d.sentAt >= c.cutAt {
 		c.window = min(next, c.limit)
 	}
 	waited := now - c.drainedAt
@@ -210,7 +227,7 @@ func (c *congestion) undoCut() {
 
 // newPath forgets the measurements. It keeps floor, since the paths may share a queue.
 func (c *congestion) newPath(now time.Duration) {
-	*c = congestion{window: c.window, limit: c.limit, threshold: c.threshold, growth: startGrowth, pathChangedAt: now, srtt: c.srtt, floor: c.floor}
+	*c = congestion{window: c.window, limit: c.limit, bulk: c.bulk, threshold: c.threshold, growth: startGrowth, pathChangedAt: now, srtt: c.srtt, floor: c.floor}
 }
 
 // leavePath is like newPath, for switching away from a path that still works. It lets the old
@@ -242,8 +259,10 @@ func (c *congestion) paceGrain() time.Duration {
 // onSent sets the time of the next packet, so that a window takes a little less than a round trip.
 func (c *congestion) onSent(now time.Duration) {
 	gain := 1.25
-	if c.growth == startGrowth && c.pathChangedAt == 0 && c.window < largeWindow {
+	if c.starting() && c.window < largeWindow {
 		gain = 2
+	} else if c.starting() && c.queuedPeriods == 0 {
+		gain = 1 + startGrowth
 	}
 	interval := time.Duration(float64(c.srtt) / (c.window * gain))
 	c.nextSend = max(c.nextSend, now-2*c.paceGrain()) + interval

@@ -55,7 +55,7 @@ func TestSpuriousLossIsUndone(t *testing.T) {
 // TestFailedTrialKeepsTheWindow checks that silence on a trial path preserves the window for the
 // return to the previous path, and that further silence resets it.
 func TestFailedTrialKeepsTheWindow(t *testing.T) {
-	f := &flow{congestion: newCongestion()}
+	f := &flow{bundle: new(bundle), congestion: newCongestion()}
 	now := f.rounds(time.Minute, 3, 0)
 	f.switchedAt = now
 	f.leavePath(now)
@@ -65,5 +65,22 @@ func TestFailedTrialKeepsTheWindow(t *testing.T) {
 	}
 	if f.noteSilence(now + 3*testRTT); f.window != minWindow {
 		t.Errorf("window after further silence = %.0f, want %d", f.window, minWindow)
+	}
+}
+
+// TestTransfersKeepTheirShare checks that a window does not yield entirely to another sender's
+// standing queue, and keeps more of it for more transfers, as i2pd's separate windows do.
+func TestTransfersKeepTheirShare(t *testing.T) {
+	for bulk, want := range map[int]float64{1: minDelayWindow, 8: 8 * minTransferWindow, 100: maxWeight * minTransferWindow} {
+		c := newCongestion()
+		c.bulk = bulk
+		now := c.rounds(time.Minute, 4, 0)
+		for range 2000 {
+			now += 10 * time.Millisecond
+			c.onAck(now, delivery{sentAt: now - 4*testRTT, rtt: 4 * testRTT, excess: 3 * testRTT, flight: int(c.window)}, 1)
+		}
+		if c.window < want || c.window > 1.5*want {
+			t.Errorf("%d transfers: window = %.0f behind a long queue, want about %.0f", bulk, c.window, want)
+		}
 	}
 }

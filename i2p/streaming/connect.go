@@ -241,6 +241,9 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	case !isNew: // the same SYN arrived through two routers concurrently
 		return
 	default:
+		if st.bundle != nil {
+			st.bundle.leave(st, s.now())
+		}
 		s.forget(st)
 		s.refuse(remote, p, in)
 		return
@@ -262,6 +265,7 @@ func (st *Stream) startLocked(p *Packet) {
 	now := st.stack.now()
 	st.setIdleLocked(now)
 	st.setPayloadLocked(p)
+	st.bundle.recognize(p)
 	st.receiver.add(p, st.stack.cfg.ReceiveBuffer, &st.stack.segments)
 	reply := st.stack.segments.get(0)
 	reply.flags = FlagSync
@@ -323,6 +327,7 @@ func (st *Stream) openLocked(p *Packet, now time.Duration) {
 	st.remoteID = p.ReceiveID
 	st.transient = p.transientSender(st.remote)
 	st.setPayloadLocked(p)
+	st.bundle.recognize(p)
 	st.notePeerLocked(now)
 	close(st.dialled)
 	st.processLocked(p, now)
@@ -351,7 +356,7 @@ func (s *Stack) refuse(remote *Remote, p *Packet, in *Inbound) {
 		s.cfg.Logger.Debug("stream refused without a reset", "peer", remote.Hash, "err", err)
 		return
 	}
-	s.sendPacket(origin, remote, in.ToPort, in.FromPort, &Packet{
+	s.sendPacket(s.cfg.Link, origin, remote, in.ToPort, in.FromPort, &Packet{
 		SendID: p.ReceiveID,
 		Flags:  FlagReset | FlagSync | FlagFrom,
 	})

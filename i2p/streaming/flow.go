@@ -2,7 +2,6 @@ package streaming
 
 import (
 	"slices"
-	"sync"
 	"time"
 )
 
@@ -40,15 +39,17 @@ const (
 	minRound             = 250 * time.Millisecond
 )
 
-// A flow is the traffic of all streams with one peer. They share a path, so they share a window and
-// a pace, and take turns. Its lock is acquired after a Stream's.
+// A flow is the traffic of the streams that use one path to a peer. They share a window and a pace,
+// and take turns. The bundle's lock guards it.
 type flow struct {
-	stack  *Stack
-	remote *Remote
+	*bundle
+	number int // of the path
+	view   *linkView
 
-	mu sync.Mutex
 	congestion
+	streams  int // including those that are about to move here
 	inFlight int
+	acked    int // packets
 	lastAck  time.Duration
 	admitAt  time.Duration // the Link has no room before this time
 	waiting  []*Stream     // in the order of their turns
@@ -58,6 +59,10 @@ type flow struct {
 	roundStart               time.Duration
 	roundBytes, roundPackets int
 	openedAt                 time.Duration // when a stream last sent its SYN
+	// rate is the rate of the last round, in bytes per second. saturatedRate is the path's
+	// capacity, or 0 if it has not been reached.
+	rate, saturatedRate float64
+	saturatedRounds     int
 
 	// Packets sent before switchedAt are on a path that we have left. They may be overtaken until
 	// overtakenUntil, unless that path has delivered a later packet. arrivedThrough is the send
@@ -99,7 +104,7 @@ func (f *flow) acquire(st *Stream, now time.Duration) bool {
 }
 
 func (f *flow) admitLocked(burst bool, now time.Duration) bool {
-	if link := f.stack.metered; link != nil {
+	if link := f.view.metered; link != nil {
 		if wait := link.Admit(f.remote, burst); wait > 0 {
 			f.admitAt = now + wait
 			return false
@@ -131,6 +136,7 @@ func (f *flow) update(st *Stream, waits bool, now time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.countLocked(st)
+	st.countBulkLocked()
 	if !waits {
 		f.removeLocked(st)
 	} else if !st.awaitingTurn {
@@ -198,7 +204,11 @@ func (f *flow) recordAck(now, oldest time.Duration, d delivery, packets, bytes i
 	}
 	first := f.base == 0
 	f.lastAck = now
+	if f.acked += packets; f.starting() {
+		f.threshold = float64(min(tagWindow(f.acked), maxFastStart))
+	}
 	f.onAck(now, d, packets)
+	f.shareLimitLocked()
 	f.roundBytes += bytes
 	f.roundPackets += packets
 	if !first {
@@ -217,19 +227,44 @@ func (f *flow) recordAck(now, oldest time.Duration, d delivery, packets, bytes i
 // reportLocked passes a round to the Link. It skips that while a stream is opening, since the Link
 // might change the path, and i2pd drops a stream whose first packets are overtaken.
 func (f *flow) reportLocked(now time.Duration) {
-	if f.stack.metered == nil || now-f.openedAt < f.srtt {
+	if f.view.metered == nil || now-f.openedAt < f.srtt {
 		return
 	}
-	changed, chosen := f.stack.metered.Measured(f.remote, Round{
+	r := Round{
 		RTT:       f.srtt,
 		Rate:      float64(f.roundBytes) / (now - f.roundStart).Seconds(),
 		Loss:      float64(f.lost) / float64(f.lost+f.roundPackets),
 		Saturated: f.queuedPeriods > 0 || f.cutAt > f.roundStart && f.beforeCut.window > 0,
-	})
+	}
+	f.measureLocked(r)
+	if changed, chosen := f.view.metered.Measured(f.remote, r); changed || chosen {
+		f.changePathLocked(now, chosen)
+	}
+}
+
+// measureLocked updates the flow's rates. A short queue must last for two rounds before the
+// capacity counts as reached, because the connections between hops start slowly.
+func (f *flow) measureLocked(r Round) {
+	if f.saturatedRounds++; !r.Saturated {
+		f.saturatedRounds = 0
+	}
+	rate := max(r.Rate, f.rate)
+	switch {
+	case f.saturatedRate == 0 && (f.saturatedRounds > 1 || r.Saturated && f.delay > f.base/2), f.saturatedRate > 0 && rate > f.saturatedRate:
+		f.saturatedRate = rate
+	case f.saturatedRate > 0 && r.Saturated:
+		f.saturatedRate += (rate - f.saturatedRate) / 4
+	}
+	f.rate = r.Rate
+}
+
+// changePathLocked forgets the measurements of the previous route.
+func (f *flow) changePathLocked(now time.Duration, chosen bool) {
+	f.saturatedRate, f.saturatedRounds = 0, 0
 	if chosen {
 		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+f.srtt*5/4, 0
 		f.leavePath(now)
-	} else if changed {
+	} else {
 		f.newPath(f.roundStart)
 	}
 }
@@ -293,19 +328,10 @@ func (f *flow) othersProgress(st *Stream, now time.Duration) bool {
 func (f *flow) noteSilence(now time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.saturatedRate, f.saturatedRounds = 0, 0
 	if f.untriedLocked() {
 		f.newPath(now) // the Link returns to the path that carried this window
 	} else {
 		f.restart(now)
-	}
-}
-
-// setLimit sets the maximum window according to the peer's implementation. Once a peer is
-// identified as Java I2P, the limit no longer changes.
-func (f *flow) setLimit(limit float64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.limit != javaWindow {
-		f.limit, f.window = limit, min(f.window, limit)
 	}
 }

@@ -173,3 +173,24 @@ func TestFastPathSurvivesRepeatedLoss(t *testing.T) {
 		})
 	}
 }
+
+// TestAcksBehindAGap checks that a gap is reported immediately, and then at intervals that let
+// i2pd's pacing timer fire, which retransmits the missing packet.
+func TestAcksBehindAGap(t *testing.T) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		dialled, accepted := connect(t, a, b)
+		time.Sleep(2 * time.Second)
+		w.set(func() { w.cut = true })
+		before := b.packets()
+		for seq := range uint32(20) {
+			p := Packet{SendID: accepted.id, ReceiveID: dialled.id, Seq: seq + 2, Payload: []byte("x")}
+			b.Receive(Inbound{Data: p.AppendTo(nil)})
+			if time.Sleep(100 * time.Millisecond); seq == 0 && b.packets() != before+1 {
+				t.Errorf("%d acks for the first packet behind the gap, want 1", b.packets()-before)
+			}
+		}
+		if acks := b.packets() - before; acks < 4 || acks > 7 {
+			t.Errorf("%d acks in two seconds, want 4 to 7", acks)
+		}
+	})
+}

@@ -206,7 +206,7 @@ func TestExpiredBlockOfAnotherKey(t *testing.T) {
 // sendWithLocked sends the next packet with the given flags, signed by o.
 func (st *Stream) sendWithLocked(o *datagram.Origin, flags Flags) {
 	p := Packet{SendID: st.remoteID, ReceiveID: st.id, Seq: st.una + uint32(st.sent), Flags: flags}
-	st.stack.sendPacket(o, st.remote, st.localPort, st.remotePort, &p)
+	st.stack.sendPacket(st.flow.view.link, o, st.remote, st.localPort, st.remotePort, &p)
 }
 
 // TestNoStreamsBeforeAPermission checks that no stream opens without a valid offline signature, and

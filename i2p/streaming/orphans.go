@@ -241,7 +241,7 @@ func (s *Stack) refuseOrphan(e *orphanReset) {
 	}
 	// A peer that has no SYN reply takes this packet as one; otherwise i2pd ignores it.
 	if origin, err := s.cfg.Current(); err == nil {
-		s.sendPacket(origin, e.remote, e.localPort, e.remotePort, &Packet{SendID: e.remoteID, Flags: FlagReset | FlagSync | FlagFrom})
+		s.sendPacket(s.cfg.Link, origin, e.remote, e.localPort, e.remotePort, &Packet{SendID: e.remoteID, Flags: FlagReset | FlagSync | FlagFrom})
 	}
 	time.AfterFunc(orphanProbeDelay, func() { s.probeOrphan(e) })
 }
@@ -269,7 +269,7 @@ func (s *Stack) probeOrphan(e *orphanReset) {
 		s.forgetOrphan(e)
 		return
 	}
-	s.sendPacket(nil, e.remote, e.localPort, e.remotePort, &Packet{SendID: e.remoteID, ReceiveID: e.id, Seq: 1})
+	s.sendPacket(s.cfg.Link, nil, e.remote, e.localPort, e.remotePort, &Packet{SendID: e.remoteID, ReceiveID: e.id, Seq: 1})
 	time.AfterFunc(pause, func() { s.probeOrphan(e) })
 }
 
@@ -292,7 +292,7 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 		s.cfg.Logger.Debug("cannot reset orphaned stream yet", "peer", e.remote.Hash, "err", err)
 		return true
 	}
-	s.sendPacket(origin, e.remote, e.localPort, e.remotePort, &Packet{
+	s.sendPacket(s.cfg.Link, origin, e.remote, e.localPort, e.remotePort, &Packet{
 		SendID: e.remoteID, ReceiveID: e.id, Seq: next, Flags: FlagReset | FlagNoAck,
 	})
 	return true

@@ -21,6 +21,7 @@ func (st *Stream) outputLocked(now time.Duration) {
 		return
 	}
 	st.due.send = 0
+	st.steerLocked(now)
 	waits := false
 	for !st.choked && st.una+uint32(st.sent) <= lastSequence+maxSpan {
 		g := st.nextSegmentLocked(now)
@@ -54,11 +55,16 @@ func (st *Stream) windowLocked() int {
 	if st.timing.backoff > 0 { // during backoff, the flow does not count this stream's packets
 		return st.timeoutWindow
 	}
-	// A router that misses too many consecutive messages of a session cannot read any later message
-	// for minutes. i2pd and Java I2P initially listen for the next 24 messages, and that number
-	// grows to more than maxWindow.
+	return tagWindow(int(st.una))
+}
+
+// tagWindow returns how many packets may be in flight after the peer has received some. A router
+// that misses too many consecutive messages of a session cannot read any later message for minutes.
+// i2pd and Java I2P initially listen for the next 24 messages, and that number grows to more than
+// maxWindow.
+func tagWindow(received int) int {
 	const initialTags, reservedTags = 24, 4
-	return initialTags - reservedTags + int(st.una)/2
+	return initialTags - reservedTags + received/2
 }
 
 // nextSegmentLocked returns the next segment to send, or nil.
@@ -66,7 +72,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.lost > 0 {
 		return st.firstLostLocked()
 	}
-	if st.sent == st.queue.len() || st.sent >= maxSpan {
+	if st.sent == st.queue.len() || st.sent >= maxSpan || st.nextFlow != nil {
 		return nil
 	}
 	if st.sent > 0 && (st.state == dialling || !st.validated || st.pathCongested && st.una == 0) {
@@ -181,7 +187,7 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 	default:
 		p.Payload = nil
 		p.AppendTo(g.packet()[:0])
-		st.stack.send(st.remote, st.localPort, st.remotePort, g.packet())
+		st.stack.send(st.flow.view.link, st.remote, st.localPort, st.remotePort, g.packet())
 	}
 	if len(st.receiver.outOfOrder) == 0 && !st.receiver.choking {
 		st.due.ack, st.unacked, st.heldAck = 0, 0, 0
@@ -500,7 +506,7 @@ func (st *Stream) pathFailedLocked() {
 	if st.timing.backoff > 0 && st.flow.othersProgress(st, st.stack.now()) {
 		return
 	}
-	if paths := st.stack.paths; paths != nil && !st.receiver.closed && !st.choked {
+	if paths := st.flow.view.paths; paths != nil && !st.receiver.closed && !st.choked {
 		paths.PathFailed(st.remote)
 	}
 }
@@ -610,7 +616,8 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 	if sending {
 		st.sendNextMissingLocked()
 	}
-	if !sending || st.nudges%2 == 1 || now-st.lastReceived > recentWindow {
+	// A duplicate makes i2pd change both tunnels, so the first nudge gets time to work.
+	if !sending || st.nudges%2 == 1 && now-st.nudgedAt >= c.srtt/2 || now-st.lastReceived > recentWindow {
 		st.sendDuplicateLocked()
 	}
 }

@@ -326,7 +326,7 @@ func (st *Stream) sendPacketLocked(p *Packet) {
 	if p.mustBeSigned() {
 		o = st.signerLocked()
 	}
-	st.stack.sendPacket(o, st.remote, st.localPort, st.remotePort, p)
+	st.stack.sendPacket(st.flow.view.link, o, st.remote, st.localPort, st.remotePort, p)
 }
 
 // verifyLocked checks the signature of p. i2pd 2.45.1 may sign a CLOSE with the SYN's transient key

@@ -205,7 +205,7 @@ func (st *Stream) processLocked(p *Packet, now time.Duration) {
 		st.processDataLocked(p, now)
 	} else if p.Flags&FlagDelay != 0 && p.Delay == 0 {
 		st.due.ack = now
-		st.flow.setLimit(wideWindow) // only i2pd 2.54 and later request an ack for an ack
+		st.bundle.setLimit(wideWindow) // only i2pd 2.54 and later request an ack for an ack
 	}
 	st.checkEndLocked(now)
 	st.outputLocked(now)
@@ -221,7 +221,7 @@ func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 		return
 	}
 	if delay == javaChoke {
-		st.flow.setLimit(javaWindow)
+		st.bundle.setLimit(javaWindow)
 	}
 	st.choked = true
 	st.lastAck = now
@@ -230,6 +230,7 @@ func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 
 // processDataLocked handles the sequence number and the payload of a packet.
 func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
+	behindGap := len(st.receiver.outOfOrder) > 0 && p.Seq == st.receiver.highestSeq+1
 	switch st.receiver.add(p, st.stack.cfg.ReceiveBuffer, &st.stack.segments) {
 	case accepted:
 		st.lastData = now
@@ -246,7 +247,9 @@ func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 		}
 	case outOfOrder:
 		st.lastData = now
-		st.ackSoonLocked(now, true)
+		if !behindGap || !st.ackBehindGapLocked(now) {
+			st.ackSoonLocked(now, true)
+		}
 	case duplicate:
 		st.stack.counters.duplicates.Add(1)
 		st.ackSoonLocked(now, true)
@@ -315,7 +318,7 @@ func (s *Stack) receivePing(p *Packet, in *Inbound) bool {
 		return true
 	}
 	s.cfg.Link.Heard(remote, in.Via)
-	s.sendPacket(nil, remote, in.ToPort, in.FromPort, &Packet{
+	s.sendPacket(s.cfg.Link, nil, remote, in.ToPort, in.FromPort, &Packet{
 		ReceiveID: p.SendID,
 		Flags:     FlagEcho,
 		Payload:   p.Payload,

@@ -208,12 +208,13 @@ func withinLimit(n, limit int) bool { return limit < 0 || n < limit }
 
 // A Stack holds the streams of one Destination.
 //
-// Lock order: a Stream first, then the Stack, a flow or a listener. The Stack's lock guards only
-// its tables. Nothing is signed, verified or sent while it is held.
+// Lock order: a Stream first, then the Stack or a listener, then a bundle. The Stack's lock guards
+// only its tables. Nothing is signed, verified or sent while it is held.
 type Stack struct {
 	cfg      Config
-	paths    PathLink    // nil unless cfg.Link implements it
-	metered  MeteredLink // nil unless cfg.Link implements it
+	linkView                // of cfg.Link
+	numbered []NumberedLink // by path; nil unless cfg.Link is a MultipathLink
+	views    []linkView     // of numbered
 	self     *Remote
 	epoch    time.Time
 	segments segmentPool
@@ -281,8 +282,7 @@ func New(cfg Config) (*Stack, error) {
 		orphans:   make(map[uint32]*orphanReset),
 	}
 	s.scratch.New = func() any { b := make([]byte, 0, 4096); return &b }
-	s.paths, _ = cfg.Link.(PathLink)
-	s.metered, _ = cfg.Link.(MeteredLink)
+	s.setLink(cfg.Link)
 	l := cfg.Limits
 	s.limiter.Each = admission.Rates{l.PerMinute, l.PerHour, l.PerDay}
 	s.limiter.Total = admission.Rates{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
@@ -384,16 +384,16 @@ type Stats struct {
 	Full bool
 }
 
-// send passes a packet to the Link.
-func (s *Stack) send(to *Remote, fromPort, toPort uint16, packet []byte) {
+// send passes a packet to the Link of a path.
+func (s *Stack) send(link Link, to *Remote, fromPort, toPort uint16, packet []byte) {
 	s.counters.packetsOut.Add(1)
-	if err := s.cfg.Link.Send(to, fromPort, toPort, packet); err != nil {
+	if err := link.Send(to, fromPort, toPort, packet); err != nil {
 		s.cfg.Logger.Debug("cannot send streaming packet", "peer", to.Hash, "err", err)
 	}
 }
 
 // sendPacket sends a packet that does not belong to a segment, signing it with o if necessary.
-func (s *Stack) sendPacket(o *datagram.Origin, to *Remote, fromPort, toPort uint16, p *Packet) {
+func (s *Stack) sendPacket(link Link, o *datagram.Origin, to *Remote, fromPort, toPort uint16, p *Packet) {
 	buffer := s.scratch.Get().(*[]byte)
 	defer s.scratch.Put(buffer)
 	b := (*buffer)[:0]
@@ -407,7 +407,7 @@ func (s *Stack) sendPacket(o *datagram.Origin, to *Remote, fromPort, toPort uint
 		}
 	}
 	*buffer = b
-	s.send(to, fromPort, toPort, b)
+	s.send(link, to, fromPort, toPort, b)
 }
 
 const (
@@ -445,12 +445,13 @@ func (s *Stack) addLocked(st *Stream) bool {
 	if byID == nil {
 		byID = make(map[uint32]*Stream)
 		s.peers[st.remote.Hash] = byID
-		st.flow = &flow{stack: s, remote: st.remote, congestion: newCongestion()}
+		st.bundle = newBundle(s, st.remote)
 	}
 	for _, sibling := range byID {
-		st.flow = sibling.flow
+		st.bundle = sibling.bundle
 		break
 	}
+	st.flow = st.bundle.join()
 	byID[st.id] = st
 	s.open++
 	return true

@@ -71,7 +71,10 @@ type Stream struct {
 	burst         int           // packets that may be sent without pacing
 	timeoutWindow int           // replaces the window between a timeout and the next ack
 
-	flow          *flow // set when the Stack adds the stream
+	bundle        *bundle // set when the Stack adds the stream, like flow
+	flow          *flow
+	nextFlow      *flow // where the stream moves once its packets are acked, or nil
+	bulkIn        *flow // the flow that counts the stream as a bulk transfer, or nil
 	countedInFlow int   // segments counted in flow.inFlight
 	awaitingTurn  bool  // whether the stream is in flow.waiting
 
@@ -429,7 +432,7 @@ func (st *Stream) endLocked(err error, now time.Duration) {
 	}
 	pool.put(st.lastAckedData)
 	st.lastAckedData, st.sent, st.inFlight, st.lost, st.buffered = nil, 0, 0, 0, 0
-	st.flow.update(st, false, now)
+	st.bundle.leave(st, now)
 	st.receiver.clearOutOfOrder(pool)
 	st.early = nil
 	st.canRead.Broadcast()
@@ -523,7 +526,7 @@ func (st *Stream) failLocked() {
 	st.canRead.Broadcast()
 	st.canWrite.Broadcast()
 	if st.flow != nil {
-		st.flow.update(st, false, st.stack.now())
+		st.bundle.leave(st, st.stack.now())
 	}
 	st.stack.linger(st, st.stack.now())
 	st.sendResetLocked(next)

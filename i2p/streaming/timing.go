@@ -15,6 +15,8 @@ const (
 	// maxRTO is low because a path may be replaced at any time. The limit is raised to two round
 	// trips if that is longer.
 	maxRTO = 8 * time.Second
+	// initialResendDelay is the ResendDelay of i2pd's SYN. Java I2P sends another value.
+	initialResendDelay = 9
 )
 
 // timing holds a stream's round-trip time and the timeouts derived from it. Streams do not share
@@ -75,7 +77,7 @@ func (t *timing) maxTimeout() time.Duration { return max(maxRTO, 2*t.srtt) }
 // but before the first sample any value other than i2pd's would identify this implementation.
 func (t *timing) resendDelay() uint8 {
 	if t.srtt == 0 {
-		return 9
+		return initialResendDelay
 	}
 	return uint8(min(t.rto/time.Second, 255))
 }

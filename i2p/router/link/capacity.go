@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"time"
 )
 
 // ErrRefused means that the router had no room for the previous packet of a flow. The sender should
@@ -19,6 +20,12 @@ func (s *Session) Capacity() (send, receive int) {
 
 // Capacity is like Session.Capacity.
 func (l *Local) Capacity() (send, receive int) { return l.router.Capacity() }
+
+// RoundTrip returns the round-trip time to the router, or 0 if it has not been measured.
+func (s *Session) RoundTrip() time.Duration { return s.conn.pulse.RoundTrip() }
+
+// RoundTrip returns 0.
+func (l *Local) RoundTrip() time.Duration { return 0 }
 
 // capacity returns the body of the router's frameAlive.
 func (s *Server) capacity() []byte {

@@ -42,6 +42,7 @@ type Pulse struct {
 	sent     atomic.Bool               // a message was sent since the last ping
 	received atomic.Bool               // data was received since the last check
 	answered atomic.Pointer[time.Time] // time of the ping reply, if one arrived since the last check
+	lastRTT  atomic.Int64              // the result of RoundTrip
 
 	// The remaining fields are owned by Watch.
 	rtt            rtt.Estimator // has no sample with routers that are too old to answer pings
@@ -73,6 +74,7 @@ func (p *Pulse) check() (ping bool) {
 	p.sincePing += CheckInterval
 	if at := p.answered.Swap(nil); at != nil {
 		p.rtt.Add(min(at.Sub(p.pingedAt), p.sincePing))
+		p.lastRTT.Store(int64(p.rtt.Smoothed()))
 		p.pingPending, p.suspected = false, false
 	}
 	measured := p.rtt.Smoothed() > 0
@@ -86,6 +88,9 @@ func (p *Pulse) check() (ping bool) {
 	}
 	return !p.pingPending && p.sincePing >= pingInterval && (p.sent.Swap(false) || !measured || p.sincePing >= idlePingInterval)
 }
+
+// RoundTrip returns the smoothed round-trip time, or 0 before the first ping is answered.
+func (p *Pulse) RoundTrip() time.Duration { return time.Duration(p.lastRTT.Load()) }
 
 // Sent records that a message was sent, which increases the ping rate.
 func (p *Pulse) Sent() { p.sent.Store(true) }

@@ -77,7 +77,7 @@ const sweepInterval = 500 * time.Millisecond
 
 // NewHub attaches a Hub to the Endpoint.
 func NewHub(c Config) (*Hub, error) {
-	h := &Hub{config: c, localPorts: map[string]*Port{}, pacer: pacer{link: c.Endpoint, dropped: &c.Drops.backlog, queues: map[i2p.Hash]*queue{}}}
+	h := &Hub{config: c, localPorts: map[string]*Port{}, pacer: pacer{dropped: &c.Drops.backlog, queues: map[endpoint.Path]*queue{}}}
 	h.server = sam.NewServer(sam.ServerConfig{Host: h, BackendName: c.BackendName, Logger: c.Log})
 	var err error
 	if h.ids, err = affinity.NewIDs(c.IDKey); err == nil {
@@ -198,9 +198,22 @@ func (h *Hub) Moved(peer i2p.Hash, lost time.Time) {
 
 // PeerEvent implements sam.PeerHost.
 func (h *Hub) PeerEvent(session, backend string, e sam.PeerEvent) {
+	path := h.config.Endpoint.Path(e.Peer, int(e.Path))
+	reply := func(t sam.PeerEventType) { h.server.Notify(sam.PeerEvent{Type: t, Peer: e.Peer, Path: e.Path}) }
 	switch e.Type {
 	case sam.PeerReroute:
-		h.config.Endpoint.Reroute(e.Peer)
+		path.Reroute()
+	case sam.PeerOpen:
+		if path.Open() {
+			reply(sam.PeerOpened)
+		}
+	case sam.PeerMeasured:
+		round := endpoint.Round{RTT: e.RTT, Rate: float64(e.Rate), Loss: float64(e.Loss) / 1000, Saturated: e.Saturated}
+		if changed, chosen := path.Measured(round); chosen {
+			reply(sam.PeerSwitched)
+		} else if changed {
+			reply(sam.PeerChanged)
+		}
 	case sam.PeerDone:
 		h.config.Endpoint.ExpectSilence(e.Peer)
 	case sam.PeerIdentified:
@@ -223,7 +236,7 @@ func (h *Hub) Destination() (i2p.Destination, bool) { return h.config.Destinatio
 // Send implements sam.Host.
 func (h *Hub) Send(p sam.Packet) (err error) {
 	if p.Protocol == sam.ProtocolStreaming {
-		err = h.pacer.send(p.Peer.Hash(), payloadOf(&p))
+		err = h.pacer.send(h.config.Endpoint.Path(p.Peer.Hash(), int(p.Path)), payloadOf(&p))
 	} else {
 		err = h.config.Endpoint.Deliver(p.Peer.Hash(), payloadOf(&p))
 	}

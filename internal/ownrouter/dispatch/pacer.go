@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/sam"
 )
@@ -18,7 +18,7 @@ const (
 	burstGap     = 500 * time.Millisecond
 	// smallPacket is the size in bytes below which a packet, such as an ack, is not paced.
 	smallPacket = 256
-	// maxQueued limits the number of packets queued for one peer. maxQueuedBytes limits the total
+	// maxQueued limits the number of packets queued for one path. maxQueuedBytes limits the total
 	// size of the packets queued for all peers.
 	maxQueued      = 128
 	maxQueuedBytes = 32 << 20
@@ -29,15 +29,11 @@ const (
 // round trip, so the pacer asks on their behalf. Without pacing, remote streams would starve the
 // local ones and fill the routers' queues.
 type pacer struct {
-	link interface {
-		Admit(peer i2p.Hash, burst bool) time.Duration
-		Deliver(peer i2p.Hash, p payload.Payload) error
-	}
 	dropped     *atomic.Uint64
 	queuedBytes atomic.Int64
 
 	mu     sync.Mutex
-	queues map[i2p.Hash]*queue
+	queues map[endpoint.Path]*queue
 }
 
 type queue struct {
@@ -47,12 +43,12 @@ type queue struct {
 	sentAt     time.Time
 }
 
-func (p *pacer) send(peer i2p.Hash, packet payload.Payload) error {
+func (p *pacer) send(path endpoint.Path, packet payload.Payload) error {
 	p.mu.Lock()
-	q := p.queues[peer]
+	q := p.queues[path]
 	if q == nil {
 		q = &queue{}
-		p.queues[peer] = q
+		p.queues[path] = q
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -62,8 +58,8 @@ func (p *pacer) send(peer i2p.Hash, packet payload.Payload) error {
 		if time.Since(q.sentAt) > burstGap {
 			q.burstCount = 0
 		}
-		if wait = p.admitLocked(peer, q, packet); wait == 0 {
-			return p.link.Deliver(peer, packet)
+		if wait = p.admitLocked(path, q, packet); wait == 0 {
+			return path.Deliver(packet)
 		}
 	}
 	if len(q.packets) >= maxQueued || p.queuedBytes.Load() >= maxQueuedBytes {
@@ -73,45 +69,45 @@ func (p *pacer) send(peer i2p.Hash, packet payload.Payload) error {
 	packet.Data = bytes.Clone(packet.Data)
 	p.queuedBytes.Add(int64(len(packet.Data)))
 	if q.packets = append(q.packets, packet); wait > 0 {
-		p.flushAfter(wait, peer, q)
+		p.flushAfter(wait, path, q)
 	}
 	return nil
 }
 
-func (p *pacer) admitLocked(peer i2p.Hash, q *queue, packet payload.Payload) time.Duration {
+func (p *pacer) admitLocked(path endpoint.Path, q *queue, packet payload.Payload) time.Duration {
 	if len(packet.Data) < smallPacket {
 		return 0
 	}
-	wait := p.link.Admit(peer, q.burstCount < burstPackets)
+	wait := path.Admit(q.burstCount < burstPackets)
 	if wait == 0 {
 		q.burstCount, q.sentAt = q.burstCount+1, time.Now()
 	}
 	return wait
 }
 
-func (p *pacer) flushAfter(wait time.Duration, peer i2p.Hash, q *queue) {
+func (p *pacer) flushAfter(wait time.Duration, path endpoint.Path, q *queue) {
 	time.AfterFunc(wait, func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		for ; len(q.packets) > 0; q.packets = q.packets[1:] {
-			if wait := p.admitLocked(peer, q, q.packets[0]); wait > 0 {
-				p.flushAfter(wait, peer, q)
+			if wait := p.admitLocked(path, q, q.packets[0]); wait > 0 {
+				p.flushAfter(wait, path, q)
 				return
 			}
 			p.queuedBytes.Add(-int64(len(q.packets[0].Data)))
-			_ = p.link.Deliver(peer, q.packets[0]) // the Endpoint counts failures
+			_ = path.Deliver(q.packets[0]) // the Endpoint counts failures
 		}
 	})
 }
 
-// sweep removes the queues of idle peers.
+// sweep removes the queues of idle paths.
 func (p *pacer) sweep(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for peer, q := range p.queues {
+	for path, q := range p.queues {
 		q.mu.Lock()
 		if len(q.packets) == 0 && now.Sub(q.sentAt) > burstGap {
-			delete(p.queues, peer)
+			delete(p.queues, path)
 		}
 		q.mu.Unlock()
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
@@ -26,7 +27,9 @@ type User interface {
 	// Active and Moved have the same meaning as in endpoint.User.
 	Active(peer i2p.Hash) bool
 	Moved(peer i2p.Hash, lost time.Time)
-	// EndOrphans has the same meaning as in streaming.Stack.
+	// PathOpened, PathChanged and EndOrphans have the same meaning as in streaming.Stack.
+	PathOpened(peer i2p.Hash, n int)
+	PathChanged(peer i2p.Hash, n int, chosen bool)
 	EndOrphans(records map[uint32][]byte)
 	// SetIDKey is called before the backend gets streams from a Hub.
 	SetIDKey(key []byte) error
@@ -78,11 +81,7 @@ func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn
 	defer abort(nil)
 	client, err := sam.Dial(ctx, sam.ClientConfig{
 		Dial: dial, Backend: p.name, Standby: p.standby, PingInterval: pingInterval, OnPacket: p.user.Receive,
-		OnPeer: func(e sam.PeerEvent) {
-			if e.Type == sam.PeerMoved {
-				p.user.Moved(e.Peer, time.Now().Add(-e.Age))
-			}
-		},
+		OnPeer: p.handleEvent,
 	})
 	if err != nil {
 		return err
@@ -98,6 +97,18 @@ func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn
 		return context.Cause(ctx)
 	case <-client.Done():
 		return client.Err()
+	}
+}
+
+// handleEvent handles an event from a remote Hub.
+func (p *Port) handleEvent(e sam.PeerEvent) {
+	switch e.Type {
+	case sam.PeerMoved:
+		p.user.Moved(e.Peer, time.Now().Add(-e.Age))
+	case sam.PeerOpened:
+		p.user.PathOpened(e.Peer, int(e.Path))
+	case sam.PeerChanged, sam.PeerSwitched:
+		p.user.PathChanged(e.Peer, int(e.Path), e.Type == sam.PeerSwitched)
 	}
 }
 
@@ -170,7 +181,7 @@ func (p *Port) Wait(ctx context.Context) error {
 func (p *Port) Send(packet sam.Packet, to i2p.Hash) error {
 	err := ErrDetached
 	if a := p.current.Load(); a != nil && a.hub != nil {
-		return a.hub.config.Endpoint.Deliver(to, payloadOf(&packet))
+		return a.hub.config.Endpoint.Path(to, int(packet.Path)).Deliver(payloadOf(&packet))
 	} else if a != nil {
 		err = a.client.Send(packet)
 	}
@@ -201,6 +212,26 @@ func (p *Port) Notify(e sam.PeerEvent) {
 			a.abort(err)
 		}
 	}
+}
+
+// OpenPath is like endpoint.Path.Open. A remote Hub answers later, through User.PathOpened.
+func (p *Port) OpenPath(peer i2p.Hash, n uint8) bool {
+	if a := p.current.Load(); a != nil && a.hub != nil {
+		return a.hub.config.Endpoint.Path(peer, int(n)).Open()
+	}
+	p.Notify(sam.PeerEvent{Type: sam.PeerOpen, Peer: peer, Path: n})
+	return false
+}
+
+// Measured is like endpoint.Path.Measured. A remote Hub answers later, through User.PathChanged.
+func (p *Port) Measured(peer i2p.Hash, n uint8, r endpoint.Round) (changed, chosen bool) {
+	if a := p.current.Load(); a != nil && a.hub != nil {
+		return a.hub.config.Endpoint.Path(peer, int(n)).Measured(r)
+	}
+	p.Notify(sam.PeerEvent{
+		Type: sam.PeerMeasured, Peer: peer, Path: n, RTT: r.RTT, Rate: int(r.Rate), Loss: int(1000 * r.Loss), Saturated: r.Saturated,
+	})
+	return false, false
 }
 
 // SaveStream stores a stream's record, and sends it to the Hub. Use it as streaming.Config.Save.

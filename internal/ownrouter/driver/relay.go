@@ -212,4 +212,12 @@ func (d *Driver) Capacity() (send, receive int) {
 	return 0, 0
 }
 
+// RoundTrip implements sealed.Router.
+func (d *Driver) RoundTrip() time.Duration {
+	if s := d.session.Load(); s != nil {
+		return (*s).RoundTrip()
+	}
+	return 0
+}
+
 var _ sealed.Router = (*Driver)(nil)

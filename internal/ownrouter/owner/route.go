@@ -178,6 +178,8 @@ func (s sender) Send(to i2p.Lease, key uint64, garlic []byte) error {
 
 func (s sender) Capacity() (send, receive int) { return s.router.Capacity() }
 
+func (s sender) RoundTrip() time.Duration { return s.router.RoundTrip() }
+
 func (s sender) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	return leaseplan.Find(ctx, remote, s.router.FindSigned)
 }
@@ -185,4 +187,5 @@ func (s sender) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSe
 var (
 	_ sealed.Sink            = (*route)(nil)
 	_ endpoint.LimitedRouter = sender{}
+	_ endpoint.DistantRouter = sender{}
 )

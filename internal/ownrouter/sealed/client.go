@@ -148,6 +148,9 @@ func (c *client) readStatus() error {
 
 func (c *client) Capacity() (send, receive int) { return int(c.rateOut.Load()), int(c.rateIn.Load()) }
 
+// RoundTrip returns the round-trip time to the frontend, which is assumed to be near its router.
+func (c *client) RoundTrip() time.Duration { return c.pulse.RoundTrip() }
+
 func (c *client) readPacket() (err error) {
 	tunnel := c.number("TUNNEL", 32, &err)
 	if err != nil {

@@ -30,6 +30,7 @@ type counter struct{ bytes, downs atomic.Int64 }
 
 func (c *counter) SendPacket(p link.Packet) error                     { return c.Receive(0, p.Garlic) }
 func (*counter) FindSigned(context.Context, i2p.Hash) ([]byte, error) { return nil, i2p.ErrNotFound }
+func (*counter) RoundTrip() time.Duration                             { return 0 }
 func (*counter) Capacity() (int, int)                                 { return 1, 1 }
 func (*counter) Up(Router)                                            {}
 func (*counter) Health(bool, bool)                                    {}

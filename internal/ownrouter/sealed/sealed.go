@@ -29,6 +29,7 @@ type Router interface {
 	SendPacket(link.Packet) error
 	FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error)
 	Capacity() (send, receive int)
+	RoundTrip() time.Duration
 }
 
 // A Sink is a frontend's view of the owner. Calls to Up, Health and Down do not overlap, and may

@@ -1,0 +1,113 @@
+package streaming
+
+import (
+	"sync"
+	"testing"
+	"time"
+)
+
+// A multipathEnd gives an end any number of paths over its wire, and counts the packets of each.
+type multipathEnd struct {
+	*end
+	mu      sync.Mutex
+	packets [MaxPaths]int
+}
+
+type numberedEnd struct {
+	*multipathEnd
+	number int
+}
+
+// newMultipathEnd makes e's Stack use several paths. It must be called before the first stream.
+func newMultipathEnd(e *end) *multipathEnd {
+	m := &multipathEnd{end: e}
+	e.setLink(numberedEnd{m, 0})
+	return m
+}
+
+func (m *multipathEnd) Path(n int) NumberedLink              { return numberedEnd{m, n} }
+func (numberedEnd) Open(*Remote) bool                        { return true }
+func (numberedEnd) PathFailed(*Remote)                       {}
+func (numberedEnd) PeerDone(*Remote)                         {}
+func (numberedEnd) Admit(*Remote, bool) time.Duration        { return 0 }
+func (numberedEnd) Measured(*Remote, Round) (_, chosen bool) { return false, false }
+
+func (n numberedEnd) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
+	n.mu.Lock()
+	n.packets[n.number]++
+	n.mu.Unlock()
+	return n.end.Send(to, fromPort, toPort, packet)
+}
+
+func (m *multipathEnd) pathsUsed() (used int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, n := range m.packets {
+		used += min(n, 1)
+	}
+	return used
+}
+
+// TestPathsShareThePeersLimit checks that the windows of all paths together stay within the number
+// of messages that the peer's router can decrypt after a loss, and that no stream is reordered.
+func TestPathsShareThePeersLimit(t *testing.T) {
+	for delay, want := range map[uint16]int{1: maxWindow, 0: wideTotal} {
+		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+			m := newMultipathEnd(b)
+			var dialled, accepted *Stream
+			for range MaxPaths {
+				dialled, accepted = startDownload(t, a, b)
+			}
+			ack := Packet{SendID: accepted.id, ReceiveID: dialled.id, Flags: FlagDelay | FlagNoAck, Delay: delay}
+			b.Receive(Inbound{Data: ack.AppendTo(nil)})
+			nacks := 0
+			w.set(func() { w.drop = func(_ *end, p *Packet) bool { nacks += p.NACKCount(); return false } })
+			time.Sleep(16 * time.Second)
+			before := b.packets()
+			time.Sleep(4 * 1400 * time.Millisecond)
+			if got := (b.packets() - before) / 4; got > want || got < want*2/3 {
+				t.Errorf("after delay %d: %d packets in a round trip, want nearly %d", delay, got, want)
+			}
+			if got := m.pathsUsed(); got != MaxPaths {
+				t.Errorf("after delay %d: %d paths used, want %d", delay, got, MaxPaths)
+			}
+			if w.set(func() { w.drop = nil }); nacks > 0 {
+				t.Errorf("after delay %d: the receiver sent %d NACKs, want 0", delay, nacks)
+			}
+		})
+	}
+}
+
+// TestJavaGetsOnePath checks that a peer whose SYN is not like i2pd's gets a single path.
+func TestJavaGetsOnePath(t *testing.T) {
+	for resendDelay, want := range map[uint8]int{1: 1, initialResendDelay: 2} {
+		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+			m := newMultipathEnd(b)
+			startDownload(t, a, b)
+			_, accepted := startDownload(t, a, b)
+			accepted.bundle.recognize(&Packet{ResendDelay: resendDelay})
+			if time.Sleep(10 * time.Second); m.pathsUsed() != want {
+				t.Errorf("SYN with resend delay %d: %d paths used, want %d", resendDelay, m.pathsUsed(), want)
+			}
+		})
+	}
+}
+
+// TestShortResponsesKeepThePath checks that the parts of a page stay on the first path, where they
+// take fewer round trips than a move would.
+func TestShortResponsesKeepThePath(t *testing.T) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		m := newMultipathEnd(b)
+		var ends [6][2]*Stream
+		for i := range ends {
+			ends[i][0], ends[i][1] = connect(t, a, b)
+		}
+		var transfers sync.WaitGroup
+		for _, e := range ends {
+			transfers.Go(func() { transfer(t, e[1], e[0], 1, 60_000) })
+		}
+		if transfers.Wait(); m.pathsUsed() != 1 {
+			t.Errorf("%d paths used, want 1", m.pathsUsed())
+		}
+	})
+}
