@@ -33,12 +33,12 @@ const cpuShare = 15
 
 // BenchmarkDownload makes a visitor behind i2pd download alternately from a site on three Onelease
 // routers and from a site behind a stock i2pd server tunnel. Both sites have two-hop tunnels and
-// forward to the same web server.
+// forward to the same web server, and no router of theirs carries transit traffic.
 func BenchmarkDownload(b *testing.B) {
 	web := httptest.NewServer(handler)
 	b.Cleanup(web.Close)
 	stockKeys, stockConf := serverTunnel(b, web.Listener.Addr())
-	w := newWorld(b, i2pd.Config{Version: i2pd.Newest, Routers: 9, Floodfills: 5, Args: map[int][]string{7: {"--tunconf=" + stockConf}}})
+	w := newWorld(b, i2pd.Config{Version: i2pd.Newest, Routers: 9, Floodfills: 5, Killable: []int{7}, Args: map[int][]string{7: {"--tunconf=" + stockConf}}})
 	up := &site{world: w, Process: i2pd.NewProcess("onelease up", filepath.Join(b.TempDir(), "log")), dir: filepath.Join(b.TempDir(), "site")}
 	up.args = []string{"up", "--dir", up.dir, "--proxy", "tcp://" + web.Listener.Addr().String(), "--hops", "2"}
 	for i, r := range w.routers {

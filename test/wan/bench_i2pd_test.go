@@ -95,7 +95,9 @@ func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 			})
 		}
 	}
-	fmt.Printf("profile %d, %d networks\n%s", cfg.profile, *seedsFlag, pairs.table(sites))
+	if len(pairs) > 0 {
+		fmt.Printf("profile %d, %d networks\n%s", cfg.profile, *seedsFlag, pairs.table(sites))
+	}
 }
 
 // A comparison runs the same phases on several sites at the same time.

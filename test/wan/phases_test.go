@@ -15,6 +15,9 @@ import (
 // pageTimeout is how long a visitor of the benchmark waits for a page.
 const pageTimeout = 30 * time.Second
 
+// transferTime is how long throughput is measured.
+const transferTime = time.Minute
+
 // Kinds of sample; each is the title of a row.
 const (
 	startTime    = "start to first page, s"
@@ -27,12 +30,20 @@ const (
 	pageAfter    = "1 kB, idle while a router was killed"
 	survivors    = "transfers that survived a router failure"
 	roundTripLen = "round trip before a failure, s"
+	siteCPU      = "CPU ms per MB downloaded, site and routers"
+	edgeCPU      = "CPU ms per MB downloaded, edges with their transit"
 	unreported   = "warm-up"
 )
 
 func pageOf(visitor string) string { return "30 kB to " + visitor }
 
 func speedOf(d direction, streams int) string { return fmt.Sprintf("%s x %d, kB/s", d, streams) }
+
+// windowShare is a download's speed in percent of what visitorWindow allows in each round trip.
+const windowShare = "download x 1, % of the limit set by the visitor's window"
+
+// visitorWindow is the data that i2pd 2.59 accepts without an ack, in bytes.
+const visitorWindow = 512 * 1812
 
 // stall is the shortest pause that makes a transfer count as unsteady.
 const stall = 5 * time.Second
@@ -167,14 +178,20 @@ func (t *trial) fetchSixFiles() {
 // measureThroughput measures the throughput of some visitors over a minute from the request, slow
 // start included.
 func (t *trial) measureThroughput(d direction, streams int) {
-	const duration = time.Minute
 	size := 1 << 30 // more than can arrive
 	if d == upload {
 		size = 30 << 20 // within the proxy's limit for bodies
 	}
+	if d == download {
+		defer t.recordCPU(streams)()
+	}
 	each(t.transferrers, func(_ int, v *visitor) {
 		t.fetchPage(v, unreported, kB)
-		ctx, cancel := context.WithTimeout(t.tb.Context(), duration)
+		var roundTrip time.Duration
+		if asked := time.Now(); d == download && streams == 1 && t.fetchPage(v, unreported, 100) {
+			roundTrip = time.Since(asked)
+		}
+		ctx, cancel := context.WithTimeout(t.tb.Context(), transferTime)
 		defer cancel()
 		begin, meters := time.Now(), make([]transferMeter, streams)
 		runConcurrently(streams, func(i int) { t.timedTransfer(ctx, v, unreported, d, contentReader{size: size}, &meters[i]) })
@@ -188,8 +205,27 @@ func (t *trial) measureThroughput(d direction, streams int) {
 			t.add(kind, pause.Seconds())
 			t.events.Printf("%s: %s: longest pause %.1f s", t.site.name, v.name, pause.Seconds())
 		}
-		t.add(speedOf(d, streams), float64(total)/kB/duration.Seconds())
+		t.add(speedOf(d, streams), float64(total)/kB/transferTime.Seconds())
+		if roundTrip > 0 {
+			t.add(windowShare, 100*float64(total)/visitorWindow*roundTrip.Seconds()/transferTime.Seconds())
+		}
 	})
+}
+
+// recordCPU returns a function that records the site's CPU time for each MB downloaded since.
+func (t *trial) recordCPU(streams int) (stop func()) {
+	siteBefore, edgesBefore := t.site.processorTime()
+	return func() {
+		site, edges := t.site.processorTime()
+		megabytes := t.sum(speedOf(download, streams)) * transferTime.Seconds() / 1000
+		if megabytes == 0 {
+			return
+		}
+		t.add(siteCPU, float64((site-siteBefore).Milliseconds())/megabytes)
+		if t.site.edges {
+			t.add(edgeCPU, float64((edges-edgesBefore).Milliseconds())/megabytes)
+		}
+	}
 }
 
 // failover makes the site's busiest router fail during three slow downloads and two slow uploads.

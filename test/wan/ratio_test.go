@@ -25,7 +25,7 @@ type pairedSamples map[pairKey]map[uint64][]pair
 
 // ratioKinds are the kinds of sample that are compared with the control.
 var ratioKinds = []string{
-	speedOf(download, 1), speedOf(download, 8), speedOf(upload, 1), speedOf(upload, 8), firstVisit, repeatVisit, smallPage, sixCold, sixWarm,
+	speedOf(download, 1), speedOf(download, 8), speedOf(upload, 1), speedOf(upload, 8), firstVisit, repeatVisit, smallPage, sixCold, sixWarm, siteCPU,
 }
 
 // add records one phase. The first trial is the control's. A page that failed counts with the time

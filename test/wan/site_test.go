@@ -262,6 +262,20 @@ func (s *site) busiestRouter(d time.Duration) *node {
 	})
 }
 
+// processorTime returns the CPU time that the site and its routers have used, and that of its edges.
+func (s *site) processorTime() (site, edges time.Duration) {
+	if !s.cluster {
+		site = i2pd.ProcessorTime(s.server.Pid())
+	}
+	for _, r := range s.routers {
+		site += i2pd.ProcessorTime(r.Pid())
+		if r.edge != nil {
+			edges += i2pd.ProcessorTime(r.edge.Pid())
+		}
+	}
+	return site, edges
+}
+
 func (s *site) url(format string, args ...any) string {
 	return "http://" + s.b32 + fmt.Sprintf(format, args...)
 }

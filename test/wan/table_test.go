@@ -107,7 +107,7 @@ func rows() []row {
 	for _, d := range []direction{download, upload} {
 		all = append(all, medianRow(speedOf(d, 1)), countRow(steadyOf(d, 1)), medianRow(speedOf(d, 8)), countRow(steadyOf(d, 8)))
 	}
-	all = append(all, medianRow(roundTripLen))
+	all = append(all, medianRow(windowShare), medianRow(siteCPU), medianRow(edgeCPU), medianRow(roundTripLen))
 	for _, f := range faults {
 		for _, d := range []direction{download, upload} {
 			all = append(all, medianRow(pauseOf(f, d, "s")), medianRow(pauseOf(f, d, "round trips")))
