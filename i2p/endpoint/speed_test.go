@@ -162,9 +162,11 @@ func TestParallelStreamsAddUp(t *testing.T) {
 // TestStreamsLeaveASlowPath checks that no stream stays on a path that gives it much less than the
 // others get, since a page is only as fast as its slowest part.
 func TestStreamsLeaveASlowPath(t *testing.T) {
-	d := runDownload(t, endpoint.Config{}, 8, func(n int) int { return []int{1_000_000, 32_000}[min(n, 1)] })
-	if d.paths < 2 || d.slowest < d.rate/8*2/3 || d.rate < 200_000 {
-		t.Errorf("download = %+v, want several paths tried, 200000 B/s, and two thirds of an equal share for each stream", d)
+	firstIsFast := func(n int) int { return []int{1_000_000, 32_000}[min(n, 1)] }
+	best := runDownload(t, endpoint.Config{NoPathSelection: true}, 8, firstIsFast)
+	d := runDownload(t, endpoint.Config{}, 8, firstIsFast)
+	if d.paths < 2 || d.paths > streaming.MaxPaths+1 || d.rate < best.rate*2/3 || d.slowest < best.slowest/2 {
+		t.Errorf("download = %+v; want a few paths tried, and two thirds of the rate on the fast path alone, half for the slowest stream: %+v", d, best)
 	}
 }
 

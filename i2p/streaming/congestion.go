@@ -49,6 +49,8 @@ const (
 	// drainInterval is how often a standing queue is drained to measure the path without it.
 	drainInterval = 15 * time.Second
 	maxDrain      = time.Second
+	// The queues of other senders raise the base to at most maxForeignBase shortest round trips.
+	maxForeignBase = 2.5
 	// The shortest round trip is remembered for at least floorPeriod, and at most twice as long.
 	floorPeriod = 30 * time.Second
 )
@@ -79,7 +81,8 @@ type congestion struct {
 	// retransmission between two hops delays many packets without any congestion.
 	periodStart   time.Duration
 	fastest       delivery
-	queuedPeriods int // consecutive periods with a queue
+	fullest       delivery // the sample with the most packets in flight since the queue began
+	queuedPeriods int      // consecutive periods with a queue
 
 	drainedAt time.Duration
 	draining  bool // the first packets after drainedAt set base
@@ -190,6 +193,10 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 		c.queuedPeriods = 0
 		return
 	}
+	if c.queueIsForeign(d) {
+		c.base, c.queuedPeriods = max(c.base, min(d.rtt, time.Duration(maxForeignBase*float64(c.floor.Get())))), 0
+		return
+	}
 	if c.queuedPeriods++; c.queuedPeriods > 1 {
 		c.threshold, c.growth = 0, min(c.growth, steadyGrowth)
 	}
@@ -201,6 +208,17 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.Get())*5/4, maxDrain)
 		c.drainedAt, c.draining = c.nextSend, true
 	}
+}
+
+// queueIsForeign reports whether a long delay has persisted although far fewer packets are in
+// flight. Other senders then cause it, and a still smaller window would only yield to them.
+func (c *congestion) queueIsForeign(d delivery) bool {
+	if c.queuedPeriods == 0 || d.flight >= c.fullest.flight {
+		c.fullest = d
+		return false
+	}
+	// Our own queue would have shortened the round trip in proportion.
+	return 4*d.flight <= 3*c.fullest.flight && d.rtt >= c.fullest.rtt*15/16 && c.delay > c.base/2
 }
 
 // onLoss handles the loss of n packets, the last of which was sent at sentAt. A low loss rate does

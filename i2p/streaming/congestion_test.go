@@ -75,9 +75,8 @@ func TestTransfersKeepTheirShare(t *testing.T) {
 		c := newCongestion()
 		c.bulk = bulk
 		now := c.rounds(time.Minute, 4, 0)
-		for range 2000 {
-			now += 10 * time.Millisecond
-			c.onAck(now, delivery{sentAt: now - 4*testRTT, rtt: 4 * testRTT, excess: 3 * testRTT, flight: int(c.window)}, 1)
+		for range 50 {
+			c.endPeriod(now, delivery{sentAt: now, rtt: 20 * testRTT, flight: int(c.window)})
 		}
 		if c.window < want || c.window > 1.5*want {
 			t.Errorf("%d transfers: window = %.0f behind a long queue, want about %.0f", bulk, c.window, want)

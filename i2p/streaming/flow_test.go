@@ -194,3 +194,20 @@ func TestAcksBehindAGap(t *testing.T) {
 		}
 	})
 }
+
+// TestQueueOfOthers checks that a transfer keeps most of its rate behind a long queue that it did not
+// cause. i2pd's uploads build such queues, also on the path of the acks.
+func TestQueueOfOthers(t *testing.T) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.rate = 100_000 })
+		startDownload(t, a, b)
+		time.Sleep(20 * time.Second)
+		for range 20 {
+			w.set(func() { w.delay += 45 * time.Millisecond })
+			time.Sleep(100 * time.Millisecond)
+		}
+		if rate := bytesDuring(a, 30*time.Second) / 30; rate < 45_000 {
+			t.Errorf("rate behind a queue of 1.8 s = %d B/s, want at least 45,000 of 100,000", rate)
+		}
+	})
+}

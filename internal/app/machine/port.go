@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/lib/rawio"
 )
 
 // forwardTimeout is how long a backend may take to name a member, and the member to accept it.
@@ -44,7 +45,7 @@ func listen(address, local string, log *slog.Logger) (*port, error) {
 		return nil, fmt.Errorf("listen for other machines: %w", err)
 	}
 	p := &port{
-		address: address, log: log, tcp: accept.WithRetry(tcp, log), balancer: memconn.Listen(address),
+		address: address, log: log, tcp: accept.WithRetry(rawio.Listener(tcp), log), balancer: memconn.Listen(address),
 		done: make(chan struct{}), members: map[target]*memconn.Listener{},
 	}
 	go p.accept()
@@ -70,7 +71,11 @@ func (p *port) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if addr == p.address {
 		return p.balancer.Dial(ctx)
 	}
-	return longhaul.Dial(ctx, addr)
+	conn, err := longhaul.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return rawio.Conn(conn), nil
 }
 
 // open returns the listener of a member, replacing any earlier one.
