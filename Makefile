@@ -174,7 +174,7 @@ bench-wan: routers ## Onelease beside i2pd in three networks with latency: many 
 
 .PHONY: bench-wan-short
 bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profile 1: 15 minutes
-	$(MAKE) bench-wan ARGS='-profiles 1 -seeds 2 -sites edge,edge-far,cluster -others=false -strangers 0 -phases pages,down1:2,down8,up1 $(ARGS)'
+	$(MAKE) bench-wan ARGS='-profiles 1 -seeds 2 -sites edge,edge-far,cluster -others=false -strangers 0 -transfers 1 -phases pages,down1:2,down8,up1 $(ARGS)'
 
 .PHONY: soak
 soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds

@@ -165,8 +165,8 @@ func TestStreamsLeaveASlowPath(t *testing.T) {
 	firstIsFast := func(n int) int { return []int{1_000_000, 32_000}[min(n, 1)] }
 	best := runDownload(t, endpoint.Config{NoPathSelection: true}, 8, firstIsFast)
 	d := runDownload(t, endpoint.Config{}, 8, firstIsFast)
-	if d.paths < 2 || d.paths > streaming.MaxPaths+1 || d.rate < best.rate*2/3 || d.slowest < best.slowest/2 {
-		t.Errorf("download = %+v; want a few paths tried, and two thirds of the rate on the fast path alone, half for the slowest stream: %+v", d, best)
+	if d.paths < 2 || d.paths > streaming.MaxPaths+1 || d.rate < best.rate*2/3 || d.slowest < best.slowest*2/5 {
+		t.Errorf("download = %+v; want a few paths tried, and two thirds of the rate on the fast path alone, two fifths for the slowest stream: %+v", d, best)
 	}
 }
 

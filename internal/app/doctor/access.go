@@ -20,7 +20,7 @@ func (r *run) access() {
 				return faultResult("access-fails", file, err.Error())
 			}
 			conn.Close()
-			return append(passed(checkAccess, file, "the router at "+access.Address+" accepts the connection"), r.bbrFault(access.Address)...)
+			return append(passed(checkAccess, file, "the router at "+access.Address+" accepts the connection"), r.checkBBR(access.Address)...)
 		})
 	}
 }

@@ -98,7 +98,7 @@ func (r *run) balancers(info nodedir.Info, creds *pki.Credentials) {
 			wg.Go(func() { errs[i] = r.checkBalancer(ctx, addr, tlsConfig) })
 		}
 		wg.Wait()
-		return append(evaluateBalancers(addrs, errs), r.bbrFault(addrs...)...)
+		return append(evaluateBalancers(addrs, errs), r.checkBBR(addrs...)...)
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 )
 
-// bbrFault returns a warning if one of addrs is on another machine and BBR is unavailable.
-func (r *run) bbrFault(addrs ...string) []Result {
+// checkBBR checks that BBR is available, if one of addrs is on another machine.
+func (r *run) checkBBR(addrs ...string) []Result {
 	i := slices.IndexFunc(addrs, func(addr string) bool { return !dialer.Loopback(addr) && !strings.HasPrefix(addr, link.Unix) })
 	if i < 0 {
 		return nil
@@ -17,5 +17,5 @@ func (r *run) bbrFault(addrs ...string) []Result {
 	if err := r.cfg.BBR(); err != nil {
 		return faultResult("no-bbr", addrs[i], err.Error())
 	}
-	return nil
+	return passed(checkTCP, addrs[i], "connections to it use BBR")
 }
