@@ -97,8 +97,8 @@ type Visitors struct {
 	// MaxHandshakes bounds the key exchanges per second, of which a new visitor takes one or two: 1,000
 	// by default.
 	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, limit of key exchanges per second; 1000 by default"`
-	// NoPathSelection prevents moving slow transfers to faster tunnels.
-	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, never move slow transfers to faster tunnels"`
+	// NoPathSelection keeps each visitor on one path, instead of trying more and faster tunnels.
+	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, keep each visitor on one path instead of trying more and faster tunnels"`
 }
 
 // Validate returns an error for the first setting that is invalid, or that has no effect on the
