@@ -43,8 +43,7 @@ const (
 // and take turns. The bundle's lock guards it.
 type flow struct {
 	*bundle
-	number int // of the path
-	view   *linkView
+	view *linkView
 
 	congestion
 	streams  int // including those that are about to move here

@@ -98,7 +98,7 @@ func newBundle(s *Stack, remote *Remote) *bundle {
 
 // addFlowLocked starts path n with a new flow.
 func (b *bundle) addFlowLocked(n int, now time.Duration) *flow {
-	f := &flow{bundle: b, number: n, view: &b.stack.linkView, congestion: newCongestion(), lastAck: now}
+	f := &flow{bundle: b, view: &b.stack.linkView, congestion: newCongestion(), lastAck: now}
 	if n > 0 {
 		f.view = &b.stack.views[n]
 	}
@@ -135,7 +135,7 @@ func (b *bundle) setLimit(limit float64) {
 }
 
 // shareLimitLocked keeps the sum of the windows within what the peer can decrypt after they are all
-// lost. A flow may use what the others leave, and can always grow to an equal share.
+// lost. A flow may use what the busy ones leave, and can always grow to an equal share.
 func (b *bundle) shareLimitLocked() {
 	total := b.peerLimit
 	if total == wideWindow {
@@ -143,7 +143,7 @@ func (b *bundle) shareLimitLocked() {
 	}
 	used, busy := 0.0, 0.0
 	for _, f := range b.flows {
-		if f != nil && f.streams > 0 {
+		if f != nil && f.busyLocked() {
 			used, busy = used+f.window, busy+1
 		}
 	}
@@ -152,13 +152,15 @@ func (b *bundle) shareLimitLocked() {
 			continue
 		}
 		others, shares := used, busy+1
-		if f.streams > 0 {
+		if f.busyLocked() {
 			others, shares = used-f.window, busy
 		}
 		f.limit = min(b.peerLimit, max(total-others, total/shares))
 		f.window = min(f.window, f.limit)
 	}
 }
+
+func (f *flow) busyLocked() bool { return f.inFlight > 0 || f.bulk > 0 }
 
 // expectedRateLocked returns the rate that a flow is expected to carry.
 func (b *bundle) expectedRateLocked(f *flow) float64 {

@@ -1,6 +1,7 @@
 package streaming
 
 import (
+	"io"
 	"sync"
 	"testing"
 	"time"
@@ -108,6 +109,26 @@ func TestShortResponsesKeepThePath(t *testing.T) {
 		}
 		if transfers.Wait(); m.pathsUsed() != 1 {
 			t.Errorf("%d paths used, want 1", m.pathsUsed())
+		}
+	})
+}
+
+// TestIdlePathsReleaseTheWindow checks that a download gets the whole window when the other streams
+// stay open but have nothing to send, as a browser's do.
+func TestIdlePathsReleaseTheWindow(t *testing.T) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		m := newMultipathEnd(b)
+		startDownload(t, a, b)
+		for range MaxPaths - 1 {
+			dialled, accepted := connect(t, a, b)
+			go accepted.Write(make([]byte, 1<<20))
+			go io.Copy(io.Discard, dialled)
+		}
+		time.Sleep(45 * time.Second)
+		before := b.packets()
+		time.Sleep(4 * 1400 * time.Millisecond)
+		if got := (b.packets() - before) / 4; got < maxWindow*2/3 || m.pathsUsed() < 2 {
+			t.Errorf("%d packets in a round trip after using %d paths, want nearly %d after several", got, m.pathsUsed(), maxWindow)
 		}
 	})
 }
