@@ -52,7 +52,7 @@ func TestBadLine(t *testing.T) {
 				t.Errorf("message %d was modified", m.ID)
 			}
 		}})
-		net.intercept = func(_, _ *node, m i2np.Message) (copies int, delay time.Duration) {
+		net.setIntercept(func(_, _ *node, m i2np.Message) (copies int, delay time.Duration) {
 			if m.Type != i2np.TypeTunnelData {
 				return 1, 0
 			}
@@ -65,7 +65,7 @@ func TestBadLine(t *testing.T) {
 				return 1, rand.N(300 * time.Millisecond)
 			}
 			return 1, 0
-		}
+		})
 		const messages = 1000
 		for i := range messages {
 			m := i2np.New(i2np.TypeData, nil)
@@ -144,12 +144,12 @@ func TestBadHops(t *testing.T) {
 		for i, n := range net.order {
 			n.dropsMessages.Store(i%8 == 2)
 		}
-		net.intercept = func(from, _ *node, m i2np.Message) (int, time.Duration) {
+		net.setIntercept(func(from, _ *node, m i2np.Message) (int, time.Duration) {
 			if m.Type == i2np.TypeShortBuild && slices.Index(net.order, from)%8 == 3 {
 				m.Body[rand.IntN(len(m.Body))]++
 			}
 			return 1, 0
-		}
+		})
 		tunnels := net.order[0].tunnels
 		tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
 		p := tunnels.NewPool(PoolConfig{Inbound: 10, Outbound: 10}) // enough builds to meet every kind of bad hop
@@ -262,7 +262,7 @@ func TestRequestsTellNothing(t *testing.T) {
 		net := newNetwork(t, 60, nil)
 		self := net.order[0]
 		var direct atomic.Int32
-		net.intercept = func(from, to *node, m i2np.Message) (int, time.Duration) {
+		net.setIntercept(func(from, to *node, m i2np.Message) (int, time.Duration) {
 			// A tunnel's endpoint may itself be the gateway. No other router sees that message,
 			// which has aged on its way through the tunnel.
 			if m.Type != i2np.TypeShortBuild || from == to {
@@ -280,7 +280,7 @@ func TestRequestsTellNothing(t *testing.T) {
 				}
 			}
 			return 1, 0
-		}
+		})
 		startPool(t, net, PoolConfig{})
 		if direct.Load() < defaultQuantity {
 			t.Errorf("router sent %d build requests directly to a hop, want at least %d", direct.Load(), defaultQuantity)

@@ -39,7 +39,7 @@ func allow(times map[i2p.Hash][]time.Time, peer i2p.Hash, limit int, window time
 	return true
 }
 
-// intercept applies the limits. It is used as network.intercept.
+// intercept applies the limits. It is an interceptor.
 func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, delay time.Duration) {
 	if m.Type != i2np.TypeShortBuild || to == j.observed || from == to {
 		return 1, 0
@@ -82,7 +82,7 @@ func TestJavaLimits(t *testing.T) {
 		})
 		self := net.order[0]
 		limits := &javaLimits{observed: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, exceeded: map[string]int{}}
-		net.intercept = limits.intercept
+		net.setIntercept(limits.intercept)
 		var infos []*i2p.RouterInfo
 		for i, n := range net.order[1:] {
 			ri, err := i2p.SignRouterInfo(i2p.RouterInfo{

@@ -107,12 +107,12 @@ func TestBlipAtRenewal(t *testing.T) {
 			net := newNetwork(t, 60, nil)
 			self := net.order[0]
 			var offline atomic.Bool
-			net.intercept = func(from, to *node, _ i2np.Message) (int, time.Duration) {
+			net.setIntercept(func(from, to *node, _ i2np.Message) (int, time.Duration) {
 				if offline.Load() && (from == self || to == self) {
 					return 0, 0
 				}
 				return 1, 0
-			}
+			})
 			p := startPool(t, net, PoolConfig{Rhythm: 150 + rhythm})
 			p.mu.Lock()
 			renew := p.listed.paths[0].renewAt

@@ -22,12 +22,12 @@ func TestModifiedOwnRecordFailsBuild(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
 		self := net.order[0]
 		var modify atomic.Bool
-		net.intercept = func(_, to *node, m i2np.Message) (int, time.Duration) {
+		net.setIntercept(func(_, to *node, m i2np.Message) (int, time.Duration) {
 			if r := records(m.Body); modify.Load() && to == self && m.Type == i2np.TypeShortBuild {
 				r.at(r.find(self.Hash()))[100] ^= 1
 			}
 			return 1, 0
-		}
+		})
 		p := startPool(t, net, PoolConfig{})
 		modify.Store(true)
 		if _, _, err := p.Build(t.Context(), []Hop{net.order[1].hop, net.order[2].hop}, true); !errors.Is(err, i2p.ErrInvalid) {

@@ -22,11 +22,10 @@ import (
 // A network connects the tunnel layers of many routers in memory. It runs on synctest's virtual
 // clock.
 type network struct {
-	latency time.Duration
-	nodes   map[i2p.Hash]*node
-	order   []*node
-	// intercept, if set, returns how many copies of a message arrive, and with what extra delay.
-	intercept func(from, to *node, m i2np.Message) (copies int, delay time.Duration)
+	latency   time.Duration
+	nodes     map[i2p.Hash]*node
+	order     []*node
+	intercept atomic.Pointer[interceptor] // nil until setIntercept
 }
 
 // A node is one router.
@@ -132,8 +131,8 @@ func (n *node) Send(to i2p.Hash, m i2np.Message) error {
 		return nil
 	}
 	copies, delay := 1, time.Duration(0)
-	if n.net.intercept != nil {
-		copies, delay = n.net.intercept(n, peer, m)
+	if intercept := n.net.intercept.Load(); intercept != nil {
+		copies, delay = (*intercept)(n, peer, m)
 	}
 	for range copies {
 		a := arrival{n, time.Now().Add(n.net.latency), m}
@@ -265,3 +264,9 @@ func waitFor(t testing.TB, what string, timeout time.Duration, ready func() bool
 		time.Sleep(10 * time.Millisecond)
 	}
 }
+
+// An interceptor returns how many copies of a message arrive, and with what extra delay.
+type interceptor func(from, to *node, m i2np.Message) (copies int, delay time.Duration)
+
+// setIntercept applies f to all later messages. The network may already be carrying some.
+func (n *network) setIntercept(f interceptor) { n.intercept.Store(&f) }

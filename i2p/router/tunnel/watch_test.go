@@ -16,12 +16,12 @@ func TestLostTests(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
 		var lose atomic.Bool
 		var received atomic.Int32
-		net.intercept = func(from, _ *node, _ i2np.Message) (int, time.Duration) {
+		net.setIntercept(func(from, _ *node, _ i2np.Message) (int, time.Duration) {
 			if lose.Load() && from == net.order[0] {
 				return 0, 0
 			}
 			return 1, 0
-		}
+		})
 		p := startPool(t, net, PoolConfig{
 			Inbound: 2, Outbound: 1, InboundHops: []Hop{net.order[1].hop}, OutboundHops: []Hop{net.order[2].hop},
 			Receive: func(*Inbound, i2np.Message) { received.Add(1) },
@@ -75,12 +75,12 @@ func TestSlowNetwork(t *testing.T) {
 func TestFullSendQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
-		net.intercept = func(from, _ *node, m i2np.Message) (int, time.Duration) {
+		net.setIntercept(func(from, _ *node, m i2np.Message) (int, time.Duration) {
 			if from == net.order[0] && !m.Urgent {
 				return 0, 0
 			}
 			return 1, 0
-		}
+		})
 		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2})
 		time.Sleep(tunnelLifetime)
 		waitForFullPool(t, p, time.Minute)
@@ -96,12 +96,12 @@ func TestCongestedOutbound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 40, unlimited)
 		var congested atomic.Uint32
-		net.intercept = func(_, _ *node, m i2np.Message) (int, time.Duration) {
+		net.setIntercept(func(_, _ *node, m i2np.Message) (int, time.Duration) {
 			if m.Type == i2np.TypeTunnelData && tunnelNumber(m.Body) == congested.Load() {
 				return 1, 1500 * time.Millisecond
 			}
 			return 1, 0
-		}
+		})
 		p := startPool(t, net, PoolConfig{Inbound: 4, Outbound: 4})
 		slow := p.Outbound(0)
 		congested.Store(slow.number)
