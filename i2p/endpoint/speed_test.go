@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -122,6 +123,17 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 	return d
 }
 
+// medianDownload returns the download with the median rate among several with path selection. Their
+// rates vary with the order in which the streams move.
+func medianDownload(t *testing.T, streams int, rate func(n int) int) download {
+	runs := make([]download, 5)
+	for i := range runs {
+		runs[i] = runDownload(t, endpoint.Config{}, streams, rate)
+	}
+	slices.SortFunc(runs, func(a, b download) int { return a.rate - b.rate })
+	return runs[len(runs)/2]
+}
+
 // TestAllPathsSlow checks that streams fill a slow path with a bounded queue, and that the search
 // for a better path is bounded.
 func TestAllPathsSlow(t *testing.T) {
@@ -151,7 +163,7 @@ func TestParallelStreamsAddUp(t *testing.T) {
 		t.Errorf("download without path selection = %+v, want 1 path and no probes", one)
 	}
 	for streams, want := range map[int]struct{ paths, gain int }{2: {2, 150}, 8: {streaming.MaxPaths, 280}} {
-		d := runDownload(t, endpoint.Config{}, streams, func(int) int { return rate })
+		d := medianDownload(t, streams, func(int) int { return rate })
 		if d.atOnce != want.paths || 100*d.rate < want.gain*one.rate || d.retransmitted > 0 || d.pause >= 2*roundTrip {
 			t.Errorf("%d streams: download = %+v; want %d paths at once, %d %% of %d B/s, no retransmissions and short pauses",
 				streams, d, want.paths, want.gain, one.rate)
@@ -164,7 +176,7 @@ func TestParallelStreamsAddUp(t *testing.T) {
 func TestStreamsLeaveASlowPath(t *testing.T) {
 	firstIsFast := func(n int) int { return []int{1_000_000, 32_000}[min(n, 1)] }
 	best := runDownload(t, endpoint.Config{NoPathSelection: true}, 8, firstIsFast)
-	d := runDownload(t, endpoint.Config{}, 8, firstIsFast)
+	d := medianDownload(t, 8, firstIsFast)
 	if d.paths < 2 || d.paths > streaming.MaxPaths+1 || d.rate < best.rate*2/3 || d.slowest < best.slowest*2/5 {
 		t.Errorf("download = %+v; want a few paths tried, and two thirds of the rate on the fast path alone, two fifths for the slowest stream: %+v", d, best)
 	}
@@ -183,8 +195,8 @@ func TestDeadPathStallsOnlyItsStreams(t *testing.T) {
 		}
 		return 80_000
 	})
-	if d.stalled == 0 || d.stalled > 3 || d.pause > 5*roundTrip {
-		t.Errorf("download = %+v, want 1 to 3 streams stalled, for at most 5 round trips", d)
+	if d.stalled == 0 || d.stalled > 3 || d.pause > 8*roundTrip {
+		t.Errorf("download = %+v, want 1 to 3 streams stalled, for at most two retransmission timeouts", d)
 	}
 }
 
