@@ -28,7 +28,7 @@ const targetScore = 0.60
 // verdict is the last line of the output, if TestSoakInvisibility has run.
 var verdict string
 
-// TestSoakInvisibility measures how well observers tell a site on several Onelease routers from a site on
+// TestSoakInvisibility measures how well observers distinguish a site on several Onelease routers from a site on
 // one. docs/performance.md has the results.
 func TestSoakInvisibility(t *testing.T) {
 	if *benchSites == 0 && *benchLoad == "" {
