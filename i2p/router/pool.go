@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -25,11 +26,13 @@ type Pool struct {
 	// client belongs to this Destination, and accepts replies only through its tunnels. Otherwise a
 	// floodfill could link two Destinations of one router, by sending one's reply to the other.
 	client *netdb.Client
+	// published is the hash of the Destination, once its LeaseSet has been published here.
+	published *atomic.Pointer[i2p.Hash]
 }
 
 // NewPool starts building a Destination's tunnels.
 func (r *Router) NewPool(config PoolConfig) *Pool {
-	p := &Pool{r: r}
+	p := &Pool{r: r, published: new(atomic.Pointer[i2p.Hash])}
 	p.client = netdb.NewClient(r.db.Fork(), func(key i2np.ReplyKey, receive func([]i2np.Clove)) func() {
 		return p.Expect(key, receive)
 	}, r.log)
@@ -64,9 +67,21 @@ func (p *Pool) routeVia(in *tunnel.Inbound) (netdb.Route, error) {
 		return netdb.Route{}, tunnel.ErrNoTunnel
 	}
 	lease := in.Lease()
-	return netdb.Route{Gateway: lease.Gateway, Tunnel: lease.Tunnel, Send: func(to *i2p.RouterInfo, m i2np.Message) error {
-		return out.SendToRouter(to.Hash(), m)
-	}}, nil
+	return netdb.Route{Gateway: lease.Gateway, Tunnel: lease.Tunnel, Send: sendThrough(out)}, nil
+}
+
+func sendThrough(out *tunnel.Outbound) func(*i2p.RouterInfo, i2np.Message) error {
+	return func(to *i2p.RouterInfo, m i2np.Message) error { return out.SendToRouter(to.Hash(), m) }
+}
+
+// publicationRoute is like route, for the Destination's own LeaseSet. It sends through the reserved
+// tunnel. After a timeout it sends through the others, in case that tunnel has died unnoticed.
+func (p *Pool) publicationRoute() (netdb.Route, error) {
+	route, err := p.route()
+	if reserved := p.Reserved(); reserved != nil && err == nil {
+		route.Send, route.Resend = sendThrough(reserved), route.Send
+	}
+	return route, err
 }
 
 // awaitRoute is like route, but the returned function waits while there are no tunnels, as at
@@ -92,14 +107,23 @@ func (p *Pool) FindLeaseSet(ctx context.Context, destination i2p.Hash) (*i2p.Lea
 
 // FindSigned is like FindLeaseSet, but returns the signed bytes.
 func (p *Pool) FindSigned(ctx context.Context, destination i2p.Hash) ([]byte, error) {
-	_, signed, err := p.client.FindSigned(ctx, destination, p.awaitRoute(ctx))
+	route := p.awaitRoute(ctx)
+	if own := p.published.Load(); own != nil && *own == destination && p.Ready(ctx) == nil {
+		route = p.publicationRoute
+	}
+	_, signed, err := p.client.FindSigned(ctx, destination, route)
 	return signed, err
 }
 
 // PublishLeaseSet publishes a signed LeaseSet2, without its type byte. It returns nil once the
 // LeaseSet has been flooded, so that others can find it.
 func (p *Pool) PublishLeaseSet(ctx context.Context, signed []byte) error {
-	return p.client.PublishLeaseSet(ctx, signed, p.route)
+	if destination, _, err := i2p.ParseDestination(signed); err == nil {
+		hash := destination.Hash()
+		p.published.Store(&hash)
+		p.StartPublication()
+	}
+	return p.client.PublishLeaseSet(ctx, signed, p.publicationRoute)
 }
 
 // Ready waits until there is a tunnel in each direction.

@@ -41,6 +41,8 @@ var (
 // A Route sends one message to a router, and names the path for the reply.
 type Route struct {
 	Send func(to *i2p.RouterInfo, m i2np.Message) error
+	// Resend, if set, replaces Send once a query of the same lookup or store is overdue.
+	Resend func(to *i2p.RouterInfo, m i2np.Message) error
 	// Gateway and Tunnel identify an inbound tunnel, or this router and 0.
 	Gateway i2p.Hash
 	Tunnel  uint32
@@ -217,6 +219,10 @@ func (x *exchange) sendStore(to *i2p.RouterInfo, s i2np.DatabaseStore, route Rou
 }
 
 func (x *exchange) send(q *query, m i2np.Message) error {
+	overdue := func(earlier *query) bool { return !earlier.replied && !time.Now().Before(earlier.deadline()) }
+	if q.route.Resend != nil && slices.ContainsFunc(x.queries, overdue) {
+		q.route.Send = q.route.Resend
+	}
 	if err := q.route.send(q.to, m); err != nil {
 		q.cancel()
 		return err

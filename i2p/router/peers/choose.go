@@ -23,8 +23,8 @@ type Request struct {
 	// Used counts the live tunnels that each peer is part of, out of Tunnels.
 	Used    map[i2p.Hash]int
 	Tunnels int
-	// Listed means that the far end will be in a LeaseSet. It is then drawn from all usable peers
-	// instead of the fast ones, so that, as with i2pd, the same gateway is rarely chosen again.
+	// Listed means that floodfills will see the far end. It is then drawn from all usable peers
+	// instead of the fast ones, so that, as with i2pd, the same peer is rarely chosen again.
 	Listed bool
 	// Busy are peers that cannot be the first hop now.
 	Busy map[i2p.Hash]bool

@@ -62,7 +62,7 @@ func (p *Pool) urgentLocked(now time.Time) bool {
 // placeLocked returns the side to which a tunnel built for s is added. A new inbound tunnel is
 // listed if no listed tunnel is alive, and becomes an ordinary tunnel if enough are listed already.
 func (p *Pool) placeLocked(s *side) *side {
-	if s == &p.outbound || p.cfg.Exploratory || p.supplying {
+	if !s.inbound || p.cfg.Exploratory || p.supplying {
 		return s
 	}
 	alive, soon := 0, time.Now().Add(expiryMargin)

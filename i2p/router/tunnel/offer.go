@@ -37,7 +37,7 @@ func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 	defer p.mu.Unlock()
 	p.avoid = slices.Clone(avoid)
 	if p.t.cfg.Edge != nil {
-		for _, path := range slices.Concat(p.pathsLocked(true), p.pathsLocked(false)) {
+		for _, path := range slices.Concat(p.pathsLocked(true), p.pathsLocked(false), p.stores.paths) {
 			path.dead = path.dead || !path.startup && slices.ContainsFunc(avoid, path.hasHop)
 		}
 		p.wake()

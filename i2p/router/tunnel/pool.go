@@ -101,6 +101,8 @@ type Pool struct {
 	inbound       side // inbound tunnels that are not in the LeaseSet
 	reserve       side // a supplying pool's second spare tunnel
 	outbound      side
+	stores        side      // the outbound tunnel that is reserved for publication
+	publishedAt   time.Time // the last call of StartPublication
 	supplying     bool
 	orders        map[uint64]*order
 	leasesChanged bool             // the leases have changed since the last call of Changed
@@ -157,7 +159,8 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	p.inbound.key, p.outbound.key = hoporder.NewKey(cfg.Key, true), hoporder.NewKey(cfg.Key, false)
 	p.listed.key = p.inbound.key
 	p.reserve = p.inbound
-	p.reserve.quantity = 0
+	p.stores = p.outbound
+	p.reserve.quantity, p.stores.quantity = 0, 0
 	p.offers = map[bool]chan *offer{true: make(chan *offer), false: make(chan *offer)}
 	p.Direct(cfg.Directed, cfg.Avoid)
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
@@ -192,7 +195,9 @@ func (p *Pool) Close() {
 	p.expireRetiredLocked(time.Now())
 }
 
-func (p *Pool) sides() [4]*side { return [4]*side{&p.listed, &p.inbound, &p.reserve, &p.outbound} }
+func (p *Pool) sides() [5]*side {
+	return [5]*side{&p.listed, &p.inbound, &p.reserve, &p.outbound, &p.stores}
+}
 
 // sideOf returns the side for a tunnel whose hops the caller specified.
 func (p *Pool) sideOf(inbound bool) *side {
@@ -205,7 +210,7 @@ func (p *Pool) sideOf(inbound bool) *side {
 	return &p.listed
 }
 
-// pathsLocked returns all tunnels of one direction.
+// pathsLocked returns all tunnels of one direction, except those reserved for publication.
 func (p *Pool) pathsLocked(inbound bool) []*path {
 	if inbound {
 		return slices.Concat(p.listed.paths, p.inbound.paths, p.reserve.paths)
@@ -433,7 +438,7 @@ func (p *Pool) choose(s *side, length int, offered []i2p.Hash) ([]Hop, error) {
 		Used: map[i2p.Hash]int{}, Busy: p.t.neighbours.atLimit(p.t.cfg.PerNeighbour),
 	}
 	p.mu.Lock()
-	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || p.supplying && s.inbound, offered, p.avoid
+	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || p.supplying && s != &p.outbound, offered, p.avoid
 	tunnels := slices.Clone(s.pendingHops)
 	for _, path := range p.pathsLocked(s.inbound) {
 		tunnels = append(tunnels, path.hops)
@@ -522,9 +527,13 @@ func (p *Pool) removeLocked(path *path) {
 // usableLocked returns the tunnels of one direction that will last for a while. It includes startup
 // tunnels only if there are no others.
 func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
+	return usableAmong(p.pathsLocked(inbound), fits)
+}
+
+func usableAmong(paths []*path, fits func(*path) bool) []*path {
 	var usable, startup []*path
 	soon := time.Now().Add(lastUseMargin)
-	for _, path := range p.pathsLocked(inbound) {
+	for _, path := range paths {
 		switch {
 		case path.dead || path.dropAt().Before(soon) || fits != nil && !fits(path):
 		case path.startup:
@@ -541,7 +550,11 @@ func (p *Pool) usableLocked(inbound bool, fits func(*path) bool) []*path {
 
 // pickLocked returns a random usable tunnel, or nil if there is none.
 func (p *Pool) pickLocked(inbound bool, fits func(*path) bool) *path {
-	if usable := p.usableLocked(inbound, fits); len(usable) > 0 {
+	return pickAmong(p.pathsLocked(inbound), fits)
+}
+
+func pickAmong(paths []*path, fits func(*path) bool) *path {
+	if usable := usableAmong(paths, fits); len(usable) > 0 {
 		return usable[rand.IntN(len(usable))]
 	}
 	return nil

@@ -119,29 +119,14 @@ func (p *Pool) suppliedLocked() (tunnels []Supplied) {
 	return tunnels
 }
 
-// Spare returns an inbound tunnel for a reply that must not show which leases are this router's, or
-// nil if there is no inbound tunnel. A supplying pool returns its first spare tunnel, which is
-// replaced at the same rate however many tunnels are ordered. Other pools return any tunnel.
-func (p *Pool) Spare() *Inbound {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	isSpare := func(path *path) bool { return p.supplying && slices.Contains(p.inbound.paths, path) }
-	for _, rule := range []func(*path) bool{isSpare, nil} {
-		if path := p.pickLocked(true, rule); path != nil {
-			return path.in
-		}
-	}
-	return nil
-}
-
 // quantityLocked returns the number of tunnels that the pool maintains for s by itself. A supplying
 // pool without ordered tunnels keeps a second spare, because a failed tunnel test with a lone
 // inbound tunnel would be blamed on all outbound tunnels.
 func (p *Pool) quantityLocked(s *side) int {
 	switch {
-	case !p.supplying || !s.inbound:
+	case !p.supplying || s == &p.outbound:
 		return s.quantity
-	case s == &p.inbound, s == &p.reserve && len(p.listed.paths) == 0 && len(p.orders) == 0:
+	case s == &p.inbound, s != &p.listed && p.publishingLocked(), s == &p.reserve && len(p.listed.paths) == 0 && len(p.orders) == 0:
 		return 1
 	}
 	return 0

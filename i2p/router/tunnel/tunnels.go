@@ -77,7 +77,8 @@ type Router interface {
 type Request struct {
 	Inbound     bool
 	Exploratory bool
-	// Listed means that a LeaseSet will list the tunnel's gateway.
+	// Listed means that floodfills will see the tunnel's far end: a LeaseSet lists it, or it sends
+	// stores.
 	Listed bool
 	Length int
 	// Key is the secret that determines the order of a pool's peers.

@@ -60,7 +60,8 @@ func (p *Pool) watch() {
 func (p *Pool) runTestRound() {
 	p.mu.Lock()
 	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
-	for _, path := range slices.Concat(ins, outs) {
+	stores := usableAmong(p.stores.paths, testable)
+	for _, path := range slices.Concat(ins, outs, stores) {
 		if path.testPassed = false; path.in != nil {
 			path.in.received.Store(0)
 		}
@@ -69,7 +70,7 @@ func (p *Pool) runTestRound() {
 	mrand.Shuffle(len(ins), func(i, j int) { ins[i], ins[j] = ins[j], ins[i] })
 	mrand.Shuffle(len(outs), func(i, j int) { outs[i], outs[j] = outs[j], outs[i] })
 	start, tested := time.Now(), map[*path]bool{}
-	p.testPairs(append(pairTunnels(ins, outs, tested), pairTunnels(outs, ins, tested)...))
+	p.testPairs(append(pairTunnels(ins, outs, tested), pairTunnels(slices.Concat(outs, stores), ins, tested)...))
 
 	retests := map[*path]pair{}
 	p.mu.Lock()
@@ -114,10 +115,10 @@ func muchSlowerLocked(tunnel *path, others []*path) bool {
 	})
 }
 
-// newlyCongestedLocked reports whether tunnel is an outbound tunnel that appears congested and has
-// not been demoted yet.
+// newlyCongestedLocked reports whether tunnel is one of outs, appears congested, and has not been
+// demoted yet.
 func newlyCongestedLocked(tunnel *path, outs []*path) bool {
-	return tunnel.out != nil && !tunnel.slow && muchSlowerLocked(tunnel, outs)
+	return slices.Contains(outs, tunnel) && !tunnel.slow && muchSlowerLocked(tunnel, outs)
 }
 
 // demoteLocked moves traffic off a congested outbound tunnel, and marks the tunnel for replacement.
