@@ -102,9 +102,15 @@ func (p *Peer) pathFailedLocked(target *path, now time.Time) bool {
 
 // choosePathLocked ensures that target has a router and a lease. It keeps both while they work. If
 // reroute is set, it changes both and also the outbound tunnel, since any of the three may be dead.
+// A course that probes have tested is then preferred to a random one.
 func (p *Peer) choosePathLocked(target *path, now time.Time, reroute bool) error {
 	if reroute {
-		target.waitingSince, target.changedAt, target.failed = now, now, false
+		found, ok := p.search.take(now, func(r result) bool { return r.link != target.link })
+		if !ok {
+			found = target.course
+		}
+		target.moveTo(found, now)
+		reroute = !ok
 	}
 	if reroute || target.flow == 0 {
 		target.flow = rand.Uint64()

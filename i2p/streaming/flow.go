@@ -63,6 +63,9 @@ type flow struct {
 	rate, saturatedRate float64
 	saturatedRounds     int
 
+	stalls    int // see stallMemory
+	stalledAt time.Duration
+
 	// Packets sent before switchedAt are on a path that we have left. They may be overtaken until
 	// overtakenUntil, unless that path has delivered a later packet. arrivedThrough is the send
 	// time of the latest packet that the old path has delivered.

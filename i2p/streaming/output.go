@@ -21,6 +21,7 @@ func (st *Stream) outputLocked(now time.Duration) {
 		return
 	}
 	st.due.send = 0
+	st.checkStallLocked(now)
 	st.steerLocked(now)
 	waits := false
 	for !st.choked && st.una+uint32(st.sent) <= lastSequence+maxSpan {

@@ -102,6 +102,7 @@ type dueTimes struct {
 	ack     time.Duration // send an ack
 	retry   time.Duration // retransmit if nothing was acked
 	loss    time.Duration // mark unacked segments as lost
+	stall   time.Duration // give up on the path of the oldest unacked segment
 	send    time.Duration // send the next packet
 	giveUp  time.Duration // give up waiting for an ack
 	idle    time.Duration // send a keep-alive
@@ -111,7 +112,7 @@ type dueTimes struct {
 // next returns the earliest time that is set, or 0.
 func (t *dueTimes) next() time.Duration {
 	var first time.Duration
-	for _, at := range [...]time.Duration{t.ack, t.retry, t.loss, t.send, t.giveUp, t.idle, t.closing} {
+	for _, at := range [...]time.Duration{t.ack, t.retry, t.loss, t.stall, t.send, t.giveUp, t.idle, t.closing} {
 		if at != 0 && (first == 0 || at < first) {
 			first = at
 		}
