@@ -200,6 +200,24 @@ func TestDeadPathStallsOnlyItsStreams(t *testing.T) {
 	}
 }
 
+// TestDeadPathIsReplacedByAProbedOne checks that a stream resumes on a path that an earlier search
+// has tested, although every untested path is dead.
+func TestDeadPathIsReplacedByAProbedOne(t *testing.T) {
+	var start time.Time
+	d := runDownload(t, endpoint.Config{}, 2, func(n int) int {
+		if start.IsZero() {
+			start = time.Now()
+		}
+		if n == 0 && time.Since(start) > 15*time.Second || n >= streaming.MaxPaths {
+			return 0
+		}
+		return 200_000
+	})
+	if d.pause > 8*roundTrip {
+		t.Errorf("download = %+v, want no pause over two retransmission timeouts", d)
+	}
+}
+
 // TestBestPathIsKept checks that a transfer returns to its path if another path passes the probes
 // but is slower.
 func TestBestPathIsKept(t *testing.T) {
