@@ -116,11 +116,10 @@ routers: # for tests: the machine's i2pd, those of other Debian releases, Java I
 	test/i2pd/versions.sh
 	test/javai2p/install.sh
 
-# With ARGS=-update docs/performance.md gets the table.
 .PHONY: test-routers
 test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
 	ONELEASE_TEST=i2pd go test -count=1 -timeout 10m -v ./test/javai2p
-	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock $(ARGS)
+	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
 
 .PHONY: i2pd-names
 i2pd-names: # the tests that test-i2pd runs

@@ -13,7 +13,7 @@ import (
 // it, and load another. Their router still has the session, but may no longer have the LeaseSet of
 // the router that serves it. If it looks up the Destination again, it gets the leases of all
 // serving routers, and may send to one that does not know the session. The test measures how often
-// that happens; see docs/performance.md.
+// that happens.
 func TestSoakReturningVisitors(t *testing.T) {
 	soakOnly(t)
 	net := i2pd.Start(t, i2pd.Config{Routers: 14, Floodfills: floodfills})

@@ -2,10 +2,8 @@ package stock
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"os"
-	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -109,19 +107,12 @@ func (m *matrix) logProgress(done string) {
 	m.t.Logf("%s after %.0f s, load average %.1f", done, time.Since(m.began).Seconds(), load)
 }
 
-var update = flag.Bool("update", false, "make TestSoakRouters write its table to docs/performance.md")
-
-const performancePage = "../../docs/performance.md"
-
-var routersBlock = regexp.MustCompile(`(?s)(<!-- generated: routers; see make test-routers -->\n).*?(<!-- end -->)`)
-
 // report prints the table. It fails the test if a visitor was never served again, or if one with a
 // published LeaseSet waited long for another serving router.
 func (m *matrix) report() {
 	m.t.Helper()
-	table := m.table()
 	m.t.Logf("\n%s\nload average during the run: %.0f to %.0f, with %d processors",
-		table, slices.Min(m.loads), slices.Max(m.loads), runtime.NumCPU())
+		m.table(), slices.Min(m.loads), slices.Max(m.loads), runtime.NumCPU())
 	for _, v := range m.visits {
 		if v.page == 0 || !v.site.loses && (v.drained == 0 || v.restarted == 0) || v.site.loses && v.killed == 0 {
 			m.t.Errorf("%v was not served in some step (shown as 0): first page %v, drain %v, loss %v, restart %v", v, v.page, v.drained, v.killed, v.restarted)
@@ -129,19 +120,6 @@ func (m *matrix) report() {
 		if v.by.published && max(v.drained, v.killed) > time.Minute {
 			m.t.Errorf("%v waited %v after a drain and %v after a kill, want at most 1m", v, v.drained, v.killed)
 		}
-	}
-	if !*update {
-		return
-	}
-	page, err := os.ReadFile(performancePage)
-	if err == nil && len(routersBlock.FindAll(page, -1)) != 1 {
-		err = fmt.Errorf("%s: want one block for the table", performancePage)
-	}
-	if err == nil {
-		err = os.WriteFile(performancePage, routersBlock.ReplaceAll(page, []byte("${1}"+table+"${2}")), 0o644)
-	}
-	if err != nil {
-		m.t.Error(err)
 	}
 }
 
