@@ -41,7 +41,8 @@ var (
 // A Route sends one message to a router, and names the path for the reply.
 type Route struct {
 	Send func(to *i2p.RouterInfo, m i2np.Message) error
-	// Resend, if set, replaces Send once a query of the same lookup or store is overdue.
+	// Resend, if set, replaces Send if that fails, or once a query of the same lookup or store is
+	// overdue.
 	Resend func(to *i2p.RouterInfo, m i2np.Message) error
 	// Gateway and Tunnel identify an inbound tunnel, or this router and 0.
 	Gateway i2p.Hash
@@ -223,7 +224,12 @@ func (x *exchange) send(q *query, m i2np.Message) error {
 	if q.route.Resend != nil && slices.ContainsFunc(x.queries, overdue) {
 		q.route.Send = q.route.Resend
 	}
-	if err := q.route.send(q.to, m); err != nil {
+	err := q.route.send(q.to, m)
+	if err != nil && q.route.Resend != nil {
+		q.route.Send = q.route.Resend
+		err = q.route.send(q.to, m)
+	}
+	if err != nil {
 		q.cancel()
 		return err
 	}

@@ -292,6 +292,38 @@ func TestPublish(t *testing.T) {
 	})
 }
 
+// TestResend checks that a store takes the route's second tunnel only if the first loses or refuses it.
+func TestResend(t *testing.T) {
+	for name, test := range map[string]struct {
+		send    func(*i2p.RouterInfo, i2np.Message) error // nil if the first tunnel works
+		resends int
+	}{
+		"works":   {nil, 0},
+		"loses":   {func(*i2p.RouterInfo, i2np.Message) error { return nil }, 1},
+		"refuses": {func(*i2p.RouterInfo, i2np.Message) error { return errors.New("no connection") }, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n, resends := newNetwork(t, 4), 0
+			signed, key := newLeaseSet(t)
+			_, err := n.client.Store(t.Context(), key, i2p.StoreLeaseSet2, signed, func() (Route, error) {
+				route, err := n.route()
+				working := route.Send
+				route.Resend = func(to *i2p.RouterInfo, m i2np.Message) error {
+					resends++
+					return working(to, m)
+				}
+				if test.send != nil {
+					route.Send = test.send
+				}
+				return route, err
+			})
+			if err != nil || resends != test.resends {
+				t.Errorf("first tunnel %s: Store = %v after %d resends, want nil after %d", name, err, resends, test.resends)
+			}
+		})
+	}
+}
+
 // TestFindFollowsNames checks that unknown floodfills listed in a search reply are queried next.
 func TestFindFollowsNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
