@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -250,6 +251,29 @@ func FuzzHello(f *testing.F) {
 		}
 		if parsed, err := readHello(bytes.NewReader(h.encode())); parsed != h || err != nil {
 			t.Fatalf("round trip of %+v = %+v, %v; want the same hello", h, parsed, err)
+		}
+	})
+}
+
+// TestCloseWaitsForHeartbeats checks that Close returns only when no heartbeat can still write to the
+// node's files.
+func TestCloseWaitsForHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork()
+		a, b := n.transport(t, "a", "c", io.Discard), n.transport(t, "b", "c", io.Discard)
+		defer a.Close()
+		started := make(chan struct{})
+		var handled atomic.Bool
+		b.SetHeartbeatHandler(func(raft.RPC) {
+			close(started)
+			time.Sleep(time.Second)
+			handled.Store(true)
+		})
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ID: []byte("a"), Addr: []byte("a:1")}, Term: 2}
+		go a.AppendEntries("b", "b:1", heartbeat, new(raft.AppendEntriesResponse))
+		<-started
+		if b.Close(); !handled.Load() {
+			t.Error("Close returned while a heartbeat was being handled")
 		}
 	})
 }
