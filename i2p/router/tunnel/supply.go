@@ -121,7 +121,8 @@ func (p *Pool) suppliedLocked() (tunnels []Supplied) {
 
 // quantityLocked returns the number of tunnels that the pool maintains for s by itself. A supplying
 // pool without ordered tunnels keeps a second spare, because a failed tunnel test with a lone
-// inbound tunnel would be blamed on all outbound tunnels.
+// inbound tunnel would be blamed on all outbound tunnels. A publishing pool keeps that spare too,
+// and a reserved outbound tunnel; see publication.go.
 func (p *Pool) quantityLocked(s *side) int {
 	switch {
 	case !p.supplying || s == &p.outbound:
