@@ -63,12 +63,9 @@ const (
 // A Transport connects a Store with the other nodes. It belongs to one Store, which closes it.
 type Transport struct {
 	*raft.NetworkTransport
-	stream    *streamLayer
-	nodeInfos *nodeInfos
-
-	mu         sync.Mutex
-	closed     bool
-	heartbeats sync.WaitGroup // calls of the heartbeat handler
+	stream     *streamLayer
+	nodeInfos  *nodeInfos
+	heartbeats *heartbeats
 }
 
 // NewTransport returns a Transport that is already accepting connections. Its errors wrap
@@ -82,7 +79,7 @@ func NewTransport(c TransportConfig) (*Transport, error) {
 	}
 	c.MaxVersion = cmp.Or(c.MaxVersion, ledger.Version)
 	c.DialTimeout = cmp.Or(c.DialTimeout, defaultDialTimeout)
-	t := &Transport{nodeInfos: &nodeInfos{}}
+	t := &Transport{nodeInfos: &nodeInfos{}, heartbeats: &heartbeats{}}
 	t.stream = newStream(c, t.nodeInfos)
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		// Pipelining is disabled. With it, raft v1.7.3 can stop replicating to a follower until the
@@ -130,35 +127,6 @@ func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, arg
 		t.nodeInfos.recordReply(id, args, resp)
 	}
 	return err
-}
-
-// SetHeartbeatHandler implements raft.Transport. The handler is not called after Close.
-func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
-	if handle == nil {
-		t.NetworkTransport.SetHeartbeatHandler(nil)
-		return
-	}
-	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		t.mu.Lock()
-		if t.closed {
-			t.mu.Unlock()
-			return
-		}
-		t.heartbeats.Add(1)
-		t.mu.Unlock()
-		defer t.heartbeats.Done()
-		handle(rpc)
-	})
-}
-
-// Close closes the connections, and waits for the heartbeats that are being handled. A raft that
-// shuts down does not wait for those, and panics if one saves a new term in a closed file.
-func (t *Transport) Close() error {
-	t.mu.Lock()
-	t.closed = true
-	t.mu.Unlock()
-	defer t.heartbeats.Wait()
-	return t.NetworkTransport.Close()
 }
 
 // A Peer describes another node, as reported in its handshake.
