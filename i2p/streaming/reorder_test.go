@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// delayBurst lets the packets that b sends in the next 100 ms arrive late.
+// delayBurst lets the next ten packets from b arrive late.
 func delayBurst(w *wire, a, b *end, late time.Duration) {
-	until := time.Now().Add(100 * time.Millisecond)
+	remaining := 10
 	w.set(func() {
 		w.drop = func(from *end, p *Packet) bool {
-			if from != b || time.Now().After(until) {
+			if from != b || remaining == 0 {
 				return false
 			}
+			remaining--
 			in := Inbound{Data: p.AppendTo(nil)}
 			time.AfterFunc(w.delay+late, func() { a.Receive(in) })
 			return true
