@@ -78,7 +78,7 @@ func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	case now >= st.ackedAt+interval:
 		st.due.ack = now
 	default:
-		st.due.ack = st.ackedAt + 2*interval // in case no further packet arrives
+		st.due.ack = now + interval // in case no further packet arrives
 	}
 	return true
 }
@@ -123,5 +123,5 @@ func (st *Stream) sendDueAckLocked(now time.Duration) {
 		return
 	}
 	st.sendPacketLocked(&Packet{SendID: st.remoteID, ReceiveID: st.id, AckThrough: st.heldAck})
-	st.due.ack, st.heldAck, st.ackedAt = now+2*st.ackIntervalLocked(), 0, now
+	st.due.ack, st.heldAck, st.ackedAt = now+st.ackIntervalLocked(), 0, now
 }
