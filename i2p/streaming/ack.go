@@ -49,49 +49,38 @@ func (st *Stream) ackSoonLocked(now time.Duration, urgent bool) {
 }
 
 const (
-	// promptAckPackets is the number of initial packets of a stream that are acked promptly. It
-	// covers i2pd's first window.
-	promptAckPackets = 10
+	// promptAckPackets is the number of initial packets of a stream that are acked promptly.
+	promptAckPackets = 8
 	// Bounds of the interval between the acks of a long transfer. A shorter interval has no
 	// benefit.
 	minAckInterval = 20 * time.Millisecond
 	maxAckInterval = 240 * time.Millisecond
-	// The first leadingAcks acks of a long transfer are held for two intervals, and then one in
-	// every heldAckPeriod for one interval.
-	leadingAcks   = 3
-	heldAckPeriod = 6
 )
 
 // ackBulkLocked reports whether p is a packet in the middle of a long transfer, and if so schedules
-// its ack. Acks are at least one interval apart, and most are sent as a packet arrives, so that they
-// add nothing to the peer's round-trip samples. DESIGN.md explains how this suits i2pd's sender.
+// its ack.
+//
+// i2pd's window stops growing once the round-trip time exceeds its minimum by three times the mean
+// difference of successive samples (libi2pd/Streaming.cpp, ProcessAck). With immediate acks that
+// margin is a few milliseconds, so jitter at any hop counts as congestion. Every second ack is
+// therefore delayed by one interval, which widens the margin and lets i2pd queue about as much data
+// as our own sender would. Each ack also restarts i2pd's pacing timer, so the interval must exceed
+// i2pd's initial pacing interval, a tenth of the round-trip time. Otherwise i2pd sends nothing
+// while acks arrive, and can remain at its initial window.
 func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	interval := st.ackIntervalLocked()
 	if r := &st.receiver; interval < minAckInterval || p.Seq <= promptAckPackets || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||
 		r.closed || r.unread > st.stack.cfg.ReceiveBuffer/2 {
 		return false
 	}
-	switch hold := ackHold(st.bulkAcks, interval); {
-	case st.heldAck != 0:
-	case hold > 0:
-		st.due.ack, st.heldAck = now+hold, p.Seq
-	case now >= st.ackedAt+interval:
-		st.due.ack = now
+	switch {
+	case st.due.ack != 0:
+	case st.holdsNextAck:
+		st.due.ack, st.heldAck = now+interval, p.Seq
 	default:
-		st.due.ack = now + interval // in case no further packet arrives
+		st.due.ack = now
 	}
 	return true
-}
-
-// ackHold returns how long to hold the ack of a long transfer that follows n others.
-func ackHold(n int, interval time.Duration) time.Duration {
-	switch {
-	case n < leadingAcks:
-		return 2 * interval
-	case (n-leadingAcks+1)%heldAckPeriod == 0:
-		return interval
-	}
-	return 0
 }
 
 // ackBehindGapLocked schedules the ack of a packet that follows a gap which was already reported,
@@ -112,16 +101,12 @@ func (st *Stream) ackIntervalLocked() time.Duration {
 	return min(st.timing.minRTT.Get()/7, maxAckInterval)
 }
 
-// sendDueAckLocked sends the ack that was scheduled. A held ack omits the packets that arrived
-// meanwhile, because the peer measures the newest packet that an ack covers.
+// sendDueAckLocked sends the ack that was scheduled.
 func (st *Stream) sendDueAckLocked(now time.Duration) {
-	if st.receiver.next > promptAckPackets+1 {
-		st.bulkAcks++
-	}
-	if st.heldAck == 0 || st.heldAck+1 == st.receiver.next {
+	if st.holdsNextAck = st.heldAck == 0; st.holdsNextAck || st.heldAck+1 == st.receiver.next {
 		st.sendAckLocked(now)
 		return
 	}
 	st.sendPacketLocked(&Packet{SendID: st.remoteID, ReceiveID: st.id, AckThrough: st.heldAck})
-	st.due.ack, st.heldAck, st.ackedAt = now+st.ackIntervalLocked(), 0, now
+	st.due.ack, st.heldAck = now+st.ackIntervalLocked(), 0
 }

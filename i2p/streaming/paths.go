@@ -35,8 +35,6 @@ const (
 	bulkBacklog = 2 * initialWindow
 	// minMoveGain is the factor by which a move must raise a stream's expected rate.
 	minMoveGain = 1.25
-	// recoveryRounds is how many round trips transfers stay on a path after its route has changed.
-	recoveryRounds = 8
 	// openInterval is the time between two calls of NumberedLink.Open for a peer.
 	openInterval = 200 * time.Millisecond
 	// idlePathTimeout is how long a path without streams stays available. Its tunnels may have
@@ -228,12 +226,6 @@ func (f *flow) silentLocked(now time.Duration) bool {
 	return f.bulk > 0 && f.base > 0 && now-f.lastAck > 2*f.srtt
 }
 
-// recoveringLocked reports whether the flow's route has changed so recently that its rate is still
-// that of a growing window. Transfers that left now would abandon a good path.
-func (f *flow) recoveringLocked(now time.Duration) bool {
-	return f.pathChangedAt > 0 && now-f.pathChangedAt < recoveryRounds*f.floor.Get()
-}
-
 // steerLocked moves a bulk transfer to a better path. It first stops the stream from sending new
 // packets, and completes the move once the earlier ones are acked.
 func (st *Stream) steerLocked(now time.Duration) {
@@ -243,7 +235,7 @@ func (st *Stream) steerLocked(now time.Duration) {
 	from := st.flow
 	from.mu.Lock()
 	defer from.mu.Unlock()
-	if st.nextFlow == nil && from.reorders && from.peerLimit != javaWindow && !from.recoveringLocked(now) {
+	if st.nextFlow == nil && from.reorders && from.peerLimit != javaWindow {
 		if st.nextFlow = from.betterFlowLocked(from, now); st.nextFlow != nil {
 			st.nextFlow.streams++
 			st.countBulkLocked()

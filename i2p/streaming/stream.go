@@ -91,7 +91,7 @@ type Stream struct {
 	unacked                         int           // packets since the last ack
 	ackedAt                         time.Duration // time of the last ack
 	heldAck                         uint32        // if not 0, the highest number that the pending ack covers
-	bulkAcks                        int           // scheduled acks sent after the first promptAckPackets
+	holdsNextAck                    bool
 	nudgedAt                        time.Duration // time of the first nudge since the peer's last packet
 	nudges, probes                  int
 	lateReplies                     int // replies sent since the stream ended
