@@ -268,7 +268,7 @@ func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 			continue
 		}
 		st.noteLossLocked(now)
-		if c := &st.timing; !g.acked && !g.lost && now-g.sentAt > 2*c.srtt+c.reorderWindow(now) {
+		if c := &st.timing; !g.acked && !g.lost && now-g.sentAt > 2*c.srtt+c.reorderWindow() {
 			st.markLostLocked(g)
 		}
 	}
@@ -281,21 +281,19 @@ func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 	if g.lost {
 		g.lost = false
 		st.lost--
-		st.undoLossLocked(g, now)
+		st.undoLossLocked()
 	} else {
 		st.inFlight--
 		if g.transmissions > 1 && now-g.sentAt < st.timing.minRTT.Get()/2 {
-			st.undoLossLocked(g, now) // the ack is for the first transmission
+			st.undoLossLocked() // the ack is for the first transmission
 		}
 	}
 }
 
-// undoLossLocked runs when g turns out not to have been lost. If a later packet was acked first,
-// packets are reordered more than assumed. Otherwise the timeout was too short.
-func (st *Stream) undoLossLocked(g *segment, now time.Duration) {
-	if g.seq < st.newestSeq {
-		st.timing.widenReorderWindow(now)
-	}
+// undoLossLocked runs when a retransmitted packet turns out not to have been lost, which means that
+// packets are reordered more than assumed.
+func (st *Stream) undoLossLocked() {
+	st.timing.reorder = min(st.timing.reorder+1, 4)
 	st.flow.undoLoss()
 }
 
@@ -347,7 +345,7 @@ func (st *Stream) popAckedLocked() {
 // that was sent later, as in RACK (RFC 8985). The delay allows for reordering, since packets go
 // through several tunnels.
 func (st *Stream) detectLostLocked(now time.Duration) {
-	wait := st.newestRTT + st.timing.reorderWindow(now)
+	wait := st.newestRTT + st.timing.reorderWindow()
 	st.due.loss = 0
 	found, last := 0, time.Duration(0)
 	for i := range st.sent {

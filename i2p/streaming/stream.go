@@ -128,7 +128,7 @@ func (s *Stack) newStream(o *datagram.Origin, remote *Remote, localPort, remoteP
 	st := &Stream{
 		stack: s, remote: remote, localPort: localPort, remotePort: remotePort, origin: o,
 		payloadLimit: min(defaultPayload, s.cfg.MaxPayload),
-		timing:       timing{rto: initialRTO},
+		timing:       timing{rto: initialRTO, reorder: 1},
 		burst:        initialWindow,
 		lastReceived: now,
 	}

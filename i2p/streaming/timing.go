@@ -28,7 +28,7 @@ type timing struct {
 	srtt, rttvar, rto time.Duration
 	minRTT            rtt.WindowedMin
 	backoff           int // timeouts since the last ack of new data
-	reorder           reordering
+	reorder           int // tolerated reordering, in quarters of srtt
 }
 
 // sample records the round-trip times of the oldest and newest packets covered by an ack. The
@@ -80,4 +80,10 @@ func (t *timing) resendDelay() uint8 {
 		return initialResendDelay
 	}
 	return uint8(min(t.rto/time.Second, 255))
+}
+
+// reorderWindow returns how much later than its successors a packet may arrive before it counts
+// as lost.
+func (t *timing) reorderWindow() time.Duration {
+	return max(t.srtt*time.Duration(t.reorder)/4, 2*time.Millisecond)
 }
