@@ -37,6 +37,9 @@
 // get it. ONELEASE_TEST=i2pd=PATH selects another i2pd, by path or by one of the versions that
 // Config accepts. By default, i2pd is looked up in PATH and at /usr/sbin/i2pd.
 //
+// CI runs a failed test again only if its log reports that a stock router died by itself. A test
+// that launches a router with NewProcess must therefore call ReportCrashes.
+//
 // # Isolation
 //
 // The routers and the test must share a network namespace that contains only lo. Main runs the test

@@ -77,6 +77,11 @@ func Start(tb testing.TB, cfg Config) *Network {
 	tb.Logf("i2pd %s: %d routers ready after %.1f s", n.Version, len(n.routers), n.Booted.Seconds())
 	if aborted := n.aborted.Load(); aborted > 0 {
 		tb.Logf("%d of them exited unexpectedly and were restarted", aborted)
+		for _, r := range n.routers {
+			if r.Crash() == nil {
+				r.takeCrashes() // a crash before the test has begun explains no failure
+			}
+		}
 	}
 	return n
 }
@@ -193,6 +198,7 @@ func (n *Network) shutdown(tb testing.TB) {
 			report("%s exited unexpectedly: %v", r, err)
 		}
 		r.Kill()
+		r.ReportCrashes(tb)
 	}
 	if tb.Failed() {
 		n.dumpLogs(tb)

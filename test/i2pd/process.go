@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -21,8 +23,9 @@ type Process struct {
 	name string // used in messages
 	out  string // path of the file that receives stdout and stderr
 
-	mu     sync.Mutex
-	latest *execution // nil before the first Launch
+	mu      sync.Mutex
+	latest  *execution // nil before the first Launch
+	crashes []string   // the runs that died by themselves, even if the process was launched again
 }
 
 // An execution is one execution of a Process.
@@ -56,6 +59,9 @@ func (p *Process) Launch(cmd *exec.Cmd) error {
 	}
 	go func() {
 		r.err = cmd.Wait()
+		if !r.killed.Load() && diedByItself(cmd.ProcessState) {
+			p.recordCrash(r.err)
+		}
 		close(r.exited)
 	}()
 	p.mu.Lock()
@@ -121,6 +127,40 @@ func (p *Process) Crash() error {
 		return r.err
 	default:
 		return nil
+	}
+}
+
+// diedByItself reports whether a process has failed, rather than exited in order or at another
+// process's request.
+func diedByItself(state *os.ProcessState) bool {
+	status, ok := state.Sys().(syscall.WaitStatus)
+	if ok && status.Signaled() {
+		return !slices.Contains([]syscall.Signal{syscall.SIGKILL, syscall.SIGTERM, syscall.SIGINT}, status.Signal())
+	}
+	return !state.Success()
+}
+
+func (p *Process) recordCrash(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.crashes = append(p.crashes, fmt.Sprintf("%v, at %s", err, time.Now().UTC().Format(time.TimeOnly)))
+}
+
+// takeCrashes returns and forgets the recorded crashes.
+func (p *Process) takeCrashes() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	crashes := p.crashes
+	p.crashes = nil
+	return crashes
+}
+
+// ReportCrashes logs each run that has died by itself. CI retries a failed test only if its log has
+// such a line (see tools/testlog), so call it for stock routers and never for a program of ours.
+// Start and NewRouter do that when the test ends.
+func (p *Process) ReportCrashes(tb testing.TB) {
+	for _, crash := range p.takeCrashes() {
+		tb.Logf("stock router died by itself: %s: %s", p, crash)
 	}
 }
 

@@ -39,7 +39,10 @@ func NewRouter(tb testing.TB, cfg RouterConfig) *Router {
 	if err := r.writeConf(); err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(r.Kill)
+	tb.Cleanup(func() {
+		r.Kill()
+		r.ReportCrashes(tb)
+	})
 	return r
 }
 

@@ -151,13 +151,13 @@ ntpservers = 127.0.0.1
 		o.t.Error(err)
 	}
 	defer o.serveTime(2 * time.Minute)()
-	router := exec.Command(i2pd.Binary(o.t), "--datadir="+dir, "--conf="+filepath.Join(dir, "i2pd.conf"))
-	if err := router.Start(); err != nil {
+	router := i2pd.NewProcess("the late router", filepath.Join(dir, "i2pd.out"))
+	if err := router.Launch(exec.Command(i2pd.Binary(o.t), "--datadir="+dir, "--conf="+filepath.Join(dir, "i2pd.conf"))); err != nil {
 		o.t.Error(err)
 		return
 	}
-	defer router.Wait()
-	defer router.Process.Kill()
+	defer router.ReportCrashes(o.t)
+	defer router.Kill()
 	o.until(30*time.Second, "doctor to report the router's wrong clock", func() bool {
 		return o.doctor("--quick", "--router=late="+addr).has("clock-router", "late")
 	})

@@ -92,7 +92,8 @@ func (p *natHelpers) startOnelease(t *testing.T, h *natHost, program string, arg
 func (p *natHelpers) startI2PD(t *testing.T, h *natHost, version string) routerInfoSource {
 	dir := t.TempDir()
 	seed(t, dir, p.bobs)
-	runIn(t, h.Namespace, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+testkit.WriteFile(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf), 0o600))
+	router := runIn(t, h.Namespace, i2pd.BinaryOf(t, version), "--datadir="+dir, "--conf="+testkit.WriteFile(t, filepath.Join(dir, "i2pd.conf"), []byte(defaultConf), 0o600))
+	t.Cleanup(func() { router.ReportCrashes(t) })
 	return func() (*i2p.RouterInfo, error) {
 		b, _ := os.ReadFile(filepath.Join(dir, "router.info"))
 		return i2p.ParseRouterInfo(b)

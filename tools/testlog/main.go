@@ -1,7 +1,9 @@
 // Command testlog reads the output of "go test -v" on standard input.
 //
-//	testlog brief    print it, without the details of packages that passed
-//	testlog skips    fail if a test was skipped and passed in no other run
+//	testlog brief            print it, without the details of packages that passed
+//	testlog skips            fail if a test was skipped and passed in no other run
+//	testlog retries TEST...  fail unless crashes of stock routers explain all failures; print the
+//	                         failed tests and the TESTs that did not finish, separated by "|"
 package main
 
 import (
@@ -19,12 +21,14 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	err := errors.New("usage: testlog brief|skips")
-	switch strings.Join(os.Args[1:], " ") {
-	case "brief":
+	err := errors.New("usage: testlog brief|skips|retries TEST...")
+	switch args := os.Args[1:]; {
+	case slices.Equal(args, []string{"brief"}):
 		err = brief(os.Stdin, os.Stdout)
-	case "skips":
+	case slices.Equal(args, []string{"skips"}):
 		err = checkSkips(os.Stdin)
+	case len(args) > 0 && args[0] == "retries":
+		err = printRetries(os.Stdin, os.Stdout, args[1:])
 	}
 	if err != nil {
 		log.Fatal(err)
