@@ -23,7 +23,9 @@ router.outboundPool.length=1
 router.outboundPool.lengthVariance=0
 time.disabled=true
 time.disableOffset=true
-i2np.allowLocal=true
+crypto.yk.precalc.min=0
+crypto.yk.precalc.max=1
+i2np.allowLocal=%[6]t
 i2np.bandwidth.inboundKBytesPerSecond=20000
 i2np.bandwidth.outboundKBytesPerSecond=20000
 i2np.upnp.enable=false
@@ -46,7 +48,7 @@ i2cp.port=%[5]d
 // prepare writes the router's configuration and its initial netDB.
 func (r *Router) prepare(cfg Config, infos [][]byte) error {
 	files := map[string]string{
-		"router.config": fmt.Sprintf(routerConf, r.addr.Addr(), r.addr.Port(), r.i2cp.Addr(), cfg.Floodfill, r.i2cp.Port()) + cfg.Settings,
+		"router.config": fmt.Sprintf(routerConf, r.addr.Addr(), r.addr.Port(), r.i2cp.Addr(), cfg.Floodfill, r.i2cp.Port(), !cfg.Throttles) + cfg.Settings,
 		// Without these files the router would start its console and its default tunnels.
 		"clients.config": "# none\n",
 		"logger.config":  "logger.defaultLevel=WARN\nlogger.minimumOnScreenLevel=CRIT\n",

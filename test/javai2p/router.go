@@ -34,6 +34,7 @@ type Config struct {
 	Routers      int           // default 1
 	Addrs        []netip.Addr  // addresses of the first routers; the others get one from i2pd.NewAddr
 	Floodfill    bool          // whether the routers are floodfills
+	Throttles    bool          // limits builds per neighbour and checks addresses, as in the public network
 	Settings     string        // extra lines for router.config, which override the defaults
 	ReadyTimeout time.Duration // default 4 minutes
 }
@@ -99,7 +100,8 @@ func (c Config) addr(tb testing.TB, index int) netip.Addr {
 }
 
 // newRouter assigns a router its addresses. The I2CP server listens on a loopback address that
-// shares its last three bytes with the public address.
+// shares its last three bytes with the public address. The transport port depends on the address
+// too, because Java I2P assumes that routers with the same port have one operator.
 func newRouter(tb testing.TB, java javaInstallation, index int, addr netip.Addr) *Router {
 	dir := tb.TempDir()
 	local := addr.As4()
@@ -108,7 +110,7 @@ func newRouter(tb testing.TB, java javaInstallation, index int, addr netip.Addr)
 		Process: i2pd.NewProcess("Java router "+strconv.Itoa(index), filepath.Join(dir, "java.out")),
 		dir:     dir,
 		java:    java,
-		addr:    netip.AddrPortFrom(addr, transportPort),
+		addr:    netip.AddrPortFrom(addr, transportPort+uint16(local[3])),
 		i2cp:    netip.AddrPortFrom(netip.AddrFrom4(local), i2cpPort),
 	}
 }
@@ -175,6 +177,7 @@ func (r *Router) shutdown(tb testing.TB) {
 		tb.Errorf("%s exited unexpectedly: %v", r, err)
 	}
 	r.Kill()
+	r.ReportCrashes(tb)
 	if tb.Failed() {
 		tb.Logf("%s (%s, pid %d), last output:\n%s", r, r.addr, r.Pid(), strings.Join(r.Log(20), "\n"))
 	}
