@@ -26,7 +26,7 @@ type Router struct {
 	// User and Password are for Java I2P with i2cp.auth.
 	User, Password string
 	// Member means that the router serves visitors, and Publisher that it publishes the LeaseSet. A
-	// router that is both occasionally loses visitors to other members.
+	// router that is both serves alone or is a spare, and draining it interrupts its visitors.
 	Member, Publisher bool
 	// Refuge makes it a standby router. After a loss it takes the visitors that no member could
 	// serve for minutes. It normally serves no visitors, so it can be small. It cannot be combined

@@ -39,6 +39,9 @@ func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	var pending []pendingLeaseSet
 	d, ok := b.planMergedLocked(now, &next, issued)
 	if ok {
+		if f := b.takingOverLocked(now, issued); f != nil {
+			pending = append(pending, d.perRouterCopy(f))
+		}
 		// A new visitor holds the published LeaseSet, and accepts a per-router LeaseSet only if it
 		// is newer, so the per-router LeaseSets are renewed too.
 		pending = append(pending, d)
@@ -115,7 +118,11 @@ func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued le
 	var pending []pendingLeaseSet
 	for _, name := range b.drainingFirstLocked() {
 		f := b.frontends[name]
-		if !f.hasVisitors() || f.publisher && b.successorDate.IsZero() {
+		if f.publisher && b.successorDate.IsZero() {
+			f.perRouter = nil // the published LeaseSet has replaced any perRouterCopy
+			continue
+		}
+		if !f.hasVisitors() {
 			continue
 		}
 		epoch, types := f.epoch(issued), b.typesOf(f.hybrid)
@@ -154,7 +161,7 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 	}
 	// The published LeaseSet is issued rarely, so it always comes with a fallback.
 	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true}
-	if due := b.mergedDueLocked(now, d); due.After(now) {
+	if due := b.mergedDueLocked(now, d, issued); due.After(now) {
 		*next = earlier(*next, due)
 		return pendingLeaseSet{}, false
 	}
@@ -164,7 +171,10 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 func (b *Balancer) maxLeasesLocked() int { return cmp.Or(b.policy.Leases, i2p.MaxLeases) }
 
 // mergedDueLocked returns when d, the next published LeaseSet, is due.
-func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet) time.Time {
+func (b *Balancer) mergedDueLocked(now time.Time, d pendingLeaseSet, issued ledger.Destination) time.Time {
+	if !b.mergedAt.IsZero() && b.takingOverLocked(now, issued) != nil {
+		return b.mergedAt.Add(minPublishInterval) // session pings need the new router's leases
+	}
 	if b.merged != nil {
 		if b.changedLocked(now, d) {
 			return b.mergedAt.Add(b.publishGapLocked())
@@ -259,11 +269,8 @@ func (b *Balancer) countLocked(match func(*frontend) bool) int {
 // poolsLocked returns the pools for the published LeaseSet, sorted by their frontends' names.
 func (b *Balancer) poolsLocked(now time.Time) []pool {
 	var pools []pool
-	isListed := b.listFilterLocked(now)
-	for _, name := range b.namesLocked() {
-		if f := b.frontends[name]; isListed(f) && len(f.leases) > 0 {
-			pools = append(pools, pool{name, f.leases})
-		}
+	for _, f := range b.listedLocked(now) {
+		pools = append(pools, pool{f.name, f.leases})
 	}
 	return pools
 }

@@ -391,7 +391,7 @@ func TestNoRefugeBesideAMemberThatPublishes(t *testing.T) {
 		publisher.installed()
 		m2.routerDown()
 		time.Sleep(DefaultPolicy().PublishGap)
-		publisher.checkListed(0, 1, 4)
+		publisher.checkListed(0, 1) // the router with both roles is a spare
 	})
 }
 

@@ -35,6 +35,7 @@ type Frontend struct {
 	added     addedFrontends
 	traffic   traffic
 	drain     *drain
+	avoidance avoidance
 	// firstPackets is used only by the goroutine that reads from the router.
 	firstPackets *firstPackets
 

@@ -39,9 +39,9 @@ var ErrOlder = errors.New("LeaseSet is older than the current one")
 //	   \--replyTimeout: no balancer has replied--> reinstall the held LeaseSet
 type leaseSets struct {
 	log             *slog.Logger
-	control         *controlClient        // reports new tunnels and installed LeaseSets
-	server          *sam.Server           // lets backends attach once the router has a LeaseSet
-	installOnRouter func(*leaseSet) error // installs a LeaseSet on the router
+	control         *controlClient // reports new tunnels and installed LeaseSets
+	server          *sam.Server    // lets backends attach once the router has a LeaseSet
+	installOnRouter func(l *leaseSet, listsRouter bool) error
 
 	mu           sync.Mutex
 	dest         i2p.Destination // zero until a balancer has named it
@@ -159,18 +159,18 @@ func (s *leaseSets) setPoolLocked(leases []i2p.Lease, now time.Time) {
 // isReusableLocked reports whether the router can get the held LeaseSet again: it remains valid for long
 // enough, and lists no tunnel that the router has lost.
 func (s *leaseSets) isReusableLocked(now time.Time) bool {
-	_, gone := s.countOwnLeasesLocked()
+	_, gone := s.countOwnLeasesLocked(s.held)
 	return gone == 0 && s.held.parsed.Expires.After(now.Add(minReuseLifetime))
 }
 
-// countOwnLeasesLocked counts the router's own leases in the held LeaseSet. The
-// frontend knows nothing of other routers' tunnels.
-func (s *leaseSets) countOwnLeasesLocked() (alive, gone int) {
+// countOwnLeasesLocked counts the router's own leases in a LeaseSet. The frontend knows nothing of
+// other routers' tunnels.
+func (s *leaseSets) countOwnLeasesLocked(ls *leaseSet) (alive, gone int) {
 	pool := make(map[tunnel]bool, len(s.pool))
 	for _, l := range s.pool {
 		pool[tunnelOf(l)] = true
 	}
-	for _, l := range s.held.parsed.Leases {
+	for _, l := range ls.parsed.Leases {
 		if pool[tunnelOf(l)] {
 			alive++
 		} else if _, wasOwn := s.knownTunnels[tunnelOf(l)]; wasOwn {
@@ -194,7 +194,7 @@ func (s *leaseSets) reinstallHeld() {
 		s.log.Warn("no valid LeaseSet for the router's request; the router may close the session")
 		return
 	}
-	if alive, gone := s.countOwnLeasesLocked(); alive > 0 || gone == 0 {
+	if alive, gone := s.countOwnLeasesLocked(s.held); alive > 0 || gone == 0 {
 		s.log.Info("no balancer responds; reinstalling the last LeaseSet")
 		s.installOnRouterLocked(s.held)
 	}
@@ -279,7 +279,8 @@ func (s *leaseSets) acceptLocked(l *leaseSet) error {
 
 // installOnRouterLocked installs l on the router.
 func (s *leaseSets) installOnRouterLocked(l *leaseSet) error {
-	if err := s.installOnRouter(l); err != nil {
+	alive, _ := s.countOwnLeasesLocked(l)
+	if err := s.installOnRouter(l, alive > 0); err != nil {
 		return err
 	}
 	s.clearRequestLocked()

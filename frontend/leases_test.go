@@ -152,7 +152,7 @@ func TestNewVisitorsGetTheLeaseSet(t *testing.T) {
 			t.Fatal(err)
 		}
 		k, n := f.leases, new(atomic.Int64)
-		k.installOnRouter = func(*leaseSet) error { n.Add(1); return nil }
+		k.installOnRouter = func(*leaseSet, bool) error { n.Add(1); return nil }
 		k.resend() // there is no LeaseSet yet
 		time.Sleep(time.Second)
 		k.sessionUp()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
@@ -141,8 +142,9 @@ func (f *Frontend) setRouterError(err error) {
 	}
 }
 
-// installLeaseSet installs a LeaseSet on the router.
-func (f *Frontend) installLeaseSet(l *leaseSet) error {
+// installLeaseSet installs a LeaseSet on the router. listsRouter reports whether it has a lease of
+// this router.
+func (f *Frontend) installLeaseSet(l *leaseSet, listsRouter bool) error {
 	client := f.client.Load()
 	if client == nil {
 		return i2cp.ErrNoSession
@@ -150,8 +152,45 @@ func (f *Frontend) installLeaseSet(l *leaseSet) error {
 	if err := client.InstallLeaseSet(l.raw, l.keys); err != nil {
 		return err
 	}
-	f.server.SetPublished(uint32(l.parsed.Published.Unix()))
+	spare := f.cfg.Member && l.merged && !listsRouter
+	f.avoidance.setSpare(f.server, spare)
+	if spare {
+		f.server.SetPublished(neverNewer)
+	} else {
+		f.server.SetPublished(uint32(l.parsed.Published.Unix()))
+	}
 	return nil
+}
+
+// neverNewer is the LeaseSet date that a spare router reports. Backends send session pings only
+// through a router whose LeaseSet is newer than the visitor's.
+const neverNewer = 1
+
+// An avoidance tells backends to begin no sessions through the router while it is draining or a
+// spare. A spare is a member that publishes the leases of other routers only, so replies to its
+// sessions would reach a router that cannot decrypt them.
+type avoidance struct {
+	draining, spare atomic.Bool
+	notifyMu        sync.Mutex // makes the last notification carry the latest state
+}
+
+func (a *avoidance) setDraining(server *sam.Server, draining bool) {
+	a.draining.Store(draining)
+	a.notify(server)
+}
+
+// setSpare notifies in the background, because its caller holds leaseSets.mu, which the server
+// acquires while it holds its own lock.
+func (a *avoidance) setSpare(server *sam.Server, spare bool) {
+	if a.spare.Swap(spare) != spare {
+		go a.notify(server)
+	}
+}
+
+func (a *avoidance) notify(server *sam.Server) {
+	a.notifyMu.Lock()
+	defer a.notifyMu.Unlock()
+	server.SetDraining(a.draining.Load() || a.spare.Load())
 }
 
 // A routerHandler handles the events of the router's session.
@@ -303,7 +342,7 @@ func (f *Frontend) setDrain(m *controlpb.Drain) {
 	}
 	f.log.Info("drain state changed", "draining", m.GetDraining(), "until", until)
 	f.drain.set(until)
-	f.server.SetDraining(m.GetDraining())
+	f.avoidance.setDraining(f.server, m.GetDraining())
 }
 
 // closeTimeMs returns closeTime in the control protocol's form.

@@ -152,7 +152,8 @@ func evaluateLeases(target string, leases []Tunnel, frontends []watch.ClusterFro
 		for _, t := range f.Tunnels {
 			frontendOf[Tunnel{t.Gateway, t.Tunnel}] = f.Name
 			listed := t.Ends.Before(now.Add(tunnelLifetime - listingDelay))
-			members[f.Name] = members[f.Name] || f.Member && !f.Refuge && listed
+			alwaysListed := f.Member && !f.Refuge && !f.Publisher // a member that publishes may be a spare
+			members[f.Name] = members[f.Name] || (alwaysListed && listed)
 		}
 	}
 	if len(frontendOf) == 0 {

@@ -147,7 +147,7 @@ var Table = []Check{
 			"Give two routers the role member"},
 		{"single-member", Warn, "Only one router is a member",
 			"Give a second router the role member"},
-		{"both-roles", Warn, "A member that also publishes occasionally loses visitors",
+		{"both-roles", Warn, "A member that also publishes serves alone or is a spare, and draining it interrupts its visitors",
 			"Publish through a separate router, such as i2pd with notransit=true"},
 		{"router-twice", Fail, "Two entries are the same router",
 			"Name each router once with all its roles, or correct the port"},
