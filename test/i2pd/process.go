@@ -31,7 +31,7 @@ type Process struct {
 // An execution is one execution of a Process.
 type execution struct {
 	cmd    *exec.Cmd
-	killed atomic.Bool   // set by Kill
+	killed atomic.Bool   // set by Kill and Terminate
 	exited chan struct{} // closed when the process has exited and err is set
 	err    error
 }
@@ -93,6 +93,21 @@ func (p *Process) Kill() {
 	r.killed.Store(true)
 	_ = r.cmd.Process.Kill() // the process may already have exited
 	<-r.exited
+}
+
+// Terminate sends SIGTERM to the process and waits for it to exit. It kills the process after timeout.
+func (p *Process) Terminate(timeout time.Duration) {
+	r := p.current()
+	if r == nil {
+		return
+	}
+	r.killed.Store(true)
+	_ = r.cmd.Process.Signal(syscall.SIGTERM) // the process may already have exited
+	select {
+	case <-r.exited:
+	case <-time.After(timeout):
+		p.Kill()
+	}
 }
 
 // Stop freezes the process with SIGSTOP. Its sockets stay open, but it does not respond.

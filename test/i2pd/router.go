@@ -108,12 +108,19 @@ func (r *Router) Restart(ctx context.Context) error {
 
 // Start starts the process and does not wait for it. It sets TZ because the web console shows local
 // times.
-func (r *Router) Start() error {
-	return r.start(func(args ...string) *exec.Cmd { return exec.Command(args[0], args[1:]...) })
+func (r *Router) Start() error { return r.StartWith(nil) }
+
+// StartWith is like Start, with further environment variables and arguments.
+func (r *Router) StartWith(env []string, extra ...string) error {
+	return r.start(func(args ...string) *exec.Cmd {
+		cmd := exec.Command(args[0], append(args[1:], extra...)...)
+		cmd.Env = env
+		return cmd
+	})
 }
 
 func (r *Router) start(command func(args ...string) *exec.Cmd) error {
 	cmd := command(append([]string{r.release.path, "--datadir=" + r.dir, "--conf=" + filepath.Join(r.dir, "i2pd.conf")}, r.args...)...)
-	cmd.Env = append(os.Environ(), "TZ=UTC", "HOME="+r.dir)
+	cmd.Env = slices.Concat(os.Environ(), []string{"TZ=UTC", "HOME=" + r.dir}, cmd.Env)
 	return r.Launch(cmd)
 }

@@ -103,6 +103,39 @@ func (h *Host) SetBlackHole(on bool) { h.cut.Store(on) }
 // SetUplinkCut is like SetBlackHole, but the host's direct links keep working.
 func (h *Host) SetUplinkCut(on bool) { h.uplinkCut.Store(on) }
 
+// SetLoss sets the percentage of packets from and to the host that are dropped, on all its links.
+func (h *Host) SetLoss(percent int) { h.lossPercent.Store(int32(percent)) }
+
+// translation is input for nft(8): a stateless NAT from the host's address to a new one, except for
+// the given peers.
+const translation = `table ip renumber {
+	chain out { type filter hook postrouting priority 0; oifname wan ip daddr != { %[3]s } ip saddr set %[2]v; }
+	chain in {
+		type filter hook prerouting priority -300
+		iifname wan ip saddr != { %[3]s } ip daddr %[1]v drop
+		ip daddr %[2]v ip daddr set %[1]v
+	}
+}
+`
+
+// Renumber gives the host a new public address, as a provider does to a home router. Programs on the
+// host are not notified, and their connections break, except those to the private peers. It needs
+// nft(8), and works once.
+func (h *Host) Renumber(private ...*Host) error {
+	peers := h.Addr.String()
+	for _, peer := range private {
+		peers += ", " + peer.Addr.String()
+	}
+	nft := exec.Command("nft", "-f", "-")
+	nft.Stdin = strings.NewReader(fmt.Sprintf(translation, h.Addr, h.Addr.Next(), peers))
+	return h.Do(func() error {
+		if out, err := nft.CombinedOutput(); err != nil {
+			return fmt.Errorf("run nft (package nftables): %w: %s", err, out)
+		}
+		return nil
+	})
+}
+
 // DirectBytes returns how many bytes were sent to the host over direct links.
 func (h *Host) DirectBytes() int64 { return h.directBytes.Load() }
 

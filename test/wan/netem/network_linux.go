@@ -91,6 +91,13 @@ func (n *Network) Connect(a, b *Host, link Link) {
 	b.pathTo(&a.port).direct = &link
 }
 
+// SetOneWayCut sets whether packets from one host to another are dropped.
+func (n *Network) SetOneWayCut(from, to *Host, on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	from.pathTo(&to.port).cut = on
+}
+
 // Stats returns the counts since New.
 func (n *Network) Stats() Stats {
 	n.mu.Lock()
@@ -140,13 +147,12 @@ func (n *Network) readLocked(from *Host, now time.Duration) {
 	}
 }
 
-// destinationLocked returns the host that an IPv4 packet is addressed to, or nil.
+// destinationLocked returns the host whose /16 an IPv4 packet is addressed to, or nil.
 func (n *Network) destinationLocked(ip []byte) *Host {
 	if len(ip) < 20 || ip[0]>>4 != 4 {
 		return nil
 	}
-	addr := [4]byte(ip[16:20])
-	if i := int(addr[1]) - 1; i >= 0 && i < len(n.hosts) && n.hosts[i].Addr.As4() == addr {
+	if i := int(ip[17]) - 1; ip[16] == firstOctet && i >= 0 && i < len(n.hosts) {
 		return n.hosts[i]
 	}
 	return nil

@@ -43,6 +43,7 @@ type port struct {
 	deliver     func([]byte)
 	cut         atomic.Bool
 	uplinkCut   atomic.Bool  // like cut, but spares direct links
+	lossPercent atomic.Int32 // of all packets from and to the host, in addition to the links' loss
 	directBytes atomic.Int64 // received over direct links
 
 	paths            map[*port]*path
@@ -52,6 +53,7 @@ type port struct {
 // A path leads from one port to another.
 type path struct {
 	direct      *Link // replaces the links of both ports, if set
+	cut         bool
 	lastArrival time.Duration
 }
 
@@ -103,7 +105,8 @@ func (s *scheduler) send(p *packet, from, to *port, now time.Duration) {
 	}
 	p.to, p.due, p.received = to, now, path.direct != nil
 	noUplink := path.direct == nil && (from.uplinkCut.Load() || to.uplinkCut.Load())
-	if from.cut.Load() || noUplink || !s.transmit(p, link, &from.upBusy) {
+	cut := from.cut.Load() || path.cut || noUplink
+	if cut || s.loses(from) || s.loses(to) || !s.transmit(p, link, &from.upBusy) {
 		s.release(p)
 		return
 	}
@@ -111,6 +114,12 @@ func (s *scheduler) send(p *packet, from, to *port, now time.Duration) {
 	p.due = max(p.due, path.lastArrival) // jitter does not reorder
 	path.lastArrival = p.due
 	s.insert(p)
+}
+
+// loses reports whether a host's added loss drops a packet.
+func (s *scheduler) loses(p *port) bool {
+	percent := p.lossPercent.Load()
+	return percent > 0 && s.random.Int32N(100) < percent
 }
 
 // transmit adds a link's queueing and transmission time to p.due. It reports false if the link drops p.

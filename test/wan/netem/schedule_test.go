@@ -94,3 +94,25 @@ func TestStarvedForwarderCountsLatePackets(t *testing.T) {
 		t.Errorf("%.2f of the packets count as late, want all", late)
 	}
 }
+
+func TestAddedLoss(t *testing.T) {
+	p := newPair(Link{Rate: 1e7}, Link{Rate: 1e7})
+	for _, end := range []*port{p.from, p.to} {
+		end.lossPercent.Store(20)
+		if p.run(tick); len(p.got) < 750 || len(p.got) > 850 {
+			t.Errorf("%d of 1000 packets passed a loss of 20 %%, want about 800", len(p.got))
+		}
+		end.lossPercent.Store(0)
+	}
+}
+
+func TestOneWayCut(t *testing.T) {
+	for _, forward := range []bool{true, false} {
+		p := newPair(Link{Rate: 1e7}, Link{Rate: 1e7})
+		p.to.paths = map[*port]*path{}
+		p.from.pathTo(p.to).cut, p.to.pathTo(p.from).cut = forward, !forward
+		if p.run(tick); (len(p.got) == 0) != forward {
+			t.Errorf("%d packets arrived; their direction is cut: %t", len(p.got), forward)
+		}
+	}
+}
