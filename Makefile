@@ -175,6 +175,10 @@ bench-wan: routers ## Onelease beside i2pd in three networks with latency: many 
 bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profile 1: 15 minutes
 	$(MAKE) bench-wan ARGS='-profiles 1 -seeds 2 -sites edge,edge-far,cluster -others=false -strangers 0 -transfers 1 -phases pages,down1:2,down8,up1 $(ARGS)'
 
+.PHONY: bench-disturbances
+bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a server tunnel on the same i2pd; flags in ARGS, see go doc ./test/wan
+	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)
+
 .PHONY: soak
 soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
 	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -skip '^TestObserver$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \

@@ -26,7 +26,7 @@ func (w *testNetwork) addMachines(s *site, program, keyFile string) {
 		edge, dir := w.newEdge(name, host)
 		args := []string{
 			"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr,
-			"--router", machineRouter + "=" + dir, "--cluster", host.Addr.String() + ":7660", "--name", label, "--preset", "wan",
+			"--router", machineRouter + "=" + dir, "--cluster", host.Addr.String() + ":7660", "--name", label,
 		}
 		if i > 0 {
 			args = append(args, "--join", w.path(s.name+"/token"))

@@ -2,11 +2,12 @@
 // latency, slow hops and churn. It contains only tests.
 //
 // TestWAN is the short functional run that is part of "make test-i2pd". BenchmarkWAN, run by "make
-// bench-wan", compares Onelease with an i2pd server tunnel; docs/performance.md describes the
-// method. Both need root, ip and /dev/net/tun. Each router runs in a network namespace, and package
-// netem forwards packets between them; nothing leaves the machine.
+// bench-wan", compares Onelease with an i2pd server tunnel. BenchmarkDisturbances, run by "make
+// bench-disturbances", does so after pauses, cuts, restarts and wrong clocks. docs/performance.md
+// describes the methods. All need root, ip and /dev/net/tun. Each router runs in a network namespace,
+// and package netem forwards packets between them; nothing leaves the machine.
 //
-// Pass flags in the make variable ARGS:
+// Pass flags in the make variable ARGS. BenchmarkWAN takes these:
 //
 //	-profiles      networks to measure in: 1, 2, 3
 //	-sites         sites beside i2pd, separated by commas; a space starts another run: edge, edge-far,
@@ -19,4 +20,15 @@
 //	-strangers     visitors that take part in six without a session
 //	-others=false  leaves out the visitors on Java I2P and Onelease
 //	-logs          a directory for logs, metrics and a line per request
+//	-program       the onelease to measure; by default it is built from this checkout
+//
+// BenchmarkDisturbances also needs nft, strace, libfaketime, ptrace and, for the clocks, amd64. It takes
+// -logs, -program, -seed and these:
+//
+//	-layouts       edge (one edge), edges (one of three), machine (one of three), machines (all three)
+//	-disturbances  patterns such as 'cut-*,!cut-900,address'; an unknown one lists the names
+//	-max-edges     edges that run at a time, of which each needs about 2 % of a core; default 60
+//
+// Each site goes through up to four disturbances (plan_test.go), and the sites of a wave share a network
+// and their visitors (wave_test.go). A wave takes about 22 minutes, mostly because visitors must rest.
 package wan

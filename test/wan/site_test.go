@@ -5,6 +5,7 @@ package wan
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -47,6 +48,7 @@ type siteKind struct {
 	edges   bool // each Onelease router is behind an i2pd on its host
 	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
 	cluster bool // three distant machines run "onelease up --cluster", each behind its edge
+	alone   bool // one machine runs "onelease up" behind one edge
 }
 
 var siteKinds = map[string]siteKind{
@@ -66,7 +68,7 @@ type site struct {
 	name    string
 	b32     string
 	server  *node
-	routers []*node // in a cluster, the machines; server is the first
+	routers []*node // if alone or in a cluster, the machines; server is the first
 	program string  // onelease; set only for a cluster
 	origin  originServer
 	visited sync.Map // the visitors that have received a page
@@ -82,7 +84,10 @@ func (w *testNetwork) newSite(spec string) *site {
 	if program != "" {
 		name += "-" + filepath.Base(program)
 	}
-	program = cmp.Or(program, w.program)
+	return w.newSiteOfKind(name, kind, cmp.Or(program, w.program))
+}
+
+func (w *testNetwork) newSiteOfKind(name string, kind siteKind, program string) *site {
 	keys, err := i2p.GenerateKeys()
 	w.check(err)
 	keyFile := w.write(name+"/site.dat", keys.Bytes())
@@ -98,6 +103,12 @@ func (w *testNetwork) newSite(spec string) *site {
 		return s
 	}
 	args := []string{"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr}
+	if s.alone {
+		edge, dir := w.newEdge(name, host)
+		s.server = w.newOnelease(name, host, program, append(args, "--router", "a="+dir)...)
+		s.server.edge, s.routers = edge, []*node{s.server}
+		return s
+	}
 	for i, role := range []string{"member", "member", "publisher"} {
 		label := string(rune('a' + i))
 		var router *node
@@ -225,6 +236,9 @@ func (w *testNetwork) listen(host *netem.Host, addr string) net.Listener {
 func (w *testNetwork) startSite(ctx context.Context, s *site) error {
 	if s.cluster {
 		return w.startMachines(ctx, s)
+	}
+	if s.alone {
+		return errors.Join(s.server.edge.start(), s.server.start())
 	}
 	for _, r := range s.routers {
 		// Start the edge late. In so small a network, visitors that knew it earlier would build their own

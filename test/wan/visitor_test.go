@@ -46,12 +46,15 @@ func (w *testNetwork) newProxies(name string, n int) []*visitor {
 	return visitors
 }
 
-// newJavaVisitor starts Java I2P in the test's own namespace, where package javai2p can reach it.
-func (w *testNetwork) newJavaVisitor(hops int) *visitor {
+// newJavaRouter starts Java I2P in the test's own namespace, where package javai2p can reach it.
+func (w *testNetwork) newJavaRouter() *javai2p.Router {
 	host, err := w.net.AddSelf(edgeLink)
 	w.check(err)
-	router := javai2p.Start(w.tb, w, javai2p.Config{Addrs: []netip.Addr{host.Addr}})[0]
-	return &visitor{"Java I2P", router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops}).HTTPClient()}
+	return javai2p.Start(w.tb, w, javai2p.Config{Addrs: []netip.Addr{host.Addr}})[0]
+}
+
+func (w *testNetwork) newJavaVisitor(hops int) *visitor {
+	return &visitor{"Java I2P", w.newJavaRouter().OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops}).HTTPClient()}
 }
 
 // newOneleaseVisitor starts a client of "onelease sam" on an Onelease router.

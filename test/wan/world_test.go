@@ -82,7 +82,8 @@ type node struct {
 	*i2pd.Process
 	host   *netem.Host
 	launch func() error
-	edge   *node // the i2pd in front of an Onelease router, or nil
+	edge   *node        // the i2pd in front of an Onelease router, or nil
+	router *i2pd.Router // nil unless the process is an i2pd
 }
 
 func (n *node) start() error { return n.host.Do(n.launch) }
@@ -187,7 +188,7 @@ func (w *testNetwork) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConf
 		"--exploratory.inbound.quantity=3", "--exploratory.outbound.quantity=3")
 	r := i2pd.NewRouter(w.tb, cfg)
 	w.check(r.Learn(w.infos))
-	return &node{Process: r.Process, host: host, launch: r.Start}, r
+	return &node{Process: r.Process, host: host, launch: r.Start, router: r}, r
 }
 
 // newTunnels prepares an i2pd that runs the given tunnels.conf and carries no transit.
