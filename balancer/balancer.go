@@ -341,7 +341,7 @@ func (b *Balancer) publishLocked(s *signedLeaseSet, now time.Time) {
 // Only a leading Balancer serves frontends. It starts from the frontends recorded in the replicated
 // state, so that it can sign for all frontends even before all of them have attached.
 
-// leaderTimeout is how long a request waits for a leader. Elections take half a second.
+// leaderTimeout is how long a request waits for a leader. It is then refused, and repeated.
 const leaderTimeout = time.Second
 
 // isLeading reports whether b is leading.

@@ -27,8 +27,9 @@ import (
 // ErrMixedRouters means that the Destination is on the other kind of router.
 var ErrMixedRouters = errors.New("a LeaseSet lists one kind of router only")
 
-// commitTimeout bounds the commit of a LeaseSet that visitors may be waiting for.
-const commitTimeout = 2 * time.Second
+// commitTimeout bounds the commit of a LeaseSet. It allows for a disk whose fsync takes seconds: a
+// retry would queue behind the first attempt, and no LeaseSet would ever be signed.
+const commitTimeout = 30 * time.Second
 
 // Fleet returns the planner for Onelease routers, for use by the packages of this module. It fails
 // with ledger.ErrNotLeader or ErrMixedRouters.

@@ -64,6 +64,7 @@ type cluster struct {
 	network *network
 	nodes   []*node
 	useDirs bool // if set, added nodes store their state in directories
+	preset  Preset
 
 	mu sync.Mutex // guards the nodes' stores, which kill and start change
 }
@@ -100,7 +101,7 @@ func (c *cluster) addNode(bootstrap bool, maxVersion uint32) *node {
 	c.t.Helper()
 	i := len(c.nodes)
 	n := &node{
-		config:    Config{ID: nodeID(i), InMemory: true, Bootstrap: bootstrap, MaxVersion: maxVersion, Logger: discardLogger},
+		config:    Config{ID: nodeID(i), InMemory: true, Bootstrap: bootstrap, MaxVersion: maxVersion, Preset: c.preset, Logger: discardLogger},
 		transport: TransportConfig{ID: nodeID(i), Cluster: testCluster, Advertise: nodeAddr(i), Logger: discardLogger},
 	}
 	if c.useDirs {

@@ -31,6 +31,10 @@ type Member struct {
 	Version uint32
 	// Lag is the number of log entries that the member was missing at LastContact.
 	Lag uint64
+	// Heartbeat is that of the member's Preset; 0 if unknown.
+	Heartbeat time.Duration
+	// RoundTrip is the shortest recent round trip from this node to the member; 0 if unknown.
+	RoundTrip time.Duration
 }
 
 // Members returns the cluster's members as this node knows them, or none if it has not been added
@@ -57,10 +61,10 @@ func (s *Store) memberInfo(server raft.Server, leader ledger.Leader) Member {
 		Leader: id == leader.ID, Self: id == s.id,
 	}
 	info := s.nodeInfo(id)
-	m.Version = info.version
+	m.Version, m.Heartbeat, m.RoundTrip = info.version, info.heartbeat, info.roundTrip.Get()
 	switch {
 	case m.Self:
-		m.Version = s.replica.maxVersion
+		m.Version, m.Heartbeat = s.replica.maxVersion, s.heartbeatTimeout
 	case leader.Self:
 		m.LastContact = info.lastContact
 		if last := s.raft.LastIndex(); last > info.lastLog {

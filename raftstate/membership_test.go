@@ -63,7 +63,7 @@ func TestMembers(t *testing.T) {
 		got := members(t, c.nodes[0].store)
 		for id, m := range got {
 			want := Member{ID: id, Addr: id + ":7650", Voter: id != nodeID(3), Leader: id == nodeID(0), Self: id == nodeID(0),
-				LastContact: m.LastContact, Version: ledger.Version}
+				LastContact: m.LastContact, Version: ledger.Version, Heartbeat: LAN().Heartbeat, RoundTrip: m.RoundTrip}
 			if m != want {
 				t.Errorf("member %+v, want %+v", m, want)
 			}

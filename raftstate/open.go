@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -225,63 +224,6 @@ func (c *Config) checkMember(cluster raft.Configuration) error {
 
 func isMember(cluster raft.Configuration, id string) bool {
 	return slices.ContainsFunc(cluster.Servers, func(s raft.Server) bool { return s.ID == raft.ServerID(id) })
-}
-
-// A Preset is the timing of a cluster. Shorter timeouts replace a dead leader sooner, but also a
-// slow one. All nodes of a cluster must use the same Preset.
-type Preset struct {
-	// Heartbeat is how long a follower waits for the leader before it starts an election, after a
-	// random delay of up to the same time. It is also the time until an election without a winner
-	// is repeated.
-	Heartbeat time.Duration
-	// LeaderLease is how long a leader continues without a majority; at most Heartbeat.
-	LeaderLease time.Duration
-	// Commit is how soon followers learn of a commit if no further command follows it.
-	Commit time.Duration
-}
-
-// LAN is the timing between machines of one site.
-func LAN() Preset {
-	return Preset{
-		// With three nodes, the first commit after a leader's death came after 0.50 s (median of
-		// 30; longest 0.65 s). Frontends need a new leader within a second. Half of this timing
-		// would save 0.3 s, but cause an election at every pause of a busy machine.
-		Heartbeat: 250 * time.Millisecond,
-		// Half the heartbeat, so that an isolated leader steps down before the others elect
-		// another one.
-		LeaderLease: 125 * time.Millisecond,
-		// Raft's default. Nothing waits for it, since only the leader acts on the state.
-		Commit: 50 * time.Millisecond,
-	}
-}
-
-// WAN is the timing between sites.
-func WAN() Preset {
-	return Preset{
-		// Twice raft's default of 1 s, with which a new leader's first commit took up to 2.8 s.
-		// Round trips between continents take 0.3 s, and TCP resends a lost heartbeat after a
-		// second or more. A few seconds without a leader cost little, since LeaseSets live for
-		// minutes.
-		Heartbeat: 2 * time.Second,
-		// Half the heartbeat, as in LAN.
-		LeaderLease: time.Second,
-		// Each interval costs a message to every follower, which matters on a metered connection.
-		Commit: 200 * time.Millisecond,
-	}
-}
-
-func (p Preset) orLAN() Preset {
-	if p == (Preset{}) {
-		return LAN()
-	}
-	return p
-}
-
-// configure sets raft's timing. The zero Preset is LAN.
-func (p Preset) configure(c *raft.Config) {
-	p = p.orLAN()
-	c.HeartbeatTimeout, c.ElectionTimeout = p.Heartbeat, p.Heartbeat
-	c.LeaderLeaseTimeout, c.CommitTimeout = p.LeaderLease, p.Commit
 }
 
 // newRaftLogger returns a logger for raft that writes to l. Raft reports a member that is down

@@ -31,7 +31,7 @@ type Store struct {
 
 	observations chan raft.Observation
 	closing      chan struct{}
-	watchDone    chan struct{} // closed when watch has returned
+	watchers     sync.WaitGroup
 
 	mu            sync.Mutex
 	stopErr       error          // why new commands are rejected
@@ -43,16 +43,18 @@ type Store struct {
 func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
 	s := &Store{
 		id: c.ID, cluster: c.Cluster, heartbeatTimeout: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f,
-		observations: make(chan raft.Observation, 16), closing: make(chan struct{}), watchDone: make(chan struct{}),
+		observations: make(chan raft.Observation, 16), closing: make(chan struct{}),
 		leaderChanged: make(chan struct{}),
 	}
 	s.close = sync.OnceValue(s.shutdown)
 	if t, ok := c.Transport.(*Transport); ok {
 		s.transport = t
+		t.stream.heartbeat.Store(int64(s.heartbeatTimeout))
 		t.setCallbacks(s.memberAt, s.hasState)
 	}
 	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
-	go s.watch()
+	s.watchers.Go(s.watch)
+	s.watchers.Go(s.watchSilence)
 	return s
 }
 
@@ -142,7 +144,7 @@ func (s *Store) Close() error { return s.close() }
 // nothing writes to them.
 func (s *Store) shutdown() error {
 	close(s.closing)
-	<-s.watchDone
+	s.watchers.Wait()
 	err := s.stopRaft(ledger.ErrClosed)
 	return errors.Join(err, s.files.close())
 }
@@ -260,7 +262,6 @@ func (s *Store) Err() error { return s.replica.failure() }
 // watch reports changes of the leader until Close. If the node fails, watch shuts raft down,
 // since a node that applies nothing must not vote, lead, or count for a majority.
 func (s *Store) watch() {
-	defer close(s.watchDone)
 	for {
 		select {
 		case <-s.observations: // notify also covers observations that were dropped

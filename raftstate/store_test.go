@@ -79,11 +79,13 @@ func TestApplyErrors(t *testing.T) {
 
 func TestApplyBeforeElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(Config{ID: "node-1", InMemory: true, Logger: discardLogger})
-		if err != nil {
+		c := newCluster(t, 2)
+		defer c.close()
+		c.close()
+		if err := c.start(0); err != nil { // one of two voters cannot win an election
 			t.Fatal(err)
 		}
-		defer s.Close()
+		s := c.nodes[0].store
 		if _, err := s.Apply(t.Context(), ledger.RemoveFrontend("x")); !errors.Is(err, ledger.ErrNotLeader) {
 			t.Errorf("Apply: error %v, want ErrNotLeader", err)
 		}

@@ -122,9 +122,11 @@ func validAddr(addr string) error {
 
 // AppendEntries implements raft.Transport. It also records the other node's reply.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	start := time.Now()
 	err := t.NetworkTransport.AppendEntries(id, addr, args, resp)
 	if err == nil {
 		t.nodeInfos.recordReply(id, args, resp)
+		t.nodeInfos.recordRoundTrip(string(id), time.Since(start))
 	}
 	return err
 }
@@ -169,6 +171,8 @@ type streamLayer struct {
 	// The Store's callbacks; nil until setCallbacks is called.
 	nodeAt   atomic.Pointer[func(addr string) string]
 	hasState atomic.Pointer[func() bool]
+	// heartbeat is that of the Store's Preset, as a time.Duration; 0 until there is a Store.
+	heartbeat atomic.Int64
 
 	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
@@ -260,7 +264,7 @@ func (s *streamLayer) replyToHello(conn net.Conn) (hello, error) {
 	if err = errors.Join(err, writeErr); err != nil {
 		return peer, err
 	}
-	s.recordVersion(peer)
+	s.recordHello(peer)
 	return peer, conn.SetDeadline(time.Time{})
 }
 
@@ -268,7 +272,7 @@ func (s *streamLayer) localHello() hello {
 	hasStateFunc := s.hasState.Load()
 	return hello{
 		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
-		HasState: hasStateFunc != nil && (*hasStateFunc)(),
+		HasState: hasStateFunc != nil && (*hasStateFunc)(), Heartbeat: time.Duration(s.heartbeat.Load()),
 	}
 }
 
@@ -292,8 +296,8 @@ func (s *streamLayer) checkPeer(conn net.Conn, peer hello) error {
 	return nil
 }
 
-func (s *streamLayer) recordVersion(peer hello) {
-	s.nodeInfos.update(peer.ID, func(c *nodeInfo) { c.version = peer.MaxVersion })
+func (s *streamLayer) recordHello(peer hello) {
+	s.nodeInfos.update(peer.ID, func(c *nodeInfo) { c.version, c.heartbeat = peer.MaxVersion, peer.Heartbeat })
 }
 
 // Dial implements raft.StreamLayer.
@@ -326,12 +330,14 @@ func (s *streamLayer) connect(ctx context.Context, addr string) (net.Conn, hello
 	if conn == nil {
 		return nil, hello{}, raft.ErrTransportShutdown
 	}
+	start := time.Now()
 	peer, err := s.sendHello(ctx, conn)
 	if err != nil {
 		conn.Close()
 		return nil, hello{}, fmt.Errorf("node at %s: %w", addr, err)
 	}
-	s.recordVersion(peer)
+	s.recordHello(peer)
+	s.nodeInfos.recordRoundTrip(peer.ID, time.Since(start))
 	return conn, peer, nil
 }
 
@@ -423,6 +429,7 @@ func (c *streamConn) Close() error {
 //	body:   node ID, cluster and refusal, each as 1 byte length and text
 //	        4 bytes: highest version of commands and snapshots that the node can read
 //	        1 byte: 1 if the node has state, otherwise 0
+//	        4 bytes, absent up to release 98301160: the node's heartbeat timeout in milliseconds
 //
 // Integers are big-endian. The header is the same in every protocol version, so that a node can
 // report a version that it does not support. Trailing data in the body is ignored, so that later
@@ -448,6 +455,8 @@ type hello struct {
 	MaxVersion uint32
 	// HasState reports whether the node is, or was, a member of any cluster.
 	HasState bool
+	// Heartbeat is that of the node's Preset, or 0 if it does not report it.
+	Heartbeat time.Duration
 }
 
 // encode returns the wire encoding of h. It truncates a refusal that is too long.
@@ -460,6 +469,9 @@ func (h hello) encode() []byte {
 	body = append(binary.BigEndian.AppendUint32(body, h.MaxVersion), 0)
 	if h.HasState {
 		body[len(body)-1] = 1
+	}
+	if h.Heartbeat != 0 {
+		body = binary.BigEndian.AppendUint32(body, uint32(h.Heartbeat.Milliseconds()))
 	}
 	head := append([]byte(helloMagic), helloProtocol)
 	return append(binary.BigEndian.AppendUint16(head, uint16(len(body))), body...)
@@ -509,6 +521,9 @@ func parseHello(body []byte) (hello, error) {
 		return hello{}, fmt.Errorf("truncated hello: %w", errHello)
 	}
 	h.MaxVersion, h.HasState = binary.BigEndian.Uint32(body), body[4] == 1
+	if rest := body[5:]; len(rest) >= 4 {
+		h.Heartbeat = time.Duration(binary.BigEndian.Uint32(rest)) * time.Millisecond
+	}
 	return h, h.validate()
 }
 
@@ -530,49 +545,6 @@ func validCluster(id string) error {
 		return nil
 	}
 	return ledger.ValidName("cluster", id)
-}
-
-// A nodeInfo holds what a Transport knows of another node.
-type nodeInfo struct {
-	// version is the highest format version that the node can read, as of the last connection.
-	version uint32
-	// lastContact is when the node last replied to a request that this node sent as leader. lastLog
-	// is the node's last log index at that time.
-	lastContact time.Time
-	lastLog     uint64
-}
-
-// nodeInfos maps node IDs to their nodeInfo.
-type nodeInfos struct {
-	mu   sync.Mutex
-	byID map[string]nodeInfo
-}
-
-func (c *nodeInfos) get(id string) nodeInfo {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.byID[id]
-}
-
-func (c *nodeInfos) update(id string, change func(*nodeInfo)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.byID == nil {
-		c.byID = map[string]nodeInfo{}
-	}
-	info := c.byID[id]
-	change(&info)
-	c.byID[id] = info
-}
-
-// recordReply records a follower's reply to AppendEntries. The reply's LastLog does not include the
-// entries of the request.
-func (c *nodeInfos) recordReply(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
-	last := resp.LastLog
-	if n := len(args.Entries); n > 0 && resp.Success {
-		last = args.Entries[n-1].Index
-	}
-	c.update(string(id), func(info *nodeInfo) { info.lastContact, info.lastLog = time.Now(), last })
 }
 
 var (

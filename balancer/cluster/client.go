@@ -197,9 +197,9 @@ func trimGRPC(message string) string {
 }
 
 const (
-	// leaderTimeout is how long AwaitLeader waits for a leader: an election takes half a second with
-	// the LAN preset, and some seconds with WAN.
-	leaderTimeout = 6 * time.Second
+	// leaderTimeout is how long AwaitLeader waits for a leader: an election takes about 3 s, and twice
+	// as long between continents, where reaching the winner takes 3 s more.
+	leaderTimeout = 10 * time.Second
 	// retryDelay is the delay between two attempts.
 	retryDelay = 100 * time.Millisecond
 )

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/raftstate"
 )
 
 // The owner is replaced when it is lost, resigns or cannot serve. It is never replaced merely
@@ -103,13 +105,19 @@ func (o *owners) graceLocked(last ownership, now time.Time) time.Duration {
 	if o.lostAt.IsZero() {
 		o.lostAt = now
 	}
-	// A new leader does not know the owner's round-trip time, so it estimates the latency from Raft's
-	// timing and from the other backends.
-	searchTimeout := max(findTimeout, 2*o.node.cfg.Preset.Heartbeat)
-	if last.backend == "" {
-		return max(o.lostAt.Add(reconnectTimeout).Sub(now), o.leaderSince.Add(searchTimeout).Sub(now))
+	// A new leader does not know the owner's round-trip time, so it estimates the latency from the
+	// other balancers and backends.
+	members, _ := o.node.store.Members() // none once the store is closed
+	roundTrip := max(o.ownerRoundTrip, minRoundTrip)
+	if !o.ownerSeen {
+		for _, m := range members {
+			roundTrip = max(roundTrip, m.RoundTrip)
+		}
 	}
-	roundTrip, deadline := max(o.ownerRoundTrip, minRoundTrip), o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip))
+	if last.backend == "" {
+		return max(o.lostAt.Add(reconnectTimeout).Sub(now), o.leaderSince.Add(rtt.Reconnect(findTimeout, roundTrip)).Sub(now))
+	}
+	deadline := o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip))
 	var witness *backendConn // the longest connection that still works
 	for _, l := range o.conns {
 		roundTrip = max(roundTrip, l.roundTrip)
@@ -124,10 +132,22 @@ func (o *owners) graceLocked(last ownership, now time.Time) time.Duration {
 	if !witness.since.Before(o.lostAt) {
 		wait = max(wait, witness.since.Add(rtt.Reconnect(rejoinTimeout, roundTrip)).Sub(now))
 	}
-	if !o.ownerSeen { // it may still be waiting for a leader that hangs
-		wait = max(wait, o.leaderSince.Add(rtt.Silence(silenceTimeout, roundTrip)+searchTimeout).Sub(now))
+	if o.ownerSeen {
+		return wait
 	}
-	return wait
+	search := rtt.Silence(silenceTimeout, roundTrip) + findTimeout // it may still be waiting for a leader that hangs
+	if isMachineSilent(last.backend, members, o.leaderSince) {
+		search = rtt.Reconnect(rejoinTimeout, roundTrip)
+	}
+	return max(wait, o.leaderSince.Add(search).Sub(now))
+}
+
+// isMachineSilent reports whether a backend runs on the machine of a balancer that has not replied
+// since the given time. The two have then most likely failed together.
+func isMachineSilent(backend string, members []raftstate.Member, since time.Time) bool {
+	return slices.ContainsFunc(members, func(m raftstate.Member) bool {
+		return !m.Self && m.LastContact.Before(since) && roster.MachineOf(backend, []string{m.ID}) == m.ID
+	})
 }
 
 // relieveLocked returns the successor of an owner that has resigned. An owner that keeps running is

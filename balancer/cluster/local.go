@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ type LocalConfig struct {
 	// Keys are the Destination's keys. They are not stored in Dir.
 	Keys   *i2p.Keys
 	Policy balancer.Policy
+	// Preset is the cluster's timing; LAN if zero, since the balancers share a process.
 	Preset raftstate.Preset
 	// LookEvery has the same meaning as in Config.
 	LookEvery time.Duration
@@ -60,6 +62,7 @@ func StartLocal(ctx context.Context, cfg LocalConfig) (*Local, error) {
 	if _, err := os.Stat(filepath.Join(cfg.Dir, ledger.SoloFile)); err == nil {
 		return nil, fmt.Errorf("%s is the directory of a standalone balancer (%s): use another one: %w", cfg.Dir, ledger.SoloFile, ErrExists)
 	}
+	cfg.Preset = cmp.Or(cfg.Preset, raftstate.LAN())
 	l := &Local{cfg: cfg, listeners: map[string]*memconn.Listener{}}
 	// Existing balancers start first: there is no leader before a majority runs.
 	for _, add := range []func(context.Context, string) error{l.startExisting, l.addNew} {

@@ -46,7 +46,7 @@ type Config struct {
 	Dial DialFunc
 	// Secret opens the Destination's keys. If nil, an operator has to unlock the Node.
 	Secret *keystore.Secret
-	// Preset is the cluster's timing, the same on all nodes; LAN if zero.
+	// Preset is the cluster's timing, the same on all nodes; WAN if zero.
 	Preset raftstate.Preset
 	// Policy supplies the values that the replicated policy does not set.
 	Policy balancer.Policy
@@ -70,6 +70,7 @@ type Config struct {
 func (c Config) withDefaults(info nodedir.Info) Config {
 	c.Logger = cmp.Or(c.Logger, slog.Default()).With("balancer", info.Name)
 	c.Listen = cmp.Or(c.Listen, info.Address)
+	c.Preset = cmp.Or(c.Preset, raftstate.WAN())
 	if c.Dial == nil {
 		c.Dial = dialTCP
 	}
@@ -285,8 +286,14 @@ func (n *Node) cleanUpFailedStart() {
 	}
 }
 
-// stepDownTimeout is how long a leader may take to hand over the leadership.
-const stepDownTimeout = 2 * time.Second
+// stepDownTimeout is how long a leader may take to hand over the leadership. That takes up to eight
+// round trips, if the successor has to connect to the voters first.
+const stepDownTimeout = 5 * time.Second
+
+// commitTimeout limits a commit that the leader makes of its own accord. It allows for a disk whose
+// fsync takes seconds, since a retry would only queue behind the first attempt. Raft aborts a commit
+// sooner if the majority is lost.
+const commitTimeout = 30 * time.Second
 
 // Close stops the balancer. A leader first transfers the leadership, so that the frontends attach
 // to the next one. The error comes from closing the state.

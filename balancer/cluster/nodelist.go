@@ -135,7 +135,7 @@ func (l *nodeList) wakeUp() {
 // refresh compiles and publishes the list, and commits the entries that have changed. While a
 // balancer cannot read a state with a node list, they stay in memory.
 func (l *nodeList) refresh(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	if err := l.node.catchUp(ctx); err != nil {
 		return err

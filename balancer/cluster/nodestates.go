@@ -23,6 +23,7 @@ const detachTimeout = 10 * time.Second
 // ledger.NodeID.Destination is, so the first Destination has the zero hash.
 type survey struct {
 	now      time.Time
+	preset   raftstate.Preset
 	state    *ledger.State
 	members  []raftstate.Member
 	statuses map[i2p.Hash]*controlpb.Status // empty unless this balancer leads
@@ -33,7 +34,7 @@ type survey struct {
 // set, the list has only the state of this balancer.
 func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []ledger.Node) {
 	n := l.node
-	s := &survey{now: time.Now(), state: n.store.State(), statuses: map[i2p.Hash]*controlpb.Status{}, digests: map[i2p.Hash][]string{}}
+	s := &survey{now: time.Now(), preset: n.cfg.Preset, state: n.store.State(), statuses: map[i2p.Hash]*controlpb.Status{}, digests: map[i2p.Hash][]string{}}
 	s.members, _ = n.store.Members() // none once the store is closed
 	list = &nodepb.NodeList{Source: n.info.Name, Leader: n.store.Leader().ID, Replicated: s.state.Version >= ledger.NodesVersion}
 	for _, scope := range append([]i2p.Hash{{}}, s.state.Added()...) {
@@ -196,6 +197,10 @@ func (s *survey) describe(entry ledger.Node) *nodepb.Node {
 	case ledger.RoleBalancer:
 		member := s.member(entry.Name)
 		m.Address, m.Voter = member.Addr, member.Voter
+		m.HeartbeatMs = uint32(member.Heartbeat.Milliseconds())
+		if member.RoundTrip > s.preset.MaxRoundTrip() {
+			m.ExcessRoundTripMs = uint32(member.RoundTrip.Round(10 * time.Millisecond).Milliseconds())
+		}
 	case ledger.RoleFrontend:
 		f, stored := s.state.Frontends[entry.Name]
 		inService := entry.OwnRouter && !stored // the state has an Onelease router only while it is drained

@@ -184,7 +184,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	o.decideMu.Lock()
 	defer o.decideMu.Unlock()
 	n := o.node
-	ctx, cancel := context.WithTimeout(o.dest.ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(o.dest.ctx, commitTimeout)
 	defer cancel()
 	if err := n.catchUp(ctx); err != nil {
 		return err

@@ -41,7 +41,7 @@ Exit codes: 0 stopped by a signal; 1 failure, such as a state of a newer version
 const balancerExample = `  onelease balancer --dir /var/lib/onelease/b1
   onelease balancer --dir /var/lib/onelease/b1 --passphrase-file /etc/onelease/passphrase
   onelease balancer --dir /var/lib/onelease/b1 --passphrase-fd 3 3< <(pass show onelease)
-  onelease balancer --dir /var/lib/onelease/b1 --listen 0.0.0.0:7660 --preset wan
+  onelease balancer --dir /var/lib/onelease/b1 --listen 0.0.0.0:7660
   onelease balancer --config /etc/onelease/balancer.toml`
 
 func balancerCommand() *cobra.Command {
@@ -113,10 +113,10 @@ func (f *balancerFlags) config(cmd *cobra.Command, file *balancerFile) (cfg clus
 }
 
 func presetOf(cmd *cobra.Command, name string) (raftstate.Preset, error) {
-	if name == "wan" {
-		return raftstate.WAN(), nil
+	if name == "lan" {
+		return raftstate.LAN(), nil
 	}
-	return raftstate.LAN(), oneOf(cmd, "preset", name, "lan", "wan")
+	return raftstate.WAN(), oneOf(cmd, "preset", name, "lan", "wan")
 }
 
 // balancerSecret returns the secret that decrypts the balancer's keys, or nil if the balancer is to
@@ -162,7 +162,7 @@ func runBalancer(ctx context.Context, node *cluster.Node, log *slog.Logger) erro
 type balancerFile struct {
 	Dir            string `toml:"dir" value:"directory" example:"/var/lib/onelease/b1" shown:"yes" comment:"the balancer's directory, from onelease cluster init or join"`
 	Listen         string `toml:"listen" value:"host:port" example:"0.0.0.0:7660" comment:"host:port to listen on, if not the advertised address"`
-	Preset         string `toml:"preset" default:"lan" comment:"Raft timing, the same on all balancers: lan or wan"`
+	Preset         string `toml:"preset" default:"wan" comment:"Raft timing, the same on all balancers: wan for any distance, or lan"`
 	MaxFormat      uint32 `toml:"max-format" value:"format" example:"1" comment:"newest state format to allow, so that a downgrade stays possible"`
 	PassphraseFile string `toml:"passphrase-file" flag:"-" value:"file" example:"/etc/onelease/passphrase" comment:"file with the passphrase of the keys; mode 0600"`
 	IdentityFile   string `toml:"identity-file" flag:"-" value:"file" example:"/etc/onelease/identity" comment:"file with an age identity, instead of a passphrase"`
@@ -170,7 +170,7 @@ type balancerFile struct {
 }
 
 // newBalancerFile returns the default settings.
-func newBalancerFile() *balancerFile { return &balancerFile{Preset: "lan"} }
+func newBalancerFile() *balancerFile { return &balancerFile{Preset: "wan"} }
 
 // check returns the first configuration error that can be detected without the network.
 func (f *balancerFile) check() error {

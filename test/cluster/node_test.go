@@ -47,7 +47,7 @@ func runNode() int {
 		return exitCode(err)
 	}
 	node, err := cluster.Start(cluster.Config{
-		Dir: cfg.Dir, Secret: secret, Policy: policy,
+		Dir: cfg.Dir, Secret: secret, Policy: policy, Preset: raftstate.LAN(),
 		Now:    func() time.Time { return time.Now().Add(cfg.ClockOffset) },
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})

@@ -27,7 +27,7 @@ import (
 )
 
 // An election is a cluster without routers, whose backends only compete for the ownership. Its
-// machines are 2 ms apart, and it has the default Raft timing.
+// machines are 2 ms apart, and it has the short Raft timing.
 type election struct {
 	*ct.Cluster
 	t            *testing.T

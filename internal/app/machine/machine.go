@@ -46,6 +46,7 @@ type Config struct {
 	Token func() (*pki.Token, error)
 	// Secret, if set, encrypts the keys that the machine stores.
 	Secret *keystore.Secret
+	// Preset is as in cluster.Config.
 	Preset raftstate.Preset
 	// Sites are the configured sites. The first one becomes a new cluster's first Destination.
 	Sites []Site

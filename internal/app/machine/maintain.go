@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -26,7 +27,9 @@ const (
 	// maintainInterval is the interval between two rounds of maintain.
 	maintainInterval = time.Second
 	// requestTimeout limits one round's requests to the leader.
-	requestTimeout = 5 * time.Second
+	requestTimeout = 15 * time.Second
+	// pollTimeout limits a request for the leader's status.
+	pollTimeout = 5 * time.Second
 	// revocationDelay is how long after a member's removal a new certificate of that name would
 	// still be refused, since certificates are dated in whole seconds.
 	revocationDelay = time.Second
@@ -161,17 +164,24 @@ func (m *Machine) pollLeader(ctx context.Context) {
 			}
 			connAddr = addr
 		}
+		var polls sync.WaitGroup // concurrent, so that a leader that hangs costs one timeout
 		for _, b := range m.runningBackends() {
-			var reply *controlpb.Status
-			if conn != nil {
-				requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-				reply, _ = conn.Control.GetStatus(requestCtx, &controlpb.StatusRequest{Destination: b.dest.Base32()})
-				cancel()
-			}
-			if !reply.GetLeader() {
-				reply = nil
-			}
-			b.leader.Store(reply)
+			polls.Go(func() { b.leader.Store(b.askLeader(ctx, conn)) })
 		}
+		polls.Wait()
 	}
+}
+
+// askLeader returns the leader's status of the site, or nil. conn may be nil.
+func (b *Backend) askLeader(ctx context.Context, conn *cluster.Conn) *controlpb.Status {
+	if conn == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	reply, _ := conn.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: b.dest.Base32()})
+	if !reply.GetLeader() {
+		return nil
+	}
+	return reply
 }

@@ -30,7 +30,7 @@ type ClusterSettings struct {
 	Join           string `toml:"join" value:"file" example:"/etc/onelease/token" comment:"with cluster: file with a token for the role node; read at the first start only"`
 	Name           string `toml:"name" example:"east" comment:"with cluster: name of this machine; by default a random one"`
 	Listen         string `toml:"listen" value:"host:port" example:"0.0.0.0:7660" comment:"with cluster: host:port to listen on, if not that of cluster"`
-	Preset         string `toml:"preset" example:"wan" comment:"with cluster: Raft timing, the same on all machines: lan (the default) or wan"`
+	Preset         string `toml:"preset" example:"lan" comment:"with cluster: Raft timing, the same on all machines: wan (the default) for any distance, or lan"`
 	PassphraseFile string `toml:"passphrase-file" value:"file" example:"/etc/onelease/passphrase" comment:"with cluster: file with a passphrase that encrypts the stored keys; mode 0600"`
 }
 
@@ -123,11 +123,11 @@ func (c *ClusterSettings) readToken() (*pki.Token, error) {
 func (p *Process) startMachine() (err error) {
 	c := &p.cfg
 	config := machine.Config{
-		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Preset: raftstate.LAN(), Logger: p.log,
+		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Logger: p.log,
 		Sites: c.machineSites(p.sites), Routers: c.routerNames(), OwnRouters: len(c.OwnRouters) > 0,
 	}
-	if c.Preset == "wan" {
-		config.Preset = raftstate.WAN()
+	if c.Preset == "lan" {
+		config.Preset = raftstate.LAN()
 	}
 	if c.Join != "" {
 		config.Token = c.readToken

@@ -34,6 +34,7 @@ func addNodes(snap *admin.Snapshot, list *nodepb.NodeList, now time.Time) *Overv
 	l := newNodeList(list)
 	o := l.overview(now)
 	snap.Advise("majority", o.Leader != "", "balancer "+o.Leader+" leads", "no majority of the voters can be reached: "+expiryText(list, now))
+	l.checkPreset(snap)
 	if l.hasStates() {
 		l.checkBalancers(snap)
 		l.checkVoters(snap, o)

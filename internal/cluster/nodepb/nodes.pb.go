@@ -464,9 +464,13 @@ type Node struct {
 	Publishes     bool       `protobuf:"varint,14,opt,name=publishes,proto3" json:"publishes,omitempty"` // the frontend's router is meant to publish the LeaseSet
 	// Backends of one Destination have the same number if they report the same digest, and 0 if they
 	// report none. The digest itself stays at the leader, since settings may contain secrets.
-	Settings      uint32 `protobuf:"varint,15,opt,name=settings,proto3" json:"settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Settings    uint32 `protobuf:"varint,15,opt,name=settings,proto3" json:"settings,omitempty"`
+	HeartbeatMs uint32 `protobuf:"varint,16,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"` // of a balancer's Raft timing; 0 if unknown
+	// The round trip from the list's source to a balancer. It is set only if it is too long for the
+	// source's Raft timing.
+	ExcessRoundTripMs uint32 `protobuf:"varint,17,opt,name=excess_round_trip_ms,json=excessRoundTripMs,proto3" json:"excess_round_trip_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -600,6 +604,20 @@ func (x *Node) GetPublishes() bool {
 func (x *Node) GetSettings() uint32 {
 	if x != nil {
 		return x.Settings
+	}
+	return 0
+}
+
+func (x *Node) GetHeartbeatMs() uint32 {
+	if x != nil {
+		return x.HeartbeatMs
+	}
+	return 0
+}
+
+func (x *Node) GetExcessRoundTripMs() uint32 {
+	if x != nil {
+		return x.ExcessRoundTripMs
 	}
 	return 0
 }
@@ -812,7 +830,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"replicated\x124\n" +
 	"\arouters\x18\x04 \x01(\x0e2\x1a.onelease.nodes.v1.RoutersR\arouters\x12-\n" +
 	"\x05nodes\x18\x05 \x03(\v2\x17.onelease.nodes.v1.NodeR\x05nodes\x12B\n" +
-	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\"\xe8\x03\n" +
+	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\"\xbc\x04\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -830,7 +848,9 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aproblem\x18\f \x01(\tR\aproblem\x12\x16\n" +
 	"\x06serves\x18\r \x01(\bR\x06serves\x12\x1c\n" +
 	"\tpublishes\x18\x0e \x01(\bR\tpublishes\x12\x1a\n" +
-	"\bsettings\x18\x0f \x01(\rR\bsettings\"8\n" +
+	"\bsettings\x18\x0f \x01(\rR\bsettings\x12!\n" +
+	"\fheartbeat_ms\x18\x10 \x01(\rR\vheartbeatMs\x12/\n" +
+	"\x14excess_round_trip_ms\x18\x11 \x01(\rR\x11excessRoundTripMs\"8\n" +
 	"\x05State\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +

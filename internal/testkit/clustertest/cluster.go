@@ -83,6 +83,7 @@ type Cluster struct {
 	stopping sync.WaitGroup
 
 	maxVersions sync.Map // balancer name to uint32; see LimitVersion
+	presets     sync.Map // balancer name to raftstate.Preset; see SetPreset
 }
 
 // New starts a cluster with the given number of balancers. The log of all nodes is printed if the
@@ -135,6 +136,9 @@ func (c *Cluster) configureBalancer(name string, config *cluster.Config) {
 	if version, ok := c.maxVersions.Load(name); ok {
 		config.MaxVersion = version.(uint32)
 	}
+	if preset, ok := c.presets.Load(name); ok {
+		config.Preset = preset.(raftstate.Preset)
+	}
 	config.Dial = c.boot(name, func() { c.Node(name).Kill() })
 	c.start[name] = func() { Check(c.Local.Restart(name)) }
 }
@@ -186,6 +190,10 @@ func (c *Cluster) Revive(name string) {
 // does not affect the monotonic clock, so the step takes effect only when the balancer next becomes
 // the leader.
 func (c *Cluster) SetClock(name string, offset time.Duration) { c.clocks.Store(name, offset) }
+
+// SetPreset sets the Raft timing that a balancer has from its next start. The zero Preset is the
+// default of a balancer.
+func (c *Cluster) SetPreset(name string, preset raftstate.Preset) { c.presets.Store(name, preset) }
 
 // Dir returns the directory of a frontend or backend. The first call joins the node to the cluster.
 func (c *Cluster) Dir(role pki.Role, name string) string {

@@ -3,9 +3,12 @@ package clustertest
 import (
 	"cmp"
 	"context"
+	"math"
+	"math/rand/v2"
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -17,6 +20,8 @@ import (
 type LAN struct {
 	// RoundTrip, if set, returns the round-trip time between two machines.
 	RoundTrip func(a, b string) time.Duration
+
+	loss atomic.Uint64 // see SetLoss, as math.Float64bits
 
 	mu        sync.Mutex
 	listeners map[string]func(context.Context) (net.Conn, error)
@@ -83,6 +88,24 @@ func (n *LAN) Cut(machine string) {
 	delete(n.conns, machine)
 }
 
+// SetLoss makes the network lose that share of all segments.
+func (n *LAN) SetLoss(share float64) { n.loss.Store(math.Float64bits(share)) }
+
+// lossDelay returns how long TCP takes to repair the losses of one segment. Its timeout starts at
+// the given value, and doubles with each loss.
+func (n *LAN) lossDelay(timeout time.Duration) (delay time.Duration) {
+	for loss := math.Float64frombits(n.loss.Load()); rand.Float64() < loss; timeout *= 2 {
+		delay += timeout
+	}
+	return delay
+}
+
+// Linux's first retransmission timeouts: for a SYN, and for data in addition to the round trip.
+const (
+	synTimeout  = time.Second
+	dataTimeout = 200 * time.Millisecond
+)
+
 // retransmitInterval is how often delivery of stalled data is retried.
 const retransmitInterval = 500 * time.Millisecond
 
@@ -93,7 +116,8 @@ func (n *LAN) Dial(ctx context.Context, from, address string) (net.Conn, error) 
 	if n.RoundTrip != nil {
 		roundTrip = n.RoundTrip(from, to)
 	}
-	for retry.Sleep(ctx, roundTrip) && !n.Connected(from, to) {
+	latency := func() time.Duration { return roundTrip/2 + n.lossDelay(roundTrip+dataTimeout) }
+	for retry.Sleep(ctx, roundTrip+n.lossDelay(synTimeout)+n.lossDelay(synTimeout)) && !n.Connected(from, to) {
 		retry.Sleep(ctx, retransmitInterval)
 	}
 	n.mu.Lock()
@@ -107,8 +131,8 @@ func (n *LAN) Dial(ctx context.Context, from, address string) (net.Conn, error) 
 		return nil, err
 	}
 	client, near := memconn.Pair(address)
-	go relay(near, far, roundTrip/2, func() bool { return n.passes(from, to) })
-	go relay(far, near, roundTrip/2, func() bool { return n.passes(to, from) })
+	go relay(near, far, latency, func() bool { return n.passes(from, to) })
+	go relay(far, near, latency, func() bool { return n.passes(to, from) })
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns == nil {

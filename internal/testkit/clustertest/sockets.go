@@ -38,14 +38,15 @@ func (s *Sockets) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) 
 	if err := ln.(*memconn.Listener).Hand(ctx, addressed{server, netip.AddrPortFrom(from, 1)}); err != nil {
 		return nil, err
 	}
-	go relay(near, far, latency, nil)
-	go relay(far, near, latency, nil)
+	constant := func() time.Duration { return latency }
+	go relay(near, far, constant, nil)
+	go relay(far, near, constant, nil)
 	return addressed{client, to}, nil
 }
 
 // relay copies data with the given latency, and stalls while passes returns false. It closes the
 // connections when the copy finishes.
-func relay(from, to net.Conn, latency time.Duration, passes func() bool) {
+func relay(from, to net.Conn, latency func() time.Duration, passes func() bool) {
 	stall := func() {
 		for passes != nil && !passes() {
 			time.Sleep(retransmitInterval)
@@ -70,7 +71,7 @@ func relay(from, to net.Conn, latency time.Duration, passes func() bool) {
 	}()
 	b := make([]byte, 2048)
 	for n, err := from.Read(b); err == nil; n, err = from.Read(b) {
-		inFlight <- segment{time.Now().Add(latency), bytes.Clone(b[:n])}
+		inFlight <- segment{time.Now().Add(latency()), bytes.Clone(b[:n])}
 	}
 }
 

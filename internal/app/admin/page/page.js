@@ -117,7 +117,7 @@ const siteColumns = [
 ];
 
 // These checks of a process are about its cluster, and so concern each of its sites.
-const clusterChecks = ["majority", "balancers", "locked", "voters", "machines", "sites", "settings", "destinations", "tolerance"];
+const clusterChecks = ["majority", "balancers", "locked", "voters", "preset", "machines", "sites", "settings", "destinations", "tolerance"];
 
 // chooseSite lists the sites of a process that has several, and narrows the report to one: that in the
 // page's address, or else one that is not ready, or else the first.

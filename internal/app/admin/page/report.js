@@ -87,6 +87,7 @@ const phrases = {
   settings: "the machines have different service settings", share: "it is not attached to the owner", signing: "it cannot sign",
   sites: "the machines serve different sites", takeover: "it could not take over", tunnels: "there are no tunnels",
   voters: "the cluster has only two voters",
+  preset: "the preset does not suit the machines",
 };
 
 // problemOf is a check that fails as a clause, and why it does or what to do.
