@@ -319,6 +319,9 @@ type path struct {
 	startup bool      // a startup tunnel, used only to build others
 	manual  bool      // built by Pool.Build; fills no slot
 	dead    bool
+	// disconnected means that the tunnel is known to be gone, because its neighbour is.
+	disconnected bool
+	keptAliveAt  time.Time // for a retired inbound tunnel: when it last got a message from us
 
 	rtt             rtt.Estimator // round-trip times of the tunnel's tests
 	testPassed      bool          // a test came back during the current round
@@ -350,8 +353,11 @@ func (p *path) fillsSlot(now time.Time) bool {
 
 // dropAt returns when the tunnel stops accepting messages.
 func (p *path) dropAt() time.Time {
-	if p.listed {
+	switch {
+	case p.listed:
 		return p.expires.Add(linger)
+	case p.startup:
+		return p.requestedAt.Add(startupLifetime)
 	}
 	return p.expires
 }

@@ -119,6 +119,9 @@ func (p *Pool) scheduleLocked(now time.Time, pending int, wakeAt func(time.Time)
 		return
 	}
 	for range min(missing, mimic.AtOnce, 2*s.quantity-len(s.buildStarts)) {
+		if !p.takeBuildLocked(s, now, wakeAt) {
+			return
+		}
 		s.lastTick, s.buildStarts = tick, append(s.buildStarts, now)
 		p.t.running.Go(func() {
 			// The neighbour must not see a fixed delay between our connection and the request.

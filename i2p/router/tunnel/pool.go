@@ -32,6 +32,10 @@ const (
 	// whose clocks are behind. Its hops keep it for a minute.
 	linger = 45 * time.Second
 
+	// startupLifetime is how long a startup tunnel is kept. It is never tested, so its hop would delete
+	// it unnoticed after hopIdleTimeout.
+	startupLifetime = hopIdleTimeout - 10*time.Second
+
 	// After a failure, the next builds wait for about minRetryDelay, with jitter. The delay doubles
 	// with each consecutive failure, up to maxRetryDelay.
 	minRetryDelay = 200 * time.Millisecond
@@ -109,7 +113,9 @@ type Pool struct {
 	byKey         map[uint64]*path // the outbound tunnels that Outbound has returned
 	// retired holds inbound tunnels that were declared dead. They keep receiving until they expire,
 	// since they may still work and peers still have their leases.
-	retired           []*path
+	retired []*path
+	// lastResort holds the outbound tunnels that were declared dead after the last one was built.
+	lastResort        []*path
 	buildRTT, testRTT rtt.Estimator
 	directed          chan struct{} // nil unless the pool waits for offers; closed when it stops waiting
 	avoid             []i2p.Hash
@@ -127,9 +133,10 @@ type side struct {
 	pendingHops [][]Hop     // hops of the builds in progress
 	buildStarts []time.Time // start times of the builds in progress
 	failures    int         // consecutive failed builds
-	retryAt     time.Time   // no build starts before this
-	lastTick    time.Time   // the last tick at which builds started
-	hadListed   bool        // the side has had a listed tunnel
+	budget      budget
+	retryAt     time.Time // no build starts before this
+	lastTick    time.Time // the last tick at which builds started
+	hadListed   bool      // the side has had a listed tunnel
 }
 
 // NewPool starts building a pool's tunnels.
@@ -192,6 +199,7 @@ func (p *Pool) Close() {
 		}
 		s.paths = nil
 	}
+	p.lastResort = nil
 	p.expireRetiredLocked(time.Now())
 }
 
@@ -216,6 +224,14 @@ func (p *Pool) pathsLocked(inbound bool) []*path {
 		return slices.Concat(p.listed.paths, p.inbound.paths, p.reserve.paths)
 	}
 	return p.outbound.paths
+}
+
+// allPathsLocked is like pathsLocked, but includes the tunnels that are reserved for publication.
+func (p *Pool) allPathsLocked(inbound bool) []*path {
+	if inbound {
+		return p.pathsLocked(true)
+	}
+	return slices.Concat(p.outbound.paths, p.stores.paths)
 }
 
 func (p *Pool) wake() {
@@ -271,6 +287,9 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			wakeAt(path.renewAt)
 			wakeAt(path.vacantAt)
 			wakeAt(path.expires.Add(-expiryMargin))
+			if path.startup {
+				wakeAt(path.dropAt().Add(time.Millisecond - lastUseMargin)) // it is replaced once it is unusable
+			}
 			if path.fillsSlot(now) {
 				alive++
 			}
@@ -317,6 +336,9 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 			}
 		}
 		for ; missing > 0 && len(s.buildStarts) < 2*quantity; missing-- {
+			if !p.takeBuildLocked(s, now, wakeAt) {
+				break
+			}
 			s.buildStarts = append(s.buildStarts, now)
 			wakeAt(now.Add(wait))
 			p.t.running.Go(func() { p.attempt(s, now, time.Time{}, startup) })
@@ -348,6 +370,7 @@ func (p *Pool) attempt(s *side, started, tick time.Time, startup bool) {
 	defer p.mu.Unlock()
 	defer p.wake()
 	s.buildStarts = slices.Delete(s.buildStarts, slices.Index(s.buildStarts, started), slices.Index(s.buildStarts, started)+1)
+	s.budget.settle(err)
 	if err != nil {
 		if !started.Before(s.retryAt) { // builds that failed together count once
 			wait := min(minRetryDelay<<min(s.failures, 10), maxRetryDelay)
@@ -440,7 +463,7 @@ func (p *Pool) choose(s *side, length int, offered []i2p.Hash) ([]Hop, error) {
 	p.mu.Lock()
 	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || p.supplying && s != &p.outbound, offered, p.avoid
 	tunnels := slices.Clone(s.pendingHops)
-	for _, path := range p.pathsLocked(s.inbound) {
+	for _, path := range p.allPathsLocked(s.inbound) {
 		tunnels = append(tunnels, path.hops)
 	}
 	r.Tunnels = len(tunnels)
@@ -507,12 +530,16 @@ func (p *Pool) addLocked(s *side, path *path) {
 	}
 	path.dead = p.t.cfg.Edge != nil && !path.startup && slices.ContainsFunc(p.avoid, path.hasHop) // see Direct
 	s.paths = append(s.paths, path)
+	if s == &p.outbound && !path.dead {
+		p.lastResort = nil
+	}
 	p.leasesChanged = p.leasesChanged || s.listed || p.supplying && s.inbound
 }
 
 // removeLocked takes a tunnel out of use; the caller removes it from its side.
 func (p *Pool) removeLocked(path *path) {
 	if path.in != nil {
+		path.keptAliveAt = time.Now()
 		p.retired = append(p.retired, path)
 		p.leasesChanged = p.leasesChanged || path.dead && (p.supplying || path.isListed(time.Now()))
 		return
@@ -625,13 +652,16 @@ func (p *Pool) companion(inbound bool, hops []Hop) (*path, error) {
 func (p *Pool) onPeerLost(peer i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.t.cfg.Edge != nil { // the failures were caused by the edge
+		p.resetRetriesLocked()
+	}
+	for _, path := range slices.Concat(p.retired, p.lastResort) {
+		path.disconnected = path.disconnected || path.neighbour().Router == peer
+	}
 	for _, s := range p.sides() {
-		if p.t.cfg.Edge != nil { // the failures were caused by the edge
-			s.failures, s.retryAt = 0, time.Time{}
-		}
 		for _, path := range s.paths {
 			if path.neighbour().Router == peer {
-				path.dead = true
+				path.dead, path.disconnected = true, true
 				s.retryAt = time.Time{}
 			} else if path.hasHop(peer) {
 				p.Doubt()
@@ -653,17 +683,20 @@ func (p *Pool) Inbound() *Inbound {
 // there is none. A key keeps its tunnel as long as the tunnel lasts, so that messages stay in
 // order. If possible, the tunnel does not end at a router in avoid, which should contain the target
 // gateway: if i2pd is both the endpoint and the gateway, it often delays the end of a message until
-// more data arrives.
+// more data arrives. While Tunnels returns no outbound tunnel, Outbound may return one that has
+// failed its tests.
 func (p *Pool) Outbound(key uint64, avoid ...i2p.Hash) *Outbound {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	fits := func(path *path) bool { return !slices.Contains(avoid, path.end().Router) }
 	path := p.byKey[key]
 	if path == nil || path.dead || time.Until(path.expires) < lastUseMargin || !fits(path) {
-		if path = p.pickOutboundLocked(fits); path == nil {
+		path = p.pickOutboundLocked(fits)
+		if path != nil {
+			p.byKey[key] = path
+		} else if path = p.lastResortLocked(key); path == nil {
 			return nil
 		}
-		p.byKey[key] = path
 	}
 	return path.out
 }

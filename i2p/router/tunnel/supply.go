@@ -68,7 +68,7 @@ func (p *Pool) SetSupplying(on bool) {
 }
 
 // Order replaces the orders of a supplying pool. A tunnel whose order is omitted is no longer
-// tested or reported, but receives messages until it expires.
+// reported, but receives messages until it expires.
 func (p *Pool) Order(orders []Order) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,12 +152,18 @@ func (p *Pool) supplyLocked(now time.Time, wakeAt func(time.Time)) {
 		}
 		if start := o.lastStart.Add(interval); now.Before(start) {
 			wakeAt(start)
-		} else if p.canBuildLocked(&p.listed) { // otherwise a new tunnel wakes the pool
-			o.lastStart = now
-			o.building++
-			wakeAt(now.Add(minOrderInterval))
-			p.t.running.Go(func() { p.fill(o) })
+			continue
 		}
+		if !p.canBuildLocked(&p.listed) { // a new tunnel wakes the pool
+			return
+		}
+		if !p.takeBuildLocked(&p.listed, now, wakeAt) {
+			return
+		}
+		o.lastStart = now
+		o.building++
+		wakeAt(now.Add(minOrderInterval))
+		p.t.running.Go(func() { p.fill(o) })
 	}
 }
 
@@ -168,6 +174,7 @@ func (p *Pool) fill(o *order) {
 	defer p.mu.Unlock()
 	defer p.wake()
 	o.building--
+	p.listed.budget.settle(err)
 	switch s := &p.listed; {
 	case errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed):
 	case err != nil:

@@ -25,6 +25,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -122,6 +123,8 @@ type Tunnels struct {
 	pacer      pacer        // paces build requests to Config.Edge
 	replays    replayFilter // filters replayed tunnel messages; see admit
 	drops      dropCounters
+	outage     outage
+	testsSent  atomic.Uint64
 	ctx        context.Context // canceled by Close
 	close      context.CancelFunc
 	running    sync.WaitGroup
@@ -181,11 +184,16 @@ type Stats struct {
 	TransitLoad float64
 	// Drops counts the dropped messages since New.
 	Drops Drops
+	// Tests counts the tunnel tests that were sent since New.
+	Tests uint64
 }
 
 // Stats returns a snapshot.
 func (t *Tunnels) Stats() Stats {
-	return Stats{Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.utilisation(t.transits.cfg.Bandwidth), Drops: t.drops.load()}
+	return Stats{
+		Transit: int(t.transits.count.Load()), TransitLoad: t.transits.load.utilisation(t.transits.cfg.Bandwidth),
+		Drops: t.drops.load(), Tests: t.testsSent.Load(),
+	}
 }
 
 // Close closes all pools, and waits for their goroutines.

@@ -7,6 +7,7 @@ import (
 	mrand "math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/i2np"
@@ -53,57 +54,92 @@ func (p *Pool) watch() {
 	}
 }
 
-// runTestRound runs one round of tunnel tests. Each test sends a message to this router, out
-// through one tunnel and back through another. A tunnel that fails is tested once more, with a
-// partner that passed if there is one, and is declared dead if it fails again. Any valid message on
-// an inbound tunnel counts as a pass.
+// A round is one round of tunnel tests. Each test sends a message to this router, out through one
+// tunnel and back through another. A tunnel that fails is tested once more, with a partner that
+// passed if there is one, and is declared dead if it fails again. Any valid message on an inbound
+// tunnel counts as a pass.
+type round struct {
+	start     time.Time
+	ins, outs []*path // outs carry traffic
+	senders   []*path // outs, and the tunnels that are reserved for publication
+}
+
 func (p *Pool) runTestRound() {
-	p.mu.Lock()
-	ins, outs := p.usableLocked(true, testable), p.usableLocked(false, testable)
-	stores := usableAmong(p.stores.paths, testable)
-	for _, path := range slices.Concat(ins, outs, stores) {
-		if path.testPassed = false; path.in != nil {
-			path.in.received.Store(0)
-		}
+	r := p.startRound()
+	p.keepPromises()
+	tested := map[*path]bool{}
+	p.testPairs(append(pairTunnels(r.ins, r.outs, tested), pairTunnels(r.senders, r.ins, tested)...))
+	if p.excusedSince(r.start) {
+		return
 	}
-	p.mu.Unlock()
-	mrand.Shuffle(len(ins), func(i, j int) { ins[i], ins[j] = ins[j], ins[i] })
-	mrand.Shuffle(len(outs), func(i, j int) { outs[i], outs[j] = outs[j], outs[i] })
-	start, tested := time.Now(), map[*path]bool{}
-	p.testPairs(append(pairTunnels(ins, outs, tested), pairTunnels(slices.Concat(outs, stores), ins, tested)...))
-
-	retests := map[*path]pair{}
-	p.mu.Lock()
-	for tunnel := range tested {
-		if tunnel.carriedTrafficLocked() && !newlyCongestedLocked(tunnel, outs) {
-			continue
-		}
-		partners := ins
-		if tunnel.in != nil {
-			partners = outs
-		}
-		// The tunnel had a partner in the first test, so pairTunnels finds one again.
-		retests[tunnel] = pairTunnels([]*path{tunnel}, sortPartnersLocked(partners), map[*path]bool{})[0]
+	retests := p.chooseRetests(r, tested)
+	sent := p.testPairs(slices.Collect(maps.Values(retests)))
+	if !sent || p.excusedSince(r.start) {
+		return
 	}
-	p.mu.Unlock()
-	p.testPairs(slices.Collect(maps.Values(retests)))
-
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for path, pair := range retests {
-		congested := !pair.in.testPassed && float64(pair.in.in.received.Load()) > busyRate*time.Since(start).Seconds()
-		switch {
-		case newlyCongestedLocked(path, outs) && !muchSlowerLocked(pair.in, ins):
-			p.demoteLocked(path)
-		case path.carriedTrafficLocked() || path.dead || p.ctx.Err() != nil:
-		case congested && path.congestedRounds < maxCongestedRounds:
-			path.congestedRounds++
-		default:
-			path.dead = true
-			p.t.cfg.Router.Built(path.hops, 0, -1, ErrDied)
-			p.t.log.Debug("tunnel failed its tests", "inbound", path.in != nil, "hops", path.routers())
-			p.wake()
+		p.judgeLocked(r, path, pair)
+	}
+}
+
+func (p *Pool) startRound() round {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := round{start: time.Now(), ins: p.usableLocked(true, testable), outs: p.usableLocked(false, testable)}
+	mrand.Shuffle(len(r.ins), func(i, j int) { r.ins[i], r.ins[j] = r.ins[j], r.ins[i] })
+	mrand.Shuffle(len(r.outs), func(i, j int) { r.outs[i], r.outs[j] = r.outs[j], r.outs[i] })
+	r.senders = slices.Concat(r.outs, usableAmong(p.stores.paths, testable))
+	for _, path := range r.ins {
+		path.testPassed = false
+		path.in.received.Store(0)
+	}
+	for _, path := range r.senders {
+		path.testPassed = false
+	}
+	return r
+}
+
+// chooseRetests returns a second test for each tested tunnel that failed or appears congested.
+func (p *Pool) chooseRetests(r round, tested map[*path]bool) map[*path]pair {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	retests := map[*path]pair{}
+	for tunnel := range tested {
+		if tunnel.carriedTrafficLocked() && !newlyCongestedLocked(tunnel, r.outs) {
+			continue
 		}
+		partners := r.ins
+		if tunnel.in != nil {
+			partners = r.senders
+		}
+		for _, pair := range pairTunnels([]*path{tunnel}, sortPartnersLocked(partners), map[*path]bool{}) {
+			retests[tunnel] = pair
+		}
+	}
+	return retests
+}
+
+// judgeLocked acts on the result of a tunnel's second test.
+func (p *Pool) judgeLocked(r round, tunnel *path, retest pair) {
+	busy := float64(retest.in.in.received.Load()) > busyRate*time.Since(r.start).Seconds()
+	congested := busy && !retest.in.testPassed
+	switch {
+	case tunnel.dead || p.ctx.Err() != nil:
+	case newlyCongestedLocked(tunnel, r.outs) && !muchSlowerLocked(retest.in, r.ins):
+		p.demoteLocked(tunnel)
+	case tunnel.carriedTrafficLocked():
+	case congested && tunnel.congestedRounds < maxCongestedRounds:
+		tunnel.congestedRounds++
+	default:
+		tunnel.dead = true
+		if slices.Contains(r.outs, tunnel) {
+			p.lastResort = append(p.lastResort, tunnel)
+		}
+		p.t.cfg.Router.Built(tunnel.hops, 0, -1, ErrDied)
+		p.t.log.Debug("tunnel failed its tests", "inbound", tunnel.in != nil, "hops", tunnel.routers())
+		p.wake()
 	}
 }
 
@@ -189,51 +225,69 @@ func testable(path *path) bool {
 	return !path.startup && time.Until(path.expires) > lastUseMargin
 }
 
-// testPairs tests pairs concurrently, and returns when each has passed or timed out.
-func (p *Pool) testPairs(pairs []pair) {
+// testPairs tests pairs concurrently, and returns when each has passed or timed out. It reports
+// whether all tests could be sent.
+func (p *Pool) testPairs(pairs []pair) (sent bool) {
 	var running sync.WaitGroup
+	var unsent atomic.Bool
 	for _, pair := range pairs {
-		running.Go(func() { p.testPair(pair) })
+		running.Go(func() {
+			if p.testPair(pair) != nil {
+				unsent.Store(true)
+			}
+		})
 	}
 	running.Wait()
+	return !unsent.Load()
 }
 
-// testPair sends a test message out through one tunnel of a pair and back through the other. The
-// message is garlic under a one-time key, so that the tunnels' far ends cannot tell it from other
-// messages. A message that returns after the timeout is still measured; otherwise the timeout could
-// never grow.
-func (p *Pool) testPair(pair pair) {
-	var key i2np.ReplyKey
-	rand.Read(key.Key[:])
-	rand.Read(key.Tag[:])
+// testPair tests a pair, and returns an error if the test could not be sent. A message that returns
+// after the timeout is still measured; otherwise the timeout could never grow.
+func (p *Pool) testPair(pair pair) error {
 	sentAt, returned := time.Now(), make(chan struct{})
-	expiry := time.AfterFunc(testLifetime, p.Expect(key, func([]i2np.Clove) {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		elapsed := time.Since(sentAt)
-		p.testRTT.Add(elapsed)
-		for _, path := range []*path{pair.in, pair.out} {
-			if !path.testPassed || elapsed < path.minTestRTT {
-				path.minTestRTT = elapsed
-			}
-			path.testPassed, path.congestedRounds = true, 0
-			path.rtt.Add(elapsed)
-		}
+	expiry, err := p.sendTest(pair, func() {
+		p.recordPass(pair, time.Since(sentAt))
 		close(returned)
-	}))
+	})
+	if err != nil {
+		return err
+	}
+	p.t.testsSent.Add(1)
 	p.mu.Lock()
 	timeout := p.testTimeoutLocked(pair)
 	p.mu.Unlock()
-	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: sentAt}.Body())
-	m, lease := i2np.SealTagged(key, i2np.Clove{Message: status}), pair.in.in.lease
-	m.Urgent = true // bypass our own queue, whose delay is unrelated to the tunnel
-	if pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m) != nil {
-		return
-	}
 	select {
 	case <-returned:
 		expiry.Stop()
 	case <-time.After(timeout):
 	case <-p.ctx.Done():
 	}
+	return nil
+}
+
+func (p *Pool) recordPass(pair pair, elapsed time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.testRTT.Add(elapsed)
+	for _, path := range []*path{pair.in, pair.out} {
+		if !path.testPassed || elapsed < path.minTestRTT {
+			path.minTestRTT = elapsed
+		}
+		path.testPassed, path.congestedRounds = true, 0
+		path.rtt.Add(elapsed)
+	}
+}
+
+// sendTest sends a test message out through one tunnel of a pair and back through the other, and
+// calls returned if it arrives before the expiry timer fires. The message is garlic under a one-time
+// key, so that the tunnels' far ends cannot tell it from other messages.
+func (p *Pool) sendTest(pair pair, returned func()) (expiry *time.Timer, err error) {
+	var key i2np.ReplyKey
+	rand.Read(key.Key[:])
+	rand.Read(key.Tag[:])
+	expiry = time.AfterFunc(testLifetime, p.Expect(key, func([]i2np.Clove) { returned() }))
+	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: time.Now()}.Body())
+	m, lease := i2np.SealTagged(key, i2np.Clove{Message: status}), pair.in.in.lease
+	m.Urgent = true // bypass our own queue, whose delay is unrelated to the tunnel
+	return expiry, pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m)
 }
