@@ -57,7 +57,7 @@ func (t *Table) Choose(r Request) ([]*i2p.RouterInfo, error) {
 		return nil, fmt.Errorf("tunnel of %d hops", r.Length)
 	}
 	t.mu.Lock()
-	c := chooser{Request: r, tiers: t.tiersLocked(), config: &t.config, edge: edgePeer(r.Edge, r.Inbound)}
+	c := chooser{Request: r, tiers: t.tiersLocked(), config: &t.config, paused: t.pausedLocked(), edge: edgePeer(r.Edge, r.Inbound)}
 	t.mu.Unlock()
 	c.Listed = r.Listed && r.Length > 1
 	for _, c.fallback = range [][][]*peer{nil, {c.spare}, {c.spare, c.failed}} {
@@ -87,6 +87,7 @@ type chooser struct {
 	tiers
 	rules
 	config   *Config
+	paused   map[i2p.Hash]bool
 	edge     *peer     // nil without Request.Edge
 	fallback [][]*peer // tried after the usable peers
 }
@@ -172,6 +173,9 @@ func (t *Table) Gateways(n int) []i2p.Hash {
 // fits reports whether p may follow the given hops.
 func (c *chooser) fits(p *peer, hops []*peer) bool {
 	position := len(hops)
+	if c.paused[p.hash] {
+		return false
+	}
 	if slices.Contains(c.Avoid, p.hash) || p.hash != c.given(position) && slices.Contains(c.Given, p.hash) {
 		return false
 	}

@@ -58,6 +58,7 @@ type Table struct {
 	siblings    map[i2p.Hash]bool
 	tiers       tiers
 	provisional map[i2p.Hash]checkpoint
+	streaks     map[i2p.Hash]streak
 	parsed      map[*i2p.RouterInfo]*peer // results of newPeer
 	sweptAt     time.Time                 // when old profiles were last removed
 }
@@ -70,7 +71,10 @@ func New(c Config) *Table {
 	if c.IntN == nil {
 		c.IntN = rand.IntN
 	}
-	return &Table{config: c, now: c.Now, profiles: map[i2p.Hash]*profile{}, siblings: map[i2p.Hash]bool{}, provisional: map[i2p.Hash]checkpoint{}}
+	return &Table{
+		config: c, now: c.Now, profiles: map[i2p.Hash]*profile{}, siblings: map[i2p.Hash]bool{},
+		provisional: map[i2p.Hash]checkpoint{}, streaks: map[i2p.Hash]streak{},
+	}
 }
 
 // Exclude keeps other routers of the same operator out of all tunnels: they must
@@ -106,6 +110,7 @@ func (t *Table) Accepted(routers []i2p.Hash, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, r := range routers {
+		delete(t.streaks, r)
 		t.recordReplyLocked(r, func(p *profile) {
 			p.Accepted++
 			p.Silent = time.Time{}
@@ -141,6 +146,7 @@ func (t *Table) Declined(router i2p.Hash) {
 		p.Refused++
 		p.Declined = t.now()
 	})
+	t.extendStreakLocked(router)
 	t.tiers.drop(router)
 }
 
