@@ -31,6 +31,7 @@ func (f *Fleet) arrangeLocked() {
 		r.displaced = r.displaced || unknown || slices.ContainsFunc(r.offeredLeases, func(l i2p.Lease) bool { return l.End.After(now) })
 		r.ready, r.reached, r.tunnels = false, false, nil
 	}
+	f.updateStallsLocked()
 	inService := f.inServiceLocked()
 	quantity := f.config.Leases
 	if f.config.ListAll && slices.ContainsFunc(inService, func(r *router) bool { return r.address == "" }) {
@@ -39,7 +40,7 @@ func (f *Fleet) arrangeLocked() {
 	p.lanes = append(p.lanes[:min(len(p.lanes), quantity)], make([]lane, max(quantity-len(p.lanes), 0))...)
 	p.homes = slices.DeleteFunc(inService, func(r *router) bool { return !r.ready })
 	for _, r := range f.routers {
-		if r.route.GetUnlisted() && !r.inService {
+		if (r.route.GetUnlisted() || r.stalled) && !r.inService {
 			f.unlistLocked(r, now)
 		}
 	}
@@ -75,13 +76,15 @@ func (f *Fleet) offerLocked(r *router, now time.Time) {
 func (f *Fleet) inServiceLocked() (all []*router) {
 	hasUndrained, hasTunnels := false, false
 	for _, r := range f.routers {
-		if r.drained = r.route.GetDrained() || f.config.Drained(r.name); !r.drained && r.usable() {
+		r.drained = r.route.GetDrained() || f.config.Drained(r.name)
+		if !r.drained && r.usable() && !r.stalled {
 			hasUndrained, hasTunnels = true, hasTunnels || len(r.leases) > 0
 		}
 	}
 	f.useDrained = !hasUndrained && len(f.routers) > 0 || f.useDrained && !hasTunnels
 	for _, r := range f.routers {
-		if r.inService = r.usable() && (!r.drained || f.useDrained); r.inService {
+		r.inService = r.usable() && !r.stalled && (!r.drained || f.useDrained)
+		if r.inService {
 			all = append(all, r)
 		}
 	}

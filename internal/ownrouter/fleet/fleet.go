@@ -120,6 +120,9 @@ func (f *Fleet) Step() time.Duration {
 		if remaining := time.Until(r.graceUntil); r.conn == nil && remaining > 0 {
 			delay = min(delay, remaining)
 		}
+		if remaining := time.Until(r.stallsAt); remaining > 0 {
+			delay = min(delay, remaining)
+		}
 		f.surveyLocked(r)
 		f.sampleLocked(r)
 	}

@@ -33,7 +33,9 @@ type router struct {
 	servingUntil time.Time                    // the router counts as serving until then, even without a new lease
 	route        *controlpb.OwnerReport_Route // nil if the owner's report does not include this router
 	suspected    atomic.Bool
-	hasEdge      bool // it was behind an edge when last seen
+	stalled      bool      // it has been suspected for long, and others serve instead
+	stallsAt     time.Time // when it becomes stalled; zero if it is not about to
+	hasEdge      bool      // it was behind an edge when last seen
 
 	drained       bool
 	inService     bool        // the router carries replies, and gets new leases

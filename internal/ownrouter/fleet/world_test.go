@@ -68,6 +68,7 @@ type fakeRouter struct {
 	// A refusing router builds nothing. A lying one confirms publications without making them.
 	refusing, lying, down bool
 	slow                  bool // it answers no request
+	suspected             bool // the owner reports it as unresponsive
 }
 
 const buildTime = 100 * time.Millisecond
@@ -163,7 +164,7 @@ func (w *world) replaceOwner() {
 func (w *world) reportRoutesLocked() {
 	report := &controlpb.OwnerReport{Publish: true}
 	for _, r := range w.routers {
-		route := &controlpb.OwnerReport_Route{Name: r.name, Address: r.name + ":1", State: ctlwire.Up}
+		route := &controlpb.OwnerReport_Route{Name: r.name, Address: r.name + ":1", State: ctlwire.Up, Suspected: r.suspected}
 		if r.down {
 			route.State = ctlwire.Down
 		}

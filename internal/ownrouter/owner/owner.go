@@ -134,10 +134,23 @@ func (o *Owner) update(change func()) {
 	defer o.sendMu.Unlock()
 	o.mu.Lock()
 	change()
+	o.updateYieldsLocked()
 	leader, report := o.leader, o.reportLocked()
 	o.mu.Unlock()
 	if leader != nil {
 		leader(&controlpb.FromOwner{Report: report})
+	}
+}
+
+// updateYieldsLocked keeps messages out of tunnels that have failed their tests, which a router uses
+// as a last resort, unless no other router can send.
+func (o *Owner) updateYieldsLocked() {
+	anySends := false
+	for _, r := range o.routes {
+		anySends = anySends || (r.Sends && !r.Suspected)
+	}
+	for _, r := range o.routes {
+		r.yields.Store(anySends && !r.Sends)
 	}
 }
 

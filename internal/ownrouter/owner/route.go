@@ -38,6 +38,8 @@ type route struct {
 	// needStatus makes the next packet request a send status. It is set for the first packet, and
 	// after a failure. lastSendFailed records whether the last status was a failure.
 	needStatus, lastSendFailed atomic.Bool
+	// yields means that the router has no outbound tunnel that passes its tests, while another has.
+	yields atomic.Bool
 
 	// Owner.mu guards the rest.
 	RouteStatus
@@ -166,6 +168,9 @@ type sender struct {
 }
 
 func (s sender) Send(to i2p.Lease, key uint64, garlic []byte) error {
+	if s.route.yields.Load() {
+		return link.ErrNoTunnel
+	}
 	p := link.Packet{To: to, Flow: key, Garlic: garlic}
 	if !s.route.needStatus.Load() {
 		return s.router.SendPacket(p)

@@ -1,0 +1,71 @@
+package fleet
+
+import (
+	"maps"
+	"testing"
+	"time"
+)
+
+func (w *world) setSuspected(suspected bool, routers ...int) {
+	w.do(func() {
+		for _, i := range routers {
+			w.routers[i].suspected = suspected
+		}
+		w.reportRoutesLocked()
+	})
+}
+
+// TestSuspicionWithoutReplacement checks that routers keep their leases, however long they are
+// suspected, unless another router works for the whole of stallTimeout.
+func TestSuspicionWithoutReplacement(t *testing.T) {
+	for _, routers := range [][]int{{0}, {0, 1, 2}} {
+		runWorld(t, 1, len(routers), func(w *world) {
+			time.Sleep(3 * time.Minute)
+			want := w.last()
+			w.setSuspected(true, routers...)
+			time.Sleep(2 * time.Minute)
+			for _, i := range routers { // they are heard again one after the other
+				w.setSuspected(false, i)
+				time.Sleep(stallTimeout / 4)
+			}
+			time.Sleep(time.Minute)
+			if got := w.last(); got.Signed != want.Signed {
+				w.t.Errorf("LeaseSet with %d routers = %v, want %v as before", len(routers), got, want)
+			}
+		})
+	}
+}
+
+func TestStalledRouterIsReplaced(t *testing.T) {
+	runWorld(t, 1, 3, func(w *world) {
+		time.Sleep(3 * time.Minute)
+		before := w.holders()
+		w.setSuspected(true, 1)
+		time.Sleep(stallTimeout - time.Second)
+		if got := w.holders(); !maps.Equal(got, before) {
+			w.t.Errorf("leases during a short suspicion = %v, want %v", got, before)
+		}
+		time.Sleep(2 * time.Second)
+		if got := w.holders(); got["r01"] != 0 || got["r00"] == 0 || got["r02"] == 0 {
+			w.t.Errorf("leases of a stalled router's site = %v, want only those of r00 and r02", got)
+		}
+		w.setSuspected(false, 1)
+		time.Sleep(time.Minute)
+		if got := w.holders(); !maps.Equal(got, before) {
+			w.t.Errorf("leases after the router's return = %v, want %v", got, before)
+		}
+	})
+}
+
+func TestDrainedRouterReplacesStalledOne(t *testing.T) {
+	runWorld(t, 1, 2, func(w *world) {
+		time.Sleep(3 * time.Minute)
+		w.drain("r01", true)
+		time.Sleep(12 * time.Minute)
+		w.setSuspected(true, 0)
+		time.Sleep(stallTimeout + 10*time.Second)
+		if got := w.holders(); len(got) != 1 || got["r01"] == 0 {
+			w.t.Errorf("leases = %v, want only those of the drained router r01", got)
+		}
+	})
+}
