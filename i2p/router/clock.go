@@ -11,6 +11,8 @@ import (
 
 // A clock compares our time with the times that peers send in handshakes.
 type clock struct {
+	edge bool // the only peer is the edge, which is trusted
+
 	mu       sync.Mutex
 	peers    map[i2p.Hash]time.Duration // how far each peer's clock is ahead of ours
 	median   time.Duration
@@ -37,11 +39,19 @@ func (c *clock) record(peer i2p.Hash, offset time.Duration) time.Duration {
 	evict(c.peers, clockPeers)
 	c.peers[peer] = offset
 	c.median = c.medianLocked()
-	if len(c.peers) < clockAgreement || c.median.Abs() < clockWarnOffset || time.Since(c.warnedAt) < clockWarnInterval {
+	if len(c.peers) < c.agreement() || c.median.Abs() < clockWarnOffset || time.Since(c.warnedAt) < clockWarnInterval {
 		return 0
 	}
 	c.warnedAt = time.Now()
 	return c.median
+}
+
+// agreement returns how many peers must have sent their time before ours is doubted.
+func (c *clock) agreement() int {
+	if c.edge {
+		return 1
+	}
+	return clockAgreement
 }
 
 func (c *clock) offset() (median time.Duration, peers int) {
@@ -81,12 +91,16 @@ func (c *clock) reset() {
 // problem returns the text of ProblemClock, or "".
 func (c *clock) problem() string {
 	ahead, peers := c.offset()
-	if peers < clockAgreement || ahead.Abs() < clockRejectOffset {
+	if peers < c.agreement() || ahead.Abs() < clockRejectOffset {
 		return ""
 	}
 	direction := "behind"
 	if ahead < 0 {
 		direction = "ahead"
+	}
+	if c.edge { // i2pd corrects its own time from its peers, and keeps the correction until it restarts
+		return fmt.Sprintf("this machine's clock is %v %s, compared with the time that i2pd has from its peers: set it, run NTP, and restart i2pd",
+			ahead.Abs().Round(time.Second), direction)
 	}
 	return fmt.Sprintf("this machine's clock is %v %s, so other routers reject this one: set it, and run NTP", ahead.Abs().Round(time.Second), direction)
 }

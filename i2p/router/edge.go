@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 )
 
-// This file adapts the router to Config.Edge. The connection itself is in edgelink.go, and its
-// supervision in edgewatch.go. DESIGN.md gives the reasons.
+// This file adapts the router to Config.Edge. The connection itself is in edgelink.go, its
+// identity in edgeidentity.go, and its supervision in edgewatch.go. DESIGN.md gives the reasons.
 
 // defaultEdgeBandwidth is the default bandwidth limit behind an edge. It is high because the edge
 // enforces its own limits, and this router carries no transit traffic.
@@ -89,10 +89,10 @@ func (r *Router) openEdge() error {
 func (r *Router) HasEdge() bool { return r.edge != nil }
 
 // loadEdgeSeeds loads the RouterInfos from the edge's netDB directory, instead of reseeding.
-func (r *Router) loadEdgeSeeds() {
+func (r *Router) loadEdgeSeeds(quiet bool) {
 	// The trailing separator makes Load follow a symbolic link.
 	_, err := r.db.Load(filepath.Join(r.config.Edge, edgedir.NetDB) + string(filepath.Separator))
-	if known, _ := r.db.Len(); err != nil && known == 0 {
+	if known, _ := r.db.Len(); err != nil && known == 0 && !quiet {
 		r.log.Warn("cannot read the edge's netDb; add this user to i2pd's group", "err", err)
 	}
 }
@@ -128,7 +128,8 @@ const maxEdgeRefusals = 5
 // attributeToEdge records the result of a tunnel build or test. It reports whether the result
 // should be attributed to the edge instead of the public hops.
 func (r *Router) attributeToEdge(hops []tunnel.Hop, err error) bool {
-	if refusal, ok := errors.AsType[*tunnel.RefusedError](err); ok && refusal.Router == r.Hash() {
+	refusal, refused := errors.AsType[*tunnel.RefusedError](err)
+	if refused && refusal.Router == r.Hash() {
 		r.edge.refusals.Add(1)
 	} else if err == nil {
 		r.edge.refusals.Store(0)
@@ -136,7 +137,11 @@ func (r *Router) attributeToEdge(hops []tunnel.Hop, err error) bool {
 	if hops[0].Router == r.Hash() || errors.Is(err, tunnel.ErrEdge) {
 		return true
 	}
-	return err != nil && !r.edge.carriesTraffic()
+	if err == nil || refused {
+		r.edge.heardNetwork()
+		return false
+	}
+	return !r.edge.carriesTraffic()
 }
 
 // edgeSiblings holds the sibling routers of each Destination, which are the other routers that
@@ -185,10 +190,11 @@ func (p Pool) Close() {
 // Availability describes whether a router can carry traffic. A router without an edge is always
 // available.
 type Availability struct {
-	// Err is the reason why the router is not connected to its edge, or nil.
+	// Err is the reason why the router is not connected to its edge and has no tunnels there, or nil.
 	Err error
-	// Suspected is true while the edge or its uplink has been silent for much longer than usual.
-	// Messages should then use other routers.
+	// Suspected is true while the edge or its uplink has been silent for much longer than usual, or
+	// while the router reconnects to the same i2pd process. Messages should then use other routers if
+	// there are any. The router keeps its tunnels, however long that lasts.
 	Suspected bool
 }
 

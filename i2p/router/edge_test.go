@@ -34,13 +34,15 @@ type edgeWorld struct {
 
 	mu     sync.Mutex
 	dialed []netip.AddrPort
+	conn   net.Conn // the latest connection to the edge
 }
 
 func (w *edgeWorld) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	conn, err := w.sockets.Dial(ctx, from, to)
 	w.mu.Lock()
-	w.dialed = append(w.dialed, to)
-	w.mu.Unlock()
-	return w.sockets.Dial(ctx, from, to)
+	defer w.mu.Unlock()
+	w.dialed, w.conn = append(w.dialed, to), conn
+	return conn, err
 }
 
 func (w *edgeWorld) Listen(at netip.AddrPort) (net.Listener, error) {
@@ -124,50 +126,6 @@ func TestTunnelsPassTheEdge(t *testing.T) {
 			w.Errorf("status = %+v, want the edge's hash, one session, no transit and no problem", s)
 		}
 	})
-}
-
-func TestEdgeFailures(t *testing.T) {
-	for name, test := range map[string]struct {
-		fail, recover func(*edgetest.Edge)
-		// detectTimeout is the time within which the router must detect the failure while it is
-		// sending.
-		detectTimeout time.Duration
-	}{
-		"killed":  {(*edgetest.Edge).Kill, (*edgetest.Edge).Start, 100 * time.Millisecond},
-		"hung":    {func(e *edgetest.Edge) { e.Hung.Store(true) }, func(e *edgetest.Edge) { e.Hung.Store(false) }, 2 * time.Second},
-		"cut off": {func(e *edgetest.Edge) { e.CutOff.Store(true) }, func(e *edgetest.Edge) { e.CutOff.Store(false) }, 3 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runBehindEdge(t, func(w *edgeWorld) {
-				time.Sleep(time.Minute)
-				fastPeers := len(w.router.FastTier())
-				test.fail(w.edge)
-				testkit.Within(w, test.detectTimeout, "the router detects the edge's failure", func() bool {
-					for _, lease := range w.pool.Leases() {
-						_ = w.pool.Send(lease, 0, []byte("data")) // fails once the tunnels are closed
-					}
-					state, _ := w.router.Availability()
-					return state != router.Availability{}
-				})
-				testkit.Within(w, 10*time.Second, "the leases are withdrawn", func() bool { return len(w.pool.Leases()) == 0 })
-				time.Sleep(time.Minute)
-				if !w.hasProblem(router.ProblemEdge, "") && !w.hasProblem(router.ProblemOffline, "") {
-					w.Errorf("problems = %v, want one about the edge or the network", w.router.Status().Problems)
-				}
-				for range 60 { // the router reconnects repeatedly, and builds startup tunnels
-					if s := w.router.Status(); s.Inbound+s.Outbound > 0 {
-						w.Fatalf("status reports %d inbound and %d outbound tunnels, want none", s.Inbound, s.Outbound)
-					}
-					time.Sleep(time.Second)
-				}
-				if got := len(w.router.FastTier()); got < fastPeers-1 { // the edge itself may have been replaced
-					w.Errorf("fast tier shrank from %d to %d, want no peer blamed", fastPeers, got)
-				}
-				test.recover(w.edge)
-				w.awaitService()
-			})
-		})
-	}
 }
 
 // TestIdleEdgeIsNotSuspected checks that a lack of incoming traffic is not treated as a failure,

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -15,7 +17,6 @@ import (
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/lib/liveness"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 )
@@ -23,6 +24,9 @@ import (
 const (
 	minEdgeRetryDelay = 250 * time.Millisecond
 	maxEdgeRetryDelay = 4 * time.Second
+	// redialGrace is how long the first dial after a closed connection may take before the edge is
+	// suspected. If i2pd has exited, the dial is refused sooner, and visitors are moved only once.
+	redialGrace = 20 * time.Millisecond
 	// edgeQueueMessages and edgeQueueBytes limit the send queue to the edge. They are larger than
 	// the limits for an ordinary peer, since all tunnels share this queue.
 	edgeQueueMessages = 2000
@@ -47,30 +51,29 @@ type edgeLink struct {
 	self            atomic.Pointer[i2p.Hash]    // our identity in the latest session
 	refusals        atomic.Int32                // consecutive builds that the edge refused
 	networkMessages atomic.Uint64               // messages received from the network beyond the edge
+	// uplinkVerified is true once such a message has arrived for the current identity.
+	uplinkVerified atomic.Bool
+	identity       *edgeIdentity // nil before a new one is needed; used only by run
 
+	updateMu    sync.Mutex // keeps the calls of update in order; acquired before mu
 	mu          sync.Mutex
 	state       Availability
 	changed     chan struct{}   // closed and replaced when state changes
 	closedStats transport.Stats // totals of the closed sessions
 }
 
-// An edgeSession is one connection to the edge. Each session uses a new router identity, which is
-// never saved and which only the edge learns.
+// An edgeSession is one connection to the edge.
 type edgeSession struct {
 	transport.Transport
-	edge        *edgedir.Edge
-	hash        i2p.Hash // the edge's router hash
-	keys        *keys
-	info        atomic.Pointer[i2p.RouterInfo] // our RouterInfo
-	close       context.CancelCauseFunc
-	pulse       liveness.Pulse
-	echoPending atomic.Bool // an echo request is outstanding
-	// awaitingSince is the time of the first tunnel message that was sent after the last tunnel
-	// message was received. It is nil if no message has been sent since then.
+	edge  *edgedir.Edge
+	hash  i2p.Hash // the edge's router hash
+	keys  *keys
+	info  atomic.Pointer[i2p.RouterInfo] // our RouterInfo
+	close context.CancelCauseFunc
+	echo  echo
+	// awaitingSince is the time of the first tunnel message that was sent after the network was last
+	// heard. It is nil if no message has been sent since then.
 	awaitingSince atomic.Pointer[time.Time]
-	// uplinkVerified is true once a tunnel message has been received. uplinkSilent is true while
-	// the edge's uplink is suspected because tunnel messages have stopped arriving.
-	uplinkVerified, uplinkSilent atomic.Bool
 }
 
 func newEdgeLink(r *Router) *edgeLink {
@@ -83,30 +86,62 @@ func newEdgeLink(r *Router) *edgeLink {
 func (l *edgeLink) run() {
 	r := l.r
 	backoff := retry.Backoff{Min: minEdgeRetryDelay, Max: maxEdgeRetryDelay}
-	for r.ctx.Err() == nil {
+	for {
 		start := time.Now()
-		err := l.connect()
+		wasConnected, err := l.connect()
 		if r.ctx.Err() != nil {
 			return
 		}
-		l.update(func(a *Availability) { *a = Availability{Err: err} })
-		r.report(ProblemEdge, err.Error())
-		r.tunnels.Lost(r.Hash()) // by the next connection, the edge has probably restarted
-		if time.Since(start) > maxEdgeRetryDelay {
+		stable := wasConnected && time.Since(start) > maxEdgeRetryDelay
+		if stable {
 			backoff.Reset()
+		}
+		switch {
+		case l.identity == nil || !l.identity.survives(err):
+			l.abandon(err)
+		case stable:
+			r.log.Info("edge disconnected; reconnecting", "err", err)
+			time.AfterFunc(redialGrace, l.suspectIfDisconnected)
+			continue
+		default:
+			r.report(ProblemEdge, err.Error())
+			l.suspectIfDisconnected()
 		}
 		r.wait(backoff.Next())
 	}
 }
 
+// abandon discards the identity, and the tunnels that lead to it.
+func (l *edgeLink) abandon(cause error) {
+	l.identity = nil
+	l.uplinkVerified.Store(false)
+	l.update(func(a *Availability) { *a = Availability{Err: cause} })
+	l.r.report(ProblemEdge, cause.Error())
+	l.r.tunnels.Lost(l.r.Hash())
+}
+
+func (l *edgeLink) suspectIfDisconnected() {
+	l.update(func(a *Availability) {
+		if a.Err == nil && l.session.Load() == nil {
+			a.Suspected = true
+		}
+	})
+}
+
+// update changes the state, and notifies the tunnels and those who watch it.
 func (l *edgeLink) update(change func(*Availability)) {
+	l.updateMu.Lock()
+	defer l.updateMu.Unlock()
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	oldState := l.state
-	if change(&l.state); l.state != oldState {
+	change(&l.state)
+	state := l.state
+	if state != oldState {
 		close(l.changed)
 		l.changed = make(chan struct{})
 	}
+	l.mu.Unlock()
+	l.r.tunnels.SetOutage(state.Suspected)
 }
 
 // readEdge reads the edge's directory, and checks that the edge is still suitable.
@@ -121,27 +156,38 @@ func (l *edgeLink) readEdge() (*edgedir.Edge, error) {
 
 // connect opens a session and supervises it. It returns the reason why the session closed or could
 // not be opened.
-func (l *edgeLink) connect() error {
+func (l *edgeLink) connect() (wasConnected bool, err error) {
 	r := l.r
 	edge, err := l.readEdge()
 	if err != nil {
-		return err
+		return false, err
 	}
 	local, _ := r.machine.Addresses() // a sandbox may hide the addresses
 	target, err := edge.Target(r.config.EdgeAddress, local)
 	if err != nil {
-		return err
+		return false, err
+	}
+	resuming := l.identity != nil
+	if resuming && !l.identity.belongsTo(edge) {
+		return false, errEdgeRestarted
+	}
+	if !resuming {
+		l.identity, err = newEdgeIdentity(edge)
+		if err != nil {
+			return false, err
+		}
 	}
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
 	addr := target.Addresses[0].Options["host"] + ":" + target.Addresses[0].Options["port"]
 	s, err := l.newSession(edge, cancel)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer l.retire(s)
-	if err := s.Connect(ctx, target); err != nil {
-		return fmt.Errorf("cannot connect to the edge at %s: run systemctl start i2pd, or correct --edge-address: %w", addr, err)
+	// A failed dial also cancels ctx, but with a cause that does not tell why it failed.
+	if err := s.Connect(r.ctx, target); err != nil {
+		return false, l.explainDial(addr, err)
 	}
 	r.info.Store(edge.Info)
 	r.peers.Exclude(s.hash)
@@ -149,19 +195,37 @@ func (l *edgeLink) connect() error {
 	l.session.Store(s)
 	l.update(func(a *Availability) { *a = Availability{} })
 	r.report(ProblemEdge, "")
-	r.log.Info("edge connected", "addr", addr)
+	r.log.Info("edge connected", "addr", addr, "tunnels-kept", resuming)
 	r.endOutage()
-	r.tunnels.Lost(s.hash) // resets the pools' backoff
-	return l.supervise(ctx, s)
+	if !resuming {
+		r.tunnels.Lost(s.hash) // resets the pools' backoff
+	}
+	err = l.supervise(ctx, s)
+	l.identity.accepted, l.identity.disconnectedAt = s.echo.everAnswered.Load(), time.Now()
+	return true, err
 }
 
-// newSession prepares a session with a new identity.
+// explainDial adds what is known about its cause to the error of a dial.
+func (l *edgeLink) explainDial(addr string, err error) error {
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		l.r.clock.reset()
+		return fmt.Errorf("nothing listens at the edge's address %s: run systemctl start i2pd, or correct --edge-address: %w", addr, err)
+	}
+	// After a failed handshake, i2pd closes further connections for up to half a minute. They do not
+	// show the clock again, so the last comparison still holds.
+	if clock := l.r.clock.problem(); clock != "" {
+		return fmt.Errorf("the edge refuses the connection, because %s", clock)
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+		return fmt.Errorf("the edge at %s closes the connection during the handshake: if that lasts for over a minute, read i2pd's log", addr)
+	}
+	return fmt.Errorf("cannot connect to the edge at %s: %w", addr, err)
+}
+
+// newSession prepares a session with the current identity.
 func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc) (s *edgeSession, err error) {
 	c := &l.r.config
-	s = &edgeSession{edge: edge, hash: edge.Info.Hash(), close: cancel}
-	if s.keys, err = newKeyFile().keys(); err != nil {
-		return nil, err
-	}
+	s = &edgeSession{edge: edge, hash: edge.Info.Hash(), keys: l.identity.keys, close: cancel}
 	// The capabilities keep the edge from using this router as a hop. They declare it slow (L),
 	// hidden (H), unreachable (U), and refusing all tunnels (G).
 	if err := s.sign(i2p.RouterInfo{
@@ -173,7 +237,7 @@ func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc
 	}
 	// Received traffic is not rate-limited, because i2pd closes a session whose send queue grows.
 	s.Transport, err = l.r.machine.NewTransport(ntcp2.Config{
-		Network: byte(c.networkID()), Private: true, Router: s.keys.router.Identity.Hash(), Keys: s.keys.ntcp2, Info: s.info.Load,
+		Network: byte(c.networkID()), Private: true, Local: true, Router: s.keys.router.Identity.Hash(), Keys: s.keys.ntcp2, Info: s.info.Load,
 		Sockets: c.sockets(), Out: l.limiter, MaxMessages: edgeQueueMessages, MaxBytes: edgeQueueBytes,
 		Receive: func(from i2p.Hash, m i2np.Message) { l.receive(s, from, m) },
 		Learned: func(ri *i2p.RouterInfo) { l.checkAnnounced(s, ri) },
@@ -215,11 +279,11 @@ func (l *edgeLink) checkAnnounced(s *edgeSession, ri *i2p.RouterInfo) {
 
 // receive handles a message from the edge.
 func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
-	s.pulse.Received()
+	s.echo.pulse.Received()
 	switch m.Type {
 	case i2np.TypeDeliveryStatus:
-		if s.echoPending.Swap(false) {
-			s.pulse.Answered()
+		if offset, ok := s.echo.answer(m, l.r.machine.Now()); ok {
+			l.r.compareClock(from, offset)
 		}
 		return
 	case i2np.TypeDatabaseStore:
@@ -230,18 +294,25 @@ func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
 		}
 		return
 	case i2np.TypeTunnelData: // unlike a build reply, this cannot originate at the edge
-		l.networkMessages.Add(1)
-		s.uplinkVerified.Store(true)
-		s.awaitingSince.Store(nil)
+		l.heardNetwork()
 	}
 	l.r.handleFromEdge(from, m)
 }
 
+// heardNetwork records a message from beyond the edge, which proves that the edge and its uplink
+// work.
+func (l *edgeLink) heardNetwork() {
+	l.networkMessages.Add(1)
+	l.uplinkVerified.Store(true)
+	if s := l.session.Load(); s != nil {
+		s.awaitingSince.Store(nil)
+	}
+}
+
 // carriesTraffic reports whether the edge is known to reach the network.
 func (l *edgeLink) carriesTraffic() bool {
-	s := l.session.Load()
 	state, _ := l.r.Availability()
-	return s != nil && s.uplinkVerified.Load() && !state.Suspected
+	return l.session.Load() != nil && l.uplinkVerified.Load() && !state.Suspected
 }
 
 // Hop implements tunnel.Edge.
@@ -265,11 +336,7 @@ func (l *edgeLink) Serve() { l.r.running.Go(l.run) }
 
 func (l *edgeLink) Close() error { return nil } // run closes the session when the router is closed
 
-func (l *edgeLink) Reset() {
-	if s := l.session.Load(); s != nil {
-		s.close(errors.New("reconnecting to the edge after an outage or a change of the clock"))
-	}
-}
+func (l *edgeLink) Reset() {} // no change of the machine's network or clock affects a local connection
 
 func (l *edgeLink) Connect(_ context.Context, to *i2p.RouterInfo) error {
 	if l.sessionWith(to.Hash()) == nil {
@@ -283,7 +350,8 @@ func (l *edgeLink) SendConnected(to i2p.Hash, m i2np.Message) error {
 	if s == nil {
 		return transport.ErrNotConnected
 	}
-	if s.pulse.Sent(); m.Type == i2np.TypeTunnelData && s.awaitingSince.Load() == nil {
+	s.echo.pulse.Sent()
+	if m.Type == i2np.TypeTunnelData && s.awaitingSince.Load() == nil {
 		s.awaitingSince.Store(new(time.Now()))
 	}
 	return s.SendConnected(to, m)

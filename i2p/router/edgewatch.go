@@ -1,8 +1,8 @@
 package router
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,166 +21,221 @@ import (
 // If the edge's uplink fails, the edge still replies to echo requests, but no tunnel delivers
 // messages. The timeouts for this failure are derived from the round-trip time of the tunnels.
 //
-// In both cases the edge is first marked as suspected, so that traffic moves to other routers.
-// Later the session is closed, which discards all tunnels.
+// In both cases the edge is marked as suspected, so that traffic moves to other routers if there are
+// any. The session and its tunnels are kept, because the edge may return at any time.
 
 const (
-	// edgeWatchInterval is the interval between checks of the session. An echo request without a
-	// reply is retransmitted at the same interval, because i2pd can leave a message in its netDB
-	// queue until the next message arrives.
+	// edgeWatchInterval is the interval between checks of the session.
 	edgeWatchInterval = 2 * liveness.CheckInterval
 	edgeReadInterval  = 10 * time.Second
 	// edgeInfoLifetime is the age at which our RouterInfo is renewed. It keeps the RouterInfo
 	// recent enough for i2pd to retain it after we crash.
 	edgeInfoLifetime = 15 * time.Minute
 
-	// These are the minimum delays before a silent uplink is tested, then suspected, and finally
-	// considered lost.
+	// These are the minimum delays before a silent uplink is tested, and then suspected.
 	minUplinkTestDelay    = 500 * time.Millisecond
 	minUplinkSuspectDelay = time.Second
-	minUplinkLossDelay    = 5 * time.Second
 	// initialUplinkTimeout applies until the round-trip time of a tunnel test has been measured.
 	initialUplinkTimeout = 3 * time.Second
+	// minUplinkTests is the number of tunnel tests that must go unanswered before the uplink is
+	// suspected. One may have met a dead tunnel.
+	minUplinkTests = 2
 )
 
-var (
-	errEdgeHangs  = errors.New("the edge does not respond: run systemctl restart i2pd")
-	errEdgeCutOff = errors.New("the edge responds, but nothing arrives from the network: check the machine's connection")
-)
+const edgeHangsProblem = "the edge's connection is open, but the edge does not respond: if that lasts, run systemctl restart i2pd"
 
-// supervise watches a session until it must be closed, and returns the reason.
+// supervise watches a session until it closes, and returns the reason.
 func (l *edgeLink) supervise(ctx context.Context, s *edgeSession) error {
-	var (
-		watching    sync.WaitGroup
-		hung        atomic.Bool
-		lossTimeout atomic.Int64
-	)
+	w := &edgeWatch{link: l, session: s, edgeInfo: i2np.StoredRouterInfo(s.edge.Info)}
+	var watching sync.WaitGroup
 	defer watching.Wait()
-	suspect := func() { l.update(func(a *Availability) { a.Suspected = hung.Load() || s.uplinkSilent.Load() }) }
-	edgeInfo := i2np.StoredRouterInfo(s.edge.Info)
-	watching.Go(func() {
-		s.pulse.Watch(ctx.Done(), func(timeout time.Duration) error {
-			lossTimeout.Store(int64(timeout))
-			s.echoPending.Store(true)
-			return s.echo(edgeInfo)
-		}, func(suspected bool) {
-			hung.Store(suspected)
-			suspect()
-		})
-	})
+	watching.Go(func() { s.echo.pulse.Watch(ctx.Done(), w.ping, w.setEchoOverdue) })
 	watching.Go(func() { l.refresh(ctx, s) })
-
 	// Silence is counted in ticks, so that a pause of this process is not mistaken for a failure of
 	// the edge.
-	var echoWait time.Duration
-	var uplink uplinkWatch
 	for range liveness.Ticks(ctx.Done(), edgeWatchInterval) {
-		if s.Stats().Connected > 1 { // the transport has reconnected with the same identity
-			s.close(errors.New("the edge closed the connection"))
-		}
-		if !s.echoPending.Load() {
-			echoWait = 0
-		} else if echoWait += edgeWatchInterval; echoWait > time.Duration(lossTimeout.Load()) {
-			s.close(errEdgeHangs)
-		} else if echoWait > edgeWatchInterval {
-			_ = s.echo(edgeInfo) // a failed send counts as an unanswered request
-		}
-		if !s.uplinkVerified.Load() {
-			continue // the first tunnels may be slow to build, and there are no leases to withdraw yet
-		}
-		if l.refusals.Load() >= maxEdgeRefusals {
-			// The tunnels that could test the uplink are expiring without successors. Closing the
-			// session for that silence would unlist working leases, and so show which edge is full.
-			s.awaitingSince.Store(nil)
-		}
-		oldStep := uplink.step
-		switch step := uplink.advance(s.awaitingSince.Load(), l.r.exploratory); {
-		case step == oldStep:
-			continue
-		case step == uplinkTested:
-			l.r.exploratory.Doubt()
-		case step == uplinkSuspected:
-			l.r.tunnels.Doubt()
-		case step == uplinkLost:
-			s.close(errEdgeCutOff)
-		}
-		s.uplinkSilent.Store(uplink.step >= uplinkSuspected)
-		suspect()
+		w.checkEcho()
+		w.checkUplink()
+		w.publish()
 	}
 	return context.Cause(ctx)
 }
 
-// echo sends an echo request: a DatabaseStore message with the edge's own RouterInfo, which the
-// edge acknowledges and discards. Unless i2pd is a floodfill, it replies to no other kind of
-// request.
-func (s *edgeSession) echo(edgeInfo []byte) error {
-	store := i2np.DatabaseStore{Key: s.hash, Type: i2p.StoreRouterInfo, Token: 1 + i2np.RandomID()>>1, Gateway: s.info.Load().Hash(), Data: edgeInfo}
-	m := i2np.New(i2np.TypeDatabaseStore, store.Body())
-	m.Urgent = true
-	return s.SendConnected(s.hash, m)
+// An edgeWatch decides whether the edge of one session is suspected.
+type edgeWatch struct {
+	link     *edgeLink
+	session  *edgeSession
+	edgeInfo []byte
+
+	echoOverdue atomic.Bool
+	// echoStuck means that the network was heard while the echo was late. i2pd answers echoes in its
+	// netDB thread, which any peer can keep busy, so that echo says nothing about the tunnels.
+	echoStuck    atomic.Bool
+	uplinkSilent atomic.Bool
+	hangTimeout  atomic.Int64 // the time.Duration after which a late echo is a Problem
+
+	// The remaining fields are used only by supervise.
+	echoWait, echoRepeatAt time.Duration // time since the outstanding echo was first sent
+	networkMessages        uint64        // at the previous tick
+	uplink                 uplinkWatch
+}
+
+func (w *edgeWatch) ping(hangTimeout time.Duration) error {
+	w.hangTimeout.Store(int64(hangTimeout))
+	w.session.echo.pending.Store(true)
+	return w.session.sendEcho(w.edgeInfo)
+}
+
+func (w *edgeWatch) setEchoOverdue(overdue bool) {
+	w.echoOverdue.Store(overdue)
+	w.publish()
+}
+
+func (w *edgeWatch) hung() bool { return w.echoOverdue.Load() && !w.echoStuck.Load() }
+
+func (w *edgeWatch) publish() {
+	w.link.update(func(a *Availability) { a.Suspected = w.hung() || w.uplinkSilent.Load() })
+}
+
+// checkEcho repeats a late echo request, and seeks other evidence that the edge lives.
+func (w *edgeWatch) checkEcho() {
+	r, messages := w.link.r, w.link.networkMessages.Load()
+	heardNetwork := messages != w.networkMessages
+	w.networkMessages = messages
+	if !w.session.echo.pending.Load() {
+		w.echoWait, w.echoRepeatAt = 0, 2*edgeWatchInterval
+		if !w.echoOverdue.Load() {
+			w.echoStuck.Store(false)
+		}
+		r.report(ProblemEdge, "")
+		return
+	}
+	w.echoWait += edgeWatchInterval
+	if heardNetwork && w.echoWait > 2*edgeWatchInterval {
+		w.echoStuck.Store(true)
+	}
+	if w.echoWait >= w.echoRepeatAt {
+		w.echoRepeatAt = w.echoWait + min(w.echoWait/2, maxEchoInterval)
+		_ = w.session.sendEcho(w.edgeInfo) // a failed send counts as an unanswered request
+		if w.echoWait > 2*edgeWatchInterval && !w.echoStuck.Load() {
+			r.exploratory.Doubt()
+		}
+	}
+	problem := ""
+	if w.hung() && w.echoWait > time.Duration(w.hangTimeout.Load()) {
+		problem = edgeHangsProblem
+	}
+	r.report(ProblemEdge, problem)
+}
+
+// checkUplink tests the uplink while the network is silent.
+func (w *edgeWatch) checkUplink() {
+	l, r := w.link, w.link.r
+	if !l.uplinkVerified.Load() {
+		return // the first tunnels may be slow to build, and no visitor depends on them yet
+	}
+	if l.refusals.Load() >= maxEdgeRefusals {
+		// The tunnels that could test the uplink are expiring without successors. Suspecting the edge
+		// for that silence would unlist working leases, and so show which edge is full.
+		w.session.awaitingSince.Store(nil)
+	}
+	oldStep := w.uplink.step
+	smoothedRTT, overdue := r.exploratory.RoundTrip()
+	step := w.uplink.advance(w.session.awaitingSince.Load(), r.tunnels.Stats().Tests, smoothedRTT, overdue)
+	w.uplinkSilent.Store(step == uplinkSuspected)
+	switch {
+	case step == uplinkWorking:
+	case step == oldStep:
+		r.exploratory.Doubt() // the first test that passes ends the silence
+	case step == uplinkTested && r.canTestUplink():
+		r.exploratory.Doubt()
+	default:
+		r.tunnels.Doubt()
+	}
+}
+
+// canTestUplink reports whether there are enough exploratory tunnels for minUplinkTests independent
+// tests.
+func (r *Router) canTestUplink() bool {
+	in, out := r.countTunnels()
+	return min(in, out) >= minUplinkTests
 }
 
 // refresh periodically rereads the edge's directory and renews our RouterInfo at the edge, until
 // ctx is canceled.
 func (l *edgeLink) refresh(ctx context.Context, s *edgeSession) {
+	latest := s.edge.Info
 	for range liveness.Ticks(ctx.Done(), edgeReadInterval) {
+		// The session has outlasted the previous read, so that was not of a restarted i2pd.
+		l.identity.edgeDate = latest.Published
 		// Read errors are ignored: router.info is unreadable while i2pd rewrites it, which does not
 		// affect a working session.
 		if edge, err := l.readEdge(); edge != nil && err != nil {
 			s.close(err)
 		} else if edge != nil && edge.Info.Hash() == s.hash {
-			l.r.info.Store(edge.Info)
+			latest = edge.Info
+			l.r.info.Store(latest)
 		}
-		if info, now := *s.info.Load(), l.r.machine.Now(); now.Sub(info.Published) > edgeInfoLifetime {
-			if info.Published = now; s.sign(info) == nil {
-				// Send no reply token, because a token would make the edge flood the RouterInfo.
-				store := i2np.DatabaseStore{Key: info.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(s.info.Load())}
-				// The error is ignored, because the next renewal is early enough.
-				_ = s.SendConnected(s.hash, i2np.New(i2np.TypeDatabaseStore, store.Body()))
-			}
+		if now := l.r.machine.Now(); now.Sub(s.info.Load().Published).Abs() > edgeInfoLifetime {
+			s.renewInfo(now)
 		}
 	}
 }
 
-// An uplinkStep is the state of the edge's uplink while no tunnel messages arrive. Silence alone
-// does not indicate a failure, since replies may arrive through the Destination's other routers, so
-// the first step is a tunnel test.
+// renewInfo sends the edge our RouterInfo with a new date. Errors are ignored, because the next
+// renewal is early enough.
+func (s *edgeSession) renewInfo(now time.Time) {
+	info := *s.info.Load()
+	info.Published = now
+	if s.sign(info) != nil {
+		return
+	}
+	// Send no reply token, because a token would make the edge flood the RouterInfo.
+	store := i2np.DatabaseStore{Key: info.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(s.info.Load())}
+	_ = s.SendConnected(s.hash, i2np.New(i2np.TypeDatabaseStore, store.Body()))
+}
+
+// An uplinkStep is the state of the edge's uplink while nothing arrives from the network. Silence
+// alone does not indicate a failure, since replies may arrive through the Destination's other
+// routers, so the first step is a tunnel test. Tests that could not be sent prove nothing.
 //
-//	working --one round trip--> tested --test timeout--> suspected --4 test timeouts--> lost
+//	working --one round trip--> tested --minUplinkTests are overdue--> suspected
 //
-// The arrival of any tunnel message resets the state to working.
+// The arrival of any message from the network resets the state to working.
 type uplinkStep int
 
 const (
 	uplinkWorking uplinkStep = iota
 	uplinkTested
 	uplinkSuspected
-	uplinkLost
 )
 
 type uplinkWatch struct {
 	step    uplinkStep
 	since   *time.Time    // identifies the current period of silence
 	elapsed time.Duration // time spent in the current step
+	// testsBefore and lastTests are the numbers of tests sent before that period, and until the
+	// previous call of advance.
+	testsBefore, lastTests uint64
 }
 
 // advance updates and returns the step. It must be called every edgeWatchInterval, with the current
-// value of edgeSession.awaitingSince.
-func (w *uplinkWatch) advance(awaitingSince *time.Time, tunnels *Pool) uplinkStep {
+// value of edgeSession.awaitingSince, the number of tunnel tests sent so far, and their round trip.
+func (w *uplinkWatch) advance(awaitingSince *time.Time, tests uint64, smoothedRTT, overdue time.Duration) uplinkStep {
 	if awaitingSince == nil || awaitingSince != w.since {
-		*w = uplinkWatch{since: awaitingSince}
+		*w = uplinkWatch{since: awaitingSince, testsBefore: w.lastTests, lastTests: tests}
 		return w.step
 	}
-	smoothedRTT, overdue := tunnels.RoundTrip()
-	if overdue == 0 {
-		overdue = initialUplinkTimeout
+	w.lastTests = tests
+	limit := max(smoothedRTT, minUplinkTestDelay)
+	if w.step != uplinkWorking {
+		if w.step == uplinkSuspected || tests-w.testsBefore < minUplinkTests {
+			return w.step
+		}
+		limit = max(cmp.Or(overdue, initialUplinkTimeout), minUplinkSuspectDelay)
 	}
-	limits := [...]time.Duration{
-		uplinkWorking:   max(smoothedRTT, minUplinkTestDelay),
-		uplinkTested:    max(overdue, minUplinkSuspectDelay),
-		uplinkSuspected: max(4*overdue, minUplinkLossDelay),
-	}
-	if w.elapsed += edgeWatchInterval; w.step < uplinkLost && w.elapsed >= limits[w.step] {
+	w.elapsed += edgeWatchInterval
+	if w.elapsed >= limit {
 		w.step, w.elapsed = w.step+1, 0
 	}
 	return w.step

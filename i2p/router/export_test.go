@@ -13,3 +13,6 @@ func (r *Router) ExploratoryHops() (all [][]i2p.Hash) {
 	}
 	return all
 }
+
+// EdgeIdentity returns the hash of the identity in the latest session with the edge.
+func (r *Router) EdgeIdentity() i2p.Hash { return *r.edge.self.Load() }

@@ -3,6 +3,7 @@ package router
 import (
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -41,15 +42,28 @@ func ProblemKinds() []ProblemKind {
 
 type health struct {
 	mu          sync.Mutex
-	problems    map[ProblemKind]string
+	problems    map[ProblemKind]problem
 	recoveredAt time.Time // time of the router's start, or of the end of the last local outage
 }
+
+// A problem is the state of one ProblemKind.
+type problem struct {
+	text   string
+	logged []string // the causes that were logged since the problem began
+}
+
+// maxLoggedCauses limits the warnings about one problem whose text keeps changing.
+const maxLoggedCauses = 8
+
+// numbers matches the parts of a problem's text that change while its cause does not, such as
+// durations and ports.
+var numbers = regexp.MustCompile(`[0-9][0-9.:hms]*`)
 
 func (h *health) list() (all []Problem) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, kind := range ProblemKinds() {
-		if text := h.problems[kind]; text != "" {
+		if text := h.problems[kind].text; text != "" {
 			all = append(all, Problem{kind, text})
 		}
 	}
@@ -67,15 +81,37 @@ func (h *health) sinceOutage() time.Duration {
 	return time.Since(h.recoveredAt)
 }
 
-// report sets a problem, or clears it if text is empty. It logs when a problem begins and ends.
+// set stores the text of a problem, and reports whether that is worth logging: the problem has
+// ended, or has a cause that it has not had yet.
+func (h *health) set(kind ProblemKind, text string) (news bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := h.problems[kind]
+	switch text {
+	case p.text:
+		return false
+	case "":
+		delete(h.problems, kind)
+		return true
+	}
+	cause := numbers.ReplaceAllString(text, "")
+	news = !slices.Contains(p.logged, cause) && len(p.logged) < maxLoggedCauses
+	if news {
+		p.logged = append(p.logged, cause)
+	}
+	p.text = text
+	h.problems[kind] = p
+	return news
+}
+
+// report sets a problem, or clears it if text is empty. It logs when a problem begins, changes its
+// cause, and ends.
 func (r *Router) report(kind ProblemKind, text string) {
-	r.health.mu.Lock()
-	oldText := r.health.problems[kind]
-	r.health.problems[kind] = text
-	r.health.mu.Unlock()
-	if oldText == "" && text != "" {
+	switch {
+	case !r.health.set(kind, text):
+	case text != "":
 		r.log.Warn(text, "problem", kind)
-	} else if oldText != "" && text == "" {
+	default:
 		r.log.Info("router problem resolved", "problem", kind)
 	}
 }
@@ -124,7 +160,7 @@ func (r *Router) monitor() {
 		m.checkTraffic(stats)
 		m.measure(stats, now)
 		address, clock := m.addressProblem(stats), r.clock.problem()
-		if address+clock != "" && r.hasTunnels() {
+		if address+clock != "" && r.edge == nil && r.hasTunnels() {
 			address, clock = "", "" // a few peers must not be able to declare a working router broken
 		}
 		r.report(ProblemAddress, address)
@@ -134,27 +170,32 @@ func (r *Router) monitor() {
 }
 
 // clockStepped replaces all state that was dated before a clock step. A system suspend looks like a
-// clock step too.
+// clock step too. An edge shares the step and keeps our tunnels, so behind one they are only tested.
 func (m *monitor) clockStepped(step time.Duration) {
-	m.log.Info("clock jumped; reconnecting", "duration", step.Round(time.Second))
+	m.log.Info("clock jumped", "duration", step.Round(time.Second))
 	m.clock.reset()
 	m.renewInfo()
 	m.loadCache()
-	m.disconnect()
+	if m.edge == nil {
+		m.disconnect()
+	} else {
+		m.tunnels.Doubt()
+	}
 	m.endOutage()
 	m.reseedNow.signal()
 }
 
 func (m *monitor) checkTraffic(stats transport.Stats) {
 	if stats.MessagesReceived == m.atLastMessage.MessagesReceived {
-		switch m.silentTicks++; m.silentTicks {
-		case probeTicks:
+		m.silentTicks++
+		if m.silentTicks == probeTicks {
 			m.exploreNow.signal()
-		case offlineTicks:
-			m.report(ProblemOffline, "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP and UDP")
-			if m.edge == nil { // an edge link has its own, faster failure detection
-				m.disconnect()
-			}
+		}
+		if m.silentTicks >= offlineTicks {
+			m.report(ProblemOffline, m.offlineProblem())
+		}
+		if m.silentTicks == offlineTicks && m.edge == nil { // an edge link has its own failure detection
+			m.disconnect()
 		}
 		return
 	}
@@ -166,6 +207,19 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 	}
 	m.report(ProblemOffline, "")
 	m.silentTicks, m.atLastMessage = 0, stats
+}
+
+// offlineProblem returns the text of ProblemOffline while nothing arrives. Behind an edge it is
+// empty if another problem explains the silence.
+func (m *monitor) offlineProblem() string {
+	if m.edge == nil {
+		return "no I2P router answers: check the machine's network connection, and that its firewall allows outgoing TCP and UDP"
+	}
+	if m.health.has(ProblemEdge, ProblemClock, ProblemSeeds) || m.edge.refusals.Load() >= maxEdgeRefusals {
+		m.silentTicks = offlineTicks / 2 // once that problem ends, the network needs time to reply
+		return ""
+	}
+	return "the edge responds, but no tunnel build or test through it gets a reply: see whether i2pd itself reaches the network"
 }
 
 // disconnect drops all sessions and our tunnels, so that pools stop reporting their leases.

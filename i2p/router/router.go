@@ -102,7 +102,7 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	}
 	r := &Router{
 		config: config, keys: keys, hash: keys.router.Identity.Hash(), log: config.Log, machine: config.machine(),
-		health:     health{problems: map[ProblemKind]string{}, recoveredAt: time.Now()},
+		health: health{problems: map[ProblemKind]problem{}, recoveredAt: time.Now()}, clock: clock{edge: config.Edge != ""},
 		publishNow: newTrigger(), exploreNow: newTrigger(), reseedNow: newTrigger(), serving: make(chan struct{}),
 	}
 	r.peers = peers.New(peers.Config{
@@ -215,8 +215,18 @@ func (r *Router) FastTier() []i2p.Hash { return r.peers.Fast() }
 
 // hasTunnels reports whether there is an exploratory tunnel in each direction.
 func (r *Router) hasTunnels() bool {
-	in, out := r.exploratory.Tunnels()
-	return len(in) > 0 && len(out) > 0
+	in, out := r.countTunnels()
+	return in > 0 && out > 0
+}
+
+// countTunnels counts the exploratory tunnels. It omits startup tunnels that consist of the edge
+// alone, which do not show that the network is reachable.
+func (r *Router) countTunnels() (in, out int) {
+	inbound, outbound := r.exploratory.Tunnels()
+	self := r.Hash()
+	inbound = slices.DeleteFunc(inbound, func(t *tunnel.Inbound) bool { return t.Hops()[0] == self })
+	outbound = slices.DeleteFunc(outbound, func(t *tunnel.Outbound) bool { return t.Hops()[0] == self })
+	return len(inbound), len(outbound)
 }
 
 // reachable reports whether a router can be our neighbour. The diversity rules use published
@@ -376,6 +386,7 @@ func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, 
 	case errors.Is(err, tunnel.ErrNeighbour):
 		r.peers.Unreachable(routers[failed])
 	case failed >= 0:
+		r.peers.Agreed(routers[:failed])
 		r.peers.Declined(routers[failed])
 	default:
 		r.peers.Silent(routers)

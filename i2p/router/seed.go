@@ -21,6 +21,9 @@ const (
 	strandedTimeout = 2 * time.Minute
 
 	reseedCheckInterval = 10 * time.Second
+	// edgeSeedInterval is how often an edge's netDb is read while it is nearly empty. A new i2pd first
+	// writes it a minute after its own reseed.
+	edgeSeedInterval = 2 * time.Second
 	// The delay between attempts doubles up to a limit. Servers rate-limit their clients, so the
 	// low limit applies only while no server is reachable.
 	minRetryDelay       = 5 * time.Second
@@ -33,7 +36,7 @@ const (
 // loadSeeds reads the RouterInfos that the configuration names.
 func (r *Router) loadSeeds() error {
 	if r.config.Edge != "" {
-		r.loadEdgeSeeds()
+		r.loadEdgeSeeds(false)
 	}
 	for _, path := range r.config.Seeds {
 		if err := r.loadSeed(path); err != nil {
@@ -109,6 +112,7 @@ func (r *Router) reseed() {
 		nextAttempt = lastWorkingAt.Add(reseedCheckInterval) // Start has just read the files
 	}
 	for r.ctx.Err() == nil {
+		r.awaitEdgeSeeds()
 		hasTunnels := r.hasTunnels()
 		if hasTunnels || r.health.has(ProblemClock, ProblemAddress) { // other peers would not help
 			lastWorkingAt = time.Now()
@@ -142,6 +146,25 @@ func (r *Router) reseed() {
 			nextAttempt = time.Time{} // certificates and files were checked against a wrong clock
 		}
 	}
+}
+
+// awaitEdgeSeeds polls the edge's netDb for as long as the router knows too few routers to start. It
+// returns immediately if there is no edge.
+func (r *Router) awaitEdgeSeeds() {
+	for r.edge != nil && r.lacksSeeds() {
+		r.report(ProblemSeeds, r.seedProblem(nil, r.hasTunnels()))
+		if !r.wait(edgeSeedInterval) {
+			return
+		}
+		r.loadEdgeSeeds(true)
+		r.peers.Reload()
+	}
+}
+
+// lacksSeeds reports whether the router knows few routers, and cannot explore to find more.
+func (r *Router) lacksSeeds() bool {
+	known, floodfills := r.db.Len()
+	return known < minRouters && (floodfills == 0 || !r.hasTunnels())
 }
 
 // fetchSeeds asks the reseed servers, or reads the seed files again if there are none.

@@ -3,7 +3,6 @@ package router
 import (
 	"cmp"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -119,14 +118,11 @@ func (c *counters) built(err error) {
 
 // Status returns a snapshot of the router.
 func (r *Router) Status() Status {
-	in, out := r.exploratory.Tunnels()
-	// A startup tunnel that consists of the edge alone does not show that the network is reachable.
-	in = slices.DeleteFunc(in, func(t *tunnel.Inbound) bool { return t.Hops()[0] == r.Hash() })
-	out = slices.DeleteFunc(out, func(t *tunnel.Outbound) bool { return t.Hops()[0] == r.Hash() })
+	in, out := r.countTunnels()
 	c := &r.counters
 	s := Status{
 		Hash: r.Hash(), Published: r.Info().Published, Fast: len(r.peers.Fast()), Connected: len(r.transport.Peers()),
-		Inbound: len(in), Outbound: len(out), Tunnels: r.tunnels.Stats(), Transport: r.transport.Stats(),
+		Inbound: in, Outbound: out, Tunnels: r.tunnels.Stats(), Transport: r.transport.Stats(),
 		Network: r.config.networkID(), Problems: r.health.list(), NetDB: r.db.Stats(),
 		Builds: BuildStats{
 			Succeeded: c.succeeded.Load(), Refused: c.refused.Load(), TimedOut: c.timedOut.Load(),

@@ -2,8 +2,8 @@ package link
 
 import "github.com/onelease/onelease/i2p/router"
 
-// Clients do not distinguish a router from its edge. The router counts as suspected or lost
-// whenever its edge does, and refuses sessions until the edge is connected again.
+// Clients do not distinguish a router from its edge. The router counts as suspected whenever its
+// edge does. It is lost once the edge has exited, and refuses sessions until it is connected again.
 
 // HasEdge reports whether the router runs behind an edge.
 func (s *Session) HasEdge() bool { return s.hasEdge }

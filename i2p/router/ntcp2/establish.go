@@ -135,7 +135,11 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 	h := newHandshake(to.Hash(), a.static, a.iv, ephemeral)
 	start := time.Now()
 	request := options{network: t.cfg.Network, version: protocolVersion, payload: len(payload) + noise.TagSize, clock: start}
-	b, err := h.sendHello(a.static, request, randomPadding())
+	var padding []byte
+	if !t.cfg.Local {
+		padding = randomPadding()
+	}
+	b, err := h.sendHello(a.static, request, padding)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +161,7 @@ func (t *Transport) initiate(conn net.Conn, to *i2p.RouterInfo, a target) (*sess
 	if skew.Abs() > maxSkew {
 		return nil, errClock
 	}
-	padding := b[helloSize:][:created.padding]
+	padding = b[helloSize:][:created.padding]
 	if _, err = io.ReadFull(conn, padding); err != nil {
 		return nil, err
 	}

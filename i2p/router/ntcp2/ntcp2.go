@@ -48,6 +48,10 @@ type Config struct {
 	// Private allows addresses that are not public, and any number of connections
 	// from one address.
 	Private bool
+	// Local means that the only peer is a trusted router on this machine. A write then waits for as
+	// long as that router is paused, and a closed session is never dialed again implicitly. The
+	// handshake has no padding, because only then can i2pd's time be read from its refusal.
+	Local bool
 	// Router is the hash of our identity.
 	Router i2p.Hash
 	Keys   Keys
@@ -427,7 +431,8 @@ func (t *Transport) leave(s *session, err error) {
 		t.refuseLocked(p.hash)
 	}
 	disconnected := len(p.sessions) == 0 && p.attempt == nil
-	if disconnected && !refused && t.ctx.Err() == nil && p.info != nil && p.queue.len() > 0 {
+	mayDial := !refused && !t.cfg.Local && t.ctx.Err() == nil && p.info != nil
+	if disconnected && mayDial && p.queue.len() > 0 {
 		// These messages were queued just as the peer closed an idle session.
 		t.attemptLocked(p)
 		disconnected = false

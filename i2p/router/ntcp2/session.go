@@ -214,7 +214,9 @@ func (s *session) send(b []byte) error {
 		return errStopped
 	}
 	b = s.tx.seal(b)
-	s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if !s.t.cfg.Local {
+		s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	}
 	if _, err := s.conn.Write(b); err != nil {
 		return fmt.Errorf("write to the peer: %w", err)
 	}

@@ -60,7 +60,11 @@ func (e *Edge) Start() {
 }
 
 // Kill closes the edge's connections, and discards its tunnels.
-func (e *Edge) Kill() { _ = e.router.Close() }
+func (e *Edge) Kill() {
+	e.Hung.Store(false) // a stalled connection would block Close
+	e.CutOff.Store(false)
+	_ = e.router.Close()
+}
 
 // Router returns the running router.
 func (e *Edge) Router() *router.Router { return e.router }
@@ -125,28 +129,53 @@ type faultyConn struct {
 	markDone func()
 }
 
-func (c *faultyConn) stall() {
-	for c.edge.Hung.Load() || c.edge.CutOff.Load() && !c.local {
+// stallInterval is how often a stalled connection checks whether it may continue.
+const stallInterval = 100 * time.Millisecond
+
+// stall waits while the connection is affected by a fault. It returns an error once it is closed.
+func (c *faultyConn) stall() error {
+	for {
 		select {
 		case <-c.closed:
-			return
-		case <-time.After(100 * time.Millisecond):
+			return net.ErrClosed
+		default:
+		}
+		cutOff := c.edge.CutOff.Load() && !c.local
+		if !c.edge.Hung.Load() && !cutOff {
+			return nil
+		}
+		select {
+		case <-c.closed:
+		case <-time.After(stallInterval):
 		}
 	}
 }
 
 func (c *faultyConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.stall()
+	if err := c.stall(); err != nil {
+		return 0, err
+	}
 	return n, err
 }
 
 func (c *faultyConn) Write(b []byte) (int, error) {
-	c.stall()
+	if err := c.stall(); err != nil {
+		return 0, err
+	}
 	return c.Conn.Write(b)
 }
 
 func (c *faultyConn) Close() error {
 	c.markDone()
-	return c.Conn.Close()
+	if !c.edge.Hung.Load() {
+		return c.Conn.Close()
+	}
+	go func() { // a hung process closes nothing
+		for c.edge.Hung.Load() {
+			time.Sleep(stallInterval)
+		}
+		c.Conn.Close()
+	}()
+	return nil
 }
