@@ -67,11 +67,11 @@ func TestEdgeFailures(t *testing.T) {
 				if !test.keepsTunnels {
 					testkit.Within(w, time.Second, "the leases are withdrawn", func() bool { return len(w.pool.Leases()) == 0 })
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(45 * time.Second)
 				if problems := w.router.Status().Problems; len(problems) != 1 || !w.hasProblem(test.problem, test.text) {
 					w.Errorf("problems = %v, want only %s with %q", problems, test.problem, test.text)
 				}
-				for range 30 { // the router builds startup tunnels
+				for range 20 { // the router builds startup tunnels
 					if s := w.router.Status(); s.Inbound > 0 && s.Outbound > 0 {
 						w.Fatalf("status reports %d inbound and %d outbound tunnels, want a direction without any", s.Inbound, s.Outbound)
 					}

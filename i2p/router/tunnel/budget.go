@@ -79,9 +79,11 @@ func (p *Pool) neededLocked(s *side) bool {
 	return p.pickLocked(s.inbound, func(path *path) bool { return !path.startup }) == nil
 }
 
-// resetRetriesLocked forgets the failed builds, after their cause has gone.
-func (p *Pool) resetRetriesLocked() {
+// resetRetriesLocked lets builds start immediately, after the cause of their failures has gone. It
+// keeps up to maxFailures of each side's failures.
+func (p *Pool) resetRetriesLocked(maxFailures int) {
 	for _, s := range p.sides() {
-		s.failures, s.retryAt, s.budget = 0, time.Time{}, budget{}
+		s.failures = min(s.failures, maxFailures)
+		s.retryAt, s.budget = time.Time{}, budget{}
 	}
 }

@@ -16,9 +16,12 @@ import (
 const (
 	// hopIdleTimeout is how long i2pd 2.59 keeps a transit tunnel that carries nothing.
 	hopIdleTimeout = 2 * time.Minute
-	// maxExcusedOutage is how long an outage excuses failed tests. By then most tunnels have a hop
-	// that has deleted them.
-	maxExcusedOutage = hopIdleTimeout + 30*time.Second
+	// maxExcusedOutage is how long an outage excuses failed tests. Hops soon delete the tunnels after
+	// that, and a pool that expects it recovers faster.
+	maxExcusedOutage = hopIdleTimeout - 30*time.Second
+	// longOutage is the duration from which an outage explains the failed builds. A lossy line causes
+	// many shorter ones, which must not renew the budgets.
+	longOutage = 15 * time.Second
 	// keepAliveInterval is the minimum time between messages through a retired inbound tunnel. The
 	// tunnel survives the loss of two of them.
 	keepAliveInterval = hopIdleTimeout / 5
@@ -32,34 +35,37 @@ type outage struct {
 
 // SetOutage reports whether the router as a whole seems unable to reach the network. Failed tests
 // then do not count against the tunnels of Destinations. When the outage ends, all pools test their
-// tunnels, and build missing ones without further delay.
+// tunnels. After a long one they also build missing tunnels without further delay.
 func (t *Tunnels) SetOutage(on bool) {
-	if !t.outage.set(on) || on {
+	lasted, ended := t.outage.set(on)
+	if !ended {
 		return
 	}
 	for _, p := range t.allPools() {
-		p.mu.Lock()
-		p.resetRetriesLocked()
-		p.mu.Unlock()
+		if lasted >= longOutage {
+			p.mu.Lock()
+			p.resetRetriesLocked(suspectAfterFailures) // its own tunnels may be dead, so builds must not rely on them
+			p.mu.Unlock()
+		}
 		p.Doubt()
 		p.wake()
 	}
 }
 
-// set starts or ends an outage, and reports whether that is a change.
-func (o *outage) set(on bool) bool {
+// set starts or ends an outage. If one ends, set returns its duration.
+func (o *outage) set(on bool) (lasted time.Duration, ended bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ongoing := !o.start.IsZero() && o.end.IsZero()
 	switch {
 	case on == ongoing:
-		return false
+		return 0, false
 	case on:
 		o.start, o.end = time.Now(), time.Time{}
-	default:
-		o.end = time.Now()
+		return 0, false
 	}
-	return true
+	o.end = time.Now()
+	return o.end.Sub(o.start), true
 }
 
 // excusedSince reports whether an outage explains the failure of tests that began at start. Nothing

@@ -653,7 +653,7 @@ func (p *Pool) onPeerLost(peer i2p.Hash) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.t.cfg.Edge != nil { // the failures were caused by the edge
-		p.resetRetriesLocked()
+		p.resetRetriesLocked(0)
 	}
 	for _, path := range slices.Concat(p.retired, p.lastResort) {
 		path.disconnected = path.disconnected || path.neighbour().Router == peer
