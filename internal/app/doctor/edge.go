@@ -47,6 +47,10 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 		return append(results, faultResult("edge-down", e.Dir, fmt.Sprintf("cannot connect to %s: %v", addr, err))...)
 	}
 	conn.Close()
+	if ahead, err := edge.ClockAhead(); err == nil && ahead.Abs() >= edgedir.MaxClockOffset {
+		detail := fmt.Sprintf("i2pd's time differs from this machine's clock by %v", ahead.Abs().Round(time.Second))
+		results = append(results, faultResult("edge-clock", e.Dir, detail)...)
+	}
 	if len(results) == 0 {
 		return passed(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -63,4 +65,11 @@ func TestUnsuitableEdgesGetTheirFix(t *testing.T) {
 			t.Errorf("%s: results = %+v, want one with state %s and a fix with %q", test.name, got, test.state, test.fix)
 		}
 	}
+}
+
+// withEdgeAhead adds an edge whose time is 90 s ahead of the machine's clock.
+func withEdgeAhead(s *setup) {
+	withEdge("XR", true)(s)
+	written := time.Now().Add(-90 * time.Second)
+	testkit.Check(s.t, os.Chtimes(filepath.Join(s.cfg.Edges[0].Dir, "router.info"), written, written))
 }

@@ -42,6 +42,7 @@ var planted = map[string]func(s *setup){
 	"balancer-stranger":    func(s *setup) { joined("b1:7660")(s); s.cluster().balancer("b1:7660") },
 	"edge-refused":         withEdge("XfR", true),
 	"edge-limited":         withEdge("LR", true),
+	"edge-clock":           withEdgeAhead,
 	"edge-down":            withEdge("XR", false),
 	"no-publisher":         func(s *setup) { s.cfg.Routers = s.cfg.Routers[:2] },
 	"no-member":            func(s *setup) { s.cfg.Routers = s.cfg.Routers[2:] },

@@ -137,6 +137,8 @@ var Table = []Check{
 			"Apply the fix in the report; onelease config example i2pd prints all settings"},
 		{"edge-limited", Warn, "The edge refuses transit, is too slow, congested or unreachable, has a stale router.info, or has reservedrange off",
 			"Apply the fix in the report; onelease config example i2pd prints all settings"},
+		{"edge-clock", Fail, "i2pd has corrected its time from its peers by a minute or more, so it refuses connections from this machine",
+			"Set this machine's clock, run NTP, and restart i2pd"},
 		{"edge-down", Fail, "The edge's NTCP2 port is closed",
 			"Run systemctl start i2pd, or correct --edge-address"},
 	}},

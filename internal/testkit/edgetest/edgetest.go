@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -82,7 +83,9 @@ func WriteDir(tb testing.TB, change func(*i2p.RouterInfo)) string {
 		change(&info)
 	}
 	signed := testkit.Must(i2p.SignRouterInfo(info, testkit.Must(i2p.GenerateRouterKeys())))
-	return filepath.Dir(testkit.TempFile(tb, "router.info", string(signed.Bytes()), 0o640))
+	file := testkit.TempFile(tb, "router.info", string(signed.Bytes()), 0o640)
+	testkit.Check(tb, os.Chtimes(file, info.Published, info.Published))
+	return filepath.Dir(file)
 }
 
 var suitableOptions = i2p.Mapping{"caps": "XR", "netId": "2", "router.version": "0.9.68"}
