@@ -56,6 +56,10 @@ test-long: ## Hours of a simulated network, and overload, on a virtual clock
 soak-faults: ## 200 seeds of faults in a whole cluster and 100 hung leaders, on a virtual clock
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|HungLeaderKeepsOwner)$$' ./test/faults
 
+.PHONY: soak-disturbances
+soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edges, on a virtual clock
+	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
+
 .PHONY: soak-upgrade
 soak-upgrade: ## Running clusters of releases 4a45c36 and 3aa7bf25, upgraded node by node under traffic; needs the git history
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 40m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease

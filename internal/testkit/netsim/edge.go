@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -33,67 +34,92 @@ const (
 	introductionTrips   = 4
 )
 
-// An edge is the state of a peer that models an i2pd in front of a real router.
-type edge struct {
+// An Edge is a model of the i2pd in front of a real router. edgefaults.go has the ways in which it
+// fails. The Network's mutex guards it.
+type Edge struct {
+	peer     *peer
+	dir      string
 	lastUsed map[i2p.Hash]time.Time // when each of its connections was last used
-	refusing bool
+	// startedAt identifies the current process. identities holds the process that first saw each
+	// identity of the router.
+	startedAt  atomic.Pointer[time.Time]
+	identities map[i2p.Hash]time.Time
+	netDbSaved time.Time
+	edgeFaults
 }
 
 // NewMachineBehindEdge returns a machine whose router connects only to a model of an i2pd on the
-// same machine. That i2pd never stops, and accepts every tunnel. The Machine's faults affect only
-// the connection between the router and the i2pd.
+// same machine. The Machine's own faults affect only the connection between the router and the i2pd.
 func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	n.hasEdge.Store(true)
 	m := n.NewMachine()
 	m.Config.Edge = n.t.TempDir()
 	n.mu.Lock()
 	p := n.newPeerLocked(-len(n.peers)-1, 0, time.Now())
-	p.edge, p.crowd, p.floodfill = &edge{lastUsed: map[i2p.Hash]time.Time{}}, false, false
-	m.edge = p.edge
+	e := &Edge{peer: p, dir: m.Config.Edge, lastUsed: map[i2p.Hash]time.Time{}, identities: map[i2p.Hash]time.Time{}}
+	e.startedAt.Store(new(time.Now()))
+	m.Edge, p.edge, p.crowd, p.floodfill = e, e, false, false
 	p.caps, p.ipv4, p.delay = "XR", m.address, localDelay
 	if firewalled {
 		p.caps, p.ipv4, m.address = "XU", netip.Addr{}, edgedir.LinkAddress
 	}
 	n.mu.Unlock()
 
-	write := func(name string, content []byte) {
-		testkit.WriteFile(n.t, filepath.Join(m.Config.Edge, name), content, 0o640)
-	}
-	write("i2pd.conf", fmt.Appendln(nil, "port =", port))
-	write("ntcp2.keys", make([]byte, 32+32+16)) // only the IV is read
-	var netDbSaved time.Time
-	save := func() {
-		write("router.info", p.info(time.Now()).Bytes())
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		maps.DeleteFunc(p.edge.lastUsed, func(_ i2p.Hash, at time.Time) bool { return time.Since(at) > idleTimeout })
-		if time.Since(netDbSaved) < netDbInterval {
-			return
-		}
-		netDbSaved = time.Now()
-		for slot := 0; slot < len(n.slots); slot += netDbStride {
-			if other := n.peerLocked(slot); other.listed() {
-				write(filepath.Join(edgedir.NetDB, "r0", "routerInfo-"+strconv.Itoa(slot)+".dat"), other.info(time.Now()).Bytes())
-			}
-		}
-	}
-	save()
+	e.write("i2pd.conf", fmt.Appendln(nil, "port =", port))
+	e.write("ntcp2.keys", make([]byte, 32+32+16)) // only the IV is read
+	e.save()
 	var saving sync.WaitGroup
 	saving.Go(func() {
 		for retry.Sleep(n.t.Context(), sweepInterval) {
-			save()
+			e.save()
 		}
 	})
 	n.t.Cleanup(saving.Wait)
 	return m
 }
 
+func (e *Edge) write(name string, content []byte) {
+	testkit.WriteFile(e.peer.n.t, filepath.Join(e.dir, name), content, 0o640)
+}
+
+// save writes the edge's directory.
+func (e *Edge) save() {
+	n := e.peer.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	e.write("router.info", e.peer.info(time.Now()).Bytes())
+	maps.DeleteFunc(e.lastUsed, func(_ i2p.Hash, at time.Time) bool { return time.Since(at) > idleTimeout })
+	if e.netDbEmpty || time.Since(e.netDbSaved) < netDbInterval {
+		return
+	}
+	e.netDbSaved = time.Now()
+	for slot := 0; slot < len(n.slots); slot += netDbStride {
+		if other := n.peerLocked(slot); other.listed() {
+			e.write(filepath.Join(edgedir.NetDB, "r0", "routerInfo-"+strconv.Itoa(slot)+".dat"), other.info(time.Now()).Bytes())
+		}
+	}
+}
+
+// admitLocked checks that no other process of the edge has seen an identity that connects to it.
+func (e *Edge) admitLocked(identity i2p.Hash) {
+	process := *e.startedAt.Load()
+	if first, seen := e.identities[identity]; seen && !first.Equal(process) {
+		e.peer.n.t.Errorf("the edge that started at %v got an identity that the one of %v had seen, want a new one", process, first)
+	}
+	e.identities[identity] = process
+}
+
+// Identities returns the number of identities under which the router has connected.
+func (e *Edge) Identities() int {
+	e.peer.n.mu.Lock()
+	defer e.peer.n.mu.Unlock()
+	return len(e.identities)
+}
+
 // SetEdgeRefusing makes the machine's edge refuse all new tunnels, as an i2pd does whose transit
 // limits are reached, or accept them again. Existing tunnels keep working.
 func (m *Machine) SetEdgeRefusing(refusing bool) {
-	m.n.mu.Lock()
-	defer m.n.mu.Unlock()
-	m.edge.refusing = refusing
+	m.Edge.change(func() { m.Edge.refusing = refusing })
 }
 
 // withSSU2 adds an SSU2 address for each NTCP2 address, because a firewalled edge is reachable only
@@ -109,8 +135,14 @@ func withSSU2(addresses []i2p.RouterAddress) []i2p.RouterAddress {
 
 // echoLocked acknowledges a store at an edge, and discards it.
 func (p *peer) echoLocked(s i2np.DatabaseStore) {
-	if s.Token != 0 {
-		p.n.sendLocked(p.hash, s.Gateway, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: time.Now()}.Body()), localDelay)
+	if s.Token == 0 {
+		return
+	}
+	reply := func() {
+		_ = p.Send(s.Gateway, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: time.Now()}.Body()))
+	}
+	if !p.edge.netDBThread.holdLocked(reply) {
+		time.AfterFunc(0, reply)
 	}
 }
 
@@ -124,6 +156,9 @@ func (n *Network) crossUplinkLocked(from, to *peer) (delay time.Duration, ok boo
 	}
 	if edgePeer.edge == nil {
 		return 0, true
+	}
+	if edgePeer.edge.dropsLocked(other.hash) {
+		return 0, false
 	}
 	if time.Since(edgePeer.edge.lastUsed[other.hash]) > idleTimeout && !to.ipv4.IsValid() {
 		failure := introductionFailure

@@ -33,6 +33,11 @@ type leaseSet struct {
 
 func (p *peer) listed() bool { return time.Since(p.lastSeen(time.Now())) < listedFor }
 
+// servesNetDBLocked reports whether p is a floodfill that answers now.
+func (p *peer) servesNetDBLocked() bool {
+	return p.floodfill && p.running() && !p.inSample(2, p.n.silent)
+}
+
 // inSample reports whether p is in a fixed pseudorandom sample of the given percentage.
 func (p *peer) inSample(sample, percent uint64) bool {
 	return (p.position^sample)*0x9e3779b97f4a7c15>>32%100 < percent
@@ -112,7 +117,7 @@ func (p *peer) floodLocked(key i2p.Hash, ls leaseSet) {
 }
 
 func (p *peer) putLeaseSetLocked(key i2p.Hash, ls leaseSet) bool {
-	if old, ok := p.leaseSetLocked(key); p.crowd || !p.running() || ok && !ls.Published.After(old.Published) {
+	if old, ok := p.leaseSetLocked(key); p.crowd || !p.servesNetDBLocked() || ok && !ls.Published.After(old.Published) {
 		return false
 	}
 	if p.n.leaseSets[key] == nil {
@@ -190,7 +195,7 @@ func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 		for _, p := range n.closestLocked(destination, time.Now(), 1, func(p *peer) bool {
 			return p.listed() && (p.inSample(sample, visitorKnownPercent) || slices.Contains(named, p.hash)) && !slices.Contains(l.Excluded, p.hash)
 		}) {
-			if l.Excluded = append(l.Excluded, p.hash); !p.running() {
+			if l.Excluded = append(l.Excluded, p.hash); !p.servesNetDBLocked() {
 				continue
 			}
 			if ls, ok := p.leaseSetLocked(destination); ok {

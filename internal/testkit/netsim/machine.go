@@ -19,10 +19,11 @@ type Machine struct {
 	// Config is the configuration that Start uses. By default the router publishes no address and
 	// logs nothing.
 	Config router.Config
+	// Edge is nil for a direct connection.
+	Edge *Edge
 
 	n           *Network
 	address     netip.Addr
-	edge        *edge // nil for a direct connection
 	unplugged   bool
 	clockOffset time.Duration
 }

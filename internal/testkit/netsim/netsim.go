@@ -14,6 +14,7 @@ package netsim
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -78,7 +79,9 @@ type Network struct {
 	hops       map[*peer]*hop
 	leaseSets  map[i2p.Hash]map[*peer]leaseSet
 	transports map[i2p.Hash]*transport
+	visitors   map[i2p.Hash]*Visitor // by gateway
 	machines   int
+	silent     uint64 // percentage of floodfills that do not answer
 	seedAge    time.Duration
 }
 
@@ -103,7 +106,7 @@ func newNetwork(c Config, start time.Time) *Network {
 	n := &Network{
 		config: c, start: start, rand: rand.New(rand.NewPCG(c.Seed, 0)),
 		slots: make([]*peer, c.Crowd+c.Routers), peers: map[i2p.Hash]*peer{}, hops: map[*peer]*hop{},
-		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{},
+		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{}, visitors: map[i2p.Hash]*Visitor{},
 	}
 	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, 0.25))
 	return n
@@ -119,6 +122,22 @@ func (n *Network) SetBuildSuccess(p float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.acceptance = math.Cbrt(p / selectionGain)
+}
+
+// SetSilentFloodfills makes a percentage of the floodfills ignore stores and lookups.
+func (n *Network) SetSilentFloodfills(percent int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.silent = uint64(percent)
+}
+
+// SetStopped makes a peer drop all messages, or work again.
+func (n *Network) SetStopped(router i2p.Hash, stopped bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if p := n.peers[router]; p != nil {
+		p.stopped.Store(stopped)
+	}
 }
 
 // Populate creates all peers now rather than on first use, so that the simulation's own memory does
@@ -155,12 +174,26 @@ func (n *Network) sweep() {
 	var idle []*tunnel.Tunnels
 	for p, h := range n.hops {
 		if time.Since(h.lastRequest) > hopLifetime || n.t.Context().Err() != nil {
-			idle = append(idle, h.accepting, h.refusing)
-			delete(n.hops, p)
+			idle = append(idle, n.removeHopLocked(p)...)
 		}
+		maps.DeleteFunc(h.usedAt, func(_ uint32, at time.Time) bool { return time.Since(at) > hopLifetime })
 	}
 	n.mu.Unlock()
-	for _, tunnels := range idle {
+	closeAll(idle)
+}
+
+// removeHopLocked discards a peer's transit tunnels, and returns them for closeAll.
+func (n *Network) removeHopLocked(p *peer) []*tunnel.Tunnels {
+	h := n.hops[p]
+	if h == nil {
+		return nil
+	}
+	delete(n.hops, p)
+	return []*tunnel.Tunnels{h.accepting, h.refusing}
+}
+
+func closeAll(all []*tunnel.Tunnels) {
+	for _, tunnels := range all {
 		if tunnels != nil {
 			tunnels.Close()
 		}
@@ -183,6 +216,10 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 	m.Body = slices.Clone(m.Body)
 	if t := n.transports[to]; t != nil {
 		time.AfterFunc(delay, func() { t.receive(from, m) })
+		return
+	}
+	if v := n.visitors[to]; v != nil {
+		time.AfterFunc(delay+visitorDelay, func() { v.receive(m) })
 		return
 	}
 	p := n.peers[to]

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -50,7 +51,8 @@ type peer struct {
 	ipv4, ipv6 netip.Addr // invalid if it publishes none
 	floodfill  bool
 	crowd      bool
-	edge       *edge // nil unless a real router runs behind it
+	stopped    atomic.Bool // a test has stopped it
+	edge       *Edge       // nil unless a real router runs behind it
 	delay      time.Duration
 	quality    float64 // multiplies the network's acceptance rate
 
@@ -140,13 +142,16 @@ func (p *peer) lastSeen(at time.Time) time.Time {
 	return at.Add(-max(offline, 0))
 }
 
-func (p *peer) running() bool { return time.Since(p.lastSeen(time.Now())) == 0 }
+func (p *peer) running() bool { return !p.stopped.Load() && time.Since(p.lastSeen(time.Now())) == 0 }
 
 // info returns the newest RouterInfo that the peer had signed at the given time.
 func (p *peer) info(at time.Time) *i2p.RouterInfo {
 	info := i2p.RouterInfo{
 		Published: p.lastSeen(at).Add(-p.phase).Truncate(republishInterval).Add(p.phase),
 		Options:   i2p.Mapping{"caps": p.caps, "netId": strconv.Itoa(networkID), "router.version": "0.9.68"},
+	}
+	if p.edge != nil && p.edge.startedAt.Load().After(info.Published) {
+		info.Published = *p.edge.startedAt.Load()
 	}
 	for _, host := range []netip.Addr{p.ipv4, p.ipv6} {
 		if host.IsValid() {
@@ -180,6 +185,7 @@ func (p *peer) drawDecision(r *rand.Rand) (accept, reply bool) {
 type hop struct {
 	accepting, refusing *tunnel.Tunnels // nil until needed
 	lastRequest         time.Time
+	usedAt              map[uint32]time.Time // by tunnel; only at forgetful peers
 }
 
 // perNeighbour allows Java I2P's four transit tunnels per neighbour, plus the two that are reserved
@@ -187,7 +193,7 @@ type hop struct {
 const perNeighbour = 6
 
 func (p *peer) receive(from i2p.Hash, m i2np.Message) {
-	if !p.running() {
+	if !p.running() || p.holds(from, m) {
 		return
 	}
 	sender := from
@@ -203,6 +209,18 @@ func (p *peer) receive(from i2p.Hash, m i2np.Message) {
 	}
 }
 
+// holds reports whether a fault of an edge delays a message.
+func (p *peer) holds(from i2p.Hash, m i2np.Message) bool {
+	if p.edge == nil {
+		return false
+	}
+	p.n.mu.Lock()
+	defer p.n.mu.Unlock()
+	receive := func() { p.receive(from, m) }
+	_, local := p.edge.identities[from]
+	return (local && p.edge.local.holdLocked(receive)) || p.edge.process.holdLocked(receive)
+}
+
 // dispatch handles a netDB message, or returns the tunnels that a message is for.
 func (p *peer) dispatch(from i2p.Hash, m i2np.Message) *tunnel.Tunnels {
 	n := p.n
@@ -211,35 +229,39 @@ func (p *peer) dispatch(from i2p.Hash, m i2np.Message) *tunnel.Tunnels {
 	p.received++
 	switch {
 	case n.t.Context().Err() != nil:
-	case m.Type == i2np.TypeDatabaseStore && p.floodfill:
+	case m.Type == i2np.TypeDatabaseStore && p.servesNetDBLocked():
 		p.storeLocked(from, testkit.Must(i2np.ParseDatabaseStore(m.Body)))
 	case m.Type == i2np.TypeDatabaseStore && p.edge != nil:
 		p.echoLocked(testkit.Must(i2np.ParseDatabaseStore(m.Body)))
-	case m.Type == i2np.TypeDatabaseLookup && p.floodfill:
+	case m.Type == i2np.TypeDatabaseLookup && p.servesNetDBLocked():
 		p.handleLookupLocked(testkit.Must(i2np.ParseDatabaseLookup(m.Body)))
 	case m.Type == i2np.TypeShortBuild:
-		return p.decideLocked()
-	case n.hops[p] != nil:
+		return p.decideLocked(m)
+	case m.Type != i2np.TypeTunnelData && m.Type != i2np.TypeTunnelGateway:
+	case n.hops[p] != nil && p.useTunnelLocked(n.hops[p], m):
 		return n.hops[p].accepting
 	}
 	return nil
 }
 
 // decideLocked accepts, refuses or ignores a build request.
-func (p *peer) decideLocked() *tunnel.Tunnels {
+func (p *peer) decideLocked(request i2np.Message) *tunnel.Tunnels {
 	n := p.n
 	accept, reply := p.drawDecision(n.rand)
-	if p.edge != nil && p.edge.refusing {
-		accept, reply = false, true
+	if p.edge != nil {
+		accept, reply = !p.edge.refusing, true
 	}
 	if !reply {
 		return nil
 	}
 	if n.hops[p] == nil {
-		n.hops[p] = &hop{}
+		n.hops[p] = &hop{usedAt: map[uint32]time.Time{}}
 	}
 	h := n.hops[p]
 	h.lastRequest = time.Now()
+	if p.edge != nil {
+		p.noteBuildLocked(h, request)
+	}
 	tunnels := &h.refusing
 	if accept {
 		tunnels = &h.accepting

@@ -25,7 +25,7 @@ import (
 )
 
 // A Site is a Destination with default settings. It has a real balancer, owner and frontends,
-// assembled as in "onelease up", but no streams or services.
+// assembled as in "onelease up", but no streams. Its only service answers each message of a Visitor.
 type Site struct {
 	Keys     *i2p.Keys
 	Balancer *balancer.Balancer
@@ -49,6 +49,7 @@ func (n *Network) NewSite(routers ...*router.Router) *Site {
 	}))
 	s.run(s.Balancer.Run)
 	e := endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: quiet})
+	e.Attach(&responder{endpoint: e})
 	s.owner = owner.New(owner.Config{Endpoint: e, Publish: true, Log: quiet})
 	n.t.Cleanup(s.owner.Close)
 	s.Drivers, s.stops = make([]*driver.Driver, len(routers)), make([]func(), len(routers))
@@ -97,6 +98,14 @@ func (s *Site) Attach(i int, r *router.Router) {
 	}
 	s.owner.AddFrontend(routerName(i), f.Driver())
 	s.Drivers[i], s.stops[i] = f.Driver(), s.run(f.Run)
+}
+
+// Suspicions returns how often the site has found one of its routers unresponsive.
+func (s *Site) Suspicions() (sum uint64) {
+	for _, r := range s.owner.Routes() {
+		sum += r.Suspicions
+	}
+	return sum
 }
 
 // Tunnels returns the tunnels of the site's i-th router. Calls must not overlap.

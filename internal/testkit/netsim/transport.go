@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -162,8 +163,16 @@ func (t *transport) run(ctx context.Context, hash i2p.Hash, s *session) {
 func (t *transport) dial(ctx context.Context, s *session) error {
 	t.n.mu.Lock()
 	connected, clock := t.isConnectedLocked(s), t.clockOffset
+	if t.Edge != nil && t.Edge.process.shut {
+		connected = false
+	}
 	t.n.mu.Unlock()
 	switch {
+	case t.Edge != nil && s.peer != t.Edge.peer:
+		t.n.t.Errorf("a router behind an edge dialed %v, want only its edge", s.remote)
+		return errUnreachable
+	case t.Edge != nil && s.peer.stopped.Load():
+		return syscall.ECONNREFUSED
 	case s.local.BitLen() != s.remote.BitLen():
 		return errUnreachable
 	case !connected:
@@ -189,6 +198,7 @@ func (t *transport) establish(s *session) {
 	t.stats.Connected++
 	if s.peer.edge != nil && t.ctx.Err() == nil { // a router behind an edge does not call Serve
 		t.n.transports[t.config.Router] = t
+		s.peer.edge.admitLocked(t.config.Router)
 	}
 	if s.peer.inSample(0, 50) { // i2pd sends its RouterInfo on connect, Java I2P does not
 		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.routerInfoMessage(), 2*s.peer.delay)
@@ -270,6 +280,10 @@ func (t *transport) writeLocked(s *session, m i2np.Message) {
 // receive delivers a peer's message, if the router has a working session with it.
 func (t *transport) receive(from i2p.Hash, m i2np.Message) {
 	t.n.mu.Lock()
+	if t.Edge != nil && t.Edge.local.holdLocked(func() { t.receive(from, m) }) {
+		t.n.mu.Unlock()
+		return
+	}
 	s := t.sessions[from]
 	if t.ctx.Err() != nil || s == nil || !s.established || !t.isConnectedLocked(s) {
 		t.n.mu.Unlock()
