@@ -23,7 +23,7 @@ const (
 type disturbance struct {
 	name    string
 	outcome outcome
-	// shared means that the fault affects the whole network, so other routers do not help.
+	// shared means that the fault affects the whole site or network, so other routers do not help.
 	shared bool
 	// run starts the fault, and returns once its cause is gone.
 	run func(*member)
@@ -77,6 +77,33 @@ func stopRouter(m *member, on bool) {
 	} else {
 		m.start()
 	}
+}
+
+func stopLeader(m *member, on bool) {
+	if on {
+		m.site.StopBalancer()
+	} else {
+		m.site.StartBalancer()
+	}
+}
+
+// pauseEdgeAndLeader makes a new leader find a router that is suspected.
+func pauseEdgeAndLeader(m *member) {
+	m.Edge.SetPaused(true)
+	during(5*time.Second, stopLeader)(m)
+	time.Sleep(15 * time.Second)
+	m.Edge.SetPaused(false)
+}
+
+func drainFast(m *member, on bool) { m.site.SetDrained(m.index, on) }
+
+func restartAsFloodfill(m *member, on bool) {
+	if !on {
+		m.wantProblem("edge")
+	}
+	m.Edge.Kill()
+	m.Edge.SetFloodfill(on)
+	m.Edge.Start()
 }
 
 // starve makes the router run for only a moment every few seconds.
@@ -198,6 +225,10 @@ var disturbances = []disturbance{
 	{"clock 10 minutes ahead at the start", lost, false, startWithWrongClock(10 * time.Minute)},
 	{"clock stepped forwards and back", kept, false, during(time.Minute, stepClock(90*time.Second))},
 	{"clock stepped back and forwards", kept, false, during(time.Minute, stepClock(-10*time.Minute))},
+	{"edge becomes a floodfill", lost, false, during(time.Minute, restartAsFloodfill)},
+	{"router drained fast", damaged, false, during(4*time.Minute, drainFast)},
+	{"leader replaced", kept, true, during(10*time.Second, stopLeader)},
+	{"leader replaced while an edge is paused", damaged, true, pauseEdgeAndLeader},
 	{"most builds fail", lost, true, during(10*time.Minute, failBuilds)},
 	{"most floodfills silent", damaged, true, during(10*time.Minute, silenceFloodfills)},
 	{"outbound tunnels stall", damaged, true, stallTunnels(false)},

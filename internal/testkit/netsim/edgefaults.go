@@ -3,6 +3,7 @@ package netsim
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -112,6 +113,17 @@ func (e *Edge) Start() {
 	e.startedAt.Store(new(time.Now()))
 	e.peer.stopped.Store(false)
 	e.save()
+}
+
+// SetFloodfill changes whether the edge's RouterInfo claims that it is a floodfill. The edge must not
+// be running.
+func (e *Edge) SetFloodfill(floodfill bool) {
+	e.change(func() {
+		e.peer.caps = strings.TrimSuffix(e.peer.caps, "f")
+		if floodfill {
+			e.peer.caps += "f"
+		}
+	})
 }
 
 // SetNetDBEmpty deletes the edge's netDb directory, or saves it again.

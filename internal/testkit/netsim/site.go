@@ -32,10 +32,13 @@ type Site struct {
 	// Drivers has the frontend of each router.
 	Drivers []*driver.Driver
 
-	n       *Network
-	owner   *owner.Owner
-	stops   []func()
-	replies chan *controlpb.RouterReply // to the requests of Tunnels
+	n            *Network
+	store        balancer.Store
+	endpoint     *endpoint.Endpoint
+	owner        *owner.Owner
+	stops        []func()
+	stopBalancer func()
+	replies      chan *controlpb.RouterReply // to the requests of Tunnels
 }
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -43,21 +46,28 @@ var quiet = slog.New(slog.DiscardHandler)
 // NewSite starts a site on the given routers. It runs until the test ends.
 func (n *Network) NewSite(routers ...*router.Router) *Site {
 	s := &Site{n: n, Keys: testkit.Must(i2p.GenerateKeys()), replies: make(chan *controlpb.RouterReply, 1)}
-	s.Balancer = testkit.Must(balancer.New(balancer.Config{
-		Keys: s.Keys, Store: solo.Memory(s.Keys.Destination.Hash(), 0, 1), OwnRouters: true,
-		Policy: balancer.Policy{Leases: mimic.Tunnels}, Logger: quiet,
-	}))
-	s.run(s.Balancer.Run)
-	e := endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: quiet})
-	e.Attach(&responder{endpoint: e})
-	s.owner = owner.New(owner.Config{Endpoint: e, Publish: true, Log: quiet})
+	s.store = solo.Memory(s.Keys.Destination.Hash(), 0, 1)
+	s.endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: quiet})
+	s.endpoint.Attach(&responder{endpoint: s.endpoint})
+	s.owner = owner.New(owner.Config{Endpoint: s.endpoint, Publish: true, Log: quiet})
 	n.t.Cleanup(s.owner.Close)
 	s.Drivers, s.stops = make([]*driver.Driver, len(routers)), make([]func(), len(routers))
 	for i, r := range routers {
 		s.Attach(i, r)
 	}
-	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return e.Keys(), nil }
-	leader := testkit.Must(s.Balancer.Fleet()).AttachOwner(fleet.Identity{Keys: keys, Check: e.CheckStore}, s.owner.Handle)
+	s.StartBalancer()
+	return s
+}
+
+// StartBalancer starts a new balancer after StopBalancer. Like a new leader, it knows only the stored
+// state.
+func (s *Site) StartBalancer() {
+	s.Balancer = testkit.Must(balancer.New(balancer.Config{
+		Keys: s.Keys, Store: s.store, OwnRouters: true, Policy: balancer.Policy{Leases: mimic.Tunnels}, Logger: quiet,
+	}))
+	s.stopBalancer = s.run(s.Balancer.Run)
+	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return s.endpoint.Keys(), nil }
+	leader := testkit.Must(s.Balancer.Fleet()).AttachOwner(fleet.Identity{Keys: keys, Check: s.endpoint.CheckStore}, s.owner.Handle)
 	s.owner.SetLeader(func(m *controlpb.FromOwner) {
 		if reply := m.GetRouter().GetReply(); reply != nil && reply.GetId() == 0 {
 			s.replies <- reply
@@ -65,7 +75,21 @@ func (n *Network) NewSite(routers ...*router.Router) *Site {
 			leader.Handle(m)
 		}
 	}, false)
-	return s
+}
+
+// StopBalancer leaves the site without a leader.
+func (s *Site) StopBalancer() {
+	s.owner.SetLeader(nil, false)
+	s.stopBalancer()
+}
+
+// SetDrained drains the site's i-th router and unlists its leases, or returns it to service.
+func (s *Site) SetDrained(i int, drained bool) {
+	if drained {
+		s.owner.DrainFast(routerName(i))
+	} else {
+		s.owner.Drain(routerName(i), false)
+	}
 }
 
 // run runs a part of the site until the test ends or stop is called.
@@ -98,14 +122,6 @@ func (s *Site) Attach(i int, r *router.Router) {
 	}
 	s.owner.AddFrontend(routerName(i), f.Driver())
 	s.Drivers[i], s.stops[i] = f.Driver(), s.run(f.Run)
-}
-
-// Suspicions returns how often the site has found one of its routers unresponsive.
-func (s *Site) Suspicions() (sum uint64) {
-	for _, r := range s.owner.Routes() {
-		sum += r.Suspicions
-	}
-	return sum
 }
 
 // Tunnels returns the tunnels of the site's i-th router. Calls must not overlap.
