@@ -90,8 +90,7 @@ func TestBehindEdges(t *testing.T) {
 
 	// After the router crashes, packets for it keep arriving at its edge. The edge must not look up
 	// the router in the netDB.
-	// A hung or cut-off edge may recover before its session is closed, so only the kill is certain
-	// to cause a new identity. i2pd saves RouterInfos once a minute.
+	// Only the kill causes a new identity. i2pd saves RouterInfos once a minute.
 	time.Sleep(65 * time.Second)
 	testkit.Within(t, 2*time.Minute, "i2pd saves the identity of the session after the kill", func() bool {
 		return len(edges[0].identities())+len(edges[1].identities())+len(edges[2].identities()) >= 4
