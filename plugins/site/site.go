@@ -125,11 +125,12 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 		return fmt.Errorf("site: setting root: %q holds keys and state, so none of its files can be served: move the site's files to a directory of their own", s.Root)
 	}
 	h := newHandler(*s, node.Logger().With("service", "site"))
-	scanCtx, stopScan := context.WithCancel(ctx)
-	var scan sync.WaitGroup
-	defer scan.Wait()
-	defer stopScan()
-	scan.Go(func() { h.logSecrets(scanCtx) })
+	checkCtx, stopChecks := context.WithCancel(ctx)
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	defer stopChecks()
+	checks.Go(func() { h.logSecrets(checkCtx) })
+	checks.Go(func() { watchRoot(checkCtx, node, s.Root) })
 	if err := backend.HTTP(s.Port, h).Serve(ctx, node); err != nil {
 		return fmt.Errorf("site: %w", err)
 	}
