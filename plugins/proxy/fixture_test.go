@@ -27,7 +27,11 @@ type world struct {
 	done    chan error
 }
 
-func newWorld(t testing.TB, s *Service) *world {
+func newWorld(t testing.TB, s *Service) *world { return newReportingWorld(t, s, nil) }
+
+// newReportingWorld is like newWorld, but sends the service's health reports to reports unless that is
+// nil.
+func newReportingWorld(t testing.TB, s *Service, reports chan error) *world {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -40,7 +44,11 @@ func newWorld(t testing.TB, s *Service) *world {
 	w := &world{t: t, site: testkit.Keys(t).Destination, visitor: i2p.NewAddr(keys.Destination, 4321), addr: ln.Addr().String(), done: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
 	w.stop = cancel
-	go func() { w.done <- s.Serve(ctx, node{Node: nil, w: w, ln: ln}) }()
+	var host backend.Node = node{w: w, ln: ln}
+	if reports != nil {
+		host = reporter{node{w: w, ln: ln}, reports}
+	}
+	go func() { w.done <- s.Serve(ctx, host) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-w.done; err != nil {

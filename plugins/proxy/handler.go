@@ -95,6 +95,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer release()
 	e := &exchange{visit: h.newVisit(r), url: target, body: body{ReadCloser: r.Body}}
+	e.stallTimer = time.AfterFunc(stallTimeout, h.health.suspect)
+	defer e.stallTimer.Stop()
 	if h.MaxBody >= 0 {
 		e.body.ReadCloser = http.MaxBytesReader(w, r.Body, int64(h.MaxBody))
 	}
@@ -115,6 +117,8 @@ type exchange struct {
 	*visit
 	url  *url.URL // the URL to request from the target, without a host
 	body body
+	// stallTimer makes the target suspect unless it responds in time.
+	stallTimer *time.Timer
 }
 
 type exchangeKey struct{}
@@ -152,8 +156,10 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 
 // modifyResponse prepares the target's response for the visitor.
 func (h *handler) modifyResponse(response *http.Response) error {
-	h.health.recordSuccess()
-	exchangeOf(response.Request).filterResponse(response.Header)
+	e := exchangeOf(response.Request)
+	e.stallTimer.Stop()
+	h.health.recordResponse(response.StatusCode)
+	e.filterResponse(response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
 		response.Status = "" // ReverseProxy forwards the target's reason phrase only for this status
 	} else {
@@ -174,6 +180,7 @@ func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error)
 		writeError(w, http.StatusBadRequest) // the visitor disconnected, or was too slow
 		return
 	}
+	h.health.suspect()
 	h.health.recordFailure(err)
 	switch {
 	case isDialError(err):

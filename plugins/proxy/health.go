@@ -1,27 +1,55 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"syscall"
-	"time"
-
-	"github.com/onelease/onelease/backend"
 )
 
 // health logs when the target fails and when it recovers, rather than once for each visitor.
 type health struct {
 	log      *slog.Logger
 	failed   atomic.Bool
-	failures chan struct{} // signaled when the target starts failing, to trigger a health check
+	failures chan struct{} // signaled when the target may be failing, to trigger a health check
+	// unhealthy is the result of the last health check.
+	unhealthy atomic.Bool
+	// suspected is true if a request has failed or stalled since an HTTP target last served a visitor.
+	// served counts the responses that were not server errors.
+	suspected atomic.Bool
+	served    atomic.Uint64
+}
+
+func (h *health) triggerCheck() {
+	select {
+	case h.failures <- struct{}{}:
+	default:
+	}
+}
+
+// suspect records that a visitor's request has failed or stalled. That only triggers a check, since
+// anybody can request a page that fails.
+func (h *health) suspect() {
+	h.suspected.Store(true)
+	h.triggerCheck()
+}
+
+// recordResponse records the status of an HTTP target's response to a visitor.
+func (h *health) recordResponse(status int) {
+	if status >= http.StatusInternalServerError {
+		h.suspect()
+		return
+	}
+	h.served.Add(1)
+	h.suspected.Store(false)
+	if !h.unhealthy.Load() {
+		h.recordSuccess()
+	}
 }
 
 func (h *health) recordFailure(err error) {
@@ -29,10 +57,7 @@ func (h *health) recordFailure(err error) {
 	if h.failed.Swap(true) {
 		level = slog.LevelDebug
 	} else {
-		select {
-		case h.failures <- struct{}{}:
-		default:
-		}
+		h.triggerCheck()
 	}
 	h.log.Log(context.Background(), level, explainFailure(err), "err", err)
 }
@@ -43,8 +68,11 @@ func explainFailure(err error) string {
 		certificate *tls.CertificateVerificationError
 		record      tls.RecordHeaderError
 		handshake   handshakeError
+		check       checkError
 	)
 	switch {
+	case errors.As(err, &check):
+		return "the target fails its health check: check the application and its log, or the setting check-path"
 	case errors.As(err, &certificate):
 		return "the target's certificate is not trusted: check the settings tls-ca and tls-server-name"
 	case errors.As(err, &record):
@@ -74,55 +102,5 @@ func isTimeout(err error) bool {
 func (h *health) recordSuccess() {
 	if h.failed.Load() && h.failed.Swap(false) {
 		h.log.Info("target recovered")
-	}
-}
-
-// Health checks are infrequent, because some servers, such as SSH, log every connection that sends
-// no data.
-const (
-	httpCheckInterval = time.Minute
-	tcpCheckInterval  = 10 * time.Minute
-	downCheckInterval = 5 * time.Second
-	// failoverInterval is both the interval and the timeout of health checks if another backend can
-	// take over the visitors.
-	failoverInterval = 2 * time.Second
-)
-
-// runHealthChecks checks whether the target accepts connections, immediately and then periodically until ctx
-// is canceled, and reports the results to node. Without these checks, only visitors would notice a
-// failure.
-func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
-	if !backend.ReportHealth(node, nil) {
-		return // the node does not accept health reports
-	}
-	interval, timeout := httpCheckInterval, dialTimeout
-	if backend.HasFailover(node) {
-		interval, timeout = failoverInterval, failoverInterval
-	} else if !p.target.http {
-		interval = tcpCheckInterval
-	}
-	for {
-		wait := cmp.Or(time.Duration(p.CheckInterval), interval)
-		dialCtx, cancel := context.WithTimeout(ctx, timeout)
-		conn, err := p.dial(dialCtx, netip.Addr{})
-		cancel()
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			p.health.recordFailure(err)
-			err = fmt.Errorf("the target %s accepts no connections, so visitors see an error: %s: %w", p.Target, explainFailure(err), err)
-			wait = min(wait, downCheckInterval)
-		default:
-			conn.Close()
-			p.health.recordSuccess()
-		}
-		backend.ReportHealth(node, err)
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		case <-p.health.failures:
-		}
 	}
 }

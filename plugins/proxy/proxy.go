@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
 )
 
 // Service forwards to one target. Target must be set.
@@ -38,6 +39,7 @@ type Service struct {
 	MaxBody         backend.Size     `toml:"max-body" zero:"-1" comment:"maximum size of a request body; 0 is no limit"`
 	ResponseTimeout backend.Duration `toml:"response-timeout" zero:"-1" comment:"time for an HTTP target to begin its response; 0s is no limit"`
 	CheckInterval   backend.Duration `toml:"check-interval" comment:"time between health checks; 0s is 2s on one of several backends, else 1m for HTTP and 10m for TCP"`
+	CheckPath       string           `toml:"check-path" comment:"page of an HTTP target that health checks request, and that must succeed or redirect; empty requests / only after a visitor's request has failed"`
 
 	Names    []string `toml:"names" comment:"host names that visitors may use besides the b32 address, or b32 for none; empty accepts every .i2p name"`
 	WebHosts []string `toml:"web-hosts" comment:"hosts outside I2P that headers may name; * is every public DNS name"`
@@ -86,7 +88,7 @@ func (s *Service) prepare() (p *proxy, err error) {
 	if p.target, err = parseTarget(s.Target); err != nil {
 		return nil, fmt.Errorf("proxy: setting target: %w", err)
 	}
-	if err := cmp.Or(s.check(p.target), s.checkNames(), p.prepareHeaders(), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {
+	if err := cmp.Or(s.check(p.target), s.checkNames(), s.checkPath(), p.prepareHeaders(), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {
 		return nil, fmt.Errorf("proxy: %w", err)
 	}
 	return p, nil
@@ -99,6 +101,7 @@ func (s *Service) check(t target) error {
 	}{
 		{"spoof-host", s.SpoofHost != ""}, {"reject-inproxy", s.RejectInproxy}, {"names", len(s.Names) > 0},
 		{"web-hosts", len(s.WebHosts) > 0}, {"headers", len(s.Headers) > 0}, {"upgrades", len(s.Upgrades) > 0},
+		{"check-path", s.CheckPath != ""},
 	} {
 		if setting.set && !t.http {
 			return fmt.Errorf("setting %s is for HTTP: remove it, or make target http:// instead of %q", setting.name, s.Target)
@@ -120,7 +123,7 @@ func (s *Service) check(t target) error {
 }
 
 // Serve serves until ctx is canceled. Requests in progress then have backend.TimeToEnd to finish.
-// Serve fails if Check fails, or if the port cannot be opened. An unreachable target is logged,
+// Serve fails if Check fails, or if the port cannot be opened. A failing target is logged,
 // shown to visitors, and reported by backend.ReportHealth.
 func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	p, err := s.prepare()
@@ -132,7 +135,8 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	onPort := func(port uint16) backend.Service { return backend.Listener(port, p.tunnel) }
 	switch {
 	case p.target.http:
-		p.b32 = node.Destination().Base32()
+		p.site = node.Destination()
+		p.b32 = p.site.Base32()
 		p.logWarnings()
 		h := p.handler()
 		defer h.close()
@@ -181,6 +185,7 @@ type proxy struct {
 	limiter visitorLimiter
 
 	// The remaining fields are used only for HTTP targets.
+	site             i2p.Destination
 	b32              string // the site's address
 	scheme           string // the scheme that the target expects in its own URLs
 	headers          []addedHeader

@@ -143,7 +143,8 @@ func (b trailerlessBody) Close() error {
 }
 
 // A filteredWriter filters informational (1xx) responses, which ReverseProxy forwards without
-// calling ModifyResponse. It also keeps net/http from guessing a Content-Type.
+// calling ModifyResponse. It also keeps net/http from guessing a Content-Type, and releases the
+// visitors of a failing target.
 type filteredWriter struct {
 	http.ResponseWriter
 	visit *visit
@@ -155,6 +156,10 @@ func (w filteredWriter) WriteHeader(status int) {
 		w.visit.filterResponse(w.Header())
 	} else if _, ok := w.Header()["Content-Type"]; !ok {
 		w.Header()["Content-Type"] = nil
+	}
+	failing := status >= http.StatusInternalServerError || w.visit.health.unhealthy.Load()
+	if failing && status >= http.StatusOK {
+		w.Header().Set("Connection", "close") // only a new connection can reach another backend
 	}
 	w.ResponseWriter.WriteHeader(status)
 }
