@@ -23,9 +23,9 @@ const (
 // RouterInfo, which the edge acknowledges and discards. Unless i2pd is a floodfill, it replies to no
 // other kind of request.
 type echo struct {
-	pulse        liveness.Pulse
-	pending      atomic.Bool // a request is outstanding
-	everAnswered atomic.Bool
+	pulse   liveness.Pulse
+	pending atomic.Bool // a request is outstanding
+	answers atomic.Uint64
 
 	mu     sync.Mutex
 	token  uint32 // of the latest request
@@ -47,7 +47,7 @@ func (s *edgeSession) sendEcho(edgeInfo []byte) error {
 // answer records a reply. If the reply is prompt, answer returns how far the edge's clock is ahead
 // of now.
 func (e *echo) answer(m i2np.Message, now time.Time) (offset time.Duration, ok bool) {
-	e.everAnswered.Store(true)
+	e.answers.Add(1)
 	if e.pending.Swap(false) {
 		e.pulse.Answered()
 	}

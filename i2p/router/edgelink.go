@@ -201,7 +201,7 @@ func (l *edgeLink) connect() (wasConnected bool, err error) {
 		r.tunnels.Lost(s.hash) // resets the pools' backoff
 	}
 	err = l.supervise(ctx, s)
-	l.identity.accepted, l.identity.disconnectedAt = s.echo.everAnswered.Load(), time.Now()
+	l.identity.accepted, l.identity.disconnectedAt = s.echo.answers.Load() > 0, time.Now()
 	return true, err
 }
 

@@ -75,9 +75,9 @@ type edgeWatch struct {
 	hangTimeout  atomic.Int64 // the time.Duration after which a late echo is a Problem
 
 	// The remaining fields are used only by supervise.
-	echoWait, echoRepeatAt time.Duration // time since the outstanding echo was first sent
-	networkMessages        uint64        // at the previous tick
-	uplink                 uplinkWatch
+	echoWait, echoRepeatAt   time.Duration // time since the outstanding echo was first sent
+	networkMessages, answers uint64        // at the previous tick
+	uplink                   uplinkWatch
 }
 
 func (w *edgeWatch) ping(hangTimeout time.Duration) error {
@@ -99,10 +99,11 @@ func (w *edgeWatch) publish() {
 
 // checkEcho repeats a late echo request, and seeks other evidence that the edge lives.
 func (w *edgeWatch) checkEcho() {
-	r, messages := w.link.r, w.link.networkMessages.Load()
-	heardNetwork := messages != w.networkMessages
-	w.networkMessages = messages
-	if !w.session.echo.pending.Load() {
+	r, messages, answers := w.link.r, w.link.networkMessages.Load(), w.session.echo.answers.Load()
+	heardNetwork, answered := messages != w.networkMessages, answers != w.answers
+	w.networkMessages, w.answers = messages, answers
+	// While the router sends, each tick may find a new request pending.
+	if answered || !w.session.echo.pending.Load() {
 		w.echoWait, w.echoRepeatAt = 0, 2*edgeWatchInterval
 		if !w.echoOverdue.Load() {
 			w.echoStuck.Store(false)

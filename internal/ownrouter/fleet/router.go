@@ -61,7 +61,7 @@ func (r *router) usable() bool {
 }
 
 func (r *router) serving(now time.Time) bool {
-	return r.up() && r.ownerConnected() && now.Before(r.servingUntil)
+	return r.up() && r.ownerConnected() && !r.stalled && now.Before(r.servingUntil)
 }
 
 func (f *Fleet) searchLocked(name string) (int, bool) {

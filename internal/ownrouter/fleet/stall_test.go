@@ -49,6 +49,9 @@ func TestStalledRouterIsReplaced(t *testing.T) {
 		if got := w.holders(); got["r01"] != 0 || got["r00"] == 0 || got["r02"] == 0 {
 			w.t.Errorf("leases of a stalled router's site = %v, want only those of r00 and r02", got)
 		}
+		if w.fleet.Status().GetFrontends()[1].GetServing() {
+			w.t.Error("status shows the stalled router as serving, want it not to")
+		}
 		w.setSuspected(false, 1)
 		time.Sleep(time.Minute)
 		if got := w.holders(); !maps.Equal(got, before) {
