@@ -108,6 +108,16 @@ func (e experience) summary() (median, maximum float64) {
 	return medianOf(seconds), slices.Max(seconds)
 }
 
+// unserved returns the number of visitors that got no page.
+func (e experience) unserved() (n int) {
+	for _, w := range e.Waits {
+		if w.Seconds == never {
+			n++
+		}
+	}
+	return n
+}
+
 // medianOf returns the middle value, or the higher of two. It does not interpolate, because of never.
 func medianOf(values []float64) float64 {
 	if len(values) == 0 {
@@ -116,10 +126,13 @@ func medianOf(values []float64) float64 {
 	return slices.Sorted(slices.Values(values))[len(values)/2]
 }
 
-// cell formats the median and the maximum, and the number of lost pages if there are any.
+// cell formats the median and the maximum, and any unserved visitors and lost pages.
 func (e experience) cell() string {
 	median, maximum := e.summary()
 	text := formatWait(median) + "/" + formatWait(maximum)
+	if n := e.unserved(); n > 0 {
+		text += fmt.Sprint("×", n)
+	}
 	if e.Lost > 0 {
 		text += fmt.Sprintf(", %d lost", e.Lost)
 	}
@@ -176,6 +189,8 @@ func judge(l *layout, d *disturbance, o outcome, roundTrip float64, limits map[c
 		}
 		controlMedian, controlMaximum := o.Control.summary()
 		holds = median <= controlMedian+margin && maximum <= controlMaximum+margin
+		// Two maxima of never cannot be compared, but the numbers of such visitors can.
+		holds = holds && o.Site.unserved() <= o.Control.unserved()
 	}
 	limit, isKnown := limits[cellKey{l.name, d.name}]
 	switch {

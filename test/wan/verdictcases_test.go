@@ -37,6 +37,7 @@ func TestJudge(t *testing.T) {
 		{"a visitor is never served", one, "cut-20", []float64{1, 1, never}, []float64{1, 2, 119}, missed},
 		{"nor is the control's", one, "cut-20", []float64{1, 1, never}, []float64{1, 2, never}, met},
 		{"most are never served", one, "cut-20", []float64{1, never, never}, []float64{1, 2, never}, missed},
+		{"more are never served", one, "cut-20", []float64{1, never, never, never}, []float64{1, 2, never, never}, missed},
 		{"masked", three, "cut-20", []float64{1, 15}, nil, met},
 		{"not masked", three, "cut-20", []float64{1, 1, 15.1}, nil, missed},
 		{"the network cannot be masked", three, "builds", []float64{20}, []float64{20}, met},
@@ -85,7 +86,7 @@ func TestReportTable(t *testing.T) {
 	table, misses := r.table(map[cellKey]float64{{"edges", "cut-20"}: 30})
 	for _, row := range []string{
 		"| line cut for 5 s | 4.9/11 (2.0/9.0, 3 lost) |  |  |  |\n",
-		"| line cut for 20 s | **2.0/never** (2.0/9.0, 3 lost) | 20/20 † |  |  |\n",
+		"| line cut for 20 s | **2.0/never×1** (2.0/9.0, 3 lost) | 20/20 † |  |  |\n",
 		"| fsync takes 3 s, for 60 s |  |  | **not measured** |  |\n",
 		"Round trip 1.5 s.",
 	} {
