@@ -18,8 +18,8 @@ import (
 
 var (
 	layoutsFlag      = flag.String("layouts", "", "layouts to disturb: edge, edges, machine, machines, or all")
-	disturbancesFlag = flag.String("disturbances", "all", "disturbances to run, as patterns such as cut-*,address; one that begins with ! excludes")
-	maxEdgesFlag     = flag.Int("max-edges", 60, "number of edges that run at a time; the rest wait for another wave")
+	disturbancesFlag = flag.String("disturbances", "all", "disturbances to run, as patterns such as cut-*,edge/address; one that begins with ! excludes")
+	maxEdgesFlag     = flag.Int("max-edges", 24, "number of edges that run at a time; the rest wait for another wave")
 )
 
 // BenchmarkDisturbances prints a table of how long visitors wait after each disturbance, and fails if a
@@ -32,15 +32,15 @@ func BenchmarkDisturbances(b *testing.B) {
 	if err != nil {
 		b.Fatal("-layouts: ", err)
 	}
-	ds, err := selectByName(disturbances, func(d *disturbance) string { return d.name }, *disturbancesFlag)
+	scenarios, err := selectByName(scenariosOf(ls), scenario.name, *disturbancesFlag)
 	if err != nil {
 		b.Fatal("-disturbances: ", err)
 	}
-	waves := planWaves(ls, ds, *maxEdgesFlag)
+	waves := planWaves(scenarios, *maxEdgesFlag)
 	if len(waves) == 0 {
-		b.Fatal("none of these disturbances applies to these layouts")
+		b.Fatal("-disturbances excludes everything")
 	}
-	requireTools(b, ds)
+	requireTools(b, scenarios)
 	program := *programFlag
 	if program == "" {
 		program = programs.Build(b, "cmd/onelease")
@@ -65,14 +65,14 @@ func BenchmarkDisturbances(b *testing.B) {
 }
 
 // requireTools fails early if a disturbance needs a program that is missing.
-func requireTools(b *testing.B, ds []*disturbance) {
+func requireTools(b *testing.B, scenarios []scenario) {
 	i2pd.Require(b)
 	for name, tool := range map[string]string{"fsync": "strace", "address": "nft"} {
-		if slices.ContainsFunc(ds, func(d *disturbance) bool { return d.name == name }) {
+		if slices.ContainsFunc(scenarios, func(s scenario) bool { return s.disturbance.name == name }) {
 			i2pd.RequireTool(b, tool)
 		}
 	}
-	if _, err := findFaketime(); err != nil && slices.ContainsFunc(ds, func(d *disturbance) bool { return d.clock }) {
+	if _, err := findFaketime(); err != nil && slices.ContainsFunc(scenarios, func(s scenario) bool { return s.disturbance.clock }) {
 		b.Fatal(err)
 	}
 }

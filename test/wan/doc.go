@@ -26,8 +26,8 @@
 // -logs, -program, -seed and these:
 //
 //	-layouts       edge (one edge), edges (one of three), machine (one of three), machines (all three)
-//	-disturbances  patterns such as 'cut-*,!cut-900,address'; an unknown one lists the names
-//	-max-edges     edges that run at a time, of which each needs about 2 % of a core; default 60
+//	-disturbances  patterns such as 'cut-*,!cut-900,edge/address'; an unknown one lists the names
+//	-max-edges     edges that run at a time, of which each needs 2 to 4 % of a core; default 24
 //
 // Each site goes through up to four disturbances (plan_test.go), and the sites of a wave share a network
 // and their visitors (wave_test.go). A wave takes about 22 minutes, mostly because visitors must rest.

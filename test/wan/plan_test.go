@@ -104,20 +104,39 @@ func pack(l *layout, all []*disturbance) (tracks []track) {
 	return tracks
 }
 
+// A scenario is a cell of the table.
+type scenario struct {
+	layout      *layout
+	disturbance *disturbance
+}
+
+func (s scenario) name() string { return s.layout.name + "/" + s.disturbance.name }
+
+func scenariosOf(ls []*layout) (all []scenario) {
+	for _, l := range ls {
+		for _, d := range disturbances {
+			if d.appliesTo(l) {
+				all = append(all, scenario{l, d})
+			}
+		}
+	}
+	return all
+}
+
 // planWaves returns groups of tracks that run side by side in one network. A wave has at most maxEdges
 // edges, or one track. Disturbances of the network have a wave of their own.
-func planWaves(ls []*layout, ds []*disturbance, maxEdges int) (waves [][]track) {
+func planWaves(scenarios []scenario, maxEdges int) (waves [][]track) {
 	var shared []track
 	edges := maxEdges
-	for _, l := range ls {
+	for _, l := range layouts {
 		var local, wide []*disturbance
-		for _, d := range ds {
+		for _, s := range scenarios {
 			switch {
-			case !d.appliesTo(l):
-			case d.scope == networkWide:
-				wide = append(wide, d)
+			case s.layout != l:
+			case s.disturbance.scope == networkWide:
+				wide = append(wide, s.disturbance)
 			default:
-				local = append(local, d)
+				local = append(local, s.disturbance)
 			}
 		}
 		shared = append(shared, pack(l, wide)...)
@@ -135,8 +154,8 @@ func planWaves(ls []*layout, ds []*disturbance, maxEdges int) (waves [][]track) 
 	return waves
 }
 
-// selectByName returns the elements that a list of patterns matches, such as "cut-*,address". The
-// pattern "all" matches everything, and one that begins with "!" removes its matches.
+// selectByName returns the elements that a list of patterns matches, such as "cut-*,edge/address".
+// A pattern matches a name or its last part, "all" matches everything, and a leading "!" removes the matches.
 func selectByName[T any](all []T, name func(T) string, patterns string) ([]T, error) {
 	chosen := map[string]bool{}
 	var names []string
@@ -147,7 +166,9 @@ func selectByName[T any](all []T, name func(T) string, patterns string) ([]T, er
 		pattern, remove := strings.CutPrefix(pattern, "!")
 		found := false
 		for _, n := range names {
-			if matches, _ := path.Match(pattern, n); matches || pattern == "all" {
+			whole, _ := path.Match(pattern, n) // a malformed pattern matches nothing
+			last, _ := path.Match(pattern, path.Base(n))
+			if whole || last || pattern == "all" {
 				chosen[n], found = !remove, true
 			}
 		}
@@ -161,7 +182,7 @@ func selectByName[T any](all []T, name func(T) string, patterns string) ([]T, er
 func TestPlanHasEveryCellOnce(t *testing.T) {
 	for _, maxEdges := range []int{1, 40, 200} {
 		count := map[cellKey]int{}
-		for _, wave := range planWaves(layouts, disturbances, maxEdges) {
+		for _, wave := range planWaves(scenariosOf(layouts), maxEdges) {
 			edges, wide := 0, wave[0].steps[0].scope == networkWide
 			for _, tr := range wave {
 				edges += tr.edges()
@@ -193,13 +214,13 @@ func TestPlanHasEveryCellOnce(t *testing.T) {
 }
 
 func TestSelectByName(t *testing.T) {
-	all, name := []string{"cut-5", "cut-900", "address"}, func(s string) string { return s }
+	all, name := []string{"a/cut-5", "b/cut-5", "a/cut-900", "a/address"}, func(s string) string { return s }
 	for patterns, want := range map[string][]string{
-		"all":            all,
-		"address,cut-5":  {"cut-5", "address"},
-		"cut-*,!cut-900": {"cut-5"},
-		"cut":            nil,
-		"":               nil,
+		"all":             all,
+		"address,b/cut-5": {"b/cut-5", "a/address"},
+		"cut-*,!cut-900":  {"a/cut-5", "b/cut-5"},
+		"cut":             nil,
+		"":                nil,
 	} {
 		if got, err := selectByName(all, name, patterns); !slices.Equal(got, want) || (err != nil) != (want == nil) {
 			t.Errorf("selection by %q = %v, %v; want %v", patterns, got, err, want)

@@ -19,6 +19,8 @@ import (
 const (
 	// startInterval spreads the starts of a wave's sites, which would otherwise compete for the CPU.
 	startInterval = 1500 * ms
+	// trackInterval likewise spreads their disturbances, around which most requests are sent.
+	trackInterval = 6 * time.Second
 	// startPatience is how long visitors wait for a site that starts.
 	startPatience = 4 * time.Minute
 	// settleTime is how long a site runs after its first page before visitors arrive.
@@ -75,7 +77,7 @@ func runWave(network *testNetwork, tracks []track, r *report) {
 	}
 	for i, s := range long {
 		if s.steps[0].scope != networkWide {
-			origin = origin.Add(startInterval)
+			origin = origin.Add(trackInterval)
 		}
 		for step, begin := range s.begins() {
 			v := &visit{wave: w, subject: s, disturbance: s.steps[step], crowd: w.crowds[step], origin: origin, begin: origin.Add(begin)}
