@@ -17,6 +17,8 @@ const (
 	damaged
 	// lost: all tunnels are gone, so a visitor that kept the LeaseSet waits until that expires.
 	lost
+	// unfindable: the floodfills that visitors ask may lack the LeaseSet until the next one is published.
+	unfindable
 )
 
 // A disturbance is a fault of one machine or of the network.
@@ -84,6 +86,7 @@ func stopLeader(m *member, on bool) {
 		m.site.StopBalancer()
 	} else {
 		m.site.StartBalancer()
+		time.Sleep(5 * time.Second) // the routers report, and it signs its first LeaseSet
 	}
 }
 
@@ -230,7 +233,7 @@ var disturbances = []disturbance{
 	{"leader replaced", kept, true, during(10*time.Second, stopLeader)},
 	{"leader replaced while an edge is paused", damaged, true, pauseEdgeAndLeader},
 	{"most builds fail", lost, true, during(10*time.Minute, failBuilds)},
-	{"most floodfills silent", damaged, true, during(10*time.Minute, silenceFloodfills)},
+	{"most floodfills silent", unfindable, true, during(10*time.Minute, silenceFloodfills)},
 	{"outbound tunnels stall", damaged, true, stallTunnels(false)},
 	{"inbound tunnels stall", damaged, true, stallTunnels(true)},
 }

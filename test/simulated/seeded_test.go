@@ -1,6 +1,7 @@
 package simulated
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -17,7 +18,7 @@ import (
 )
 
 var (
-	seeds   = flag.Int("seeds", 0, "number of seeds for TestDisturbances; by default one for each disturbance, or 500 in a soak run")
+	seeds   = flag.Int("seeds", 0, "number of seeds for TestDisturbances; by default a few, or 500 in a soak run")
 	showLog = flag.Bool("routerlog", false, "print the routers' logs in TestDisturbances")
 )
 
@@ -33,7 +34,8 @@ const (
 	keptLimit = 30 * time.Second
 	// rebuildLimit applies from the end of any other disturbance.
 	rebuildLimit = 3 * time.Minute
-	// staleLimit applies instead to a visitor that keeps a LeaseSet whose tunnels are all lost.
+	// staleLimit applies instead to a visitor that keeps a LeaseSet whose tunnels are all lost, or that
+	// cannot find one.
 	staleLimit = i2p.MaxLeaseSetLife
 )
 
@@ -176,6 +178,8 @@ func (s *scenario) disturb(d disturbance, targets []*member, idle time.Duration)
 		activeLimit, knownLimit, newLimit = keptLimit, keptLimit, keptLimit
 	case d.outcome == lost:
 		activeLimit, knownLimit = staleLimit, staleLimit
+	case d.outcome == unfindable:
+		activeLimit, knownLimit, newLimit = staleLimit, staleLimit, staleLimit
 	}
 	leases, start := s.leases(), time.Now()
 	ended := make(chan struct{})
@@ -271,15 +275,26 @@ func (s *scenario) health() error {
 	return nil
 }
 
-// TestDisturbances runs sites behind one or three edges through disturbances. The first of a seed's
-// disturbances follows the table, so that few seeds cover all of them, and a second one is random. A
-// panic, a deadlock or a goroutine that outlives the site fails the test too.
-func TestDisturbances(t *testing.T) {
-	count := *seeds
+// quickSeeds begin with a pause and a cut of the only edge, a pause of one of three, a new edge, a busy
+// thread, a closed connection, a wrong clock, and stalled outbound tunnels.
+var quickSeeds = []int{1, 19, 2, 7, 8, 9, 27, 36}
+
+func chooseSeeds() (all []int) {
+	count := cmp.Or(*seeds, shortOrSoak(0, 500))
 	if count == 0 {
-		count = shortOrSoak(len(disturbances), 500)
+		return quickSeeds
 	}
 	for seed := range count {
+		all = append(all, seed)
+	}
+	return all
+}
+
+// TestDisturbances runs sites behind one or three edges through disturbances. The first of a seed's
+// disturbances follows the table, and a second one is random. A panic, a deadlock or a goroutine that
+// outlives the site fails the test too.
+func TestDisturbances(t *testing.T) {
+	for _, seed := range chooseSeeds() {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			s := &scenario{rand: rand.New(rand.NewPCG(uint64(seed), 41))}
 			config := netsim.Config{Seed: uint64(seed), Routers: 3000, Floodfills: 400, BuildSuccess: usualBuildSuccess, Stored: s.checkStore}

@@ -98,6 +98,7 @@ func startStock(t *testing.T, binary string, v *observer) func() (stop func()) {
 	dir := stockDir(t, v, 1024)
 	process := i2pd.NewProcess("i2pd", filepath.Join(dir, "i2pd.out"))
 	t.Cleanup(process.Kill)
+	t.Cleanup(func() { process.ReportCrashes(t) })
 	return func() func() {
 		if err := process.Launch(stockCommand(binary, dir)); err != nil {
 			t.Error(err)
