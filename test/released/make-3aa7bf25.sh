@@ -1,7 +1,6 @@
 #!/bin/bash
 # Records release 3aa7bf25 in testdata/3aa7bf25, using that commit's own code on a private network.
 # Needs root, for namespaces. For a later release, copy this script; do not overwrite the data.
-# "tools/apidiff.sh record" writes the release's baseline afterwards.
 set -euo pipefail
 commit=3aa7bf25
 here=$(cd "$(dirname "$0")" && pwd)

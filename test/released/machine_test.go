@@ -1,0 +1,119 @@
+package released_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// machineAddress is where the cluster of release 98301160 knows its only machine. The tests listen
+// elsewhere.
+const machineAddress = "127.0.0.1:7660"
+
+// runMachine runs "onelease up --cluster" in dir with the release's three sites, and waits until they
+// are ready at their recorded addresses. It returns a function that dials the machine.
+func runMachine(t *testing.T, dir string) cluster.DialFunc {
+	t.Helper()
+	free := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	testkit.Check(t, free.Close())
+	access, _ := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
+	echo := func() []daemon.Service { return []daemon.Service{{Builtin: "echo"}} }
+	cfg := upd.Default()
+	cfg.Dir, cfg.Hops, cfg.Services, cfg.Logger = dir, 2, echo(), quiet(t)
+	cfg.Cluster, cfg.Listen = machineAddress, free.Addr().String()
+	cfg.OwnRouters = []upd.OwnRouter{{Name: "a", Access: access}}
+	cfg.Sites = []upd.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
+	process, err := upd.Start(cfg)
+	testkit.Check(t, err)
+	result := make(chan error, 1)
+	go func() { result <- process.Run(t.Context(), context.Background()) }()
+	t.Cleanup(func() { testkit.Check(t, <-result) })
+
+	stored := readJSON[struct{ Status upd.Status }](t, "98301160/up-status.json").Status.Sites
+	for i, s := range process.Sites() {
+		if s.Address() != stored[i].Destination {
+			t.Errorf("site %s is at %s, want %s", s.Name(), s.Address(), stored[i].Destination)
+		}
+	}
+	if process.Machine() != "one" {
+		t.Errorf("name of the machine = %q, want one", process.Machine())
+	}
+	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+	return func(ctx context.Context, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", cfg.Listen)
+	}
+}
+
+// checkTokenJoins joins with the released token, which must yield the first site's keys.
+func checkTokenJoins(t *testing.T, dial cluster.DialFunc) {
+	t.Helper()
+	token := testkit.Must(pki.ParseToken(string(testkit.Must(os.ReadFile("testdata/98301160/node.token")))))
+	var got *i2p.Keys
+	testkit.Check(t, cluster.Join(t.Context(), cluster.JoinConfig{
+		Dir: t.TempDir(), Token: token, Address: "127.0.0.1:7661", Name: "two", Dial: dial,
+		StoreKeys: func(keys *i2p.Keys) error {
+			got = keys
+			return nil
+		},
+	}))
+	if !bytes.Equal(got.Bytes(), machineKeys(t).Bytes()) {
+		t.Errorf("the token yields the keys of %s, want those of the first site", got.Destination.Base32())
+	}
+}
+
+func machineKeys(t *testing.T) *i2p.Keys {
+	return testkit.Must(i2p.ReadKeyFile("testdata/98301160/machine/destination.dat"))
+}
+
+// TestMachineDirectory checks that a released machine serves its sites again, and honors its token.
+func TestMachineDirectory(t *testing.T) {
+	t.Parallel()
+	checkTokenJoins(t, runMachine(t, copyOf(t, "98301160/machine")))
+}
+
+// TestStateWithNodeList opens state version 5 without the nodes that it lists.
+func TestStateWithNodeList(t *testing.T) {
+	t.Parallel()
+	node, err := cluster.Start(cluster.Config{Dir: copyOf(t, "98301160/machine"), Listen: "127.0.0.1:0", Logger: quiet(t)})
+	testkit.Check(t, err)
+	defer node.Close()
+	testkit.Until(t, "the log is replayed", func() bool { return node.Store().Barrier(t.Context()) == nil })
+	state, roles := node.Store().State(), map[string]int{}
+	for id := range state.Nodes {
+		roles[id.Role]++
+	}
+	if state.Version != 5 || roles[ledger.RoleFrontend] != 1 || roles[ledger.RoleBackend] != 3 {
+		t.Errorf("state version = %d, nodes = %v; want version 5, with 1 frontend and 3 backends", state.Version, roles)
+	}
+}
+
+// TestBackupWithCA checks that a released backup restores all sites under the cluster's own CA.
+func TestBackupWithCA(t *testing.T) {
+	t.Parallel()
+	content := testkit.Must(os.ReadFile("testdata/98301160/machine.backup"))
+	r := machine.Restoration{
+		Dir: filepath.Join(t.TempDir(), "restored"), Keys: machineKeys(t),
+		Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
+	}
+	testkit.Check(t, r.Run())
+	restored, released := testkit.Must(pki.Load(r.Dir)), testkit.Must(pki.Load(copyOf(t, "98301160/machine")))
+	if r.NewCA || restored.CAPin() != released.CAPin() {
+		t.Errorf("NewCA = %t, CA = %v; want the released CA %v", r.NewCA, restored.CAPin(), released.CAPin())
+	}
+	runMachine(t, r.Dir)
+}
