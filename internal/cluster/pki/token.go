@@ -65,11 +65,12 @@ const tokenSecretInfo = "onelease: secrets of join tokens, version 1"
 // tokenSecret returns the HMAC-SHA256 of the node's URI, the invite and the expiry, separated by
 // line feeds, under a key derived from the CA's private scalar with HKDF-SHA256.
 func (ca *CA) tokenSecret(invite string, node Identity, expires time.Time) (secret [secretSize]byte, err error) {
+	// The scalar must not be cleared: it is the standard library's cached copy, which concurrent
+	// signatures use.
 	scalar, err := ca.key().Bytes()
 	if err != nil {
 		return secret, err
 	}
-	defer clear(scalar)
 	key, err := hkdf.Key(sha256.New, scalar, []byte(ca.cluster), tokenSecretInfo, sha256.Size)
 	if err != nil {
 		return secret, err

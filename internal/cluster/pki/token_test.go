@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -270,4 +272,34 @@ func FuzzTokenFields(f *testing.F) {
 			t.Errorf("round trip of %v = %v, %v; want the same token", token, parsed, err)
 		}
 	})
+}
+
+// TestTokensBesideSignatures checks that creating and checking tokens leaves the CA's key intact for
+// concurrent users.
+func TestTokensBesideSignatures(t *testing.T) {
+	ca, key := newTestCA(t), newTestKey(t)
+	id := Identity{Cluster: ca.Cluster(), Role: Backend, Name: "web"}
+	cached, err := ca.key().Bytes()
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := slices.Clone(cached)
+	var workers sync.WaitGroup
+	for range 4 {
+		workers.Go(func() {
+			for range 100 {
+				token, err := ca.NewToken(id, []string{"192.0.2.1:7660"}, time.Now().Add(time.Hour))
+				if err != nil || !ca.Redeems(token.Secret(), token.Invite, id, token.Expires) {
+					t.Errorf("a new token is refused (error %v)", err)
+				}
+				if _, err := ca.Issue(id, key.Public(), 0, time.Now()); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	workers.Wait()
+	if !slices.Equal(cached, want) {
+		t.Error("the standard library's copy of the CA's key was overwritten")
+	}
 }
