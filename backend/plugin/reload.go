@@ -84,9 +84,8 @@ func (s *Supervisor) replace(ctx context.Context, r reload, old *instance, v *ve
 		return old
 	}
 	s.source = source
-	if v.advance(next); old == nil {
-		v.confirm() // the previous version was failing
-	} else {
+	v.advance(next, old != nil)
+	if old != nil {
 		s.log.Info("plugin replaced; draining the old process", "pid", i.pid(), "old_pid", old.pid(), "limit", s.cfg.DrainLimit)
 		old.drain(s.cfg.DrainLimit)
 	}
@@ -194,16 +193,21 @@ const maxTrialFailures = 2
 // versions holds the specs that restarts use.
 type versions struct {
 	current *spec // nil until there is something to run
-	// previous is the spec before the last reload, until an instance of current has run for
+	// previous is the last spec that was not on trial, until an instance of current has run for
 	// backoff.stable. failures counts the failures of current meanwhile.
 	previous *spec
 	failures int
 }
 
-// advance makes next the current version, on trial.
-func (v *versions) advance(next *spec) {
-	v.previous.release()
-	*v = versions{current: next, previous: v.current}
+// advance makes next the current version, on trial. A version that is itself on trial, or has no
+// running instance, is not worth returning to, and leaves the previous one in place.
+func (v *versions) advance(next *spec, running bool) {
+	previous := v.current
+	if v.previous != nil || !running {
+		v.current.release()
+		previous = v.previous
+	}
+	*v = versions{current: next, previous: previous}
 }
 
 // confirm ends the trial of the current version.

@@ -299,6 +299,24 @@ func TestLateFailureRollsBack(t *testing.T) {
 	}
 }
 
+// TestRollbackSkipsUnconfirmedVersions checks that the last confirmed version returns, however many
+// reloads have followed it.
+func TestRollbackSkipsUnconfirmedVersions(t *testing.T) {
+	p := install(t, "good-1")
+	r := start(t, Config{Path: p.path}, fast)
+	r.untilRunning()
+	for _, name := range []string{"good-2", "good-3", "good-3"} {
+		p.put(name)
+		testkit.Check(t, r.sup.Reload(t.Context()))
+	}
+	for _, want := range []string{"3", "1"} {
+		r.restart()
+		if v := r.version(); v != want {
+			t.Errorf("version after a restart = %q, want %s", v, want)
+		}
+	}
+}
+
 // TestReloadBetweenRestarts checks reloads while no process runs.
 func TestReloadBetweenRestarts(t *testing.T) {
 	p := install(t, "fails")
