@@ -114,6 +114,7 @@ type Balancer struct {
 	mu                sync.Mutex
 	leading           bool          // true from takeOver until stepDown
 	leadershipChanged chan struct{} // closed and replaced when leading changes
+	foreignAt         time.Time     // see noteFound
 	storeErr          error         // see StoreError
 	clock             clock
 	routerClocks      map[string]time.Duration // clock offsets of the Onelease routers

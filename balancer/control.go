@@ -376,6 +376,7 @@ func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionR
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f.inverted, f.sessionPending = request.GetDontPublishInverted(), true
+	f.minHops = int(min(request.GetMinHops(), i2p.MaxTunnelLength))
 	if f.member {
 		return b.sendSessionLocked(f)
 	}
@@ -404,7 +405,11 @@ func (b *Balancer) startPublishersLocked(now time.Time) (next time.Time) {
 }
 
 func (b *Balancer) sendSessionLocked(f *frontend) error {
-	options := b.policy.options(b.cfg.Session, f.member, f.publisher, f.inverted)
+	policy := b.policy
+	if f.minHops > max(policy.Hops, 0) {
+		policy.Hops = f.minHops
+	}
+	options := policy.options(b.cfg.Session, f.member, f.publisher, f.inverted)
 	maps.Copy(options, i2cp.OfflineOptions(b.cfg.Keys.Offline))
 	config, err := i2cp.BuildSessionConfig(b.cfg.Keys, b.cfg.Keys.Destination, options, b.dateLocked(b.cfg.Now()))
 	if err != nil {

@@ -41,6 +41,7 @@ type frontend struct {
 	requestedAt     time.Time     // when the router started waiting for a LeaseSet; zero if it is not waiting
 	sessionPending  bool          // a publisher is waiting until there is something to publish
 	inverted        bool          // the router publishes with dontPublishLeaseSet=true
+	minHops         int           // see controlpb.SessionRequest
 	roundTrip       time.Duration // as measured by the frontend
 	hybrid          bool          // the router supports encryption types 5 to 7
 	publishesLatest bool          // the router needs no delay between two LeaseSets

@@ -381,8 +381,24 @@ func TestPublisherSessionWaitsForAMember(t *testing.T) {
 	})
 }
 
-// checkSession reads up to the next session configuration and checks it.
-func (c *testFrontend) checkSession(dontPublish string) {
+// TestSessionKeepsMinHops checks that a stock router's session is as long as its frontend requires.
+func TestSessionKeepsMinHops(t *testing.T) {
+	for hops, want := range map[int]string{-1: "2", 1: "2", 4: "4"} {
+		inBubble(t, Policy{Hops: hops}, func(w *fixture) {
+			member := w.attach("m", true, false)
+			if err := w.b.handleSessionRequest(member.f, &controlpb.SessionRequest{MinHops: 2}); err != nil {
+				t.Fatal(err)
+			}
+			options := member.checkSession("true")
+			if options["inbound.length"] != want || options["outbound.length"] != want {
+				t.Errorf("options under a policy of %d hops = %v, want lengths of %s", hops, options, want)
+			}
+		})
+	}
+}
+
+// checkSession reads up to the next session configuration, checks it, and returns its options.
+func (c *testFrontend) checkSession(dontPublish string) i2p.Mapping {
 	c.t.Helper()
 	m := c.next()
 	for m != nil && m.GetSession() == nil {
@@ -398,6 +414,7 @@ func (c *testFrontend) checkSession(dontPublish string) {
 	if got := config.Options["i2cp.dontPublishLeaseSet"]; got != dontPublish {
 		c.t.Errorf("dontPublishLeaseSet is %q, want %q", got, dontPublish)
 	}
+	return config.Options
 }
 
 // TestPublishedRises makes many routers report continuously, and checks that every LeaseSet has

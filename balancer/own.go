@@ -61,7 +61,7 @@ func (b *Balancer) startFleetLocked() {
 		Key:     b.poolKey,
 		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
 		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
-		Survey: b.cfg.LookEvery > 0, Log: b.log,
+		Survey: b.cfg.LookEvery > 0, Found: b.noteFound, Log: b.log,
 	}
 	if b.cfg.OwnRouters {
 		c.Program = b.issued().Epoch

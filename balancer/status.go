@@ -27,6 +27,7 @@ func (b *Balancer) Status() *controlpb.Status {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := b.cfg.Now()
+	s.ForeignFoundMs = b.foreignFoundLocked(now)
 	if b.refugeUntil.After(now) {
 		s.RefugeUntilMs = b.dateLocked(b.refugeUntil).UnixMilli()
 	}

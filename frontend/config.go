@@ -88,6 +88,9 @@ type Config struct {
 	// Destination, so backends without TLS reach only the cluster's first Destination. Status
 	// describes the first Destination, and Added describes the others.
 	AllDestinations bool
+	// MinHops, if set, returns the tunnel length below which the leader's policy is not followed. Its
+	// argument is the name of an added Destination, or empty for the first.
+	MinHops func(destination string) int
 	// Refused, if set, is called when the router refuses the session for a reason that an operator
 	// must fix: the keys, the password, or another program that uses the Destination. The frontend
 	// retries after about half a minute.
@@ -97,6 +100,8 @@ type Config struct {
 
 	// added is the hash of the added Destination to serve, or zero for the cluster's first.
 	added i2p.Hash
+	// addedName is that Destination's name.
+	addedName string
 }
 
 // RouterConfig specifies how to reach the router. If SAM or Own is set, all other fields must be

@@ -343,6 +343,7 @@ func (s *controlStream) receiveLoop() {
 			s.c.frontend.setDrain(kind.Drain)
 		case *controlpb.BalancerMessage_Router:
 			if own := s.c.frontend.ownDriver; own != nil {
+				s.c.frontend.cfg.raiseHops(kind.Router.GetOrders())
 				own.Handle(kind.Router)
 			}
 		case *controlpb.BalancerMessage_Revocations:

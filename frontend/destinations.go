@@ -93,6 +93,7 @@ func (f *Frontend) runAdded(ctx context.Context) {
 func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *addedFrontend {
 	cfg := f.cfg
 	cfg.added, cfg.AllDestinations, cfg.SAM, cfg.Logger = hash, false, nil, cfg.Logger.With("destination", name)
+	cfg.addedName = name
 	if cfg.Dir != "" {
 		cfg.Dir = filepath.Join(cfg.Dir, "destinations", hash.Base32())
 	}

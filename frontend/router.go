@@ -85,7 +85,7 @@ func (f *Frontend) signedConfig(ctx context.Context) ([]byte, error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	reply := f.control.requestSession(&controlpb.SessionRequest{DontPublishInverted: inverted})
+	reply := f.control.requestSession(&controlpb.SessionRequest{DontPublishInverted: inverted, MinHops: uint32(f.cfg.minHops())})
 	defer f.control.cancelSessionRequest()
 	ticker := time.NewTicker(configTimeout)
 	defer ticker.Stop()

@@ -15,6 +15,8 @@ type nodeInfo struct {
 	version uint32
 	// heartbeat is that of the node's Preset, as of the last connection; 0 if unknown.
 	heartbeat time.Duration
+	// addr is the address that the node named as its own, as of the last connection; empty if unknown.
+	addr      string
 	roundTrip rtt.WindowedMin
 	// lastContact is when the node last replied to a request that this node sent as leader. lastLog
 	// is the node's last log index at that time.

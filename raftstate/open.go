@@ -22,6 +22,8 @@ var (
 	ErrQuorum = errors.New("no majority would be left")
 	// ErrUnreachable means that the node does not respond. Start it, or wait, and try again.
 	ErrUnreachable = errors.New("node does not answer")
+	// ErrDuplicate means that two running nodes have the same ID, because a directory was copied.
+	ErrDuplicate = errors.New("two nodes run with copies of one directory")
 )
 
 // Errors returned by Open and by the functions that work on a directory.
@@ -150,12 +152,12 @@ func (c *Config) start(f *files, logger hclog.Logger) (*Store, error) {
 	if err := c.initFiles(rc, f, transport); err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
-	replica := newReplica(c.maxVersion())
-	r, err := raft.NewRaft(rc, replica, f.logs, f.stable, f.snapshots, transport)
+	replica, disk := newReplica(c.maxVersion()), new(disk)
+	r, err := raft.NewRaft(rc, replica, watchedLog{f.logs, disk}, f.stable, f.snapshots, transport)
 	if err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
-	s := newStore(c, replica, r, f)
+	s := newStore(c, replica, r, f, disk)
 	if err := c.checkMember(r.GetConfiguration().Configuration()); err != nil {
 		s.Close()
 		return nil, err

@@ -67,6 +67,28 @@ func Recover(dir, id string, members []Member) error {
 	return wrapError(errors.Join(err, f.close()), "recover %s", dir)
 }
 
+// ReadMembers returns the members in the state of node id, which must be stopped. The errors are
+// those of Open.
+func ReadMembers(dir, id string) ([]Member, error) {
+	c := &Config{ID: id, Dir: dir}
+	if exists, err := HasState(dir); err != nil || !exists {
+		return nil, err
+	}
+	logger := hclog.NewNullLogger()
+	f, err := c.openFiles(logger)
+	if err != nil {
+		return nil, err
+	}
+	defer f.close()
+	_, transport := raft.NewInmemTransport("")
+	stored, err := raft.GetConfiguration(c.raftConfig(logger), newReplica(c.maxVersion()), f.logs, f.stable, f.snapshots, transport)
+	var members []Member
+	for _, server := range stored.Servers {
+		members = append(members, Member{ID: string(server.ID), Addr: string(server.Address), Voter: server.Suffrage == raft.Voter})
+	}
+	return members, wrapError(err, "read the members in %s", dir)
+}
+
 // recover implements Recover for open files.
 func (c *Config) recover(f *files, logger hclog.Logger, members []Member) error {
 	if err := validMembers(members); err != nil {

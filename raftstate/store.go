@@ -26,6 +26,7 @@ type Store struct {
 	replica          *replica
 	raft             *raft.Raft
 	files            *files
+	disk             *disk
 	transport        *Transport // nil if Config.Transport is not a *Transport
 	close            func() error
 
@@ -40,9 +41,9 @@ type Store struct {
 	wasMember     bool           // whether this node was a member at the last call to notify
 }
 
-func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
+func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *disk) *Store {
 	s := &Store{
-		id: c.ID, cluster: c.Cluster, heartbeatTimeout: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f,
+		id: c.ID, cluster: c.Cluster, heartbeatTimeout: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f, disk: disk,
 		observations: make(chan raft.Observation, 16), closing: make(chan struct{}),
 		leaderChanged: make(chan struct{}),
 	}
@@ -55,6 +56,10 @@ func newStore(c *Config, replica *replica, r *raft.Raft, f *files) *Store {
 	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
 	s.watchers.Go(s.watch)
 	s.watchers.Go(s.watchSilence)
+	if !c.InMemory {
+		dir := c.Dir
+		s.watchers.Go(func() { s.watchDisk(dir) })
+	}
 	return s
 }
 

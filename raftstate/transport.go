@@ -1,20 +1,16 @@
 package raftstate
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
+	"math/rand/v2"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"github.com/hashicorp/raft"
 
@@ -168,6 +164,7 @@ const acceptRetryDelay = 100 * time.Millisecond
 type streamLayer struct {
 	config    TransportConfig
 	nodeInfos *nodeInfos
+	instance  uint64 // see hello.Instance
 	// The Store's callbacks; nil until setCallbacks is called.
 	nodeAt   atomic.Pointer[func(addr string) string]
 	hasState atomic.Pointer[func() bool]
@@ -185,7 +182,7 @@ type streamLayer struct {
 }
 
 func newStream(c TransportConfig, infos *nodeInfos) *streamLayer {
-	s := &streamLayer{config: c, nodeInfos: infos, accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
+	s := &streamLayer{config: c, nodeInfos: infos, instance: rand.Uint64(), accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.acceptLoop)
 	return s
@@ -272,7 +269,7 @@ func (s *streamLayer) localHello() hello {
 	hasStateFunc := s.hasState.Load()
 	return hello{
 		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
-		HasState: hasStateFunc != nil && (*hasStateFunc)(), Heartbeat: time.Duration(s.heartbeat.Load()),
+		HasState: hasStateFunc != nil && (*hasStateFunc)(), Heartbeat: time.Duration(s.heartbeat.Load()), Instance: s.instance, Addr: s.config.Advertise,
 	}
 }
 
@@ -297,20 +294,32 @@ func (s *streamLayer) checkPeer(conn net.Conn, peer hello) error {
 }
 
 func (s *streamLayer) recordHello(peer hello) {
-	s.nodeInfos.update(peer.ID, func(c *nodeInfo) { c.version, c.heartbeat = peer.MaxVersion, peer.Heartbeat })
+	s.nodeInfos.update(peer.ID, func(c *nodeInfo) {
+		c.version, c.heartbeat, c.addr = peer.MaxVersion, peer.Heartbeat, peer.Addr
+	})
 }
 
-// Dial implements raft.StreamLayer.
+// Dial implements raft.StreamLayer. If a member does not answer at addr but has named another
+// address, it is dialed there, since Move may need its vote.
 func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	conn, peer, err := s.connect(s.ctx, string(addr))
+	want := ""
+	if nodeAt := s.nodeAt.Load(); nodeAt != nil {
+		want = (*nodeAt)(string(addr))
+	}
+	conn, err := s.dialMember(want, string(addr))
+	if moved := s.nodeInfos.get(want).addr; err != nil && moved != string(addr) && validAddr(moved) == nil {
+		return s.dialMember(want, moved)
+	}
+	return conn, err
+}
+
+// dialMember connects to the member with the given ID, or to any node if that is empty.
+func (s *streamLayer) dialMember(want, addr string) (net.Conn, error) {
+	conn, peer, err := s.connect(s.ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	nodeAt := s.nodeAt.Load()
-	if nodeAt == nil {
-		return conn, nil
-	}
-	if want := (*nodeAt)(string(addr)); want != "" && want != peer.ID {
+	if want != "" && want != peer.ID {
 		conn.Close()
 		return nil, fmt.Errorf("the node at %s is %q, want member %q: %w", addr, peer.ID, want, ErrNotMember)
 	}
@@ -420,131 +429,6 @@ func (c *streamConn) Close() error {
 	delete(c.stream.conns, c)
 	c.stream.mu.Unlock()
 	return c.Conn.Close()
-}
-
-// Every connection between nodes begins with a handshake: the dialing node sends a hello, and the
-// other replies with its own. A hello consists of a header and a body:
-//
-//	header: 13 bytes "onelease-raft", 1 byte protocol version, 2 bytes body length
-//	body:   node ID, cluster and refusal, each as 1 byte length and text
-//	        4 bytes: highest version of commands and snapshots that the node can read
-//	        1 byte: 1 if the node has state, otherwise 0
-//	        4 bytes, absent up to release 98301160: the node's heartbeat timeout in milliseconds
-//
-// Integers are big-endian. The header is the same in every protocol version, so that a node can
-// report a version that it does not support. Trailing data in the body is ignored, so that later
-// versions can add fields.
-const (
-	helloMagic       = "onelease-raft"
-	helloProtocol    = 1
-	helloHeaderSize  = len(helloMagic) + 3
-	maxHelloBody     = 1024
-	maxRefusalLength = 255
-)
-
-// errHello means that the other end did not send a hello.
-var errHello = errors.New("not a node of an onelease cluster")
-
-// A hello is the first message of a node on a connection.
-type hello struct {
-	ID      string
-	Cluster string
-	// Refusal is the reason why the node refuses the connection, or empty if it accepts.
-	Refusal string
-	// MaxVersion is the highest format version that the node can read.
-	MaxVersion uint32
-	// HasState reports whether the node is, or was, a member of any cluster.
-	HasState bool
-	// Heartbeat is that of the node's Preset, or 0 if it does not report it.
-	Heartbeat time.Duration
-}
-
-// encode returns the wire encoding of h. It truncates a refusal that is too long.
-func (h hello) encode() []byte {
-	var body []byte
-	for _, text := range []string{h.ID, h.Cluster, truncate(h.Refusal, maxRefusalLength)} {
-		body = append(body, byte(len(text)))
-		body = append(body, text...)
-	}
-	body = append(binary.BigEndian.AppendUint32(body, h.MaxVersion), 0)
-	if h.HasState {
-		body[len(body)-1] = 1
-	}
-	if h.Heartbeat != 0 {
-		body = binary.BigEndian.AppendUint32(body, uint32(h.Heartbeat.Milliseconds()))
-	}
-	head := append([]byte(helloMagic), helloProtocol)
-	return append(binary.BigEndian.AppendUint16(head, uint16(len(body))), body...)
-}
-
-func truncate(s string, limit int) string {
-	if len(s) > limit {
-		s = s[:limit]
-	}
-	return strings.ToValidUTF8(s, "?")
-}
-
-// readHello reads exactly one hello. It returns the reader's error, errHello, or ErrVersion if the
-// peer uses a later protocol version.
-func readHello(r io.Reader) (hello, error) {
-	header := make([]byte, helloHeaderSize)
-	if _, err := io.ReadFull(r, header); err != nil {
-		return hello{}, err
-	}
-	if !bytes.HasPrefix(header, []byte(helloMagic)) {
-		return hello{}, fmt.Errorf("unexpected greeting %.13q: %w", header, errHello)
-	}
-	size := int(binary.BigEndian.Uint16(header[helloHeaderSize-2:]))
-	if size > maxHelloBody {
-		return hello{}, fmt.Errorf("hello of %d bytes, want up to %d: %w", size, maxHelloBody, errHello)
-	}
-	body := make([]byte, size)
-	if _, err := io.ReadFull(r, body); err != nil {
-		return hello{}, err
-	}
-	if v := header[len(helloMagic)]; v != helloProtocol {
-		return hello{}, fmt.Errorf("peer uses protocol version %d, this node uses %d; run the same release on both: %w", v, helloProtocol, ledger.ErrVersion)
-	}
-	return parseHello(body)
-}
-
-func parseHello(body []byte) (hello, error) {
-	var h hello
-	for _, field := range []*string{&h.ID, &h.Cluster, &h.Refusal} {
-		if len(body) < 1 || len(body) < 1+int(body[0]) {
-			return hello{}, fmt.Errorf("truncated hello: %w", errHello)
-		}
-		n := 1 + int(body[0])
-		*field, body = string(body[1:n]), body[n:]
-	}
-	if len(body) < 5 {
-		return hello{}, fmt.Errorf("truncated hello: %w", errHello)
-	}
-	h.MaxVersion, h.HasState = binary.BigEndian.Uint32(body), body[4] == 1
-	if rest := body[5:]; len(rest) >= 4 {
-		h.Heartbeat = time.Duration(binary.BigEndian.Uint32(rest)) * time.Millisecond
-	}
-	return h, h.validate()
-}
-
-// validate checks the fields of h. The names must be valid as defined by ledger.ValidName, since
-// they are logged and compared.
-func (h hello) validate() error {
-	if err := cmp.Or(ledger.ValidName("node", h.ID), validCluster(h.Cluster)); err != nil {
-		return fmt.Errorf("%w: %w", err, errHello)
-	}
-	if h.MaxVersion == 0 || !utf8.ValidString(h.Refusal) {
-		return fmt.Errorf("malformed hello with version %d: %w", h.MaxVersion, errHello)
-	}
-	return nil
-}
-
-// validCluster checks the ID of a cluster, which may be empty.
-func validCluster(id string) error {
-	if id == "" {
-		return nil
-	}
-	return ledger.ValidName("cluster", id)
 }
 
 var (

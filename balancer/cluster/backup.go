@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -226,54 +225,6 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 	n := copy(b, r.unread)
 	r.unread = r.unread[n:]
 	return n, nil
-}
-
-// Recover replaces the members of a cluster that has permanently lost its majority, in the
-// directory of a stopped balancer: see raftstate.Recover. The balancer may get a new address. The
-// errors are ErrInvalid and those of package raftstate.
-func Recover(dir string, members []raftstate.Member) error {
-	info, err := readBalancer(dir)
-	if err != nil {
-		return err
-	}
-	for _, m := range members {
-		if err := checkAddress(m.Addr); err != nil {
-			return fmt.Errorf("member %q: %w", m.ID, err)
-		}
-	}
-	if err := raftstate.Recover(filepath.Join(dir, stateName), info.Name, members); err != nil {
-		return err
-	}
-	return saveMembers(dir, info, members)
-}
-
-// saveMembers writes the members' addresses to the node's directory.
-func saveMembers(dir string, info nodedir.Info, members []raftstate.Member) error {
-	info.Balancers = nil
-	for _, m := range members {
-		if m.ID == info.Name {
-			info.Address = m.Addr
-		}
-		info.Balancers = append(info.Balancers, m.Addr)
-	}
-	if err := info.Write(dir); err != nil {
-		return fmt.Errorf("members changed, but their addresses could not be saved: %w; run the command again", err)
-	}
-	return nil
-}
-
-// applyPeers saves the member addresses from a peers.json file, if an operator has put one into the
-// state directory. Package raftstate applies the file when it opens the state, and rejects an
-// invalid file at that point.
-func applyPeers(dir string, info nodedir.Info) (nodedir.Info, error) {
-	members, err := raftstate.ReadPeers(filepath.Join(dir, stateName))
-	if err != nil || !slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == info.Name }) {
-		return info, nil
-	}
-	if err := saveMembers(dir, info, members); err != nil {
-		return info, err
-	}
-	return nodedir.Read(dir)
 }
 
 // RestoreDir writes a backup to the directory of a stopped balancer without state, after the whole

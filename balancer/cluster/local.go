@@ -127,8 +127,8 @@ func (l *Local) start(dir, addr string) error {
 		return err
 	}
 	l.mu.Lock()
-	l.nodes = append(slices.DeleteFunc(l.nodes, func(n *Node) bool { return n.Address() == addr }), node)
-	l.listeners[addr] = ln
+	l.nodes = append(slices.DeleteFunc(l.nodes, func(n *Node) bool { return n.Name() == node.Name() }), node)
+	l.listeners[addr], l.listeners[node.Address()] = ln, ln // the directory may name another address
 	l.mu.Unlock()
 	return node.Unlock(l.cfg.Keys)
 }

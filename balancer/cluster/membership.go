@@ -131,12 +131,31 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 	if err := checkAddress(r.GetAddress()); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+	members, _ := n.store.Members() // none once the store is closed
+	if slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == id.Name && m.Addr != r.GetAddress() }) {
+		return &clusterpb.EnterReply{}, n.move(ctx, id.Name, r.GetAddress())
+	}
 	if err := n.store.AddMember(ctx, id.Name, r.GetAddress(), r.GetVoter()); err != nil {
 		return nil, grpcError(fmt.Errorf("balancer %s is not a member yet: %w", id.Name, err))
 	}
 	n.nodes.wakeUp()
 	n.cfg.Logger.Info("balancer added", "name", id.Name, "addr", r.GetAddress(), "voter", r.GetVoter())
 	return &clusterpb.EnterReply{}, nil
+}
+
+// move changes the address of a member. Its error has the code AlreadyExists if the caller is a copy
+// of a member that is running.
+func (n *Node) move(ctx context.Context, name, addr string) error {
+	err := n.store.Move(ctx, name, addr)
+	if errors.Is(err, raftstate.ErrDuplicate) {
+		n.cfg.Logger.Warn("refused a copy of a running balancer", "name", name, "addr", addr)
+		return status.Error(codes.AlreadyExists, err.Error())
+	}
+	if err == nil {
+		n.nodes.wakeUp()
+		n.cfg.Logger.Info("balancer moved", "name", name, "addr", addr)
+	}
+	return grpcError(err)
 }
 
 // errUnknownBackend means that the cluster has issued no delegation to a backend of that name.

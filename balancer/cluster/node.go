@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
@@ -62,6 +63,9 @@ type Config struct {
 	// frontend or a backend in this process, and must close them. "onelease up" uses it to serve
 	// all roles on one port.
 	Forward func(conn net.Conn, client tls.ConnectionState)
+	// Problem, if set, returns a fault of this machine that the status of all others should show, or
+	// nil.
+	Problem func() error
 
 	// inProcess disables the command socket.
 	inProcess bool
@@ -105,6 +109,13 @@ type Node struct {
 	opened     chan struct{} // closed when store is set
 	idleReason atomic.Value  // a string: why the node cannot lead
 
+	// cutOff says why this balancer has no leader although the others have one; nil otherwise.
+	cutOff atomic.Pointer[cutOff]
+
+	failed   chan struct{} // closed once failure is set
+	failOnce sync.Once
+	failure  error
+
 	catchUpMu syncutil.Mutex
 	caughtUp  <-chan struct{} // the result of store.LeaderChanged at the last catchUp
 
@@ -123,12 +134,12 @@ func Start(cfg Config) (*Node, error) {
 	}
 	info, err := nodedir.Read(cfg.Dir)
 	if err == nil {
-		info, err = applyPeers(cfg.Dir, info)
+		info, err = applyPeers(cfg.Dir, info, cfg.Dial)
 	}
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: sealedkeys.DirOf(cfg.Dir)}
+	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), failed: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: sealedkeys.DirOf(cfg.Dir)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.idleReason.Store("starting")
 	n.added.Store(&map[i2p.Hash]*destination{})
@@ -145,6 +156,8 @@ func Start(cfg Config) (*Node, error) {
 		n.serveSocket()
 	}
 	n.running.Go(n.becomeMember)
+	n.running.Go(n.keepAddresses)
+	n.running.Go(n.watchStore)
 	n.running.Go(n.runBalancer)
 	n.running.Go(n.renew)
 	n.running.Go(n.watchIsolation)
@@ -325,10 +338,34 @@ func (n *Node) shutdown() (err error) {
 
 // Failed returns a channel that is closed when the balancer cannot continue, for example after it
 // received state of a newer version. Err returns the reason. The Node must still be closed.
-func (n *Node) Failed() <-chan struct{} { return n.store.Failed() }
+func (n *Node) Failed() <-chan struct{} { return n.failed }
 
 // Err returns why the balancer has failed, or nil.
-func (n *Node) Err() error { return n.store.Err() }
+func (n *Node) Err() error {
+	select {
+	case <-n.failed:
+		return n.failure
+	default:
+		return nil
+	}
+}
+
+// fail records the first reason why the balancer cannot continue.
+func (n *Node) fail(err error) {
+	n.failOnce.Do(func() {
+		n.failure = err
+		close(n.failed)
+	})
+}
+
+// watchStore makes the balancer fail with its store.
+func (n *Node) watchStore() {
+	select {
+	case <-n.store.Failed():
+		n.fail(fmt.Errorf("%w: install the version that the others run, and restart it with the same directory", n.store.Err()))
+	case <-n.ctx.Done():
+	}
+}
 
 // Name returns the balancer's ID.
 func (n *Node) Name() string { return n.info.Name }
@@ -450,7 +487,22 @@ func (n *Node) unlockedVoter(ctx context.Context) string {
 
 // client returns a Client with this balancer's own certificate.
 func (n *Node) client() *Client {
-	return &Client{creds: n.creds, addrs: n.info.Balancers, dial: n.cfg.Dial}
+	var addrs []string
+	members, _ := n.store.Members() // none until this balancer is a member
+	for _, m := range members {
+		if !m.Self {
+			addrs = append(addrs, m.Addr)
+		}
+	}
+	return &Client{creds: n.creds, addrs: dialer.Union(addrs, n.info.Balancers), dial: n.cfg.Dial}
+}
+
+// Client returns a Client with this balancer's certificate and Config.Dial, which asks this balancer
+// first. It is for use by the packages of this module.
+func (n *Node) Client() *Client {
+	c := n.client()
+	c.dir, c.pinned, c.addrs = n.cfg.Dir, true, dialer.Union([]string{n.info.Address}, c.addrs)
+	return c
 }
 
 // voters returns the number of voting balancers.
@@ -507,7 +559,11 @@ func (n *Node) watchIsolation() {
 		case <-n.ctx.Done():
 			return
 		case now := <-ticker.C:
-			if known, attached := n.frontendCounts(); isolated.exceeded(known, attached, now) {
+			known, attached := n.frontendCounts()
+			if n.nodes.isShutOut() {
+				attached = 0 // those of its own machine do not count
+			}
+			if isolated.exceeded(known, attached, now) {
 				n.handOverIsolated()
 			}
 		}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -40,6 +41,8 @@ type nodeList struct {
 	// hadLeader means that there has been a leader since the start. Before that, Raft has not
 	// replayed its log, and the state may be outdated.
 	hadLeader bool
+	// leadsSince is when this balancer first compiled the list in its current leadership, or zero.
+	leadsSince time.Time
 }
 
 // A contact holds what a leader knows about a node, beyond the replicated state.
@@ -48,6 +51,11 @@ type contact struct {
 	last   time.Time
 	locked bool
 	digest string
+	// problem and cannotWrite are as in nodepb.Report.
+	problem     string
+	cannotWrite bool
+	// silentAt is when a balancer was last found not to answer Raft.
+	silentAt time.Time
 	// firsthand means that the node has contacted this balancer in its current leadership.
 	firsthand bool
 	// stream is the node's open Follow stream, or nil.
@@ -205,7 +213,7 @@ func addressesFor(role pki.Role, list *nodepb.NodeList) *nodepb.NodeList {
 func (l *nodeList) stepDown() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.current = false
+	l.current, l.leadsSince = false, time.Time{}
 	for _, c := range l.contacts {
 		c.firsthand = false
 	}
@@ -229,11 +237,27 @@ func (l *nodeList) follow(leader string, changed <-chan struct{}) error {
 		}
 	})
 	d := dialer.Dialer{Dial: n.cfg.Dial, TLS: pki.ClientTLS(n.creds, pki.Balancer, "")}
-	_, followed, err := roster.Follow(ctx, d, leader, func() *nodepb.Report { return &nodepb.Report{Locked: n.isLocked()} }, l.publish)
+	_, followed, err := roster.Follow(ctx, d, leader, n.report, l.publish)
 	if followed {
 		l.inherit(time.Now())
 	}
 	return err
+}
+
+// report describes this balancer to the leader.
+func (n *Node) report() *nodepb.Report {
+	r := &nodepb.Report{Locked: n.isLocked()}
+	if err := n.store.DiskError(); err != nil {
+		r.CannotWrite, r.Problem = true, fmt.Sprintf("cannot write to its directory: %v: free some space there, or repair the disk", err)
+		return r
+	}
+	if n.cfg.Problem == nil {
+		return r
+	}
+	if err := n.cfg.Problem(); err != nil {
+		r.Problem = err.Error()
+	}
+	return r
 }
 
 func (n *Node) isLocked() bool {

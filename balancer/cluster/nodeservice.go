@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -127,17 +129,33 @@ func (l *nodeList) record(stream nodepb.Nodes_FollowServer, r *nodepb.Report) er
 	switch {
 	case r.GetVersion() == "": // only a heartbeat
 	case id.Role == pki.Balancer:
-		c.locked = r.GetLocked()
+		c.applyReport(r)
 	case id.Role == pki.Backend:
 		c.digest = r.GetDigest()
 	default:
-		c.Address, c.OwnRouter = reported.Address, r.GetOwnRouter()
+		c.Address, c.OwnRouter, c.digest = reported.Address, r.GetOwnRouter(), r.GetDigest()
 		c.Edge = c.OwnRouter && (r.GetExposure() == nodepb.Exposure_EXPOSURE_EDGE || r.GetExposure() == nodepb.Exposure_EXPOSURE_UNKNOWN && c.Edge)
 	}
 	if *c != before {
 		l.wakeUp()
 	}
 	return nil
+}
+
+// maxProblemLength limits Report.Problem, in characters.
+const maxProblemLength = 300
+
+// applyReport records the state that a balancer has reported.
+func (c *contact) applyReport(r *nodepb.Report) {
+	c.locked, c.cannotWrite = r.GetLocked(), r.GetCannotWrite()
+	c.problem = strings.Map(printable, fmt.Sprintf("%.*s", maxProblemLength, r.GetProblem()))
+}
+
+func printable(r rune) rune {
+	if unicode.IsPrint(r) {
+		return r
+	}
+	return ' '
 }
 
 // completeAddress replaces the unspecified host of a listen address by the caller's host.

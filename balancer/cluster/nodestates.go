@@ -28,13 +28,17 @@ type survey struct {
 	members  []raftstate.Member
 	statuses map[i2p.Hash]*controlpb.Status // empty unless this balancer leads
 	digests  map[i2p.Hash][]string          // the distinct digests seen so far
+	edges    map[string]string              // the first frontend seen with each digest
+
+	leadsSince time.Time // as in nodeList
+	address    string    // this balancer's
 }
 
 // compile returns the list, and the entries that differ from the replicated state. Unless leads is
 // set, the list has only the state of this balancer.
 func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []ledger.Node) {
 	n := l.node
-	s := &survey{now: time.Now(), preset: n.cfg.Preset, state: n.store.State(), statuses: map[i2p.Hash]*controlpb.Status{}, digests: map[i2p.Hash][]string{}}
+	s := &survey{now: time.Now(), preset: n.cfg.Preset, state: n.store.State(), statuses: map[i2p.Hash]*controlpb.Status{}, digests: map[i2p.Hash][]string{}, edges: map[string]string{}}
 	s.members, _ = n.store.Members() // none once the store is closed
 	list = &nodepb.NodeList{Source: n.info.Name, Leader: n.store.Leader().ID, Replicated: s.state.Version >= ledger.NodesVersion}
 	for _, scope := range append([]i2p.Hash{{}}, s.state.Added()...) {
@@ -49,7 +53,10 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		list.Destinations = append(list.Destinations, d)
 	}
 	self := ledger.NodeID{Role: ledger.RoleBalancer, Name: n.info.Name}
-	locked := n.isLocked()
+	report := n.report()
+	if c := n.cutOff.Load(); c != nil && list.Leader == "" {
+		list.DistantLeader, list.CutOff = c.leader, c.reason
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,10 +66,18 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		}
 	}
 	own := l.contactLocked(self, s.state, s.now)
-	own.Version, own.locked = roster.Version, locked
+	own.Version = roster.Version
+	own.applyReport(report)
+	if leads && l.leadsSince.IsZero() {
+		l.leadsSince = s.now
+	}
+	s.leadsSince, s.address = l.leadsSince, n.info.Address
 	attached := l.observeLocked(s)
 	entries := l.entriesLocked(s.state, s.members)
 	for _, id := range slices.SortedFunc(maps.Keys(entries), ledger.NodeID.Compare) {
+		if id.Role == ledger.RoleBalancer && l.contacts[id] == nil { // a new member
+			l.contacts[id] = &contact{Node: entries[id], silentAt: s.now}
+		}
 		entry, c := entries[id], cmp.Or(l.contacts[id], &contact{})
 		if !c.last.IsZero() && entry != s.state.Nodes[id] {
 			uncommitted = append(uncommitted, entry)
@@ -219,6 +234,9 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 		if up = s.now.Sub(contacted) <= roster.BalancerSilence; contacted.After(last) {
 			last = contacted
 		}
+		if !up {
+			c.silentAt = s.now
+		}
 	}
 	if !up {
 		if m.State = nodepb.Node_STATE_DOWN; !last.IsZero() {
@@ -228,18 +246,64 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 	}
 	m.State, m.Locked = nodepb.Node_STATE_UP, c.locked
 	switch status := s.statuses[id.Destination]; {
+	case id.Role == ledger.RoleBalancer:
+		m.Problem, m.CannotWrite = c.problem, c.cannotWrite
+		if !attached && s.isShutOut(id.Name, c) {
+			m.Problem = shutOutPrefix + s.address + ": check that this port is open"
+		}
 	case !status.GetLeader(): // the leader is locked, which its Destinations report
 	case id.Role == ledger.RoleFrontend:
 		m.Problem = frontendProblem(status, id.Name)
 	case id.Role == ledger.RoleBackend:
 		m.Problem = backendProblem(status, id.Name)
 	}
-	if digests := s.digests[id.Destination]; c.digest != "" {
-		if !slices.Contains(digests, c.digest) {
-			s.digests[id.Destination] = append(digests, c.digest)
-		}
-		m.Settings = uint32(slices.Index(s.digests[id.Destination], c.digest) + 1)
+	if c.digest != "" {
+		s.compareDigest(m, id, c.digest)
 	}
+}
+
+// compareDigest adds how a frontend's edge, or a backend's settings, relate to those of the nodes
+// before it.
+func (s *survey) compareDigest(m *nodepb.Node, id ledger.NodeID, digest string) {
+	if id.Role == ledger.RoleFrontend {
+		m.SameEdgeAs = s.edges[digest]
+		s.edges[digest] = cmp.Or(m.SameEdgeAs, id.Name)
+		if m.SameEdgeAs != "" {
+			m.Problem = "its i2pd has the same identity as that of " + m.SameEdgeAs
+		}
+		return
+	}
+	if digests := s.digests[id.Destination]; !slices.Contains(digests, digest) {
+		s.digests[id.Destination] = append(digests, digest)
+	}
+	m.Settings = uint32(slices.Index(s.digests[id.Destination], digest) + 1)
+}
+
+const shutOutPrefix = "cannot connect to the leader at "
+
+// isShutOut reports whether a balancer that answers Raft cannot connect to this leader, as when the
+// leader's port is closed. Balancers that cannot read the node list never connect.
+func (s *survey) isShutOut(name string, c *contact) bool {
+	if c.stream != nil || s.member(name).Version < ledger.NodesVersion {
+		return false
+	}
+	return s.now.Sub(s.leadsSince) > isolationTimeout && s.now.Sub(c.silentAt) > isolationTimeout && s.now.Sub(c.last) > isolationTimeout
+}
+
+// isShutOut reports whether this balancer leads, and no other that is up can connect to it.
+func (l *nodeList) isShutOut() bool {
+	list, _ := l.view(pki.Balancer)
+	shutOut := false
+	for _, b := range roster.OfRole(list, pki.Balancer) {
+		if b.GetName() == list.GetSource() || b.GetState() != nodepb.Node_STATE_UP {
+			continue
+		}
+		if !strings.HasPrefix(b.GetProblem(), shutOutPrefix) {
+			return false
+		}
+		shutOut = true
+	}
+	return shutOut
 }
 
 const notAttached = "running, but not attached: see its log"

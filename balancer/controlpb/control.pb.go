@@ -844,7 +844,8 @@ func (x *Redirect) GetLeader() string {
 type SessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The router inverts the meaning of i2cp.dontPublishLeaseSet (i2pd 2.58).
-	DontPublishInverted bool `protobuf:"varint,1,opt,name=dont_publish_inverted,json=dontPublishInverted,proto3" json:"dont_publish_inverted,omitempty"`
+	DontPublishInverted bool   `protobuf:"varint,1,opt,name=dont_publish_inverted,json=dontPublishInverted,proto3" json:"dont_publish_inverted,omitempty"`
+	MinHops             uint32 `protobuf:"varint,2,opt,name=min_hops,json=minHops,proto3" json:"min_hops,omitempty"` // the session's tunnels must be at least this long, whatever the policy
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -884,6 +885,13 @@ func (x *SessionRequest) GetDontPublishInverted() bool {
 		return x.DontPublishInverted
 	}
 	return false
+}
+
+func (x *SessionRequest) GetMinHops() uint32 {
+	if x != nil {
+		return x.MinHops
+	}
+	return 0
 }
 
 // Drain takes the router out of service, or returns it to service. A drained router's leases are no
@@ -1946,13 +1954,16 @@ type Status struct {
 	LeaderAddress string       `protobuf:"bytes,12,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
 	// The backend that owns the Destination on Onelease routers; empty if there is no owner, or on
 	// stock routers.
-	Owner         string           `protobuf:"bytes,13,opt,name=owner,proto3" json:"owner,omitempty"`
-	OwnRouters    bool             `protobuf:"varint,14,opt,name=own_routers,json=ownRouters,proto3" json:"own_routers,omitempty"` // the Destination is on Onelease routers
-	Unreachable   string           `protobuf:"bytes,15,opt,name=unreachable,proto3" json:"unreachable,omitempty"`                  // why new visitors cannot be served; empty if they can
-	Unpublished   bool             `protobuf:"varint,16,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                 // its LeaseSet is kept out of the netDB on purpose
-	Backends      []*BackendStatus `protobuf:"bytes,17,rep,name=backends,proto3" json:"backends,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Owner       string           `protobuf:"bytes,13,opt,name=owner,proto3" json:"owner,omitempty"`
+	OwnRouters  bool             `protobuf:"varint,14,opt,name=own_routers,json=ownRouters,proto3" json:"own_routers,omitempty"` // the Destination is on Onelease routers
+	Unreachable string           `protobuf:"bytes,15,opt,name=unreachable,proto3" json:"unreachable,omitempty"`                  // why new visitors cannot be served; empty if they can
+	Unpublished bool             `protobuf:"varint,16,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                 // its LeaseSet is kept out of the netDB on purpose
+	Backends    []*BackendStatus `protobuf:"bytes,17,rep,name=backends,proto3" json:"backends,omitempty"`
+	// Unix time in milliseconds at which the netDB had a LeaseSet of the Destination that was newer
+	// than any of its balancers'; 0 if not within a LeaseSet's lifetime. Stock routers cannot tell.
+	ForeignFoundMs int64 `protobuf:"varint,18,opt,name=foreign_found_ms,json=foreignFoundMs,proto3" json:"foreign_found_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
@@ -2102,6 +2113,13 @@ func (x *Status) GetBackends() []*BackendStatus {
 		return x.Backends
 	}
 	return nil
+}
+
+func (x *Status) GetForeignFoundMs() int64 {
+	if x != nil {
+		return x.ForeignFoundMs
+	}
+	return 0
 }
 
 // BackendStatus is one backend of a cluster.
@@ -4535,9 +4553,10 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"generation\x12\"\n" +
 	"\rstream_id_key\x18\x04 \x01(\fR\vstreamIdKey\"\"\n" +
 	"\bRedirect\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\tR\x06leader\"D\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\"_\n" +
 	"\x0eSessionRequest\x122\n" +
-	"\x15dont_publish_inverted\x18\x01 \x01(\bR\x13dontPublishInverted\">\n" +
+	"\x15dont_publish_inverted\x18\x01 \x01(\bR\x13dontPublishInverted\x12\x19\n" +
+	"\bmin_hops\x18\x02 \x01(\rR\aminHops\">\n" +
 	"\x05Drain\x12\x1a\n" +
 	"\bdraining\x18\x01 \x01(\bR\bdraining\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\"!\n" +
@@ -4607,7 +4626,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xac\x05\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xd6\x05\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4628,7 +4647,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"ownRouters\x12 \n" +
 	"\vunreachable\x18\x0f \x01(\tR\vunreachable\x12 \n" +
 	"\vunpublished\x18\x10 \x01(\bR\vunpublished\x12>\n" +
-	"\bbackends\x18\x11 \x03(\v2\".onelease.control.v1.BackendStatusR\bbackends\"\xda\x01\n" +
+	"\bbackends\x18\x11 \x03(\v2\".onelease.control.v1.BackendStatusR\bbackends\x12(\n" +
+	"\x10foreign_found_ms\x18\x12 \x01(\x03R\x0eforeignFoundMs\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +

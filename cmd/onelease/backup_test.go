@@ -64,6 +64,7 @@ func TestRestoreMachines(t *testing.T) {
 	w.awaitPages(home, "home")
 	w.awaitPages(blog, "blog")
 	awaitStatus(t, two.dir, "up is ready")
+	awaitStatus(t, one.dir, "[!] returning-visitors: ")
 	two.awaitPassed("machines") // the lost machine is not missed
 }
 

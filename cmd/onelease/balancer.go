@@ -153,7 +153,7 @@ func runBalancer(ctx context.Context, node *cluster.Node, log *slog.Logger) erro
 	case <-node.Failed():
 		err := node.Err()
 		node.Kill()
-		return fmt.Errorf("balancer %s cannot continue: %w: install the version that the others run, and restart it with the same directory", node.Name(), err)
+		return fmt.Errorf("balancer %s cannot continue: %w", node.Name(), err)
 	}
 }
 

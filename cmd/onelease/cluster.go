@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -313,6 +314,7 @@ Roles:
 			if err != nil {
 				return err
 			}
+			restrictOutput(cmd)
 			invite.explain(cmd)
 			return asJSON.show(cmd, invite)
 		},
@@ -327,6 +329,21 @@ Roles:
 	access.addDestination(cmd, "that a backend may serve (default: the first)")
 	asJSON.add(cmd)
 	return cmd
+}
+
+// restrictOutput makes the file that stdout is redirected to private, before a secret is written to it.
+func restrictOutput(cmd *cobra.Command) {
+	file, ok := cmd.OutOrStdout().(*os.File)
+	if !ok {
+		return
+	}
+	info, err := file.Stat()
+	if err != nil || userfile.IsPrivate(file.Name(), info) {
+		return
+	}
+	if err := file.Chmod(0o600); err != nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Other users can read the file with the token: run chmod 600 on it.")
+	}
 }
 
 func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
@@ -455,6 +472,9 @@ func tokenText(cmd *cobra.Command, path string) (string, error) {
 	if path == "" && atTerminal() {
 		text, err := prompt(cmd, "Token: ")
 		return string(text), err
+	}
+	if pki.HasToken(path) {
+		return "", wrongUse(cmd, errors.New("--token-file takes the name of a file, not the token itself, which other users could read"))
 	}
 	if path != "" {
 		text, err := userfile.Read(path, maxToken, "token")

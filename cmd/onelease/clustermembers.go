@@ -189,7 +189,7 @@ type removal struct {
 }
 
 var removals = map[pki.Role]removal{
-	pki.Balancer: {clusterpb.ChangeRequest_KIND_REMOVE, "Removed balancer %s. Its directory still holds the sealed keys: destroy it only once you have checked that another balancer or a backup has them."},
+	pki.Balancer: {clusterpb.ChangeRequest_KIND_REMOVE, "Removed balancer %s. Its directory still holds the keys of all sites, unencrypted unless it had a passphrase: destroy it only once you have checked that another balancer or a backup has them."},
 	pki.Frontend: {clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "Removed frontend %s."},
 	pki.Backend:  {clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "Removed backend %s. Its delegation stays valid until it expires."},
 	pki.Guest:    {clusterpb.ChangeRequest_KIND_REMOVE_GUEST, "Removed guest %s. Take it out of the frontends' --guests-of too."},
@@ -212,9 +212,9 @@ backends named M or M.x. With --role only that node is removed. Guests and opera
 --role.
 
 A removed balancer no longer counts toward the majority, and may be the leader. Its
-directory still has the encrypted keys: delete it, and do not start it again. The removal
-is refused if too few of the remaining balancers are reachable. With --force the cluster
-then stalls until enough of them return.
+directory still has the keys, which a machine without a passphrase does not encrypt: delete
+it, and do not start it again. The removal is refused if too few of the remaining
+balancers are reachable. With --force the cluster then stalls until enough of them return.
 
 Unreachable frontends are never removed automatically, because their drains must persist.
 A backend's delegation cannot be revoked, and lasts up to a day by default. Take a removed
@@ -471,7 +471,8 @@ of the balancers.`,
 			return err
 		}
 		if flagValues.Hops != 0 && flagValues.Hops < 3 {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Onelease routers keep 3 hops until their frontends or backends run with --allow-shorter-tunnels.")
+			fmt.Fprintln(cmd.ErrOrStderr(), "Machines of \"onelease up\" keep 3 hops, or as few as their own --hops. "+
+				"Separate Onelease routers keep 3 hops until their frontends or backends run with --allow-shorter-tunnels.")
 		}
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), "The policy is set.")
 		return err

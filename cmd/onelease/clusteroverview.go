@@ -40,6 +40,9 @@ func machinesText(o *watch.Overview, w io.Writer) {
 		if m.LastContact != nil {
 			m.State += " for " + span(max(0, time.Since(*m.LastContact)))
 		}
+		if m.Self {
+			m.Roles += " (this machine)"
+		}
 		rows = append(rows, []string{m.Name, m.State, m.Roles, cmp.Or(m.Address, "-"), cmp.Or(m.Version, "-")})
 	}
 	fmt.Fprintln(w)

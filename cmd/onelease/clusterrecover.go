@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
@@ -20,11 +21,12 @@ func recoverCommand() *cobra.Command {
 		given []string
 	)
 	cmd := &cobra.Command{
-		Use:   "recover --dir DIR --member ID=HOST:PORT...",
+		Use:   "recover --dir DIR [--member ID=HOST:PORT...]",
 		Short: "Replace the members of a cluster that has lost its majority",
 		Long: `Recover is for a cluster that has permanently lost its majority, and so can neither elect
 a leader nor remove members. It replaces the member list of the stopped balancer in --dir.
-The list must include that balancer.
+The list must include that balancer. A machine of "onelease up" needs no list, and becomes
+a cluster of one. Recover refuses while the old members have a leader or a majority.
 
 Make sure that the lost balancers never return: two clusters would sign for the same
 Destination. Stop all survivors, recover the most up-to-date one as the only member, start
@@ -33,11 +35,12 @@ A member may get a new address, and then listens there.
 
 If a lost balancer could still return, wait for it instead. The last LeaseSet stays valid
 for some minutes.`,
-		Example: `  onelease cluster recover --dir b2 --member b2=10.0.0.2:7660
+		Example: `  onelease cluster recover --dir site
+  onelease cluster recover --dir b2 --member b2=10.0.0.2:7660
   onelease cluster recover --dir b2 --member b2=10.0.0.2:7660 --member b4=10.0.0.4:7660,non-voter`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := cmp.Or(needDir(cmd), needMember(cmd, given))
+			err := cmp.Or(needDir(cmd), needMember(cmd, dir, given))
 			if err != nil {
 				return err
 			}
@@ -48,6 +51,9 @@ for some minutes.`,
 			before, err := nodedir.Read(dir)
 			if err != nil {
 				return err
+			}
+			if len(members) == 0 {
+				members = []raftstate.Member{{ID: before.Name, Addr: before.Address, Voter: true}}
 			}
 			if err := cluster.Recover(dir, members); err != nil {
 				return err
@@ -65,10 +71,16 @@ for some minutes.`,
 // prints the --balancer flag for nodes that know only the old address.
 func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raftstate.Member) error {
 	var names []string
+	next := "onelease balancer --dir " + userfile.Quote(dir)
 	for _, m := range members {
 		names = append(names, m.ID+" at "+m.Addr)
+		if m.ID == before.Name && machine.Is(dir) {
+			next = fmt.Sprintf("onelease up --dir %s --cluster %s    (with its other flags, as before)\n", userfile.Quote(dir), m.Addr) +
+				"Then remove each lost machine with \"onelease cluster remove NAME\", and invite new ones.\n" +
+				"Visitors who were here before may need up to 10 minutes to find the site again."
+		}
 	}
-	_, err := fmt.Fprintf(w, "Recovered: the members are now %s. Next:\n  onelease balancer --dir %s\n", strings.Join(names, ", "), userfile.Quote(dir))
+	_, err := fmt.Fprintf(w, "Recovered: the members are now %s. Next:\n  %s\n", strings.Join(names, ", "), next)
 	for _, m := range members {
 		if m.ID == before.Name && m.Addr != before.Address {
 			_, err = fmt.Fprintf(w, "%s was at %s. If a node or operator knows no other balancer, run it once with:\n  --balancer %s\n",
@@ -78,8 +90,8 @@ func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raft
 	return err
 }
 
-func needMember(cmd *cobra.Command, given []string) error {
-	if len(given) == 0 {
+func needMember(cmd *cobra.Command, dir string, given []string) error {
+	if len(given) == 0 && !machine.Is(dir) {
 		return wrongUse(cmd, fmt.Errorf("--member is not set: name all members of the recovered cluster, ID=HOST:PORT"))
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	_ "github.com/onelease/onelease/internal/app/admin/diagnostics" // profiles and runtime metrics at the admin address
+	"github.com/onelease/onelease/internal/cluster/pki"
 )
 
 // Exit codes.
@@ -37,7 +38,7 @@ func main() {
 	if err == nil {
 		return
 	}
-	fmt.Fprintln(os.Stderr, "onelease:", err)
+	fmt.Fprintln(os.Stderr, "onelease:", pki.RedactTokens(err.Error())) // a token may have been given instead of its file
 	if errors.As(err, new(usageError)) {
 		os.Exit(exitUsage)
 	}

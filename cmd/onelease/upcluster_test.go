@@ -210,7 +210,7 @@ func TestSitesFollowTheFile(t *testing.T) {
 
 	two.process.stop()
 	two.runInCluster("--hops", "2")
-	awaitStatus(t, one.dir, "[!] policy: the cluster uses hops 2")
+	awaitStatus(t, one.dir, "[!] policy: the cluster uses hops 2", "this machine keeps 3 hops")
 }
 
 // TestSeparateNodesJoinMachines adds a balancer, a frontend and a backend to a machine's cluster.
@@ -270,9 +270,17 @@ func TestUpClusterRefused(t *testing.T) {
 	p := start(t, "up", "--dir", converted, "--echo", "--router", "a=127.0.0.1:1", "--cluster", address, "--name", "east")
 	p.awaitLog("machine started")
 	frontendToken := secretFile(t, do(t, "cluster", "invite", "--dir", converted, "--role", "frontend", "--name", "f"))
+	nodeToken := strings.TrimSpace(do(t, "cluster", "invite", "--dir", converted, "--role", "node"))
 	p.stop()
+	other := filepath.Join(t.TempDir(), "site")
+	p = start(t, "up", "--dir", other, "--echo", "--router", "a=127.0.0.1:1", "--cluster", address)
+	p.awaitLog("machine started")
+	p.kill()
+	if out, _ := program(t, "cluster", "join", nodeToken).CombinedOutput(); !strings.Contains(string(out), "(a join token)") {
+		t.Errorf("a token as an argument printed %.60q, want an error without it", out)
+	}
 	paths := strings.NewReplacer("NEW", filepath.Join(t.TempDir(), "new"), "EXISTING", existing, "CONVERTED", converted, "ADDRESS", address,
-		"JUNK", secretFile(t, "junk"), "FRONTEND", frontendToken)
+		"JUNK", secretFile(t, "junk"), "FRONTEND", frontendToken, "OTHER", other, "LITERAL", nodeToken, "NODE", secretFile(t, nodeToken))
 	const up = "up --echo --router a=127.0.0.1:1 --dir "
 	for command, want := range map[string]string{
 		up + "NEW --join JUNK":                                      "--join requires --cluster",
@@ -288,7 +296,9 @@ func TestUpClusterRefused(t *testing.T) {
 		up + "EXISTING --cluster ADDRESS --join JUNK":               "already holds a site",
 		up + "CONVERTED":                                            "add --cluster " + address,
 		up + "CONVERTED --cluster ADDRESS --name west":              "cannot be renamed",
-		up + "CONVERTED --cluster " + freeAddr(t):                   "knows this machine at " + address,
+		up + "NEW --cluster ADDRESS --join LITERAL":                 "name of a file",
+		up + "OTHER --cluster ADDRESS --join NODE":                  "another cluster",
+		"cluster join --dir NEW --token-file LITERAL":               "name of a file",
 		"cluster invite --dir NEW --role node --name x":             "onelease up --name",
 		"cluster invite --dir NEW --role node --uses 9":             "want 1 to 8",
 		"cluster invite --dir NEW --role backend --name x --uses 2": "only a token for --role node",

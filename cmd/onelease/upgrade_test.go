@@ -174,20 +174,51 @@ func TestSoakUpgrade(t *testing.T) {
 	for release, orders := range map[string]map[string]string{
 		"4a45c36":  {"stock": stock, "own": "b1 b2 b3 r1 r2 w1 w2", "reverse": "w1 w2 r1 r2 b1 b2 b3"},
 		"3aa7bf25": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "frontends-reverse": "w1 w2 f1 f2 b1 b2 b3"},
+		"98301160": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
 	} {
 		t.Run(release, func(t *testing.T) {
 			old := buildRelease(t, release)
 			for kind, order := range orders {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
-					testUpgrade(t, old, kind, strings.Fields(order))
+					if kind == "machines" {
+						testUpgradeMachines(t, old, strings.Fields(order))
+						return
+					}
+					testUpgrade(t, old, kind, strings.Fields(order), release != "98301160")
 				})
 			}
 		})
 	}
 }
 
-func testUpgrade(t *testing.T, old, kind string, order []string) {
+// testUpgradeMachines upgrades the machines of "onelease up --cluster", which also changes their
+// default preset.
+func testUpgradeMachines(t *testing.T, old string, order []string) {
+	r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	start(t, "simnet", "--http-proxy", r.proxy, "--network", r.path("network.toml"))
+	ct.Await(t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
+	r.address = r.command("", "key", "generate", r.path("site.dat"))
+	flags := []string{"--keys", r.path("site.dat"), "--router", "own", "--network", r.path("network.toml"), "--site", page(t, "hello"), "--drain-limit", "5s"}
+	for i, name := range order {
+		args := append([]string{"--name", name, "--cluster", freeAddr(t)}, flags...)
+		if i > 0 {
+			args = append(args, "--join", secretFile(t, r.command("", "cluster", "invite", "--dir", r.path(order[0]), "--role", "node")))
+		}
+		r.start("up", name, args...)
+		r.awaitReady(name)
+	}
+	awaitStatus(t, r.path(order[0]), "1 more failure")
+	defer r.visit()()
+	for _, name := range order {
+		r.upgrade(name)
+		awaitStatus(t, r.path(name), "1 more failure")
+	}
+	awaitStatus(t, r.path(order[0]), "[+] preset: wan", "[+] machines: 3 of 3 up")
+}
+
+// testUpgrade upgrades separate processes. beforeNodeList means that the release has no node list.
+func testUpgrade(t *testing.T, old, kind string, order []string, beforeNodeList bool) {
 	r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
 	defer func() {
 		for name, p := range r.running {
@@ -230,7 +261,7 @@ func testUpgrade(t *testing.T, old, kind string, order []string) {
 		case strings.HasPrefix(name, "member"):
 			r.command("", "drain", name, "--dir", r.path("b1"))
 			time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
-		case name == "b3":
+		case name == "b3" && beforeNodeList:
 			r.upgradeLastBalancer(name, identity)
 			continue
 		}

@@ -89,23 +89,28 @@ var plans = map[string]Plan{
 		},
 	},
 	"docs/cluster.md": {
-		Given: concat(edge, []string{simnet, makeKey}),
+		Given: concat(edge, []string{makeKey}),
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{
 			{Of: "onelease up --dir site", Before: []string{"mkdir site && cp -p site.dat site/destination.dat"}},
 			{Of: "onelease up --dir site", Each: true, Not: "it runs on another machine, as in TestMachinesLosePower"},
 			{Of: "onelease restore", Stop: []string{"onelease up"}},
-			{Of: "onelease simnet --network", Stop: []string{"onelease simnet --edge", "i2pd"}},
+		},
+	},
+	"docs/roles.md": {
+		Given: []string{simnet, makeKey, "mkdir -p /var/lib/onelease"},
+		Web:   "127.0.0.1:8080",
+		Notes: []Note{
 			{Of: "onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-1", Stop: []string{"onelease backend", "onelease frontend", "onelease simnet --network"}},
 			{Of: "balancer b1 ===", Not: drawing},
 			{Of: "onelease drain east", Not: drainWaits},
 			{Of: "onelease cluster remove east", Before: []string{"until onelease drain east --dir /var/lib/onelease/b1; do sleep 1; done"}},
-			{Of: "onelease cluster init", Stop: []string{"onelease up"}, Typed: []string{passphrase, passphrase}},
+			{Of: "onelease cluster init", Typed: []string{passphrase, passphrase}},
 			{Of: "onelease balancer", Each: true, Typed: []string{passphrase}},
 			{Of: "onelease backend --dir /var/lib/onelease/web", Before: []string{
 				"onelease cluster invite --dir /var/lib/onelease/b1 --role backend --name plugins > plugins.token",
 				"onelease cluster join --dir /var/lib/onelease/web --token-file plugins.token",
-				"rm -r site", buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
+				buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
 			}},
 			{Of: "go run ./examples/site", Before: []string{"mkdir public"}},
 			{Of: "onelease cluster destination add shop", Before: []string{"mkdir site-1", "onelease key generate site-1/destination.dat"}},

@@ -60,8 +60,14 @@ func (a *standaloneSite) restart(routers ...string) {
 
 func (a *standaloneSite) awaitListed(want string) {
 	a.t.Helper()
+	var got []string
+	defer func() {
+		if a.t.Failed() {
+			a.t.Logf("last lease counts: %v; status: %v", got, a.Status().Leader)
+		}
+	}()
 	ct.Await(a.t, "the lease counts to be "+want, func() bool {
-		var got []string
+		got = nil
 		for _, f := range a.Status().Leader.GetFrontends() {
 			got = append(got, fmt.Sprint(f.GetName(), ":", f.GetListed()))
 		}

@@ -148,26 +148,38 @@ func TestLeadingMachineIsLost(t *testing.T) {
 	}
 }
 
-// presetCheck returns a balancer's check of the preset.
-func presetCheck(c *ct.Cluster, name string) admin.Check {
+// clusterCheck returns one of the checks that a balancer makes of its cluster.
+func clusterCheck(c *ct.Cluster, balancer, name string) admin.Check {
 	var snap admin.Snapshot
-	watch.AddCluster(&snap, c.Node(name).Nodes(), time.Now())
+	watch.AddCluster(&snap, c.Node(balancer).Nodes(), time.Now())
 	for _, check := range snap.Checks {
-		if check.Name == "preset" {
+		if check.Name == name {
 			return check
 		}
 	}
 	return admin.Check{}
 }
 
-func awaitPresetCheck(t *testing.T, c *ct.Cluster, ok bool, text string) {
+// awaitClusterCheck waits until a check has the given result and text on each of the balancers.
+func awaitClusterCheck(t *testing.T, c *ct.Cluster, name string, ok bool, text string, balancers ...string) {
 	t.Helper()
-	for _, name := range machineNames {
-		ct.Await(t, fmt.Sprintf("the check of the preset on %s to say %q", name, text), func() bool {
-			check := presetCheck(c, name)
+	var check admin.Check
+	defer func() {
+		if t.Failed() {
+			t.Logf("last check: %+v", check)
+		}
+	}()
+	for _, balancer := range balancers {
+		ct.Await(t, fmt.Sprintf("the check %s on %s to say %q", name, balancer, text), func() bool {
+			check = clusterCheck(c, balancer, name)
 			return check.OK == ok && strings.Contains(check.Text, text)
 		})
 	}
+}
+
+func awaitPresetCheck(t *testing.T, c *ct.Cluster, ok bool, text string) {
+	t.Helper()
+	awaitClusterCheck(t, c, "preset", ok, text, machineNames...)
 }
 
 // TestPresetChangesNodeByNode moves from the default of release 98301160 to today's. The machines

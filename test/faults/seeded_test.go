@@ -2,12 +2,14 @@ package faults
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -90,7 +92,7 @@ func (w *faultyCluster) injectFault(random *rand.Rand) string {
 	if s := w.Status(); random.IntN(3) == 0 {
 		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
 	}
-	switch random.IntN(11) {
+	switch random.IntN(13) {
 	case 0, 1:
 		w.Kill(a)
 		return "kill " + a
@@ -126,6 +128,14 @@ func (w *faultyCluster) injectFault(random *rand.Rand) string {
 			return "none"
 		}
 		return fmt.Sprint("restore: ", w.restore(w.backup))
+	case 10:
+		// The other nodes have fixed lists of balancers, so the first two keep their addresses.
+		port := 7660 + random.IntN(3)
+		w.Move("b3", port)
+		return fmt.Sprint("move b3 to port ", port)
+	case 11:
+		w.joinConcurrently(random)
+		return "concurrent joins"
 	}
 	name, offset := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
 	if w.Leader() == nil || w.Node(name).Store().Leader().Self {
@@ -134,6 +144,23 @@ func (w *faultyCluster) injectFault(random *rand.Rand) string {
 	w.SetClock(name, offset)
 	_ = w.change(clusterpb.ChangeRequest_KIND_TRANSFER, name) // the balancer may be dead
 	return fmt.Sprint("clock of ", name, " ", offset)
+}
+
+// joinConcurrently lets several operators join at the same moment. The other faults may make that
+// fail, but not for an invalid token or signature.
+func (w *faultyCluster) joinConcurrently(random *rand.Rand) {
+	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
+	defer cancel()
+	var joins sync.WaitGroup
+	for range 4 {
+		name := fmt.Sprint("operator-", random.Uint32())
+		joins.Go(func() {
+			if _, err := w.Join(ctx, pki.Operator, name); err != nil && strings.Contains(err.Error(), "signature") {
+				w.t.Errorf("join: %v", err)
+			}
+		})
+	}
+	joins.Wait()
 }
 
 // failMachine kills the balancer, frontend and backend with the given number together, or hangs them.

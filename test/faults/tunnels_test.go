@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -53,5 +54,26 @@ func TestTunnelSettings(t *testing.T) {
 		if in, out := r.Seize(t, 16); !slices.Equal(distinctLengths(in), []int{1}) || !slices.Equal(distinctLengths(out), []int{2, 3}) {
 			t.Errorf("tunnels have %v inbound and %v outbound hops, want [1] and [2 3]", distinctLengths(in), distinctLengths(out))
 		}
+	})
+}
+
+// TestMinHops checks that a frontend keeps its own minimum length under a shorter policy, and follows
+// a longer one.
+func TestMinHops(t *testing.T) {
+	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
+		w.setPolicy(&clusterpb.Policy{Hops: 1})
+		w.routers["f1"] = w.network.NewRouter()
+		w.AddFrontend("f1", func(c *frontend.Config) {
+			ct.OnRouter(w.routers["f1"])(c)
+			c.MinHops = func(string) int { return 2 }
+		})
+		w.AddBackend("w1", nil)
+		w.awaitReady("w1")
+		hops := func() int { return w.Frontends["f1"].Driver().Status().Spec.Inbound.Length }
+		if got := hops(); got != 2 {
+			t.Errorf("tunnels have %d hops under a policy of 1, want the minimum of 2", got)
+		}
+		w.setPolicy(&clusterpb.Policy{Hops: 4})
+		ct.Await(t, "tunnels of 4 hops", func() bool { return hops() == 4 })
 	})
 }

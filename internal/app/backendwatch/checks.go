@@ -1,7 +1,9 @@
 package backendwatch
 
 import (
+	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -12,9 +14,15 @@ import (
 
 // Check adds the checks of whether a backend reaches its visitors and can sign, and on Onelease
 // routers the metrics of MeasureOwn.
-func Check(s *admin.Snapshot, parts onelease.Status) {
+func Check(s *admin.Snapshot, parts onelease.Status) { check(s, parts, "backend") }
+
+// CheckMachine is Check for a machine of "onelease up", whose operator need not know its roles.
+func CheckMachine(s *admin.Snapshot, parts onelease.Status) { check(s, parts, "machine") }
+
+// check implements Check. noun is what the texts call a backend.
+func check(s *admin.Snapshot, parts onelease.Status, noun string) {
 	if own := parts.Own; own != nil {
-		checkOwner(s, own)
+		checkOwner(s, own, noun)
 		if own.StandsBy && own.LeaderErr == nil && parts.Leader != nil {
 			s.Need("reachable", parts.Leader.GetUnreachable() == "", "new visitors can be served", parts.Leader.GetUnreachable())
 		}
@@ -27,20 +35,25 @@ func Check(s *admin.Snapshot, parts onelease.Status) {
 
 // checkOwner adds the checks of a backend on Onelease routers. The backend is ready if it is a
 // standby for another backend, or if it can serve new visitors.
-func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
+func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string) {
+	this := "this " + noun
 	if own.StandsBy {
 		state := "is a standby"
 		if own.Shares {
-			s.Advise("share", own.Detached == nil, "attached to the owner", fmt.Sprint("this backend gets no visitors: ", own.Detached))
+			s.Advise("share", own.Detached == nil, "attached to the owner", fmt.Sprint(this, " gets no visitors: ", own.Detached))
 			if own.Detached == nil {
 				state = "is attached to it"
 			}
 		}
-		s.Need("owner", own.Owner != "", "backend "+own.Owner+" owns the Destination, this one "+state, "no leader has named the owner yet")
-		s.Need("takeover", own.Unfit == nil, "this backend could take over", fmt.Sprint("this backend could not take over: ", own.Unfit))
+		s.Need("owner", own.Owner != "", noun+" "+own.Owner+" owns the Destination, this one "+state, "no leader has named the owner yet")
+		unfit := fmt.Sprint(own.Unfit)
+		if own.LeaderErr != nil {
+			unfit = leaderProblem(own.LeaderErr)
+		}
+		s.Need("takeover", own.Unfit == nil, this+" could take over", this+" could not take over: "+unfit)
 		return
 	}
-	s.Advise("owner", own.LeaderErr == nil, "this backend owns the Destination", fmt.Sprint("no leader confirms that this backend is still the owner: ", own.LeaderErr))
+	s.Advise("owner", own.LeaderErr == nil, this+" owns the Destination", "no leader confirms that "+this+" is still the owner: "+leaderProblem(own.LeaderErr))
 	CheckReachable(s, own)
 	up, down := 0, ""
 	for _, r := range own.Routers {
@@ -53,6 +66,14 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus) {
 	text := fmt.Sprintf("%d of %d up", up, len(own.Routers))
 	s.Need("routers", up > 0, text, text+down)
 	s.Advise("all-routers", down == "", text, text+down)
+}
+
+// leaderProblem describes why no leader is connected. A request that timed out names no cause.
+func leaderProblem(err error) string {
+	if text := fmt.Sprint(err); !strings.Contains(text, context.Canceled.Error()) {
+		return text
+	}
+	return "no leader responds"
 }
 
 // CheckReachable adds the check of whether new visitors can be served on Onelease routers, and

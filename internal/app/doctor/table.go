@@ -108,7 +108,7 @@ var Table = []Check{
 	}},
 	{checkCluster, "The site can serve visitors: its leader (or onelease up) responds, and all frontends and backends are up", 15 * time.Second, []Fault{
 		{"no-leader", Fail, "There is no leader",
-			"Start a majority of the voters. If they are lost, see onelease cluster recover --help"},
+			"Run onelease status on each machine: it tells a lost majority from a closed port. Start the machines that are down"},
 		{"site-away", Fail, "onelease up does not respond",
 			"Start it with this --dir, or read its log"},
 		{"frontend-away", Warn, "A frontend is disconnected or has no router session",

@@ -38,6 +38,9 @@ type Backend struct {
 func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *Backend, err error) {
 	m.membersMu.Lock()
 	defer m.membersMu.Unlock()
+	m.mu.Lock()
+	m.sites[s.Name] = s.Tunnels // the frontends need them as soon as the site is added
+	m.mu.Unlock()
 	if spec.Keys, err = m.prepareBackend(ctx, s); err != nil {
 		return nil, err
 	}
@@ -93,7 +96,7 @@ func (m *Machine) prepareBackend(ctx context.Context, s Site) (*i2p.Keys, error)
 	if err := m.createMember(dir, pki.Backend, m.info.Name, keys.Destination, s.Name); err != nil {
 		return nil, err
 	}
-	return keys, recordTunnels(dir, s.Tunnels) // whichever machine added the site has set its policy
+	return keys, recordTunnels(dir, s.Tunnels) // a machine that begins to serve a site does not replace its policy
 }
 
 // servedKeys returns the keys of the Destination that a backend's directory belongs to. It returns
@@ -180,13 +183,16 @@ func (m *Machine) register(ctx context.Context, s Site, candidate *i2p.Keys) (ha
 	if dir := m.backendDir(s.Name); isMemberDir(dir) {
 		return hash, userfile.Mistake(fmt.Errorf("the site was removed from the cluster: remove it from the configuration, or delete %s to add it again", dir))
 	}
+	if s.KeysErr != nil {
+		return hash, userfile.Mistake(fmt.Errorf("the cluster does not have this site yet, so its keys are needed: %w", s.KeysErr))
+	}
 	if err := cluster.CheckDestination(s.Name, candidate); err != nil {
 		return hash, userfile.Mistake(err)
 	}
 	if _, err := leader.Add(ctx, s.Name, candidate); err != nil {
 		return hash, err
 	}
-	return candidate.Destination.Hash(), setTunnels(ctx, leader, candidate.Destination, s.Tunnels)
+	return candidate.Destination.Hash(), setTunnels(ctx, leader, candidate.Destination, s.Tunnels, true)
 }
 
 // Destination returns the site's Destination.

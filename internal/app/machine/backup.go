@@ -170,6 +170,9 @@ func (r *Restoration) stageCluster(staging string) error {
 	} else {
 		err = recreate(init, ca, r.Backup)
 	}
+	if err == nil {
+		err = markRecovered(staging)
+	}
 	switch {
 	case err != nil || r.Secret != nil:
 		return err
@@ -179,6 +182,15 @@ func (r *Restoration) stageCluster(staging string) error {
 		return i2p.WriteKeyFile(filepath.Join(staging, site.KeysFile), r.Keys, i2p.KeyBinary)
 	}
 	return nil
+}
+
+func markRecovered(dir string) error {
+	info, err := nodedir.Read(dir)
+	if err != nil {
+		return err
+	}
+	info.Recovered = time.Now().Unix()
+	return info.Write(dir)
 }
 
 // findCA returns the cluster's CA from the backup, or else from the directory, where the operator may

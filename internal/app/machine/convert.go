@@ -75,6 +75,9 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 
 // readSingle reads a site's keys and state, and generates the keys of a new site.
 func (m *Machine) readSingle(s Site) (single singleSite, err error) {
+	if s.KeysErr != nil {
+		return single, s.KeysErr
+	}
 	single.name = s.Name
 	if single.state, err = solo.Read(s.Dir); err != nil {
 		return single, err

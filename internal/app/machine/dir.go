@@ -161,6 +161,7 @@ func (m *Machine) stageJoin(ctx context.Context, staging string) error {
 	if err != nil {
 		return err
 	}
+	m.joined = true
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	err = cluster.Join(ctx, cluster.JoinConfig{

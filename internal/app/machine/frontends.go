@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
 	"github.com/onelease/onelease/internal/site"
@@ -49,6 +50,7 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 	f := &Frontend{Router: r.Name}
 	config := m.frontendConfig(f, r)
 	config.Name, config.Dir, config.Logger, config.AllDestinations = name, dir, m.log, true
+	config.MinHops = m.minHops
 	config.Control = frontend.ControlConfig{Balancers: member.Balancers, Discover: member.Stored, Dial: member.Dial, TLS: pki.ClientTLS(member.Credentials, pki.Balancer, "")}
 	if r.Own != nil || r.Member || r.Refuge {
 		config.SAM = []net.Listener{m.port.open(target{role: pki.Frontend, name: name})}
@@ -58,7 +60,11 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 		f.closeLink()
 		return fmt.Errorf("router %s: %w", r.Name, err)
 	}
-	member.Report = f.NodeReport
+	member.Report = func() *nodepb.Report {
+		report := f.NodeReport()
+		report.Digest = edgeDigest(r)
+		return report
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	f.stop = stop
 	f.running.Go(func() { member.Maintain(ctx, m.log) })
@@ -70,6 +76,7 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.frontends[r.Name] = f
+	delete(m.refused, r.Name)
 	return nil
 }
 
@@ -85,7 +92,7 @@ func (m *Machine) frontendConfig(f *Frontend, r site.Router) frontend.Config {
 		}
 		return config
 	}
-	// The policy's hops come from a machine's own configuration, so they need no confirmation.
+	// Machine.minHops confirms the lengths that the machine's own configuration asks for.
 	own := (&site.Spec{AllowShorterTunnels: true}).Driver(r.Own)
 	if own.Address, own.Embedded = m.info.Address, r.Own.Running; r.Own.Dial != nil {
 		f.link = link.Share(r.Own.Dial)
@@ -111,6 +118,7 @@ func (m *Machine) StopFrontend(router string) error {
 	m.mu.Lock()
 	f := m.frontends[router]
 	delete(m.frontends, router)
+	delete(m.refused, router)
 	m.mu.Unlock()
 	if f == nil {
 		return nil

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster"
@@ -41,8 +42,8 @@ type Config struct {
 	Address, Listen string
 	// Name names the machine. If it is empty, a new machine gets a random name.
 	Name string
-	// Token returns the token with which to join a cluster. It is called only if Dir is not part of
-	// a cluster yet. If it is nil, the Sites become a new cluster instead.
+	// Token returns the token with which to join a cluster. If Dir is part of a cluster
+	// already, it is only compared with that. If Token is nil, the Sites become a new cluster.
 	Token func() (*pki.Token, error)
 	// Secret, if set, encrypts the keys that the machine stores.
 	Secret *keystore.Secret
@@ -64,29 +65,35 @@ type Site struct {
 	Dir string
 	// Keys are set if the configuration names a key file.
 	Keys *i2p.Keys
+	// KeysErr is set instead if that file does not exist, which is fine if the cluster has the keys.
+	KeysErr error
 	// Tunnels holds the settings of the cluster's policy that the configuration determines.
 	Tunnels Tunnels
 }
 
 // A Machine is a running balancer, with the frontends and backends of its process.
 type Machine struct {
-	cfg   Config
-	log   *slog.Logger
-	lock  *os.File
-	info  nodedir.Info
-	first *i2p.Keys // the first Destination's keys
-	ca    *pki.CA
-	port  *port
-	node  *cluster.Node
+	cfg    Config
+	log    *slog.Logger
+	lock   *os.File
+	info   nodedir.Info
+	first  *i2p.Keys // the first Destination's keys
+	ca     *pki.CA   // guarded by membersMu
+	port   *port
+	joined bool // this start has used the token
+	node   *cluster.Node
 
 	// membersMu is held while a member's directory is created or removed. It is acquired before mu.
 	membersMu sync.Mutex
+	// checkedAt is when repairCertificates last succeeded.
+	checkedAt time.Time
 	stop      context.CancelFunc
 	upkeep    sync.WaitGroup
 
 	mu        sync.Mutex
 	routers   []string             // the configured routers
-	sites     []string             // the configured sites
+	sites     map[string]Tunnels   // the configured sites
+	refused   map[string]error     // why routers were stopped
 	generated map[string]bool      // sites whose key files this process has created
 	frontends map[string]*Frontend // by router
 	backends  map[string]*Backend  // by site
@@ -97,7 +104,7 @@ type Machine struct {
 func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	m := &Machine{
 		cfg: cfg, log: cmp.Or(cfg.Logger, slog.Default()), stop: func() {},
-		generated: map[string]bool{}, frontends: map[string]*Frontend{}, backends: map[string]*Backend{},
+		generated: map[string]bool{}, frontends: map[string]*Frontend{}, backends: map[string]*Backend{}, refused: map[string]error{},
 	}
 	m.Configure(cfg.Routers, cfg.Sites)
 	defer func() {
@@ -118,8 +125,13 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := m.load(); err != nil {
 		return nil, err
 	}
+	for _, step := range []func(context.Context) error{m.checkToken, m.changeAddress} {
+		if err := step(ctx); err != nil {
+			return nil, err
+		}
+	}
 	m.node, err = cluster.Start(cluster.Config{
-		Dir: cfg.Dir, Listener: m.port.balancer, Dial: m.port.dial, Forward: m.port.forward,
+		Dir: cfg.Dir, Listener: m.port.balancer, Dial: m.port.dial, Forward: m.port.forward, Problem: m.problem,
 		Preset: cfg.Preset, LookEvery: balancer.LookEvery, Logger: m.log,
 	})
 	if err != nil {
@@ -144,8 +156,6 @@ func (m *Machine) load() (err error) {
 		err = fmt.Errorf("--dir %s belongs to %s %s of a cluster: give another directory, which may be new", c.Dir, info.Role, info.Name)
 	case c.Name != "" && c.Name != info.Name:
 		err = fmt.Errorf("--name %s: this machine is %s in its cluster, and cannot be renamed: omit --name", c.Name, info.Name)
-	case c.Address != info.Address:
-		err = fmt.Errorf("--cluster %s: the cluster knows this machine at %s: give that address, or change it with \"onelease cluster recover\"", c.Address, info.Address)
 	}
 	if err != nil {
 		return userfile.Mistake(err)
@@ -160,7 +170,13 @@ func (m *Machine) load() (err error) {
 	} else {
 		m.ca, err = pki.LoadSealed(m.cfg.Dir, sealedkeys.CASeal(m.first))
 	}
-	return cmp.Or(err, os.MkdirAll(membersDir(m.cfg.Dir), 0o700))
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(membersDir(m.cfg.Dir), 0o700); err != nil {
+		return err
+	}
+	return m.repairCertificates()
 }
 
 // Configure sets the routers and sites that the configuration names. The machine removes its other
@@ -168,14 +184,18 @@ func (m *Machine) load() (err error) {
 func (m *Machine) Configure(routers []string, sites []Site) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.routers, m.sites = routers, nil
+	m.routers, m.sites = routers, map[string]Tunnels{}
 	for _, s := range sites {
-		m.sites = append(m.sites, s.Name)
+		m.sites[s.Name] = s.Tunnels
 	}
 }
 
 // Name returns the machine's name, which is also that of its balancer and its backends.
 func (m *Machine) Name() string { return m.info.Name }
+
+// Recovered returns when the cluster was last recovered or restored on this machine, or the start of
+// 1970.
+func (m *Machine) Recovered() time.Time { return time.Unix(m.info.Recovered, 0) }
 
 // Node returns the balancer.
 func (m *Machine) Node() *cluster.Node { return m.node }

@@ -35,17 +35,9 @@ const (
 	revocationDelay = time.Second
 )
 
-// client returns a Client with the balancer's certificate, which may read but not change anything.
-func (m *Machine) client() (*cluster.Client, error) {
-	return cluster.NewClient(m.cfg.Dir, m.balancers()...)
-}
-
 // dialLeader connects to the leader as an operator.
 func (m *Machine) dialLeader(ctx context.Context) (*cluster.Conn, error) {
-	client, err := m.client()
-	if err == nil {
-		client, err = client.Commander(ctx)
-	}
+	client, err := m.node.Client().Commander(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -72,9 +64,13 @@ func (m *Machine) maintain(ctx context.Context) {
 	}
 	var failures quietlog.Repeats
 	for retry.Sleep(ctx, maintainInterval) {
+		if err := m.checkCertificates(); err != nil {
+			m.log.Log(ctx, failures.Level(), "cannot reissue certificates; retrying", "err", err)
+		}
 		if m.node.Store().Leader().ID == "" {
 			continue
 		}
+		m.refuseClonedEdges()
 		if err := m.reconcile(ctx); err != nil && ctx.Err() == nil {
 			m.log.Log(ctx, failures.Level(), "cannot apply the configuration to the cluster; retrying", "err", err)
 		}
@@ -85,7 +81,7 @@ func (m *Machine) maintain(ctx context.Context) {
 func (m *Machine) reconcile(ctx context.Context) error {
 	m.membersMu.Lock()
 	defer m.membersMu.Unlock()
-	changed := slices.DeleteFunc(m.runningBackends(), func(b *Backend) bool { return !b.tunnelsChanged() })
+	changed := slices.DeleteFunc(m.runningBackends(), func(b *Backend) bool { return !b.tunnelsPending() })
 	obsolete := m.obsoleteMembers()
 	if len(changed)+len(obsolete) == 0 {
 		return nil
@@ -120,8 +116,10 @@ func (m *Machine) obsoleteMembers() (dirs []string) {
 	for _, entry := range entries {
 		router, isFrontend := strings.CutPrefix(entry.Name(), frontendPrefix)
 		site, isBackend := strings.CutPrefix(entry.Name(), backendPrefix)
-		if isFrontend && m.frontends[router] == nil && !slices.Contains(m.routers, router) ||
-			isBackend && m.backends[site] == nil && !slices.Contains(m.sites, site) {
+		_, configured := m.sites[site]
+		oldRouter := isFrontend && m.frontends[router] == nil && !slices.Contains(m.routers, router)
+		oldSite := isBackend && m.backends[site] == nil && !configured
+		if oldRouter || oldSite {
 			dirs = append(dirs, filepath.Join(membersDir(m.cfg.Dir), entry.Name()))
 		}
 	}
@@ -159,8 +157,8 @@ func (m *Machine) pollLeader(ctx context.Context) {
 	for retry.Sleep(ctx, maintainInterval/2) {
 		if addr := m.node.Store().Leader().Addr; addr != connAddr || conn == nil {
 			disconnect()
-			if client, err := m.client(); err == nil && addr != "" {
-				conn, _ = client.To(addr) // retried in the next round
+			if addr != "" {
+				conn, _ = m.node.Client().To(addr) // retried in the next round
 			}
 			connAddr = addr
 		}

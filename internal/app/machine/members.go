@@ -63,7 +63,7 @@ func (m *Machine) balancers() []string {
 }
 
 // addOwnBalancer makes sure that a member's directory names this machine's balancer, whose address
-// "onelease cluster recover" may have changed.
+// may have changed.
 func (m *Machine) addOwnBalancer(dir string) (nodedir.Info, error) {
 	info, err := nodedir.Read(dir)
 	if err != nil || slices.Contains(info.Balancers, m.info.Address) {

@@ -44,12 +44,22 @@ func listen(address, local string, log *slog.Logger) (*port, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for other machines: %w", err)
 	}
+	if isLoopbackByName(local, tcp.Addr()) {
+		log.Warn("this machine's name resolves to a loopback address, where no other machine can reach it", "name", local, "addr", tcp.Addr(),
+			"hint", "correct /etc/hosts, or add --listen with the address that the others use")
+	}
 	p := &port{
 		address: address, log: log, tcp: accept.WithRetry(rawio.Listener(tcp), log), balancer: memconn.Listen(address),
 		done: make(chan struct{}), members: map[target]*memconn.Listener{},
 	}
 	go p.accept()
 	return p, nil
+}
+
+// isLoopbackByName reports whether listening on address has led to the loopback although the operator
+// did not ask for that. Debian maps a machine's own name to 127.0.1.1.
+func isLoopbackByName(address string, got net.Addr) bool {
+	return dialer.Loopback(got.String()) && !dialer.Loopback(address)
 }
 
 func (p *port) accept() {

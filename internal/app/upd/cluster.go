@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -48,6 +51,8 @@ func (c *Config) checkCluster() error {
 	switch {
 	case c.Cluster == "":
 		return nil
+	case pki.HasToken(c.Join):
+		return tomlconf.At(errors.New("--join takes the name of a file, not the token itself, which other users could read: put the token into a file with mode 0600"), "join")
 	case site.CheckAdvertised(c.Cluster) != nil || strings.HasSuffix(c.Cluster, ":0"):
 		return tomlconf.At(fmt.Errorf("--cluster %q: want the host:port at which other machines reach this one; to listen on another address, add --listen", c.Cluster), "cluster")
 	case c.Name != "" && (!frontend.ValidName(c.Name) || len(c.Name) > maxMachineName || strings.Contains(c.Name, ".")):
@@ -68,6 +73,12 @@ func (c *Config) checkCluster() error {
 		}
 	}
 	return nil
+}
+
+// mayLackKeys reports whether the sites' keys can come from a cluster, so that one configuration
+// serves the machine that has the key files and those that do not.
+func (c *Config) mayLackKeys() bool {
+	return c.Cluster != "" && (c.Join != "" || userfile.Exists(filepath.Join(c.Dir, nodedir.FileName)))
 }
 
 func (c *Config) routerNames() (names []string) {
@@ -119,6 +130,17 @@ func (c *ClusterSettings) readToken() (*pki.Token, error) {
 	return token, nil
 }
 
+// warnOfOpenToken logs a token file that other users can read, unless its token has expired.
+func (c *Config) warnOfOpenToken() {
+	token, err := c.readToken()
+	if err != nil || time.Now().After(token.Expires) {
+		return
+	}
+	if info, err := os.Stat(c.Join); err == nil && !userfile.IsPrivate(c.Join, info) {
+		c.Logger.Warn("other users can read the token, which is worth the keys of all sites", "hint", "chmod 600 "+userfile.Quote(c.Join))
+	}
+}
+
 // startMachine starts the balancer of a cluster.
 func (p *Process) startMachine() (err error) {
 	c := &p.cfg
@@ -131,6 +153,7 @@ func (p *Process) startMachine() (err error) {
 	}
 	if c.Join != "" {
 		config.Token = c.readToken
+		c.warnOfOpenToken()
 	}
 	if c.PassphraseFile != "" {
 		if config.Secret, err = keystore.PassphraseFile(c.PassphraseFile); err != nil {
@@ -145,7 +168,7 @@ func (p *Process) startMachine() (err error) {
 func (c *Config) machineSites(sites []*Site) (all []machine.Site) {
 	for _, s := range sites {
 		tunnels, _ := s.cfg.clusterTunnels(len(c.OwnRouters) > 0) // checkCluster has accepted them
-		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, Tunnels: tunnels})
+		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, KeysErr: s.keysErr, Tunnels: tunnels})
 	}
 	return all
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/watch"
@@ -17,10 +18,17 @@ import (
 // that is down is only a warning, because those of other machines serve the site too.
 func (s *Site) memberSnapshot(st *state) *admin.Snapshot {
 	status := s.view.status(st, s.set)
+	tunnels, known := s.member.Tunnels()
+	if known {
+		status.Tunnels = &tunnels
+	}
+	leaderKnown := st.Leader.GetLeader() && (st.Own == nil || st.Own.LeaderErr == nil)
+	if !leaderKnown {
+		markUnknown(&status.Balancer)
+	}
 	snap := &admin.Snapshot{Role: admin.RoleUp, Status: Status{Parts: status}, Brief: brief(st)}
 	snap.Need("drain", !st.draining, "none", "shutting down; no new streams are accepted")
-	backendwatch.Check(snap, st.Status)
-	leaderKnown := st.Leader.GetLeader() && (st.Own == nil || st.Own.LeaderErr == nil)
+	backendwatch.CheckMachine(snap, st.Status)
 	if st.Own == nil {
 		checkStockReachable(snap, st, leaderKnown)
 	}
@@ -34,9 +42,51 @@ func (s *Site) memberSnapshot(st *state) *admin.Snapshot {
 	}
 	checkRouters(snap, st.Frontends)
 	err := s.member.CheckTunnels()
-	snap.Advise("policy", err == nil, "the cluster uses this machine's tunnel settings", fmt.Sprint(err))
+	snap.Advise("policy", err == nil, "the cluster uses this machine's tunnel settings: "+tunnels.String(), fmt.Sprint(err))
 	addParts(snap, st, s.set, status.Backend.Services)
 	return snap
+}
+
+// markUnknown removes the states from the last status of a leader that no longer responds.
+func markUnknown(s *watch.ClusterStatus) {
+	s.Frontends = []watch.ClusterFrontend{}
+	for i := range s.Backends {
+		s.Backends[i].State, s.Backends[i].Error = watch.StateUnknown, ""
+	}
+}
+
+// addCluster adds the checks and metrics of the whole cluster, and returns its description.
+func (p *Process) addCluster(snap *admin.Snapshot, now time.Time) *watch.Overview {
+	node := p.machine.Node()
+	overview := watch.AddCluster(snap, node.Nodes(), now)
+	overview.MarkSelf(node.Name())
+	dropConsequences(snap, overview)
+	if err := node.Store().DiskError(); err != nil && overview.Tolerates == nil { // otherwise the check "machines" has it
+		snap.Advise("disk", false, "", fmt.Sprintf("this machine cannot write to its directory: %v: free some space there, or repair the disk", err))
+	}
+	// Their LeaseSet names tunnels that were lost with the machines, and no router can tell them so.
+	if until := p.machine.Recovered().Add(i2p.MaxLeaseSetLife); now.Before(until) {
+		snap.Advise("returning-visitors", false, "", "visitors from before the recovery may not find the site until "+until.UTC().Format("15:04:05Z")+
+			", when their copy of its LeaseSet has expired; new visitors are not affected, and nothing needs to be done")
+	}
+	return overview
+}
+
+// roleChecks are the checks that describe the other machines' roles one by one.
+var roleChecks = []string{"balancers", "frontends", "backends", "all-routers", "all-frontends"}
+
+// dropConsequences removes the warnings that only repeat what the check "machines" says, so that
+// one lost machine is one warning. overview is nil without a cluster.
+func dropConsequences(snap *admin.Snapshot, overview *watch.Overview) {
+	if overview == nil || overview.Tolerates == nil {
+		return
+	}
+	if !slices.ContainsFunc(overview.Machines, func(m watch.Machine) bool { return m.State != watch.StateUp }) {
+		return
+	}
+	snap.Checks = slices.DeleteFunc(snap.Checks, func(c admin.Check) bool {
+		return !c.OK && c.Advisory && slices.Contains(roleChecks, c.Name)
+	})
 }
 
 // checkStockReachable adds the check of whether visitors can be served on stock routers. Without a

@@ -239,7 +239,7 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 		case <-abort.Done():
 			return daemon.ErrCut
 		case <-p.machineFailed():
-			return fmt.Errorf("machine %s cannot continue: %w: install the version that the others run", p.machine.Name(), p.machine.Node().Err())
+			return fmt.Errorf("machine %s cannot continue: %w", p.machine.Name(), p.machine.Node().Err())
 		}
 	}
 	for _, s := range p.Sites() {

@@ -40,6 +40,7 @@ type Site struct {
 	// keys and replaces are passed to onelease.Start.
 	keys     *i2p.Keys // nil to use the keys in dir
 	replaces onelease.Predecessor
+	keysErr  error // in a cluster: the configured key file does not exist
 
 	draining   atomic.Bool
 	retirement retirement
@@ -80,7 +81,7 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 	if s.retirement.idle = make(chan struct{}); s.name != "" {
 		s.log = s.log.With("site", s.name)
 	}
-	if err := s.readKeys(); err != nil {
+	if err := s.readKeys(c.mayLackKeys()); err != nil {
 		return nil, s.wrap(err)
 	}
 	if err := s.findPredecessor(c.Replaces); err != nil {
@@ -105,8 +106,8 @@ func (s *Site) wrap(err error) error {
 func (s *Site) keysFile() string { return filepath.Join(s.dir, onelease.KeysFile) }
 
 // readKeys reads the configured keys and determines the site's address, unless the keys have not
-// been generated yet.
-func (s *Site) readKeys() (err error) {
+// been generated yet. With optional, a missing key file is only recorded.
+func (s *Site) readKeys(optional bool) (err error) {
 	stored, storedErr := i2p.ReadKeyFile(s.keysFile())
 	if storedErr == nil {
 		s.b32 = stored.Destination.Base32()
@@ -116,7 +117,12 @@ func (s *Site) readKeys() (err error) {
 		s.newKeys = errors.Is(err, fs.ErrNotExist)
 		return nil
 	}
-	if s.keys, err = i2p.ReadKeyFile(s.cfg.Keys); err != nil {
+	s.keys, err = i2p.ReadKeyFile(s.cfg.Keys)
+	if optional && errors.Is(err, fs.ErrNotExist) {
+		s.keysErr = err
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	if err := i2p.CheckKeyFile(s.cfg.Keys); err != nil {

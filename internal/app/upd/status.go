@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/lib/mirror"
@@ -35,6 +36,8 @@ type Parts struct {
 	Balancer    watch.ClusterStatus    `json:"balancer"`
 	Frontends   []watch.FrontendStatus `json:"frontends"` // one for each router
 	Backend     daemon.Status          `json:"backend"`
+	// Tunnels are the settings in force on a machine of a cluster, once they are known.
+	Tunnels *machine.Tunnels `json:"tunnel_settings,omitempty"`
 	// Retired is null while the site publishes its LeaseSet.
 	Retired *Retirement `json:"retired,omitempty"`
 }
@@ -184,11 +187,12 @@ func (p *Process) Watch() *admin.Snapshot {
 	}
 	var overview *watch.Overview
 	if p.machine != nil {
-		overview = watch.AddCluster(shared, p.machine.Node().Nodes(), time.Now())
+		overview = p.addCluster(shared, time.Now())
 	}
 	var status Status
 	for i, s := range sites {
 		part := s.watch()
+		dropConsequences(part, overview)
 		for _, c := range shared.Checks {
 			if !c.OK && s.name != "" && (overview == nil || !c.Advisory) { // so that the view of one site shows the problem
 				part.Checks = append(part.Checks, c)

@@ -37,6 +37,7 @@ func BalancerNode(node *cluster.Node, now time.Time) *admin.Snapshot {
 		add = addNodes
 	}
 	status.Overview = add(snap, node.Nodes(), now)
+	status.Overview.MarkSelf(node.Name())
 	snap.Status = status
 	return snap
 }
@@ -169,8 +170,12 @@ func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 	checkLeaseSet(&snap, s, now)
 	checkPublication(&snap, s, now)
 	checkNetDB(&snap, s, now)
+	if ms := s.GetForeignFoundMs(); ms != 0 {
+		snap.Advise("duplicate", false, "", fmt.Sprintf(
+			"%v ago the netDB had a newer LeaseSet that another program signed with this site's key, and visitors go there: stop the other cluster, site or server tunnel", ago(ms, now)))
+	}
 	checkFrontends(&snap, s)
-	checkClocks(&snap, s.GetFrontends())
+	checkClocks(&snap, s)
 	return snap.Checks
 }
 
@@ -266,15 +271,41 @@ func checkFrontends(snap *admin.Snapshot, s *controlpb.Status) {
 	snap.Advise("frontends", len(problems) == 0 && len(frontends) > 0, text, strings.Join(append([]string{text}, problems...), "; "))
 }
 
-func checkClocks(snap *admin.Snapshot, frontends []*controlpb.FrontendStatus) {
+func checkClocks(snap *admin.Snapshot, s *controlpb.Status) {
 	var problems []string
-	for _, f := range frontends {
-		if off := ClockOff(f); off != nil && off.Abs() >= maxClockOffset {
+	var offsets []time.Duration
+	for _, f := range s.GetFrontends() {
+		off := ClockOff(f)
+		if off == nil {
+			continue
+		}
+		offsets = append(offsets, *off)
+		if off.Abs() >= maxClockOffset {
 			problems = append(problems, fmt.Sprintf("%s's clock is %+.1f s off", f.GetName(), off.Seconds()))
 		}
 	}
-	snap.Advise("clocks", len(problems) == 0, fmt.Sprintf("the frontends' clocks are within %v of the leader's", maxClockOffset),
-		strings.Join(problems, ", ")+" from the leader's: check NTP on all machines")
+	problem := strings.Join(problems, ", ") + " from the leader's: check NTP on all machines"
+	if common := commonOffset(offsets); common.Abs() >= maxClockOffset {
+		problem = fmt.Sprintf("the clock of %s is %+.1f s off from those of most others: check NTP there", orElse(s.GetLeaderName(), "the leader"), -common.Seconds())
+	}
+	snap.Advise("clocks", len(problems) == 0, fmt.Sprintf("the frontends' clocks are within %v of the leader's", maxClockOffset), problem)
+}
+
+// commonOffset returns the offset on which more than half of the clocks, and at least two, agree. It
+// returns 0 if there is none.
+func commonOffset(offsets []time.Duration) time.Duration {
+	for _, candidate := range offsets {
+		agreeing := 0
+		for _, other := range offsets {
+			if (other - candidate).Abs() < maxClockOffset {
+				agreeing++
+			}
+		}
+		if agreeing >= 2 && agreeing > len(offsets)/2 {
+			return candidate
+		}
+	}
+	return 0
 }
 
 // ClockOff returns how far a frontend's clock is ahead of the leader's, or nil if that is unknown.

@@ -33,7 +33,7 @@ func AddCluster(snap *admin.Snapshot, list *nodepb.NodeList, now time.Time) *Ove
 func addNodes(snap *admin.Snapshot, list *nodepb.NodeList, now time.Time) *Overview {
 	l := newNodeList(list)
 	o := l.overview(now)
-	snap.Advise("majority", o.Leader != "", "balancer "+o.Leader+" leads", "no majority of the voters can be reached: "+expiryText(list, now))
+	l.checkMajority(snap, o, now)
 	l.checkPreset(snap)
 	if l.hasStates() {
 		l.checkBalancers(snap)
@@ -45,6 +45,20 @@ func addNodes(snap *admin.Snapshot, list *nodepb.NodeList, now time.Time) *Overv
 	}
 	measureCluster(snap, o)
 	return o
+}
+
+// checkMajority distinguishes a lost majority from a machine that is cut off from it.
+func (l nodeList) checkMajority(snap *admin.Snapshot, o *Overview, now time.Time) {
+	problem := ""
+	switch {
+	case l.GetDistantLeader() != "":
+		problem = fmt.Sprintf("the other machines have a majority, but their leader %s %s", l.GetDistantLeader(), l.GetCutOff())
+	case o.Leader == "":
+		problem = "no majority of the voters can be reached: " + expiryText(l.NodeList, now)
+	case l.hasStates() && l.writingVoters() <= o.Voters/2:
+		problem = fmt.Sprintf("only %d of %d voters are up and can write: %s", l.writingVoters(), o.Voters, expiryText(l.NodeList, now))
+	}
+	snap.Advise("majority", problem == "", "balancer "+o.Leader+" leads", problem)
 }
 
 // expiryText describes when visitors lose the first Destination to expire, if no leader returns.
@@ -59,7 +73,7 @@ func expiryText(list *nodepb.NodeList, now time.Time) string {
 	expires := time.Unix(first.GetExpires(), 0)
 	text := subject + " " + expiresAt(expires, now)
 	if first.GetOwner() != "" && now.Before(expires) { // only a leader can appoint another
-		text += "; it is down already if backend " + first.GetOwner() + ", its owner, is lost"
+		text += "; it is down already if " + first.GetOwner() + ", which holds its visitors' sessions, is lost"
 	}
 	return text
 }
@@ -96,7 +110,7 @@ func checkMachines(snap *admin.Snapshot, o *Overview) {
 	up := 0
 	for _, m := range o.Machines {
 		if m.State == StateDown {
-			problems = append(problems, m.Name+" is down: start it, or remove it with onelease cluster remove "+m.Name)
+			problems = append(problems, m.Name+" is down or cut off: start it, or remove it with onelease cluster remove "+m.Name)
 			continue
 		}
 		up++

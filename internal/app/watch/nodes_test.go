@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/admin/admintest"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
@@ -69,4 +70,47 @@ func TestClusterMetrics(t *testing.T) {
 
 	list.Leader, list.Destinations[0].Expires = "", now.Unix()
 	check(list, "majority 0", `destination_up{destination="default"} 0`, `destination_expires_timestamp_seconds{destination="default"} 1.8e+09`)
+}
+
+// TestMachineProblems checks that each fault of a machine is one problem, in the operator's terms,
+// and that the machine is counted once.
+func TestMachineProblems(t *testing.T) {
+	for want, fault := range map[string]func(*nodepb.NodeList, map[string]*nodepb.Node){
+		"3 of 3 up; c is running, but a cannot reach it at c:7660: check that address, and that the port is open": func(_ *nodepb.NodeList, nodes map[string]*nodepb.Node) {
+			nodes["balancer c"].State, nodes["balancer c"].Address = nodepb.Node_STATE_DOWN, "c:7660"
+			nodes["backend c"].Problem = "a consequence"
+		},
+		"3 of 3 up; c is running, but is not a member yet: see its own status": func(list *nodepb.NodeList, nodes map[string]*nodepb.Node) {
+			list.Nodes = slices.DeleteFunc(list.Nodes, func(n *nodepb.Node) bool { return n == nodes["balancer c"] })
+		},
+		"3 of 3 up; router c.r: the router has no tunnels; site default on c: refused": func(_ *nodepb.NodeList, nodes map[string]*nodepb.Node) {
+			nodes["frontend c"].Problem, nodes["backend c"].Problem = "the router has no tunnels", "refused"
+		},
+	} {
+		list, nodes := machines("a", "b", "c")
+		fault(list, nodes)
+		var snap admin.Snapshot
+		AddCluster(&snap, list, now)
+		got := snap.Checks[slices.IndexFunc(snap.Checks, func(c admin.Check) bool { return c.Name == "machines" })]
+		if got.OK || got.Text != want {
+			t.Errorf("check machines = %+v, want a failure with %q", got, want)
+		}
+	}
+}
+
+func TestClocksNameTheOddOne(t *testing.T) {
+	for want, offsets := range map[string][]int64{
+		"the clock of a is +600.0 s off from those of most others": {0, -600_000, -600_000},
+		"c.r's clock is +600.0 s off from the leader's":            {0, 0, 600_000},
+	} {
+		s := &controlpb.Status{LeaderName: "a"}
+		for i, ms := range offsets {
+			s.Frontends = append(s.Frontends, &controlpb.FrontendStatus{Name: "abc"[i:i+1] + ".r", Attached: true, ClockKnown: true, ClockOffMs: ms})
+		}
+		var snap admin.Snapshot
+		checkClocks(&snap, s)
+		if got := snap.Checks[0]; got.OK || !strings.HasPrefix(got.Text, want) {
+			t.Errorf("check clocks = %+v, want a failure with %q", got, want)
+		}
+	}
 }

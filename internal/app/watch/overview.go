@@ -16,7 +16,9 @@ import (
 // An Overview is a cluster's node list, in its JSON form.
 type Overview struct {
 	Leader string `json:"leader"` // empty without a majority
-	Voters int    `json:"voters"`
+	// CutOff means that the other machines have a leader, which does not reach this one.
+	CutOff bool `json:"cut_off,omitempty"`
+	Voters int  `json:"voters"`
 	// Tolerates is how many more machines may fail, whichever they are, before a Destination is
 	// lost. It is null if the state of the other machines is unknown. Limit names the scarcest
 	// resource, as in "2 of 3 voters are up".
@@ -37,6 +39,7 @@ const (
 // A Machine is a balancer with the nodes that are named after it, or any other node.
 type Machine struct {
 	Name        string        `json:"name"`
+	Self        bool          `json:"self,omitempty"` // the machine that reports the status
 	State       string        `json:"state"`
 	Roles       string        `json:"roles"`        // human-readable
 	Address     string        `json:"address"`      // of its balancer, or else of its first node that has one
@@ -75,12 +78,26 @@ type DestinationOverview struct {
 type nodeList struct {
 	*nodepb.NodeList
 	balancers []*nodepb.Node
-	names     []string // of the balancers
+	// names are those of the balancers, and of the backends, which group a machine that is not a
+	// member.
+	names []string
+	// whole holds the machines that run "onelease up", whose roles need not concern the operator.
+	whole map[string]bool
 }
 
 func newNodeList(list *nodepb.NodeList) nodeList {
 	balancers := roster.OfRole(list, pki.Balancer)
-	return nodeList{list, balancers, roster.Names(balancers)}
+	l := nodeList{list, balancers, roster.Names(balancers), map[string]bool{}}
+	for _, b := range roster.OfRole(list, pki.Backend) {
+		if l.machineOf(b) == b.GetName() {
+			l.names = append(l.names, b.GetName())
+		}
+	}
+	for _, b := range roster.OfRole(list, pki.Backend) {
+		hasRouter := slices.ContainsFunc(roster.OfRole(list, pki.Frontend), func(f *nodepb.Node) bool { return strings.HasPrefix(f.GetName(), b.GetName()+".") })
+		l.whole[b.GetName()] = hasRouter
+	}
+	return l
 }
 
 // hasStates reports whether the list is from a leader, and so has the state of every node.
@@ -101,10 +118,18 @@ func (l nodeList) machinesWith(match func(*nodepb.Node) bool) (machines []string
 
 func isUp(n *nodepb.Node) bool   { return n.GetState() == nodepb.Node_STATE_UP }
 func isDown(n *nodepb.Node) bool { return n.GetState() == nodepb.Node_STATE_DOWN }
-func works(n *nodepb.Node) bool  { return isUp(n) && !n.GetLocked() && n.GetProblem() == "" }
+
+// works reports whether a node does its job. A balancer's problem may concern only the rest of its
+// machine.
+func works(n *nodepb.Node) bool {
+	if n.GetRole() == string(pki.Balancer) {
+		return isUp(n) && !n.GetLocked() && !n.GetCannotWrite()
+	}
+	return isUp(n) && n.GetProblem() == ""
+}
 
 func (l nodeList) overview(now time.Time) *Overview {
-	o := &Overview{Leader: l.GetLeader(), Voters: len(l.machinesWith((*nodepb.Node).GetVoter)), Machines: []Machine{}}
+	o := &Overview{Leader: l.GetLeader(), CutOff: l.GetDistantLeader() != "", Voters: len(l.machinesWith((*nodepb.Node).GetVoter)), Machines: []Machine{}}
 	byMachine := map[string][]*nodepb.Node{}
 	for _, n := range l.GetNodes() {
 		byMachine[l.machineOf(n)] = append(byMachine[l.machineOf(n)], n)
@@ -143,6 +168,9 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 		}
 		m.Nodes = append(m.Nodes, node)
 	}
+	if l.whole[name] {
+		m.Problems = l.wholeMachineProblems(name, nodes, m.Problems)
+	}
 	switch {
 	case slices.ContainsFunc(nodes, isUp):
 		if len(m.Problems) > 0 {
@@ -156,8 +184,33 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 	return m
 }
 
+// wholeMachineProblems reduces the problems of a machine of "onelease up" to their cause, if that is
+// its membership, its connection or its disk.
+func (l nodeList) wholeMachineProblems(name string, nodes []*nodepb.Node, problems []string) []string {
+	at := slices.IndexFunc(nodes, func(n *nodepb.Node) bool { return n.GetRole() == string(pki.Balancer) })
+	switch {
+	case at < 0 && l.hasStates():
+		return []string{name + " is running, but is not a member yet: see its own status"}
+	case at < 0:
+	case isDown(nodes[at]):
+		return []string{fmt.Sprintf("%s is running, but %s cannot reach it at %s: check that address, and that the port is open", name, l.GetSource(), nodes[at].GetAddress())}
+	case nodes[at].GetProblem() != "":
+		return []string{name + ": " + nodes[at].GetProblem()}
+	}
+	return problems
+}
+
 // called names a node in a sentence.
 func (l nodeList) called(n *nodepb.Node) string {
+	if machine := l.machineOf(n); l.whole[machine] {
+		switch pki.Role(n.GetRole()) {
+		case pki.Frontend:
+			return "router " + n.GetName()
+		case pki.Backend:
+			return fmt.Sprintf("site %s on %s", n.GetDestination(), machine)
+		}
+		return machine
+	}
 	if n.GetDestination() != "" && len(l.GetDestinations()) > 1 {
 		return fmt.Sprintf("backend %s of %s", n.GetName(), n.GetDestination())
 	}
@@ -202,6 +255,8 @@ func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationO
 	switch {
 	case v.Unreachable != "":
 		v.State = StateDown
+	case l.GetDistantLeader() != "":
+		v.State, v.Expires = StateUnknown, nil // this copy of the state is outdated
 	case l.GetLeader() == "" && v.Expires != nil && !now.Before(*v.Expires):
 		v.State, v.Unreachable = StateDown, "the last LeaseSet has expired, and no new one can be signed without a majority"
 	case !l.hasStates():
@@ -210,10 +265,25 @@ func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationO
 	return v
 }
 
+// writingVoters returns the number of voters that can help to commit.
+func (l nodeList) writingVoters() int {
+	return len(l.machinesWith(func(n *nodepb.Node) bool { return n.GetVoter() && isUp(n) && !n.GetCannotWrite() }))
+}
+
+// MarkSelf marks the machine with the given name as the one that reports the status.
+func (o *Overview) MarkSelf(name string) {
+	for i := range o.Machines {
+		o.Machines[i].Self = o.Machines[i].Name == name
+	}
+}
+
 // tolerance returns Overview.Tolerates and Overview.Limit.
 func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
-	up := len(l.machinesWith(func(n *nodepb.Node) bool { return n.GetVoter() && isUp(n) }))
+	up := l.writingVoters()
 	tolerates, limit = up-(voters/2+1), fmt.Sprintf("%d of %s %s up", up, counted(voters, "voter"), plural(up, "is", "are"))
+	if slices.ContainsFunc(l.balancers, (*nodepb.Node).GetCannotWrite) {
+		limit += " and can write"
+	}
 	needOne := func(what string, match func(*nodepb.Node) bool) {
 		if count := len(l.machinesWith(func(n *nodepb.Node) bool { return works(n) && match(n) })); count-1 < tolerates {
 			tolerates, limit = count-1, fmt.Sprintf("%s %s %s", counted(count, "machine"), plural(count, "has", "have"), what)

@@ -56,6 +56,8 @@ type Info struct {
 	First bool `json:"first,omitempty"`
 	// Expect is the number of voters that a new cluster needs before a balancer leads.
 	Expect int `json:"expect,omitempty"`
+	// Recovered is when the cluster was last recovered or restored in this directory, in Unix seconds.
+	Recovered int64 `json:"recovered,omitempty"`
 }
 
 // Read reads node.json from a node's directory. It returns ErrInvalid or a file system error.

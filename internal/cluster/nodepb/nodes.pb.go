@@ -183,7 +183,9 @@ type Report struct {
 	Locked        bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
 	OwnRouter     bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
 	Exposure      Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
-	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"` // of a backend's service settings; up to 64 bytes
+	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                               // of a backend's service settings, or of a frontend's edge; up to 64 bytes
+	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                             // a fault of a balancer's machine; the leader truncates it
+	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"` // a balancer cannot store commands, and problem says why
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -258,6 +260,20 @@ func (x *Report) GetDigest() string {
 		return x.Digest
 	}
 	return ""
+}
+
+func (x *Report) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *Report) GetCannotWrite() bool {
+	if x != nil {
+		return x.CannotWrite
+	}
+	return false
 }
 
 // Update is a message from a balancer.
@@ -363,12 +379,16 @@ type NodeList struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The balancer that has compiled the list. It is the leader, unless no leader can be reached. In
 	// that case the state of the other nodes is unknown.
-	Source        string         `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Leader        string         `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`          // the leader's name; empty if there is none
-	Replicated    bool           `protobuf:"varint,3,opt,name=replicated,proto3" json:"replicated,omitempty"` // the list is in the replicated state, and not only in the leader's memory
-	Routers       Routers        `protobuf:"varint,4,opt,name=routers,proto3,enum=onelease.nodes.v1.Routers" json:"routers,omitempty"`
-	Nodes         []*Node        `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`               // sorted by role, name and Destination
-	Destinations  []*Destination `protobuf:"bytes,6,rep,name=destinations,proto3" json:"destinations,omitempty"` // the first, then the others by name
+	Source       string         `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Leader       string         `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`          // the leader's name; empty if there is none
+	Replicated   bool           `protobuf:"varint,3,opt,name=replicated,proto3" json:"replicated,omitempty"` // the list is in the replicated state, and not only in the leader's memory
+	Routers      Routers        `protobuf:"varint,4,opt,name=routers,proto3,enum=onelease.nodes.v1.Routers" json:"routers,omitempty"`
+	Nodes        []*Node        `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`               // sorted by role, name and Destination
+	Destinations []*Destination `protobuf:"bytes,6,rep,name=destinations,proto3" json:"destinations,omitempty"` // the first, then the others by name
+	// The leader that the other balancers have although the source has none, and a predicate about
+	// it that says why, such as "does not reach this machine".
+	DistantLeader string `protobuf:"bytes,7,opt,name=distant_leader,json=distantLeader,proto3" json:"distant_leader,omitempty"`
+	CutOff        string `protobuf:"bytes,8,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,6 +465,20 @@ func (x *NodeList) GetDestinations() []*Destination {
 	return nil
 }
 
+func (x *NodeList) GetDistantLeader() string {
+	if x != nil {
+		return x.DistantLeader
+	}
+	return ""
+}
+
+func (x *NodeList) GetCutOff() string {
+	if x != nil {
+		return x.CutOff
+	}
+	return ""
+}
+
 type Node struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Role        string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"` // balancer, frontend or backend
@@ -459,7 +493,7 @@ type Node struct {
 	State         Node_State `protobuf:"varint,9,opt,name=state,proto3,enum=onelease.nodes.v1.Node_State" json:"state,omitempty"`
 	LastContactMs int64      `protobuf:"varint,10,opt,name=last_contact_ms,json=lastContactMs,proto3" json:"last_contact_ms,omitempty"` // Unix time in milliseconds, for a node that is down; 0 if unknown
 	Locked        bool       `protobuf:"varint,11,opt,name=locked,proto3" json:"locked,omitempty"`
-	Problem       string     `protobuf:"bytes,12,opt,name=problem,proto3" json:"problem,omitempty"`      // why a frontend or backend that is up does not work
+	Problem       string     `protobuf:"bytes,12,opt,name=problem,proto3" json:"problem,omitempty"`      // why a node that is up does not work
 	Serves        bool       `protobuf:"varint,13,opt,name=serves,proto3" json:"serves,omitempty"`       // the frontend's router is meant to carry visitors
 	Publishes     bool       `protobuf:"varint,14,opt,name=publishes,proto3" json:"publishes,omitempty"` // the frontend's router is meant to publish the LeaseSet
 	// Backends of one Destination have the same number if they report the same digest, and 0 if they
@@ -469,6 +503,8 @@ type Node struct {
 	// The round trip from the list's source to a balancer. It is set only if it is too long for the
 	// source's Raft timing.
 	ExcessRoundTripMs uint32 `protobuf:"varint,17,opt,name=excess_round_trip_ms,json=excessRoundTripMs,proto3" json:"excess_round_trip_ms,omitempty"`
+	CannotWrite       bool   `protobuf:"varint,18,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"` // the balancer's vote does not help to commit, and problem says why
+	SameEdgeAs        string `protobuf:"bytes,19,opt,name=same_edge_as,json=sameEdgeAs,proto3" json:"same_edge_as,omitempty"`   // another frontend, whose edge has the same identity
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -620,6 +656,20 @@ func (x *Node) GetExcessRoundTripMs() uint32 {
 		return x.ExcessRoundTripMs
 	}
 	return 0
+}
+
+func (x *Node) GetCannotWrite() bool {
+	if x != nil {
+		return x.CannotWrite
+	}
+	return false
+}
+
+func (x *Node) GetSameEdgeAs() string {
+	if x != nil {
+		return x.SameEdgeAs
+	}
+	return ""
 }
 
 type Destination struct {
@@ -808,7 +858,7 @@ var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xc4\x01\n" +
+	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\x81\x02\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -816,12 +866,14 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
 	"own_router\x18\x04 \x01(\bR\townRouter\x127\n" +
 	"\bexposure\x18\x05 \x01(\x0e2\x1b.onelease.nodes.v1.ExposureR\bexposure\x12\x16\n" +
-	"\x06digest\x18\x06 \x01(\tR\x06digest\"v\n" +
+	"\x06digest\x18\x06 \x01(\tR\x06digest\x12\x18\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\x12!\n" +
+	"\fcannot_write\x18\b \x01(\bR\vcannotWrite\"v\n" +
 	"\x06Update\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12/\n" +
 	"\x04list\x18\x03 \x01(\v2\x1b.onelease.nodes.v1.NodeListR\x04list\"\r\n" +
-	"\vListRequest\"\x83\x02\n" +
+	"\vListRequest\"\xc3\x02\n" +
 	"\bNodeList\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1e\n" +
@@ -830,7 +882,9 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"replicated\x124\n" +
 	"\arouters\x18\x04 \x01(\x0e2\x1a.onelease.nodes.v1.RoutersR\arouters\x12-\n" +
 	"\x05nodes\x18\x05 \x03(\v2\x17.onelease.nodes.v1.NodeR\x05nodes\x12B\n" +
-	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\"\xbc\x04\n" +
+	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\x12%\n" +
+	"\x0edistant_leader\x18\a \x01(\tR\rdistantLeader\x12\x17\n" +
+	"\acut_off\x18\b \x01(\tR\x06cutOff\"\x81\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -850,7 +904,10 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\tpublishes\x18\x0e \x01(\bR\tpublishes\x12\x1a\n" +
 	"\bsettings\x18\x0f \x01(\rR\bsettings\x12!\n" +
 	"\fheartbeat_ms\x18\x10 \x01(\rR\vheartbeatMs\x12/\n" +
-	"\x14excess_round_trip_ms\x18\x11 \x01(\rR\x11excessRoundTripMs\"8\n" +
+	"\x14excess_round_trip_ms\x18\x11 \x01(\rR\x11excessRoundTripMs\x12!\n" +
+	"\fcannot_write\x18\x12 \x01(\bR\vcannotWrite\x12 \n" +
+	"\fsame_edge_as\x18\x13 \x01(\tR\n" +
+	"sameEdgeAs\"8\n" +
 	"\x05State\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +

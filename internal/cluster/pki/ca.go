@@ -45,10 +45,19 @@ func NewCA(cluster string) (*CA, error) {
 	if err != nil {
 		return nil, fmt.Errorf("new CA: %w", err)
 	}
-	template := caTemplate(cluster, time.Now())
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	ca, err := selfSign(cluster, key, time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("new CA: %w", err)
+	}
+	return ca, nil
+}
+
+// selfSign returns a CA with the given key, whose certificate is issued at now.
+func selfSign(cluster string, key *ecdsa.PrivateKey, now time.Time) (*CA, error) {
+	template := caTemplate(cluster, now)
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		return nil, err
 	}
 	cert, err := x509.ParseCertificate(der)
 	return &CA{cluster, cert, hide(key)}, err

@@ -35,8 +35,14 @@ func Static(c *Credentials) *Reloader {
 	return r
 }
 
-// Credentials returns the current credentials.
-func (r *Reloader) Credentials() *Credentials { return r.current.Load() }
+// Credentials returns the current credentials. If their dates do not match the clock, it first looks
+// whether the files have been repaired.
+func (r *Reloader) Credentials() *Credentials {
+	if r.current.Load().Check(time.Now()) != nil {
+		_ = r.Reload() // otherwise the peer reports what is wrong with the old ones
+	}
+	return r.current.Load()
+}
 
 // Reload reads the files again. If they are unusable, or belong to another node or cluster
 // (ErrChanged), the old credentials stay in use.
@@ -46,7 +52,7 @@ func (r *Reloader) Reload() error {
 	}
 	r.reloadMu.Lock()
 	defer r.reloadMu.Unlock()
-	old := r.Credentials()
+	old := r.current.Load()
 	c, err := loadValid(r.dir)
 	if err == nil && c.identity != old.identity {
 		err = fmt.Errorf("%s in %s belongs to %v: %w; restore the certificate of %v", nodeCertFile, r.dir, c.identity, ErrChanged, old.identity)

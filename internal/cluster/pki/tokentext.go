@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -72,6 +73,14 @@ func checksum(b []byte) []byte {
 	sum := sha256.Sum256(append([]byte(tokenPrefix), b...))
 	return sum[:checksumSize]
 }
+
+// HasToken reports whether text contains a token, or the start of one.
+func HasToken(text string) bool { return tokenPattern.MatchString(text) }
+
+// RedactTokens replaces the tokens in text, such as an error that quotes an argument.
+func RedactTokens(text string) string { return tokenPattern.ReplaceAllString(text, "(a join token)") }
+
+var tokenPattern = regexp.MustCompile(tokenFamily + `v\d+\.[\w-]{16,}`)
 
 // ParseToken parses a token's Text, ignoring white space and quotes in and around it.
 // ErrTokenPrefix, ErrTokenTruncated and ErrTokenChecksum indicate how it was miscopied; an intact

@@ -59,7 +59,9 @@ type Config struct {
 	ListAll bool
 	// Survey makes the Fleet read fast tiers and pools for Status, even without SelectHops.
 	Survey bool
-	Log    *slog.Logger
+	// Found, which may be nil, is called with each LeaseSet that a lookup has found and verified.
+	Found func(*i2p.LeaseSet2)
+	Log   *slog.Logger
 }
 
 // A Fleet plans the tunnels and LeaseSets of one Destination. It is safe for concurrent use, except

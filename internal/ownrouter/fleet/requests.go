@@ -77,5 +77,8 @@ func (f *Fleet) find(ctx context.Context, destination i2p.Hash, given any, avoid
 		reply, err := f.request(ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_FIND_LEASE_SET, DestinationHash: hash[:]})
 		return reply.GetLeaseSet(), err
 	})
+	if err == nil && f.config.Found != nil {
+		f.config.Found(ls)
+	}
 	return ls, r, err
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/site"
@@ -194,6 +195,21 @@ func (c *Cluster) SetClock(name string, offset time.Duration) { c.clocks.Store(n
 // SetPreset sets the Raft timing that a balancer has from its next start. The zero Preset is the
 // default of a balancer.
 func (c *Cluster) SetPreset(name string, preset raftstate.Preset) { c.presets.Store(name, preset) }
+
+// Move restarts a balancer with another port. Its old one refuses connections.
+func (c *Cluster) Move(name string, port int) {
+	c.Kill(name)
+	dir := c.BalancerDir(name)
+	info := Must(nodedir.Read(dir))
+	c.LAN.SetOpen(info.Address, false)
+	info.Address = fmt.Sprint(name, ":", port)
+	c.LAN.SetOpen(info.Address, true)
+	Check(info.Write(dir))
+	c.Revive(name)
+}
+
+// BalancerDir returns the directory of a balancer.
+func (c *Cluster) BalancerDir(name string) string { return filepath.Join(c.dir, name) }
 
 // Dir returns the directory of a frontend or backend. The first call joins the node to the cluster.
 func (c *Cluster) Dir(role pki.Role, name string) string {

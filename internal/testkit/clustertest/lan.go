@@ -26,6 +26,7 @@ type LAN struct {
 	mu        sync.Mutex
 	listeners map[string]func(context.Context) (net.Conn, error)
 	blocked   map[[2]string]bool // keyed by {from, to}; "" matches any machine
+	closed    map[string]bool    // addresses that refuse connections
 	conns     map[string][]net.Conn
 }
 
@@ -44,6 +45,17 @@ func (n *LAN) Listen(machine string) net.Listener {
 	ln := memconn.Listen(machine + ":7670")
 	n.Serve(machine, ln.Dial)
 	return ln
+}
+
+// SetOpen opens or closes a "machine:port" for new connections from other machines. All are open at
+// first. A node named machine.x is on that machine.
+func (n *LAN) SetOpen(address string, open bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed == nil {
+		n.closed = map[string]bool{}
+	}
+	n.closed[address] = !open
 }
 
 // Block stalls all data from one machine to another, until Heal. An empty name means all machines.
@@ -122,6 +134,9 @@ func (n *LAN) Dial(ctx context.Context, from, address string) (net.Conn, error) 
 	}
 	n.mu.Lock()
 	dial := n.listeners[to]
+	if n.closed[address] && !strings.HasPrefix(from, to+".") {
+		dial = nil
+	}
 	n.mu.Unlock()
 	if ctx.Err() != nil || dial == nil {
 		return nil, cmp.Or(ctx.Err(), error(syscall.ECONNREFUSED))

@@ -88,7 +88,7 @@ const stateCell = (state, suffix, reasons) => make("div", {},
   make("span", { class: `mark-${stateKinds[state]} ${stateKinds[state]}` }, state + suffix), ...reasons.map((reason) => make("span", { class: "soft" }, reason)));
 
 const machineColumns = [
-  ["Machine", (m) => make("div", {}, make("b", {}, m.name), make("span", { class: "soft" }, m.roles))],
+  ["Machine", (m) => make("div", {}, make("b", {}, m.name), make("span", { class: "soft" }, m.self ? `this machine; ${m.roles}` : m.roles))],
   ["State", (m) => stateCell(m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
   ["Address", (m) => m.address || "–"],
   ["Version", (m) => m.version || "–"],

@@ -87,7 +87,8 @@ const phrases = {
   settings: "the machines have different service settings", share: "it is not attached to the owner", signing: "it cannot sign",
   sites: "the machines serve different sites", takeover: "it could not take over", tunnels: "there are no tunnels",
   voters: "the cluster has only two voters",
-  preset: "the preset does not suit the machines",
+  preset: "the preset does not suit the machines", duplicate: "another program publishes this site",
+  "returning-visitors": "earlier visitors may not find the site yet",
 };
 
 // problemOf is a check that fails as a clause, and why it does or what to do.
@@ -148,7 +149,7 @@ function clusterVerdict({ overview, checks }) {
   if (!down.length && !majority) return null;
   const check = majority ?? failing(down[0] === destinations[0] ? "reachable" : `destination ${down[0].name}`, "destinations");
   const outage = destinations.length === 1 ? "The site is down" : down.length === 1 ? `Destination ${down[0].name} is down` : downText(down, destinations, "Destination");
-  const text = !majority ? outage : down.length ? `${outage}, and the cluster has no majority` : "The cluster has no majority";
+  const text = !majority ? outage : overview.cut_off ? "This machine is cut off from the others" : down.length ? `${outage}, and the cluster has no majority` : "The cluster has no majority";
   return { text, kind: "bad", since: check?.since, why: majority?.text ?? down[0].unreachable, check: check?.name };
 }
 

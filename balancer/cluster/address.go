@@ -1,0 +1,126 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/raftstate"
+)
+
+// Raft's leader connects to its followers, so a balancer that it cannot reach just has no leader.
+// Such a balancer asks the others. If they have a leader and list it at another address, it
+// announces its own. Otherwise it reports that it is cut off, which is not a lost majority.
+
+// A cutOff describes a balancer that the leader does not reach.
+type cutOff struct {
+	leader string
+	reason string
+}
+
+// addressInterval is the time between two rounds of keepAddresses.
+const addressInterval = time.Second
+
+// keepAddresses keeps this balancer's address in the cluster, and the members' addresses in its
+// directory, until the node stops.
+func (n *Node) keepAddresses() {
+	stored, logged := n.info.Balancers, ""
+	for retry.Sleep(n.ctx, addressInterval) {
+		members, _ := n.store.Members() // none once the store is closed
+		self := slices.IndexFunc(members, func(m raftstate.Member) bool { return m.Self })
+		hasLeader := n.store.Leader().ID != ""
+		if hasLeader && self >= 0 && members[self].Addr == n.info.Address {
+			n.cutOff.Store(nil)
+			stored, logged = n.storeAddresses(stored, members), ""
+			continue
+		}
+		err := n.announceAddress()
+		if errors.Is(err, raftstate.ErrDuplicate) {
+			n.fail(fmt.Errorf("%w; to add a machine, join with a new directory", err))
+			return
+		}
+		if err != nil && n.ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			n.cfg.Logger.Warn("cannot change this balancer's address; retrying", "err", err)
+		}
+	}
+}
+
+// storeAddresses writes the members' addresses to the directory unless they equal stored, so that
+// commands find the cluster after the machines of its first day are gone. It returns what is stored.
+func (n *Node) storeAddresses(stored []string, members []raftstate.Member) []string {
+	var addrs []string
+	for _, m := range members {
+		addrs = append(addrs, m.Addr)
+	}
+	if slices.Equal(addrs, stored) {
+		return stored
+	}
+	info, err := nodedir.Read(n.cfg.Dir)
+	if err == nil {
+		info.Balancers = addrs
+		err = info.Write(n.cfg.Dir)
+	}
+	if err != nil {
+		n.cfg.Logger.Debug("cannot store the members' addresses", "err", err)
+		return stored
+	}
+	return addrs
+}
+
+// announceAddress makes the leader list this balancer at its own address, if it is a member.
+func (n *Node) announceAddress() error {
+	ctx, cancel := context.WithTimeout(n.ctx, enterTimeout)
+	defer cancel()
+	if n.store.Leader().Self {
+		return n.store.Move(ctx, n.info.Name, n.info.Address)
+	}
+	view := n.askOthers(ctx)
+	if view == nil {
+		n.cutOff.Store(nil)
+		return nil
+	}
+	report := func(reason string) { n.cutOff.Store(&cutOff{view.GetLeader(), reason}) }
+	listed := slices.IndexFunc(view.GetMembers(), func(m *clusterpb.Member) bool { return m.GetId() == n.info.Name })
+	if listed < 0 || view.GetMembers()[listed].GetAddress() == n.info.Address {
+		report(fmt.Sprintf("does not reach this machine at %s: check that address, and that the port is open", n.info.Address))
+		return nil // becomeMember handles a balancer that is not listed
+	}
+	leader, err := n.client().To(view.GetLeaderAddress())
+	if err != nil {
+		return err
+	}
+	defer leader.Close()
+	_, err = leader.Enter(ctx, &clusterpb.EnterRequest{Address: n.info.Address, Voter: view.GetMembers()[listed].GetVoter()})
+	switch status.Code(err) {
+	case codes.OK:
+		return nil
+	case codes.AlreadyExists:
+		return fmt.Errorf("%s is running at %s too: %w", n.info.Name, view.GetMembers()[listed].GetAddress(), raftstate.ErrDuplicate)
+	}
+	report(fmt.Sprintf("has not accepted this machine's new address %s: %s", n.info.Address, trimGRPC(status.Convert(err).Message())))
+	return plainError(err)
+}
+
+// askOthers returns the members as the leader itself lists them, or nil if no leader responds. The
+// word of a follower is not enough, since it may not have noticed the leader's death yet.
+func (n *Node) askOthers(ctx context.Context) *clusterpb.MembersReply {
+	client := n.client()
+	client.addrs = slices.DeleteFunc(client.addrs, func(addr string) bool { return addr == n.info.Address })
+	if len(client.addrs) == 0 {
+		return nil
+	}
+	view, err := client.Members(ctx)
+	if err != nil || view.GetLeader() == "" || view.GetLeader() != view.GetSelf() {
+		return nil
+	}
+	return view
+}

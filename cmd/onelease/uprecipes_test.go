@@ -1,0 +1,189 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/testkit"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
+)
+
+// keepVisiting fetches pages until the test ends. The returned function waits for three more.
+func (w *edgeWorld) keepVisiting(dest i2p.Destination) (awaitPages func()) {
+	visitor := ct.Must(w.hosting.Open(w.Context(), onelease.Opening{}))
+	ctx, cancel := context.WithCancel(w.Context())
+	var served atomic.Int64
+	var visiting sync.WaitGroup
+	visiting.Go(func() {
+		for retry.Sleep(ctx, 200*time.Millisecond) {
+			if _, err := ct.Get(visitor.Host(), dest, 10*time.Second); err == nil {
+				served.Add(1)
+			}
+		}
+	})
+	w.Cleanup(func() {
+		cancel()
+		visitor.Close()
+		visiting.Wait()
+	})
+	return func() {
+		w.Helper()
+		enough := served.Load() + 3
+		ct.Await(w.T, "the returning visitor to get pages", func() bool { return served.Load() >= enough })
+	}
+}
+
+// threeMachines starts machines m1 to m3 with one command, which names a key file that only the first
+// has. They are returned with a function that starts a further machine.
+func (w *edgeWorld) threeMachines() (machines []*upMachine, dest i2p.Destination, add func(name string, via *upMachine) *upMachine) {
+	content, keys := page(w.T, "home"), keyFile(w.T)
+	prepare := func(name string) *upMachine {
+		m := newUpMachine(w.T, fmt.Sprintf("keys = %q\n", keys)+edgeTable("edge", edgetest.Start(w.T, w.network.Network, "edge-"+name)), "")
+		m.content = content
+		return m
+	}
+	add = func(name string, via *upMachine) *upMachine {
+		m := prepare(name)
+		m.runInCluster("--name", name, "--join", via.invite(1))
+		return m
+	}
+	first := prepare("m1")
+	first.runInCluster("--name", "m1")
+	dest = ct.Must(i2p.ReadKeyFile(keys)).Destination
+	testkit.Check(w.T, os.Rename(keys, filepath.Join(first.dir, onelease.KeysFile)))
+	machines = []*upMachine{first, add("m2", first), add("m3", first)}
+	awaitStatus(w.T, first.dir, "up is ready", "1 more failure", "[+] machines: 3 of 3 up", "(this machine)")
+	return machines, dest, add
+}
+
+// TestRecipes follows docs/cluster.md under traffic: it reboots a machine, changes an address,
+// replaces a machine, and shrinks the cluster to one.
+func TestRecipes(t *testing.T) {
+	w := newEdgeWorld(t)
+	machines, dest, add := w.threeMachines()
+	m1, m2, m3 := machines[0], machines[1], machines[2]
+	awaitPages := w.keepVisiting(dest)
+	awaitPages()
+
+	m1.process.stop()
+	awaitPages()
+	m1.runInCluster()
+	awaitStatus(t, m2.dir, "1 more failure")
+
+	clone := filepath.Join(t.TempDir(), "clone")
+	testkit.Check(t, os.Mkdir(clone, 0o700))
+	for _, name := range []string{"node.json", "node.crt", "node.key", "ca.crt", "ca.key.sealed", onelease.KeysFile} {
+		testkit.WriteFile(t, filepath.Join(clone, name), string(ct.Must(os.ReadFile(filepath.Join(m3.dir, name)))), 0o600)
+	}
+	fails(t, exitUsage, []string{"is a copy of machine m3"}, "", "up", "--dir", clone, "--config", m3.file, "--site", m3.content, "--cluster", freeAddr(t))
+
+	m3.process.stop()
+	fails(t, exitFailed, []string{"would split the cluster"}, "", "cluster", "recover", "--dir", m3.dir)
+	m3.address = freeAddr(t)
+	m3.runInCluster()
+	awaitStatus(t, m2.dir, m3.address, "1 more failure")
+	awaitPages()
+
+	m1.process.kill()
+	ct.Await(t, "one warning about the lost machine", func() bool {
+		status := try(t, "", "status", "--dir", m2.dir).stdout
+		return strings.Contains(status, "[!] machines: 2 of 3 up; m1 is down") && !strings.Contains(status, "[!] balancers") &&
+			!strings.Contains(status, "[!] frontends") && !strings.Contains(status, "[!] backends") && !strings.Contains(status, "[!] all-routers")
+	})
+	awaitCommand(t, 0, []string{"unencrypted"}, "cluster", "remove", "m1", "--dir", m2.dir)
+	m4 := add("m4", m2)
+	awaitStatus(t, m2.dir, "m4", "1 more failure")
+	awaitPages()
+	testkit.Until(t, "the doctor's list of balancers is current", func() bool {
+		listed := strings.Join(ct.Must(nodedir.Read(m2.dir)).Balancers, " ")
+		return listed == m2.address+" "+m3.address+" "+m4.address
+	})
+
+	for _, m := range []*upMachine{m4, m3} {
+		awaitCommand(t, 0, nil, "cluster", "remove", m.view.Machine, "--dir", m2.dir)
+		m.process.kill()
+	}
+	awaitStatus(t, m2.dir, "up is ready", "[+] machines: 1 of 1 up")
+	w.awaitPages(dest, "home")
+	fails(t, exitUsage, []string{"was removed", "new --dir"}, "", "up", "--dir", m3.dir, "--config", m3.file, "--site", m3.content, "--cluster", m3.address, "--join", m2.invite(1))
+}
+
+// TestRecipeAfterLosingTwo recovers the last of three machines.
+func TestRecipeAfterLosingTwo(t *testing.T) {
+	w := newEdgeWorld(t)
+	machines, dest, _ := w.threeMachines()
+	survivor := machines[2]
+	w.keepVisiting(dest)()
+	machines[0].process.kill()
+	machines[1].process.kill()
+	awaitStatus(t, survivor.dir, "[!] majority: no majority")
+	survivor.process.stop()
+	if out := do(t, "cluster", "recover", "--dir", survivor.dir); !strings.Contains(out, "onelease up --dir") {
+		t.Errorf("recover printed %q, want onelease up as the next step", out)
+	}
+	survivor.runInCluster()
+	awaitStatus(t, survivor.dir, "[!] machines: 1 of 3 up", "[!] returning-visitors: ")
+	for _, name := range []string{"m1", "m2"} {
+		awaitCommand(t, 0, nil, "cluster", "remove", name, "--dir", survivor.dir)
+	}
+	awaitStatus(t, survivor.dir, "up is ready", "[+] machines: 1 of 1 up")
+	w.awaitPages(dest, "home")
+}
+
+// TestClonedEdge gives two machines edges with one identity.
+func TestClonedEdge(t *testing.T) {
+	t.Parallel()
+	table := fmt.Sprintf("[[own-router]]\nname = \"a\"\nedge = %q\n", idleEdge(t, "XR"))
+	one, two := newUpMachine(t, table, "page"), newUpMachine(t, table, "page")
+	one.runInCluster("--name", "one")
+	two.runInCluster("--name", "two", "--join", one.invite(1))
+	awaitStatus(t, one.dir, "router two.a is stopped, because its i2pd has the same identity as that of one.a")
+}
+
+// TestTunnelSettingsInForce checks that a site's settings reach a policy that has none, and that no
+// policy shortens the machine's tunnels.
+func TestTunnelSettingsInForce(t *testing.T) {
+	w := newEdgeWorld(t)
+	m := newUpMachine(t, edgeTable("a", w.a), "home")
+	m.runInCluster()
+	do(t, "cluster", "destination", "add", "shop", "--keys", keyFile(t), "--dir", m.dir)
+	m.mustReload(m.tables + strings.Replace(siteTable("shop", page(t, "shop")), "[[site.service]]", "hops = 4\n[[site.service]]", 1))
+	awaitCommand(t, 0, []string{`"hops": 4`}, "cluster", "policy", "show", "--destination", "shop", "--dir", m.dir, "--json")
+
+	do(t, "cluster", "policy", "set", "--hops", "1", "--dir", m.dir)
+	m.awaitSettings("this machine keeps 3 hops")
+}
+
+func (m *upMachine) awaitSettings(text string) {
+	m.t.Helper()
+	ct.Await(m.t, "the status to say "+text, func() bool {
+		status := try(m.t, "", "status", "--dir", m.dir, "--json").stdout
+		return strings.Contains(status, text) && strings.Contains(status, `"tunnel_settings"`)
+	})
+}
+
+func TestTokenFileIsPrivate(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	file := ct.Must(os.OpenFile(filepath.Join(t.TempDir(), "token"), os.O_CREATE|os.O_WRONLY, 0o644))
+	defer file.Close()
+	testkit.Check(t, file.Chmod(0o644))
+	cmd := program(t, "cluster", "invite", "--dir", s.nodeDir("b1"), "--role", "node")
+	cmd.Stdout = file
+	testkit.Check(t, cmd.Run())
+	if info := ct.Must(file.Stat()); info.Mode().Perm() != 0o600 || info.Size() == 0 {
+		t.Errorf("token file has mode %v and %d bytes, want a token with mode 0600", info.Mode(), info.Size())
+	}
+}

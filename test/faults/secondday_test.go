@@ -1,0 +1,106 @@
+package faults
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/watch"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/raftstate"
+)
+
+// runBalancers runs test on a cluster that has only balancers, 20 ms apart.
+func runBalancers(t *testing.T, balancers int, test func(*testing.T, *ct.Cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		test(t, ct.New(t, balancers, func(_, _ string) time.Duration { return 20 * time.Millisecond }))
+	})
+}
+
+// TestBalancerMoves moves each balancer in turn, including the leader, and one whose vote the change
+// needs.
+func TestBalancerMoves(t *testing.T) {
+	for balancers := 1; balancers <= 3; balancers++ {
+		t.Run(fmt.Sprint(balancers, " balancers"), func(t *testing.T) {
+			runBalancers(t, balancers, func(t *testing.T, c *ct.Cluster) {
+				for _, name := range slices.Backward(machineNames[:balancers]) {
+					c.Move(name, 7661)
+					ct.Await(t, name+" to be a voter at its new address", func() bool {
+						leader := c.Leader()
+						return leader != nil && slices.ContainsFunc(ct.Must(leader.Store().Members()), func(m raftstate.Member) bool {
+							return m.ID == name && m.Addr == name+":7661" && m.Voter
+						})
+					})
+					awaitClusterCheck(t, c, "machines", true, fmt.Sprintf("%d of %[1]d up", balancers), machineNames[:balancers]...)
+				}
+			})
+		})
+	}
+}
+
+// TestClosedPortOfFollower checks that neither side takes a closed port for a lost majority.
+func TestClosedPortOfFollower(t *testing.T) {
+	runBalancers(t, 3, func(t *testing.T, c *ct.Cluster) {
+		c.LAN.SetOpen("b3:7660", false)
+		c.LAN.Cut("b3")
+		awaitClusterCheck(t, c, "majority", false, "the other machines have a majority, but their leader b1 does not reach this machine at b3:7660", "b3")
+		c.LAN.SetOpen("b3:7660", true)
+		awaitClusterCheck(t, c, "majority", true, "b1 leads", "b3")
+	})
+}
+
+// TestClosedPortOfLeader checks that a leader which only its own machine can reach says so, and
+// steps down.
+func TestClosedPortOfLeader(t *testing.T) {
+	runMachines(t, 20*time.Millisecond, func(t *testing.T, w *testCluster) {
+		w.LAN.SetOpen("b1:7660", false)
+		w.LAN.Cut("b1")
+		awaitClusterCheck(t, w.Cluster, "machines", false, "cannot connect to the leader at b1:7660", "b1")
+		ct.Await(t, "another leader", func() bool { return w.Leader() != nil && w.Leader().Name() != "b1" })
+		w.timePage(w.newVisitor())
+	})
+}
+
+// TestVoterThatCannotWrite takes a follower's directory away, which fails its writes as a full disk
+// would.
+func TestVoterThatCannotWrite(t *testing.T) {
+	runMachines(t, 0, func(t *testing.T, w *testCluster) {
+		awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
+		dir := filepath.Join(w.BalancerDir("b3"), "raft")
+		ct.Check(os.Rename(dir, dir+".away"))
+		awaitClusterCheck(t, w.Cluster, "machines", false, "b3: cannot write to its directory", machineNames...)
+		awaitClusterCheck(t, w.Cluster, "tolerance", true, "no further failure: 2 of 3 voters are up and can write", machineNames...)
+		ct.Check(os.Rename(dir+".away", dir))
+		awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
+	})
+}
+
+// TestForeignLeaseSet runs a second site with the cluster's keys.
+func TestForeignLeaseSet(t *testing.T) {
+	runCluster(t, 1, 1, 1, func(t *testing.T, w *testCluster) {
+		reported := func() bool {
+			return slices.ContainsFunc(watch.LeaderChecks(w.Status(), time.Now()), func(c admin.Check) bool { return c.Name == "duplicate" && !c.OK })
+		}
+		time.Sleep(5 * time.Minute)
+		if reported() {
+			t.Fatal("a duplicate is reported before there is one")
+		}
+		other := ct.Must(onelease.Start(onelease.Config{
+			Keys: w.Keys, Dir: t.TempDir(), Service: ct.Page("other"), Logger: ct.Quiet,
+			Routers: []onelease.Router{{Name: "other", Own: &onelease.OwnRouter{Dial: w.network.NewRouter().Dial}}},
+		}))
+		defer other.Close()
+		for start := time.Now(); !reported(); time.Sleep(5 * time.Second) {
+			if time.Since(start) > time.Hour {
+				t.Fatal("the other site is not reported")
+			}
+		}
+	})
+}
