@@ -31,6 +31,8 @@ type network struct {
 	// hops are the peers that stock routers use for a site's tunnels: fast, reachable, not congested.
 	hops, floodfills []*netsim.Peer
 	byHash           map[i2p.Hash]*netsim.Peer
+	// flawless makes modelled peers accept every tunnel and forward every message immediately.
+	flawless bool
 }
 
 // newNetwork returns a network that is small, to save CPU time. The router models know all of its
@@ -77,6 +79,9 @@ type delivery struct {
 }
 
 func (t *delivery) forward(connect bool, peers ...*netsim.Peer) {
+	if t.net.flawless {
+		return
+	}
 	for _, p := range peers {
 		delay, ok := p.Forward(t.net.rng, t.at, connect)
 		t.at, t.lost = t.at.Add(delay), t.lost || !ok
@@ -85,6 +90,9 @@ func (t *delivery) forward(connect bool, peers ...*netsim.Peer) {
 
 // requestBuild forwards a tunnel build request through hops, and returns the hops that reject it.
 func (t *delivery) requestBuild(hops []*netsim.Peer) (rejecters []*netsim.Peer) {
+	if t.net.flawless {
+		return nil
+	}
 	t.forward(true, hops...)
 	for _, p := range hops {
 		accept, reply := p.Decide(t.net.rng)
