@@ -2,7 +2,6 @@ package stock
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"net"
 	"os"
@@ -76,37 +75,50 @@ func udpTunnel(t *testing.T, version string) {
 	awaitEcho(t, program)
 	received.Store(0)
 
-	// Send more packets than a tunnel sends without an acknowledgement, in bursts. The first packet
-	// of each burst identifies its sender, and the others are raw.
-	const packets, burst = 600, 10
-	answered := make(chan int)
-	go func() {
-		n, b := 0, make([]byte, 2000)
-		for program.SetReadDeadline(time.Now().Add(10*time.Second)) == nil {
-			size, err := program.Read(b)
-			if err != nil || size != 200 {
-				break
-			}
-			if n++; binary.BigEndian.Uint32(b) == packets {
-				break
-			}
-		}
-		answered <- n
-	}()
-	for n := range uint32(packets) {
-		packet := make([]byte, 200)
-		binary.BigEndian.PutUint32(packet, n+1)
-		if _, err := program.Write(packet); err != nil {
+	// More packets must be answered than a tunnel sends without an acknowledgement. The number that it
+	// takes is up to i2pd: 2.59 picks another path whenever an acknowledgement is a round trip late,
+	// and stays on a dead one for 8 s.
+	const wantAnswers, timeout = 600, 3 * time.Minute
+	var answered atomic.Int64
+	testkit.Check(t, program.SetReadDeadline(time.Time{}))
+	go countAnswers(program, &answered)
+	sent := 0
+	for began := time.Now(); answered.Load() < wantAnswers && time.Since(began) < timeout; {
+		sent += sendBurst(t, program)
+	}
+	got, arrived := answered.Load(), received.Load()
+	t.Logf("i2pd %s: of %d packets, %d arrived and %d were answered", routers.Version, sent, arrived, got)
+	if got < wantAnswers {
+		t.Errorf("%d packets were answered within %v, want %d", got, timeout, wantAnswers)
+	}
+}
+
+const udpPacketSize = 200
+
+// sendBurst sends packets and pauses, and returns their number. The tunnel identifies its sender in
+// the first packet of a burst, and sends the others raw.
+func sendBurst(t *testing.T, program *net.UDPConn) int {
+	const burst = 10
+	for range burst {
+		if _, err := program.Write(make([]byte, udpPacketSize)); err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(5 * time.Millisecond); n%burst == burst-1 {
-			time.Sleep(150 * time.Millisecond)
-		}
+		time.Sleep(5 * time.Millisecond)
 	}
-	got := <-answered
-	t.Logf("i2pd %s: of %d packets, %d arrived and %d were answered", routers.Version, packets, received.Load(), got)
-	if got < packets/2 { // packets may be lost, and are while a tunnel looks for another path
-		t.Errorf("%d of %d packets were answered, want at least half", got, packets)
+	time.Sleep(150 * time.Millisecond)
+	return burst
+}
+
+// countAnswers counts the echoes of sendBurst until the connection is closed.
+func countAnswers(program *net.UDPConn, answered *atomic.Int64) {
+	for b := make([]byte, 2000); ; {
+		size, err := program.Read(b)
+		if err != nil {
+			return
+		}
+		if size == udpPacketSize {
+			answered.Add(1)
+		}
 	}
 }
 
