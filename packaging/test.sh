@@ -46,7 +46,9 @@ onelease=$root/usr/bin/onelease
 "$onelease" version --json | grep -qF "$COMMIT" || fail "it does not know its commit"
 "$onelease" --help >"$tmp/help" && grep -q 'onelease sam' "$tmp/help" || fail "no help"
 for role in balancer frontend backend up sam router; do
-	"$onelease" config check "$root/usr/share/doc/onelease/examples/$role.toml" >/dev/null || fail "the example of $role is refused"
+	# The example of up names the directory of an i2pd, which this machine need not have.
+	said=$("$onelease" config check "$root/usr/share/doc/onelease/examples/$role.toml" 2>&1) ||
+		[[ $role = up && $said == *"edge's directory"* ]] || fail "the example of $role is refused"
 done
 if readelf -l "$onelease" 2>/dev/null | grep -q INTERP; then fail "it is not static"; fi
 

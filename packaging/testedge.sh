@@ -151,7 +151,7 @@ inside() {
 		}
 	X
 	world ip route add 45.200.0.2 via 10.0.0.2
-	start_edge
+	start_edge 'port = 21987'
 	systemctl start onelease-up@nat
 	await "the status names the unit to start" says nat onelease-edge-address
 	systemctl enable --now onelease-edge-address

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"reflect"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -183,12 +184,13 @@ func TestConfigCheck(t *testing.T) {
 	}
 }
 
-// TestExamples checks that each role's example is valid as it is, and still decodes with all its
-// keys uncommented.
+// TestExamples checks that each role's example is valid on a machine with an i2pd, and still decodes
+// with all its keys uncommented.
 func TestExamples(t *testing.T) {
+	withEdge := strings.NewReplacer(`"/var/lib/i2pd"`, strconv.Quote(idleEdge(t, "XR")))
 	for _, r := range roles {
 		path := filepath.Join(t.TempDir(), "file")
-		testkit.WriteFile(t, path, r.example(), 0o644)
+		testkit.WriteFile(t, path, withEdge.Replace(r.example()), 0o644)
 		if got, err := checkFile(path, r.name); err != nil || !got.OK {
 			t.Errorf("%s: checkFile = %+v, %v; want OK", r.name, got, err)
 		}

@@ -11,30 +11,21 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 )
 
-// i2pdExample is the output of "onelease config example i2pd". Keys without a section must precede
-// the first section of the file.
-const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. Merge them into i2pd.conf, and restart i2pd.
+// i2pdExample is the output of "onelease config example i2pd". It has no section, which would capture
+// the keys that follow it in the operator's file, and it sets few keys, because i2pd refuses one that
+// is set twice. It gives no port, because an edge publishes its port.
+const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. Put them at the TOP of i2pd.conf, before any
+# [section]. Remove other lines that set bandwidth, share or transittunnels, and restart i2pd. Then run:
 #   onelease doctor --router a=/var/lib/i2pd
-# Leave address4, ifname, ntcp2.proxy, the [trust] section and Yggdrasil unset.
-
-# Any fixed port. Choose your own: a common one would mark the router.
-port = 23456
+#
 # To i2pd, Onelease's tunnels are transit tunnels, which it refuses when it nears a limit.
 # Strangers' transit is then unlimited too, so do not use a metered connection.
 bandwidth = X
 share = 100
-notransit = false
-# A floodfill would reveal the Onelease router in its answers.
-floodfill = false
-# Otherwise strangers could make i2pd connect to your local network.
-reservedrange = true
-
-[ntcp2]
-enabled = true
-published = true
-
-[limits]
-transittunnels = 1000000
+limits.transittunnels = 1000000
+# Behind a NAT or firewall, i2pd also needs a fixed port. Keep the one that it has, or choose one with
+# "shuf -i 9151-30777 -n 1". Never copy a port from a guide: a common one would mark the router.
+#port =
 `
 
 // An edgeAddressFlag is --edge-address, for commands that may have several edges.

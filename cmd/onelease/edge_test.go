@@ -55,8 +55,17 @@ func TestEdgeSettingsRefused(t *testing.T) {
 	if r := try(t, "", "doctor", "--router", paths.Replace("a=FLOODFILL")); r.code != 1 || !strings.Contains(r.stdout, "set floodfill = false") {
 		t.Errorf("doctor with a floodfill as the edge = %+v, want exit code 1 and the setting to change in i2pd.conf", r)
 	}
-	if out := do(t, "config", "example", "i2pd"); !strings.Contains(out, "\nbandwidth = X\n") {
-		t.Errorf("config example i2pd printed %q, want bandwidth = X", out)
+}
+
+func TestEdgeExamples(t *testing.T) {
+	t.Parallel()
+	out := do(t, "config", "example", "i2pd")
+	if !strings.Contains(out, "\nbandwidth = X\n") || strings.Contains(out, "\n[") || strings.Contains(out, "\nport") {
+		t.Errorf("config example i2pd printed %q, want bandwidth = X, no section and no port", out)
+	}
+	out = do(t, "config", "example", "up")
+	if !strings.Contains(out, "\nedge = ") || strings.Contains(out, "\n[[router]]") {
+		t.Errorf("config example up printed %q, want an edge and no I2CP router", out)
 	}
 }
 

@@ -33,6 +33,9 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 	for _, f := range edge.Findings(time.Now()) {
 		results = append(results, edgeFault(e.Dir, f)...)
 	}
+	if advice := edge.Advice(); advice != nil {
+		results = append(results, edgeFault(e.Dir, advice)...)
+	}
 	local, _ := r.cfg.EdgeSources() // if there are no local addresses, Target reports the problem
 	target, err := edge.Target(e.Address, local)
 	if f, ok := errors.AsType[*edgedir.Finding](err); ok && f.Kind == edgedir.NoNTCP2 {
@@ -52,9 +55,17 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 		results = append(results, faultResult("edge-clock", e.Dir, detail)...)
 	}
 	if len(results) == 0 {
-		return passed(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr)
+		return passed(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr+settingsNote(edge))
 	}
 	return results
+}
+
+// settingsNote qualifies the verdict on an edge whose configuration file is unknown.
+func settingsNote(edge *edgedir.Edge) string {
+	if edge.ConfigFile != "" {
+		return ""
+	}
+	return "; no i2pd.conf was found, so its settings were not checked: link the file into " + edge.Dir
 }
 
 // edgeFault returns the Result for an edgedir.Finding, whose text includes the exact fix.

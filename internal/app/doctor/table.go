@@ -133,9 +133,9 @@ var Table = []Check{
 			"Start onelease router, and copy its router.access again"},
 	}},
 	{checkEdge, "An i2pd is suitable as an edge, and listens", 10 * time.Second, []Fault{
-		{"edge-refused", Fail, "The edge's directory is unreadable, or the edge is Java I2P, is too old, is a floodfill, uses Yggdrasil, or has no usable NTCP2 address",
+		{"edge-refused", Fail, "The edge's directory is unreadable, or the edge is Java I2P, is too old, is a floodfill, uses Yggdrasil, or accepts no NTCP2 connection from Onelease",
 			"Apply the fix in the report; onelease config example i2pd prints all settings"},
-		{"edge-limited", Warn, "The edge refuses transit, is too slow, congested or unreachable, has a stale router.info, or has reservedrange off",
+		{"edge-limited", Warn, "The edge refuses or limits transit, is too slow, congested or unreachable, has a stale router.info or a common port, or has reservedrange off",
 			"Apply the fix in the report; onelease config example i2pd prints all settings"},
 		{"edge-clock", Fail, "i2pd has corrected its time from its peers by a minute or more, so it refuses connections from this machine",
 			"Set this machine's clock, run NTP, and restart i2pd"},

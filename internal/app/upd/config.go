@@ -40,9 +40,9 @@ type Config struct {
 	admin.Address
 	onelease.Visitors
 	onelease.Names
-	Routers    []Router         `toml:"router" shown:"yes" reload:"yes" comment:"a stock router on this machine"`
+	Routers    []Router         `toml:"router" reload:"yes" comment:"a stock router on this machine"`
 	Services   []daemon.Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
-	OwnRouters []OwnRouter      `toml:"own-router" flag:"-" reload:"yes" comment:"an Onelease router, usually behind an i2pd edge; instead of stock routers"`
+	OwnRouters []OwnRouter      `toml:"own-router" flag:"-" shown:"yes" reload:"yes" comment:"an Onelease router, usually behind an i2pd edge; instead of stock routers"`
 	Sites      []SiteConfig     `toml:"site" flag:"-" reload:"yes" comment:"another Destination on the same routers; it inherits unset limits and tunnel settings"`
 
 	// Embedded are routers inside the program, instead of Routers.

@@ -18,11 +18,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -34,9 +32,10 @@ var LinkAddress = netip.MustParseAddr("192.175.48.201")
 
 // Files in i2pd's data directory.
 const (
-	infoFile   = "router.info"
-	configFile = "i2pd.conf"
-	keysFile   = "ntcp2.keys" // the public key, the private key and the IV
+	infoFile     = "router.info"
+	configFile   = "i2pd.conf"
+	identityFile = "router.keys" // never read
+	keysFile     = "ntcp2.keys"  // the public key, the private key and the IV
 	// NetDB is the directory with the RouterInfos that i2pd knows.
 	NetDB = "netDb"
 )
@@ -55,8 +54,10 @@ type Edge struct {
 	Dir string
 	// Info is the i2pd's RouterInfo, with a verified signature.
 	Info *i2p.RouterInfo
-	// config holds the settings of i2pd.conf, such as "ntcp2.port", if that file is in Dir.
-	config map[string]string
+	// ConfigFile is the path of its i2pd.conf, or "" if none was found.
+	ConfigFile string
+
+	config settings
 }
 
 // Read reads a data directory. Its errors are Findings.
@@ -71,8 +72,9 @@ func Read(dir string) (*Edge, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, _ := userfile.Read(filepath.Join(dir, configFile), maxFileSize, "configuration") // the file may be in another directory
-	return &Edge{Dir: dir, Info: info, config: parseConfig(string(text))}, nil
+	e := &Edge{Dir: dir, Info: info}
+	e.config, e.ConfigFile = readSettings(dir)
+	return e, nil
 }
 
 // readInfo reads router.info. i2pd rewrites that file in place several times as it starts, so
@@ -105,22 +107,6 @@ func unreadable(dir string, err error) *Finding {
 	return &Finding{Unreadable, true, "cannot read the edge's directory: " + err.Error(), fix}
 }
 
-// parseConfig returns the settings of an i2pd.conf. Keys in a section are prefixed with the
-// section's name.
-func parseConfig(text string) map[string]string {
-	settings, prefix := map[string]string{}, ""
-	for line := range strings.Lines(text) {
-		line, _, _ = strings.Cut(line, "#")
-		line = strings.TrimSpace(line)
-		if section, ok := strings.CutPrefix(line, "["); ok {
-			prefix = strings.TrimSuffix(section, "]") + "."
-		} else if key, value, ok := strings.Cut(line, "="); ok {
-			settings[prefix+strings.TrimSpace(key)] = strings.TrimSpace(value)
-		}
-	}
-	return settings
-}
-
 // Network returns the ID of the edge's I2P network, which is 2 for the public one.
 func (e *Edge) Network() int {
 	id, _ := strconv.Atoi(e.Info.Options["netId"])
@@ -151,13 +137,10 @@ func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, e
 		}
 	}
 	if !at.IsValid() {
-		port, _ := strconv.ParseUint(cmp.Or(options["port"], e.config["ntcp2.port"], e.config["port"]), 10, 16)
-		if at = netip.AddrPortFrom(e.localHost(published, local), uint16(port)); !at.Addr().IsValid() {
-			return nil, &Finding{NoAddress, true, "this machine has no public address, and i2pd refuses connections from loopback and private ones",
-				"run systemctl enable --now onelease-edge-address, or ip address add " + LinkAddress.String() + "/32 dev lo"}
-		} else if port == 0 {
-			return nil, &Finding{NoAddress, true, "the edge is firewalled and does not publish its port",
-				"set port = 23456 in " + filepath.Join(e.Dir, configFile) + " and restart i2pd, or give --edge-address"}
+		var err error
+		at, err = e.localAddress(published, local, parsePort(options["port"]))
+		if err != nil {
+			return nil, err
 		}
 	}
 	if options["i"] == "" { // a firewalled i2pd still listens, but does not publish its IV
@@ -171,28 +154,6 @@ func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, e
 	target := *e.Info
 	target.Addresses = []i2p.RouterAddress{{Style: "NTCP2", Options: options}}
 	return &target, nil
-}
-
-// localHost returns an IPv4 address of this machine from which the edge accepts connections, or the
-// zero Addr if there is none.
-func (e *Edge) localHost(published, local []netip.Addr) netip.Addr {
-	for _, host := range published {
-		if slices.Contains(local, host) || host.IsLoopback() {
-			return host
-		}
-	}
-	if slices.Contains(local, LinkAddress) {
-		return LinkAddress
-	}
-	for _, host := range local {
-		if host.Is4() && transport.IsPublic(host) {
-			return host
-		}
-	}
-	if e.Network() != publicNetwork && e.config["reservedrange"] == "false" {
-		return netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	}
-	return netip.Addr{}
 }
 
 // readIV reads the IV at the end of ntcp2.keys, without reading the private key before it.

@@ -39,6 +39,18 @@ func TestFindings(t *testing.T) {
 		{option("caps", "XRD"), "", edgedir.Congested, false, "transittunnels"},
 		{func(ri *i2p.RouterInfo) { ri.Published = ri.Published.Add(-2 * time.Hour) }, "", edgedir.Stale, false, "systemctl start i2pd"},
 		{nil, "reservedrange=false", edgedir.ReservedRange, false, "reservedrange = true"},
+		{nil, "reservedrange = No", edgedir.ReservedRange, false, "reservedrange = true"},
+		{nil, "ntcp2.published = 0", edgedir.NoNTCP2, true, "published = true"},
+		{nil, "notransit = True\r\n", edgedir.NoTransit, false, "notransit = false"},
+		{nil, "[meshnets]\nyggdrasil = on", edgedir.Yggdrasil, true, "yggdrasil = false"},
+		{nil, "[ntcp2]\nproxy = http://127.0.0.1:8118", edgedir.Closed, true, "ntcp2.proxy"},
+		{nil, "stan = true", edgedir.Closed, true, "remove stan"},
+		{nil, "ipv4 = false", edgedir.Closed, true, "ipv4 = true"},
+		{nil, "[trust]\nenabled = 1\nrouters = x", edgedir.Closed, true, "[trust]"},
+		{nil, "[trust]\nenabled = true\nfamily = x", edgedir.Closed, true, "[trust]"},
+		{nil, "share = 100\n[trust]\nrouters = x\n[ntcp2]\nproxy =", "", false, ""},
+		{nil, "[limits]\ntransittunnels = 20", edgedir.TransitLimit, false, "transittunnels = 1000000"},
+		{nil, "share = 0", edgedir.TransitLimit, false, "share = 100"},
 	} {
 		dir := edgetest.WriteDir(t, test.change)
 		testkit.WriteFile(t, dir+"/i2pd.conf", test.config, 0o644)
@@ -48,6 +60,25 @@ func TestFindings(t *testing.T) {
 		}
 		if len(found) != 1 || found[0].Kind != test.kind || (edgedir.Refusal(found) != nil) != test.refused || !strings.Contains(found[0].Error(), test.fix) {
 			t.Errorf("findings = %v, want only %q, refused = %v, with the fix %q", found, test.kind, test.refused, test.fix)
+		}
+	}
+}
+
+func TestAdvice(t *testing.T) {
+	publishes := func(ri *i2p.RouterInfo) { ri.Addresses[0].Options["port"] = "23456" }
+	for _, test := range []struct {
+		change func(*i2p.RouterInfo)
+		config string
+		warns  bool
+	}{
+		{nil, "port = 23457", false},
+		{nil, "port = 23456", true},
+		{publishes, "", true},
+	} {
+		dir := edgetest.WriteDir(t, test.change)
+		testkit.WriteFile(t, dir+"/i2pd.conf", test.config, 0o644)
+		if advice := testkit.Must(edgedir.Read(dir)).Advice(); (advice != nil) != test.warns {
+			t.Errorf("Advice with %q = %v, want a warning = %v", test.config, advice, test.warns)
 		}
 	}
 }
@@ -67,6 +98,7 @@ func TestReadFailures(t *testing.T) {
 
 func TestTarget(t *testing.T) {
 	published := func(ri *i2p.RouterInfo) { ri.Addresses[0].Options["host"] = "30.1.0.2" }
+	private := func(ri *i2p.RouterInfo) { ri.Addresses[0].Options["host"] = "10.0.0.2" }
 	firewalled := func(ri *i2p.RouterInfo) {
 		for _, key := range []string{"host", "port", "i"} {
 			delete(ri.Addresses[0].Options, key)
@@ -85,7 +117,14 @@ func TestTarget(t *testing.T) {
 		{published, "", "30.5.0.1:77", "", "30.5.0.1:77"},
 		{firewalled, "port = 1\n[http]\nport = 2", "", "30.9.0.1", "30.9.0.1:1"},
 		{firewalled, "port = 1\n[ntcp2]\nport = 3", "", link, link + ":3"},
-		{firewalled, "", "", link, "set port = "},
+		{firewalled, "port = 1\n[ntcp2]\nport = 0", "", link, link + ":1"},
+		{firewalled, "", "", link, "set port to a random number"},
+		{private, "", "", "10.0.0.2 " + link, link + ":9"},
+		{published, "address4 = 30.9.0.1", "", "30.1.0.2 30.9.0.1", "30.9.0.1:9"},
+		{published, "address4 = 0.0.0.0", "", link, link + ":9"},
+		{published, "address4 = 10.0.0.2", "", "10.0.0.2 " + link, "address4 = 10.0.0.2"},
+		{published, "address4 = 30.9.0.1", "", link, "address4 = 30.9.0.1"},
+		{published, "ifname = missing0", "", link, "ifname = missing0"},
 	} {
 		dir := edgetest.WriteDir(t, test.change)
 		testkit.WriteFile(t, dir+"/i2pd.conf", test.config, 0o644)

@@ -34,11 +34,14 @@ const (
 	Floodfill     Kind = "floodfill"
 	Yggdrasil     Kind = "yggdrasil"
 	NoNTCP2       Kind = "no-ntcp2"
+	Closed        Kind = "closed"
 	NoAddress     Kind = "no-address"
 	NoTransit     Kind = "no-transit"
 	Unreachable   Kind = "unreachable"
 	LowBandwidth  Kind = "low-bandwidth"
 	Congested     Kind = "congested"
+	TransitLimit  Kind = "transit-limit"
+	CommonPort    Kind = "common-port"
 	Stale         Kind = "stale"
 	ReservedRange Kind = "reserved-range"
 )
@@ -49,6 +52,12 @@ const (
 	// with the capability G as a hop. An older edge would reveal the Onelease router's identity to
 	// the network.
 	minVersion = 64
+	// Below these limits the edge is warned about before it is congested. i2pd's defaults are 10,000
+	// tunnels and 100 %, and it begins to refuse tunnels at 70 % of either limit.
+	minTransitTunnels = 1000
+	minShare          = 50
+	// advisedPort is the port that the example of earlier releases gave to every edge.
+	advisedPort = 23456
 	// staleAge is twice the interval at which a running i2pd renews its RouterInfo.
 	staleAge = 80 * time.Minute
 )
@@ -75,12 +84,22 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 		"upgrade it (apt install i2pd, on Debian 13 or later), and restart it")
 	add(strings.Contains(caps, "f"), Floodfill, true,
 		"the edge is a floodfill, and would reveal the Onelease router in its answers", "set floodfill = false"+restart)
-	add(slices.ContainsFunc(e.Info.Addresses, isYggdrasil) || e.config["meshnets.yggdrasil"] == "true", Yggdrasil, true,
+	add(slices.ContainsFunc(e.Info.Addresses, isYggdrasil) || e.config.isOn("meshnets.yggdrasil"), Yggdrasil, true,
 		"the edge uses Yggdrasil, and would look for the Onelease router in the network after a crash", "set yggdrasil = false under [meshnets]"+restart)
-	if len(e.ntcp2()) == 0 || e.config["ntcp2.published"] == "false" {
+	if len(e.ntcp2()) == 0 || e.config.isOff("ntcp2.published") {
 		all = append(all, noNTCP2)
 	}
-	add(strings.Contains(caps, "G") || e.config["notransit"] == "true", NoTransit, false,
+	const orI2CP = restart + ", or use its I2CP port instead, as in --router NAME=127.0.0.1:7654"
+	add(e.config["ntcp2.proxy"] != "", Closed, true,
+		"the edge uses a proxy for NTCP2, and so does not listen", "remove ntcp2.proxy"+orI2CP)
+	add(e.config.isOn("stan"), Closed, true,
+		"the edge is set up for limited connectivity, and so does not listen", "remove stan"+orI2CP)
+	add(e.config.isOff("ipv4"), Closed, true,
+		"the edge has IPv4 switched off, which Onelease needs to connect to it", "set ipv4 = true"+orI2CP)
+	restricted := e.config["trust.routers"] != "" || e.config["trust.family"] != ""
+	add(e.config.isOn("trust.enabled") && restricted, Closed, true,
+		"the edge accepts only the routers of trust.routers and trust.family", "set enabled = false under [trust]"+orI2CP)
+	add(strings.Contains(caps, "G") || e.config.isOn("notransit"), NoTransit, false,
 		"the edge accepts no transit tunnels, or is shutting down, so it builds none of ours", "set notransit = false"+restart)
 	hasSSU2 := slices.ContainsFunc(e.Info.Addresses, func(a i2p.RouterAddress) bool { return a.Style == "SSU2" })
 	add(strings.Contains(caps, "U") && !hasSSU2, Unreachable, false,
@@ -89,12 +108,28 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy", "set bandwidth = X and share = 100"+restart)
 	add(strings.ContainsAny(caps, "DE"), Congested, false,
 		"the edge reports congestion, and refuses some of our tunnels", "set bandwidth = X, share = 100, and transittunnels = 1000000 under [limits]"+restart)
+	add(e.config.isBelow("limits.transittunnels", minTransitTunnels), TransitLimit, false,
+		fmt.Sprintf("the edge carries at most %s transit tunnels, which strangers use up", e.config["limits.transittunnels"]),
+		"set transittunnels = 1000000 under [limits]"+restart)
+	add(e.config.isBelow("share", minShare), TransitLimit, false,
+		fmt.Sprintf("the edge gives transit tunnels, and so ours, only %s %% of its bandwidth", e.config["share"]), "set share = 100"+restart)
 	add(now.Sub(e.Info.Published) > staleAge, Stale, false,
 		fmt.Sprintf("%s in %s is %v old", infoFile, e.Dir, now.Sub(e.Info.Published).Round(time.Minute)),
 		"run systemctl start i2pd, or name the directory that it really uses")
-	add(e.Network() == publicNetwork && e.config["reservedrange"] == "false", ReservedRange, false,
+	add(e.Network() == publicNetwork && e.config.isOff("reservedrange"), ReservedRange, false,
 		"strangers can make the edge connect to your local network", "set reservedrange = true"+restart)
 	return all
+}
+
+// Advice returns a warning that does not affect the edge's work, or nil. It is for the doctor.
+func (e *Edge) Advice() *Finding {
+	isAdvised := func(a i2p.RouterAddress) bool { return parsePort(a.Options["port"]) == advisedPort }
+	if e.config.ntcp2Port() != advisedPort && !slices.ContainsFunc(e.Info.Addresses, isAdvised) {
+		return nil
+	}
+	return &Finding{CommonPort, false,
+		fmt.Sprintf("the edge has port %d, which earlier releases advised, so readers of the netDB can guess that it is an edge", advisedPort),
+		choosePort + " in i2pd.conf, and restart i2pd"}
 }
 
 func isYggdrasil(a i2p.RouterAddress) bool {
