@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/tally"
 	"github.com/onelease/onelease/plugins/echo"
+	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
@@ -113,7 +114,10 @@ func startJob(t *testing.T, policy balancer.Policy) *siteFixture {
 	t.Cleanup(cancel)
 	j := &siteFixture{t: t, ctx: ctx, net: net, keys: keys, server: streamservice.NewServer()}
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
-	j.balancers, err = cluster.StartLocal(ctx, cluster.LocalConfig{Dir: t.TempDir(), Balancers: 3, Keys: keys, Policy: policy, LookEvery: balancer.LookEvery, Logger: log})
+	// With the LAN timing, a pause of 125 ms among dozens of routers would depose the leader.
+	j.balancers, err = cluster.StartLocal(ctx, cluster.LocalConfig{
+		Dir: t.TempDir(), Balancers: 3, Keys: keys, Policy: policy, Preset: raftstate.WAN(), LookEvery: balancer.LookEvery, Logger: log,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
