@@ -333,26 +333,43 @@ func (s *Store) leaderMembers() ([]Member, error) {
 }
 
 // checkQuorum returns an error unless a majority of the voters other than id respond, so that they
-// could commit without id.
+// could commit without id. It waits for new responses, because a voter may have died since its last.
 func (s *Store) checkQuorum(id string) error {
-	members, err := s.leaderMembers()
-	if err != nil {
-		return err
+	start := time.Now()
+	ticker := time.NewTicker(catchUpPollInterval)
+	defer ticker.Stop()
+	for {
+		members, err := s.leaderMembers()
+		if err != nil {
+			return err
+		}
+		voters, alive := s.countVoters(members, id, start)
+		if alive > voters/2 {
+			return nil
+		}
+		if voters == 0 || time.Since(start) >= s.contactTimeout() {
+			return fmt.Errorf("of the %d remaining voters, %d respond: %w; start another first, or add one", voters, alive, ErrQuorum)
+		}
+		select {
+		case <-ticker.C:
+		case <-s.closing:
+			return ledger.ErrClosed
+		}
 	}
-	voters, alive := 0, 0
+}
+
+// countVoters counts the voters other than except, and those of them that have responded after since.
+func (s *Store) countVoters(members []Member, except string, since time.Time) (voters, alive int) {
 	for _, m := range members {
-		if !m.Voter || m.ID == id {
+		if !m.Voter || m.ID == except {
 			continue
 		}
 		voters++
-		if m.Self || s.transport == nil || time.Since(m.LastContact) < s.contactTimeout() {
+		if m.Self || s.transport == nil || m.LastContact.After(since) {
 			alive++
 		}
 	}
-	if alive < voters/2+1 {
-		return fmt.Errorf("of the %d remaining voters, %d respond: %w; start another first, or add one", voters, alive, ErrQuorum)
-	}
-	return nil
+	return voters, alive
 }
 
 // contactTimeout is how long a member may go without responding and still count as alive: two

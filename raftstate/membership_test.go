@@ -231,6 +231,19 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 	})
 }
 
+// A voter that died a moment ago still has a recent contact.
+func TestRemoveRightAfterADeath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		c.waitReplicated()
+		c.kill(2)
+		if err := c.nodes[0].store.Remove(t.Context(), nodeID(1)); !errors.Is(err, ErrQuorum) {
+			t.Errorf("Remove of the only live follower = %v, want ErrQuorum", err)
+		}
+	})
+}
+
 func TestLeaderRemovesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
