@@ -37,7 +37,7 @@ on another router counts as broken.
   --backends 2 --kill backend The busiest backend's streams fail; new ones go to the other.
   --plugin PATH --kill plugin Visitors fetch "/" from the plugin. A kill cuts the requests in
                               progress; new ones wait for the next process.
-  --policy merged             Routers hand out only the published LeaseSet. Visitors stray to
+  --policy merged             Visitors know only the published LeaseSet, and stray to
                               routers that cannot decrypt their requests.
   --sam HOST:PORT             Runs a SAM bridge with some small sites instead, until SIGINT or
                               SIGTERM. --kill-every kills and restarts a router periodically.

@@ -108,6 +108,9 @@ type RatchetRules struct {
 	Confirm time.Duration
 	// BundlesUntilThen bundles the LeaseSet with every message until it is acknowledged.
 	BundlesUntilThen bool
+	// NeverBundles sends no LeaseSet with messages, so that peers know only the published one. No
+	// real router does that; it shows what per-router LeaseSets are for.
+	NeverBundles bool
 	// ChecksBundledKey refuses an unknown LeaseSet whose key is not the session's.
 	ChecksBundledKey bool
 	// Idle is the time without a received message, and IdleSending without a sent one, after which

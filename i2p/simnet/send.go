@@ -162,7 +162,8 @@ func (s *ratchet) bundleLocked(m *message, handshaking bool) {
 	}
 	s.messagesSent++
 	m.number = s.messagesSent
-	if s.leaseSetState == leaseSetUpdated || s.leaseSetState == leaseSetSubmitted && rules.BundlesUntilThen {
+	isDue := s.leaseSetState == leaseSetUpdated || (s.leaseSetState == leaseSetSubmitted && rules.BundlesUntilThen)
+	if isDue && !rules.NeverBundles {
 		m.leaseSet = s.owner.leaseSet
 	}
 	if handshaking {

@@ -19,7 +19,7 @@ import (
 const (
 	// Sticky gives each member a per-router LeaseSet.
 	Sticky = "sticky"
-	// Merged gives all members the published LeaseSet, as a naive merge would.
+	// Merged leaves visitors with the published LeaseSet, as a naive merge would.
 	Merged = "merged"
 )
 

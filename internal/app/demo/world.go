@@ -102,25 +102,22 @@ func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err 
 	return err
 }
 
-// publisherName is the name of the publish-only router, if there is one.
+// publisherName is the name of the publish-only router.
 const publisherName = "publisher"
 
 // routerName returns the name of the i-th member.
 func routerName(i int) string { return fmt.Sprintf("router-%d", i+1) }
 
-// routers adds the members and one publisher to the network. With the Merged policy all members
-// publish instead.
+// routers adds the members and one publisher to the network. With the Merged policy the members keep
+// their per-router LeaseSets to themselves.
 func (w *world) routers(cfg Config) []onelease.Router {
+	memberProfile := profile
+	memberProfile.Ratchet.NeverBundles = cfg.Policy == Merged
 	routers := make([]onelease.Router, 0, cfg.Routers+1)
 	for i := range cfg.Routers {
 		name := routerName(i)
-		r := w.network.NewRouter(simnet.RouterConfig{Name: name, Profile: profile})
-		routers = append(routers, onelease.Router{
-			Name: name, Dial: r.DialI2CP, Member: true, Publisher: cfg.Policy == Merged,
-		})
-	}
-	if cfg.Policy == Merged {
-		return routers
+		r := w.network.NewRouter(simnet.RouterConfig{Name: name, Profile: memberProfile})
+		routers = append(routers, onelease.Router{Name: name, Dial: r.DialI2CP, Member: true})
 	}
 	r := w.network.NewRouter(simnet.RouterConfig{Name: publisherName, Profile: profile})
 	return append(routers, onelease.Router{Name: publisherName, Dial: r.DialI2CP, Publisher: true})
