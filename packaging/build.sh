@@ -92,7 +92,7 @@ Maintainer: The Onelease authors <onelease@localhost>
 Installed-Size: $size
 Section: net
 Priority: optional
-Recommends: systemd, iproute2
+Recommends: systemd, iproute2, nftables
 Suggests: i2pd
 Homepage: https://github.com/onelease/onelease
 Description: one I2P Destination, many routers, one LeaseSet

@@ -156,6 +156,12 @@ inside() {
 	await "the status names the unit to start" says nat onelease-edge-address
 	systemctl enable --now onelease-edge-address
 	serves nat
+	for route in 'dev edge' 'via 10.0.0.2'; do
+		# shellcheck disable=SC2086 # the route is two words
+		world ip route replace 192.175.48.201 $route
+		if world timeout 2 bash -c 'exec 3<>/dev/tcp/192.175.48.201/21987'; then fail "a neighbour reaches the edge's address $route"; fi
+	done
+	if world ip neighbour show 192.175.48.201 | grep lladdr; then fail "a neighbour sees the edge's address by ARP"; fi
 	systemctl stop onelease-edge-address
 	if ip address | grep 192.175.48.201; then fail "the address outlives its unit"; fi
 	echo PASS

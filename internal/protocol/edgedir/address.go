@@ -61,7 +61,7 @@ func (e *Edge) localHost(published, local []netip.Addr) (netip.Addr, error) {
 		return netip.AddrFrom4([4]byte{127, 0, 0, 1}), nil
 	}
 	return netip.Addr{}, &Finding{NoAddress, true, "this machine has no public address, and i2pd refuses connections from loopback and private ones",
-		"run systemctl enable --now onelease-edge-address, or ip address add " + LinkAddress.String() + "/32 dev lo"}
+		"run systemctl enable --now onelease-edge-address, or ip address add " + LinkAddress.String() + "/32 dev lo scope host (which neighbours on your LAN can see)"}
 }
 
 // acceptsSource reports whether the edge accepts connections from an address.
