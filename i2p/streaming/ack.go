@@ -12,7 +12,7 @@ func (st *Stream) sendAckLocked(now time.Duration) {
 	var scratch [4 * MaxNACKs]byte
 	p := Packet{SendID: st.remoteID, ReceiveID: st.id}
 	p.AckThrough, p.NACKs = st.receiver.ackThrough(scratch[:0], MaxNACKs)
-	if st.receiver.unread > st.stack.cfg.ReceiveBuffer*3/4 {
+	if st.receiver.unread > st.stack.receiveLimit()*3/4 {
 		p.Flags, p.Delay = FlagDelay, ChokeDelay
 		st.receiver.choking = true
 	}
@@ -22,7 +22,7 @@ func (st *Stream) sendAckLocked(now time.Duration) {
 // unchokeLocked lifts the pause that we have asked the peer for.
 func (st *Stream) unchokeLocked() {
 	r := &st.receiver
-	if !r.choking || r.unread > st.stack.cfg.ReceiveBuffer/2 || st.state != open {
+	if !r.choking || r.unread > st.stack.receiveLimit()/2 || st.state != open {
 		return
 	}
 	r.choking = false
@@ -70,7 +70,7 @@ const (
 func (st *Stream) ackBulkLocked(p *Packet, now time.Duration) bool {
 	interval := st.ackIntervalLocked()
 	if r := &st.receiver; interval < minAckInterval || p.Seq <= promptAckPackets || p.Seq+1 != r.next || len(r.outOfOrder) > 0 ||
-		r.closed || r.unread > st.stack.cfg.ReceiveBuffer/2 {
+		r.closed || r.unread > st.stack.receiveLimit()/2 {
 		return false
 	}
 	switch {

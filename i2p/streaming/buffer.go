@@ -53,6 +53,8 @@ func (r *receiver) add(p *Packet, limit int, pool *segmentPool) outcome {
 		return accepted
 	case r.unread+r.outOfOrderBytes+len(p.Payload) > limit:
 		return noRoom
+	case len(r.outOfOrder) > max(limit, smallBuffer)/minPayload: // each takes a whole segment, however small it is
+		return noRoom
 	}
 	r.store(p, pool)
 	return outOfOrder

@@ -234,6 +234,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	st.validated = p.NACKCount() == replayNACKs || in.Sender.Hash == remote.Hash
 	st.lossyPath = s.lossy.has(remote.Hash, s.now())
 	s.makeRoom(remote)
+	s.displaceFor(remote.Hash)
 	st.mu.Lock()
 	defer st.unlock(nil)
 	switch admitted, isNew := s.admit(st); {
@@ -249,6 +250,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 		return
 	}
 	s.counters.accepted.Add(1)
+	st.meter.add(Usage{Opened: 1}, s.now())
 	s.records.opened(st)
 	s.cfg.Link.Heard(remote, in.Via)
 	st.startLocked(p)
@@ -266,7 +268,7 @@ func (st *Stream) startLocked(p *Packet) {
 	st.setIdleLocked(now)
 	st.setPayloadLocked(p)
 	st.bundle.recognize(p)
-	st.receiver.add(p, st.stack.cfg.ReceiveBuffer, &st.stack.segments)
+	st.receiver.add(p, st.stack.receiveLimit(), &st.stack.segments)
 	reply := st.stack.segments.get(0)
 	reply.flags = FlagSync
 	st.pushLocked(reply)
@@ -349,7 +351,7 @@ func (st *Stream) processLateReplyLocked(p *Packet, in *Inbound, now time.Durati
 // number that it expects, and i2pd 2.45.1 treats number 0 without FlagSync as an ack
 // (libi2pd/Streaming.cpp, HandleNextPacket).
 func (s *Stack) refuse(remote *Remote, p *Packet, in *Inbound) {
-	s.counters.refused.Add(1)
+	s.countRefusal(remote.Hash)
 	s.cfg.Link.Heard(remote, in.Via)
 	origin, err := s.cfg.Current()
 	if err != nil {
@@ -497,7 +499,7 @@ func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 	case !withinLimit(s.open, l.Streams):
 		s.fullUntil = now + time.Minute
 		return false, true
-	case s.closed.Load() || !withinLimit(len(s.peers[st.remote.Hash]), l.StreamsPerRemote):
+	case s.closed.Load() || !s.mayOpenLocked(st.remote.Hash):
 		return false, true
 	case !s.limiter.Allow(st.remote.Hash, now):
 		return false, true

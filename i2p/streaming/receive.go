@@ -231,7 +231,7 @@ func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 // processDataLocked handles the sequence number and the payload of a packet.
 func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 	behindGap := len(st.receiver.outOfOrder) > 0 && p.Seq == st.receiver.highestSeq+1
-	switch st.receiver.add(p, st.stack.cfg.ReceiveBuffer, &st.stack.segments) {
+	switch st.receiver.add(p, st.stack.receiveLimit(), &st.stack.segments) {
 	case accepted:
 		st.lastData = now
 		st.canRead.Broadcast()

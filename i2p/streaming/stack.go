@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
@@ -102,12 +103,15 @@ type Config struct {
 	Save func(id uint32, record []byte)
 	// Limits restrict peers.
 	Limits Limits
+	// Blocked, if set, reports whether a peer's new streams are refused. Once it does, Stack.ResetPeer
+	// leaves the peer none. It is called with locks held, so it must not block or call the Stack.
+	Blocked func(peer i2p.Hash) bool
 
 	// MaxPayload is the largest payload of a sent or received packet. The default is 1812 bytes,
 	// which fits into two tunnel messages with ECIES-X25519.
 	MaxPayload int
 	// SendBuffer and ReceiveBuffer are the sizes of each stream's buffers in bytes. The default is
-	// 1 MiB each.
+	// 1 MiB each. While the buffers of all streams hold more than 128 MiB, each takes only 32 KiB.
 	SendBuffer, ReceiveBuffer int
 	// ConnectTimeout limits a Dial whose context has no deadline. The default is 60 s.
 	ConnectTimeout time.Duration
@@ -129,7 +133,8 @@ type Limits struct {
 	// refused with a reset. The default is 128.
 	Backlog int
 	// Streams is the maximum number of concurrent streams, by default 20,000. StreamsPerRemote is
-	// the maximum per peer, by default 256.
+	// the maximum per peer, by default 256. When Streams is reached, a new stream may displace one of a
+	// peer that holds more, or that the application has served for a shorter time or never.
 	Streams, StreamsPerRemote int
 	// PerMinute, PerHour and PerDay limit the streams that one peer may open. The Total fields
 	// limit all peers together. The default is no limit.
@@ -227,6 +232,9 @@ type Stack struct {
 	faults   fault.Log
 	closed   atomic.Bool // written with mu held
 	records  records
+	history  admission.History
+	buffered atomic.Int64 // bytes in the buffers of all streams
+	budget   int64        // bufferBudget, except in tests
 
 	orphansMu sync.RWMutex
 	orphans   map[uint32]*orphanReset // streams of an earlier process, by local ID
@@ -240,6 +248,7 @@ type Stack struct {
 	listeners map[uint16]*listener
 	ended     ring[endedStream]
 	limiter   admission.Limiter
+	meters    lru.Cache[i2p.Hash, *meter]
 	fullUntil time.Duration // see Stats.Full
 
 	nextPortWarning time.Duration // see logClosedPort
@@ -253,12 +262,12 @@ type synKey struct {
 
 // counters are the source of Stats.
 type counters struct {
-	accepted, dialled, refused           atomic.Uint64
-	bytesIn, bytesOut                    atomic.Uint64
-	packetsIn, packetsOut                atomic.Uint64
-	retransmits, duplicates              atomic.Uint64
-	resets, timeouts                     atomic.Uint64
-	invalid, unsigned, unclaimed, choked atomic.Uint64
+	accepted, dialled, refused, displaced atomic.Uint64
+	bytesIn, bytesOut                     atomic.Uint64
+	packetsIn, packetsOut                 atomic.Uint64
+	retransmits, duplicates               atomic.Uint64
+	resets, timeouts                      atomic.Uint64
+	invalid, unsigned, unclaimed, choked  atomic.Uint64
 }
 
 // New returns a Stack. A Stack without streams runs no goroutines or timers. Any error wraps
@@ -272,6 +281,7 @@ func New(cfg Config) (*Stack, error) {
 		cfg:       cfg,
 		self:      NewRemote(cfg.Origin.Destination),
 		epoch:     time.Now(),
+		budget:    bufferBudget,
 		segments:  segmentPool{size: cfg.MaxPayload},
 		streams:   make(map[uint32]*Stream),
 		bySYN:     make(map[synKey]*Stream),
@@ -287,6 +297,7 @@ func New(cfg Config) (*Stack, error) {
 	s.limiter.Each = admission.Rates{l.PerMinute, l.PerHour, l.PerDay}
 	s.limiter.Total = admission.Rates{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
 	s.lossy.lastLoss.Size = maxLossyPeers
+	s.meters.Size = maxMeters
 	return s, nil
 }
 
@@ -357,7 +368,7 @@ func (s *Stack) Stats() Stats {
 	return Stats{
 		Open: open, Full: full,
 		Accepted: c.accepted.Load(), Dialled: c.dialled.Load(),
-		Refused: c.refused.Load(),
+		Refused: c.refused.Load(), Displaced: c.displaced.Load(),
 		BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
 		PacketsIn: c.packetsIn.Load(), PacketsOut: c.packetsOut.Load(),
 		Retransmits: c.retransmits.Load(), Duplicates: c.duplicates.Load(),
@@ -380,8 +391,10 @@ type Stats struct {
 	Choked                       uint64 // packets dropped because the application did not read
 	// Faults counts recovered panics, which are bugs. Each one ended a stream or dropped a packet.
 	Faults uint64
-	// Full means that Limits.Streams has refused a stream within the last minute.
+	// Full means that Limits.Streams has refused or displaced a stream within the last minute.
 	Full bool
+	// Displaced counts the streams that were reset to make room for another peer's.
+	Displaced uint64
 }
 
 // send passes a packet to the Link of a path.
@@ -441,6 +454,7 @@ func (s *Stack) addLocked(st *Stream) bool {
 		st.id = s.cfg.NewID()
 	}
 	s.streams[st.id] = st
+	st.meter = s.meterLocked(st.remote.Hash)
 	byID := s.peers[st.remote.Hash]
 	if byID == nil {
 		byID = make(map[uint32]*Stream)
@@ -506,6 +520,7 @@ func (s *Stack) closeLocked(st *Stream) {
 		return
 	}
 	s.open--
+	s.meters.Put(st.remote.Hash, st.meter)
 	s.records.ended(st.id)
 	delete(byID, st.id)
 	if len(byID) == 0 {

@@ -37,6 +37,8 @@ type Stream struct {
 	id                    uint32        // local ID
 	syn                   synKey        // set for incoming streams
 	dialled               chan struct{} // closed when the stream leaves the dialling state
+	openedAt              time.Duration
+	meter                 *meter // set when the Stack adds the stream
 
 	mu                          sync.Mutex
 	canRead, canWrite           sync.Cond
@@ -52,6 +54,8 @@ type Stream struct {
 	pathCongested               bool // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
 	sawLoss                     bool
 	appClosed                   bool // Close was called
+	served                      bool // the application has written data
+	charged                     int  // bytes counted in Stack.buffered
 	readDeadline, writeDeadline deadline
 
 	// Sending:
@@ -131,6 +135,7 @@ func (s *Stack) newStream(o *datagram.Origin, remote *Remote, localPort, remoteP
 		timing:       timing{rto: initialRTO, reorder: 1},
 		burst:        initialWindow,
 		lastReceived: now,
+		openedAt:     now,
 	}
 	st.canRead.L, st.canWrite.L = &st.mu, &st.mu
 	st.readDeadline.cond, st.writeDeadline.cond = &st.canRead, &st.canWrite
@@ -182,6 +187,7 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 		case st.receiver.unread > 0:
 			n := st.receiver.read(b, &st.stack.segments)
 			st.stack.counters.bytesIn.Add(uint64(n))
+			st.meter.add(Usage{BytesIn: uint64(n)}, st.stack.now())
 			st.unchokeLocked()
 			return n, nil
 		case st.receiver.closed:
@@ -218,12 +224,14 @@ func (st *Stream) Write(b []byte) (written int, err error) {
 		case written == len(b):
 			return written, nil
 		}
-		if room := st.stack.cfg.SendBuffer - st.buffered; room > 0 {
+		if room := st.stack.bufferLimit(st.stack.cfg.SendBuffer) - st.buffered; room > 0 {
 			rest := b[written:]
 			n := st.enqueueLocked(rest[:min(len(rest), room)])
 			written += n
-			st.stack.counters.bytesOut.Add(uint64(n))
-			st.outputLocked(st.stack.now())
+			now := st.stack.now()
+			st.noteWrittenLocked(n, now)
+			st.chargeLocked()
+			st.outputLocked(now)
 			continue
 		}
 		st.canWrite.Wait()
@@ -302,6 +310,13 @@ func (st *Stream) Close() (err error) {
 	st.closeWriteLocked()
 	st.checkEndLocked(st.stack.now())
 	return nil
+}
+
+// IsClosed reports whether Close has been called, or the stream has ended.
+func (st *Stream) IsClosed() bool {
+	st.mu.Lock()
+	defer st.unlock(nil)
+	return st.appClosed || st.state == ended
 }
 
 // CloseWrite ends the sending direction: the peer reads io.EOF after the written data. i2pd does
@@ -494,6 +509,7 @@ var errFault error = &streamError{text: "stream ended by a bug in Onelease; see 
 // then panics, unlock ends the stream, and sets *err unless err is nil.
 func (st *Stream) unlock(err *error) {
 	defer st.mu.Unlock()
+	defer st.chargeLocked()
 	v := recover()
 	if v == nil {
 		return

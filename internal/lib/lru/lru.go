@@ -10,6 +10,7 @@ package lru
 
 import (
 	"cmp"
+	"iter"
 	"time"
 )
 
@@ -76,3 +77,19 @@ func (c *Cache[K, V]) beginGeneration() {
 
 // Len returns the number of entries. An entry that is in both generations counts twice.
 func (c *Cache[K, V]) Len() int { return len(c.young) + len(c.old) }
+
+// All yields each entry once, in no order, without marking it as used.
+func (c *Cache[K, V]) All() iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) {
+		for key, value := range c.young {
+			if !yield(key, value) {
+				return
+			}
+		}
+		for key, value := range c.old {
+			if _, young := c.young[key]; !young && !yield(key, value) {
+				return
+			}
+		}
+	}
+}

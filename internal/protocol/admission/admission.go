@@ -1,5 +1,6 @@
-// Package admission decides which visitors may open a stream: by access list, and by the rate
-// at which they open streams. SAM sessions and the proxy service share it.
+// Package admission decides which visitors are served: by access list, by the rate at which they
+// open streams and, when a resource is full, by their standing. Streams, SAM sessions, plugins and the
+// proxy service share it.
 package admission
 
 import (
@@ -19,7 +20,7 @@ type List map[i2p.Hash]bool
 func ParseList(names []string) (List, error) {
 	list := make(List, len(names))
 	for _, name := range names {
-		hash, err := parseHash(strings.TrimSpace(name))
+		hash, err := ParseVisitor(strings.TrimSpace(name))
 		if err != nil {
 			return nil, err
 		}
@@ -28,7 +29,8 @@ func ParseList(names []string) (List, error) {
 	return list, nil
 }
 
-func parseHash(name string) (i2p.Hash, error) {
+// ParseVisitor parses one entry of a List.
+func ParseVisitor(name string) (i2p.Hash, error) {
 	if hash, err := i2p.ParseBase32(name); err == nil || strings.HasSuffix(name, ".i2p") {
 		return hash, err
 	}

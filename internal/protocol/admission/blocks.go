@@ -1,0 +1,26 @@
+package admission
+
+import (
+	"maps"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// Blocks holds the visitors that an operator has blocked, each with the end of its block. The zero
+// time means for good. A Blocks value is shared, and never modified.
+type Blocks map[i2p.Hash]time.Time
+
+// Has reports whether a visitor is blocked now.
+func (b Blocks) Has(visitor i2p.Hash) bool {
+	until, listed := b[visitor]
+	return listed && (until.IsZero() || time.Now().Before(until))
+}
+
+// Current returns a copy of b without the blocks that have expired.
+func (b Blocks) Current() Blocks {
+	current := Blocks{}
+	maps.Copy(current, b)
+	maps.DeleteFunc(current, func(visitor i2p.Hash, _ time.Time) bool { return !b.Has(visitor) })
+	return current
+}
