@@ -93,6 +93,11 @@ func (n *Node) ReportHealth(err error) { n.Host().ReportHealth(err) }
 // HasFailover implements the method that backend.HasFailover calls.
 func (n *Node) HasFailover() bool { return n.Host().HasFailover() }
 
+// CountRequest implements the method that backend.CountRequest calls.
+func (n *Node) CountRequest(status int, latency time.Duration) {
+	n.Host().CountRequest(status, latency)
+}
+
 // Logger returns Config.Logger, or its default.
 func (n *Node) Logger() *slog.Logger { return n.site.Logger() }
 

@@ -99,7 +99,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	// Streams holds the limits and timeouts of streams, each with a default. Leave its Origin,
-	// Current, Link, NewID, Save and Logger unset: the Host sets them.
+	// Current, Link, NewID, Save, Blocked and Logger unset: the Host sets them.
 	Streams streaming.Config
 
 	// MaxRemotes limits the number of visitors that the Host tracks, at about 1.5 KiB each. The
@@ -161,6 +161,8 @@ func (c Config) check() error {
 		return errors.New("a limit is negative: leave it 0 for its default")
 	case c.Streams.Link != nil || c.Streams.Origin.Signer != nil || c.Streams.Current != nil || c.Streams.Logger != nil || c.Streams.NewID != nil || c.Streams.Save != nil:
 		return errors.New("field Streams has an Origin, a Current, a Link, a NewID, a Save or a Logger: leave these unset")
+	case c.Streams.Blocked != nil:
+		return errors.New("field Streams has a Blocked: call Host.SetBlocked instead")
 	case c.Credentials != nil && (c.Signer != nil || c.Offline != nil):
 		return errors.New("field Credentials is set with Signer or Offline: choose one way to sign")
 	case c.Offline != nil && c.Signer == nil:

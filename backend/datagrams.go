@@ -197,6 +197,9 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 		h.log.Debug("packet dropped", "frontend", nameOfVia(via), "err", err)
 		return
 	}
+	if from != nil && h.isBlocked(from.Hash) {
+		return
+	}
 	t.deliver(Message{
 		Kind: kind, Protocol: p.Protocol, FromPort: p.FromPort, ToPort: p.ToPort, Peer: from, Data: payload,
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
@@ -32,6 +33,8 @@ type Host struct {
 
 	unclaimed, invalid, overflow atomic.Uint64
 	faults                       fault.Log
+	blocked                      atomic.Pointer[admission.Blocks]
+	requests                     requestMeter
 
 	mu        sync.Mutex
 	running   bool
@@ -211,6 +214,7 @@ func (h *Host) Stats() Stats {
 		Invalid:   h.invalid.Load(),
 		Overflow:  h.overflow.Load(),
 		Faults:    h.faults.Count(),
+		Requests:  h.requests.stats(),
 	}
 	if self := h.self.Load(); self != nil {
 		s.SignsUntil, s.Unsigned = self.delegationExpiry(), self.unsigned.Load()
@@ -273,6 +277,8 @@ type Stats struct {
 	Lost, Moved, Stalled uint64
 	// Streams holds the stream statistics; zero if the Host cannot sign.
 	Streams streaming.Stats
+	// Requests describes the HTTP requests of the Host's services.
+	Requests RequestStats
 	// Stalls describes how long streams stalled when their visitor's frontend was lost.
 	Stalls StallStats
 	// SignsUntil is the expiry time of the newest signing key's delegation. It is zero if there is

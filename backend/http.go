@@ -34,16 +34,17 @@ const (
 // matches every port that has no listener.
 //
 // A request's RemoteAddr is the remote's "b32:port", and RemoteOf returns its full address.
-// Connections are kept alive, and closed if a header or body stalls. Responses have no timeout,
-// since they may be downloads; h can set one. A response is sent immediately, even if h has not
-// read the body.
+// Connections are kept alive, and closed if a header stalls, or if a body falls three minutes behind
+// a rate of 500 bytes a second. Responses have no timeout, since they may be downloads; h can set
+// one. A response is sent immediately, even if h has not read the body. Each is passed to
+// CountRequest.
 //
 // Responses have no Date header unless h sets one, because a clock's offset reveals which services
 // share a host.
 //
-// When ctx is canceled, the service stops accepting connections and closes idle ones. Requests in
-// flight get TimeToEnd, usually 30 s. The contexts of hijacked connections are then canceled, and h
-// must close them.
+// When ctx is canceled, the service stops accepting connections and closes idle ones; a handler
+// learns of that from Draining. Requests in flight and hijacked connections get TimeToEnd, usually
+// 30 s. They are then cut off, and their contexts canceled.
 func HTTP(port uint16, h http.Handler) Service { return &httpService{port, h} }
 
 type httpService struct {
@@ -55,6 +56,8 @@ type httpService struct {
 type httpServer struct {
 	http.Server
 	firstRequests firstRequests
+	work          *httpWork
+	node          Node
 }
 
 // Serve implements Service.
@@ -65,7 +68,7 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	}
 	requestCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	server := s.server(requestCtx, node.Logger())
+	server := s.server(context.WithValue(requestCtx, drainingKey{}, ctx.Done()), node)
 	serveErr := make(chan error, 1)
 	go func() { serveErr <- server.Serve(httpListener{ln}) }()
 	select {
@@ -74,24 +77,30 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 		return fmt.Errorf("HTTP on port %d: %w", s.port, err)
 	case <-ctx.Done():
 	}
-	ln.Close()
-	<-serveErr // now server tracks all accepted connections
-	server.firstRequests.wait()
 	limit := TimeToEnd(ctx)
 	shutdownCtx, stop := context.WithTimeout(requestCtx, limit)
 	defer stop()
-	if err := server.Shutdown(shutdownCtx); err != nil {
+	ln.Close()
+	<-serveErr // now server tracks all accepted connections
+	server.firstRequests.wait()
+	err = server.Shutdown(shutdownCtx)
+	if err == nil {
+		err = server.work.wait(shutdownCtx)
+	}
+	if err != nil {
 		cancel()
 		server.Close()
+		server.work.cutOff()
 		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, err)
 	}
 	return nil
 }
 
-func (s *httpService) server(requestCtx context.Context, log *slog.Logger) *httpServer {
-	server := new(httpServer)
+func (s *httpService) server(requestCtx context.Context, node Node) *httpServer {
+	server := &httpServer{work: newHTTPWork(), node: node}
+	log := node.Logger()
 	server.Server = http.Server{
-		Handler:           guard{s.handler, log, &server.firstRequests},
+		Handler:           guard{s.handler, log, server},
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       keepAlive,
 		MaxHeaderBytes:    maxHeader,
@@ -101,6 +110,9 @@ func (s *httpService) server(requestCtx context.Context, log *slog.Logger) *http
 			server.firstRequests.onConnState(conn, state)
 			if state == http.StateIdle {
 				conn.(*httpConn).handled.Store(false)
+			}
+			if state == http.StateHijacked {
+				server.work.addHijacked(conn.(*httpConn).Conn)
 			}
 		},
 		// The general handler would add a Date.
@@ -113,17 +125,20 @@ func (s *httpService) server(requestCtx context.Context, log *slog.Logger) *http
 
 // A guard is the outermost handler: it prepares requests, and logs panics.
 type guard struct {
-	handler       http.Handler
-	log           *slog.Logger
-	firstRequests *firstRequests
+	handler http.Handler
+	log     *slog.Logger
+	server  *httpServer
 }
 
 // ServeHTTP implements http.Handler.
 func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	defer g.logPanic()
-	g.firstRequests.markArrived(r.Context())
+	g.server.work.beginHandler()
+	defer g.server.work.endHandler()
+	counter := &requestCounter{node: g.server.node, began: time.Now()}
+	defer g.logPanic(counter)
+	g.server.firstRequests.markArrived(r.Context())
 	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
-	dateless := datelessWriter{w}
+	dateless := datelessWriter{w, counter}
 	defer dateless.omitDate() // if the handler wrote nothing
 	w = dateless
 	if r.Body != http.NoBody {
@@ -131,23 +146,38 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer early.prepareHeader(http.StatusOK) // if the handler wrote nothing
 		w = early
 	}
-	if r.Method == http.MethodOptions && r.RequestURI == "*" {
-		return // an empty 200 response, as from net/http's general handler
+	if r.Method != http.MethodOptions || r.RequestURI != "*" { // that gets an empty response, as from net/http's general handler
+		g.handler.ServeHTTP(w, r)
 	}
-	g.handler.ServeHTTP(w, r)
+	counter.count(http.StatusOK) // if the handler wrote nothing
 }
 
 // logPanic logs a handler's panic without the visitor's address, which net/http would add.
-func (g guard) logPanic() {
+func (g guard) logPanic(counter *requestCounter) {
 	switch v := recover(); v {
 	case nil:
 		return
 	case http.ErrAbortHandler:
 	default:
+		counter.count(http.StatusInternalServerError)
 		g.log.Error("HTTP handler panicked, the connection is closed; this is a bug in the handler",
 			"panic", v, "stack", string(debug.Stack()))
 	}
 	panic(http.ErrAbortHandler)
+}
+
+// A requestCounter passes a request's final status to CountRequest.
+type requestCounter struct {
+	node    Node
+	began   time.Time
+	counted atomic.Bool
+}
+
+func (c *requestCounter) count(status int) {
+	final := status >= http.StatusOK || status == http.StatusSwitchingProtocols
+	if final && !c.counted.Swap(true) {
+		CountRequest(c.node, status, time.Since(c.began))
+	}
 }
 
 type remoteKey struct{}
@@ -175,6 +205,9 @@ var (
 const (
 	// bodyStallTimeout is how long a request's body may stall: long enough for a router failover.
 	bodyStallTimeout = 3 * time.Minute
+	// minBodyRate is the lowest rate of a body, in bytes per second, as in Apache's mod_reqtimeout. A
+	// stream reaches it with one packet in three seconds.
+	minBodyRate = 500
 	// smallBody is the size up to which an unread body is drained, so that the connection can be
 	// reused. Such a body arrives with the header.
 	smallBody = 4 << 10
@@ -182,13 +215,14 @@ const (
 	refusedBodyTimeout = 5 * time.Second
 )
 
-// A stallBody is a request body with a timeout for each read, but no timeout for the body as a
-// whole.
+// A stallBody is a request body that fails once it is bodyStallTimeout behind minBodyRate. Only the
+// time in Read counts, so a slow handler does not fail it.
 type stallBody struct {
 	io.ReadCloser
 	control     *http.ResponseController
 	readStarted atomic.Bool
 	readDone    atomic.Bool
+	behind      time.Duration
 }
 
 func (b *stallBody) setReadTimeout(timeout time.Duration) {
@@ -198,9 +232,11 @@ func (b *stallBody) setReadTimeout(timeout time.Duration) {
 func (b *stallBody) Read(p []byte) (int, error) {
 	b.readStarted.Store(true)
 	if !b.readDone.Load() { // after the body has ended, net/http reads only to detect a closed connection
-		b.setReadTimeout(bodyStallTimeout)
+		b.setReadTimeout(bodyStallTimeout - b.behind)
 	}
+	began := time.Now()
 	n, err := b.ReadCloser.Read(p)
+	b.behind = max(0, b.behind+time.Since(began)-time.Duration(n)*time.Second/minBodyRate)
 	if err != nil {
 		b.readDone.Store(true)
 	}

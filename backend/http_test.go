@@ -210,8 +210,8 @@ func TestHTTPEndsSlowRequests(t *testing.T) {
 	}
 }
 
-// TestHTTPTakesLongBodies checks that a slow body without long pauses is read completely, and that
-// the connection still works afterwards.
+// TestHTTPTakesLongBodies checks that a body with the longest pauses is read completely if it keeps the
+// minimum rate, and that the connection still works afterwards.
 func TestHTTPTakesLongBodies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newStreamRig(t, 1, nil)
@@ -220,20 +220,20 @@ func TestHTTPTakesLongBodies(t *testing.T) {
 			body, err := io.ReadAll(req.Body)
 			req.Body.Read(make([]byte, 1)) // some handlers read again after EOF
 			time.Sleep(2 * bodyStallTimeout)
-			fmt.Fprint(w, string(body), err, req.Context().Err())
+			fmt.Fprint(w, len(body), err, req.Context().Err())
 		})))
 		conn := r.dial(r.net.NewRemote(0, false), 80)
-		io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
-		for _, b := range "hello" {
+		io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 500000\r\n\r\n")
+		for range 5 {
 			time.Sleep(bodyStallTimeout - time.Second)
-			io.WriteString(conn, string(b))
+			conn.Write(make([]byte, 100_000))
 		}
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if body, _ := io.ReadAll(resp.Body); string(body) != "hello<nil> <nil>" {
-			t.Errorf("response = %q, want the body and no errors", body)
+		if body, _ := io.ReadAll(resp.Body); string(body) != "500000 <nil> <nil>" {
+			t.Errorf("response = %q, want the body's size and no errors", body)
 		}
 		conn.Close()
 		if err := stop(); err != nil {

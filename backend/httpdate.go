@@ -15,8 +15,17 @@ import (
 
 // A datelessWriter sends a Date header only if the handler has set it. That holds even if the
 // handler has cleared the header map, as httputil.ReverseProxy does. A datelessWriter implements
-// the same optional methods as net/http's ResponseWriter.
-type datelessWriter struct{ http.ResponseWriter }
+// the same optional methods as net/http's ResponseWriter, and counts the response.
+type datelessWriter struct {
+	http.ResponseWriter
+	counter *requestCounter
+}
+
+// beginResponse is called before anything is written.
+func (w datelessWriter) beginResponse(status int) {
+	w.omitDate()
+	w.counter.count(status)
+}
 
 func (w datelessWriter) omitDate() {
 	if _, ok := w.Header()["Date"]; !ok {
@@ -26,25 +35,25 @@ func (w datelessWriter) omitDate() {
 
 // WriteHeader implements http.ResponseWriter.
 func (w datelessWriter) WriteHeader(status int) {
-	w.omitDate()
+	w.beginResponse(status)
 	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
 func (w datelessWriter) Write(b []byte) (int, error) {
-	w.omitDate()
+	w.beginResponse(http.StatusOK)
 	return w.ResponseWriter.Write(b)
 }
 
 // WriteString implements io.StringWriter.
 func (w datelessWriter) WriteString(s string) (int, error) {
-	w.omitDate()
+	w.beginResponse(http.StatusOK)
 	return io.WriteString(w.ResponseWriter, s)
 }
 
 // ReadFrom implements io.ReaderFrom.
 func (w datelessWriter) ReadFrom(r io.Reader) (int64, error) {
-	w.omitDate()
+	w.beginResponse(http.StatusOK)
 	return io.Copy(w.ResponseWriter, r)
 }
 
@@ -53,7 +62,7 @@ func (w datelessWriter) Flush() { _ = w.FlushError() }
 
 // FlushError is for http.ResponseController.
 func (w datelessWriter) FlushError() error {
-	w.omitDate()
+	w.beginResponse(http.StatusOK)
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 
@@ -62,6 +71,7 @@ func (w datelessWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, buffer, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if wrapped, ok := conn.(*httpConn); ok {
 		conn = wrapped.Conn
+		w.counter.count(http.StatusSwitchingProtocols)
 	}
 	return conn, buffer, err
 }

@@ -45,8 +45,10 @@ import (
 // The Node works like a Host, with two differences. Connections are not of type *streaming.Stream,
 // but have the same methods of net.Conn, and CloseWrite and Reset. WriteTo returns no error if the
 // Host fails to send a datagram; that is counted, and logged at debug level. When the drain limit
-// has passed, or Onelease has exited, open connections are reset and the program exits, whether
-// service.Serve has returned or not.
+// has passed, open connections are reset. The service then has 10 s to save its state, after which
+// the program exits, whether service.Serve has returned or not. If Onelease has exited, it has 5 s.
+//
+// If service is an Updater, a reload first offers it the new settings.
 //
 // Lines that service writes to os.Stdout and os.Stderr are logged too. After a panic, Onelease logs
 // the stack and restarts the plugin.
@@ -287,14 +289,15 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 	if start.GetDebug() {
 		p.level.Set(slog.LevelDebug)
 	}
+	update := p.updateFunc()
 	if err := p.configure(start.GetSettings()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	r := &pluginRun{stream: stream, expired: make(chan struct{})}
+	r := &pluginRun{stream: stream, update: update, expired: make(chan struct{})}
 	if r.node, err = newPluginNode(start, p.log, r.send); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	if err := r.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Ready{Ready: &pluginpb.Ready{}}}); err != nil {
+	if err := r.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Ready{Ready: &pluginpb.Ready{TakesUpdates: update != nil}}}); err != nil {
 		return err
 	}
 	return r.serve(p.service)
@@ -304,7 +307,8 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 type pluginRun struct {
 	node   *pluginNode
 	stream pluginpb.Plugin_RunServer
-	cancel context.CancelCauseFunc // cancels the service's context
+	cancel context.CancelCauseFunc    // cancels the service's context
+	update func(settings string) bool // nil unless the service is an Updater
 
 	sendMu       sync.Mutex
 	deadlineOnce sync.Once
@@ -362,7 +366,12 @@ func (r *pluginRun) receive() {
 		}
 		if d := m.GetDrain(); d != nil {
 			limit := time.Duration(d.GetLimitMs()) * time.Millisecond
-			r.stopService(&Ending{limit}, limit)
+			r.stopService(&Ending{limit}, limit+time.Duration(d.GetGraceMs())*time.Millisecond)
+			time.AfterFunc(limit, r.node.streams.reset)
+			continue
+		}
+		if u := m.GetUpdate(); u != nil {
+			r.handleUpdate(u)
 			continue
 		}
 		r.node.handle(m)

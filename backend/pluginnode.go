@@ -42,6 +42,7 @@ type pluginNode struct {
 	lookups      map[uint64]chan *pluginpb.LookedUp
 	listeners    map[uint64]*pluginListener
 	packets      map[uint64]*pluginPackets
+	requests     []*pluginpb.Request // not reported yet
 }
 
 func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.FromPlugin) error) (*pluginNode, error) {
@@ -205,6 +206,7 @@ func isHostError(err error) bool {
 
 // close closes all ports, and unblocks all calls that wait for the host. Streams stay open.
 func (n *pluginNode) close() {
+	n.sendRequests()
 	n.cancel(net.ErrClosed)
 	n.mu.Lock()
 	listeners, packets := slices.Collect(maps.Values(n.listeners)), slices.Collect(maps.Values(n.packets))

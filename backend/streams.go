@@ -27,6 +27,7 @@ func (h *Host) newStack(s *self) error {
 	cfg := h.cfg.Streams
 	cfg.Origin, cfg.Current = datagram.Origin{Destination: s.Destination}, s.origin
 	cfg.Link, cfg.NewID, cfg.Logger = streamLink{Host: h}, h.newID, h.log
+	cfg.Blocked = h.isBlocked
 	if h.cfg.Owner != nil {
 		cfg.Link, cfg.Save = ownerLink{pathLink{streamLink{Host: h}}}, h.cfg.Owner.SaveStream
 	} else if h.cfg.Endpoint != nil {

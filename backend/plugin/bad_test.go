@@ -107,7 +107,7 @@ func TestWhatLeavesTheGroupIsNamed(t *testing.T) {
 }
 
 func TestAPluginThatIgnoresDrainIsKilled(t *testing.T) {
-	r := start(t, Config{Path: program(t, "stubborn"), DrainLimit: 300 * time.Millisecond})
+	r := start(t, Config{Path: program(t, "stubborn"), DrainLimit: 100 * time.Millisecond}, func(s *Supervisor) { s.timing.saveGrace = 200 * time.Millisecond })
 	r.untilRunning()
 	began := time.Now()
 	r.stop()

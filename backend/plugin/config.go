@@ -48,6 +48,7 @@ type Config struct {
 	// default is 5 s.
 	Probation time.Duration
 	// DrainLimit is how long a stopping plugin may take to finish its streams. The default is 30 s.
+	// The plugin then has 10 s more to exit.
 	DrainLimit time.Duration
 	// MustStart makes Serve fail if the first start fails. Otherwise that is logged and retried,
 	// like later failures.

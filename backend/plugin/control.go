@@ -46,6 +46,12 @@ func (i *instance) receive() error {
 			i.lookUp(m.Lookup)
 		case *pluginpb.FromPlugin_Health:
 			i.reportedHealth.Store(m.Health)
+		case *pluginpb.FromPlugin_Updated:
+			i.noteUpdated(m.Updated)
+		case *pluginpb.FromPlugin_Requests:
+			for _, r := range m.Requests.GetRequests() {
+				backend.CountRequest(i.s.node, int(r.GetStatus()), time.Duration(r.GetLatencyUs())*time.Microsecond)
+			}
 		default: // from a later version of the protocol
 			i.log.Debug("ignoring unknown message from plugin", "message", fmt.Sprintf("%T", m))
 		}
@@ -106,15 +112,19 @@ func (i *instance) lookUp(m *pluginpb.Lookup) {
 	}()
 }
 
-// drain asks the plugin to stop, and kills it if it is still running after limit.
+// drain asks the plugin to stop, and resets the streams that remain after limit. Only after that can
+// the plugin save its state, so it is killed a grace period later.
 func (i *instance) drain(limit time.Duration) {
 	i.setState(Draining)
 	i.s.ports.reassign()
-	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Drain{Drain: &pluginpb.Drain{LimitMs: limit.Milliseconds()}}})
-	timer := time.AfterFunc(limit, func() { i.kill(errDrainTimeout) })
+	grace := i.s.timing.saveGrace
+	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Drain{Drain: &pluginpb.Drain{LimitMs: limit.Milliseconds(), GraceMs: grace.Milliseconds()}}})
+	cutOff := time.AfterFunc(limit, i.data.abortPipes)
+	kill := time.AfterFunc(limit+grace, func() { i.kill(errDrainTimeout) })
 	go func() {
 		<-i.done
-		timer.Stop()
+		cutOff.Stop()
+		kill.Stop()
 	}()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
 	"sync"
@@ -11,21 +12,26 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // A dataSocket accepts an instance's connections, one for each stream or datagram port.
 type dataSocket struct {
-	i     *instance
-	path  string
-	ln    net.Listener
-	slots chan struct{} // semaphore that limits the number of connections
-
-	loggedAt time.Time // when the limit was last logged; owned by accept
+	i    *instance
+	path string
+	ln   net.Listener
+	// streams shares the limit among the visitors. The semaphore slots limits the connections, and has
+	// room for some that have yet to name their stream, or to displace another.
+	limit   int
+	streams *admission.Pool
+	slots   chan struct{}
 
 	mu       sync.Mutex
 	closed   bool
+	loggedAt time.Time // when the limit was last logged
 	conns    map[net.Conn]struct{}
+	pipes    map[*pipe]struct{}
 	handlers sync.WaitGroup
 }
 
@@ -40,7 +46,8 @@ func (i *instance) listenData() (*dataSocket, error) {
 		streams = defaultStreams
 	}
 	return &dataSocket{
-		i: i, path: path, ln: accept.WithRetry(ln, i.log), slots: make(chan struct{}, streams), conns: make(map[net.Conn]struct{}),
+		i: i, path: path, ln: accept.WithRetry(ln, i.log), conns: make(map[net.Conn]struct{}), pipes: make(map[*pipe]struct{}),
+		limit: streams, streams: admission.NewPool(streams, &i.s.history), slots: make(chan struct{}, streams+streams/8),
 	}, nil
 }
 
@@ -71,9 +78,11 @@ func (d *dataSocket) accept() {
 
 // logOverLimit logs that there are too many connections, at a limited rate.
 func (d *dataSocket) logOverLimit() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if now := time.Now(); now.Sub(d.loggedAt) > 10*time.Second {
 		d.loggedAt = now
-		d.i.log.Warn("plugin stream limit reached; refusing further streams", "limit", cap(d.slots))
+		d.i.log.Warn("plugin stream limit reached; refusing further streams", "limit", d.limit)
 	}
 }
 
@@ -153,5 +162,27 @@ func (d *dataSocket) closeConns() {
 	defer d.mu.Unlock()
 	for conn := range d.conns {
 		conn.Close()
+	}
+}
+
+// trackPipe includes p in abortPipes, until untrack is called.
+func (d *dataSocket) trackPipe(p *pipe) (untrack func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.pipes[p] = struct{}{}
+	return func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		delete(d.pipes, p)
+	}
+}
+
+// abortPipes resets all streams of the instance.
+func (d *dataSocket) abortPipes() {
+	d.mu.Lock()
+	pipes := maps.Clone(d.pipes)
+	d.mu.Unlock()
+	for p := range pipes {
+		p.abort()
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -30,6 +31,9 @@ func TestMain(m *testing.M) {
 	f := &fake{version: strings.TrimSuffix(version, ".plugin")}
 	if kind == "served" {
 		backend.Serve(backend.ServiceFunc(served), backend.ServeVersion(f.version))
+	}
+	if kind == "store" {
+		backend.Serve(&store{word: new(atomic.Pointer[string])})
 	}
 	if kind == "sick" {
 		backend.Serve(backend.ServiceFunc(sick))

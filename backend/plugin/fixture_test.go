@@ -49,6 +49,7 @@ func fast(s *Supervisor) {
 	s.timing.accept = 2 * time.Second
 	s.timing.preface = 200 * time.Millisecond
 	s.timing.portGrace = 500 * time.Millisecond
+	s.timing.saveGrace = time.Second
 	s.timing.backoff.first = 50 * time.Millisecond
 	s.timing.backoff.limit = 200 * time.Millisecond
 }

@@ -35,6 +35,8 @@ type instance struct {
 	out            *outbox
 	lookups        chan struct{} // semaphore for concurrent lookups
 	data           *dataSocket
+	takesUpdates   bool
+	updated        chan *pluginpb.Updated // holds the latest reply
 	traffic        traffic
 	unhealthy      atomic.Int32
 	checkSentAt    atomic.Pointer[time.Time] // when the oldest unanswered health check was sent
@@ -65,7 +67,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 	i := &instance{
 		s: s, spec: spec.use(), dir: dir, startTime: time.Now(), state: Starting,
 		log: s.log, logs: &logs{log: s.log, limit: &s.logLimit},
-		out: newOutbox(), lookups: make(chan struct{}, maxLookups),
+		out: newOutbox(), lookups: make(chan struct{}, maxLookups), updated: make(chan *pluginpb.Updated, 1),
 		opened: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cleanedUp: make(chan struct{}),
 	}
 	rand.Read(i.token[:])

@@ -189,6 +189,7 @@ func (i *instance) startService() (err error) {
 	case first.GetReady() == nil:
 		return fmt.Errorf("first message is not Ready: %w", errViolation)
 	}
+	i.takesUpdates = first.GetReady().GetTakesUpdates()
 	return nil
 }
 

@@ -41,8 +41,23 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 	i.join(conn, stream)
 }
 
+var errStreamLimit = errors.New("the plugin has reached its limit of streams")
+
 // join copies data in both directions until both ends have closed the stream.
 func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
+	p := &pipe{i: i, conn: conn, stream: stream}
+	if remote := addrOf(stream.RemoteAddr()); remote != nil {
+		p.peer = remote.Hash
+	}
+	hold := i.data.streams.Hold(p.peer, p.abort)
+	defer hold.Release()
+	if !hold.Grow(1) {
+		i.data.logOverLimit()
+		conn.Refuse(errStreamLimit)
+		reset(stream)
+		return
+	}
+	defer i.data.trackPipe(p)()
 	t := &i.traffic
 	t.streams.Add(1)
 	t.streamsOpen.Add(1)
@@ -53,7 +68,6 @@ func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
 		reset(stream)
 		return
 	}
-	p := pipe{i: i, conn: conn, stream: stream}
 	var out sync.WaitGroup
 	out.Go(func() { p.toPlugin(&t.bytesIn) })
 	p.fromPlugin(&t.bytesOut)
@@ -74,8 +88,25 @@ type pipe struct {
 	i        *instance
 	conn     *pluginwire.Conn
 	stream   net.Conn
+	peer     i2p.Hash
+	served   bool // the plugin has written data; owned by fromPlugin
 	broken   atomic.Bool
 	finished atomic.Bool // the plugin has closed its end, and wants no more data
+}
+
+// abort resets both ends.
+func (p *pipe) abort() {
+	reset(p.stream)
+	p.conn.Reset()
+}
+
+// Write writes the plugin's data to the stream. From then on the peer is a known visitor.
+func (p *pipe) Write(b []byte) (int, error) {
+	if !p.served {
+		p.served = true
+		p.i.s.history.Served(p.peer)
+	}
+	return p.stream.Write(b)
 }
 
 func (p *pipe) toPlugin(count *atomic.Uint64) {
@@ -93,7 +124,7 @@ func (p *pipe) toPlugin(count *atomic.Uint64) {
 }
 
 func (p *pipe) fromPlugin(count *atomic.Uint64) {
-	readErr, writeErr := copyCounted(p.stream, p.conn, count)
+	readErr, writeErr := copyCounted(p, p.conn, count)
 	switch {
 	case writeErr != nil:
 		p.conn.Abort(writeErr)

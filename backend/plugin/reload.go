@@ -17,9 +17,10 @@ import (
 // they are alone; see versions.
 
 type reload struct {
-	ctx    context.Context
-	source *Config    // nil for the current one
-	result chan error // buffered
+	ctx     context.Context
+	source  *Config    // nil for the current one
+	inPlace bool       // see UpdateFrom
+	result  chan error // buffered
 }
 
 // Reload rereads the program and settings that the Config names, and replaces the running instance
@@ -32,7 +33,7 @@ type reload struct {
 //
 // Reload returns once the probation is over; the old instance may still be draining. It fails with
 // ErrNotServing unless Serve is running.
-func (s *Supervisor) Reload(ctx context.Context) error { return s.request(ctx, nil) }
+func (s *Supervisor) Reload(ctx context.Context) error { return s.request(reload{ctx: ctx}) }
 
 // ReloadFrom is like Reload, but takes the program, settings and limits from c, as do later calls of
 // Reload if this one succeeds. The other fields of c are only validated.
@@ -40,21 +41,21 @@ func (s *Supervisor) ReloadFrom(ctx context.Context, c Config) error {
 	if err := c.check(); err != nil {
 		return err
 	}
-	return s.request(ctx, &c)
+	return s.request(reload{ctx: ctx, source: &c})
 }
 
-func (s *Supervisor) request(ctx context.Context, source *Config) error {
+func (s *Supervisor) request(r reload) error {
 	s.mu.Lock()
 	serving, closing := s.serving, s.closing
 	s.mu.Unlock()
 	if !serving {
 		return fmt.Errorf("reload plugin %s: %w", s.cfg.Name, ErrNotServing)
 	}
-	r := reload{ctx, source, make(chan error, 1)}
+	r.result = make(chan error, 1)
 	select {
 	case s.reloads <- r:
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	case <-r.ctx.Done():
+		return context.Cause(r.ctx)
 	case <-closing.Done():
 		return fmt.Errorf("reload plugin %s: %w", s.cfg.Name, ErrNotServing)
 	}
@@ -69,6 +70,15 @@ func (s *Supervisor) replace(ctx context.Context, r reload, old *instance, v *ve
 	defer context.AfterFunc(r.ctx, func() { cancel(context.Cause(r.ctx)) })()
 	source := cmp.Or(r.source, s.source)
 	next, err := source.resolve()
+	updatable := err == nil && r.inPlace && old != nil && next.sameProgram(old.spec)
+	if updatable && old.update(ctx, next.settings) {
+		s.log.Info("plugin settings applied", "pid", old.pid())
+		v.current.release()
+		s.source, v.current = source, next
+		s.noteReloaded()
+		r.result <- nil
+		return old
+	}
 	var i *instance
 	if err == nil {
 		i, err = s.try(ctx, next, old)
@@ -90,12 +100,16 @@ func (s *Supervisor) replace(ctx context.Context, r reload, old *instance, v *ve
 		old.drain(s.cfg.DrainLimit)
 	}
 	s.reapLater(i)
-	s.mu.Lock()
-	s.reloaded++
-	s.rolledBack = ""
-	s.mu.Unlock()
+	s.noteReloaded()
 	r.result <- nil
 	return i
+}
+
+func (s *Supervisor) noteReloaded() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reloaded++
+	s.rolledBack = ""
 }
 
 // try starts an instance beside old, which may be nil, and returns it once it has passed its

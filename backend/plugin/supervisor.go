@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // timing holds the durations that tests shorten.
@@ -20,6 +21,7 @@ type timing struct {
 	preface   time.Duration // how long a connection may take to send its preface
 	portGrace time.Duration // how long a new instance may take to open the old one's ports
 	linger    time.Duration // how long an exited plugin's data may take to be delivered
+	saveGrace time.Duration // how long a plugin may run after its drain limit
 	backoff   backoff
 }
 
@@ -29,6 +31,7 @@ var defaultTiming = timing{
 	preface:   5 * time.Second,
 	portGrace: 10 * time.Second,
 	linger:    2 * time.Minute,
+	saveGrace: 10 * time.Second,
 	backoff:   backoff{first: 250 * time.Millisecond, limit: time.Minute, stable: time.Minute},
 }
 
@@ -38,6 +41,7 @@ type Supervisor struct {
 	timing  timing
 	reloads chan reload
 	source  *Config // where the next Reload finds the program; only Serve's goroutine uses it
+	history admission.History
 
 	// These fields are valid while Serve runs.
 	log      *slog.Logger

@@ -224,6 +224,7 @@ type ToPlugin struct {
 	//	*ToPlugin_Incoming
 	//	*ToPlugin_LookedUp
 	//	*ToPlugin_Drain
+	//	*ToPlugin_Update
 	Message       isToPlugin_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -311,6 +312,15 @@ func (x *ToPlugin) GetDrain() *Drain {
 	return nil
 }
 
+func (x *ToPlugin) GetUpdate() *Update {
+	if x != nil {
+		if x, ok := x.Message.(*ToPlugin_Update); ok {
+			return x.Update
+		}
+	}
+	return nil
+}
+
 type isToPlugin_Message interface {
 	isToPlugin_Message()
 }
@@ -335,6 +345,10 @@ type ToPlugin_Drain struct {
 	Drain *Drain `protobuf:"bytes,5,opt,name=drain,proto3,oneof"`
 }
 
+type ToPlugin_Update struct {
+	Update *Update `protobuf:"bytes,16,opt,name=update,proto3,oneof"`
+}
+
 func (*ToPlugin_Start) isToPlugin_Message() {}
 
 func (*ToPlugin_Opened) isToPlugin_Message() {}
@@ -345,6 +359,8 @@ func (*ToPlugin_LookedUp) isToPlugin_Message() {}
 
 func (*ToPlugin_Drain) isToPlugin_Message() {}
 
+func (*ToPlugin_Update) isToPlugin_Message() {}
+
 type FromPlugin struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -354,6 +370,8 @@ type FromPlugin struct {
 	//	*FromPlugin_Close
 	//	*FromPlugin_Lookup
 	//	*FromPlugin_Health
+	//	*FromPlugin_Updated
+	//	*FromPlugin_Requests
 	Message       isFromPlugin_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -441,6 +459,24 @@ func (x *FromPlugin) GetHealth() *Health {
 	return nil
 }
 
+func (x *FromPlugin) GetUpdated() *Updated {
+	if x != nil {
+		if x, ok := x.Message.(*FromPlugin_Updated); ok {
+			return x.Updated
+		}
+	}
+	return nil
+}
+
+func (x *FromPlugin) GetRequests() *Requests {
+	if x != nil {
+		if x, ok := x.Message.(*FromPlugin_Requests); ok {
+			return x.Requests
+		}
+	}
+	return nil
+}
+
 type isFromPlugin_Message interface {
 	isFromPlugin_Message()
 }
@@ -465,6 +501,14 @@ type FromPlugin_Health struct {
 	Health *Health `protobuf:"bytes,5,opt,name=health,proto3,oneof"`
 }
 
+type FromPlugin_Updated struct {
+	Updated *Updated `protobuf:"bytes,16,opt,name=updated,proto3,oneof"`
+}
+
+type FromPlugin_Requests struct {
+	Requests *Requests `protobuf:"bytes,17,opt,name=requests,proto3,oneof"`
+}
+
 func (*FromPlugin_Ready) isFromPlugin_Message() {}
 
 func (*FromPlugin_Open) isFromPlugin_Message() {}
@@ -474,6 +518,10 @@ func (*FromPlugin_Close) isFromPlugin_Message() {}
 func (*FromPlugin_Lookup) isFromPlugin_Message() {}
 
 func (*FromPlugin_Health) isFromPlugin_Message() {}
+
+func (*FromPlugin_Updated) isFromPlugin_Message() {}
+
+func (*FromPlugin_Requests) isFromPlugin_Message() {}
 
 // Start holds everything that a service needs to start.
 type Start struct {
@@ -625,7 +673,9 @@ func (x *Health) GetError() string {
 // Ready reports that the settings are valid. It must be the plugin's first message. If the settings
 // are invalid, Run instead fails with INVALID_ARGUMENT and a description of the problem.
 type Ready struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// takes_updates means that the plugin replies to Update.
+	TakesUpdates  bool `protobuf:"varint,1,opt,name=takes_updates,json=takesUpdates,proto3" json:"takes_updates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,6 +710,219 @@ func (*Ready) Descriptor() ([]byte, []int) {
 	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
 }
 
+func (x *Ready) GetTakesUpdates() bool {
+	if x != nil {
+		return x.TakesUpdates
+	}
+	return false
+}
+
+// Update offers new settings to a running plugin, which replies with an Updated that has the same id.
+type Update struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// settings is the whole TOML document, as in Start.
+	Settings      string `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Update) Reset() {
+	*x = Update{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Update) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Update) ProtoMessage() {}
+
+func (x *Update) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Update.ProtoReflect.Descriptor instead.
+func (*Update) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Update) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Update) GetSettings() string {
+	if x != nil {
+		return x.Settings
+	}
+	return ""
+}
+
+type Updated struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// applied means that all the settings have taken effect. Otherwise none has, and the host starts a
+	// new process with them.
+	Applied       bool `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Updated) Reset() {
+	*x = Updated{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Updated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Updated) ProtoMessage() {}
+
+func (x *Updated) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Updated.ProtoReflect.Descriptor instead.
+func (*Updated) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Updated) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Updated) GetApplied() bool {
+	if x != nil {
+		return x.Applied
+	}
+	return false
+}
+
+// Requests reports HTTP requests for the host's metrics. It is optional.
+type Requests struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      []*Request             `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Requests) Reset() {
+	*x = Requests{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Requests) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Requests) ProtoMessage() {}
+
+func (x *Requests) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Requests.ProtoReflect.Descriptor instead.
+func (*Requests) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Requests) GetRequests() []*Request {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+type Request struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Status uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`
+	// latency_us is the time from the request's header to the response's, in microseconds.
+	LatencyUs     int64 `protobuf:"varint,2,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Request) Reset() {
+	*x = Request{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Request) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Request) ProtoMessage() {}
+
+func (x *Request) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Request.ProtoReflect.Descriptor instead.
+func (*Request) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Request) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
+func (x *Request) GetLatencyUs() int64 {
+	if x != nil {
+		return x.LatencyUs
+	}
+	return 0
+}
+
 // Open opens a port. The host replies with an Opened that has the same id.
 type Open struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -676,7 +939,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +951,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -701,7 +964,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Open) GetId() uint64 {
@@ -738,7 +1001,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +1013,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +1026,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Opened) GetId() uint64 {
@@ -797,7 +1060,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +1072,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +1085,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Close) GetId() uint64 {
@@ -846,7 +1109,7 @@ type Incoming struct {
 
 func (x *Incoming) Reset() {
 	*x = Incoming{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -858,7 +1121,7 @@ func (x *Incoming) String() string {
 func (*Incoming) ProtoMessage() {}
 
 func (x *Incoming) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -871,7 +1134,7 @@ func (x *Incoming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Incoming.ProtoReflect.Descriptor instead.
 func (*Incoming) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Incoming) GetListener() uint64 {
@@ -901,7 +1164,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1176,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1189,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Lookup) GetId() uint64 {
@@ -956,7 +1219,7 @@ type LookedUp struct {
 
 func (x *LookedUp) Reset() {
 	*x = LookedUp{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -968,7 +1231,7 @@ func (x *LookedUp) String() string {
 func (*LookedUp) ProtoMessage() {}
 
 func (x *LookedUp) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -981,7 +1244,7 @@ func (x *LookedUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookedUp.ProtoReflect.Descriptor instead.
 func (*LookedUp) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LookedUp) GetId() uint64 {
@@ -1015,15 +1278,17 @@ func (x *LookedUp) GetCode() ErrorCode {
 // Drain asks the service to stop: it should accept nothing new, finish its open streams, and
 // return. Streams that remain after limit_ms are reset.
 type Drain struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LimitMs       int64                  `protobuf:"varint,1,opt,name=limit_ms,json=limitMs,proto3" json:"limit_ms,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	LimitMs int64                  `protobuf:"varint,1,opt,name=limit_ms,json=limitMs,proto3" json:"limit_ms,omitempty"`
+	// grace_ms is how long after limit_ms the process is killed. It can save its state meanwhile.
+	GraceMs       int64 `protobuf:"varint,2,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1300,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,12 +1313,19 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Drain) GetLimitMs() int64 {
 	if x != nil {
 		return x.LimitMs
+	}
+	return 0
+}
+
+func (x *Drain) GetGraceMs() int64 {
+	if x != nil {
+		return x.GraceMs
 	}
 	return 0
 }
@@ -1067,21 +1339,24 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\vDescription\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1a\n" +
-	"\bsettings\x18\x03 \x01(\tR\bsettings\"\xaa\x02\n" +
+	"\bsettings\x18\x03 \x01(\tR\bsettings\"\xe0\x02\n" +
 	"\bToPlugin\x121\n" +
 	"\x05start\x18\x01 \x01(\v2\x19.onelease.plugin.v1.StartH\x00R\x05start\x124\n" +
 	"\x06opened\x18\x02 \x01(\v2\x1a.onelease.plugin.v1.OpenedH\x00R\x06opened\x12:\n" +
 	"\bincoming\x18\x03 \x01(\v2\x1c.onelease.plugin.v1.IncomingH\x00R\bincoming\x12;\n" +
 	"\tlooked_up\x18\x04 \x01(\v2\x1c.onelease.plugin.v1.LookedUpH\x00R\blookedUp\x121\n" +
-	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drainB\t\n" +
-	"\amessage\"\x99\x02\n" +
+	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drain\x124\n" +
+	"\x06update\x18\x10 \x01(\v2\x1a.onelease.plugin.v1.UpdateH\x00R\x06updateB\t\n" +
+	"\amessage\"\x8e\x03\n" +
 	"\n" +
 	"FromPlugin\x121\n" +
 	"\x05ready\x18\x01 \x01(\v2\x19.onelease.plugin.v1.ReadyH\x00R\x05ready\x12.\n" +
 	"\x04open\x18\x02 \x01(\v2\x18.onelease.plugin.v1.OpenH\x00R\x04open\x121\n" +
 	"\x05close\x18\x03 \x01(\v2\x19.onelease.plugin.v1.CloseH\x00R\x05close\x124\n" +
 	"\x06lookup\x18\x04 \x01(\v2\x1a.onelease.plugin.v1.LookupH\x00R\x06lookup\x124\n" +
-	"\x06health\x18\x05 \x01(\v2\x1a.onelease.plugin.v1.HealthH\x00R\x06healthB\t\n" +
+	"\x06health\x18\x05 \x01(\v2\x1a.onelease.plugin.v1.HealthH\x00R\x06health\x127\n" +
+	"\aupdated\x18\x10 \x01(\v2\x1b.onelease.plugin.v1.UpdatedH\x00R\aupdated\x12:\n" +
+	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequestsB\t\n" +
 	"\amessage\"\xc2\x01\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
@@ -1093,8 +1368,21 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x05debug\x18\x06 \x01(\bR\x05debug\x12\x1a\n" +
 	"\bfailover\x18\a \x01(\bR\bfailover\"\x1e\n" +
 	"\x06Health\x12\x14\n" +
-	"\x05error\x18\x01 \x01(\tR\x05error\"\a\n" +
-	"\x05Ready\">\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\",\n" +
+	"\x05Ready\x12#\n" +
+	"\rtakes_updates\x18\x01 \x01(\bR\ftakesUpdates\"4\n" +
+	"\x06Update\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
+	"\bsettings\x18\x02 \x01(\tR\bsettings\"3\n" +
+	"\aUpdated\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
+	"\aapplied\x18\x02 \x01(\bR\aapplied\"C\n" +
+	"\bRequests\x127\n" +
+	"\brequests\x18\x01 \x03(\v2\x1b.onelease.plugin.v1.RequestR\brequests\"@\n" +
+	"\aRequest\x12\x16\n" +
+	"\x06status\x18\x01 \x01(\rR\x06status\x12\x1d\n" +
+	"\n" +
+	"latency_us\x18\x02 \x01(\x03R\tlatencyUs\">\n" +
 	"\x04Open\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x12\n" +
@@ -1115,9 +1403,10 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vdestination\x18\x02 \x01(\fR\vdestination\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x121\n" +
-	"\x04code\x18\x04 \x01(\x0e2\x1d.onelease.plugin.v1.ErrorCodeR\x04code\"\"\n" +
+	"\x04code\x18\x04 \x01(\x0e2\x1d.onelease.plugin.v1.ErrorCodeR\x04code\"=\n" +
 	"\x05Drain\x12\x19\n" +
-	"\blimit_ms\x18\x01 \x01(\x03R\alimitMs*\xb0\x02\n" +
+	"\blimit_ms\x18\x01 \x01(\x03R\alimitMs\x12\x19\n" +
+	"\bgrace_ms\x18\x02 \x01(\x03R\agraceMs*\xb0\x02\n" +
 	"\tErrorCode\x12\x13\n" +
 	"\x0fERROR_CODE_NONE\x10\x00\x12\x14\n" +
 	"\x10ERROR_CODE_OTHER\x10\x01\x12\x1a\n" +
@@ -1149,7 +1438,7 @@ func file_backend_pluginpb_plugin_proto_rawDescGZIP() []byte {
 }
 
 var file_backend_pluginpb_plugin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(ErrorCode)(0),          // 0: onelease.plugin.v1.ErrorCode
 	(*DescribeRequest)(nil), // 1: onelease.plugin.v1.DescribeRequest
@@ -1159,36 +1448,44 @@ var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(*Start)(nil),           // 5: onelease.plugin.v1.Start
 	(*Health)(nil),          // 6: onelease.plugin.v1.Health
 	(*Ready)(nil),           // 7: onelease.plugin.v1.Ready
-	(*Open)(nil),            // 8: onelease.plugin.v1.Open
-	(*Opened)(nil),          // 9: onelease.plugin.v1.Opened
-	(*Close)(nil),           // 10: onelease.plugin.v1.Close
-	(*Incoming)(nil),        // 11: onelease.plugin.v1.Incoming
-	(*Lookup)(nil),          // 12: onelease.plugin.v1.Lookup
-	(*LookedUp)(nil),        // 13: onelease.plugin.v1.LookedUp
-	(*Drain)(nil),           // 14: onelease.plugin.v1.Drain
+	(*Update)(nil),          // 8: onelease.plugin.v1.Update
+	(*Updated)(nil),         // 9: onelease.plugin.v1.Updated
+	(*Requests)(nil),        // 10: onelease.plugin.v1.Requests
+	(*Request)(nil),         // 11: onelease.plugin.v1.Request
+	(*Open)(nil),            // 12: onelease.plugin.v1.Open
+	(*Opened)(nil),          // 13: onelease.plugin.v1.Opened
+	(*Close)(nil),           // 14: onelease.plugin.v1.Close
+	(*Incoming)(nil),        // 15: onelease.plugin.v1.Incoming
+	(*Lookup)(nil),          // 16: onelease.plugin.v1.Lookup
+	(*LookedUp)(nil),        // 17: onelease.plugin.v1.LookedUp
+	(*Drain)(nil),           // 18: onelease.plugin.v1.Drain
 }
 var file_backend_pluginpb_plugin_proto_depIdxs = []int32{
 	5,  // 0: onelease.plugin.v1.ToPlugin.start:type_name -> onelease.plugin.v1.Start
-	9,  // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
-	11, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
-	13, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
-	14, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
-	7,  // 5: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
-	8,  // 6: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
-	10, // 7: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
-	12, // 8: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
-	6,  // 9: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
-	0,  // 10: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
-	0,  // 11: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
-	1,  // 12: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
-	3,  // 13: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
-	2,  // 14: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
-	4,  // 15: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
-	14, // [14:16] is the sub-list for method output_type
-	12, // [12:14] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	13, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
+	15, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
+	17, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
+	18, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
+	8,  // 5: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
+	7,  // 6: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
+	12, // 7: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
+	14, // 8: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
+	16, // 9: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
+	6,  // 10: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
+	9,  // 11: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
+	10, // 12: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
+	11, // 13: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
+	0,  // 14: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
+	0,  // 15: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
+	1,  // 16: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
+	3,  // 17: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
+	2,  // 18: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
+	4,  // 19: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
+	18, // [18:20] is the sub-list for method output_type
+	16, // [16:18] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_backend_pluginpb_plugin_proto_init() }
@@ -1202,6 +1499,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 		(*ToPlugin_Incoming)(nil),
 		(*ToPlugin_LookedUp)(nil),
 		(*ToPlugin_Drain)(nil),
+		(*ToPlugin_Update)(nil),
 	}
 	file_backend_pluginpb_plugin_proto_msgTypes[3].OneofWrappers = []any{
 		(*FromPlugin_Ready)(nil),
@@ -1209,6 +1507,8 @@ func file_backend_pluginpb_plugin_proto_init() {
 		(*FromPlugin_Close)(nil),
 		(*FromPlugin_Lookup)(nil),
 		(*FromPlugin_Health)(nil),
+		(*FromPlugin_Updated)(nil),
+		(*FromPlugin_Requests)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1216,7 +1516,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_backend_pluginpb_plugin_proto_rawDesc), len(file_backend_pluginpb_plugin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

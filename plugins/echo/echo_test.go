@@ -114,8 +114,9 @@ func TestStreams(t *testing.T) {
 		}
 		five := dial()
 		synctest.Wait()
-		if err := stop(); err != nil {
-			t.Error(err)
+		start = time.Now()
+		if err := stop(); err != nil || time.Since(start) < backend.TimeToEnd(t.Context()) {
+			t.Errorf("stop with an open stream = %v after %v, want nil after TimeToEnd", err, time.Since(start))
 		}
 		if _, err := five.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) {
 			t.Errorf("Read after the service stopped = %v, want ErrReset", err)

@@ -15,19 +15,23 @@ import (
 const idleTimeout = 10 * time.Minute
 
 // echoStreams echoes streams until ln is closed, and returns when all streams have finished.
+// They have backend.TimeToEnd for that.
 func (s Service) echoStreams(ctx context.Context, ln net.Listener) error {
+	streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
 	var group sync.WaitGroup
-	defer group.Wait()
 	slots := make(chan struct{}, s.MaxStreams)
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
+			defer time.AfterFunc(backend.TimeToEnd(ctx), cancel).Stop()
+			group.Wait()
 			return err
 		}
 		select {
 		case slots <- struct{}{}:
 			group.Go(func() {
-				echoStream(ctx, conn)
+				echoStream(streamCtx, conn)
 				<-slots
 			})
 		default:

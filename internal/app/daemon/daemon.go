@@ -232,8 +232,9 @@ var ErrRouterKind = site.ErrRouterKind
 // the shutdown timed out.
 var ErrCut = errors.New("exited with open streams")
 
-// gracePeriod is how much longer than the DrainLimit a shutdown may take.
-const gracePeriod = 10 * time.Second
+// gracePeriod is how much longer than the DrainLimit a shutdown may take. It includes the 10 s in
+// which a plugin saves its state.
+const gracePeriod = 15 * time.Second
 
 // A Shutdown gracefully stops a process that runs services.
 type Shutdown struct {

@@ -365,6 +365,11 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 
 // reload replaces a plugin's process, using the current program and settings.
 func (u *unit) reload(ctx context.Context) error {
+	return u.reloadBy(ctx, (*plugin.Supervisor).ReloadFrom)
+}
+
+// reloadBy passes the current program and settings to a method of the plugin's supervisor.
+func (u *unit) reloadBy(ctx context.Context, method func(*plugin.Supervisor, context.Context, plugin.Config) error) error {
 	if u.plugin == nil {
 		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
 	}
@@ -377,7 +382,7 @@ func (u *unit) reload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := u.plugin.ReloadFrom(ctx, source); err != nil {
+	if err := method(u.plugin, ctx, source); err != nil {
 		return err
 	}
 	u.mu.Lock()

@@ -50,7 +50,8 @@ func (set *Set) Reload(ctx context.Context, next []Service, onValid func() error
 type Change struct {
 	set     *Set
 	next    []*unit
-	added   []*unit // includes built-in services with new settings
+	added   []*unit // includes built-in services with settings that they cannot apply in place
+	updates []builtinUpdate
 	reloads []pluginChange
 	applied int // number of reloads applied
 }
@@ -59,6 +60,37 @@ type Change struct {
 type pluginChange struct {
 	unit     *unit
 	from, to Service
+}
+
+// A builtinUpdate gives a running built-in service the settings of another, which never starts.
+type builtinUpdate struct {
+	unit, to *unit
+	apply    func()
+}
+
+// planUpdate plans to give u the settings of s in place, and reports whether u can take them.
+func (c *Change) planUpdate(u *unit, s Service) bool {
+	running, ok := u.impl.(backend.Updater)
+	if !ok {
+		return false
+	}
+	to, err := c.set.newUnit(s)
+	if err != nil {
+		return false // planning a replacement reports it
+	}
+	apply := running.PrepareUpdate(to.impl)
+	if apply != nil {
+		c.updates = append(c.updates, builtinUpdate{u, to, apply})
+	}
+	return apply != nil
+}
+
+func (b builtinUpdate) commit() {
+	b.apply()
+	b.unit.setSettings(&b.to.Service)
+	b.unit.mu.Lock()
+	defer b.unit.mu.Unlock()
+	b.unit.activeFingerprint = b.to.activeFingerprint
 }
 
 var errStopping = errors.New("the services are stopping")
@@ -93,10 +125,10 @@ func (c *Change) plan(s Service) error {
 		if err != nil {
 			return err
 		}
-		if changed && u.plugin == nil {
+		if changed && u.plugin == nil && !c.planUpdate(u, s) {
 			break
 		}
-		if changed {
+		if changed && u.plugin != nil {
 			c.reloads = append(c.reloads, pluginChange{u, u.snapshot(), s})
 		}
 		c.next = append(c.next, u)
@@ -185,7 +217,7 @@ func (u *unit) awaitStart(ctx context.Context, portsChange bool) error {
 // apply reloads the plugin, or leaves it as it was.
 func (r pluginChange) apply(ctx context.Context) error {
 	r.unit.setSettings(&r.to)
-	err := r.unit.reload(ctx)
+	err := r.unit.reloadBy(ctx, (*plugin.Supervisor).UpdateFrom)
 	if err != nil {
 		r.unit.setSettings(&r.from)
 	}
@@ -218,6 +250,10 @@ func (c *Change) Commit() {
 	set.mu.Unlock()
 	for _, r := range c.reloads[c.applied:] { // Serve has not started
 		r.unit.setSettings(&r.to)
+	}
+	for _, update := range c.updates {
+		update.commit()
+		set.log.Info("service settings applied", "service", update.unit.Name)
 	}
 	for _, u := range old {
 		if !slices.Contains(c.next, u) {

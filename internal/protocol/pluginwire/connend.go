@@ -31,6 +31,13 @@ func (c *Conn) Abort(err error) error {
 	return nil
 }
 
+// IsClosed reports whether Close, Reset or Abort has been called.
+func (c *Conn) IsClosed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.closing
+}
+
 func emptyFrame(b []byte) []byte { return b }
 
 // beginClose marks c as closing and interrupts all pending calls. It returns false if c was already

@@ -1,0 +1,123 @@
+package backend
+
+import (
+	"context"
+	"maps"
+	"net"
+	"sync"
+	"time"
+)
+
+type drainingKey struct{}
+
+// Draining returns a channel that is closed when the Service that serves a request begins to stop,
+// because of a shutdown or a reload. The ctx argument is the request's context, which stays valid for
+// TimeToEnd more. A handler of a live feed or a WebSocket should end it then, so that the visitor
+// reconnects to the Service's successor.
+//
+// Draining returns nil if ctx is not from a request served by HTTP.
+func Draining(ctx context.Context) <-chan struct{} {
+	draining, _ := ctx.Value(drainingKey{}).(<-chan struct{})
+	return draining
+}
+
+const (
+	// hijackedPollInterval is how often a stopping server looks for hijacked connections.
+	hijackedPollInterval = 100 * time.Millisecond
+	// handlerExitTimeout is how long handlers may take to return after they have been cut off. Waiting
+	// for them lets a service close its database once Serve has returned.
+	handlerExitTimeout = time.Second
+)
+
+// An httpWork tracks what http.Server.Shutdown does not wait for: hijacked connections, and their
+// handlers.
+type httpWork struct {
+	returned chan struct{} // signaled when no handler is running
+
+	mu       sync.Mutex
+	handlers int
+	hijacked map[closable]struct{}
+	pruneAt  int // the size of hijacked at which closed connections are removed
+}
+
+// A closable is a connection that reports whether it is closed. Hijack returns the stream itself, so
+// its Close cannot be intercepted.
+type closable interface {
+	net.Conn
+	IsClosed() bool
+}
+
+func newHTTPWork() *httpWork {
+	return &httpWork{returned: make(chan struct{}, 1), hijacked: map[closable]struct{}{}}
+}
+
+func (w *httpWork) beginHandler() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.handlers++
+}
+
+func (w *httpWork) endHandler() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.handlers--
+	if w.handlers == 0 {
+		select {
+		case w.returned <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// addHijacked tracks a connection, which may outlive its handler.
+func (w *httpWork) addHijacked(conn net.Conn) {
+	c, ok := conn.(closable)
+	if !ok {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.hijacked) >= w.pruneAt {
+		w.pruneLocked()
+	}
+	w.hijacked[c] = struct{}{}
+}
+
+func (w *httpWork) pruneLocked() {
+	maps.DeleteFunc(w.hijacked, func(c closable, _ struct{}) bool { return c.IsClosed() })
+	w.pruneAt = 2*len(w.hijacked) + 16
+}
+
+func (w *httpWork) idle() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.pruneLocked()
+	return w.handlers == 0 && len(w.hijacked) == 0
+}
+
+// wait waits until all handlers have returned and all hijacked connections are closed.
+func (w *httpWork) wait(ctx context.Context) error {
+	for !w.idle() {
+		select {
+		case <-w.returned:
+		case <-time.After(hijackedPollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// cutOff resets the hijacked connections, and gives the handlers a moment to return.
+func (w *httpWork) cutOff() {
+	w.mu.Lock()
+	w.pruneLocked()
+	open := maps.Clone(w.hijacked)
+	w.mu.Unlock()
+	for conn := range open {
+		Reset(conn)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), handlerExitTimeout)
+	defer cancel()
+	_ = w.wait(ctx)
+}
