@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -15,9 +17,14 @@ import (
 
 // Java I2P's defaults, from TunnelPoolSettings.java and TunnelController.java.
 const (
-	javaQuantity   = 2
-	javaMaxStreams = 30
+	javaQuantity      = 2
+	javaMaxStreams    = 30
+	javaMaxPosts      = 6
+	javaMaxTotalPosts = 20
 )
+
+// javaMinPostPeriod is the shortest period that Java I2P applies to POST requests (ConnThrottler.java).
+const javaMinPostPeriod = 10 * time.Second
 
 var (
 	javaSchemes = map[string]string{"httpserver": "http", "httpbidirserver": "http", "server": "tcp", "ircserver": "tcp"}
@@ -54,11 +61,16 @@ func (t tunnel) convertJava() {
 	if t.afterGap {
 		t.notef("follows a gap in the tunnel numbers, so Java I2P may never have started it: leave it out with --skip %s", userfile.Quote(t.name))
 	}
-	t.javaPostLimits(kind.value)
+	posts := t.javaPostLimits(kind.value)
 	limits, maxStreams := t.javaLimits()
 	site := t.site(t.take("privKeyFile"), javaQuantity, maxStreams)
 	services := t.javaServices(javaSchemes[kind.value], append(t.javaLists(), limits...))
-	if len(services) > 1 && len(limits) > 0 {
+	for _, s := range services {
+		if s.scheme == "http" || s.scheme == "https" {
+			s.settings = append(s.settings, posts...)
+		}
+	}
+	if len(services) > 1 && len(limits)+len(posts) > 0 {
 		t.notef("the rate limits now apply to each of its ports separately")
 	}
 	if t.take("altPrivKeyFile") != nil {
@@ -74,26 +86,29 @@ func (t tunnel) convertJava() {
 	t.noteUnused()
 }
 
-// javaPostLimits adds a note if the tunnel uses the default limits on POST requests, which Java I2P
-// applies to an HTTP server and saves in the tunnel's file. Non-default limits were chosen by the
-// operator, and checkProtections handles them.
-func (t tunnel) javaPostLimits(kind string) {
-	defaultsApply := kind == "httpserver" && !t.flag("i2p.streaming.limitsManuallySet", false)
-	defaultsSaved := false
-	for key, defaultValue := range map[string]string{"maxPosts": "6", "maxTotalPosts": "20"} {
-		switch o := t.find(key); {
-		case o == nil || o.value == "0":
-		case javaSchemes[kind] != "http": // no effect in Java I2P
-			o.used = true
-		case o.value == defaultValue:
-			o.used, defaultsSaved = true, true
-		default:
-			defaultsApply = false
+// javaPostLimits returns the limits on POST requests, which only an HTTP server has. If the tunnel sets
+// none, they are Java I2P's defaults. The proxy's default periods are Java I2P's too.
+func (t tunnel) javaPostLimits(kind string) (limits []setting) {
+	each, total := t.number("maxPosts", 0, 0, noLimit), t.number("maxTotalPosts", 0, 0, noLimit)
+	if each == 0 && total == 0 && kind == "httpserver" && !t.flag("i2p.streaming.limitsManuallySet", false) {
+		each, total = javaMaxPosts, javaMaxTotalPosts
+	}
+	if each > 0 {
+		limits = append(limits, setting{"max-posts", each})
+	}
+	if total > 0 {
+		limits = append(limits, setting{"max-total-posts", total})
+	}
+	for _, period := range []struct {
+		option, setting string
+		applies         bool
+	}{{"postCheckTime", "post-window", each > 0 || total > 0}, {"postBanTime", "post-ban", each > 0}, {"postTotalBanTime", "total-post-ban", total > 0}} {
+		if seconds := t.number(period.option, -1, 0, noLimit); seconds >= 0 && period.applies {
+			d := max(time.Duration(seconds)*time.Second, javaMinPostPeriod)
+			limits = append(limits, setting{period.setting, backend.Duration(d).String()})
 		}
 	}
-	if defaultsApply || defaultsSaved {
-		t.notef("Java I2P's default limits on POST requests are not carried over: Onelease has none")
-	}
+	return limits
 }
 
 // javaLimits returns the rate limits and the default limit on concurrent streams. If the tunnel

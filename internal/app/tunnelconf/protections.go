@@ -45,8 +45,8 @@ var protections = map[string]protection{
 	"trustedrouters":           {nil, "Onelease cannot restrict tunnels to given peers"},
 	"webircpassword":           {nil, "Onelease does not send WEBIRC"},
 	"filterdefinition":         {nil, "Onelease has no access filter files; it has allow, block and rate limits"},
-	"maxposts":                 {zeroValues, "Onelease does not limit POST requests; the web server can"},
-	"maxtotalposts":            {zeroValues, "Onelease does not limit POST requests; the web server can"},
+	"maxposts":                 {zeroValues, reasonMisplaced},
+	"maxtotalposts":            {zeroValues, reasonMisplaced},
 	"rejectreferer":            {falseValues, "Onelease does not reject requests by Referer; the web server can"},
 	"rejectuseragents":         {falseValues, "Onelease does not reject requests by User-Agent; the web server can"},
 
