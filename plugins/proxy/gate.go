@@ -14,71 +14,114 @@ import (
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
-// refusalLogInterval is the minimum time between log entries about refused streams.
-const refusalLogInterval = 10 * time.Minute
-
-// A gate applies a Service's access lists and rate limits to new streams.
-type gate struct {
+// streamRules are a Service's access lists and rate limits for new streams.
+type streamRules struct {
 	allow, block admission.List
-	start        time.Time
-
-	mu           sync.Mutex
-	limiter      admission.Limiter
-	refusedCount int // streams refused since the last log entry
-	nextLog      time.Duration
+	each, total  admission.Rates
 }
 
-// prepareGate sets p.gate, if the settings restrict visitors.
+func (r *streamRules) lists(visitor i2p.Hash) bool {
+	return !r.block[visitor] && (len(r.allow) == 0 || r.allow[visitor])
+}
+
+func (r *streamRules) empty() bool {
+	return len(r.allow) == 0 && len(r.block) == 0 && r.each == admission.Rates{} && r.total == admission.Rates{}
+}
+
+// A gate applies streamRules.
+type gate struct {
+	mu      sync.Mutex
+	rules   streamRules
+	start   time.Time
+	limiter admission.Limiter
+	open    map[*gatedConn]struct{}
+}
+
+// prepareGate parses the settings that restrict streams.
 func (p *proxy) prepareGate() (err error) {
-	g := &gate{start: time.Now()}
-	g.limiter.Each = admission.Rates{p.StreamsPerMinute, p.StreamsPerHour, p.StreamsPerDay}
-	g.limiter.Total = admission.Rates{p.TotalStreamsPerMinute, p.TotalStreamsPerHour, p.TotalStreamsPerDay}
-	if g.allow, err = admission.ParseList(p.Allow); err != nil {
+	r := streamRules{
+		each:  admission.Rates{p.StreamsPerMinute, p.StreamsPerHour, p.StreamsPerDay},
+		total: admission.Rates{p.TotalStreamsPerMinute, p.TotalStreamsPerHour, p.TotalStreamsPerDay},
+	}
+	if r.allow, err = admission.ParseList(p.Allow); err != nil {
 		return fmt.Errorf("setting allow: %w", err)
 	}
-	if g.block, err = admission.ParseList(p.Block); err != nil {
+	if r.block, err = admission.ParseList(p.Block); err != nil {
 		return fmt.Errorf("setting block: %w", err)
 	}
-	rates := slices.Concat(g.limiter.Each[:], g.limiter.Total[:])
 	switch {
-	case slices.Min(rates) < 0:
+	case slices.Min(slices.Concat(r.each[:], r.total[:])) < 0:
 		return errors.New("a limit of streams per minute, hour or day is negative: 0 is no limit")
-	case len(g.allow) == 0 && len(g.block) == 0 && slices.Max(rates) == 0:
-		return nil
-	case p.target.network == "udp":
+	case p.target.network == "udp" && !r.empty():
 		return errors.New("access lists and rate limits cannot protect a UDP target: the senders of UDP tunnels are not authenticated")
 	}
-	p.gate = g
+	p.gate.start, p.gate.open = time.Now(), map[*gatedConn]struct{}{}
+	p.gate.setRules(r)
 	return nil
 }
 
-// admit reports whether a visitor may open another stream. Streams that an access list refuses do
-// not count towards the total rate limit.
-func (g *gate) admit(visitor *i2p.Addr, log *slog.Logger) bool {
+// setRules replaces the rules, and resets the streams of the visitors that the lists no longer admit.
+// The counts of the rate limits are kept.
+func (g *gate) setRules(r streamRules) {
+	var unlisted []*gatedConn
+	g.mu.Lock()
+	g.rules, g.limiter.Each, g.limiter.Total = r, r.each, r.total
+	for conn := range g.open {
+		if !r.lists(conn.visitor) {
+			unlisted = append(unlisted, conn)
+		}
+	}
+	g.mu.Unlock()
+	for _, conn := range unlisted {
+		backend.Reset(conn)
+	}
+}
+
+// admit tracks a new stream, or returns the reason for refusing it. Streams that an access list refuses
+// do not count towards the total rate limit.
+func (g *gate) admit(conn net.Conn) (_ net.Conn, refusal string) {
+	visitor, _ := conn.RemoteAddr().(*i2p.Addr)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now := time.Since(g.start)
-	var reason string
 	switch {
-	case visitor == nil || g.block[visitor.Hash] || len(g.allow) > 0 && !g.allow[visitor.Hash]:
-		reason = "access list"
-	case !g.limiter.Allow(visitor.Hash, now):
-		reason = "rate limit"
-	default:
-		return true
+	case visitor == nil && g.rules.empty():
+		return conn, ""
+	case visitor == nil || !g.rules.lists(visitor.Hash):
+		return nil, "access list"
+	case !g.limiter.Allow(visitor.Hash, time.Since(g.start)):
+		return nil, "rate limit"
 	}
-	g.refusedCount++
-	if now >= g.nextLog {
-		log.Info("streams refused", "service", "proxy", "count", g.refusedCount, "last-reason", reason)
-		g.refusedCount, g.nextLog = 0, now+refusalLogInterval
-	}
-	return false
+	gated := &gatedConn{Conn: conn, gate: g, visitor: visitor.Hash}
+	g.open[gated] = struct{}{}
+	return gated, ""
 }
+
+// A gatedConn is a stream that its gate can find until it is closed.
+type gatedConn struct {
+	net.Conn
+	gate    *gate
+	visitor i2p.Hash
+}
+
+func (c *gatedConn) Close() error {
+	c.gate.mu.Lock()
+	delete(c.gate.open, c)
+	c.gate.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// Reset implements the method that backend.Reset calls.
+func (c *gatedConn) Reset() error {
+	backend.Reset(c.Conn)
+	return nil
+}
+
+func (c *gatedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 // A gatedNode is a backend.Node whose listeners reset the streams that the gate refuses.
 type gatedNode struct {
 	backend.Node
-	gate *gate
+	proxy *proxy
 }
 
 func (n gatedNode) Listen(port uint16) (net.Listener, error) {
@@ -86,12 +129,17 @@ func (n gatedNode) Listen(port uint16) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return gatedListener{ln, n}, nil
+	return gatedListener{ln, n.proxy}, nil
+}
+
+// CountRequest implements the method that backend.CountRequest calls.
+func (n gatedNode) CountRequest(status int, latency time.Duration) {
+	backend.CountRequest(n.Node, status, latency)
 }
 
 type gatedListener struct {
 	net.Listener
-	node gatedNode
+	proxy *proxy
 }
 
 func (l gatedListener) Accept() (net.Conn, error) {
@@ -100,10 +148,40 @@ func (l gatedListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		visitor, _ := conn.RemoteAddr().(*i2p.Addr)
-		if l.node.gate.admit(visitor, l.node.Logger()) {
-			return conn, nil
+		admitted, refusal := l.proxy.gate.admit(conn)
+		if admitted != nil {
+			return admitted, nil
 		}
+		l.proxy.refusals.note(l.proxy.health.log, "streams refused", refusal)
 		backend.Reset(conn)
 	}
+}
+
+// refusalLogInterval is the minimum time between log entries about refusals for one reason.
+const refusalLogInterval = 10 * time.Minute
+
+// A refusalLog logs that visitors are being refused, without naming them.
+type refusalLog struct {
+	mu       sync.Mutex
+	byReason map[string]refusals
+}
+
+type refusals struct {
+	count   int // since the last log entry
+	nextLog time.Time
+}
+
+func (l *refusalLog) note(log *slog.Logger, message, reason string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r := l.byReason[reason]
+	r.count++
+	if now := time.Now(); !now.Before(r.nextLog) {
+		log.Info(message, "count", r.count, "reason", reason)
+		r = refusals{nextLog: now.Add(refusalLogInterval)}
+	}
+	if l.byReason == nil {
+		l.byReason = map[string]refusals{}
+	}
+	l.byReason[reason] = r
 }

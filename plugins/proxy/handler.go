@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // expectTimeout is how long a target may take to respond to a visitor's "Expect: 100-continue".
@@ -28,10 +29,12 @@ type handler struct {
 	*proxy
 	transport *http.Transport
 	reverse   *httputil.ReverseProxy
+	bodies    *admission.Pool // bytes of memory
+	uploads   uploadCounter
 }
 
 func (p *proxy) handler() *handler {
-	h := &handler{proxy: p}
+	h := &handler{proxy: p, bodies: admission.NewPool(bodyMemory, &p.history)}
 	// Use a new Transport, because the default one would use a proxy from the environment.
 	h.transport = &http.Transport{
 		DialContext:            h.dialPool,
@@ -84,23 +87,30 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case h.RejectInproxy && fromInproxy(r.Header):
 		writeError(w, http.StatusForbidden)
 		return
-	case h.MaxBody >= 0 && r.ContentLength > int64(h.MaxBody):
-		writeError(w, http.StatusRequestEntityTooLarge)
-		return
+	}
+	e := &exchange{visit: h.newVisit(r), url: target}
+	if visitor := backend.RemoteOf(r.Context()); visitor != nil {
+		e.visitor = visitor.Hash
 	}
 	release, ok := h.limiter.acquire(backend.RemoteOf(r.Context()))
 	if !ok {
-		writeError(w, http.StatusTooManyRequests)
+		h.refuse(w, refusedVisitor)
 		return
 	}
 	defer release()
-	e := &exchange{visit: h.newVisit(r), url: target, body: body{ReadCloser: r.Body}}
+	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e))
+	refused := h.checkLimits(r, e.visitor)
+	if refused == nil {
+		e.answered, refused = h.awaitTurn(w, r, e.visitor)
+	}
+	if refused != nil {
+		h.refuse(w, refused)
+		return
+	}
+	defer e.answered()
 	e.stallTimer = time.AfterFunc(stallTimeout, h.health.suspect)
 	defer e.stallTimer.Stop()
-	if h.MaxBody >= 0 {
-		e.body.ReadCloser = http.MaxBytesReader(w, r.Body, int64(h.MaxBody))
-	}
-	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e))
+	e.body.ReadCloser = r.Body
 	r.Body = &e.body
 	h.limitUpgrade(r.Header)
 	h.reverse.ServeHTTP(filteredWriter{w, e.visit}, r)
@@ -115,8 +125,10 @@ var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
 // context.
 type exchange struct {
 	*visit
-	url  *url.URL // the URL to request from the target, without a host
-	body body
+	url      *url.URL // the URL to request from the target, without a host
+	body     body
+	visitor  i2p.Hash
+	answered func() // see awaitTurn
 	// stallTimer makes the target suspect unless it responds in time.
 	stallTimer *time.Timer
 }
@@ -158,6 +170,10 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 func (h *handler) modifyResponse(response *http.Response) error {
 	e := exchangeOf(response.Request)
 	e.stallTimer.Stop()
+	e.answered()
+	if response.StatusCode < http.StatusBadRequest {
+		h.history.Served(e.visitor)
+	}
 	h.health.recordResponse(response.StatusCode)
 	e.filterResponse(response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
@@ -174,7 +190,7 @@ func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error)
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		writeError(w, http.StatusRequestEntityTooLarge)
+		h.refuse(w, refusedSize)
 		return
 	case r.Context().Err() != nil, exchangeOf(r).body.readFailed.Load():
 		writeError(w, http.StatusBadRequest) // the visitor disconnected, or was too slow
@@ -196,21 +212,26 @@ var _ http.Handler = (*handler)(nil)
 
 // A visitorLimiter limits the requests or streams that each visitor has in progress.
 type visitorLimiter struct {
-	limit int // negative means no limit
-
 	mu     sync.Mutex
+	limit  int // negative means no limit
 	active map[i2p.Hash]int
+}
+
+func (t *visitorLimiter) setLimit(limit int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.limit = limit
 }
 
 // acquire reserves a slot for a visitor, and reports whether a slot was free. The release function
 // frees the slot. A nil visitor is unknown, and is not counted.
 func (t *visitorLimiter) acquire(visitor *i2p.Addr) (release func(), ok bool) {
-	if t.limit < 0 || visitor == nil {
+	if visitor == nil {
 		return func() {}, true
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.active[visitor.Hash] >= t.limit {
+	if t.limit >= 0 && t.active[visitor.Hash] >= t.limit {
 		return nil, false
 	}
 	if t.active == nil {

@@ -20,14 +20,15 @@ func TestLimitsOfRequests(t *testing.T) {
 		_, err := io.Copy(io.Discard, r.Body)
 		read <- err
 	})
-	w := newWorld(t, &Service{Target: target.URL, MaxBody: 1000})
+	const limit = 2 * smallBodySize // so that the target receives the beginning of an oversized body
+	w := newWorld(t, &Service{Target: target.URL, MaxBody: limit})
 	for _, test := range []struct {
 		body   io.Reader
 		status int
 	}{
-		{strings.NewReader(strings.Repeat("x", 1000)), http.StatusOK},
-		{strings.NewReader(strings.Repeat("x", 1001)), http.StatusRequestEntityTooLarge},
-		{io.MultiReader(strings.NewReader(strings.Repeat("x", 1001))), http.StatusRequestEntityTooLarge}, // chunked
+		{strings.NewReader(strings.Repeat("x", limit)), http.StatusOK},
+		{strings.NewReader(strings.Repeat("x", limit+1)), http.StatusRequestEntityTooLarge},
+		{io.MultiReader(strings.NewReader(strings.Repeat("x", limit+1))), http.StatusRequestEntityTooLarge}, // chunked
 	} {
 		r, err := http.NewRequest("POST", "http://x/", test.body)
 		if err != nil {
@@ -38,7 +39,7 @@ func TestLimitsOfRequests(t *testing.T) {
 		}
 	}
 	if err := <-read; err != nil {
-		t.Errorf("the target's read of a 1000-byte body failed: %v", err)
+		t.Errorf("the target's read of a body at the limit failed: %v", err)
 	}
 	if err := <-read; err == nil {
 		t.Error("the target read an oversized body without error")
@@ -108,12 +109,12 @@ func TestMaxPerRemote(t *testing.T) {
 	}
 }
 
-// TestUploadIsRefusedBeforeItIsSent checks that the target can accept or refuse a request with
+// TestUploadIsRefusedBeforeItIsSent checks that the target can accept or refuse a large request with
 // Expect: 100-continue before the body is sent.
 func TestUploadIsRefusedBeforeItIsSent(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/take" {
-			io.Copy(w, r.Body)
+			io.Copy(io.Discard, r.Body)
 			return
 		}
 		w.WriteHeader(http.StatusRequestEntityTooLarge)
@@ -122,14 +123,14 @@ func TestUploadIsRefusedBeforeItIsSent(t *testing.T) {
 	for path, want := range map[string][]int{"/take": {100, 200}, "/refuse": {413}} {
 		conn := w.dial()
 		in := bufio.NewReader(conn)
-		io.WriteString(conn, "POST "+path+" HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n")
+		io.WriteString(conn, requestHead("POST", path, smallBodySize+1, "Expect: 100-continue"))
 		for _, status := range want {
 			resp, err := http.ReadResponse(in, nil)
 			if err != nil || resp.StatusCode != status {
 				t.Fatalf("POST %s = %v, %v; want %d", path, resp, err, status)
 			}
 			if status == 100 {
-				io.WriteString(conn, "hello")
+				conn.Write(make([]byte, smallBodySize+1))
 			}
 		}
 	}

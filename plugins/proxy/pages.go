@@ -15,9 +15,9 @@ var errorPageText = map[int]string{
 	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
 	http.StatusMethodNotAllowed:      "This method is not allowed.",
 	http.StatusRequestEntityTooLarge: "The request is too large for this site.",
-	http.StatusTooManyRequests:       "You have too many requests in progress. Please wait for some to finish.",
+	http.StatusTooManyRequests:       "There have been too many requests. Please try again later.",
 	http.StatusBadGateway:            "The site has an internal error. Please try again later.",
-	http.StatusServiceUnavailable:    "The site is not running. Please try again later.",
+	http.StatusServiceUnavailable:    "The site is not running, or is too busy. Please try again later.",
 	http.StatusGatewayTimeout:        "The site takes too long to answer. Please try again later.",
 }
 

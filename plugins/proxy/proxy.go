@@ -18,18 +18,20 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // Service forwards to one target. Target must be set.
 //
-// In Go, a zero MaxPerRemote, MaxBody or ResponseTimeout selects the default, and -1 means no
-// limit. In a settings file, an explicit 0 means no limit.
+// In Go, a zero MaxPerRemote, MaxBody, ResponseTimeout, MaxRequests or MaxUploads selects the default,
+// and -1 means no limit. In a settings file, an explicit 0 means no limit.
 type Service struct {
 	Target          string           `toml:"target" comment:"the server: http://, https://, tcp://, tls:// or udp://HOST:PORT, unix:/PATH for HTTP, or unix-stream:/PATH; required"`
 	Port            uint16           `toml:"port" comment:"I2P port; 0 is every port without a service of its own"`
@@ -62,16 +64,37 @@ type Service struct {
 	TLSCA         string `toml:"tls-ca" comment:"PEM file of certificates to trust instead of the system's"`
 	TLSServerName string `toml:"tls-server-name" comment:"name to request and verify instead of the target's host"`
 	TLSInsecure   bool   `toml:"tls-insecure" comment:"do not verify the target's certificate"`
+
+	MaxRequests int `toml:"max-requests" zero:"-1" comment:"requests that an HTTP target works on at once; the others wait, known visitors first; 0 is no limit"`
+	MaxUploads  int `toml:"max-uploads" zero:"-1" comment:"bodies over 256 KiB that are passed on as they arrive; the others arrive into memory; 0 is no limit"`
+
+	MaxPosts      int              `toml:"max-posts" comment:"POST requests per visitor and post-window; 0 is no limit"`
+	MaxTotalPosts int              `toml:"max-total-posts" comment:"POST requests of all visitors per post-window; 0 is no limit"`
+	PostWindow    backend.Duration `toml:"post-window" comment:"period in which POST requests are counted"`
+	PostBan       backend.Duration `toml:"post-ban" comment:"how long a visitor cannot post after exceeding max-posts"`
+	TotalPostBan  backend.Duration `toml:"total-post-ban" comment:"how long nobody can post after max-total-posts is exceeded"`
+
+	ProxyProtocol string `toml:"proxy-protocol" comment:"v1 or v2: tell a TCP target the visitor's {ip} in a PROXY header"`
 }
 
-// noLimit disables MaxPerRemote, MaxBody or ResponseTimeout.
+// noLimit disables a limit whose zero value selects a default.
 const noLimit = -1
+
+const (
+	defaultMaxRequests = 512 // enough for a site whose visitors all hold a long poll
+	defaultMaxUploads  = 2   // half of a small pool of workers
+)
 
 // SetDefaults implements backend.Settings.
 func (s *Service) SetDefaults() {
 	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32) // a browser opens 6 to 8 connections
 	s.MaxBody = cmp.Or(s.MaxBody, 32<<20)       // half an hour's upload at I2P's usual speeds
 	s.ResponseTimeout = cmp.Or(s.ResponseTimeout, backend.Duration(time.Minute))
+	s.MaxRequests = cmp.Or(s.MaxRequests, defaultMaxRequests)
+	s.MaxUploads = cmp.Or(s.MaxUploads, defaultMaxUploads)
+	s.PostWindow = cmp.Or(s.PostWindow, defaultPostWindow)
+	s.PostBan = cmp.Or(s.PostBan, defaultPostBan)
+	s.TotalPostBan = cmp.Or(s.TotalPostBan, defaultTotalPostBan)
 }
 
 // Check implements backend.Settings. It does not connect to the target, which may start later.
@@ -84,11 +107,11 @@ func (s *Service) Check() error {
 func (s *Service) prepare() (p *proxy, err error) {
 	p = &proxy{Service: *s}
 	p.SetDefaults()
-	p.limiter.limit = p.MaxPerRemote
+	p.limiter.limit, p.queue.limit = p.MaxPerRemote, p.MaxRequests
 	if p.target, err = parseTarget(s.Target); err != nil {
 		return nil, fmt.Errorf("proxy: setting target: %w", err)
 	}
-	if err := cmp.Or(s.check(p.target), s.checkNames(), s.checkPath(), p.prepareHeaders(), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {
+	if err := cmp.Or(p.Service.check(p.target), p.checkPosts(), p.checkProxyProtocol(), s.checkNames(), s.checkPath(), p.prepareHeaders(), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {
 		return nil, fmt.Errorf("proxy: %w", err)
 	}
 	return p, nil
@@ -102,6 +125,8 @@ func (s *Service) check(t target) error {
 		{"spoof-host", s.SpoofHost != ""}, {"reject-inproxy", s.RejectInproxy}, {"names", len(s.Names) > 0},
 		{"web-hosts", len(s.WebHosts) > 0}, {"headers", len(s.Headers) > 0}, {"upgrades", len(s.Upgrades) > 0},
 		{"check-path", s.CheckPath != ""},
+		{"max-requests", s.MaxRequests != defaultMaxRequests}, {"max-uploads", s.MaxUploads != defaultMaxUploads},
+		{"max-posts", s.MaxPosts != 0}, {"max-total-posts", s.MaxTotalPosts != 0},
 	} {
 		if setting.set && !t.http {
 			return fmt.Errorf("setting %s is for HTTP: remove it, or make target http:// instead of %q", setting.name, s.Target)
@@ -110,6 +135,8 @@ func (s *Service) check(t target) error {
 	switch {
 	case s.MaxBody < noLimit:
 		return errors.New("setting max-body is negative: leave it out to get the default")
+	case s.MaxRequests < noLimit || s.MaxUploads < noLimit:
+		return errors.New("setting max-requests or max-uploads is negative: 0 is no limit")
 	case t.network == "udp" && s.CheckInterval != 0:
 		return errors.New("setting check-interval: a UDP target cannot be checked: remove the setting")
 	}
@@ -130,6 +157,12 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if err != nil {
 		return err
 	}
+	running.Store(p, s)
+	defer running.Delete(p)
+	return p.serve(ctx, node)
+}
+
+func (p *proxy) serve(ctx context.Context, node backend.Node) error {
 	p.health.log = node.Logger().With("service", "proxy", "target", p.Target)
 	p.health.failures = make(chan struct{}, 1)
 	onPort := func(port uint16) backend.Service { return backend.Listener(port, p.tunnel) }
@@ -153,10 +186,7 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 		defer stop()
 		go p.runHealthChecks(checkCtx, node)
 	}
-	if p.gate != nil {
-		node = gatedNode{node, p.gate}
-	}
-	if err := service.Serve(ctx, node); err != nil {
+	if err := service.Serve(ctx, gatedNode{node, p}); err != nil {
 		return fmt.Errorf("proxy: %w", err)
 	}
 	return nil
@@ -178,11 +208,15 @@ func (p *proxy) logWarnings() {
 // A proxy is a running Service.
 type proxy struct {
 	Service
-	target  target
-	tls     *tls.Config // nil unless the target speaks TLS
-	gate    *gate       // nil if all visitors are admitted
-	health  health
-	limiter visitorLimiter
+	target   target
+	tls      *tls.Config // nil unless the target speaks TLS
+	gate     gate
+	updated  atomic.Pointer[Service] // see limits
+	refusals refusalLog
+	// dialSocket replaces the network in tests.
+	dialSocket func(ctx context.Context, network, address string) (net.Conn, error)
+	health     health
+	limiter    visitorLimiter
 
 	// The remaining fields are used only for HTTP targets.
 	site             i2p.Destination
@@ -190,6 +224,9 @@ type proxy struct {
 	scheme           string // the scheme that the target expects in its own URLs
 	headers          []addedHeader
 	warnedOfRedirect atomic.Bool
+	history          admission.History
+	queue            queue
+	posts            postLimiter
 }
 
 var _ backend.Settings = (*Service)(nil)

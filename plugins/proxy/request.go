@@ -3,7 +3,6 @@ package proxy
 import (
 	"fmt"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
 
@@ -232,9 +231,7 @@ func (p *proxy) addHeaders(h http.Header, visitor *i2p.Addr) {
 	for _, added := range p.headers {
 		value := added.value
 		if strings.Contains(value, "{") {
-			ip := [16]byte{0x20, 0x01, 0x0d, 0xb8} // the IPv6 documentation prefix, which no host uses
-			copy(ip[4:], hash[:])
-			value = strings.NewReplacer("{b32}", hash.Base32(), "{ip}", netip.AddrFrom16(ip).String()).Replace(value)
+			value = strings.NewReplacer("{b32}", hash.Base32(), "{ip}", derivedIP(hash).String()).Replace(value)
 		}
 		h.Add(added.name, value)
 	}

@@ -98,6 +98,11 @@ func (p *proxy) prepareTLS() error {
 
 // dial connects to the target from the address source, or from any address if source is zero.
 func (p *proxy) dial(ctx context.Context, source netip.Addr) (net.Conn, error) {
+	return p.dialFor(ctx, source, nil)
+}
+
+// dialFor is like dial, for a visitor's stream.
+func (p *proxy) dialFor(ctx context.Context, source netip.Addr, stream net.Conn) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	var dialer net.Dialer
@@ -111,9 +116,20 @@ func (p *proxy) dial(ctx context.Context, source netip.Addr) (net.Conn, error) {
 	if p.UniqueLocal {
 		network += "4" // "localhost" may also be ::1
 	}
-	conn, err := dialer.DialContext(ctx, network, p.target.address)
-	if err != nil || p.tls == nil {
-		return conn, err
+	dialSocket := dialer.DialContext
+	if p.dialSocket != nil {
+		dialSocket = p.dialSocket
+	}
+	conn, err := dialSocket(ctx, network, p.target.address)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.announce(conn, stream); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	if p.tls == nil {
+		return conn, nil
 	}
 	encrypted := tls.Client(conn, p.tls)
 	if err := encrypted.HandshakeContext(ctx); err != nil {

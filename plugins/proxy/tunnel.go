@@ -42,7 +42,7 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 // connect copies between a stream and a new connection to the target, until both directions have
 // closed, one of them fails, or ctx is canceled.
 func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr) {
-	local, err := p.dial(ctx, source)
+	local, err := p.dialFor(ctx, source, remote)
 	if err != nil {
 		p.health.recordFailure(err)
 		backend.Reset(remote)
@@ -79,8 +79,13 @@ func forward(to, from net.Conn) error {
 	if _, err := io.Copy(rawio.Conn(to), rawio.Conn(from)); err != nil {
 		return err
 	}
-	if closer, ok := to.(interface{ CloseWrite() error }); ok {
+	return closeWrite(to)
+}
+
+// closeWrite closes the sending direction of conn, or all of it if that is not supported.
+func closeWrite(conn net.Conn) error {
+	if closer, ok := conn.(interface{ CloseWrite() error }); ok {
 		return closer.CloseWrite()
 	}
-	return to.Close()
+	return conn.Close()
 }

@@ -1,0 +1,78 @@
+package proxy
+
+import (
+	"reflect"
+	"sync"
+
+	"github.com/onelease/onelease/backend"
+)
+
+// running maps each running proxy to the Service that started it. A Service cannot hold that itself,
+// because it is plain settings that callers copy, and may be served several times at once.
+var running sync.Map
+
+// PrepareUpdate implements backend.Updater. The access lists and all limits but ResponseTimeout change
+// in place. Only the visitors that the lists no longer admit lose their streams. The fields of s keep
+// their values.
+//
+// PrepareUpdate returns nil if another setting differs, if next is invalid, or if s is not running.
+func (s *Service) PrepareUpdate(next backend.Service) (apply func()) {
+	settings, ok := next.(*Service)
+	if !ok {
+		return nil
+	}
+	to, err := settings.prepare()
+	if err != nil {
+		return nil
+	}
+	var proxies []*proxy
+	for key, service := range running.Range {
+		if service != s {
+			continue
+		}
+		p := key.(*proxy)
+		if !p.differsOnlyInLimits(to) {
+			return nil
+		}
+		proxies = append(proxies, p)
+	}
+	if len(proxies) == 0 {
+		return nil
+	}
+	return func() {
+		for _, p := range proxies {
+			p.updated.Store(&to.Service)
+			p.limiter.setLimit(to.MaxPerRemote)
+			p.queue.setLimit(to.MaxRequests)
+			p.gate.setRules(to.gate.rules)
+		}
+	}
+}
+
+// limits returns the settings whose limits apply now.
+func (p *proxy) limits() *Service {
+	if s := p.updated.Load(); s != nil {
+		return s
+	}
+	return &p.Service
+}
+
+func (p *proxy) differsOnlyInLimits(other *proxy) bool {
+	if !reflect.DeepEqual(p.withoutLimits(), other.withoutLimits()) {
+		return false
+	}
+	return p.tls == nil || p.tls.RootCAs.Equal(other.tls.RootCAs)
+}
+
+// withoutLimits returns the settings that cannot change in place.
+func (p *proxy) withoutLimits() Service {
+	s := p.Service
+	s.Allow, s.Block = nil, nil
+	s.MaxPerRemote, s.MaxBody, s.MaxRequests, s.MaxUploads = 0, 0, 0, 0
+	s.StreamsPerMinute, s.StreamsPerHour, s.StreamsPerDay = 0, 0, 0
+	s.TotalStreamsPerMinute, s.TotalStreamsPerHour, s.TotalStreamsPerDay = 0, 0, 0
+	s.MaxPosts, s.MaxTotalPosts, s.PostWindow, s.PostBan, s.TotalPostBan = 0, 0, 0, 0, 0
+	return s
+}
+
+var _ backend.Updater = (*Service)(nil)
