@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
@@ -88,12 +89,35 @@ func (r *Router) openEdge() error {
 // HasEdge reports whether the router runs behind an edge.
 func (r *Router) HasEdge() bool { return r.edge != nil }
 
+// startEdgeSeeds loads the edge's netDb at the start, unless the router knows enough from its last run.
+func (r *Router) startEdgeSeeds() {
+	if known, _ := r.db.Len(); known > 0 && r.bootstrap != nil {
+		r.bootstrap.hasPeers.Store(true)
+	}
+	if r.bootstrap == nil || !r.knowsEnough() {
+		r.loadEdgeSeeds(false)
+	}
+}
+
+// edgeSeeds returns the database for the routers of the edge's netDb.
+func (r *Router) edgeSeeds() *netdb.Database {
+	if r.bootstrap != nil {
+		return r.bootstrap.db
+	}
+	return r.db
+}
+
 // loadEdgeSeeds loads the RouterInfos from the edge's netDB directory, instead of reseeding.
 func (r *Router) loadEdgeSeeds(quiet bool) {
 	// The trailing separator makes Load follow a symbolic link.
-	_, err := r.db.Load(filepath.Join(r.config.Edge, edgedir.NetDB) + string(filepath.Separator))
-	if known, _ := r.db.Len(); err != nil && known == 0 && !quiet {
+	_, err := r.edgeSeeds().Load(filepath.Join(r.config.Edge, edgedir.NetDB) + string(filepath.Separator))
+	if known, _ := r.edgeSeeds().Len(); err != nil && known == 0 && !quiet {
 		r.log.Warn("cannot read the edge's netDb; add this user to i2pd's group", "err", err)
+	}
+	r.peers.Reload()
+	if r.bootstrap != nil {
+		r.bootstrap.peers.Reload()
+		r.bootstrap.loaded.signal()
 	}
 }
 

@@ -69,6 +69,7 @@ type Router struct {
 	db, contacts *netdb.Database
 	client       *netdb.Client // stores our RouterInfo, without tunnels
 	explorer     *netdb.Client // fills db, through the exploratory tunnels
+	bootstrap    *bootstrap    // nil without an edge, and in a private network
 
 	publishNow, exploreNow, reseedNow trigger
 
@@ -105,20 +106,28 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 		health: health{problems: map[ProblemKind]problem{}, recoveredAt: time.Now()}, clock: clock{edge: config.Edge != ""},
 		publishNow: newTrigger(), exploreNow: newTrigger(), reseedNow: newTrigger(), serving: make(chan struct{}),
 	}
-	r.peers = peers.New(peers.Config{
+	table := peers.Config{
 		Routers: func() []*i2p.RouterInfo { return r.db.Routers() }, Reachable: r.reachable, Strict: config.strict(),
 		SSU2: config.ssu2Mode(r.hash) != SSU2Off || config.Edge != "", Remote: func(h i2p.Hash) (netip.Addr, bool) { return r.transport.Remote(h) },
-	})
+	}
+	r.peers = peers.New(table)
 	r.peers.Exclude(config.Siblings...)
 	database := netdb.Config{Network: config.networkID(), Self: r.hash, Private: !config.strict(), Keep: r.peers.Proven, Now: r.machine.Now}
 	r.db = netdb.New(database)
 	if r.contacts = r.db; config.strict() {
 		r.contacts = netdb.New(database)
 	}
+	if config.strict() && config.Edge != "" {
+		r.bootstrap = newBootstrap(database, table)
+		r.bootstrap.peers.Exclude(config.Siblings...)
+	}
 	r.loadProfiles()
 	r.loadCache()
 	if err := r.loadSeeds(); err != nil {
 		return nil, err
+	}
+	if config.Edge != "" {
+		r.startEdgeSeeds()
 	}
 	if err := r.open(ctx); err != nil {
 		return nil, err
@@ -143,6 +152,9 @@ func (r *Router) open(ctx context.Context) error {
 		edge = r.edge
 	} else {
 		tasks = append(tasks, r.publish)
+	}
+	if r.bootstrap != nil {
+		tasks = append(tasks, r.runBootstraps)
 	}
 	r.tunnels = tunnel.New(tunnel.Config{
 		Router: (*tunnelRouter)(r), Keys: r.keys.router, PerNeighbour: perNeighbour, Edge: edge, Logger: r.log,
@@ -347,11 +359,15 @@ func (t *tunnelRouter) Choose(q tunnel.Request) ([]tunnel.Hop, error) {
 		}
 		edge = r.Info()
 	}
+	table, err := r.tableFor(q)
+	if err != nil {
+		return nil, err
+	}
 	given := slices.Clone(q.Given)
 	if q.Inbound {
 		slices.Reverse(given)
 	}
-	chosen, err := r.peers.Choose(peers.Request{
+	chosen, err := table.Choose(peers.Request{
 		Length: q.Length, Key: q.Key, Exploratory: q.Exploratory, Listed: q.Listed, Used: q.Used, Tunnels: q.Tunnels, Busy: q.Busy,
 		Avoid: q.Avoid, Given: given, Edge: edge, Inbound: q.Inbound,
 	})
@@ -371,24 +387,34 @@ func (t *tunnelRouter) Choose(q tunnel.Request) ([]tunnel.Hop, error) {
 
 func (t *tunnelRouter) Built(hops []tunnel.Hop, took time.Duration, failed int, err error) {
 	r := (*Router)(t)
+	r.counters.built(err)
+	if r.edge != nil && r.attributeToEdge(hops, err) {
+		return
+	}
+	r.recordBuild(r.peers, hops, took, failed, err)
+	if r.bootstrap.isActive() {
+		r.recordBuild(r.bootstrap.peers, hops, took, failed, err)
+	}
+}
+
+// recordBuild updates the profiles of a tunnel's hops with the arguments of tunnel.Router.Built.
+func (r *Router) recordBuild(table *peers.Table, hops []tunnel.Hop, took time.Duration, failed int, err error) {
 	routers := make([]i2p.Hash, len(hops))
 	for i, h := range hops {
 		routers[i] = h.Router
 	}
-	r.counters.built(err)
 	switch {
-	case r.edge != nil && r.attributeToEdge(hops, err):
 	case err == nil:
-		r.peers.Accepted(routers, took)
+		table.Accepted(routers, took)
 	case errors.Is(err, tunnel.ErrSlow):
-		r.peers.Slow(routers, took)
+		table.Slow(routers, took)
 	case took > r.health.sinceOutage(): // the build started during a local outage
 	case errors.Is(err, tunnel.ErrNeighbour):
-		r.peers.Unreachable(routers[failed])
+		table.Unreachable(routers[failed])
 	case failed >= 0:
-		r.peers.Agreed(routers[:failed])
-		r.peers.Declined(routers[failed])
+		table.Agreed(routers[:failed])
+		table.Declined(routers[failed])
 	default:
-		r.peers.Silent(routers)
+		table.Silent(routers)
 	}
 }

@@ -35,9 +35,6 @@ const (
 
 // loadSeeds reads the RouterInfos that the configuration names.
 func (r *Router) loadSeeds() error {
-	if r.config.Edge != "" {
-		r.loadEdgeSeeds(false)
-	}
 	for _, path := range r.config.Seeds {
 		if err := r.loadSeed(path); err != nil {
 			return err
@@ -157,18 +154,23 @@ func (r *Router) awaitEdgeSeeds() {
 			return
 		}
 		r.loadEdgeSeeds(true)
-		r.peers.Reload()
 	}
 }
 
 // lacksSeeds reports whether the router knows few routers, and cannot explore to find more.
 func (r *Router) lacksSeeds() bool {
-	known, floodfills := r.db.Len()
-	return known < minRouters && (floodfills == 0 || !r.hasTunnels())
+	isScarce := func(db *netdb.Database) bool {
+		known, floodfills := db.Len()
+		return known < minRouters && (floodfills == 0 || !r.hasTunnels())
+	}
+	return isScarce(r.db) && isScarce(r.edgeSeeds())
 }
 
 // fetchSeeds asks the reseed servers, or reads the seed files again if there are none.
 func (r *Router) fetchSeeds(quiet bool) error {
+	if r.edge != nil {
+		r.loadEdgeSeeds(false)
+	}
 	servers := r.config.reseedServers()
 	if servers == nil {
 		return r.loadSeeds()
@@ -195,8 +197,14 @@ func (r *Router) seedProblem(failure error, hasTunnels bool) string {
 	if r.edge != nil {
 		fix = "wait until i2pd has reseeded, and check that this user can read its netDb folder"
 	}
-	switch _, floodfills := r.db.UsableUpTo(0, 1); {
+	_, floodfills := r.db.UsableUpTo(0, 1)
+	_, unconfirmed := r.edgeSeeds().UsableUpTo(0, 1)
+	switch {
 	case hasTunnels && floodfills > 0:
+	case floodfills == 0 && unconfirmed > 0:
+		if hasTunnels && r.health.sinceOutage() >= strandedTimeout {
+			return "the floodfills in the edge's netDb have confirmed no other floodfill yet"
+		}
 	case failure != nil:
 		first, _, _ := strings.Cut(failure.Error(), "\n") // there is a line for each server
 		return fmt.Sprintf("reseeding failed and is being retried; if it keeps failing, %s: %v", fix, first)

@@ -39,7 +39,8 @@ const (
 // TestScarceHops runs sites behind edges in a network whose floodfills are all Java I2P, with their
 // throttles on: as hops they accept four tunnels for each neighbour in 220 s, and then drop requests.
 //
-// First a site with the rules and quotas of the public network must serve a page. Then the i2pd
+// First a site with the rules and quotas of the public network must find its routers through those
+// floodfills, and serve a page. Then the i2pd
 // hops refuse all new tunnels, and two sites start beside a server tunnel of i2pd, one with those
 // rules and one with the rules of a private network. Neither may send many more builds than the
 // server tunnel, nor blame its edge.
@@ -68,8 +69,12 @@ func TestScarceHops(t *testing.T) {
 		declineTransit(t, hop)
 	}
 	control := n.startServerTunnel()
+	seeded := publicRules() // without tunnels it could find no routers, and would have nobody to ask
+	for _, info := range n.infos {
+		seeded.Infos = append(seeded.Infos, testkit.Must(i2p.ParseRouterInfo(info)))
+	}
 	sites := []*scarceSite{
-		n.startSite("site with public rules", edge, publicRules()),
+		n.startSite("site with public rules", edge, seeded),
 		n.startSite("site with private rules", n.startRouter("second edge", defaultExploration...), nil),
 	}
 	time.Sleep(scarcePeriod)

@@ -100,6 +100,21 @@ func (e *Edge) save() {
 	}
 }
 
+// Introduce makes new floodfills contact the edge, which saves their RouterInfos. No other router knows
+// them. It returns their hashes, and a function that counts the messages that they have received.
+func (e *Edge) Introduce(strangers int) (hashes []i2p.Hash, received func() int) {
+	n := e.peer.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	all := make([]*peer, strangers)
+	for i := range all {
+		all[i] = n.newPeerLocked(-len(n.peers)-1, 0, time.Now())
+		hashes = append(hashes, all[i].hash)
+		e.write(filepath.Join(edgedir.NetDB, "r1", "routerInfo-"+strconv.Itoa(i)+".dat"), all[i].info(time.Now()).Bytes())
+	}
+	return hashes, n.countReceived(all)
+}
+
 // admitLocked checks that no other process of the edge has seen an identity that connects to it.
 func (e *Edge) admitLocked(identity i2p.Hash) {
 	process := *e.startedAt.Load()

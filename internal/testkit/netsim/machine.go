@@ -107,10 +107,15 @@ func (n *Network) Introduce(to i2p.Hash, strangers int) (received func() int) {
 		t.config.Learned(p.info(time.Now()))
 		t.config.Receive(p.hash, p.routerInfoMessage())
 	}
+	return n.countReceived(all)
+}
+
+// countReceived returns a function that counts the messages that the peers have received.
+func (n *Network) countReceived(peers []*peer) func() int {
 	return func() (sum int) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		for _, p := range all {
+		for _, p := range peers {
 			sum += p.received
 		}
 		return sum
