@@ -176,9 +176,11 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	if cfg.Exploratory {
 		t.exploratory = p
 	}
+	if t.ctx.Err() == nil { // otherwise Close may be waiting already
+		t.running.Go(p.run)
+		t.running.Go(p.watch)
+	}
 	t.mu.Unlock()
-	t.running.Go(p.run)
-	t.running.Go(p.watch)
 	return p
 }
 

@@ -198,7 +198,9 @@ func (t *Tunnels) Stats() Stats {
 
 // Close closes all pools, and waits for their goroutines.
 func (t *Tunnels) Close() {
+	t.mu.Lock() // see NewPool
 	t.close()
+	t.mu.Unlock()
 	t.running.Wait()
 }
 
