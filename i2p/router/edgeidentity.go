@@ -43,6 +43,19 @@ func (id *edgeIdentity) belongsTo(edge *edgedir.Edge) bool {
 	return edge.Info.Hash() == id.edge && edge.Info.Published.Equal(id.edgeDate)
 }
 
+// checkProcess returns an error if the identity has been used, and the edge in dir may have restarted.
+// It is called after a dial, which may have reached the next process.
+func (id *edgeIdentity) checkProcess(dir string) error {
+	if !id.accepted {
+		return nil
+	}
+	edge, err := edgedir.Read(dir)
+	if err == nil && !id.belongsTo(edge) {
+		return errEdgeRestarted
+	}
+	return err
+}
+
 // survives reports whether the identity is kept after a session or a dial has failed with err.
 func (id *edgeIdentity) survives(err error) bool {
 	if _, unsuitable := errors.AsType[*edgedir.Finding](err); unsuitable {

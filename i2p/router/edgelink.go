@@ -224,7 +224,7 @@ func (l *edgeLink) explainDial(addr string, err error) error {
 
 // newSession prepares a session with the current identity.
 func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc) (s *edgeSession, err error) {
-	c := &l.r.config
+	c, identity := &l.r.config, *l.identity
 	s = &edgeSession{edge: edge, hash: edge.Info.Hash(), keys: l.identity.keys, close: cancel}
 	// The capabilities keep the edge from using this router as a hop. They declare it slow (L),
 	// hidden (H), unreachable (U), and refusing all tunnels (G).
@@ -239,6 +239,7 @@ func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc
 	s.Transport, err = l.r.machine.NewTransport(ntcp2.Config{
 		Network: byte(c.networkID()), Private: true, Local: true, Router: s.keys.router.Identity.Hash(), Keys: s.keys.ntcp2, Info: s.info.Load,
 		Sockets: c.sockets(), Out: l.limiter, MaxMessages: edgeQueueMessages, MaxBytes: edgeQueueBytes,
+		Dialed:  func() error { return identity.checkProcess(c.Edge) },
 		Receive: func(from i2p.Hash, m i2np.Message) { l.receive(s, from, m) },
 		Learned: func(ri *i2p.RouterInfo) { l.checkAnnounced(s, ri) },
 		Closed: func(_ i2p.Hash, err error) {

@@ -105,6 +105,12 @@ func (t *Transport) dialAddress(to *i2p.RouterInfo, a target) (*session, error) 
 	if err != nil {
 		return nil, err
 	}
+	if t.cfg.Dialed != nil {
+		if err := t.cfg.Dialed(); err != nil {
+			conn.Close()
+			return nil, err
+		}
+	}
 	s, err := t.initiate(conn, to, a)
 	if err != nil {
 		conn.Close()

@@ -69,6 +69,8 @@ type Config struct {
 	// Sockets, if set, replaces TCP.
 	Sockets Sockets
 
+	// Dialed, if set, is called between a dial and its handshake. An error ends the connection.
+	Dialed func() error
 	// Receive is called for each message. The Body is valid only during the call, and may be
 	// modified.
 	Receive func(from i2p.Hash, m i2np.Message)
