@@ -193,7 +193,11 @@ func (t *Transport) newSession(conn net.Conn) *session {
 		t: t, conn: rawio.Conn(conn), remote: addrPort(conn.RemoteAddr()), createdAt: time.Now(),
 		wake: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
-	boundUnsent(conn)
+	if t.cfg.Local {
+		boundUnsent(conn, 0)
+	} else {
+		boundUnsent(conn, writeTimeout)
+	}
 	s.reader.conn = s.conn
 	s.reader.beforeRead = rawio.QuickAck(conn)
 	s.reader.afterRead = func(n int) error {

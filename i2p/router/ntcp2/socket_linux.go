@@ -3,6 +3,7 @@ package ntcp2
 import (
 	"net"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,13 +18,14 @@ func freeBind(_, _ string, raw syscall.RawConn) error {
 }
 
 // boundUnsent limits how much data waits in the kernel, and for how long. Without the timeout, a
-// session broken by an address change would keep accepting messages for 15 minutes.
-func boundUnsent(conn net.Conn) {
+// session broken by an address change would keep accepting messages for 15 minutes. The timeout also
+// closes the session of a peer that is paused; 0 means none.
+func boundUnsent(conn net.Conn, timeout time.Duration) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		if raw, err := tcp.SyscallConn(); err == nil {
 			raw.Control(func(fd uintptr) {
 				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent)
-				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(writeTimeout.Milliseconds()))
+				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
 			})
 		}
 	}
