@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onelease/onelease/internal/cluster/fulldisk"
 )
 
 // A node whose disk is full keeps answering heartbeats, and fails only once raft.db has to grow. The
@@ -55,6 +57,9 @@ func (s *Store) watchDisk(dir string) {
 var diskProbe [diskProbeSize]byte
 
 func probeDisk(dir string) error {
+	if err := fulldisk.Err(dir); err != nil {
+		return err
+	}
 	f, err := os.CreateTemp(dir, ".probe-*")
 	if err != nil {
 		return err
@@ -69,12 +74,16 @@ func probeDisk(dir string) error {
 // A watchedLog records the result of each write to a log.
 type watchedLog struct {
 	raft.LogStore
+	dir  string
 	disk *disk
 }
 
 // StoreLogs implements raft.LogStore.
 func (l watchedLog) StoreLogs(entries []*raft.Log) error {
-	err := l.LogStore.StoreLogs(entries)
+	err := fulldisk.Err(l.dir)
+	if err == nil {
+		err = l.LogStore.StoreLogs(entries)
+	}
 	l.disk.logErr.Store(&err)
 	return err
 }

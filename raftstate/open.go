@@ -153,7 +153,7 @@ func (c *Config) start(f *files, logger hclog.Logger) (*Store, error) {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
 	replica, disk := newReplica(c.maxVersion()), new(disk)
-	r, err := raft.NewRaft(rc, replica, watchedLog{f.logs, disk}, f.stable, f.snapshots, transport)
+	r, err := raft.NewRaft(rc, replica, watchedLog{f.logs, c.Dir, disk}, f.stable, f.snapshots, transport)
 	if err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}

@@ -2,7 +2,6 @@ package faults
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -10,8 +9,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
 )
@@ -68,18 +69,28 @@ func TestClosedPortOfLeader(t *testing.T) {
 	})
 }
 
-// TestVoterThatCannotWrite takes a follower's directory away, which fails its writes as a full disk
-// would.
+// fillDisk makes a balancer's writes fail until free is called.
+func fillDisk(c *ct.Cluster, name string) (free func()) {
+	return fulldisk.Fill(filepath.Join(c.BalancerDir(name), "raft"))
+}
+
+// TestVoterThatCannotWrite checks that the others lead, renew the LeaseSet and do not count on a
+// machine whose disk is full.
 func TestVoterThatCannotWrite(t *testing.T) {
-	runMachines(t, 0, func(t *testing.T, w *testCluster) {
-		awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
-		dir := filepath.Join(w.BalancerDir("b3"), "raft")
-		ct.Check(os.Rename(dir, dir+".away"))
-		awaitClusterCheck(t, w.Cluster, "machines", false, "b3: cannot write to its directory", machineNames...)
-		awaitClusterCheck(t, w.Cluster, "tolerance", true, "no further failure: 2 of 3 voters are up and can write", machineNames...)
-		ct.Check(os.Rename(dir+".away", dir))
-		awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
-	})
+	for role, name := range map[string]string{"leader": "b1", "follower": "b3"} {
+		t.Run(role, func(t *testing.T) {
+			runMachines(t, 0, func(t *testing.T, w *testCluster) {
+				awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
+				free := fillDisk(w.Cluster, name)
+				awaitClusterCheck(t, w.Cluster, "machines", false, name+": cannot write to its directory", machineNames...)
+				awaitClusterCheck(t, w.Cluster, "tolerance", true, "no further failure: 2 of 3 voters are up and can write", machineNames...)
+				time.Sleep(i2p.MaxLeaseSetLife)
+				w.timePage(w.newVisitor())
+				free()
+				awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
+			})
+		})
+	}
 }
 
 // TestForeignLeaseSet runs a second site with the cluster's keys.

@@ -46,7 +46,7 @@ func runSeeds(t *testing.T, seeds uint64) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runCluster(t, 3, 3, 0, func(t *testing.T, c *testCluster) {
-				w := &faultyCluster{testCluster: c, sharing: seed%2 == 1, removed: map[string]bool{}}
+				w := &faultyCluster{testCluster: c, sharing: seed%2 == 1, removed: map[string]bool{}, full: map[string]func(){}}
 				for _, name := range backends {
 					w.addBackend(name)
 				}
@@ -72,9 +72,10 @@ func runSeeds(t *testing.T, seeds uint64) {
 // A faultyCluster is the cluster of one seed.
 type faultyCluster struct {
 	*testCluster
-	sharing bool            // the backends have SAM addresses
-	backup  []byte          // taken before the first fault
-	removed map[string]bool // nodes whose removal was requested; repair joins them again
+	sharing bool              // the backends have SAM addresses
+	backup  []byte            // taken before the first fault
+	removed map[string]bool   // nodes whose removal was requested; repair joins them again
+	full    map[string]func() // frees the disk of a balancer
 }
 
 func (w *faultyCluster) addBackend(name string) {
@@ -92,7 +93,7 @@ func (w *faultyCluster) injectFault(random *rand.Rand) string {
 	if s := w.Status(); random.IntN(3) == 0 {
 		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
 	}
-	switch random.IntN(13) {
+	switch random.IntN(14) {
 	case 0, 1:
 		w.Kill(a)
 		return "kill " + a
@@ -136,6 +137,10 @@ func (w *faultyCluster) injectFault(random *rand.Rand) string {
 	case 11:
 		w.joinConcurrently(random)
 		return "concurrent joins"
+	case 12:
+		name := "b" + a[1:]
+		w.full[name] = fillDisk(w.Cluster, name)
+		return "full disk of " + name
 	}
 	name, offset := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
 	if w.Leader() == nil || w.Node(name).Store().Leader().Self {
@@ -200,6 +205,10 @@ func (w *faultyCluster) rejoin(name string) {
 func (w *faultyCluster) repair() {
 	w.Log.Warn("REPAIR")
 	w.LAN.Heal()
+	for _, free := range w.full {
+		free()
+	}
+	clear(w.full)
 	for _, name := range machines {
 		w.Revive(name)
 	}
@@ -220,7 +229,7 @@ func (w *faultyCluster) canServe() bool {
 		group, connected := []string{balancers[i%3], balancers[(i+1)%3], frontends[i/3%3], backends[i/9]}, true
 		for _, a := range group {
 			for _, b := range group {
-				connected = connected && w.Runs(a) && !w.removed[a] && w.LAN.Connected(a, b)
+				connected = connected && w.Runs(a) && !w.removed[a] && w.full[a] == nil && w.LAN.Connected(a, b)
 			}
 		}
 		if connected {
