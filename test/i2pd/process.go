@@ -25,7 +25,7 @@ type Process struct {
 
 	mu      sync.Mutex
 	latest  *execution // nil before the first Launch
-	crashes []string   // the runs that died by themselves, even if the process was launched again
+	crashes string     // a line for each run that died by itself, even if the process was launched again
 }
 
 // An execution is one execution of a Process.
@@ -158,15 +158,15 @@ func diedByItself(state *os.ProcessState) bool {
 func (p *Process) recordCrash(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.crashes = append(p.crashes, fmt.Sprintf("%v, at %s", err, time.Now().UTC().Format(time.TimeOnly)))
+	p.crashes += fmt.Sprintf("%v, at %s\n", err, time.Now().UTC().Format(time.TimeOnly))
 }
 
 // takeCrashes returns and forgets the recorded crashes.
 func (p *Process) takeCrashes() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	crashes := p.crashes
-	p.crashes = nil
+	crashes := strings.FieldsFunc(p.crashes, func(r rune) bool { return r == '\n' })
+	p.crashes = ""
 	return crashes
 }
 
