@@ -79,7 +79,7 @@ func checkExpiry(t *testing.T, c *ct.Cluster, visit func() error) {
 	expires := expiry()
 	clock := expires.UTC().Format("15:04:05Z")
 	awaitCheck(t, c, "majority", clock)
-	if got := checkOf(c, "b3", "majority").Text; strings.Contains(got, "backend w1, its owner") != (owner != "") {
+	if got := checkOf(c, "b3", "majority").Text; strings.Contains(got, "if w1, which holds") != (owner != "") {
 		t.Errorf("check = %q, want it to name the owner %q if there is one", got, owner)
 	}
 	var last time.Time
