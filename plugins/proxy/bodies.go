@@ -32,14 +32,14 @@ const (
 
 var errNoRoom = errors.New("no room for the request's body")
 
-// An uploadCounter counts the bodies that are being passed to the target as they arrive.
-type uploadCounter struct {
+// A counter limits concurrent activities.
+type counter struct {
 	mu     sync.Mutex
 	active int
 }
 
-// begin reports whether another upload is within limit, and counts it if so.
-func (c *uploadCounter) begin(limit int) bool {
+// begin reports whether another one is within limit, and counts it if so. Below 1 there is no limit.
+func (c *counter) begin(limit int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if limit > 0 && c.active >= limit {
@@ -49,7 +49,7 @@ func (c *uploadCounter) begin(limit int) bool {
 	return true
 }
 
-func (c *uploadCounter) end() {
+func (c *counter) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.active--

@@ -27,10 +27,11 @@ const expectTimeout = 2 * time.Second
 // A handler forwards HTTP requests to the target.
 type handler struct {
 	*proxy
-	transport *http.Transport
-	reverse   *httputil.ReverseProxy
-	bodies    *admission.Pool // bytes of memory
-	uploads   uploadCounter
+	transport   *http.Transport
+	reverse     *httputil.ReverseProxy
+	bodies      *admission.Pool // bytes of memory
+	uploads     counter
+	compressors counter
 }
 
 func (p *proxy) handler() *handler {
@@ -113,7 +114,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.body.ReadCloser = r.Body
 	r.Body = &e.body
 	h.limitUpgrade(r.Header)
-	h.reverse.ServeHTTP(filteredWriter{w, e.visit}, r)
+	h.forwardCompressed(filteredWriter{w, e.visit}, r)
 }
 
 // refusedMethods are the methods that are never forwarded. CONNECT would turn a target that is

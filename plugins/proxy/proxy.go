@@ -75,6 +75,7 @@ type Service struct {
 	TotalPostBan  backend.Duration `toml:"total-post-ban" comment:"how long nobody can post after max-total-posts is exceeded"`
 
 	ProxyProtocol string `toml:"proxy-protocol" comment:"v1 or v2: tell a TCP target the visitor's {ip} in a PROXY header"`
+	NoGzip        bool   `toml:"no-gzip" comment:"do not compress the text that an HTTP target sends uncompressed"`
 }
 
 // noLimit disables a limit whose zero value selects a default.
@@ -126,7 +127,7 @@ func (s *Service) check(t target) error {
 		{"web-hosts", len(s.WebHosts) > 0}, {"headers", len(s.Headers) > 0}, {"upgrades", len(s.Upgrades) > 0},
 		{"check-path", s.CheckPath != ""},
 		{"max-requests", s.MaxRequests != defaultMaxRequests}, {"max-uploads", s.MaxUploads != defaultMaxUploads},
-		{"max-posts", s.MaxPosts != 0}, {"max-total-posts", s.MaxTotalPosts != 0},
+		{"max-posts", s.MaxPosts != 0}, {"max-total-posts", s.MaxTotalPosts != 0}, {"no-gzip", s.NoGzip},
 	} {
 		if setting.set && !t.http {
 			return fmt.Errorf("setting %s is for HTTP: remove it, or make target http:// instead of %q", setting.name, s.Target)

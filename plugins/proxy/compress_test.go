@@ -1,0 +1,121 @@
+package proxy
+
+import (
+	"bufio"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+const acceptGzip = "Accept-Encoding: gzip, deflate, zstd"
+
+func TestCompression(t *testing.T) {
+	var list strings.Builder
+	for i := range 2000 {
+		fmt.Fprintf(&list, "<li><a href='/topic/%d'>Topic number %d</a></li>\n", i, i)
+	}
+	page := list.String()
+	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		w.Header().Set("Etag", `"v1"`)
+		for name := range r.URL.Query() {
+			w.Header().Set(name, r.URL.Query().Get(name))
+		}
+		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(page))
+	})
+	w := newWorld(t, &Service{Target: target.URL})
+	for _, test := range []struct {
+		name, query string
+		header      []string
+		compressed  bool
+	}{
+		{"page", "", []string{acceptGzip}, true},
+		{"feed", "Content-Type=application/atom%2Bxml", []string{acceptGzip}, true},
+		{"logged in", "", []string{acceptGzip, "Cookie: a=b", "Referer: http://site.i2p/x"}, true},
+		{"logged in, from another site", "", []string{acceptGzip, "Cookie: a=b", "Referer: http://other.i2p/"}, false},
+		{"logged in, from nowhere", "", []string{acceptGzip, "Authorization: Basic eA=="}, false},
+		{"not accepted", "", []string{"Accept-Encoding: gzip;q=0"}, false},
+		{"range", "", []string{acceptGzip, "Range: bytes=0-"}, false},
+		{"image", "Content-Type=image/png", []string{acceptGzip}, false},
+		{"download", "Content-Disposition=attachment", []string{acceptGzip}, false},
+		{"no-transform", "Cache-Control=no-transform", []string{acceptGzip}, false},
+	} {
+		resp, body := w.get("/?"+test.query, test.header...)
+		wantEncoding, wantTag, wantVary := "", `"v1"`, ""
+		if test.compressed {
+			wantEncoding, wantTag, wantVary = "gzip", `W/"v1"`, "Accept-Encoding"
+		}
+		h := resp.Header
+		if h.Get("Content-Encoding") != wantEncoding || h.Get("Etag") != wantTag || h.Get("Vary") != wantVary {
+			t.Errorf("%s: header = %v, want encoding %q, ETag %s and Vary %q", test.name, h, wantEncoding, wantTag, wantVary)
+			continue
+		}
+		if test.compressed {
+			zipped := testkit.Must(gzip.NewReader(strings.NewReader(body)))
+			if len(body) > len(page)/5 || zipped.ModTime.Unix() > 0 || zipped.OS != 0 {
+				t.Errorf("%s: %d bytes with gzip header %+v, want a fifth of %d, no time, and the same system everywhere", test.name, len(body), zipped.Header, len(page))
+			}
+			body = string(testkit.Must(io.ReadAll(zipped)))
+		}
+		if body != page {
+			t.Errorf("%s: the page has %d bytes, want the target's %d", test.name, len(body), len(page))
+		}
+	}
+	if resp, _ := w.get("/", acceptGzip, `If-None-Match: W/"v1"`); resp.StatusCode != http.StatusNotModified {
+		t.Errorf("status of a revalidation = %s, want 304", resp.Status)
+	}
+	if resp, _ := w.get("/", acceptGzip, "Range: bytes=100-", `If-Range: W/"v1"`); resp.StatusCode != http.StatusOK {
+		t.Errorf("status when resuming a compressed page = %s, want 200 with the whole page", resp.Status)
+	}
+	sizes := map[int]bool{}
+	for range 10 {
+		_, body := w.get("/", acceptGzip)
+		sizes[len(body)] = true
+	}
+	if len(sizes) == 1 {
+		t.Errorf("ten responses have the sizes %v, want random padding", sizes)
+	}
+	if _, body := newWorld(t, &Service{Target: target.URL, NoGzip: true}).get("/", acceptGzip); body != page {
+		t.Errorf("with no-gzip the page has %d bytes, want %d", len(body), len(page))
+	}
+}
+
+// TestCompressionDelaysNothing checks that each part of a response arrives before the target sends the
+// next.
+func TestCompressionDelaysNothing(t *testing.T) {
+	for _, contentType := range []string{"text/event-stream", "text/plain"} {
+		parts := make(chan string, 1)
+		target := startTarget(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", contentType)
+			for part := range parts {
+				io.WriteString(w, part)
+				http.NewResponseController(w).Flush()
+			}
+		})
+		conn := newWorld(t, &Service{Target: target.URL}).dial()
+		defer close(parts)
+		conn.SetDeadline(time.Now().Add(30 * time.Second))
+		io.WriteString(conn, requestHead("GET", "/", 0, acceptGzip))
+		first := map[string]string{"text/plain": "\n"}[contentType] // the header of events arrives by itself
+		parts <- first
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatalf("%s: %v", contentType, err)
+		}
+		var body io.Reader = resp.Body
+		if first != "" {
+			body = testkit.Must(gzip.NewReader(body))
+		}
+		parts <- "event"
+		got := make([]byte, len(first+"event"))
+		if _, err := io.ReadFull(body, got); err != nil || string(got) != first+"event" {
+			t.Errorf("%s: read %q, %v; want the event", contentType, got, err)
+		}
+	}
+}
