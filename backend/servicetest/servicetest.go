@@ -9,8 +9,9 @@
 //		})
 //	}
 //
-// A test can kill frontends (see World.Frontends), which a service should not notice. When the test
-// ends the service is canceled, and an error from it fails the test.
+// A test can kill frontends (see World.Frontends). As on stock routers, their visitors then stall until
+// their sessions are backendtest.SessionAge old, and an Unpublished visitor is lost. When the test ends
+// the service is canceled, and an error from it fails the test.
 //
 // The package works both inside testing/synctest, where time is virtual, and outside. The service
 // runs on a real backend.Host, as does each visitor. Between them are backendtest.Frontends instead

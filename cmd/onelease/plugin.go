@@ -245,8 +245,8 @@ func (v addedView) text(w io.Writer) {
 	if v.plugins != "" {
 		catalogArg = " --plugins " + userfile.Quote(v.plugins)
 	}
-	fmt.Fprintf(w, "\nNext, run it:\n  onelease up --dir site-1 --router own%s --run %s\n"+
-		"That embeds an Onelease router, which has had no independent review. --router a=127.0.0.1:7654 uses your i2pd or Java I2P.\n", catalogArg, v.Name)
+	fmt.Fprintf(w, "\nNext, run it:\n  onelease up --dir site-1 --router a=/var/lib/i2pd%s --run %s\n"+
+		"That runs behind your i2pd, whose settings \"onelease config example i2pd\" prints. For Java I2P, use --router a=127.0.0.1:7654.\n", catalogArg, v.Name)
 	if v.Settings == "" && v.Example != "" {
 		fmt.Fprintf(w, "--set %s.KEY=VALUE changes a setting.\n", v.Name)
 	}
