@@ -32,6 +32,7 @@ type Chart struct {
 type curve struct {
 	metric, name string
 	sum          bool
+	scale        float64 // converts the metric to the chart's unit, unless it is 0
 }
 
 // Charts lists all charts, in the order of the page.
@@ -56,6 +57,10 @@ var Charts = []Chart{
 	{"netdb", "Found in the netDB", "1 is yes, 0 is no", Level, []curve{{metric: "onelease_balancer_netdb_found"}}},
 	{"failovers", "Failovers", "leader changes", Changes, []curve{
 		{metric: "onelease_balancer_issued_term", name: "issued"}, {metric: "onelease_frontend_leaseset_term", name: "installed"},
+	}},
+	{"requests", "HTTP requests", "responses", Count, []curve{{metric: "onelease_http_requests_total"}}},
+	{"latency", "Time to respond", "milliseconds", Level, []curve{
+		{metric: "onelease_http_latency_median_seconds", name: "median", scale: 1000}, {metric: "onelease_http_latency_p95_seconds", name: "95th percentile", scale: 1000},
 	}},
 	{"throughput", "Stream throughput", "bytes per second", Rate, []curve{
 		{metric: "onelease_streams_bytes_in_total", name: "in"}, {metric: "onelease_streams_bytes_out_total", name: "out"},

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"math"
 	"strings"
 	"time"
@@ -64,7 +65,8 @@ func (h *history) add(now time.Time, samples []sample) {
 	values := map[lineKey]float64{}
 	for _, s := range samples {
 		for _, p := range plotted[s.metric] {
-			values[lineKey{p.chart, p.curve, Charts[p.chart].curves[p.curve].lineName(s.labels)}] += s.value
+			c := Charts[p.chart].curves[p.curve]
+			values[lineKey{p.chart, p.curve, c.lineName(s.labels)}] += s.value * cmp.Or(c.scale, 1)
 		}
 	}
 	first := h.snapshots == 0

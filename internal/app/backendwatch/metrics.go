@@ -12,6 +12,7 @@ func Measure(s *admin.Snapshot, stats backend.Stats, draining bool) {
 	measureHost(s, stats)
 	admin.MeasureIf(s, "onelease_backend_draining", draining)
 	measureStreams(s, stats.Streams)
+	measureRequests(s, stats.Requests)
 }
 
 func measureHost(s *admin.Snapshot, stats backend.Stats) {
@@ -49,7 +50,7 @@ func measureHost(s *admin.Snapshot, stats backend.Stats) {
 
 func measureStreams(s *admin.Snapshot, streams streaming.Stats) {
 	if streams.Full {
-		s.Advise("stream-limit", false, "", "streams were refused in the last minute: raise --max-streams")
+		s.Advise("stream-limit", false, "", "streams were refused or displaced in the last minute: raise --max-streams")
 	}
 	admin.MeasureAll(s, map[string]uint64{
 		"onelease_streams_open": uint64(streams.Open), "onelease_streams_accepted_total": streams.Accepted,
@@ -60,7 +61,7 @@ func measureStreams(s *admin.Snapshot, streams streaming.Stats) {
 		"onelease_streams_resets_total": streams.Resets, "onelease_streams_timeouts_total": streams.Timeouts,
 		"onelease_streams_invalid_total": streams.Invalid, "onelease_streams_unsigned_total": streams.Unsigned,
 		"onelease_streams_unclaimed_total": streams.Unclaimed, "onelease_streams_choked_total": streams.Choked,
-		"onelease_streams_faults_total": streams.Faults,
+		"onelease_streams_faults_total": streams.Faults, "onelease_streams_displaced_total": streams.Displaced,
 	})
 }
 
