@@ -11,7 +11,7 @@ PROGRAM := CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false'
 export GORACE ?= atexit_sleep_ms=0
 
 TOOL := go tool -modfile=tools/go.mod
-PROTOS := backend/pluginpb/plugin.proto balancer/controlpb/control.proto balancer/cluster/clusterpb/cluster.proto internal/cluster/nodepb/nodes.proto internal/cluster/reloadpb/reload.proto raftstate/statepb/state.proto
+PROTOS := backend/pluginpb/plugin.proto balancer/controlpb/control.proto balancer/cluster/clusterpb/cluster.proto internal/cluster/nodepb/nodes.proto internal/cluster/reloadpb/reload.proto internal/cluster/visitorpb/visitors.proto raftstate/statepb/state.proto
 # Tests that need real routers are in files with such names; package test/i2pd makes sure.
 I2PD_FILES := $(shell find . -name '*i2pd_test.go' | xargs grep -l '^func Test')
 I2PD_TESTS := $(filter-out ./test/stock ./test/ownrouters,$(sort $(patsubst %/,%,$(dir $(I2PD_FILES)))))
@@ -216,6 +216,6 @@ check: vet staticcheck generated ## Format, vet, staticcheck, generated files up
 generated: generate # without vet and staticcheck, which are part of make lint
 	@test -z "$$(gofmt -l .)" || { echo "not formatted: run gofmt -w on"; gofmt -l .; exit 1; }
 	@git diff --exit-code --stat -- $(PROTOS:.proto=.pb.go) balancer/controlpb/control_grpc.pb.go \
-		balancer/cluster/clusterpb/cluster_grpc.pb.go internal/cluster/nodepb/nodes_grpc.pb.go internal/cluster/reloadpb/reload_grpc.pb.go backend/pluginpb/plugin_grpc.pb.go docs/sam.md docs/sam-extension.md docs/metrics.md docs/troubleshooting.md docs/configuration.md \
+		balancer/cluster/clusterpb/cluster_grpc.pb.go internal/cluster/nodepb/nodes_grpc.pb.go internal/cluster/reloadpb/reload_grpc.pb.go internal/cluster/visitorpb/visitors_grpc.pb.go backend/pluginpb/plugin_grpc.pb.go docs/sam.md docs/sam-extension.md docs/metrics.md docs/troubleshooting.md docs/configuration.md \
 		|| { echo "generated files were out of date: commit what make generate made"; exit 1; }
 	@go mod tidy -diff >/dev/null || { echo "go.mod is not tidy: run go mod tidy"; exit 1; }

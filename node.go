@@ -136,6 +136,18 @@ func (n *Node) Drain(name string, on bool) error { return n.site.Drain(name, on)
 // watches the LeaseSet can then infer that there are several routers.
 func (n *Node) DrainFast(name string) error { return n.site.DrainFast(name) }
 
+// Block resets a visitor's streams, and refuses its streams and datagrams for a time, or for good if
+// that is 0. Blocks are stored in Config.Dir. Host().Visitors lists the busiest visitors.
+//
+// With a Cluster, Block and Unblock fail with ErrConfig: the Node applies the blocks of "onelease block".
+func (n *Node) Block(visitor i2p.Hash, d time.Duration) error { return n.site.Block(visitor, d) }
+
+// Unblock lifts a visitor's block. It fails if there is none.
+func (n *Node) Unblock(visitor i2p.Hash) error { return n.site.Unblock(visitor) }
+
+// Blocked returns the end of each visitor's block, which is zero if it is for good.
+func (n *Node) Blocked() map[i2p.Hash]time.Time { return n.site.Blocked() }
+
 // ChangeRouters adds routers, and removes routers by name, while the Node runs. A router that is
 // both removed and added is replaced. The visitors of a removed router move to the remaining
 // routers as if the router had failed, so call Drain first.

@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/reloadpb"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+	"github.com/onelease/onelease/internal/cluster/visitorpb"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -281,6 +282,7 @@ func (n *Node) serve() {
 	clusterpb.RegisterClusterServer(n.server, service{node: n})
 	nodepb.RegisterNodesServer(n.server, nodeService{node: n})
 	reloadpb.RegisterReloadsServer(n.server, newReloads(n))
+	visitorpb.RegisterVisitorsServer(n.server, newVisitorService(n))
 	n.running.Go(func() { _ = n.server.Serve(n.port.grpc) }) // returns when the port closes
 }
 

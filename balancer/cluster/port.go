@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/reloadpb"
+	"github.com/onelease/onelease/internal/cluster/visitorpb"
 	"github.com/onelease/onelease/internal/lib/accept"
 )
 
@@ -345,6 +346,7 @@ var permissions = map[string][]pki.Role{
 	controlpb.Control_GetStatus_FullMethodName:        nonGuests,
 	reloadpb.Reloads_Next_FullMethodName:              {pki.Backend},
 	reloadpb.Reloads_Finish_FullMethodName:            {pki.Backend},
+	visitorpb.Visitors_Next_FullMethodName:            {pki.Backend},
 	nodepb.Nodes_Follow_FullMethodName:                allRoles,
 	nodepb.Nodes_List_FullMethodName:                  nonGuests,
 }

@@ -53,6 +53,8 @@ when one fails. Start with the demo.
   onelease up                 serve sites, on one machine or as a cluster
   onelease status             show the state of a site or any other part
   onelease drain, undrain     take a router out of service, and put it back
+  onelease visitors           list the busiest visitors
+  onelease block, unblock     block a visitor on all machines, and undo that
   onelease backup, restore    save sites, and restore them on a new machine
   onelease doctor             find faults and suggest fixes
   onelease key, lookup        manage keys; look up a Destination
@@ -89,7 +91,7 @@ func root() *cobra.Command {
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
 	group(cmd, demoCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
-		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
+		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), visitorsCommand(), blockCommand(), unblockCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {
 			old.Hidden = true

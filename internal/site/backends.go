@@ -69,6 +69,9 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 	if w.host, err = backend.NewHost(w.config(s.spec.Backend, b)); err != nil {
 		return err
 	}
+	s.blocked.mu.Lock()
+	defer s.blocked.mu.Unlock()
+	w.host.SetBlocked(s.blocked.blocks)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.workers[b.Name] != old || old != nil && !old.isKilled() {

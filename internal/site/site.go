@@ -98,6 +98,8 @@ type Site struct {
 	digest      atomic.Pointer[string] // see SetDigest
 	nodes       chan *nodepb.NodeList  // holds the leader's newest node list
 
+	blocked blockList
+
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when firstErr is set
 
@@ -159,7 +161,7 @@ func (s *Site) start(spec Spec) error {
 	if s.spec.OwnRouters() {
 		s.path = newOwnPath(s)
 	}
-	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.startBackends, s.path.start, s.serveReloads} {
+	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.openBlocks, s.startBackends, s.path.start, s.serveReloads, s.serveVisitors} {
 		if err := step(); err != nil {
 			return err
 		}

@@ -40,6 +40,8 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		err = next.issue(term, op.Issue)
 		d := next.Destinations[i2p.Hash(op.Issue.GetDestinationHash())]
 		result.Seq, result.Published = d.LastSeq, d.LastPublished
+	case *statepb.Command_SetBlock:
+		err = next.setBlock(op.SetBlock)
 	case *statepb.Command_RewindDate:
 		err = next.rewindDate(op.RewindDate)
 	case *statepb.Command_AddDestination:

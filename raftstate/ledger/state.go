@@ -98,6 +98,9 @@ type Destination struct {
 	Name string
 	// Frontends holds the frontends of an added Destination by name.
 	Frontends map[string]Frontend
+	// Blocks holds the end of each blocked visitor's block, which is zero for good. It is nil while it is
+	// empty, and needs version 6.
+	Blocks map[i2p.Hash]time.Time
 }
 
 // New returns the State before the first command.

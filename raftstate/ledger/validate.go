@@ -72,6 +72,8 @@ func Validate(cmd *statepb.Command) error {
 	case *statepb.Command_Issue:
 		return cmp.Or(validHash("Destination", op.Issue.GetDestinationHash()),
 			validRecords(op.Issue.GetRecords()))
+	case *statepb.Command_SetBlock:
+		return cmp.Or(validHash("Destination", op.SetBlock.GetDestinationHash()), validBlock(cmd.GetVersion(), op.SetBlock.GetBlock()))
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
 	case *statepb.Command_AddDestination:

@@ -84,7 +84,7 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 // Command is one entry of the raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The format version, 1 to 5. A node stops when it encounters an unknown version, since skipping
+	// The format version, 1 to 6. A node stops when it encounters an unknown version, since skipping
 	// the command would make its state diverge.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Types that are valid to be assigned to Op:
@@ -102,6 +102,7 @@ type Command struct {
 	//	*Command_UseInvite
 	//	*Command_RemoveInvite
 	//	*Command_RewindDate
+	//	*Command_SetBlock
 	//	*Command_AddDestination
 	//	*Command_RemoveDestination
 	//	*Command_PutNode
@@ -275,6 +276,15 @@ func (x *Command) GetRewindDate() *RewindDate {
 	return nil
 }
 
+func (x *Command) GetSetBlock() *SetBlock {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SetBlock); ok {
+			return x.SetBlock
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetAddDestination() *AddDestination {
 	if x != nil {
 		if x, ok := x.Op.(*Command_AddDestination); ok {
@@ -376,6 +386,11 @@ type Command_RewindDate struct {
 	RewindDate *RewindDate `protobuf:"bytes,14,opt,name=rewind_date,json=rewindDate,proto3,oneof"`
 }
 
+type Command_SetBlock struct {
+	// Since version 6.
+	SetBlock *SetBlock `protobuf:"bytes,31,opt,name=set_block,json=setBlock,proto3,oneof"`
+}
+
 type Command_AddDestination struct {
 	// Since version 4.
 	AddDestination *AddDestination `protobuf:"bytes,15,opt,name=add_destination,json=addDestination,proto3,oneof"`
@@ -419,6 +434,8 @@ func (*Command_UseInvite) isCommand_Op() {}
 func (*Command_RemoveInvite) isCommand_Op() {}
 
 func (*Command_RewindDate) isCommand_Op() {}
+
+func (*Command_SetBlock) isCommand_Op() {}
 
 func (*Command_AddDestination) isCommand_Op() {}
 
@@ -690,6 +707,131 @@ func (x *RewindDate) GetPublishedUnix() uint32 {
 	return 0
 }
 
+// SetBlock blocks a visitor of a Destination, or lifts its block. It also drops the Destination's blocks
+// that have expired.
+type SetBlock struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	Block           *Block                 `protobuf:"bytes,2,opt,name=block,proto3" json:"block,omitempty"`
+	Remove          bool                   `protobuf:"varint,3,opt,name=remove,proto3" json:"remove,omitempty"`
+	NowUnix         uint32                 `protobuf:"varint,4,opt,name=now_unix,json=nowUnix,proto3" json:"now_unix,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SetBlock) Reset() {
+	*x = SetBlock{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBlock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBlock) ProtoMessage() {}
+
+func (x *SetBlock) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBlock.ProtoReflect.Descriptor instead.
+func (*SetBlock) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SetBlock) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+func (x *SetBlock) GetBlock() *Block {
+	if x != nil {
+		return x.Block
+	}
+	return nil
+}
+
+func (x *SetBlock) GetRemove() bool {
+	if x != nil {
+		return x.Remove
+	}
+	return false
+}
+
+func (x *SetBlock) GetNowUnix() uint32 {
+	if x != nil {
+		return x.NowUnix
+	}
+	return 0
+}
+
+// Block is a blocked visitor.
+type Block struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The hash of its Destination, 32 bytes.
+	Visitor []byte `protobuf:"bytes,1,opt,name=visitor,proto3" json:"visitor,omitempty"`
+	// Seconds since 1970; 0 is for good.
+	UntilUnix     uint32 `protobuf:"varint,2,opt,name=until_unix,json=untilUnix,proto3" json:"until_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Block) Reset() {
+	*x = Block{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Block) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Block) ProtoMessage() {}
+
+func (x *Block) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Block.ProtoReflect.Descriptor instead.
+func (*Block) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Block) GetVisitor() []byte {
+	if x != nil {
+		return x.Visitor
+	}
+	return nil
+}
+
+func (x *Block) GetUntilUnix() uint32 {
+	if x != nil {
+		return x.UntilUnix
+	}
+	return 0
+}
+
 // Roles are the roles of a frontend's router. A router without any is drained.
 type Roles struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -706,7 +848,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -718,7 +860,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -731,7 +873,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Roles) GetMember() bool {
@@ -770,7 +912,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +924,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +937,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -829,7 +971,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +983,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +996,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -878,7 +1020,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -890,7 +1032,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -903,7 +1045,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -941,7 +1083,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1095,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1108,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -1003,7 +1145,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1015,7 +1157,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1028,7 +1170,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -1072,7 +1214,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1226,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1239,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -1155,7 +1297,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1309,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1322,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -1209,7 +1351,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1363,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1376,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -1276,7 +1418,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1430,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1443,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1406,7 +1548,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1418,7 +1560,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1431,7 +1573,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -1460,7 +1602,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1614,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1627,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -1519,7 +1661,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1673,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1686,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -1586,7 +1728,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1740,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1753,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -1651,7 +1793,7 @@ type Invite struct {
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1805,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1818,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Invite) GetId() string {
@@ -1740,7 +1882,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1752,7 +1894,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1765,7 +1907,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -1793,7 +1935,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1947,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1960,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UseInvite) GetId() string {
@@ -1845,7 +1987,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +1999,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +2012,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -1902,7 +2044,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1914,7 +2056,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1927,7 +2069,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1986,7 +2128,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1998,7 +2140,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2011,7 +2153,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Frontend) GetName() string {
@@ -2069,14 +2211,16 @@ type Destination struct {
 	// Since version 4: the name of an added Destination.
 	Name string `protobuf:"bytes,10,opt,name=name,proto3" json:"name,omitempty"`
 	// Sorted by name.
-	Frontends     []*Frontend `protobuf:"bytes,11,rep,name=frontends,proto3" json:"frontends,omitempty"`
+	Frontends []*Frontend `protobuf:"bytes,11,rep,name=frontends,proto3" json:"frontends,omitempty"`
+	// Since version 6. Sorted by visitor.
+	Blocks        []*Block `protobuf:"bytes,20,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2088,7 +2232,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2101,7 +2245,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -2181,6 +2325,13 @@ func (x *Destination) GetFrontends() []*Frontend {
 	return nil
 }
 
+func (x *Destination) GetBlocks() []*Block {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
 // IssuedRecord is a Record that has been committed.
 type IssuedRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2193,7 +2344,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2356,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2369,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -2258,7 +2409,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2421,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2434,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Backup) GetCluster() string {
@@ -2363,7 +2514,7 @@ type BackupOrigin struct {
 
 func (x *BackupOrigin) Reset() {
 	*x = BackupOrigin{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2375,7 +2526,7 @@ func (x *BackupOrigin) String() string {
 func (*BackupOrigin) ProtoMessage() {}
 
 func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2388,7 +2539,7 @@ func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
 func (*BackupOrigin) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BackupOrigin) GetDestination() []byte {
@@ -2438,7 +2589,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2601,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2614,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -2484,7 +2635,7 @@ var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xba\t\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xf6\t\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -2505,7 +2656,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"use_invite\x18\f \x01(\v2\x1c.onelease.state.v1.UseInviteH\x00R\tuseInvite\x12F\n" +
 	"\rremove_invite\x18\r \x01(\v2\x1f.onelease.state.v1.RemoveInviteH\x00R\fremoveInvite\x12@\n" +
 	"\vrewind_date\x18\x0e \x01(\v2\x1d.onelease.state.v1.RewindDateH\x00R\n" +
-	"rewindDate\x12L\n" +
+	"rewindDate\x12:\n" +
+	"\tset_block\x18\x1f \x01(\v2\x1b.onelease.state.v1.SetBlockH\x00R\bsetBlock\x12L\n" +
 	"\x0fadd_destination\x18\x0f \x01(\v2!.onelease.state.v1.AddDestinationH\x00R\x0eaddDestination\x12U\n" +
 	"\x12remove_destination\x18\x10 \x01(\v2$.onelease.state.v1.RemoveDestinationH\x00R\x11removeDestination\x124\n" +
 	"\bput_node\x18\x12 \x01(\v2\x17.onelease.state.v1.NodeH\x00R\aputNode\x12:\n" +
@@ -2531,7 +2683,16 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"RewindDate\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x19\n" +
 	"\blast_seq\x18\x02 \x01(\x04R\alastSeq\x12%\n" +
-	"\x0epublished_unix\x18\x03 \x01(\rR\rpublishedUnix\"U\n" +
+	"\x0epublished_unix\x18\x03 \x01(\rR\rpublishedUnix\"\x98\x01\n" +
+	"\bSetBlock\x12)\n" +
+	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12.\n" +
+	"\x05block\x18\x02 \x01(\v2\x18.onelease.state.v1.BlockR\x05block\x12\x16\n" +
+	"\x06remove\x18\x03 \x01(\bR\x06remove\x12\x19\n" +
+	"\bnow_unix\x18\x04 \x01(\rR\anowUnix\"@\n" +
+	"\x05Block\x12\x18\n" +
+	"\avisitor\x18\x01 \x01(\fR\avisitor\x12\x1d\n" +
+	"\n" +
+	"until_unix\x18\x02 \x01(\rR\tuntilUnix\"U\n" +
 	"\x05Roles\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12\x1c\n" +
 	"\tpublisher\x18\x02 \x01(\bR\tpublisher\x12\x16\n" +
@@ -2632,7 +2793,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x10destination_hash\x18\x02 \x01(\fR\x0fdestinationHash\x12.\n" +
 	"\x05roles\x18\x03 \x01(\v2\x18.onelease.state.v1.RolesR\x05roles\x12\x0e\n" +
 	"\x02up\x18\x04 \x01(\bR\x02up\x120\n" +
-	"\x06leases\x18\x05 \x03(\v2\x18.onelease.state.v1.LeaseR\x06leases\"\xc0\x03\n" +
+	"\x06leases\x18\x05 \x03(\v2\x18.onelease.state.v1.LeaseR\x06leases\"\xf2\x03\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x19\n" +
 	"\blast_seq\x18\x02 \x01(\x04R\alastSeq\x12.\n" +
@@ -2645,7 +2806,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\vdelegations\x18\t \x03(\v2\x1d.onelease.state.v1.DelegationR\vdelegations\x12\x12\n" +
 	"\x04name\x18\n" +
 	" \x01(\tR\x04name\x129\n" +
-	"\tfrontends\x18\v \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\"U\n" +
+	"\tfrontends\x18\v \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\x120\n" +
+	"\x06blocks\x18\x14 \x03(\v2\x18.onelease.state.v1.BlockR\x06blocks\"U\n" +
 	"\fIssuedRecord\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.onelease.state.v1.RecordR\x06record\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x9e\x02\n" +
@@ -2689,7 +2851,7 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
@@ -2697,76 +2859,81 @@ var file_raftstate_statepb_state_proto_goTypes = []any{
 	(*AddDestination)(nil),    // 3: onelease.state.v1.AddDestination
 	(*RemoveDestination)(nil), // 4: onelease.state.v1.RemoveDestination
 	(*RewindDate)(nil),        // 5: onelease.state.v1.RewindDate
-	(*Roles)(nil),             // 6: onelease.state.v1.Roles
-	(*PutFrontend)(nil),       // 7: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),    // 8: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),             // 9: onelease.state.v1.Lease
-	(*ReportPool)(nil),        // 10: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),          // 11: onelease.state.v1.SetEpoch
-	(*Record)(nil),            // 12: onelease.state.v1.Record
-	(*Issue)(nil),             // 13: onelease.state.v1.Issue
-	(*SetGeneration)(nil),     // 14: onelease.state.v1.SetGeneration
-	(*Policy)(nil),            // 15: onelease.state.v1.Policy
-	(*PutPolicy)(nil),         // 16: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),          // 17: onelease.state.v1.Delegate
-	(*Delegation)(nil),        // 18: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil),  // 19: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),            // 20: onelease.state.v1.Invite
-	(*PutInvite)(nil),         // 21: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),         // 22: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),      // 23: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),          // 24: onelease.state.v1.Snapshot
-	(*Frontend)(nil),          // 25: onelease.state.v1.Frontend
-	(*Destination)(nil),       // 26: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),      // 27: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),            // 28: onelease.state.v1.Backup
-	(*BackupOrigin)(nil),      // 29: onelease.state.v1.BackupOrigin
-	(*SealedKeys)(nil),        // 30: onelease.state.v1.SealedKeys
+	(*SetBlock)(nil),          // 6: onelease.state.v1.SetBlock
+	(*Block)(nil),             // 7: onelease.state.v1.Block
+	(*Roles)(nil),             // 8: onelease.state.v1.Roles
+	(*PutFrontend)(nil),       // 9: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),    // 10: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),             // 11: onelease.state.v1.Lease
+	(*ReportPool)(nil),        // 12: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),          // 13: onelease.state.v1.SetEpoch
+	(*Record)(nil),            // 14: onelease.state.v1.Record
+	(*Issue)(nil),             // 15: onelease.state.v1.Issue
+	(*SetGeneration)(nil),     // 16: onelease.state.v1.SetGeneration
+	(*Policy)(nil),            // 17: onelease.state.v1.Policy
+	(*PutPolicy)(nil),         // 18: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),          // 19: onelease.state.v1.Delegate
+	(*Delegation)(nil),        // 20: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil),  // 21: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),            // 22: onelease.state.v1.Invite
+	(*PutInvite)(nil),         // 23: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),         // 24: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),      // 25: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),          // 26: onelease.state.v1.Snapshot
+	(*Frontend)(nil),          // 27: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 28: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 29: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 30: onelease.state.v1.Backup
+	(*BackupOrigin)(nil),      // 31: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 32: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	7,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	8,  // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	10, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	11, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	13, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	14, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	16, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	17, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	19, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	21, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	22, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	23, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	9,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	10, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	12, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	13, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	15, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	16, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	18, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	19, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	21, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	23, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	24, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	25, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
 	5,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
-	3,  // 13: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
-	4,  // 14: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
-	2,  // 15: onelease.state.v1.Command.put_node:type_name -> onelease.state.v1.Node
-	2,  // 16: onelease.state.v1.Command.remove_node:type_name -> onelease.state.v1.Node
-	6,  // 17: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	9,  // 18: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 19: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	12, // 20: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	15, // 21: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	18, // 22: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	20, // 23: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	25, // 24: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	26, // 25: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	20, // 26: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	2,  // 27: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
-	6,  // 28: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	9,  // 29: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	27, // 30: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	15, // 31: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	18, // 32: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	25, // 33: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
-	12, // 34: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	24, // 35: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	30, // 36: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	29, // 37: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	6,  // 13: onelease.state.v1.Command.set_block:type_name -> onelease.state.v1.SetBlock
+	3,  // 14: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
+	4,  // 15: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
+	2,  // 16: onelease.state.v1.Command.put_node:type_name -> onelease.state.v1.Node
+	2,  // 17: onelease.state.v1.Command.remove_node:type_name -> onelease.state.v1.Node
+	7,  // 18: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
+	8,  // 19: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	11, // 20: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 21: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	14, // 22: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	17, // 23: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	20, // 24: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	22, // 25: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	27, // 26: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	28, // 27: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	22, // 28: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	2,  // 29: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
+	8,  // 30: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	11, // 31: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	29, // 32: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	17, // 33: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	20, // 34: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	27, // 35: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	7,  // 36: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
+	14, // 37: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	26, // 38: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	32, // 39: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	31, // 40: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -2788,6 +2955,7 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_UseInvite)(nil),
 		(*Command_RemoveInvite)(nil),
 		(*Command_RewindDate)(nil),
+		(*Command_SetBlock)(nil),
 		(*Command_AddDestination)(nil),
 		(*Command_RemoveDestination)(nil),
 		(*Command_PutNode)(nil),
@@ -2799,7 +2967,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -140,8 +140,11 @@ func (w *world) upgrade(p *process, program string) {
 // number of upgraded balancers.
 func (w *world) checkFormats(upgraded int) {
 	w.t.Helper()
-	written := oldFormat // which the node list needs
-	if upgraded == balancers {
+	written := oldFormat // the newer program writes the newest format that all can read
+	switch upgraded {
+	case 0:
+		written = ledger.NodesVersion
+	case balancers:
 		written = newFormat
 	}
 	reply, err := w.listMembers()

@@ -81,11 +81,12 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 }
 
 // controlHandler returns the handler for the control socket: GET /status and /services, POST
-// /reload/NAME, and all routes of package admin.
+// /visitors and /reload/NAME, and all routes of package admin.
 func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.Status(), nil) })
 	mux.HandleFunc("GET /services", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.set.Describe(), nil) })
+	mux.HandleFunc("POST /visitors", VisitorHandler(d.visitors))
 	mux.HandleFunc("POST /reload/{name}", d.set.ServeReload)
 	mux.Handle("/", watcher.Handler())
 	return mux

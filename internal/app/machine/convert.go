@@ -55,6 +55,9 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 	}
 	for i, s := range sites {
 		m.continueInCluster(s, init.ID, m.cfg.Sites[i].Tunnels)
+		if err := s.addBlocks(m.cfg.Sites[i].Dir); err != nil {
+			return err
+		}
 	}
 	backup, err := backupOf(sites)
 	if err != nil {
@@ -119,6 +122,18 @@ func (m *Machine) continueInCluster(s singleSite, machine string, tunnels Tunnel
 	s.state.Frontends = frontends
 }
 
+// addBlocks adds the visitors that are blocked in a site's directory to its state.
+func (s singleSite) addBlocks(dir string) error {
+	blocks, err := site.ReadBlocks(dir)
+	if current := blocks.Current(); len(current) > 0 {
+		hash := s.keys.Destination.Hash()
+		d := s.state.Destination(hash)
+		d.Blocks = current
+		s.state.Destinations[hash] = d
+	}
+	return err
+}
+
 // afterExit returns a date that is no earlier than published, nor than any date that a process
 // could have used until now. A state may be an old copy, whose original has only just stopped.
 func afterExit(published uint32) uint32 {
@@ -142,7 +157,10 @@ func backupOf(sites []singleSite) (*raftstate.Backup, error) {
 				return nil, err
 			}
 			d.Name, d.Frontends = s.name, s.state.Frontends
-			state.Version, backup.SealedKeys[hash] = destinationsVersion, sealed
+			state.Version, backup.SealedKeys[hash] = max(state.Version, destinationsVersion), sealed
+		}
+		if len(d.Blocks) > 0 {
+			state.Version = ledger.BlocksVersion
 		}
 		state.Generation, state.Destinations[hash] = max(state.Generation, s.state.Generation), d
 	}

@@ -127,3 +127,19 @@ func (s *LeaderSearch) Pause(ctx context.Context, maxDelay time.Duration) {
 	retry.Pause(ctx, s.pause)
 	s.pause = min(2*s.pause, maxDelay)
 }
+
+// Poll calls poll for one balancer after another until ctx is canceled. The function talks to the
+// balancer for as long as that leads. It returns the leader that the balancer names, if any, and
+// whether the balancer was the leader.
+func (s *LeaderSearch) Poll(ctx context.Context, maxDelay time.Duration, poll func(balancer string) (leader string, led bool)) {
+	for ctx.Err() == nil {
+		balancer, start := s.Next(), time.Now()
+		leader, led := poll(balancer)
+		if led {
+			s.Lost(balancer, time.Since(start))
+		}
+		if leader == "" || s.Follow(leader) != nil {
+			s.Pause(ctx, maxDelay)
+		}
+	}
+}

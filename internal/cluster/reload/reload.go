@@ -28,16 +28,7 @@ type Func func(ctx context.Context, service string) *reloadpb.Result
 
 // Serve carries out the leader's orders, one at a time, until ctx is canceled.
 func Serve(ctx context.Context, d dialer.Dialer, search *dialer.LeaderSearch, reload Func) {
-	for ctx.Err() == nil {
-		balancer, start := search.Next(), time.Now()
-		leader, led := poll(ctx, d, balancer, reload)
-		if led {
-			search.Lost(balancer, time.Since(start))
-		}
-		if leader == "" || search.Follow(leader) != nil {
-			search.Pause(ctx, maxRetryDelay)
-		}
-	}
+	search.Poll(ctx, maxRetryDelay, func(balancer string) (string, bool) { return poll(ctx, d, balancer, reload) })
 }
 
 // poll takes orders from a balancer for as long as that leads, and returns the leader that it names.

@@ -1,0 +1,4 @@
+// Package visitorpb is generated from visitors.proto: the service through which an operator lists and
+// blocks the visitors of a cluster's backends. Package visitors is the backends' side, and
+// balancer/cluster the leader's.
+package visitorpb

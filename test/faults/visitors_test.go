@@ -1,0 +1,92 @@
+package faults
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/visitorpb"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// TestBlockHoldsInTheCluster checks that a block waits for the last balancer's upgrade, and then
+// survives the loss of the leader and the owner, and a backend's restart without a leader.
+func TestBlockHoldsInTheCluster(t *testing.T) {
+	runCluster(t, 3, 1, 2, func(t *testing.T, w *testCluster) {
+		abuser, other := w.newVisitor(), w.newVisitor()
+		hash := abuser.Host().Destination().Hash()
+		survey := func(change *visitorpb.Change, backends ...string) (*visitorpb.SurveyReply, error) {
+			conn := ct.Must(w.Operate(t.Context()))
+			defer conn.Close()
+			return conn.Visitors().Survey(t.Context(), &visitorpb.SurveyRequest{Backends: backends, Limit: 10, Change: change})
+		}
+		block := &visitorpb.Change{Visitor: hash[:], Seconds: 300}
+		w.expectPage(abuser, "w1", time.Minute)
+
+		w.LimitVersion(ledger.BlocksVersion-1, "b3")
+		ct.Await(t, "a block to be refused for the old balancer", func() bool {
+			_, err := survey(block)
+			if err == nil {
+				t.Fatal("a block was committed although b3 cannot read it")
+			}
+			return strings.Contains(err.Error(), `"b3" reads up to version 5`)
+		})
+		ct.Await(t, "the visitor to be listed nevertheless", func() bool {
+			reply, _ := survey(nil, "w1", "w2")
+			return len(reply.GetReports()["w1"].GetUsage()) == 1
+		})
+		w.LimitVersion(0, "b3")
+		w.Kill("w2")
+		ct.Await(t, "the block to be confirmed", func() bool {
+			reply, _ := survey(block, "w1")
+			return len(reply.GetReports()) == 1
+		})
+		blockedAt := time.Now()
+		refused := func(when string) {
+			t.Helper()
+			if _, err := ct.Get(abuser.Host(), w.Keys.Destination, time.Minute); err == nil || !strings.Contains(err.Error(), "refused") {
+				t.Errorf("%s: the blocked visitor got %v, want a refusal", when, err)
+			}
+		}
+		refused("immediately")
+
+		leader := w.Leader().Name()
+		w.Kill(leader)
+		w.Revive("w2")
+		w.awaitReady("w2")
+		w.Kill("w1")
+		ct.Await(t, "w2 to serve", func() bool {
+			page, _ := ct.Get(other.Host(), w.Keys.Destination, 10*time.Second)
+			return page == "w2"
+		})
+		refused("at a backend that was down")
+		w.Revive(leader)
+
+		w.LAN.Cut("w1")
+		w.Revive("w1")
+		if _, ok := w.Backends["w1"].Blocked()[hash]; !ok {
+			t.Error("a backend that starts without the leader has forgotten the block")
+		}
+		w.LAN.Heal()
+		if err := w.Backends["w2"].Unblock(hash); err == nil {
+			t.Error("a backend lifted the cluster's block by itself")
+		}
+		for role, name := range map[pki.Role]string{pki.Backend: "w2", pki.Frontend: "f1"} {
+			d := dialer.Dialer{Dial: w.Dial, TLS: pki.ClientTLS(ct.Must(w.Join(t.Context(), role, name)), pki.Balancer, "")}
+			conn := ct.Must(d.Connect(w.Leader().Address()))
+			_, err := visitorpb.NewVisitorsClient(conn).Survey(t.Context(), &visitorpb.SurveyRequest{})
+			conn.Close()
+			if status.Code(err) != codes.PermissionDenied {
+				t.Errorf("Survey by a %s = %v, want PermissionDenied", role, err)
+			}
+		}
+		time.Sleep(time.Until(blockedAt.Add(5 * time.Minute)))
+		w.expectPage(abuser, "w2", time.Minute)
+	})
+}
