@@ -226,8 +226,12 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 // soon be a leader.
 func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
 	var errs []error
-	for _, addr := range c.Token.Balancers {
-		reply, err := c.redeemAt(ctx, addr, csr)
+	for i, addr := range c.Token.Balancers {
+		timeout := requestTimeout
+		if i == len(c.Token.Balancers)-1 {
+			timeout = enterTimeout // no other is left to try, and an abandoned request may use up the token
+		}
+		reply, err := c.redeemAt(ctx, addr, csr, timeout)
 		if err == nil {
 			return reply, false, nil
 		}
@@ -241,8 +245,8 @@ func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *cluster
 }
 
 // redeemAt requests a certificate from the balancer at addr.
-func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte) (*clusterpb.JoinReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte, timeout time.Duration) (*clusterpb.JoinReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := connect(addr, c.Dial, pki.JoinTLS(c.Token))
 	if err != nil {

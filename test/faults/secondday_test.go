@@ -1,18 +1,25 @@
 package faults
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/cluster/fulldisk"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
 )
@@ -44,6 +51,28 @@ func TestBalancerMoves(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestJoinWaitsForSlowMachine joins a cluster whose only machine needs ten seconds to respond.
+func TestJoinWaitsForSlowMachine(t *testing.T) {
+	runBalancers(t, 1, func(t *testing.T, c *ct.Cluster) {
+		var token *pki.Token
+		invite := func(conn *cluster.Conn, ctx context.Context, r *clusterpb.InviteRequest, _ ...grpc.CallOption) (*clusterpb.InviteReply, error) {
+			reply, err := conn.Invite(ctx, r)
+			if err == nil {
+				token, err = pki.ParseToken(reply.GetToken())
+			}
+			return reply, err
+		}
+		ct.Check(ct.Command(c, invite, &clusterpb.InviteRequest{Role: string(pki.Frontend), Name: "late"}))
+		slowDial := func(ctx context.Context, addr string) (net.Conn, error) {
+			time.Sleep(10 * time.Second)
+			return c.Dial(ctx, addr)
+		}
+		if err := cluster.Join(t.Context(), cluster.JoinConfig{Dir: filepath.Join(t.TempDir(), "late"), Token: token, Dial: slowDial}); err != nil {
+			t.Errorf("Join = %v, want it to wait", err)
+		}
+	})
 }
 
 // TestClosedPortOfFollower checks that neither side takes a closed port for a lost majority.
