@@ -211,6 +211,9 @@ func (w *wave) record(s *subject, d *disturbance, result outcome) {
 			w.tb.Errorf("%s exited: %v", m.edge, err)
 			w.report.invalidate(key)
 		}
+		if m.Crash() != nil { // reported when the wave ends
+			w.report.invalidate(key)
+		}
 	}
 }
 
