@@ -12,7 +12,7 @@ import (
 
 // Compression can reveal a secret in a page to somebody who makes the visitor request that page with
 // guesses, and sees the sizes of the responses (BREACH). Two defences apply: gzhttp pads each response by
-// a random length, and a request with credentials is compressed only if one of the site's own pages has
+// an unpredictable length, and a request with credentials is compressed only if one of the site's own pages has
 // caused it.
 const (
 	maxPadding = 64
@@ -21,17 +21,29 @@ const (
 	maxCompressors = 64
 )
 
-// withGzip wraps a handler's ResponseWriter in one that compresses, if the visitor accepts gzip.
-var withGzip = func() func(http.Handler) http.HandlerFunc {
-	wrap, err := gzhttp.NewWrapper(
-		gzhttp.EnableZstd(false), gzhttp.ContentTypeFilter(isText),
-		gzhttp.RandomJitter(maxPadding, -1, false), // derived from the content, it would delay the response
-	)
+// The padding of a response of known length is derived from its first 64 KiB, so that repeating a request
+// cannot average it out. Other responses must not wait for that much, and are padded at random.
+var (
+	gzipWhole  = newGzipWrapper(64 << 10)
+	gzipStream = newGzipWrapper(-1)
+)
+
+// A gzipWrapper calls serve with a writer that compresses to w, or with nil if r does not accept gzip.
+type gzipWrapper func(w http.ResponseWriter, r *http.Request, serve func(*gzhttp.GzipResponseWriter))
+
+func newGzipWrapper(hashed int) gzipWrapper {
+	wrap, err := gzhttp.NewWrapper(gzhttp.EnableZstd(false), gzhttp.ContentTypeFilter(isText), gzhttp.RandomJitter(maxPadding, hashed, true))
 	if err != nil {
 		panic(err)
 	}
-	return wrap
-}()
+	return func(w http.ResponseWriter, r *http.Request, serve func(*gzhttp.GzipResponseWriter)) {
+		wrap(http.HandlerFunc(func(wrapped http.ResponseWriter, _ *http.Request) {
+			w.Header().Del("Vary") // gzhttp adds it again if it compresses
+			gzipped, _ := wrapped.(*gzhttp.GzipResponseWriter)
+			serve(gzipped)
+		})).ServeHTTP(w, r)
+	}
+}
 
 // forwardCompressed forwards a request, and compresses the response if that is safe and useful.
 func (h *handler) forwardCompressed(w http.ResponseWriter, r *http.Request) {
@@ -39,16 +51,17 @@ func (h *handler) forwardCompressed(w http.ResponseWriter, r *http.Request) {
 		h.reverse.ServeHTTP(w, r)
 		return
 	}
-	withGzip(http.HandlerFunc(func(gzipped http.ResponseWriter, r *http.Request) {
-		w.Header().Del("Vary") // gzhttp adds it again if it compresses
-		if _, accepted := gzipped.(*gzhttp.GzipResponseWriter); !accepted {
+	gzipWhole(w, r, func(whole *gzhttp.GzipResponseWriter) {
+		if whole == nil {
 			h.reverse.ServeHTTP(w, r)
 			return
 		}
-		chooser := &gzipChooser{ResponseWriter: w, gzipped: gzipped, compressors: &h.compressors}
-		defer chooser.release()
-		h.reverse.ServeHTTP(chooser, r)
-	})).ServeHTTP(w, r)
+		gzipStream(w, r, func(stream *gzhttp.GzipResponseWriter) {
+			chooser := &gzipChooser{ResponseWriter: w, whole: whole, stream: stream, compressors: &h.compressors}
+			defer chooser.release()
+			h.reverse.ServeHTTP(chooser, r)
+		})
+	})
 }
 
 // mayCompressFor reports whether the response to r may be compressed. Without chunks, as in HTTP/1.0, a
@@ -90,19 +103,22 @@ func isText(contentType string) bool {
 	return strings.HasPrefix(mediaType, "text/") || strings.HasSuffix(mediaType, "+xml") || strings.HasSuffix(mediaType, "+json")
 }
 
-// A gzipChooser switches to the compressing writer once it has seen the header of a compressible
-// response. Other responses bypass that writer, which would hold their header back until the body begins.
+// A gzipChooser switches to a compressing writer once it has seen the header of a compressible
+// response. Other responses bypass those writers, which would hold their header back until the body begins.
 type gzipChooser struct {
 	http.ResponseWriter
-	gzipped     http.ResponseWriter
-	compressors *counter
-	compresses  bool
+	whole, stream http.ResponseWriter
+	compressors   *counter
+	compresses    bool
 }
 
 // WriteHeader implements http.ResponseWriter.
 func (c *gzipChooser) WriteHeader(status int) {
 	if !c.compresses && isCompressible(status, c.Header()) && c.compressors.begin(maxCompressors) {
-		c.ResponseWriter, c.compresses = c.gzipped, true
+		c.ResponseWriter, c.compresses = c.whole, true
+		if c.Header().Get("Content-Length") == "" {
+			c.ResponseWriter = c.stream
+		}
 		// A weak validator still revalidates the page, but matches no range of the uncompressed one.
 		if tag := c.Header().Get("Etag"); strings.HasPrefix(tag, `"`) {
 			c.Header().Set("Etag", "W/"+tag)

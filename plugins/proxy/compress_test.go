@@ -24,6 +24,10 @@ func TestCompression(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		w.Header().Set("Etag", `"v1"`)
+		if r.URL.Path == "/chunked" {
+			io.WriteString(w, page)
+			return
+		}
 		for name := range r.URL.Query() {
 			w.Header().Set(name, r.URL.Query().Get(name))
 		}
@@ -73,13 +77,15 @@ func TestCompression(t *testing.T) {
 	if resp, _ := w.get("/", acceptGzip, "Range: bytes=100-", `If-Range: W/"v1"`); resp.StatusCode != http.StatusOK {
 		t.Errorf("status when resuming a compressed page = %s, want 200 with the whole page", resp.Status)
 	}
-	sizes := map[int]bool{}
-	for range 10 {
-		_, body := w.get("/", acceptGzip)
-		sizes[len(body)] = true
-	}
-	if len(sizes) == 1 {
-		t.Errorf("ten responses have the sizes %v, want random padding", sizes)
+	for path, varies := range map[string]bool{"/": false, "/chunked": true} {
+		paddings := map[string]bool{}
+		for range 10 {
+			_, body := w.get(path, acceptGzip)
+			paddings[testkit.Must(gzip.NewReader(strings.NewReader(body))).Comment] = true
+		}
+		if paddings[""] || (len(paddings) > 1) != varies {
+			t.Errorf("paddings of %s = %v, want some that varies: %v", path, paddings, varies)
+		}
 	}
 	if _, body := newWorld(t, &Service{Target: target.URL, NoGzip: true}).get("/", acceptGzip); body != page {
 		t.Errorf("with no-gzip the page has %d bytes, want %d", len(body), len(page))

@@ -29,7 +29,7 @@ func TestApache(t *testing.T) {
 
 // etag matches the ETag header, which docs/web-server.md tells operators to disable because it
 // contains a file's modification time.
-var etag = regexp.MustCompile(`Etag: \\".*?\\"`)
+var etag = regexp.MustCompile(`Etag: (W/)?\\".*?\\"`)
 
 // compareServers runs a web server with Debian's default configuration on both machines, and
 // compares the responses. Each machine also serves a public site, which is configured as a virtual
