@@ -28,7 +28,22 @@ const never = 1e9
 
 // knownLimits lists the cells that cannot meet their target, with the longest wait that docs/limits.md
 // allows them, in seconds.
-var knownLimits = map[cellKey]float64{}
+var knownLimits = map[cellKey]float64{
+	// Onelease waits for i2pd to save its netDb.
+	{"edge", "edge-new"}: 90,
+	// Onelease does not take its time from peers.
+	{"edge", "clock-behind-90"}: never, {"edge", "clock-step-back"}: never,
+	// All published leases end with the process.
+	{"edge", "onelease-restart"}: never, {"machines", "onelease-restart"}: never,
+	// A Java I2P visitor without a working session keeps to the lease that it has picked.
+	{"edges", "edge-pause-120"}: javaLeaseTime, {"machine", "edge-pause-120"}: javaLeaseTime,
+	{"edges", "onelease-pause-30"}: javaLeaseTime, {"machine", "loss-50"}: javaLeaseTime,
+	{"edges", "cut-120"}: javaLeaseTime, {"edges", "cut-900"}: javaLeaseTime, {"machine", "cut-900"}: javaLeaseTime,
+	{"edges", "address"}: javaLeaseTime, {"machine", "address"}: javaLeaseTime,
+}
+
+// javaLeaseTime allows a Java I2P visitor to pick a dead lease twice, for a minute each.
+const javaLeaseTime = 120
 
 type cellKey struct{ Layout, Disturbance string }
 
