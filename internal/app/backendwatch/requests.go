@@ -7,20 +7,17 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
-// measureRequests adds the metrics of HTTP requests, once there has been one.
+// measureRequests adds the metrics of HTTP requests.
 func measureRequests(s *admin.Snapshot, requests backend.RequestStats) {
 	var total uint64
-	for _, n := range requests.ByClass {
-		total += n
-	}
-	if total == 0 {
-		return
-	}
 	for i, n := range requests.ByClass {
+		total += n
 		admin.Measure(s, "onelease_http_requests_total", n, fmt.Sprintf("%dxx", i+1))
 	}
 	for _, bucket := range requests.Within {
-		admin.Measure(s, "onelease_http_requests_within_total", bucket.Count, fmt.Sprint(bucket.Limit.Seconds()))
+		if bucket.Limit > 0 { // it is 0 until the backend has started
+			admin.Measure(s, "onelease_http_requests_within_total", bucket.Count, fmt.Sprint(bucket.Limit.Seconds()))
+		}
 	}
 	admin.Measure(s, "onelease_http_requests_within_total", total, "+Inf")
 	admin.MeasureSeconds(s, "onelease_http_latency_seconds_total", requests.Latency)

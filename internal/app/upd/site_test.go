@@ -102,7 +102,7 @@ func TestWatch(t *testing.T) {
 		}
 	}
 	rare := &admin.Snapshot{Role: admin.RoleUp} // holds the metrics that a site without losses or plugins lacks
-	backendwatch.Measure(rare, backend.Stats{SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}}, false)
+	backendwatch.Measure(rare, backend.Stats{SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}, Requests: backend.RequestStats{P95: 1}}, false)
 	daemon.MeasureService(rare, "site", plugin.Stats{})
 	watch.MeasureLeader(rare, &controlpb.Status{
 		RefugeUntilMs: 1, NetDb: &controlpb.NetDB{AtMs: 1}, Frontends: []*controlpb.FrontendStatus{{ClockKnown: true, Leases: []*controlpb.Lease{{EndMs: 1}}}},
