@@ -1,9 +1,9 @@
 package ownrouters
 
 import (
-	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,19 +13,32 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// TestEdgeExample puts the output of "onelease config example i2pd" at the top of Debian's i2pd.conf,
-// outside the data directory, and gives the port on the command line. i2pd must start and be a
-// suitable edge, at the port that Onelease finds.
-func TestEdgeExample(t *testing.T) {
-	binary := i2pd.BinaryOf(t, i2pd.Newest)
-	example := testkit.Must(i2pd.Namespace(0).Command(programs.Build(t, "cmd/onelease"), "config", "example", "i2pd").Output())
-	debian := testkit.Must(os.ReadFile(filepath.Join(filepath.Dir(binary), "etc", "i2pd", "i2pd.conf")))
-	file, dir := testkit.TempFile(t, "i2pd.conf", string(example)+string(debian), 0o644), t.TempDir()
+// A lonelyEdge is an i2pd without peers, on a machine behind a NAT.
+type lonelyEdge struct {
+	t       *testing.T
+	machine i2pd.Namespace
+	program string
+	dir     string
+	log     string
+}
 
-	ns := i2pd.NewNamespace(t)
-	ns.Shell(t, "ip link set lo up; ip address add %v/32 dev lo", edgedir.LinkAddress)
-	router := i2pd.NewProcess("edge", filepath.Join(t.TempDir(), "out"))
-	testkit.Check(t, router.Launch(ns.Command(binary, "--datadir", dir, "--conf="+file, "--port", "21987",
+const lonelyPort = "21987"
+
+func newLonelyEdge(t *testing.T) *lonelyEdge {
+	e := &lonelyEdge{t: t, machine: i2pd.NewNamespace(t), program: programs.Build(t, "cmd/onelease"), dir: t.TempDir(), log: filepath.Join(t.TempDir(), "out")}
+	e.machine.Shell(t, "ip link set lo up; ip address add %v/32 dev lo scope host", edgedir.LinkAddress)
+	return e
+}
+
+// start puts the output of "onelease config example i2pd" at the top of Debian's i2pd.conf, outside
+// the data directory, and runs i2pd in ns with the port on its command line.
+func (e *lonelyEdge) start(ns i2pd.Namespace) {
+	t, binary := e.t, i2pd.BinaryOf(e.t, i2pd.Newest)
+	example := testkit.Must(e.machine.Command(e.program, "config", "example", "i2pd").Output())
+	debian := testkit.Must(os.ReadFile(filepath.Join(filepath.Dir(binary), "etc", "i2pd", "i2pd.conf")))
+	file := testkit.TempFile(t, "i2pd.conf", string(example)+string(debian), 0o644)
+	router := i2pd.NewProcess("edge", e.log)
+	testkit.Check(t, router.Launch(ns.Command(binary, "--datadir", e.dir, "--conf="+file, "--port", lonelyPort, "--loglevel=info",
 		"--netid=99", "--reseed.threshold=0", "--reseed.urls=http://127.0.0.1:1/", "--addressbook.enabled=false")))
 	t.Cleanup(func() {
 		router.Kill()
@@ -34,19 +47,63 @@ func TestEdgeExample(t *testing.T) {
 			t.Logf("last output of i2pd: %q", router.LastWords(10))
 		}
 	})
-	var edge *edgedir.Edge
 	testkit.Within(t, 2*time.Minute, "i2pd listens, and is suitable", func() bool {
 		time.Sleep(200 * time.Millisecond)
-		listeners, _ := ns.Command("ss", "-Hltn", "sport = 21987").Output()
-		var err error
-		edge, err = edgedir.Read(dir)
-		return err == nil && len(listeners) > 0 && len(edge.Findings(time.Now())) == 0
+		listeners, _ := ns.Command("ss", "-Hltn", "sport = "+lonelyPort).Output()
+		edge, err := edgedir.Read(e.dir)
+		return err == nil && len(listeners) > 0 && edge.ConfigFile == file && len(edge.Findings(time.Now())) == 0
 	})
-	if edge.ConfigFile != file {
-		t.Errorf("ConfigFile = %q, want %q", edge.ConfigFile, file)
+}
+
+func (e *lonelyEdge) wantDoctor(want string, flags ...string) {
+	e.t.Helper()
+	out, _ := e.machine.Command(append([]string{e.program, "doctor", "--router", "a=" + e.dir}, flags...)...).CombinedOutput()
+	if !strings.Contains(string(out), want) {
+		e.t.Errorf("doctor %v printed:\n%s\nwant %q", flags, out, want)
 	}
-	target, err := edge.Target(netip.AddrPort{}, []netip.Addr{edgedir.LinkAddress})
-	if err != nil || target.Addresses[0].Options["port"] != "21987" {
-		t.Errorf("Target = %v, %v; want port 21987", target, err)
+}
+
+// TestEdgeExample checks that the documented settings give an edge that completes doctor's handshake,
+// and that doctor does not make i2pd turn the next connection away.
+func TestEdgeExample(t *testing.T) {
+	e := newLonelyEdge(t)
+	e.start(e.machine)
+	for range 3 {
+		e.wantDoctor("is suitable, and completed a handshake at 192.175.48.201:" + lonelyPort)
 	}
+	if log := testkit.Must(os.ReadFile(e.log)); strings.Contains(string(log), "already pending") {
+		t.Error("i2pd logged a pending handshake after doctor's, want none")
+	}
+	e.wantDoctor("refuses connections from 127.0.0.1", "--edge-address", "127.0.0.1:"+lonelyPort)
+	e.wantDoctor("i2pd is running, but nothing listens", "--edge-address", "192.175.48.201:21988")
+}
+
+// TestEdgeInContainer follows the recipe of docs/edges.md for an i2pd behind a bridge. The rule is
+// of the kind with which Docker and Podman publish a port.
+func TestEdgeInContainer(t *testing.T) {
+	e, container := newLonelyEdge(t), i2pd.NewNamespace(t)
+	e.machine.Shell(t, "ip link add docker0 type veth peer name eth0 netns %d; ip address add 172.17.0.1/16 dev docker0; ip link set docker0 up", container)
+	container.Shell(t, "ip link set lo up; ip address add 172.17.0.2/16 dev eth0; ip link set eth0 up; ip route add default via 172.17.0.1")
+	unit := testkit.Must(os.ReadFile("../../packaging/systemd/onelease-edge-address.service"))
+	for line := range strings.Lines(string(unit)) {
+		if filter, ok := strings.CutPrefix(line, "ExecStartPre="); ok {
+			e.machine.Shell(t, "%s", filter)
+		}
+	}
+	e.start(container)
+	e.wantDoctor("in a container, publish the port")
+	e.wantDoctor("refuses connections from 172.17.0.1", "--edge-address", "172.17.0.2:"+lonelyPort)
+
+	e.machine.Shell(t, `nft 'add table ip nat; add chain ip nat output { type nat hook output priority -100; }'
+		nft add rule ip nat output fib daddr type local tcp dport %s dnat to 172.17.0.2`, lonelyPort)
+	e.wantDoctor("is suitable")
+	log := filepath.Join(t.TempDir(), "site.log")
+	site := i2pd.NewProcess("onelease up", log)
+	testkit.Check(t, site.Launch(e.machine.Command(e.program, "up", "--dir", filepath.Join(t.TempDir(), "site"), "--router", "a="+e.dir, "--echo")))
+	t.Cleanup(site.Kill)
+	testkit.Within(t, time.Minute, "the site connects to the edge", func() bool {
+		time.Sleep(100 * time.Millisecond)
+		text, _ := os.ReadFile(log)
+		return strings.Contains(string(text), "edge connected")
+	})
 }

@@ -73,6 +73,9 @@ type Config struct {
 	// Hostnames and Listening replace the machine's names and its table of sockets, if set.
 	Hostnames func() []string
 	Listening func(network string, port uint16) ([]netip.Addr, error)
+
+	// greetEdge, if set, replaces the handshake with an edge. One process cannot have two clocks.
+	greetEdge func(*edgeProbe, context.Context) error
 }
 
 // A Router is a router of the setup, identified by its I2CP address.
@@ -134,6 +137,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.EdgeSources == nil {
 		c.EdgeSources = routerenv.Host{}.Addresses
+	}
+	if c.greetEdge == nil {
+		c.greetEdge = (*edgeProbe).greet
 	}
 	if c.Hostnames == nil {
 		c.Hostnames = hostnames

@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
+	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/tunnelconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 )
 
@@ -18,10 +22,15 @@ type Edge struct {
 	Address netip.AddrPort
 }
 
-// edges checks each edge's directory, and that its NTCP2 port is open. It sends nothing.
+// edges checks each edge's directory, connects to it, and looks for its tunnels that have our keys.
 func (r *run) edges() {
+	destinations := r.destinations()
 	for _, e := range r.cfg.Edges {
 		r.start(checkEdge, e.Dir, func(ctx context.Context) []Result { return r.edge(ctx, e) })
+		if len(destinations) > 0 {
+			r.start(checkDuplicate, e.Dir, func(context.Context) []Result { return edgeTunnels(e.Dir, destinations) })
+		}
+		r.start(checkTunnels, e.Dir, func(context.Context) []Result { return r.withoutI2CP(e.Dir, len(destinations) > 0) })
 	}
 }
 
@@ -30,42 +39,47 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 	if err != nil {
 		return edgeFault(e.Dir, err)
 	}
-	for _, f := range edge.Findings(time.Now()) {
+	findings := edge.Findings(time.Now())
+	for _, f := range findings {
 		results = append(results, edgeFault(e.Dir, f)...)
 	}
 	if advice := edge.Advice(); advice != nil {
 		results = append(results, edgeFault(e.Dir, advice)...)
 	}
-	local, _ := r.cfg.EdgeSources() // if there are no local addresses, Target reports the problem
-	target, err := edge.Target(e.Address, local)
-	if f, ok := errors.AsType[*edgedir.Finding](err); ok && f.Kind == edgedir.NoNTCP2 {
-		return results // Findings has reported it
-	} else if err != nil {
-		return append(results, edgeFault(e.Dir, err)...)
+	results = append(results, exposedInfos(edge)...)
+	if edgedir.Refusal(findings) == nil { // a refused edge could pass on that an Onelease router has connected
+		results = append(results, r.connectEdge(ctx, edge, e.Address, len(results) == 0)...)
 	}
-	options := target.Addresses[0].Options
-	addr := net.JoinHostPort(options["host"], options["port"])
-	conn, err := r.cfg.Dial(ctx, addr)
-	if err != nil {
-		return append(results, faultResult("edge-down", e.Dir, fmt.Sprintf("cannot connect to %s: %v", addr, err))...)
+	return append(results, edgeNotes(edge)...)
+}
+
+// edgeNotes names the properties of an edge that the checks cannot vouch for.
+func edgeNotes(edge *edgedir.Edge) (results []Result) {
+	if edge.ConfigErr != nil {
+		results = unknown(checkEdge, edge.Dir, fmt.Sprintf("its settings were not checked, because no i2pd.conf was found or could be read (%v): link the file that it uses into %s",
+			edge.ConfigErr, edge.Dir))
 	}
-	conn.Close()
-	if ahead, err := edge.ClockAhead(); err == nil && ahead.Abs() >= edgedir.MaxClockOffset {
-		detail := fmt.Sprintf("i2pd's time differs from this machine's clock by %v", ahead.Abs().Round(time.Second))
-		results = append(results, faultResult("edge-clock", e.Dir, detail)...)
-	}
-	if len(results) == 0 {
-		return passed(checkEdge, e.Dir, "i2pd is suitable, and listens at "+addr+settingsNote(edge))
+	if edge.IsUntested() {
+		results = append(results, unknown(checkEdge, edge.Dir, fmt.Sprintf("this i2pd (API %.20s) is newer than 2.59, the newest that was tested; "+
+			"that it keeps the Onelease router secret rests on undocumented behaviour: look for a newer Onelease", edge.Info.Options["router.version"]))...)
 	}
 	return results
 }
 
-// settingsNote qualifies the verdict on an edge whose configuration file is unknown.
-func settingsNote(edge *edgedir.Edge) string {
-	if edge.ConfigFile != "" {
-		return ""
+// maxNamedFiles limits how many files a result lists.
+const maxNamedFiles = 3
+
+func exposedInfos(edge *edgedir.Edge) []Result {
+	files := edge.ExposedInfos()
+	if len(files) == 0 {
+		return nil
 	}
-	return "; no i2pd.conf was found, so its settings were not checked: link the file into " + edge.Dir
+	named := strings.Join(files[:min(len(files), maxNamedFiles)], ", ")
+	if more := len(files) - maxNamedFiles; more > 0 {
+		named += fmt.Sprintf(" and %d more", more)
+	}
+	return faultResult("edge-exposes", edge.Dir, fmt.Sprintf("as a floodfill, i2pd hands out the RouterInfos of Onelease routers in %s; stop i2pd, and run: grep -rlZa 'caps=.%s' %s | xargs -0 rm",
+		named, edgedir.HiddenCaps, userfile.Quote(filepath.Join(edge.Dir, edgedir.NetDB)+"/")))
 }
 
 // edgeFault returns the Result for an edgedir.Finding, whose text includes the exact fix.
@@ -74,4 +88,53 @@ func edgeFault(dir string, err error) []Result {
 		return faultResult("edge-limited", dir, err.Error())
 	}
 	return faultResult("edge-refused", dir, err.Error())
+}
+
+// edgeTunnels checks that no server tunnel in the edge's files has one of the Destinations.
+func edgeTunnels(dir string, destinations map[i2p.Hash]bool) (results []Result) {
+	tunnels, err := readTunnels(dir)
+	if err != nil {
+		return unknown(checkDuplicate, dir, "i2pd's tunnels were not checked: "+err.Error())
+	}
+	for _, t := range tunnels {
+		switch {
+		case !t.Server:
+		case t.Err != nil:
+			results = append(results, unknown(checkDuplicate, dir, fmt.Sprintf("tunnel [%s] in %s was not checked: %v", t.Name, t.File, t.Err))...)
+		case destinations[t.Destination]:
+			results = append(results, faultResult("duplicate-here", dir, fmt.Sprintf("tunnel [%s] in %s serves %s", t.Name, t.File, t.Destination.Base32()))...)
+		}
+	}
+	if len(results) == 0 {
+		return passed(checkDuplicate, dir, "no tunnel in i2pd's files has the site's key; --console also finds one that was removed without a restart")
+	}
+	return results
+}
+
+func readTunnels(dir string) ([]tunnelconf.Tunnel, error) {
+	edge, err := edgedir.Read(dir)
+	if err != nil {
+		return nil, err
+	}
+	if edge.ConfigErr != nil && !edge.Running {
+		return nil, errors.New("neither its process nor its i2pd.conf was found, which name its tunnel files")
+	}
+	files, err := edge.TunnelFiles()
+	if err != nil {
+		return nil, err
+	}
+	return tunnelconf.Tunnels(dir, files)
+}
+
+// withoutI2CP lists the checks that doctor can make only through an I2CP port, for an Onelease router.
+func (r *run) withoutI2CP(target string, hasDestinations bool) (results []Result) {
+	const instead = "not checked for this kind of router: once the site runs, onelease status reports "
+	results = unknown(checkTunnels, target, instead+"whether it builds tunnels")
+	if !hasDestinations || len(r.cfg.Routers) > 0 {
+		return results
+	}
+	if r.cfg.Life != Stopped {
+		results = append(results, unknown(checkNetDB, target, instead+"whether its LeaseSet is found")...)
+	}
+	return append(results, unknown(checkDuplicate, target, instead+"another machine that publishes it")...)
 }

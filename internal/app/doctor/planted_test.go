@@ -42,7 +42,10 @@ var planted = map[string]func(s *setup){
 	"balancer-stranger":    func(s *setup) { joined("b1:7660")(s); s.cluster().balancer("b1:7660") },
 	"edge-refused":         withEdge("XfR", true),
 	"edge-limited":         withEdge("LR", true),
-	"edge-clock":           withEdgeAhead,
+	"edge-exposes":         withFutureFloodfill,
+	"edge-clock":           withEdgeAhead(90 * time.Second),
+	"edge-drift":           withEdgeAhead(30 * time.Second),
+	"edge-rejects":         withEdgeThatHangsUp,
 	"edge-down":            withEdge("XR", false),
 	"no-publisher":         func(s *setup) { s.cfg.Routers = s.cfg.Routers[:2] },
 	"no-member":            func(s *setup) { s.cfg.Routers = s.cfg.Routers[2:] },
@@ -183,7 +186,8 @@ func TestNothingIsWrong(t *testing.T) {
 	checked := map[string]bool{}
 	for _, r := range report.Results {
 		checked[r.Check] = true
-		if r.State != OK && r.Check != checkDuplicate {
+		withoutI2CP := r.Check == checkTunnels && filepath.IsAbs(r.On)
+		if r.State != OK && r.Check != checkDuplicate && !withoutI2CP {
 			t.Errorf("result = %+v, want ok", r)
 		}
 	}
@@ -192,8 +196,8 @@ func TestNothingIsWrong(t *testing.T) {
 			t.Errorf("%s was not checked", c.Name)
 		}
 	}
-	if report.Failed+report.Warned > 0 || report.Unknown != 3 {
-		t.Errorf("%d failed, %d warned, %d unknown; want only the 3 duplicate checks unknown", report.Failed, report.Warned, report.Unknown)
+	if report.Failed+report.Warned > 0 || report.Unknown != 5 {
+		t.Errorf("%d failed, %d warned, %d unknown; want only 3 duplicate checks and the tunnels of 2 Onelease routers unknown", report.Failed, report.Warned, report.Unknown)
 	}
 }
 

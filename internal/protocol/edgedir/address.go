@@ -10,8 +10,11 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
+// MinPort and MaxPort bound the ports to choose from. The range is within i2pd's own.
+const MinPort, MaxPort = 9151, 30777
+
 // choosePort is the advice for an i2pd that needs a fixed port. It names no number, because an edge
-// publishes its port, and a common one would mark it. The range is within i2pd's own.
+// publishes its port, and a common one would mark it.
 const choosePort = "set port to a random number from 9151 to 30777"
 
 // localAddress returns where the edge accepts NTCP2 connections from this machine, which has the
@@ -25,8 +28,8 @@ func (e *Edge) localAddress(published, local []netip.Addr, port uint16) (netip.A
 	switch {
 	case port != 0:
 		return netip.AddrPortFrom(host, port), nil
-	case e.ConfigFile == "":
-		return netip.AddrPort{}, &Finding{NoAddress, true, "the edge is firewalled and does not publish its port, and no " + configFile + " was found for it",
+	case e.ConfigErr != nil:
+		return netip.AddrPort{}, &Finding{NoAddress, true, "the edge is firewalled and does not publish its port, and its " + configFile + " cannot be read: " + e.ConfigErr.Error(),
 			"link the file that i2pd uses into " + e.Dir + ", or create it there; if it has no port, " + choosePort + " and restart i2pd; or give --edge-address"}
 	}
 	return netip.AddrPort{}, &Finding{NoAddress, true, "the edge is firewalled and does not publish its port",
@@ -37,7 +40,7 @@ func (e *Edge) localAddress(published, local []netip.Addr, port uint16) (netip.A
 func (e *Edge) localHost(published, local []netip.Addr) (netip.Addr, error) {
 	if key, bound := e.boundHost(); key != "" {
 		isLocal := slices.Contains(local, bound) || bound.IsLoopback()
-		if isLocal && e.acceptsSource(bound) {
+		if isLocal && e.AcceptsSource(bound) {
 			return bound, nil
 		}
 		return netip.Addr{}, &Finding{NoAddress, true,
@@ -45,7 +48,7 @@ func (e *Edge) localHost(published, local []netip.Addr) (netip.Addr, error) {
 			"remove that setting and restart i2pd, or use its I2CP port instead, as in --router NAME=127.0.0.1:7654"}
 	}
 	for _, host := range published {
-		if host.IsLoopback() || (slices.Contains(local, host) && e.acceptsSource(host)) {
+		if host.IsLoopback() || (slices.Contains(local, host) && e.AcceptsSource(host)) {
 			return host, nil
 		}
 	}
@@ -64,17 +67,17 @@ func (e *Edge) localHost(published, local []netip.Addr) (netip.Addr, error) {
 		"run systemctl enable --now onelease-edge-address, or ip address add " + LinkAddress.String() + "/32 dev lo scope host (which neighbours on your LAN can see)"}
 }
 
-// acceptsSource reports whether the edge accepts connections from an address.
-func (e *Edge) acceptsSource(a netip.Addr) bool {
+// AcceptsSource reports whether the edge accepts connections from an address.
+func (e *Edge) AcceptsSource(a netip.Addr) bool {
 	return transport.IsPublic(a) || e.config.isOff("reservedrange")
 }
 
 // boundHost returns the setting that restricts the edge to one IPv4 address, or "" if it listens on
 // all. The address is invalid if this machine does not have the interface.
 func (e *Edge) boundHost() (key string, host netip.Addr) {
-	if text := e.config["address4"]; text != "" {
+	if text, set := e.config["address4"]; set { // even an empty value overrides ifname
 		host, _ = netip.ParseAddr(text)
-		if host.IsUnspecified() {
+		if text == "" || host.IsUnspecified() {
 			return "", netip.Addr{}
 		}
 		return "address4", host

@@ -1,6 +1,6 @@
 // Package edgedir reads the data directory of an i2pd that serves as an edge: the only peer of an
-// Onelease router. It determines how to connect to that i2pd, and whether the i2pd is suitable. It
-// does not use the network.
+// Onelease router. It determines how to connect to that i2pd, whether the i2pd is suitable, and which
+// changes to i2pd.conf make it so. It writes no file, and does not use the network.
 //
 //	edge, err := edgedir.Read("/var/lib/i2pd")
 //	err = edgedir.Refusal(edge.Findings(time.Now()))
@@ -54,14 +54,21 @@ type Edge struct {
 	Dir string
 	// Info is the i2pd's RouterInfo, with a verified signature.
 	Info *i2p.RouterInfo
-	// ConfigFile is the path of its i2pd.conf, or "" if none was found.
+	// ConfigFile is the path of its i2pd.conf. If that cannot be read, it is "", and ConfigErr is set.
 	ConfigFile string
+	ConfigErr  error
+	// Running is true if the i2pd's process was found. A sandbox may hide it.
+	Running bool
 
-	config settings
+	arguments settings // of the command line
+	config    settings // of the file and the command line
 }
 
 // Read reads a data directory. Its errors are Findings.
-func Read(dir string) (*Edge, error) {
+func Read(dir string) (*Edge, error) { return read(dir, findArguments(dir)) }
+
+// read reads the directory of an i2pd with the given command line, which is nil if it is unknown.
+func read(dir string, arguments settings) (*Edge, error) {
 	for _, name := range []string{"router.config", "router.keys.dat"} {
 		if userfile.Exists(filepath.Join(dir, name)) {
 			return nil, &Finding{Java, true, dir + " belongs to Java I2P, which grants a neighbour only four tunnels in 220 s and so cannot be an edge",
@@ -72,8 +79,8 @@ func Read(dir string) (*Edge, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Edge{Dir: dir, Info: info}
-	e.config, e.ConfigFile = readSettings(dir)
+	e := &Edge{Dir: dir, Info: info, Running: arguments != nil, arguments: arguments}
+	e.readSettings()
 	return e, nil
 }
 

@@ -56,6 +56,10 @@ const (
 	// tunnels and 100 %, and it begins to refuse tunnels at 70 % of either limit.
 	minTransitTunnels = 1000
 	minShare          = 50
+	// minBandwidth is the lowest limit in KB/s that counts as a deliberate one, for a metered line.
+	minBandwidth = 128
+	// testedVersion is the API version of i2pd 2.59, the newest release that the tests run.
+	testedVersion = 68
 	// advisedPort is the port that the example of earlier releases gave to every edge.
 	advisedPort = 23456
 	// staleAge is twice the interval at which a running i2pd renews its RouterInfo.
@@ -76,17 +80,15 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 		}
 	}
 	caps, version := e.Info.Options["caps"], e.Info.Options["router.version"]
-	var v [3]int
-	fmt.Sscanf(version, "%d.%d.%d", &v[0], &v[1], &v[2]) // an invalid version counts as 0.0.0
 	_, hasKey := e.Info.Identity.EncryptionKey()
-	add(slices.Compare(v[:], []int{0, 9, minVersion}) < 0 || !hasKey, TooOld, true,
+	add(e.compareVersion(minVersion) < 0 || !hasKey, TooOld, true,
 		fmt.Sprintf("the edge is older than i2pd 2.54 (API %.20s), and would reveal the Onelease router to the network", version),
 		"upgrade it (apt install i2pd, on Debian 13 or later), and restart it")
 	add(strings.Contains(caps, "f"), Floodfill, true,
 		"the edge is a floodfill, and would reveal the Onelease router in its answers", "set floodfill = false"+restart)
 	add(slices.ContainsFunc(e.Info.Addresses, isYggdrasil) || e.config.isOn("meshnets.yggdrasil"), Yggdrasil, true,
 		"the edge uses Yggdrasil, and would look for the Onelease router in the network after a crash", "set yggdrasil = false under [meshnets]"+restart)
-	if len(e.ntcp2()) == 0 || e.config.isOff("ntcp2.published") {
+	if len(e.ntcp2()) == 0 || e.config.isOff("ntcp2.enabled") || e.config.isOff("ntcp2.published") {
 		all = append(all, noNTCP2)
 	}
 	const orI2CP = restart + ", or use its I2CP port instead, as in --router NAME=127.0.0.1:7654"
@@ -104,8 +106,11 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 	hasSSU2 := slices.ContainsFunc(e.Info.Addresses, func(a i2p.RouterAddress) bool { return a.Style == "SSU2" })
 	add(strings.Contains(caps, "U") && !hasSSU2, Unreachable, false,
 		"the edge is firewalled and has SSU2 switched off, so inbound tunnels cannot reach it", "set enabled = true under [ssu2]"+restart)
-	add(!strings.Contains(caps, "X"), LowBandwidth, false,
-		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy", "set bandwidth = X and share = 100"+restart)
+	add(e.config.isOn("trust.hidden"), Unreachable, false,
+		"the edge is hidden, so the last hop of an inbound tunnel may not find it", "set hidden = false under [trust]"+restart)
+	add(!strings.Contains(caps, "X") && e.BandwidthLimit() < minBandwidth, LowBandwidth, false,
+		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy",
+		fmt.Sprintf("set bandwidth = X, or on a metered line a number of at least %d, and share = 100%s", minBandwidth, restart))
 	add(strings.ContainsAny(caps, "DE"), Congested, false,
 		"the edge reports congestion, and refuses some of our tunnels", "set bandwidth = X, share = 100, and transittunnels = 1000000 under [limits]"+restart)
 	add(e.config.isBelow("limits.transittunnels", minTransitTunnels), TransitLimit, false,
@@ -131,6 +136,16 @@ func (e *Edge) Advice() *Finding {
 		fmt.Sprintf("the edge has port %d, which earlier releases advised, so readers of the netDB can guess that it is an edge", advisedPort),
 		choosePort + " in i2pd.conf, and restart i2pd"}
 }
+
+// compareVersion compares the edge's API version with 0.9.minor. An invalid version counts as 0.0.0.
+func (e *Edge) compareVersion(minor int) int {
+	var v [3]int
+	fmt.Sscanf(e.Info.Options["router.version"], "%d.%d.%d", &v[0], &v[1], &v[2])
+	return slices.Compare(v[:], []int{0, 9, minor})
+}
+
+// IsUntested reports whether the edge is newer than any i2pd that the tests run.
+func (e *Edge) IsUntested() bool { return e.compareVersion(testedVersion) > 0 }
 
 func isYggdrasil(a i2p.RouterAddress) bool {
 	host, err := netip.ParseAddr(a.Options["host"])

@@ -2,5 +2,10 @@
 
 package edgedir
 
+import "errors"
+
 // findArguments returns nil, because only Linux shows the command lines of other processes in files.
 func findArguments(string) settings { return nil }
+
+// ReadProcess fails for the same reason.
+func ReadProcess(int) (*Edge, error) { return nil, errors.ErrUnsupported }

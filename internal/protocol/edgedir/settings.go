@@ -2,8 +2,13 @@ package edgedir
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
 	"maps"
+	"math"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,35 +20,75 @@ import (
 // of libi2pd/Config.cpp, which uses Boost.Program_options.
 type settings map[string]string
 
-// readSettings returns the settings of the i2pd with the given data directory, and the path of its
-// configuration file, or "" if none was found. As in i2pd, the command line overrides the file, and
-// may name a file in another directory.
-func readSettings(dir string) (settings, string) {
-	arguments := findArguments(dir)
-	path := cmp.Or(arguments["conf"], filepath.Join(dir, configFile))
+// readSettings reads i2pd.conf. The command line may name a file in another directory.
+func (e *Edge) readSettings() {
+	path := cmp.Or(e.arguments["conf"], filepath.Join(e.Dir, configFile))
 	text, err := userfile.Read(path, maxFileSize, "configuration")
-	if err != nil {
-		path = ""
+	if err == nil {
+		e.ConfigFile = path
 	}
-	all := parseConfig(string(text))
-	maps.Copy(all, arguments)
-	return all, path
+	e.ConfigErr = err
+	e.setConfig(string(text))
 }
 
-// parseConfig returns the settings of an i2pd.conf. Keys in a section are prefixed with the
-// section's name.
-func parseConfig(text string) settings {
-	all, prefix := settings{}, ""
-	for line := range strings.Lines(text) {
-		line, _, _ = strings.Cut(line, "#")
-		line = strings.TrimSpace(line)
-		if section, ok := strings.CutPrefix(line, "["); ok {
-			prefix = strings.TrimSuffix(strings.TrimSuffix(section, "]"), ".") + "."
-		} else if key, value, ok := strings.Cut(line, "="); ok {
-			all[prefix+strings.TrimSpace(key)] = strings.TrimSpace(value)
+// setConfig takes the settings from the text of an i2pd.conf. As in i2pd, the command line overrides
+// them.
+func (e *Edge) setConfig(text string) {
+	e.config = settings{}
+	for _, l := range parseLines(text) {
+		if l.key != "" {
+			e.config[l.key] = l.value
 		}
 	}
+	maps.Copy(e.config, e.arguments)
+}
+
+// A line is a line of an i2pd.conf.
+type line struct {
+	text       string // with its line ending
+	section    string // the prefix of keys in the line's section, such as "ntcp2."
+	key, value string // key includes the prefix, and is "" unless the line is a setting
+}
+
+func parseLines(text string) (all []line) {
+	section := ""
+	for raw := range strings.Lines(text) {
+		content, _, _ := strings.Cut(raw, "#")
+		if name, ok := strings.CutPrefix(strings.TrimSpace(content), "["); ok {
+			section = strings.TrimSuffix(strings.TrimSuffix(name, "]"), ".") + "."
+		}
+		all = append(all, parseLine(raw, section))
+	}
 	return all
+}
+
+func parseLine(text, section string) line {
+	l := line{text: text, section: section}
+	content, _, _ := strings.Cut(text, "#")
+	if key, value, ok := strings.Cut(content, "="); ok {
+		l.key, l.value = section+strings.TrimSpace(key), strings.TrimSpace(value)
+	}
+	return l
+}
+
+// TunnelFiles returns the existing files from which i2pd reads its own tunnels
+// (libi2pd_client/ClientContext.cpp, ReadTunnels).
+func (e *Edge) TunnelFiles() (files []string, err error) {
+	file := cmp.Or(e.config["tunconf"], filepath.Join(e.Dir, "tunnels.conf"))
+	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
+		files = append(files, file)
+	}
+	dir := cmp.Or(e.config["tunnelsdir"], filepath.Join(e.Dir, "tunnels.d"))
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, entry := range entries {
+		if !entry.IsDir() && strings.HasSuffix(entry.Name(), ".conf") {
+			files = append(files, filepath.Join(dir, entry.Name()))
+		}
+	}
+	return files, nil
 }
 
 // parseArguments returns the settings of a command line. An option has one or two dashes, and its
@@ -92,4 +137,18 @@ func parsePort(text string) uint16 {
 		return 0
 	}
 	return uint16(port)
+}
+
+var numericBandwidth = regexp.MustCompile(`^(\d{1,9})(b|kb|mb|gb)?$`)
+
+// BandwidthLimit returns the limit in KB/s if the operator has set a number, which marks a metered
+// line. It returns 0 for a class such as X.
+func (e *Edge) BandwidthLimit() int {
+	match := numericBandwidth.FindStringSubmatch(e.config["bandwidth"])
+	if match == nil {
+		return 0
+	}
+	n, _ := strconv.ParseInt(match[1], 10, 64) // the pattern admits only numbers
+	bytes := map[string]int64{"b": 1, "": 1e3, "kb": 1e3, "mb": 1e6, "gb": 1e9}[match[2]]
+	return int(min(n*bytes/1e3, math.MaxInt32))
 }

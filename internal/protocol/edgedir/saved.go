@@ -1,0 +1,39 @@
+package edgedir
+
+import (
+	"bytes"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// HiddenCaps are the capabilities of a router behind an edge. They keep the edge from using it as a
+// hop: it is slow (L), hidden (H), unreachable (U), and refuses all tunnels (G).
+const HiddenCaps = "LHUG"
+
+// ExposedInfos returns the files in which the edge has saved the RouterInfos of Onelease routers, if it
+// is a floodfill or becomes one at its next start. A floodfill hands those to any router that explores.
+func (e *Edge) ExposedInfos() (files []string) {
+	if !strings.Contains(e.Info.Options["caps"], "f") && !e.config.isOn("floodfill") {
+		return nil
+	}
+	// The trailing separator follows a symbolic link. Errors are ignored, because i2pd deletes files
+	// at any time.
+	_ = filepath.WalkDir(filepath.Join(e.Dir, NetDB)+string(filepath.Separator), func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return nil
+		}
+		content, _ := userfile.Read(path, i2p.MaxRouterInfo, "RouterInfo")
+		if !bytes.Contains(content, []byte(HiddenCaps)) {
+			return nil
+		}
+		if info, err := i2p.ParseRouterInfo(content); err == nil && info.Options["caps"] == HiddenCaps {
+			files = append(files, path)
+		}
+		return nil
+	})
+	return files
+}
