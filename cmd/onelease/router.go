@@ -47,7 +47,7 @@ func routerCommand() *cobra.Command {
 		Short: "Run an Onelease router for local and remote sites",
 		Long:  routerLong,
 		Example: `  onelease router --dir /var/lib/onelease/router --edge /var/lib/i2pd
-  onelease router --dir /var/lib/onelease/router --address 203.0.113.7:23456 --bandwidth 2048
+  onelease router --dir /var/lib/onelease/router --address 203.0.113.7:PORT --bandwidth 2048
   onelease router --dir /var/lib/onelease/router --clients 10.0.0.5:7670
   onelease router --config /etc/onelease/router.toml
   onelease status --dir /var/lib/onelease/router`,

@@ -37,10 +37,10 @@ type Config struct {
 	Dir string `toml:"dir" value:"directory" example:"/var/lib/onelease/router" shown:"yes" comment:"directory for the router's keys, netDB and router.access; created if missing"`
 	// Edge and EdgeAddress are as in router.Config.
 	Edge        string `toml:"edge" value:"directory" example:"/var/lib/i2pd" comment:"data directory of your i2pd, which becomes the router's only peer (recommended)"`
-	EdgeAddress string `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
+	EdgeAddress string `toml:"edge-address" value:"ip:port" example:"192.175.48.201:PORT" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
 	// Addresses and the following fields are as in router.Config.
-	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"public ip:port for TCP and UDP, published in the netDB, or auto to detect it; by default the router acts as firewalled"`
-	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:23456" comment:"ip:port to listen on, if it differs from address, as behind a NAT"`
+	Addresses []string `toml:"address" value:"ip:port" example:"203.0.113.7:PORT" comment:"public ip:port for TCP and UDP, published in the netDB, or auto to detect it; by default the router acts as firewalled"`
+	Listen    []string `toml:"listen" value:"ip:port" example:"10.0.0.5:PORT" comment:"ip:port to listen on, if it differs from address, as behind a NAT"`
 	SSU2      string   `toml:"ssu2" value:"mode" example:"outbound" comment:"mode of UDP: introducers (any router that dials this one learns its IP address), outbound or off; the default is introducers, or outbound for a firewalled dir that predates SSU2"`
 	Bandwidth int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"limit in KiB/s for each direction; 8192 by default behind an edge"`
 	Share     int      `toml:"share" value:"percent" default:"80" comment:"percent of bandwidth for transit tunnels, your cover traffic: 1 to 100; -1 visibly refuses them"`
@@ -131,7 +131,7 @@ func parseAddresses(all []string, key string) (parsed []netip.AddrPort, err erro
 	for i, text := range all {
 		a, err := netip.ParseAddrPort(strings.TrimSpace(text))
 		if err != nil || a.Port() == 0 {
-			return nil, tomlconf.At(fmt.Errorf("%s %q: want an IP address and a port, such as 203.0.113.7:23456", key, text), key, i)
+			return nil, tomlconf.At(fmt.Errorf("%s %q: want an IP address and a port, such as 203.0.113.7:PORT", key, text), key, i)
 		}
 		parsed = append(parsed, a)
 	}

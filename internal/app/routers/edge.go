@@ -44,7 +44,7 @@ func SetEdge(c *router.Config, dir, address string) (key string, err error) {
 func ParseEdgeAddress(text string) (netip.AddrPort, error) {
 	a, err := netip.ParseAddrPort(strings.TrimSpace(text))
 	if err != nil || a.Port() == 0 {
-		return a, fmt.Errorf("edge-address %q: want the IP address and port at which i2pd accepts NTCP2, such as 203.0.113.7:23456", text)
+		return a, fmt.Errorf("edge-address %q: want the IP address and port at which i2pd accepts NTCP2, such as 203.0.113.7:PORT", text)
 	}
 	return a, nil
 }

@@ -19,9 +19,9 @@ import (
 type OwnRouter struct {
 	Name        string   `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Edge        string   `toml:"edge" value:"directory" example:"/var/lib/i2pd" shown:"yes" comment:"data directory of your i2pd, which becomes the only peer of an embedded router (recommended)"`
-	EdgeAddress string   `toml:"edge-address" value:"ip:port" example:"192.175.48.201:23456" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
+	EdgeAddress string   `toml:"edge-address" value:"ip:port" example:"192.175.48.201:PORT" comment:"ip:port at which that i2pd accepts NTCP2; by default its port at a public address of this machine"`
 	Access      string   `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" comment:"access file of onelease router; without one the router is embedded"`
-	Addresses   []string `toml:"address" value:"ip:port" example:"203.0.113.7:23456" comment:"embedded router: ip:port to publish, or auto"`
+	Addresses   []string `toml:"address" value:"ip:port" example:"203.0.113.7:PORT" comment:"embedded router: ip:port to publish, or auto"`
 	SSU2        string   `toml:"ssu2" value:"mode" example:"outbound" comment:"embedded router: UDP mode, as for onelease router"`
 	Bandwidth   int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"embedded router: limit in KiB/s for each direction; 8192 by default behind an edge"`
 	Network     string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network" empty:"the router joins the PUBLIC I2P network"`
@@ -89,7 +89,7 @@ func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
 	for _, text := range r.Addresses {
 		a, err := netip.ParseAddrPort(text)
 		if err != nil || a.Port() == 0 {
-			return nil, fmt.Errorf("router %q: address %q: want an IP address and a port, such as 203.0.113.7:23456, or auto alone", r.Name, text)
+			return nil, fmt.Errorf("router %q: address %q: want an IP address and a port, such as 203.0.113.7:PORT, or auto alone", r.Name, text)
 		}
 		if router.CheckAddress(a, r.Network != "") != nil {
 			return nil, fmt.Errorf("router %q: address %v cannot be published: give a public IP address of this machine, or none; behind a NAT use onelease router with --listen", r.Name, a)
