@@ -147,7 +147,7 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 	packaging/testupgrade.sh
 
 .PHONY: test-edge-units
-test-edge-units: routers ## The package's units behind a real i2pd, on a public address and behind a NAT; needs root
+test-edge-units: routers ## The commands of docs/setup.md on three machines with systemd and Debian's i2pd; needs root
 	packaging/testedge.sh
 
 .PHONY: test-package

@@ -71,6 +71,7 @@ tidy() {
 }
 
 # outside LIMIT VERSION...: makes a package of each version, and boots. LIMIT is in seconds.
+# A script with several machines sets "first" to the step that boots them.
 outside() {
 	local limit=$1 version deb
 	shift
@@ -80,7 +81,7 @@ outside() {
 	[ -z "${unified:-}" ] || groups=/sys/fs/cgroup/unified # IPAddressDeny needs cgroup v2
 	[ -d $groups ] || groups=/sys/fs/cgroup
 	group=$groups/onelease-test-$$
-	export tmp groups
+	export tmp groups group
 	trap tidy EXIT
 	mkdir "$group"
 	chmod 755 "$tmp"
@@ -93,7 +94,7 @@ outside() {
 	chmod 755 "$tmp/packages" "$tmp/site"
 	(
 		echo "$BASHPID" >"$group/cgroup.procs"
-		exec timeout -k 5 "$limit" unshare --mount --pid --fork --net --cgroup --uts --ipc --kill-child "$0" boot
+		exec timeout -k 5 "$limit" unshare --mount --pid --fork --net --cgroup --uts --ipc --kill-child "$0" "${first:-boot}"
 	) &
 	booted=$!
 	trap 'kill "$booted"' TERM INT

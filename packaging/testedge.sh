@@ -1,179 +1,380 @@
 #!/usr/bin/env bash
-# Serves a site from the package's units behind a real i2pd, in Debian's layout and with reservedrange
-# on: first on a public address, then behind a NAT with only onelease-edge-address. The units are
-# confined, and the edge's address is never configured. The rest of the private network runs in a
-# network namespace of its own. Needs root, cgroup v2, nftables, and "make routers".
+# Runs the commands of docs/setup.md on three machines, each with a systemd of its own and with Debian's
+# i2pd, unit and i2pd.conf:
+#
+#   east    has a public address, and serves the site through a server tunnel
+#   west    is behind a NAT
+#   north   has a public address and a metered line, and its unit is confined
+#
+# They are joined by the "world", a network namespace with the rest of a private I2P network.
+# Needs root, cgroup v2, nftables, python3 and "make routers".
+#
+# shellcheck disable=SC2154 # testboot.sh sets here, tmp and group
+set -euo pipefail
 
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testboot.sh"
 
 peers=(1 2 3 4 5 6 7 8)
+machines=(east west north)
+declare -A init # the process of each machine's systemd
 
-world() { ip netns exec world "$@"; }
-
-# private_network prints the settings that keep an i2pd in the test's network.
-private_network() {
-	printf '%s\n' 'netid = 99' 'ipv6 = false' 'log = file' 'loglevel = warn' 'reseed.threshold = 0' 'reseed.urls = http://127.0.0.1:1/' \
-		'addressbook.enabled = false' 'http.enabled = false' 'sam.enabled = false' 'socksproxy.enabled = false' 'upnp.enabled = false' \
-		'nettime.enabled = false' 'httpproxy.enabled = false'
-}
+# These flags keep an i2pd in the test's network.
+private=(--netid=99 --reseed.threshold=0 --reseed.urls=http://127.0.0.1:1/ --addressbook.enabled=false --http.enabled=false
+	--sam.enabled=false --socksproxy.enabled=false --upnp.enabled=false --nettime.enabled=false)
 
 # seed DIR gives an i2pd the RouterInfos of all peers.
 seed() {
 	local n
 	mkdir -p "$1/netDb/rA"
-	for n in "${peers[@]}"; do cp "/srv/info-$n" "$1/netDb/rA/routerInfo-$n.dat"; done
+	for n in "${peers[@]}"; do cp "$2/info-$n" "$1/netDb/rA/routerInfo-$n.dat"; done
 }
+
+# The functions below run on a machine.
+
+inside() { exec sleep infinity; }
+
+# prepare NUMBER ADDRESS [FLAG...] connects the machine, and starts its web server and i2pd.
+prepare() {
+	local options
+	ip address add "10.0.0.$1/24" dev vpn
+	ip address add "$2.2/24" dev eth
+	ip link set vpn up
+	ip link set eth up
+	ip route add default via "$2.1"
+	echo '<h1>still here</h1>' >/srv/www/index.html
+	systemd-run --quiet --unit web python3 -m http.server --bind 127.0.0.1 --directory /srv/www 8080
+	cp /packages/1.0.deb /srv/onelease_1.0_test.deb
+
+	echo 'u i2pd - - /var/lib/i2pd' | systemd-sysusers -
+	mkdir /etc/default
+	cp -a /opt/i2pd/etc/i2pd /etc/
+	cp -a /opt/i2pd/var/lib/i2pd /var/lib/
+	cp /opt/i2pd/usr/lib/systemd/system/i2pd.service /usr/lib/systemd/system/
+	ln -sf /opt/i2pd/i2pd /usr/bin/i2pd
+	options=$(sed -n 's/^#DAEMON_OPTS="\(.*\)"/\1/p' /opt/i2pd/etc/default/i2pd)
+	echo "DAEMON_OPTS=\"$options ${private[*]} --httpproxy.enabled=false ${*:3}\"" >/etc/default/i2pd
+	seed /var/lib/i2pd /result
+	chown -hR i2pd:i2pd /var/lib/i2pd
+	chmod 750 /var/lib/i2pd
+}
+
+start_i2pd() {
+	systemctl daemon-reload
+	systemctl start i2pd
+	await "the RouterInfo of i2pd" test -s /var/lib/i2pd/router.info
+}
+
+add_tunnel() {
+	cat >>/etc/i2pd/tunnels.conf <<-X
+
+		[blog]
+		type = http
+		host = 127.0.0.1
+		port = 8080
+		inport = 80
+		keys = blog.dat
+		inbound.length = 2
+		outbound.length = 2
+	X
+}
+
+confine() {
+	mkdir /etc/systemd/system/onelease-up@.service.d
+	ln -s /usr/share/onelease/systemd/confine.conf /etc/systemd/system/onelease-up@.service.d/
+	printf '[Service]\nIPAddressAllow=45.102.0.2 10.0.0.0/24\n' >/etc/systemd/system/onelease-up@.service.d/allow.conf
+}
+
+# type_in LINE runs a documented command at a terminal, and answers its question. The machine has no
+# sudo and no apt.
+type_in() {
+	local line=${1#sudo }
+	line=${line/#-u onelease/setpriv --reuid onelease --regid onelease --clear-groups}
+	line=${line/#apt install/dpkg >/dev/null --force-unsafe-io --install}
+	echo y | script --quiet --return --echo never --command "$line" /dev/null
+}
+
+# files prints the content, owner and mode of all that setup may change.
+files() {
+	find /etc/i2pd /etc/onelease /etc/systemd/system ! -type d ! -name '*.before-onelease*' -printf '%p %u:%g %m %l\n' | sort
+	find /etc/i2pd /etc/onelease -type f ! -name '*.before-onelease*' -exec sha256sum {} + | sort
+}
+
+processes() { shows i2pd MainPID && shows onelease-up@site MainPID; }
+
+# checks_before_takeover: setup changes nothing unless confirmed, and restores all if i2pd stays down.
+checks_before_takeover() {
+	local before code=0
+	if onelease doctor --keys /var/lib/i2pd/blog.dat --router a=/var/lib/i2pd >/tmp/out || ! grep -q 'duplicate.*\[blog\]' /tmp/out; then
+		fail "doctor misses the tunnel that serves the key: $(cat /tmp/out)"
+	fi
+	mkdir /etc/systemd/system/i2pd.service.d
+	printf '[Service]\nExecStartPre=/bin/sh -c "! grep -q onelease /etc/i2pd/i2pd.conf"\n' >/etc/systemd/system/i2pd.service.d/fail.conf
+	systemctl daemon-reload
+	before=$(files)
+	onelease setup </dev/null >/dev/null 2>&1 || code=$?
+	[ "$code" = 2 ] || fail "without a confirmation, setup exits with $code, want 2"
+	[ "$(files)" = "$before" ] || fail "without a confirmation, setup changed files"
+	if onelease setup --yes >/tmp/out 2>&1 || ! grep -q 'are restored' /tmp/out; then fail "with an i2pd that does not start: $(cat /tmp/out)"; fi
+	diff <(echo "$before") <(files) || fail "a failed setup left changes"
+	systemctl is-active --quiet i2pd || fail "i2pd is down after a failed setup"
+	rm -r /etc/systemd/system/i2pd.service.d
+	systemctl daemon-reload
+}
+
+# repeats LINE checks that a command of setup changes nothing the second time.
+repeats() {
+	local before
+	before=$(files && processes)
+	type_in "$1" | grep 'Nothing to change' || fail "repeating \"$1\" is not a no-op"
+	diff <(echo "$before") <(files && processes) || fail "repeating \"$1\" changed something"
+}
+
+# hides FILE checks that the site's process cannot read a file.
+hides() {
+	if nsenter --target "$(shows onelease-up@site MainPID)" --mount setpriv --reuid onelease --regid i2pd --clear-groups cat "$1" >/dev/null 2>&1; then
+		fail "the unit can read $1"
+	fi
+}
+
+# connects [UNIT] reports whether a process, in the unit's cgroup if one is given, can connect to a peer.
+connects() (
+	[ $# = 0 ] || echo "$BASHPID" >"/sys/fs/cgroup$(shows "$1" ControlGroup)/cgroup.procs" || fail "cannot join the cgroup of $1"
+	timeout 5 bash -c ': </dev/tcp/45.1.0.1/20000' 2>/dev/null
+)
+
+is_confined() {
+	connects || fail "an unconfined process cannot connect to a peer"
+	if connects onelease-up@site; then fail "a process of the confined unit can connect to a peer"; fi
+}
+
+sent() { sed -n 's/^ *eth://p' /proc/net/dev | { read -ra fields && echo "${fields[8]}"; }; }
+
+# is_metered KB/S checks that the user i2pd cannot send faster, although it tries to send 20 MB.
+is_metered() {
+	local before began=$SECONDS bytes limit
+	grep -qx "bandwidth = $1" /etc/i2pd/i2pd.conf || fail "setup did not keep the bandwidth limit"
+	before=$(sent)
+	setpriv --reuid i2pd --regid i2pd --clear-groups python3 -c '
+import contextlib, socket
+s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+for _ in range(20000):
+    with contextlib.suppress(PermissionError):
+        s.sendto(bytes(1000), ("45.102.0.1", 9))'
+	bytes=$(($(sent) - before))
+	limit=$(($1 * 1024 * (SECONDS - began + 3))) # the bucket holds a second's worth, and SECONDS is rounded down
+	echo "of 20 MB, the metered line carried $bytes bytes"
+	[ "$bytes" -le "$limit" ] || fail "the metered line carried $bytes bytes, want at most $limit"
+}
+
+# The functions below run in the world.
 
 # peer N [FLAG...] runs a router of the network. The first four are floodfills.
 peer() {
 	local n=$1 flags=()
 	[ "$n" -gt 4 ] || flags=(--floodfill)
-	exec ip netns exec world /opt/i2pd/i2pd --datadir "/srv/peer-$n" --conf /srv/peer.conf --host "45.$n.0.1" --address4 "45.$n.0.1" \
-		--port 20000 "${flags[@]}" "${@:2}"
+	exec "$i2pd/i2pd" --datadir "$tmp/peer-$n" --conf "$tmp/peer.conf" --host "45.$n.0.1" --address4 "45.$n.0.1" --port 20000 \
+		"${private[@]}" "${flags[@]}" "${@:2}"
 }
 
+listens() { ss -Hltn "src 45.$1.0.1:20000" | grep -q . && [ -s "$tmp/peer-$1/router.info" ]; }
+
+# start_network starts the peers, except for the last, which is the visitor.
 start_network() {
 	local n pids=()
-	ip netns add world
-	ip link add eth type veth peer name edge netns world
-	ip link set eth up
-	world ip link set edge up
-	world ip link set lo up
-	{ private_network && printf '%s\n' 'nat = false' 'reservedrange = false' 'bandwidth = X'; } >/srv/peer.conf
+	printf '%s\n' 'log = file' 'nat = false' 'reservedrange = false' 'bandwidth = X' 'httpproxy.enabled = false' >"$tmp/peer.conf"
 	for n in "${peers[@]}"; do
-		world ip address add "45.$n.0.1/32" dev lo
-		mkdir "/srv/peer-$n"
+		ip address add "45.$n.0.1/32" dev lo
+		mkdir "$tmp/peer-$n"
+		touch "$tmp/peer-$n/tunnels.conf"
 		peer "$n" &
 		pids+=($!)
 	done
 	for n in "${peers[@]}"; do await "the RouterInfo of peer $n" listens "$n"; done
 	kill -KILL "${pids[@]}"
 	wait "${pids[@]}" 2>/dev/null || true
-	for n in "${peers[@]}"; do cp "/srv/peer-$n/router.info" "/srv/info-$n"; done
-	for n in "${peers[@]}"; do seed "/srv/peer-$n"; done
+	for n in "${peers[@]}"; do cp "$tmp/peer-$n/router.info" "$tmp/result/info-$n"; done
+	for n in "${peers[@]}"; do seed "$tmp/peer-$n" "$tmp/result"; done
 	for n in "${peers[@]:0:7}"; do peer "$n" & done
+	new_visitor
+}
+
+# new_visitor starts the visitor, or restarts it so that it forgets the site's LeaseSet.
+new_visitor() {
+	if [ -n "${visitor:-}" ]; then
+		kill -KILL "$visitor" || true # i2pd may have crashed
+		wait "$visitor" 2>/dev/null || true
+	fi
 	peer 8 --httpproxy.enabled true --httpproxy.inbound.length 1 --httpproxy.outbound.length 1 &
+	visitor=$!
 }
 
-listens() { world ss -Hltn "src 45.$1.0.1:20000" | grep -q . && [ -s "/srv/peer-$1/router.info" ]; }
-
-install_i2pd() {
-	echo 'u i2pd - - /var/lib/i2pd' | systemd-sysusers -
-	mkdir /etc/i2pd
-	cat >/etc/systemd/system/i2pd.service <<-X
-		[Service]
-		User=i2pd
-		UMask=0027
-		KillSignal=SIGKILL
-		ExecStart=/opt/i2pd/i2pd --datadir /var/lib/i2pd --conf /etc/i2pd/i2pd.conf
-	X
-}
-
-# start_edge [LINE...] starts a new i2pd with the documented settings, and waits for its RouterInfo.
-start_edge() {
-	rm -rf /var/lib/i2pd
-	{ private_network && printf '%s\n' "$@" && onelease config example i2pd; } >/etc/i2pd/i2pd.conf
-	seed /var/lib/i2pd
-	ln -s /etc/i2pd/i2pd.conf /var/lib/i2pd/i2pd.conf
-	chown -hR i2pd:i2pd /var/lib/i2pd
-	chmod 750 /var/lib/i2pd
-	systemctl start i2pd
-	await "the edge's RouterInfo" test -s /var/lib/i2pd/router.info
-}
-
-# site NAME configures a site behind the edge.
-site() {
-	settings "up-$1" <<-X
-		dir = "/var/lib/onelease/$1"
-		admin = "unix:/run/onelease/$1.sock"
-		drain-limit = "1s"
-		own-router = [{ name = "a", edge = "/var/lib/i2pd" }]
-		service = [{ builtin = "site", settings = { root = "/srv/www" } }]
-	X
-}
-
-# serves NAME checks that a visitor gets the page within three minutes.
-serves() {
-	local b32
-	b32=$(onelease key show "/var/lib/onelease/$1/destination.dat" | grep -oE '[a-z2-7]{52}\.b32\.i2p' | head -n 1)
-	SECONDS=0
-	until ready "$1" >/tmp/status 2>&1 && world curl -sf --max-time 20 --proxy http://127.0.0.1:4444 "http://$b32/" | grep -q 'still here'; do
-		[ "$SECONDS" -lt 180 ] || fail "site $1 served no page; its status: $(cat /tmp/status)"
-		sleep 1
-	done
-	echo "site $1 served a page after $SECONDS s"
-	onelease doctor --router a=/var/lib/i2pd || fail "doctor rejects the edge of site $1"
-}
-
-# connects [UNIT] reports whether a process, in the unit's cgroup if one is given, can connect to a peer.
-connects() (
-	[ $# = 0 ] || echo "$BASHPID" >"/sys/fs/cgroup$(shows "$1" ControlGroup)/cgroup.procs" || fail "cannot join the cgroup of $1"
-	timeout 2 bash -c ': </dev/tcp/45.1.0.1/20000' 2>/dev/null
+# on MACHINE COMMAND... runs a command or a function of this script there, in the directory /srv.
+on() (
+	echo "$BASHPID" >"$group/$1/system.slice/inside.service/cgroup.procs"
+	exec nsenter --target "${init[$1]}" --mount --pid --net --uts --ipc --cgroup \
+		env -i -C /srv PATH=/usr/bin:/usr/sbin bash /packaging/testedge.sh call "${@:2}"
 )
 
-says() { { ready "$1" || true; } | grep -- "$2"; }
+# start_machine NAME NUMBER ADDRESS [FLAG...] boots a machine at ADDRESS.2, whose i2pd gets the flags.
+start_machine() {
+	local name=$1 parent
+	mkdir "$group/$name"
+	(
+		echo "$BASHPID" >"$group/$name/cgroup.procs"
+		exec unshare --mount --pid --fork --net --cgroup --uts --ipc --kill-child "$0" boot
+	) &
+	parent=$!
+	await "the systemd of $name" test -d "$group/$name/system.slice/inside.service"
+	init[$name]=$(pgrep --parent "$parent")
+	ip link add "$name" type veth peer name eth netns "${init[$name]}"
+	ip link add "$name-vpn" master vpn type veth peer name vpn netns "${init[$name]}"
+	ip address add "$3.1/24" dev "$name"
+	ip link set "$name" up
+	ip link set "$name-vpn" up
+	on "$name" prepare "${@:2}"
+}
 
-inside() {
-	install_version 1.0
-	install_i2pd
-	start_network
-	echo '<h1>still here</h1>' >/srv/www/index.html
-	local dropins=/etc/systemd/system/onelease-up@.service.d
-	mkdir "$dropins" /etc/systemd/system/onelease-up@public.service.d
-	site public
-	site nat
-
-	ip address add 45.100.0.2/24 dev eth
-	world ip address add 45.100.0.1/24 dev edge
-	ip route add default via 45.100.0.1
-	start_edge 'host = 45.100.0.2' 'nat = false'
-	if as onelease config check /etc/onelease/up-public.toml >/tmp/check 2>&1 || ! grep -q "i2pd's group" /tmp/check; then
-		fail "without read access, config check printed $(cat /tmp/check), want the fix"
-	fi
-	ln -s /usr/share/onelease/systemd/{edge,confine}.conf "$dropins"
-	printf '[Service]\nIPAddressAllow=45.100.0.2\n' >/etc/systemd/system/onelease-up@public.service.d/allow.conf
-	systemctl daemon-reload
-	systemctl start onelease-up@public
-	serves public
-	connects || fail "an unconfined process cannot connect to a peer"
-	if connects onelease-up@public; then fail "a process of the confined unit can connect to a peer"; fi
-	systemctl stop onelease-up@public i2pd
-
-	# The peers see the edge at the NAT's address, where no port is forwarded.
-	ip address flush dev eth
-	ip address add 10.0.0.2/24 dev eth
-	world ip address add 10.0.0.1/24 dev edge
-	ip route add default via 10.0.0.1
-	world nft -f - <<-X
+start_machines() {
+	ip link add vpn type bridge
+	ip link set vpn up
+	echo 1 >/proc/sys/net/ipv4/ip_forward
+	start_machine east 1 45.100.0 --host=45.100.0.2
+	start_machine west 2 192.168.1
+	start_machine north 3 45.102.0 --host=45.102.0.2
+	# Others see west at the NAT's address, where no port is forwarded.
+	nft -f - <<-X
 		table ip nat {
-			chain input { type nat hook input priority 100; ip saddr 10.0.0.2 snat to 45.200.0.2; }
+			chain input { type nat hook input priority 100; ip saddr 192.168.1.2 snat to 45.200.0.2; }
+			chain postrouting { type nat hook postrouting priority 100; ip saddr 192.168.1.2 snat to 45.200.0.2; }
 		}
 	X
-	world ip route add 45.200.0.2 via 10.0.0.2
-	start_edge 'port = 21987'
-	systemctl start onelease-up@nat
-	await "the status names the unit to start" says nat onelease-edge-address
-	systemctl enable --now onelease-edge-address
-	serves nat
-	for route in 'dev edge' 'via 10.0.0.2'; do
-		# shellcheck disable=SC2086 # the route is two words
-		world ip route replace 192.175.48.201 $route
-		if world timeout 2 bash -c 'exec 3<>/dev/tcp/192.175.48.201/21987'; then fail "a neighbour reaches the edge's address $route"; fi
+	ip route add 45.200.0.2 via 192.168.1.2
+}
+
+# commands PAGE prints the commands and settings of a page.
+commands() { sed -n 's/^    //p' "$here/../$1"; }
+
+# documented PAGE PATTERN prints the page's first command that matches, and records it.
+documented() { commands "$1" | grep -m 1 -e "$2" | tee -a "$tmp/typed" | grep . || fail "$1 has no command with \"$2\""; }
+
+# follow MACHINE PATTERN types a command of docs/setup.md.
+follow() {
+	local line
+	line=$(documented docs/setup.md "$2")
+	echo "--- after $SECONDS s, on $1: $line"
+	on "$1" type_in "$line" || fail "\"$line\" failed on $1"
+}
+
+# copy_invitation MACHINE ADDRESS stands in for scp.
+copy_invitation() {
+	documented docs/setup.md "^scp invitation $2:" >/dev/null
+	on east cat invitation | on "$1" install -m 600 /dev/stdin invitation
+}
+
+# visit checks that a new visitor gets the page within five minutes. One that looks the site up during a
+# switch keeps the old LeaseSet for longer than that, and is replaced.
+visit() {
+	local end=$((SECONDS + 300)) since=$SECONDS
+	until curl -sf --max-time 20 --noproxy '' --proxy http://127.0.0.1:4444 "http://$b32/" | grep -q 'still here'; do
+		[ "$SECONDS" -lt "$end" ] || fail "the visitor got no page"
+		if [ $((SECONDS - since)) -gt 45 ]; then
+			new_visitor
+			since=$SECONDS
+		fi
+		sleep 1
 	done
-	if world ip neighbour show 192.175.48.201 | grep lladdr; then fail "a neighbour sees the edge's address by ARP"; fi
-	systemctl stop onelease-edge-address
-	if ip address | grep 192.175.48.201; then fail "the address outlives its unit"; fi
+	echo "--- after $SECONDS s, the visitor has the page"
+}
+
+tolerates_a_failure() {
+	local line end=$((SECONDS + 300))
+	line=$(documented docs/setup.md 'onelease status')
+	until on "$1" type_in "$line" >"$tmp/status" && grep -qE '^Tolerates +1 ' "$tmp/status"; do
+		[ "$SECONDS" -lt "$end" ] || fail "the cluster tolerates no failure: $(cat "$tmp/status")"
+		sleep 2
+	done
+}
+
+address_is_hidden() {
+	local route port
+	port=$(on west sed -n 's/^port = \([0-9]*\) .*/\1/p' /etc/i2pd/i2pd.conf)
+	for route in 'dev west' 'via 192.168.1.2'; do
+		# shellcheck disable=SC2086 # the route is two words
+		ip route replace 192.175.48.201 $route
+		if timeout 2 bash -c "exec 3<>/dev/tcp/192.175.48.201/$port"; then fail "a neighbour reaches the edge's address $route"; fi
+	done
+	if ip neighbour show 192.175.48.201 | grep lladdr; then fail "a neighbour sees the edge's address by ARP"; fi
+}
+
+i2pd_files() { on "$1" files | grep -v '/etc/onelease'; }
+
+world() {
+	local name limit
+	declare -A original
+	mount --make-rprivate /
+	mount -t proc proc /proc
+	ip link set lo up
+	start_network
+	start_machines
+	on east add_tunnel
+	on north confine
+	limit=$(documented docs/edges.md '^bandwidth = ')
+	on north sed -i "1i $limit" /etc/i2pd/i2pd.conf
+	on north type_in "$(documented docs/edges.md '^sudo nft')"
+	for name in "${machines[@]}"; do
+		on "$name" start_i2pd
+		follow "$name" 'apt install'
+	done
+	on east await "the tunnel's key" test -s /var/lib/i2pd/blog.dat
+	on east checks_before_takeover
+	for name in "${machines[@]}"; do original[$name]=$(i2pd_files "$name"); done
+	b32=$(on east onelease key show /var/lib/i2pd/blog.dat | grep -oE '[a-z2-7]{52}\.b32\.i2p' | head -n 1)
+
+	follow east 'setup --cluster 10.0.0.1'
+	visit
+	follow east 'setup --invite'
+	[ "$(on east stat -c %a invitation)" = 600 ] || fail "others can read the invitation"
+	copy_invitation west 10.0.0.2
+	copy_invitation north 10.0.0.3
+	follow west 'setup --cluster 10.0.0.2'
+	follow north 'setup --cluster 10.0.0.3'
+	tolerates_a_failure west
+	visit
+
+	on east repeats "$(documented docs/setup.md 'setup --cluster 10.0.0.1')"
+	on west repeats "$(documented docs/setup.md 'setup --cluster 10.0.0.2')"
+	on east hides /var/lib/i2pd/blog.dat
+	on east hides /var/lib/i2pd/router.keys
+	on east onelease doctor --config /etc/onelease/up-site.toml || fail "doctor finds a fault after the setup"
+	on west test ! -e /etc/onelease/token || fail "the token outlives the join"
+	on north is_confined
+	on north is_metered "${limit##* }"
+	address_is_hidden
+
+	if on east onelease setup --undo --yes; then fail "setup returns the site to i2pd while other machines serve it"; fi
+	for name in north west east; do
+		follow "$name" 'setup --undo'
+		diff <(echo "${original[$name]}") <(i2pd_files "$name") || fail "the undo left changes on $name"
+	done
+	if on west ip address | grep 192.175.48.201; then fail "the address outlives the undo"; fi
+	new_visitor
+	visit
+
+	if commands docs/setup.md | grep -vxFf "$tmp/typed"; then fail "these commands of docs/setup.md were not run"; fi
+	if commands README.md | grep '^sudo' | sed 's/  *#.*//' | grep -vxFf "$tmp/typed"; then fail "these commands of README.md were not run"; fi
 	echo PASS
 }
 
 case ${1:-} in
 boot) boot ;;
 inside) inside ;;
+call) "${@:2}" ;;
+world) world >>"$tmp/result/log" 2>&1 ;;
 *)
 	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-* | sort -V | tail -n 1)
 	[ -x "$i2pd/i2pd" ] || fail "no i2pd: run make routers"
-	export i2pd unified=yes
-	outside 420 1.0
+	export i2pd unified=yes first=world
+	outside 1200 1.0
 	;;
 esac

@@ -17,9 +17,11 @@ import (
 const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. Put them at the TOP of i2pd.conf, before any
 # [section]. Remove other lines that set bandwidth, share or transittunnels, and restart i2pd. Then run:
 #   onelease doctor --router a=/var/lib/i2pd
+# With the Debian package, "onelease setup" makes these changes for you.
 #
 # To i2pd, Onelease's tunnels are transit tunnels, which it refuses when it nears a limit.
-# Strangers' transit is then unlimited too, so do not use a metered connection.
+# Strangers' transit is then unlimited too, so on a metered line set bandwidth to a number
+# of KB/s instead: see docs/edges.md.
 bandwidth = X
 share = 100
 limits.transittunnels = 1000000

@@ -50,6 +50,7 @@ const rootHelp = `Onelease serves an I2P site through several routers at once, s
 when one fails. Start with the demo.
 
   onelease demo               watch a download survive its router
+  onelease setup              prepare this machine, and take over i2pd's sites
   onelease up                 serve sites, on one machine or as a cluster
   onelease status             show the state of a site or any other part
   onelease drain, undrain     take a router out of service, and put it back
@@ -90,7 +91,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
-	group(cmd, demoCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
+	group(cmd, demoCommand(), setupCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
 		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), visitorsCommand(), blockCommand(), unblockCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {

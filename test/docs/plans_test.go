@@ -79,15 +79,17 @@ const drainWaits = "waits ten minutes, covered by TestDrainWaitsForIdleVisitors"
 // plans maps pages to their plans. If a page has no plan, all of its blocks are run or compared.
 var plans = map[string]Plan{
 	"README.md": {
-		Given: []string{makeKey},
-		Web:   "127.0.0.1:8080",
 		Notes: []Note{
 			{Of: "+--> router a", Not: drawing},
 			{Of: "make demo", Slow: "it compiles first"},
-			{Of: "onelease up", Before: edge},
+			{Of: "sudo onelease setup", Each: true, Not: "packaging/testedge.sh runs it"},
 			{Of: "make ", Each: true, Not: "one of these targets runs this test"},
 		},
 	},
+	"docs/setup.md": {Notes: []Note{
+		{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
+		{Of: "scp", Each: true, Not: "packaging/testedge.sh copies the file"},
+	}},
 	"docs/cluster.md": {
 		Given: concat(edge, []string{makeKey}),
 		Web:   "127.0.0.1:8080",
@@ -133,6 +135,8 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "visitor ---", Not: drawing},
 			{Of: "sudo systemctl", Not: "packaging/testedge.sh runs the unit"},
+			{Of: "bandwidth = ", Not: "i2pd configuration, covered by packaging/testedge.sh"},
+			{Of: "sudo nft", Not: "packaging/testedge.sh runs it"},
 			{Of: "onelease router", Before: []string{"mkdir -p /var/lib/onelease"}},
 		},
 	},

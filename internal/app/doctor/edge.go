@@ -70,7 +70,10 @@ func edgeNotes(edge *edgedir.Edge) (results []Result) {
 const maxNamedFiles = 3
 
 func exposedInfos(edge *edgedir.Edge) []Result {
-	files := edge.ExposedInfos()
+	if !edge.IsFloodfill() {
+		return nil
+	}
+	files := edge.SavedInfos()
 	if len(files) == 0 {
 		return nil
 	}

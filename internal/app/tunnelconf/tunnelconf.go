@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,6 +43,9 @@ type Options struct {
 	Skip, Drop []string
 	// Include names Java tunnels to import although they have startOnLoad=false.
 	Include []string
+	// NoAdvice leaves out the notes on how to find files, prepare routers and switch over, for a caller that does so.
+	// It requires Routers or OwnRouters.
+	NoAdvice bool
 }
 
 // A Result is a valid configuration.
@@ -50,6 +54,8 @@ type Result struct {
 	TOML string
 	// Notes name what was not carried over, and what the operator must do.
 	Notes []string
+	// Keys are the copies that the configuration expects in Options.CopyKeys, by path.
+	Keys map[string]*i2p.Keys
 }
 
 // maxFile is the size limit of a file, in bytes.
@@ -59,6 +65,20 @@ const maxFile = 4 << 20
 // router does. It writes only to Options.CopyKeys, and only on success. The error lists all the
 // problems found in the files that could be parsed.
 func Import(o Options, paths ...string) (*Result, error) {
+	result, err := Convert(o, paths...)
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range slices.Sorted(maps.Keys(result.Keys)) {
+		if err := copyKeys(path, result.Keys[path]); err != nil {
+			return nil, err
+		}
+	}
+	return result, nil
+}
+
+// Convert is like Import, but leaves it to the caller to write Result.Keys.
+func Convert(o Options, paths ...string) (*Result, error) {
 	hosts, _ := os.ReadFile("/etc/hosts") // the error is ignored, since only a note depends on the file
 	c := &converter{Options: o, findKeys: o.findKeys, hosts: string(hosts)}
 	var sections []*section
@@ -83,9 +103,10 @@ func Import(o Options, paths ...string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	result.Keys = map[string]*i2p.Keys{}
 	for _, s := range c.sites {
-		if err := s.copyKeys(); err != nil {
-			return nil, err
+		if s.keysPath != s.source.path {
+			result.Keys[s.keysPath] = s.source.keys
 		}
 	}
 	return result, nil
@@ -104,7 +125,7 @@ func (c *converter) filesOf(path string, all []string) (files []string, err erro
 		for _, dir := range slices.Compact(siblings) {
 			entries, _ := os.ReadDir(dir)
 			named := slices.ContainsFunc(all, func(p string) bool { return sameFile(p, dir) })
-			if !named && slices.ContainsFunc(entries, isTunnelFile) {
+			if !named && !c.NoAdvice && slices.ContainsFunc(entries, isTunnelFile) {
 				c.notes = append(c.notes, fmt.Sprintf("%s has more tunnels and was not read: name it too", dir))
 			}
 		}
@@ -195,16 +216,13 @@ func (o Options) keyPaths(s *section, name *option) (paths []string) {
 	return paths
 }
 
-// copyKeys copies the key file to Options.CopyKeys, unless an earlier import already did.
-func (s *site) copyKeys() error {
-	if s.keysPath == s.source.path {
+// copyKeys writes keys to path, unless an earlier import already did.
+func copyKeys(path string, keys *i2p.Keys) error {
+	if old, err := i2p.ReadKeyFile(path); err == nil && old.Destination.Hash() == keys.Destination.Hash() {
 		return nil
 	}
-	if old, err := i2p.ReadKeyFile(s.keysPath); err == nil && old.Destination.Hash() == s.source.keys.Destination.Hash() {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(s.keysPath), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return i2p.WriteKeyFile(s.keysPath, s.source.keys, i2p.KeyBinary)
+	return i2p.WriteKeyFile(path, keys, i2p.KeyBinary)
 }

@@ -12,7 +12,7 @@ import (
 // New creates a file with the given content and mode. If the file exists, New fails with
 // fs.ErrExist, since the file may hold the only copy of a key.
 func New(path string, content []byte, mode fs.FileMode) error {
-	staged, err := stage(path, content, mode)
+	staged, err := stage(path, content, mode, nil)
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,13 @@ func New(path string, content []byte, mode fs.FileMode) error {
 
 // Replace atomically creates or replaces a file with the given content and mode.
 func Replace(path string, content []byte, mode fs.FileMode) error {
-	staged, err := stage(path, content, mode)
+	return ReplaceWith(path, content, mode, nil)
+}
+
+// ReplaceWith is like Replace, but calls prepare on the new file before it appears, for example to
+// set its owner.
+func ReplaceWith(path string, content []byte, mode fs.FileMode, prepare func(*os.File) error) error {
+	staged, err := stage(path, content, mode, prepare)
 	if err != nil {
 		return err
 	}
@@ -55,12 +61,15 @@ func Remove(path string) error {
 
 // stage writes content to a temporary file in the directory of path, syncs it, and returns its
 // name.
-func stage(path string, content []byte, mode fs.FileMode) (string, error) {
+func stage(path string, content []byte, mode fs.FileMode, prepare func(*os.File) error) (string, error) {
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*") // mode 0600
 	if err != nil {
 		return "", err
 	}
 	_, err = f.Write(content)
+	if err == nil && prepare != nil {
+		err = prepare(f)
+	}
 	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
 	if err != nil {
 		return "", errors.Join(err, os.Remove(f.Name()))

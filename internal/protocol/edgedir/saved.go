@@ -14,12 +14,14 @@ import (
 // hop: it is slow (L), hidden (H), unreachable (U), and refuses all tunnels (G).
 const HiddenCaps = "LHUG"
 
-// ExposedInfos returns the files in which the edge has saved the RouterInfos of Onelease routers, if it
-// is a floodfill or becomes one at its next start. A floodfill hands those to any router that explores.
-func (e *Edge) ExposedInfos() (files []string) {
-	if !strings.Contains(e.Info.Options["caps"], "f") && !e.config.isOn("floodfill") {
-		return nil
-	}
+// IsFloodfill reports whether the edge is a floodfill, or becomes one at its next start. A floodfill
+// hands its saved RouterInfos to any router that explores.
+func (e *Edge) IsFloodfill() bool {
+	return strings.Contains(e.Info.Options["caps"], "f") || e.config.isOn("floodfill")
+}
+
+// SavedInfos returns the files in which the edge has saved the RouterInfos of Onelease routers.
+func (e *Edge) SavedInfos() (files []string) {
 	// The trailing separator follows a symbolic link. Errors are ignored, because i2pd deletes files
 	// at any time.
 	_ = filepath.WalkDir(filepath.Join(e.Dir, NetDB)+string(filepath.Separator), func(path string, entry fs.DirEntry, err error) error {

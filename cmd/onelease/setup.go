@@ -1,0 +1,158 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/app/setup"
+)
+
+const setupLong = `Setup prepares a machine that has the Debian package and a running i2pd 2.54 or later. It makes
+that i2pd an edge, takes over its server tunnels with their keys, and starts them as the unit
+onelease-up@site. With --proxy or --site it serves a new address instead.
+
+It shows every change, and asks before it applies them; --yes skips the question. Old files are
+kept as FILE.before-onelease. If i2pd does not come back, or a site that was taken over is not
+served, everything is restored. Running setup again changes nothing.
+
+--cluster makes the machine the first of a cluster. --invite then prints an invitation with the
+sites' configuration, which further machines take with --join. --undo stops Onelease, and
+returns the sites to i2pd. See docs/setup.md.
+
+Exit codes: 0 done; 1 failure; 2 nothing was changed: not confirmed, not possible, or invalid usage.`
+
+func setupCommand() *cobra.Command {
+	var f setupFlags
+	cmd := &cobra.Command{
+		Use:   "setup [--cluster HOST:PORT [--join FILE]]",
+		Short: "Prepare this machine, and take over the sites of its i2pd",
+		Long:  setupLong,
+		Example: `  onelease setup
+  onelease setup --proxy http://127.0.0.1:8080
+  onelease setup --cluster 10.0.0.1:7660
+  onelease setup --invite 2 > invitation
+  onelease setup --cluster 10.0.0.2:7660 --join invitation --yes
+  onelease setup --undo`,
+		Args: noArgs,
+		RunE: f.run,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.Cluster, "cluster", "", "`host:port` at which other machines reach this one; makes the sites a cluster")
+	flags.StringVar(&f.Listen, "listen", "", "with --cluster: `host:port` to listen on, if not that of --cluster")
+	flags.StringVar(&f.Name, "name", "", "with --cluster: `name` of this machine; by default a random one")
+	flags.StringVar(&f.Join, "join", "", "with --cluster: `file` with an invitation, or with a token for the role node")
+	flags.IntVar(&f.invite, "invite", 0, "print an invitation for this `number` of machines, and change nothing")
+	flags.StringVar(&f.Proxy, "proxy", "", "`URL` of a server to forward a new address to, instead of taking over i2pd's tunnels")
+	flags.StringVar(&f.Site, "site", "", "`directory` of files to serve at a new address, instead of taking over i2pd's tunnels")
+	flags.StringArrayVar(&f.Skip, "skip", nil, "`name` of a tunnel that stays with i2pd; repeatable")
+	flags.StringArrayVar(&f.Drop, "drop", nil, "`option` of a tunnel whose protection may be lost, as an error names it; repeatable")
+	flags.BoolVar(&f.undo, "undo", false, "stop Onelease, and return the sites to i2pd")
+	flags.BoolVar(&f.yes, "yes", false, "apply the changes without asking")
+	return cmd
+}
+
+// setupFlags holds the flags of the setup command.
+type setupFlags struct {
+	setup.Options
+	invite    int
+	undo, yes bool
+}
+
+func (f *setupFlags) check(cmd *cobra.Command) (err error) {
+	for _, flag := range []string{"cluster", "listen", "name", "join", "proxy", "site", "skip", "drop"} {
+		err = cmp.Or(err, atMostOne(cmd, "undo", "invite", flag))
+	}
+	for _, flag := range []string{"skip", "drop"} {
+		err = cmp.Or(err, atMostOne(cmd, "proxy", "site", flag), atMostOne(cmd, "join", flag))
+	}
+	switch {
+	case err != nil:
+		return err
+	case f.Join != "" && f.Cluster == "":
+		return wrongUse(cmd, errors.New("--join requires --cluster: give the host:port at which other machines reach this one"))
+	case cmd.Flags().Changed("invite") && (f.invite < 1 || f.invite > 8):
+		return wrongUse(cmd, fmt.Errorf("--invite %d: want 1 to 8", f.invite))
+	case f.Site != "":
+		f.Site, err = filepath.Abs(f.Site)
+	}
+	return err
+}
+
+func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
+	if err := f.check(cmd); err != nil {
+		return err
+	}
+	host, err := setup.Local()
+	if err != nil {
+		return usageError{err}
+	}
+	if f.invite > 0 {
+		return f.printInvitation(cmd, host)
+	}
+	plan, err := f.plan(cmd.Context(), host)
+	if err != nil {
+		return usageError{err}
+	}
+	out := cmd.OutOrStdout()
+	if plan.Empty() {
+		fmt.Fprintln(out, "Nothing to change.")
+		return plan.Apply(cmd.Context(), out)
+	}
+	plan.Describe(out)
+	if err := f.confirm(cmd); err != nil {
+		return usageError{err}
+	}
+	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // a lost SSH session must not leave the work half done
+	fmt.Fprintln(out)
+	return plan.Apply(cmd.Context(), out)
+}
+
+func (f *setupFlags) plan(ctx context.Context, host *setup.Host) (*setup.Plan, error) {
+	if f.undo {
+		return host.PlanUndo(ctx)
+	}
+	return host.Plan(ctx, f.Options)
+}
+
+func (f *setupFlags) printInvitation(cmd *cobra.Command, host *setup.Host) error {
+	content, err := host.Invite(cmd.Context(), f.invite, cmd.ErrOrStderr())
+	if err != nil {
+		return err
+	}
+	restrictOutput(cmd)
+	_, err = cmd.OutOrStdout().Write(content)
+	return err
+}
+
+// confirm returns an error unless the operator accepts the plan.
+func (f *setupFlags) confirm(cmd *cobra.Command) error {
+	if f.yes {
+		return nil
+	}
+	if !atTerminal() {
+		return errors.New("nothing was changed: add --yes to apply this")
+	}
+	fmt.Fprint(cmd.ErrOrStderr(), "\nApply these changes? [y/N] ")
+	answers := make(chan string, 1)
+	go func() {
+		answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // the end of the input means no
+		answers <- strings.ToLower(strings.TrimSpace(answer))
+	}()
+	select {
+	case answer := <-answers:
+		if answer == "y" || answer == "yes" {
+			return nil
+		}
+	case <-cmd.Context().Done():
+	}
+	return errors.New("nothing was changed")
+}

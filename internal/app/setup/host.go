@@ -1,0 +1,160 @@
+// Package setup makes a machine with a packaged i2pd serve its sites through Onelease, and reverts that.
+//
+//	host, err := setup.Local()
+//	plan, err := host.Plan(ctx, setup.Options{Cluster: "10.0.0.1:7660"})
+//	plan.Describe(os.Stdout)
+//	err = plan.Apply(ctx, os.Stdout)
+//
+// Planning changes nothing. A plan is the difference between the machine and the goal, so there is no
+// record of earlier runs. DESIGN.md gives the reasons.
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/internal/protocol/routerenv"
+)
+
+// The units that setup controls.
+const (
+	i2pdUnit    = "i2pd.service"
+	siteUnit    = "onelease-up@site.service"
+	addressUnit = "onelease-edge-address.service"
+)
+
+// The paths of the package, and those that setup adds.
+const (
+	etcDir        = "/etc/onelease"
+	configFile    = etcDir + "/up-site.toml"
+	tokenFile     = etcDir + "/token"
+	stateDir      = "/var/lib/onelease/site"
+	pluginsDir    = "/var/lib/onelease/plugins"
+	lockDir       = "/run/onelease-setup"
+	packageDropIn = "/usr/share/onelease/systemd/edge.conf"
+	edgeDropIn    = "/etc/systemd/system/" + siteUnit + ".d/edge.conf"
+	keysDropIn    = "/etc/systemd/system/" + siteUnit + ".d/setup-hide-keys.conf"
+	addressDropIn = "/etc/systemd/system/" + siteUnit + ".d/setup-address.conf"
+	umaskDropIn   = "/etc/systemd/system/" + i2pdUnit + ".d/onelease-setup.conf"
+)
+
+// An owner is a user and a group.
+type owner struct{ uid, gid int }
+
+// A Host is the machine to set up. Tests replace its parts.
+type Host struct {
+	root      string // precedes the paths above
+	admin     owner  // root
+	service   owner  // the user onelease
+	systemctl func(ctx context.Context, args ...string) (string, error)
+	siteLog   func(ctx context.Context) string
+	readEdge  func(pid int) (*edgedir.Edge, error)
+	addresses func() ([]netip.Addr, error)
+	doctor    func(context.Context, doctor.Config) doctor.Report
+	report    func(ctx context.Context, control string) (admin.Report, error)
+	status    func(ctx context.Context, control string) (upd.Status, error)
+}
+
+// Local returns this machine, or the reason why setup cannot work on it.
+func Local() (*Host, error) {
+	const manual = "; docs/edges.md has the steps for other machines"
+	if !userfile.Exists("/run/systemd/system") {
+		return nil, errors.New("setup needs systemd" + manual)
+	}
+	account, err := user.Lookup("onelease")
+	if err != nil || !userfile.Exists(packageDropIn) {
+		return nil, errors.New("setup needs the Debian package: run make package, and install dist/onelease_*.deb" + manual)
+	}
+	if os.Geteuid() != 0 {
+		return nil, errors.New("setup reads i2pd's keys and controls units: run it with sudo")
+	}
+	uid, uidErr := strconv.Atoi(account.Uid)
+	gid, gidErr := strconv.Atoi(account.Gid)
+	return &Host{
+		service: owner{uid, gid}, systemctl: systemctl, siteLog: siteLog, readEdge: edgedir.ReadProcess,
+		addresses: routerenv.Host{}.Addresses, doctor: doctor.Run, status: upd.Ask,
+		report: func(ctx context.Context, control string) (admin.Report, error) {
+			client := admin.Client{Addr: admin.Unix + control}
+			return client.Report(ctx)
+		},
+	}, errors.Join(uidErr, gidErr)
+}
+
+func (h *Host) path(name string) string { return filepath.Join(h.root, name) }
+
+func systemctl(ctx context.Context, args ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, "systemctl", args...).Output()
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok && len(failed.Stderr) > 0 {
+		err = errors.New(strings.Join(strings.Fields(string(failed.Stderr)), " "))
+	}
+	if err != nil {
+		return "", fmt.Errorf("systemctl %s: %w", strings.Join(args, " "), err)
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+// siteLog returns the site's last lines in the journal, or "" if there is none.
+func siteLog(ctx context.Context) string {
+	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--lines=5", "--since=-2min", "--output=cat", "_SYSTEMD_UNIT="+siteUnit).Output()
+	return strings.TrimSpace(string(out))
+}
+
+// A unitState is the part of "systemctl show" that setup uses.
+type unitState struct {
+	active, enabled bool
+	pid             int
+	umask           uint64
+}
+
+func (h *Host) unit(ctx context.Context, name string) (u unitState, err error) {
+	out, err := h.systemctl(ctx, "show", "--property=ActiveState,UnitFileState,MainPID,UMask", name)
+	for line := range strings.Lines(out) {
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
+		case "ActiveState":
+			u.active = value == "active" || value == "reloading"
+		case "UnitFileState":
+			u.enabled = value == "enabled"
+		case "MainPID":
+			u.pid, _ = strconv.Atoi(value) // 0 means that there is no process
+		case "UMask":
+			u.umask, _ = strconv.ParseUint(value, 8, 32)
+		}
+	}
+	return u, err
+}
+
+// findEdge returns the running i2pd. Its process comes from systemd, because any user can start one
+// with that name and choose the files that setup would edit.
+func (h *Host) findEdge(ctx context.Context) (*edgedir.Edge, unitState, error) {
+	unit, err := h.unit(ctx, i2pdUnit)
+	if err != nil {
+		return nil, unit, err
+	}
+	if !unit.active || unit.pid == 0 {
+		return nil, unit, errors.New(i2pdUnit + " is not running: install i2pd 2.54 or later, and run systemctl start i2pd; docs/edges.md covers an i2pd that systemd does not run")
+	}
+	edge, err := h.readEdge(unit.pid)
+	if err != nil {
+		return nil, unit, fmt.Errorf("%s: %w", i2pdUnit, err)
+	}
+	if edge.ConfigErr != nil {
+		return nil, unit, fmt.Errorf("found no configuration of i2pd: %w; create that file, and restart i2pd", edge.ConfigErr)
+	}
+	if strings.HasPrefix(edge.Dir, "/proc/") || strings.HasPrefix(edge.ConfigFile, "/proc/") {
+		return nil, unit, errors.New("i2pd runs in a container, or with relative paths: follow docs/edges.md instead")
+	}
+	return edge, unit, nil
+}

@@ -1,0 +1,133 @@
+package setup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// An invitation is all that a further machine needs. It has the configuration, because a machine that
+// served a site without its access list or limits would undo them for all.
+type invitation struct {
+	Token string `json:"token"`
+	// Addresses are the sites' b32 addresses, which the machine's i2pd must not serve too.
+	Addresses []string `json:"addresses"`
+	Config    string   `json:"config"`
+
+	token *pki.Token
+}
+
+// Invite returns an invitation for the given number of machines. Messages for the operator go to log.
+func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte, error) {
+	text, err := readText(h.path(configFile))
+	if err != nil {
+		return nil, fmt.Errorf("%w: run onelease setup --cluster HOST:PORT first", err)
+	}
+	cfg, err := (&Plan{host: h}).decode(text)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Cluster == "" {
+		return nil, errors.New("this machine is not in a cluster: run onelease setup --cluster HOST:PORT first")
+	}
+	status, err := h.status(ctx, cfg.Control)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", siteUnit, err)
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	// The command may renew certificates in the directory, which must not come to belong to root.
+	cmd := exec.CommandContext(ctx, program, "cluster", "invite", "--dir", cfg.Dir, "--role", "node", "--uses", strconv.Itoa(machines))
+	cmd.Dir = "/"
+	runAs(cmd, h.service)
+	token, err := cmd.Output()
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = errors.New(strings.TrimSpace(strings.TrimPrefix(string(failed.Stderr), "onelease: ")))
+	}
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintln(log, "The invitation is valid for an hour, and is worth the keys of all sites. Copy it to each machine, and run there:\n"+
+		"  onelease setup --cluster HOST:PORT --join FILE")
+	content, err := json.MarshalIndent(invitation{Token: strings.TrimSpace(string(token)), Addresses: addressesOf(status), Config: text}, "", "\t")
+	return append(content, '\n'), err
+}
+
+func addressesOf(status upd.Status) []string {
+	if len(status.Sites) == 0 {
+		return []string{status.Destination}
+	}
+	var all []string
+	for _, s := range status.Sites {
+		all = append(all, s.Destination)
+	}
+	return all
+}
+
+// readInvitation reads an invitation, or the token of onelease cluster invite.
+func readInvitation(path string) (invited invitation, err error) {
+	if pki.HasToken(path) {
+		return invited, errors.New("--join takes the name of a file, not the token itself, which other users could read")
+	}
+	content, err := userfile.Read(path, maxFileSize, "invitation")
+	if err != nil {
+		return invited, fmt.Errorf("--join: %w", err)
+	}
+	if text := strings.TrimSpace(string(userfile.Text(content))); strings.HasPrefix(text, "{") {
+		err = userfile.ParseJSON(content, &invited)
+	} else {
+		invited.Token = text
+	}
+	if err == nil {
+		invited.token, err = pki.ParseToken(invited.Token)
+	}
+	if err == nil && invited.token.Node.Role != pki.Machine {
+		err = fmt.Errorf("the token is for a %s", invited.token.Node.Role)
+	}
+	if err != nil {
+		return invited, fmt.Errorf("--join %s: %w; create the file with onelease setup --invite", path, err)
+	}
+	return invited, nil
+}
+
+// planJoin stores the token for the unit, and reports true, unless dir is a member already.
+func (p *Plan) planJoin(invited invitation, dir string) (bool, error) {
+	for _, address := range invited.Addresses {
+		hash, err := i2p.ParseBase32(address)
+		if err != nil {
+			return false, fmt.Errorf("--join: %w", err)
+		}
+		p.destinations = append(p.destinations, hash)
+	}
+	if member, err := nodedir.Read(dir); err == nil {
+		if member.Cluster != invited.token.Node.Cluster {
+			return false, fmt.Errorf("--join: this machine is in another cluster: run onelease setup --undo, and move %s, which holds its keys, and %s away", dir, p.host.path(configFile))
+		}
+		return false, nil
+	}
+	if time.Now().After(invited.token.Expires) {
+		return false, errors.New("--join: the invitation has expired, or this machine's clock is wrong: create another with onelease setup --invite")
+	}
+	path := p.host.path(tokenFile)
+	if userfile.Exists(path) {
+		p.add(removal{path})
+	}
+	p.add(&creation{path: path, content: invited.Token + "\n", mode: 0o600, owner: p.host.service, secret: "the token, until the machine has joined"})
+	p.usesToken = true
+	return true, nil
+}

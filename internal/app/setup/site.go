@@ -1,0 +1,269 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/tunnelconf"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+const (
+	routerName   = "a"
+	configHeader = "# Written by onelease setup, which keeps your changes. Apply them with: systemctl reload onelease-up@site\n"
+)
+
+// planSite creates or updates the configuration of onelease up. edgeAddress is valid if a new one must
+// name it.
+func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, tunnels []tunnelconf.Tunnel) error {
+	path := p.host.path(configFile)
+	old, err := readText(path)
+	exists := !errors.Is(err, fs.ErrNotExist)
+	if exists && err != nil {
+		return err
+	}
+	var invited invitation
+	if o.Join != "" {
+		if invited, err = readInvitation(o.Join); err != nil {
+			return err
+		}
+	}
+	text := old
+	if !exists {
+		if text, err = p.newSites(o, invited, files, tunnels); err != nil {
+			return err
+		}
+		text = p.localize(text, edgeAddress)
+	}
+	text = setKey(setKey(setKey(text, "cluster", o.Cluster), "listen", o.Listen), "name", o.Name)
+	cfg, err := p.decode(text)
+	if err != nil {
+		return err
+	}
+	if o.Join != "" {
+		joins, err := p.planJoin(invited, cfg.Dir)
+		if err != nil {
+			return err
+		}
+		if joins {
+			text, cfg.Join = setKey(text, "join", p.host.path(tokenFile)), p.host.path(tokenFile)
+		}
+	}
+	if err := p.adopt(cfg); err != nil {
+		return err
+	}
+	if !exists {
+		p.add(&creation{path: path, content: text, mode: 0o640, owner: owner{p.host.admin.uid, p.host.service.gid}})
+		return nil
+	}
+	if err := p.checkKept(o, cfg, invited); err != nil || text == old {
+		return err
+	}
+	return p.addEdit(path, old, text)
+}
+
+// newSites returns the sites of a new configuration.
+func (p *Plan) newSites(o Options, invited invitation, files []string, tunnels []tunnelconf.Tunnel) (string, error) {
+	builtin, key, value := o.service()
+	switch {
+	case invited.Config != "" && builtin != "":
+		return "", errors.New("the invitation has the cluster's sites: omit --proxy and --site")
+	case invited.Config != "":
+		return invited.Config, nil
+	case builtin != "":
+		if o.Join != "" {
+			p.notef("a token names no sites: unless the cluster has one from --proxy or --site, this adds a site to it")
+		}
+		return fmt.Sprintf("\n[[service]]\nbuiltin = %q\nsettings = { %s = %q }\n", builtin, key, value), nil
+	case o.Join != "":
+		return "", errors.New("--join: a token does not say what to serve: use the output of onelease setup --invite, or add --proxy or --site")
+	}
+	return p.importTunnels(o, files, tunnels)
+}
+
+// service returns the built-in service that the options ask for, and its one setting.
+func (o Options) service() (builtin, key, value string) {
+	switch {
+	case o.Proxy != "":
+		return "proxy", "target", o.Proxy
+	case o.Site != "":
+		return "site", "root", o.Site
+	}
+	return "", "", ""
+}
+
+// importTunnels converts i2pd's server tunnels, and copies their keys. A tunnel with transient keys has
+// no address to keep, and stays with i2pd.
+func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tunnel) (string, error) {
+	skip, found := slices.Clone(o.Skip), false
+	for _, t := range tunnels {
+		transient := t.KeyFile == "" && t.Err == nil
+		if t.Server && transient {
+			skip = append(skip, t.Name)
+		}
+		found = found || (t.Server && !transient)
+	}
+	if !found {
+		return "", errors.New("i2pd has no server tunnel to take over: give --proxy URL or --site DIR for a new site, or --join for another machine's")
+	}
+	result, err := tunnelconf.Convert(tunnelconf.Options{
+		Dir: p.host.path(stateDir), OwnRouters: []upd.OwnRouter{{Name: routerName}}, DataDir: p.edge.Dir, CopyKeys: p.host.path(etcDir),
+		Skip: skip, Drop: o.Drop, NoAdvice: true,
+	}, files...)
+	if err != nil {
+		return "", fmt.Errorf("cannot take over i2pd's tunnels:\n%w", err)
+	}
+	p.notes = append(p.notes, result.Notes...)
+	for _, path := range slices.Sorted(maps.Keys(result.Keys)) {
+		if err := p.copyKeys(path, result.Keys[path]); err != nil {
+			return "", err
+		}
+	}
+	return result.TOML, nil
+}
+
+func (p *Plan) copyKeys(path string, keys *i2p.Keys) error {
+	p.destinations = append(p.destinations, keys.Destination.Hash())
+	if !userfile.Exists(path) {
+		p.add(&creation{path: path, content: string(keys.Bytes()), mode: 0o600, owner: p.host.service, secret: "a copy of the key of " + keys.Destination.Base32()})
+		return nil
+	}
+	if old, err := i2p.ReadKeyFile(path); err != nil || old.Destination.Hash() != keys.Destination.Hash() {
+		return fmt.Errorf("%s exists, and is not the key of %s: move it away", path, keys.Destination.Base32())
+	}
+	return nil
+}
+
+var (
+	tableHeader = regexp.MustCompile(`^\s*\[\[?\s*([\w.-]+)\s*\]\]?\s*(#.*)?\s*$`)
+	keyLine     = regexp.MustCompile(`^\s*([\w-]+)\s*=`)
+	// localKeys are the top-level keys that differ between the machines of a cluster.
+	localKeys = []string{"dir", "cluster", "listen", "name", "join", "own-router"}
+)
+
+// localize returns a configuration with this machine's directory and edge instead of its own.
+func (p *Plan) localize(text string, edgeAddress netip.AddrPort) string {
+	var kept strings.Builder
+	table := ""
+	for line := range strings.Lines(strings.TrimPrefix(text, configHeader)) {
+		if m := tableHeader.FindStringSubmatch(line); m != nil {
+			table = m[1]
+		}
+		key := keyLine.FindStringSubmatch(line)
+		isLocalKey := table == "" && key != nil && slices.Contains(localKeys, key[1])
+		if !isLocalKey && table != "own-router" {
+			kept.WriteString(line)
+		}
+	}
+	text = fmt.Sprintf("%sdir = %q\n\n%s\n\n[[own-router]]\nname = %q\nedge = %q\n",
+		configHeader, p.host.path(stateDir), strings.TrimSpace(kept.String()), routerName, p.edge.Dir)
+	if edgeAddress.IsValid() {
+		text += fmt.Sprintf("edge-address = %q\n", edgeAddress)
+	}
+	return text
+}
+
+// setKey returns a configuration in which a top-level key has the value, unless that is "".
+func setKey(text, key, value string) string {
+	if value == "" {
+		return text
+	}
+	lines, setting := slices.Collect(strings.Lines(text)), key+" = "+strconv.Quote(value)+"\n"
+	at := 0
+	for i, line := range lines {
+		if tableHeader.MatchString(line) {
+			break
+		}
+		switch m := keyLine.FindStringSubmatch(line); {
+		case m == nil:
+		case m[1] == key && strings.Contains(line, strconv.Quote(value)):
+			return text
+		case m[1] == key:
+			lines[i] = setting
+			return strings.Join(lines, "")
+		case m[1] == "dir":
+			at = i + 1
+		}
+	}
+	return strings.Join(slices.Insert(lines, at, setting), "")
+}
+
+// decode parses a configuration, and resolves the paths that setup uses as onelease up would.
+func (p *Plan) decode(text string) (cfg upd.Config, err error) {
+	cfg = upd.Default()
+	if err := tomlconf.Decode([]byte(text), &cfg); err != nil {
+		return cfg, fmt.Errorf("%s: %w", p.host.path(configFile), err)
+	}
+	paths := []*string{&cfg.Dir, &cfg.Control, &cfg.Keys}
+	for i := range cfg.Sites {
+		paths = append(paths, &cfg.Sites[i].Keys)
+	}
+	for _, path := range paths {
+		if *path != "" && !filepath.IsAbs(*path) {
+			*path = filepath.Join(p.host.path(etcDir), *path)
+		}
+	}
+	if cfg.Control == "" {
+		cfg.Control = daemon.ControlPath(cfg.Dir)
+	}
+	return cfg, nil
+}
+
+// adopt checks the site's configuration, and records the values that the other steps need.
+func (p *Plan) adopt(cfg upd.Config) (err error) {
+	path := p.host.path(configFile)
+	i := slices.IndexFunc(cfg.OwnRouters, func(r upd.OwnRouter) bool { return filepath.Clean(r.Edge) == filepath.Clean(p.edge.Dir) })
+	if i < 0 {
+		return fmt.Errorf("%s does not use %s as an edge: add it there, or move that file away", path, p.edge.Dir)
+	}
+	if text := cfg.OwnRouters[i].EdgeAddress; text != "" {
+		if p.edgeAddress, err = netip.ParseAddrPort(text); err != nil {
+			return fmt.Errorf("%s: edge-address: %w", path, err)
+		}
+	}
+	// The edge is left out, because it is suitable only once the plan has been applied.
+	cfg.OwnRouters = []upd.OwnRouter{{Name: routerName}}
+	if cfg.Plugins == "" {
+		cfg.Plugins = p.host.path(pluginsDir)
+	}
+	if err := cfg.Check(); err != nil {
+		return fmt.Errorf("%s would be invalid: %w", path, err)
+	}
+	p.socket = cfg.Control
+	keyFiles := []string{cfg.Keys}
+	for _, s := range cfg.Sites {
+		keyFiles = append(keyFiles, s.Keys)
+	}
+	for _, file := range keyFiles {
+		if keys, err := i2p.ReadKeyFile(file); err == nil { // the others are generated, or come from the cluster
+			p.destinations = append(p.destinations, keys.Destination.Hash())
+		}
+	}
+	return nil
+}
+
+// checkKept refuses options that an existing configuration does not honor.
+func (p *Plan) checkKept(o Options, cfg upd.Config, invited invitation) error {
+	path := p.host.path(configFile)
+	builtin, key, value := o.service()
+	isWanted := func(s daemon.Service) bool { return s.Builtin == builtin && s.Settings[key] == value }
+	if builtin != "" && !slices.ContainsFunc(cfg.Services, isWanted) {
+		return fmt.Errorf("%s exists, and does not serve %s: edit that file, or move it away", path, value)
+	}
+	if invited.Config != "" || !p.site.enabled {
+		p.notef("the sites in %s are kept; move that file away to have it written again", path)
+	}
+	return nil
+}
