@@ -76,7 +76,8 @@ for file in README.md ARCHITECTURE.md docs/* $(find . -name DESIGN.md -not -path
 done
 mkdir -p "$stage/$doc/examples"
 for role in balancer frontend backend up sam router; do "$program" config example "$role" >"$stage/$doc/examples/$role.toml"; done
-"$program" config example i2pd >"$stage/$doc/examples/i2pd.conf"
+# A port in the package would be common to all of its users.
+"$program" config example i2pd | sed 's/^port = .*/#port = (a random number from 9151 to 30777)/' >"$stage/$doc/examples/i2pd.conf"
 printf 'onelease (%s) unstable; urgency=medium\n\n  * Of commit %s.\n\n -- The Onelease authors <onelease@localhost>  %s\n' \
 	"$VERSION" "$COMMIT" "$(date -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$stage/$doc/changelog.gz"
 chmod 644 "$stage/$doc"/changelog.gz

@@ -38,7 +38,7 @@ The role i2pd prints the settings of i2pd.conf that make an i2pd suitable as an 
 		Args: oneArg("role"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "i2pd" {
-				_, err := io.WriteString(cmd.OutOrStdout(), i2pdExample)
+				_, err := io.WriteString(cmd.OutOrStdout(), i2pdExample())
 				return err
 			}
 			r, err := roleByName(args[0])

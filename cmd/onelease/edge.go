@@ -9,12 +9,16 @@ import (
 
 	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/protocol/edgedir"
 )
 
-// i2pdExample is the output of "onelease config example i2pd". It has no section, which would capture
-// the keys that follow it in the operator's file, and it sets few keys, because i2pd refuses one that
-// is set twice. It gives no port, because an edge publishes its port.
-const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. Put them at the TOP of i2pd.conf, before any
+// i2pdExample returns the output of "onelease config example i2pd". Its port is random, because an edge
+// publishes its port.
+func i2pdExample() string { return fmt.Sprintf("%sport = %d\n", i2pdSettings, edgedir.RandomPort()) }
+
+// i2pdSettings has no section, which would capture the keys that follow it in the operator's file, and
+// it sets few keys, because i2pd refuses one that is set twice.
+const i2pdSettings = `# Settings for i2pd 2.54 or later as an edge of Onelease. Put them at the TOP of i2pd.conf, before any
 # [section]. Remove other lines that set bandwidth, share or transittunnels, and restart i2pd. Then run:
 #   onelease doctor --router a=/var/lib/i2pd
 # With the Debian package, "onelease setup" makes these changes for you.
@@ -25,9 +29,8 @@ const i2pdExample = `# Settings for i2pd 2.54 or later as an edge of Onelease. P
 bandwidth = X
 share = 100
 limits.transittunnels = 1000000
-# Behind a NAT or firewall, i2pd also needs a fixed port. Keep the one that it has, or choose one with
-# "shuf -i 9151-30777 -n 1". Never copy a port from a guide: a common one would mark the router.
-#port =
+# Behind a NAT or firewall, i2pd needs a fixed port. DELETE the line below if i2pd.conf sets one already,
+# and change it if you have opened one for i2pd. It must be random, as a common one would mark the router.
 `
 
 // An edgeAddressFlag is --edge-address, for commands that may have several edges.

@@ -60,8 +60,11 @@ func TestEdgeSettingsRefused(t *testing.T) {
 func TestEdgeExamples(t *testing.T) {
 	t.Parallel()
 	out := do(t, "config", "example", "i2pd")
-	if !strings.Contains(out, "\nbandwidth = X\n") || strings.Contains(out, "\n[") || strings.Contains(out, "\nport") {
-		t.Errorf("config example i2pd printed %q, want bandwidth = X, no section and no port", out)
+	if !strings.Contains(out, "\nbandwidth = X\n") || strings.Contains(out, "\n[") || !strings.Contains(out, "\nport = ") {
+		t.Errorf("config example i2pd printed %q, want bandwidth = X, a port and no section", out)
+	}
+	if second, third := i2pdExample(), i2pdExample(); second == out && third == out {
+		t.Errorf("config example i2pd always prints %q, want a random port", out)
 	}
 	out = do(t, "config", "example", "up")
 	if !strings.Contains(out, "\nedge = ") || strings.Contains(out, "\n[[router]]") {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -163,7 +162,7 @@ func (p *Plan) addEdit(path, old, text string) error {
 // freePort returns a random port in i2pd's range, which no program uses if one can be found.
 func freePort() (port uint16) {
 	for range 100 {
-		port = uint16(edgedir.MinPort + rand.IntN(edgedir.MaxPort-edgedir.MinPort+1))
+		port = edgedir.RandomPort()
 		if isFree(":" + strconv.Itoa(int(port))) {
 			break
 		}

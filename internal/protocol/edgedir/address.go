@@ -3,6 +3,7 @@ package edgedir
 import (
 	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -10,8 +11,11 @@ import (
 	"github.com/onelease/onelease/i2p/router/transport"
 )
 
-// MinPort and MaxPort bound the ports to choose from. The range is within i2pd's own.
-const MinPort, MaxPort = 9151, 30777
+// RandomPort returns a port for an edge, from within the range that i2pd itself chooses from.
+func RandomPort() uint16 {
+	const lowest, highest = 9151, 30777
+	return lowest + rand.N[uint16](highest-lowest+1)
+}
 
 // choosePort is the advice for an i2pd that needs a fixed port. It names no number, because an edge
 // publishes its port, and a common one would mark it.

@@ -3,6 +3,7 @@ package edgedir_test
 import (
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,6 +31,9 @@ func TestCommandLine(t *testing.T) {
 	}
 	if want := []edgedir.Kind{edgedir.NoTransit, edgedir.ReservedRange}; edge.ConfigFile != file || !slices.Equal(kinds, want) {
 		t.Errorf("file = %q, findings = %v; want %q and %v", edge.ConfigFile, kinds, file, want)
+	}
+	if _, _, err := edge.Prepare("", 20001); err == nil || !strings.Contains(err.Error(), "sets --notransit") {
+		t.Errorf("Prepare = %v, want an error that names the option which no file can override", err)
 	}
 }
 
