@@ -127,10 +127,10 @@ await() {
 	local what=$1
 	shift
 	for _ in {1..150}; do
-		"$@" >/tmp/awaited 2>&1 && return
+		"$@" >"${tmp:-/tmp}/awaited" 2>&1 && return
 		sleep 0.2
 	done
-	cat /tmp/awaited
+	cat "${tmp:-/tmp}/awaited"
 	fail "$what: not within half a minute"
 }
 
