@@ -139,8 +139,8 @@ func TestFloodOfSlowVisitors(t *testing.T) {
 		if p99 > 2*usual {
 			t.Errorf("99 %% of the pages took up to %v, want at most twice %v", p99, usual)
 		}
-		if growth.Load() > 256<<20 {
-			t.Errorf("memory grew by %d MiB, want at most 256", growth.Load()>>20)
+		if growth.Load() > 512<<20 { // allows for the larger stacks of a build with the race detector
+			t.Errorf("memory grew by %d MiB, want at most 512", growth.Load()>>20)
 		}
 		// Slow visitors have all places for uploads, and a newcomer's upload still succeeds.
 		if status, _ := sim.newPeer().do("POST", "/", strings.Repeat("x", 1<<20)); status != http.StatusOK {
