@@ -21,7 +21,7 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	err := errors.New("usage: testlog brief|skips|retries TEST...")
+	err := errors.New("usage: testlog brief|skips|retries TESTS")
 	switch args := os.Args[1:]; {
 	case slices.Equal(args, []string{"brief"}):
 		err = brief(os.Stdin, os.Stdout)
