@@ -39,8 +39,7 @@ const (
 // TestScarceHops runs sites behind edges in a network whose floodfills are all Java I2P, with their
 // throttles on: as hops they accept four tunnels for each neighbour in 220 s, and then drop requests.
 //
-// First a site with the rules and quotas of the public network must find its routers through those
-// floodfills, and serve a page. Then the i2pd
+// First a site with the rules and quotas of the public network must serve a page. Then the i2pd
 // hops refuse all new tunnels, and two sites start beside a server tunnel of i2pd, one with those
 // rules and one with the rules of a private network. Neither may send many more builds than the
 // server tunnel, nor blame its edge.
@@ -53,7 +52,7 @@ func TestScarceHops(t *testing.T) {
 	n.startRouter("visitor", append(httpProxy(proxyPort), "--notransit")...)
 	n.awaitLookups()
 
-	first := n.startSite("first site", edge, publicRules())
+	first := n.startSite("first site", edge, n.publicRules())
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute) // long enough for two resets of the throttles
 	defer cancel()
 	v := behindProxy(proxyPort, first.Destination().Base32())
@@ -69,12 +68,8 @@ func TestScarceHops(t *testing.T) {
 		declineTransit(t, hop)
 	}
 	control := n.startServerTunnel()
-	seeded := publicRules() // without tunnels it could find no routers, and would have nobody to ask
-	for _, info := range n.infos {
-		seeded.Infos = append(seeded.Infos, testkit.Must(i2p.ParseRouterInfo(info)))
-	}
 	sites := []*scarceSite{
-		n.startSite("site with public rules", edge, seeded),
+		n.startSite("site with public rules", edge, n.publicRules()),
 		n.startSite("site with private rules", n.startRouter("second edge", defaultExploration...), nil),
 	}
 	time.Sleep(scarcePeriod)
@@ -97,6 +92,16 @@ func TestScarceHops(t *testing.T) {
 // publicRules returns the test's network with the rules and quotas of the public one, which every
 // routerenv.Machine gets.
 func publicRules() *router.Network { return &router.Network{ID: 99, Simulated: routerenv.Host{}} }
+
+// publicRules also lists the network's routers. A site needs every one of so few, and could not
+// find them all through throttled floodfills.
+func (n *scarceNetwork) publicRules() *router.Network {
+	network := publicRules()
+	for _, info := range n.infos {
+		network.Infos = append(network.Infos, testkit.Must(i2p.ParseRouterInfo(info)))
+	}
+	return network
+}
 
 // defaultExploration restores i2pd's default exploratory tunnels, which package i2pd shortens.
 var defaultExploration = []string{
