@@ -40,6 +40,7 @@ var knownLimits = map[cellKey]float64{
 	{"edges", "onelease-pause-30"}: javaLeaseTime, {"machine", "loss-50"}: javaLeaseTime,
 	{"edges", "cut-120"}: javaLeaseTime, {"edges", "cut-900"}: javaLeaseTime, {"machine", "cut-900"}: javaLeaseTime,
 	{"edges", "address"}: javaLeaseTime, {"machine", "address"}: javaLeaseTime,
+	{"edges", "clock-step-forward"}: javaLeaseTime, {"machine", "clock-step-forward"}: javaLeaseTime,
 }
 
 // javaLeaseTime allows a Java I2P visitor to pick a dead lease twice, for a minute each.
