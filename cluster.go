@@ -35,6 +35,10 @@ type Cluster struct {
 	Listen func(addr string) (net.Listener, error)
 	// Dial connects to balancers, frontends and the owner instead of TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// OneAtATime, on Onelease routers, lets only one backend serve, even in a partition. It names the
+	// backends that may be chosen, the preferred one first; give all backends the same list. The choice
+	// moves only if the chosen backend fails, or by command. Node.Duty reports it.
+	OneAtATime []string
 }
 
 // Balancers are several balancers in this process, which outlive the Node. The interface keeps Raft

@@ -292,7 +292,11 @@ func (c Config) checkCluster() error {
 }
 
 func (c Config) checkSharing() error {
-	switch spec, cluster := c.spec(), c.Cluster; {
+	spec, cluster := c.spec(), c.Cluster
+	if err := site.CheckOneAtATime(cluster.OneAtATime, spec.OwnRouters(), cluster.Weight != 0 || cluster.Standby); err != nil {
+		return fmt.Errorf("%w: Cluster.OneAtATime %w", ErrConfig, err)
+	}
+	switch {
 	case cluster.SAM == "" && (cluster.Advertise != "" || cluster.Listen != nil):
 		return fmt.Errorf("%w: Cluster.Advertise and Listen require Cluster.SAM", ErrConfig)
 	case cluster.SAM == "" && cluster.Weight != 0 && spec.OwnRouters():

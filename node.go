@@ -90,6 +90,12 @@ func (n *Node) Lookup(ctx context.Context, name string) (i2p.Destination, error)
 // backend.ReportHealth.
 func (n *Node) ReportHealth(err error) { n.Host().ReportHealth(err) }
 
+// ReportPortHealth is like ReportHealth for one port. See backend.ReportPortHealth.
+func (n *Node) ReportPortHealth(port uint16, err error) { n.Host().ReportPortHealth(port, err) }
+
+// Duty reports whether this backend is the chosen one, and whether it is drained. See backend.Duty.
+func (n *Node) Duty() backend.Duty { return n.Host().Duty() }
+
 // HasFailover implements the method that backend.HasFailover calls.
 func (n *Node) HasFailover() bool { return n.Host().HasFailover() }
 

@@ -36,8 +36,7 @@ type frontends struct {
 	conns      []*frontendConn // see current
 	sendCtx    context.Context // nil unless the transport is running
 	frontendUp chan struct{}   // closed, and replaced, when a frontend comes up
-	weight     int             // announced to frontends; see Config.Weight
-	unhealthy  bool            // also announced to frontends; see ReportHealth
+	share                      // announced to frontends
 	// peers holds the peers that have sent a signed packet, and unverified those known only from
 	// unsigned datagrams or the netDB. The tables are separate so that an attacker cannot evict or
 	// redirect a peer by forging its hash.
@@ -172,6 +171,8 @@ type frontendConn struct {
 	standby bool
 	// published is the date of the LeaseSet that the router bundles with pings, or 0 if unknown.
 	published uint32
+	// shareSentOn is the client that the current share was sent through, or nil.
+	shareSentOn *sam.PacketClient
 }
 
 func newFrontendConn(f *frontends, index int, config Frontend) *frontendConn {
@@ -292,8 +293,8 @@ func (c *frontendConn) markConnected(client *sam.PacketClient) {
 	if name := client.Frontend(); name != "" {
 		c.seed = seedOf(name)
 	}
-	if !f.confirmedLocked(client) {
-		f.announceWeightLocked(client)
+	if !f.confirmedLocked(c, client) {
+		f.announceWeightLocked(c, client)
 	}
 	c.connects.Add(1)
 	c.setStateLocked(LinkUp)

@@ -1,14 +1,20 @@
 package backend
 
-import "time"
+import (
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
 
 // ReportHealth reports the health of a Service. A nil err means healthy; otherwise err should
 // explain why the Service cannot serve and how to fix that. New visitors then go to a healthy
 // backend, if there is one, and open streams continue. "onelease up" and "onelease backend" show
 // the error, and report that they are not ready until it is cleared.
 //
-// A Node keeps only the latest report, so Services that share a Node should repeat an error every
-// few seconds. ReportHealth returns false if node does not support reports. It is safe for
+// The report applies to all ports, and a Node keeps only the latest one. Services that share a Node
+// should use ReportPortHealth. ReportHealth returns false if node does not support reports. It is safe for
 // concurrent use.
 func ReportHealth(node Node, err error) (supported bool) {
 	reporter, ok := node.(interface{ ReportHealth(error) })
@@ -16,6 +22,18 @@ func ReportHealth(node Node, err error) (supported bool) {
 		reporter.ReportHealth(err)
 	}
 	return ok
+}
+
+// ReportPortHealth is like ReportHealth, but moves only the visitors of one port. Port 0 stands for
+// all ports without a report of their own. Report net.ErrClosed for a port that no longer has a
+// service; for port 0 that sends visitors of unreported ports elsewhere, without counting as a
+// failure. A plugin's report applies to all of its ports.
+func ReportPortHealth(node Node, port uint16, err error) (supported bool) {
+	if reporter, ok := node.(interface{ ReportPortHealth(uint16, error) }); ok {
+		reporter.ReportPortHealth(port, err)
+		return true
+	}
+	return ReportHealth(node, err)
 }
 
 // HasFailover reports whether other backends may take over node's visitors. If so, a Service should
@@ -33,7 +51,7 @@ const (
 	recoveryDelay = 15 * time.Second
 )
 
-// health is the reported health of a Host's services. It is guarded by Host.mu.
+// health is the reported health of one port, or of all. It is guarded by Host.mu.
 type health struct {
 	err           error
 	flapping      bool
@@ -41,22 +59,105 @@ type health struct {
 	recoveryTimer *time.Timer // nil unless a recovery is pending
 }
 
+// hostHealth holds all reports that a Host has received.
+type hostHealth struct {
+	whole        health
+	ports        map[uint16]*health
+	othersClosed bool // ports without an entry have no service
+}
+
+// failures are the errors of several services.
+type failures []error
+
+func (f failures) Unwrap() []error { return f }
+
+func (f failures) Error() string {
+	texts := make([]string, len(f))
+	for i, err := range f {
+		texts[i] = err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+// err returns all distinct failures, or nil.
+func (s *hostHealth) err() error {
+	var all failures
+	add := func(err error) {
+		if err != nil && !slices.ContainsFunc(all, func(other error) bool { return other.Error() == err.Error() }) {
+			all = append(all, err)
+		}
+	}
+	add(s.whole.err)
+	for _, port := range slices.Sorted(maps.Keys(s.ports)) {
+		add(s.ports[port].err)
+	}
+	switch len(all) {
+	case 0:
+		return nil
+	case 1:
+		return all[0]
+	}
+	return all
+}
+
+// workingPorts returns share.ports.
+func (s *hostHealth) workingPorts() map[uint16]bool {
+	if s.whole.err != nil || len(s.ports) == 0 {
+		return nil
+	}
+	works := map[uint16]bool{0: !s.othersClosed}
+	for port, h := range s.ports {
+		works[port] = h.err == nil
+	}
+	return works
+}
+
 // HasFailover reports whether other backends may take over the Host's visitors.
 func (h *Host) HasFailover() bool { return h.cfg.Name != "" || h.cfg.Failover }
 
-// Health returns the reason why visitors should go to other backends, or nil if the Host is
-// healthy.
+// Health returns the reasons why visitors of some or all ports should go to other backends, or nil
+// if the Host is healthy.
 func (h *Host) Health() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.health.err
+	return h.health.err()
 }
 
 // ReportHealth records the health of the Host's services. See the function ReportHealth.
 func (h *Host) ReportHealth(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch s := &h.health; {
+	h.recordLocked(&h.health.whole, err)
+}
+
+// ReportPortHealth records the health of one port. See the function ReportPortHealth.
+func (h *Host) ReportPortHealth(port uint16, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := &h.health
+	known := s.ports[port] != nil
+	if err == net.ErrClosed { // a failure may wrap it
+		changed := known || (port == 0 && !s.othersClosed)
+		delete(s.ports, port)
+		s.othersClosed = s.othersClosed || port == 0
+		if changed {
+			h.updateShareLocked()
+		}
+		return
+	}
+	if known {
+		h.recordLocked(s.ports[port], err)
+		return
+	}
+	if s.ports == nil {
+		s.ports = map[uint16]*health{}
+	}
+	s.ports[port] = &health{err: err}
+	h.updateShareLocked()
+}
+
+func (h *Host) recordLocked(s *health, err error) {
+	switch {
 	case err != nil && s.err == nil:
 		s.err, s.flapping = err, time.Since(s.recoveredAt) < relapseWindow
 		h.updateShareLocked()
@@ -67,21 +168,21 @@ func (h *Host) ReportHealth(err error) {
 		s.err, s.recoveryTimer = err, nil
 	case s.err == nil || s.recoveryTimer != nil:
 	case !s.flapping:
-		h.recoverLocked()
+		h.recoverLocked(s)
 	default:
 		var timer *time.Timer
 		timer = time.AfterFunc(recoveryDelay, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			if s.recoveryTimer == timer {
-				h.recoverLocked()
+				h.recoverLocked(s)
 			}
 		})
 		s.recoveryTimer = timer
 	}
 }
 
-func (h *Host) recoverLocked() {
-	h.health = health{recoveredAt: time.Now()}
+func (h *Host) recoverLocked(s *health) {
+	*s = health{recoveredAt: time.Now()}
 	h.updateShareLocked()
 }

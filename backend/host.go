@@ -40,7 +40,10 @@ type Host struct {
 	running   bool
 	weight    int  // see SetWeight
 	listening bool // at least one port has been opened
-	health    health
+	drained   bool // see SetDrained
+	health    hostHealth
+
+	deadline serveDeadline
 
 	ports    portTable
 	loopback loopback
@@ -80,7 +83,7 @@ type transport interface {
 
 	// setShare sets the Host's share of new streams. hasWeight reports whether the given weight has
 	// taken effect. See Config.Weight.
-	setShare(weight int, healthy bool)
+	setShare(share)
 	hasWeight(weight int) bool
 	// stats adds the statistics of routers and peers.
 	stats(*Stats)

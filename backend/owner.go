@@ -39,7 +39,7 @@ func newViaOwner(h *Host) *viaOwner {
 
 func (o *viaOwner) run(_, sendCtx context.Context) {
 	<-sendCtx.Done()
-	o.port.SetShare(0, true)
+	o.port.SetShare(0, true, nil)
 	o.port.Detach()
 }
 
@@ -128,7 +128,7 @@ func (o *viaOwner) remember(s *datagram.Sender) {
 	o.lookupCache.Put(s.Hash, s)
 }
 
-func (o *viaOwner) setShare(weight int, healthy bool) { o.port.SetShare(weight, healthy) }
+func (o *viaOwner) setShare(s share) { o.port.SetShare(s.weight, !s.unhealthy, s.ports) }
 
 func (o *viaOwner) hasWeight(weight int) bool { return o.port.Weight() == weight }
 

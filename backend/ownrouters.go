@@ -55,7 +55,9 @@ func (r ownRouters) Receive(p endpoint.Packet) {
 
 func (r ownRouters) receive(via any, p sam.Packet) {
 	defer r.host.recoverPanic("one packet is dropped")
-	if p.Protocol == ProtocolStreaming {
+	if !r.host.mayServe() {
+		r.host.unclaimed.Add(1)
+	} else if p.Protocol == ProtocolStreaming {
 		r.host.receiveStream(via, p)
 	} else {
 		r.host.receiveDatagram(via, p)
@@ -160,7 +162,7 @@ func (r ownRouters) lookup(ctx context.Context, name string, _ bool) (i2p.Destin
 }
 
 // setShare does nothing: the Host has no Name.
-func (r ownRouters) setShare(int, bool) {}
+func (r ownRouters) setShare(share) {}
 
 func (r ownRouters) hasWeight(int) bool { return true }
 

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend/pluginpb"
@@ -30,6 +31,7 @@ type pluginNode struct {
 	log      *slog.Logger
 	send     func(*pluginpb.FromPlugin) error // safe for concurrent use
 	failover bool
+	duty     atomic.Pointer[pluginpb.Duty]
 
 	ctx         context.Context // canceled with net.ErrClosed at shutdown
 	cancel      context.CancelCauseFunc
@@ -54,7 +56,7 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 		return nil, fmt.Errorf("message Start: %w", err)
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
-	return &pluginNode{
+	node := &pluginNode{
 		ctx: ctx, cancel: cancel,
 		self: i2p.NewAddr(dest, 0), socket: start.GetDataSocket(), token: pluginwire.Token(start.GetToken()),
 		log: log, send: send, failover: start.GetFailover(),
@@ -62,7 +64,15 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 		lookups:      make(map[uint64]chan *pluginpb.LookedUp),
 		listeners:    make(map[uint64]*pluginListener),
 		packets:      make(map[uint64]*pluginPackets),
-	}, nil
+	}
+	node.duty.Store(start.GetDuty())
+	return node, nil
+}
+
+// Duty implements the method that DutyOf calls.
+func (n *pluginNode) Duty() Duty {
+	m := n.duty.Load()
+	return Duty{Chosen: !m.GetNotChosen(), Drained: m.GetDrained(), Unhealthy: m.GetUnhealthy()}
 }
 
 // Destination implements Node.
@@ -95,6 +105,8 @@ func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch m := m.GetMessage().(type) {
+	case *pluginpb.ToPlugin_Duty:
+		n.duty.Store(m.Duty)
 	case *pluginpb.ToPlugin_Opened:
 		deliverReply(n.pendingOpens, m.Opened.GetId(), m.Opened)
 	case *pluginpb.ToPlugin_LookedUp:

@@ -88,10 +88,22 @@ func (h *Host) portOpened() {
 	}
 }
 
+// A share determines which new streams a Host gets. See sam.PacketClient.SetPortShare.
+type share struct {
+	weight    int
+	unhealthy bool
+	ports     map[uint16]bool // never modified
+}
+
 func (h *Host) updateShareLocked() {
-	if h.listening {
-		h.transport.setShare(h.weight, h.health.err == nil)
+	if !h.listening {
+		return
 	}
+	s := share{weight: h.weight, unhealthy: h.health.err() != nil, ports: h.health.workingPorts()}
+	if h.drained {
+		s.weight = 0
+	}
+	h.transport.setShare(s)
 }
 
 // SetWeight changes Config.Weight while the Host runs. With 0 no new streams or datagrams arrive,
@@ -144,13 +156,13 @@ func (h *Host) Drain(ctx context.Context) error {
 }
 
 // setShare records the Host's weight and health, and announces them to all frontends.
-func (f *frontends) setShare(weight int, healthy bool) {
+func (f *frontends) setShare(s share) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.weight, f.unhealthy = weight, !healthy
+	f.share = s
 	for _, c := range f.conns {
 		if client := c.client.Load(); client != nil {
-			f.announceWeightLocked(client)
+			f.announceWeightLocked(c, client)
 		}
 	}
 }
@@ -161,8 +173,8 @@ func (f *frontends) resendWeight() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range f.conns {
-		if client := c.client.Load(); client != nil && !f.confirmedLocked(client) {
-			f.announceWeightLocked(client)
+		if client := c.client.Load(); client != nil && !f.confirmedLocked(c, client) {
+			f.announceWeightLocked(c, client)
 		}
 	}
 }
@@ -179,13 +191,15 @@ func (f *frontends) hasWeight(weight int) bool {
 	return true
 }
 
-func (f *frontends) confirmedLocked(client *sam.PacketClient) bool {
-	return client.Weight() == f.weight && client.Healthy() != f.unhealthy
+func (f *frontends) confirmedLocked(c *frontendConn, client *sam.PacketClient) bool {
+	hasPorts := f.ports == nil || c.shareSentOn == client // frontends do not confirm the ports
+	return hasPorts && client.Weight() == f.weight && client.Healthy() != f.unhealthy
 }
 
-func (f *frontends) announceWeightLocked(client *sam.PacketClient) {
-	if routesByBackend(client) {
-		client.SetShare(f.weight, !f.unhealthy)
+func (f *frontends) announceWeightLocked(c *frontendConn, client *sam.PacketClient) {
+	c.shareSentOn = nil
+	if routesByBackend(client) && client.SetPortShare(f.weight, !f.unhealthy, f.ports) == nil {
+		c.shareSentOn = client
 	}
 }
 

@@ -27,6 +27,14 @@ groups:
           summary: "{{ $labels.instance }}: check {{ $labels.check }} fails"
           description: "onelease status --admin ADDR has the details."
 
+      - alert: OneleaseServiceFails
+        expr: onelease_service_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: service {{ $labels.service }} fails: {{ $labels.reason }}"
+          description: Its visitors go to other machines, if there are healthy ones. onelease status has the details.
+
       - alert: OneleaseUnreachable
         expr: onelease_balancer_reachable == 0
         for: 1m

@@ -75,6 +75,7 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	}
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Need("running", !syncutil.IsClosed(node.Done()), "no part has failed", "a part has failed: see the program's log")
+	s.SetChosen(node.Duty().Chosen)
 	health := node.Host().Health()
 	s.Need("service", health == nil, "healthy", fmt.Sprint(health))
 	backendwatch.Check(s, parts)

@@ -126,6 +126,15 @@ func (s *Store) Barrier(ctx context.Context) error {
 	return nil
 }
 
+// ConfirmLeadership returns nil if a majority still follows this node. It writes nothing. The errors
+// are those of Barrier.
+func (s *Store) ConfirmLeadership(ctx context.Context) error {
+	if err := s.submitAndWait(ctx, s.raft.VerifyLeader); err != nil {
+		return fmt.Errorf("confirm leadership: %w", err)
+	}
+	return nil
+}
+
 // Snapshot takes a snapshot and compacts the log. Raft also does this periodically.
 func (s *Store) Snapshot() error {
 	if err := s.beginCommand(); err != nil {

@@ -43,7 +43,7 @@ var (
 	ErrRefused = errors.New("the leading balancer refuses")
 )
 
-// Config configures a Client. Dial, Standby, Health, Revoked and Logger are optional.
+// Config configures a Client. Name, Balancers, TLS, Begin and End are required.
 type Config struct {
 	// Name is the backend's name, as in its certificate.
 	Name string
@@ -65,6 +65,12 @@ type Config struct {
 	// Health is called twice a second; the leader uses the result to choose the owner. A backend
 	// that sets it must use Attach.
 	Health func() *controlpb.Health
+	// Exclusive means that the backend must serve only while the leader permits it alone to do so.
+	// The leader imposes that too, if another backend asks for it.
+	Exclusive bool
+	// ServeUntil receives the time until which the backend may serve visitors, or the zero time if
+	// there is no limit. If the time has passed, it must stop serving before it returns.
+	ServeUntil func(time.Time)
 	// Revoked receives the nodes that were removed from the cluster, twice a second. It must not block.
 	Revoked func(*controlpb.Revocations)
 	// Logger is slog.Default() if nil.
@@ -107,6 +113,8 @@ type Status struct {
 	// the owner.
 	Owner string
 	Owns  bool
+	// Exclusive means that only the owner serves, by Config.Exclusive or by the leader's decision.
+	Exclusive bool
 	// Leader is the leader's address. It is empty while the leader is unreachable, and Err is the
 	// reason.
 	Leader string
@@ -154,6 +162,10 @@ type leaderConn struct {
 	done      <-chan struct{}
 	roundTrip time.Duration // measured while connecting
 
+	start       time.Time     // the origin of Permit.RequestedMs
+	needsPermit atomic.Bool   // the backend is an exclusive owner
+	requestNow  chan struct{} // signals that needsPermit may have changed
+
 	leaderPlans bool // the leader plans LeaseSets; set before this connection is stored in Client.conn
 	planHandler atomic.Pointer[func(*controlpb.ToOwner)]
 
@@ -175,7 +187,10 @@ func New(config Config) *Client {
 	if config.Health == nil {
 		config.Health = func() *controlpb.Health { return nil }
 	}
-	return &Client{config: config, log: config.Logger.With("part", "ownership"), changed: make(chan struct{})}
+	if config.ServeUntil == nil {
+		config.ServeUntil = func(time.Time) {}
+	}
+	return &Client{config: config, status: Status{Exclusive: config.Exclusive}, log: config.Logger.With("part", "ownership"), changed: make(chan struct{})}
 }
 
 // Status returns a snapshot.
@@ -283,6 +298,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	l := &leaderConn{
 		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), forwarded: make(chan struct{}, 1),
 		pendingSigns: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(start)),
+		start: start, requestNow: make(chan struct{}, 1),
 	}
 	timeout := rtt.Silence(silenceTimeout, l.roundTrip)
 	idleTimer.Reset(timeout)
@@ -334,6 +350,8 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 	switch kind := m.GetKind().(type) {
 	case *clusterpb.ToBackend_Owner:
 		return c.handleOwner(l, kind.Owner)
+	case *clusterpb.ToBackend_Permit:
+		return c.handlePermit(l, kind.Permit)
 	case *clusterpb.ToBackend_Plan:
 		if handle := l.planHandler.Load(); handle != nil {
 			(*handle)(kind.Plan)
@@ -377,7 +395,7 @@ func (l *leaderConn) send(m *clusterpb.FromBackend) error {
 	return l.stream.Send(m)
 }
 
-// heartbeat sends Alive messages until the connection closes.
+// heartbeat sends Alive messages, and requests permits, until the connection closes.
 func (l *leaderConn) heartbeat(health func() *controlpb.Health) {
 	ticker := time.NewTicker(aliveInterval)
 	defer ticker.Stop()
@@ -385,10 +403,14 @@ func (l *leaderConn) heartbeat(health func() *controlpb.Health) {
 		select {
 		case <-l.done:
 			return
+		case <-l.requestNow:
 		case <-ticker.C:
 			if l.sendHealth(health()) != nil {
 				return
 			}
+		}
+		if l.requestPermit() != nil {
+			return
 		}
 	}
 }
@@ -409,7 +431,9 @@ func (c *Client) handleOwner(l *leaderConn, m *clusterpb.Owner) error {
 	} else {
 		next = Ownership{}
 	}
+	c.updateDeadline(l, m.GetExclusive(), owns)
 	c.update(func() {
+		c.status.Exclusive = c.config.Exclusive || m.GetExclusive()
 		next.lineage = c.lineage.observe(l, m.GetGeneration())
 		c.owned, c.status.Owner, c.status.Owns = next, m.GetBackend(), owns
 	})

@@ -35,6 +35,9 @@ func TestMain(m *testing.M) {
 	if kind == "store" {
 		backend.Serve(&store{word: new(atomic.Pointer[string])})
 	}
+	if kind == "dutiful" {
+		backend.Serve(backend.ServiceFunc(dutiful))
+	}
 	if kind == "sick" {
 		backend.Serve(backend.ServiceFunc(sick))
 	}

@@ -128,6 +128,7 @@ func (i *instance) run() {
 	healthCtx, stop := context.WithCancel(i.ctx)
 	go i.data.accept()
 	go i.watchHealth(healthCtx)
+	go i.sendDuty(healthCtx)
 	err := i.receive()
 	stop()
 	close(i.closing)

@@ -198,6 +198,7 @@ func (i *instance) startMessage() *pluginpb.ToPlugin {
 		Destination: i.s.node.Destination().Bytes(),
 		DataSocket:  i.data.path,
 		Token:       i.token[:],
+		Duty:        i.duty(),
 		Settings:    i.spec.settings,
 		Name:        i.s.cfg.Name,
 		Failover:    backend.HasFailover(i.s.node), Debug: i.log.Enabled(context.Background(), slog.LevelDebug),

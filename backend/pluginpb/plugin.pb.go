@@ -224,6 +224,7 @@ type ToPlugin struct {
 	//	*ToPlugin_Incoming
 	//	*ToPlugin_LookedUp
 	//	*ToPlugin_Drain
+	//	*ToPlugin_Duty
 	//	*ToPlugin_Update
 	Message       isToPlugin_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
@@ -312,6 +313,15 @@ func (x *ToPlugin) GetDrain() *Drain {
 	return nil
 }
 
+func (x *ToPlugin) GetDuty() *Duty {
+	if x != nil {
+		if x, ok := x.Message.(*ToPlugin_Duty); ok {
+			return x.Duty
+		}
+	}
+	return nil
+}
+
 func (x *ToPlugin) GetUpdate() *Update {
 	if x != nil {
 		if x, ok := x.Message.(*ToPlugin_Update); ok {
@@ -345,6 +355,10 @@ type ToPlugin_Drain struct {
 	Drain *Drain `protobuf:"bytes,5,opt,name=drain,proto3,oneof"`
 }
 
+type ToPlugin_Duty struct {
+	Duty *Duty `protobuf:"bytes,6,opt,name=duty,proto3,oneof"`
+}
+
 type ToPlugin_Update struct {
 	Update *Update `protobuf:"bytes,16,opt,name=update,proto3,oneof"`
 }
@@ -358,6 +372,8 @@ func (*ToPlugin_Incoming) isToPlugin_Message() {}
 func (*ToPlugin_LookedUp) isToPlugin_Message() {}
 
 func (*ToPlugin_Drain) isToPlugin_Message() {}
+
+func (*ToPlugin_Duty) isToPlugin_Message() {}
 
 func (*ToPlugin_Update) isToPlugin_Message() {}
 
@@ -540,7 +556,9 @@ type Start struct {
 	Debug bool `protobuf:"varint,6,opt,name=debug,proto3" json:"debug,omitempty"`
 	// failover means that other backends may take over the visitors, so the plugin should send Health
 	// promptly.
-	Failover      bool `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"`
+	Failover bool `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"`
+	// duty holds until the next Duty message.
+	Duty          *Duty `protobuf:"bytes,8,opt,name=duty,proto3" json:"duty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -624,6 +642,78 @@ func (x *Start) GetFailover() bool {
 	return false
 }
 
+func (x *Start) GetDuty() *Duty {
+	if x != nil {
+		return x.Duty
+	}
+	return nil
+}
+
+// Duty describes which visitors the service gets. It is sent after each change, and a plugin may
+// ignore it.
+type Duty struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// not_chosen means that one machine serves the site at a time, and that it is not this one.
+	NotChosen bool `protobuf:"varint,1,opt,name=not_chosen,json=notChosen,proto3" json:"not_chosen,omitempty"`
+	// drained means that the operator has sent new visitors to other machines.
+	Drained bool `protobuf:"varint,2,opt,name=drained,proto3" json:"drained,omitempty"`
+	// unhealthy means that the host considers the service unable to serve.
+	Unhealthy     bool `protobuf:"varint,3,opt,name=unhealthy,proto3" json:"unhealthy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Duty) Reset() {
+	*x = Duty{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Duty) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Duty) ProtoMessage() {}
+
+func (x *Duty) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Duty.ProtoReflect.Descriptor instead.
+func (*Duty) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Duty) GetNotChosen() bool {
+	if x != nil {
+		return x.NotChosen
+	}
+	return false
+}
+
+func (x *Duty) GetDrained() bool {
+	if x != nil {
+		return x.Drained
+	}
+	return false
+}
+
+func (x *Duty) GetUnhealthy() bool {
+	if x != nil {
+		return x.Unhealthy
+	}
+	return false
+}
+
 // Health reports whether the service can serve visitors. It is optional.
 type Health struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -635,7 +725,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -647,7 +737,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[5]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -660,7 +750,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{5}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Health) GetError() string {
@@ -682,7 +772,7 @@ type Ready struct {
 
 func (x *Ready) Reset() {
 	*x = Ready{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -694,7 +784,7 @@ func (x *Ready) String() string {
 func (*Ready) ProtoMessage() {}
 
 func (x *Ready) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -707,7 +797,7 @@ func (x *Ready) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ready.ProtoReflect.Descriptor instead.
 func (*Ready) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Ready) GetTakesUpdates() bool {
@@ -729,7 +819,7 @@ type Update struct {
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +831,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +844,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Update) GetId() uint64 {
@@ -783,7 +873,7 @@ type Updated struct {
 
 func (x *Updated) Reset() {
 	*x = Updated{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -795,7 +885,7 @@ func (x *Updated) String() string {
 func (*Updated) ProtoMessage() {}
 
 func (x *Updated) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -808,7 +898,7 @@ func (x *Updated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Updated.ProtoReflect.Descriptor instead.
 func (*Updated) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Updated) GetId() uint64 {
@@ -835,7 +925,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +937,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +950,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Requests) GetRequests() []*Request {
@@ -881,7 +971,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +983,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +996,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Request) GetStatus() uint32 {
@@ -939,7 +1029,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1041,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1054,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Open) GetId() uint64 {
@@ -1001,7 +1091,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1103,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1116,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Opened) GetId() uint64 {
@@ -1060,7 +1150,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1162,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1175,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Close) GetId() uint64 {
@@ -1109,7 +1199,7 @@ type Incoming struct {
 
 func (x *Incoming) Reset() {
 	*x = Incoming{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1211,7 @@ func (x *Incoming) String() string {
 func (*Incoming) ProtoMessage() {}
 
 func (x *Incoming) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1224,7 @@ func (x *Incoming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Incoming.ProtoReflect.Descriptor instead.
 func (*Incoming) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Incoming) GetListener() uint64 {
@@ -1164,7 +1254,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1266,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1279,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Lookup) GetId() uint64 {
@@ -1219,7 +1309,7 @@ type LookedUp struct {
 
 func (x *LookedUp) Reset() {
 	*x = LookedUp{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1231,7 +1321,7 @@ func (x *LookedUp) String() string {
 func (*LookedUp) ProtoMessage() {}
 
 func (x *LookedUp) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1244,7 +1334,7 @@ func (x *LookedUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookedUp.ProtoReflect.Descriptor instead.
 func (*LookedUp) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LookedUp) GetId() uint64 {
@@ -1288,7 +1378,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1300,7 +1390,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1313,7 +1403,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Drain) GetLimitMs() int64 {
@@ -1339,13 +1429,14 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\vDescription\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1a\n" +
-	"\bsettings\x18\x03 \x01(\tR\bsettings\"\xe0\x02\n" +
+	"\bsettings\x18\x03 \x01(\tR\bsettings\"\x90\x03\n" +
 	"\bToPlugin\x121\n" +
 	"\x05start\x18\x01 \x01(\v2\x19.onelease.plugin.v1.StartH\x00R\x05start\x124\n" +
 	"\x06opened\x18\x02 \x01(\v2\x1a.onelease.plugin.v1.OpenedH\x00R\x06opened\x12:\n" +
 	"\bincoming\x18\x03 \x01(\v2\x1c.onelease.plugin.v1.IncomingH\x00R\bincoming\x12;\n" +
 	"\tlooked_up\x18\x04 \x01(\v2\x1c.onelease.plugin.v1.LookedUpH\x00R\blookedUp\x121\n" +
-	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drain\x124\n" +
+	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drain\x12.\n" +
+	"\x04duty\x18\x06 \x01(\v2\x18.onelease.plugin.v1.DutyH\x00R\x04duty\x124\n" +
 	"\x06update\x18\x10 \x01(\v2\x1a.onelease.plugin.v1.UpdateH\x00R\x06updateB\t\n" +
 	"\amessage\"\x8e\x03\n" +
 	"\n" +
@@ -1357,7 +1448,7 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x06health\x18\x05 \x01(\v2\x1a.onelease.plugin.v1.HealthH\x00R\x06health\x127\n" +
 	"\aupdated\x18\x10 \x01(\v2\x1b.onelease.plugin.v1.UpdatedH\x00R\aupdated\x12:\n" +
 	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequestsB\t\n" +
-	"\amessage\"\xc2\x01\n" +
+	"\amessage\"\xf0\x01\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
 	"\vdata_socket\x18\x02 \x01(\tR\n" +
@@ -1366,7 +1457,13 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\bsettings\x18\x04 \x01(\tR\bsettings\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
 	"\x05debug\x18\x06 \x01(\bR\x05debug\x12\x1a\n" +
-	"\bfailover\x18\a \x01(\bR\bfailover\"\x1e\n" +
+	"\bfailover\x18\a \x01(\bR\bfailover\x12,\n" +
+	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\"]\n" +
+	"\x04Duty\x12\x1d\n" +
+	"\n" +
+	"not_chosen\x18\x01 \x01(\bR\tnotChosen\x12\x18\n" +
+	"\adrained\x18\x02 \x01(\bR\adrained\x12\x1c\n" +
+	"\tunhealthy\x18\x03 \x01(\bR\tunhealthy\"\x1e\n" +
 	"\x06Health\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\",\n" +
 	"\x05Ready\x12#\n" +
@@ -1438,7 +1535,7 @@ func file_backend_pluginpb_plugin_proto_rawDescGZIP() []byte {
 }
 
 var file_backend_pluginpb_plugin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(ErrorCode)(0),          // 0: onelease.plugin.v1.ErrorCode
 	(*DescribeRequest)(nil), // 1: onelease.plugin.v1.DescribeRequest
@@ -1446,46 +1543,49 @@ var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(*ToPlugin)(nil),        // 3: onelease.plugin.v1.ToPlugin
 	(*FromPlugin)(nil),      // 4: onelease.plugin.v1.FromPlugin
 	(*Start)(nil),           // 5: onelease.plugin.v1.Start
-	(*Health)(nil),          // 6: onelease.plugin.v1.Health
-	(*Ready)(nil),           // 7: onelease.plugin.v1.Ready
-	(*Update)(nil),          // 8: onelease.plugin.v1.Update
-	(*Updated)(nil),         // 9: onelease.plugin.v1.Updated
-	(*Requests)(nil),        // 10: onelease.plugin.v1.Requests
-	(*Request)(nil),         // 11: onelease.plugin.v1.Request
-	(*Open)(nil),            // 12: onelease.plugin.v1.Open
-	(*Opened)(nil),          // 13: onelease.plugin.v1.Opened
-	(*Close)(nil),           // 14: onelease.plugin.v1.Close
-	(*Incoming)(nil),        // 15: onelease.plugin.v1.Incoming
-	(*Lookup)(nil),          // 16: onelease.plugin.v1.Lookup
-	(*LookedUp)(nil),        // 17: onelease.plugin.v1.LookedUp
-	(*Drain)(nil),           // 18: onelease.plugin.v1.Drain
+	(*Duty)(nil),            // 6: onelease.plugin.v1.Duty
+	(*Health)(nil),          // 7: onelease.plugin.v1.Health
+	(*Ready)(nil),           // 8: onelease.plugin.v1.Ready
+	(*Update)(nil),          // 9: onelease.plugin.v1.Update
+	(*Updated)(nil),         // 10: onelease.plugin.v1.Updated
+	(*Requests)(nil),        // 11: onelease.plugin.v1.Requests
+	(*Request)(nil),         // 12: onelease.plugin.v1.Request
+	(*Open)(nil),            // 13: onelease.plugin.v1.Open
+	(*Opened)(nil),          // 14: onelease.plugin.v1.Opened
+	(*Close)(nil),           // 15: onelease.plugin.v1.Close
+	(*Incoming)(nil),        // 16: onelease.plugin.v1.Incoming
+	(*Lookup)(nil),          // 17: onelease.plugin.v1.Lookup
+	(*LookedUp)(nil),        // 18: onelease.plugin.v1.LookedUp
+	(*Drain)(nil),           // 19: onelease.plugin.v1.Drain
 }
 var file_backend_pluginpb_plugin_proto_depIdxs = []int32{
 	5,  // 0: onelease.plugin.v1.ToPlugin.start:type_name -> onelease.plugin.v1.Start
-	13, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
-	15, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
-	17, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
-	18, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
-	8,  // 5: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
-	7,  // 6: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
-	12, // 7: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
-	14, // 8: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
-	16, // 9: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
-	6,  // 10: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
-	9,  // 11: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
-	10, // 12: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
-	11, // 13: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
-	0,  // 14: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
-	0,  // 15: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
-	1,  // 16: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
-	3,  // 17: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
-	2,  // 18: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
-	4,  // 19: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
-	18, // [18:20] is the sub-list for method output_type
-	16, // [16:18] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	14, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
+	16, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
+	18, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
+	19, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
+	6,  // 5: onelease.plugin.v1.ToPlugin.duty:type_name -> onelease.plugin.v1.Duty
+	9,  // 6: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
+	8,  // 7: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
+	13, // 8: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
+	15, // 9: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
+	17, // 10: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
+	7,  // 11: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
+	10, // 12: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
+	11, // 13: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
+	6,  // 14: onelease.plugin.v1.Start.duty:type_name -> onelease.plugin.v1.Duty
+	12, // 15: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
+	0,  // 16: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
+	0,  // 17: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
+	1,  // 18: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
+	3,  // 19: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
+	2,  // 20: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
+	4,  // 21: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_backend_pluginpb_plugin_proto_init() }
@@ -1499,6 +1599,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 		(*ToPlugin_Incoming)(nil),
 		(*ToPlugin_LookedUp)(nil),
 		(*ToPlugin_Drain)(nil),
+		(*ToPlugin_Duty)(nil),
 		(*ToPlugin_Update)(nil),
 	}
 	file_backend_pluginpb_plugin_proto_msgTypes[3].OneofWrappers = []any{
@@ -1516,7 +1617,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_backend_pluginpb_plugin_proto_rawDesc), len(file_backend_pluginpb_plugin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -62,21 +62,33 @@ func (l *backendConn) stopping() bool {
 // electLocked returns the backend to appoint now, or else the delay until the next check.
 func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.Duration) {
 	current, next := o.conns[last.backend], o.successorLocked(now, nil)
+	if o.awaitsPreferredLocked(next, now) {
+		return nil, recheckInterval
+	}
 	if current == nil {
+		next = cmp.Or(o.conns[o.choice.requested], o.conns[o.choice.loan.lender], next)
 		if wait := o.graceLocked(last, now); wait > 0 && len(o.conns) > 0 {
 			return nil, min(wait, aliveInterval)
 		}
 		return next, aliveInterval
 	}
-	if held := current.heldOwnership; held != last {
+	if held := current.heldOwnership; held != last || o.permitLocked().void == last {
 		// A restore has begun a new generation, and the owner has the newest sessions. Otherwise the
-		// backend has restarted and lost them.
-		if held.number == last.number && current.canServe() && !current.stopping() {
+		// backend has restarted and lost them; if it was chosen, it still has the newest data.
+		hasSessions := held.number == last.number
+		switch {
+		case current.stopping() || o.objectionLocked(current) != "":
+		case o.dest.isExclusive() && !hasSessions && o.permitLocked().void != last:
+			return o.lendLocked(current, now), aliveInterval
+		case o.dest.isExclusive(), hasSessions && current.canServe():
 			return current, aliveInterval
 		}
 		return next, aliveInterval
 	}
 	o.lostAt, o.ownerRoundTrip, o.ownerSeen = time.Time{}, current.roundTrip, true
+	if ordered := o.orderedLocked(current, next); ordered != nil {
+		return ordered, aliveInterval
+	}
 	if !current.resignedAt.IsZero() {
 		return o.relieveLocked(current, now)
 	}
@@ -84,7 +96,7 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 		o.appointedAt = time.Time{}
 	}
 	switch {
-	case current.canServe() || next == nil || !next.canServe() || now.Before(next.probationUntil):
+	case next == nil || !o.outdoesLocked(next, current, now) || now.Before(next.probationUntil):
 		o.unfitSince = time.Time{}
 	case o.unfitSince.IsZero():
 		o.unfitSince = now
@@ -97,6 +109,15 @@ func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.
 		return next, aliveInterval
 	}
 	return nil, aliveInterval
+}
+
+// outdoesLocked reports whether next could serve visitors that the current owner cannot.
+func (o *owners) outdoesLocked(next, current *backendConn, now time.Time) bool {
+	if !o.choice.exclusive {
+		return next.canServe() && !current.canServe()
+	}
+	promoting := current.health.GetRoutersError() == "" && now.Sub(o.appointedAt) < promotionTimeout
+	return !promoting && compareFitness(next, current) < 0
 }
 
 // graceLocked returns how much longer the missing owner is awaited. Its absence counts only once
@@ -176,8 +197,17 @@ func (o *owners) successorLocked(now time.Time, except *backendConn) (best *back
 		}
 		return rank
 	}
+	compare := func(a, b *backendConn) int {
+		if o.choice.exclusive {
+			return o.choice.compareLocked(a, b, now)
+		}
+		return rank(a) - rank(b)
+	}
 	for _, l := range o.conns {
-		if l != except && !l.stopping() && (best == nil || cmp.Or(rank(l)-rank(best), l.since.Compare(best.since)) < 0) {
+		if l == except || l.stopping() || o.objectionLocked(l) != "" {
+			continue
+		}
+		if best == nil || cmp.Or(compare(l, best), l.since.Compare(best.since)) < 0 {
 			best = l
 		}
 	}

@@ -54,6 +54,8 @@ type contact struct {
 	// problem and cannotWrite are as in nodepb.Report.
 	problem     string
 	cannotWrite bool
+	// obeysDrains and drainDone are as in nodepb.Report.
+	obeysDrains, drainDone bool
 	// silentAt is when a balancer was last found not to answer Raft.
 	silentAt time.Time
 	// firsthand means that the node has contacted this balancer in its current leadership.
@@ -200,6 +202,7 @@ func addressesFor(role pki.Role, list *nodepb.NodeList) *nodepb.NodeList {
 	part := &nodepb.NodeList{}
 	if role == pki.Backend {
 		part.Replicated, part.Routers = list.GetReplicated(), list.GetRouters()
+		part.Drained = list.GetDrained()
 	}
 	for _, n := range list.GetNodes() {
 		if n.GetRole() == ledger.RoleBalancer || n.GetRole() == ledger.RoleFrontend && role == pki.Backend {
@@ -319,6 +322,9 @@ func (l *nodeList) forget(ctx context.Context, id ledger.NodeID) (err error) {
 	l.mu.Unlock()
 	if _, committed := l.node.store.State().Nodes[id]; committed {
 		_, err = l.node.store.Apply(ctx, ledger.RemoveNode(id))
+	}
+	if err == nil {
+		err = l.forgetDrain(ctx, id)
 	}
 	if list, _ := l.compile(true); list.GetLeader() == list.GetSource() {
 		l.publish(list)

@@ -131,7 +131,8 @@ func (l *nodeList) record(stream nodepb.Nodes_FollowServer, r *nodepb.Report) er
 	case id.Role == pki.Balancer:
 		c.applyReport(r)
 	case id.Role == pki.Backend:
-		c.digest = r.GetDigest()
+		c.digest, c.obeysDrains, c.drainDone = r.GetDigest(), r.GetObeysDrains(), r.GetDrainDone()
+		c.applyReport(&nodepb.Report{Problem: r.GetProblem()})
 	default:
 		c.Address, c.OwnRouter, c.digest = reported.Address, r.GetOwnRouter(), r.GetDigest()
 		c.Edge = c.OwnRouter && (r.GetExposure() == nodepb.Exposure_EXPOSURE_EDGE || r.GetExposure() == nodepb.Exposure_EXPOSURE_UNKNOWN && c.Edge)
@@ -145,7 +146,7 @@ func (l *nodeList) record(stream nodepb.Nodes_FollowServer, r *nodepb.Report) er
 // maxProblemLength limits Report.Problem, in characters.
 const maxProblemLength = 300
 
-// applyReport records the state that a balancer has reported.
+// applyReport records the state that a node has reported.
 func (c *contact) applyReport(r *nodepb.Report) {
 	c.locked, c.cannotWrite = r.GetLocked(), r.GetCannotWrite()
 	c.problem = strings.Map(printable, fmt.Sprintf("%.*s", maxProblemLength, r.GetProblem()))

@@ -41,14 +41,15 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 	s := &survey{now: time.Now(), preset: n.cfg.Preset, state: n.store.State(), statuses: map[i2p.Hash]*controlpb.Status{}, digests: map[i2p.Hash][]string{}, edges: map[string]string{}}
 	s.members, _ = n.store.Members() // none once the store is closed
 	list = &nodepb.NodeList{Source: n.info.Name, Leader: n.store.Leader().ID, Replicated: s.state.Version >= ledger.NodesVersion}
+	list.Drained = s.state.DrainedBackends
 	for _, scope := range append([]i2p.Hash{{}}, s.state.Added()...) {
 		hash := cmp.Or(scope, n.first.hash)
 		d := &nodepb.Destination{Name: s.destinationName(scope), Address: hash.Base32(), Expires: s.expiry(scope, hash)}
 		if leads {
 			status := n.statusOf(hash)
 			s.statuses[scope], d.Unreachable, d.Owner, d.Leases = status, status.GetUnreachable(), status.GetOwner(), status.GetMerged().GetLeases()
-		} else if owner, ok := strings.CutPrefix(s.state.Destination(hash).EpochReason, ownerReasonPrefix); ok && !s.onStockRouters() {
-			d.Owner = owner // the last one appointed
+		} else if !s.onStockRouters() {
+			d.Owner = ownerName(s.state.Destination(hash))
 		}
 		list.Destinations = append(list.Destinations, d)
 	}
@@ -256,6 +257,12 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 		m.Problem = frontendProblem(status, id.Name)
 	case id.Role == ledger.RoleBackend:
 		m.Problem = backendProblem(status, id.Name)
+		if !status.GetOwnRouters() { // frontends know that a service has failed, but not why
+			m.Problem = cmp.Or(c.problem, m.Problem)
+		}
+		if s.state.IsDrained(id.Name) {
+			m.Problem, m.DrainDone = roster.DrainedProblem(id.Name, m.Problem), c.drainDone
+		}
 	}
 	if c.digest != "" {
 		s.compareDigest(m, id, c.digest)

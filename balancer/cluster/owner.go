@@ -36,7 +36,9 @@ const (
 	// serveVersion is the version of the protocol between backends and the leader.
 	serveVersion = 1
 	// ownerReasonPrefix precedes the backend's name in the reason of an epoch.
+	// exclusiveSuffix follows it if no other backend may serve.
 	ownerReasonPrefix = "owned by backend "
+	exclusiveSuffix   = ", which serves alone"
 	// aliveInterval is the maximum interval between two messages of either side. silenceTimeout is
 	// how long a side may be silent before it is considered lost; rtt.Silence extends it.
 	aliveInterval  = 500 * time.Millisecond
@@ -57,11 +59,15 @@ type ownership struct {
 func (d *destination) ownership() ownership {
 	state := d.node.store.State()
 	issued := state.Destination(d.hash)
-	name, ok := strings.CutPrefix(issued.EpochReason, ownerReasonPrefix)
-	if !ok {
-		name = ""
+	return ownership{ownerName(issued), state.Generation, issued.Epoch}
+}
+
+// ownerName returns the last owner that was appointed, or "".
+func ownerName(issued ledger.Destination) string {
+	if name, ok := strings.CutPrefix(issued.EpochReason, ownerReasonPrefix); ok {
+		return strings.TrimSuffix(name, exclusiveSuffix)
 	}
-	return ownership{name, state.Generation, issued.Epoch}
+	return ""
 }
 
 // owners holds the backends' connections while this balancer leads.
@@ -86,6 +92,8 @@ type owners struct {
 	ownerRoundTrip time.Duration
 	// ownerSeen means that the owner has been connected since leaderSince.
 	ownerSeen bool
+	choice    choice
+	permit    permit
 }
 
 // A backendConn is the Serve stream of a backend.
@@ -97,6 +105,7 @@ type backendConn struct {
 	keyPerType bool
 	roundTrip  time.Duration // as measured by the backend
 	signing    chan struct{} // semaphore for signing requests
+	granting   chan struct{} // semaphore for permit requests
 
 	out         chan *clusterpb.ToBackend
 	sessionsOut chan *clusterpb.ToBackend // the owner's sessions; senders may block
@@ -164,7 +173,12 @@ func (o *owners) step(now time.Time) time.Duration {
 			o.dropLocked(l)
 		}
 	}
+	o.updateChoiceLocked(last)
 	next, wait := o.electLocked(last, now)
+	if left := o.recallLocked(last, next); left > 0 {
+		next, wait = nil, min(left, aliveInterval)
+	}
+	reason := o.reasonLocked(next)
 	o.mu.Unlock()
 	switch {
 	case next == nil:
@@ -172,15 +186,26 @@ func (o *owners) step(now time.Time) time.Duration {
 	case last.generation == 0: // the state has just been created
 		return retryDelay
 	}
-	if err := o.appoint(next, last); err != nil {
+	if err := o.appoint(next, last, reason); err != nil {
 		o.dest.log.Warn("cannot appoint an owner; retrying", "err", err)
 		return retryDelay
 	}
 	return aliveInterval
 }
 
+// reasonLocked returns the reason of the epoch in which l is the owner, or "" if l is nil.
+func (o *owners) reasonLocked(l *backendConn) string {
+	switch {
+	case l == nil:
+		return ""
+	case o.choice.exclusive:
+		return ownerReasonPrefix + l.name + exclusiveSuffix
+	}
+	return ownerReasonPrefix + l.name
+}
+
 // appoint makes l the owner, unless last has been superseded.
-func (o *owners) appoint(l *backendConn, last ownership) error {
+func (o *owners) appoint(l *backendConn, last ownership, reason string) error {
 	o.decideMu.Lock()
 	defer o.decideMu.Unlock()
 	n := o.node
@@ -189,7 +214,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 	if err := n.catchUp(ctx); err != nil {
 		return err
 	}
-	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, ownerReasonPrefix+l.name)); err != nil {
+	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, reason)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
 	next := ownership{l.name, last.generation, last.number + 1}
@@ -210,7 +235,7 @@ func (o *owners) appoint(l *backendConn, last ownership) error {
 
 // notifyLocked notifies a backend of the current owner. The owner also receives its keys.
 func (o *owners) notifyLocked(l *backendConn, current ownership) {
-	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true}
+	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true, Exclusive: o.dest.isExclusive()}
 	if l.heldOwnership == current {
 		if err := o.dest.addOwnerKeys(m); err != nil {
 			o.dest.log.Error("cannot derive the owner's keys", "err", err)
@@ -260,7 +285,7 @@ func (o *owners) reset() {
 	for _, l := range o.conns {
 		o.dropLocked(l)
 	}
-	o.leaderSince, o.lostAt = time.Time{}, time.Time{}
+	o.leaderSince, o.lostAt, o.choice.loan = time.Time{}, time.Time{}, loan{}
 }
 
 func (o *owners) dropLocked(l *backendConn) {
@@ -274,7 +299,7 @@ func (o *owners) dropLocked(l *backendConn) {
 // attach adds a backend's connection, replacing any earlier one.
 func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendConn, error) {
 	now := time.Now()
-	l := &backendConn{name: name, since: now, lastReceived: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
+	l := &backendConn{name: name, granting: make(chan struct{}, 1), since: now, lastReceived: now, standby: hello.GetStandby(), keyPerType: hello.GetKeyPerType(), done: make(chan struct{}),
 		out: make(chan *clusterpb.ToBackend, maxQueued), sessionsOut: make(chan *clusterpb.ToBackend, 1),
 		planOut: make(chan *clusterpb.ToBackend), sendAll: make(chan struct{}, 1), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
@@ -325,6 +350,7 @@ func (o *owners) describe(s *controlpb.Status) {
 		}
 		s.Backends = append(s.Backends, status)
 	}
+	o.describeChoiceLocked(s, last)
 	l := o.conns[last.backend]
 	if l == nil || l.heldOwnership != last {
 		return

@@ -116,6 +116,8 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 		switch kind := m.GetKind().(type) {
 		case *clusterpb.FromBackend_Plan:
 			o.handlePlan(l, kind.Plan)
+		case *clusterpb.FromBackend_Permit:
+			o.handlePermit(l, kind.Permit)
 		case *clusterpb.FromBackend_Sign:
 			o.handleSign(l, kind.Sign)
 		case *clusterpb.FromBackend_Sessions:
@@ -154,6 +156,9 @@ func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 		case <-time.After(other.silenceTimeout()):
 			o.detach(other)
 		}
+	}
+	if m.GetWhole() && len(others) > 0 {
+		o.noteCopied()
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -1962,8 +1962,12 @@ type Status struct {
 	// Unix time in milliseconds at which the netDB had a LeaseSet of the Destination that was newer
 	// than any of its balancers'; 0 if not within a LeaseSet's lifetime. Stock routers cannot tell.
 	ForeignFoundMs int64 `protobuf:"varint,18,opt,name=foreign_found_ms,json=foreignFoundMs,proto3" json:"foreign_found_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only the owner serves visitors. preference lists the backends that may, best first; it is empty
+	// while no connected backend has that setting.
+	Exclusive     bool     `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Preference    []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
@@ -2122,6 +2126,20 @@ func (x *Status) GetForeignFoundMs() int64 {
 	return 0
 }
 
+func (x *Status) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *Status) GetPreference() []string {
+	if x != nil {
+		return x.Preference
+	}
+	return nil
+}
+
 // BackendStatus is one backend of a cluster.
 type BackendStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2217,14 +2235,17 @@ func (x *BackendStatus) GetForeign() bool {
 
 // Health is a backend's report about itself.
 type Health struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	RoutersError  string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
-	ServiceError  string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
-	Stopping      bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
-	Sam           string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`       // host:port at which it serves other backends as the owner; empty if it does not
-	Shares        []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"` // from such an owner: the attached backends, including itself
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	RoutersError   string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
+	ServiceError   string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
+	Stopping       bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Sam            string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                              // host:port at which it serves other backends as the owner; empty if it does not
+	Shares         []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                        // from such an owner: the attached backends, including itself
+	FailedServices uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"` // the number of failures in service_error; 0 from earlier releases
+	TakesPermits   bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`       // it follows Owner.exclusive
+	Preference     []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                // its setting one-at-a-time
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Health) Reset() {
@@ -2288,6 +2309,27 @@ func (x *Health) GetSam() string {
 func (x *Health) GetShares() []*Share {
 	if x != nil {
 		return x.Shares
+	}
+	return nil
+}
+
+func (x *Health) GetFailedServices() uint32 {
+	if x != nil {
+		return x.FailedServices
+	}
+	return 0
+}
+
+func (x *Health) GetTakesPermits() bool {
+	if x != nil {
+		return x.TakesPermits
+	}
+	return false
+}
+
+func (x *Health) GetPreference() []string {
+	if x != nil {
+		return x.Preference
 	}
 	return nil
 }
@@ -4626,7 +4668,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xd6\x05\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\x94\x06\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4648,7 +4690,11 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\vunreachable\x18\x0f \x01(\tR\vunreachable\x12 \n" +
 	"\vunpublished\x18\x10 \x01(\bR\vunpublished\x12>\n" +
 	"\bbackends\x18\x11 \x03(\v2\".onelease.control.v1.BackendStatusR\bbackends\x12(\n" +
-	"\x10foreign_found_ms\x18\x12 \x01(\x03R\x0eforeignFoundMs\"\xda\x01\n" +
+	"\x10foreign_found_ms\x18\x12 \x01(\x03R\x0eforeignFoundMs\x12\x1c\n" +
+	"\texclusive\x18\x13 \x01(\bR\texclusive\x12\x1e\n" +
+	"\n" +
+	"preference\x18\x14 \x03(\tR\n" +
+	"preference\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +
@@ -4656,13 +4702,18 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\xb4\x01\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xa2\x02\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
 	"\bstopping\x18\x03 \x01(\bR\bstopping\x12\x10\n" +
 	"\x03sam\x18\x04 \x01(\tR\x03sam\x122\n" +
-	"\x06shares\x18\x05 \x03(\v2\x1a.onelease.control.v1.ShareR\x06shares\"\x9b\x01\n" +
+	"\x06shares\x18\x05 \x03(\v2\x1a.onelease.control.v1.ShareR\x06shares\x12'\n" +
+	"\x0ffailed_services\x18\x06 \x01(\rR\x0efailedServices\x12#\n" +
+	"\rtakes_permits\x18\a \x01(\bR\ftakesPermits\x12\x1e\n" +
+	"\n" +
+	"preference\x18\b \x03(\tR\n" +
+	"preference\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +

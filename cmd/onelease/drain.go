@@ -20,7 +20,7 @@ func siteDrainCommand() *cobra.Command {
 	f := siteDrain{successFormat: "Router %s is draining."}
 	cmd := &cobra.Command{
 		Use:   "drain NAME --dir DIR",
-		Short: "Take a router out of service before maintenance",
+		Short: "Take a router or a machine out of service before maintenance",
 		Long: `Drain takes a router out of service for all sites. On a stock router new visitors use the
 other routers, the current visitors are moved or served until they leave, and after ten minutes
 its session is closed. An Onelease router gets no new leases, and keeps those that it has until
@@ -35,12 +35,18 @@ takes up to eleven minutes. A stock router then has no known visitors, or its se
 On an Onelease router all published leases have expired, because idle visitors may know no
 others. "onelease status" shows the progress too.
 
+In a cluster NAME may also be a machine, or a separate backend. Its routers are drained, and its
+services get no new streams; HTTP connections move after their next response, and other streams
+are reset after drain-limit. --wait then returns when the machine's applications can be stopped,
+without waiting for its routers. This needs state version 6.
+
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease drain a --dir /var/lib/onelease/site-1
   onelease drain a --dir /var/lib/onelease/site-1 --wait && systemctl stop i2pd
-  onelease drain router-2 --dir b1`,
+  onelease drain router-2 --dir b1
+  onelease drain east --dir site --wait && systemctl restart forum`,
 	}
-	cmd.Flags().BoolVar(&f.wait, "wait", false, "wait until the router can be stopped")
+	cmd.Flags().BoolVar(&f.wait, "wait", false, "wait until the router, or the machine's applications, can be stopped")
 	cmd.Flags().BoolVar(&f.fast, "fast", false, "unlist an Onelease router's leases immediately, which shows in the LeaseSet")
 	return f.complete(cmd)
 }
@@ -49,9 +55,10 @@ func siteUndrainCommand() *cobra.Command {
 	f := siteDrain{undrain: true, successFormat: "Router %s is in service."}
 	return f.complete(&cobra.Command{
 		Use:   "undrain NAME --dir DIR",
-		Short: "Put a drained router back into service",
-		Long: `Undrain returns a router to service: the LeaseSet lists its tunnels again, on Onelease routers as
-the other leases expire. --dir is as for "onelease drain".
+		Short: "Put a drained router or machine back into service",
+		Long: `Undrain returns a router, or a machine with all of its routers, to service:
+the LeaseSet lists its tunnels again, on Onelease routers as the other leases expire.
+--dir is as for "onelease drain".
 
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease undrain a --dir /var/lib/onelease/site-1`,
@@ -76,6 +83,8 @@ func (f *siteDrain) complete(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
+const fastDrainWarning = "A fast drain shows in the LeaseSet: an observer can infer that the site has several routers."
+
 // run sends the request to the process that runs with --dir or, if the directory belongs to a
 // cluster node, to the leader.
 func (f *siteDrain) run(cmd *cobra.Command, name string) error {
@@ -94,6 +103,13 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 	}
 	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
 		name = machine.FrontendName(f.access.dir, name)
+		list, err := f.access.listNodes(cmd)
+		if err != nil {
+			return err
+		}
+		if isMachine(list, name) {
+			return f.runOnMachine(cmd, name)
+		}
 		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.undrain, f.fast) }
 		poll = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
 	}
@@ -101,7 +117,7 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 		return err
 	}
 	if f.fast {
-		fmt.Fprintln(cmd.ErrOrStderr(), "A fast drain shows in the LeaseSet: an observer can infer that the site has several routers.")
+		fmt.Fprintln(cmd.ErrOrStderr(), fastDrainWarning)
 	}
 	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.successFormat+"\n", name); err != nil || !f.wait {
 		return err

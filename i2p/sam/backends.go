@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +38,7 @@ type backend struct {
 	standby   bool
 	weight    atomic.Int32
 	unhealthy atomic.Bool
+	ports     atomic.Pointer[portHealth]
 	// dedicated is set for a session with a LISTEN_PORT on a PeerHost. Its port is not shared with
 	// sessions that listen on all ports, such as the owner backend's session.
 	dedicated bool
@@ -68,7 +68,8 @@ type BackendInfo struct {
 	Begun uint64
 }
 
-func (n *backend) setShare(weight int, healthy bool) {
+func (n *backend) setShare(weight int, healthy bool, ports portHealth) {
+	n.ports.Store(&ports)
 	n.unhealthy.Store(!healthy)
 	n.weight.Store(int32(weight))
 }
@@ -81,10 +82,7 @@ func (ss *session) backendInfo(all []*session) *BackendInfo {
 	return &BackendInfo{
 		Name: n.name, Weight: int(n.weight.Load()), Standby: n.standby,
 		Quiet: n.quiet.Load(), Unhealthy: n.unhealthy.Load(), Begun: n.synCount.Load(),
-		Outranked: slices.ContainsFunc(all, func(other *session) bool {
-			return other.backend != nil && other.backend.weight.Load() > 0 && other.backend.priority() < n.priority() &&
-				other.matches(&Packet{Protocol: ss.listenProtocol, ToPort: ss.listenPort})
-		}),
+		Outranked: ss.outranked(all),
 	}
 }
 
@@ -294,6 +292,7 @@ func (m *synOwners) get(id uint32) (synOwner, bool) {
 // returns nil if no backend accepts any.
 func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
 	var best *session
+	var bestPriority int
 	var highest float64
 	var key uint64
 	if p.Sender != (i2p.Hash{}) { // set even for raw datagrams
@@ -302,23 +301,23 @@ func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
 		key = c.Key()
 	}
 	for _, ss := range r.backends {
-		weight := int(ss.backend.weight.Load())
-		if weight == 0 || !ss.matches(p) || (best != nil && ss.backend.priority() > best.backend.priority()) {
+		weight, priority := int(ss.backend.weight.Load()), ss.backend.priority(ss.backend.failsAt(p.ToPort))
+		if weight == 0 || !ss.matches(p) || (best != nil && priority > bestPriority) {
 			continue
 		}
 		score := affinity.Score(key, ss.backend.tag, weight)
-		if best == nil || score > highest || ss.backend.priority() < best.backend.priority() {
-			best, highest = ss, score
+		if best == nil || score > highest || priority < bestPriority {
+			best, bestPriority, highest = ss, priority, score
 		}
 	}
 	return best
 }
 
-// priority returns a lower value for backends that are preferred. Quiet and unhealthy backends are
+// priority returns a lower value for backends that are preferred. Quiet and failing backends are
 // a last resort, since they may still answer.
-func (n *backend) priority() (priority int) {
+func (n *backend) priority(failing bool) (priority int) {
 	quiet := n.quiet.Load()
-	for _, worse := range [...]bool{quiet, !n.dedicated, n.unhealthy.Load(), n.standby && !quiet} {
+	for _, worse := range [...]bool{quiet, !n.dedicated, failing, n.standby && !quiet} {
 		if priority *= 2; worse {
 			priority++
 		}
@@ -380,6 +379,10 @@ func hexKey(key []byte) string { return hex.EncodeToString(key) }
 // after the reply were assigned by the new weight.
 func (c *conn) onSessionWeight() error {
 	weight, healthy, err := parseShare(&c.Command)
+	var ports portHealth
+	if err == nil {
+		ports, err = parsePortHealth(&c.Command)
+	}
 	switch {
 	case c.session == nil || c.session.backend == nil:
 		err = Refusef(ResultI2PError, "SESSION WEIGHT is for sessions with a BACKEND")
@@ -390,7 +393,7 @@ func (c *conn) onSessionWeight() error {
 		c.reply(KindSessionWeight, err)
 		return nil
 	}
-	c.session.backend.setShare(weight, healthy)
+	c.session.backend.setShare(weight, healthy, ports)
 	c.s.cfg.Changed()
 	c.w.Append(func(b []byte) []byte {
 		b = AppendOption(AppendCommand(b, KindSessionWeight), "RESULT", string(ResultOK))

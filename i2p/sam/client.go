@@ -201,7 +201,16 @@ func (c *PacketClient) SetWeight(weight int) error { return c.SetShare(weight, t
 // SetShare is like SetWeight, with the health of the backend's services. An unhealthy backend gets
 // new streams only while no healthy one does. Servers of the first release ignore the health.
 func (c *PacketClient) SetShare(weight int, healthy bool) error {
-	return c.w.Append(func(b []byte) []byte { return appendShare(AppendCommand(b, KindSessionWeight), weight, healthy) })
+	return c.SetPortShare(weight, healthy, nil)
+}
+
+// SetPortShare is like SetShare for a backend whose ports differ in health. The map says whether
+// each port works; port 0 stands for all others, and does not work unless it is listed. If the map is
+// nil, or the server is of an earlier release, healthy applies to all ports.
+func (c *PacketClient) SetPortShare(weight int, healthy bool, ports map[uint16]bool) error {
+	return c.w.Append(func(b []byte) []byte {
+		return appendShare(portHealth(ports).appendOptions(AppendCommand(b, KindSessionWeight)), weight, healthy)
+	})
 }
 
 // Healthy returns the last health that the server has confirmed.

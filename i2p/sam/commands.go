@@ -552,6 +552,8 @@ var extensionRows = map[Kind]Row{
 			{Key: "RESULT", Value: "result", Meaning: "in the answer"},
 			{Key: "VALUE", Value: "0-65535", Required: true, Meaning: "the share"},
 			{Key: "HEALTHY", Value: yesOrNo, Meaning: "if false, the backend gets new streams only while no healthy one does; default true"},
+			{Key: "PORTS", Value: "list", Meaning: "the ports that work, which then replace `HEALTHY`; 0 stands for all unlisted ones"},
+			{Key: "FAILED_PORTS", Value: "list", Meaning: "the ports that do not work"},
 			messageOption,
 		},
 	},

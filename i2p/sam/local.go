@@ -3,6 +3,7 @@ package sam
 import (
 	"crypto/rand"
 	"errors"
+	"maps"
 
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
@@ -34,7 +35,12 @@ func (s *Server) AttachLocal(name string, standby bool, receive func(Packet)) (*
 func (l *Local) ID() string { return l.session.id }
 
 // SetShare is like PacketClient.SetShare, and takes effect immediately.
-func (l *Local) SetShare(weight int, healthy bool) { l.session.backend.setShare(weight, healthy) }
+func (l *Local) SetShare(weight int, healthy bool) { l.SetPortShare(weight, healthy, nil) }
+
+// SetPortShare is like PacketClient.SetPortShare, and takes effect immediately.
+func (l *Local) SetPortShare(weight int, healthy bool, ports map[uint16]bool) {
+	l.session.backend.setShare(weight, healthy, maps.Clone(ports))
+}
 
 // Close detaches the backend.
 func (l *Local) Close() { l.server.remove(l.session) }

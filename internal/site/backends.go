@@ -69,6 +69,7 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 	if w.host, err = backend.NewHost(w.config(s.spec.Backend, b)); err != nil {
 		return err
 	}
+	s.initDuty(w.host)
 	s.blocked.mu.Lock()
 	defer s.blocked.mu.Unlock()
 	w.host.SetBlocked(s.blocked.blocks)

@@ -50,6 +50,8 @@ type Cluster struct {
 	Advertise string
 	Listen    func(addr string) (net.Listener, error)
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+
+	OneAtATime []string
 }
 
 // Balancers mirrors onelease.Balancers.

@@ -22,7 +22,7 @@ var ErrRouterKind = errors.New("the cluster uses the other kind of router: start
 
 // learnsRouterKind reports whether the Spec would work on both kinds of router.
 func (s *Spec) learnsRouterKind() bool {
-	return s.Cluster != nil && s.Cluster.SAM == "" && !s.StockRouters && len(s.Routers)+len(s.Frontends) == 0 && s.Visitors.Validate(false) == nil
+	return s.Cluster != nil && s.Cluster.SAM == "" && len(s.Cluster.OneAtATime) == 0 && !s.StockRouters && len(s.Routers)+len(s.Frontends) == 0 && s.Visitors.Validate(false) == nil
 }
 
 // learnRouterKind sets Spec.StockRouters. The kind must be known before the Host is created.
@@ -42,11 +42,17 @@ func (s *Site) backendReport() *nodepb.Report {
 	if digest := s.digest.Load(); digest != nil {
 		r.Digest = *digest
 	}
+	s.addDuty(r)
 	return r
 }
 
 // receiveNodes handles a node list from the leader. It is never called concurrently.
-func (s *Site) receiveNodes(list *nodepb.NodeList) {
+func (s *Site) receiveNodes(name string, list *nodepb.NodeList) {
+	select {
+	case <-s.drained: // outdated
+	default:
+	}
+	s.drained <- slices.Contains(list.GetDrained(), name)
 	if kind := list.GetRouters(); s.kindLearned && kind != nodepb.Routers_ROUTERS_UNKNOWN && (kind == nodepb.Routers_ROUTERS_STOCK) != s.spec.StockRouters {
 		s.fail(ErrRouterKind)
 	}

@@ -30,7 +30,7 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 		return nil, err
 	}
 	if m.Report = func() *nodepb.Report { return &nodepb.Report{} }; role == pki.Backend {
-		m.Report, m.Update = s.backendReport, s.receiveNodes
+		m.Report, m.Update = s.backendReport, func(list *nodepb.NodeList) { s.receiveNodes(m.info.Name, list) }
 	}
 	s.upkeep.Go(func() { m.Maintain(s.upkeep.ctx, s.log) })
 	return m, nil

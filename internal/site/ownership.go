@@ -37,6 +37,7 @@ func newCandidate(o *ownPath) (_ *candidate, err error) {
 	config := ownership.Config{
 		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
 		Begin: c.takeOver, End: c.releaseOwnership, Health: c.health, Logger: o.site.log,
+		Exclusive: len(o.site.spec.Cluster.OneAtATime) > 0, ServeUntil: c.serveUntil,
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
 		if c.sharing, err = listenForBackends(cluster); err != nil {
@@ -164,7 +165,7 @@ const (
 
 // leave redirects new visitors to other backends, and hands the ownership over to one of them.
 func (c *candidate) leave() {
-	if host := c.site.Host(); c.sharing != nil {
+	if host := c.site.Host(); c.sharing != nil && !c.exclusive() {
 		_ = host.SetWeight(0) // fails only for a backend without a name
 		for deadline := time.Now().Add(resignTimeout); c.sharing.port.Weight() != 0 && time.Now().Before(deadline); {
 			time.Sleep(idlePollInterval)

@@ -32,7 +32,11 @@ const (
 
 // health returns the backend's health report for the leader.
 func (c *candidate) health() *controlpb.Health {
-	h := &controlpb.Health{RoutersError: ctlwire.Text(c.routersErr()), ServiceError: ctlwire.Text(c.site.Host().Health()), Stopping: c.site.closing.Load()}
+	failed := c.site.Host().Health()
+	h := &controlpb.Health{
+		RoutersError: ctlwire.Text(c.routersErr()), ServiceError: ctlwire.Text(failed), FailedServices: countFailures(failed),
+		Stopping: c.site.closing.Load(), TakesPermits: true, Preference: c.site.spec.Cluster.OneAtATime,
+	}
 	if c.sharing != nil {
 		h.Sam, h.Shares = c.sharing.address, c.shares()
 	}

@@ -91,7 +91,11 @@ func (c *candidate) beginSharing(o ownership.Ownership) error {
 	if err != nil {
 		return err
 	}
-	hub, err := c.startHub(dispatch.Config{Destination: c.site.Host().Destination(), IDKey: key[:], BackendName: backendName, OrphanTimeout: orphanTimeout})
+	config := dispatch.Config{Destination: c.site.Host().Destination(), IDKey: key[:], BackendName: backendName, OrphanTimeout: orphanTimeout}
+	if c.exclusive() {
+		config.OrphanTimeout = 0 // no other backend will claim its streams
+	}
+	hub, err := c.startHub(config)
 	if err != nil {
 		return err
 	}
@@ -115,7 +119,7 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		if err := conn.Handshake(); err != nil {
 			c.site.log.Debug("backend connection rejected", "err", err)
-		} else if hub := c.hub.Load(); hub != nil && c.sharing.hasRevocations.Load() {
+		} else if hub := c.hub.Load(); hub != nil && c.sharing.hasRevocations.Load() && !c.exclusive() {
 			conn.SetDeadline(time.Time{})
 			hub.ServeConn(conn)
 		} else if _, err := sam.NewReader(conn).Line(); err == nil {
@@ -129,15 +133,23 @@ func (c *candidate) followOwners(ctx context.Context) {
 	var connections sync.WaitGroup
 	defer connections.Wait()
 	for ctx.Err() == nil {
-		name := c.client.Status().Owner
+		name := c.ownerToAttachTo()
 		current, cancel := context.WithCancel(ctx)
 		if name != "" && name != c.site.member.info.Name {
 			connections.Go(func() { c.stayAttached(current, name) })
 		}
-		for c.client.Status().Owner == name && retry.Sleep(ctx, ownerPollInterval) {
+		for c.ownerToAttachTo() == name && retry.Sleep(ctx, ownerPollInterval) {
 		}
 		cancel()
 	}
+}
+
+// ownerToAttachTo returns the owner's name, or "" if there is no owner that serves other backends.
+func (c *candidate) ownerToAttachTo() string {
+	if status := c.client.Status(); !status.Exclusive {
+		return status.Owner
+	}
+	return ""
 }
 
 func (c *candidate) stayAttached(ctx context.Context, owner string) {
@@ -179,7 +191,7 @@ func (c *candidate) addressOf(name string) string {
 
 // detachedErr returns OwnStatus.Detached.
 func (c *candidate) detachedErr() error {
-	if c.sharing == nil || c.sharing.port.Attached() {
+	if c.sharing == nil || c.sharing.port.Attached() || c.exclusive() {
 		return nil
 	}
 	return *c.sharing.attachErr.Load()
@@ -194,7 +206,7 @@ func (c *candidate) attaching() bool {
 func (c *candidate) streamsSurvive() bool {
 	for _, b := range c.site.Leader().GetBackends() {
 		if h := b.GetHealth(); b.GetName() != c.site.member.info.Name && h.GetSam() != "" && !h.GetStopping() {
-			return c.sharing != nil
+			return c.sharing != nil && !c.exclusive()
 		}
 	}
 	return false

@@ -49,7 +49,7 @@ func (o *ownPath) status() *OwnStatus {
 		if s.Owner, s.Copies, s.StandsBy = clientStatus.Owner, clientStatus.Copies, own == nil; s.StandsBy {
 			s.Unfit = cmp.Or(clientStatus.Err, c.routersErr(), o.site.host.Health())
 		}
-		s.Shares, s.Detached = c.sharing != nil, c.detachedErr()
+		s.Shares, s.Detached = c.sharing != nil && !clientStatus.Exclusive, c.detachedErr()
 	}
 	if own == nil {
 		for _, r := range o.site.Routers() {
@@ -59,7 +59,11 @@ func (o *ownPath) status() *OwnStatus {
 	}
 	routes := own.Routes()
 	s.LeaseSet, s.Routers = leaseSetStatus(leader), o.routerStatus(routes, leader)
-	switch s.Unreachable = cmp.Or(routesErr(routes), o.endpoint.CheckStore()); {
+	s.Unreachable = cmp.Or(routesErr(routes), o.endpoint.CheckStore())
+	if s.Unreachable == nil && o.cluster != nil {
+		s.Unreachable = o.cluster.permitErr()
+	}
+	switch {
 	case s.Unreachable != nil:
 	case leader == nil || leader.GetOwner() != s.Owner || published && leader.GetUnpublished():
 		s.Unreachable = errors.New("the leader has not published a LeaseSet for this backend yet")

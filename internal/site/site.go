@@ -63,6 +63,8 @@ type Spec struct {
 	Names    Names
 	Patience time.Duration
 	Logger   *slog.Logger
+	// DrainLimit is how long streams may continue after "onelease drain"; 5 minutes if 0.
+	DrainLimit time.Duration
 	// ReloadPlugin carries out "onelease plugin reload --cluster". It may be nil.
 	ReloadPlugin reload.Func
 
@@ -97,6 +99,7 @@ type Site struct {
 	kindLearned bool                   // spec.StockRouters is from the balancers
 	digest      atomic.Pointer[string] // see SetDigest
 	nodes       chan *nodepb.NodeList  // holds the leader's newest node list
+	drained     chan bool              // holds whether that list drains this backend
 
 	blocked blockList
 
@@ -144,6 +147,7 @@ func Start(spec Spec) (*Site, error) {
 func newSite() *Site {
 	s := &Site{frontends: map[string]*runningFrontend{}, workers: map[string]*worker{}, served: make(chan struct{}), done: make(chan struct{})}
 	s.path, s.nodes = &stockPath{s}, make(chan *nodepb.NodeList, 1)
+	s.drained = make(chan bool, 1)
 	s.upkeep.init()
 	return s
 }
@@ -161,7 +165,7 @@ func (s *Site) start(spec Spec) error {
 	if s.spec.OwnRouters() {
 		s.path = newOwnPath(s)
 	}
-	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.openBlocks, s.startBackends, s.path.start, s.serveReloads, s.serveVisitors} {
+	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.openBlocks, s.startBackends, s.startDuty, s.path.start, s.serveReloads, s.serveVisitors} {
 		if err := step(); err != nil {
 			return err
 		}

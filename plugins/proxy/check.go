@@ -56,22 +56,25 @@ func (s *Service) checkPath() error {
 type checker struct {
 	*proxy
 	interval, dialTimeout time.Duration
-	requestedAt           time.Time // when the last request was sent
-	requestErr            error     // its failure, while that holds
-	servedAtRequest       uint64    // health.served at that time
+	connectInterval       time.Duration // between complete connections
+	connectedAt           time.Time     // when the last one was made
+	requestedAt           time.Time     // when the last request was sent
+	requestErr            error         // its failure, while that holds
+	servedAtRequest       uint64        // health.served at that time
 }
 
 // runHealthChecks checks the target immediately and then periodically until ctx is canceled, and
 // reports the results to node. Without these checks, only visitors would notice a failure.
 func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
-	if !backend.ReportHealth(node, nil) {
+	if !p.reportHealth(node, nil) {
 		return // the node does not accept health reports
 	}
 	c := checker{proxy: p, interval: httpCheckInterval, dialTimeout: dialTimeout}
-	if backend.HasFailover(node) {
-		c.interval, c.dialTimeout = failoverInterval, failoverInterval
-	} else if !p.target.http {
+	if !p.target.http {
 		c.interval = tcpCheckInterval
+	}
+	if backend.HasFailover(node) {
+		c.connectInterval, c.interval, c.dialTimeout = c.interval, failoverInterval, failoverInterval
 	}
 	c.interval = cmp.Or(time.Duration(p.CheckInterval), c.interval)
 	for {
@@ -80,7 +83,7 @@ func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
 			return
 		}
 		p.health.unhealthy.Store(err != nil)
-		backend.ReportHealth(node, err)
+		p.reportHealth(node, err)
 		wait := c.interval
 		if err != nil {
 			wait = min(wait, downCheckInterval)
@@ -96,14 +99,53 @@ func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
 	}
 }
 
+// reportHealth reports the health of the proxy's ports, and whether node accepts reports.
+func (p *proxy) reportHealth(node backend.Node, err error) bool {
+	if p.DefaultPort {
+		backend.ReportPortHealth(node, 0, err)
+	}
+	return backend.ReportPortHealth(node, p.Port, err)
+}
+
+// connect checks that the target accepts connections. While the target works, a connection is
+// completed only as often as without failover, and the checks in between are unseen by the server.
+func (c *checker) connect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.dialTimeout)
+	defer cancel()
+	if c.target.network == "tcp" && !c.health.failed.Load() && time.Since(c.connectedAt) < c.connectInterval {
+		return c.knock(ctx)
+	}
+	conn, err := c.dial(ctx, netip.Addr{})
+	if err != nil {
+		return err
+	}
+	c.connectedAt = time.Now()
+	conn.Close()
+	return nil
+}
+
+// knock begins a TCP handshake, and resets the connection instead of completing it, as HAProxy does.
+// The target's kernel answers, but the server accepts nothing, and so logs nothing.
+func (c *checker) knock(ctx context.Context) error {
+	network := "tcp"
+	if c.UniqueLocal {
+		network = "tcp4" // as in dial
+	}
+	dialer := net.Dialer{Control: delayAck, KeepAlive: -1}
+	conn, err := dialer.DialContext(ctx, network, c.target.address)
+	if err != nil {
+		return err
+	}
+	_ = conn.(*net.TCPConn).SetLinger(0) // otherwise the server merely sees the connection
+	conn.Close()
+	return nil
+}
+
 // check returns the reason why visitors should go elsewhere, or nil.
 func (c *checker) check(ctx context.Context) error {
-	dialCtx, cancel := context.WithTimeout(ctx, c.dialTimeout)
-	conn, err := c.dial(dialCtx, netip.Addr{})
-	cancel()
+	err := c.connect(ctx)
 	problem := "accepts no connections"
 	if err == nil {
-		conn.Close()
 		err, problem = c.checkResponses(ctx), "does not serve pages"
 	}
 	switch {

@@ -132,6 +132,12 @@ func (n gatedNode) Listen(port uint16) (net.Listener, error) {
 	return gatedListener{ln, n.proxy}, nil
 }
 
+// HasFailover implements the method that backend.HasFailover calls.
+func (n gatedNode) HasFailover() bool { return backend.HasFailover(n.Node) }
+
+// Duty implements the method that backend.DutyOf calls.
+func (n gatedNode) Duty() backend.Duty { return backend.DutyOf(n.Node) }
+
 // CountRequest implements the method that backend.CountRequest calls.
 func (n gatedNode) CountRequest(status int, latency time.Duration) {
 	backend.CountRequest(n.Node, status, latency)

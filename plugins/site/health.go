@@ -19,20 +19,20 @@ const (
 
 // watchRoot reports the service as unhealthy while its directory cannot be opened, until ctx is
 // canceled.
-func watchRoot(ctx context.Context, node backend.Node, dir string) {
+func watchRoot(ctx context.Context, node backend.Node, port uint16, dir string) {
 	for misses := 0; retry.Sleep(ctx, checkInterval); {
 		root, err := os.OpenRoot(dir)
 		if err == nil {
 			root.Close()
 			if misses > maxMisses { // otherwise the report might clear that of another service
-				backend.ReportHealth(node, nil)
+				backend.ReportPortHealth(node, port, nil)
 			}
 			misses = 0
 			continue
 		}
 		misses++
 		if misses > maxMisses {
-			backend.ReportHealth(node, fmt.Errorf("cannot open the site's directory: restore it, or change the setting root: %w", err))
+			backend.ReportPortHealth(node, port, fmt.Errorf("cannot open the site's directory: restore it, or change the setting root: %w", err))
 		}
 	}
 }

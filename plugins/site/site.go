@@ -130,7 +130,7 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	defer checks.Wait()
 	defer stopChecks()
 	checks.Go(func() { h.logSecrets(checkCtx) })
-	checks.Go(func() { watchRoot(checkCtx, node, s.Root) })
+	checks.Go(func() { watchRoot(checkCtx, node, s.Port, s.Root) })
 	if err := backend.HTTP(s.Port, h).Serve(ctx, node); err != nil {
 		return fmt.Errorf("site: %w", err)
 	}

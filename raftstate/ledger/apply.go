@@ -48,6 +48,8 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		err = next.addDestination(op.AddDestination)
 	case *statepb.Command_RemoveDestination:
 		err = next.removeDestination(i2p.Hash(op.RemoveDestination.GetDestinationHash()))
+	case *statepb.Command_DrainBackend:
+		err = next.drainBackend(op.DrainBackend.GetName(), op.DrainBackend.GetDrained())
 	case *statepb.Command_PutNode:
 		err = next.putNode(op.PutNode)
 	case *statepb.Command_RemoveNode:

@@ -26,6 +26,7 @@ func (s *State) Encode() ([]byte, error) {
 // versions.
 func (s *State) ToPB() *statepb.Snapshot {
 	pb := &statepb.Snapshot{Version: s.Version, Generation: s.Generation, Nodes: s.nodesToPB()}
+	pb.DrainedBackends = s.DrainedBackends
 	for _, name := range slices.Sorted(maps.Keys(s.Frontends)) {
 		pb.Frontends = append(pb.Frontends, frontendToPB(s.Frontends[name]))
 	}
@@ -120,6 +121,9 @@ func FromPB(pb *statepb.Snapshot) (*State, error) {
 		if err := s.restoreDestination(d); err != nil {
 			return nil, err
 		}
+	}
+	if err := s.restoreDrains(pb.GetDrainedBackends()); err != nil {
+		return nil, err
 	}
 	if err := cmp.Or(s.restoreInvites(pb.GetInvites()), s.restoreNodes(pb.GetNodes())); err != nil {
 		return nil, err

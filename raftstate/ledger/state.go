@@ -29,6 +29,8 @@ type State struct {
 	Invites map[string]Invite
 	// Nodes is the node list. It is nil while it is empty, and needs version 5.
 	Nodes map[NodeID]Node
+	// DrainedBackends holds their names, sorted. It is nil while it is empty, and needs version 6.
+	DrainedBackends []string
 }
 
 // Roles are the roles of a frontend's router. A known frontend without any is drained.

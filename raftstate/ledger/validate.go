@@ -80,6 +80,8 @@ func Validate(cmd *statepb.Command) error {
 		return cmp.Or(validAddedDestination(cmd.GetVersion(), op.AddDestination.GetDestinationHash()), ValidName("Destination", op.AddDestination.GetName()))
 	case *statepb.Command_RemoveDestination:
 		return validAddedDestination(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
+	case *statepb.Command_DrainBackend:
+		return validDrain(cmd.GetVersion(), op.DrainBackend.GetName())
 	case *statepb.Command_PutNode:
 		return validNode(cmd.GetVersion(), op.PutNode)
 	case *statepb.Command_RemoveNode:

@@ -107,6 +107,7 @@ type Command struct {
 	//	*Command_RemoveDestination
 	//	*Command_PutNode
 	//	*Command_RemoveNode
+	//	*Command_DrainBackend
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// Since version 4: the hash of the added Destination that op applies to. Empty for the cluster's
 	// first Destination.
@@ -321,6 +322,15 @@ func (x *Command) GetRemoveNode() *Node {
 	return nil
 }
 
+func (x *Command) GetDrainBackend() *DrainBackend {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DrainBackend); ok {
+			return x.DrainBackend
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetScope() []byte {
 	if x != nil {
 		return x.Scope
@@ -409,6 +419,11 @@ type Command_RemoveNode struct {
 	RemoveNode *Node `protobuf:"bytes,19,opt,name=remove_node,json=removeNode,proto3,oneof"`
 }
 
+type Command_DrainBackend struct {
+	// Since version 6.
+	DrainBackend *DrainBackend `protobuf:"bytes,30,opt,name=drain_backend,json=drainBackend,proto3,oneof"`
+}
+
 func (*Command_PutFrontend) isCommand_Op() {}
 
 func (*Command_RemoveFrontend) isCommand_Op() {}
@@ -444,6 +459,8 @@ func (*Command_RemoveDestination) isCommand_Op() {}
 func (*Command_PutNode) isCommand_Op() {}
 
 func (*Command_RemoveNode) isCommand_Op() {}
+
+func (*Command_DrainBackend) isCommand_Op() {}
 
 // Node is an entry of the node list.
 type Node struct {
@@ -544,6 +561,60 @@ func (x *Node) GetEdge() bool {
 	return false
 }
 
+// DrainBackend drains the backends of one name, of all Destinations, or returns them to service.
+type DrainBackend struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 64 characters of a-z 0-9 . - _
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Drained       bool   `protobuf:"varint,2,opt,name=drained,proto3" json:"drained,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainBackend) Reset() {
+	*x = DrainBackend{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainBackend) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainBackend) ProtoMessage() {}
+
+func (x *DrainBackend) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainBackend.ProtoReflect.Descriptor instead.
+func (*DrainBackend) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DrainBackend) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DrainBackend) GetDrained() bool {
+	if x != nil {
+		return x.Drained
+	}
+	return false
+}
+
 // AddDestination makes the cluster serve another Destination.
 type AddDestination struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -556,7 +627,7 @@ type AddDestination struct {
 
 func (x *AddDestination) Reset() {
 	*x = AddDestination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -568,7 +639,7 @@ func (x *AddDestination) String() string {
 func (*AddDestination) ProtoMessage() {}
 
 func (x *AddDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[2]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -581,7 +652,7 @@ func (x *AddDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDestination.ProtoReflect.Descriptor instead.
 func (*AddDestination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{2}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AddDestination) GetDestinationHash() []byte {
@@ -608,7 +679,7 @@ type RemoveDestination struct {
 
 func (x *RemoveDestination) Reset() {
 	*x = RemoveDestination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -620,7 +691,7 @@ func (x *RemoveDestination) String() string {
 func (*RemoveDestination) ProtoMessage() {}
 
 func (x *RemoveDestination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[3]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -633,7 +704,7 @@ func (x *RemoveDestination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDestination.ProtoReflect.Descriptor instead.
 func (*RemoveDestination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{3}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RemoveDestination) GetDestinationHash() []byte {
@@ -658,7 +729,7 @@ type RewindDate struct {
 
 func (x *RewindDate) Reset() {
 	*x = RewindDate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +741,7 @@ func (x *RewindDate) String() string {
 func (*RewindDate) ProtoMessage() {}
 
 func (x *RewindDate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[4]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +754,7 @@ func (x *RewindDate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RewindDate.ProtoReflect.Descriptor instead.
 func (*RewindDate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{4}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RewindDate) GetDestinationHash() []byte {
@@ -721,7 +792,7 @@ type SetBlock struct {
 
 func (x *SetBlock) Reset() {
 	*x = SetBlock{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +804,7 @@ func (x *SetBlock) String() string {
 func (*SetBlock) ProtoMessage() {}
 
 func (x *SetBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[5]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +817,7 @@ func (x *SetBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetBlock.ProtoReflect.Descriptor instead.
 func (*SetBlock) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{5}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SetBlock) GetDestinationHash() []byte {
@@ -790,7 +861,7 @@ type Block struct {
 
 func (x *Block) Reset() {
 	*x = Block{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +873,7 @@ func (x *Block) String() string {
 func (*Block) ProtoMessage() {}
 
 func (x *Block) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[6]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +886,7 @@ func (x *Block) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Block.ProtoReflect.Descriptor instead.
 func (*Block) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{6}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Block) GetVisitor() []byte {
@@ -848,7 +919,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +931,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[7]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +944,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{7}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Roles) GetMember() bool {
@@ -912,7 +983,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -924,7 +995,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[8]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -937,7 +1008,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{8}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -971,7 +1042,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1054,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1067,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -1020,7 +1091,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1103,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1116,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -1083,7 +1154,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1166,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1179,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -1145,7 +1216,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1228,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1241,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -1214,7 +1285,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1297,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1310,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -1297,7 +1368,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1380,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1393,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -1351,7 +1422,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1363,7 +1434,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1376,7 +1447,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -1418,7 +1489,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1501,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1514,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1548,7 +1619,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1631,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1644,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -1602,7 +1673,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1685,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1698,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -1661,7 +1732,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1744,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1757,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -1728,7 +1799,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +1811,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +1824,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -1793,7 +1864,7 @@ type Invite struct {
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1876,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1889,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Invite) GetId() string {
@@ -1882,7 +1953,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1894,7 +1965,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1907,7 +1978,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -1935,7 +2006,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2018,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2031,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *UseInvite) GetId() string {
@@ -1987,7 +2058,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2070,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2083,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -2037,14 +2108,16 @@ type Snapshot struct {
 	// Sorted by id.
 	Invites []*Invite `protobuf:"bytes,5,rep,name=invites,proto3" json:"invites,omitempty"`
 	// Since version 5. Sorted by role, name and Destination.
-	Nodes         []*Node `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Nodes []*Node `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// Since version 6. Sorted.
+	DrainedBackends []string `protobuf:"bytes,15,rep,name=drained_backends,json=drainedBackends,proto3" json:"drained_backends,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2129,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2142,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -2114,6 +2187,13 @@ func (x *Snapshot) GetNodes() []*Node {
 	return nil
 }
 
+func (x *Snapshot) GetDrainedBackends() []string {
+	if x != nil {
+		return x.DrainedBackends
+	}
+	return nil
+}
+
 // Frontend is the state of one frontend in a Snapshot.
 type Frontend struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -2128,7 +2208,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2220,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2233,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Frontend) GetName() string {
@@ -2220,7 +2300,7 @@ type Destination struct {
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2312,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2325,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -2344,7 +2424,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2436,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2449,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -2409,7 +2489,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2421,7 +2501,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2434,7 +2514,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Backup) GetCluster() string {
@@ -2514,7 +2594,7 @@ type BackupOrigin struct {
 
 func (x *BackupOrigin) Reset() {
 	*x = BackupOrigin{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2606,7 @@ func (x *BackupOrigin) String() string {
 func (*BackupOrigin) ProtoMessage() {}
 
 func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2619,7 @@ func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
 func (*BackupOrigin) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BackupOrigin) GetDestination() []byte {
@@ -2589,7 +2669,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2681,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2694,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -2635,7 +2715,8 @@ var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xf6\t\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xbe\n" +
+	"\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -2662,7 +2743,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x12remove_destination\x18\x10 \x01(\v2$.onelease.state.v1.RemoveDestinationH\x00R\x11removeDestination\x124\n" +
 	"\bput_node\x18\x12 \x01(\v2\x17.onelease.state.v1.NodeH\x00R\aputNode\x12:\n" +
 	"\vremove_node\x18\x13 \x01(\v2\x17.onelease.state.v1.NodeH\x00R\n" +
-	"removeNode\x12\x14\n" +
+	"removeNode\x12F\n" +
+	"\rdrain_backend\x18\x1e \x01(\v2\x1f.onelease.state.v1.DrainBackendH\x00R\fdrainBackend\x12\x14\n" +
 	"\x05scope\x18\x11 \x01(\fR\x05scopeB\x04\n" +
 	"\x02op\"\xc0\x01\n" +
 	"\x04Node\x12\x12\n" +
@@ -2673,7 +2755,10 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"own_router\x18\x06 \x01(\bR\townRouter\x12\x12\n" +
-	"\x04edge\x18\a \x01(\bR\x04edge\"O\n" +
+	"\x04edge\x18\a \x01(\bR\x04edge\"<\n" +
+	"\fDrainBackend\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\adrained\x18\x02 \x01(\bR\adrained\"O\n" +
 	"\x0eAddDestination\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\">\n" +
@@ -2778,7 +2863,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bnow_unix\x18\x02 \x01(\rR\anowUnix\"\x1e\n" +
 	"\fRemoveInvite\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xa7\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xd2\x02\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x129\n" +
 	"\tfrontends\x18\x02 \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\x12B\n" +
@@ -2787,7 +2872,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x123\n" +
 	"\ainvites\x18\x05 \x03(\v2\x19.onelease.state.v1.InviteR\ainvites\x12-\n" +
-	"\x05nodes\x18\x06 \x03(\v2\x17.onelease.state.v1.NodeR\x05nodes\"\xbb\x01\n" +
+	"\x05nodes\x18\x06 \x03(\v2\x17.onelease.state.v1.NodeR\x05nodes\x12)\n" +
+	"\x10drained_backends\x18\x0f \x03(\tR\x0fdrainedBackends\"\xbb\x01\n" +
 	"\bFrontend\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10destination_hash\x18\x02 \x01(\fR\x0fdestinationHash\x12.\n" +
@@ -2851,89 +2937,91 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
 	(*Node)(nil),              // 2: onelease.state.v1.Node
-	(*AddDestination)(nil),    // 3: onelease.state.v1.AddDestination
-	(*RemoveDestination)(nil), // 4: onelease.state.v1.RemoveDestination
-	(*RewindDate)(nil),        // 5: onelease.state.v1.RewindDate
-	(*SetBlock)(nil),          // 6: onelease.state.v1.SetBlock
-	(*Block)(nil),             // 7: onelease.state.v1.Block
-	(*Roles)(nil),             // 8: onelease.state.v1.Roles
-	(*PutFrontend)(nil),       // 9: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),    // 10: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),             // 11: onelease.state.v1.Lease
-	(*ReportPool)(nil),        // 12: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),          // 13: onelease.state.v1.SetEpoch
-	(*Record)(nil),            // 14: onelease.state.v1.Record
-	(*Issue)(nil),             // 15: onelease.state.v1.Issue
-	(*SetGeneration)(nil),     // 16: onelease.state.v1.SetGeneration
-	(*Policy)(nil),            // 17: onelease.state.v1.Policy
-	(*PutPolicy)(nil),         // 18: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),          // 19: onelease.state.v1.Delegate
-	(*Delegation)(nil),        // 20: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil),  // 21: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),            // 22: onelease.state.v1.Invite
-	(*PutInvite)(nil),         // 23: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),         // 24: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),      // 25: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),          // 26: onelease.state.v1.Snapshot
-	(*Frontend)(nil),          // 27: onelease.state.v1.Frontend
-	(*Destination)(nil),       // 28: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),      // 29: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),            // 30: onelease.state.v1.Backup
-	(*BackupOrigin)(nil),      // 31: onelease.state.v1.BackupOrigin
-	(*SealedKeys)(nil),        // 32: onelease.state.v1.SealedKeys
+	(*DrainBackend)(nil),      // 3: onelease.state.v1.DrainBackend
+	(*AddDestination)(nil),    // 4: onelease.state.v1.AddDestination
+	(*RemoveDestination)(nil), // 5: onelease.state.v1.RemoveDestination
+	(*RewindDate)(nil),        // 6: onelease.state.v1.RewindDate
+	(*SetBlock)(nil),          // 7: onelease.state.v1.SetBlock
+	(*Block)(nil),             // 8: onelease.state.v1.Block
+	(*Roles)(nil),             // 9: onelease.state.v1.Roles
+	(*PutFrontend)(nil),       // 10: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),    // 11: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),             // 12: onelease.state.v1.Lease
+	(*ReportPool)(nil),        // 13: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),          // 14: onelease.state.v1.SetEpoch
+	(*Record)(nil),            // 15: onelease.state.v1.Record
+	(*Issue)(nil),             // 16: onelease.state.v1.Issue
+	(*SetGeneration)(nil),     // 17: onelease.state.v1.SetGeneration
+	(*Policy)(nil),            // 18: onelease.state.v1.Policy
+	(*PutPolicy)(nil),         // 19: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),          // 20: onelease.state.v1.Delegate
+	(*Delegation)(nil),        // 21: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil),  // 22: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),            // 23: onelease.state.v1.Invite
+	(*PutInvite)(nil),         // 24: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),         // 25: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),      // 26: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),          // 27: onelease.state.v1.Snapshot
+	(*Frontend)(nil),          // 28: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 29: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 30: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 31: onelease.state.v1.Backup
+	(*BackupOrigin)(nil),      // 32: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 33: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	9,  // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	10, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	12, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	13, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	15, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	16, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	18, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	19, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	21, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	23, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	24, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	25, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
-	5,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
-	6,  // 13: onelease.state.v1.Command.set_block:type_name -> onelease.state.v1.SetBlock
-	3,  // 14: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
-	4,  // 15: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
+	10, // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	11, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	13, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	14, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	16, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	17, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	19, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	20, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	22, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	24, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	25, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	26, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	6,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
+	7,  // 13: onelease.state.v1.Command.set_block:type_name -> onelease.state.v1.SetBlock
+	4,  // 14: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
+	5,  // 15: onelease.state.v1.Command.remove_destination:type_name -> onelease.state.v1.RemoveDestination
 	2,  // 16: onelease.state.v1.Command.put_node:type_name -> onelease.state.v1.Node
 	2,  // 17: onelease.state.v1.Command.remove_node:type_name -> onelease.state.v1.Node
-	7,  // 18: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
-	8,  // 19: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	11, // 20: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 21: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	14, // 22: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	17, // 23: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	20, // 24: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	22, // 25: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	27, // 26: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	28, // 27: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	22, // 28: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	2,  // 29: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
-	8,  // 30: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	11, // 31: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	29, // 32: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	17, // 33: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	20, // 34: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	27, // 35: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
-	7,  // 36: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
-	14, // 37: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	26, // 38: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	32, // 39: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	31, // 40: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	3,  // 18: onelease.state.v1.Command.drain_backend:type_name -> onelease.state.v1.DrainBackend
+	8,  // 19: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
+	9,  // 20: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	12, // 21: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 22: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	15, // 23: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	18, // 24: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	21, // 25: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	23, // 26: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	28, // 27: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	29, // 28: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	23, // 29: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	2,  // 30: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
+	9,  // 31: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	12, // 32: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	30, // 33: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	18, // 34: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	21, // 35: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	28, // 36: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	8,  // 37: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
+	15, // 38: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	27, // 39: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	33, // 40: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	32, // 41: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -2960,6 +3048,7 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_RemoveDestination)(nil),
 		(*Command_PutNode)(nil),
 		(*Command_RemoveNode)(nil),
+		(*Command_DrainBackend)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2967,7 +3056,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

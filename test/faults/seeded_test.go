@@ -47,6 +47,9 @@ func runSeeds(t *testing.T, seeds uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runCluster(t, 3, 3, 0, func(t *testing.T, c *testCluster) {
 				w := &faultyCluster{testCluster: c, sharing: seed%2 == 1, removed: map[string]bool{}, full: map[string]func(){}}
+				if seed%3 == 2 {
+					w.referee = w.newReferee()
+				}
 				for _, name := range backends {
 					w.addBackend(name)
 				}
@@ -76,9 +79,14 @@ type faultyCluster struct {
 	backup  []byte            // taken before the first fault
 	removed map[string]bool   // nodes whose removal was requested; repair joins them again
 	full    map[string]func() // frees the disk of a balancer
+	referee *referee          // set if one backend serves at a time
 }
 
 func (w *faultyCluster) addBackend(name string) {
+	if w.referee != nil {
+		w.addExclusiveBackend(w.referee, name, w.sharing, backends...)
+		return
+	}
 	if w.sharing {
 		w.addSharingBackend(name, 1, false)
 		return
@@ -115,6 +123,9 @@ func (w *faultyCluster) injectFault(random *rand.Rand) string {
 		owner := w.Status().GetOwner()
 		if !w.Runs(owner) {
 			return "none"
+		}
+		if name := backends[int(b[1]-'1')]; w.referee != nil && w.Leader() != nil && name != owner {
+			return fmt.Sprint("choose ", name, ": ", w.choose(name))
 		}
 		w.Backends[owner].HandOver()
 		return "hand-over by " + owner

@@ -104,6 +104,7 @@ func (o *Watcher) Handler() http.Handler {
 	mux.HandleFunc("GET /metrics", o.serveMetrics)
 	mux.HandleFunc("GET /livez", o.serveLive)
 	mux.HandleFunc("GET /readyz", o.serveReady)
+	mux.HandleFunc("GET /chosen", o.serveChosen)
 	mux.HandleFunc("GET /status.json", o.serveStatus)
 	mux.HandleFunc("GET /history.json", o.serveHistory)
 	if Diagnostics.Profiles != nil {

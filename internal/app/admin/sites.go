@@ -12,6 +12,7 @@ const siteLabel = "site"
 // "NAME/check", the metrics are labelled with "site", and the site has its own onelease_ready
 // metric and history. If name is empty, the checks and metrics are added unchanged.
 func (s *Snapshot) JoinSite(name string, part *Snapshot) {
+	s.joinChosen(name, part)
 	samples := part.samples
 	if name != "" {
 		var ready Snapshot

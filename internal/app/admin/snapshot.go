@@ -18,6 +18,7 @@ type Snapshot struct {
 	Status any
 
 	samples []sample
+	chosen  map[string]bool // by site; see SetChosen
 	// at is when the Snapshot was taken, and notReadySince is when the node stopped being ready.
 	// The Watcher sets both.
 	at            time.Time

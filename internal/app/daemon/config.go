@@ -39,6 +39,7 @@ type Config struct {
 	Name        string   `toml:"name" example:"backend-1" comment:"the backend's name, if several use keys"`
 	Weight      int      `toml:"weight" default:"1" comment:"relative share of new visitors, 1 to 65535"`
 	Standby     bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
+	OneAtATime  []string `toml:"one-at-a-time" value:"name" example:"backend-1,backend-2" comment:"on Onelease routers: name of each backend that may serve, the preferred first; only one does at a time"`
 	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
 	Advertise   string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
 	// Hosts are hosts.txt files that resolve host names for the services. Subscriptions are not

@@ -155,6 +155,7 @@ func (d *Daemon) buildSpec() error {
 	if d.spec.Backends = []site.Backend{{}}; len(c.Frontends) > 0 {
 		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}
 	}
+	d.spec.DrainLimit = time.Duration(c.DrainLimit)
 	for _, f := range c.Frontends {
 		d.spec.Frontends = append(d.spec.Frontends, backend.Frontend{Name: f.Name, Addr: f.Address})
 	}
@@ -173,6 +174,13 @@ func (d *Daemon) buildSpec() error {
 }
 
 func (c *Config) checkSAM() error {
+	err := site.CheckOneAtATime(c.OneAtATime, len(c.Frontends) == 0, c.Weight != 0 || c.Standby)
+	if len(c.OneAtATime) > 0 && c.Dir == "" {
+		err = errors.New("requires --dir: only a cluster's leader can choose a backend")
+	}
+	if err != nil {
+		return tomlconf.At(fmt.Errorf("--one-at-a-time %w", err), "one-at-a-time")
+	}
 	switch {
 	case c.SAM == "" && c.Advertise != "":
 		return tomlconf.At(errors.New("--advertise requires --sam: give the address to listen on too"), "advertise")
@@ -213,6 +221,7 @@ func (d *Daemon) loadIdentity() (err error) {
 		return userfile.Mistake(fmt.Errorf("%s was invited for Destination %s: create a directory with onelease cluster invite --role backend --destination %s", c.Dir, invited, c.Destination))
 	}
 	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby, Weight: c.Weight, SAM: c.SAM, Advertise: c.Advertise}
+	d.spec.Cluster.OneAtATime = c.OneAtATime
 	_, err = pki.NewReloader(c.Dir)
 	return err
 }

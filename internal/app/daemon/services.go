@@ -141,9 +141,9 @@ func (set *Set) start(u *unit) {
 	g := set.group
 	ctx, stop := context.WithCancelCause(g.ctx)
 	u.stop, u.done = stop, make(chan struct{})
-	node := g.node
+	var node backend.Node = pluginNode{healthNode{g.node, u}}
 	if u.plugin == nil {
-		node = builtinNode{healthNode{node, u}, &set.ports}
+		node = builtinNode{healthNode{g.node, u}, &set.ports}
 	}
 	g.running.Add(1)
 	go func() {
@@ -244,6 +244,8 @@ type unit struct {
 	activeFingerprint string
 	// healthErr is the error that a built-in service has reported, or nil.
 	healthErr error
+	// openedPorts are the ports that a plugin has ever opened.
+	openedPorts []uint16
 }
 
 // newUnit prepares a service. It creates plugin sockets in the directory temp.

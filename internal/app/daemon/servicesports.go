@@ -228,11 +228,6 @@ func (n builtinNode) Listen(port uint16) (net.Listener, error) {
 	return n.ports.listen(n.Node, port, n.unit)
 }
 
-// CountRequest implements the method that backend.CountRequest calls.
-func (n builtinNode) CountRequest(status int, latency time.Duration) {
-	backend.CountRequest(n.Node, status, latency)
-}
-
 // A replaced service closes its datagram ports just after its successor has started. The successor
 // therefore retries every handoverPollInterval, for up to handoverTimeout.
 const (

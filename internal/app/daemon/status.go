@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -155,6 +156,8 @@ func (d *Daemon) snapshotOf(parts site.Status) *admin.Snapshot {
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Brief = fmt.Sprintf("%d streams, %d visitors", status.Streams, status.Remotes)
 	s.Need("drain", !status.Draining, "none", "shutting down; no new streams are accepted")
+	running := d.site.Load()
+	s.SetChosen(running != nil && running.Host().Duty().Chosen)
 	backendwatch.Check(s, mirror.Copy[onelease.Status](parts))
 	d.set.Watch(s, status.Services)
 	backendwatch.Measure(s, stats, status.Draining)
@@ -182,6 +185,20 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 		healthy, failText = false, service.Error
 	}
 	s.Need("service "+service.Name, healthy, okText, failText)
+	reason := ""
+	if !healthy {
+		reason = firstClause(failText)
+	}
+	admin.MeasureIf(s, "onelease_service_failing", !healthy, service.Name, reason)
+}
+
+// firstClause returns the beginning of a failure, without the details that change or may be secret.
+func firstClause(text string) string {
+	if end := strings.IndexAny(text, ",;"); end >= 0 {
+		text = text[:end]
+	}
+	text, _, _ = strings.Cut(text, ": ")
+	return fmt.Sprintf("%.100s", text)
 }
 
 // MeasureService adds the metrics of a service that is a plugin.

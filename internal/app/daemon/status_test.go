@@ -24,6 +24,8 @@ func TestWatchMetrics(t *testing.T) {
 	s := &admin.Snapshot{Role: admin.RoleBackend}
 	s.Need("drain", true, "none", "")
 	backendwatch.Measure(s, backend.Stats{Frontends: links, SignsUntil: time.Now(), Stalls: backend.StallStats{Resumed: 1}, Requests: backend.RequestStats{P95: 1}}, false)
+	s.SetChosen(true)
+	checkService(s, ServiceStatus{Name: "site"})
 	MeasureService(s, "site", plugin.Stats{})
 	backendwatch.MeasureOwn(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	admintest.Complete(t, s)

@@ -32,7 +32,7 @@ type Backend struct {
 	leader atomic.Pointer[controlpb.Status]
 }
 
-// StartBackend starts the backend of a site, with the services and limits in spec. If the machine
+// StartBackend starts the backend of a site, with the services, limits and share in spec. If the machine
 // has not served the site before, StartBackend waits for the leader until ctx is done. It adds the
 // site to the cluster unless another machine has done so.
 func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *Backend, err error) {
@@ -48,7 +48,9 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 	if _, err := m.addOwnBalancer(dir); err != nil {
 		return nil, err
 	}
-	spec.Dir, spec.Cluster, spec.StockRouters = s.Dir, &site.Cluster{Dir: dir, Dial: m.port.dial}, !m.cfg.OwnRouters
+	membership := *cmp.Or(spec.Cluster, &site.Cluster{})
+	membership.Dir, membership.Dial = dir, m.port.dial
+	spec.Dir, spec.Cluster, spec.StockRouters = s.Dir, &membership, !m.cfg.OwnRouters
 	if m.cfg.OwnRouters {
 		spec.Cluster.SAM = m.info.Address
 		spec.Cluster.Listen = func(string) (net.Listener, error) {

@@ -199,6 +199,7 @@ func (p *Process) startInCluster(s *Site) (err error) {
 		Backends: []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, ReloadPlugin: s.set.ReloadPlugin,
 		Visitors: site.Visitors(s.cfg.Visitors), Names: site.Names(s.cfg.Names), Patience: s.patience(), Logger: s.log,
 		Balancer: balancer.Config{Policy: balancer.Policy{Hops: int(config.Tunnels.Hops)}}, AllowShorterTunnels: true,
+		Cluster: &site.Cluster{OneAtATime: s.cfg.OneAtATime, Weight: s.cfg.Weight, Standby: s.cfg.Standby}, DrainLimit: time.Duration(s.drainLimit),
 		SharedRouters: func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) },
 	})
 	if err != nil {

@@ -37,6 +37,7 @@ type Config struct {
 	Control     string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
 	AllowDirect bool             `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
 	ClusterSettings
+	ServingSettings
 	admin.Address
 	onelease.Visitors
 	onelease.Names
@@ -56,6 +57,7 @@ type SiteConfig struct {
 	Name string `toml:"name" example:"blog" shown:"yes" comment:"name of the site, and of its directory in dir/sites"`
 	Keys string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
 	TunnelSettings
+	ServingSettings
 	onelease.Visitors
 	onelease.Names
 	Services []daemon.Service `toml:"service" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
@@ -78,7 +80,7 @@ type Router struct {
 
 // Default returns a Config with all defaults.
 func Default() Config {
-	return Config{TunnelSettings: TunnelSettings{Tunnels: 3, Hops: 3}, DrainLimit: backend.Duration(5 * time.Minute)}
+	return Config{TunnelSettings: TunnelSettings{Tunnels: 3, Hops: 3}, ServingSettings: ServingSettings{Weight: 1}, DrainLimit: backend.Duration(5 * time.Minute)}
 }
 
 // Check returns an ErrConfig for the first error that can be found without using the network,
@@ -103,7 +105,7 @@ func (c Config) complete() (Config, error) {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
 	ownRouters := len(c.OwnRouters) > 0
-	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.checkCluster(), c.Address.Check(), tomlconf.CheckAddresses(c))
+	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.checkCluster(), c.checkServing(), c.Address.Check(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -164,7 +166,7 @@ func inSite(err error, i int, name string) error {
 // sites returns the complete settings of all sites. The main site is first, and has no Name.
 func (c *Config) sites() (all []SiteConfig) {
 	if len(c.Services) > 0 {
-		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, Visitors: c.Visitors, Names: c.Names, Services: c.Services})
+		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, ServingSettings: c.ServingSettings, Visitors: c.Visitors, Names: c.Names, Services: c.Services})
 	}
 	for _, s := range c.Sites {
 		s.TunnelSettings = s.inherit(c.TunnelSettings)

@@ -12,6 +12,7 @@
 package upd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ type Process struct {
 // or ledger.ErrLocked if a directory is in use.
 func Start(c Config) (*Process, error) {
 	c, err := c.complete()
-	if err != nil {
+	if err = cmp.Or(err, c.checkServingAlone()); err != nil {
 		return nil, err
 	}
 	p := &Process{cfg: c, log: c.Logger, running: make(chan struct{}), wake: make(chan struct{}, 1)}

@@ -1,6 +1,7 @@
 package upd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ type keptSite struct {
 // disturbed, and nothing changes if next is invalid. The other fields of Config must be unchanged.
 func (p *Process) Reload(ctx context.Context, next Config) error {
 	next, err := next.complete()
-	if err != nil {
+	if err = cmp.Or(err, next.checkServingAlone()); err != nil {
 		return err
 	}
 	select {

@@ -166,6 +166,7 @@ func (s *Site) watch() *admin.Snapshot {
 	} else {
 		snap = s.view.snapshotOf(s.state(), s.set)
 	}
+	snap.SetChosen(!s.stopped() && (s.member == nil || s.member.Host().Duty().Chosen))
 	if s.stopped() {
 		snap.Checks = nil
 		snap.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))

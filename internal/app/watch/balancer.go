@@ -164,6 +164,7 @@ const (
 func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 	var snap admin.Snapshot
 	snap.Advise("reachable", s.GetUnreachable() == "", "new visitors can be served", s.GetUnreachable())
+	checkChoice(&snap, s)
 	if checkBackends(&snap, s); isLegacyOwner(s) {
 		return snap.Checks
 	}

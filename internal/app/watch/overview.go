@@ -185,7 +185,7 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 }
 
 // wholeMachineProblems reduces the problems of a machine of "onelease up" to their cause, if that is
-// its membership, its connection or its disk.
+// its membership, its connection, its disk or a drain.
 func (l nodeList) wholeMachineProblems(name string, nodes []*nodepb.Node, problems []string) []string {
 	at := slices.IndexFunc(nodes, func(n *nodepb.Node) bool { return n.GetRole() == string(pki.Balancer) })
 	switch {
@@ -196,6 +196,10 @@ func (l nodeList) wholeMachineProblems(name string, nodes []*nodepb.Node, proble
 		return []string{fmt.Sprintf("%s is running, but %s cannot reach it at %s: check that address, and that the port is open", name, l.GetSource(), nodes[at].GetAddress())}
 	case nodes[at].GetProblem() != "":
 		return []string{name + ": " + nodes[at].GetProblem()}
+	case slices.Contains(l.GetDrained(), name):
+		drained := roster.DrainedProblem(name, "")
+		others := slices.DeleteFunc(problems, func(p string) bool { return strings.HasSuffix(p, drained) })
+		return append([]string{name + " is " + drained}, others...)
 	}
 	return problems
 }

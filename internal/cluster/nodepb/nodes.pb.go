@@ -183,9 +183,11 @@ type Report struct {
 	Locked        bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
 	OwnRouter     bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
 	Exposure      Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
-	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                               // of a backend's service settings, or of a frontend's edge; up to 64 bytes
-	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                             // a fault of a balancer's machine; the leader truncates it
-	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"` // a balancer cannot store commands, and problem says why
+	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                                // of a backend's service settings, or of a frontend's edge; up to 64 bytes
+	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                              // a fault of a balancer's machine or a backend's services; the leader truncates it
+	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`  // a balancer cannot store commands, and problem says why
+	DrainDone     bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`        // a drained backend gets no new streams, and has none left
+	ObeysDrains   bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"` // the backend follows NodeList.drained
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -272,6 +274,20 @@ func (x *Report) GetProblem() string {
 func (x *Report) GetCannotWrite() bool {
 	if x != nil {
 		return x.CannotWrite
+	}
+	return false
+}
+
+func (x *Report) GetDrainDone() bool {
+	if x != nil {
+		return x.DrainDone
+	}
+	return false
+}
+
+func (x *Report) GetObeysDrains() bool {
+	if x != nil {
+		return x.ObeysDrains
 	}
 	return false
 }
@@ -387,8 +403,9 @@ type NodeList struct {
 	Destinations []*Destination `protobuf:"bytes,6,rep,name=destinations,proto3" json:"destinations,omitempty"` // the first, then the others by name
 	// The leader that the other balancers have although the source has none, and a predicate about
 	// it that says why, such as "does not reach this machine".
-	DistantLeader string `protobuf:"bytes,7,opt,name=distant_leader,json=distantLeader,proto3" json:"distant_leader,omitempty"`
-	CutOff        string `protobuf:"bytes,8,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
+	DistantLeader string   `protobuf:"bytes,7,opt,name=distant_leader,json=distantLeader,proto3" json:"distant_leader,omitempty"`
+	CutOff        string   `protobuf:"bytes,8,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
+	Drained       []string `protobuf:"bytes,9,rep,name=drained,proto3" json:"drained,omitempty"` // the names of the drained backends, sorted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -479,6 +496,13 @@ func (x *NodeList) GetCutOff() string {
 	return ""
 }
 
+func (x *NodeList) GetDrained() []string {
+	if x != nil {
+		return x.Drained
+	}
+	return nil
+}
+
 type Node struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Role        string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"` // balancer, frontend or backend
@@ -505,6 +529,7 @@ type Node struct {
 	ExcessRoundTripMs uint32 `protobuf:"varint,17,opt,name=excess_round_trip_ms,json=excessRoundTripMs,proto3" json:"excess_round_trip_ms,omitempty"`
 	CannotWrite       bool   `protobuf:"varint,18,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"` // the balancer's vote does not help to commit, and problem says why
 	SameEdgeAs        string `protobuf:"bytes,19,opt,name=same_edge_as,json=sameEdgeAs,proto3" json:"same_edge_as,omitempty"`   // another frontend, whose edge has the same identity
+	DrainDone         bool   `protobuf:"varint,20,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`       // as in Report
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -670,6 +695,13 @@ func (x *Node) GetSameEdgeAs() string {
 		return x.SameEdgeAs
 	}
 	return ""
+}
+
+func (x *Node) GetDrainDone() bool {
+	if x != nil {
+		return x.DrainDone
+	}
+	return false
 }
 
 type Destination struct {
@@ -858,7 +890,7 @@ var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\x81\x02\n" +
+	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xc3\x02\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -868,12 +900,16 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\bexposure\x18\x05 \x01(\x0e2\x1b.onelease.nodes.v1.ExposureR\bexposure\x12\x16\n" +
 	"\x06digest\x18\x06 \x01(\tR\x06digest\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12!\n" +
-	"\fcannot_write\x18\b \x01(\bR\vcannotWrite\"v\n" +
+	"\fcannot_write\x18\b \x01(\bR\vcannotWrite\x12\x1d\n" +
+	"\n" +
+	"drain_done\x18\t \x01(\bR\tdrainDone\x12!\n" +
+	"\fobeys_drains\x18\n" +
+	" \x01(\bR\vobeysDrains\"v\n" +
 	"\x06Update\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12/\n" +
 	"\x04list\x18\x03 \x01(\v2\x1b.onelease.nodes.v1.NodeListR\x04list\"\r\n" +
-	"\vListRequest\"\xc3\x02\n" +
+	"\vListRequest\"\xdd\x02\n" +
 	"\bNodeList\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1e\n" +
@@ -884,7 +920,8 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x05nodes\x18\x05 \x03(\v2\x17.onelease.nodes.v1.NodeR\x05nodes\x12B\n" +
 	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\x12%\n" +
 	"\x0edistant_leader\x18\a \x01(\tR\rdistantLeader\x12\x17\n" +
-	"\acut_off\x18\b \x01(\tR\x06cutOff\"\x81\x05\n" +
+	"\acut_off\x18\b \x01(\tR\x06cutOff\x12\x18\n" +
+	"\adrained\x18\t \x03(\tR\adrained\"\xa0\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -907,7 +944,9 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x14excess_round_trip_ms\x18\x11 \x01(\rR\x11excessRoundTripMs\x12!\n" +
 	"\fcannot_write\x18\x12 \x01(\bR\vcannotWrite\x12 \n" +
 	"\fsame_edge_as\x18\x13 \x01(\tR\n" +
-	"sameEdgeAs\"8\n" +
+	"sameEdgeAs\x12\x1d\n" +
+	"\n" +
+	"drain_done\x18\x14 \x01(\bR\tdrainDone\"8\n" +
 	"\x05State\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +

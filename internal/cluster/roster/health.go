@@ -29,6 +29,9 @@ func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 	if problem := cmp.Or(health.GetRoutersError(), health.GetServiceError()); problem != "" || health.GetSam() == "" || health.GetStopping() || b.GetName() == s.GetOwner() {
 		return problem
 	}
+	if s.GetExclusive() { // no backend attaches to the owner
+		return ""
+	}
 	for _, owner := range s.GetBackends() {
 		shares := owner.GetHealth().GetShares() // none unless the owner serves other backends
 		if owner.GetName() == s.GetOwner() && len(shares) > 0 && !slices.ContainsFunc(shares, func(share *controlpb.Share) bool { return share.GetName() == b.GetName() }) {
@@ -36,6 +39,15 @@ func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 		}
 	}
 	return ""
+}
+
+// DrainedProblem returns nodepb.Node.Problem for a drained backend, which may have another problem.
+func DrainedProblem(name, other string) string {
+	text := `drained until "onelease undrain ` + name + `"`
+	if other != "" {
+		text += "; " + other
+	}
+	return text
 }
 
 // FirstToExpire returns the Destination that becomes unreachable first if no leader signs again, or

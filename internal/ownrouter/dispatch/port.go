@@ -47,6 +47,7 @@ type Port struct {
 	attached chan struct{} // closed and replaced by attach
 	weight   int
 	healthy  bool
+	ports    map[uint16]bool
 	records  map[uint32][]byte // records of the open streams
 }
 
@@ -244,20 +245,20 @@ func (p *Port) SaveStream(id uint32, record []byte) {
 	p.Notify(sam.PeerEvent{Type: sam.PeerStream, ID: id, Record: record})
 }
 
-// SetShare sets the backend's weight and health, like sam.PacketClient.SetShare, for this Hub and
+// SetShare sets the backend's weight and health, like sam.PacketClient.SetPortShare, for this Hub and
 // later ones.
-func (p *Port) SetShare(weight int, healthy bool) {
+func (p *Port) SetShare(weight int, healthy bool, ports map[uint16]bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.weight, p.healthy = weight, healthy
+	p.weight, p.healthy, p.ports = weight, healthy, ports
 	p.sendShareLocked()
 }
 
 func (p *Port) sendShareLocked() {
 	if a := p.current.Load(); a != nil && a.local != nil {
-		a.local.SetShare(p.weight, p.healthy)
+		a.local.SetPortShare(p.weight, p.healthy, p.ports)
 	} else if a != nil {
-		if err := a.client.SetShare(p.weight, p.healthy); err != nil {
+		if err := a.client.SetPortShare(p.weight, p.healthy, p.ports); err != nil {
 			a.abort(err)
 		}
 	}

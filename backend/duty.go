@@ -1,0 +1,127 @@
+package backend
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+// A Duty describes which visitors a Service gets.
+type Duty struct {
+	// Chosen is false if one machine serves the site at a time, and this one is not it. The Host
+	// enforces that; a Service needs it only to act on a change, such as by promoting a replica.
+	Chosen bool
+	// Drained means that "onelease drain" has sent new visitors to other machines, and Unhealthy that
+	// a health report has. Connections that are kept open should then be closed when convenient.
+	Drained, Unhealthy bool
+}
+
+// DutyOf returns the current Duty of the Service that runs on node. It does not block, and is cheap
+// enough to be polled. A plugin learns of a change within a second.
+func DutyOf(node Node) Duty {
+	if n, ok := node.(interface{ Duty() Duty }); ok {
+		return n.Duty()
+	}
+	return Duty{Chosen: true}
+}
+
+// Duty implements the method that DutyOf calls.
+func (h *Host) Duty() Duty {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return Duty{Chosen: h.mayServe(), Drained: h.drained, Unhealthy: h.health.err() != nil}
+}
+
+// SetDrained sends new visitors to other backends, or undoes that. Unlike SetWeight it keeps the
+// weight, and HTTP services close the connections that visitors keep open. A backend of a cluster
+// calls it by itself.
+func (h *Host) SetDrained(drained bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.drained != drained {
+		h.drained = drained
+		h.updateShareLocked()
+	}
+}
+
+// Drained reports whether SetDrained has taken effect, and no stream is left.
+func (h *Host) Drained() bool { return h.Duty().Drained && h.transport.hasWeight(0) && h.Idle() }
+
+// A serveDeadline is the time at which a Host stops serving.
+type serveDeadline struct {
+	at atomic.Pointer[time.Time] // nil if there is none
+
+	mu    sync.Mutex
+	timer *time.Timer // resets the streams
+}
+
+// SetServeDeadline sets when a Host on Onelease routers ceases to be chosen: it then resets its
+// streams, and drops all packets. If t has passed, that happens before the call returns. A later call
+// may extend the deadline, and the zero time removes it. A backend of a cluster calls it by itself.
+func (h *Host) SetServeDeadline(t time.Time) {
+	d := &h.deadline
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+	if !h.mayServe() { // the process may have been paused, with the timer still pending
+		h.ResetStreams()
+	}
+	if t.IsZero() {
+		d.at.Store(nil)
+		return
+	}
+	d.at.Store(&t)
+	expire := func() {
+		if !h.mayServe() {
+			h.ResetStreams()
+		}
+	}
+	if wait := time.Until(t); wait > 0 {
+		d.timer = time.AfterFunc(wait, expire)
+	} else {
+		expire()
+	}
+}
+
+// mayServe reads the clock, since a process that was paused may handle packets before its timers.
+func (h *Host) mayServe() bool {
+	at := h.deadline.at.Load()
+	return at == nil || time.Until(*at) > 0
+}
+
+const (
+	dutyPollInterval = time.Second
+	// drainedIdleTimeout is how long a drained service keeps idle connections. Closing one fails a
+	// request that is on its way, so active visitors are first moved by their responses.
+	drainedIdleTimeout = 10 * time.Second
+)
+
+// releaseConnections makes visitors' kept connections leave a drained or unhealthy machine, until
+// ctx is canceled. It must be called before the server starts.
+func releaseConnections(ctx context.Context, node Node, server *http.Server) {
+	if !HasFailover(node) {
+		return
+	}
+	next := server.Handler
+	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if DutyOf(node).Drained && r.Header.Get("Upgrade") == "" {
+			w.Header().Set("Connection", "close")
+		}
+		next.ServeHTTP(w, r)
+	})
+	go func() {
+		for inServiceAt := time.Now(); retry.Sleep(ctx, dutyPollInterval); {
+			duty := DutyOf(node)
+			if !duty.Drained {
+				inServiceAt = time.Now()
+			}
+			server.SetKeepAlivesEnabled(!duty.Unhealthy && time.Since(inServiceAt) <= drainedIdleTimeout)
+		}
+	}()
+}

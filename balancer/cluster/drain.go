@@ -1,0 +1,128 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// DrainMachine implements clusterpb.ClusterServer. If it fails part of the way, it can be repeated.
+func (s service) DrainMachine(ctx context.Context, r *clusterpb.DrainMachineRequest) (*clusterpb.DrainMachineReply, error) {
+	n, name, on := s.node, r.GetName(), !r.GetOff()
+	if err := n.requireLeader(ctx); err != nil {
+		return nil, err
+	}
+	n.nodes.changeMu.Lock() // two commands must not each drain the other's replacement
+	defer n.nodes.changeMu.Unlock()
+	list, _ := n.nodes.compile(true)
+	if !slices.Contains(roster.Names(roster.OfRole(list, pki.Backend)), name) {
+		return nil, status.Errorf(codes.NotFound, "the cluster has no machine or backend %.80q: see \"onelease status\"", name)
+	}
+	wasDrained := n.store.State().IsDrained(name)
+	if on && !wasDrained {
+		if err := n.checkReplaceable(list, name); err != nil {
+			return nil, status.Errorf(codes.FailedPrecondition, "cannot drain %s: %v", name, err)
+		}
+	}
+	if on != wasDrained {
+		if _, err := n.store.Apply(ctx, ledger.DrainBackend(name, on)); err != nil {
+			return nil, grpcError(err)
+		}
+		n.cfg.Logger.Info("drain of a machine changed", "name", name, "drained", on)
+		n.nodes.drainChanged(name)
+	}
+	reply := &clusterpb.DrainMachineReply{}
+	for _, f := range roster.OfRole(list, pki.Frontend) {
+		if f.GetName() == name || roster.MachineOf(f.GetName(), []string{name}) != name {
+			continue
+		}
+		switch err := n.drain(f.GetName(), on, r.GetFast()); {
+		case err == nil:
+			reply.Frontends = append(reply.Frontends, f.GetName())
+		case errors.Is(err, balancer.ErrNotMember), errors.Is(err, ledger.ErrUnknownFrontend): // it carries no visitors
+		default:
+			return nil, status.Errorf(codes.FailedPrecondition, "the change applies to the services of %s, but not to router %s: %v", name, f.GetName(), err)
+		}
+	}
+	return reply, nil
+}
+
+// checkReplaceable returns an error if a backend would ignore a drain, or if one of its Destinations
+// has no other backend that works as well.
+func (n *Node) checkReplaceable(list *nodepb.NodeList, name string) error {
+	backends := roster.OfRole(list, pki.Backend)
+	for _, own := range backends {
+		if own.GetName() != name || own.GetState() != nodepb.Node_STATE_UP {
+			continue
+		}
+		d, err := n.lookup(own.GetDestination())
+		if err != nil {
+			return err
+		}
+		if !n.nodes.obeysDrains(nodeID(d.backendIdentity(name))) {
+			return errors.New("it runs an earlier release, or has only just connected: upgrade it, or try again")
+		}
+		replaces := func(b *nodepb.Node) bool {
+			inService := b.GetState() == nodepb.Node_STATE_UP && !slices.Contains(list.GetDrained(), b.GetName())
+			worksAsWell := b.GetProblem() == "" || own.GetProblem() != ""
+			return b != own && b.GetDestination() == own.GetDestination() && inService && worksAsWell && d.owners.mayServe(b.GetName())
+		}
+		if !slices.ContainsFunc(backends, replaces) {
+			return fmt.Errorf("no other machine is in service and healthy for site %s: see \"onelease status\"", own.GetDestination())
+		}
+	}
+	return nil
+}
+
+// mayServe reports whether the setting one-at-a-time lets a backend serve.
+func (o *owners) mayServe(name string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	l := o.conns[name]
+	return !o.choice.exclusive || (l != nil && o.objectionLocked(l) == "")
+}
+
+func (l *nodeList) obeysDrains(id ledger.NodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.contacts[id]
+	return c != nil && c.obeysDrains
+}
+
+// drainChanged discards what backends have reported about an earlier drain, and sends them the list.
+func (l *nodeList) drainChanged(name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, c := range l.contacts {
+		if id.Name == name {
+			c.drainDone = false
+		}
+	}
+	l.wakeUp()
+}
+
+// forgetDrain ends the drain of a backend that was removed, unless it serves other Destinations.
+func (l *nodeList) forgetDrain(ctx context.Context, id ledger.NodeID) error {
+	state := l.node.store.State()
+	if id.Role != ledger.RoleBackend || !state.IsDrained(id.Name) {
+		return nil
+	}
+	for other := range state.Nodes {
+		if other.Role == ledger.RoleBackend && other.Name == id.Name {
+			return nil
+		}
+	}
+	_, err := l.node.store.Apply(ctx, ledger.DrainBackend(id.Name, false))
+	return err
+}

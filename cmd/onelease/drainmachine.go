@@ -1,0 +1,111 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+// explainOldLeader replaces the error with which a leader of an earlier release answers a new request.
+func explainOldLeader(err error) error {
+	if status.Code(err) == codes.Unimplemented {
+		return errors.New("the leader runs an earlier release: upgrade all machines first")
+	}
+	return err
+}
+
+// listNodes returns the leader's node list, or nil if the leader is too old to have one.
+func (a *accessFlags) listNodes(cmd *cobra.Command) (list *nodepb.NodeList, err error) {
+	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		list, err = leader.Nodes().List(ctx, &nodepb.ListRequest{})
+		if status.Code(err) == codes.Unimplemented {
+			return nil
+		}
+		return err
+	})
+	return list, err
+}
+
+// isMachine reports whether a name is that of a machine or a backend. A router of the same name
+// takes precedence.
+func isMachine(list *nodepb.NodeList, name string) bool {
+	has := func(role pki.Role) bool { return slices.Contains(roster.Names(roster.OfRole(list, role)), name) }
+	return has(pki.Backend) && !has(pki.Frontend)
+}
+
+// runOnMachine drains the services and routers of a machine, or returns them to service.
+func (f *siteDrain) runOnMachine(cmd *cobra.Command, name string) error {
+	var reply *clusterpb.DrainMachineReply
+	err := f.access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+		defer noteStateVersion(ctx, cmd, leader)()
+		reply, err = leader.DrainMachine(ctx, &clusterpb.DrainMachineRequest{Name: name, Off: f.undrain, Fast: f.fast})
+		return explainOldLeader(err)
+	})
+	if err != nil {
+		return err
+	}
+	if f.fast {
+		fmt.Fprintln(cmd.ErrOrStderr(), fastDrainWarning)
+	}
+	if _, err := fmt.Fprintf(cmd.OutOrStdout(), "Machine %s is %s.\n", name, either(f.undrain, "in service", "draining")); err != nil || !f.wait {
+		return err
+	}
+	if err := f.awaitApplications(cmd, name); err != nil {
+		return err
+	}
+	for _, router := range reply.GetFrontends() {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Router %s may still carry visitors of other machines; before you stop it, run \"onelease drain %[1]s --wait\".\n", router)
+	}
+	return nil
+}
+
+// awaitApplications waits until no site has a stream on the machine.
+func (f *siteDrain) awaitApplications(cmd *cobra.Command, name string) error {
+	for lastReport := time.Now(); ; {
+		list, err := f.access.listNodes(cmd)
+		if err != nil {
+			return err
+		}
+		if !slices.Contains(list.GetDrained(), name) {
+			return fmt.Errorf("machine %s: %w", name, errUndrained)
+		}
+		busy := busySites(list, name, time.Now())
+		if len(busy) == 0 {
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "The applications of %s can be stopped: they have no visitors.\n", name)
+			return err
+		}
+		if time.Since(lastReport) >= drainReportInterval {
+			lastReport = time.Now()
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s is draining: streams of site %s may continue until the drain-limit\n", name, strings.Join(busy, ", "))
+		}
+		if !retry.Sleep(cmd.Context(), drainPollInterval) {
+			return errors.New("interrupted: the drain continues")
+		}
+	}
+}
+
+// busySites returns the sites that may still have visitors on a drained machine. A backend that is
+// down counts until it has had the time to find a new leader.
+func busySites(list *nodepb.NodeList, name string, now time.Time) (sites []string) {
+	for _, b := range roster.OfRole(list, pki.Backend) {
+		gone := b.GetState() == nodepb.Node_STATE_DOWN && now.Sub(time.UnixMilli(b.GetLastContactMs())) > propagationTimeout
+		if b.GetName() == name && !b.GetDrainDone() && !gone {
+			sites = append(sites, b.GetDestination())
+		}
+	}
+	return sites
+}
