@@ -90,6 +90,19 @@ var plans = map[string]Plan{
 		{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
 		{Of: "scp", Each: true, Not: "packaging/testedge.sh copies the file"},
 	}},
+	"docs/abuse.md": {
+		Given: concat(edge, []string{
+			"mkdir -p /var/lib/onelease",
+			"onelease up --dir /var/lib/onelease/site-1 --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080",
+		}),
+		Web:   "127.0.0.1:8080",
+		Notes: []Note{{Of: "VISITOR", Not: "it needs a busy visitor, as in TestListAndBlockVisitors"}},
+	},
+	"docs/applications.md": {Notes: []Note{
+		{Of: "onelease", Each: true, Not: "it needs three machines, as in TestUpServesApplications"},
+		{Of: "curl", Not: "it needs three machines, as in TestUpServesApplications"},
+		{Of: "systemctl", Not: "it restarts the reader's application"},
+	}},
 	"docs/cluster.md": {
 		Given: concat(edge, []string{makeKey}),
 		Web:   "127.0.0.1:8080",
