@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -194,8 +194,8 @@ func (o *owners) describeChoiceLocked(s *controlpb.Status, last ownership) {
 	}
 }
 
-// Choose implements clusterpb.ClusterServer. It returns once the backend has been appointed.
-func (s service) Choose(ctx context.Context, r *clusterpb.ChooseRequest) (*clusterpb.ChooseReply, error) {
+// Choose implements nodepb.NodesServer. It returns once the backend has been appointed.
+func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*nodepb.ChooseReply, error) {
 	d, err := s.node.lookupAsLeader(ctx, r.GetDestination())
 	if err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (s service) Choose(ctx context.Context, r *clusterpb.ChooseRequest) (*clust
 }
 
 // request makes the election prefer a backend to all others, if it can be chosen.
-func (o *owners) request(name string) (*clusterpb.ChooseReply, error) {
+func (o *owners) request(name string) (*nodepb.ChooseReply, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l, objection := o.conns[name], ""
@@ -238,7 +238,7 @@ func (o *owners) request(name string) (*clusterpb.ChooseReply, error) {
 	}
 	o.choice.requested = name
 	o.wakeUp()
-	return &clusterpb.ChooseReply{ServiceError: l.health.GetServiceError()}, nil
+	return &nodepb.ChooseReply{ServiceError: l.health.GetServiceError()}, nil
 }
 
 func (o *owners) withdrawRequest(name string) {

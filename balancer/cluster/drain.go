@@ -10,15 +10,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// DrainMachine implements clusterpb.ClusterServer. If it fails part of the way, it can be repeated.
-func (s service) DrainMachine(ctx context.Context, r *clusterpb.DrainMachineRequest) (*clusterpb.DrainMachineReply, error) {
+// DrainMachine implements nodepb.NodesServer. If it fails part of the way, it can be repeated.
+func (s nodeService) DrainMachine(ctx context.Context, r *nodepb.DrainMachineRequest) (*nodepb.DrainMachineReply, error) {
 	n, name, on := s.node, r.GetName(), !r.GetOff()
 	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
@@ -42,7 +41,7 @@ func (s service) DrainMachine(ctx context.Context, r *clusterpb.DrainMachineRequ
 		n.cfg.Logger.Info("drain of a machine changed", "name", name, "drained", on)
 		n.nodes.drainChanged(name)
 	}
-	reply := &clusterpb.DrainMachineReply{}
+	reply := &nodepb.DrainMachineReply{}
 	for _, f := range roster.OfRole(list, pki.Frontend) {
 		if f.GetName() == name || roster.MachineOf(f.GetName(), []string{name}) != name {
 			continue

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 )
 
 func chooseCommand() *cobra.Command {
@@ -25,9 +25,9 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
   onelease cluster choose west --destination chat --dir site`,
 		Args: oneArg("machine's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var reply *clusterpb.ChooseReply
+			var reply *nodepb.ChooseReply
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
-				reply, err = leader.Choose(ctx, &clusterpb.ChooseRequest{Backend: args[0], Destination: access.destination})
+				reply, err = leader.Nodes().Choose(ctx, &nodepb.ChooseRequest{Backend: args[0], Destination: access.destination})
 				return explainOldLeader(err)
 			})
 			if err != nil {

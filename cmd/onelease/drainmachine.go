@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
@@ -49,10 +48,10 @@ func isMachine(list *nodepb.NodeList, name string) bool {
 
 // runOnMachine drains the services and routers of a machine, or returns them to service.
 func (f *siteDrain) runOnMachine(cmd *cobra.Command, name string) error {
-	var reply *clusterpb.DrainMachineReply
+	var reply *nodepb.DrainMachineReply
 	err := f.access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
 		defer noteStateVersion(ctx, cmd, leader)()
-		reply, err = leader.DrainMachine(ctx, &clusterpb.DrainMachineRequest{Name: name, Off: f.undrain, Fast: f.fast})
+		reply, err = leader.Nodes().DrainMachine(ctx, &nodepb.DrainMachineRequest{Name: name, Off: f.undrain, Fast: f.fast})
 		return explainOldLeader(err)
 	})
 	if err != nil {

@@ -10,9 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/site"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -83,11 +85,11 @@ func (w *testCluster) awaitChosen(name string, limit time.Duration) {
 }
 
 func (w *testCluster) choose(name string) error {
-	return ct.Command(w.Cluster, (*cluster.Conn).Choose, &clusterpb.ChooseRequest{Backend: name})
+	return ct.Command(w.Cluster, onNodes(nodepb.NodesClient.Choose), &nodepb.ChooseRequest{Backend: name})
 }
 
 func (w *testCluster) drainMachine(name string, on bool) error {
-	return ct.Command(w.Cluster, (*cluster.Conn).DrainMachine, &clusterpb.DrainMachineRequest{Name: name, Off: !on})
+	return ct.Command(w.Cluster, onNodes(nodepb.NodesClient.DrainMachine), &nodepb.DrainMachineRequest{Name: name, Off: !on})
 }
 
 func (w *testCluster) expectRefusal(err error, want string) {
@@ -248,4 +250,11 @@ func TestDrainedBackend(t *testing.T) {
 
 		w.expectRefusal(w.drainMachine("w9", true), "no machine or backend")
 	})
+}
+
+// onNodes adapts a method of the node service to ct.Command.
+func onNodes[Q, R any](method func(nodepb.NodesClient, context.Context, Q, ...grpc.CallOption) (R, error)) func(*cluster.Conn, context.Context, Q, ...grpc.CallOption) (R, error) {
+	return func(conn *cluster.Conn, ctx context.Context, request Q, options ...grpc.CallOption) (R, error) {
+		return method(conn.Nodes(), ctx, request, options...)
+	}
 }

@@ -1781,206 +1781,6 @@ func (*DrainReply) Descriptor() ([]byte, []int) {
 	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{28}
 }
 
-type DrainMachineRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of a machine, or of a backend that runs alone
-	Off           bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"`
-	Fast          bool                   `protobuf:"varint,3,opt,name=fast,proto3" json:"fast,omitempty"` // as in DrainRequest
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DrainMachineRequest) Reset() {
-	*x = DrainMachineRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DrainMachineRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DrainMachineRequest) ProtoMessage() {}
-
-func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DrainMachineRequest.ProtoReflect.Descriptor instead.
-func (*DrainMachineRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{29}
-}
-
-func (x *DrainMachineRequest) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *DrainMachineRequest) GetOff() bool {
-	if x != nil {
-		return x.Off
-	}
-	return false
-}
-
-func (x *DrainMachineRequest) GetFast() bool {
-	if x != nil {
-		return x.Fast
-	}
-	return false
-}
-
-type DrainMachineReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Frontends     []string               `protobuf:"bytes,1,rep,name=frontends,proto3" json:"frontends,omitempty"` // the machine's serving routers
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DrainMachineReply) Reset() {
-	*x = DrainMachineReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DrainMachineReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DrainMachineReply) ProtoMessage() {}
-
-func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DrainMachineReply.ProtoReflect.Descriptor instead.
-func (*DrainMachineReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{30}
-}
-
-func (x *DrainMachineReply) GetFrontends() []string {
-	if x != nil {
-		return x.Frontends
-	}
-	return nil
-}
-
-type ChooseRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Backend       string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
-	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address; empty for the first
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ChooseRequest) Reset() {
-	*x = ChooseRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ChooseRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ChooseRequest) ProtoMessage() {}
-
-func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ChooseRequest.ProtoReflect.Descriptor instead.
-func (*ChooseRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{31}
-}
-
-func (x *ChooseRequest) GetBackend() string {
-	if x != nil {
-		return x.Backend
-	}
-	return ""
-}
-
-func (x *ChooseRequest) GetDestination() string {
-	if x != nil {
-		return x.Destination
-	}
-	return ""
-}
-
-type ChooseReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ServiceError  string                 `protobuf:"bytes,1,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // as the backend last reported
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ChooseReply) Reset() {
-	*x = ChooseReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ChooseReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ChooseReply) ProtoMessage() {}
-
-func (x *ChooseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ChooseReply.ProtoReflect.Descriptor instead.
-func (*ChooseReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *ChooseReply) GetServiceError() string {
-	if x != nil {
-		return x.ServiceError
-	}
-	return ""
-}
-
 type UnlockRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PrivateKeys   []byte                 `protobuf:"bytes,1,opt,name=private_keys,json=privateKeys,proto3" json:"private_keys,omitempty"` // a private key file: secret
@@ -1990,7 +1790,7 @@ type UnlockRequest struct {
 
 func (x *UnlockRequest) Reset() {
 	*x = UnlockRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2002,7 +1802,7 @@ func (x *UnlockRequest) String() string {
 func (*UnlockRequest) ProtoMessage() {}
 
 func (x *UnlockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2015,7 +1815,7 @@ func (x *UnlockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockRequest.ProtoReflect.Descriptor instead.
 func (*UnlockRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{33}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UnlockRequest) GetPrivateKeys() []byte {
@@ -2034,7 +1834,7 @@ type UnlockReply struct {
 
 func (x *UnlockReply) Reset() {
 	*x = UnlockReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +1846,7 @@ func (x *UnlockReply) String() string {
 func (*UnlockReply) ProtoMessage() {}
 
 func (x *UnlockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +1859,7 @@ func (x *UnlockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockReply.ProtoReflect.Descriptor instead.
 func (*UnlockReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{34}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UnlockReply) GetDestination() string {
@@ -2077,7 +1877,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2089,7 +1889,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2102,7 +1902,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{35}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 type Chunk struct {
@@ -2114,7 +1914,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +1926,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +1939,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{36}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Chunk) GetData() []byte {
@@ -2158,7 +1958,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +1970,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +1983,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{37}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RestoreReply) GetGeneration() uint64 {
@@ -2212,7 +2012,7 @@ type FromBackend struct {
 
 func (x *FromBackend) Reset() {
 	*x = FromBackend{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2024,7 @@ func (x *FromBackend) String() string {
 func (*FromBackend) ProtoMessage() {}
 
 func (x *FromBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2237,7 +2037,7 @@ func (x *FromBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromBackend.ProtoReflect.Descriptor instead.
 func (*FromBackend) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{38}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FromBackend) GetKind() isFromBackend_Kind {
@@ -2377,7 +2177,7 @@ type ToBackend struct {
 
 func (x *ToBackend) Reset() {
 	*x = ToBackend{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2189,7 @@ func (x *ToBackend) String() string {
 func (*ToBackend) ProtoMessage() {}
 
 func (x *ToBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2202,7 @@ func (x *ToBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToBackend.ProtoReflect.Descriptor instead.
 func (*ToBackend) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{39}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ToBackend) GetKind() isToBackend_Kind {
@@ -2571,7 +2371,7 @@ type BackendHello struct {
 
 func (x *BackendHello) Reset() {
 	*x = BackendHello{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[40]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2583,7 +2383,7 @@ func (x *BackendHello) String() string {
 func (*BackendHello) ProtoMessage() {}
 
 func (x *BackendHello) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[40]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2596,7 +2396,7 @@ func (x *BackendHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendHello.ProtoReflect.Descriptor instead.
 func (*BackendHello) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{40}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BackendHello) GetVersion() uint32 {
@@ -2658,7 +2458,7 @@ type Elsewhere struct {
 
 func (x *Elsewhere) Reset() {
 	*x = Elsewhere{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[41]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2470,7 @@ func (x *Elsewhere) String() string {
 func (*Elsewhere) ProtoMessage() {}
 
 func (x *Elsewhere) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[41]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2483,7 @@ func (x *Elsewhere) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elsewhere.ProtoReflect.Descriptor instead.
 func (*Elsewhere) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{41}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Elsewhere) GetLeader() string {
@@ -2711,7 +2511,7 @@ type Owner struct {
 
 func (x *Owner) Reset() {
 	*x = Owner{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[42]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2523,7 @@ func (x *Owner) String() string {
 func (*Owner) ProtoMessage() {}
 
 func (x *Owner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[42]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2536,7 @@ func (x *Owner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Owner.ProtoReflect.Descriptor instead.
 func (*Owner) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{42}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Owner) GetBackend() string {
@@ -2800,7 +2600,7 @@ type Permit struct {
 
 func (x *Permit) Reset() {
 	*x = Permit{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[43]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +2612,7 @@ func (x *Permit) String() string {
 func (*Permit) ProtoMessage() {}
 
 func (x *Permit) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[43]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +2625,7 @@ func (x *Permit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permit.ProtoReflect.Descriptor instead.
 func (*Permit) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{43}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Permit) GetRequestedMs() int64 {
@@ -2855,7 +2655,7 @@ type SignLeaseSet struct {
 
 func (x *SignLeaseSet) Reset() {
 	*x = SignLeaseSet{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[44]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +2667,7 @@ func (x *SignLeaseSet) String() string {
 func (*SignLeaseSet) ProtoMessage() {}
 
 func (x *SignLeaseSet) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[44]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +2680,7 @@ func (x *SignLeaseSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignLeaseSet.ProtoReflect.Descriptor instead.
 func (*SignLeaseSet) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{44}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SignLeaseSet) GetId() uint64 {
@@ -2922,7 +2722,7 @@ type SignedLeaseSet struct {
 
 func (x *SignedLeaseSet) Reset() {
 	*x = SignedLeaseSet{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[45]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +2734,7 @@ func (x *SignedLeaseSet) String() string {
 func (*SignedLeaseSet) ProtoMessage() {}
 
 func (x *SignedLeaseSet) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[45]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +2747,7 @@ func (x *SignedLeaseSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedLeaseSet.ProtoReflect.Descriptor instead.
 func (*SignedLeaseSet) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{45}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SignedLeaseSet) GetId() uint64 {
@@ -2986,7 +2786,7 @@ type Sessions struct {
 
 func (x *Sessions) Reset() {
 	*x = Sessions{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[46]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2998,7 +2798,7 @@ func (x *Sessions) String() string {
 func (*Sessions) ProtoMessage() {}
 
 func (x *Sessions) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[46]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3011,7 +2811,7 @@ func (x *Sessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sessions.ProtoReflect.Descriptor instead.
 func (*Sessions) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{46}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Sessions) GetGeneration() uint64 {
@@ -3052,7 +2852,7 @@ type SessionValue struct {
 
 func (x *SessionValue) Reset() {
 	*x = SessionValue{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[47]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +2864,7 @@ func (x *SessionValue) String() string {
 func (*SessionValue) ProtoMessage() {}
 
 func (x *SessionValue) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[47]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +2877,7 @@ func (x *SessionValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionValue.ProtoReflect.Descriptor instead.
 func (*SessionValue) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{47}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SessionValue) GetKey() uint64 {
@@ -3102,7 +2902,7 @@ type SessionsPassed struct {
 
 func (x *SessionsPassed) Reset() {
 	*x = SessionsPassed{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[48]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3114,7 +2914,7 @@ func (x *SessionsPassed) String() string {
 func (*SessionsPassed) ProtoMessage() {}
 
 func (x *SessionsPassed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[48]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3127,7 +2927,7 @@ func (x *SessionsPassed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionsPassed.ProtoReflect.Descriptor instead.
 func (*SessionsPassed) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{48}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 type SendAll struct {
@@ -3138,7 +2938,7 @@ type SendAll struct {
 
 func (x *SendAll) Reset() {
 	*x = SendAll{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[49]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +2950,7 @@ func (x *SendAll) String() string {
 func (*SendAll) ProtoMessage() {}
 
 func (x *SendAll) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[49]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +2963,7 @@ func (x *SendAll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendAll.ProtoReflect.Descriptor instead.
 func (*SendAll) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{49}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 type Alive struct {
@@ -3177,7 +2977,7 @@ type Alive struct {
 
 func (x *Alive) Reset() {
 	*x = Alive{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[50]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3189,7 +2989,7 @@ func (x *Alive) String() string {
 func (*Alive) ProtoMessage() {}
 
 func (x *Alive) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[50]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3202,7 +3002,7 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{50}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Alive) GetHealth() *controlpb.Health {
@@ -3234,7 +3034,7 @@ type Resign struct {
 
 func (x *Resign) Reset() {
 	*x = Resign{}
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[51]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3246,7 +3046,7 @@ func (x *Resign) String() string {
 func (*Resign) ProtoMessage() {}
 
 func (x *Resign) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[51]
+	mi := &file_balancer_cluster_clusterpb_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3259,7 +3059,7 @@ func (x *Resign) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resign.ProtoReflect.Descriptor instead.
 func (*Resign) Descriptor() ([]byte, []int) {
-	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{51}
+	return file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 var File_balancer_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
@@ -3395,18 +3195,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
 	"\x04fast\x18\x03 \x01(\bR\x04fast\"\f\n" +
 	"\n" +
-	"DrainReply\"O\n" +
-	"\x13DrainMachineRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
-	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
-	"\x04fast\x18\x03 \x01(\bR\x04fast\"1\n" +
-	"\x11DrainMachineReply\x12\x1c\n" +
-	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"K\n" +
-	"\rChooseRequest\x12\x18\n" +
-	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
-	"\vdestination\x18\x02 \x01(\tR\vdestination\"2\n" +
-	"\vChooseReply\x12#\n" +
-	"\rservice_error\x18\x01 \x01(\tR\fserviceError\"2\n" +
+	"DrainReply\"2\n" +
 	"\rUnlockRequest\x12!\n" +
 	"\fprivate_keys\x18\x01 \x01(\fR\vprivateKeys\"/\n" +
 	"\vUnlockReply\x12 \n" +
@@ -3489,7 +3278,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06health\x18\x01 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x123\n" +
 	"\x06status\x18\x02 \x01(\v2\x1b.onelease.control.v1.StatusR\x06status\x12B\n" +
 	"\vrevocations\x18\x03 \x01(\v2 .onelease.control.v1.RevocationsR\vrevocations\"\b\n" +
-	"\x06Resign2\xe8\f\n" +
+	"\x06Resign2\xb6\v\n" +
 	"\aCluster\x12H\n" +
 	"\x04Join\x12 .onelease.cluster.v1.JoinRequest\x1a\x1e.onelease.cluster.v1.JoinReply\x12K\n" +
 	"\x05Renew\x12!.onelease.cluster.v1.RenewRequest\x1a\x1f.onelease.cluster.v1.RenewReply\x12K\n" +
@@ -3499,9 +3288,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06Change\x12\".onelease.cluster.v1.ChangeRequest\x1a .onelease.cluster.v1.ChangeReply\x12W\n" +
 	"\tGetPolicy\x12%.onelease.cluster.v1.GetPolicyRequest\x1a#.onelease.cluster.v1.GetPolicyReply\x12W\n" +
 	"\tSetPolicy\x12%.onelease.cluster.v1.SetPolicyRequest\x1a#.onelease.cluster.v1.SetPolicyReply\x12K\n" +
-	"\x05Drain\x12!.onelease.cluster.v1.DrainRequest\x1a\x1f.onelease.cluster.v1.DrainReply\x12`\n" +
-	"\fDrainMachine\x12(.onelease.cluster.v1.DrainMachineRequest\x1a&.onelease.cluster.v1.DrainMachineReply\x12N\n" +
-	"\x06Choose\x12\".onelease.cluster.v1.ChooseRequest\x1a .onelease.cluster.v1.ChooseReply\x12N\n" +
+	"\x05Drain\x12!.onelease.cluster.v1.DrainRequest\x1a\x1f.onelease.cluster.v1.DrainReply\x12N\n" +
 	"\x06Unlock\x12\".onelease.cluster.v1.UnlockRequest\x1a .onelease.cluster.v1.UnlockReply\x12J\n" +
 	"\x06Backup\x12\".onelease.cluster.v1.BackupRequest\x1a\x1a.onelease.cluster.v1.Chunk0\x01\x12J\n" +
 	"\aRestore\x12\x1a.onelease.cluster.v1.Chunk\x1a!.onelease.cluster.v1.RestoreReply(\x01\x12M\n" +
@@ -3524,7 +3311,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_balancer_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_balancer_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_balancer_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(ChangeRequest_Kind)(0),          // 0: onelease.cluster.v1.ChangeRequest.Kind
 	(*AddDestinationRequest)(nil),    // 1: onelease.cluster.v1.AddDestinationRequest
@@ -3556,34 +3343,30 @@ var file_balancer_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(*SetPolicyReply)(nil),           // 27: onelease.cluster.v1.SetPolicyReply
 	(*DrainRequest)(nil),             // 28: onelease.cluster.v1.DrainRequest
 	(*DrainReply)(nil),               // 29: onelease.cluster.v1.DrainReply
-	(*DrainMachineRequest)(nil),      // 30: onelease.cluster.v1.DrainMachineRequest
-	(*DrainMachineReply)(nil),        // 31: onelease.cluster.v1.DrainMachineReply
-	(*ChooseRequest)(nil),            // 32: onelease.cluster.v1.ChooseRequest
-	(*ChooseReply)(nil),              // 33: onelease.cluster.v1.ChooseReply
-	(*UnlockRequest)(nil),            // 34: onelease.cluster.v1.UnlockRequest
-	(*UnlockReply)(nil),              // 35: onelease.cluster.v1.UnlockReply
-	(*BackupRequest)(nil),            // 36: onelease.cluster.v1.BackupRequest
-	(*Chunk)(nil),                    // 37: onelease.cluster.v1.Chunk
-	(*RestoreReply)(nil),             // 38: onelease.cluster.v1.RestoreReply
-	(*FromBackend)(nil),              // 39: onelease.cluster.v1.FromBackend
-	(*ToBackend)(nil),                // 40: onelease.cluster.v1.ToBackend
-	(*BackendHello)(nil),             // 41: onelease.cluster.v1.BackendHello
-	(*Elsewhere)(nil),                // 42: onelease.cluster.v1.Elsewhere
-	(*Owner)(nil),                    // 43: onelease.cluster.v1.Owner
-	(*Permit)(nil),                   // 44: onelease.cluster.v1.Permit
-	(*SignLeaseSet)(nil),             // 45: onelease.cluster.v1.SignLeaseSet
-	(*SignedLeaseSet)(nil),           // 46: onelease.cluster.v1.SignedLeaseSet
-	(*Sessions)(nil),                 // 47: onelease.cluster.v1.Sessions
-	(*SessionValue)(nil),             // 48: onelease.cluster.v1.SessionValue
-	(*SessionsPassed)(nil),           // 49: onelease.cluster.v1.SessionsPassed
-	(*SendAll)(nil),                  // 50: onelease.cluster.v1.SendAll
-	(*Alive)(nil),                    // 51: onelease.cluster.v1.Alive
-	(*Resign)(nil),                   // 52: onelease.cluster.v1.Resign
-	(*controlpb.FromOwner)(nil),      // 53: onelease.control.v1.FromOwner
-	(*controlpb.ToOwner)(nil),        // 54: onelease.control.v1.ToOwner
-	(*controlpb.Health)(nil),         // 55: onelease.control.v1.Health
-	(*controlpb.Status)(nil),         // 56: onelease.control.v1.Status
-	(*controlpb.Revocations)(nil),    // 57: onelease.control.v1.Revocations
+	(*UnlockRequest)(nil),            // 30: onelease.cluster.v1.UnlockRequest
+	(*UnlockReply)(nil),              // 31: onelease.cluster.v1.UnlockReply
+	(*BackupRequest)(nil),            // 32: onelease.cluster.v1.BackupRequest
+	(*Chunk)(nil),                    // 33: onelease.cluster.v1.Chunk
+	(*RestoreReply)(nil),             // 34: onelease.cluster.v1.RestoreReply
+	(*FromBackend)(nil),              // 35: onelease.cluster.v1.FromBackend
+	(*ToBackend)(nil),                // 36: onelease.cluster.v1.ToBackend
+	(*BackendHello)(nil),             // 37: onelease.cluster.v1.BackendHello
+	(*Elsewhere)(nil),                // 38: onelease.cluster.v1.Elsewhere
+	(*Owner)(nil),                    // 39: onelease.cluster.v1.Owner
+	(*Permit)(nil),                   // 40: onelease.cluster.v1.Permit
+	(*SignLeaseSet)(nil),             // 41: onelease.cluster.v1.SignLeaseSet
+	(*SignedLeaseSet)(nil),           // 42: onelease.cluster.v1.SignedLeaseSet
+	(*Sessions)(nil),                 // 43: onelease.cluster.v1.Sessions
+	(*SessionValue)(nil),             // 44: onelease.cluster.v1.SessionValue
+	(*SessionsPassed)(nil),           // 45: onelease.cluster.v1.SessionsPassed
+	(*SendAll)(nil),                  // 46: onelease.cluster.v1.SendAll
+	(*Alive)(nil),                    // 47: onelease.cluster.v1.Alive
+	(*Resign)(nil),                   // 48: onelease.cluster.v1.Resign
+	(*controlpb.FromOwner)(nil),      // 49: onelease.control.v1.FromOwner
+	(*controlpb.ToOwner)(nil),        // 50: onelease.control.v1.ToOwner
+	(*controlpb.Health)(nil),         // 51: onelease.control.v1.Health
+	(*controlpb.Status)(nil),         // 52: onelease.control.v1.Status
+	(*controlpb.Revocations)(nil),    // 53: onelease.control.v1.Revocations
 }
 var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	7,  // 0: onelease.cluster.v1.ListDestinationsReply.destinations:type_name -> onelease.cluster.v1.Destination
@@ -3591,27 +3374,27 @@ var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	0,  // 2: onelease.cluster.v1.ChangeRequest.kind:type_name -> onelease.cluster.v1.ChangeRequest.Kind
 	23, // 3: onelease.cluster.v1.GetPolicyReply.policy:type_name -> onelease.cluster.v1.Policy
 	23, // 4: onelease.cluster.v1.SetPolicyRequest.policy:type_name -> onelease.cluster.v1.Policy
-	41, // 5: onelease.cluster.v1.FromBackend.hello:type_name -> onelease.cluster.v1.BackendHello
-	45, // 6: onelease.cluster.v1.FromBackend.sign:type_name -> onelease.cluster.v1.SignLeaseSet
-	47, // 7: onelease.cluster.v1.FromBackend.sessions:type_name -> onelease.cluster.v1.Sessions
-	51, // 8: onelease.cluster.v1.FromBackend.alive:type_name -> onelease.cluster.v1.Alive
-	52, // 9: onelease.cluster.v1.FromBackend.resign:type_name -> onelease.cluster.v1.Resign
-	53, // 10: onelease.cluster.v1.FromBackend.plan:type_name -> onelease.control.v1.FromOwner
-	44, // 11: onelease.cluster.v1.FromBackend.permit:type_name -> onelease.cluster.v1.Permit
-	42, // 12: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
-	43, // 13: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
-	46, // 14: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
-	47, // 15: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
-	49, // 16: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
-	50, // 17: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
-	51, // 18: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
-	54, // 19: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
-	44, // 20: onelease.cluster.v1.ToBackend.permit:type_name -> onelease.cluster.v1.Permit
-	55, // 21: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
-	48, // 22: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
-	55, // 23: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
-	56, // 24: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
-	57, // 25: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
+	37, // 5: onelease.cluster.v1.FromBackend.hello:type_name -> onelease.cluster.v1.BackendHello
+	41, // 6: onelease.cluster.v1.FromBackend.sign:type_name -> onelease.cluster.v1.SignLeaseSet
+	43, // 7: onelease.cluster.v1.FromBackend.sessions:type_name -> onelease.cluster.v1.Sessions
+	47, // 8: onelease.cluster.v1.FromBackend.alive:type_name -> onelease.cluster.v1.Alive
+	48, // 9: onelease.cluster.v1.FromBackend.resign:type_name -> onelease.cluster.v1.Resign
+	49, // 10: onelease.cluster.v1.FromBackend.plan:type_name -> onelease.control.v1.FromOwner
+	40, // 11: onelease.cluster.v1.FromBackend.permit:type_name -> onelease.cluster.v1.Permit
+	38, // 12: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
+	39, // 13: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
+	42, // 14: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
+	43, // 15: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
+	45, // 16: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
+	46, // 17: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
+	47, // 18: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
+	50, // 19: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
+	40, // 20: onelease.cluster.v1.ToBackend.permit:type_name -> onelease.cluster.v1.Permit
+	51, // 21: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
+	44, // 22: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
+	51, // 23: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
+	52, // 24: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
+	53, // 25: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
 	10, // 26: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
 	12, // 27: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
 	14, // 28: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
@@ -3621,37 +3404,33 @@ var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	24, // 32: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
 	26, // 33: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
 	28, // 34: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
-	30, // 35: onelease.cluster.v1.Cluster.DrainMachine:input_type -> onelease.cluster.v1.DrainMachineRequest
-	32, // 36: onelease.cluster.v1.Cluster.Choose:input_type -> onelease.cluster.v1.ChooseRequest
-	34, // 37: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
-	36, // 38: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
-	37, // 39: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
-	39, // 40: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
-	1,  // 41: onelease.cluster.v1.Cluster.AddDestination:input_type -> onelease.cluster.v1.AddDestinationRequest
-	3,  // 42: onelease.cluster.v1.Cluster.RemoveDestination:input_type -> onelease.cluster.v1.RemoveDestinationRequest
-	5,  // 43: onelease.cluster.v1.Cluster.ListDestinations:input_type -> onelease.cluster.v1.ListDestinationsRequest
-	8,  // 44: onelease.cluster.v1.Cluster.FetchKeys:input_type -> onelease.cluster.v1.FetchKeysRequest
-	11, // 45: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
-	13, // 46: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
-	15, // 47: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
-	17, // 48: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
-	19, // 49: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
-	22, // 50: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
-	25, // 51: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
-	27, // 52: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
-	29, // 53: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
-	31, // 54: onelease.cluster.v1.Cluster.DrainMachine:output_type -> onelease.cluster.v1.DrainMachineReply
-	33, // 55: onelease.cluster.v1.Cluster.Choose:output_type -> onelease.cluster.v1.ChooseReply
-	35, // 56: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
-	37, // 57: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
-	38, // 58: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
-	40, // 59: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
-	2,  // 60: onelease.cluster.v1.Cluster.AddDestination:output_type -> onelease.cluster.v1.AddDestinationReply
-	4,  // 61: onelease.cluster.v1.Cluster.RemoveDestination:output_type -> onelease.cluster.v1.RemoveDestinationReply
-	6,  // 62: onelease.cluster.v1.Cluster.ListDestinations:output_type -> onelease.cluster.v1.ListDestinationsReply
-	9,  // 63: onelease.cluster.v1.Cluster.FetchKeys:output_type -> onelease.cluster.v1.FetchKeysReply
-	45, // [45:64] is the sub-list for method output_type
-	26, // [26:45] is the sub-list for method input_type
+	30, // 35: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
+	32, // 36: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
+	33, // 37: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
+	35, // 38: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
+	1,  // 39: onelease.cluster.v1.Cluster.AddDestination:input_type -> onelease.cluster.v1.AddDestinationRequest
+	3,  // 40: onelease.cluster.v1.Cluster.RemoveDestination:input_type -> onelease.cluster.v1.RemoveDestinationRequest
+	5,  // 41: onelease.cluster.v1.Cluster.ListDestinations:input_type -> onelease.cluster.v1.ListDestinationsRequest
+	8,  // 42: onelease.cluster.v1.Cluster.FetchKeys:input_type -> onelease.cluster.v1.FetchKeysRequest
+	11, // 43: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
+	13, // 44: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
+	15, // 45: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
+	17, // 46: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
+	19, // 47: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
+	22, // 48: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
+	25, // 49: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
+	27, // 50: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
+	29, // 51: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
+	31, // 52: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
+	33, // 53: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
+	34, // 54: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
+	36, // 55: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
+	2,  // 56: onelease.cluster.v1.Cluster.AddDestination:output_type -> onelease.cluster.v1.AddDestinationReply
+	4,  // 57: onelease.cluster.v1.Cluster.RemoveDestination:output_type -> onelease.cluster.v1.RemoveDestinationReply
+	6,  // 58: onelease.cluster.v1.Cluster.ListDestinations:output_type -> onelease.cluster.v1.ListDestinationsReply
+	9,  // 59: onelease.cluster.v1.Cluster.FetchKeys:output_type -> onelease.cluster.v1.FetchKeysReply
+	43, // [43:60] is the sub-list for method output_type
+	26, // [26:43] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
 	26, // [26:26] is the sub-list for extension extendee
 	0,  // [0:26] is the sub-list for field type_name
@@ -3662,7 +3441,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 	if File_balancer_cluster_clusterpb_cluster_proto != nil {
 		return
 	}
-	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[38].OneofWrappers = []any{
+	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[34].OneofWrappers = []any{
 		(*FromBackend_Hello)(nil),
 		(*FromBackend_Sign)(nil),
 		(*FromBackend_Sessions)(nil),
@@ -3671,7 +3450,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 		(*FromBackend_Plan)(nil),
 		(*FromBackend_Permit)(nil),
 	}
-	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[39].OneofWrappers = []any{
+	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35].OneofWrappers = []any{
 		(*ToBackend_Elsewhere)(nil),
 		(*ToBackend_Owner)(nil),
 		(*ToBackend_Signed)(nil),
@@ -3688,7 +3467,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_cluster_clusterpb_cluster_proto_rawDesc), len(file_balancer_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   52,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

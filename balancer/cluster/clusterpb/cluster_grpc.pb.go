@@ -36,8 +36,6 @@ const (
 	Cluster_GetPolicy_FullMethodName         = "/onelease.cluster.v1.Cluster/GetPolicy"
 	Cluster_SetPolicy_FullMethodName         = "/onelease.cluster.v1.Cluster/SetPolicy"
 	Cluster_Drain_FullMethodName             = "/onelease.cluster.v1.Cluster/Drain"
-	Cluster_DrainMachine_FullMethodName      = "/onelease.cluster.v1.Cluster/DrainMachine"
-	Cluster_Choose_FullMethodName            = "/onelease.cluster.v1.Cluster/Choose"
 	Cluster_Unlock_FullMethodName            = "/onelease.cluster.v1.Cluster/Unlock"
 	Cluster_Backup_FullMethodName            = "/onelease.cluster.v1.Cluster/Backup"
 	Cluster_Restore_FullMethodName           = "/onelease.cluster.v1.Cluster/Restore"
@@ -75,10 +73,6 @@ type ClusterClient interface {
 	SetPolicy(ctx context.Context, in *SetPolicyRequest, opts ...grpc.CallOption) (*SetPolicyReply, error)
 	// Drain takes a serving router out of service, or returns it to service.
 	Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (*DrainReply, error)
-	// DrainMachine takes the backends and routers of a machine out of service, or returns them to it.
-	DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error)
-	// Choose moves a Destination that one backend serves at a time to the named backend.
-	Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error)
 	// Unlock sends the Destination's keys to the called balancer, whether or not it leads. The
 	// balancer holds them only in memory.
 	Unlock(ctx context.Context, in *UnlockRequest, opts ...grpc.CallOption) (*UnlockReply, error)
@@ -192,26 +186,6 @@ func (c *clusterClient) Drain(ctx context.Context, in *DrainRequest, opts ...grp
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DrainReply)
 	err := c.cc.Invoke(ctx, Cluster_Drain_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *clusterClient) DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DrainMachineReply)
-	err := c.cc.Invoke(ctx, Cluster_DrainMachine_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *clusterClient) Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ChooseReply)
-	err := c.cc.Invoke(ctx, Cluster_Choose_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -340,10 +314,6 @@ type ClusterServer interface {
 	SetPolicy(context.Context, *SetPolicyRequest) (*SetPolicyReply, error)
 	// Drain takes a serving router out of service, or returns it to service.
 	Drain(context.Context, *DrainRequest) (*DrainReply, error)
-	// DrainMachine takes the backends and routers of a machine out of service, or returns them to it.
-	DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error)
-	// Choose moves a Destination that one backend serves at a time to the named backend.
-	Choose(context.Context, *ChooseRequest) (*ChooseReply, error)
 	// Unlock sends the Destination's keys to the called balancer, whether or not it leads. The
 	// balancer holds them only in memory.
 	Unlock(context.Context, *UnlockRequest) (*UnlockReply, error)
@@ -399,12 +369,6 @@ func (UnimplementedClusterServer) SetPolicy(context.Context, *SetPolicyRequest) 
 }
 func (UnimplementedClusterServer) Drain(context.Context, *DrainRequest) (*DrainReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Drain not implemented")
-}
-func (UnimplementedClusterServer) DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error) {
-	return nil, status.Error(codes.Unimplemented, "method DrainMachine not implemented")
-}
-func (UnimplementedClusterServer) Choose(context.Context, *ChooseRequest) (*ChooseReply, error) {
-	return nil, status.Error(codes.Unimplemented, "method Choose not implemented")
 }
 func (UnimplementedClusterServer) Unlock(context.Context, *UnlockRequest) (*UnlockReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Unlock not implemented")
@@ -613,42 +577,6 @@ func _Cluster_Drain_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Cluster_DrainMachine_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DrainMachineRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).DrainMachine(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_DrainMachine_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).DrainMachine(ctx, req.(*DrainMachineRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Cluster_Choose_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ChooseRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ClusterServer).Choose(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cluster_Choose_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ClusterServer).Choose(ctx, req.(*ChooseRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Cluster_Unlock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(UnlockRequest)
 	if err := dec(in); err != nil {
@@ -806,14 +734,6 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Drain",
 			Handler:    _Cluster_Drain_Handler,
-		},
-		{
-			MethodName: "DrainMachine",
-			Handler:    _Cluster_DrainMachine_Handler,
-		},
-		{
-			MethodName: "Choose",
-			Handler:    _Cluster_Choose_Handler,
 		},
 		{
 			MethodName: "Unlock",

@@ -886,6 +886,206 @@ func (x *RemoveMachineReply) GetRemoved() []*Node {
 	return nil
 }
 
+type DrainMachineRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of a machine, or of a backend that runs alone
+	Off           bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"`
+	Fast          bool                   `protobuf:"varint,3,opt,name=fast,proto3" json:"fast,omitempty"` // as in the cluster service's DrainRequest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainMachineRequest) Reset() {
+	*x = DrainMachineRequest{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainMachineRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainMachineRequest) ProtoMessage() {}
+
+func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainMachineRequest.ProtoReflect.Descriptor instead.
+func (*DrainMachineRequest) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DrainMachineRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DrainMachineRequest) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+func (x *DrainMachineRequest) GetFast() bool {
+	if x != nil {
+		return x.Fast
+	}
+	return false
+}
+
+type DrainMachineReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Frontends     []string               `protobuf:"bytes,1,rep,name=frontends,proto3" json:"frontends,omitempty"` // the machine's serving routers
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainMachineReply) Reset() {
+	*x = DrainMachineReply{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainMachineReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainMachineReply) ProtoMessage() {}
+
+func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainMachineReply.ProtoReflect.Descriptor instead.
+func (*DrainMachineReply) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DrainMachineReply) GetFrontends() []string {
+	if x != nil {
+		return x.Frontends
+	}
+	return nil
+}
+
+type ChooseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backend       string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
+	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address; empty for the first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChooseRequest) Reset() {
+	*x = ChooseRequest{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChooseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChooseRequest) ProtoMessage() {}
+
+func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChooseRequest.ProtoReflect.Descriptor instead.
+func (*ChooseRequest) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ChooseRequest) GetBackend() string {
+	if x != nil {
+		return x.Backend
+	}
+	return ""
+}
+
+func (x *ChooseRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+type ChooseReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ServiceError  string                 `protobuf:"bytes,1,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // as the backend last reported
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChooseReply) Reset() {
+	*x = ChooseReply{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChooseReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChooseReply) ProtoMessage() {}
+
+func (x *ChooseReply) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChooseReply.ProtoReflect.Descriptor instead.
+func (*ChooseReply) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ChooseReply) GetServiceError() string {
+	if x != nil {
+		return x.ServiceError
+	}
+	return ""
+}
+
 var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
@@ -963,7 +1163,18 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"G\n" +
 	"\x12RemoveMachineReply\x121\n" +
-	"\aremoved\x18\x01 \x03(\v2\x17.onelease.nodes.v1.NodeR\aremoved*H\n" +
+	"\aremoved\x18\x01 \x03(\v2\x17.onelease.nodes.v1.NodeR\aremoved\"O\n" +
+	"\x13DrainMachineRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
+	"\x04fast\x18\x03 \x01(\bR\x04fast\"1\n" +
+	"\x11DrainMachineReply\x12\x1c\n" +
+	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"K\n" +
+	"\rChooseRequest\x12\x18\n" +
+	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
+	"\vdestination\x18\x02 \x01(\tR\vdestination\"2\n" +
+	"\vChooseReply\x12#\n" +
+	"\rservice_error\x18\x01 \x01(\tR\fserviceError*H\n" +
 	"\bExposure\x12\x14\n" +
 	"\x10EXPOSURE_UNKNOWN\x10\x00\x12\x13\n" +
 	"\x0fEXPOSURE_DIRECT\x10\x01\x12\x11\n" +
@@ -971,11 +1182,13 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aRouters\x12\x13\n" +
 	"\x0fROUTERS_UNKNOWN\x10\x00\x12\x11\n" +
 	"\rROUTERS_STOCK\x10\x01\x12\x0f\n" +
-	"\vROUTERS_OWN\x10\x022\xf1\x01\n" +
+	"\vROUTERS_OWN\x10\x022\x9b\x03\n" +
 	"\x05Nodes\x12B\n" +
 	"\x06Follow\x12\x19.onelease.nodes.v1.Report\x1a\x19.onelease.nodes.v1.Update(\x010\x01\x12C\n" +
 	"\x04List\x12\x1e.onelease.nodes.v1.ListRequest\x1a\x1b.onelease.nodes.v1.NodeList\x12_\n" +
-	"\rRemoveMachine\x12'.onelease.nodes.v1.RemoveMachineRequest\x1a%.onelease.nodes.v1.RemoveMachineReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
+	"\rRemoveMachine\x12'.onelease.nodes.v1.RemoveMachineRequest\x1a%.onelease.nodes.v1.RemoveMachineReply\x12\\\n" +
+	"\fDrainMachine\x12&.onelease.nodes.v1.DrainMachineRequest\x1a$.onelease.nodes.v1.DrainMachineReply\x12J\n" +
+	"\x06Choose\x12 .onelease.nodes.v1.ChooseRequest\x1a\x1e.onelease.nodes.v1.ChooseReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
 
 var (
 	file_internal_cluster_nodepb_nodes_proto_rawDescOnce sync.Once
@@ -990,7 +1203,7 @@ func file_internal_cluster_nodepb_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_cluster_nodepb_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(Exposure)(0),                // 0: onelease.nodes.v1.Exposure
 	(Routers)(0),                 // 1: onelease.nodes.v1.Routers
@@ -1003,6 +1216,10 @@ var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(*Destination)(nil),          // 8: onelease.nodes.v1.Destination
 	(*RemoveMachineRequest)(nil), // 9: onelease.nodes.v1.RemoveMachineRequest
 	(*RemoveMachineReply)(nil),   // 10: onelease.nodes.v1.RemoveMachineReply
+	(*DrainMachineRequest)(nil),  // 11: onelease.nodes.v1.DrainMachineRequest
+	(*DrainMachineReply)(nil),    // 12: onelease.nodes.v1.DrainMachineReply
+	(*ChooseRequest)(nil),        // 13: onelease.nodes.v1.ChooseRequest
+	(*ChooseReply)(nil),          // 14: onelease.nodes.v1.ChooseReply
 }
 var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
@@ -1015,11 +1232,15 @@ var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	3,  // 7: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
 	5,  // 8: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
 	9,  // 9: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
-	4,  // 10: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	6,  // 11: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	10, // 12: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	10, // [10:13] is the sub-list for method output_type
-	7,  // [7:10] is the sub-list for method input_type
+	11, // 10: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
+	13, // 11: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
+	4,  // 12: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	6,  // 13: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	10, // 14: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	12, // 15: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	14, // 16: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	12, // [12:17] is the sub-list for method output_type
+	7,  // [7:12] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1036,7 +1257,7 @@ func file_internal_cluster_nodepb_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_cluster_nodepb_nodes_proto_rawDesc), len(file_internal_cluster_nodepb_nodes_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   8,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,8 @@ const (
 	Nodes_Follow_FullMethodName        = "/onelease.nodes.v1.Nodes/Follow"
 	Nodes_List_FullMethodName          = "/onelease.nodes.v1.Nodes/List"
 	Nodes_RemoveMachine_FullMethodName = "/onelease.nodes.v1.Nodes/RemoveMachine"
+	Nodes_DrainMachine_FullMethodName  = "/onelease.nodes.v1.Nodes/DrainMachine"
+	Nodes_Choose_FullMethodName        = "/onelease.nodes.v1.Nodes/Choose"
 )
 
 // NodesClient is the client API for Nodes service.
@@ -40,6 +42,10 @@ type NodesClient interface {
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*NodeList, error)
 	// RemoveMachine removes a balancer together with the frontends and backends of its machine.
 	RemoveMachine(ctx context.Context, in *RemoveMachineRequest, opts ...grpc.CallOption) (*RemoveMachineReply, error)
+	// DrainMachine takes the backends and routers of a machine out of service, or returns them to it.
+	DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error)
+	// Choose moves a Destination that one backend serves at a time to the named backend.
+	Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error)
 }
 
 type nodesClient struct {
@@ -83,6 +89,26 @@ func (c *nodesClient) RemoveMachine(ctx context.Context, in *RemoveMachineReques
 	return out, nil
 }
 
+func (c *nodesClient) DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DrainMachineReply)
+	err := c.cc.Invoke(ctx, Nodes_DrainMachine_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodesClient) Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChooseReply)
+	err := c.cc.Invoke(ctx, Nodes_Choose_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodesServer is the server API for Nodes service.
 // All implementations must embed UnimplementedNodesServer
 // for forward compatibility.
@@ -96,6 +122,10 @@ type NodesServer interface {
 	List(context.Context, *ListRequest) (*NodeList, error)
 	// RemoveMachine removes a balancer together with the frontends and backends of its machine.
 	RemoveMachine(context.Context, *RemoveMachineRequest) (*RemoveMachineReply, error)
+	// DrainMachine takes the backends and routers of a machine out of service, or returns them to it.
+	DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error)
+	// Choose moves a Destination that one backend serves at a time to the named backend.
+	Choose(context.Context, *ChooseRequest) (*ChooseReply, error)
 	mustEmbedUnimplementedNodesServer()
 }
 
@@ -114,6 +144,12 @@ func (UnimplementedNodesServer) List(context.Context, *ListRequest) (*NodeList, 
 }
 func (UnimplementedNodesServer) RemoveMachine(context.Context, *RemoveMachineRequest) (*RemoveMachineReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveMachine not implemented")
+}
+func (UnimplementedNodesServer) DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method DrainMachine not implemented")
+}
+func (UnimplementedNodesServer) Choose(context.Context, *ChooseRequest) (*ChooseReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Choose not implemented")
 }
 func (UnimplementedNodesServer) mustEmbedUnimplementedNodesServer() {}
 func (UnimplementedNodesServer) testEmbeddedByValue()               {}
@@ -179,6 +215,42 @@ func _Nodes_RemoveMachine_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Nodes_DrainMachine_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DrainMachineRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).DrainMachine(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_DrainMachine_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).DrainMachine(ctx, req.(*DrainMachineRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Nodes_Choose_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChooseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).Choose(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_Choose_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).Choose(ctx, req.(*ChooseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Nodes_ServiceDesc is the grpc.ServiceDesc for Nodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -193,6 +265,14 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveMachine",
 			Handler:    _Nodes_RemoveMachine_Handler,
+		},
+		{
+			MethodName: "DrainMachine",
+			Handler:    _Nodes_DrainMachine_Handler,
+		},
+		{
+			MethodName: "Choose",
+			Handler:    _Nodes_Choose_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
