@@ -22,18 +22,24 @@ func TestLimitsOfRequests(t *testing.T) {
 	})
 	const limit = 2 * smallBodySize // so that the target receives the beginning of an oversized body
 	w := newWorld(t, &Service{Target: target.URL, MaxBody: limit})
+	// The oversized bodies pause, because the proxy closes the connection, and a further write could
+	// fail before the response has been read.
+	pause, resume := io.Pipe()
+	defer resume.Close()
 	for _, test := range []struct {
 		body   io.Reader
+		length int64
 		status int
 	}{
-		{strings.NewReader(strings.Repeat("x", limit)), http.StatusOK},
-		{strings.NewReader(strings.Repeat("x", limit+1)), http.StatusRequestEntityTooLarge},
-		{io.MultiReader(strings.NewReader(strings.Repeat("x", limit+1))), http.StatusRequestEntityTooLarge}, // chunked
+		{strings.NewReader(strings.Repeat("x", limit)), limit, http.StatusOK},
+		{io.MultiReader(pause), limit + 1, http.StatusRequestEntityTooLarge},
+		{io.MultiReader(strings.NewReader(strings.Repeat("x", limit+1)), pause), -1, http.StatusRequestEntityTooLarge}, // chunked
 	} {
 		r, err := http.NewRequest("POST", "http://x/", test.body)
 		if err != nil {
 			t.Fatal(err)
 		}
+		r.ContentLength = test.length
 		if resp, _ := w.do(r); resp.StatusCode != test.status {
 			t.Errorf("status = %s, want %d", resp.Status, test.status)
 		}
