@@ -268,6 +268,32 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
+// TestOverrunAtTheEnd checks that a reader gets the end of a response promptly after a long pause. If
+// its buffer drops the last segments, no later packet reveals that loss.
+func TestOverrunAtTheEnd(t *testing.T) {
+	const buffer, start = 512 << 10, 2 << 20
+	var longest time.Duration
+	for rest := buffer; rest < buffer+300<<10; rest += 10 << 10 {
+		bubble(t, Config{ReceiveBuffer: buffer}, func(t *testing.T, w *wire, a, b *end) {
+			dialled, accepted := connect(t, a, b)
+			go dialled.Write(make([]byte, start+rest))
+			read := func(n int) {
+				if _, err := io.CopyN(io.Discard, accepted, int64(n)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			read(start)
+			time.Sleep(14 * time.Second)
+			resumed := time.Now()
+			read(rest)
+			longest = max(longest, time.Since(resumed))
+		})
+	}
+	if longest > time.Second {
+		t.Errorf("the rest arrived %v after the pause, want at most 1s", longest)
+	}
+}
+
 func TestStackCloseLeavesNothing(t *testing.T) {
 	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)

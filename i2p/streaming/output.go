@@ -481,8 +481,8 @@ func (st *Stream) setIdleLocked(now time.Duration) {
 }
 
 // retransmitLocked runs when no ack arrived in time. The first time, it retransmits the oldest
-// segments, whose ack may show which others are lost. On later timeouts all segments count as lost,
-// and the path as new.
+// segments, whose ack may show which others are lost. On later timeouts, or after the peer's buffer
+// was full, all segments count as lost, and the path as new.
 func (st *Stream) retransmitLocked(now time.Duration) {
 	c := &st.timing
 	c.backoff++
@@ -495,9 +495,11 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 	}
 	st.pathFailedLocked()
 	st.timeoutWindow = min(st.inFlight+minWindow, maxWindow)
-	if c.backoff > 1 || st.sent > 0 && st.flow.trialEnd(st.queue.at(0)) != 0 {
+	onTrial := st.sent > 0 && st.flow.trialEnd(st.queue.at(0)) != 0
+	if c.backoff > 1 || st.overrun || onTrial {
 		st.restartLocked(now)
 	}
+	st.overrun = st.choked
 	st.resendOldestLocked(now)
 	st.setRetryLocked(now)
 }

@@ -223,7 +223,7 @@ func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 	if delay == javaChoke {
 		st.bundle.setLimit(javaWindow)
 	}
-	st.choked = true
+	st.choked, st.overrun = true, true
 	st.lastAck = now
 	st.extendGiveUpLocked(now)
 }

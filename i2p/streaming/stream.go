@@ -69,6 +69,7 @@ type Stream struct {
 	closeQueued   bool
 	closeAcked    bool
 	choked        bool     // the peer has asked us to pause
+	overrun       bool     // it has done so since the last timeout, so it may have dropped all segments in flight
 	lastAckedData *segment // retransmitted as a keep-alive
 	timing        timing
 	notBefore     time.Duration // the SYN reply waits for data until this time
