@@ -181,6 +181,11 @@ func (t *transport) dial(ctx context.Context, s *session) error {
 	case !retry.Sleep(ctx, handshakeTrips*s.peer.delay):
 		return ntcp2.ErrClosed
 	}
+	if t.config.Dialed != nil {
+		if err := t.config.Dialed(); err != nil {
+			return err
+		}
+	}
 	if t.config.Skew(s.peer.hash, -clock); clock.Abs() > maxSkew {
 		return errClock
 	}
