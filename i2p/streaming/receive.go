@@ -217,6 +217,11 @@ func (st *Stream) processLocked(p *Packet, now time.Duration) {
 func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 	const choke, javaChoke = 60000, 61000
 	if delay < choke {
+		if st.choked && st.timing.backoff > 0 {
+			// The peer dropped the probes, and the next one may be most of a minute away.
+			st.restartLocked(now)
+			st.timing.backoff, st.due.retry = 0, 0
+		}
 		st.choked = false
 		return
 	}
