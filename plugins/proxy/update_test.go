@@ -55,6 +55,16 @@ func update(t *testing.T, running *Service, change func(*Service)) {
 	apply()
 }
 
+// admits reports whether a new stream works. The reset of a refused one may arrive before Dial returns.
+func (w *world) admits() bool {
+	conn, err := net.Dial("tcp", w.addr)
+	if err != nil {
+		return false
+	}
+	w.t.Cleanup(func() { conn.Close() })
+	return echoes(conn)
+}
+
 func TestListsAndLimitsChangeInPlace(t *testing.T) {
 	s := &Service{Target: lineTarget(t, func(conn net.Conn) { io.Copy(conn, conn) })}
 	w := newWorld(t, s)
@@ -63,15 +73,15 @@ func TestListsAndLimitsChangeInPlace(t *testing.T) {
 		t.Fatal("the session does not work")
 	}
 	update(t, s, func(s *Service) { s.Block, s.StreamsPerHour = []string{stranger}, 1 })
-	if !echoes(session) || !echoes(w.dial()) || echoes(w.dial()) {
+	if !echoes(session) || !w.admits() || w.admits() {
 		t.Error("after a new rate limit of 1, want the session and only one new stream to work")
 	}
 	update(t, s, func(s *Service) { s.StreamsPerHour = 2 })
-	if !echoes(w.dial()) || echoes(w.dial()) {
+	if !w.admits() || w.admits() {
 		t.Error("after raising the rate limit by 1, want exactly one more stream to work")
 	}
 	update(t, s, func(s *Service) { s.MaxPerRemote = 1 })
-	if !echoes(session) || echoes(w.dial()) {
+	if !echoes(session) || w.admits() {
 		t.Error("after lowering max-per-remote, want only the open session to work")
 	}
 	update(t, s, func(s *Service) { s.Allow = []string{stranger} })
