@@ -72,7 +72,8 @@ type Hosting struct{ hosting *site.Hosting }
 // NewHosting returns a Hosting without Destinations. The error is ErrConfig.
 func NewHosting(cfg HostingConfig) (*Hosting, error) {
 	var err error
-	if cfg.Routers, err = withEdges(cfg.Routers); err != nil {
+	cfg.Routers, err = withEdges(cfg.Routers)
+	if err != nil {
 		return nil, err
 	}
 	h, err := site.NewHosting(mirror.Copy[site.HostingConfig](cfg))

@@ -62,7 +62,7 @@ func TestLayers(t *testing.T) {
 				continue
 			}
 			checked++
-			if other, above := layerOf(imported); above > layer || above == roleLayer && layer == roleLayer && other != folder {
+			if other, above := layerOf(imported); above > layer || (above == roleLayer && layer == roleLayer && other != folder) {
 				t.Errorf("%s (layer %d) imports %s (layer %d), want only lower layers and its own role", pkg, layer, imported, above)
 			}
 		}

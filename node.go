@@ -34,14 +34,16 @@ func Start(cfg Config) (*Node, error) {
 		own := new(OwnRouter)
 		if cfg.Network != "" {
 			var err error
-			if own.Config.Network, err = router.ReadNetwork(cfg.Network); err != nil {
+			own.Config.Network, err = router.ReadNetwork(cfg.Network)
+			if err != nil {
 				return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 			}
 		}
 		cfg.OwnRouter, cfg.Network, cfg.Routers = false, "", []Router{{Name: "own", Own: own}}
 	}
 	var err error
-	if cfg.Routers, err = withEdges(cfg.Routers); err != nil {
+	cfg.Routers, err = withEdges(cfg.Routers)
+	if err != nil {
 		return nil, err
 	}
 	if err := cfg.check(); err != nil {

@@ -149,7 +149,7 @@ func (c Config) withDefaults() (Config, error) {
 
 func (c Config) check() error {
 	switch {
-	case c.Endpoint != nil && (len(c.Frontends) > 0 || c.Name != "" && c.Owner == nil || c.Destination.IsZero()):
+	case c.Endpoint != nil && (len(c.Frontends) > 0 || (c.Name != "" && c.Owner == nil) || c.Destination.IsZero()):
 		return errors.New("field Endpoint requires Destination, and excludes Frontends and Name")
 	case c.Owner != nil && (c.Endpoint == nil || c.Name == ""):
 		return errors.New("field Owner requires Endpoint and Name")

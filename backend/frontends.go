@@ -451,7 +451,7 @@ func (f *frontends) clientForNew(to i2p.Hash) *sam.PacketClient {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c := f.routeLocked(to)
-	if p := f.peers.byHash[to]; c == nil || p != nil && !p.joinedAt.IsZero() {
+	if p := f.peers.byHash[to]; c == nil || (p != nil && !p.joinedAt.IsZero()) {
 		return nil
 	}
 	return c.client.Load()

@@ -267,7 +267,7 @@ func newEarlyResponseWriter(w http.ResponseWriter, r *http.Request) *earlyRespon
 }
 
 func (w *earlyResponseWriter) prepareHeader(status int) {
-	if w.headerWritten || status < 200 && status != http.StatusSwitchingProtocols {
+	if w.headerWritten || (status < 200 && status != http.StatusSwitchingProtocols) {
 		return
 	}
 	w.headerWritten = true

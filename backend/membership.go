@@ -10,7 +10,7 @@ import (
 // ErrConfig if the frontend's name is taken, or if the Host has an Endpoint instead of frontends.
 func (h *Host) AddFrontend(config Frontend) error {
 	f, ok := h.transport.(*frontends)
-	if !ok || config.Addr == "" && config.Dial == nil {
+	if !ok || (config.Addr == "" && config.Dial == nil) {
 		return fmt.Errorf("%w: AddFrontend needs Addr or Dial, and a Host with Frontends", ErrConfig)
 	}
 	f.mu.Lock()

@@ -560,7 +560,7 @@ func (f *frontends) nudge(m *migration, since time.Time) {
 
 // countSilentLocked records how many of the peer's streams are still silent.
 func (f *frontends) countSilentLocked(m *migration, silent int, now time.Time) {
-	if (silent < m.silentStreams || m.silentStreams < 0 && m.gotStreamPacket) && !m.resumed {
+	if (silent < m.silentStreams || (m.silentStreams < 0 && m.gotStreamPacket)) && !m.resumed {
 		m.resumed = true
 		if !m.draining {
 			f.stalls.add(now.Sub(m.lostAt))
@@ -591,7 +591,7 @@ func (c *frontendConn) pingStatus(id uint32, err error) {
 func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
 	m.awaitingStatus, m.pinged, m.everPinged = false, m.pinged || ok, m.everPinged || ok
 	f.scheduleNextLocked(m, now)
-	if m.draining || ok && m.pings < len(pingIntervals) {
+	if m.draining || (ok && m.pings < len(pingIntervals)) {
 		return
 	}
 	if other := f.nextTargetLocked(m, anyFrontend); other != nil {

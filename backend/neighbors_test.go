@@ -95,7 +95,7 @@ func TestDatagramsToSelf(t *testing.T) {
 			write(t, from, i2p.NewAddr(r.keys.Destination, 8), "to myself")
 			synctest.Wait()
 			payload, addr := read(t, to)
-			if payload != "to myself" || addr.Port != 7 || kind != Raw && addr.Hash != r.keys.Destination.Hash() {
+			if payload != "to myself" || addr.Port != 7 || (kind != Raw && addr.Hash != r.keys.Destination.Hash()) {
 				t.Errorf("%v: read %q from %v, want the Host's own datagram from port 7", kind, payload, addr)
 			}
 			if kind == Raw {

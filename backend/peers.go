@@ -196,7 +196,7 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	p.lastOnConn = now
 	if p.conn != c || p.joinedAt.IsZero() {
 		p.joinedAt, p.replaceableAt = now, time.Time{}
-		if pinged || from != nil && from != c || now.Sub(c.stateSince) > minSessionAge {
+		if pinged || (from != nil && from != c) || now.Sub(c.stateSince) > minSessionAge {
 			p.replaceableAt = now.Add(minSessionAge)
 		}
 		f.keepAliveLocked(p, now)

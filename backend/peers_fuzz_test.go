@@ -178,7 +178,8 @@ func newFuzzRig(t *testing.T, mode byte, keys *i2p.Keys) *fuzzRig {
 		}
 	}
 	var err error
-	if w.listener, err = w.host.Listen(80); err != nil {
+	w.listener, err = w.host.Listen(80)
+	if err != nil {
 		t.Fatal(err)
 	}
 	w.packets = w.listen(Datagram2, 7)

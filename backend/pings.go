@@ -209,7 +209,7 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 		}
 	}
 	p := f.unverified.byHash[to]
-	if len(f.searches.byHash) >= maxSearches || p != nil && now.Sub(p.searchedAt) < searchRetryDelay {
+	if len(f.searches.byHash) >= maxSearches || (p != nil && now.Sub(p.searchedAt) < searchRetryDelay) {
 		return nil
 	}
 	if p == nil {

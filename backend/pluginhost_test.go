@@ -105,7 +105,8 @@ func startPlugin(t *testing.T, service string) *fakeHost {
 		t.Fatal(err)
 	}
 	h.calls = calls.(pluginpb.PluginClient)
-	if h.ln, err = net.Listen("unix", filepath.Join(dir, "data")); err != nil {
+	h.ln, err = net.Listen("unix", filepath.Join(dir, "data"))
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { h.ln.Close() })
@@ -119,7 +120,8 @@ func (h *fakeHost) begin(settings string) error {
 	h.t.Cleanup(cancel)
 	h.cancel = cancel
 	var err error
-	if h.run, err = h.calls.Run(ctx); err != nil {
+	h.run, err = h.calls.Run(ctx)
+	if err != nil {
 		return err
 	}
 	h.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Start{Start: &pluginpb.Start{
@@ -236,7 +238,8 @@ func (h *fakeHost) serveData() {
 			h.packets <- pluginwire.NewPacketConn(raw, nil)
 		case pluginwire.Dials:
 			d := &hostDial{Conn: pluginwire.NewConn(raw)}
-			if d.address, d.limit, err = d.ReadDial(); err != nil {
+			d.address, d.limit, err = d.ReadDial()
+			if err != nil {
 				h.t.Error(err)
 			}
 			d.ctx, d.unwatch = d.Watch(context.Background())

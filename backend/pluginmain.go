@@ -294,7 +294,8 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	r := &pluginRun{stream: stream, update: update, expired: make(chan struct{})}
-	if r.node, err = newPluginNode(start, p.log, r.send); err != nil {
+	r.node, err = newPluginNode(start, p.log, r.send)
+	if err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	if err := r.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Ready{Ready: &pluginpb.Ready{TakesUpdates: update != nil}}}); err != nil {

@@ -49,7 +49,7 @@ type pluginNode struct {
 
 func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.FromPlugin) error) (*pluginNode, error) {
 	dest, n, err := i2p.ParseDestination(start.GetDestination())
-	if err == nil && n != len(start.GetDestination()) || len(start.GetToken()) != len(pluginwire.Token{}) {
+	if (err == nil && n != len(start.GetDestination())) || len(start.GetToken()) != len(pluginwire.Token{}) {
 		err = errors.Join(err, i2p.ErrInvalid)
 	}
 	if err != nil {

@@ -253,7 +253,7 @@ func (d *Duration) UnmarshalText(text []byte) error {
 // Check returns an error for a negative Duration, and for one that was written as a number, which a
 // TOML decoder reads as nanoseconds.
 func (d Duration) Check() error {
-	if d < 0 || d > 0 && d < Duration(time.Millisecond) {
+	if d < 0 || (d > 0 && d < Duration(time.Millisecond)) {
 		return fmt.Errorf("invalid duration %v: want a string with a unit, such as \"30s\"", d)
 	}
 	return nil

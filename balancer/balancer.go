@@ -171,7 +171,8 @@ func New(cfg Config) (*Balancer, error) {
 		clock:             newClock(cfg.Now()),
 		frontends:         map[string]*frontend{},
 	}
-	if b.policy, err = b.policyFrom(nil); err == nil && cfg.OwnRouters {
+	b.policy, err = b.policyFrom(nil)
+	if err == nil && cfg.OwnRouters {
 		b.startFleetLocked()
 	}
 	return b, err
@@ -266,7 +267,7 @@ func (b *Balancer) step(ctx context.Context, now time.Time) (time.Time, error) {
 // apply commits a command, and records whether the Store works.
 func (b *Balancer) apply(ctx context.Context, command *statepb.Command) (ledger.Result, error) {
 	result, err := b.cfg.Store.Apply(ctx, command)
-	if err == nil || errors.Is(err, ledger.ErrUncertain) && ctx.Err() == nil {
+	if err == nil || (errors.Is(err, ledger.ErrUncertain) && ctx.Err() == nil) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.storeErr = err
@@ -433,7 +434,7 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 		leading, leadership := b.leading, b.leadershipChanged
 		b.mu.Unlock()
 		leader := b.cfg.Store.Leader()
-		if leader.Self && leading || !leader.Self && leader.ID != "" && leader.Addr != unreachable {
+		if (leader.Self && leading) || (!leader.Self && leader.ID != "" && leader.Addr != unreachable) {
 			return leader, leader.Self
 		}
 		select {

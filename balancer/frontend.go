@@ -118,7 +118,7 @@ func (b *Balancer) namesLocked() []string { return slices.Sorted(maps.Keys(b.fro
 // setPoolLocked applies a reported pool.
 func (b *Balancer) setPoolLocked(f *frontend, up, requested bool, leases []i2p.Lease, now time.Time) {
 	wasUp := f.up
-	b.tunnelsKept = b.tunnelsKept || !f.reported && up && shareTunnels(f.leases, leases)
+	b.tunnelsKept = b.tunnelsKept || (!f.reported && up && shareTunnels(f.leases, leases))
 	f.needsRenewal = f.needsRenewal || !sameTunnels(f.leases, leases)
 	f.up, f.leases, f.reported = up, leases, true
 	if requested && f.requestedAt.IsZero() {

@@ -116,7 +116,8 @@ func (o *batch) add(s *signedLeaseSet) (err error) {
 	}
 	clockLead := time.Unix(int64(o.published), 0).Sub(o.now)
 	s.install.Seq = o.seq
-	if s.leaseSet, err = o.record(s.pendingLeaseSet, s.key); err != nil || clockLead > maxAhead || o.retired || s.draft != nil {
+	s.leaseSet, err = o.record(s.pendingLeaseSet, s.key)
+	if err != nil || clockLead > maxAhead || o.retired || s.draft != nil {
 		return err
 	}
 	s.install.Reserve = &controlpb.Reserve{Seq: o.seq}
@@ -129,7 +130,8 @@ func (o *batch) add(s *signedLeaseSet) (err error) {
 // record creates one LeaseSet and appends its ledger record.
 func (o *batch) record(d pendingLeaseSet, key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
 	leaseSet := o.b.leaseSet(d, key, o.now, time.Unix(int64(o.published), 0))
-	if leaseSet.Flags = o.flags; d.draft != nil {
+	leaseSet.Flags = o.flags
+	if d.draft != nil {
 		leaseSet.Flags, leaseSet.Keys = d.draft.Flags, d.draft.Keys
 	}
 	if leaseSet.OfflineExpired() {
@@ -212,11 +214,13 @@ func later(a, b time.Time) time.Time {
 // sign signs s as committed in the given term.
 func (b *Balancer) sign(s *signedLeaseSet, term uint64) error {
 	var err error
-	if s.install.LeaseSet, err = s.leaseSet.Sign(b.cfg.Keys); err != nil {
+	s.install.LeaseSet, err = s.leaseSet.Sign(b.cfg.Keys)
+	if err != nil {
 		return err
 	}
 	if s.fallback != nil {
-		if s.install.Reserve.LeaseSet, err = s.fallback.Sign(b.cfg.Keys); err != nil {
+		s.install.Reserve.LeaseSet, err = s.fallback.Sign(b.cfg.Keys)
+		if err != nil {
 			return err
 		}
 	}

@@ -86,7 +86,7 @@ func (b *Balancer) closeFleetLocked() {
 // claimForStock closes the Fleet if none of its frontends is attached, so that a stock router's
 // frontend can attach.
 func (b *Balancer) claimForStock() error {
-	if own := b.fleet.Load(); b.cfg.OwnRouters || own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached) {
+	if own := b.fleet.Load(); b.cfg.OwnRouters || (own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached)) {
 		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)
 	}
 	b.mu.Lock()

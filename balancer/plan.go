@@ -245,7 +245,7 @@ func keyOf(l i2p.Lease) tunnelKey { return tunnelKey{l.Gateway, l.Tunnel} }
 // need no tunnels to count as ready.
 func (b *Balancer) readyLocked() bool {
 	readyRouters := b.countLocked(func(f *frontend) bool {
-		return f.isMember() && (f.isDraining() || f.up && len(f.leases) >= b.policy.Tunnels)
+		return f.isMember() && (f.isDraining() || (f.up && len(f.leases) >= b.policy.Tunnels))
 	})
 	servingRouters := b.countLocked((*frontend).isMember)
 	return readyRouters > 0 && readyRouters >= max(servingRouters, b.cfg.Expect)

@@ -240,7 +240,7 @@ func (p Policy) check() error {
 		return fmt.Errorf("policy Hops is %d, want 1 to 7, or -1 for none", p.Hops)
 	case p.Leases < 0 || p.Leases > i2p.MaxLeases:
 		return fmt.Errorf("policy Leases is %d, want 1 to %d, or 0 for the default", p.Leases, i2p.MaxLeases)
-	case p.Gateways < 0 || p.Gateways > 0 && !p.SelectHops:
+	case p.Gateways < 0 || (p.Gateways > 0 && !p.SelectHops):
 		return fmt.Errorf("policy Gateways is %d, want 0, or a positive number together with SelectHops", p.Gateways)
 	case p.MergedLife > i2p.MaxLeaseSetLife || p.OwnLife > i2p.MaxLeaseSetLife:
 		return fmt.Errorf("policy MergedLife and OwnLife must be at most %v", i2p.MaxLeaseSetLife)

@@ -31,7 +31,8 @@ func (b *Balancer) Status() *controlpb.Status {
 	if b.refugeUntil.After(now) {
 		s.RefugeUntilMs = b.dateLocked(b.refugeUntil).UnixMilli()
 	}
-	if s.Leader = b.leading; s.Leader {
+	s.Leader = b.leading
+	if s.Leader {
 		leader := b.cfg.Store.Leader()
 		s.LeaderName, s.LeaderAddress = leader.ID, leader.Addr
 	}

@@ -227,7 +227,8 @@ func (s *controlStream) handshake(ctx context.Context) (*controlpb.Welcome, erro
 	defer timeout.Stop()
 	var err error
 	start := time.Now()
-	if s.stream, err = s.client.Attach(s.ctx); err != nil {
+	s.stream, err = s.client.Attach(s.ctx)
+	if err != nil {
 		return nil, s.wrapError(err)
 	}
 	s.roundTrip = dialerFor(&s.c.frontend.cfg.Control).RoundTrip(time.Since(start))

@@ -38,7 +38,7 @@ func checkOwn(c *Config) error {
 		return errors.New("Router.Own needs either Embedded or Link")
 	case c.runsInOwner() && (len(c.SAM) > 0 || own.Address != ""):
 		return errors.New("Control.Balancers is empty: name at least one balancer")
-	case !c.runsInOwner() && (len(c.SAM) == 0 && !c.isAdded() || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
+	case !c.runsInOwner() && ((len(c.SAM) == 0 && !c.isAdded()) || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
 		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects with TLS, even on the loopback")
 	}
 	c.Member, c.Publisher = true, true
@@ -50,7 +50,7 @@ func (f *Frontend) acceptToken(generation, term, seq uint64) error {
 	token := fencingToken{generation, term, seq}
 	f.leases.mu.Lock()
 	defer f.leases.mu.Unlock()
-	if token == f.leases.highest || seq == 0 && f.cfg.runsInOwner() { // a leader of Onelease's first release sends no token
+	if token == f.leases.highest || (seq == 0 && f.cfg.runsInOwner()) { // a leader of Onelease's first release sends no token
 		return nil
 	}
 	return f.leases.raiseTokenLocked(token)

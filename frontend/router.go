@@ -125,7 +125,7 @@ func (f *Frontend) useConfig(config []byte) error {
 
 // reusableConfig returns the last configuration, or nil if it should not be used again.
 func (f *Frontend) reusableConfig() []byte {
-	if f.control.attachedTo() != "" || !f.cfg.Member && !f.leases.hasReusable() {
+	if f.control.attachedTo() != "" || (!f.cfg.Member && !f.leases.hasReusable()) {
 		return nil
 	}
 	f.mu.Lock()

@@ -88,7 +88,8 @@ func (u *upstream) connect(ctx context.Context) (opened bool, err error) {
 	if err := bridge.ReadKeys(strings.NewReader(u.cfg.Keys.Destination.Base64() + "\n" + u.cfg.Keys.Base64())); err != nil {
 		return false, withoutKeys(err)
 	}
-	if s.raw, err = bridge.NewRawSession(s.id, *bridge.Keys(), u.options(), u.cfg.UDPPort); err != nil {
+	s.raw, err = bridge.NewRawSession(s.id, *bridge.Keys(), u.options(), u.cfg.UDPPort)
+	if err != nil {
 		return false, withoutKeys(err)
 	}
 	defer s.raw.Close()

@@ -86,7 +86,8 @@ func GenerateKeysOf(t SigType) (*Keys, error) {
 		return nil, fmt.Errorf("generate keys: %w", err)
 	}
 	k := &Keys{Destination: dest, Encryption: make([]byte, CryptoElGamal.PrivateSize()), Signing: private}
-	if k.prepared, err = prepare(t, private); err != nil {
+	k.prepared, err = prepare(t, private)
+	if err != nil {
 		return nil, fmt.Errorf("generate keys: %w", err)
 	}
 	return k, nil

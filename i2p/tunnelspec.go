@@ -53,7 +53,7 @@ func (s TunnelSpec) With(options Mapping) TunnelSpec {
 func (s TunnelSpec) Options() Mapping {
 	options := Mapping{}
 	for name, field := range s.fields() {
-		if *field != 0 || field != &s.Inbound.Variance && field != &s.Outbound.Variance {
+		if *field != 0 || (field != &s.Inbound.Variance && field != &s.Outbound.Variance) {
 			options[name] = strconv.Itoa(*field)
 		}
 	}

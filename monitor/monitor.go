@@ -69,7 +69,8 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	status := backendwatch.StatusOf(parts.Backend, since)
 	status.Destination = node.Destination().Base32()
 	if own := parts.Own; own != nil {
-		if status.Owner, status.Copies = own.Owner, own.Copies; !own.StandsBy {
+		status.Owner, status.Copies = own.Owner, own.Copies
+		if !own.StandsBy {
 			status.Name = cmp.Or(status.Name, own.Owner)
 		}
 	}

@@ -131,7 +131,7 @@ func TestDamagedStateIsRefused(t *testing.T) {
 				if err == nil {
 					s.Close()
 				}
-				if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), dir) {
+				if !errors.Is(err, c.want) || (err != nil && !strings.Contains(err.Error(), dir)) {
 					t.Errorf("Open of the damaged state = %v, want %v naming the directory", err, c.want)
 				}
 			})

@@ -145,7 +145,7 @@ func TestConnectionsWithoutAHello(t *testing.T) {
 			start := time.Now()
 			conn.Write([]byte(input))
 			reply, err := readHello(conn)
-			if input != "" && (err != nil || reply.Refusal == "") || time.Since(start) > defaultDialTimeout {
+			if (input != "" && (err != nil || reply.Refusal == "")) || time.Since(start) > defaultDialTimeout {
 				t.Errorf("%s: readHello = %+v, %v after %v; want a refusal within the dial timeout", name, reply, err, time.Since(start))
 			}
 			if _, err := conn.Read(make([]byte, 1)); err == nil {

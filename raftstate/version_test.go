@@ -106,7 +106,7 @@ func TestRollingUpgrade(t *testing.T) {
 		for i := range c.nodes {
 			leader := c.nodes[c.leader(-1)].store
 			_, err := leader.Apply(t.Context(), ledger.PutPolicy(ledgertest.Hash(1), ledgertest.FullPolicy))
-			if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), "upgrade") && !strings.Contains(err.Error(), "start that node") {
+			if !errors.Is(err, ledger.ErrVersion) || (!strings.Contains(err.Error(), "upgrade") && !strings.Contains(err.Error(), "start that node")) {
 				t.Errorf("with %d of 3 upgraded: error %v, want ErrVersion with a hint", i, err)
 			}
 			if err := leader.EnsureGeneration(t.Context(), time.Now()); err != nil || leader.State().Generation != 0 || leader.State().Version != 1 {
@@ -156,7 +156,7 @@ func TestMaxVersionKeepsTheOldFormat(t *testing.T) {
 		waitLeader(t, leader)
 		apply(t, leader, ledgertest.Records(1, 5)...)
 		_, err := leader.Apply(t.Context(), ledger.RemoveInvite("x"))
-		if !errors.Is(err, ledger.ErrVersion) || !strings.Contains(err.Error(), `"node-0"`) && !strings.Contains(err.Error(), `"node-1"`) {
+		if !errors.Is(err, ledger.ErrVersion) || (!strings.Contains(err.Error(), `"node-0"`) && !strings.Contains(err.Error(), `"node-1"`)) {
 			t.Errorf("Apply of a version 2 command = %v, want ErrVersion naming a node that is limited to version 1", err)
 		}
 		if err := leader.Snapshot(); err != nil {

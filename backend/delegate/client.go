@@ -371,7 +371,7 @@ func (c *Client) accept(reply *controlpb.DelegateReply, transient *i2p.Keys) (*d
 	if want := c.destination(); !want.IsZero() && want != dest {
 		return nil, fmt.Errorf("balancer serves %s, but this backend serves %s: correct the balancers' addresses", dest.Base32(), want.Base32())
 	}
-	if c.cfg.HandOver || c.cfg.AcceptKeys && len(reply.GetPrivateKeys()) > 0 {
+	if c.cfg.HandOver || (c.cfg.AcceptKeys && len(reply.GetPrivateKeys()) > 0) {
 		return parseHandedOver(reply.GetPrivateKeys(), dest)
 	}
 	offline, err := parseDelegation(reply.GetOfflineSignature(), dest, transient.Destination.SigningKey())

@@ -337,7 +337,8 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		if !connected && m.GetOwner() != nil {
 			connected, l.leaderPlans = true, m.GetOwner().GetPlans()
 			c.update(func() {
-				if c.conn, c.status.Leader, c.status.Err = l, target, nil; !l.leaderPlans {
+				c.conn, c.status.Leader, c.status.Err = l, target, nil
+				if !l.leaderPlans {
 					c.status.Site = nil
 				}
 			})
@@ -425,7 +426,8 @@ func (c *Client) handleOwner(l *leaderConn, m *clusterpb.Owner) error {
 	owns := m.GetBackend() == c.config.Name && len(next.secret) > 0
 	if owns {
 		var err error
-		if next.Key, err = ecdh.X25519().NewPrivateKey(m.GetKey()); err != nil {
+		next.Key, err = ecdh.X25519().NewPrivateKey(m.GetKey())
+		if err != nil {
 			return fmt.Errorf("parse session encryption key: %w", err)
 		}
 	} else {

@@ -64,7 +64,8 @@ func (c *copies) apply(m *clusterpb.Sessions, lineage uint64) {
 	}
 	for _, v := range m.GetValues() {
 		if c.remove(v.GetKey()); len(v.GetValue()) > 0 {
-			if c.values[v.GetKey()] = (sealedValue{v.GetValue(), true}); ratchet.IsSession(v.GetKey()) {
+			c.values[v.GetKey()] = (sealedValue{v.GetValue(), true})
+			if ratchet.IsSession(v.GetKey()) {
 				c.sessions++
 			}
 		}
@@ -121,7 +122,8 @@ func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 func (c *Client) inherit(previous, next Ownership) map[uint64][]byte {
 	c.mu.Lock()
 	copied, store := c.copies, c.store
-	if c.store = nil; next.Number != 0 {
+	c.store = nil
+	if next.Number != 0 {
 		c.copies = copies{}
 	}
 	c.mu.Unlock()

@@ -38,7 +38,7 @@ func TestProgramsThatAreNoPlugins(t *testing.T) {
 			r := start(t, Config{Path: path, StartLimit: 3 * time.Second, MustStart: true})
 			n := startNeighbour(t, r.node)
 			err := <-r.done
-			if err == nil || want.err != nil && !errors.Is(err, want.err) || !strings.Contains(err.Error(), want.text) {
+			if err == nil || (want.err != nil && !errors.Is(err, want.err)) || !strings.Contains(err.Error(), want.text) {
 				t.Fatalf("Serve = %v, want %v containing %q", err, want.err, want.text)
 			}
 			if kind != "settings" && !strings.Contains(err.Error(), path) {

@@ -82,7 +82,7 @@ func (c Config) check() error {
 	case c.StartLimit < 0 || c.DrainLimit < 0 || c.Probation < 0:
 		return fmt.Errorf("%w: plugin %s: Probation, StartLimit and DrainLimit must not be negative", ErrConfig, c.Name)
 	}
-	if sum, err := hex.DecodeString(c.SHA256); err != nil || len(sum) != 32 && len(sum) != 0 {
+	if sum, err := hex.DecodeString(c.SHA256); err != nil || (len(sum) != 32 && len(sum) != 0) {
 		return fmt.Errorf("%w: plugin %s: SHA256 %.80q, want 64 hexadecimal digits", ErrConfig, c.Name, c.SHA256)
 	}
 	if err := c.Limits.Check(); err != nil {

@@ -170,10 +170,12 @@ func (i *instance) startService() (err error) {
 	if err := i.describe(); err != nil {
 		return err
 	}
-	if i.data, err = i.listenData(); err != nil {
+	i.data, err = i.listenData()
+	if err != nil {
 		return err
 	}
-	if i.control, err = pluginpb.NewPluginClient(i.conn).Run(i.ctx); err != nil {
+	i.control, err = pluginpb.NewPluginClient(i.conn).Run(i.ctx)
+	if err != nil {
 		return err
 	}
 	go i.out.send(i.control, i.ctx.Done())

@@ -61,7 +61,8 @@ func startProcess(cmd *exec.Cmd, limits Limits, logs *logs) (*process, error) {
 
 func (p *process) pipes() (err error) {
 	for i := range p.out {
-		if p.out[i], p.in[i], err = os.Pipe(); err != nil {
+		p.out[i], p.in[i], err = os.Pipe()
+		if err != nil {
 			closeAll(append(p.out[:i], p.in[:i]...))
 			return fmt.Errorf("create pipe for the plugin's output: %w", err)
 		}

@@ -232,7 +232,8 @@ func (v *versions) confirm() {
 
 // fail records a failure of the current version, and reports whether the previous one has replaced it.
 func (v *versions) fail() bool {
-	if v.failures++; v.previous == nil || v.failures < maxTrialFailures {
+	v.failures++
+	if v.previous == nil || v.failures < maxTrialFailures {
 		return false
 	}
 	v.current.release()

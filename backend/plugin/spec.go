@@ -44,7 +44,8 @@ func (c Config) resolve() (*spec, error) {
 	if c.Edit == nil {
 		return s, nil
 	}
-	if s.settings, err = c.Edit(s.settings); err != nil {
+	s.settings, err = c.Edit(s.settings)
+	if err != nil {
 		s.release()
 		return nil, fmt.Errorf("plugin %s: %w", c.Name, err)
 	}

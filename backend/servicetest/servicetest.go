@@ -94,7 +94,8 @@ func Start(t testing.TB, service backend.Service, options Options) *World {
 		w.frontends = append(w.frontends, f)
 		config.Frontends = append(config.Frontends, backend.Frontend{Name: fmt.Sprintf("frontend-%d", i+1), Dial: f.Dial})
 	}
-	if w.host, err = backend.NewHost(config); err != nil {
+	w.host, err = backend.NewHost(config)
+	if err != nil {
 		t.Fatal(err)
 	}
 	w.net = backendtest.NewNet(t, w.frontends)

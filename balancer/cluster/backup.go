@@ -61,12 +61,14 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 	if err != nil {
 		return nil, err
 	}
-	if backup.Origin, err = n.origin(); err != nil {
+	backup.Origin, err = n.origin()
+	if err != nil {
 		return nil, err
 	}
 	backup.SealedKeys = map[i2p.Hash][]byte{}
 	for _, hash := range backup.State.Added() {
-		if backup.SealedKeys[hash], err = n.keyDir.Read(hash); err != nil {
+		backup.SealedKeys[hash], err = n.keyDir.Read(hash)
+		if err != nil {
 			return nil, status.Errorf(codes.Unavailable, "Destination %s: %s", backup.State.Destination(hash).Name, n.missingKeysMessage())
 		}
 	}
@@ -218,7 +220,8 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 			return 0, plainError(err)
 		}
 		r.unread = chunk.GetData()
-		if r.total += len(r.unread); r.total > maxBackup {
+		r.total += len(r.unread)
+		if r.total > maxBackup {
 			return 0, fmt.Errorf("backup exceeds the maximum of %d bytes: %w", maxBackup, ErrInvalid)
 		}
 	}

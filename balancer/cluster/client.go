@@ -241,7 +241,7 @@ func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
 		case r := <-results:
 			pending--
 			switch {
-			case r.err == nil || waitCtx.Err() == nil && !errors.Is(r.err, ErrNoLeader):
+			case r.err == nil || (waitCtx.Err() == nil && !errors.Is(r.err, ErrNoLeader)):
 				return r.conn, r.err
 			case waitCtx.Err() == nil:
 				lastErr = r.err

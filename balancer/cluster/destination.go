@@ -148,11 +148,11 @@ func (n *Node) destinations() []*destination {
 // the first Destination.
 func (n *Node) resolve(name string) (i2p.Hash, error) {
 	hash, parseErr := i2p.ParseBase32(name)
-	if name == "" || name == FirstDestination || parseErr == nil && hash == n.first.hash {
+	if name == "" || name == FirstDestination || (parseErr == nil && hash == n.first.hash) {
 		return n.first.hash, nil
 	}
 	for other, d := range n.store.State().Destinations {
-		if d.Name == name || d.Name != "" && parseErr == nil && other == hash {
+		if d.Name == name || (d.Name != "" && parseErr == nil && other == hash) {
 			return other, nil
 		}
 	}

@@ -56,7 +56,7 @@ func (l *backendConn) serviceError() string {
 // stopping reports whether a backend is shutting down. A backend that does not report its health
 // resigns for no other reason.
 func (l *backendConn) stopping() bool {
-	return l.health.GetStopping() || l.health == nil && !l.resignedAt.IsZero()
+	return l.health.GetStopping() || (l.health == nil && !l.resignedAt.IsZero())
 }
 
 // electLocked returns the backend to appoint now, or else the delay until the next check.
@@ -175,7 +175,7 @@ func isMachineSilent(backend string, members []raftstate.Member, since time.Time
 // relieved only by a backend that can serve; otherwise its resignation lapses.
 func (o *owners) relieveLocked(current *backendConn, now time.Time) (*backendConn, time.Duration) {
 	next := o.successorLocked(now, current)
-	if current.stopping() || next != nil && next.canServe() {
+	if current.stopping() || (next != nil && next.canServe()) {
 		return next, aliveInterval
 	}
 	if now.Sub(current.resignedAt) >= resignTimeout {

@@ -249,7 +249,7 @@ func TestJoinChecksFirst(t *testing.T) {
 		{"no port", JoinConfig{Dir: t.TempDir(), Token: token, Address: "10.0.0.2"}, ErrInvalid, "host:port"},
 	} {
 		err := Join(t.Context(), wrong.config)
-		if err == nil || wrong.err != nil && !errors.Is(err, wrong.err) || !strings.Contains(err.Error(), wrong.wantErr) {
+		if err == nil || (wrong.err != nil && !errors.Is(err, wrong.err)) || !strings.Contains(err.Error(), wrong.wantErr) {
 			t.Errorf("%s: Join = %v, want %v containing %q", wrong.what, err, wrong.err, wrong.wantErr)
 		}
 	}

@@ -85,7 +85,8 @@ func (n *Node) admitMachine(ctx context.Context, ca *pki.CA, r *clusterpb.JoinRe
 	}
 	plain := keys.Bytes()
 	defer clear(plain)
-	if reply.Keys, err = ca.SealKeys(plain, r.GetInvite(), expires); err != nil {
+	reply.Keys, err = ca.SealKeys(plain, r.GetInvite(), expires)
+	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	reply.SealedKeys = nil // the machine stores the keys with its own passphrase, or with none

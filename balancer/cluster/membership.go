@@ -325,7 +325,7 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 		return fmt.Errorf("the certificate of %s %q has expired: join again with a new invitation", id.Role, id.Name)
 	}
 	mark, marked := n.store.State().Invites[markID(id)]
-	if !marked || !pki.IssuedAt(cert).Before(markTime(mark)) || id.Role == pki.Balancer && n.isMember(id.Name) {
+	if !marked || !pki.IssuedAt(cert).Before(markTime(mark)) || (id.Role == pki.Balancer && n.isMember(id.Name)) {
 		return nil
 	}
 	return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)

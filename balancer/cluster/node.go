@@ -174,10 +174,12 @@ func (n *Node) load() (err error) {
 	if n.info.Role != string(pki.Balancer) {
 		return fmt.Errorf("%s is the directory of a %s, want a balancer's: %w", n.cfg.Dir, n.info.Role, ErrInvalid)
 	}
-	if n.dest, err = n.info.ParseDestination(); err != nil {
+	n.dest, err = n.info.ParseDestination()
+	if err != nil {
 		return err
 	}
-	if n.creds, err = pki.NewReloader(n.cfg.Dir); err != nil {
+	n.creds, err = pki.NewReloader(n.cfg.Dir)
+	if err != nil {
 		return err
 	}
 	if got := n.creds.Credentials().Identity(); got != n.info.Identity() {

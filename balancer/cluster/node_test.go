@@ -143,7 +143,7 @@ func TestStartRefuses(t *testing.T) {
 			if err == nil {
 				node.Kill()
 			}
-			if err == nil || wrong.err != nil && !errors.Is(err, wrong.err) || !strings.Contains(err.Error(), wrong.wantErr) {
+			if err == nil || (wrong.err != nil && !errors.Is(err, wrong.err)) || !strings.Contains(err.Error(), wrong.wantErr) {
 				t.Errorf("Start on %s = %v, want %v containing %s", wrong.what, err, wrong.err, wrong.wantErr)
 			}
 		})

@@ -205,7 +205,7 @@ func addressesFor(role pki.Role, list *nodepb.NodeList) *nodepb.NodeList {
 		part.Drained = list.GetDrained()
 	}
 	for _, n := range list.GetNodes() {
-		if n.GetRole() == ledger.RoleBalancer || n.GetRole() == ledger.RoleFrontend && role == pki.Backend {
+		if n.GetRole() == ledger.RoleBalancer || (n.GetRole() == ledger.RoleFrontend && role == pki.Backend) {
 			part.Nodes = append(part.Nodes, &nodepb.Node{Role: n.GetRole(), Name: n.GetName(), Address: n.GetAddress(), OwnRouter: n.GetOwnRouter()})
 		}
 	}

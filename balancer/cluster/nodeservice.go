@@ -135,7 +135,7 @@ func (l *nodeList) record(stream nodepb.Nodes_FollowServer, r *nodepb.Report) er
 		c.applyReport(&nodepb.Report{Problem: r.GetProblem()})
 	default:
 		c.Address, c.OwnRouter, c.digest = reported.Address, r.GetOwnRouter(), r.GetDigest()
-		c.Edge = c.OwnRouter && (r.GetExposure() == nodepb.Exposure_EXPOSURE_EDGE || r.GetExposure() == nodepb.Exposure_EXPOSURE_UNKNOWN && c.Edge)
+		c.Edge = c.OwnRouter && (r.GetExposure() == nodepb.Exposure_EXPOSURE_EDGE || (r.GetExposure() == nodepb.Exposure_EXPOSURE_UNKNOWN && c.Edge))
 	}
 	if *c != before {
 		l.wakeUp()

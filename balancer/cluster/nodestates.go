@@ -107,7 +107,8 @@ func (l *nodeList) observeLocked(s *survey) (attached map[ledger.NodeID]bool) {
 		}
 		c := l.contactLocked(id, s.state, s.now)
 		if attached[id] = true; c.stream == nil || c.Version == "" {
-			if c.OwnRouter, c.Edge = own, c.Edge && own; own && isWord(f.GetAddress()) {
+			c.OwnRouter, c.Edge = own, c.Edge && own
+			if own && isWord(f.GetAddress()) {
 				c.Address = f.GetAddress()
 			}
 		}
@@ -240,7 +241,8 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 		}
 	}
 	if !up {
-		if m.State = nodepb.Node_STATE_DOWN; !last.IsZero() {
+		m.State = nodepb.Node_STATE_DOWN
+		if !last.IsZero() {
 			m.LastContactMs = last.UnixMilli()
 		}
 		return

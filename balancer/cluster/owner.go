@@ -384,7 +384,7 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 			s.Backends = slices.Insert(s.Backends, i, &controlpb.BackendStatus{Name: share.GetName(), Attached: true, Standby: share.GetStandby(), Foreign: true})
 		}
 		s.Backends[i].Weight, s.Backends[i].Serving = share.GetWeight(), share.GetServing()
-		served = served || share.GetServing() && share.GetHealthy() && !share.GetPartial()
+		served = served || (share.GetServing() && share.GetHealthy() && !share.GetPartial())
 	}
 	if problem = l.serviceError(); problem == "" && !served {
 		return "neither the owner nor an attached backend accepts new visitors"

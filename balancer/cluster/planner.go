@@ -154,7 +154,8 @@ func (o *owners) sign(l *backendConn, r *clusterpb.SignLeaseSet) (_ []byte, err 
 	for _, t := range r.GetKeyTypes() {
 		types = append(types, i2p.CryptoType(t))
 	}
-	if draft.Keys, err = d.sessionKeys(types, l.keyPerType); err != nil {
+	draft.Keys, err = d.sessionKeys(types, l.keyPerType)
+	if err != nil {
 		return nil, err
 	}
 	ls, err := b.Countersign(d.ctx, draft)

@@ -108,7 +108,7 @@ func (p issued) before(o issued) bool {
 	if p.published >= o.published || p.generation > o.generation {
 		return false
 	}
-	return p.generation < o.generation || p.term < o.term || p.term == o.term && p.seq < o.seq
+	return p.generation < o.generation || p.term < o.term || (p.term == o.term && p.seq < o.seq)
 }
 
 // A tap is a serving router's frontend that records its LeaseSets.

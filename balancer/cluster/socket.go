@@ -47,7 +47,8 @@ func (n *Node) listenSocket() (err error) {
 	if n.cfg.inProcess {
 		return nil
 	}
-	if n.socket, err = unixsock.Listen(socketPath(n.cfg.Dir)); err != nil {
+	n.socket, err = unixsock.Listen(socketPath(n.cfg.Dir))
+	if err != nil {
 		n.cfg.Logger.Warn("cannot listen on the command socket; use an operator's directory for commands", "err", err)
 	}
 	return nil

@@ -109,7 +109,7 @@ func TestEveryTamperedByteIsRefused(t *testing.T) {
 		for i := range sealed {
 			bad := bytes.Clone(sealed)
 			bad[i] ^= 1 << (i % 8)
-			if keys, err := unseal(bad, s); keys != nil || !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrWrongSecret) {
+			if keys, err := unseal(bad, s); keys != nil || (!errors.Is(err, ErrDamaged) && !errors.Is(err, ErrWrongSecret)) {
 				t.Errorf("%s: unseal with byte %d of %d changed = %v, %v; want ErrDamaged or ErrWrongSecret", kind, i, len(sealed), keys, err)
 			}
 		}

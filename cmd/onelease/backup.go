@@ -187,15 +187,18 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, backup *raftstate.Backup) 
 	r := &f.into
 	r.Dir, r.Backup = f.access.dir, backup
 	if f.keys != "" {
-		if r.Keys, err = readKeys(f.keys); err != nil {
+		r.Keys, err = readKeys(f.keys)
+		if err != nil {
 			return err
 		}
 	}
-	if r.Secret, err = f.secret.read(cmd); err != nil {
+	r.Secret, err = f.secret.read(cmd)
+	if err != nil {
 		return err
 	}
 	if r.Keys == nil && r.Secret == nil && len(backup.Origin.GetSealedKeys()) > 0 && atTerminal() {
-		if r.Secret, err = askPassphrase(cmd); err != nil {
+		r.Secret, err = askPassphrase(cmd)
+		if err != nil {
 			return err
 		}
 	}

@@ -102,10 +102,12 @@ func (f *balancerFlags) add(cmd *cobra.Command) {
 // config returns the balancer's configuration. It prompts for the passphrase if necessary.
 func (f *balancerFlags) config(cmd *cobra.Command, file *balancerFile) (cfg cluster.Config, err error) {
 	cfg.Dir, cfg.Listen, cfg.MaxVersion, cfg.LookEvery = file.Dir, file.Listen, file.MaxFormat, balancer.LookEvery
-	if cfg.Preset, err = presetOf(cmd, file.Preset); err != nil {
+	cfg.Preset, err = presetOf(cmd, file.Preset)
+	if err != nil {
 		return cfg, err
 	}
-	if cfg.Logger, err = f.log.logger(cmd); err != nil {
+	cfg.Logger, err = f.log.logger(cmd)
+	if err != nil {
 		return cfg, err
 	}
 	cfg.Secret, err = balancerSecret(cmd, file, f.secret, cfg.Logger)

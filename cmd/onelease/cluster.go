@@ -189,13 +189,15 @@ signed until three balancers have a vote.`,
 			if err := needInit(cmd); err != nil {
 				return err
 			}
-			if cfg.Keys, err = readKeys(keys); err != nil {
+			cfg.Keys, err = readKeys(keys)
+			if err != nil {
 				return err
 			}
 			if err := cfg.Check(); err != nil {
 				return asUsageError(cmd, err, cluster.ErrInvalid)
 			}
-			if cfg.Secret, err = newSecret(cmd, secret, noStoredKeys); err != nil {
+			cfg.Secret, err = newSecret(cmd, secret, noStoredKeys)
+			if err != nil {
 				return err
 			}
 			if err := cluster.Init(cfg); err != nil {
@@ -425,7 +427,8 @@ first starts.`,
 			if err := requireFlag(cmd, "dir", "name a new directory for the node"); err != nil {
 				return err
 			}
-			if cfg.Token, err = readToken(cmd, tokenFile); err != nil {
+			cfg.Token, err = readToken(cmd, tokenFile)
+			if err != nil {
 				return err
 			}
 			if err := checkJoin(cmd, cfg); err != nil {

@@ -49,7 +49,7 @@ func (a *accessFlags) checkDestination(ctx context.Context, leader *cluster.Conn
 	hash, parseErr := i2p.ParseBase32(a.destination)
 	var names []string
 	for _, d := range all {
-		if d.GetName() == a.destination || parseErr == nil && d.GetAddress() == hash.Base32() {
+		if d.GetName() == a.destination || (parseErr == nil && d.GetAddress() == hash.Base32()) {
 			return nil
 		}
 		names = append(names, d.GetName())

@@ -128,7 +128,7 @@ func TestBrokenFiles(t *testing.T) {
 		}
 		p := got.Problems[0]
 		line := fmt.Sprintf("line %d", test.line)
-		if p.Line != test.line || p.Key != test.key || test.line > 0 && !strings.HasPrefix(p.Error, line) {
+		if p.Line != test.line || p.Key != test.key || (test.line > 0 && !strings.HasPrefix(p.Error, line)) {
 			t.Errorf("%s, %q: line %d, key %q, want %d and %q: %s", test.role, test.text, p.Line, p.Key, test.line, test.key, p.Error)
 		}
 		last := test.key[strings.LastIndexByte(test.key, '.')+1:]
@@ -227,7 +227,7 @@ func TestKeysAreDescribed(t *testing.T) {
 		for _, k := range tomlconf.Keys(r.empty()) {
 			checkDescribed(t, r.name, k)
 			flag := cmd.Flags().Lookup(k.Flag)
-			if k.Flag != "-" && (flag == nil || k.Table == nil && !strings.Contains(flag.Usage, strings.Trim(strings.Fields(k.Comment)[0], ","))) {
+			if k.Flag != "-" && (flag == nil || (k.Table == nil && !strings.Contains(flag.Usage, strings.Trim(strings.Fields(k.Comment)[0], ",")))) {
 				t.Errorf("%s: no flag for the key %s", r.name, k.Name)
 			}
 			for _, inner := range k.Table {
@@ -239,7 +239,7 @@ func TestKeysAreDescribed(t *testing.T) {
 
 func checkDescribed(t *testing.T, prefix string, k tomlconf.Key) {
 	t.Helper()
-	if k.Comment == "" || k.Table == nil && k.Default == "" && k.Example == "" {
+	if k.Comment == "" || (k.Table == nil && k.Default == "" && k.Example == "") {
 		t.Errorf("%s: the key %s has no comment, or neither a default nor an example", prefix, k.Name)
 	}
 	if k.Value != "" && k.Value != "duration" && !strings.Contains(k.Comment, k.Value) {
@@ -306,7 +306,7 @@ func TestChangedKeys(t *testing.T) {
 	} {
 		c := configFile{keyFlags: keyFlags{keys: tomlconf.Keys(old)}, path: "f"}
 		got := fmt.Sprint(c.changed(&old, &test.updated))
-		if test.want == "" && got != "<nil>" || !strings.Contains(got, test.want) || test.want != "" && !strings.Contains(got, "restart") {
+		if (test.want == "" && got != "<nil>") || !strings.Contains(got, test.want) || (test.want != "" && !strings.Contains(got, "restart")) {
 			t.Errorf("changed(%+v) = %s, want %q", test.updated, got, test.want)
 		}
 	}

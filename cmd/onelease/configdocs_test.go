@@ -121,7 +121,7 @@ func docsRows(prefix string, keys, top []tomlconf.Key) (rows []string) {
 			meaning += "; reloadable"
 		}
 		switch {
-		case prefix != "" || k.Flag == k.Name || k.Flag == "-" && k.Table != nil:
+		case prefix != "" || k.Flag == k.Name || (k.Flag == "-" && k.Table != nil):
 		case k.Flag == "-":
 			meaning += "; file only"
 		default:

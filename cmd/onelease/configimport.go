@@ -56,7 +56,8 @@ Exit codes: 0 imported; 2 not imported, or invalid usage.`,
 	flags.StringArrayVar(&options.Include, "include", nil, "`name` of a tunnel to import although it has startOnLoad=false; repeatable")
 	flags.StringArrayVar(&options.Drop, "drop", nil, "`option` whose protection may be lost, as an error names it; repeatable")
 	cmd.RunE = func(cmd *cobra.Command, paths []string) (err error) {
-		if options.Routers, options.OwnRouters, err = parseUpRouters(routers); err != nil {
+		options.Routers, options.OwnRouters, err = parseUpRouters(routers)
+		if err != nil {
 			return wrongUse(cmd, err)
 		}
 		if err := edgeAddress.applyToUp(options.OwnRouters); err != nil {

@@ -82,7 +82,8 @@ func demoCommand() *cobra.Command {
 				return wrongUse(cmd, err)
 			}
 			var err error
-			if cfg.Admin, err = openAdmin(cmd, adminAddr, slog.New(slog.DiscardHandler)); err != nil {
+			cfg.Admin, err = openAdmin(cmd, adminAddr, slog.New(slog.DiscardHandler))
+			if err != nil {
 				return err
 			}
 			cfg.Out, cfg.Progress = cmd.OutOrStdout(), cmd.ErrOrStderr()

@@ -61,7 +61,7 @@ func unquote(part string) string {
 // isCommandPrefix reports whether the words before a program's name cause it to be run. They must
 // be empty, "go run" or "ssh HOST".
 func isCommandPrefix(before []string) bool {
-	return len(before) == 0 || slices.Equal(before, []string{"go", "run"}) || len(before) == 2 && before[0] == "ssh"
+	return len(before) == 0 || slices.Equal(before, []string{"go", "run"}) || (len(before) == 2 && before[0] == "ssh")
 }
 
 func docsPages(t *testing.T, read func(root string) ([]docs.Page, error)) []docs.Page {

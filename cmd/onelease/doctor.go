@@ -146,7 +146,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	if cfg.Dir != "" && isSite(cfg.Dir) {
 		cfg.Dir, cfg.Site = "", cfg.Dir
 	}
-	cfg.Others = cfg.Dir != "" || cfg.Site != "" && len(f.routers) > 0
+	cfg.Others = cfg.Dir != "" || (cfg.Site != "" && len(f.routers) > 0)
 	switch {
 	case f.running:
 		cfg.Life = doctor.Running
@@ -230,12 +230,14 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 // addOwnRouters adds the access files and edges of Onelease routers.
 func addOwnRouters(cfg *doctor.Config, all []samd.OwnRouter) (err error) {
 	for _, r := range all {
-		if cfg.Access = appendNonEmpty(cfg.Access, r.Access); r.Edge == "" {
+		cfg.Access = appendNonEmpty(cfg.Access, r.Access)
+		if r.Edge == "" {
 			continue
 		}
 		edge := doctor.Edge{Dir: r.Edge}
 		if r.EdgeAddress != "" {
-			if edge.Address, err = routers.ParseEdgeAddress(r.EdgeAddress); err != nil {
+			edge.Address, err = routers.ParseEdgeAddress(r.EdgeAddress)
+			if err != nil {
 				return err
 			}
 		}
@@ -309,7 +311,7 @@ func addRole(cfg *doctor.Config, config any) {
 func (f *frontendFile) doctorRouter() doctor.Router {
 	return doctor.Router{
 		Name: filepath.Base(f.Dir), Addr: f.Router, Publisher: f.Publisher, Refuge: f.Refuge,
-		Member: f.Member || !f.Publisher && !f.Refuge, DontPublish: frontend.Quirk(f.DontPublish),
+		Member: f.Member || (!f.Publisher && !f.Refuge), DontPublish: frontend.Quirk(f.DontPublish),
 		User: f.RouterUser, Password: passwordFromFile(f.RouterPasswordFile),
 	}
 }
@@ -362,7 +364,7 @@ func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zer
 func isRouter(dir string) bool {
 	has := func(name string) bool { return userfile.Exists(filepath.Join(dir, name)) }
 	_, err := nodedir.Read(dir)
-	return has("router.keys") || errors.Is(err, fs.ErrNotExist) && !has("ledger.bin") && !has(onelease.KeysFile) && !has("sites")
+	return has("router.keys") || (errors.Is(err, fs.ErrNotExist) && !has("ledger.bin") && !has(onelease.KeysFile) && !has("sites"))
 }
 
 // isSite reports whether a directory belongs to onelease up: it is not a cluster node's, and it

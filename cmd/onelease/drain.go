@@ -244,7 +244,7 @@ func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
 	d, known := drainProgress{visitors: -1}, false
 	for _, s := range all {
 		progress, uses := drainProgressIn(s, name)
-		if done, _ := d.done(); uses && (!known || d.draining && (done || !progress.draining)) {
+		if done, _ := d.done(); uses && (!known || (d.draining && (done || !progress.draining))) {
 			d, known = progress, true
 		}
 	}

@@ -29,7 +29,7 @@ func TestDrainedOver(t *testing.T) {
 		{drainProgress{draining: true, sessionClosed: true, visitors: 2}, "its session is closed", ""},
 	} {
 		over, why := c.done()
-		if over != (c.why != "") || why != c.why || c.text != "" && c.String() != c.text {
+		if over != (c.why != "") || why != c.why || (c.text != "" && c.String() != c.text) {
 			t.Errorf("%+v: done() = %v, %q and String() = %q; want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.text)
 		}
 	}

@@ -140,7 +140,7 @@ func startError(cmd *cobra.Command, err error) error {
 func checkAddresses(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
-		if err != nil || value != "member" && !strings.Contains(value, "host:port") {
+		if err != nil || (value != "member" && !strings.Contains(value, "host:port")) {
 			return
 		}
 		all := []string{f.Value.String()}
@@ -176,7 +176,7 @@ var pathValues = []string{"file", "directory", "path", "name=file", "name=path"}
 func expandPaths(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
-		if err != nil || !slices.Contains(pathValues, value) && !strings.HasPrefix(f.Value.String(), admin.Unix+"~") {
+		if err != nil || (!slices.Contains(pathValues, value) && !strings.HasPrefix(f.Value.String(), admin.Unix+"~")) {
 			return
 		}
 		if list, ok := f.Value.(pflag.SliceValue); ok {
@@ -199,7 +199,7 @@ func expandPaths(cmd *cobra.Command) (err error) {
 
 func expandFlag(cmd *cobra.Command, f *pflag.Flag, text string) (string, error) {
 	at := strings.Index(text, "~") // may follow "name=" or "unix:"
-	if at < 0 || at > 0 && !strings.ContainsAny(text[at-1:at], "=:") {
+	if at < 0 || (at > 0 && !strings.ContainsAny(text[at-1:at], "=:")) {
 		return text, nil
 	}
 	prefix, path := text[:at], text[at:]

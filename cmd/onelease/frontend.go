@@ -131,12 +131,14 @@ func (f *frontendFlags) configure(cmd *cobra.Command, file *frontendFile) (cfg f
 	if id.Role != pki.Frontend {
 		return cfg, nil, userfile.Mistake(fmt.Errorf("%s is the directory of a %s: create a frontend's with onelease cluster invite --role frontend", file.Dir, id.Role))
 	}
-	if cfg.Logger, err = f.log.logger(cmd); err != nil {
+	cfg.Logger, err = f.log.logger(cmd)
+	if err != nil {
 		return cfg, nil, err
 	}
 	cfg.Member, cfg.Publisher, cfg.Refuge = file.Member, file.Publisher, file.Refuge
 	cfg.Router.Addr, cfg.Router.User = file.Router, file.RouterUser
-	if cfg.Router.Password, err = file.password(); err != nil {
+	cfg.Router.Password, err = file.password()
+	if err != nil {
 		return cfg, nil, err
 	}
 	cfg.Name, cfg.Dir, cfg.DontPublish = id.Name, file.Dir, frontend.Quirk(file.DontPublish)

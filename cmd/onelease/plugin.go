@@ -173,7 +173,7 @@ func checkAdd(cmd *cobra.Command, e *catalog.Entry) error {
 			return wrongUse(cmd, err)
 		}
 	}
-	if sum, err := hex.DecodeString(e.SHA256); err != nil || len(sum) != 32 && len(sum) != 0 {
+	if sum, err := hex.DecodeString(e.SHA256); err != nil || (len(sum) != 32 && len(sum) != 0) {
 		return wrongUse(cmd, fmt.Errorf("--sha256 %.80q: want 64 hexadecimal digits", e.SHA256))
 	}
 	if err := e.Limits.Check(); err != nil {
@@ -198,7 +198,8 @@ func checkAdd(cmd *cobra.Command, e *catalog.Entry) error {
 // registered.
 func describe(ctx context.Context, e *catalog.Entry, path string) (example string, err error) {
 	if e.SHA256 == "" {
-		if e.SHA256, err = catalog.Sum(path); err != nil {
+		e.SHA256, err = catalog.Sum(path)
+		if err != nil {
 			return "", err
 		}
 	}

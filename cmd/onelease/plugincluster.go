@@ -104,7 +104,8 @@ func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service strin
 		r, err = leader.ReloadPlugin(ctx, s.Destination, s.Name, service)
 		return err
 	})
-	switch s.Version, s.SHA256, s.Error = r.Version, r.SHA256, r.Error; {
+	s.Version, s.SHA256, s.Error = r.Version, r.SHA256, r.Error
+	switch {
 	case err != nil:
 		s.Result, s.Error = stepFailed, err.Error()
 	case r.Error != "":

@@ -131,7 +131,8 @@ func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 		signal.Notify(earlyHangups, syscall.SIGHUP)
 	}
 	if c.path != "" {
-		if c.doc, err = tomlconf.ReadFile(c.path, into); err != nil {
+		c.doc, err = tomlconf.ReadFile(c.path, into)
+		if err != nil {
 			return wrongUse(cmd, fmt.Errorf("configuration: %w", inFile(c.path, err)))
 		}
 		for _, warning := range c.doc.Warnings() {

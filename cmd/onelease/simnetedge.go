@@ -47,7 +47,7 @@ reseed.yggurls =
 // checkEdgeDir returns an error unless simnet may use dir. The directory must be missing, empty, or
 // left by an earlier run of simnet.
 func checkEdgeDir(dir string) error {
-	if entries, err := os.ReadDir(dir); errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
+	if entries, err := os.ReadDir(dir); errors.Is(err, fs.ErrNotExist) || (err == nil && len(entries) == 0) {
 		return nil
 	}
 	if config, _ := os.ReadFile(filepath.Join(dir, "i2pd.conf")); !strings.HasPrefix(string(config), privateEdgeMark) {

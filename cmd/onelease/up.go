@@ -259,7 +259,8 @@ func upViewOf(process *upd.Process, cfg *upd.Config) upView {
 		if i == 0 {
 			v.upSiteView = s
 		}
-		if s.Name = site.Name(); process.HasSiteTables() {
+		s.Name = site.Name()
+		if process.HasSiteTables() {
 			v.Sites = append(v.Sites, s)
 		}
 	}

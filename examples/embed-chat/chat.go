@@ -129,7 +129,7 @@ func (v *visitor) write() {
 func printable(text string) string {
 	clean := []rune(text)
 	for i, c := range clean {
-		if c < ' ' || c >= 0x7f && c < 0xa0 {
+		if c < ' ' || (c >= 0x7f && c < 0xa0) {
 			clean[i] = '?'
 		}
 	}

@@ -60,7 +60,8 @@ func (c *counter) Serve(ctx context.Context, node backend.Node) (err error) {
 	c.SetDefaults()
 	c.log = node.Logger()
 	if c.File != "" {
-		if c.count, err = load(c.File); err != nil {
+		c.count, err = load(c.File)
+		if err != nil {
 			return err
 		}
 	}

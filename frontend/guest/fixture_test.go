@@ -52,7 +52,8 @@ func newSite(t *testing.T, change func(*ServerConfig)) *site {
 		change(&cfg)
 	}
 	var err error
-	if s.server, err = NewServer(cfg); err != nil {
+	s.server, err = NewServer(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

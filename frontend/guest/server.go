@@ -481,7 +481,8 @@ func (s *Server) startLocked(b *backendConn, h header) (*guest, error) {
 	}
 	cfg.Refused = g.reportRefusal
 	cfg.Logger = quietlog.New(s.cfg.Logger).With("guest", h.id, "backend", b.backend)
-	if g.frontend, err = frontend.New(cfg); err != nil {
+	g.frontend, err = frontend.New(cfg)
+	if err != nil {
 		return nil, fmt.Errorf("create frontend for guest: %w", err)
 	}
 	ctx, stop := context.WithCancel(s.ctx)

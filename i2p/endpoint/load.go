@@ -224,7 +224,7 @@ func (e *Endpoint) pickRouterBy(now time.Time, rank func(*Link) int) (chosen *Li
 	best, sum := 0, 0.0
 	for _, l := range *e.links.Load() {
 		r := rank(l)
-		if r < 0 || chosen != nil && r > best {
+		if r < 0 || (chosen != nil && r > best) {
 			continue
 		}
 		if chosen == nil || r < best {
@@ -284,7 +284,7 @@ func (p *Peer) rebalanceLocked(target *path, r Round, now time.Time) bool {
 	bestRate := rate
 	for _, l := range p.endpoint.otherLinks(from) {
 		o := l.load.offer(now)
-		if o.additional > bestRate && rank(l) == 0 && (o.additional > minGain*rate || o.transfers == 0 && currentOffer.transfers > 1) {
+		if o.additional > bestRate && rank(l) == 0 && (o.additional > minGain*rate || (o.transfers == 0 && currentOffer.transfers > 1)) {
 			best, bestRate = l, o.additional
 		}
 	}

@@ -97,7 +97,7 @@ func (p *Peer) pathFailedLocked(target *path, now time.Time) bool {
 	}
 	target.sentAt, target.opened = now, false
 	waited := now.Sub(target.waitingSince)
-	return target.failed || waited >= minPathTimeout && waited >= p.timeout(0, 2)
+	return target.failed || (waited >= minPathTimeout && waited >= p.timeout(0, 2))
 }
 
 // choosePathLocked ensures that target has a router and a lease. It keeps both while they work. If
@@ -118,7 +118,7 @@ func (p *Peer) choosePathLocked(target *path, now time.Time, reroute bool) error
 	if lost := target.link == nil || target.link.closed.Load(); lost || reroute || rank(target.link) > 0 {
 		other := p.endpoint.pickRouter(target.link, now)
 		switch {
-		case other != nil && (lost || rank(other) < rank(target.link) || reroute && rank(other) == rank(target.link)):
+		case other != nil && (lost || rank(other) < rank(target.link) || (reroute && rank(other) == rank(target.link))):
 			target.link, target.waitingSince, target.changedAt = other, now, now
 		case lost:
 			return ErrNoRouter

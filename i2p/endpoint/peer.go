@@ -179,7 +179,7 @@ func (p *Peer) sendDataLocked(target *path, framed []byte, now time.Time) error 
 	if err == nil && !ready {
 		p.handshakeAt = now
 	}
-	if errors.Is(err, ErrUnknown) || err == nil && p.leasesStaleLocked(target, now) {
+	if errors.Is(err, ErrUnknown) || (err == nil && p.leasesStaleLocked(target, now)) {
 		p.endpoint.refresh(p.remote)
 	}
 	p.sentAt = now

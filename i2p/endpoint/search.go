@@ -73,7 +73,7 @@ func (s *search) noteRoundTrip(rtt time.Duration) {
 func (p *Peer) searchLocked(now time.Time) {
 	s := p.ensureSearchLocked()
 	paid := later(s.paidUntil, now).Add(searchInterval)
-	if len(s.probes) > 0 && now.Before(s.ends) || paid.Sub(now) > searchBurst*searchInterval {
+	if (len(s.probes) > 0 && now.Before(s.ends)) || paid.Sub(now) > searchBurst*searchInterval {
 		return
 	}
 	s.probes, s.ends = nil, now.Add(searchRounds*s.rtt)

@@ -106,7 +106,8 @@ func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n 
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				d.pause, d.probed = max(d.pause, pause), len(numbers)-d.paths
-				if d.slowest = min(cmp.Or(d.slowest, counted.read/60), counted.read/60); pause >= 2*roundTrip {
+				d.slowest = min(cmp.Or(d.slowest, counted.read/60), counted.read/60)
+				if pause >= 2*roundTrip {
 					d.stalled++
 				}
 			})
@@ -208,7 +209,7 @@ func TestDeadPathIsReplacedByAProbedOne(t *testing.T) {
 		if start.IsZero() {
 			start = time.Now()
 		}
-		if n == 0 && time.Since(start) > 15*time.Second || n >= streaming.MaxPaths {
+		if (n == 0 && time.Since(start) > 15*time.Second) || n >= streaming.MaxPaths {
 			return 0
 		}
 		return 200_000

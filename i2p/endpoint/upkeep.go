@@ -58,7 +58,8 @@ func (e *Endpoint) upkeep() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.pruneLocked()
-	if e.upkeepScheduled = len(e.bySession) > 0; e.upkeepScheduled {
+	e.upkeepScheduled = len(e.bySession) > 0
+	if e.upkeepScheduled {
 		time.AfterFunc(upkeepInterval, e.upkeep)
 	}
 }

@@ -257,7 +257,7 @@ func (c *Client) connect(ctx context.Context) (up bool, err error) {
 // permanent after an earlier session: the configuration is known to be valid, and the router has
 // merely not noticed yet that the previous connection is gone.
 func (c *Client) isFinal(err error) bool {
-	return errors.Is(err, ErrUnauthorized) || errors.Is(err, ErrOutdated) || errors.Is(err, ErrInvalidSession) && !c.hadSession
+	return errors.Is(err, ErrUnauthorized) || errors.Is(err, ErrOutdated) || (errors.Is(err, ErrInvalidSession) && !c.hadSession)
 }
 
 // InstallLeaseSet sends the router a signed LeaseSet2 and the private keys for its encryption keys,

@@ -116,7 +116,7 @@ func TestCheckLeaseSet(t *testing.T) {
 			signed, keys = c.corrupt(signed, keys)
 		}
 		_, err := checkLeaseSet(signed, keys, testKeys.Destination, now)
-		if c.good != (err == nil) || err != nil && !errors.Is(err, ErrInvalidLeaseSet) {
+		if c.good != (err == nil) || (err != nil && !errors.Is(err, ErrInvalidLeaseSet)) {
 			t.Errorf("%s: checkLeaseSet = %v, want valid: %v, or else ErrInvalidLeaseSet", c.name, err, c.good)
 		}
 	}

@@ -275,11 +275,12 @@ func (m HostReply) AppendFrame(b []byte) ([]byte, error) {
 func ParseHostReply(body []byte) (HostReply, error) {
 	c := cursor{rest: body}
 	m := HostReply{Session: c.uint16(), Request: c.uint32(), Result: HostResult(c.uint8())}
-	if m.Result == HostFound || m.Result == HostNoLeaseSet && len(c.rest) > 0 {
+	if m.Result == HostFound || (m.Result == HostNoLeaseSet && len(c.rest) > 0) {
 		m.Destination = c.destination()
 	}
 	if m.Result == HostFound && len(c.rest) > 0 {
-		if m.Options = c.mapping(); m.Options == nil {
+		m.Options = c.mapping()
+		if m.Options == nil {
 			m.Options = i2p.Mapping{}
 		}
 	}

@@ -141,7 +141,7 @@ func TestRoundTripLookup(t *testing.T) {
 		m.Kind = LookupOptionsByName
 		roundTrip(t, m, TypeHostLookup, ParseHostLookup)
 		reply := HostReply{Session: m.Session, Request: m.Request, Result: HostResult(rapid.Byte().Draw(t, "result"))}
-		if reply.Result == HostFound || reply.Result == HostNoLeaseSet && rapid.Bool().Draw(t, "known") {
+		if reply.Result == HostFound || (reply.Result == HostNoLeaseSet && rapid.Bool().Draw(t, "known")) {
 			reply.Destination = testKeys.Destination
 		}
 		if reply.Result == HostFound && rapid.Bool().Draw(t, "options") {

@@ -162,7 +162,7 @@ func (s *FileStore) Put(key uint64, value []byte, sync bool) error {
 	s.mu.Lock()
 	err := s.write(key, value)
 	written := s.written
-	sync = sync || err == nil && s.file.size >= s.file.limit // sync also compacts the file
+	sync = sync || (err == nil && s.file.size >= s.file.limit) // sync also compacts the file
 	s.mu.Unlock()
 	if err != nil || !sync {
 		return err

@@ -153,7 +153,8 @@ func (s *suite) sealNewSession(b []byte, at int, staticKey *ecdh.PrivateKey, rem
 	}
 	head := append(b[:at], hidden[:]...)
 	if s.keySize > 0 {
-		if h.kem, err = s.generate(); err != nil {
+		h.kem, err = s.generate()
+		if err != nil {
 			return nil, nil, err
 		}
 		head = h.state.Seal(head, h.kem.Encapsulator().Bytes())
@@ -195,7 +196,8 @@ func (s *suite) openNewSession(message []byte, staticKey *ecdh.PrivateKey, ephem
 	a.state.MixKey(secret)
 	rest := message[keySize:]
 	if n := sealedSize(s.keySize); n > 0 {
-		if a.kem, err = a.state.Open(nil, rest[:n]); err != nil {
+		a.kem, err = a.state.Open(nil, rest[:n])
+		if err != nil {
 			return nil, nil, ErrUnknown
 		}
 		rest = rest[n:]

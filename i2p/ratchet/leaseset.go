@@ -32,7 +32,7 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 			x.vouched = true
 			x.setLeaseSet(old)
 		}
-		if same && !replaces(ls, old) || !same && x.vouched {
+		if (same && !replaces(ls, old)) || (!same && x.vouched) {
 			return nil
 		}
 	}
@@ -48,7 +48,7 @@ func (x *Session) readLeaseSet(store []byte) *i2p.LeaseSet2 {
 // replaces reports whether ls is newer than old, or whether old is dated in the future by a clock
 // that has since been corrected.
 func replaces(ls, old *i2p.LeaseSet2) bool {
-	return ls.Published.After(old.Published) || time.Until(old.Published) > maxAhead && time.Until(ls.Published) <= maxAhead
+	return ls.Published.After(old.Published) || (time.Until(old.Published) > maxAhead && time.Until(ls.Published) <= maxAhead)
 }
 
 // setLeaseSet records the peer's LeaseSet, and persists it for a successor process because many

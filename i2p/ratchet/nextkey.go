@@ -72,7 +72,7 @@ func appendNextKey(b []byte, k *nextKey) []byte {
 }
 
 func parseNextKey(b []byte) (k nextKey, err error) {
-	if len(b) < 3 || b[0]&keyPresent != 0 && len(b) < 35 {
+	if len(b) < 3 || (b[0]&keyPresent != 0 && len(b) < 35) {
 		return k, fmt.Errorf("%w: NextKey block of %d bytes", errPayload, len(b))
 	}
 	k = nextKey{flags: b[0], id: binary.BigEndian.Uint16(b[1:])}
@@ -95,7 +95,8 @@ type exchange struct {
 // offer sets our NextKey block, and generates a new key if the block requires one.
 func (e *exchange) offer(block nextKey) (err error) {
 	if block.flags&keyPresent != 0 {
-		if e.privateKey, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
+		e.privateKey, err = ecdh.X25519().GenerateKey(rand.Reader)
+		if err != nil {
 			return err
 		}
 		copy(block.key[:], e.privateKey.PublicKey().Bytes())

@@ -45,7 +45,7 @@ type pair struct {
 
 // due reports whether the peer is waiting for a message on this pair.
 func (p *pair) due() bool {
-	return !p.exhausted() && (len(p.acks) > 0 || p.keyRequested && p.receiving.pending || p.initiated && p.sentAt.IsZero())
+	return !p.exhausted() && (len(p.acks) > 0 || (p.keyRequested && p.receiving.pending) || (p.initiated && p.sentAt.IsZero()))
 }
 
 // exhausted reports whether this process has no message numbers left in the pair.
@@ -187,7 +187,7 @@ func (x *Session) sweepPairs(now time.Time) {
 	x.dropPairs(func(p *pair) bool {
 		p.sweep(&x.sessions.index, now)
 		idle := now.Sub(p.receivedAt)
-		return len(p.in) == 0 || idle > idleTimeout || p.state == proposed && idle > proposalRetention
+		return len(p.in) == 0 || idle > idleTimeout || (p.state == proposed && idle > proposalRetention)
 	})
 	if x.pair != nil {
 		x.pair.sweep(&x.sessions.index, now)
@@ -224,7 +224,8 @@ func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair 
 // listen adds an inbound tag set to a pair, and listens for its first lookahead messages.
 func (x *Session) listen(p *pair, in *inbound, lookahead int, now time.Time) {
 	in.session, in.pair, in.receivedAt = x, p, now
-	if p.in = append(p.in, in); len(p.in) > maxSets {
+	p.in = append(p.in, in)
+	if len(p.in) > maxSets {
 		p.in[0].stop(&x.sessions.index)
 		p.in = slices.Delete(p.in, 0, 1)
 	}

@@ -142,8 +142,8 @@ type saver struct {
 // p, and all state that it reveals to the peer is stored. It returns false if it released x.mu to
 // wait, in which case anything may have changed.
 func (x *Session) reserve(p *pair) (bool, error) {
-	need := func() bool { return x.saver.stored < x.saver.state || p != nil && len(p.out.ready) == 0 }
-	if x.saver.busy == nil && (need() || p != nil && len(p.out.ready) < p.out.reserveAhead()/2) {
+	need := func() bool { return x.saver.stored < x.saver.state || (p != nil && len(p.out.ready) == 0) }
+	if x.saver.busy == nil && (need() || (p != nil && len(p.out.ready) < p.out.reserveAhead()/2)) {
 		x.save(p)
 	}
 	if !need() {
@@ -171,7 +171,8 @@ func (x *Session) save(p *pair) {
 		storedChain = out.chain // a successor has its own share, and should use the earliest numbers in it
 	}
 	done := func(err error) {
-		if x.saver.err = err; err != nil {
+		x.saver.err = err
+		if err != nil {
 			return
 		}
 		x.saver.stored = state

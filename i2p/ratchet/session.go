@@ -195,7 +195,7 @@ func (x *Session) Owes() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := time.Now()
-	return x.unrepliedHandshake(now) != nil || x.dueSibling() != nil || x.usable(now) && x.pair.due()
+	return x.unrepliedHandshake(now) != nil || x.dueSibling() != nil || (x.usable(now) && x.pair.due())
 }
 
 // Due is like Owes but stays true until the peer has confirmed a handshake or a key change.
@@ -205,7 +205,7 @@ func (x *Session) Due() bool {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.replying(time.Now()) || x.pair != nil && x.pair.receiving.pending
+	return x.replying(time.Now()) || (x.pair != nil && x.pair.receiving.pending)
 }
 
 // Seal encrypts the cloves and appends the garlic message (the data of the I2NP message after its
@@ -242,7 +242,7 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
 		if p == nil {
-			if !x.usable(now) || x.stale(now, len(cloves) > 0, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2) {
+			if !x.usable(now) || (x.stale(now, len(cloves) > 0, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2)) {
 				return x.sealNewSession(b, cloves, o, now)
 			}
 			if err := x.requestKeys(); err != nil {
@@ -276,7 +276,7 @@ func (x *Session) usable(now time.Time) bool {
 // readable.
 func (x *Session) stale(now time.Time, data bool, o Options) bool {
 	return o.Renew || x.ackOverdue(now, o.LeaseSet) ||
-		data && now.Sub(x.receivedAt) > silenceTimeout && now.Sub(x.pair.created) > minSilenceAge
+		(data && now.Sub(x.receivedAt) > silenceTimeout && now.Sub(x.pair.created) > minSilenceAge)
 }
 
 // An unackedState tracks whether the peer still listens for our message numbers. If too many
@@ -289,7 +289,8 @@ type unackedState struct {
 }
 
 func (d *unackedState) sent(requestsAck bool, now time.Time) {
-	if d.count++; requestsAck && d.since.IsZero() {
+	d.count++
+	if requestsAck && d.since.IsZero() {
 		d.since = now
 	}
 }
@@ -297,18 +298,18 @@ func (d *unackedState) sent(requestsAck bool, now time.Time) {
 // ackOverdue reports whether an acknowledgement is overdue.
 func (x *Session) ackOverdue(now time.Time, urgent bool) bool {
 	d := &x.unacked
-	if d.since.IsZero() || !d.resumed && d.count < maxUnacked {
+	if d.since.IsZero() || (!d.resumed && d.count < maxUnacked) {
 		return false
 	}
 	waited := now.Sub(d.since)
-	return waited > x.timeout(ackTimeout, 6) || urgent && waited > x.timeout(urgentAckTimeout, 4)
+	return waited > x.timeout(ackTimeout, 6) || (urgent && waited > x.timeout(urgentAckTimeout, 4))
 }
 
 // requestKeys starts the change to the next tag set if the change is due. It is due immediately if
 // the message numbers are shared with earlier processes.
 func (x *Session) requestKeys() error {
 	p := x.pair
-	if p.sending.pending || p.out.share <= creatorShare && p.out.number() < x.sessions.newKeysAfter {
+	if p.sending.pending || (p.out.share <= creatorShare && p.out.number() < x.sessions.newKeysAfter) {
 		return nil
 	}
 	x.saver.state++
@@ -331,7 +332,7 @@ func (x *Session) sealExisting(p *pair, b []byte, cloves []Clove, o Options, now
 	}
 	sinceAckRequest := now.Sub(x.ackRequestedAt)
 	requestsAck := current && (request.leaseSetVersion != 0 || request.token != 0 || sinceAckRequest > ackRequestInterval ||
-		sinceAckRequest > fastAckRequestInterval && (x.unacked.count >= maxUnacked || x.unacked.resumed))
+		(sinceAckRequest > fastAckRequestInterval && (x.unacked.count >= maxUnacked || x.unacked.resumed)))
 	if requestsAck {
 		b = append(appendBlock(b, blockAckRequest, 1), 0)
 	}

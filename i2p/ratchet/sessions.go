@@ -128,7 +128,8 @@ func New(config Config) (*Sessions, error) {
 	}
 	if s.key == nil {
 		var err error
-		if s.key, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
+		s.key, err = ecdh.X25519().GenerateKey(rand.Reader)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -164,7 +165,7 @@ func (s *Sessions) Keys() []i2p.EncryptionKey {
 // staticKey returns our key for messages of a type. Peers reject a LeaseSet that does not list it.
 func (s *Sessions) staticKey(suite *suite) *ecdh.PrivateKey {
 	key, offered := s.keys[suite] // a stored session may use a type that is not offered
-	if ours := s.leaseSet.Load(); !offered || ours != nil && ours.oneKey {
+	if ours := s.leaseSet.Load(); !offered || (ours != nil && ours.oneKey) {
 		return s.key
 	}
 	return key
@@ -343,7 +344,8 @@ func (s *Sessions) sweep() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sweepScheduled = len(s.sessions) > 0; s.sweepScheduled {
+	s.sweepScheduled = len(s.sessions) > 0
+	if s.sweepScheduled {
 		time.AfterFunc(sweepInterval, s.sweep)
 	}
 }

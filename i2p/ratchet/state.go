@@ -218,7 +218,8 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 	if s.Version != stateVersion {
 		return fmt.Errorf("%w: version %d", errState, s.Version)
 	}
-	if x.suite = suiteOf(s.Type); x.suite == nil {
+	x.suite = suiteOf(s.Type)
+	if x.suite == nil {
 		return fmt.Errorf("%w: encryption type %d", errState, s.Type)
 	}
 	x.remote, x.receivedAt = s.Remote, time.Unix(s.Heard, 0)
@@ -259,7 +260,8 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 	if err := decode(&b, &s); err != nil {
 		return err
 	}
-	if x.superseded = s.Superseded; s.RoundTrip > 0 {
+	x.superseded = s.Superseded
+	if s.RoundTrip > 0 {
 		x.measure(s.RoundTrip)
 	}
 	for _, p := range x.otherPairs {
@@ -367,7 +369,8 @@ func (e *exchange) load(s savedExchange) (err error) {
 	if s.Own == [32]byte{} {
 		return nil
 	}
-	if e.privateKey, err = ecdh.X25519().NewPrivateKey(s.Own[:]); err != nil {
+	e.privateKey, err = ecdh.X25519().NewPrivateKey(s.Own[:])
+	if err != nil {
 		return err
 	}
 	copy(e.block.key[:], e.privateKey.PublicKey().Bytes())

@@ -66,7 +66,7 @@ func (r *Router) handleContact(from i2p.Hash, m i2np.Message) bool {
 		return err == nil
 	case i2np.TypeDatabaseLookup:
 		l, err := i2np.ParseDatabaseLookup(m.Body)
-		if err != nil || l.Key != r.hash || l.Gateway != from || l.Tunnel != 0 || l.Kind != i2np.LookupRouterInfo && l.Kind != i2np.LookupAny {
+		if err != nil || l.Key != r.hash || l.Gateway != from || l.Tunnel != 0 || (l.Kind != i2np.LookupRouterInfo && l.Kind != i2np.LookupAny) {
 			return false
 		}
 		s := i2np.DatabaseStore{Key: r.hash, Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(r.Info())}
@@ -95,7 +95,7 @@ func (f *pendingLookups) send(r *Router, to i2p.Hash, m i2np.Message) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	list, inProgress := f.waiting[to]
-	if !inProgress && len(f.waiting) >= maxPendingLookups || len(list) >= maxMessages {
+	if (!inProgress && len(f.waiting) >= maxPendingLookups) || len(list) >= maxMessages {
 		r.counters.noRoute.Add(1)
 		return errTooManyLookups
 	}

@@ -121,7 +121,8 @@ func TestNeighbourMustBeWhereItClaims(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, m *recorder) {
 		peer := newPeer(t)
 		for from, want := range map[string]bool{"127.1.0.1": true, "127.2.0.1": false, "::1": false} {
-			if m.remote = netip.MustParseAddr(from); r.reachable(peer) != want {
+			m.remote = netip.MustParseAddr(from)
+			if r.reachable(peer) != want {
 				t.Errorf("peer connected from %s: reachable = %v, want %v", from, !want, want)
 			}
 		}

@@ -83,7 +83,7 @@ func (c *Config) checkExposure() error {
 }
 
 // needsSSU2 reports whether the operator has asked for SSU2 explicitly.
-func (c *Config) needsSSU2() bool { return c.AutoAddress || c.SSU2 != "" && c.SSU2 != SSU2Off }
+func (c *Config) needsSSU2() bool { return c.AutoAddress || (c.SSU2 != "" && c.SSU2 != SSU2Off) }
 
 // ssu2Mode resolves the default.
 func (c *Config) ssu2Mode(router i2p.Hash) SSU2Mode {

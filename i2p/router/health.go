@@ -200,7 +200,7 @@ func (m *monitor) checkTraffic(stats transport.Stats) {
 		return
 	}
 	failures := stats.FailedOut + stats.Rejected - m.atLastMessage.FailedOut - m.atLastMessage.Rejected
-	if m.silentTicks >= offlineTicks || m.silentTicks > 1 && failures >= outageFailures {
+	if m.silentTicks >= offlineTicks || (m.silentTicks > 1 && failures >= outageFailures) {
 		m.endOutage()
 	} else {
 		m.peers.Confirm(m.tick)

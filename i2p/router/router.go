@@ -114,7 +114,8 @@ func Start(ctx context.Context, config Config) (*Router, error) {
 	r.peers.Exclude(config.Siblings...)
 	database := netdb.Config{Network: config.networkID(), Self: r.hash, Private: !config.strict(), Keep: r.peers.Proven, Now: r.machine.Now}
 	r.db = netdb.New(database)
-	if r.contacts = r.db; config.strict() {
+	r.contacts = r.db
+	if config.strict() {
 		r.contacts = netdb.New(database)
 	}
 	if config.strict() && config.Edge != "" {
@@ -256,7 +257,7 @@ func (r *Router) reachable(ri *i2p.RouterInfo) bool {
 // during the call.
 func (r *Router) handle(from i2p.Hash, m i2np.Message) {
 	r.neighbours.note(from, m)
-	if r.tunnels.Handle(from, m) || r.client.Handle(m) || r.handleContact(from, m) || r.floodfill != nil && r.floodfill.Handle(m) {
+	if r.tunnels.Handle(from, m) || r.client.Handle(m) || r.handleContact(from, m) || (r.floodfill != nil && r.floodfill.Handle(m)) {
 		return
 	}
 	if m.Type != i2np.TypeGarlic || from == (i2p.Hash{}) { // nested garlic is not accepted

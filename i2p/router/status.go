@@ -144,7 +144,8 @@ func (r *Router) transportStatus(s *Status) {
 	f := r.facts()
 	s.SSU2, s.Exposure, s.Flags = f.ssu2, r.config.exposure(f.ssu2), r.Info().Options["caps"]
 	s.RateIn, s.RateOut, s.Bandwidth = int(r.counters.rateIn.Load()), int(r.counters.rateOut.Load()), r.config.Bandwidth
-	if s.NTCP2Peers = len(r.tcp.Peers()); r.udp != nil {
+	s.NTCP2Peers = len(r.tcp.Peers())
+	if r.udp != nil {
 		s.SSU2Peers, s.UDP = len(r.udp.Peers()), r.udp.Counters()
 	}
 	for i, used := range r.config.families(f.ipv6Only) {

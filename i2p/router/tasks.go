@@ -138,7 +138,7 @@ func (r *Router) housekeeping() {
 			continue
 		}
 		due = time.Now().Add(saveInterval + rand.N(saveInterval/10))
-		if known, _ := r.db.Len(); known > 2*manyRouters || r.health.sinceOutage() > expiryGrace && !r.health.has(ProblemOffline, ProblemClock) {
+		if known, _ := r.db.Len(); known > 2*manyRouters || (r.health.sinceOutage() > expiryGrace && !r.health.has(ProblemOffline, ProblemClock)) {
 			r.db.Expire()
 		}
 		if r.contacts != r.db {

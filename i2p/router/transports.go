@@ -25,7 +25,7 @@ var wildcards = [2]netip.Addr{ssu2.IPv4: netip.IPv4Unspecified(), ssu2.IPv6: net
 
 func (c *Config) hasUDP() bool {
 	_, replaced := c.sockets().(PacketSockets)
-	return replaced || c.Network == nil || c.Network.Sockets == nil && c.Network.Simulated == nil
+	return replaced || c.Network == nil || (c.Network.Sockets == nil && c.Network.Simulated == nil)
 }
 
 // byFamily returns the first address of each IP version.
@@ -205,7 +205,7 @@ func (r *Router) reachabilityChanged() {
 		for i, old := range f.reach {
 			family := ssu2.Family(i)
 			current := r.udp.Reachability(family)
-			f.reach[i], moved = current, moved || old.External.IsValid() && old.External != current.External
+			f.reach[i], moved = current, moved || (old.External.IsValid() && old.External != current.External)
 			if current.State != old.State {
 				r.log.Info("UDP reachability changed", "family", family.String(), "state", current.State.String())
 			}

@@ -126,7 +126,8 @@ func (c *conn) newBackend(cmd *Command) (*backend, error) {
 		return nil, err
 	}
 	n.weight.Store(int32(weight))
-	if n.standby, err = cmd.Bool("STANDBY", false); err != nil {
+	n.standby, err = cmd.Bool("STANDBY", false)
+	if err != nil {
 		return nil, err
 	}
 	if c.s.ids.Load() == nil {

@@ -312,7 +312,7 @@ func appendBackendOptions(b []byte, cfg *ClientConfig) []byte {
 func (c *PacketClient) readBackendReply(cmd *Command) error {
 	c.frontend = cmd.Value("FRONTEND")
 	key, err := hex.DecodeString(cmd.Value("ID_KEY"))
-	if err != nil || len(key) != 0 && len(key) != affinity.KeySize {
+	if err != nil || (len(key) != 0 && len(key) != affinity.KeySize) {
 		return fmt.Errorf("ID_KEY of the session is not %d bytes in hex: %w", affinity.KeySize, ErrSyntax)
 	}
 	c.idKey = key
@@ -426,7 +426,8 @@ func (c *PacketClient) onRawReceived(cmd *Command) error {
 			return err
 		}
 	}
-	if p.Data, err = c.r.Payload(size); err != nil {
+	p.Data, err = c.r.Payload(size)
+	if err != nil {
 		return err
 	}
 	c.cfg.OnPacket(p)
@@ -572,7 +573,8 @@ func (c *PacketClient) endLookup(q lookupKey, wait chan lookupResult) {
 
 func (c *PacketClient) onNamingReply(cmd *Command) {
 	var a lookupResult
-	if a.err = replyError(cmd); a.err == nil {
+	a.err = replyError(cmd)
+	if a.err == nil {
 		a.dest, a.err = i2p.ParseDestinationBase64(cmd.Value("VALUE"))
 	}
 	q := lookupKey{cmd.Value("NAME"), cmd.Has("OPTIONS")}

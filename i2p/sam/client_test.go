@@ -45,7 +45,8 @@ func TestClient(t *testing.T) {
 		}
 		got := <-h.sent
 		s.Status(got.ID, nil)
-		if got.ID = want.ID; !samePacket(got, want) || string(got.Data) != "out\n" {
+		got.ID = want.ID
+		if !samePacket(got, want) || string(got.Data) != "out\n" {
 			t.Errorf("host received %+v, want %+v", got, want)
 		}
 		if state := <-states; state != "77 false <nil>" {

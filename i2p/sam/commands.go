@@ -590,11 +590,11 @@ func AppendHelp(b []byte, by Service, topic string) []byte {
 	topic = strings.ToUpper(topic)
 	known := false
 	for k := KindUnknown + 1; k < kindCount; k++ {
-		known = known || commands[k].Verb == topic && commands[k].acceptedBy(by)
+		known = known || (commands[k].Verb == topic && commands[k].acceptedBy(by))
 	}
 	for k := KindUnknown + 1; k < kindCount; k++ {
 		r := &commands[k]
-		if !r.acceptedBy(by) || known && r.Verb != topic {
+		if !r.acceptedBy(by) || (known && r.Verb != topic) {
 			continue
 		}
 		b = append(r.appendUsage(b, by), '\n')

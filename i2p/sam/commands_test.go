@@ -19,7 +19,7 @@ func TestTableIsWhole(t *testing.T) {
 		}
 		seen := map[string]bool{}
 		for _, o := range r.Options {
-			if o.Key == "" || o.Value == "" || o.Meaning == "" || seen[o.Key] || !r.Serves(ByBridge, &o) && !r.Serves(ByFrontend, &o) {
+			if o.Key == "" || o.Value == "" || o.Meaning == "" || seen[o.Key] || (!r.Serves(ByBridge, &o) && !r.Serves(ByFrontend, &o)) {
 				t.Errorf("%v: option %+v is incomplete, duplicated or not served", k, o)
 			}
 			seen[o.Key] = true

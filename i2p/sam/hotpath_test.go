@@ -117,7 +117,7 @@ func TestPacketPathAllocatesNothing(t *testing.T) {
 		for range 5000 {
 			run() // grow the buffers first
 		}
-		if n := testing.AllocsPerRun(2000, run); n != 0 || err != nil && err != ErrFull {
+		if n := testing.AllocsPerRun(2000, run); n != 0 || (err != nil && err != ErrFull) {
 			t.Errorf("%s: %v allocations, error %v; want 0 allocations and nil or ErrFull", name, n, err)
 		}
 	}

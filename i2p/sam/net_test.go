@@ -207,7 +207,8 @@ type failingListener struct {
 }
 
 func (f *failingListener) Accept() (net.Conn, error) {
-	if f.failures--; f.failures >= 0 {
+	f.failures--
+	if f.failures >= 0 {
 		return nil, errors.New("too many open files")
 	}
 	return f.Listener.Accept()

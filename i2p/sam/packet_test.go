@@ -231,7 +231,7 @@ func TestReaderLimit(t *testing.T) {
 			"bytes": NewReader(oneByteReader{strings.NewReader(line)}),
 		} {
 			b, err := r.Line()
-			if fits := size < MaxLine; fits != (err == nil) || fits && len(b) != size || !fits && !errors.Is(err, ErrLineTooLong) {
+			if fits := size < MaxLine; fits != (err == nil) || (fits && len(b) != size) || (!fits && !errors.Is(err, ErrLineTooLong)) {
 				t.Errorf("%s, line of %d bytes: Line returned %d bytes, %v; want the whole line below MaxLine and ErrLineTooLong otherwise", name, size, len(b), err)
 			}
 		}

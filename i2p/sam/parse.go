@@ -378,7 +378,8 @@ func (c *Command) scan(b []byte) error {
 		o := option{key: b[:n]}
 		if b = b[n:]; len(b) > 0 && b[0] == '=' {
 			var err error
-			if o.value, b, err = scanValue(b[1:], plain); err != nil {
+			o.value, b, err = scanValue(b[1:], plain)
+			if err != nil {
 				return fmt.Errorf("option %.40q: %w", o.key, err)
 			}
 		}

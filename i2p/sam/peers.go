@@ -102,7 +102,8 @@ func parsePeerEvent(cmd *Command) (e PeerEvent, err error) {
 	if err != nil {
 		return PeerEvent{}, err
 	}
-	if e.Record, err = i2p.Base64.DecodeString(cmd.Value("RECORD")); err != nil || len(e.Record) > maxRecord {
+	e.Record, err = i2p.Base64.DecodeString(cmd.Value("RECORD"))
+	if err != nil || len(e.Record) > maxRecord {
 		return e, Refusef(ResultI2PError, "RECORD must be up to %d bytes in I2P base64", maxRecord)
 	}
 	if cmd.Has("DESTINATION") {
@@ -162,10 +163,12 @@ func (c *PacketClient) readSender(cmd *Command, p *Packet) (err error) {
 		p.Anonymous = uint32(session)
 		return err
 	}
-	if p.Sender, known = lru.GetBytes(&c.senders, name); known {
+	p.Sender, known = lru.GetBytes(&c.senders, name)
+	if known {
 		return nil
 	}
-	if p.Sender, err = i2p.ParseBase32(string(name)); err != nil {
+	p.Sender, err = i2p.ParseBase32(string(name))
+	if err != nil {
 		return fmt.Errorf("SENDER of a packet: %w: %w", ErrSyntax, err)
 	}
 	c.senders.Put(string(name), p.Sender)

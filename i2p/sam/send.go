@@ -31,7 +31,8 @@ func (c *conn) onRawSend() error {
 		return nil
 	}
 	p, name, refused := ss.readPacket(&c.Command)
-	if p.Data, err = c.Reader.Payload(size); err != nil {
+	p.Data, err = c.Reader.Payload(size)
+	if err != nil {
 		return err
 	}
 	ss.send(p, name, refused)
@@ -163,7 +164,8 @@ func (r *statusRing) put(c *conn, clientID uint32) (id uint32, replaced statusRe
 	if r.slots == nil {
 		r.slots = make([]statusRequest, pendingSize)
 	}
-	if r.lastID++; r.lastID == 0 {
+	r.lastID++
+	if r.lastID == 0 {
 		r.lastID = 1
 	}
 	slot := &r.slots[r.lastID%pendingSize]

@@ -59,7 +59,7 @@ func TestPingsAreShared(t *testing.T) {
 			t.Fatal("both pings were sent, want only the first")
 		}
 		s.Status(first.ID, nil)
-		if got := []string{<-statuses, <-statuses}; !(got[0] == "a1true" && got[1] == "b2true" || got[0] == "b2true" && got[1] == "a1true") {
+		if got := []string{<-statuses, <-statuses}; !((got[0] == "a1true" && got[1] == "b2true") || (got[0] == "b2true" && got[1] == "a1true")) {
 			t.Errorf("statuses = %v, want a1true and b2true in any order", got)
 		}
 		send(b, 3)

@@ -175,16 +175,20 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 		return nil, err
 	}
 	var err error
-	if ss.wantsStatus, err = cmd.Bool("SEND_STATUS", false); err != nil {
+	ss.wantsStatus, err = cmd.Bool("SEND_STATUS", false)
+	if err != nil {
 		return nil, err
 	}
-	if ss.wantsDrain, err = cmd.Bool("SEND_DRAIN", false); err != nil {
+	ss.wantsDrain, err = cmd.Bool("SEND_DRAIN", false)
+	if err != nil {
 		return nil, err
 	}
-	if ss.wantsLeaseSets, err = cmd.Bool("SEND_LEASESETS", false); err != nil {
+	ss.wantsLeaseSets, err = cmd.Bool("SEND_LEASESETS", false)
+	if err != nil {
 		return nil, err
 	}
-	if ss.wantsPeers, err = cmd.Bool("SEND_PEERS", false); err != nil {
+	ss.wantsPeers, err = cmd.Bool("SEND_PEERS", false)
+	if err != nil {
 		return nil, err
 	}
 	_, isPeerHost := c.s.cfg.Host.(PeerHost)
@@ -192,7 +196,8 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 		return nil, Refusef(ResultI2PError, "SEND_PEERS: a stock router does not name senders")
 	}
 	ss.header = cmd.Flag("HEADER", false)
-	if ss.backend, err = c.newBackend(cmd); err != nil {
+	ss.backend, err = c.newBackend(cmd)
+	if err != nil {
 		return nil, err
 	}
 	if ss.backend != nil {

@@ -229,7 +229,7 @@ func (d *destination) checkInstall(raw []byte, keys []i2cp.PrivateKey) (staticKe
 // exchange also qualify.
 func staticKeyOf(ls *i2p.LeaseSet2, hybrid bool) (staticKey, bool) {
 	for _, key := range ls.Keys {
-		if (key.Type == i2p.CryptoX25519 || hybrid && isHybrid(key.Type)) && len(key.Key) == len(staticKey{}) {
+		if (key.Type == i2p.CryptoX25519 || (hybrid && isHybrid(key.Type))) && len(key.Key) == len(staticKey{}) {
 			return staticKey(key.Key), true
 		}
 	}

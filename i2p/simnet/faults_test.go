@@ -126,7 +126,7 @@ func TestChurn(t *testing.T) {
 		if s.TunnelsLost < 5 || s.TunnelsBuilt < s.TunnelsLost+3 {
 			t.Errorf("in an hour, %d tunnels were built and %d lost; want at least 5 lost and 3 more built than lost", s.TunnelsBuilt, s.TunnelsLost)
 		}
-		if now := r.FastTier(); len(now) != len(tier) || now[0] == tier[0] && now[1] == tier[1] && now[2] == tier[2] {
+		if now := r.FastTier(); len(now) != len(tier) || (now[0] == tier[0] && now[1] == tier[1] && now[2] == tier[2]) {
 			t.Errorf("fast tier is unchanged or has a different size after an hour, want new peers and the same size")
 		}
 		c.inspect(func() {

@@ -50,7 +50,7 @@ func (d *destination) publishAfterLocked(delay time.Duration) {
 // difference (i2pd Destination.cpp, Publish).
 func (d *destination) publishNowLocked() {
 	p, rules := &d.publisher, &d.profile().Publish
-	if d.leaseSet == nil || !d.public || p.confirmTimer != nil && !rules.Resends {
+	if d.leaseSet == nil || !d.public || (p.confirmTimer != nil && !rules.Resends) {
 		return
 	}
 	if wait := d.publishDelayLocked(); wait > 0 {

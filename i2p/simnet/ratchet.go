@@ -154,7 +154,7 @@ func (s *ratchet) ackTimedOut() bool {
 // onAck handles an acknowledgement.
 func (s *ratchet) onAck(number uint32) {
 	alwaysBundled := s.leaseSetMsg != 0 && s.owner.profile().Ratchet.BundlesUntilThen
-	if number == s.leaseSetMsg || alwaysBundled && number > s.leaseSetMsg {
+	if number == s.leaseSetMsg || (alwaysBundled && number > s.leaseSetMsg) {
 		s.leaseSetMsg = 0
 		if s.leaseSetState == leaseSetSubmitted {
 			s.leaseSetState = leaseSetUpToDate

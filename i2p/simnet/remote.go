@@ -445,7 +445,7 @@ func (r *Remote) answerPing(framed []byte, session *ratchet) {
 		return
 	}
 	p, ok := parsePing(m.Data, rules.Signed)
-	if !ok || rules.Signed && !p.verified {
+	if !ok || (rules.Signed && !p.verified) {
 		return
 	}
 	r.sendPong(p, m, session)
@@ -462,7 +462,7 @@ func (r *Remote) sendPong(p ping, m i2cp.Payload, session *ratchet) {
 		return
 	}
 	to := d.findLeaseSetLocked(p.from.Hash())
-	if to == nil || rules.SameKey && to.static != session.remote {
+	if to == nil || (rules.SameKey && to.static != session.remote) {
 		return
 	}
 	d.net.countLocked(d.router, func(s *Stats) { s.Sent++ })

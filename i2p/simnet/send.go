@@ -235,7 +235,7 @@ func (d *destination) receiveNewLocked(m *message) {
 		d.net.countLossLocked(d.router, LostTooOften)
 		return
 	}
-	if m.to != d.static || m.hybrid && !d.profile().Ratchet.Hybrid {
+	if m.to != d.static || (m.hybrid && !d.profile().Ratchet.Hybrid) {
 		d.net.countLossLocked(d.router, LostWrongKey)
 		return
 	}

@@ -356,7 +356,7 @@ func (s *session) hostLookup(body []byte) error {
 		return nil
 	}
 	rules := &s.router.cfg.Profile.I2CP
-	supported := !m.Kind.Options() && m.Kind <= i2cp.LookupOptionsByName || m.Kind.Options() && rules.LooksUpOptions
+	supported := (!m.Kind.Options() && m.Kind <= i2cp.LookupOptionsByName) || (m.Kind.Options() && rules.LooksUpOptions)
 	if !supported && rules.LookupEnds {
 		return malformed(errLookupKind) // Java I2P data/i2cp/HostLookupMessage, doReadMessage
 	}

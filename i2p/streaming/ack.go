@@ -91,7 +91,8 @@ func (st *Stream) ackBehindGapLocked(now time.Duration) bool {
 	if interval < 2*minAckInterval {
 		return false
 	}
-	if st.heldAck = 0; st.due.ack == 0 {
+	st.heldAck = 0
+	if st.due.ack == 0 {
 		st.due.ack = max(now, st.ackedAt+interval)
 	}
 	return true
@@ -103,7 +104,8 @@ func (st *Stream) ackIntervalLocked() time.Duration {
 
 // sendDueAckLocked sends the ack that was scheduled.
 func (st *Stream) sendDueAckLocked(now time.Duration) {
-	if st.holdsNextAck = st.heldAck == 0; st.holdsNextAck || st.heldAck+1 == st.receiver.next {
+	st.holdsNextAck = st.heldAck == 0
+	if st.holdsNextAck || st.heldAck+1 == st.receiver.next {
 		st.sendAckLocked(now)
 		return
 	}

@@ -197,14 +197,15 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 		c.base, c.queuedPeriods = max(c.base, min(d.rtt, time.Duration(maxForeignBase*float64(c.floor.Get())))), 0
 		return
 	}
-	if c.queuedPeriods++; c.queuedPeriods > 1 {
+	c.queuedPeriods++
+	if c.queuedPeriods > 1 {
 		c.threshold, c.growth = 0, min(c.growth, steadyGrowth)
 	}
 	if next := max((c.window+flight-queue+alpha)/2, min(c.window, c.delayFloor())); next < c.window || d.sentAt >= c.cutAt {
 		c.window = min(next, c.limit)
 	}
 	waited := now - c.drainedAt
-	if c.queuedPeriods > 1 && c.delay < maxDrain && (waited > drainInterval || queue > 1.5*alpha && waited > 4*c.srtt) {
+	if c.queuedPeriods > 1 && c.delay < maxDrain && (waited > drainInterval || (queue > 1.5*alpha && waited > 4*c.srtt)) {
 		c.nextSend = now + min((max(c.srtt, d.rtt)-c.floor.Get())*5/4, maxDrain)
 		c.drainedAt, c.draining = c.nextSend, true
 	}
@@ -227,7 +228,8 @@ func (c *congestion) onLoss(now, sentAt time.Duration, n int) {
 	if sentAt < max(c.cutAt, c.pathChangedAt) {
 		return
 	}
-	if c.lost += n; c.delay > c.base/jitterFraction || float64(c.lost) > 2+c.window*lossTolerance {
+	c.lost += n
+	if c.delay > c.base/jitterFraction || float64(c.lost) > 2+c.window*lossTolerance {
 		c.beforeCut.window, c.beforeCut.growth, c.cutAt = c.window, c.growth, now
 		c.window, c.threshold, c.growth = max(c.window*0.7, minWindow), 0, lossyGrowth
 	}

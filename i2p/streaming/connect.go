@@ -306,7 +306,7 @@ func (st *Stream) processReplyLocked(p *Packet, in *Inbound, now time.Duration) 
 		st.keepEarlyLocked(in)
 		return true
 	}
-	if p.Flags&FlagFrom != 0 && string(p.From) != string(st.remote.Destination.Bytes()) || p.Verify(st.remote, time.Now()) != nil {
+	if (p.Flags&FlagFrom != 0 && string(p.From) != string(st.remote.Destination.Bytes())) || p.Verify(st.remote, time.Now()) != nil {
 		st.stack.counters.unsigned.Add(1)
 		return true
 	}

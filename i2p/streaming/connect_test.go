@@ -172,7 +172,7 @@ func TestAnswerBeforeTheSYNReply(t *testing.T) {
 		ln, _ := b.Listen(80)
 		seen := map[uint32]bool{}
 		w.drop = func(from *end, p *Packet) bool {
-			if from != b || p.Seq == 0 && p.Flags&FlagSync == 0 {
+			if from != b || (p.Seq == 0 && p.Flags&FlagSync == 0) {
 				return false
 			}
 			retransmitted := seen[p.Seq]

@@ -94,10 +94,10 @@ func (f *flow) acquire(st *Stream, now time.Duration) bool {
 		extra *= maxBursts
 	}
 	shortResponse := st.burst > 0 && st.queue.len() <= maxBurstResponse
-	if shortResponse && f.inFlight < int(f.window)+extra || st.lost > 0 && st.lost <= maxPromptRetransmits {
+	if (shortResponse && f.inFlight < int(f.window)+extra) || (st.lost > 0 && st.lost <= maxPromptRetransmits) {
 		return f.admitLocked(true, now)
 	}
-	if len(f.waiting) > 0 && f.waiting[0] != st || f.inFlight >= int(f.window) || now < max(f.nextSend, f.admitAt) || !f.admitLocked(false, now) {
+	if (len(f.waiting) > 0 && f.waiting[0] != st) || f.inFlight >= int(f.window) || now < max(f.nextSend, f.admitAt) || !f.admitLocked(false, now) {
 		return false
 	}
 	f.removeLocked(st)
@@ -127,7 +127,8 @@ func (f *flow) recordSent(st *Stream, g *segment) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.countLocked(st)
-	if g.flight = f.inFlight; g.flags&FlagSync != 0 && g.transmissions == 1 {
+	g.flight = f.inFlight
+	if g.flags&FlagSync != 0 && g.transmissions == 1 {
 		f.openedAt = g.sentAt
 		st.pathCongested = f.inFlight > initialWindow && (f.base == 0 || f.queuedPeriods > 0)
 	}
@@ -160,10 +161,11 @@ func (f *flow) nextTurnLocked(now time.Duration) time.Duration {
 
 func (f *flow) rearmLocked(now time.Duration) {
 	at := f.nextTurnLocked(now)
-	if at == 0 || f.timerAt != 0 && f.timerAt <= at {
+	if at == 0 || (f.timerAt != 0 && f.timerAt <= at) {
 		return
 	}
-	if f.timerAt = at; f.timer == nil {
+	f.timerAt = at
+	if f.timer == nil {
 		f.timer = time.AfterFunc(at-now, f.onTimer)
 	} else {
 		f.timer.Reset(at - now)
@@ -206,7 +208,8 @@ func (f *flow) recordAck(now, oldest time.Duration, d delivery, packets, bytes i
 	}
 	first := f.base == 0
 	f.lastAck = now
-	if f.acked += packets; f.starting() {
+	f.acked += packets
+	if f.starting() {
 		f.threshold = float64(min(tagWindow(f.acked), maxFastStart))
 	}
 	f.onAck(now, d, packets)
@@ -236,7 +239,7 @@ func (f *flow) reportLocked(now time.Duration) {
 		RTT:       f.srtt,
 		Rate:      float64(f.roundBytes) / (now - f.roundStart).Seconds(),
 		Loss:      float64(f.lost) / float64(f.lost+f.roundPackets),
-		Saturated: f.queuedPeriods > 0 || f.cutAt > f.roundStart && f.beforeCut.window > 0,
+		Saturated: f.queuedPeriods > 0 || (f.cutAt > f.roundStart && f.beforeCut.window > 0),
 	}
 	f.measureLocked(r)
 	if changed, chosen := f.view.metered.Measured(f.remote, r); changed || chosen {
@@ -247,12 +250,13 @@ func (f *flow) reportLocked(now time.Duration) {
 // measureLocked updates the flow's rates. A short queue must last for two rounds before the
 // capacity counts as reached, because the connections between hops start slowly.
 func (f *flow) measureLocked(r Round) {
-	if f.saturatedRounds++; !r.Saturated {
+	f.saturatedRounds++
+	if !r.Saturated {
 		f.saturatedRounds = 0
 	}
 	rate := max(r.Rate, f.rate)
 	switch {
-	case f.saturatedRate == 0 && (f.saturatedRounds > 1 || r.Saturated && f.delay > f.base/2), f.saturatedRate > 0 && rate > f.saturatedRate:
+	case f.saturatedRate == 0 && (f.saturatedRounds > 1 || (r.Saturated && f.delay > f.base/2)), f.saturatedRate > 0 && rate > f.saturatedRate:
 		f.saturatedRate = rate
 	case f.saturatedRate > 0 && r.Saturated:
 		f.saturatedRate += (rate - f.saturatedRate) / 4

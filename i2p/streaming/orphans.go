@@ -311,7 +311,7 @@ func (e *orphanReset) needsReset(p *Packet, now time.Duration) (next uint32, nee
 	if p.NACKCount() > 0 {
 		next = min(next, p.NACK(0))
 	}
-	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || next == e.resetSeq && now-e.resetAt < resetInterval {
+	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || (next == e.resetSeq && now-e.resetAt < resetInterval) {
 		return 0, false
 	}
 	e.probesLeft = min(e.probesLeft, resetProbes)

@@ -62,7 +62,7 @@ func (s *site) restart() {
 	killed := s.end
 	s.wire.set(func() {
 		drop := s.wire.drop
-		s.wire.drop = func(from *end, p *Packet) bool { return from == killed || drop != nil && drop(from, p) }
+		s.wire.drop = func(from *end, p *Packet) bool { return from == killed || (drop != nil && drop(from, p)) }
 	})
 	s.launch()
 	s.EndOrphans(s.saved())
@@ -147,7 +147,7 @@ func TestOrphansThatJustBegan(t *testing.T) {
 			siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
 				w.set(func() {
 					w.drop = func(from *end, p *Packet) bool {
-						return lost == "reply" && from != visitor || lost == "ack" && from == visitor && p.SendID != 0
+						return (lost == "reply" && from != visitor) || (lost == "ack" && from == visitor && p.SendID != 0)
 					}
 				})
 				ln, _ := s.Listen(80)

@@ -76,7 +76,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.sent == st.queue.len() || st.sent >= maxSpan || st.nextFlow != nil {
 		return nil
 	}
-	if st.sent > 0 && (st.state == dialling || !st.validated || st.pathCongested && st.una == 0) {
+	if st.sent > 0 && (st.state == dialling || !st.validated || (st.pathCongested && st.una == 0)) {
 		return nil
 	}
 	if ready := st.afterReplyLocked(); ready > now {
@@ -350,7 +350,7 @@ func (st *Stream) detectLostLocked(now time.Duration) {
 	found, last := 0, time.Duration(0)
 	for i := range st.sent {
 		g := st.queue.at(i)
-		if g.acked || g.lost || g.sentAt > st.newestSent || g.sentAt == st.newestSent && g.seq > st.newestSeq {
+		if g.acked || g.lost || g.sentAt > st.newestSent || (g.sentAt == st.newestSent && g.seq > st.newestSeq) {
 			continue
 		}
 		if at := max(g.sentAt+wait, st.flow.lossNotBefore(g)); at > now {
@@ -406,7 +406,7 @@ const closedAckTimeout = 15 * time.Second
 // not be reset for each packet.
 func (st *Stream) rearmLocked(now time.Duration) {
 	next := st.due.next()
-	if next == 0 || st.timerAt != 0 && st.timerAt <= next {
+	if next == 0 || (st.timerAt != 0 && st.timerAt <= next) {
 		return
 	}
 	wait := max(next-now, 0)
@@ -449,7 +449,7 @@ func (st *Stream) onTimer() {
 // setRetryLocked sets the time of the next retransmission.
 func (st *Stream) setRetryLocked(now time.Duration) {
 	st.due.retry = 0
-	if st.inFlight > 0 || st.choked && st.queue.len() > 0 {
+	if st.inFlight > 0 || (st.choked && st.queue.len() > 0) {
 		st.due.retry = now + st.timing.timeout()
 	}
 	if st.inFlight > 0 && st.timing.backoff == 0 {
@@ -532,7 +532,8 @@ func (st *Stream) resendOldestLocked(now time.Duration) {
 
 // probeLocked sends a keep-alive, or gives up.
 func (st *Stream) probeLocked(now time.Duration) {
-	if st.probes++; st.probes > maxProbes {
+	st.probes++
+	if st.probes > maxProbes {
 		st.timeoutLocked()
 		return
 	}
@@ -603,7 +604,7 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 	c := &st.timing
 	c.backoff = 0
 	if st.inFlight+st.lost > 0 {
-		if now-max(st.lastAck, st.queue.at(0).sentAt) > c.rto || st.nudges > 0 && now-st.nudgedAt >= c.srtt {
+		if now-max(st.lastAck, st.queue.at(0).sentAt) > c.rto || (st.nudges > 0 && now-st.nudgedAt >= c.srtt) {
 			st.restartLocked(now)
 		}
 		st.resendOldestLocked(now)
@@ -620,7 +621,7 @@ func (st *Stream) nudgeLocked(now time.Duration) {
 		st.sendNextMissingLocked()
 	}
 	// A duplicate makes i2pd change both tunnels, so the first nudge gets time to work.
-	if !sending || st.nudges%2 == 1 && now-st.nudgedAt >= c.srtt/2 || now-st.lastReceived > recentWindow {
+	if !sending || (st.nudges%2 == 1 && now-st.nudgedAt >= c.srtt/2) || now-st.lastReceived > recentWindow {
 		st.sendDuplicateLocked()
 	}
 }

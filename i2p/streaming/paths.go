@@ -215,7 +215,8 @@ func (b *bundle) betterFlowLocked(from *flow, now time.Duration) *flow {
 	if best != nil || unused < 0 || from.bulk < 2 || b.guessRateLocked() <= bestRate || now-b.askedAt < openInterval {
 		return best
 	}
-	if b.askedAt = now; !b.stack.numbered[unused].Open(b.remote) {
+	b.askedAt = now
+	if !b.stack.numbered[unused].Open(b.remote) {
 		return nil
 	}
 	return b.addFlowLocked(unused, now)
@@ -236,7 +237,8 @@ func (st *Stream) steerLocked(now time.Duration) {
 	from.mu.Lock()
 	defer from.mu.Unlock()
 	if st.nextFlow == nil && from.reorders && from.peerLimit != javaWindow {
-		if st.nextFlow = from.betterFlowLocked(from, now); st.nextFlow != nil {
+		st.nextFlow = from.betterFlowLocked(from, now)
+		if st.nextFlow != nil {
 			st.nextFlow.streams++
 			st.countBulkLocked()
 		}
@@ -266,13 +268,14 @@ func (st *Stream) countBulkLocked() {
 		in = st.nextFlow
 	}
 	// The lower threshold keeps a stream counted while its application refills the buffer.
-	if backlog < bulkBacklog && (st.bulkIn == nil || backlog == 0) || st.state == ended || st.timing.backoff > 1 {
+	if (backlog < bulkBacklog && (st.bulkIn == nil || backlog == 0)) || st.state == ended || st.timing.backoff > 1 {
 		in = nil
 	}
 	if st.bulkIn != nil {
 		st.bulkIn.bulk--
 	}
-	if st.bulkIn = in; in != nil {
+	st.bulkIn = in
+	if in != nil {
 		in.bulk++
 	}
 }

@@ -90,7 +90,7 @@ func (s *Stack) receiveKnown(p *Packet, in *Inbound) bool {
 // receiveZeroRTT handles a packet that a peer sent before it received our SYN reply. If the SYN has
 // not arrived yet, the packet is buffered until it does.
 func (s *Stack) receiveZeroRTT(p *Packet, in *Inbound) bool {
-	if in.Sender.Anonymous || p.ReceiveID == 0 || p.Seq == 0 && p.Flags&FlagReset == 0 {
+	if in.Sender.Anonymous || p.ReceiveID == 0 || (p.Seq == 0 && p.Flags&FlagReset == 0) {
 		return false
 	}
 	st := s.findByPeerID(p.ReceiveID)

@@ -53,7 +53,7 @@ func (st *Stream) settle(ctx context.Context) {
 // deliveredLocked reports whether the stream has ended, or is closed and is waiting only for the
 // peer's CLOSE or the ack of ours.
 func (st *Stream) deliveredLocked() bool {
-	return st.state == ended || st.appClosed && (st.closeAcked || st.sent == 1 && st.queue.at(0).flags == FlagClose)
+	return st.state == ended || (st.appClosed && (st.closeAcked || (st.sent == 1 && st.queue.at(0).flags == FlagClose)))
 }
 
 // endIfDelivered ends the stream without a reset if deliveredLocked reports true. An unacked CLOSE

@@ -157,7 +157,7 @@ const (
 
 // withDefaults validates c and fills in the defaults. Any error wraps ErrConfig.
 func (c Config) withDefaults() (Config, error) {
-	if c.Origin.Destination.IsZero() || c.Origin.Signer == nil && c.Current == nil {
+	if c.Origin.Destination.IsZero() || (c.Origin.Signer == nil && c.Current == nil) {
 		return c, fmt.Errorf("%w: Origin needs a Destination, and a Signer unless Current is set", ErrConfig)
 	}
 	if c.Current == nil {

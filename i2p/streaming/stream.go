@@ -205,7 +205,7 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 func (st *Stream) AwaitRead() {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	for !st.appClosed && !st.readDeadline.passed() && (!st.validated || st.receiver.unread == 0 && !st.receiver.closed) && st.err == nil {
+	for !st.appClosed && !st.readDeadline.passed() && (!st.validated || (st.receiver.unread == 0 && !st.receiver.closed)) && st.err == nil {
 		st.canRead.Wait()
 	}
 }

@@ -91,7 +91,7 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 	if p.Parse(packet) != nil {
 		return ErrPacket
 	}
-	if target == nil || w.cut || w.drop != nil && w.drop(e, &p) {
+	if target == nil || w.cut || (w.drop != nil && w.drop(e, &p)) {
 		return errCut
 	}
 	copies := 1

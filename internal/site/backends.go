@@ -39,7 +39,8 @@ func (s *Site) startBackends() error {
 	config := &s.spec.Backend
 	config.Logger = cmp.Or(config.Logger, s.log)
 	if keys := s.spec.Keys; keys != nil {
-		if config.Destination = keys.Destination; config.Credentials == nil {
+		config.Destination = keys.Destination
+		if config.Credentials == nil {
 			config.Signer, config.Offline = keys, keys.Offline
 		}
 	}
@@ -66,7 +67,8 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 	w := &worker{port: s.path.newPort(b), served: make(chan struct{}), conns: map[string]net.Conn{}}
 	w.ctx, w.stop = context.WithCancelCause(context.Background())
 	var err error
-	if w.host, err = backend.NewHost(w.config(s.spec.Backend, b)); err != nil {
+	w.host, err = backend.NewHost(w.config(s.spec.Backend, b))
+	if err != nil {
 		return err
 	}
 	s.initDuty(w.host)
@@ -75,7 +77,7 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 	w.host.SetBlocked(s.blocked.blocks)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.workers[b.Name] != old || old != nil && !old.isKilled() {
+	if s.workers[b.Name] != old || (old != nil && !old.isKilled()) {
 		return fmt.Errorf("%w: a backend named %q is already running", ErrConfig, b.Name)
 	}
 	if w.port != nil {
@@ -171,7 +173,8 @@ var errKilled = errors.New("the backend was killed")
 func (w *worker) kill() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.killed = true; w.port != nil {
+	w.killed = true
+	if w.port != nil {
 		w.port.Detach()
 	}
 	for _, conn := range w.conns {

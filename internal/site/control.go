@@ -47,7 +47,8 @@ func (s *Site) startBalancer() error {
 	if spec.Replaces != nil {
 		config.Predecessor = spec.Replaces.Retire
 	}
-	if config.OwnRouters = spec.OwnRouters(); config.OwnRouters && spec.Dir != "" {
+	config.OwnRouters = spec.OwnRouters()
+	if config.OwnRouters && spec.Dir != "" {
 		config.Policy.Leases = cmp.Or(config.Policy.Leases, defaultLeases(spec.Dir))
 		s.clearStaleDrains()
 	}

@@ -26,7 +26,7 @@ func (r Router) hasEdge() bool {
 // If the edge's directory cannot be read, the router itself reports the error.
 func (r Router) edgeHash() (i2p.Hash, bool) {
 	switch {
-	case !r.hasEdge() || r.Own.Running == nil && r.Own.Dial != nil:
+	case !r.hasEdge() || (r.Own.Running == nil && r.Own.Dial != nil):
 	case r.Own.Running != nil:
 		return r.Own.Running.Hash(), true
 	default:

@@ -26,12 +26,14 @@ type runningFrontend struct {
 func (s *Site) startFrontend(r Router) (f routerFrontend, err error) {
 	config := r.Frontend()
 	config.Logger = s.log
-	switch config.Control, err = s.controlFor(r); {
+	config.Control, err = s.controlFor(r)
+	switch {
 	case err != nil:
 	case s.spec.open != nil:
 		f, err = s.spec.open(config, s.lead)
 	default:
-		if config.Dir = r.Dir; !r.Embedded {
+		config.Dir = r.Dir
+		if !r.Embedded {
 			config.Hybrid = config.Router.HybridTest(s.log)
 		}
 		f, err = frontend.New(config)

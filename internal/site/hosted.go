@@ -50,12 +50,14 @@ type Hosted struct {
 // newHosted validates o and returns a Hosted that is not started yet.
 func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
 	d := &Hosted{hosting: h, keys: o.Keys, owner: o.Owner, keysSupplied: o.Keys != nil && !o.Fresh, site: newSite()}
-	if d.options, err = parseOptions(o.Options); err != nil {
+	d.options, err = parseOptions(o.Options)
+	if err != nil {
 		return nil, err
 	}
 	d.unpublished = d.options.unpublished
 	if d.keys == nil {
-		if d.keys, err = i2p.GenerateKeys(); err != nil {
+		d.keys, err = i2p.GenerateKeys()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -106,7 +108,8 @@ func (d *Hosted) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if s := d.site; !d.closed {
-		if d.closed = true; d.expiry != nil {
+		d.closed = true
+		if d.expiry != nil {
 			d.expiry.Stop()
 		}
 		_ = s.Close() // the error is Err
@@ -167,7 +170,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		Backend: o.Backend, Backends: []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
 		Balancer: balancer.Config{
 			Policy: h.cfg.Policy, LeaseSet: d.options.leaseSet, EncryptionTypes: d.options.encryption,
-			Unpublished: d.unpublished || !o.Publish && !d.keysSupplied,
+			Unpublished: d.unpublished || (!o.Publish && !d.keysSupplied),
 		},
 		store: solo.Memory(d.hash, published, uint64(now.UnixMilli())), links: h.links, open: d.openFrontend,
 	}

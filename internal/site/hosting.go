@@ -98,7 +98,8 @@ func NewHosting(cfg HostingConfig) (*Hosting, error) {
 		return nil, err
 	}
 	var err error
-	if h.names, err = openNames(cfg.Names, cfg.Logger, func() HostingConfig { return cfg }); err != nil {
+	h.names, err = openNames(cfg.Names, cfg.Logger, func() HostingConfig { return cfg })
+	if err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	if len(cfg.Routers) > 0 && cfg.Routers[0].Own != nil {
@@ -186,7 +187,8 @@ func (h *Hosting) release(d *Hosted, published uint32) {
 		return
 	}
 	delete(h.hosted, d.hash)
-	if h.owners[d.owner]--; h.owners[d.owner] == 0 {
+	h.owners[d.owner]--
+	if h.owners[d.owner] == 0 {
 		delete(h.owners, d.owner)
 	}
 	h.publishedDates.record(d.hash, published, time.Now())

@@ -131,7 +131,8 @@ func (h *Hosting) openVisitor() (err error) {
 		}
 	}
 	o := Opening{Options: i2p.Mapping{"i2cp.dontPublishLeaseSet": "true", "inbound.quantity": "1"}}
-	if h.visitor, err = h.newHosted(o); err != nil {
+	h.visitor, err = h.newHosted(o)
+	if err != nil {
 		return err
 	}
 	return h.visitor.start(o)
@@ -140,7 +141,8 @@ func (h *Hosting) openVisitor() (err error) {
 // lookupOwn queries the netDB through the tunnels of h.visitor, the Hosting's own lookup
 // Destination.
 func (h *Hosting) lookupOwn(ctx context.Context, q lookupRequest) (a lookupResult) {
-	if a.err = h.visitor.awaitReady(ctx); a.err != nil {
+	a.err = h.visitor.awaitReady(ctx)
+	if a.err != nil {
 		return a
 	}
 	if q.options {

@@ -29,7 +29,8 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 	if err != nil {
 		return nil, err
 	}
-	if m.Report = func() *nodepb.Report { return &nodepb.Report{} }; role == pki.Backend {
+	m.Report = func() *nodepb.Report { return &nodepb.Report{} }
+	if role == pki.Backend {
 		m.Report, m.Update = s.backendReport, func(list *nodepb.NodeList) { s.receiveNodes(m.info.Name, list) }
 	}
 	s.upkeep.Go(func() { m.Maintain(s.upkeep.ctx, s.log) })
@@ -43,14 +44,16 @@ func (s *Site) loadMember(dir string, role pki.Role, name string) (*member, erro
 	if err != nil {
 		return nil, err
 	}
-	if info.Role != string(role) || name != "" && info.Name != name {
+	if info.Role != string(role) || (name != "" && info.Name != name) {
 		return nil, fmt.Errorf("%w: %s is the directory of %s %q, not of %s %q", ErrConfig, dir, info.Role, info.Name, role, name)
 	}
 	m := &member{info: info, Node: renew.Node{Dir: dir, Balancers: s.spec.Cluster.Balancers, Dial: s.spec.Cluster.Dial}}
-	if m.Pinned = len(m.Balancers) > 0; !m.Pinned {
+	m.Pinned = len(m.Balancers) > 0
+	if !m.Pinned {
 		m.Balancers = info.Balancers
 	}
-	if m.Credentials, err = pki.NewReloader(dir); err != nil {
+	m.Credentials, err = pki.NewReloader(dir)
+	if err != nil {
 		return nil, err
 	}
 	return m, nil
@@ -59,11 +62,13 @@ func (s *Site) loadMember(dir string, role pki.Role, name string) (*member, erro
 // joinCluster configures the backend to sign with a delegation from the leader, unless it has
 // Spec.Keys.
 func (s *Site) joinCluster() (err error) {
-	if s.member, err = s.openMember(s.spec.Cluster.Dir, pki.Backend, ""); err != nil {
+	s.member, err = s.openMember(s.spec.Cluster.Dir, pki.Backend, "")
+	if err != nil {
 		return fmt.Errorf("backend: %w", err)
 	}
 	m, config := s.member, &s.spec.Backend
-	if config.Destination, err = m.info.ParseDestination(); err != nil {
+	config.Destination, err = m.info.ParseDestination()
+	if err != nil {
 		return fmt.Errorf("%s: %w", m.Dir, err)
 	}
 	m.delegate, err = delegate.New(delegate.Config{
@@ -75,7 +80,8 @@ func (s *Site) joinCluster() (err error) {
 	if s.spec.Keys == nil {
 		config.Credentials = m.delegate
 	}
-	if config.Failover = true; !s.spec.OwnRouters() || s.spec.Cluster.SAM != "" {
+	config.Failover = true
+	if !s.spec.OwnRouters() || s.spec.Cluster.SAM != "" {
 		b := &s.spec.Backends[0] // frontends and the owner compare its name with the certificate
 		b.Name, b.Weight, b.Standby = m.info.Name, cmp.Or(b.Weight, s.spec.Cluster.Weight), b.Standby || s.spec.Cluster.Standby
 	}

@@ -40,7 +40,8 @@ func (s *Site) openNames() (err error) {
 	if len(names.Subscriptions) > 0 && names.HostsCache == "" && s.spec.Dir != "" {
 		names.HostsCache = filepath.Join(s.spec.Dir, subscribedFile)
 	}
-	if s.names, err = openNames(names, s.log, s.transientConfig); s.names != nil {
+	s.names, err = openNames(names, s.log, s.transientConfig)
+	if s.names != nil {
 		s.spec.Backend.Resolve = s.names.Lookup
 	}
 	return err

@@ -40,7 +40,8 @@ func newCandidate(o *ownPath) (_ *candidate, err error) {
 		Exclusive: len(o.site.spec.Cluster.OneAtATime) > 0, ServeUntil: c.serveUntil,
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
-		if c.sharing, err = listenForBackends(cluster); err != nil {
+		c.sharing, err = listenForBackends(cluster)
+		if err != nil {
 			return nil, err
 		}
 		c.sharing.port, config.Revoked = dispatch.NewPort(&o.drops), c.sharing.setRevocations

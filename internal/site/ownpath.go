@@ -193,7 +193,8 @@ func (o *ownPath) openRouter(r Router, routers []Router) (err error) {
 	spec := &o.site.spec
 	c := spec.Driver(r.Own)
 	o.routers[r.Name] = c
-	switch c.Link = spec.links[r.Name]; {
+	c.Link = spec.links[r.Name]
+	switch {
 	case c.Link != nil:
 	case r.Own.Running != nil:
 		c.Embedded = r.Own.Running
@@ -207,7 +208,8 @@ func (o *ownPath) openRouter(r Router, routers []Router) (err error) {
 		if err := config.CheckEdge(); err != nil {
 			return fmt.Errorf("%w: %w", ErrConfig, err)
 		}
-		if c.Embedded, err = router.Start(context.Background(), config); err == nil {
+		c.Embedded, err = router.Start(context.Background(), config)
+		if err == nil {
 			o.closers = append(o.closers, c.Embedded)
 		}
 	}

@@ -46,7 +46,8 @@ func (o *ownPath) status() *OwnStatus {
 	if c := o.cluster; c != nil {
 		clientStatus := c.client.Status()
 		s.LeaderErr = clientStatus.Err
-		if s.Owner, s.Copies, s.StandsBy = clientStatus.Owner, clientStatus.Copies, own == nil; s.StandsBy {
+		s.Owner, s.Copies, s.StandsBy = clientStatus.Owner, clientStatus.Copies, own == nil
+		if s.StandsBy {
 			s.Unfit = cmp.Or(clientStatus.Err, c.routersErr(), o.site.host.Health())
 		}
 		s.Shares, s.Detached = c.sharing != nil && !clientStatus.Exclusive, c.detachedErr()
@@ -65,7 +66,7 @@ func (o *ownPath) status() *OwnStatus {
 	}
 	switch {
 	case s.Unreachable != nil:
-	case leader == nil || leader.GetOwner() != s.Owner || published && leader.GetUnpublished():
+	case leader == nil || leader.GetOwner() != s.Owner || (published && leader.GetUnpublished()):
 		s.Unreachable = errors.New("the leader has not published a LeaseSet for this backend yet")
 	case leader.GetUnreachable() != "":
 		s.Unreachable = errors.New(leader.GetUnreachable())

@@ -31,7 +31,8 @@ func (p *stockPath) open() error {
 		}
 	}
 	for _, f := range s.spec.Frontends {
-		if f.Dial = dialer.ToFrontend(f.Addr, nil, nil); s.member != nil {
+		f.Dial = dialer.ToFrontend(f.Addr, nil, nil)
+		if s.member != nil {
 			f.Dial = s.member.dialFrontend(f.Addr)
 		}
 		all = append(all, f)
@@ -50,7 +51,7 @@ func (p *stockPath) start() error {
 func (p *stockPath) addRouter(r Router) error {
 	s := p.site
 	started, err := s.startFrontend(r)
-	if err != nil || !r.Member && !r.Refuge {
+	if err != nil || (!r.Member && !r.Refuge) {
 		return err
 	}
 	f := backend.Frontend{Name: r.Name, Dial: started.DialSAM}

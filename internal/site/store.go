@@ -20,16 +20,19 @@ func (s *Site) openStore() (err error) {
 	spec := &s.spec
 	if spec.Dir == "" {
 		if spec.Keys == nil {
-			if spec.Keys, err = i2p.GenerateKeys(); err != nil {
+			spec.Keys, err = i2p.GenerateKeys()
+			if err != nil {
 				return err
 			}
 		}
-		if s.store = spec.store; s.store == nil {
+		s.store = spec.store
+		if s.store == nil {
 			s.store = solo.Memory(spec.Keys.Destination.Hash(), 0, 0)
 		}
 		return nil
 	}
-	if s.store, err = solo.Open(spec.Dir); err != nil {
+	s.store, err = solo.Open(spec.Dir)
+	if err != nil {
 		return err
 	}
 	fresh := len(s.store.State().Destinations) == 0

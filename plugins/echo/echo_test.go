@@ -136,7 +136,8 @@ func TestTransientKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if keys.Offline, err = i2p.SignOffline(own, keys.Destination.SigningKey(), time.Now().Add(time.Hour)); err != nil {
+		keys.Offline, err = i2p.SignOffline(own, keys.Destination.SigningKey(), time.Now().Add(time.Hour))
+		if err != nil {
 			t.Fatal(err)
 		}
 		keys.Destination = own.Destination

@@ -43,10 +43,12 @@ func (p *proxy) prepareGate() (err error) {
 		each:  admission.Rates{p.StreamsPerMinute, p.StreamsPerHour, p.StreamsPerDay},
 		total: admission.Rates{p.TotalStreamsPerMinute, p.TotalStreamsPerHour, p.TotalStreamsPerDay},
 	}
-	if r.allow, err = admission.ParseList(p.Allow); err != nil {
+	r.allow, err = admission.ParseList(p.Allow)
+	if err != nil {
 		return fmt.Errorf("setting allow: %w", err)
 	}
-	if r.block, err = admission.ParseList(p.Block); err != nil {
+	r.block, err = admission.ParseList(p.Block)
+	if err != nil {
 		return fmt.Errorf("setting block: %w", err)
 	}
 	switch {

@@ -245,7 +245,8 @@ func (t *visitorLimiter) acquire(visitor *i2p.Addr) (release func(), ok bool) {
 func (t *visitorLimiter) release(visitor i2p.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.active[visitor]--; t.active[visitor] == 0 {
+	t.active[visitor]--
+	if t.active[visitor] == 0 {
 		delete(t.active, visitor)
 	}
 }

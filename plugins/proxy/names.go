@@ -71,7 +71,7 @@ func (p *proxy) newVisit(r *http.Request) *visit {
 	v := &visit{proxy: p, requestedHost: r.Host, host: p.b32}
 	name, port := splitHost(r.Host)
 	registered := i2pName.MatchString(name) && !strings.Contains(name, ".b32.")
-	if p.isListed(name) || len(p.Names) == 0 && registered {
+	if p.isListed(name) || (len(p.Names) == 0 && registered) {
 		v.host = name
 	}
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*i2p.Addr)
@@ -84,14 +84,14 @@ func (p *proxy) newVisit(r *http.Request) *visit {
 
 // isListed reports whether name is the b32 address or one of Service.Names.
 func (p *proxy) isListed(name string) bool {
-	return name == p.b32 || name != onlyB32 && containsFold(p.Names, name)
+	return name == p.b32 || (name != onlyB32 && containsFold(p.Names, name))
 }
 
 // isWebHost reports whether Service.WebHosts matches an authority, which is "name" or "name:port".
 func (p *proxy) isWebHost(authority string) bool {
 	name, port := splitHost(authority)
 	return containsFold(p.WebHosts, authority) || containsFold(p.WebHosts, name) ||
-		port == "" && isPublic(name) && slices.Contains(p.WebHosts, anyWebHost)
+		(port == "" && isPublic(name) && slices.Contains(p.WebHosts, anyWebHost))
 }
 
 func isI2P(name string) bool {

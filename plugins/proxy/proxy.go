@@ -109,7 +109,8 @@ func (s *Service) prepare() (p *proxy, err error) {
 	p = &proxy{Service: *s}
 	p.SetDefaults()
 	p.limiter.limit, p.queue.limit = p.MaxPerRemote, p.MaxRequests
-	if p.target, err = parseTarget(s.Target); err != nil {
+	p.target, err = parseTarget(s.Target)
+	if err != nil {
 		return nil, fmt.Errorf("proxy: setting target: %w", err)
 	}
 	if err := cmp.Or(p.Service.check(p.target), p.checkPosts(), p.checkProxyProtocol(), s.checkNames(), s.checkPath(), p.prepareHeaders(), p.prepareTLS(), p.prepareGate(), p.checkUniqueLocal()); err != nil {

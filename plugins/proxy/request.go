@@ -125,7 +125,7 @@ func (p *proxy) limitUpgrade(h http.Header) {
 func targetURL(r *http.Request) (*url.URL, bool) {
 	path, query, hasQuery := strings.Cut(r.RequestURI, "?")
 	if r.URL.IsAbs() {
-		if r.URL.Scheme != "http" && r.URL.Scheme != "https" || r.URL.Host == "" {
+		if (r.URL.Scheme != "http" && r.URL.Scheme != "https") || r.URL.Host == "" {
 			return nil, false
 		}
 		_, rest, _ := strings.Cut(path, "//")

@@ -32,7 +32,7 @@ func TestOverStreams(t *testing.T) {
 		io.WriteString(conn, text)
 		conn.CloseWrite()
 		got, err := io.ReadAll(conn)
-		if !errors.Is(err, want) || err == nil && string(got) != strings.ToUpper(text) {
+		if !errors.Is(err, want) || (err == nil && string(got) != strings.ToUpper(text)) {
 			t.Errorf("read %d bytes, error %v; want error %v", len(got), err, want)
 		}
 		conn.Close()

@@ -58,7 +58,7 @@ func parseTarget(text string) (target, error) {
 		return target{}, fmt.Errorf("cannot parse %q: %w", text, errTarget)
 	case schemes[u.Scheme].network == "":
 		return target{}, fmt.Errorf("%q: %w", u.Scheme, errTarget)
-	case u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/":
+	case u.User != nil || u.RawQuery != "" || u.Fragment != "" || (u.Path != "" && u.Path != "/"):
 		return target{}, fmt.Errorf("%q has more than a host and a port: %w", u.Redacted(), errTarget)
 	}
 	scheme := schemes[u.Scheme]

@@ -17,7 +17,7 @@ func (p *proxy) checkUniqueLocal() error {
 	host, _ := splitHost(p.target.address)
 	ip, _ := netip.ParseAddr(host)
 	switch {
-	case p.target.network == "unix" || host != "localhost" && !(ip.Is4() && ip.IsLoopback()):
+	case p.target.network == "unix" || (host != "localhost" && !(ip.Is4() && ip.IsLoopback())):
 		return fmt.Errorf("setting unique-local needs a target at an IPv4 loopback address, such as 127.0.0.1, not %q", p.Target)
 	case runtime.GOOS != "linux":
 		return fmt.Errorf("setting unique-local needs Linux: %s does not route all of 127.0.0.0/8", runtime.GOOS)

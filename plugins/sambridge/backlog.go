@@ -298,7 +298,7 @@ func (c *conn) forwardHost(host string) (string, error) {
 		return own, nil
 	case c.b.cfg.ForwardAnywhere, host == own, ip != nil && ip.Equal(net.ParseIP(own)):
 		return host, nil
-	case c.local && (host == "localhost" || ip != nil && ip.IsLoopback()):
+	case c.local && (host == "localhost" || (ip != nil && ip.IsLoopback())):
 		return host, nil
 	}
 	return "", sam.Refusef(sam.ResultI2PError, "HOST=%.40s is not your own machine; the bridge forwards to no other", host)

@@ -217,7 +217,7 @@ func (c *conn) ping() error {
 	err := c.send(func(b []byte) []byte {
 		return sam.AppendText(b, sam.KindPing, strconv.AppendInt(nil, c.pingSent.UnixMilli(), 10))
 	})
-	if c.usesPing || c.session == nil && c.forward == nil {
+	if c.usesPing || (c.session == nil && c.forward == nil) {
 		c.Conn.SetReadDeadline(c.pingSent.Add(c.b.cfg.Limits.PingTime))
 	} else {
 		c.clearDeadline()

@@ -81,14 +81,16 @@ func (w *world) start(ln net.Listener, change func(*Config)) {
 	log := slog.New(slog.NewTextHandler(&w.log, nil))
 	w.network = embedded.Start(embedded.Config{Profile: w.profile})
 	var err error
-	if w.hosting, err = onelease.NewHosting(onelease.HostingConfig{Routers: w.network.Routers(), Max: w.maxDests, Logger: log}); err != nil {
+	w.hosting, err = onelease.NewHosting(onelease.HostingConfig{Routers: w.network.Routers(), Max: w.maxDests, Logger: log})
+	if err != nil {
 		w.t.Fatal(err)
 	}
 	cfg := Config{Hosting: w.hosting, Listeners: []net.Listener{ln}, Logger: log}
 	if change != nil {
 		change(&cfg)
 	}
-	if w.bridge, err = New(cfg); err != nil {
+	w.bridge, err = New(cfg)
+	if err != nil {
 		w.t.Fatal(err)
 	}
 }

@@ -183,7 +183,7 @@ func (c *peerCache) find(name []byte) *i2p.Addr {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := lru.GetBytes(&c.recent, name)
-	if !ok || !e.expires.IsZero() && time.Now().After(e.expires) {
+	if !ok || (!e.expires.IsZero() && time.Now().After(e.expires)) {
 		return nil
 	}
 	return e.peer

@@ -311,7 +311,7 @@ var tunnelOptions = map[string]struct{ lo, hi int }{
 // stock routers accept them. A number is therefore clamped to its range, and a malformed number is
 // omitted, so that the default applies.
 func routerOption(name, value string) (string, bool) {
-	if strings.HasPrefix(name, "i2p.streaming.") || name == "i2cp.leaseSetEncType" && value == "true" { // the option had no value
+	if strings.HasPrefix(name, "i2p.streaming.") || (name == "i2cp.leaseSetEncType" && value == "true") { // the option had no value
 		return "", false
 	}
 	direction, setting, _ := strings.Cut(name, ".")

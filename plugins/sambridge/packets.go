@@ -289,7 +289,7 @@ func (s *session) sendLater(out outgoingPacket, payload []byte, report func(erro
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	queue, inProgress := w.byName[out.name]
-	if len(queue) >= maxWaitingPackets || w.bytes+len(payload) > maxWaitingBytes || !inProgress && len(w.byName) >= maxWaitingNames {
+	if len(queue) >= maxWaitingPackets || w.bytes+len(payload) > maxWaitingBytes || (!inProgress && len(w.byName) >= maxWaitingNames) {
 		s.b.stats.unsentDatagrams.Add(1)
 		return nil
 	}
@@ -360,7 +360,8 @@ func (s *session) beginForward() error {
 		return err
 	}
 	p := &s.packets
-	if p.socket, err = s.b.udp.socketFor(ip); err != nil {
+	p.socket, err = s.b.udp.socketFor(ip)
+	if err != nil {
 		return sam.Refusef(sam.ResultI2PError, "HOST=%v: cannot open a UDP socket: %v", ip, err)
 	}
 	p.forward = netip.AddrPortFrom(ip, s.ForwardPort)

@@ -128,7 +128,7 @@ func TestForwardIP(t *testing.T) {
 		s := &session{b: &Bridge{cfg: Config{AllowPlain: c.allowPlain}}, control: &conn{Control: sam.Control{Conn: addrConn{addr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 1))}}}}
 		s.ForwardHost = c.host
 		ip, err := s.forwardIP()
-		if c.want == "" && err == nil || c.want != "" && (err != nil || ip.String() != c.want) {
+		if (c.want == "" && err == nil) || (c.want != "" && (err != nil || ip.String() != c.want)) {
 			t.Errorf("%+v: forwardIP = %v, %v; want %q", c, ip, err, c.want)
 		}
 	}

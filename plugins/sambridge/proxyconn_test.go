@@ -73,7 +73,8 @@ func newPair(t testing.TB) *pair {
 		go link.run()
 	}
 	var err error
-	if p.ln, err = p.stacks[1].Listen(80); err != nil {
+	p.ln, err = p.stacks[1].Listen(80)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

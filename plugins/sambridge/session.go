@@ -73,7 +73,8 @@ func (s *session) read(cmd *sam.Command) (onelease.Opening, error) {
 		return o, err
 	}
 	var err error
-	if o.Keys, err = readKeys(cmd); err != nil {
+	o.Keys, err = readKeys(cmd)
+	if err != nil {
 		return o, err
 	}
 	s.signatureType = cmd.Value("SIGNATURE_TYPE")
@@ -99,7 +100,8 @@ func (s *session) readName(cmd *sam.Command) error {
 		return sam.Refusef(sam.ResultI2PError, "No SESSION STYLE specified")
 	}
 	var ok bool
-	if s.Style, ok = styleOf(name); !ok {
+	s.Style, ok = styleOf(name)
+	if !ok {
 		return sam.Refusef(sam.ResultI2PError, "Unrecognized SESSION STYLE %.20q; want STREAM, DATAGRAM, DATAGRAM2, DATAGRAM3, RAW or PRIMARY", name)
 	}
 	return nil
@@ -133,13 +135,15 @@ func (s *session) open(ctx context.Context, o onelease.Opening) error {
 	defer cancel()
 	if o.Keys == nil {
 		var err error
-		if o.Keys, err = makeKeys(ctx, s.signatureType); err != nil {
+		o.Keys, err = makeKeys(ctx, s.signatureType)
+		if err != nil {
 			return err
 		}
 	}
 	hash := o.Keys.Destination.Hash()
 	for tries := 0; ; tries++ {
-		if s.Hosted = s.b.sessions.reuse(s, hash); s.Hosted != nil {
+		s.Hosted = s.b.sessions.reuse(s, hash)
+		if s.Hosted != nil {
 			s.published.Store(true)
 			s.b.sessions.setDestination(s, hash)
 			return nil

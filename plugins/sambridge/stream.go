@@ -209,7 +209,7 @@ func (c *conn) onStreamAccept() error {
 	if err != nil {
 		return c.refuseStream(silent, err)
 	}
-	if !c.awaitPublished(s) || !silent && c.reply(sam.KindStreamStatus, nil) != nil {
+	if !c.awaitPublished(s) || (!silent && c.reply(sam.KindStreamStatus, nil) != nil) {
 		s.backlog.removeAccept(w)
 		return sam.ErrQuit
 	}

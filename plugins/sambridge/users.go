@@ -271,12 +271,13 @@ func (u *Users) readLine(line string) error {
 		return nil
 	}
 	fields := strings.Fields(line)
-	if len(fields) != 6 || fields[2] != "pbkdf2-sha256" || fields[1] != "admin" && fields[1] != "user" {
+	if len(fields) != 6 || fields[2] != "pbkdf2-sha256" || (fields[1] != "admin" && fields[1] != "user") {
 		return errors.New("want name, admin or user, pbkdf2-sha256, iterations, salt and hash")
 	}
 	entry := user{admin: fields[1] == "admin"}
 	var err error
-	if entry.iterations, err = strconv.Atoi(fields[3]); err != nil || entry.iterations < 1 || entry.iterations > maxIterations {
+	entry.iterations, err = strconv.Atoi(fields[3])
+	if err != nil || entry.iterations < 1 || entry.iterations > maxIterations {
 		return fmt.Errorf("want 1 to %d iterations", maxIterations)
 	}
 	name, err1 := base64.StdEncoding.DecodeString(fields[0])

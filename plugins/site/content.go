@@ -120,7 +120,7 @@ func accepts(r *http.Request, encoding string) bool {
 		}
 		q, isQ := strings.CutPrefix(strings.TrimSpace(parameter), "q=")
 		weight, err := strconv.ParseFloat(strings.TrimSpace(q), 64)
-		return !isQ || err == nil && weight > 0
+		return !isQ || (err == nil && weight > 0)
 	}
 	return false
 }

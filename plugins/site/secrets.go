@@ -122,7 +122,7 @@ func (s *Service) Secrets(ctx context.Context) (found []Secret, err error) {
 		if examined++; examined > maxExamined {
 			return fs.SkipAll
 		}
-		if err != nil || !entry.IsDir() && !entry.Type().IsRegular() {
+		if err != nil || (!entry.IsDir() && !entry.Type().IsRegular()) {
 			return ctx.Err()
 		}
 		switch {

@@ -262,7 +262,7 @@ func TestWhatIsListedIsServed(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := request(t, s, "GET", u.String())
-		if isDir := strings.HasSuffix(u.Path, "/"); w.Code != http.StatusOK || !isDir && w.Body.String() != u.Path[1:] || isDir && !strings.Contains(w.Body.String(), "below/") {
+		if isDir := strings.HasSuffix(u.Path, "/"); w.Code != http.StatusOK || (!isDir && w.Body.String() != u.Path[1:]) || (isDir && !strings.Contains(w.Body.String(), "below/")) {
 			t.Errorf("GET %q = %d %.99q, want the linked file or directory", link[1], w.Code, w.Body)
 		}
 	}

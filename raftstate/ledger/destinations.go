@@ -46,7 +46,8 @@ func InScope(destination i2p.Hash, cmd *statepb.Command) *statepb.Command {
 // Scoped returns a view of s whose Frontends are those of an added Destination.
 func (s *State) Scoped(destination i2p.Hash) *State {
 	view := *s
-	if view.Frontends = s.Destinations[destination].Frontends; view.Frontends == nil {
+	view.Frontends = s.Destinations[destination].Frontends
+	if view.Frontends == nil {
 		view.Frontends = map[string]Frontend{}
 	}
 	return &view

@@ -91,7 +91,7 @@ func TestJudge(t *testing.T) {
 			h := newHistory(i2p.Hash{})
 			test.populate(h)
 			faults := strings.Join(h.violations(), "\n")
-			if test.want == "" && faults != "" || !strings.Contains(faults, test.want) {
+			if (test.want == "" && faults != "") || !strings.Contains(faults, test.want) {
 				t.Errorf("faults = %q, want %q", faults, test.want)
 			}
 		})

@@ -136,7 +136,8 @@ func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
 			return c.LAN.Dial(ctx, "web", address)
 		}}}
 		for i, r := range k.routers {
-			if r.Dir = c.Dir(pki.Frontend, r.Name); !separate {
+			r.Dir = c.Dir(pki.Frontend, r.Name)
+			if !separate {
 				config.Routers, config.Names = append(config.Routers, r), k.names
 			} else if c.AddFrontend(r.Name, k.configureFrontend(i)); r.Member {
 				config.Frontends = append(config.Frontends, r.Name+":7670")

@@ -63,7 +63,7 @@ func checkLeaseSet(t *testing.T, k *testNetwork, d *deployment) {
 	if clockLead := time.Until(ls.Published); clockLead > time.Minute {
 		t.Errorf("LeaseSet is dated %v in the future, want at most a minute", clockLead)
 	}
-	if !maps.Equal(ls.Options, d.options) || d.options != nil && len(ls.Keys) != 1 {
+	if !maps.Equal(ls.Options, d.options) || (d.options != nil && len(ls.Keys) != 1) {
 		t.Errorf("LeaseSet has %d keys and options %v, want options %v and, if there are options, 1 key", len(ls.Keys), ls.Options, d.options)
 	}
 }

@@ -48,7 +48,7 @@ func (p Plan) notes(steps []Step) (map[int]Note, error) {
 	for _, note := range p.Notes {
 		used := false
 		for i, step := range steps {
-			if _, has := found[i]; has || used && !note.Each || !strings.HasPrefix(strings.TrimSpace(step.Start()), note.Of) {
+			if _, has := found[i]; has || (used && !note.Each) || !strings.HasPrefix(strings.TrimSpace(step.Start()), note.Of) {
 				continue
 			}
 			found[i], used = note, true

@@ -48,7 +48,8 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	}
 	p.cmd = r.shell(ctx, "exec "+watched) // exec, so that signals reach the command instead of the shell
 	p.cmd.Stdout, p.cmd.Stderr = log, log
-	if p.terminal, err = attachTerminal(p.cmd, note.Typed); err != nil {
+	p.terminal, err = attachTerminal(p.cmd, note.Typed)
+	if err != nil {
 		return err
 	}
 	if err := p.cmd.Start(); err != nil {

@@ -42,7 +42,7 @@ func (e expectedOutput) match(output string) error {
 next:
 	for _, line := range e.lines {
 		text := strings.TrimSpace(line)
-		if text == "..." || e.except != "" && strings.HasPrefix(text, e.except) {
+		if text == "..." || (e.except != "" && strings.HasPrefix(text, e.except)) {
 			continue
 		}
 		want := linePattern(line)

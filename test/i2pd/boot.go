@@ -76,7 +76,8 @@ func (n *Network) shareRouterInfos() error {
 		if err != nil {
 			return err
 		}
-		if r.hash, err = identHash(info); err != nil {
+		r.hash, err = identHash(info)
+		if err != nil {
 			return fmt.Errorf("parse router.info of %s: %w", r, err)
 		}
 	}

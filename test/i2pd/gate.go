@@ -112,7 +112,7 @@ func enabled() bool { return switches.On(switches.I2PD) }
 // version (as in Config), or else the installed one.
 func findBinary() (string, error) {
 	path := switches.Value(switches.I2PD)
-	if path == Oldest || path == Newest || path != "" && path[0] >= '0' && path[0] <= '9' {
+	if path == Oldest || path == Newest || (path != "" && path[0] >= '0' && path[0] <= '9') {
 		found, err := findVersion(path)
 		return found.path, err
 	}

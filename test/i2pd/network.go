@@ -154,7 +154,8 @@ func newNetwork(cfg Config) (*Network, error) {
 		return nil, err
 	}
 	n := &Network{Version: releases[0].version, strangers: cfg.Strangers}
-	if n.dir, err = os.MkdirTemp("", "network-"); err != nil {
+	n.dir, err = os.MkdirTemp("", "network-")
+	if err != nil {
 		return nil, err
 	}
 	for i := range cfg.Routers {

@@ -50,7 +50,8 @@ func TestChangeRouters(t *testing.T) {
 			t.Errorf("the LeaseSet lists %d routers, want 2", n)
 		}
 		options, _ := network.Router("member-2").Session(node.Destination().Hash())
-		if spec.Outbound.Quantity = 3; (i2p.TunnelSpec{}).With(options) != spec {
+		spec.Outbound.Quantity = 3
+		if (i2p.TunnelSpec{}).With(options) != spec {
 			t.Errorf("new router's session options = %v, want tunnels %+v", options, spec)
 		}
 		if err := node.ChangeRouters(nil, "member-1"); err != nil {

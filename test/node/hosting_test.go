@@ -263,7 +263,8 @@ func inHosting(t *testing.T, network embedded.Config, cfg onelease.HostingConfig
 		cfg.Routers = append(w.network.Routers(), cfg.Routers...)
 		cfg.Logger = slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		var err error
-		if w.hosting, err = onelease.NewHosting(cfg); err != nil {
+		w.hosting, err = onelease.NewHosting(cfg)
+		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { w.log.KeepsQuiet(t, w.opened...) }() // runs after Close, when the log is complete

@@ -222,7 +222,8 @@ func hostElsewhere(t *testing.T) {
 		defer p.Kill()
 	}
 	var err error
-	if w.hosting, err = onelease.NewHosting(cfg); err != nil {
+	w.hosting, err = onelease.NewHosting(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.hosting.Close()

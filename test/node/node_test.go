@@ -248,7 +248,7 @@ func TestRunEnds(t *testing.T) {
 				defer cancel()
 				began := time.Now()
 				err := onelease.Run(ctx, cfg)
-				if !errors.Is(err, test.want) || err != nil && test.want == nil {
+				if !errors.Is(err, test.want) || (err != nil && test.want == nil) {
 					t.Errorf("Run = %v, want %v", err, test.want)
 				}
 				if took := time.Since(began); took < test.after || took > test.after+20*time.Second {

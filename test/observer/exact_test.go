@@ -184,7 +184,7 @@ func TestRefusingEdge(t *testing.T) {
 			if leases.add(float64(v.Leases)); !v.Served() {
 				unserved++
 			}
-			if s := site.Balancer.Status().GetFrontends()[0]; !s.GetUp() || s.GetSuspected() && s.GetListed() > 0 {
+			if s := site.Balancer.Status().GetFrontends()[0]; !s.GetUp() || (s.GetSuspected() && s.GetListed() > 0) {
 				t.Fatalf("router behind the refusing edge after %v = %v, want it up and not suspected", time.Since(start), s)
 			}
 		}

@@ -131,7 +131,8 @@ func (s *i2pdSite) selectHop(eligible func(*netsim.Peer, time.Time) bool) (p *ne
 			continue
 		}
 		r.lastRejectTime = time.Time{}
-		if s.profiles[p] = r; sinceReject > suspicionTimeout || 4*r.accepts >= r.rejects {
+		s.profiles[p] = r
+		if sinceReject > suspicionTimeout || 4*r.accepts >= r.rejects {
 			break
 		}
 	}
@@ -181,7 +182,8 @@ func (s *i2pdSite) build(side *[]*tunnel, hops []*netsim.Peer, old *tunnel) {
 		r := s.profiles[p]
 		switch {
 		case path.lost:
-			if r.timeouts++; r.timeouts > max(2*r.accepts, 3) {
+			r.timeouts++
+			if r.timeouts > max(2*r.accepts, 3) {
 				r.lastRejectTime = s.now
 			}
 		case slices.Contains(rejecters, p):
@@ -217,7 +219,8 @@ func (s *i2pdSite) renewTunnels(side *[]*tunnel) {
 	*side = slices.DeleteFunc(*side, func(t *tunnel) bool { return age(t) > leaseLifetime+60 })
 	for _, t := range *side {
 		if !t.expiring && !t.rebuildRequested && age(t) > rebuildAge {
-			if t.rebuildRequested = true; t.isSlow() {
+			t.rebuildRequested = true
+			if t.isSlow() {
 				s.build(side, s.selectHops(side), nil)
 			} else {
 				s.build(side, t.hops, t)

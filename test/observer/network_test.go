@@ -96,7 +96,8 @@ func (t *delivery) requestBuild(hops []*netsim.Peer) (rejecters []*netsim.Peer) 
 	t.forward(true, hops...)
 	for _, p := range hops {
 		accept, reply := p.Decide(t.net.rng)
-		if t.lost = t.lost || !reply; !accept {
+		t.lost = t.lost || !reply
+		if !accept {
 			rejecters = append(rejecters, p)
 		}
 	}
@@ -127,7 +128,8 @@ func newLeaseSet(ls i2p.LeaseSet2, published time.Time, leases []i2p.Lease) *i2p
 	ls.Published = published.Truncate(time.Second)
 	ls.Leases = slices.DeleteFunc(leases, func(l i2p.Lease) bool { return !l.End.After(ls.Published) })
 	slices.SortStableFunc(ls.Leases, newestFirst)
-	if ls.Expires = ls.Published; len(ls.Leases) > 0 {
+	ls.Expires = ls.Published
+	if len(ls.Leases) > 0 {
 		ls.Expires = ls.Leases[0].End
 	}
 	return &ls

@@ -117,7 +117,8 @@ func (r *record) watchSteady(site *netsim.Site, routers []*router.Router) {
 	time.Sleep(time.Until(r.Start))
 	before := builds()
 	for ; time.Now().Before(r.Crash); time.Sleep(time.Minute - netsim.VisitDuration) {
-		if r.Visits++; site.Visit().Served() {
+		r.Visits++
+		if site.Visit().Served() {
 			r.Served++
 		}
 	}
@@ -131,7 +132,7 @@ func (r *record) watchCrash(site *netsim.Site, restart func()) {
 			restart = nil
 		}
 		v := site.Visit()
-		if clean = clean || v.Leases > 0 && v.Live == v.Leases; !clean {
+		if clean = clean || (v.Leases > 0 && v.Live == v.Leases); !clean {
 			r.DeadListed += netsim.VisitDuration
 		}
 		if !v.Served() {

@@ -103,7 +103,7 @@ func (e *edge) capture(name string) {
 			if err != nil {
 				return // the interface was removed
 			}
-			if n < 24 || packet[0]>>4 != 4 && packet[0]>>4 != 6 { // ARP
+			if n < 24 || (packet[0]>>4 != 4 && packet[0]>>4 != 6) { // ARP
 				continue
 			}
 			to := netip.AddrPortFrom(netip.AddrFrom4([4]byte(packet[16:])), binary.BigEndian.Uint16(packet[22:]))

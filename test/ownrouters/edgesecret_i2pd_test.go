@@ -74,7 +74,7 @@ func TestBuildThroughEdgeGetsNoAnswer(t *testing.T) {
 	testkit.Within(t, 2*time.Minute, "a build request reaches the secret identity", func() bool {
 		for _, secret := range savedIdentities(edge.Dir()) {
 			err := buildTo(secret)
-			if refusal, ok := errors.AsType[*tunnel.RefusedError](err); err == nil || ok && refusal.Router == secret.Hash() {
+			if refusal, ok := errors.AsType[*tunnel.RefusedError](err); err == nil || (ok && refusal.Router == secret.Hash()) {
 				t.Fatalf("build to the secret identity = %v, want no answer", err)
 			}
 		}

@@ -117,7 +117,7 @@ func TestUp(t *testing.T) {
 		median, longest := all[(len(all)-1)/2].Round(time.Millisecond), all[len(all)-1].Round(time.Millisecond)
 		t.Logf("%d restarts with %v: next page after %v (median), %v (max); open streams closed after at most %v",
 			len(all), signal, median, longest, slices.Max(closeTimes[signal]).Round(time.Millisecond))
-		if len(all) > 2 && median > 3*time.Second || longest > pageTimeout {
+		if (len(all) > 2 && median > 3*time.Second) || longest > pageTimeout {
 			t.Errorf("after a restart with %v the next page took %v (median), %v (max); want at most 3s and %v", signal, median, longest, pageTimeout)
 		}
 	}

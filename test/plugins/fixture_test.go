@@ -50,7 +50,8 @@ func startFixture(t *testing.T, cfg plugin.Config) *fixture {
 		t.Fatal(err)
 	}
 	cfg.MustStart = true
-	if w.supervisor, err = plugin.New(cfg); err != nil {
+	w.supervisor, err = plugin.New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -64,7 +64,7 @@ func matches(got, recorded linkscript.Frame, varying ...string) bool {
 		return bytes.Equal(got.Body, recorded.Body)
 	}
 	for key, value := range want {
-		if have[key] == nil || !slices.Contains(varying, key) && !bytes.Equal(have[key], value) {
+		if have[key] == nil || (!slices.Contains(varying, key) && !bytes.Equal(have[key], value)) {
 			return false
 		}
 	}

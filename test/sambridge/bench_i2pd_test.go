@@ -162,7 +162,8 @@ func (s benchBridges) openStreams(b *testing.B, f *benchServer) {
 		var group errgroup.Group
 		for i := range side.sessions {
 			group.Go(func() (err error) {
-				if side.sessions[i], err = openStreams(b, side.bridge); err != nil {
+				side.sessions[i], err = openStreams(b, side.bridge)
+				if err != nil {
 					return err
 				}
 				return samclient.Until(b.Context(), 2*time.Minute, func() error {

@@ -30,7 +30,7 @@ func parse(c *check, line string) reply {
 	for rest := strings.TrimLeft(line, " "); rest != ""; rest = strings.TrimLeft(rest, " ") {
 		word, quoted, tail := nextToken(rest)
 		key, value, pair := strings.Cut(word, "=")
-		if quoted || pair && len(words) > 0 {
+		if quoted || (pair && len(words) > 0) {
 			r.options[key] = value
 		} else {
 			words = append(words, word)
@@ -118,7 +118,7 @@ func (r reply) refusedOrClosed(verb string) reply {
 // errorOrClosed fails unless the bridge replied with an error, with any verb, or closed the
 // connection.
 func (r reply) errorOrClosed() {
-	if r.readErr != "" && !r.closed || r.readErr == "" && (!r.has("RESULT") || r.has("RESULT=OK")) {
+	if (r.readErr != "" && !r.closed) || (r.readErr == "" && (!r.has("RESULT") || r.has("RESULT=OK"))) {
 		r.c.fail("%s; want an error or a disconnect", r)
 	}
 }

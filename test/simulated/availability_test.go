@@ -69,7 +69,8 @@ func startSite(t *testing.T, n *netsim.Network, m *netsim.Machine) (*router.Rout
 type ratio struct{ successes, total int }
 
 func (r *ratio) add(good bool) {
-	if r.total++; good {
+	r.total++
+	if good {
 		r.successes++
 	}
 }

@@ -286,7 +286,7 @@ func TestOutageBlamesNobody(t *testing.T) {
 				t.Error("no profile was saved")
 			}
 			for _, p := range saved.Profiles {
-				if p.Unreachable.After(outageStart) && p.Unreachable.Before(outageEnd) || p.Silent.After(outageStart) && p.Silent.Before(outageEnd) {
+				if (p.Unreachable.After(outageStart) && p.Unreachable.Before(outageEnd)) || (p.Silent.After(outageStart) && p.Silent.Before(outageEnd)) {
 					t.Fatalf("a peer is penalized for the outage from %v to %v: %+v", outageStart, outageEnd, p)
 				}
 			}

@@ -86,7 +86,7 @@ func TestImport(t *testing.T) {
 			var text string
 			testkit.Within(t, 3*time.Minute, fmt.Sprintf("%+v through router %d", v, router), func() bool {
 				text = visitThrough(net.JoinHostPort(entries[router], fmt.Sprint(2000+i)))
-				return strings.Contains(text, v.answers+" saw GET") || v.answers == "" && text != "timeout"
+				return strings.Contains(text, v.answers+" saw GET") || (v.answers == "" && text != "timeout")
 			})
 			seen = append(seen, text)
 		}

@@ -114,7 +114,7 @@ func (m *matrix) report() {
 	m.t.Logf("\n%s\nload average during the run: %.0f to %.0f, with %d processors",
 		m.table(), slices.Min(m.loads), slices.Max(m.loads), runtime.NumCPU())
 	for _, v := range m.visits {
-		if v.page == 0 || !v.site.loses && (v.drained == 0 || v.restarted == 0) || v.site.loses && v.killed == 0 {
+		if v.page == 0 || (!v.site.loses && (v.drained == 0 || v.restarted == 0)) || (v.site.loses && v.killed == 0) {
 			m.t.Errorf("%v was not served in some step (shown as 0): first page %v, drain %v, loss %v, restart %v", v, v.page, v.drained, v.killed, v.restarted)
 		}
 		if v.by.published && max(v.drained, v.killed) > time.Minute {

@@ -212,7 +212,7 @@ func awaitClose(t *testing.T, conn net.Conn, what string) {
 	t.Helper()
 	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	n, err := conn.Read(make([]byte, 1))
-	if timeout, ok := err.(net.Error); n > 0 || err == nil || ok && timeout.Timeout() {
+	if timeout, ok := err.(net.Error); n > 0 || err == nil || (ok && timeout.Timeout()) {
 		t.Errorf("%s: read %d bytes, %v; want the stream closed", what, n, err)
 	}
 	conn.Close()

@@ -35,12 +35,14 @@ func addAllClients(t *testing.T, all []*routerLossTest) {
 func (s *routerLossTest) addClient(i int) {
 	router := s.net.Router(visitorRouters[i%len(visitorRouters)])
 	var err error
-	if s.clients[i], err = tryStreams(s.t, router, i2pd.StreamOptions{Unpublished: s.loss.unpublished && i%2 == 0}); err != nil {
+	s.clients[i], err = tryStreams(s.t, router, i2pd.StreamOptions{Unpublished: s.loss.unpublished && i%2 == 0})
+	if err != nil {
 		s.t.Error(err)
 		return
 	}
 	for began := time.Now(); time.Since(began) < 2*time.Minute; {
-		if s.echoes[i], err = s.tryEcho(s.clients[i]); err == nil {
+		s.echoes[i], err = s.tryEcho(s.clients[i])
+		if err == nil {
 			return
 		}
 	}

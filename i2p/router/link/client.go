@@ -125,7 +125,8 @@ func (c *Conn) run() {
 		var kind byte
 		var number uint32
 		var body []byte
-		if kind, number, body, c.err = c.wire.read(); c.err != nil {
+		kind, number, body, c.err = c.wire.read()
+		if c.err != nil {
 			break
 		}
 		c.pulse.Received()

@@ -147,7 +147,7 @@ func TestChangedLength(t *testing.T) {
 		{Config{Length: 2, Fence: []byte{2}}, true, nil},
 		{Config{Length: 3, Fence: []byte{2}}, false, nil},
 	} {
-		if s, err := conn.Open(t.Context(), step.config); !errors.Is(err, step.err) || err == nil && s.Resumed() != step.resumed {
+		if s, err := conn.Open(t.Context(), step.config); !errors.Is(err, step.err) || (err == nil && s.Resumed() != step.resumed) {
 			t.Errorf("step %d: Open returned error %v, want %v and resumed %v", i, err, step.err, step.resumed)
 		}
 	}

@@ -41,7 +41,8 @@ func openWith(ctx context.Context, t *testing.T, socket string, cfg link.Config)
 	cfg.Inbound, cfg.Outbound, cfg.Length = 1, 1, 2
 	cfg.Receive = func(b []byte) { c.received <- bytes.Clone(b) }
 	cfg.Changed = func(leases []i2p.Lease) { c.leases <- leases }
-	if c.Session, err = c.conn.Open(ctx, cfg); err != nil {
+	c.Session, err = c.conn.Open(ctx, cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return c

@@ -78,7 +78,8 @@ func (c *client) send(kind byte, b []byte) {
 		p.ID, p.Outbound, b = binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:]), b[optionsHead:]
 	}
 	var err error
-	if p.To, err = i2p.ParseLease2(b); err != nil || len(b) < sendHead {
+	p.To, err = i2p.ParseLease2(b)
+	if err != nil || len(b) < sendHead {
 		d.server.droppedInvalid.Add(1)
 		return
 	}

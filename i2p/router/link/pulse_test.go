@@ -37,7 +37,8 @@ func newRig(t *testing.T, slow time.Duration, old bool) *rig {
 		conn.Close()
 	})
 	var err error
-	if r.Session, err = conn.Open(t.Context(), Config{}); err != nil {
+	r.Session, err = conn.Open(t.Context(), Config{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -158,7 +159,7 @@ func TestRetransmissionIsNoFailure(t *testing.T) {
 				})
 				ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 				for ctx.Err() == nil {
-					if suspected, _ := r.send(ctx); suspected && losses <= 2 || r.Err() != nil {
+					if suspected, _ := r.send(ctx); (suspected && losses <= 2) || r.Err() != nil {
 						t.Fatalf("round trip %v, %d losses in a row: suspected = %v, error %v; want no error, and no suspicion for up to 2 losses", roundTrip, losses, suspected, r.Err())
 					}
 				}

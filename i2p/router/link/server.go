@@ -214,7 +214,8 @@ func (s *Server) end(c *client) {
 	if !c.servedPool.leave(c) {
 		return
 	}
-	if s.ended = append(s.ended, c.servedPool); len(s.ended) > maxEndedPools {
+	s.ended = append(s.ended, c.servedPool)
+	if len(s.ended) > maxEndedPools {
 		s.forgetLocked(s.ended[0])
 	}
 }

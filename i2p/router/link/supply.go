@@ -110,7 +110,8 @@ func parseOrders(body []byte) (orders []tunnel.Order, err error) {
 		if q.ID == 0 || len(q.Gateways) > maxOrderGateways {
 			return nil, fmt.Errorf("tunnel order %d with %d gateways, want an ID and at most %d: %w", q.ID, len(q.Gateways), maxOrderGateways, i2p.ErrInvalid)
 		}
-		if q.Order.Gateways, err = parseHashes(q.Gateways); err != nil {
+		q.Order.Gateways, err = parseHashes(q.Gateways)
+		if err != nil {
 			return nil, err
 		}
 		orders = append(orders, q.Order)

@@ -180,10 +180,10 @@ func (s *selection) next(route Route) *i2p.RouterInfo {
 	var bestStanding standing
 	consider := func(hash i2p.Hash, e *entry) {
 		closer := best == nil || compareDistance(s.target, hash, best.Hash()) < 0
-		if !closer && bestStanding == good || !s.available(e) || route.Reachable != nil && !route.Reachable(e.info) {
+		if (!closer && bestStanding == good) || !s.available(e) || (route.Reachable != nil && !route.Reachable(e.info)) {
 			return
 		}
-		if st := s.standing(e, lossyNetworks, now); best == nil || st < bestStanding || st == bestStanding && closer {
+		if st := s.standing(e, lossyNetworks, now); best == nil || st < bestStanding || (st == bestStanding && closer) {
 			best, bestStanding = e.info, st
 		}
 	}

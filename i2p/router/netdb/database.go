@@ -178,14 +178,14 @@ func (db *Database) insert(e entry) error {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	old := db.routers[hash]
-	if hash == db.config.Self || old != nil && !db.supersedes(e.info, old.info) {
+	if hash == db.config.Self || (old != nil && !db.supersedes(e.info, old.info)) {
 		return fmt.Errorf("RouterInfo of %v: %w", hash, ErrOlder)
 	}
 	if old != nil {
 		e.record = old.record // signing again does not clear failures
 		db.removeLocked(hash)
 	}
-	if len(db.routers) >= maxRouters || db.networks.Max(e.Addresses) >= maxPerNetwork || e.Transports == 0 && db.unaddressed >= maxUnaddressed {
+	if len(db.routers) >= maxRouters || db.networks.Max(e.Addresses) >= maxPerNetwork || (e.Transports == 0 && db.unaddressed >= maxUnaddressed) {
 		db.counters.routersRejected.Add(1)
 		return fmt.Errorf("RouterInfo of %v: %w", hash, ErrTooMany)
 	}
@@ -200,7 +200,7 @@ func (db *Database) insert(e entry) error {
 // supersedes reports whether ri replaces old: it is newer, or only old is dated in the future.
 func (db *Database) supersedes(ri, old *i2p.RouterInfo) bool {
 	future := db.config.Now().Add(maxAhead)
-	return ri.Published.After(old.Published) || old.Published.After(future) && !ri.Published.After(future)
+	return ri.Published.After(old.Published) || (old.Published.After(future) && !ri.Published.After(future))
 }
 
 func (db *Database) countLocked(e *entry, n int) {

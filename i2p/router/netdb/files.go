@@ -44,7 +44,7 @@ func (db *Database) Load(path string) (int, error) {
 			}
 			return nil // a stock router may just have removed it
 		}
-		if entry.IsDir() || name != path && !isRouterInfoFile(entry.Name()) {
+		if entry.IsDir() || (name != path && !isRouterInfoFile(entry.Name())) {
 			return nil
 		}
 		b, err := os.ReadFile(name)
@@ -78,7 +78,7 @@ func CheckFile(path string) error {
 }
 
 func isRouterInfoFile(name string) bool {
-	return name == "router.info" || strings.HasPrefix(name, "routerInfo-") && strings.HasSuffix(name, ".dat")
+	return name == "router.info" || (strings.HasPrefix(name, "routerInfo-") && strings.HasSuffix(name, ".dat"))
 }
 
 func (db *Database) loadFile(b []byte) int {

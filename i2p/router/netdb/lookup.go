@@ -201,7 +201,7 @@ func (l *lookup) exclude(router i2p.Hash) {
 
 // fail records err unless a floodfill's reply has provided a better reason.
 func (l *lookup) fail(err error) {
-	if errors.Is(err, i2p.ErrUnsupported) || l.failure != ErrNotFound && !errors.Is(l.failure, i2p.ErrUnsupported) {
+	if errors.Is(err, i2p.ErrUnsupported) || (l.failure != ErrNotFound && !errors.Is(l.failure, i2p.ErrUnsupported)) {
 		l.failure = err
 	}
 }

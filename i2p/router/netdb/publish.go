@@ -90,7 +90,7 @@ func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func(
 		}
 		retry.Sleep(ctx, backoff.Next()+rand.N(verifyJitter))
 		err = c.verify(ctx, ls, holder, route)
-		if err == ErrNoFloodfill || err == ErrNoAnswer && c.db.config.Private {
+		if err == ErrNoFloodfill || (err == ErrNoAnswer && c.db.config.Private) {
 			err = c.verify(ctx, ls, nil, route) // the holder may be the only floodfill
 		}
 		switch {

@@ -107,12 +107,13 @@ func targets(ri *i2p.RouterInfo) (all []target) {
 // published while they supported both versions of the protocol.
 func parseTarget(a i2p.RouterAddress) (target, bool) {
 	versions := strings.Split(a.Options["v"], ",")
-	if a.Style != Style && a.Style != "NTCP" || !slices.Contains(versions, "2") {
+	if (a.Style != Style && a.Style != "NTCP") || !slices.Contains(versions, "2") {
 		return target{}, false
 	}
 	t := target{cost: a.Cost}
 	var err error
-	if t.static, err = i2p.Base64.DecodeString(a.Options["s"]); err != nil || len(t.static) != keySize {
+	t.static, err = i2p.Base64.DecodeString(a.Options["s"])
+	if err != nil || len(t.static) != keySize {
 		return target{}, false
 	}
 	iv, err := i2p.Base64.DecodeString(a.Options["i"])

@@ -32,7 +32,7 @@ func (t *Transport) reachable(ri *i2p.RouterInfo) (to []target) {
 	ipv4, ipv6 := versions(t.cfg.Info())
 	for _, a := range targets(ri) {
 		host := a.host.Addr()
-		if host.Is4() && ipv4 || host.Is6() && ipv6 {
+		if (host.Is4() && ipv4) || (host.Is6() && ipv6) {
 			if t.cfg.Private || IsPublic(host) {
 				to = append(to, a)
 			}

@@ -39,7 +39,7 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 	if !t.cfg.Private && (!IsPublic(from) || c.sites[site] >= t.cfg.MaxPerAddress || c.failures.count(site) >= maxFailures) {
 		return nil, false
 	}
-	if c.total >= t.cfg.MaxIncoming || len(c.handshakes) >= t.cfg.MaxHandshakes && !c.closeSlowestLocked() {
+	if c.total >= t.cfg.MaxIncoming || (len(c.handshakes) >= t.cfg.MaxHandshakes && !c.closeSlowestLocked()) {
 		return nil, false
 	}
 	if c.sites == nil {
@@ -79,7 +79,8 @@ func (c *connTracker) leave(from netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
-	if c.sites[transport.Site(from)]--; c.sites[transport.Site(from)] == 0 {
+	c.sites[transport.Site(from)]--
+	if c.sites[transport.Site(from)] == 0 {
 		delete(c.sites, transport.Site(from))
 	}
 }

@@ -64,7 +64,8 @@ func start(t testing.TB, change func(*Config)) *node {
 		change(&cfg)
 	}
 	n.info = n.sign(time.Now(), own.HiddenAddress(true, false))
-	if n.Transport, err = New(cfg); err != nil {
+	n.Transport, err = New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if ports := n.Ports(); len(ports) > 0 {

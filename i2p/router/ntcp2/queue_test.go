@@ -44,7 +44,7 @@ func TestQueue(t *testing.T) {
 						}
 						break
 					}
-					if n := len(f.b) - lengthSize; n > maxFrame-frameEnd || f.messages > 1 && n > 18<<10 {
+					if n := len(f.b) - lengthSize; n > maxFrame-frameEnd || (f.messages > 1 && n > 18<<10) {
 						t.Fatalf("seed %d: a frame of %d messages has %d bytes, which is too large", seed, f.messages, n)
 					}
 					for rest := f.b[lengthSize:]; len(rest) > 0; want = want[1:] {
@@ -71,7 +71,7 @@ func TestQueue(t *testing.T) {
 					if err == nil {
 						want = append(want, m)
 						size += messageHeader + n
-					} else if !errors.Is(err, ErrFull) || len(want) < 50 && size+n+messageHeader <= 100_000 {
+					} else if !errors.Is(err, ErrFull) || (len(want) < 50 && size+n+messageHeader <= 100_000) {
 						t.Fatalf("seed %d: push with %d messages of %d bytes queued = %v, want nil", seed, len(want), size, err)
 					}
 				}

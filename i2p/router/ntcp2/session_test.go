@@ -79,7 +79,7 @@ func TestProbes(t *testing.T) {
 				t.Errorf("a probe of %d bytes got a reply of %d bytes, want none", size, len(got))
 			}
 			took := time.Since(began)
-			if took > 40*time.Second || size < helloSize && took < 10*time.Second {
+			if took > 40*time.Second || (size < helloSize && took < 10*time.Second) {
 				t.Errorf("a probe of %d bytes was disconnected after %v, want at most 40s, and at least 10s for an incomplete hello", size, took)
 			}
 			times = append(times, took)

@@ -112,7 +112,8 @@ func (s *stock) initiate(to *i2p.RouterInfo) (created options, err error) {
 	}
 	h.readPadding(padding)
 	s.transcript.Created = append(b, padding...)
-	if s.transcript.Confirm, err = h.confirm(s.cfg.Keys.Static, payload); err != nil {
+	s.transcript.Confirm, err = h.confirm(s.cfg.Keys.Static, payload)
+	if err != nil {
 		return created, err
 	}
 	_, err = s.conn.Write(s.transcript.Confirm)
@@ -134,7 +135,8 @@ func (s *stock) respond(conn net.Conn, clock time.Time) error {
 		return err
 	}
 	h := newHandshake(s.cfg.Router, own.Static.PublicKey().Bytes(), own.IV, ephemeral)
-	if s.request, err = h.readHello(b, own.Static); err != nil {
+	s.request, err = h.readHello(b, own.Static)
+	if err != nil {
 		return err
 	}
 	padding := make([]byte, s.request.padding)

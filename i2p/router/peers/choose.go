@@ -176,18 +176,18 @@ func (c *chooser) fits(p *peer, hops []*peer) bool {
 	if c.paused[p.hash] {
 		return false
 	}
-	if slices.Contains(c.Avoid, p.hash) || p.hash != c.given(position) && slices.Contains(c.Given, p.hash) {
+	if slices.Contains(c.Avoid, p.hash) || (p.hash != c.given(position) && slices.Contains(c.Given, p.hash)) {
 		return false
 	}
 	givenGateway := c.Listed && position == len(c.Given)-1
 	for i, other := range hops {
 		adjacent := i == position-1 || c.Length > 3 // middle hops are reordered
-		if other == p || adjacent && other.Transports&p.Transports == 0 || c.networks && related(p, other) {
+		if other == p || (adjacent && other.Transports&p.Transports == 0) || (c.networks && related(p, other)) {
 			return false
 		}
 	}
 	switch {
-	case c.edge != nil && (p.hash == c.edge.hash || c.networks && related(p, c.edge)):
+	case c.edge != nil && (p.hash == c.edge.hash || (c.networks && related(p, c.edge))):
 		return false
 	case c.edge != nil && position == 0 && c.edge.Transports&p.Transports == 0:
 		return false

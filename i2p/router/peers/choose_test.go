@@ -46,7 +46,8 @@ func TestUnsuitableHops(t *testing.T) {
 // connection would verify it.
 func TestUncheckedAddress(t *testing.T) {
 	ri := newRouter(t, "1.2.3.4", nil)
-	if ri.Addresses[0].Style = "SSU2"; eligible(ri, false) || !eligible(ri, true) {
+	ri.Addresses[0].Style = "SSU2"
+	if eligible(ri, false) || !eligible(ri, true) {
 		t.Error("eligible gave the wrong result for a router with only an SSU2 address, want true only when SSU2 is enabled")
 	}
 }

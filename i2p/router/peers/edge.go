@@ -21,7 +21,7 @@ func edgePeer(ri *i2p.RouterInfo, inbound bool) *peer {
 		if strings.HasPrefix(a.Style, "NTCP") {
 			transport = traits.NTCP2v4
 		}
-		if a.Options["host"] != "" || inbound && transport == traits.NTCP2v4 {
+		if a.Options["host"] != "" || (inbound && transport == traits.NTCP2v4) {
 			continue
 		}
 		versions := a.Options["caps"]

@@ -68,8 +68,8 @@ func (p *profile) forgotten(now time.Time) bool { return now.Sub(p.Updated) >= p
 // usable reports whether the peer is free of penalties.
 func (p *profile) usable(now time.Time) bool {
 	accepted, refused := p.counts(now)
-	return p == nil || !within(p.Unreachable, unreachablePenalty, now) && !within(p.Declined, declinedPenalty, now) &&
-		!within(p.Silent, silentPenalty, now) && (refused < 5 || accepted*4 >= refused)
+	return p == nil || (!within(p.Unreachable, unreachablePenalty, now) && !within(p.Declined, declinedPenalty, now) &&
+		!within(p.Silent, silentPenalty, now) && (refused < 5 || accepted*4 >= refused))
 }
 
 // capacity estimates the probability that the peer accepts a tunnel; one half if it was never asked.

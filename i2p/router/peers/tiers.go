@@ -63,7 +63,7 @@ func eligible(ri *i2p.RouterInfo, ssu2 bool) bool {
 		return false
 	}
 	open := traits.Of(ri).Transports
-	return traits.VersionAtLeast(ri, 0, 9, 57) && (open&traits.NTCP2 != 0 || ssu2 && open != 0)
+	return traits.VersionAtLeast(ri, 0, 9, 57) && (open&traits.NTCP2 != 0 || (ssu2 && open != 0))
 }
 
 // tiers are the peers to choose from. Slices are replaced, never changed.

@@ -65,7 +65,7 @@ func Start(ctx context.Context, config Config) (*Network, error) {
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
-	if config.Latency < 0 || config.Latency > 0 && config.Sockets != nil {
+	if config.Latency < 0 || (config.Latency > 0 && config.Sockets != nil) {
 		return nil, errors.New("privatenet: Latency is negative, or set together with Sockets")
 	}
 	if config.Latency > 0 {

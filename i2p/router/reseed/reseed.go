@@ -105,7 +105,7 @@ func (c *Config) complete() {
 func (c *Config) checkRedirect(next *http.Request, earlier []*http.Request) error {
 	const maxRedirects = 3
 	private := c.Network != publicNetwork || testing.Testing()
-	if len(earlier) > maxRedirects || next.URL.Scheme != "https" || private && next.URL.Host != earlier[0].URL.Host {
+	if len(earlier) > maxRedirects || next.URL.Scheme != "https" || (private && next.URL.Host != earlier[0].URL.Host) {
 		return http.ErrUseLastResponse
 	}
 	next.Header.Del("Referer") // Wget sends none
@@ -127,7 +127,7 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 	infos := map[i2p.Hash]*i2p.RouterInfo{}
 	answered, reached := 0, false
 	for _, i := range rand.Perm(len(cfg.Servers)) {
-		if ctx.Err() != nil || len(infos) >= minInfos && answered >= minServers {
+		if ctx.Err() != nil || (len(infos) >= minInfos && answered >= minServers) {
 			break
 		}
 		some, err := fetch(ctx, &client, cfg.Servers[i], &cfg)

@@ -182,7 +182,7 @@ func TestReadFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		infos, err := ReadFile(path, Config{Network: 99, Signers: c.signers})
-		if !errors.Is(err, c.want) || err == nil && (len(infos) != 1 || infos[0].Hash() != ri.Hash()) {
+		if !errors.Is(err, c.want) || (err == nil && (len(infos) != 1 || infos[0].Hash() != ri.Hash())) {
 			t.Errorf("%s: ReadFile returned %d RouterInfos, error %v; want error %v", name, len(infos), err, c.want)
 		}
 	}

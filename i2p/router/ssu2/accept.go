@@ -107,14 +107,15 @@ func (l *listener) retryToken(from netip.AddrPort, now time.Time) uint64 {
 
 func (l *listener) validToken(value uint64, from netip.AddrPort, now time.Time) bool {
 	issued, _ := l.issued.Get(from)
-	return value == issued.value && now.Before(issued.expires) ||
+	return (value == issued.value && now.Before(issued.expires)) ||
 		value == l.retryToken(from, now) || value == l.retryToken(from, now.Add(-tokenEpoch))
 }
 
 func (l *listener) count(from netip.AddrPort, n int) {
 	l.total += n
 	for _, prefix := range []netip.Prefix{transport.Site(from.Addr()), traits.Network(from.Addr())} {
-		if l.counts[prefix] += n; l.counts[prefix] == 0 {
+		l.counts[prefix] += n
+		if l.counts[prefix] == 0 {
 			delete(l.counts, prefix)
 		}
 	}
@@ -122,7 +123,7 @@ func (l *listener) count(from netip.AddrPort, n int) {
 
 func (t *Transport) hasRoomLocked(from netip.AddrPort) bool {
 	l, ip := &t.listener, from.Addr()
-	return l.total < maxIncoming && (t.cfg.Private || l.counts[transport.Site(ip)] < maxPerSite && l.counts[traits.Network(ip)] < maxPerNetwork)
+	return l.total < maxIncoming && (t.cfg.Private || (l.counts[transport.Site(ip)] < maxPerSite && l.counts[traits.Network(ip)] < maxPerNetwork))
 }
 
 // allowExchangeLocked reports whether a validated address may cause another key exchange.
@@ -138,7 +139,7 @@ func (t *Transport) allowExchangeLocked(from netip.AddrPort, now time.Time) bool
 func (t *Transport) admitLocked(from netip.AddrPort, now time.Time) bool {
 	l := &t.listener
 	for _, in := range l.pending {
-		if left := in.deadline.Sub(now); left <= 0 || len(l.pending) >= maxHandshakes && left < handshakeTimeout-slowHandshakeTimeout {
+		if left := in.deadline.Sub(now); left <= 0 || (len(l.pending) >= maxHandshakes && left < handshakeTimeout-slowHandshakeTimeout) {
 			t.abortLocked(in)
 		}
 	}
@@ -205,7 +206,8 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 	in := &inbound{handshake: hs, id: h.dest, peerID: h.source, from: from, deadline: now.Add(handshakeTimeout), skew: skew, requestTag: tagOf(p)}
 	reply := timeAndAddress(from)
 	if payload.find(blockTagRequest, 0) != nil {
-		if in.tag = t.newTagLocked(FamilyOf(from)); in.tag != 0 {
+		in.tag = t.newTagLocked(FamilyOf(from))
+		if in.tag != 0 {
 			reply = appendBlock(reply, blockTag, be.AppendUint32(nil, in.tag))
 		}
 	}

@@ -40,7 +40,7 @@ func (h *history) above(n int64) int {
 
 func (h *history) has(n int64) bool {
 	i := h.above(n)
-	return n < h.floor || i > 0 && n <= h.spans[i-1].last
+	return n < h.floor || (i > 0 && n <= h.spans[i-1].last)
 }
 
 // add records a number that the history does not have.
@@ -56,7 +56,8 @@ func (h *history) add(n int64) {
 	case right:
 		h.spans[i].first = n
 	default:
-		if h.spans = slices.Insert(h.spans, i, span{n, n}); len(h.spans) > maxSpans {
+		h.spans = slices.Insert(h.spans, i, span{n, n})
+		if len(h.spans) > maxSpans {
 			h.floor = h.spans[0].last + 1
 			h.spans = slices.Delete(h.spans, 0, 1)
 		}

@@ -109,12 +109,12 @@ type address struct {
 func addressOf(ri *i2p.RouterInfo, f Family) *address {
 	for _, entry := range ri.Addresses {
 		o := entry.Options
-		if entry.Style != Style && entry.Style != "SSU" || !slices.Contains(strings.Split(o["v"], ","), "2") {
+		if (entry.Style != Style && entry.Style != "SSU") || !slices.Contains(strings.Split(o["v"], ","), "2") {
 			continue
 		}
 		caps := o["caps"]
 		a := address{family: f, offersTests: strings.Contains(caps, "B"), offersIntroductions: strings.Contains(caps, "C")}
-		matches := strings.Contains(caps, f.digit()) || f == IPv4 && !strings.Contains(caps, "6")
+		matches := strings.Contains(caps, f.digit()) || (f == IPv4 && !strings.Contains(caps, "6"))
 		if ip, err := netip.ParseAddr(o["host"]); err == nil {
 			port, err := strconv.ParseUint(o["port"], 10, 16)
 			a.host = netip.AddrPortFrom(ip.Unmap(), uint16(port))
@@ -155,5 +155,5 @@ func decodeKey(k *key, text string) bool {
 // newer RouterInfo is needed to dial it.
 func Lapsed(ri *i2p.RouterInfo) bool {
 	v4, v6 := addressOf(ri, IPv4), addressOf(ri, IPv6)
-	return v4 != nil && v4.introducersExpired || v6 != nil && v6.introducersExpired
+	return (v4 != nil && v4.introducersExpired) || (v6 != nil && v6.introducersExpired)
 }

@@ -132,7 +132,8 @@ func (t *Transport) attemptLocked(to *i2p.RouterInfo, routes []*address) (*attem
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if a.err = err; err != nil {
+		a.err = err
+		if err != nil {
 			t.stats.FailedOut++
 		}
 		delete(t.attempts, to.Hash())
@@ -209,7 +210,8 @@ func (d *dial) register() (unregister func()) {
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.dials[d.remote] = slices.DeleteFunc(t.dials[d.remote], func(o *dial) bool { return o == d }); len(t.dials[d.remote]) == 0 {
+		t.dials[d.remote] = slices.DeleteFunc(t.dials[d.remote], func(o *dial) bool { return o == d })
+		if len(t.dials[d.remote]) == 0 {
 			delete(t.dials, d.remote)
 		}
 	}

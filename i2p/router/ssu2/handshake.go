@@ -45,7 +45,8 @@ func (hs *handshake) headerKey(label string) *key {
 
 // sealHello returns Session Request or Session Created, without header protection.
 func (hs *handshake) sealHello(h header, remote key, payload []byte) (p []byte, err error) {
-	if hs.ephemeral, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
+	hs.ephemeral, err = ecdh.X25519().GenerateKey(rand.Reader)
+	if err != nil {
 		return nil, err
 	}
 	p = append(h.appendLong(nil), hs.ephemeral.PublicKey().Bytes()...)

@@ -136,7 +136,8 @@ func (p *peer) forward(ri *i2p.RouterInfo, block []byte) {
 		p.sendControl(info)
 	default: // only messages can be fragmented
 		m := i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: ri.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(ri)}.Body())
-		if m.Urgent = true; p.queue.push(m) != nil {
+		m.Urgent = true
+		if p.queue.push(m) != nil {
 			p.current.t.stats.Dropped++
 		}
 	}

@@ -194,7 +194,8 @@ func (t *Transport) flush() {
 		t.ready[polled].poll(now)
 	}
 	t.delivering--
-	if t.ready = slices.Delete(t.ready, 0, polled); len(t.ready) > 0 {
+	t.ready = slices.Delete(t.ready, 0, polled)
+	if len(t.ready) > 0 {
 		t.wakeLocked()
 	}
 	t.outbox, t.writing = t.writing, t.outbox

@@ -64,7 +64,8 @@ func (l *list) remove(prev *chunk) *chunk {
 		link = &prev.next
 	}
 	c := *link
-	if *link, c.next = c.next, nil; l.tail == c {
+	*link, c.next = c.next, nil
+	if l.tail == c {
 		l.tail = prev
 	}
 	l.len--

@@ -74,7 +74,7 @@ func (r *reassembly) add(id uint32, f fragment, now time.Time) []byte {
 		}
 		return message
 	}
-	for r.used > maxPeerReassembly || r.used > minPeerReassembly && r.budget.used > maxReassembly {
+	for r.used > maxPeerReassembly || (r.used > minPeerReassembly && r.budget.used > maxReassembly) {
 		r.abandon(0)
 	}
 	return nil

@@ -82,7 +82,8 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 	s.packetsReceived++
 
 	if urgent := h.flags&flagAckNow != 0; s.handleBlocks(payload, from, now) || urgent {
-		if s.unacked++; urgent || s.unacked >= ackThreshold || number != highest+1 {
+		s.unacked++
+		if urgent || s.unacked >= ackThreshold || number != highest+1 {
 			s.ackDue = now
 		} else if s.ackDue.IsZero() {
 			s.ackDue = now.Add(s.ackDelay())

@@ -140,7 +140,7 @@ func (s *session) handleRelay(kind byte, data []byte) bool {
 		// The response reveals our address, so only an introducer that we chose may send the
 		// request.
 		request, ok := relayRequest.parse(data, 1+i2p.HashSize)
-		chosen := time.Now().Before(s.introducerUntil) || s.peer.previous != nil && time.Now().Before(s.peer.previous.introducerUntil)
+		chosen := time.Now().Before(s.introducerUntil) || (s.peer.previous != nil && time.Now().Before(s.peer.previous.introducerUntil))
 		return ok && chosen && s.serve(request.nonce, nil, func(bob party) bool { return t.invite(bob, i2p.Hash(data[1:]), request) })
 	}
 	return len(data) >= 6 && s.deliverResponse(kind, be.Uint32(data[2:]), data)

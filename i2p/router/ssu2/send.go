@@ -50,7 +50,7 @@ func (s *session) transmit(to netip.AddrPort, flags byte, payload []byte) {
 // chargeSent charges the sent bytes to the bandwidth limit. ACKs are sent even while the limit
 // pauses the session. They are charged after the pause, or they would prolong it indefinitely.
 func (s *session) chargeSent(now time.Time) {
-	turnOver := s.unpaidSent >= turnSize || s.unpaidSent > 0 && s.peer.queue.len() == 0
+	turnOver := s.unpaidSent >= turnSize || (s.unpaidSent > 0 && s.peer.queue.len() == 0)
 	if turnOver && !now.Before(s.limitedUntil) {
 		s.limitedUntil, s.unpaidSent = s.t.cfg.Out.Reserve(now, s.unpaidSent), 0
 	}
@@ -70,7 +70,7 @@ func (s *session) windowOpen() bool { return s.inFlight.len < int(s.window) || s
 // sendQueued sends one burst, if the window, pacing and the bandwidth limit allow.
 func (s *session) sendQueued(now time.Time) {
 	q := &s.peer.queue
-	if s != s.peer.current || q.len() == 0 || !s.windowOpen() || !s.limitedUntil.IsZero() && !s.due(s.limitedUntil, now) {
+	if s != s.peer.current || q.len() == 0 || !s.windowOpen() || (!s.limitedUntil.IsZero() && !s.due(s.limitedUntil, now)) {
 		return
 	}
 	credit := pacingSlack
@@ -163,7 +163,8 @@ func (s *session) detectLoss(now time.Time) {
 	}
 	for s.inFlight.len > 0 && s.due(s.lastSent.Add(s.timeout(s.timeouts)), now) {
 		// Old versions of i2pd do not acknowledge control blocks.
-		if s.timeouts++; s.timeouts == 2 && !s.inFlight.tail.control {
+		s.timeouts++
+		if s.timeouts == 2 && !s.inFlight.tail.control {
 			s.collapse(now)
 		}
 		s.lastSent, s.overdraft = now, min(2, s.inFlight.len)

@@ -270,7 +270,8 @@ func (s *session) checkLiveness(now time.Time) {
 		}
 	// Counting probes rather than time keeps a stall of this process from closing all sessions.
 	case s.due(s.awaitingSince.Add(probeInterval), now):
-		if s.probes++; s.probes >= int(deadTimeout/probeInterval) {
+		s.probes++
+		if s.probes >= int(deadTimeout/probeInterval) {
 			s.close(reasonTimeout, errTimeout)
 			return
 		}

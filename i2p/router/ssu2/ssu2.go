@@ -338,7 +338,7 @@ func (t *Transport) localAddress(f Family) *address {
 func (t *Transport) usable(a netip.AddrPort) bool {
 	ip := a.Addr()
 	return a.Port() != 0 && t.localAddress(FamilyOf(a)) != nil &&
-		(t.cfg.Private && (ip.IsGlobalUnicast() || ip.IsLoopback()) || transport.IsPublic(ip))
+		((t.cfg.Private && (ip.IsGlobalUnicast() || ip.IsLoopback())) || transport.IsPublic(ip))
 }
 
 var _ transport.Transport = (*Transport)(nil)

@@ -229,7 +229,7 @@ func (t *Transport) survey(f Family) (located, tested bool) {
 	s := &t.surveys[f]
 	// A configured address needs no vote, and neither does one that the last survey agreed on. The
 	// handshakes for the tests reveal when it has changed.
-	located = t.cfg.Fixed[f].IsValid() || s.External.IsValid() && !s.stale && !s.noMajority
+	located = t.cfg.Fixed[f].IsValid() || (s.External.IsValid() && !s.stale && !s.noMajority)
 	s.stale = false
 	t.mu.Unlock()
 	if !located {

@@ -63,7 +63,8 @@ func sleep(d time.Duration) {
 
 // newAddr returns an address in a new network.
 func (w *world) newAddr() netip.AddrPort {
-	if w.hosts++; w.family == IPv6 {
+	w.hosts++
+	if w.family == IPv6 {
 		return netip.AddrPortFrom(netip.AddrFrom16([16]byte{0x2a, 0, 0, w.hosts, 15: 1}), 9000)
 	}
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{30, w.hosts, 0, 1}), 9000)

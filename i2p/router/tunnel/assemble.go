@@ -168,7 +168,7 @@ func (a *assembler) put(f fragment) error {
 		p = &partial{startedAt: now}
 		a.partials[f.id] = p
 	}
-	if p.size > 0 && f.number >= p.size || f.last && f.number < p.maxNumber {
+	if (p.size > 0 && f.number >= p.size) || (f.last && f.number < p.maxNumber) {
 		a.drop(f.id, p)
 		return fmt.Errorf("tunnel message: fragments cannot belong to the same message: %w", i2p.ErrInvalid)
 	}
@@ -228,7 +228,7 @@ func (a *assembler) drop(id uint32, p *partial) {
 // makeRoom drops random unfinished messages while too many fragments are stored, sparing the newest
 // message if possible. During a flood, a random subset of the messages still completes.
 func (a *assembler) makeRoom(newest uint32) {
-	tooMany := func() bool { return a.storedFragments > a.limit || a.shared != nil && a.shared.Load() < 0 }
+	tooMany := func() bool { return a.storedFragments > a.limit || (a.shared != nil && a.shared.Load() < 0) }
 	for id, p := range a.partials {
 		if !tooMany() {
 			return

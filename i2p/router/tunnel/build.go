@@ -102,7 +102,8 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 			q.nextID, q.nextRouter, q.messageID = newNumber(), hops[i+1].Router, newNumber()
 		}
 		var err error
-		if p.keys[i], err = p.records.seal(p.recordIndices[i], hop, q); err != nil {
+		p.keys[i], err = p.records.seal(p.recordIndices[i], hop, q)
+		if err != nil {
 			return nil, err
 		}
 		receive = q.nextID

@@ -275,7 +275,7 @@ func TestRequestsTellNothing(t *testing.T) {
 			if position := r.find(to.Hash()); from == self && position >= 0 {
 				direct.Add(1)
 				q, _, err := r.open(position, to.keys.Encryption)
-				if err != nil || q.gateway && q.nextRouter != self.Hash() { // a startup tunnel has one hop
+				if err != nil || (q.gateway && q.nextRouter != self.Hash()) { // a startup tunnel has one hop
 					t.Errorf("%v received a gateway request directly from the tunnel's creator (error: %v)", to.name, err)
 				}
 			}

@@ -56,7 +56,7 @@ func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, dela
 		return 0, 0
 	}
 	q, _, err := r.open(position, to.keys.Encryption)
-	adjacent := from == j.observed && !q.gateway || q.nextRouter == j.observed.Hash() && !q.endpoint
+	adjacent := (from == j.observed && !q.gateway) || (q.nextRouter == j.observed.Hash() && !q.endpoint)
 	if err == nil && adjacent && !allow(j.tunnels, to.Hash(), 4, 220*time.Second) {
 		if from == j.observed { // otherwise other routers requested too many tunnels through it
 			j.exceeded["tunnels"]++

@@ -32,7 +32,8 @@ func (p *Pool) List(tunnels int) {
 func (p *Pool) SetRhythm(rhythm uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.onlyPool = rhythm == 0; !p.onlyPool {
+	p.onlyPool = rhythm == 0
+	if !p.onlyPool {
 		p.rhythm = mimic.NewRhythm(rhythm)
 	}
 	p.wake()

@@ -53,7 +53,7 @@ func TestPackAndAssemble(t *testing.T) {
 			if !ok || len(m.Body) != size {
 				t.Fatalf("message %d has %d bytes, want %d (expected: %v)", m.ID, len(m.Body), size, ok)
 			}
-			if i := to.router[0]; to.router != (i2p.Hash{}) && size > 0 && i != m.Body[0] || to.tunnel != 0 && to.tunnel != uint32(i)+7 {
+			if i := to.router[0]; (to.router != (i2p.Hash{}) && size > 0 && i != m.Body[0]) || (to.tunnel != 0 && to.tunnel != uint32(i)+7) {
 				t.Fatalf("message %v was delivered to the wrong target %v", m.Body[0], to)
 			}
 			delete(want, m.ID)

@@ -38,7 +38,7 @@ func (p *Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.avoid = slices.Clone(avoid)
 	if p.t.cfg.Edge != nil {
 		for _, path := range slices.Concat(p.allPathsLocked(true), p.allPathsLocked(false)) {
-			path.dead = path.dead || !path.startup && slices.ContainsFunc(avoid, path.hasHop)
+			path.dead = path.dead || (!path.startup && slices.ContainsFunc(avoid, path.hasHop))
 		}
 		p.lastResort = slices.DeleteFunc(p.lastResort, func(path *path) bool { return slices.ContainsFunc(avoid, path.hasHop) })
 		p.wake()

@@ -160,8 +160,11 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	}
 	if inbound := cmp.Or(cfg.Inbound, defaultQuantity); cfg.Exploratory {
 		p.inbound.quantity = inbound
-	} else if p.listed.quantity = inbound; cfg.Listed > 0 {
-		p.listLocked(cfg.Listed)
+	} else {
+		p.listed.quantity = inbound
+		if cfg.Listed > 0 {
+			p.listLocked(cfg.Listed)
+		}
 	}
 	p.inbound.key, p.outbound.key = hoporder.NewKey(cfg.Key, true), hoporder.NewKey(cfg.Key, false)
 	p.listed.key = p.inbound.key
@@ -377,7 +380,8 @@ func (p *Pool) attempt(s *side, started, tick time.Time, startup bool) {
 		if !started.Before(s.retryAt) { // builds that failed together count once
 			wait := min(minRetryDelay<<min(s.failures, 10), maxRetryDelay)
 			s.retryAt = time.Now().Add(between(wait/2, wait*3/2))
-			if s.failures++; s.failures%suspectAfterFailures == 0 {
+			s.failures++
+			if s.failures%suspectAfterFailures == 0 {
 				p.Doubt() // the tunnels that carry the builds may be dead
 			}
 		}
@@ -395,7 +399,7 @@ func (p *Pool) attempt(s *side, started, tick time.Time, startup bool) {
 // tries other hops immediately, unless it has missed its tick.
 func (p *Pool) buildOne(s *side, tick time.Time, startup bool) (path *path, err error) {
 	for range 3 {
-		if path, err = p.buildAny(s, tick, startup); !errors.Is(err, ErrNeighbour) || !tick.IsZero() && time.Now().After(tick) {
+		if path, err = p.buildAny(s, tick, startup); !errors.Is(err, ErrNeighbour) || (!tick.IsZero() && time.Now().After(tick)) {
 			break
 		}
 	}
@@ -463,7 +467,7 @@ func (p *Pool) choose(s *side, length int, offered []i2p.Hash) ([]Hop, error) {
 		Used: map[i2p.Hash]int{}, Busy: p.t.neighbours.atLimit(p.t.cfg.PerNeighbour),
 	}
 	p.mu.Lock()
-	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || p.supplying && s != &p.outbound, offered, p.avoid
+	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || (p.supplying && s != &p.outbound), offered, p.avoid
 	tunnels := slices.Clone(s.pendingHops)
 	for _, path := range p.allPathsLocked(s.inbound) {
 		tunnels = append(tunnels, path.hops)
@@ -526,7 +530,8 @@ func (p *Pool) addLocked(s *side, path *path) {
 		}
 	}
 	path.renewAt = path.expires.Add(-between(renewLatest, renewEarliest))
-	if path.listed = s.listed; path.listed {
+	path.listed = s.listed
+	if path.listed {
 		path.renewAt, path.vacantAt = p.rhythm.Renewal(path.requestedAt), p.rhythm.Ended(path.expires)
 		s.hadListed = true
 	}
@@ -535,7 +540,7 @@ func (p *Pool) addLocked(s *side, path *path) {
 	if s == &p.outbound && !path.dead {
 		p.lastResort = nil
 	}
-	p.leasesChanged = p.leasesChanged || s.listed || p.supplying && s.inbound
+	p.leasesChanged = p.leasesChanged || s.listed || (p.supplying && s.inbound)
 }
 
 // removeLocked takes a tunnel out of use; the caller removes it from its side.
@@ -543,7 +548,7 @@ func (p *Pool) removeLocked(path *path) {
 	if path.in != nil {
 		path.keptAliveAt = time.Now()
 		p.retired = append(p.retired, path)
-		p.leasesChanged = p.leasesChanged || path.dead && (p.supplying || path.isListed(time.Now()))
+		p.leasesChanged = p.leasesChanged || (path.dead && (p.supplying || path.isListed(time.Now())))
 		return
 	}
 	for key, other := range p.byKey {
@@ -564,7 +569,7 @@ func usableAmong(paths []*path, fits func(*path) bool) []*path {
 	soon := time.Now().Add(lastUseMargin)
 	for _, path := range paths {
 		switch {
-		case path.dead || path.dropAt().Before(soon) || fits != nil && !fits(path):
+		case path.dead || path.dropAt().Before(soon) || (fits != nil && !fits(path)):
 		case path.startup:
 			startup = append(startup, path)
 		default:

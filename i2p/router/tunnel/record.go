@@ -82,7 +82,7 @@ func parseRequest(b []byte) (request, error) {
 		requestedAt: time.Unix(int64(binary.BigEndian.Uint32(b[44:]))*60, 0),
 		messageID:   binary.BigEndian.Uint32(b[52:]),
 	}
-	if r.receiveID == 0 || r.nextID == 0 || r.gateway && r.endpoint {
+	if r.receiveID == 0 || r.nextID == 0 || (r.gateway && r.endpoint) {
 		return r, fmt.Errorf("build request describes an impossible tunnel: %w", i2p.ErrInvalid)
 	}
 	if b[43] != 0 {

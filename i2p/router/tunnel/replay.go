@@ -74,7 +74,7 @@ func (f *replayFilter) rotate(now time.Time) {
 	f.total += size
 	// A generation was filled until the next one began.
 	for len(f.generations) > 0 && (f.total > f.capacity ||
-		len(f.generations) > 1 && now.Sub(f.generations[1].startedAt) > f.window) {
+		(len(f.generations) > 1 && now.Sub(f.generations[1].startedAt) > f.window)) {
 		f.total -= f.generations[0].size()
 		f.generations = f.generations[1:]
 	}

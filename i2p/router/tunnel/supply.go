@@ -111,7 +111,7 @@ func (p *Pool) Supplied() (tunnels []Supplied, ok bool) {
 func (p *Pool) suppliedLocked() (tunnels []Supplied) {
 	now := time.Now()
 	for _, path := range p.pathsLocked(true) {
-		if p.supplying && !path.dead && (now.Before(path.expires) || path.order != 0 && now.Before(path.dropAt())) {
+		if p.supplying && !path.dead && (now.Before(path.expires) || (path.order != 0 && now.Before(path.dropAt()))) {
 			tunnels = append(tunnels, Supplied{path.order, path.in.lease})
 		}
 	}
@@ -179,7 +179,8 @@ func (p *Pool) fill(o *order) {
 	case errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed):
 	case err != nil:
 		p.t.log.Debug("cannot build ordered tunnel", "err", err)
-		if s.failures++; s.failures%(2*suspectAfterFailures) == 0 {
+		s.failures++
+		if s.failures%(2*suspectAfterFailures) == 0 {
 			p.Doubt() // the tunnels that carry the builds may be dead
 		}
 	case p.orders[o.id] == nil || p.filledLocked(o):

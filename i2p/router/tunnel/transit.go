@@ -179,7 +179,7 @@ func (x *transits) accepts(from i2p.Hash, q request, count int) bool {
 	if !q.gateway && (!x.accepted.take(from, limit) || !x.t.neighbours.take(from, neighbourLimit)) {
 		return false
 	}
-	return q.endpoint || x.accepted.take(q.nextRouter, limit) && x.t.neighbours.take(q.nextRouter, neighbourLimit)
+	return q.endpoint || (x.accepted.take(q.nextRouter, limit) && x.t.neighbours.take(q.nextRouter, neighbourLimit))
 }
 
 // join makes us a hop of a tunnel until it expires.
@@ -307,7 +307,8 @@ func (hop *transit) forward(b []byte) error {
 	m := dataMessage(b)
 	// The next hop can see from the expirations that tests of our own tunnels overtake a queue. As
 	// a decoy, messages of a transit tunnel overtake it equally often.
-	if m.Urgent = m.Expires.After(hop.nextDecoyAt); m.Urgent {
+	m.Urgent = m.Expires.After(hop.nextDecoyAt)
+	if m.Urgent {
 		hop.nextDecoyAt = m.Expires.Add(between(minTestInterval, maxTestInterval))
 	}
 	return hop.x.t.cfg.Router.Send(hop.next, m)

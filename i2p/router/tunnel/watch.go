@@ -175,7 +175,7 @@ func (p *Pool) demoteLocked(tunnel *path) {
 // carriedTrafficLocked reports whether any message has passed through the tunnel in the current
 // round.
 func (p *path) carriedTrafficLocked() bool {
-	return p.testPassed || p.in != nil && p.in.received.Load() > 0
+	return p.testPassed || (p.in != nil && p.in.received.Load() > 0)
 }
 
 // sortPartnersLocked orders the partner tunnels for a second test: those that passed, the fastest

@@ -104,12 +104,14 @@ func Open(c Config) (*Endpoint, error) {
 
 func (e *Endpoint) listen() (err error) {
 	var unix bool
-	if e.path, unix = strings.CutPrefix(e.cfg.Listen, Unix); unix {
+	e.path, unix = strings.CutPrefix(e.cfg.Listen, Unix)
+	if unix {
 		e.ln, err = unixsock.Listen(e.path)
 		return err
 	}
 	e.path = ""
-	if e.ln, err = net.Listen("tcp", e.cfg.Listen); err != nil {
+	e.ln, err = net.Listen("tcp", e.cfg.Listen)
+	if err != nil {
 		return fmt.Errorf("listen at the admin address: %w; give another --admin", err)
 	}
 	return nil

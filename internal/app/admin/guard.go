@@ -24,7 +24,7 @@ func Guard(next http.Handler, token string) (http.Handler, error) {
 		switch _, unix := r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr); {
 		case unix:
 			onSocket.ServeHTTP(w, r)
-		case dialer.Loopback(r.RemoteAddr) || r.TLS != nil && token != "":
+		case dialer.Loopback(r.RemoteAddr) || (r.TLS != nil && token != ""):
 			onTCP.ServeHTTP(w, r)
 		default:
 			http.Error(w, "a client that is not on the loopback needs TLS and a token", http.StatusForbidden)

@@ -169,7 +169,7 @@ func TestHistoryGap(t *testing.T) {
 // are not counted a second time.
 func TestHistoryAgain(t *testing.T) {
 	h, start := newHistory(time.Now()), time.Now()
-	leads := func(second int) bool { return second >= 2 && second < 7 || second >= 16 }
+	leads := func(second int) bool { return (second >= 2 && second < 7) || second >= 16 }
 	for second := range 21 {
 		var samples []sample
 		if leads(second) {

@@ -45,10 +45,12 @@ func (r Report) OfSite(name string) Report {
 			continue
 		}
 		c.Name = check
-		if r.Checks = append(r.Checks, c); c.OK || c.Advisory {
+		r.Checks = append(r.Checks, c)
+		if c.OK || c.Advisory {
 			continue
 		}
-		if r.Ready = false; r.NotReadySince == nil || c.Since != nil && c.Since.Before(*r.NotReadySince) {
+		r.Ready = false
+		if r.NotReadySince == nil || (c.Since != nil && c.Since.Before(*r.NotReadySince)) {
 			r.NotReadySince = c.Since
 		}
 	}
@@ -67,7 +69,8 @@ func (o *Watcher) recordLocked(now time.Time, samples []sample) {
 	before := o.sites
 	o.sites = map[string]*history{}
 	for name, samples := range bySite {
-		if o.sites[name] = before[name]; before[name] == nil {
+		o.sites[name] = before[name]
+		if before[name] == nil {
 			o.sites[name] = newHistory(now)
 		}
 		o.sites[name].add(now, samples)

@@ -138,7 +138,7 @@ func CompleteServices(all []Service, plugins bool) error {
 // settingsError annotates an error in a service's settings with its configuration key. That is
 // either the invalid setting, or settings-file if the error is in that file.
 func settingsError(err error, i int, s *Service) error {
-	if errors.Is(err, errFile) || s.SettingsFile != "" && len(s.Settings) == 0 {
+	if errors.Is(err, errFile) || (s.SettingsFile != "" && len(s.Settings) == 0) {
 		// Line numbers in the text refer to the settings file, not to the configuration.
 		text := fmt.Sprintf("service %s: %s: %v", s.Called(), s.SettingsFile, err)
 		return userfile.Mark(tomlconf.At(errors.New(text), "service", i, "settings-file"), ErrConfig)

@@ -66,10 +66,12 @@ func New(c Config) (*Daemon, error) {
 }
 
 func (d *Daemon) prepare() (err error) {
-	if d.set, err = NewSet(d.cfg); err != nil {
+	d.set, err = NewSet(d.cfg)
+	if err != nil {
 		return err
 	}
-	if d.admin, err = admin.Open(d.cfg.Address.Config(d.cfg.Logger)); err == nil {
+	d.admin, err = admin.Open(d.cfg.Address.Config(d.cfg.Logger))
+	if err == nil {
 		d.control, err = OpenControl(d.cfg.Control)
 	}
 	if err != nil {
@@ -152,7 +154,8 @@ const stopMargin = 20 * time.Second
 func (d *Daemon) buildSpec() error {
 	c := d.cfg
 	d.spec = site.Spec{Visitors: site.Visitors(c.Visitors), Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
-	if d.spec.Backends = []site.Backend{{}}; len(c.Frontends) > 0 {
+	d.spec.Backends = []site.Backend{{}}
+	if len(c.Frontends) > 0 {
 		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}
 	}
 	d.spec.DrainLimit = time.Duration(c.DrainLimit)
@@ -199,7 +202,8 @@ func (c *Config) checkSAM() error {
 func (d *Daemon) loadIdentity() (err error) {
 	c := d.cfg
 	if c.Dir == "" {
-		if d.spec.Keys, err = i2p.ReadKeyFile(c.Keys); err != nil {
+		d.spec.Keys, err = i2p.ReadKeyFile(c.Keys)
+		if err != nil {
 			return err
 		}
 		d.name, d.b32 = c.Name, d.spec.Keys.Destination.Base32()

@@ -259,7 +259,8 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 		return nil, err
 	}
 	cfg.MustStart, cfg.DrainLimit, cfg.TempDir, cfg.Probation = true, time.Duration(c.DrainLimit), temp, probation
-	if u.plugin, err = plugin.New(cfg); err != nil {
+	u.plugin, err = plugin.New(cfg)
+	if err != nil {
 		return nil, markMissing(err)
 	}
 	u.impl = u.plugin
@@ -300,7 +301,8 @@ func (u *unit) initBuiltin() error {
 		return err
 	}
 	u.activeFingerprint = settings + fileContents(u.Builtin, settings)
-	if u.impl, err = newBuiltin(u.Builtin, settings); err != nil {
+	u.impl, err = newBuiltin(u.Builtin, settings)
+	if err != nil {
 		return fmt.Errorf("service %s: %w", u.Name, err)
 	}
 	return nil

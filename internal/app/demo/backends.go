@@ -55,7 +55,8 @@ func (w *world) configureBackends(cfg Config, node *onelease.Config) error {
 // findHosts records the hosts of the backends once they run.
 func (w *world) findHosts() {
 	for _, b := range w.workers {
-		if b.host = w.node.Host(); len(w.workers) > 1 {
+		b.host = w.node.Host()
+		if len(w.workers) > 1 {
 			b.host = w.node.Backend(b.name)
 		}
 	}

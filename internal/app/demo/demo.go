@@ -28,7 +28,8 @@ func Run(ctx context.Context, cfg Config) error {
 	r := &run{cfg: cfg, display: newDisplay(cfg)}
 	var err error
 	if cfg.Plugin != "" {
-		if r.report.Plugin, err = cfg.describePlugin(ctx); err != nil {
+		r.report.Plugin, err = cfg.describePlugin(ctx)
+		if err != nil {
 			return err
 		}
 	}

@@ -119,7 +119,7 @@ func (d *download) recordLoss(unreachable bool) {
 func (d *download) loseBackend() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.backendLost = d.backendLost || d.opened && !d.done && d.err == nil
+	d.backendLost = d.backendLost || (d.opened && !d.done && d.err == nil)
 }
 
 // stalled reports whether a download that could continue has received nothing for stallThreshold.

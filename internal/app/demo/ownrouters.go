@@ -101,14 +101,16 @@ type ownDemo struct {
 
 func (d *ownDemo) run(ctx context.Context) (err error) {
 	d.printf("Starting a private I2P network in this process.")
-	if d.network, err = privatenet.Start(ctx, privatenet.Config{Dir: d.dir}); err != nil {
+	d.network, err = privatenet.Start(ctx, privatenet.Config{Dir: d.dir})
+	if err != nil {
 		return err
 	}
 	d.printf("%d routers are running, with real packets and real encryption.", len(d.network.Routers()))
 	if err := d.startSite(ctx); err != nil {
 		return err
 	}
-	if d.visitor, err = newVisitor(ctx, d.network, d.quiet); err != nil {
+	d.visitor, err = newVisitor(ctx, d.network, d.quiet)
+	if err != nil {
 		return err
 	}
 	if err := d.awaitSite(ctx); err != nil {

@@ -58,7 +58,8 @@ func TestPlotted(t *testing.T) {
 		cfg.Routers, cfg.Balancers, cfg.Progress, cfg.Out = 2, 3, io.Discard, io.Discard
 		r := &run{cfg: cfg, display: newDisplay(cfg)}
 		var err error
-		if r.world, err = newWorld(cfg); err != nil {
+		r.world, err = newWorld(cfg)
+		if err != nil {
 			t.Fatal(err)
 		}
 		defer r.world.close()

@@ -122,7 +122,7 @@ func evaluateCluster(target string, all []watch.ClusterFrontend) (results []Resu
 	var routers []Router
 	for _, f := range all {
 		routers = append(routers, Router{Name: f.Name, Addr: f.Name, Member: f.Member, Publisher: f.Publisher, Refuge: f.Refuge, Own: f.OwnRouter})
-		if !f.Attached || !f.RouterUp || f.OwnRouter && f.Error != "" {
+		if !f.Attached || !f.RouterUp || (f.OwnRouter && f.Error != "") {
 			reason := f.Error
 			if reason == "" {
 				reason = "not connected to the leader"

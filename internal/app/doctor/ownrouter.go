@@ -28,7 +28,7 @@ func (r *run) ownRouters() {
 			return unknown(checkOwnRouter, dir, "the router is not running: "+err.Error())
 		}
 		for _, c := range checks {
-			if name, router, _ := strings.Cut(c.Name, " "); dir != "" || router != "" && slices.Contains(embeddedChecks, name) {
+			if name, router, _ := strings.Cut(c.Name, " "); dir != "" || (router != "" && slices.Contains(embeddedChecks, name)) {
 				results = append(results, evaluateOwnRouter(c, cmp.Or(dir, router), name+": "+c.Text)...)
 			}
 		}

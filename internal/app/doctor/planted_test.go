@@ -257,7 +257,8 @@ func (s *setup) offlineKeys(lifetime time.Duration) string {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		if k.Offline, err = i2p.SignOffline(k, transient.Destination.SigningKey(), time.Now().Add(lifetime)); err != nil {
+		k.Offline, err = i2p.SignOffline(k, transient.Destination.SigningKey(), time.Now().Add(lifetime))
+		if err != nil {
 			s.t.Fatal(err)
 		}
 		k.Signing = transient.Signing

@@ -26,7 +26,7 @@ func TestACheckHangs(t *testing.T) {
 		}
 		hung := false
 		for _, r := range report.Results {
-			hung = hung || r.Check == checkDisk && r.State == Unknown && strings.Contains(r.Found, "did not finish within 5s")
+			hung = hung || (r.Check == checkDisk && r.State == Unknown && strings.Contains(r.Found, "did not finish within 5s"))
 		}
 		if !hung || report.Failed != 1 {
 			t.Errorf("report = %+v, want a timeout of the disk check and 1 failure", report)
@@ -34,7 +34,7 @@ func TestACheckHangs(t *testing.T) {
 	})
 	seen := map[string]bool{}
 	for _, p := range pending {
-		seen[p.Check] = seen[p.Check] || p.Since > 0 && p.Limit > 0
+		seen[p.Check] = seen[p.Check] || (p.Since > 0 && p.Limit > 0)
 		seen[p.Check+" "+p.On] = true
 	}
 	if !seen[checkDisk] || seen["router a"] {
@@ -50,7 +50,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("check %+v lacks a time limit, a description or faults", c)
 		}
 		for _, f := range c.Faults {
-			if seen[f.ID] || f.Means == "" || f.Cure == "" || f.State != Warn && f.State != Fail {
+			if seen[f.ID] || f.Means == "" || f.Cure == "" || (f.State != Warn && f.State != Fail) {
 				t.Errorf("fault %+v is a duplicate, or lacks a description, a hint or a valid state", f)
 			}
 			seen[f.ID] = true

@@ -82,7 +82,8 @@ func (s *setup) router(name, addr string, profile simnet.Profile) {
 func (s *setup) keyFile(change func(*i2p.Keys)) string {
 	s.t.Helper()
 	var err error
-	if s.keys, err = i2p.GenerateKeys(); err != nil {
+	s.keys, err = i2p.GenerateKeys()
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	if change != nil {

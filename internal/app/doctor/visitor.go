@@ -109,7 +109,7 @@ func (r *run) examineResponses(ctx context.Context, name string, s proxy.Service
 	stable := false
 	err := r.visit(ctx, s, func(v *visitor) {
 		home = v.fetch(ctx, "/", "")
-		if home.status == 0 || home.status >= http.StatusBadGateway && home.status <= http.StatusGatewayTimeout {
+		if home.status == 0 || (home.status >= http.StatusBadGateway && home.status <= http.StatusGatewayTimeout) {
 			results = faultResult("target-down", name, fmt.Sprintf("%s gives no valid response (status %d)", s.Target, home.status))
 			return
 		}
@@ -144,7 +144,7 @@ func (p page) sameAs(other page, host string) bool {
 func (v *visitor) findStatusPages(ctx context.Context, name string, missing page) (results []Result) {
 	for _, path := range statusPaths {
 		p := v.fetch(ctx, path, "")
-		if p.status == http.StatusOK && (missing.status != http.StatusOK || strings.ReplaceAll(missing.body, missingPath, path) != p.body && !similar(p, missing)) {
+		if p.status == http.StatusOK && (missing.status != http.StatusOK || (strings.ReplaceAll(missing.body, missingPath, path) != p.body && !similar(p, missing))) {
 			results = append(results, faultResult("status-page", name, "visitors can read "+path)...)
 		}
 	}

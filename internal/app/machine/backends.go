@@ -41,7 +41,8 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 	m.mu.Lock()
 	m.sites[s.Name] = s.Tunnels // the frontends need them as soon as the site is added
 	m.mu.Unlock()
-	if spec.Keys, err = m.prepareBackend(ctx, s); err != nil {
+	spec.Keys, err = m.prepareBackend(ctx, s)
+	if err != nil {
 		return nil, err
 	}
 	dir, dest := m.backendDir(s.Name), spec.Keys.Destination
@@ -58,7 +59,8 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 		}
 	}
 	b := &Backend{machine: m, config: s, dest: dest}
-	if b.Site, err = site.Start(spec); err != nil {
+	b.Site, err = site.Start(spec)
+	if err != nil {
 		return nil, err
 	}
 	m.mu.Lock()

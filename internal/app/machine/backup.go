@@ -113,14 +113,15 @@ func (r *Restoration) check() (err error) {
 	case r.Secret == nil:
 		return errors.New("the backup is encrypted: give its passphrase with --passphrase-file, or the first site's key file with --keys")
 	default:
-		if r.Keys, err = openSealed(origin.GetSealedKeys(), r.Secret); err != nil {
+		r.Keys, err = openSealed(origin.GetSealedKeys(), r.Secret)
+		if err != nil {
 			return err
 		}
 	}
 	if r.wrongKeys() {
 		return fmt.Errorf("the keys are those of %s, which is not the backup's first site: name the right file with --keys", r.Keys.Destination.Base32())
 	}
-	if kept, err := (Site{Dir: r.Dir}).localKeys(); err != nil || kept != nil && kept.Destination.Hash() != r.Keys.Destination.Hash() {
+	if kept, err := (Site{Dir: r.Dir}).localKeys(); err != nil || (kept != nil && kept.Destination.Hash() != r.Keys.Destination.Hash()) {
 		return cmp.Or(err, fmt.Errorf("%s holds the keys of another site: restore into a new directory", r.Dir))
 	}
 	return nil
@@ -150,7 +151,7 @@ func (r *Restoration) wrongKeys() bool {
 	}
 	state := r.Backup.State
 	d, known := state.Destinations[r.Keys.Destination.Hash()]
-	return d.Name != "" || !known && len(state.Destinations) > 0
+	return d.Name != "" || (!known && len(state.Destinations) > 0)
 }
 
 // stageCluster creates the directory of a cluster's only balancer.
@@ -165,7 +166,8 @@ func (r *Restoration) stageCluster(staging string) error {
 	if err != nil {
 		return err
 	}
-	if r.NewCA = ca == nil; r.NewCA {
+	r.NewCA = ca == nil
+	if r.NewCA {
 		err = create(init, r.Backup, origin.GetFirstSite())
 	} else {
 		err = recreate(init, ca, r.Backup)

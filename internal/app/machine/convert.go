@@ -82,16 +82,19 @@ func (m *Machine) readSingle(s Site) (single singleSite, err error) {
 		return single, s.KeysErr
 	}
 	single.name = s.Name
-	if single.state, err = solo.Read(s.Dir); err != nil {
+	single.state, err = solo.Read(s.Dir)
+	if err != nil {
 		return single, err
 	}
-	if single.keys, err = s.localKeys(); err != nil || single.keys != nil {
+	single.keys, err = s.localKeys()
+	if err != nil || single.keys != nil {
 		return single, err
 	}
 	if len(single.state.Destinations) > 0 {
 		return single, fmt.Errorf("%s has the state of a Destination but not its keys: name their file with --keys or keys", s.Dir)
 	}
-	if single.keys, err = i2p.GenerateKeys(); err != nil {
+	single.keys, err = i2p.GenerateKeys()
+	if err != nil {
 		return single, err
 	}
 	return single, m.keepGenerated(s, single.keys)

@@ -167,7 +167,8 @@ func (m *Machine) stageJoin(ctx context.Context, staging string) error {
 	err = cluster.Join(ctx, cluster.JoinConfig{
 		Dir: staging, Token: token, Address: m.cfg.Address, Name: cmp.Or(m.cfg.Name, newName()),
 		StoreKeys: func(keys *i2p.Keys) error {
-			if m.first = keys; m.cfg.Secret != nil {
+			m.first = keys
+			if m.cfg.Secret != nil {
 				return keystore.Create(filepath.Join(staging, sealedkeys.FirstFile), keys, m.cfg.Secret)
 			}
 			return i2p.WriteKeyFile(filepath.Join(staging, site.KeysFile), keys, i2p.KeyBinary)

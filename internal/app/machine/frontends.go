@@ -44,7 +44,8 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 		return err
 	}
 	member := renew.Node{Dir: dir, Balancers: info.Balancers, Dial: m.port.dial}
-	if member.Credentials, err = pki.NewReloader(dir); err != nil {
+	member.Credentials, err = pki.NewReloader(dir)
+	if err != nil {
 		return err
 	}
 	f := &Frontend{Router: r.Name}
@@ -56,7 +57,8 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 		config.SAM = []net.Listener{m.port.open(target{role: pki.Frontend, name: name})}
 		config.SAMTLS, config.BackendName = pki.DemandTLS(member.Credentials, []pki.Role{pki.Backend}), backendName
 	}
-	if f.Frontend, err = frontend.New(config); err != nil {
+	f.Frontend, err = frontend.New(config)
+	if err != nil {
 		f.closeLink()
 		return fmt.Errorf("router %s: %w", r.Name, err)
 	}
@@ -94,7 +96,8 @@ func (m *Machine) frontendConfig(f *Frontend, r site.Router) frontend.Config {
 	}
 	// Machine.minHops confirms the lengths that the machine's own configuration asks for.
 	own := (&site.Spec{AllowShorterTunnels: true}).Driver(r.Own)
-	if own.Address, own.Embedded = m.info.Address, r.Own.Running; r.Own.Dial != nil {
+	own.Address, own.Embedded = m.info.Address, r.Own.Running
+	if r.Own.Dial != nil {
 		f.link = link.Share(r.Own.Dial)
 		own.Link = f.link
 	}

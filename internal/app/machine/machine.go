@@ -112,11 +112,13 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 			m.Close()
 		}
 	}()
-	if m.lock, err = dirlock.Lock(cfg.Dir); err != nil {
+	m.lock, err = dirlock.Lock(cfg.Dir)
+	if err != nil {
 		return nil, err
 	}
 	// Listen first, so that a port that is in use neither converts the directory nor costs a token.
-	if m.port, err = listen(cfg.Address, cmp.Or(cfg.Listen, cfg.Address), m.log); err != nil {
+	m.port, err = listen(cfg.Address, cmp.Or(cfg.Listen, cfg.Address), m.log)
+	if err != nil {
 		return nil, err
 	}
 	if err := m.prepareDir(ctx); err != nil {
@@ -148,7 +150,8 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 
 // load reads the directory, and checks it against the configuration.
 func (m *Machine) load() (err error) {
-	if m.info, err = nodedir.Read(m.cfg.Dir); err != nil {
+	m.info, err = nodedir.Read(m.cfg.Dir)
+	if err != nil {
 		return err
 	}
 	switch c, info := &m.cfg, &m.info; {
@@ -161,7 +164,8 @@ func (m *Machine) load() (err error) {
 		return userfile.Mistake(err)
 	}
 	if m.first == nil {
-		if m.first, err = m.firstKeys(m.cfg.Sites); err != nil {
+		m.first, err = m.firstKeys(m.cfg.Sites)
+		if err != nil {
 			return err
 		}
 	}

@@ -27,7 +27,7 @@ func Health(r router.Status) *admin.Snapshot {
 func check(s *admin.Snapshot, r router.Status) {
 	hasTunnels := r.Inbound > 0 && r.Outbound > 0
 	for _, p := range r.Problems {
-		if p.Kind == router.ProblemEdgeSettings || p.Kind == router.ProblemDisk || p.Kind == router.ProblemUDP || p.Kind == router.ProblemSeeds && hasTunnels {
+		if p.Kind == router.ProblemEdgeSettings || p.Kind == router.ProblemDisk || p.Kind == router.ProblemUDP || (p.Kind == router.ProblemSeeds && hasTunnels) {
 			s.Advise(string(p.Kind), false, "", p.Text)
 		} else {
 			s.Need(string(p.Kind), false, "", p.Text)

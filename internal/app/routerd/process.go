@@ -53,10 +53,12 @@ func Start(c Config) (*Process, error) {
 // open opens the sockets and starts the router. It opens the control socket first, because that
 // keeps a second process from using the same directory.
 func (p *Process) open(c *Config, config router.Config) (err error) {
-	if p.control, err = daemon.OpenControl(daemon.ControlPath(c.Dir)); err != nil {
+	p.control, err = daemon.OpenControl(daemon.ControlPath(c.Dir))
+	if err != nil {
 		return err
 	}
-	if p.admin, err = admin.Open(c.Address.Config(p.log)); err != nil {
+	p.admin, err = admin.Open(c.Address.Config(p.log))
+	if err != nil {
 		return err
 	}
 	address, err := c.clients()
@@ -67,7 +69,8 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	if c.Edge != "" {
 		loadAccess = link.KeepEdgeAccess
 	}
-	if p.access, err = loadAccess(p.accessPath, address); err != nil {
+	p.access, err = loadAccess(p.accessPath, address)
+	if err != nil {
 		return err
 	}
 	if host, _, err := net.SplitHostPort(address); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {

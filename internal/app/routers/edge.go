@@ -22,15 +22,17 @@ var ErrAllowDirect = errors.New("--allow-direct applies only to Onelease routers
 func ParseEdge(text string) (name, dir string, ok bool) {
 	name, dir, _ = strings.Cut(text, "=")
 	info, err := os.Stat(dir)
-	return name, dir, dir != Inside && (err == nil && info.IsDir() || strings.HasSuffix(dir, "/"))
+	return name, dir, dir != Inside && ((err == nil && info.IsDir()) || strings.HasSuffix(dir, "/"))
 }
 
 // SetEdge stores the values of the keys edge and edge-address in c, which must already contain the
 // router's other settings. It reads the edge's directory, and refuses conflicting settings and an
 // unsuitable edge. On error, it also returns the name of the invalid key.
 func SetEdge(c *router.Config, dir, address string) (key string, err error) {
-	if c.Edge = dir; address != "" {
-		if c.EdgeAddress, err = ParseEdgeAddress(address); err != nil {
+	c.Edge = dir
+	if address != "" {
+		c.EdgeAddress, err = ParseEdgeAddress(address)
+		if err != nil {
 			return "edge-address", err
 		}
 		if dir == "" {

@@ -45,7 +45,8 @@ func Parse(text string) (Router, error) {
 	words := strings.Split(text, ",")
 	var r Router
 	var ok bool
-	if r.Name, r.Address, ok = strings.Cut(words[0], "="); !ok {
+	r.Name, r.Address, ok = strings.Cut(words[0], "=")
+	if !ok {
 		return r, fmt.Errorf("router %q: want NAME=HOST:PORT, such as a=127.0.0.1:7654, and after commas %s, %s or %s", text, Member, Publisher, Refuge)
 	}
 	for _, word := range words[1:] {
@@ -158,7 +159,8 @@ func (r *Router) Open() (onelease.Router, error) {
 		return opened, nil
 	}
 	var err error
-	if opened.Password, err = userfile.ReadSecret(r.PasswordFile, "password"); err != nil {
+	opened.Password, err = userfile.ReadSecret(r.PasswordFile, "password")
+	if err != nil {
 		return opened, fmt.Errorf("router %s: password: %w", r.Name, err)
 	}
 	return opened, nil

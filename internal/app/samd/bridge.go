@@ -86,7 +86,8 @@ func (b *Bridge) prepare() error {
 	if err := b.listen(); err != nil {
 		return err
 	}
-	if b.admin, err = admin.Open(b.cfg.Address.Config(b.cfg.Logger)); err != nil {
+	b.admin, err = admin.Open(b.cfg.Address.Config(b.cfg.Logger))
+	if err != nil {
 		return err
 	}
 	bridgeCfg.Hosting, bridgeCfg.Listeners, bridgeCfg.Packets = b.hosting, b.listeners, b.packets
@@ -97,7 +98,8 @@ func (b *Bridge) prepare() error {
 // readFiles reads the certificate and the users.
 func (b *Bridge) readFiles(bridgeCfg *sambridge.Config) (err error) {
 	if b.cfg.Users != "" {
-		if b.users, err = sambridge.OpenUsers(b.cfg.Users); err != nil {
+		b.users, err = sambridge.OpenUsers(b.cfg.Users)
+		if err != nil {
 			return err
 		}
 	}
@@ -292,7 +294,7 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) 
 	if own := b.hosting.OwnRouters(); own != nil {
 		downHint = "unreachable: check that it is running and its access file is current"
 		for _, r := range own.Routers {
-			if errors.Is(r.Err, ctlwire.ErrDirect) || r.Err != nil && r.Embedded != nil {
+			if errors.Is(r.Err, ctlwire.ErrDirect) || (r.Err != nil && r.Embedded != nil) {
 				reasons[r.Name] = r.Err.Error()
 			}
 		}

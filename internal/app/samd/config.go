@@ -230,7 +230,8 @@ func (b *Bridge) join() (frontends []onelease.RemoteFrontend, err error) {
 	if len(b.cfg.Frontends) == 0 {
 		return nil, nil
 	}
-	if b.cluster, err = cluster.NewClient(b.cfg.Dir, b.cfg.Balancers...); err != nil {
+	b.cluster, err = cluster.NewClient(b.cfg.Dir, b.cfg.Balancers...)
+	if err != nil {
 		return nil, err
 	}
 	creds := b.cluster.Credentials()

@@ -92,13 +92,15 @@ func (e *edgeRouters) open(c *Config) (all []onelease.Router, err error) {
 			continue
 		}
 		if e.dir == "" {
-			if e.dir, err = os.MkdirTemp("", "onelease-sam-"); err != nil {
+			e.dir, err = os.MkdirTemp("", "onelease-sam-")
+			if err != nil {
 				return nil, fmt.Errorf("create a directory for the routers' caches: %w", err)
 			}
 		}
 		config := r.Own.Config
 		config.Dir, config.Log = filepath.Join(e.dir, "router-"+r.Name), c.Logger.With("router", r.Name)
-		if r.Own.Running, err = router.Start(context.Background(), config); err != nil {
+		r.Own.Running, err = router.Start(context.Background(), config)
+		if err != nil {
 			return nil, fmt.Errorf("router %s: %w", r.Name, err)
 		}
 		e.running = append(e.running, r)

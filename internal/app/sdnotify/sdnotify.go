@@ -43,7 +43,7 @@ func FromEnv(log *slog.Logger) (*Manager, error) {
 		return nil, fmt.Errorf("NOTIFY_SOCKET %q: want a path, or a name after @", path)
 	}
 	m := &Manager{path: path, log: log}
-	if usec == "" || pid != "" && pid != strconv.Itoa(os.Getpid()) {
+	if usec == "" || (pid != "" && pid != strconv.Itoa(os.Getpid())) {
 		return m, nil
 	}
 	n, err := strconv.ParseInt(usec, 10, 64)

@@ -159,7 +159,7 @@ func TestEnvironment(t *testing.T) {
 		t.Setenv("WATCHDOG_USEC", c.usec)
 		t.Setenv("WATCHDOG_PID", c.pid)
 		m, err := FromEnv(slog.Default())
-		if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || c.want == "" && err != nil {
+		if (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) || (c.want == "" && err != nil) {
 			t.Errorf("%s: FromEnv error = %v, want %q", name, err, c.want)
 		}
 		if name == "other process" && m.watchdog != 0 {

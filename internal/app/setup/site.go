@@ -229,7 +229,8 @@ func (p *Plan) adopt(cfg upd.Config) (err error) {
 		return fmt.Errorf("%s does not use %s as an edge: add it there, or move that file away", path, p.edge.Dir)
 	}
 	if text := cfg.OwnRouters[i].EdgeAddress; text != "" {
-		if p.edgeAddress, err = netip.ParseAddrPort(text); err != nil {
+		p.edgeAddress, err = netip.ParseAddrPort(text)
+		if err != nil {
 			return fmt.Errorf("%s: edge-address: %w", path, err)
 		}
 	}

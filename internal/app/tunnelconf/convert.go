@@ -128,7 +128,8 @@ func (t tunnel) take(key string) *option {
 	if !o.used && o.raw != o.value {
 		t.notef("%s: the rest of line %d was treated as a comment; i2pd has no such comments, and may have ignored the option", key, o.line)
 	}
-	if o.used = true; o.value == "" {
+	o.used = true
+	if o.value == "" {
 		return nil
 	}
 	return o
@@ -207,9 +208,9 @@ func (t tunnel) flag(key string, defaultValue bool) bool {
 	switch {
 	case o == nil:
 		return defaultValue
-	case o.value == "true" || t.java && strings.EqualFold(o.value, "true") || !t.java && o.value == "1":
+	case o.value == "true" || (t.java && strings.EqualFold(o.value, "true")) || (!t.java && o.value == "1"):
 		return true
-	case o.value == "false" || t.java && strings.EqualFold(o.value, "false") || !t.java && o.value == "0":
+	case o.value == "false" || (t.java && strings.EqualFold(o.value, "false")) || (!t.java && o.value == "0"):
 		return false
 	}
 	t.failf(o, "want true or false; the source router misinterprets %.20q", o.value)
@@ -263,7 +264,8 @@ func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
 	}
 	s.tunnels = i2p.TunnelSpec{Inbound: first.side("inbound", quantity), Outbound: first.side("outbound", quantity)}
 	s.maxStreams = max(first.number("i2p.streaming.maxConcurrentStreams", maxStreams, -1, noLimit), 0)
-	if s.keysPath = s.source.path; source.keys != nil && t.CopyKeys != "" {
+	s.keysPath = s.source.path
+	if source.keys != nil && t.CopyKeys != "" {
 		s.keysPath, _ = filepath.Abs(filepath.Join(t.CopyKeys, s.name+".dat")) // copyKeys reports a bad path
 	} else if source.keys != nil && !s.source.private {
 		t.notef("others can read the key file, which onelease up refuses: use --copy-keys, or run chmod 600 %s", userfile.Quote(s.keysPath))

@@ -157,7 +157,7 @@ func (t tunnel) javaLists() []setting {
 func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 	ports := []int{0}
 	for _, o := range t.options {
-		if key, suffix, _ := strings.Cut(o.key, "."); !o.misplaced && (key == "targetForPort" || key == "spoofedHost" && scheme == "http") {
+		if key, suffix, _ := strings.Cut(o.key, "."); !o.misplaced && (key == "targetForPort" || (key == "spoofedHost" && scheme == "http")) {
 			if port, err := strconv.ParseUint(suffix, 10, 16); err == nil && !slices.Contains(ports, int(port)) {
 				ports = append(ports, int(port))
 			}

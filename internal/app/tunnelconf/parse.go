@@ -187,7 +187,8 @@ func (p *parser) addJava(o *option, isOption bool) error {
 	}
 	o.key, o.value = o.key[len(prefix):], o.raw
 	key, prefixed := strings.CutPrefix(o.key, "option.")
-	if o.misplaced = prefixed == slices.Contains(javaProperties, key); o.misplaced {
+	o.misplaced = prefixed == slices.Contains(javaProperties, key)
+	if o.misplaced {
 		return s.add(o)
 	}
 	o.key = key

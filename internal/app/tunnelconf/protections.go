@@ -82,7 +82,8 @@ func (t tunnel) checkProtections() {
 // unsupported reports a protection that cannot be converted. It records an error, unless the
 // operator has accepted the loss with --drop name.
 func (t tunnel) unsupported(o *option, name, reason string) {
-	if o.used = true; slices.Contains(t.Drop, name) {
+	o.used = true
+	if slices.Contains(t.Drop, name) {
 		t.notef("%s was dropped: %s", name, reason)
 	} else {
 		t.failf(o, "%s; accept that with --drop %s, or leave the tunnel out with --skip %s", reason, name, userfile.Quote(t.name))
@@ -159,7 +160,7 @@ func (t tunnel) uniqueLocal(s *service, o *option) {
 	switch {
 	case runtime.GOOS != "linux":
 		t.notef("visitors reach the target from 127.0.0.1: unique-local needs Linux")
-	case host == "localhost" || ip.Is4() && ip.IsLoopback():
+	case host == "localhost" || (ip.Is4() && ip.IsLoopback()):
 		s.set("unique-local", true)
 	case err != nil && isLoopbackName(host, t.hosts):
 		t.notef("%s is a loopback name, so all visitors now come from 127.0.0.1: write its address instead, and set unique-local", host)

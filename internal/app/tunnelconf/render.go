@@ -56,7 +56,8 @@ func printable(text string) string {
 // advise chooses the source router if no other is named, and adds the notes on the next steps.
 func (c *converter) advise() {
 	if len(c.Routers)+len(c.OwnRouters) == 0 {
-		if c.Routers = []upd.Router{c.router}; c.router.Name == "i2pd" {
+		c.Routers = []upd.Router{c.router}
+		if c.router.Name == "i2pd" {
 			c.notes = slices.Insert(c.notes, 0, "with i2pd 2.54 or later, prefer --router i2pd="+cmp.Or(c.DataDir, packagedData)+
 				": it uses i2pd as an edge, so that browsers survive the loss of a router; this configuration uses I2CP")
 			c.notes = append(c.notes, "i2pd needs enabled = true in the [i2cp] section of i2pd.conf")

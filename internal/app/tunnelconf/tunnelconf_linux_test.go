@@ -123,11 +123,11 @@ func TestProtections(t *testing.T) {
 	} {
 		path := d.write("tunnels", text)
 		got, ok := d.run(Options{}, path)
-		if ok || strings.Contains(got, secret) || !strings.Contains(got, "DIR/tunnels:") || drop != "" && !strings.Contains(got, "--drop "+drop+",") {
+		if ok || strings.Contains(got, secret) || !strings.Contains(got, "DIR/tunnels:") || (drop != "" && !strings.Contains(got, "--drop "+drop+",")) {
 			t.Errorf("import of %q = %s\nwant a refusal with the file's line and no secret", text, got)
 		}
 		options := Options{Drop: []string{drop, "i2cp.leaseSetType", "i2cp.encryptLeaseSet"}}
-		if got, ok := d.run(options, path); ok != (drop != "") || strings.Contains(got, secret) || ok && !strings.Contains(got, drop+" was dropped") {
+		if got, ok := d.run(options, path); ok != (drop != "") || strings.Contains(got, secret) || (ok && !strings.Contains(got, drop+" was dropped")) {
 			t.Errorf("import of %q with --drop = %s\nwant success with a note only if the option can be dropped, and no secret", text, got)
 		}
 	}
@@ -309,7 +309,7 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"loopback name":    {text: strings.Replace(i2pdSite, "127.0.0.1", "app.localhost", 1), want: []string{"is a loopback name"}},
 	} {
 		got, ok := d.run(c.options, d.write("tunnels", c.text))
-		if ok == c.refused || c.unwanted != "" && strings.Contains(got, c.unwanted) {
+		if ok == c.refused || (c.unwanted != "" && strings.Contains(got, c.unwanted)) {
 			t.Errorf("%s: imported = %v, want %v and no %q in\n%s", name, ok, !c.refused, c.unwanted, got)
 		}
 		for _, want := range c.want {

@@ -156,7 +156,8 @@ func (p *Process) startMachine() (err error) {
 		c.warnOfOpenToken()
 	}
 	if c.PassphraseFile != "" {
-		if config.Secret, err = keystore.PassphraseFile(c.PassphraseFile); err != nil {
+		config.Secret, err = keystore.PassphraseFile(c.PassphraseFile)
+		if err != nil {
 			return userfile.Mistake(err)
 		}
 	}

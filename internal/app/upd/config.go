@@ -236,7 +236,7 @@ func (c *Config) warnings() (all []string) {
 		if member && publisher {
 			all = append(all, fmt.Sprintf("router %s is member and publisher: it serves alone or is a spare, and draining it interrupts its visitors; add a small router that only publishes", r.Name))
 		}
-		refuge, dedicatedPublisher = refuge || r.Has(routers.Refuge), dedicatedPublisher || publisher && !member
+		refuge, dedicatedPublisher = refuge || r.Has(routers.Refuge), dedicatedPublisher || (publisher && !member)
 	}
 	if c.Cluster != "" {
 		return all

@@ -121,11 +121,13 @@ func (r *OwnRouter) Open() (onelease.Router, error) {
 // config returns the settings of an embedded router, or the invalid key with the error.
 func (r *OwnRouter) config() (c router.Config, key string, err error) {
 	c.Bandwidth, c.SSU2, c.AutoAddress = r.Bandwidth<<10, router.SSU2Mode(r.SSU2), routerd.IsAuto(r.Addresses)
-	if c.Addresses, err = r.addresses(); err != nil {
+	c.Addresses, err = r.addresses()
+	if err != nil {
 		return c, "address", err
 	}
 	if r.Network != "" {
-		if c.Network, err = router.ReadNetwork(r.Network); err != nil {
+		c.Network, err = router.ReadNetwork(r.Network)
+		if err != nil {
 			return c, "network", err
 		}
 	}

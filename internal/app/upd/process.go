@@ -94,13 +94,15 @@ func (p *Process) open() error {
 	if err != nil {
 		return err
 	}
-	if p.admin, err = admin.Open(c.Address.Config(p.log)); err != nil {
+	p.admin, err = admin.Open(c.Address.Config(p.log))
+	if err != nil {
 		return err
 	}
 	if err = makeDir(c.Dir); err != nil {
 		return err
 	}
-	if p.control, err = daemon.OpenControl(c.Control); err != nil {
+	p.control, err = daemon.OpenControl(c.Control)
+	if err != nil {
 		return err
 	}
 	if c.Cluster != "" {
@@ -155,7 +157,7 @@ func (c *Config) checkDir() error {
 		return userfile.Mark(err, ErrConfig)
 	}
 	switch {
-	case err != nil || c.Cluster != "" && info.Role == string(pki.Balancer):
+	case err != nil || (c.Cluster != "" && info.Role == string(pki.Balancer)):
 		return nil
 	case machine.Is(c.Dir) || info.FirstSite != "":
 		return userfile.Mark(fmt.Errorf("--dir %s belongs to machine %s of a cluster: add --cluster %s", c.Dir, info.Name, info.Address), ErrConfig)
@@ -270,7 +272,8 @@ func (p *Process) launch(s *Site) {
 	s.stop = stop
 	go func() {
 		defer stop()
-		if s.err = s.run(ctx, p.abort); s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
+		s.err = s.run(ctx, p.abort)
+		if s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
 			s.log.Error("site stopped", "err", s.err)
 		}
 		close(s.done)

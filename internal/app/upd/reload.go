@@ -68,7 +68,8 @@ func (p *Process) plan(r *reload, next *Config) error {
 	if err != nil {
 		return err
 	}
-	if r.routers, err = p.routers.plan(routers); err != nil {
+	r.routers, err = p.routers.plan(routers)
+	if err != nil {
 		return err
 	}
 	current := p.Sites()
@@ -110,7 +111,8 @@ func (r *reload) keep(s *Site, cfg SiteConfig) error {
 	if keys := fixedKeys(s.cfg, cfg); len(keys) > 0 {
 		return s.wrap(fmt.Errorf("%s: %w, or remove the site and add it again", strings.Join(keys, ", "), ErrRestart))
 	}
-	if r.next = append(r.next, s); s.stopped() {
+	r.next = append(r.next, s)
+	if s.stopped() {
 		return nil
 	}
 	change, err := s.set.Plan(cfg.Services)

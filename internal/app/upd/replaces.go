@@ -152,7 +152,7 @@ type retireResponse struct {
 // findPredecessor finds the site's predecessor in dir, the directory of Config.Replaces. A [[site]]
 // that does not exist in dir is new, and has no predecessor.
 func (s *Site) findPredecessor(dir string) error {
-	if dir == "" || s.name != "" && userfile.Exists(dir) && !userfile.Exists(SiteDir(dir, s.name)) {
+	if dir == "" || (s.name != "" && userfile.Exists(dir) && !userfile.Exists(SiteDir(dir, s.name))) {
 		return nil
 	}
 	r, err := s.predecessor(dir)

@@ -38,7 +38,8 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 			return nil, err
 		}
 		opened.Own.Config.Dir, opened.Own.Config.Log = filepath.Join(c.Dir, "router-"+r.Name), c.Logger
-		if opened.Own.AllowDirect = c.AllowDirect; r.Edge != "" && c.Logger != nil {
+		opened.Own.AllowDirect = c.AllowDirect
+		if r.Edge != "" && c.Logger != nil {
 			opened.Own.Config.Log = c.Logger.With("router", r.Name)
 		}
 		all = append(all, sharedRouter{opened, r})
@@ -92,7 +93,8 @@ func (c *routerChange) start() (err error) {
 		if !r.embedded() {
 			continue
 		}
-		if r.Own.Running, err = router.Start(context.Background(), r.Own.Config); err != nil {
+		r.Own.Running, err = router.Start(context.Background(), r.Own.Config)
+		if err != nil {
 			return fmt.Errorf("router %s: %w", r.Name, err)
 		}
 	}

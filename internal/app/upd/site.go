@@ -78,7 +78,8 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), drainLimit: c.DrainLimit, log: c.Logger, cfg: cfg, since: time.Now(),
 		begin: make(chan context.Context, 1), served: make(chan struct{}), done: make(chan struct{}),
 	}
-	if s.retirement.idle = make(chan struct{}); s.name != "" {
+	s.retirement.idle = make(chan struct{})
+	if s.name != "" {
 		s.log = s.log.With("site", s.name)
 	}
 	if err := s.readKeys(c.mayLackKeys()); err != nil {
@@ -192,7 +193,7 @@ func (s *Site) URL() string {
 	for _, service := range s.Services() {
 		target, _ := service.Settings["target"].(string)
 		scheme, _, _ := strings.Cut(target, ":")
-		if service.Builtin == "site" || service.Builtin == "proxy" && scheme != "tcp" && scheme != "tls" && scheme != "udp" {
+		if service.Builtin == "site" || (service.Builtin == "proxy" && scheme != "tcp" && scheme != "tls" && scheme != "udp") {
 			return "http://" + s.b32 + "/"
 		}
 	}

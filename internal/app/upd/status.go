@@ -333,7 +333,7 @@ func (p *progress) log(st *state) {
 		members = max(members, st.Leader.GetMerged().GetRouters())
 	}
 	m := st.Leader.GetMerged()
-	if m == nil || st.StoreErr != nil || st.Own != nil && st.Own.Unreachable != nil {
+	if m == nil || st.StoreErr != nil || (st.Own != nil && st.Own.Unreachable != nil) {
 		return
 	}
 	p.published = p.published || st.Own != nil || isPublished(st.Leader)

@@ -89,7 +89,7 @@ func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
 		return invalid("leases", t.Leases, "want 1 to 16")
 	case t.SelectHops && !ownRouters:
 		return tomlconf.At(errors.New("--select-hops needs Onelease routers: stock routers choose their own hops"), append(at, "select-hops")...)
-	case t.Gateways < 0 || t.Gateways > 0 && !t.SelectHops:
+	case t.Gateways < 0 || (t.Gateways > 0 && !t.SelectHops):
 		return invalid("gateways", t.Gateways, "want a positive number, together with --select-hops")
 	case ownRouters && t.Leases != 0 && t.InboundQuantity != 0 && t.Leases != t.InboundQuantity:
 		return invalid("inbound-quantity", t.InboundQuantity, "on Onelease routers this is the same as leases: set one of them")

@@ -142,7 +142,8 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	listed := listedIn(s.GetMerged())
 	for _, f := range s.GetFrontends() {
 		frontend := clusterFrontendOf(f, listed, now)
-		if frontend.OwnRouter = s.GetOwnRouters(); frontend.OwnRouter {
+		frontend.OwnRouter = s.GetOwnRouters()
+		if frontend.OwnRouter {
 			frontend.Error = cmp.Or(frontend.Error, roster.RouterProblem(s, f))
 			frontend.Pools = &Pools{f.GetFastPeers(), f.GetInboundTunnels(), f.GetOutboundTunnels(), f.GetBuilt(), f.GetBuildsFailed()}
 		}

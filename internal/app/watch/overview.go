@@ -251,7 +251,8 @@ func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationO
 	}
 	for _, n := range l.GetNodes() {
 		if n.GetDestination() == d.GetName() {
-			if v.Backends++; works(n) {
+			v.Backends++
+			if works(n) {
 				v.BackendsUp++
 			}
 		}

@@ -75,7 +75,7 @@ func Loopback(addr string) bool {
 		return false
 	}
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // ToFrontend returns a function with which a backend connects to the frontend at addr. It uses no

@@ -37,7 +37,8 @@ func NewCredentials(key *ecdsa.PrivateKey, certPEM, caPEM []byte) (*Credentials,
 	if !key.PublicKey.Equal(c.leaf.PublicKey) {
 		return nil, fmt.Errorf("the key does not match the certificate: %w", ErrInvalid)
 	}
-	if c.identity, err = IdentityOf(c.leaf); err != nil {
+	c.identity, err = IdentityOf(c.leaf)
+	if err != nil {
 		return nil, err
 	}
 	return c, c.initPool()

@@ -90,7 +90,8 @@ func handshake(t testing.TB, serverConfig, clientConfig *tls.Config) (server, cl
 		}
 		done <- err
 	}()
-	if client.err = client.Handshake(); client.err != nil {
+	client.err = client.Handshake()
+	if client.err != nil {
 		b.Close()
 	}
 	server.err = <-done

@@ -73,7 +73,7 @@ func NewCluster() string {
 func ParseIdentity(uri string) (Identity, error) {
 	rest, ok := strings.CutPrefix(uri, scheme+"://")
 	parts := strings.Split(rest, "/")
-	if !ok || len(parts) != 3 && (len(parts) != 4 || parts[3] == "") {
+	if !ok || (len(parts) != 3 && (len(parts) != 4 || parts[3] == "")) {
 		return Identity{}, fmt.Errorf("identity %.120q: want %s://CLUSTER/ROLE/NAME: %w", uri, scheme, ErrInvalid)
 	}
 	id := Identity{Cluster: parts[0], Role: Role(parts[1]), Name: parts[2]}

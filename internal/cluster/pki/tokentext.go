@@ -166,7 +166,8 @@ func (r *tokenReader) token(t *Token) {
 }
 
 func (r *tokenReader) next(n int) []byte {
-	if r.short = r.short || len(r.b) < n; r.short {
+	r.short = r.short || len(r.b) < n
+	if r.short {
 		return nil
 	}
 	field := r.b[:n]

@@ -73,10 +73,11 @@ func (n Node) storeList(list *nodepb.NodeList) error {
 // store writes the balancers' addresses and the kind of router to Dir, unless they are empty.
 func (n Node) store(addrs []string, routers string) error {
 	info, err := nodedir.Read(n.Dir)
-	if err != nil || len(addrs) == 0 || slices.Equal(addrs, info.Balancers) && (routers == "" || routers == info.Routers) {
+	if err != nil || len(addrs) == 0 || (slices.Equal(addrs, info.Balancers) && (routers == "" || routers == info.Routers)) {
 		return err
 	}
-	if info.Balancers = addrs; routers != "" {
+	info.Balancers = addrs
+	if routers != "" {
 		info.Routers = routers
 	}
 	return info.Write(n.Dir)

@@ -54,7 +54,7 @@ func (p *retryListener) Accept() (net.Conn, error) {
 
 func (p *retryListener) logError(hint string, err error) {
 	now, last := time.Now(), p.lastLogged.Load()
-	if last != 0 && now.Sub(time.Unix(0, last)) < logInterval || !p.lastLogged.CompareAndSwap(last, now.UnixNano()) {
+	if (last != 0 && now.Sub(time.Unix(0, last)) < logInterval) || !p.lastLogged.CompareAndSwap(last, now.UnixNano()) {
 		return
 	}
 	p.log.Error("cannot accept connections, clients are waiting: "+hint, "listener", p.Addr().String(), "open-files-limit", maxFiles(), "err", err)

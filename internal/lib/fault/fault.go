@@ -68,7 +68,7 @@ func panicLocation() uintptr {
 	for {
 		frame, more := frames.Next()
 		inRuntime := strings.HasPrefix(frame.Function, "runtime.")
-		if panicked && !inRuntime || !more {
+		if (panicked && !inRuntime) || !more {
 			return frame.PC
 		}
 		panicked = panicked || frame.Function == "runtime.gopanic"

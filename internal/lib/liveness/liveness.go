@@ -80,8 +80,11 @@ func (p *Pulse) check() (ping bool) {
 	measured := p.rtt.Smoothed() > 0
 	if p.received.Swap(false) || !p.pingPending {
 		p.longestSilence, p.silence = max(p.silence, p.longestSilence-p.longestSilence/decayChecks), 0
-	} else if p.silence += CheckInterval; measured && p.silence >= p.suspectTimeout() {
-		p.suspected = true
+	} else {
+		p.silence += CheckInterval
+		if measured && p.silence >= p.suspectTimeout() {
+			p.suspected = true
+		}
 	}
 	if measured && p.pingPending && p.sincePing >= maxSuspectTimeout+p.rtt.Timeout(0) {
 		p.suspected = true // the peer sends but does not receive

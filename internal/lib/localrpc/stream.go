@@ -36,7 +36,8 @@ func newStream(ctx, conn context.Context) *stream {
 
 // finish ends the call with the handler's result.
 func (s *stream) finish(err error) {
-	if s.err = io.EOF; err != nil {
+	s.err = io.EOF
+	if err != nil {
 		s.err = asStatus(err)
 	}
 	close(s.done)

@@ -57,7 +57,7 @@ func GetBytes[V any](c *Cache[string, V], key []byte) (V, bool) {
 
 // Put adds or replaces an entry.
 func (c *Cache[K, V]) Put(key K, value V) {
-	if c.young == nil || len(c.young) >= cmp.Or(c.Size, DefaultSize) || c.MaxAge > 0 && time.Since(c.since) > c.MaxAge {
+	if c.young == nil || len(c.young) >= cmp.Or(c.Size, DefaultSize) || (c.MaxAge > 0 && time.Since(c.since) > c.MaxAge) {
 		c.beginGeneration()
 	}
 	c.young[key] = value

@@ -23,7 +23,8 @@ func (r *Repeats) Level() slog.Level {
 	if time.Since(r.windowStart) >= repeatInterval {
 		r.windowStart, r.warnings = time.Now(), 0
 	}
-	if r.warnings++; r.warnings > repeatBurst {
+	r.warnings++
+	if r.warnings > repeatBurst {
 		return slog.LevelDebug
 	}
 	return slog.LevelWarn

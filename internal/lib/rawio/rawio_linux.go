@@ -85,7 +85,8 @@ func (c *call) run(poll func(func(uintptr) bool) error, b []byte) (int, error) {
 	defer c.mu.Unlock()
 	c.b, c.n, c.errno = b, 0, 0
 	err := poll(c.try)
-	if c.b = nil; err == nil && c.errno != 0 {
+	c.b = nil
+	if err == nil && c.errno != 0 {
 		err = c.errno
 	}
 	return c.n, err
@@ -108,7 +109,8 @@ func (c *call) transfer(trap, fd uintptr) {
 	rest := c.b[c.n:]
 	for {
 		n, _, errno := syscall.RawSyscall(trap, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(min(len(rest), maxCall)))
-		if c.errno = errno; errno == 0 {
+		c.errno = errno
+		if errno == 0 {
 			c.n += int(n)
 		}
 		if errno != syscall.EINTR {

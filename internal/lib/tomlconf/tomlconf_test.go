@@ -327,7 +327,7 @@ func TestCheckAddresses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := d.Locate(CheckAddresses(&f)); (err == nil) != (want == "") || err != nil && !strings.HasPrefix(err.Error(), want) {
+		if err := d.Locate(CheckAddresses(&f)); (err == nil) != (want == "") || (err != nil && !strings.HasPrefix(err.Error(), want)) {
 			t.Errorf("CheckAddresses of %s = %v, want %q", text, err, want)
 		}
 	}

@@ -44,7 +44,7 @@ func TestExplainBinary(t *testing.T) {
 		"UTF-16 without a BOM": {string(encodeUTF16("bWFnaWM=\n", binary.LittleEndian)[2:]), ErrText},
 	} {
 		err := ExplainBinary(damaged, []byte(test.content))
-		if !errors.Is(err, damaged) || test.cause == nil && err != damaged || test.cause != nil && !errors.Is(err, test.cause) {
+		if !errors.Is(err, damaged) || (test.cause == nil && err != damaged) || (test.cause != nil && !errors.Is(err, test.cause)) {
 			t.Errorf("%s: ExplainBinary = %v, want cause %v", name, err, test.cause)
 		}
 	}

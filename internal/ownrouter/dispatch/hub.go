@@ -80,7 +80,8 @@ func NewHub(c Config) (*Hub, error) {
 	h := &Hub{config: c, localPorts: map[string]*Port{}, pacer: pacer{dropped: &c.Drops.backlog, queues: map[endpoint.Path]*queue{}}}
 	h.server = sam.NewServer(sam.ServerConfig{Host: h, BackendName: c.BackendName, Logger: c.Log})
 	var err error
-	if h.ids, err = affinity.NewIDs(c.IDKey); err == nil {
+	h.ids, err = affinity.NewIDs(c.IDKey)
+	if err == nil {
 		err = h.server.SetIDKey(c.IDKey)
 	}
 	if err != nil {
@@ -171,7 +172,8 @@ func (h *Hub) Receive(in endpoint.Packet) {
 		return
 	}
 	var known bool
-	if p.Sender, known = in.Peer.Destination(); !known {
+	p.Sender, known = in.Peer.Destination()
+	if !known {
 		h.mu.Lock()
 		h.lastAnonymousID = max(h.lastAnonymousID+1, 1)
 		p.Anonymous = h.lastAnonymousID

@@ -68,7 +68,8 @@ func (p *pacer) send(path endpoint.Path, packet payload.Payload) error {
 	}
 	packet.Data = bytes.Clone(packet.Data)
 	p.queuedBytes.Add(int64(len(packet.Data)))
-	if q.packets = append(q.packets, packet); wait > 0 {
+	q.packets = append(q.packets, packet)
+	if wait > 0 {
 		p.flushAfter(wait, path, q)
 	}
 	return nil

@@ -239,7 +239,8 @@ func (p *Port) Measured(peer i2p.Hash, n uint8, r endpoint.Round) (changed, chos
 func (p *Port) SaveStream(id uint32, record []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.records[id] = record; record == nil {
+	p.records[id] = record
+	if record == nil {
 		delete(p.records, id)
 	}
 	p.Notify(sam.PeerEvent{Type: sam.PeerStream, ID: id, Record: record})

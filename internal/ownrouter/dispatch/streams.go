@@ -64,7 +64,8 @@ func (t *streamTable) removeLocked(id uint32) {
 	if s := t.byID[id]; s != nil {
 		delete(t.byID, id)
 		delete(t.adopters, id)
-		if t.byPeer[s.peer]--; t.byPeer[s.peer] == 0 {
+		t.byPeer[s.peer]--
+		if t.byPeer[s.peer] == 0 {
 			delete(t.byPeer, s.peer)
 		}
 	}

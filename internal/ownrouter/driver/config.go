@@ -70,7 +70,7 @@ func (c *Config) Spec(tunnels, hops int) (spec i2p.TunnelSpec, raised bool) {
 
 // CheckTunnels returns an error if the router cannot build the configured tunnels.
 func (c *Config) CheckTunnels() error {
-	if want := c.requested(0, 0); min(want.Inbound.Length, want.Outbound.Length) == 0 || c.AllowShorterTunnels && c.DefaultHops < 0 {
+	if want := c.requested(0, 0); min(want.Inbound.Length, want.Outbound.Length) == 0 || (c.AllowShorterTunnels && c.DefaultHops < 0) {
 		return tunnel.ErrZeroHops
 	}
 	spec, _ := c.Spec(0, 0)

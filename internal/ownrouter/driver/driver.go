@@ -105,7 +105,7 @@ type Status struct {
 func New(c Config, accept func(generation, term, seq uint64) error, log *slog.Logger) *Driver {
 	d := &Driver{config: c, accept: accept, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
 	d.status.Spec, _ = c.Spec(0, 0)
-	d.edges.routerHasEdge = c.HasEdge || c.Embedded != nil && c.Embedded.HasEdge()
+	d.edges.routerHasEdge = c.HasEdge || (c.Embedded != nil && c.Embedded.HasEdge())
 	d.status.Err, d.requests = errConnecting, map[uint64]context.CancelFunc{}
 	return d
 }

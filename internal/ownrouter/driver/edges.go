@@ -48,7 +48,8 @@ func (d *Driver) awaitEdge(ctx context.Context) error {
 func (d *Driver) checkEdge(s session) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.edges.routerHasEdge = s.HasEdge(); d.edges.siteHasEdge && !d.edges.routerHasEdge && !d.config.AllowDirect {
+	d.edges.routerHasEdge = s.HasEdge()
+	if d.edges.siteHasEdge && !d.edges.routerHasEdge && !d.config.AllowDirect {
 		return ctlwire.ErrDirect
 	}
 	return nil

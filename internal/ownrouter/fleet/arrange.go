@@ -59,13 +59,14 @@ func (f *Fleet) arrangeLocked() {
 // service may publish even while it has none.
 func (f *Fleet) offerLocked(r *router, now time.Time) {
 	leases := f.pool.leases(r)
-	publishes := len(leases) > 0 || r.inService && r.ready
+	publishes := len(leases) > 0 || (r.inService && r.ready)
 	r.trackListed(leases, now)
 	if slices.Equal(leases, r.offeredLeases) && publishes == r.publishes {
 		return
 	}
 	var publish leaseplan.PublishFunc
-	if r.offeredLeases, r.publishes = leases, publishes; publishes {
+	r.offeredLeases, r.publishes = leases, publishes
+	if publishes {
 		publish = func(ctx context.Context, ls *leaseplan.Signed) error { return f.publish(ctx, r, ls) }
 	}
 	f.plan.Report(r, leases, publish)
@@ -81,7 +82,7 @@ func (f *Fleet) inServiceLocked() (all []*router) {
 			hasUndrained, hasTunnels = true, hasTunnels || len(r.leases) > 0
 		}
 	}
-	f.useDrained = !hasUndrained && len(f.routers) > 0 || f.useDrained && !hasTunnels
+	f.useDrained = (!hasUndrained && len(f.routers) > 0) || (f.useDrained && !hasTunnels)
 	for _, r := range f.routers {
 		r.inService = r.usable() && !r.stalled && (!r.drained || f.useDrained)
 		if r.inService {
@@ -122,7 +123,7 @@ func CheckDrain(s *controlpb.Status, name string, on bool) error {
 	hasReplacement := false
 	for _, r := range s.GetFrontends() {
 		names = append(names, r.GetName())
-		hasReplacement = hasReplacement || r.GetName() != name && r.GetServing() && !r.GetDraining()
+		hasReplacement = hasReplacement || (r.GetName() != name && r.GetServing() && !r.GetDraining())
 	}
 	switch {
 	case !slices.Contains(names, name):

@@ -132,7 +132,7 @@ func TestRoutersInAnyOrder(t *testing.T) {
 		others := slices.ContainsFunc(up, func(name string) bool { return !b.drained[name] })
 		total := 0
 		for name, leases := range b.offered() {
-			if total += leases; down[name] || b.drained[name] && others {
+			if total += leases; down[name] || (b.drained[name] && others) {
 				t.Fatalf("step %d: %s is listed but not in service; down: %v, drained: %v", step, name, down, b.drained)
 			}
 		}

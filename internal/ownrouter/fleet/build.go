@@ -47,7 +47,7 @@ type survey struct {
 // surveyLocked starts a survey if one is due.
 func (f *Fleet) surveyLocked(r *router) {
 	c := r.conn
-	if c == nil || !r.up() || time.Now().Before(r.nextSurvey) || !f.config.Survey && !f.config.SelectHops {
+	if c == nil || !r.up() || time.Now().Before(r.nextSurvey) || (!f.config.Survey && !f.config.SelectHops) {
 		return
 	}
 	r.nextSurvey = time.Now().Add(2 * requestTimeout)
@@ -58,7 +58,8 @@ func (f *Fleet) surveyLocked(r *router) {
 		defer f.mu.Unlock()
 		r.tier, r.inbound, r.outbound = ctlwire.ParseHashes(tier.GetPeers()), pools.GetInbound(), pools.GetOutbound()
 		r.tier = slices.DeleteFunc(r.tier[:min(len(r.tier), maxTier)], f.isSiblingLocked)
-		if r.nextSurvey = time.Now().Add(surveyInterval); f.config.SelectHops || len(r.inbound) == 0 || len(r.outbound) == 0 {
+		r.nextSurvey = time.Now().Add(surveyInterval)
+		if f.config.SelectHops || len(r.inbound) == 0 || len(r.outbound) == 0 {
 			r.nextSurvey = time.Now().Add(shortSurveyInterval)
 		}
 		if f.config.SelectHops && !c.buildersStarted {

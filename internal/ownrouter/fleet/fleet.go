@@ -176,7 +176,8 @@ func (f *Fleet) sign(draft *i2p.LeaseSet2) (_ *leaseplan.Signed, err error) {
 	if o == nil {
 		return nil, errNoOwner
 	}
-	if draft.Keys, err = o.keys(); err != nil {
+	draft.Keys, err = o.keys()
+	if err != nil {
 		return nil, err
 	}
 	return f.config.Sign(f.ctx, draft)
@@ -185,7 +186,8 @@ func (f *Fleet) sign(draft *i2p.LeaseSet2) (_ *leaseplan.Signed, err error) {
 func (f *Fleet) install(ls *leaseplan.Signed, _ bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.currentLeaseSet = ls; f.owner != nil {
+	f.currentLeaseSet = ls
+	if f.owner != nil {
 		f.owner.leaseSet = ls.Bytes
 	}
 	return nil

@@ -169,14 +169,14 @@ func (o *Owner) handleReportLocked(report *controlpb.OwnerReport) {
 	for _, route := range report.GetRoutes() {
 		hosted := route.GetAddress() == ""
 		_, known := f.searchLocked(route.GetName())
-		if len(route.GetAddress()) > maxText || !known && !hosted && f.config.Removed(route.GetName()) {
+		if len(route.GetAddress()) > maxText || (!known && !hosted && f.config.Removed(route.GetName())) {
 			continue
 		}
 		r, err := f.routerLocked(route.GetName())
-		if err != nil || hosted && r.conn != nil && !r.conn.hosted {
+		if err != nil || (hosted && r.conn != nil && !r.conn.hosted) {
 			continue
 		}
-		if r.setRoute(route); hosted || r.report == nil && r.address == "" { // a frontend's own report overrides it
+		if r.setRoute(route); hosted || (r.report == nil && r.address == "") { // a frontend's own report overrides it
 			r.address = route.GetAddress()
 		}
 		if hosted && r.conn == nil {

@@ -127,7 +127,7 @@ func (f *Fleet) advanceLocked(now time.Time) {
 	p.wakeAt = now.Add(stepInterval)
 	connecting := slices.ContainsFunc(f.routers, func(r *router) bool { return r.usable() && !r.ready })
 	starting := !p.started
-	if starting && (!f.canSignLocked() || connecting && !p.due(now.Add(connectGrace-time.Since(f.startTime)), now)) {
+	if starting && (!f.canSignLocked() || (connecting && !p.due(now.Add(connectGrace-time.Since(f.startTime)), now))) {
 		return
 	}
 	p.started = true
@@ -163,8 +163,9 @@ func (f *Fleet) advanceLocked(now time.Time) {
 // and of its router: the lease is unlisted immediately, and replaced as soon as possible.
 func (f *Fleet) expireLocked(i int, now time.Time) {
 	p, l := &f.pool, &f.pool.lanes[i]
-	if s := l.next; s != nil && (s.End.Sub(now) > 2*i2p.MaxLeaseSetLife || !s.End.After(now) || !s.scheduled() && now.After(s.giveUpAt)) {
-		if l.next = nil; !s.move { // the tunnel is overdue, or the clock was corrected
+	if s := l.next; s != nil && (s.End.Sub(now) > 2*i2p.MaxLeaseSetLife || !s.End.After(now) || (!s.scheduled() && now.After(s.giveUpAt))) {
+		l.next = nil
+		if !s.move { // the tunnel is overdue, or the clock was corrected
 			p.hurry(i, now)
 		}
 	}
@@ -194,7 +195,7 @@ func (p *pool) hurry(i int, now time.Time) {
 func (f *Fleet) listLocked(i int, now time.Time) {
 	p, l := &f.pool, &f.pool.lanes[i]
 	if home := p.home(i); home != nil && !home.supplies {
-		if l.current == nil || l.current.router != home && now.Before(p.spreadUntil) {
+		if l.current == nil || (l.current.router != home && now.Before(p.spreadUntil)) {
 			l.current = cmp.Or(p.unlistedTunnel(i, home, now), l.current)
 		}
 		l.next = nil
@@ -259,7 +260,7 @@ func (p *pool) mayLapse(i int) bool {
 	for j, l := range p.lanes {
 		lasts := l.current != nil && l.current.End.After(end.Add(tickMargin))
 		if l.next != nil {
-			lasts = lasts || l.next.ListAt.Before(end) || l.current != nil && l.next.ListAt.Before(l.current.End)
+			lasts = lasts || l.next.ListAt.Before(end) || (l.current != nil && l.next.ListAt.Before(l.current.End))
 		} else {
 			lasts = l.current != nil // it decides later, and will take this gap into account
 		}
@@ -273,7 +274,7 @@ func (p *pool) mayLapse(i int) bool {
 
 // keepFloor ends gaps early if failures have left too few leases.
 func (p *pool) keepFloor(now time.Time) {
-	covered := func(l *lane) bool { return l.current != nil || l.next != nil && !l.next.scheduled() }
+	covered := func(l *lane) bool { return l.current != nil || (l.next != nil && !l.next.scheduled()) }
 	for i := range p.lanes {
 		if l := &p.lanes[i]; l.next != nil && !covered(l) && p.count(covered) < p.floor() {
 			p.hurry(i, now)
@@ -291,7 +292,8 @@ func (f *Fleet) listSparesLocked(now time.Time) {
 			continue
 		}
 		for _, r := range f.candidatesLocked() {
-			if l.current = p.unlistedTunnel(i, r, now); l.current != nil {
+			l.current = p.unlistedTunnel(i, r, now)
+			if l.current != nil {
 				break
 			}
 		}
@@ -330,7 +332,7 @@ func (f *Fleet) inheritLocked(r *router, now time.Time) {
 			continue
 		}
 		// The lane's home router wins a conflict, so that a faulty router cannot claim the others' lanes.
-		if old := l.current; old == nil || old.unordered || old.router != r && r == p.home(s.Lane) {
+		if old := l.current; old == nil || old.unordered || (old.router != r && r == p.home(s.Lane)) {
 			s.router, s.lease = r, t.Lease
 			s.lease.End, l.current = s.End, s
 			if l.next != nil && !l.next.inherited() {

@@ -202,7 +202,8 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 		report.Leases, report.Supplied = nil, nil
 	}
 	if report.GetState() == ctlwire.Up {
-		if r.supplies, r.tunnels = report.GetSupplies(), tunnels; !r.supplies {
+		r.supplies, r.tunnels = report.GetSupplies(), tunnels
+		if !r.supplies {
 			r.tunnels = nil
 			for _, lease := range leases {
 				r.tunnels = append(r.tunnels, tunnel.Supplied{Lease: lease})
@@ -227,7 +228,7 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 
 // hasEdgesLocked reports whether any router is behind an edge, even one that is down.
 func (f *Fleet) hasEdgesLocked() bool {
-	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.hasEdge }) || f.config.Edges != nil && f.config.Edges()
+	return slices.ContainsFunc(f.routers, func(r *router) bool { return r.hasEdge }) || (f.config.Edges != nil && f.config.Edges())
 }
 
 // refuseDirectLocked treats directly connected routers as down if other routers are behind an edge,

@@ -120,7 +120,7 @@ func (f *Fleet) orderLocked(i int, now time.Time) {
 	p.due(s.ListAt, now)
 	s.builds = slices.DeleteFunc(s.builds, func(b build) bool {
 		_, built := b.router.supplied(s.id())
-		return !b.router.ready || !b.router.supplies || b.order == nil && !built
+		return !b.router.ready || !b.router.supplies || (b.order == nil && !built)
 	})
 	ordered := func(r *router) bool {
 		return slices.ContainsFunc(s.builds, func(b build) bool { return b.router == r })
@@ -128,7 +128,7 @@ func (f *Fleet) orderLocked(i int, now time.Time) {
 	delivered, working := false, false
 	for _, b := range s.builds {
 		_, built := b.router.supplied(s.id())
-		delivered, working = delivered || built && b.router.reached, working || b.router.responsive()
+		delivered, working = delivered || (built && b.router.reached), working || b.router.responsive()
 	}
 	if delivered {
 		return
@@ -137,7 +137,7 @@ func (f *Fleet) orderLocked(i int, now time.Time) {
 		s.builds, s.backupAt = slices.Insert(s.builds, 0, f.newBuildLocked(s, home, now)), now.Add(firstBackupDelay)
 		working = working || home.responsive()
 	}
-	if s.move || len(s.builds) >= maxBuilders || working && !p.due(s.backupAt, now) {
+	if s.move || len(s.builds) >= maxBuilders || (working && !p.due(s.backupAt, now)) {
 		return
 	}
 	for _, r := range f.candidatesLocked() {
@@ -179,7 +179,7 @@ func (f *Fleet) newBuildLocked(s *slot, r *router, now time.Time) build {
 func (f *Fleet) sampleLocked(r *router) {
 	p, c, due := &f.pool, r.conn, false
 	for i, l := range p.lanes {
-		due = due || p.home(i) == r && (l.gatewaysFrom != r || !time.Now().Before(l.sampleAt))
+		due = due || (p.home(i) == r && (l.gatewaysFrom != r || !time.Now().Before(l.sampleAt)))
 	}
 	if !due || r.sampling || !r.responsive() || !r.supplies || !r.report.GetSends() {
 		return

@@ -265,7 +265,8 @@ func (w *world) handleLocked(r *fakeRouter, m *controlpb.ToRouter) {
 			w.published = append(w.published, publication{testkit.Must(leaseplan.Parse(m.GetRequest().GetInstall().GetLeaseSet())), time.Now(), r.name})
 		}
 	case controlpb.RouterRequest_METHOD_FIND_LEASE_SET:
-		if reply.NotFound = len(w.published) == 0; r.lying {
+		reply.NotFound = len(w.published) == 0
+		if r.lying {
 			reply.Error = "timeout"
 		} else if !reply.NotFound {
 			reply.LeaseSet = w.published[len(w.published)-1].Bytes

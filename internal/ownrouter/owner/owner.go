@@ -97,7 +97,8 @@ func (o *Owner) SetLeader(send func(*controlpb.FromOwner), wasReachable bool) {
 		delete(o.pendingRenewals, id)
 	}
 	o.mu.Unlock()
-	if report.WasReachable = wasReachable; send != nil {
+	report.WasReachable = wasReachable
+	if send != nil {
 		send(&controlpb.FromOwner{Attach: true, Report: report})
 	}
 	o.sendMu.Unlock()
@@ -240,7 +241,8 @@ func (o *Owner) setRoutesLocked(ordered []*controlpb.OwnerOrders_Route) (moves [
 			continue
 		}
 		if l, leaving := r.link.Load(), m.GetLeaving(); l != nil && leaving == r.leftAt.IsZero() {
-			if r.leftAt = (time.Time{}); leaving {
+			r.leftAt = (time.Time{})
+			if leaving {
 				r.leftAt, notifies = time.Now(), true
 			}
 			moves = append(moves, func() { l.Leave(leaving) })

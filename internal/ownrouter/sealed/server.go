@@ -110,7 +110,8 @@ func (s *server) send() (err error) {
 		return errors.New("GATEWAY must be a router's hash in base64")
 	}
 	p.To.Gateway = i2p.Hash(gateway)
-	if p.Garlic, err = s.payload(); err != nil {
+	p.Garlic, err = s.payload()
+	if err != nil {
 		return err
 	}
 	if err := s.router.SendPacket(p); err != nil {

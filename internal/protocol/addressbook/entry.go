@@ -83,7 +83,8 @@ func parseEntry(line string) (e entry, err error) {
 	if err := checkName(e.name); err != nil {
 		return e, err
 	}
-	if e.dest, err = i2p.ParseDestinationBase64(strings.TrimSpace(dest)); err != nil {
+	e.dest, err = i2p.ParseDestinationBase64(strings.TrimSpace(dest))
+	if err != nil {
 		return e, err
 	}
 	if command, ok := strings.CutPrefix(comment, "!"); ok {

@@ -199,7 +199,7 @@ func TestOf(t *testing.T) {
 		if test.from {
 			wantHash, wantKey = hash, SenderKey(hash)
 		}
-		if c.Kind != test.want || c.ID != test.id || c.Hash() != wantHash || c.Kind >= NewStream && c.Kind != EarlyData && c.Key() != wantKey {
+		if c.Kind != test.want || c.ID != test.id || c.Hash() != wantHash || (c.Kind >= NewStream && c.Kind != EarlyData && c.Key() != wantKey) {
 			t.Errorf("%s: kind = %d, ID = %d, hash = %v; want %d, %d, %v", name, c.Kind, c.ID, c.Hash(), test.want, test.id, wantHash)
 		}
 	}

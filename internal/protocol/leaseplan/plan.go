@@ -235,7 +235,8 @@ func (p *Plan) Step(ctx context.Context) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !now.Before(p.recheckAt) {
-		if p.recheckAt = now.Add(recheckInterval); p.dueLocked(p.draftLocked(date, nil).Leases, date) {
+		p.recheckAt = now.Add(recheckInterval)
+		if p.dueLocked(p.draftLocked(date, nil).Leases, date) {
 			p.scheduleLocked(0)
 		}
 	}
@@ -254,7 +255,8 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 	p.next, p.urgent = time.Time{}, false
 	if p.retired {
 		p.stopPublishing()
-		if p.stale = p.stale || !now.Before(p.refreshAt); p.stale {
+		p.stale = p.stale || !now.Before(p.refreshAt)
+		if p.stale {
 			p.refreshAt = now.Add(retiredRefresh)
 		}
 		p.scheduleLocked(p.refreshAt.Sub(now))

@@ -189,7 +189,7 @@ func (p *Plan) watch(ctx context.Context, ls *i2p.LeaseSet2, publisher any) {
 		lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		found, by, err := p.config.Find(lookupCtx, ls.Destination.Hash(), publisher, audit)
 		cancel()
-		missing := errors.Is(err, i2p.ErrNotFound) || err == nil && found.Published.Before(ls.Published)
+		missing := errors.Is(err, i2p.ErrNotFound) || (err == nil && found.Published.Before(ls.Published))
 		if ctx.Err() != nil {
 			return
 		}
@@ -221,7 +221,8 @@ func (p *Plan) forgives(found *i2p.LeaseSet2, err error, missing bool) bool {
 		p.auditMissed = p.auditMissed && err != nil && !missing
 		return false
 	}
-	if p.auditMissed = true; err != nil || !p.anyLiveLocked(found.Leases, now.Add(maxAuditInterval+lookupTimeout)) {
+	p.auditMissed = true
+	if err != nil || !p.anyLiveLocked(found.Leases, now.Add(maxAuditInterval+lookupTimeout)) {
 		p.auditAt = time.Now() // visitors may depend on the answer
 	}
 	return true
@@ -235,7 +236,8 @@ func (p *Plan) confirm(leases []i2p.Lease, by any) {
 	defer p.mu.Unlock()
 	p.trackFindableLocked(now)
 	p.confirmed, p.netDB.By, p.netDB.At = leases, by, now
-	if p.netDB.Misses++; leases != nil {
+	p.netDB.Misses++
+	if leases != nil {
 		p.netDB.Found, p.netDB.Err, p.netDB.Misses = now, nil, 0
 	}
 }

@@ -41,7 +41,8 @@ func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.signErr = err; err != nil {
+	p.signErr = err
+	if err != nil {
 		p.stale = true
 	} else {
 		p.current, p.listed = ls, leases

@@ -51,7 +51,7 @@ func TestPublishIn(t *testing.T) {
 	last := time.Unix(1000, 0)
 	for since := time.Duration(0); since < time.Minute; since += 100 * time.Millisecond {
 		wait := PublishIn(last, last.Add(since))
-		if apart := since + wait; apart < 20*time.Second || wait > 0 && apart >= 40*time.Second {
+		if apart := since + wait; apart < 20*time.Second || (wait > 0 && apart >= 40*time.Second) {
 			t.Errorf("a change after %v is published after %v, want at least 20s, and less than 40s if delayed", since, apart)
 		}
 	}

@@ -163,7 +163,7 @@ func FuzzConnRead(f *testing.F) {
 		h, p := net.Pipe()
 		go func() { h.Write(b); h.Close() }()
 		c := NewConn(p)
-		if n, err := io.Copy(io.Discard, c); n > int64(len(b)) || err == nil && !bytes.Contains(b, []byte{1, 0, 0, 0}) {
+		if n, err := io.Copy(io.Discard, c); n > int64(len(b)) || (err == nil && !bytes.Contains(b, []byte{1, 0, 0, 0})) {
 			t.Errorf("read %d bytes from %d bytes of input, error %v; want no more than the input, and an error unless it has an END frame", n, len(b), err)
 		}
 		c.Close()

@@ -152,5 +152,5 @@ func IsStateDir(dir string) bool {
 	}
 	// The directory of an embedded router behind an edge contains only two caches. Both must exist,
 	// because an ordinary site may contain a file with either name.
-	return slices.ContainsFunc(stateMarkers, exists) || exists("netdb") && exists("peers.json")
+	return slices.ContainsFunc(stateMarkers, exists) || (exists("netdb") && exists("peers.json"))
 }

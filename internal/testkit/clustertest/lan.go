@@ -88,7 +88,7 @@ func (n *LAN) passes(from, to string) bool {
 }
 
 // Connected reports whether data passes both ways.
-func (n *LAN) Connected(a, b string) bool { return a == b || n.passes(a, b) && n.passes(b, a) }
+func (n *LAN) Connected(a, b string) bool { return a == b || (n.passes(a, b) && n.passes(b, a)) }
 
 // Cut closes a machine's connections.
 func (n *LAN) Cut(machine string) {

@@ -91,7 +91,8 @@ func (r *records) recordLocked(c *tap, kind byte, body []byte) {
 		Method, Error string
 		LeaseSet      []byte
 	}
-	switch r.seen[frames[kind]] = true; kind {
+	r.seen[frames[kind]] = true
+	switch kind {
 	case 'O':
 		r.forgetLocked(c)
 		r.clients, c.opened = append(r.clients, c), session{}
@@ -105,7 +106,8 @@ func (r *records) recordLocked(c *tap, kind byte, body []byte) {
 		r.packets = append(r.packets, bytes.Clone(body[i2p.Lease2Size+8:]))
 	case 'A':
 		Check(json.Unmarshal(body, &call))
-		if r.seen[methods[call.Method][0]], r.replies[call.ID] = true, methods[call.Method][1]; call.LeaseSet != nil {
+		r.seen[methods[call.Method][0]], r.replies[call.ID] = true, methods[call.Method][1]
+		if call.LeaseSet != nil {
 			r.published = append(r.published, call.LeaseSet)
 		}
 	case 'a':

@@ -42,7 +42,7 @@ const maxShortName = 6
 func hasWord(line, name string) bool {
 	for at := strings.Index(line, name); at >= 0; {
 		end := at + len(name)
-		if len(name) > maxShortName || !isBase64(line, at-1) && !isBase64(line, end) {
+		if len(name) > maxShortName || (!isBase64(line, at-1) && !isBase64(line, end)) {
 			return true
 		}
 		next := strings.Index(line[end:], name)

@@ -117,7 +117,7 @@ func (p *peer) floodLocked(key i2p.Hash, ls leaseSet) {
 }
 
 func (p *peer) putLeaseSetLocked(key i2p.Hash, ls leaseSet) bool {
-	if old, ok := p.leaseSetLocked(key); p.crowd || !p.servesNetDBLocked() || ok && !ls.Published.After(old.Published) {
+	if old, ok := p.leaseSetLocked(key); p.crowd || !p.servesNetDBLocked() || (ok && !ls.Published.After(old.Published)) {
 		return false
 	}
 	if p.n.leaseSets[key] == nil {
@@ -159,7 +159,7 @@ func (p *peer) handleLookupLocked(l i2np.DatabaseLookup) {
 
 // hasLocked is like knows, but includes the RouterInfos that are stored at p.
 func (p *peer) hasLocked(other *peer) bool {
-	return p.knows(other) || !p.crowd && other.listed() && slices.Contains(p.n.closestLocked(other.hash, time.Now(), 1+copies, (*peer).running), p)
+	return p.knows(other) || (!p.crowd && other.listed() && slices.Contains(p.n.closestLocked(other.hash, time.Now(), 1+copies, (*peer).running), p))
 }
 
 // searchReplyPeersLocked returns the peers for a search reply: the closest floodfills or, for an
@@ -195,7 +195,8 @@ func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 		for _, p := range n.closestLocked(destination, time.Now(), 1, func(p *peer) bool {
 			return p.listed() && (p.inSample(sample, visitorKnownPercent) || slices.Contains(named, p.hash)) && !slices.Contains(l.Excluded, p.hash)
 		}) {
-			if l.Excluded = append(l.Excluded, p.hash); !p.servesNetDBLocked() {
+			l.Excluded = append(l.Excluded, p.hash)
+			if !p.servesNetDBLocked() {
 				continue
 			}
 			if ls, ok := p.leaseSetLocked(destination); ok {

@@ -138,7 +138,8 @@ func (t *transport) open(to *i2p.RouterInfo) (*session, error) {
 
 // run dials a session, keeps it open until it fails or times out, and then removes it.
 func (t *transport) run(ctx context.Context, hash i2p.Hash, s *session) {
-	if s.err = t.dial(ctx, s); s.err == nil {
+	s.err = t.dial(ctx, s)
+	if s.err == nil {
 		t.establish(s)
 		close(s.dialed)
 		for wait := 2 * s.peer.delay; wait > 0 && retry.Sleep(ctx, wait); {
@@ -198,7 +199,7 @@ func (t *transport) establish(s *session) {
 	defer t.n.mu.Unlock()
 	info := t.config.Info()
 	age, host := time.Since(info.Published), info.Addresses[0].Options["host"]
-	s.rejected = age > maxInfoAge || age < -maxInfoAhead || host != "" && host != s.local.String()
+	s.rejected = age > maxInfoAge || age < -maxInfoAhead || (host != "" && host != s.local.String())
 	s.established, s.lastActive = true, time.Now()
 	t.stats.Connected++
 	if s.peer.edge != nil && t.ctx.Err() == nil { // a router behind an edge does not call Serve

@@ -79,7 +79,7 @@ func (n *Network) Inject(p Packet) {
 
 func (n *Network) sendLocked(p Packet) {
 	c, now := n.conns[p.To], time.Now()
-	if c == nil || n.random.Float64() < n.link.Loss || n.link.Rate > 0 && c.busy.Sub(now) > n.link.Buffer {
+	if c == nil || n.random.Float64() < n.link.Loss || (n.link.Rate > 0 && c.busy.Sub(now) > n.link.Buffer) {
 		return
 	}
 	wait := max(c.busy.Sub(now), 0) + 1 // distinct times keep the order
@@ -131,7 +131,7 @@ func (c *Conn) arrive(p Packet) {
 	c.n.mu.Lock()
 	defer c.n.mu.Unlock()
 	hole := c.pinholes[p.From]
-	if p.To.Addr() == c.ip && (c.firewall == Open || hole.external == p.To && time.Since(hole.used) < pinholeTimeout) {
+	if p.To.Addr() == c.ip && (c.firewall == Open || (hole.external == p.To && time.Since(hole.used) < pinholeTimeout)) {
 		select {
 		case c.inbox <- p:
 		default:

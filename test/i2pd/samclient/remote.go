@@ -89,7 +89,8 @@ func (r *Remote) listen(bridge, udpAddr string) (err error) {
 		}
 		udpAddr = (&net.UDPAddr{IP: tcp.IP, Port: tcp.Port - 1}).String()
 	}
-	if r.bridge, err = net.ResolveUDPAddr("udp", udpAddr); err != nil {
+	r.bridge, err = net.ResolveUDPAddr("udp", udpAddr)
+	if err != nil {
 		return fmt.Errorf("sam: bridge UDP address: %w", err)
 	}
 	r.udp, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})

@@ -89,10 +89,12 @@ func newBridge(t *testing.T) *fakeBridge {
 	t.Helper()
 	b := &fakeBridge{key: vectors(t)[8]}
 	var err error
-	if b.tcp, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	b.tcp, err = net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
 		t.Fatal(err)
 	}
-	if b.udp, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}); err != nil {
+	b.udp, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { b.tcp.Close(); b.udp.Close() })

@@ -92,7 +92,8 @@ func recordLink() {
 	relay := func(from, to net.Conn) {
 		defer to.Close()
 		for f, err := linkscript.ReadFrame(from); err == nil; f, err = linkscript.ReadFrame(from) {
-			if f.FromClient = to == router; !f.IsKeepalive() {
+			f.FromClient = to == router
+			if !f.IsKeepalive() {
 				mu.Lock()
 				t.Frames = append(t.Frames, f)
 				mu.Unlock()
