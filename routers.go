@@ -48,7 +48,8 @@ type Router struct {
 	// Edge, instead of Addr, is the data directory of an i2pd on this machine, such as /var/lib/i2pd.
 	// The Node embeds an Onelease router whose only peer is that i2pd, so the network sees only
 	// i2pd. This is the recommended kind of router. It is short for Own.Config.Edge; Own may hold
-	// further settings, such as Config.EdgeAddress.
+	// further settings, such as Config.EdgeAddress. An i2pd that has never run is awaited, provided
+	// that another Edge has run.
 	Edge string
 }
 

@@ -32,6 +32,8 @@ func TestEdgeSettingsRefused(t *testing.T) {
 	for command, want := range map[string]string{
 		up + "--router a=FLOODFILL":                                        "floodfill = false",
 		up + "--router a=NEW/":                                             "name i2pd's data directory",
+		up + "--router a=NEW/ --router b=NEW/b/":                           "name i2pd's data directory",
+		up + "--router a=GOOD --router b=NEW/ --router c=NEW/":             "routers b and c have the same edge",
 		up + "--router a=GOOD --router b=GOOD/.":                           "routers a and b have the same edge",
 		up + "--router a=GOOD --router own --network NETWORK":              "--allow-direct",
 		up + "--router a=GOOD --router b=127.0.0.1:1":                      "only one kind",
@@ -277,5 +279,27 @@ func TestSAMAndNodeBehindEdges(t *testing.T) {
 	testkit.Check(t, node.ChangeRouters([]onelease.Router{{Name: "b", Edge: w.b.Dir}}))
 	if got := node.OwnRouters().Routers[1].Embedded.Hash(); got != w.b.Router().Hash() {
 		t.Errorf("hash of router b = %v, want its edge's", got)
+	}
+}
+
+// TestEdgeThatHasNeverRun starts a command and a Node with two edges, of which the first has no
+// directory yet. Both serve through the second, and use the first once it runs.
+func TestEdgeThatHasNeverRun(t *testing.T) {
+	w := newEdgeWorld(t)
+	late := filepath.Join(t.TempDir(), "i2pd")
+	m := newUpMachine(t, fmt.Sprintf("[[own-router]]\nname = \"late\"\nedge = %q\n", late)+edgeTable("a", w.a), "home")
+	m.run()
+	node, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Routers: []onelease.Router{{Name: "late", Edge: late}, {Name: "a", Edge: w.a.Dir}}})
+	testkit.Check(t, err)
+	defer node.Close()
+	testkit.Check(t, node.Ready(t.Context()))
+	awaitStatus(t, m.dir, "up is ready", "start i2pd once")
+	w.awaitPages(destinationIn(m.dir), "home")
+
+	testkit.Check(t, os.Symlink(w.b.Dir, late))
+	m.awaitPassed("router late")
+	ct.Await(t, "the Node to have tunnels through the late edge", func() bool { return len(node.OwnRouters().Routers[0].Leases) > 0 })
+	if got, want := node.OwnRouters().Routers[0].Embedded.Hash(), w.b.Router().Hash(); got != want {
+		t.Errorf("hash of the late router = %v, want its edge's, %v", got, want)
 	}
 }

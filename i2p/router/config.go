@@ -27,7 +27,9 @@ type Config struct {
 	// the router connects only to that i2pd and builds every tunnel through it, so other routers
 	// see only i2pd. The router then joins the edge's network, saves no keys, and never listens,
 	// reseeds, publishes its RouterInfo or carries transit traffic. Addresses, AutoAddress, Listen,
-	// SSU2 and Share must not be set. Start refuses an edge that would endanger the operator.
+	// SSU2 and Share must not be set. Start refuses an edge that would endanger the operator. It also
+	// refuses one that has never run, unless there are Siblings: the router then waits for the edge, in
+	// the public network unless Network is set.
 	Edge string
 
 	// EdgeAddress overrides the address at which the edge accepts NTCP2 connections. The default is

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -45,6 +46,24 @@ func (c *Config) setEdgeDefaults() error {
 	case c.EdgeAddress.IsValid() && (c.EdgeAddress.Port() == 0 || c.EdgeAddress.Addr().IsUnspecified() || !c.EdgeAddress.Addr().Is4()):
 		return fmt.Errorf("edge address %v: want the IPv4 address and port at which i2pd accepts NTCP2", c.EdgeAddress)
 	}
+	if !c.awaitsEdge() {
+		if err := c.adoptEdge(); err != nil {
+			return err
+		}
+	}
+	c.SSU2, c.Share = SSU2Off, -1
+	if c.Bandwidth == 0 {
+		c.Bandwidth = defaultEdgeBandwidth
+	}
+	return nil
+}
+
+// awaitsEdge reports whether the router starts although its edge has never run. Without a sibling
+// nothing would serve meanwhile, and a mistyped directory is better refused.
+func (c *Config) awaitsEdge() bool { return len(c.Siblings) > 0 && edgedir.NeverRun(c.Edge) }
+
+// adoptEdge reads and checks the edge, and joins its network unless Network is set.
+func (c *Config) adoptEdge() error {
 	edge, err := edgedir.Read(c.Edge)
 	if err != nil {
 		return err
@@ -52,14 +71,7 @@ func (c *Config) setEdgeDefaults() error {
 	if c.Network == nil && edge.Network() != publicNetwork {
 		c.Network = &Network{ID: edge.Network()}
 	}
-	if err := c.checkEdge(edge); err != nil {
-		return err
-	}
-	c.SSU2, c.Share = SSU2Off, -1
-	if c.Bandwidth == 0 {
-		c.Bandwidth = defaultEdgeBandwidth
-	}
-	return nil
+	return c.checkEdge(edge)
 }
 
 // checkEdge returns the reason why the router must not connect to an edge, or nil.
@@ -76,14 +88,28 @@ func (c Config) CheckEdge() error { return c.setEdgeDefaults() }
 
 // openEdge sets up the link to the edge as the only transport. Serve connects it.
 func (r *Router) openEdge() error {
-	edge, err := edgedir.Read(r.config.Edge)
+	info, err := r.firstEdgeInfo()
 	if err != nil {
 		return fmt.Errorf("router: %w", err)
 	}
-	r.info.Store(edge.Info)
+	r.info.Store(info)
 	r.ownInfo.ssu2, r.edge = SSU2Off, newEdgeLink(r)
 	r.tcp, r.transport = r.edge, transport.NewMux(func(i2p.Hash, error) {}, r.edge)
 	return nil
+}
+
+// firstEdgeInfo returns the result of Info until the edge is connected. For an edge that has never
+// run, that is a placeholder without addresses, which is never sent.
+func (r *Router) firstEdgeInfo() (*i2p.RouterInfo, error) {
+	if r.config.awaitsEdge() {
+		options := i2p.Mapping{"netId": strconv.Itoa(r.config.networkID())}
+		return i2p.SignRouterInfo(i2p.RouterInfo{Published: r.machine.Now(), Options: options}, r.keys.router)
+	}
+	edge, err := edgedir.Read(r.config.Edge)
+	if err != nil {
+		return nil, err
+	}
+	return edge.Info, nil
 }
 
 // HasEdge reports whether the router runs behind an edge.
@@ -95,7 +121,7 @@ func (r *Router) startEdgeSeeds() {
 		r.bootstrap.hasPeers.Store(true)
 	}
 	if r.bootstrap == nil || !r.knowsEnough() {
-		r.loadEdgeSeeds(false)
+		r.loadEdgeSeeds(r.config.awaitsEdge())
 	}
 }
 

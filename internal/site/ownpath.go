@@ -203,7 +203,7 @@ func (o *ownPath) openRouter(r Router, routers []Router) (err error) {
 		o.closers = append(o.closers, c.Link)
 	default:
 		config := r.Own.Config
-		config.Siblings = slices.Concat(config.Siblings, Siblings(routers, r.Name))
+		AddSiblings(&config, routers, r.Name)
 		config.Dir, config.Log = cmp.Or(config.Dir, filepath.Join(spec.Dir, "router-"+r.Name)), cmp.Or(config.Log, o.site.log)
 		if err := config.CheckEdge(); err != nil {
 			return fmt.Errorf("%w: %w", ErrConfig, err)

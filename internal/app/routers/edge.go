@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -28,7 +29,10 @@ func ParseEdge(text string) (name, dir string, ok bool) {
 // SetEdge stores the values of the keys edge and edge-address in c, which must already contain the
 // router's other settings. It reads the edge's directory, and refuses conflicting settings and an
 // unsuitable edge. On error, it also returns the name of the invalid key.
-func SetEdge(c *router.Config, dir, address string) (key string, err error) {
+//
+// all are the directories of all edges of the process. An edge that has never run is accepted if one
+// of them has.
+func SetEdge(c *router.Config, dir, address string, all ...string) (key string, err error) {
 	c.Edge = dir
 	if address != "" {
 		c.EdgeAddress, err = ParseEdgeAddress(address)
@@ -38,6 +42,13 @@ func SetEdge(c *router.Config, dir, address string) (key string, err error) {
 		if dir == "" {
 			return "edge-address", errors.New("edge-address is set without an edge: name i2pd's data directory")
 		}
+	}
+	if dir != "" && edgedir.NeverRun(dir) {
+		var others []site.Router
+		for _, other := range all {
+			others = append(others, site.Router{Name: other, Own: &site.OwnRouter{Config: router.Config{Edge: other}}})
+		}
+		site.AddSiblings(c, others, dir)
 	}
 	return "edge", c.CheckEdge()
 }
@@ -61,7 +72,7 @@ func JoinEdges(all []onelease.Router) error {
 		return errors.New(strings.TrimPrefix(err.Error(), site.ErrConfig.Error()+": "))
 	}
 	for _, r := range all {
-		r.Own.Config.Siblings = site.Siblings(routers, r.Name)
+		site.AddSiblings(&r.Own.Config, routers, r.Name)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (c *Config) checkOwnRouters() error {
 	var edges []onelease.Router
 	for i, r := range c.OwnRouters {
 		own := new(onelease.OwnRouter)
-		key, err := routers.SetEdge(&own.Config, r.Edge, r.EdgeAddress)
+		key, err := routers.SetEdge(&own.Config, r.Edge, r.EdgeAddress, c.edges()...)
 		switch {
 		case !frontend.ValidName(r.Name):
 			key, err = "name", routers.ErrName
@@ -58,12 +58,22 @@ func (c *Config) checkOwnRouters() error {
 	return tomlconf.At(routers.JoinEdges(edges), "own-router")
 }
 
-func (r *OwnRouter) open() (onelease.Router, error) {
+// edges returns the directories of the configured edges.
+func (c *Config) edges() (dirs []string) {
+	for _, r := range c.OwnRouters {
+		if r.Edge != "" {
+			dirs = append(dirs, r.Edge)
+		}
+	}
+	return dirs
+}
+
+func (r *OwnRouter) open(edges []string) (onelease.Router, error) {
 	if r.Access != "" {
 		return (&routers.Own{Name: r.Name, Access: r.Access}).Open()
 	}
 	own := new(onelease.OwnRouter)
-	_, err := routers.SetEdge(&own.Config, r.Edge, r.EdgeAddress)
+	_, err := routers.SetEdge(&own.Config, r.Edge, r.EdgeAddress, edges...)
 	return onelease.Router{Name: r.Name, Own: own}, err
 }
 
@@ -77,7 +87,7 @@ type edgeRouters struct {
 // open returns all of c's Onelease routers, and starts the embedded ones.
 func (e *edgeRouters) open(c *Config) (all []onelease.Router, err error) {
 	for _, r := range c.OwnRouters {
-		opened, err := r.open()
+		opened, err := r.open(c.edges())
 		if err != nil {
 			return nil, err
 		}

@@ -73,13 +73,23 @@ func (c *Config) checkEdges() error {
 		if r.Access != "" {
 			continue
 		}
-		config, key, err := r.config()
+		config, key, err := r.config(c.edges())
 		if err != nil {
 			return tomlconf.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, key)
 		}
 		embedded = append(embedded, onelease.Router{Name: r.Name, Own: &onelease.OwnRouter{Config: config, AllowDirect: c.AllowDirect}})
 	}
 	return tomlconf.At(routers.JoinEdges(embedded), "own-router")
+}
+
+// edges returns the directories of the configured edges.
+func (c *Config) edges() (dirs []string) {
+	for _, r := range c.OwnRouters {
+		if r.Edge != "" {
+			dirs = append(dirs, r.Edge)
+		}
+	}
+	return dirs
 }
 
 func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
@@ -106,12 +116,12 @@ func (r *OwnRouter) Check() error {
 	return c.checkOwnRouters()
 }
 
-// Open converts r to a router for onelease.Config.
-func (r *OwnRouter) Open() (onelease.Router, error) {
+// Open converts r to a router for onelease.Config. edges are as for routers.SetEdge.
+func (r *OwnRouter) Open(edges ...string) (onelease.Router, error) {
 	if r.Access != "" {
 		return (&routers.Own{Name: r.Name, Access: r.Access}).Open()
 	}
-	config, _, err := r.config()
+	config, _, err := r.config(edges)
 	if err != nil {
 		err = fmt.Errorf("%w: router %s: %w", ErrConfig, r.Name, err)
 	}
@@ -119,7 +129,7 @@ func (r *OwnRouter) Open() (onelease.Router, error) {
 }
 
 // config returns the settings of an embedded router, or the invalid key with the error.
-func (r *OwnRouter) config() (c router.Config, key string, err error) {
+func (r *OwnRouter) config(edges []string) (c router.Config, key string, err error) {
 	c.Bandwidth, c.SSU2, c.AutoAddress = r.Bandwidth<<10, router.SSU2Mode(r.SSU2), routerd.IsAuto(r.Addresses)
 	c.Addresses, err = r.addresses()
 	if err != nil {
@@ -131,7 +141,7 @@ func (r *OwnRouter) config() (c router.Config, key string, err error) {
 			return c, "network", err
 		}
 	}
-	key, err = routers.SetEdge(&c, r.Edge, r.EdgeAddress)
+	key, err = routers.SetEdge(&c, r.Edge, r.EdgeAddress, edges...)
 	return c, key, err
 }
 

@@ -33,7 +33,7 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 		all = append(all, sharedRouter{Router: r})
 	}
 	for _, r := range c.OwnRouters {
-		opened, err := r.Open()
+		opened, err := r.Open(c.edges()...)
 		if err != nil {
 			return nil, err
 		}

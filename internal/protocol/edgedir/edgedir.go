@@ -67,13 +67,22 @@ type Edge struct {
 // Read reads a data directory. Its errors are Findings.
 func Read(dir string) (*Edge, error) { return read(dir, findArguments(dir)) }
 
+// NeverRun reports whether dir lacks the file that i2pd writes when it first starts. The directory
+// itself may be missing too, since i2pd creates it.
+func NeverRun(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, infoFile))
+	return errors.Is(err, fs.ErrNotExist) && !isJava(dir)
+}
+
+func isJava(dir string) bool {
+	return userfile.Exists(filepath.Join(dir, "router.config")) || userfile.Exists(filepath.Join(dir, "router.keys.dat"))
+}
+
 // read reads the directory of an i2pd with the given command line, which is nil if it is unknown.
 func read(dir string, arguments settings) (*Edge, error) {
-	for _, name := range []string{"router.config", "router.keys.dat"} {
-		if userfile.Exists(filepath.Join(dir, name)) {
-			return nil, &Finding{Java, true, dir + " belongs to Java I2P, which grants a neighbour only four tunnels in 220 s and so cannot be an edge",
-				"use its I2CP port instead, as in --router NAME=127.0.0.1:7654"}
-		}
+	if isJava(dir) {
+		return nil, &Finding{Java, true, dir + " belongs to Java I2P, which grants a neighbour only four tunnels in 220 s and so cannot be an edge",
+			"use its I2CP port instead, as in --router NAME=127.0.0.1:7654"}
 	}
 	info, err := readInfo(dir)
 	if err != nil {
