@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"time"
 
@@ -210,7 +211,18 @@ var (
 	errClusterDir      = fmt.Errorf("%w: Cluster.Dir is not set: name the backend's directory, which \"onelease cluster join\" creates", ErrConfig)
 )
 
-func (c Config) check() error {
+func init() {
+	site.MachineSpec = func(config any) (site.Spec, error) {
+		c := config.(Config)
+		if err := c.expandRouters(); err != nil {
+			return site.Spec{}, err
+		}
+		return c.spec(), c.checkSite()
+	}
+}
+
+// checkSite validates the settings that do not depend on where the balancers run.
+func (c Config) checkSite() error {
 	if c.OwnRouter && len(c.Routers) > 0 {
 		return fmt.Errorf("%w: OwnRouter cannot be combined with Routers: choose one", ErrConfig)
 	}
@@ -227,13 +239,17 @@ func (c Config) check() error {
 	if err := c.checkTunnels(spec.OwnRouters()); err != nil {
 		return err
 	}
-	members, publishers, err := site.CheckRouters(spec.Routers, c.Policy)
+	_, _, err := site.CheckRouters(spec.Routers, c.Policy)
 	for _, r := range c.Routers {
 		if err == nil && r.Own != nil {
 			err = c.checkOwnRouter(r)
 		}
 	}
-	if err != nil {
+	return err
+}
+
+func (c Config) check() error {
+	if err := c.checkSite(); err != nil {
 		return err
 	}
 	switch {
@@ -253,15 +269,17 @@ func (c Config) check() error {
 			return fmt.Errorf("%w: Backends[%d] has no Name or no Service: set both", ErrConfig, i)
 		}
 	}
+	hasMember := slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Member || r.Own != nil })
+	hasPublisher := slices.ContainsFunc(c.Routers, func(r Router) bool { return r.Publisher || r.Own != nil })
 	remoteRouters := c.Cluster != nil && len(c.Routers) == 0
 	switch {
 	case len(c.Backends) > 0 && (c.Service != nil || c.Cluster != nil):
 		return fmt.Errorf("%w: Backends cannot be combined with a Service or a Cluster: choose one", ErrConfig)
 	case len(c.Frontends) > 0 && c.Cluster == nil:
 		return fmt.Errorf("%w: Frontends require a Cluster: without one, set backend.Config.Frontends instead", ErrConfig)
-	case members == 0 && !remoteRouters:
+	case !hasMember && !remoteRouters:
 		return fmt.Errorf("%w: no Router is a Member, so no router would serve visitors", ErrConfig)
-	case publishers == 0 && c.Cluster == nil:
+	case !hasPublisher && c.Cluster == nil:
 		return fmt.Errorf("%w: no Router is a Publisher, so visitors could not find the Destination", ErrConfig)
 	}
 	return nil

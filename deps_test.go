@@ -21,6 +21,8 @@ func TestImports(t *testing.T) {
 		{"a program that links onelease", []string{".", "./backend/...", "./plugins/...", "./examples/...", "./monitor"},
 			[]string{"hashicorp/raft", "bbolt", "boltdb", "spf13/cobra", "prometheus", "filippo.io/age", "onelease/cmd", "net/http/pprof", "expvar"}},
 		{"the root package", []string{"."}, []string{"onelease/internal/app", "onelease/monitor"}},
+		// These packages register handlers that a program's http.DefaultServeMux would show to visitors.
+		{"package machine", []string{"./machine"}, []string{"net/http/pprof", "expvar", "spf13/cobra", "prometheus", "onelease/cmd"}},
 		{"package balancer/cluster", []string{"./balancer/cluster"},
 			[]string{"onelease/frontend", "onelease/backend", "sam3", "i2pkeys", "spf13/cobra", "onelease/cmd"}},
 	} {

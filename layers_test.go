@@ -18,7 +18,7 @@ var layers = map[string]int{
 	"internal/ownrouter": 4,
 	"frontend":           roleLayer, "balancer": roleLayer, "backend": roleLayer,
 	".": 6, "internal/site": 6, "plugins": 6, "test/embedded": 6,
-	"cmd": 7, "monitor": 7, "examples": 7, "internal/app": 7,
+	"cmd": 7, "machine": 7, "monitor": 7, "examples": 7, "internal/app": 7,
 	"test": testLayer, "internal/testkit": testLayer,
 }
 

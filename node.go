@@ -14,7 +14,6 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/site"
 )
@@ -30,20 +29,7 @@ type Node struct {
 // Start starts all parts and returns. Routers may still be unreachable, and are retried; Ready waits
 // for them. The Node runs until Close.
 func Start(cfg Config) (*Node, error) {
-	if cfg.OwnRouter && len(cfg.Routers) == 0 {
-		own := new(OwnRouter)
-		if cfg.Network != "" {
-			var err error
-			own.Config.Network, err = router.ReadNetwork(cfg.Network)
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", ErrConfig, err)
-			}
-		}
-		cfg.OwnRouter, cfg.Network, cfg.Routers = false, "", []Router{{Name: "own", Own: own}}
-	}
-	var err error
-	cfg.Routers, err = withEdges(cfg.Routers)
-	if err != nil {
+	if err := cfg.expandRouters(); err != nil {
 		return nil, err
 	}
 	if err := cfg.check(); err != nil {

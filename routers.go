@@ -81,6 +81,22 @@ type OwnRouter struct {
 	AllowDirect bool
 }
 
+// expandRouters replaces the short forms OwnRouter, Network and Router.Edge by Router.Own.
+func (c *Config) expandRouters() (err error) {
+	if c.OwnRouter && len(c.Routers) == 0 {
+		own := new(OwnRouter)
+		if c.Network != "" {
+			own.Config.Network, err = router.ReadNetwork(c.Network)
+			if err != nil {
+				return fmt.Errorf("%w: %w", ErrConfig, err)
+			}
+		}
+		c.OwnRouter, c.Network, c.Routers = false, "", []Router{{Name: "own", Own: own}}
+	}
+	c.Routers, err = withEdges(c.Routers)
+	return err
+}
+
 // withEdges returns a copy of routers in which Own has replaced Edge.
 func withEdges(routers []Router) ([]Router, error) {
 	routers = slices.Clone(routers)

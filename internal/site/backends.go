@@ -199,6 +199,13 @@ const (
 	flushTimeout = 15 * time.Second
 )
 
+// StreamLimit returns how long streams may continue during a shutdown, if that is to end within
+// Patience.
+func (s *Spec) StreamLimit() time.Duration {
+	patience := cmp.Or(s.Patience, defaultShutdownTimeout)
+	return max(patience-flushTimeout, patience/2)
+}
+
 // stopCause returns the cancellation cause for the services. If Config.Patience exceeds the
 // default, the cause carries the services' time limit. Otherwise it is nil, and the default limit
 // applies.

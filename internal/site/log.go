@@ -24,6 +24,9 @@ func newLog(log *slog.Logger, closing *atomic.Bool) *slog.Logger {
 	return slog.New(logHandler{log.Handler(), math.MinInt, closing})
 }
 
+// DefaultLog returns the logger that a nil onelease.Config.Logger stands for.
+func DefaultLog() *slog.Logger { return newLog(nil, new(atomic.Bool)) }
+
 func (h logHandler) level(l slog.Level) slog.Level {
 	if l < slog.LevelError && h.closing.Load() {
 		return min(l, slog.LevelInfo)

@@ -73,6 +73,9 @@ func (u *unit) health() error {
 	if u.plugin != nil {
 		return u.plugin.Health()
 	}
+	if u.linkedHealth != nil {
+		return u.linkedHealth()
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.healthErr

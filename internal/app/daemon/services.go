@@ -27,6 +27,7 @@ type Set struct {
 	log    *slog.Logger
 	config Config // only Plugins and DrainLimit are used
 	ports  portTable
+	linked bool // see NewLinkedSet
 
 	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
 	changeMu sync.Mutex
@@ -118,7 +119,9 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 		set.start(u)
 	}
 	set.changeMu.Unlock()
-	go set.reportHealth(g.ctx, node)
+	if !set.linked {
+		go set.reportHealth(g.ctx, node)
+	}
 	for !set.stopIfIdle() {
 		<-g.exited
 	}
@@ -141,10 +144,7 @@ func (set *Set) start(u *unit) {
 	g := set.group
 	ctx, stop := context.WithCancelCause(g.ctx)
 	u.stop, u.done = stop, make(chan struct{})
-	var node backend.Node = pluginNode{healthNode{g.node, u}}
-	if u.plugin == nil {
-		node = builtinNode{healthNode{g.node, u}, &set.ports}
-	}
+	node := set.nodeFor(u)
 	g.running.Add(1)
 	go func() {
 		defer stop(nil)
@@ -160,6 +160,18 @@ func (set *Set) start(u *unit) {
 		default:
 		}
 	}()
+}
+
+// nodeFor returns the Node that a service gets. The caller must hold set.changeMu.
+func (set *Set) nodeFor(u *unit) backend.Node {
+	node := set.group.node
+	switch {
+	case set.linked:
+		return node
+	case u.plugin != nil:
+		return pluginNode{healthNode{node, u}}
+	}
+	return builtinNode{healthNode{node, u}, &set.ports}
 }
 
 func (set *Set) noteExit(g *group, u *unit) {
@@ -230,6 +242,7 @@ type unit struct {
 	plugins       string // the catalog's directory
 	impl          backend.Service
 	plugin        *plugin.Supervisor // nil for a built-in service
+	linkedHealth  func() error       // nil unless the service is a linked program's
 	finished      atomic.Bool        // the service returned without an error
 	addedByReload bool               // the service may be replacing one that still holds its ports
 	released      bool               // the service may not open more ports; guarded by portTable.mu
@@ -374,6 +387,9 @@ func (u *unit) reload(ctx context.Context) error {
 
 // reloadBy passes the current program and settings to a method of the plugin's supervisor.
 func (u *unit) reloadBy(ctx context.Context, method func(*plugin.Supervisor, context.Context, plugin.Config) error) error {
+	if u.linkedHealth != nil {
+		return fmt.Errorf("service %s: %w", u.Name, errLinked)
+	}
 	if u.plugin == nil {
 		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
 	}

@@ -109,10 +109,8 @@ func StatusOf(stats backend.Stats, set *Set, since time.Time) Status {
 func (u *unit) status() ServiceStatus {
 	s := ServiceStatus{Name: u.Name, Kind: u.kind(), Instances: []InstanceStatus{}}
 	if u.plugin == nil {
-		u.mu.Lock()
-		defer u.mu.Unlock()
-		if u.healthErr != nil {
-			s.Error = u.healthErr.Error()
+		if err := u.health(); err != nil {
+			s.Error = err.Error()
 		}
 		return s
 	}

@@ -1,7 +1,7 @@
-// Package machine runs all three roles of a cluster in one process, for "onelease up --cluster": a
-// balancer, a frontend for each router, and a backend for each site. They are ordinary members of
-// the cluster that share one directory and one port. The package also creates that directory, by
-// converting a single process's, by joining a cluster, or from a backup.
+// Package machine runs all three roles of a cluster in one process, for "onelease up --cluster" and
+// for linked programs: a balancer, a frontend for each router, and a backend for each site. They are
+// ordinary members of the cluster that share one directory and one port. The package also creates
+// that directory, by converting a single process's, by joining a cluster, or from a backup.
 //
 //	m, err := machine.Start(machine.Config{Dir: dir, Address: "10.0.0.1:7660", Sites: sites, Routers: routers})
 //	b, err := m.StartBackend(ctx, sites[0], spec)

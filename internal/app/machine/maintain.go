@@ -35,27 +35,6 @@ const (
 	revocationDelay = time.Second
 )
 
-// dialLeader connects to the leader as an operator.
-func (m *Machine) dialLeader(ctx context.Context) (*cluster.Conn, error) {
-	client, err := m.node.Client().Commander(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return client.AwaitLeader(ctx)
-}
-
-// Drain takes a router out of service for all Destinations, or returns it to service. The router is
-// one of this machine's, or any frontend of the cluster. fast is as in clusterpb.DrainRequest.
-func (m *Machine) Drain(ctx context.Context, router string, on, fast bool) error {
-	leader, err := m.dialLeader(ctx)
-	if err != nil {
-		return err
-	}
-	defer leader.Close()
-	_, err = leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: FrontendName(m.cfg.Dir, router), Off: !on, Fast: fast})
-	return cluster.Plain(err)
-}
-
 // maintain brings the cluster in line with the machine's configuration whenever there is a leader,
 // until ctx is canceled.
 func (m *Machine) maintain(ctx context.Context) {

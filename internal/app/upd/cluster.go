@@ -68,7 +68,7 @@ func (c *Config) checkCluster() error {
 		}
 	}
 	for _, s := range c.sites() {
-		if _, err := s.clusterTunnels(len(c.OwnRouters) > 0); err != nil {
+		if _, err := s.clusterTunnels(c.hasOwnRouters()); err != nil {
 			return tomlconf.At(fmt.Errorf("site %s: %w", cmp.Or(s.Name, MainSite), err), "cluster")
 		}
 	}
@@ -79,6 +79,14 @@ func (c *Config) checkCluster() error {
 // serves the machine that has the key files and those that do not.
 func (c *Config) mayLackKeys() bool {
 	return c.Cluster != "" && (c.Join != "" || userfile.Exists(filepath.Join(c.Dir, nodedir.FileName)))
+}
+
+// hasOwnRouters reports whether the routers are Onelease routers.
+func (c *Config) hasOwnRouters() bool {
+	if len(c.Embedded) > 0 {
+		return c.Embedded[0].Own != nil
+	}
+	return len(c.OwnRouters) > 0
 }
 
 func (c *Config) routerNames() (names []string) {
@@ -120,12 +128,17 @@ func (c *ClusterSettings) readToken() (*pki.Token, error) {
 	if err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--join: %w", err))
 	}
-	token, err := pki.ParseToken(string(userfile.Text(content)))
+	return parseToken(string(userfile.Text(content)), "--join "+c.Join)
+}
+
+// parseToken parses a machine's token. Its errors begin with source.
+func parseToken(text, source string) (*pki.Token, error) {
+	token, err := pki.ParseToken(text)
 	if err == nil && token.Node.Role != pki.Machine {
 		err = fmt.Errorf("the token is for a %s: create one with \"onelease cluster invite --role node\"", token.Node.Role)
 	}
 	if err != nil {
-		return nil, userfile.Mistake(fmt.Errorf("--join %s: %w", c.Join, err))
+		return nil, userfile.Mistake(fmt.Errorf("%s: %w", source, err))
 	}
 	return token, nil
 }
@@ -146,7 +159,7 @@ func (p *Process) startMachine() (err error) {
 	c := &p.cfg
 	config := machine.Config{
 		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Logger: p.log,
-		Sites: c.machineSites(p.sites), Routers: c.routerNames(), OwnRouters: len(c.OwnRouters) > 0,
+		Sites: c.machineSites(p.sites), Routers: c.routerNames(), OwnRouters: c.hasOwnRouters(),
 	}
 	if c.Preset == "lan" {
 		config.Preset = raftstate.LAN()
@@ -154,6 +167,9 @@ func (p *Process) startMachine() (err error) {
 	if c.Join != "" {
 		config.Token = c.readToken
 		c.warnOfOpenToken()
+	}
+	if c.Linked != nil && c.Linked.Token != "" {
+		config.Token = func() (*pki.Token, error) { return parseToken(c.Linked.Token, "--join") }
 	}
 	if c.PassphraseFile != "" {
 		config.Secret, err = keystore.PassphraseFile(c.PassphraseFile)
@@ -168,7 +184,7 @@ func (p *Process) startMachine() (err error) {
 // machineSites describes sites for package machine.
 func (c *Config) machineSites(sites []*Site) (all []machine.Site) {
 	for _, s := range sites {
-		tunnels, _ := s.cfg.clusterTunnels(len(c.OwnRouters) > 0) // checkCluster has accepted them
+		tunnels, _ := s.cfg.clusterTunnels(c.hasOwnRouters()) // checkCluster has accepted them
 		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, KeysErr: s.keysErr, Tunnels: tunnels})
 	}
 	return all
@@ -196,20 +212,30 @@ func (p *Process) startInCluster(s *Site) (err error) {
 	if err := makeDir(s.dir); err != nil {
 		return s.wrap(err)
 	}
-	s.member, err = p.machine.StartBackend(ctx, config, site.Spec{
-		Backends: []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, ReloadPlugin: s.set.ReloadPlugin,
-		Visitors: site.Visitors(s.cfg.Visitors), Names: site.Names(s.cfg.Names), Patience: s.patience(), Logger: s.log,
-		Balancer: balancer.Config{Policy: balancer.Policy{Hops: int(config.Tunnels.Hops)}}, AllowShorterTunnels: true,
-		Cluster: &site.Cluster{OneAtATime: s.cfg.OneAtATime, Weight: s.cfg.Weight, Standby: s.cfg.Standby}, DrainLimit: time.Duration(s.drainLimit),
-		SharedRouters: func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) },
-	})
+	spec := p.cfg.siteSpec(s)
+	spec.Backends, spec.ReloadPlugin = []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, s.set.ReloadPlugin
+	spec.Logger, spec.DrainLimit = s.log, time.Duration(s.drainLimit)
+	spec.Balancer.Policy, spec.AllowShorterTunnels = balancer.Policy{Hops: int(config.Tunnels.Hops)}, true
+	spec.Cluster = &site.Cluster{OneAtATime: s.cfg.OneAtATime, Weight: s.cfg.Weight, Standby: s.cfg.Standby}
+	spec.SharedRouters = func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) }
+	s.member, err = p.machine.StartBackend(ctx, config, spec)
 	if err != nil {
 		return s.wrap(err)
 	}
 	s.running, s.b32, s.newKeys = s.member, s.member.Destination().Base32(), p.machine.Generated(s.Name())
 	s.view = View{Destination: s.b32, Since: s.since}
-	s.announceServices()
+	if p.cfg.Linked == nil { // a program has no settings that the cluster could compare
+		s.announceServices()
+	}
 	return nil
+}
+
+// siteSpec returns the settings of a site that concern only its own backend.
+func (c *Config) siteSpec(s *Site) site.Spec {
+	if c.Linked != nil {
+		return c.Linked.backendSpec()
+	}
+	return site.Spec{Visitors: site.Visitors(s.cfg.Visitors), Names: site.Names(s.cfg.Names), Patience: s.patience()}
 }
 
 // announceServices lets the cluster compare the site's services with those on other machines.

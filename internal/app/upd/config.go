@@ -50,6 +50,8 @@ type Config struct {
 	Embedded []onelease.Router `toml:"-"`
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
+	// Linked is set by StartLinked.
+	Linked *Linked `toml:"-"`
 }
 
 // A SiteConfig describes one Destination. Its state is in the directory sites/NAME of Config.Dir.

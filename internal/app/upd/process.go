@@ -1,7 +1,7 @@
 // Package upd implements "onelease up", which runs one or more Destinations on shared routers in
 // one process, configured by a file or by flags. Each Destination is a Node of package onelease,
 // with its own balancer, state and services. With Config.Cluster it is instead a backend of the
-// cluster that package machine runs.
+// cluster that package machine runs. StartLinked runs such a machine for a program that links Onelease.
 //
 //	cfg := upd.Default()
 //	cfg.Dir = "/var/lib/onelease/site-1"
@@ -63,12 +63,21 @@ func Start(c Config) (*Process, error) {
 	if err = cmp.Or(err, c.checkServingAlone()); err != nil {
 		return nil, err
 	}
-	p := &Process{cfg: c, log: c.Logger, running: make(chan struct{}), wake: make(chan struct{}, 1)}
-	if err := p.open(); err != nil {
-		return nil, errors.Join(err, p.Close())
+	p, err := open(c)
+	if err != nil {
+		return nil, err
 	}
 	for _, text := range c.warnings() {
 		p.log.Warn(text)
+	}
+	return p, nil
+}
+
+// open returns the started Process of a valid Config.
+func open(c Config) (*Process, error) {
+	p := &Process{cfg: c, log: c.Logger, running: make(chan struct{}), wake: make(chan struct{}, 1)}
+	if err := p.open(); err != nil {
+		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
 }
@@ -227,9 +236,11 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 	defer watcher.Close()
 	defer p.control.Serve(p.handler(watcher), p.log)()
 	defer p.admin.Show(watcher)()
-	defer context.AfterFunc(ctx, func() {
-		p.log.Info("sites draining", "limit", p.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
-	})()
+	if p.cfg.Linked == nil {
+		defer context.AfterFunc(ctx, func() {
+			p.log.Info("sites draining", "limit", p.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
+		})()
+	}
 	p.ctx, p.abort = ctx, abort
 	for _, s := range p.Sites() {
 		p.launch(s)

@@ -22,13 +22,17 @@ type routerSet struct {
 
 type sharedRouter struct {
 	onelease.Router
-	settings any // as configured, to detect changes; includes a stock router's password
+	settings any  // as configured, to detect changes; includes a stock router's password
+	borrowed bool // a linked program runs the router, and closes it
 }
 
 func (r sharedRouter) embedded() bool { return r.Own != nil && r.Own.Dial == nil }
 
 // configuredRouters reads the files that the routers' settings name. It starts nothing.
 func (c *Config) configuredRouters() (all []sharedRouter, err error) {
+	if c.Linked != nil && c.hasOwnRouters() {
+		return c.linkedRouters()
+	}
 	for _, r := range c.Embedded {
 		all = append(all, sharedRouter{Router: r})
 	}
@@ -42,7 +46,7 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 		if r.Edge != "" && c.Logger != nil {
 			opened.Own.Config.Log = c.Logger.With("router", r.Name)
 		}
-		all = append(all, sharedRouter{opened, r})
+		all = append(all, sharedRouter{Router: opened, settings: r})
 	}
 	if len(c.Embedded) == 0 {
 		if err := routers.JoinEdges(routersOf(all)); err != nil {
@@ -54,7 +58,7 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, sharedRouter{opened, opened})
+		all = append(all, sharedRouter{Router: opened, settings: opened})
 	}
 	return all, nil
 }
@@ -90,7 +94,7 @@ func (set *routerSet) plan(wanted []sharedRouter) (*routerChange, error) {
 // start starts the new embedded routers. After an error the caller closes c.add.
 func (c *routerChange) start() (err error) {
 	for _, r := range c.add {
-		if !r.embedded() {
+		if !r.embedded() || r.borrowed {
 			continue
 		}
 		r.Own.Running, err = router.Start(context.Background(), r.Own.Config)
@@ -133,7 +137,7 @@ func (set *routerSet) embedded() []sharedRouter {
 // closeRouters stops the embedded routers among all.
 func closeRouters(all []sharedRouter) (err error) {
 	for _, r := range all {
-		if r.embedded() && r.Own.Running != nil {
+		if r.embedded() && !r.borrowed && r.Own.Running != nil {
 			err = errors.Join(err, r.Own.Running.Close())
 		}
 	}

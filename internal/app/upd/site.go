@@ -82,6 +82,9 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 	if s.name != "" {
 		s.log = s.log.With("site", s.name)
 	}
+	if c.Linked != nil {
+		return s, s.wrap(s.link(c.Linked))
+	}
 	if err := s.readKeys(c.mayLackKeys()); err != nil {
 		return nil, s.wrap(err)
 	}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/internal/testkit"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/machine"
+)
+
+// TestLinkedMachine lets "onelease up" join the cluster of a linked program, and runs the commands on
+// the program's directory. Finally "onelease up" takes that directory over.
+func TestLinkedMachine(t *testing.T) {
+	w := newEdgeWorld(t)
+	chat := func(text string) string {
+		return strings.Replace(siteTable("chat", page(t, text)), "[[site.service]]", "one-at-a-time = [\"linked\", \"up\"]\n[[site.service]]", 1)
+	}
+	successor, up := newUpMachine(t, edgeTable("a", w.a)+chat("successor"), ""), newUpMachine(t, edgeTable("b", w.b)+chat("up"), "")
+	dir, admin := successor.dir, "unix:"+filepath.Join(t.TempDir(), "admin.sock")
+	linked, err := machine.Start(
+		onelease.Config{Dir: dir, Routers: []onelease.Router{{Name: "a", Edge: w.a.Dir}}, Service: ct.Page("linked"), Logger: slog.New(slog.DiscardHandler)},
+		machine.Options{Address: successor.address, Name: "linked", Site: "chat", OneAtATime: []string{"linked", "up"}, Admin: admin})
+	testkit.Check(t, err)
+	defer linked.Close()
+	awaitCommand(t, 0, []string{"up is ready", "service program"}, "status", "--admin", admin)
+	up.process, up.view = up.up("--config", up.file, "--cluster", up.address, "--name", "up", "--join", successor.invite(1))
+	dest := linked.Destination()
+	w.awaitPages(dest, "linked")
+	awaitStatus(t, dir, "up is ready", "2 of 2 up")
+	for _, check := range []string{"settings", "chat/policy", "chat/chosen"} {
+		up.awaitPassed(check)
+	}
+
+	awaitCommand(t, 0, []string{"up is chosen"}, "cluster", "choose", "up", "--dir", dir)
+	w.awaitPages(dest, "up")
+	testkit.Until(t, "the program learns that it is not chosen", func() bool { return !linked.Host().Duty().Chosen })
+	awaitCommand(t, 0, []string{"applications of linked can be stopped"}, "drain", "linked", "--wait", "--dir", dir)
+	testkit.Until(t, "the program learns of its drain", func() bool { return linked.Host().Duty().Drained })
+	awaitCommand(t, 0, []string{"in service"}, "undrain", "linked", "--dir", dir)
+	visitor := testkit.Keys(t).Destination.Base32()
+	awaitCommand(t, 0, []string{"is blocked"}, "block", visitor, "--dir", dir)
+	awaitCommand(t, 0, []string{visitor}, "visitors", "--dir", dir)
+	awaitCommand(t, 0, []string{"linked", "up"}, "cluster", "members", "--dir", dir)
+	awaitCommand(t, 0, nil, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", dir)
+	fails(t, exitFailed, []string{"restart the program"}, "", "plugin", "reload", "program", "--dir", dir)
+	if out := try(t, "", "doctor", "--dir", dir).stdout; !strings.Contains(out, "service chat/program") {
+		t.Errorf("doctor printed:\n%s\nwant the program's checks", out)
+	}
+
+	testkit.Check(t, linked.Close())
+	successor.process, successor.view = successor.up("--config", successor.file, "--cluster", successor.address)
+	awaitCommand(t, 0, []string{"linked is chosen"}, "cluster", "choose", "linked", "--dir", dir)
+	w.awaitPages(dest, "successor")
+}

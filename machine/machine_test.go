@@ -1,0 +1,266 @@
+package machine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/machine"
+	"github.com/onelease/onelease/test/embedded"
+)
+
+// freeAddr returns an unused address. Its host is random, so that no other test takes the port.
+func freeAddr(t *testing.T) string {
+	ln := testkit.Must(net.Listen("tcp", fmt.Sprintf("127.77.%d.%d:0", rand.N(256), 1+rand.N(254))))
+	testkit.Check(t, ln.Close())
+	return ln.Addr().String()
+}
+
+// A program is a linked program, which can be started again.
+type program struct {
+	*machine.Machine
+	t       *testing.T
+	site    onelease.Config
+	options machine.Options
+}
+
+// newProgram returns a program that serves its name.
+func newProgram(t *testing.T, name string, routers ...onelease.Router) *program {
+	log := new(logtest.Buffer)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("log of %s:\n%s", name, log)
+		}
+	})
+	return &program{
+		t: t, options: machine.Options{Address: freeAddr(t), Name: name},
+		site: onelease.Config{Dir: t.TempDir(), Routers: routers, Service: ct.Page(name), Patience: 20 * time.Second, Logger: slog.New(slog.NewTextHandler(log, nil))},
+	}
+}
+
+func (p *program) start() {
+	p.t.Helper()
+	m, err := machine.Start(p.site, p.options)
+	testkit.Check(p.t, err)
+	p.t.Cleanup(func() { m.Close() })
+	p.Machine = m
+}
+
+func (p *program) awaitReady() {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.t.Context(), 3*time.Minute)
+	defer cancel()
+	testkit.Check(p.t, p.Ready(ctx))
+}
+
+// command repeats a request to the leader, which a busy computer may depose at any time.
+func command(t *testing.T, what string, send func() error) {
+	t.Helper()
+	ct.Await(t, what, func() bool {
+		err := send()
+		if err != nil {
+			t.Log(err)
+		}
+		return err == nil
+	})
+}
+
+func (p *program) invite(machines int) (token string) {
+	p.t.Helper()
+	command(p.t, "a token", func() (err error) {
+		token, err = p.Invite(p.t.Context(), machines)
+		return err
+	})
+	return token
+}
+
+// A world is a private network with modelled edges.
+type world struct {
+	t        *testing.T
+	network  *ct.Network
+	visitors *onelease.Hosting
+}
+
+func newWorld(t *testing.T) *world {
+	if testing.Short() {
+		t.Skip("runs a network")
+	}
+	t.Parallel()
+	network, _ := ct.NewLoopbackNetwork(t)
+	return &world{t, network, network.NewHosting()}
+}
+
+func (w *world) newProgram(name string) *program {
+	edge := edgetest.Start(w.t, w.network.Network, "edge-"+name)
+	return newProgram(w.t, name, onelease.Router{Name: "a", Edge: edge.Dir})
+}
+
+// awaitPages waits until new visitors have received each of the pages.
+func (w *world) awaitPages(dest i2p.Destination, pages ...string) {
+	w.t.Helper()
+	ct.Await(w.t, fmt.Sprintf("new visitors to get the pages %q", pages), func() bool {
+		visitor := testkit.Must(w.visitors.Open(w.t.Context(), onelease.Opening{}))
+		defer visitor.Close()
+		got, _ := ct.Get(visitor.Host(), dest, 15*time.Second)
+		pages = slices.DeleteFunc(pages, func(page string) bool { return page == got })
+		return len(pages) == 0
+	})
+}
+
+func awaitPage(t *testing.T, visitor backend.Node, dest i2p.Destination, want string) {
+	t.Helper()
+	ct.Await(t, "the visitor to get the page of "+want, func() bool {
+		got, _ := ct.Get(visitor, dest, 15*time.Second)
+		return got == want
+	})
+}
+
+// TestThreeMachines grows a Node's site into three machines. It blocks a visitor on all of them, and
+// then stops the first.
+func TestThreeMachines(t *testing.T) {
+	w := newWorld(t)
+	east, west, north := w.newProgram("east"), w.newProgram("west"), w.newProgram("north")
+	node := testkit.Must(onelease.Start(east.site))
+	dest := node.Destination()
+	testkit.Check(t, node.Close())
+
+	east.start()
+	token := east.invite(2)
+	west.options.Token, north.options.Token = token, token
+	west.start()
+	north.site.Service = nil
+	north.start()
+	ln := testkit.Must(north.Listen(80))
+	served := make(chan error, 1)
+	go func() {
+		served <- http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "north") }))
+	}()
+	for _, p := range []*program{east, west, north} {
+		if p.Destination() != dest {
+			t.Fatalf("address on %s = %s, want the Node's, %s", p.options.Name, p.Destination().Base32(), dest.Base32())
+		}
+		p.awaitReady()
+	}
+	w.awaitPages(dest, "east", "west", "north")
+
+	fourth := newProgram(t, "south", east.site.Routers...)
+	fourth.options.Token = token
+	if _, err := machine.Start(fourth.site, fourth.options); !errors.Is(err, onelease.ErrConfig) {
+		t.Errorf("Start with a used token = %v, want ErrConfig", err)
+	}
+
+	visitor := testkit.Must(w.visitors.Open(t.Context(), onelease.Opening{})).Host()
+	east.Host().ReportHealth(errors.New("no database"))
+	north.Host().ReportPortHealth(80, errors.New("no database"))
+	awaitPage(t, visitor, dest, "west")
+	expired, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := east.Ready(expired); err == nil || !strings.Contains(err.Error(), "no database") {
+		t.Errorf("Ready of an unhealthy machine = %v, want the program's report", err)
+	}
+	command(t, "a block", func() error { return east.Block(t.Context(), visitor.Destination().Hash(), time.Hour) })
+	ct.Await(t, "west to refuse the visitor that east has blocked", func() bool {
+		before := west.Host().Stats().Streams.Refused
+		_, err := ct.Get(visitor, dest, 3*time.Second)
+		return err != nil && west.Host().Stats().Streams.Refused > before
+	})
+	command(t, "the end of the block", func() error { return north.Unblock(t.Context(), visitor.Destination().Hash()) })
+	awaitPage(t, visitor, dest, "west")
+	north.Host().ReportPortHealth(80, nil)
+
+	east.Close()
+	if err := east.Ready(t.Context()); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Ready after Close = %v, want net.ErrClosed", err)
+	}
+	w.awaitPages(dest, "west", "north")
+	east.start()
+	w.awaitPages(dest, "east")
+	north.Close()
+	if err := <-served; !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Serve after Close = %v, want net.ErrClosed", err)
+	}
+}
+
+// TestStockRouters checks that a machine serves and dials on routers that it reaches over I2CP.
+func TestStockRouters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for an election")
+	}
+	t.Parallel()
+	network := embedded.Start(embedded.Config{})
+	t.Cleanup(func() { network.Close() })
+	p := newProgram(t, "east", network.Routers()...)
+	p.site.Keys, p.site.Visitors.MaxStreams, p.options.Site = testkit.Keys(t), 100, "shop"
+	p.start()
+	if p.Destination() != p.site.Keys.Destination {
+		t.Errorf("address = %s, want that of Keys", p.Destination().Base32())
+	}
+	p.awaitReady()
+	peer := testkit.Must(onelease.Start(onelease.Config{Routers: network.Routers(), Service: ct.Page("peer"), Logger: p.site.Logger}))
+	defer peer.Close()
+	awaitPage(t, peer, p.Destination(), "east")
+	command(t, "a stream to the peer", func() error {
+		conn, err := p.DialContext(t.Context(), "i2p", peer.Destination().Base32()+":80")
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+}
+
+// TestRunReturnsServiceError checks that a failed service stops the machine, and releases its
+// directory and its port.
+func TestRunReturnsServiceError(t *testing.T) {
+	t.Parallel()
+	broken := errors.New("no disk space")
+	p := newProgram(t, "east", idleEdge(t))
+	p.site.Service = backend.ServiceFunc(func(context.Context, backend.Node) error { return broken })
+	for range 2 {
+		if err := machine.Run(t.Context(), p.site, p.options); !errors.Is(err, broken) {
+			t.Fatalf("Run = %v, want the service's error", err)
+		}
+	}
+}
+
+// idleEdge returns a router whose edge belongs to a private network, and is not running.
+func idleEdge(t *testing.T) onelease.Router {
+	return onelease.Router{Name: "a", Edge: edgetest.WriteDir(t, func(ri *i2p.RouterInfo) { ri.Options["netId"] = "99" })}
+}
+
+// TestDirectoryIsChecked checks the mistakes that only an existing directory reveals.
+func TestDirectoryIsChecked(t *testing.T) {
+	t.Parallel()
+	p := newProgram(t, "east", idleEdge(t))
+	testkit.Check(t, testkit.Must(onelease.Start(p.site)).Close())
+	refuses := func(want string, change func(*program)) {
+		t.Helper()
+		changed := *p
+		change(&changed)
+		wantRefusal(t, changed.site, changed.options, want)
+	}
+	refuses("would get a new address", func(p *program) { p.options.Site = "shop" })
+	refuses("keys of another Destination", func(p *program) { p.site.Keys = testkit.Keys(t) })
+	p.start()
+	testkit.Check(t, p.Close())
+	refuses("Options.Name west: this machine is east", func(p *program) { p.options.Name = "west" })
+
+	p.site.Dir = filepath.Join(t.TempDir(), "new")
+	refuses("Options.Token: ", func(p *program) { p.options.Token = "a damaged token" })
+}
