@@ -14,6 +14,7 @@
 package backendtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -30,10 +31,13 @@ import (
 type Frontend struct {
 	server *sam.Server
 	conns  sync.WaitGroup
+	// owner is the Frontend that backends attach to, if this one is a router of NewEdgeNet.
+	owner *Frontend
 
 	mu          sync.Mutex
 	dest        i2p.Destination
 	down        bool
+	downAt      time.Time
 	pipes       []*pipe
 	sent        []sam.Packet
 	onSend      func(sam.Packet)
@@ -82,11 +86,31 @@ func (f *Frontend) Dial(context.Context) (net.Conn, error) {
 	return client, nil
 }
 
+// attached returns the Frontend to which the backends behind f are attached.
+func (f *Frontend) attached() *Frontend { return cmp.Or(f.owner, f) }
+
+func (f *Frontend) markDownLocked() {
+	if !f.down {
+		f.down, f.downAt = true, time.Now()
+	}
+}
+
+// downFor reports whether the Frontend has been down for at least d.
+func (f *Frontend) downFor(d time.Duration) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.down && time.Since(f.downAt) >= d
+}
+
 // Sessions describes the attached backends.
-func (f *Frontend) Sessions() []sam.SessionInfo { return f.server.Sessions() }
+func (f *Frontend) Sessions() []sam.SessionInfo { return f.attached().server.Sessions() }
 
 // Deliver hands a packet to the attached backends.
-func (f *Frontend) Deliver(p sam.Packet) { f.server.Deliver(p) }
+func (f *Frontend) Deliver(p sam.Packet) {
+	if f.owner == nil || !f.downFor(0) {
+		f.attached().server.Deliver(p)
+	}
+}
 
 // Sent returns the packets from backends since the last call.
 func (f *Frontend) Sent() []sam.Packet {
@@ -108,6 +132,7 @@ func (f *Frontend) OnSend(handle func(p sam.Packet)) {
 // Status makes the Frontend report err as the status of packets after a delay, as a LeaseSet lookup
 // would. By default success is reported immediately.
 func (f *Frontend) Status(after time.Duration, err error) {
+	f = f.attached()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.statusDelay, f.status = after, err
@@ -115,6 +140,7 @@ func (f *Frontend) Status(after time.Duration, err error) {
 
 // Name makes lookups of name return dest.
 func (f *Frontend) Name(name string, dest i2p.Destination) {
+	f = f.attached()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.names[name] = dest
@@ -122,6 +148,7 @@ func (f *Frontend) Name(name string, dest i2p.Destination) {
 
 // OnLookup calls handle with each name that is looked up.
 func (f *Frontend) OnLookup(handle func(name string)) {
+	f = f.attached()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.onLookup = handle
@@ -137,7 +164,7 @@ func (f *Frontend) SetPublished(published uint32) { f.server.SetPublished(publis
 // can attach until Up.
 func (f *Frontend) SessionDown() {
 	f.mu.Lock()
-	f.down = true
+	f.markDownLocked()
 	f.mu.Unlock()
 	f.server.CloseSessions("the router is down")
 }
@@ -146,7 +173,7 @@ func (f *Frontend) SessionDown() {
 func (f *Frontend) Kill() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.down = true
+	f.markDownLocked()
 	for _, p := range f.pipes {
 		p.reset()
 	}
@@ -169,7 +196,7 @@ func (f *Frontend) Up() {
 func (f *Frontend) Freeze() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.down = true
+	f.markDownLocked()
 	for _, p := range f.pipes {
 		p.freeze()
 	}

@@ -19,10 +19,12 @@ const (
 	SessionAge = 120 * time.Second
 )
 
-// A Net is a network of frontends and peers that follows simplified rules of stock routers. A peer
-// sends through the frontend that has its session. It switches to another frontend only if it
-// receives a packet from that frontend after its session has reached SessionAge. Package simnet
-// implements the full rules.
+// failoverDelay is how long the peers of a router of NewEdgeNet lose their packets after it has failed:
+// a few round trips.
+const failoverDelay = 8 * Latency
+
+// A Net is a network of frontends and peers, with simplified rules of one kind of router: see NewNet
+// and NewEdgeNet. Package simnet implements the full rules of stock routers.
 type Net struct {
 	t         testing.TB
 	frontends []*Frontend
@@ -35,14 +37,48 @@ type Net struct {
 	rng     *rand.Rand
 }
 
-// NewNet returns a Net that carries the packets sent through frontends. It must be closed after the
-// hosts and before the frontends.
+// NewNet returns a Net that carries the packets sent through frontends, as stock routers do. A peer
+// sends through the frontend that has its session. It switches to another frontend only if it
+// receives a packet from that frontend after its session has reached SessionAge.
+//
+// The Net must be closed after the hosts and before the frontends.
 func NewNet(t testing.TB, frontends []*Frontend) *Net {
 	n := &Net{t: t, frontends: frontends, remotes: make(map[i2p.Destination]*peer)}
 	for i, f := range frontends {
 		f.OnSend(func(p sam.Packet) { n.send(i, p) })
 	}
 	return n
+}
+
+// NewEdgeNet is like NewNet, for Onelease routers such as those behind edges. Backends attach only to
+// owner, which holds all sessions, so any of the routers can carry any peer. If a router is killed or
+// frozen, its peers lose their packets for a few round trips, and then use the next router that is up.
+// The routers must not be in use yet.
+func NewEdgeNet(t testing.TB, owner *Frontend, routers []*Frontend) *Net {
+	for _, f := range routers {
+		f.owner = owner
+	}
+	n := NewNet(t, routers)
+	owner.OnSend(func(p sam.Packet) {
+		r := n.remote(p.Peer)
+		if r == nil {
+			return
+		}
+		if router := routers[r.route()]; !router.downFor(0) {
+			p.ID = 0                 // the owner reports the status
+			_ = host{router}.Send(p) // never fails
+		}
+	})
+	return n
+}
+
+// behindEdges reports whether the Net is from NewEdgeNet.
+func (n *Net) behindEdges() bool { return n.frontends[0].owner != nil }
+
+func (n *Net) remote(dest i2p.Destination) *peer {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.remotes[dest]
 }
 
 // Lose makes the Net drop each later packet with the given probability (0 to 1). seed seeds the
@@ -72,10 +108,7 @@ func (n *Net) Lost() int {
 
 // send carries a packet from a frontend to its peer.
 func (n *Net) send(frontend int, p sam.Packet) {
-	n.mu.Lock()
-	r := n.remotes[p.Peer]
-	n.mu.Unlock()
-	if r != nil && !n.shouldDrop() {
+	if r := n.remote(p.Peer); r != nil && !n.shouldDrop() {
 		p.Data = bytes.Clone(p.Data)
 		r.in.send(func() { r.receive(frontend, p) })
 	}

@@ -57,7 +57,7 @@ func (n *Net) join(r *peer) {
 // receive handles a packet that arrived through a frontend.
 func (r *peer) receive(frontend int, p sam.Packet) {
 	r.mu.Lock()
-	if frontend != r.frontend {
+	if frontend != r.frontend && !r.net.behindEdges() {
 		if r.unpublished {
 			r.mu.Unlock()
 			return
@@ -70,11 +70,29 @@ func (r *peer) receive(frontend int, p sam.Packet) {
 	r.deliver(p)
 }
 
-// send sends a copy of p through the frontend that has r's session.
-func (r *peer) send(p sam.Packet) {
+// route returns the frontend that carries r. Behind edges, it first moves r off a failed one.
+func (r *peer) route() int {
 	r.mu.Lock()
-	frontend := r.net.frontends[r.frontend]
-	r.sent[r.frontend]++
+	defer r.mu.Unlock()
+	all := r.net.frontends
+	if !r.net.behindEdges() || !all[r.frontend].downFor(failoverDelay) {
+		return r.frontend
+	}
+	for step := range all {
+		if next := (r.frontend + step) % len(all); !all[next].downFor(0) {
+			r.frontend = next
+			break
+		}
+	}
+	return r.frontend
+}
+
+// send sends a copy of p through the frontend that carries r.
+func (r *peer) send(p sam.Packet) {
+	i := r.route()
+	frontend := r.net.frontends[i]
+	r.mu.Lock()
+	r.sent[i]++
 	r.mu.Unlock()
 	if !r.net.shouldDrop() {
 		p.Data = bytes.Clone(p.Data)

@@ -21,7 +21,7 @@ type Remote struct {
 func (w *World) Remote() *Remote { return w.remote(false) }
 
 // Unpublished adds a visitor without a published LeaseSet, like a browser behind a proxy. It cannot
-// be dialed, or moved when its frontend is killed.
+// be dialed. With Options.StockRouters it is lost when its frontend is killed.
 func (w *World) Unpublished() *Remote { return w.remote(true) }
 
 func (w *World) remote(unpublished bool) *Remote {

@@ -9,14 +9,15 @@
 //		})
 //	}
 //
-// A test can kill frontends (see World.Frontends). As on stock routers, their visitors then stall until
-// their sessions are backendtest.SessionAge old, and an Unpublished visitor is lost. When the test ends
-// the service is canceled, and an error from it fails the test.
+// The network behaves like the recommended setup, routers behind edges. A test can kill or freeze
+// routers (see World.Frontends). As long as one remains, neither the service nor its visitors notice
+// more than a pause. With Options.Backends the service runs several times, as on several machines, and
+// a test can kill those too. When the test ends the service is canceled, and an error from it fails
+// the test.
 //
 // The package works both inside testing/synctest, where time is virtual, and outside. The service
-// runs on a real backend.Host, as does each visitor. Between them are backendtest.Frontends instead
-// of routers, which follow simplified rules of stock routers (backendtest.Net). For whole routers,
-// with tunnels and a netDB, see package test/embedded.
+// runs on a real backend.Host, as does each visitor. Between them is a model without tunnels or
+// encryption, backendtest.Net. For whole stock routers, with a netDB, see package test/embedded.
 //
 // A service that is to run in a cluster should also pass with Options.Cluster.
 //
@@ -28,6 +29,7 @@ package servicetest
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -55,6 +57,13 @@ type Options struct {
 	// change every hour, so ports of kind backend.Datagram cannot be opened. backend.HasFailover
 	// reports true.
 	Cluster bool
+	// Backends is the number of Hosts that share the visitors; 0 means 1. A visitor stays with one
+	// while that is healthy. The service's Serve is called once for each, concurrently, so use a
+	// backend.ServiceFunc to give each its own state.
+	Backends int
+	// StockRouters models routers that are reached over I2CP instead. The visitors of a lost router
+	// then stall until their sessions are backendtest.SessionAge old.
+	StockRouters bool
 }
 
 // A World is a running service and its network.
@@ -63,45 +72,82 @@ type World struct {
 	options   Options
 	keys      *i2p.Keys
 	frontends []*backendtest.Frontend
+	attached  []*backendtest.Frontend // those that the backends connect to
 	net       *backendtest.Net
-	host      *backend.Host
+	backends  []*runningBackend
 
 	stop       context.CancelFunc
-	done       chan struct{} // closed when the service has returned
-	err        error         // the service's result
+	done       chan struct{} // closed when the service has returned on all backends
 	remotesCtx context.Context
 	hosts      sync.WaitGroup
 	stopHosts  context.CancelFunc
 	numRemotes int
 }
 
+// A runningBackend is one Host with the service.
+type runningBackend struct {
+	host *backend.Host
+	stop context.CancelFunc
+	err  error // the service's result; valid once World.done is closed
+}
+
 // Start runs service until the test ends.
 func Start(t testing.TB, service backend.Service, options Options) *World {
 	t.Helper()
+	if options.Frontends < 0 || options.Backends < 0 {
+		t.Fatalf("servicetest: %d Frontends and %d Backends: want 1 or more of each, or 0 for the default", options.Frontends, options.Backends)
+	}
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
-	options.Frontends = cmp.Or(options.Frontends, 2)
+	options.Frontends, options.Backends = cmp.Or(options.Frontends, 2), cmp.Or(options.Backends, 1)
 	options.Logger = cmp.Or(options.Logger, slog.New(slog.DiscardHandler))
 	w := &World{t: t, options: options, keys: keys, done: make(chan struct{})}
+	w.startNet()
 	config := backend.Config{Destination: keys.Destination, Signer: keys, Logger: options.Logger}
 	if options.Cluster {
 		config.Signer, config.Credentials, config.Failover = nil, delegate(t, keys), true
 	}
-	for i := range options.Frontends {
-		f := backendtest.NewFrontend(keys.Destination)
-		w.frontends = append(w.frontends, f)
-		config.Frontends = append(config.Frontends, backend.Frontend{Name: fmt.Sprintf("frontend-%d", i+1), Dial: f.Dial})
+	for i, f := range w.attached {
+		config.Frontends = append(config.Frontends, backend.Frontend{Name: frontendName(i), Dial: f.Dial})
 	}
-	w.host, err = backend.NewHost(config)
-	if err != nil {
-		t.Fatal(err)
+	for i := range options.Backends {
+		if options.Backends > 1 {
+			config.Name = fmt.Sprintf("backend-%d", i+1)
+		}
+		host, err := backend.NewHost(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.backends = append(w.backends, &runningBackend{host: host})
 	}
-	w.net = backendtest.NewNet(t, w.frontends)
-	w.net.Lose(options.Loss, options.Seed)
 	w.run(service)
 	return w
+}
+
+func frontendName(i int) string { return fmt.Sprintf("frontend-%d", i+1) }
+
+// startNet creates the frontends and the network between them and the visitors.
+func (w *World) startNet() {
+	dest, idKey := w.keys.Destination, make([]byte, 32)
+	rand.Read(idKey)
+	newFrontend := func(i int) *backendtest.Frontend {
+		if w.options.Backends == 1 {
+			return backendtest.NewFrontend(dest)
+		}
+		return backendtest.NewShared(dest, frontendName(i), idKey)
+	}
+	for i := range w.options.Frontends {
+		w.frontends = append(w.frontends, newFrontend(i))
+	}
+	if w.options.StockRouters {
+		w.attached, w.net = w.frontends, backendtest.NewNet(w.t, w.frontends)
+	} else {
+		owner := newFrontend(0)
+		w.attached, w.net = []*backendtest.Frontend{owner}, backendtest.NewEdgeNet(w.t, owner, w.frontends)
+	}
+	w.net.Lose(w.options.Loss, w.options.Seed)
 }
 
 // A cluster's transient keys last a day. They change more often here, so that a test need not run
@@ -125,15 +171,21 @@ func delegate(t testing.TB, keys *i2p.Keys) backend.Credentials {
 	return credentials
 }
 
-// run runs the service on a goroutine, and registers a cleanup that shuts down in the order that
+// run runs the service on each backend, and registers a cleanup that shuts down in the order that
 // Net requires.
 func (w *World) run(service backend.Service) {
-	var ctx context.Context
-	ctx, w.stop = context.WithCancel(context.Background())
+	var all context.Context
+	all, w.stop = context.WithCancel(context.Background())
 	w.remotesCtx, w.stopHosts = context.WithCancel(context.Background())
+	var serving sync.WaitGroup
+	for _, b := range w.backends {
+		var ctx context.Context
+		ctx, b.stop = context.WithCancel(all)
+		serving.Go(func() { b.err = backend.Run(ctx, b.host, service) })
+	}
 	go func() {
-		defer close(w.done)
-		w.err = backend.Run(ctx, w.host, service)
+		serving.Wait()
+		close(w.done)
 	}()
 	w.t.Cleanup(func() {
 		if err := w.Stop(); err != nil {
@@ -145,6 +197,9 @@ func (w *World) run(service backend.Service) {
 		for _, f := range w.frontends {
 			f.Close()
 		}
+		if !w.options.StockRouters {
+			w.attached[0].Close()
+		}
 	})
 }
 
@@ -153,10 +208,24 @@ func (w *World) run(service backend.Service) {
 func (w *World) Stop() error {
 	w.stop()
 	<-w.done
-	return w.err
+	for _, b := range w.backends {
+		if b.err != nil {
+			return b.err
+		}
+	}
+	return nil
 }
 
-// Done returns a channel that is closed when the service has returned.
+// KillBackend models the loss of the machine that runs Hosts()[i]. Its streams are reset, its visitors'
+// next streams go to the other backends, and its service is canceled without a chance to respond.
+func (w *World) KillBackend(i int) {
+	b := w.backends[i]
+	b.host.SetDrained(true)
+	b.host.ResetStreams()
+	b.stop()
+}
+
+// Done returns a channel that is closed when the service has returned on all backends.
 func (w *World) Done() <-chan struct{} { return w.done }
 
 // Destination returns the service's Destination.
@@ -165,11 +234,19 @@ func (w *World) Destination() i2p.Destination { return w.keys.Destination }
 // Address returns the address of one of the service's ports, as "b32:port".
 func (w *World) Address(port uint16) string { return i2p.NewAddr(w.keys.Destination, port).String() }
 
-// Frontends returns the service's frontends, which a test can Kill, Freeze and bring Up again.
+// Frontends returns the service's routers, which a test can Kill, Freeze and bring Up again.
 func (w *World) Frontends() []*backendtest.Frontend { return w.frontends }
 
 // Lost returns the number of lost packets.
 func (w *World) Lost() int { return w.net.Lost() }
 
-// Host returns the service's Host.
-func (w *World) Host() *backend.Host { return w.host }
+// Host returns the service's Host, or the first of several.
+func (w *World) Host() *backend.Host { return w.backends[0].host }
+
+// Hosts returns the Host of each backend. Host.SetDrained models "onelease drain".
+func (w *World) Hosts() (all []*backend.Host) {
+	for _, b := range w.backends {
+		all = append(all, b.host)
+	}
+	return all
+}

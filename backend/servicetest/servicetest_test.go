@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -17,6 +18,7 @@ import (
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 )
 
@@ -64,15 +66,15 @@ func TestInRealTime(t *testing.T) {
 	}
 }
 
-// TestKilledFrontend checks that a download continues when its frontend is killed.
-func TestKilledFrontend(t *testing.T) {
+// TestKilledStockRouter checks that a download continues when its stock router is killed.
+func TestKilledStockRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		killed := make(chan struct{})
 		world := servicetest.Start(t, backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Write(big[:len(big)/2])
 			<-killed
 			w.Write(big[len(big)/2:])
-		})), servicetest.Options{})
+		})), servicetest.Options{StockRouters: true})
 		remote := world.Remote()
 		time.Sleep(backendtest.SessionAge + time.Second)
 		go func() {
@@ -85,6 +87,127 @@ func TestKilledFrontend(t *testing.T) {
 		}
 		if remote.At.Frontend() != 1 {
 			t.Errorf("remote uses frontend %d, want 1", remote.At.Frontend())
+		}
+	})
+}
+
+// TestLostRouter checks that neither an open stream nor the next request fails when a new visitor's
+// router is lost, whatever the kind of visitor and of loss.
+func TestLostRouter(t *testing.T) {
+	visitors := map[string]func(*servicetest.World) *servicetest.Remote{"published": (*servicetest.World).Remote, "browser": (*servicetest.World).Unpublished}
+	faults := map[string]func(*backendtest.Frontend){"killed": (*backendtest.Frontend).Kill, "frozen": (*backendtest.Frontend).Freeze}
+	for visitor, newVisitor := range visitors {
+		for fault, lose := range faults {
+			t.Run(visitor+"/"+fault, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					world := servicetest.Start(t, backend.Services(name("page"), echo.Service{Port: 7}), servicetest.Options{Frontends: 3, Backends: 2})
+					remote := newVisitor(world)
+					conn := testkit.Must(remote.DialContext(t.Context(), "i2p", world.Address(7)))
+					defer conn.Close()
+					for range 2 {
+						testkit.Check(t, roundTrip(conn))
+						lost, began := remote.At.Frontend(), time.Now()
+						lose(world.Frontends()[lost])
+						if got, err := visit(remote, world); got != "page" {
+							t.Fatalf("page after the loss of router %d = %q, %v", lost, got, err)
+						}
+						testkit.Check(t, roundTrip(conn))
+						if took := time.Since(began); took > 10*time.Second || remote.At.Frontend() == lost {
+							t.Errorf("visitor uses router %d after %v, want another than %d within 10s", remote.At.Frontend(), took, lost)
+						}
+					}
+					lose(world.Frontends()[remote.At.Frontend()])
+					if _, err := visit(remote, world); err == nil {
+						t.Error("a page arrived although all routers are lost")
+					}
+					world.Frontends()[0].Up()
+					if got, err := visit(remote, world); got != "page" {
+						t.Errorf("page after a router has returned = %q, %v", got, err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// name returns a service that responds with text.
+func name(text string) backend.Service {
+	return backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) }))
+}
+
+func visit(remote *servicetest.Remote, world *servicetest.World) (string, error) {
+	client := remote.Client()
+	client.Timeout = 20 * time.Second
+	response, err := client.Get("http://" + world.Address(80))
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	return string(body), err
+}
+
+func roundTrip(conn net.Conn) error {
+	if _, err := conn.Write([]byte{1}); err != nil {
+		return err
+	}
+	_, err := conn.Read(make([]byte, 1))
+	return err
+}
+
+// TestBackends checks that a visitor stays with its backend until that is unhealthy, drained or killed.
+func TestBackends(t *testing.T) {
+	for _, stock := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			world := servicetest.Start(t, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+				return backend.Services(name(fmt.Sprintf("%p", node)), echo.Service{Port: 7}).Serve(ctx, node)
+			}), servicetest.Options{Backends: 4, StockRouters: stock})
+			hosts, remote := world.Hosts(), world.Remote()
+			backendOfVisit := func() int {
+				t.Helper()
+				synctest.Wait()
+				page := testkit.Must(visit(remote, world))
+				return slices.IndexFunc(hosts, func(h *backend.Host) bool { return fmt.Sprintf("%p", h) == page })
+			}
+			first := backendOfVisit()
+			if again := backendOfVisit(); again != first {
+				t.Errorf("second visit reached backend %d, want %d", again, first)
+			}
+			hosts[first].ReportHealth(errors.New("no database"))
+			second := backendOfVisit()
+			hosts[second].SetDrained(true)
+			third := backendOfVisit()
+			conn := testkit.Must(remote.DialContext(t.Context(), "i2p", world.Address(7)))
+			defer conn.Close()
+			testkit.Check(t, roundTrip(conn))
+			world.KillBackend(third)
+			if _, err := conn.Read(make([]byte, 1)); err == nil || err == io.EOF {
+				t.Errorf("Read on a killed backend's stream = %v, want a reset", err)
+			}
+			order := []int{first, second, third, backendOfVisit()}
+			if !slices.Equal(slices.Sorted(slices.Values(order)), []int{0, 1, 2, 3}) {
+				t.Errorf("stock = %v: visits reached the backends %v, want each once", stock, order)
+			}
+		})
+	}
+}
+
+// TestFrontendReachesService checks that a router's names and packets still reach the service, which is
+// not attached to it.
+func TestFrontendReachesService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		world := servicetest.Start(t, name("page"), servicetest.Options{})
+		synctest.Wait()
+		router, sender := world.Frontends()[1], backendtest.NewRemote(t, world.Destination())
+		router.Name("sender.i2p", sender.Destination)
+		if got, err := world.Host().Lookup(t.Context(), "sender.i2p"); got != sender.Destination {
+			t.Errorf("Lookup = %v, want the sender", err)
+		}
+		conn := testkit.Must(world.Host().ListenPacket(backend.Datagram2, 7))
+		defer conn.Close()
+		router.Deliver(sender.Datagram2(7, "hello"))
+		if n, _, err := conn.ReadFrom(make([]byte, 100)); n != len("hello") {
+			t.Errorf("ReadFrom = %d, %v; want the datagram", n, err)
 		}
 	})
 }
