@@ -65,7 +65,7 @@ soak-upgrade: ## Running clusters of releases 4a45c36, 3aa7bf25 and 98301160, up
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 40m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint
-lint: vet staticcheck ## Vet and staticcheck on both modules, then the other linters: needs shellcheck, ruff, mypy and npm
+lint: vet staticcheck ## Vet and staticcheck on all modules, then the other linters: needs shellcheck, ruff, mypy and npm
 	.ci/lint
 
 .PHONY: apidiff
@@ -81,10 +81,11 @@ cross: ## Compile the command for macOS, FreeBSD and Windows; only Linux is test
 vet:
 	GOGC=400 $(PROGRAM) go vet ./...
 	$(PROGRAM) go -C tools vet ./...
+	$(PROGRAM) go -C examples/board vet ./...
 
 .PHONY: staticcheck
 staticcheck: # with GOGC it takes a quarter less, and some more memory
-	export GOGC=400 $(PROGRAM) && tool=$$($(TOOL) -n staticcheck) && $$tool ./... && cd tools && $$tool ./...
+	export GOGC=400 $(PROGRAM) && tool=$$($(TOOL) -n staticcheck) && $$tool ./... && (cd tools && $$tool ./...) && cd examples/board && $$tool ./...
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
 # beside them need. The same code runs with it in "test-race", on simulated routers.
@@ -116,6 +117,7 @@ i2pd-own:
 .PHONY: routers
 routers: # for tests: the machine's i2pd, those of other Debian releases, Java I2P
 	go mod download # tests build programs where no network is
+	go -C examples/board mod download
 	test/i2pd/install.sh
 	test/i2pd/versions.sh
 	test/javai2p/install.sh

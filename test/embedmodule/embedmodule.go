@@ -41,14 +41,15 @@ type Module struct {
 	env []string
 }
 
-// New creates a module with the examples. Call Get or Require next.
+// New creates a module with the examples that are not modules themselves. Call Get or Require next.
 func New(t testing.TB) *Module {
 	t.Helper()
-	m := &Module{Dir: t.TempDir(), t: t}
-	m.env = append(append(os.Environ(), programs.Env...), "GOWORK=off", "GOFLAGS=-mod=mod -modcacherw -trimpath")
-	m.serveLibrary()
+	m := newModule(t)
 	examples := os.DirFS(filepath.Join(repository, "examples"))
 	err := fs.WalkDir(examples, ".", func(name string, _ fs.DirEntry, err error) error {
+		if _, statErr := fs.Stat(examples, name+"/go.mod"); statErr == nil {
+			return fs.SkipDir
+		}
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
 			return err
 		}
@@ -59,6 +60,26 @@ func New(t testing.TB) *Module {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return m
+}
+
+// Copy copies an example that is a module, and makes it get the library from the git URL. It works
+// offline once "go mod download" has run in the example.
+func Copy(t testing.TB, example string) *Module {
+	t.Helper()
+	m := newModule(t)
+	if err := os.CopyFS(m.Dir, os.DirFS(filepath.Join(repository, "examples", example))); err != nil {
+		t.Fatal(err)
+	}
+	m.Run("go", "mod", "edit", "-dropreplace", Library, "-require", Library+"@"+version)
+	return m
+}
+
+func newModule(t testing.TB) *Module {
+	t.Helper()
+	m := &Module{Dir: t.TempDir(), t: t}
+	m.env = append(append(os.Environ(), programs.Env...), "GOWORK=off", "GOFLAGS=-mod=mod -modcacherw -trimpath")
+	m.serveLibrary()
 	return m
 }
 

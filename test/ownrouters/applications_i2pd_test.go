@@ -115,19 +115,24 @@ func run(t testing.TB, ns i2pd.Namespace, args ...string) string {
 	return string(out)
 }
 
-// newForum starts PostgreSQL, and returns the directory of a new Django project that uses it. The
-// application is Django's administration site, with one account.
-func newForum(t *testing.T) (project string) {
+// startPostgres starts PostgreSQL with one user, and returns the directory of its socket.
+func startPostgres(t *testing.T, user string) (data string) {
 	initdb, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(initdb) == 0 {
 		t.Fatal("no PostgreSQL: install it (apt-get install postgresql; its service need not run)")
 	}
-	data, project := filepath.Join(t.TempDir(), "db"), t.TempDir()
-	run(t, 0, unprivileged(initdb[0], "--pgdata", data, "--username", "forum", "--auth", "trust", "--locale", "C", "--encoding", "UTF8", "--no-sync")...)
+	data = filepath.Join(t.TempDir(), "db")
+	run(t, 0, unprivileged(initdb[0], "--pgdata", data, "--username", user, "--auth", "trust", "--locale", "C", "--encoding", "UTF8", "--no-sync")...)
 	postgres := filepath.Join(filepath.Dir(initdb[0]), "postgres")
 	args := unprivileged(postgres, "-D", data, "-k", data, "-h", "", "-F", "-c", "dynamic_shared_memory_type=mmap")
 	newServer(t, 0, "PostgreSQL", args...).start("ready to accept connections")
+	return data
+}
 
+// newForum starts PostgreSQL, and returns the directory of a new Django project that uses it. The
+// application is Django's administration site, with one account.
+func newForum(t *testing.T) (project string) {
+	data, project := startPostgres(t, "forum"), t.TempDir()
 	run(t, 0, "/usr/bin/python3", "-m", "django", "startproject", "forum", project)
 	settings := filepath.Join(project, "forum", "settings.py")
 	testkit.WriteFile(t, settings, string(testkit.Must(os.ReadFile(settings)))+fmt.Sprintf(djangoSettings, data), 0o644)
