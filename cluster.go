@@ -41,8 +41,8 @@ type Cluster struct {
 	OneAtATime []string
 }
 
-// Balancers are several balancers in this process, which outlive the Node. The interface keeps Raft
-// and its database out of programs that do not use them.
+// Balancers are several balancers in this process, which outlive the Node. They are for demonstrations
+// and tests only. The interface keeps Raft and its database out of programs that do not use them.
 type Balancers interface {
 	// Control returns the configuration with which a router's frontend reaches the balancers.
 	Control(ctx context.Context, router string) (frontend.ControlConfig, error)
@@ -51,8 +51,8 @@ type Balancers interface {
 }
 
 // A Backend is one of several backends that serve the Destination concurrently. Each new visitor
-// goes to one backend, and the loss of a backend affects only its own streams. Within one process
-// this is useful only to demonstrate failover.
+// goes to one backend, and the loss of a backend affects only its own streams. It is for
+// demonstrations and tests only, since the backends share one process: see package machine.
 type Backend struct {
 	// Name, Weight and Standby are as in backend.Config.
 	Name    string

@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/site"
 )
 
-// Config describes a Node.
+// Config describes a Node. Most programs set only Dir, Routers and Service.
 type Config struct {
 	// Keys are the Destination's keys. If nil, the keys in Dir are used, which the first start
 	// generates. Keys must be nil with a Cluster, which holds the keys.
@@ -26,12 +26,13 @@ type Config struct {
 	// program can use it at a time. It must be empty with Balancers or a Cluster. It may be empty
 	// if all Routers are Embedded; nothing is stored then.
 	Dir string
-	// Balancers, if set, replace the Node's balancer with several in this process, such as a
-	// *cluster.Local. They demonstrate the loss of a leader, and add no availability. They must
-	// have the Node's Keys, and the Policy is set on them.
+	// Balancers are for demonstrations and tests only. They replace the Node's balancer with several
+	// in this process, such as a *cluster.Local, which adds no availability: see package machine. They
+	// must have the Node's Keys, and the Policy is set on them.
 	Balancers Balancers
 	// Cluster, if set, selects balancers that run elsewhere. Without Routers and Frontends the Node
-	// is a backend on Onelease routers, whose frontends the leader names.
+	// is a backend on Onelease routers, whose frontends the leader names. Package machine needs no
+	// other processes.
 	Cluster *Cluster
 	// Frontends are the SAM addresses, host:port, of a Cluster's frontends on stock routers. If
 	// Frontends is set instead of Routers, the Node is only a backend. It connects with TLS, except
@@ -68,8 +69,8 @@ type Config struct {
 	// Service runs on the Destination until the Node is closed. It is optional with Start, since the
 	// program can listen and dial by itself.
 	Service backend.Service
-	// Backends, instead of Service, serve the Destination concurrently. They cannot be combined
-	// with a Cluster, where each backend is a Node.
+	// Backends are for demonstrations and tests only. They serve the Destination concurrently, instead
+	// of Service. They cannot be combined with a Cluster, where each backend is a Node.
 	Backends []Backend
 	// Patience is the timeout for the Service to stop. Zero means 45 s, because backend.HTTP takes
 	// up to 30 s to stop, and its last data takes up to 5 s to arrive. If Patience exceeds 45 s,

@@ -175,7 +175,7 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 }
 
 // KillFrontend stops a frontend permanently, and waits for it. Its router loses the session, and its
-// visitors move to the other routers.
+// visitors move to the other routers. It is for demonstrations and tests only: see ChangeRouters.
 func (n *Node) KillFrontend(name string) { n.site.KillFrontend(name) }
 
 // Close stops all parts, and returns the first error that stopped a part. The backend stops first,
@@ -193,10 +193,12 @@ func (n *Node) HandOver() { n.site.HandOver() }
 func (n *Node) Status() Status { return mirror.Copy[Status](n.site.Status()) }
 
 // OwnRouters returns Status().Own, which is nil on stock routers.
+//
+// Deprecated: Use the field Own of [Node.Status].
 func (n *Node) OwnRouters() *OwnStatus { return mirror.Copy[*OwnStatus](n.site.OwnRouters()) }
 
 // AddBackend starts a backend in addition to Config.Backends, or replaces a killed one. It fails
-// with a Cluster, where each backend is a Node of its own.
+// with a Cluster, where each backend is a Node of its own. It is for demonstrations and tests only.
 func (n *Node) AddBackend(b Backend) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -204,10 +206,11 @@ func (n *Node) AddBackend(b Backend) error {
 }
 
 // Backend returns the host of the named backend, for example to call Stats or Drain. It returns nil
-// if there is none.
+// if there is none. It is for demonstrations and tests only.
 func (n *Node) Backend(name string) *backend.Host { return n.site.Backend(name) }
 
-// KillBackend closes a backend's connections as kill -9 would, without waiting for its service.
+// KillBackend closes a backend's connections as kill -9 would, without waiting for its service. It
+// is for demonstrations and tests only.
 func (n *Node) KillBackend(name string) { n.site.KillBackend(name) }
 
 // Publishes reports whether the Node publishes its Destination, which it does until another Node

@@ -1,47 +1,52 @@
 // Package onelease puts a Go program on I2P. The program gets an address, a Destination, at which it
-// listens and from which it dials. This is a complete site:
+// listens and from which it dials. This is a complete site, behind the i2pd of its machine:
 //
-//	node, err := onelease.Start(onelease.Config{Dir: "site", OwnRouter: true})
+//	node, err := onelease.Start(onelease.Config{
+//		Dir:     "site",
+//		Routers: []onelease.Router{{Name: "a", Edge: "/var/lib/i2pd"}},
+//		Service: backend.HTTP(80, handler),
+//	})
+//	defer node.Close()
 //	fmt.Println("http://" + node.Destination().Base32())
-//	err = backend.HTTP(80, handler).Serve(ctx, node)
 //
-// Dir stores the keys, so the address stays the same across restarts. OwnRouter embeds an I2P
-// router, which joins the public network unless Config.Network names a private network.
-// [Node.Ready] waits until visitors can find the site. [Node.Listen] returns a net.Listener for
-// other protocols.
+// # Start here
 //
-// A client dials, from the same Node or another:
+// Most programs need only these fifteen names:
 //
-//	client := http.Client{Transport: &http.Transport{DialContext: node.DialContext}}
-//	page, err := client.Get("http://....b32.i2p/")
+//   - [Start] starts a Destination, and [Run] serves one until a context is canceled.
+//   - [Config] describes it. Set Dir, which keeps the address across restarts, Routers and Service.
+//   - [Router] names an i2pd by its Edge. The site survives the loss of one of several.
+//   - [Node.Destination] is the address, and [Node.Ready] waits until visitors can find it.
+//   - [Node.Listen] returns a net.Listener, and [Node.DialContext] fits an http.Transport.
+//   - [Node.Close] lets open requests finish, and stops.
+//   - [backend.HTTP] turns an http.Handler into a [backend.Service]. Unlike http.Serve, it hides the
+//     machine's clock.
+//   - [backend.RemoteOf] identifies a request's visitor, and [backend.ReportHealth] sends visitors to
+//     another machine.
+//   - [github.com/onelease/onelease/machine.Run] is Run on three machines, any of which may fail.
+//   - [github.com/onelease/onelease/backend/servicetest.Start] tests a Service without a router.
+//
+// docs/go-api.md sorts the other packages by their audience.
 //
 // # Routers
 //
-// A Destination can use several routers, so that it survives the loss of a router. The routers may
-// be stock routers (i2pd or Java I2P), which are reached over I2CP. Members serve visitors, and
-// publishers publish the LeaseSet:
+// An edge is an unmodified i2pd, set up as in docs/edges.md, behind which the Node runs an Onelease
+// router. That is the recommended kind. There are two others, and all routers of a Node must be either
+// Onelease routers or stock routers.
 //
-//	node, err := onelease.Start(onelease.Config{Dir: "site", Routers: []onelease.Router{
+// Stock routers, such as Java I2P, are reached over I2CP. Members serve visitors, and publishers
+// publish the LeaseSet. A browser needs minutes to recover from the loss of its router.
+//
+//	Routers: []onelease.Router{
 //		{Name: "a", Addr: "127.0.0.1:7654", Member: true},
 //		{Name: "b", Addr: "127.0.0.1:7664", Member: true},
 //		{Name: "c", Addr: "127.0.0.1:7674", Publisher: true},
-//	}})
+//	}
 //
-// Alternatively, the routers may be Onelease routers, in this process or in other processes: see
-// [OwnRouter]. Onelease routers are a new implementation, and docs/security.md explains what that
-// means for anonymity. [Node.ChangeRouters] adds and removes routers at run time. Package
-// test/embedded provides simulated routers for tests.
-//
-// # Services
-//
-// http.Serve works on a listener, but its Date header reveals the machine's clock, and its requests
-// are aborted when the Node closes. A Service created by [backend.HTTP] has neither problem. [Run]
-// serves it until ctx is canceled:
-//
-//	err := onelease.Run(ctx, onelease.Config{Dir: "site", OwnRouter: true, Service: backend.HTTP(80, handler)})
-//
-// Package backend has more services, for streams, for datagrams, and to combine several. Package
-// backend/servicetest tests them without a router.
+// Config.OwnRouter embeds an Onelease router without an edge, for experiments. It joins the public
+// network unless Config.Network names a private one, and does not hide its operator: see
+// docs/security.md. [Node.ChangeRouters] adds and removes routers at run time. Package test/embedded
+// provides simulated routers, on which the examples run.
 //
 // # Many Destinations
 //
@@ -56,8 +61,10 @@
 //
 // # Parts
 //
-// On either kind of router a Node consists of a balancer, a frontend for each router, and a backend
-// that runs the service. Packages balancer, frontend and backend run these parts in separate
-// processes or machines, and [Config.Cluster] joins such a cluster. A program that imports this
-// package does not link Raft, unless it runs several balancers itself ([Config.Balancers]).
+// A Node consists of a balancer, a frontend for each router, and a backend that runs the service.
+// Packages balancer, frontend and backend run these parts in separate processes, and [Config.Cluster]
+// makes a Node a backend of such a cluster. This package does not link Raft.
+//
+// [Balancers], [Backend], the fields of Config that take them, and the methods AddBackend, Backend,
+// KillBackend and KillFrontend exist only to demonstrate and test failures within one process.
 package onelease

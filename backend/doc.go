@@ -1,5 +1,32 @@
-// Package backend is the application framework. It runs a Service behind one I2P Destination that
-// many frontends, each with a router, serve together.
+// Package backend is the application framework. A [Service] is a program's part of an I2P site. The same
+// Service runs linked (onelease.Config.Service), on three machines (package machine), as a plugin of the
+// onelease command, and in tests (package servicetest).
+//
+//	service := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+//		fmt.Fprintln(w, "Hello,", backend.RemoteOf(r.Context()).Hash.Base32())
+//	}))
+//
+// # Start here
+//
+// Most programs need only these fifteen names:
+//
+//   - [HTTP] makes a [Service] of an http.Handler, [Listener] of a function that accepts streams, and
+//     [Packets] of one that exchanges datagrams of a [Kind].
+//   - [Services] combines several, and [ServiceFunc] makes one of any function.
+//   - [Node] is a Service's view of its Destination: it listens, dials and looks up names.
+//   - [RemoteOf] returns the visitor of an HTTP request, as an [Addr].
+//   - [Draining] signals a live feed or a WebSocket to end, and [Reset] aborts a stream.
+//   - [ReportHealth] sends visitors to other machines while this one cannot serve.
+//   - [DutyOf] reports whether this machine is drained, or chosen to serve alone.
+//   - [Serve] is the main function of a plugin: see package plugin.
+//
+// The packages under plugins are ready-made services. Exported names such as RemoteOf and MaxRemotes
+// call a visitor a "remote".
+//
+// # Hosts
+//
+// The rest of the package is the [Host] that runs a Service. Packages onelease and machine create it,
+// so only a program that attaches to separate frontends by itself needs [NewHost], [Config] and [Run].
 //
 // A Host terminates streams and datagrams above all the routers, so a stream survives the loss of
 // the router that carried it. The service sees no routers: it has a net.Listener, a DialContext and
@@ -25,13 +52,7 @@
 //	})
 //	err = backend.Run(ctx, host, myService) // calls myService.Serve
 //
-// HTTP turns an http.Handler into a Service, Listener and Packets do so for a function, and
-// Services combines several. The packages under plugins are ready-made services with Settings.
-// Exported names such as RemoteOf and MaxRemotes call a visitor a "remote".
-//
-// A service can also be a plugin, a separate program that Onelease starts. Its main function only
-// calls Serve, and its Node is a proxy for the Host in Onelease's process. Package plugin has an
-// example.
+// The Node of a plugin is a proxy for the Host in Onelease's process.
 //
 // Several Hosts can share a Destination behind the same frontends: give each a Config.Name. Each
 // packet then goes to one of them, new streams in proportion to Config.Weight, and Host.Drain takes

@@ -277,7 +277,7 @@ func TestSAMAndNodeBehindEdges(t *testing.T) {
 		t.Error("ChangeRouters accepted the same edge twice")
 	}
 	testkit.Check(t, node.ChangeRouters([]onelease.Router{{Name: "b", Edge: w.b.Dir}}))
-	if got := node.OwnRouters().Routers[1].Embedded.Hash(); got != w.b.Router().Hash() {
+	if got := node.Status().Own.Routers[1].Embedded.Hash(); got != w.b.Router().Hash() {
 		t.Errorf("hash of router b = %v, want its edge's", got)
 	}
 }
@@ -298,8 +298,8 @@ func TestEdgeThatHasNeverRun(t *testing.T) {
 
 	testkit.Check(t, os.Symlink(w.b.Dir, late))
 	m.awaitPassed("router late")
-	ct.Await(t, "the Node to have tunnels through the late edge", func() bool { return len(node.OwnRouters().Routers[0].Leases) > 0 })
-	if got, want := node.OwnRouters().Routers[0].Embedded.Hash(), w.b.Router().Hash(); got != want {
+	ct.Await(t, "the Node to have tunnels through the late edge", func() bool { return len(node.Status().Own.Routers[0].Leases) > 0 })
+	if got, want := node.Status().Own.Routers[0].Embedded.Hash(), w.b.Router().Hash(); got != want {
 		t.Errorf("hash of the late router = %v, want its edge's, %v", got, want)
 	}
 }

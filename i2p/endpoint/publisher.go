@@ -16,6 +16,9 @@ import (
 
 // A Publisher signs and publishes the LeaseSets of an Endpoint that has no balancer. It plans them
 // exactly as a balancer does. Onelease's own commands and onelease.Start always use a balancer.
+//
+// Deprecated: Use onelease.Start or onelease.NewHosting, which hide the number of routers. Publisher
+// remains for programs of earlier releases, and for demonstrations.
 type Publisher struct {
 	config PublisherConfig
 	plan   *leaseplan.Plan
@@ -66,6 +69,8 @@ type PublisherConfig struct {
 type PublishFunc func(ctx context.Context, signed []byte) error
 
 // NewPublisher returns a Publisher. Call Run to start it.
+//
+// Deprecated: See [Publisher].
 func NewPublisher(c PublisherConfig) *Publisher {
 	p := &Publisher{config: c, wake: make(chan struct{}, 1)}
 	p.plan = leaseplan.New(leaseplan.Config{

@@ -149,13 +149,17 @@ const MaxData = payload.MaxData
 // ErrPayload is payload.ErrPayload.
 var ErrPayload = payload.ErrPayload
 
-// A Payload is the content of a message; an Inflater unframes it.
-type (
-	Payload  = payload.Payload
-	Inflater = payload.Inflater
-)
+// A Payload is the content of a message.
+type Payload = payload.Payload
 
-// AppendPayload is payload.Append.
+// An Inflater unframes a Payload.
+//
+// Deprecated: Use [payload.Inflater].
+type Inflater = payload.Inflater
+
+// AppendPayload frames a Payload.
+//
+// Deprecated: Use [payload.Append].
 func AppendPayload(b []byte, fromPort, toPort uint16, protocol uint8, data []byte) []byte {
 	return payload.Append(b, fromPort, toPort, protocol, data)
 }

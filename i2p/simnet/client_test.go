@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
@@ -83,7 +84,7 @@ func (c *testClient) write(b []byte, err error) {
 
 func (c *testClient) read() {
 	frames := i2cp.NewFrameReader(c.conn)
-	var inflater i2cp.Inflater
+	var inflater payload.Inflater
 	for {
 		kind, body, err := frames.Next()
 		if err != nil {
@@ -96,7 +97,7 @@ func (c *testClient) read() {
 	}
 }
 
-func (c *testClient) handle(kind i2cp.MessageType, body []byte, inflater *i2cp.Inflater) {
+func (c *testClient) handle(kind i2cp.MessageType, body []byte, inflater *payload.Inflater) {
 	switch kind {
 	case i2cp.TypeRequestVariableLeaseSet:
 		m, _ := i2cp.ParseRequestVariableLeaseSet(body)
@@ -165,7 +166,7 @@ func (c *testClient) send(to i2p.Destination, data []byte, nonce uint32) {
 	m := i2cp.SendMessage{
 		Session: c.session(),
 		To:      to,
-		Payload: i2cp.AppendPayload(nil, 0, 0, i2cp.ProtocolRaw, data),
+		Payload: payload.Append(nil, 0, 0, i2cp.ProtocolRaw, data),
 		Nonce:   nonce,
 	}
 	b, err := m.AppendFrame(nil)

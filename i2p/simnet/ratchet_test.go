@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -206,8 +207,8 @@ func (k *sessionPair) sendFromRemote() bool {
 }
 
 func (k *sessionPair) sendFromHolder(protocol uint8, data []byte) {
-	payload := i2cp.AppendPayload(nil, 0, 0, protocol, data)
-	k.h.write(i2cp.SendMessage{Session: k.h.session(), To: k.remote.Destination(), Payload: payload}.AppendFrame(nil))
+	framed := payload.Append(nil, 0, 0, protocol, data)
+	k.h.write(i2cp.SendMessage{Session: k.h.session(), To: k.remote.Destination(), Payload: framed}.AppendFrame(nil))
 	time.Sleep(250 * time.Millisecond)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/streaming"
 )
 
@@ -66,7 +67,7 @@ type Remote struct {
 	done    chan struct{}
 
 	// The remaining fields are guarded by net.mu.
-	pingInflater i2cp.Inflater
+	pingInflater payload.Inflater
 	dest         *destination
 	stack        *streaming.Stack
 	closed       bool
@@ -127,7 +128,7 @@ func (r *Remote) startLocked() {
 
 // run passes messages to the handler.
 func (r *Remote) run() {
-	var inflater i2cp.Inflater
+	var inflater payload.Inflater
 	for {
 		select {
 		case <-r.done:
@@ -179,7 +180,7 @@ func (r *Remote) Send(to i2p.Hash, fromPort, toPort uint16, protocol uint8, data
 	if len(data) > i2cp.MaxData {
 		return fmt.Errorf("send %d bytes: %w", len(data), i2cp.ErrTooBig)
 	}
-	payload := i2cp.AppendPayload(nil, fromPort, toPort, protocol, data)
+	payload := payload.Append(nil, fromPort, toPort, protocol, data)
 	r.net.mu.Lock()
 	defer r.net.mu.Unlock()
 	if err := r.checkUpLocked(); err != nil {
@@ -296,7 +297,7 @@ func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet [
 	if !usesOwnPath {
 		return l.r.Send(to.Hash, fromPort, toPort, i2cp.ProtocolStreaming, packet)
 	}
-	payload := i2cp.AppendPayload(nil, fromPort, toPort, i2cp.ProtocolStreaming, packet)
+	payload := payload.Append(nil, fromPort, toPort, i2cp.ProtocolStreaming, packet)
 	l.r.net.mu.Lock()
 	defer l.r.net.mu.Unlock()
 	if err := l.r.checkUpLocked(); err != nil {
@@ -471,18 +472,18 @@ func (r *Remote) sendPong(p ping, m i2cp.Payload, session *ratchet) {
 
 // pong returns the framed reply to the ping.
 func (p ping) pong(m i2cp.Payload, rules *PingRules) []byte {
-	payload := p.payload
+	data := p.payload
 	if rules.MaxPayload > 0 {
-		payload = payload[:min(rules.MaxPayload, len(payload))]
+		data = data[:min(rules.MaxPayload, len(data))]
 	}
-	packet := make([]byte, pongHeader, pongHeader+len(payload))
+	packet := make([]byte, pongHeader, pongHeader+len(data))
 	copy(packet[4:], p.id)
 	binary.BigEndian.PutUint16(packet[flagsAt:], flagEcho)
 	var fromPort, toPort uint16
 	if rules.KeepsPorts {
 		fromPort, toPort = m.ToPort, m.FromPort
 	}
-	return i2cp.AppendPayload(nil, fromPort, toPort, i2cp.ProtocolStreaming, append(packet, payload...))
+	return payload.Append(nil, fromPort, toPort, i2cp.ProtocolStreaming, append(packet, data...))
 }
 
 var _ pingAnswerer = (*Remote)(nil)

@@ -355,7 +355,7 @@ func (r *Router) Tap(dest i2p.Hash, onSend func(payload []byte)) (*Tap, error) {
 	return nil, fmt.Errorf("tap %s: no I2CP session of %s: %w", r.cfg.Name, dest, ErrClosed)
 }
 
-// Inject sends the client a framed payload (see i2cp.AppendPayload), which is copied. If the client
+// Inject sends the client a framed payload (see payload.Append), which is copied. If the client
 // is too slow, the message is dropped and the error is coalesce.ErrFull. coalesce.ErrClosed means
 // that the session is closed.
 func (t *Tap) Inject(payload []byte) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
 )
@@ -55,8 +56,8 @@ func (s *streamService) Send(to *streaming.Remote, fromPort, toPort uint16, pack
 	s.mu.Lock()
 	m := s.serving[to.Hash]
 	s.mu.Unlock()
-	payload := i2cp.AppendPayload(nil, fromPort, toPort, i2cp.ProtocolStreaming, packet)
-	frame, err := i2cp.SendMessage{Session: m.session(), To: to.Destination, Payload: payload}.AppendFrame(nil)
+	framed := payload.Append(nil, fromPort, toPort, i2cp.ProtocolStreaming, packet)
+	frame, err := i2cp.SendMessage{Session: m.session(), To: to.Destination, Payload: framed}.AppendFrame(nil)
 	if err == nil {
 		_, err = m.conn.Write(frame)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/lib/coalesce"
 )
@@ -71,13 +72,13 @@ func echoMessages(frames *i2cp.FrameReader, out *coalesce.Writer, to i2p.Destina
 
 // injectAll injects count messages, with at most window in flight, and waits until all have been
 // echoed.
-func injectAll(t testing.TB, tap *simnet.Tap, payload []byte, count int, window uint64, echoed <-chan struct{}) {
+func injectAll(t testing.TB, tap *simnet.Tap, framed []byte, count int, window uint64, echoed <-chan struct{}) {
 	before, _ := tap.Sent()
 	for i := range uint64(count) {
 		for sent, _ := tap.Sent(); i-(sent-before) >= window; sent, _ = tap.Sent() {
 			<-echoed
 		}
-		for err := tap.Inject(payload); err != nil; err = tap.Inject(payload) {
+		for err := tap.Inject(framed); err != nil; err = tap.Inject(framed) {
 			if !errors.Is(err, coalesce.ErrFull) {
 				t.Fatal(err)
 			}
@@ -108,12 +109,12 @@ func TestTap(t *testing.T) {
 		echoed, onSend := newSignal()
 		tap, stop := newTap(t, onSend)
 		defer stop()
-		payload := i2cp.AppendPayload(nil, 1, 2, i2cp.ProtocolRaw, make([]byte, 1000))
-		injectAll(t, tap, payload, 10000, 64, echoed)
-		if messages, bytes := tap.Sent(); messages != 10000 || bytes != uint64(10000*len(payload)) {
-			t.Errorf("Sent = %d messages, %d bytes; want 10000, %d", messages, bytes, 10000*len(payload))
+		framed := payload.Append(nil, 1, 2, i2cp.ProtocolRaw, make([]byte, 1000))
+		injectAll(t, tap, framed, 10000, 64, echoed)
+		if messages, bytes := tap.Sent(); messages != 10000 || bytes != uint64(10000*len(framed)) {
+			t.Errorf("Sent = %d messages, %d bytes; want 10000, %d", messages, bytes, 10000*len(framed))
 		}
-		if allocs := testing.AllocsPerRun(20, func() { injectAll(t, tap, payload, 1000, 64, echoed) }); allocs > 10 {
+		if allocs := testing.AllocsPerRun(20, func() { injectAll(t, tap, framed, 1000, 64, echoed) }); allocs > 10 {
 			t.Errorf("%.0f allocations per 1000 messages, want at most 10", allocs)
 		}
 	})
@@ -125,11 +126,11 @@ func BenchmarkTap(b *testing.B) {
 			echoed, onSend := newSignal()
 			tap, stop := newTap(b, onSend)
 			defer stop()
-			payload := i2cp.AppendPayload(nil, 1, 2, i2cp.ProtocolRaw, make([]byte, size))
+			framed := payload.Append(nil, 1, 2, i2cp.ProtocolRaw, make([]byte, size))
 			b.ReportAllocs()
 			b.SetBytes(int64(size))
 			b.ResetTimer()
-			injectAll(b, tap, payload, b.N, 256, echoed)
+			injectAll(b, tap, framed, b.N, 256, echoed)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "packets/s")
 		})
 	}

@@ -102,8 +102,8 @@ func TestHungRouter(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		a.awaitListed("a:5 b:0")
 		a.lan.Heal()
-		took := ct.Await(t, "router b to reconnect", func() bool { return a.OwnRouters().Routers[1].Up })
-		if losses := a.OwnRouters().Routers[1].Losses; losses != 1 || took > 15*time.Second {
+		took := ct.Await(t, "router b to reconnect", func() bool { return a.Status().Own.Routers[1].Up })
+		if losses := a.Status().Own.Routers[1].Losses; losses != 1 || took > 15*time.Second {
 			t.Errorf("router b has %d losses and reconnected after %v, want 1 loss and at most 15s", losses, took)
 		}
 	})
@@ -116,7 +116,7 @@ func TestDefaultLeases(t *testing.T) {
 		for _, want := range []int{5, 6} {
 			a.restart("a", "b", "c", "d", "e", "f")
 			time.Sleep(3 * time.Minute) // the sixth lease waits for its place in the schedule
-			if got := a.OwnRouters().LeaseSet; got.Leases != want || got.Routers != want {
+			if got := a.Status().Own.LeaseSet; got.Leases != want || got.Routers != want {
 				t.Errorf("LeaseSet status = %+v, want %d leases and routers", got, want)
 			}
 			os.Remove(filepath.Join(a.dir, "five-leases"))

@@ -195,7 +195,7 @@ func TestRemovedBackendIsCutOff(t *testing.T) {
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, "w3"))
 		w.awaitServing("w1 w2", 2*time.Second)
 		time.Sleep(10 * time.Second)
-		if w.expectPage(v, "w2", 10*time.Second); w.Backends["w3"].OwnRouters().Detached == nil {
+		if w.expectPage(v, "w2", 10*time.Second); w.Backends["w3"].Status().Own.Detached == nil {
 			t.Error("removed backend is still attached, want it detached")
 		}
 	})
@@ -241,7 +241,7 @@ func TestOwnerWithoutService(t *testing.T) {
 		v, backend1, backend2 := w.newVisitor(), w.Backends["w1"], w.Backends["w2"]
 		backend1.Host().ReportHealth(errServiceDown)
 		w.awaitOwner("w2", 6*time.Second)
-		if w.expectPage(v, "w2", 20*time.Second); backend1.OwnRouters().Unfit == nil {
+		if w.expectPage(v, "w2", 20*time.Second); backend1.Status().Own.Unfit == nil {
 			t.Error("standby whose service is down has Unfit = nil, want an error")
 		}
 		backend2.Host().ReportHealth(errServiceDown)
@@ -311,7 +311,7 @@ func TestBackendsShareBandwidth(t *testing.T) {
 			})
 		}
 		downloads.Wait()
-		t.Logf("bytes from the owner and the other backend: %v; drops %v", got, w.Backends["w1"].OwnRouters().Drops)
+		t.Logf("bytes from the owner and the other backend: %v; drops %v", got, w.Backends["w1"].Status().Own.Drops)
 		if smaller := min(got[0], got[1]); smaller < 500_000 || max(got[0], got[1]) > 2*smaller {
 			t.Errorf("downloaded %v bytes, want at least 500000 each and within a factor of 2", got)
 		}

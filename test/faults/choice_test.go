@@ -124,7 +124,7 @@ func TestOneAtATimeInPartition(t *testing.T) {
 		}
 		w.awaitChosen("w3", 17*time.Second)
 		w.expectReset(conn, 10*time.Second)
-		if err := w.Backends["w1"].OwnRouters().Unreachable; err == nil {
+		if err := w.Backends["w1"].Status().Own.Unreachable; err == nil {
 			t.Error("the backend that is cut off reports that visitors can be served")
 		}
 		w.expectPage(w.newVisitor(), "w3", 40*time.Second)

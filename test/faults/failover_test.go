@@ -49,7 +49,7 @@ func TestOwners(t *testing.T) {
 		w.LAN.Hang("w1")
 		w.expectPage(v, "w2", 20*time.Second)
 		w.LAN.Heal()
-		ct.Await(t, "w1 to stand by", func() bool { return w.Backends["w1"].OwnRouters().Copies > 0 })
+		ct.Await(t, "w1 to stand by", func() bool { return w.Backends["w1"].Status().Own.Copies > 0 })
 		w.expectPage(v, "w2", 10*time.Second)
 		w.Kill("w2")
 		w.expectPage(v, "w1", 10*time.Second)
@@ -70,7 +70,7 @@ func TestOwnerWithoutRouters(t *testing.T) {
 		w.expectPage(v, "w2", 10*time.Second)
 		w.expectPage(interruptedVisitor, "w2", 30*time.Second) // this visitor has missed replies, and may need a new session: see docs/limits.md
 		time.Sleep(10 * time.Second)
-		if w.Backends["w1"].OwnRouters().Unfit == nil {
+		if w.Backends["w1"].Status().Own.Unfit == nil {
 			t.Error("standby without routers has Unfit = nil, want an error")
 		}
 
@@ -102,7 +102,7 @@ func TestLeaderLoss(t *testing.T) {
 		w.Kill(w.Leader().Name())
 		for range 30 {
 			w.expectPage(v, "w1", 5*time.Second)
-			if err := w.Backends["w1"].OwnRouters().Unreachable; err != nil {
+			if err := w.Backends["w1"].Status().Own.Unreachable; err != nil {
 				t.Errorf("the owner is not ready: %v", err)
 			}
 			if m := w.Status().GetMerged(); m != nil && m.GetRouters() != 2 {

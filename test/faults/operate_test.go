@@ -119,7 +119,7 @@ func TestBalancerSelectsHops(t *testing.T) {
 				t.Errorf("without a leader, leases of %s = %v, want unexpired leases", name, pool)
 			}
 		}
-		if w.Backends["w1"].OwnRouters().Unreachable == nil {
+		if w.Backends["w1"].Status().Own.Unreachable == nil {
 			t.Error("the backend is ready although its LeaseSet has expired")
 		}
 		w.Revive("b1")

@@ -66,7 +66,7 @@ func (w *testCluster) awaitReady(backend string) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
 	if err := w.Backends[backend].Ready(ctx); err != nil {
-		w.t.Fatalf("backend %s is not ready: %v; routers: %+v", backend, err, w.Backends[backend].OwnRouters())
+		w.t.Fatalf("backend %s is not ready: %v; routers: %+v", backend, err, w.Backends[backend].Status().Own)
 	}
 }
 

@@ -236,7 +236,7 @@ func TestOwnRoutersReplaced(t *testing.T) {
 	if publishes, _ := old.Publishes(ctx); publishes {
 		t.Error("old node's Publishes = true, want false")
 	}
-	if oldSet, newSet := old.OwnRouters().LeaseSet, next.OwnRouters().LeaseSet; !oldSet.Published.After(newSet.Published) {
+	if oldSet, newSet := old.Status().Own.LeaseSet, next.Status().Own.LeaseSet; !oldSet.Published.After(newSet.Published) {
 		t.Errorf("old node's LeaseSet is dated %v, want later than the new node's %v", oldSet.Published, newSet.Published)
 	}
 	if got := read(download); got != "old"+strings.Repeat("x", size) {

@@ -60,7 +60,7 @@ func TestBackends(t *testing.T) {
 			}
 		}
 	}
-	for second.OwnRouters().Copies < len(visitors) && ctx.Err() == nil {
+	for second.Status().Own.Copies < len(visitors) && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)
 	}
 	var transfersDone []<-chan struct{}
@@ -90,7 +90,7 @@ func TestBackends(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if own := second.OwnRouters(); own.StandsBy {
+	if own := second.Status().Own; own.StandsBy {
 		t.Errorf("the second backend is still a standby, want it to be the owner: %+v", own)
 	}
 
@@ -106,8 +106,8 @@ func TestBackends(t *testing.T) {
 		t.Fatal(err)
 	}
 	transferAcross(ctx, t, visitors, killed, func() {
-		if owner.OwnRouters().StandsBy {
-			t.Errorf("owner = %s, want web-3", owner.OwnRouters().Owner)
+		if owner.Status().Own.StandsBy {
+			t.Errorf("owner = %s, want web-3", owner.Status().Own.Owner)
 		}
 		ownerConns.cut()
 	})

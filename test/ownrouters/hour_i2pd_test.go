@@ -151,7 +151,7 @@ func TestSoakLosses(t *testing.T) {
 }
 
 func withoutTunnels(node *onelease.Node) (n int) {
-	for _, r := range node.OwnRouters().Routers {
+	for _, r := range node.Status().Own.Routers {
 		if !r.Serving {
 			n++
 		}

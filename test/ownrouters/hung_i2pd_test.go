@@ -74,9 +74,9 @@ func TestSoakHung(t *testing.T) {
 			for range rounds {
 				w.awaitTunnels(t.Context(), node)
 				var lost *ownRouter
-				before := node.OwnRouters()
+				before := node.Status().Own
 				pause, err := v.download(t.Context(), size, func() {
-					lost = w.busiestRouter(before, node.OwnRouters())
+					lost = w.busiestRouter(before, node.Status().Own)
 					act.lose(lost)
 				})
 				if err != nil || pause > maxPause {

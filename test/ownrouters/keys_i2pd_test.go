@@ -63,6 +63,7 @@ func (w *testNetwork) newClientHost(ctx context.Context, sessions *ratchet.Sessi
 	if err != nil {
 		w.t.Fatal(err)
 	}
+	//lint:ignore SA1019 the test has no balancer
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
 	transport := &struct{ *link.Session }{}
 	l := ep.Connect("client", transport)

@@ -236,7 +236,7 @@ func (n *scarceNetwork) startSite(name string, edge *i2pd.Router, network *route
 	return s
 }
 
-func (s *scarceSite) router() onelease.OwnRouterStatus { return s.OwnRouters().Routers[0] }
+func (s *scarceSite) router() onelease.OwnRouterStatus { return s.Status().Own.Routers[0] }
 
 // builds returns how many builds have succeeded, were refused or have timed out.
 func (s *scarceSite) builds() int {

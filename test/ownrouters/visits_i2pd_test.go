@@ -112,9 +112,9 @@ func (w *testNetwork) checkVisitFailover(node *onelease.Node, v visitor) {
 		var pauses []time.Duration
 		for range rounds {
 			var lost *ownRouter
-			before := node.OwnRouters()
+			before := node.Status().Own
 			pause, err := act.do(func() {
-				lost = w.busiestRouter(before, node.OwnRouters())
+				lost = w.busiestRouter(before, node.Status().Own)
 				act.lose(lost)
 			})
 			if err != nil || pause > maxPause {
@@ -178,7 +178,7 @@ func (w *testNetwork) awaitTunnels(ctx context.Context, node *onelease.Node) {
 	w.t.Helper()
 	for {
 		missing := ""
-		for _, r := range node.OwnRouters().Routers {
+		for _, r := range node.Status().Own.Routers {
 			if !r.Serving {
 				missing += fmt.Sprintf(" %s (%v)", r.Name, r.Err)
 			}

@@ -85,3 +85,29 @@ func TestInternalTypesAreDocumented(t *testing.T) {
 		}
 	}
 }
+
+// TestPackagesAreSorted checks that docs/go-api.md puts each importable package into one group.
+func TestPackagesAreSorted(t *testing.T) {
+	t.Parallel()
+	_, groups, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../docs/go-api.md"))), "\n## Packages\n")
+	groups, _, _ = strings.Cut(groups, "\n## ")
+	listed := map[string]int{}
+	for _, row := range regexp.MustCompile(`(?m)^\|.*`).FindAllString(groups, -1) {
+		for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row, -1) {
+			listed[name[1]]++
+		}
+	}
+	for _, pkg := range publicPackages(t) {
+		name := strings.TrimPrefix(pkg.Path(), module+"/")
+		if name == module {
+			name = pkg.Name()
+		}
+		if listed[name] != 1 && len(pkg.Scope().Names()) > 0 {
+			t.Errorf("docs/go-api.md lists package %s %d times, want once", name, listed[name])
+		}
+		delete(listed, name)
+	}
+	for name := range listed {
+		t.Errorf("docs/go-api.md lists %s, which is not an importable package", name)
+	}
+}

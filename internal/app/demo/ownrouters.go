@@ -170,7 +170,7 @@ func (d *ownDemo) startSite(ctx context.Context) error {
 // awaitSite returns once the netDB has a LeaseSet with tunnels of all routers.
 func (d *ownDemo) awaitSite(ctx context.Context) error {
 	err := d.await(ctx, func() bool {
-		return !slices.ContainsFunc(d.site.OwnRouters().Routers, func(r onelease.OwnRouterStatus) bool { return !d.lists(r.Leases) })
+		return !slices.ContainsFunc(d.site.Status().Own.Routers, func(r onelease.OwnRouterStatus) bool { return !d.lists(r.Leases) })
 	})
 	if err != nil {
 		return fmt.Errorf("wait for the site: %w", err)
@@ -265,7 +265,7 @@ func (d *ownDemo) download(ctx context.Context) error {
 
 // serving returns the router through which the site responds to the visitor.
 func (d *ownDemo) serving() onelease.OwnRouterStatus {
-	return slices.MaxFunc(d.site.OwnRouters().Routers, func(a, b onelease.OwnRouterStatus) int {
+	return slices.MaxFunc(d.site.Status().Own.Routers, func(a, b onelease.OwnRouterStatus) int {
 		return cmp.Compare(a.Traffic.BytesOut, b.Traffic.BytesOut)
 	})
 }
@@ -303,7 +303,7 @@ func (d *ownDemo) page(ctx context.Context) error {
 // awaitGone waits until the netDB has the newest LeaseSet, without the lost router's tunnels.
 func (d *ownDemo) awaitGone(ctx context.Context, lost *loss) error {
 	err := d.await(ctx, func() bool {
-		return !d.lists(lost.leases) && d.found.Published.Equal(d.site.OwnRouters().LeaseSet.Published)
+		return !d.lists(lost.leases) && d.found.Published.Equal(d.site.Status().Own.LeaseSet.Published)
 	})
 	if err != nil {
 		return fmt.Errorf("wait for the netDB: %w", err)
@@ -421,6 +421,7 @@ func newVisitor(ctx context.Context, network *privatenet.Network, quiet *slog.Lo
 	if err != nil {
 		return nil, err
 	}
+	//lint:ignore SA1019 the demonstration's visitor needs no balancer
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
 	v := &visitor{client: http.Client{Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true}}}
 	poolRef := &struct{ *router.Pool }{}
