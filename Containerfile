@@ -1,8 +1,8 @@
 # An image with the program and nothing else; docs/packaging.md has how to run it.
 #
-#	podman build --build-arg VERSION=1.0 --build-arg COMMIT="$(git rev-parse HEAD)" -t onelease .
+#	podman build --build-arg COMMIT="$(git rev-parse HEAD)" -t onelease .
 FROM docker.io/library/golang:1.26 AS build
-ARG VERSION=devel COMMIT=
+ARG VERSION= COMMIT=
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

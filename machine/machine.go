@@ -154,8 +154,8 @@ func (m *Machine) Ready(ctx context.Context) error {
 const maxInvited = 8
 
 // Invite returns a token with which that many machines, 1 to 8, can join within an hour. It needs a
-// majority of the current machines. Whoever joins gets the keys of all sites, so treat the token as
-// a password.
+// majority of the current machines. A machine that joins gets the keys of all sites, so treat the
+// token as a password.
 func (m *Machine) Invite(ctx context.Context, machines int) (token string, err error) {
 	if machines < 1 || machines > maxInvited {
 		return "", configError("token for %d machines: want 1 to %d", machines, maxInvited)

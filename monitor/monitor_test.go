@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
@@ -62,6 +63,7 @@ func TestRoutes(t *testing.T) {
 		expect(t, h, localRequest("/livez"), 200, "responding")
 		expect(t, h, localRequest("/readyz"), 200, "[+] reachable")
 		expect(t, h, localRequest("/status.json"), 200, node.Destination().Base32())
+		expect(t, h, localRequest("/status.json"), 200, `"version": "`+release.Number+`"`)
 		expect(t, h, localRequest("/metrics"), 200, "\nonelease_streams_open 0\n")
 		expect(t, h, localRequest("/debug/pprof/"), 404, "")
 		expect(t, http.StripPrefix("/i2p", h), localRequest("/i2p/history.json?span=hour"), 200, "{")

@@ -15,20 +15,11 @@ unset GOOS GOARCH # a page and a completion are made by the program, so it must 
 # dirty is "+dirty" if there is more than what the commit has.
 dirty() { [ -z "$(git status --porcelain --untracked-files=normal)" ] || printf +dirty; }
 
-# described is the version of the commit's tag; else one after the last tag's, or before all.
+# described is the release's number, followed by the commit's date and name.
 described() {
-	local tag
-	if tag=$(git describe --tags --exact-match --match 'v[0-9]*' 2>/dev/null); then
-		printf '%s%s' "$(debian "$tag")" "$(dirty)"
-		return
-	fi
-	tag=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null) && tag=$(debian "$tag")+ || tag=0~
-	printf '%sgit%s.%s%s' "$tag" "$(git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd)" \
-		"$(git rev-parse --short=10 HEAD)" "$(dirty)"
+	printf '%s+git%s.%s%s' "$(sed -n 's/^const Number = "\(.*\)"$/\1/p' internal/lib/release/release.go)" \
+		"$(git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd)" "$(git rev-parse --short=10 HEAD)" "$(dirty)"
 }
-
-# debian is a tag as Debian sorts it: v1.0-rc1 comes before v1.0.
-debian() { sed 's/^v//; s/-/~/g' <<<"$1"; }
 
 VERSION=${VERSION:-$(described)}
 COMMIT=${COMMIT:-$(git rev-parse HEAD)}

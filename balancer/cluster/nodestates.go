@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -67,7 +68,7 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		}
 	}
 	own := l.contactLocked(self, s.state, s.now)
-	own.Version = roster.Version
+	own.Version = release.Current.String()
 	own.applyReport(report)
 	if leads && l.leadsSince.IsZero() {
 		l.leadsSince = s.now

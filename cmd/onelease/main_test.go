@@ -10,13 +10,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
-	"runtime/debug"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/lib/release"
 )
 
 // envMain is the environment variable that makes the test binary run main.
@@ -335,28 +336,14 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// TestVersionOf checks that a version set at link time takes precedence over the build info.
+// TestVersionOf checks that a version set at link time takes precedence over the release's number.
 func TestVersionOf(t *testing.T) {
-	buildInfo := &debug.BuildInfo{
-		Main:     debug.Module{Version: "v1.2.3"},
-		Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"}},
+	if got := do(t, "version"); !strings.HasPrefix(got, "onelease "+release.Number+"\ncommit ") {
+		t.Errorf("version printed %q, want release %s and a commit", got, release.Number)
 	}
-	for name, test := range map[string]struct {
-		version, commit  string
-		info             *debug.BuildInfo
-		want, wantCommit string
-	}{
-		"no build info": {"", "", nil, "devel", ""},
-		"a checkout":    {"", "", &debug.BuildInfo{Main: debug.Module{Version: "(devel)"}}, "devel", ""},
-		"a module":      {"", "", buildInfo, "v1.2.3", "abc-dirty"},
-		"a package":     {"1.3", "def", buildInfo, "1.3", "def"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			version, commit = test.version, test.commit
-			defer func() { version, commit = "", "" }()
-			if got := versionOf(test.info); got.Version != test.want || got.Commit != test.wantCommit {
-				t.Errorf("version = %q, commit = %q; want %q, %q", got.Version, got.Commit, test.want, test.wantCommit)
-			}
-		})
+	version, commit = "1.3", "def"
+	defer func() { version, commit = "", "" }()
+	if got := versionOf(withLinkerFlags(release.Build{Version: "0.5", Commit: "abc"})); got.Version != "1.3" || got.Commit != "def" {
+		t.Errorf("version = %q, commit = %q; want 1.3, def", got.Version, got.Commit)
 	}
 }

@@ -3,13 +3,13 @@ package main
 import (
 	"fmt"
 	"os"
-	"runtime/debug"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/app/manpage"
+	"github.com/onelease/onelease/internal/lib/release"
 )
 
 // envEpoch is the environment variable that holds the build date, in seconds since 1970. See
@@ -32,8 +32,7 @@ in seconds since 1970, if that is set.`,
 			if err != nil {
 				return wrongUse(cmd, err)
 			}
-			info, _ := debug.ReadBuildInfo()
-			return manpage.Write(args[0], cmd.Root(), manpage.Header{Date: date, Source: "Onelease " + versionOf(info).Version})
+			return manpage.Write(args[0], cmd.Root(), manpage.Header{Date: date, Source: "Onelease " + release.Current.Version})
 		},
 	}
 }

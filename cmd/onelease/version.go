@@ -5,22 +5,20 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"runtime/debug"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/release"
 )
 
-// version and commit are set by package builds (-X main.version=...). If they are empty, the module
-// and VCS information that go build embeds is used.
+// version and commit are set by package builds (-X main.version=...). They override release.Current.
 var version, commit string
 
-func init() {
-	if version != "" {
-		roster.Version = strings.Join(strings.Fields(version), "-")
-	}
+func init() { release.Current = withLinkerFlags(release.Current) }
+
+func withLinkerFlags(b release.Build) release.Build {
+	return release.Build{Version: cmp.Or(version, b.Version), Commit: cmp.Or(commit, b.Commit)}
 }
 
 func versionCommand() *cobra.Command {
@@ -28,14 +26,13 @@ func versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version of this program",
-		Long: `Version prints the version, commit, Go version and platform; include them in bug reports.
-The version is "devel" except in packages and released modules.`,
+		Long: `Version prints the number of the release, the commit, the Go version and the platform; include
+them in bug reports. docs/upgrading.md lists the releases.`,
 		Example: `  onelease version
   onelease version --json`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			info, _ := debug.ReadBuildInfo()
-			return j.show(cmd, versionOf(info))
+			return j.show(cmd, versionOf(release.Current))
 		},
 	}
 	j.add(cmd)
@@ -44,8 +41,7 @@ The version is "devel" except in packages and released modules.`,
 
 // addVersionFlag adds --version to the root command. It prints the same text as "onelease version".
 func addVersionFlag(root *cobra.Command) {
-	info, _ := debug.ReadBuildInfo()
-	v := versionOf(info)
+	v := versionOf(release.Current)
 	var text strings.Builder
 	v.text(&text)
 	root.Version = v.Version
@@ -54,35 +50,14 @@ func addVersionFlag(root *cobra.Command) {
 
 // A versionView identifies the program.
 type versionView struct {
-	Version string `json:"version"` // "devel" if the build has no version
-	Commit  string `json:"commit"`  // "" if unknown; ends in "-dirty" if the working tree was modified
+	Version string `json:"version"`
+	Commit  string `json:"commit"` // "" if unknown; ends in "-dirty" if the working tree was modified
 	Go      string `json:"go"`
 	System  string `json:"system"` // GOOS/GOARCH
 }
 
-// versionOf returns the version set at link time, and takes missing values from info, which may be
-// nil.
-func versionOf(info *debug.BuildInfo) versionView {
-	v := versionView{version, commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
-	if info == nil {
-		info = new(debug.BuildInfo)
-	}
-	settings := make(map[string]string)
-	for _, s := range info.Settings {
-		settings[s.Key] = s.Value
-	}
-	if v.Commit == "" {
-		v.Commit = settings["vcs.revision"]
-		if v.Commit != "" && settings["vcs.modified"] == "true" {
-			v.Commit += "-dirty"
-		}
-	}
-	module := info.Main.Version
-	if module == "(devel)" {
-		module = ""
-	}
-	v.Version = cmp.Or(v.Version, module, "devel")
-	return v
+func versionOf(b release.Build) versionView {
+	return versionView{b.Version, b.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
 }
 
 func (v versionView) text(w io.Writer) {

@@ -27,5 +27,6 @@ export async function glance(page, what, kind, figures) {
     for (const word of [...figures, 'Last event']) assert(texts.figures.includes(word), `${where}: no "${word}" in ${texts.figures}`);
     if (texts.address.endsWith('.i2p')) assert.equal(link, `http://${texts.address}/`, where);
   }
+  assert.match(await page.$eval('#version', (e) => e.innerText), /^Onelease \d+\.\d+\S*, commit \S+$/, what);
   console.log(`${what}: the summary is in the first ${fold} px`);
 }

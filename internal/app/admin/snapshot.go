@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"path"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/release"
 )
 
 // A Snapshot holds the checks, metrics and status of a node at one moment.
@@ -145,13 +147,16 @@ type Report struct {
 	NotReadySince *time.Time `json:"not_ready_since"` // null if the node is ready
 	Checks        []Check    `json:"checks"`
 	Status        any        `json:"status"`
+	// Version and Commit identify the node's program. Releases before 0.5 report neither.
+	Version string `json:"version,omitempty"`
+	Commit  string `json:"commit,omitempty"`
 }
 
 // Report returns the JSON form of s.
 func (s *Snapshot) Report() Report {
 	return Report{
 		Role: s.Role, Name: s.Name, At: s.at, Ready: s.Ready(), NotReadySince: s.notReadySince,
-		Checks: s.Checks, Status: s.Status,
+		Checks: s.Checks, Status: s.Status, Version: release.Current.Version, Commit: release.Current.Commit,
 	}
 }
 

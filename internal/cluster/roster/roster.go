@@ -9,13 +9,12 @@ import (
 	"context"
 	"errors"
 	"io"
-	"runtime/debug"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/lib/release"
 )
 
 const (
@@ -28,22 +27,6 @@ const (
 	// as up. With any preset, Raft exchanges messages with each several times a second.
 	BalancerSilence = 2 * time.Second
 )
-
-// Version is the version of Onelease that nodes report. A program may set it before it starts a
-// node.
-var Version = linkedVersion()
-
-// linkedVersion returns the version of this module, or "devel" if the build does not record one.
-func linkedVersion() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, m := range append(info.Deps, &info.Main) {
-			if m.Path == "github.com/onelease/onelease" && strings.HasPrefix(m.Version, "v") {
-				return m.Version
-			}
-		}
-	}
-	return "devel"
-}
 
 // Follow reports a node to the balancer at addr for as long as that balancer leads, and calls
 // update with each list that it receives. If the balancer does not lead, Follow returns the address
@@ -91,7 +74,7 @@ func sendReports(ctx context.Context, stream nodepb.Nodes_FollowClient, report f
 		m := &nodepb.Report{}
 		if report != nil {
 			m = report()
-			m.Version = Version
+			m.Version = release.Current.String()
 		}
 		if stream.Send(m) != nil {
 			return // Recv returns the reason

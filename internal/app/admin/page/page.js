@@ -190,6 +190,7 @@ function draw(whole) {
   for (const r of routers) if (!r.up) r.since ??= events.find((e) => e.what === "down" && e.who === r.name)?.at;
   document.title = `${{ good: "", warn: "! ", bad: "!! " }[state.kind]}${title} - Onelease`;
   show(byId("title"), title);
+  show(byId("version"), `Onelease ${report.version}, commit ${report.commit?.replace(/^(\w{8})\w+/, "$1") ?? "unknown"}`);
   show(byId("address"), address.endsWith(".i2p") ? make("a", { href: `http://${address}/`, rel: "noreferrer" }, address) : address || title);
   verdict(state);
   byId("ask").hidden = true;
