@@ -31,16 +31,25 @@ const (
 // which can be forged.
 const maxTunnelAcks = 32
 
+// ackRepeatDelay is how long after a tunnel's last request its ack is sent once more. If an ack and its
+// timeout arrive together, i2pd 2.59 stops sending, and asks again only once, through another lease.
+// If that request is lost, the tunnel stays silent until it gets an ack.
+const ackRepeatDelay = 2 * time.Second
+
+// maxAckRepeats limits the tunnels whose ack is waiting to be repeated.
+const maxAckRepeats = 1024
+
 // udpTunnels tracks the UDP tunnels that have sent a datagram.
 type udpTunnels struct {
 	lookupSem chan struct{} // semaphore for the acks that wait for a lookup
 
 	mu       sync.Mutex
 	lastSeqn lru.Cache[i2p.Hash, string] // each tunnel's last sequence number
+	repeats  map[i2p.Hash]*time.Timer
 }
 
 func newUDPTunnels() udpTunnels {
-	return udpTunnels{lookupSem: make(chan struct{}, maxTunnelAcks)}
+	return udpTunnels{lookupSem: make(chan struct{}, maxTunnelAcks), repeats: map[i2p.Hash]*time.Timer{}}
 }
 
 // ackTunnel handles a received datagram's options. It reports whether the datagram is otherwise
@@ -56,8 +65,32 @@ func (h *Host) ackTunnel(p *sam.Packet, from *Addr, options, payload []byte) (do
 	seqn := h.tunnels.lastNumber(from.Hash, m[optionSeqn])
 	if flags, _ := strconv.ParseUint(m[optionFlags], 10, 8); flags&flagAckRequested != 0 {
 		h.sendAck(from, p.ToPort, p.FromPort, seqn)
+		h.repeatAckLater(from.Hash, p.ToPort, p.FromPort)
 	}
 	return len(payload) == 0
+}
+
+// repeatAckLater sends a known tunnel another ack after ackRepeatDelay, unless it requests one meanwhile.
+func (h *Host) repeatAckLater(tunnel i2p.Hash, fromPort, toPort uint16) {
+	t := &h.tunnels
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if timer := t.repeats[tunnel]; timer != nil {
+		timer.Reset(ackRepeatDelay)
+		return
+	}
+	if len(t.repeats) >= maxAckRepeats {
+		return
+	}
+	t.repeats[tunnel] = time.AfterFunc(ackRepeatDelay, func() {
+		defer h.recoverPanic("a UDP tunnel gets no second ack")
+		t.mu.Lock()
+		delete(t.repeats, tunnel)
+		t.mu.Unlock()
+		if known := h.transport.sender(tunnel, false); known != nil {
+			h.sendAckTo(known.Destination, fromPort, toPort, t.lastNumber(tunnel, ""))
+		}
+	})
 }
 
 // lastNumber records seqn if it is valid, and returns the tunnel's last number.
@@ -84,17 +117,8 @@ func (h *Host) unclaimedTunnel(via any, p *sam.Packet) bool {
 
 // sendAck acknowledges a sequence number, looking up the tunnel's Destination first if necessary.
 func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
-	send := func(dest i2p.Destination) {
-		data, err := datagram.AppendDatagram3(nil, h.self.Load().hash, i2p.Mapping{optionAcked: seqn}, nil)
-		if err == nil {
-			err = h.sendDatagram(sam.Packet{Peer: dest, FromPort: fromPort, ToPort: toPort, Protocol: uint8(Datagram3), Data: data}, to.Hash)
-		}
-		if err != nil {
-			h.log.Debug("cannot send ack to UDP tunnel", "err", err)
-		}
-	}
 	if known := h.transport.sender(to.Hash, false); known != nil {
-		send(known.Destination)
+		h.sendAckTo(known.Destination, fromPort, toPort, seqn)
 		return
 	}
 	select {
@@ -108,9 +132,19 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 		defer cancel()
 		if found, err := h.resolveHash(ctx, to.Hash, h.Lookup); err == nil {
-			send(found.Destination)
+			h.sendAckTo(found.Destination, fromPort, toPort, seqn)
 		}
 	}()
+}
+
+func (h *Host) sendAckTo(dest i2p.Destination, fromPort, toPort uint16, seqn string) {
+	data, err := datagram.AppendDatagram3(nil, h.self.Load().hash, i2p.Mapping{optionAcked: seqn}, nil)
+	if err == nil {
+		err = h.sendDatagram(sam.Packet{Peer: dest, FromPort: fromPort, ToPort: toPort, Protocol: uint8(Datagram3), Data: data}, dest.Hash())
+	}
+	if err != nil {
+		h.log.Debug("cannot send ack to UDP tunnel", "err", err)
+	}
 }
 
 // A udpPort is a port of kind UDP. It accepts all kinds of datagram, and replies to each peer with

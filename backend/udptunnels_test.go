@@ -72,6 +72,30 @@ func TestUDPTunnelIsAnswered(t *testing.T) {
 	})
 }
 
+// TestUDPTunnelAckIsRepeated checks that a tunnel that has fallen silent gets its last ack once more,
+// and that one that keeps asking does not.
+func TestUDPTunnelAckIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, nil)
+		defer r.stop()
+		remote, f := r.remote(), r.frontends[0]
+		r.listen(Datagram3, 7)
+		f.Name(remote.Destination.Base32(), remote.Destination)
+		const requests = 5
+		for i := range requests {
+			f.Deliver(tunnelled(t, remote, i2p.Mapping{"seqn": fmt.Sprint(i), "flags": "2"}, "data"))
+			time.Sleep(ackRepeatDelay / 2)
+		}
+		if got := len(r.sentBy()[0]); got != requests {
+			t.Errorf("%d acks for %d requests, want one each", got, requests)
+		}
+		time.Sleep(time.Minute)
+		if got := len(r.sentBy()[0]); got != 1 {
+			t.Errorf("%d acks after the last request, want 1", got)
+		}
+	})
+}
+
 // TestUDP checks that a UDP port receives datagrams from old and new tunnel versions, including the
 // raw ones that follow, and replies to each tunnel with its own kind.
 func TestUDP(t *testing.T) {
