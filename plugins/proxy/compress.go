@@ -73,8 +73,20 @@ func mayCompressFor(r *http.Request) bool {
 	if r.Header.Get("Cookie") == "" && r.Header.Get("Authorization") == "" {
 		return true
 	}
-	referer, err := url.Parse(r.Referer())
-	return err == nil && referer.Host != "" && strings.EqualFold(referer.Host, r.Host)
+	return isOwnReferer(r.Referer(), r.Host)
+}
+
+// isOwnReferer reports whether a Referer is a page of the site. Java I2P's proxy reduces such a
+// Referer to its path, and removes all others. A browser never sends a path.
+func isOwnReferer(referer, host string) bool {
+	u, err := url.Parse(referer)
+	if err != nil {
+		return false
+	}
+	if u.Host == "" {
+		return u.Scheme == "" && strings.HasPrefix(u.Path, "/")
+	}
+	return strings.EqualFold(u.Host, host)
 }
 
 // isCompressible reports whether a response with that header is worth compressing. A download keeps its

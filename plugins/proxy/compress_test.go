@@ -42,6 +42,8 @@ func TestCompression(t *testing.T) {
 		{"page", "", []string{acceptGzip}, true},
 		{"feed", "Content-Type=application/atom%2Bxml", []string{acceptGzip}, true},
 		{"logged in", "", []string{acceptGzip, "Cookie: a=b", "Referer: http://site.i2p/x"}, true},
+		{"logged in, behind Java I2P", "", []string{acceptGzip, "Cookie: a=b", "Referer: /x?y"}, true},
+		{"logged in, from an application", "", []string{acceptGzip, "Cookie: a=b", "Referer: app:/x"}, false},
 		{"logged in, from another site", "", []string{acceptGzip, "Cookie: a=b", "Referer: http://other.i2p/"}, false},
 		{"logged in, from nowhere", "", []string{acceptGzip, "Authorization: Basic eA=="}, false},
 		{"not accepted", "", []string{"Accept-Encoding: gzip;q=0"}, false},
