@@ -23,7 +23,7 @@ import (
 var (
 	profilesFlag  = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
 	sitesFlag     = flag.String("sites", "edge,edge-far,cluster near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
-	phasesFlag    = flag.String("phases", "pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
+	phasesFlag    = flag.String("phases", "whole:5,pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
 	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
 	transfersFlag = flag.Int("transfers", 2, "number of visitors per site that download or upload concurrently; each is a sample")
 	aloneFlag     = flag.Bool("alone", false, "sites take turns in each phase instead of competing for the hops")
@@ -86,6 +86,9 @@ func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 					b.Fatalf("%s exists: choose another directory for -logs", cfg.dir)
 				}
 				c := newComparison(newWorld(b, cfg), strings.Split("i2pd,"+group, ","), pairs)
+				if slices.Contains(names, "whole") {
+					c.addBrowser()
+				}
 				for _, s := range c.sites[1:] {
 					if !slices.Contains(sites, s.name) {
 						sites = append(sites, s.name)
@@ -104,16 +107,18 @@ func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 type comparison struct {
 	*testNetwork
 	visitorPool
-	sites     []*site
-	results   []samples            // by site
-	last      []map[string]float64 // by site: its counters after the previous phase
-	pairs     pairedSamples        // shared by the runs of a profile
-	discarded []string
+	sites        []*site
+	results      []samples            // by site
+	last         []map[string]float64 // by site: its counters after the previous phase
+	pairs        pairedSamples        // shared by the runs of a profile
+	discarded    []string
+	javaBrowsers []*visitor       // as many as sites
+	warm         <-chan time.Time // ends the warm-up
 }
 
 func newComparison(w *testNetwork, specs []string, pairs pairedSamples) *comparison {
-	warm := time.After(warmUp)
 	c := &comparison{testNetwork: w, pairs: pairs, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
+	c.warm = time.After(warmUp)
 	c.scouts = w.newProxies("scout", 2)
 	c.readers = w.newProxies("reader", 12)
 	c.strangers = w.newProxies("stranger", *strangers)
@@ -123,11 +128,19 @@ func newComparison(w *testNetwork, specs []string, pairs pairedSamples) *compari
 	for _, spec := range specs {
 		c.sites = append(c.sites, w.newSite(spec))
 	}
-	<-warm
 	return c
 }
 
+// addBrowser starts Chromium, and a visitor on Java I2P for each site.
+func (c *comparison) addBrowser() {
+	c.browser = c.newBrowser()
+	for range c.sites {
+		c.javaBrowsers = append(c.javaBrowsers, c.newJavaVisitor(3))
+	}
+}
+
 func (c *comparison) run(names []string) {
+	<-c.warm
 	if c.profile >= withChurn {
 		c.startChurn()
 	}
@@ -149,7 +162,7 @@ func (c *comparison) phase(name string, run func(*trial)) {
 	trials := make([]*trial, len(c.sites))
 	var turn sync.Mutex
 	// Each site gets other readers while there are enough, so that sites share no visitor's tunnels.
-	order := rand.Perm(len(c.readers))
+	order, rotation := rand.Perm(len(c.readers)), rand.IntN(len(c.sites))
 	each(c.sites, func(i int, s *site) {
 		if *aloneFlag {
 			turn.Lock()
@@ -158,6 +171,9 @@ func (c *comparison) phase(name string, run func(*trial)) {
 		trials[i] = &trial{testNetwork: c.testNetwork, visitorPool: &c.visitorPool, site: s, timeout: pageTimeout}
 		for j := range min(*transfersFlag, len(order)) {
 			trials[i].transferrers = append(trials[i].transferrers, c.readers[order[(i**transfersFlag+j)%len(order)]])
+		}
+		if c.javaBrowsers != nil {
+			trials[i].javaBrowser = c.javaBrowsers[(i+rotation)%len(c.javaBrowsers)]
 		}
 		run(trials[i])
 	})

@@ -11,9 +11,9 @@
 //
 //	-profiles      networks to measure in: 1, 2, 3
 //	-sites         sites beside i2pd, separated by commas; a space starts another run: edge, edge-far,
-//	               cluster, near, far, stock, stock-far. far=/path/to/onelease measures another build
+//	               cluster, i2pd-gzip, near, far, stock, stock-far. far=/path/to/onelease measures another build
 //	-seeds         number of networks in which each run is repeated; default 3. -seed is the first
-//	-phases        pages, six, kill, hole, back, down1, down8, up1, up8, idle; down1:5 runs one five times
+//	-phases        whole (needs chromium), pages, six, kill, hole, back, down1, down8, up1, up8, idle; down1:5 runs one five times
 //	-transfers     visitors of each site that download or upload concurrently; default 2
 //	-alone         sites take turns instead of competing for the hops
 //	-hop-rate      bandwidth of the hops in kB/s

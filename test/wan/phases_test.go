@@ -64,6 +64,7 @@ type visitorPool struct {
 	readers   []*visitor // at least five
 	strangers []*visitor // begin with parallel requests
 	others    []*visitor // Java I2P and Onelease
+	browser   *browser   // nil unless whole pages are measured
 }
 
 // A trial is one phase on one site.
@@ -74,11 +75,13 @@ type trial struct {
 	site         *site
 	timeout      time.Duration // timeout for one page
 	transferrers []*visitor    // the readers that measure this site's throughput in this phase
+	javaBrowser  *visitor      // this site's visitor on Java I2P, for whole pages
 	faults       int           // number of injected router faults
 }
 
 var phases = map[string]func(*trial){
 	"pages": (*trial).browsePages,
+	"whole": (*trial).loadWholePages,
 	"six":   (*trial).fetchSixFiles,
 	"kill":  func(t *trial) { t.failover(killed) },
 	"hole":  func(t *trial) { t.failover(blackHoled) },

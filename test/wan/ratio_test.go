@@ -25,6 +25,7 @@ type pairedSamples map[pairKey]map[uint64][]pair
 
 // ratioKinds are the kinds of sample that are compared with the control.
 var ratioKinds = []string{
+	emptyCacheOf(i2pdRouter), emptyCacheOf(javaRouter), warmCacheOf(i2pdRouter), warmCacheOf(javaRouter), pageOf(javaRouter),
 	speedOf(download, 1), speedOf(download, 8), speedOf(upload, 1), speedOf(upload, 8), firstVisit, repeatVisit, smallPage, sixCold, sixWarm, siteCPU,
 }
 

@@ -44,6 +44,7 @@ keys = site.dat
 // A siteKind describes how a site is served.
 type siteKind struct {
 	control bool // a server tunnel of i2pd instead of "onelease up" on three routers
+	gzip    bool // the web server compresses text, as the server tunnel of Java I2P does
 	stock   bool // the routers are i2pd: two serving routers and a publisher
 	edges   bool // each Onelease router is behind an i2pd on its host
 	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
@@ -53,6 +54,7 @@ type siteKind struct {
 
 var siteKinds = map[string]siteKind{
 	"i2pd":      {control: true},
+	"i2pd-gzip": {control: true, gzip: true},
 	"near":      {},
 	"far":       {far: true},
 	"edge":      {edges: true},
@@ -79,7 +81,7 @@ func (w *testNetwork) newSite(spec string) *site {
 	name, program, _ := strings.Cut(spec, "=")
 	kind, ok := siteKinds[name]
 	if !ok {
-		w.tb.Fatalf("unknown site %q: want near, far, edge, edge-far, cluster, stock or stock-far", name)
+		w.tb.Fatalf("unknown site %q: want i2pd-gzip, near, far, edge, edge-far, cluster, stock or stock-far", name)
 	}
 	if program != "" {
 		name += "-" + filepath.Base(program)
@@ -92,6 +94,7 @@ func (w *testNetwork) newSiteOfKind(name string, kind siteKind, program string) 
 	w.check(err)
 	keyFile := w.write(name+"/site.dat", keys.Bytes())
 	s := &site{siteKind: kind, name: name, b32: keys.Destination.Base32()}
+	s.origin.compresses = s.gzip
 	if s.cluster {
 		w.addMachines(s, program, keyFile)
 		return s

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
@@ -85,7 +86,8 @@ func (m *transferMeter) longestPause(since time.Time) (longest time.Duration) {
 
 // An originServer is a site's web server.
 type originServer struct {
-	uploads sync.Map // meters by path
+	uploads    sync.Map // meters by path
+	compresses bool     // whether it compresses the text of the whole page
 }
 
 func (o *originServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -93,6 +95,10 @@ func (o *originServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(m.(*transferMeter), r.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		}
+		return
+	}
+	if strings.HasPrefix(r.URL.Path, pagePrefix) {
+		servePage(w, r, o.compresses)
 		return
 	}
 	var body contentReader

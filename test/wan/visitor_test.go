@@ -53,8 +53,12 @@ func (w *testNetwork) newJavaRouter() *javai2p.Router {
 	return javai2p.Start(w.tb, w, javai2p.Config{Addrs: []netip.Addr{host.Addr}})[0]
 }
 
+// newJavaVisitor starts a visitor with its own tunnels. All of them share one router.
 func (w *testNetwork) newJavaVisitor(hops int) *visitor {
-	return &visitor{"Java I2P", w.newJavaRouter().OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops}).HTTPClient()}
+	if w.java == nil {
+		w.java = w.newJavaRouter()
+	}
+	return &visitor{javaRouter, w.java.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops}).HTTPClient()}
 }
 
 // newOneleaseVisitor starts a client of "onelease sam" on an Onelease router.

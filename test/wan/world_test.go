@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/wan/netem"
 )
 
@@ -74,7 +75,8 @@ type testNetwork struct {
 	events     *log.Logger // a line for each request and fault
 	relays     []*node     // the live hops
 	floodfills []*i2pd.Router
-	infos      [][]byte // RouterInfos of all hops, dead ones included
+	java       *javai2p.Router // nil until a visitor needs it
+	infos      [][]byte        // RouterInfos of all hops, dead ones included
 }
 
 // A node is a process on a host.
