@@ -196,8 +196,8 @@ func TestDeadPathStallsOnlyItsStreams(t *testing.T) {
 		}
 		return 80_000
 	})
-	if d.stalled == 0 || d.stalled > 3 || d.pause > 8*roundTrip {
-		t.Errorf("download = %+v, want 1 to 3 streams stalled, for at most two retransmission timeouts", d)
+	if d.stalled == 0 || d.stalled > 3 || d.pause > 5*roundTrip {
+		t.Errorf("download = %+v, want 1 to 3 streams stalled, for at most five round trips", d)
 	}
 }
 

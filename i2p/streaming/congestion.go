@@ -22,16 +22,6 @@ const (
 	minDelayWindow    = 16
 	minTransferWindow = 5
 	maxWeight         = 8
-	// maxWindow is the largest number of unacked packets. An ack has at most 255 NACKs; if more
-	// packets are missing, i2pd 2.45.1 acks a packet that it has not received
-	// (libi2pd/Streaming.cpp, SendQuickAck).
-	maxWindow = 255
-	// wideWindow replaces maxWindow for i2pd 2.54 and later, which has no such bug and listens for
-	// 800 session tags.
-	wideWindow = 512
-	// javaWindow is the maximum window for a Java I2P peer that has asked for a pause. Java I2P
-	// drops many packets beyond that window.
-	javaWindow = 64
 )
 
 const (

@@ -13,8 +13,9 @@
 //
 // A received packet goes through Stack.Receive (receive.go) to its Stream, whose receiver puts the
 // data into order (buffer.go) for Stream.Read (stream.go). Stream.Write cuts data into segments,
-// and outputLocked (output.go) sends them in turns with the peer's other streams (flow.go), as
-// their shared window allows (congestion.go).
+// and outputLocked (output.go) sends them in turns with the other streams on their path (flow.go), as
+// their shared window allows (congestion.go). A peer may have several paths (bundle.go), between which
+// bulk transfers move (paths.go). One table holds what depends on the peer's software (peer.go).
 //
 // The format is that of I2P's "Streaming Protocol Specification". The only clock is that of package
 // time, so that tests run under testing/synctest.

@@ -62,6 +62,7 @@ type flow struct {
 	// capacity, or 0 if it has not been reached.
 	rate, saturatedRate float64
 	saturatedRounds     int
+	measuredAt          time.Duration // end of the last round
 
 	stalls    int // see stallMemory
 	stalledAt time.Duration
@@ -122,16 +123,18 @@ func (f *flow) removeLocked(st *Stream) {
 	}
 }
 
-// recordSent records a transmission of g.
-func (f *flow) recordSent(st *Stream, g *segment) {
+// recordSent records a transmission of g, and reports whether it has filled the window.
+func (f *flow) recordSent(st *Stream, g *segment) (fills bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.countLocked(st)
 	g.flight = f.inFlight
 	if g.flags&FlagSync != 0 && g.transmissions == 1 {
 		f.openedAt = g.sentAt
-		st.pathCongested = f.inFlight > initialWindow && (f.base == 0 || f.queuedPeriods > 0)
+		busy := f.inFlight > initialWindow && (f.base == 0 || f.queuedPeriods > 0)
+		st.pathCongested = busy && f.peer().lead
 	}
+	return f.inFlight == int(f.window)
 }
 
 // update records the stream's packets in flight, and whether it waits for a turn.
@@ -241,6 +244,7 @@ func (f *flow) reportLocked(now time.Duration) {
 		Loss:      float64(f.lost) / float64(f.lost+f.roundPackets),
 		Saturated: f.queuedPeriods > 0 || (f.cutAt > f.roundStart && f.beforeCut.window > 0),
 	}
+	f.measuredAt = now
 	f.measureLocked(r)
 	if changed, chosen := f.view.metered.Measured(f.remote, r); changed || chosen {
 		f.changePathLocked(now, chosen)
@@ -264,9 +268,14 @@ func (f *flow) measureLocked(r Round) {
 	f.rate = r.Rate
 }
 
+func (f *flow) forgetCapacityLocked() {
+	f.saturatedRate = 0
+	f.saturatedRounds = 0
+}
+
 // changePathLocked forgets the measurements of the previous route.
 func (f *flow) changePathLocked(now time.Duration, chosen bool) {
-	f.saturatedRate, f.saturatedRounds = 0, 0
+	f.forgetCapacityLocked()
 	if chosen {
 		f.switchedAt, f.overtakenUntil, f.admitAt = now, now+f.srtt*5/4, 0
 		f.leavePath(now)
@@ -334,7 +343,7 @@ func (f *flow) othersProgress(st *Stream, now time.Duration) bool {
 func (f *flow) noteSilence(now time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.saturatedRate, f.saturatedRounds = 0, 0
+	f.forgetCapacityLocked()
 	if f.untriedLocked() {
 		f.newPath(now) // the Link returns to the path that carried this window
 	} else {

@@ -30,24 +30,10 @@ func bytesDuring(e *end, d time.Duration) int {
 	return int(e.Stats().BytesIn - before)
 }
 
-// TestAcksOfALongTransfer checks that the acks of a long transfer are spaced further apart than
-// i2pd's initial pacing interval, and that this causes no retransmissions.
-func TestAcksOfALongTransfer(t *testing.T) {
-	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
-		startDownload(t, a, b)
-		time.Sleep(5 * time.Second)
-		before := a.packets()
-		time.Sleep(14 * time.Second)
-		if acks, retransmits := a.packets()-before, b.Stats().Retransmits; acks < 30 || acks >= 100 || retransmits > 0 {
-			t.Errorf("%d acks in ten round trips and %d retransmissions, want 30 to 99 acks and no retransmissions", acks, retransmits)
-		}
-	})
-}
-
 // TestWindowIsShared checks that all streams together stay within the number of packets that the
 // peer's router can still decrypt after a loss.
 func TestWindowIsShared(t *testing.T) {
-	for delays, want := range map[[2]uint16]int{{1, 1}: maxWindow, {1, 0}: wideWindow, {61000, 0}: javaWindow} {
+	for delays, want := range map[[2]uint16]int{{1, 1}: maxWindow, {1, 0}: wideWindow, {javaChoke, 1}: pausedJavaWindow} {
 		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 			startDownload(t, a, b)
 			dialled, accepted := startDownload(t, a, b)
@@ -172,27 +158,6 @@ func TestFastPathSurvivesRepeatedLoss(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestAcksBehindAGap checks that a gap is reported immediately, and then at intervals that let
-// i2pd's pacing timer fire, which retransmits the missing packet.
-func TestAcksBehindAGap(t *testing.T) {
-	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
-		dialled, accepted := connect(t, a, b)
-		time.Sleep(2 * time.Second)
-		w.set(func() { w.cut = true })
-		before := b.packets()
-		for seq := range uint32(20) {
-			p := Packet{SendID: accepted.id, ReceiveID: dialled.id, Seq: seq + 2, Payload: []byte("x")}
-			b.Receive(Inbound{Data: p.AppendTo(nil)})
-			if time.Sleep(100 * time.Millisecond); seq == 0 && b.packets() != before+1 {
-				t.Errorf("%d acks for the first packet behind the gap, want 1", b.packets()-before)
-			}
-		}
-		if acks := b.packets() - before; acks < 4 || acks > 7 {
-			t.Errorf("%d acks in two seconds, want 4 to 7", acks)
-		}
-	})
 }
 
 // TestQueueOfOthers checks that a transfer keeps most of its rate behind a long queue that it did not

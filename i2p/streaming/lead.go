@@ -18,6 +18,9 @@ const replyLead = 150 * time.Millisecond
 // afterReplyLocked returns when the second or third packet of an accepted stream may be sent,
 // 0 if it need not wait.
 func (st *Stream) afterReplyLocked() time.Duration {
+	if !st.bundle.peer().lead {
+		return 0
+	}
 	if st.lossyPath && st.sent > 0 && st.una+uint32(st.sent) <= 2 {
 		return st.queue.at(st.sent-1).sentAt + lossyLead
 	}

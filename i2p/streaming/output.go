@@ -10,10 +10,6 @@ import (
 // corkDelay is how long a packet that is not full waits for more data while others are in flight.
 const corkDelay = 2 * time.Millisecond
 
-// maxSpan is how far the newest packet may be ahead of the oldest unacked one. Receivers keep that
-// many out of order (Onelease: ReceiveBuffer; i2pd 2.58: 3 * 512 packets).
-const maxSpan = wideWindow
-
 // outputLocked sends what the window and the pace allow: lost segments first, then new ones.
 // Then it sets the timer.
 func (st *Stream) outputLocked(now time.Duration) {
@@ -73,7 +69,7 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.lost > 0 {
 		return st.firstLostLocked()
 	}
-	if st.sent == st.queue.len() || st.sent >= maxSpan || st.nextFlow != nil {
+	if st.sent == st.queue.len() || st.sent >= st.bundle.peer().span || st.nextFlow != nil {
 		return nil
 	}
 	if st.sent > 0 && (st.state == dialling || !st.validated || (st.pathCongested && st.una == 0)) {
@@ -156,8 +152,12 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 		st.canWrite.Broadcast() // for Settle
 	}
 	st.burst = max(st.burst-1, 0)
-	st.flow.recordSent(st, g)
-	st.sendSegmentLocked(g)
+	fillsFlow := st.flow.recordSent(st, g)
+	requestAck := st.needsAckLocked(g, fillsFlow, now)
+	if requestAck {
+		st.requestedAckAt = now
+	}
+	st.sendSegmentLocked(g, requestAck)
 	if st.due.retry == 0 {
 		st.setRetryLocked(now)
 	}
@@ -168,13 +168,17 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 
 // sendSegmentLocked writes the header and passes the packet to the Link. It acks all data that
 // was received in order.
-func (st *Stream) sendSegmentLocked(g *segment) {
+func (st *Stream) sendSegmentLocked(g *segment, requestAck bool) {
 	p := Packet{
 		SendID: st.remoteID, ReceiveID: st.id, Seq: g.seq,
 		AckThrough:  st.receiver.next - 1,
 		ResendDelay: st.timing.resendDelay(),
 		Flags:       g.flags,
 		Payload:     g.payload(),
+	}
+	if requestAck {
+		p.Flags |= FlagDelay
+		p.Delay = ownAckRequest
 	}
 	switch {
 	case g.flags&FlagSync != 0:
@@ -185,6 +189,8 @@ func (st *Stream) sendSegmentLocked(g *segment) {
 		if st.receiver.closed && st.stack.paths != nil {
 			st.stack.paths.PeerDone(st.remote)
 		}
+	case requestAck: // the segment has no room for options
+		st.sendPacketLocked(&p)
 	default:
 		p.Payload = nil
 		p.AppendTo(g.packet()[:0])
@@ -205,7 +211,8 @@ func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
 		p.AckThrough = 0
 		p.NACKs = st.remote.Hash[:]
 	} else if g.transmissions > 1 {
-		p.Flags |= FlagDelay // a delay of 0 requests an immediate ack
+		p.Flags |= FlagDelay
+		p.Delay = i2pdAckRequest
 	}
 }
 
@@ -647,9 +654,9 @@ func (st *Stream) sendNextMissingLocked() {
 func (st *Stream) sendDuplicateLocked() {
 	st.stack.counters.retransmits.Add(1)
 	if st.lastAckedData != nil {
-		st.sendSegmentLocked(st.lastAckedData)
+		st.sendSegmentLocked(st.lastAckedData, false)
 		return
 	}
 	syn := segment{buf: make([]byte, headerSize), off: headerSize, end: headerSize, flags: FlagSync, transmissions: 2}
-	st.sendSegmentLocked(&syn)
+	st.sendSegmentLocked(&syn, false)
 }

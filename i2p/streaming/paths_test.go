@@ -81,12 +81,12 @@ func TestPathsShareThePeersLimit(t *testing.T) {
 
 // TestJavaGetsOnePath checks that a peer whose SYN is not like i2pd's gets a single path.
 func TestJavaGetsOnePath(t *testing.T) {
-	for resendDelay, want := range map[uint8]int{1: 1, initialResendDelay: 2} {
+	for resendDelay, want := range map[uint8]int{javaResendDelay: 1, 3: 1, i2pdResendDelay: 2} {
 		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 			m := newMultipathEnd(b)
 			startDownload(t, a, b)
 			_, accepted := startDownload(t, a, b)
-			accepted.bundle.recognize(&Packet{ResendDelay: resendDelay})
+			accepted.bundle.kind.Store(uint32(kindOfSYN(&Packet{ResendDelay: resendDelay})))
 			if time.Sleep(10 * time.Second); m.pathsUsed() != want {
 				t.Errorf("SYN with resend delay %d: %d paths used, want %d", resendDelay, m.pathsUsed(), want)
 			}
@@ -131,4 +131,62 @@ func TestIdlePathsReleaseTheWindow(t *testing.T) {
 			t.Errorf("%d packets in a round trip after using %d paths, want nearly %d after several", got, m.pathsUsed(), maxWindow)
 		}
 	})
+}
+
+// TestStreamSettles checks that a stream moves ever more rarely if the other path always looks faster.
+func TestStreamSettles(t *testing.T) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.rate = 50_000 })
+		newMultipathEnd(b)
+		_, st := startDownload(t, a, b)
+		moves := 0
+		var last *flow
+		for range 180 {
+			time.Sleep(time.Second)
+			st.mu.Lock()
+			if last != nil && st.flow != last {
+				moves++
+			}
+			last = st.flow
+			favourOtherPath(st)
+			st.mu.Unlock()
+		}
+		if moves < 2 || moves > 5 {
+			t.Errorf("%d moves in three minutes, want 2 to 5", moves)
+		}
+	})
+}
+
+// favourOtherPath makes a path that st does not use look much faster than its own.
+func favourOtherPath(st *Stream) {
+	b := st.bundle
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := st.stack.now()
+	if b.flows[1] == nil {
+		b.addFlowLocked(1, now)
+	}
+	for _, f := range b.flows[:2] {
+		f.measuredAt = now
+		f.saturatedRate = 1e6
+	}
+	st.flow.saturatedRate = 1e4
+}
+
+// TestChangedRouteIsNotAbandoned checks that the low rate of a growing window makes no transfer
+// leave, although a lasting one does.
+func TestChangedRouteIsNotAbandoned(t *testing.T) {
+	const roundTrip, changedAt = time.Second, time.Minute
+	b := newBundle(new(Stack), nil)
+	b.stack.views = make([]linkView, MaxPaths)
+	changed, other := b.flows[0], b.addFlowLocked(1, 0)
+	changed.newPath(changedAt)
+	changed.floor.Add(roundTrip, floorPeriod, changedAt)
+	changed.bulk, changed.saturatedRate = 2, 20_000
+	other.bulk, other.saturatedRate = 2, 80_000
+	for rounds, want := range map[time.Duration]*flow{recoveryRounds - 1: nil, recoveryRounds: other} {
+		if got := b.decideLocked(changed, changedAt+rounds*roundTrip).moveTo; got != want {
+			t.Errorf("%d round trips after the change: leaves = %v, want %v", rounds, got != nil, want != nil)
+		}
+	}
 }

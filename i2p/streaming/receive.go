@@ -196,6 +196,7 @@ func (st *Stream) notePeerLocked(now time.Duration) {
 // processLocked handles a packet of an open stream.
 func (st *Stream) processLocked(p *Packet, now time.Duration) {
 	if p.Flags&FlagDelay != 0 {
+		st.bundle.recognize(p)
 		st.processDelayLocked(p.Delay, now)
 	}
 	if p.Flags&FlagNoAck == 0 {
@@ -205,7 +206,6 @@ func (st *Stream) processLocked(p *Packet, now time.Duration) {
 		st.processDataLocked(p, now)
 	} else if p.Flags&FlagDelay != 0 && p.Delay == 0 {
 		st.due.ack = now
-		st.bundle.setLimit(wideWindow) // only i2pd 2.54 and later request an ack for an ack
 	}
 	st.checkEndLocked(now)
 	st.outputLocked(now)
@@ -215,7 +215,7 @@ func (st *Stream) processLocked(p *Packet, now time.Duration) {
 // specification starts at 60001, but i2pd sends exactly 60000. A packet without a delay leaves the
 // state unchanged, except that i2pd ends the pause with a plain ack; see processAckLocked.
 func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
-	const choke, javaChoke = 60000, 61000
+	const choke = 60000
 	if delay < choke {
 		if st.choked && st.timing.backoff > 0 {
 			// The peer dropped the probes, and the next one may be most of a minute away.
@@ -224,9 +224,6 @@ func (st *Stream) processDelayLocked(delay uint16, now time.Duration) {
 		}
 		st.choked = false
 		return
-	}
-	if delay == javaChoke {
-		st.bundle.setLimit(javaWindow)
 	}
 	st.choked, st.overrun = true, true
 	st.lastAck = now
@@ -246,7 +243,8 @@ func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 		if st.ackBulkLocked(p, now) {
 			return
 		}
-		st.ackSoonLocked(now, len(st.receiver.outOfOrder) > 0 || st.receiver.closed)
+		requested := p.Flags&FlagDelay != 0 && p.Delay == ownAckRequest
+		st.ackSoonLocked(now, requested || len(st.receiver.outOfOrder) > 0 || st.receiver.closed)
 		if p.Flags&FlagDelay != 0 && p.Delay == 0 {
 			st.due.ack = now
 		}

@@ -65,7 +65,7 @@ func (st *Stream) endIfDelivered() {
 		return
 	}
 	if st.sent == 1 {
-		st.sendSegmentLocked(st.queue.at(0))
+		st.sendSegmentLocked(st.queue.at(0), false)
 	}
 	st.endLocked(nil, st.stack.now())
 }

@@ -65,7 +65,9 @@ func (f *flow) restartStalled(sentAt, now time.Duration) (changedAt time.Duratio
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if restarted = sentAt >= f.pathChangedAt; restarted {
-		f.saturatedRate, f.saturatedRounds, f.stalls, f.stalledAt = 0, 0, f.stalls+1, now
+		f.forgetCapacityLocked()
+		f.stalls++
+		f.stalledAt = now
 		f.restart(now)
 	}
 	return f.pathChangedAt, restarted

@@ -59,29 +59,32 @@ type Stream struct {
 	readDeadline, writeDeadline deadline
 
 	// Sending:
-	queue         ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
-	sent          int
-	una           uint32 // sequence number of the first segment in queue
-	buffered      int    // bytes in queue
-	inFlight      int    // segments sent and neither acked nor lost
-	lost          int    // segments awaiting retransmission
-	payloadLimit  int    // largest payload of a packet
-	closeQueued   bool
-	closeAcked    bool
-	choked        bool     // the peer has asked us to pause
-	overrun       bool     // it has done so since the last timeout, so it may have dropped all segments in flight
-	lastAckedData *segment // retransmitted as a keep-alive
-	timing        timing
-	notBefore     time.Duration // the SYN reply waits for data until this time
-	burst         int           // packets that may be sent without pacing
-	timeoutWindow int           // replaces the window between a timeout and the next ack
+	queue          ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
+	sent           int
+	una            uint32 // sequence number of the first segment in queue
+	buffered       int    // bytes in queue
+	inFlight       int    // segments sent and neither acked nor lost
+	lost           int    // segments awaiting retransmission
+	payloadLimit   int    // largest payload of a packet
+	closeQueued    bool
+	closeAcked     bool
+	choked         bool     // the peer has asked us to pause
+	overrun        bool     // it has done so since the last timeout, so it may have dropped all segments in flight
+	lastAckedData  *segment // retransmitted as a keep-alive
+	timing         timing
+	notBefore      time.Duration // the SYN reply waits for data until this time
+	burst          int           // packets that may be sent without pacing
+	timeoutWindow  int           // replaces the window between a timeout and the next ack
+	requestedAckAt time.Duration // when a packet last requested an ack
 
 	bundle        *bundle // set when the Stack adds the stream, like flow
 	flow          *flow
-	nextFlow      *flow // where the stream moves once its packets are acked, or nil
-	bulkIn        *flow // the flow that counts the stream as a bulk transfer, or nil
-	countedInFlow int   // segments counted in flow.inFlight
-	awaitingTurn  bool  // whether the stream is in flow.waiting
+	nextFlow      *flow         // where the stream moves once its packets are acked, or nil
+	bulkIn        *flow         // the flow that counts the stream as a bulk transfer, or nil
+	countedInFlow int           // segments counted in flow.inFlight
+	awaitingTurn  bool          // whether the stream is in flow.waiting
+	moves         int           // recent moves between flows
+	settledAt     time.Duration // earliest time of the next move
 
 	// The send time, round-trip time and sequence number of the most recently sent acked segment.
 	newestSent, newestRTT time.Duration
@@ -96,7 +99,7 @@ type Stream struct {
 	unacked                         int           // packets since the last ack
 	ackedAt                         time.Duration // time of the last ack
 	heldAck                         uint32        // if not 0, the highest number that the pending ack covers
-	holdsNextAck                    bool
+	bulkAcks                        int           // acks sent after the first promptAckPackets
 	nudgedAt                        time.Duration // time of the first nudge since the peer's last packet
 	nudges, probes                  int
 	lateReplies                     int // replies sent since the stream ended

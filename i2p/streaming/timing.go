@@ -10,13 +10,11 @@ const (
 	initialRTO = 3 * time.Second
 	// ackDelay is the allowance for delayed acks: i2pd delays an ack by up to 200 ms if its own
 	// round-trip estimate is poor. i2pd 2.58 changes its path when it receives a duplicate, so the
-	// timeout must not be too short.
+	// timeout must not be too short. Java I2P would delay an ack for longer, but is asked for it.
 	ackDelay = 250 * time.Millisecond
 	// maxRTO is low because a path may be replaced at any time. The limit is raised to two round
 	// trips if that is longer.
 	maxRTO = 8 * time.Second
-	// initialResendDelay is the ResendDelay of i2pd's SYN. Java I2P sends another value.
-	initialResendDelay = 9
 )
 
 // timing holds a stream's round-trip time and the timeouts derived from it. Streams do not share
@@ -77,7 +75,7 @@ func (t *timing) maxTimeout() time.Duration { return max(maxRTO, 2*t.srtt) }
 // but before the first sample any value other than i2pd's would identify this implementation.
 func (t *timing) resendDelay() uint8 {
 	if t.srtt == 0 {
-		return initialResendDelay
+		return i2pdResendDelay
 	}
 	return uint8(min(t.rto/time.Second, 255))
 }
