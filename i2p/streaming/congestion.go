@@ -71,7 +71,7 @@ type congestion struct {
 	// retransmission between two hops delays many packets without any congestion.
 	periodStart   time.Duration
 	fastest       delivery
-	fullest       delivery // the sample with the most packets in flight since the queue began
+	fullest       delivery // the sample with the most packets in flight since the queue began or shrank
 	queuedPeriods int      // consecutive periods with a queue
 
 	drainedAt time.Duration
@@ -204,12 +204,13 @@ func (c *congestion) endPeriod(now time.Duration, d delivery) {
 // queueIsForeign reports whether a long delay has persisted although far fewer packets are in
 // flight. Other senders then cause it, and a still smaller window would only yield to them.
 func (c *congestion) queueIsForeign(d delivery) bool {
-	if c.queuedPeriods == 0 || d.flight >= c.fullest.flight {
+	// Our own queue would shorten the round trip in proportion to the packets in flight.
+	shortened := d.rtt < c.fullest.rtt*15/16
+	if c.queuedPeriods == 0 || d.flight >= c.fullest.flight || shortened {
 		c.fullest = d
 		return false
 	}
-	// Our own queue would have shortened the round trip in proportion.
-	return 4*d.flight <= 3*c.fullest.flight && d.rtt >= c.fullest.rtt*15/16 && c.delay > c.base/2
+	return 4*d.flight <= 3*c.fullest.flight && c.delay > c.base/2
 }
 
 // onLoss handles the loss of n packets, the last of which was sent at sentAt. A low loss rate does
