@@ -40,7 +40,7 @@ func TestRouters(t *testing.T) {
 	})
 	java := javai2p.Start(t, routers, javai2p.Config{Routers: 2})
 	p, web := buildProgram(t), startWeb(t)
-	prioritize(t, routers.Router(oldest).Pid(), routers.Router(newest).Pid(), java[0].Pid())
+	prioritize(t, routers.Router(oldest).Pid(), routers.Router(newest).Pid(), java[0].Pid(), java[1].Pid())
 	publishing := router{"p", routers.Router(publisher), "publisher"}
 	sites := []*site{
 		p.startSite("i2pd", "http://"+web.addr, router{"a", routers.Router(oldest), "member"}, router{"b", routers.Router(newest), "member"}, publishing),
@@ -66,7 +66,7 @@ func TestRouters(t *testing.T) {
 	}
 }
 
-// prioritize raises the scheduling priority of all threads of the serving routers. Other tests run
+// prioritize raises the scheduling priority of all threads of the given routers. Other tests run
 // concurrently and can starve a router for two seconds, for example during a Java garbage
 // collection. The frontend then closes its session, which locks out a Java browser for minutes.
 func prioritize(t *testing.T, pids ...int) {
@@ -186,7 +186,7 @@ func (w *webServer) visit(t *testing.T, client *http.Client, s *site) {
 	}
 	page := time.Since(began)
 	began = time.Now()
-	if err := get(4*time.Minute, "/large", w.large); err != nil {
+	if err := fetchUnlessStalled(t.Context(), client, "http://"+s.keys.Destination.Base32()+"/large", w.large); err != nil {
 		t.Errorf("%s: 20 MB: %v", s.name, err)
 	}
 	large := time.Since(began)
@@ -207,7 +207,32 @@ func (w *webServer) visit(t *testing.T, client *http.Client, s *site) {
 		s.name, page.Seconds(), large.Seconds(), smallRequests, time.Since(began).Seconds())
 }
 
+// stallTimeout is how long a download may receive nothing. Its speed depends on the machine's load.
+const stallTimeout = time.Minute
+
+// fetchUnlessStalled is like fetch, but gives up only after stallTimeout without data.
+func fetchUnlessStalled(ctx context.Context, client *http.Client, url string, want []byte) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stalled := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("no data for %v", stallTimeout)) })
+	defer stalled.Stop()
+	return fetchAndWatch(ctx, client, url, want, timerResetter{stalled})
+}
+
+// A timerResetter postpones its timer by stallTimeout with each write.
+type timerResetter struct{ *time.Timer }
+
+func (r timerResetter) Write(b []byte) (int, error) {
+	r.Reset(stallTimeout)
+	return len(b), nil
+}
+
 func fetch(ctx context.Context, client *http.Client, url string, want []byte) error {
+	return fetchAndWatch(ctx, client, url, want, io.Discard)
+}
+
+// fetchAndWatch fetches url, copies the body to watcher as it arrives, and compares it with want.
+func fetchAndWatch(ctx context.Context, client *http.Client, url string, want []byte, watcher io.Writer) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
@@ -217,7 +242,7 @@ func fetch(ctx context.Context, client *http.Client, url string, want []byte) er
 		return err
 	}
 	defer response.Body.Close()
-	got, err := io.ReadAll(response.Body)
+	got, err := io.ReadAll(io.TeeReader(response.Body, watcher))
 	if err == nil && !bytes.Equal(got, want) {
 		err = errors.New("unexpected content")
 	}
