@@ -29,7 +29,7 @@ import (
 
 // TestRouters makes a browser behind Java I2P visit two "onelease up" sites: one on the oldest and
 // the newest i2pd in Debian, and one on Java I2P. Each serves a page, 20 MB and a thousand small
-// requests. Meanwhile doctor checks the Java routers. TestSoakRouters is the long form, which adds
+// requests. Then doctor checks the Java routers. TestSoakRouters is the long form, which adds
 // router losses.
 func TestRouters(t *testing.T) {
 	i2pd.Require(t)
@@ -52,15 +52,11 @@ func TestRouters(t *testing.T) {
 		s.awaitPublished(routers) // Java I2P does not retry for two minutes after a failed lookup
 		visiting.Go(func() { web.visit(t, visitor.HTTPClient(), s) })
 	}
-	checked := []router{{"a", java[0], "member"}, {"b", java[1], "publisher"}}
-	for range 2 {
-		visiting.Go(func() {
-			for range 2 { // takes about as long as the visits
-				t.Logf("doctor took %.1f and %.1f s", checkJavaDoctor(p, checked, nil).Seconds(), checkJavaDoctor(p, checked, sites[0]).Seconds())
-			}
-		})
-	}
 	visiting.Wait()
+	// Doctor's sessions are short. If a tunnel build completes after its session has closed, Java I2P
+	// 2.7.0 throws an exception in its NTCP2 reader, and that connection loses the visits' messages.
+	checked := []router{{"a", java[0], "member"}, {"b", java[1], "publisher"}}
+	t.Logf("doctor took %.1f and %.1f s", checkJavaDoctor(p, checked, nil).Seconds(), checkJavaDoctor(p, checked, sites[0]).Seconds())
 	for _, s := range sites {
 		s.up.stop() // while the visitor can still confirm that its streams have closed
 	}
