@@ -136,3 +136,17 @@ func windowOf(st *Stream) float64 {
 	defer st.flow.mu.Unlock()
 	return st.flow.window
 }
+
+// TestTimeoutOutgrowsAQueue checks that one long silence raises the timeout only fourfold, but that
+// repeated ones raise it further, until a round trip can be measured again.
+func TestTimeoutOutgrowsAQueue(t *testing.T) {
+	var c timing
+	c.smooth(100 * time.Millisecond)
+	for _, want := range []time.Duration{4 * c.rto, 16 * c.rto, maxRTO} {
+		c.backoff = 5
+		c.keepBackoff()
+		if c.rto != want {
+			t.Errorf("timeout after a silence = %v, want %v", c.rto, want)
+		}
+	}
+}

@@ -59,12 +59,12 @@ func (t *timing) timeout() time.Duration { return min(t.rto<<min(t.backoff, 6), 
 
 // keepBackoff keeps the backed-off timeout until the next round-trip sample (Karn's algorithm).
 // Otherwise a round-trip time that has grown beyond the timeout would never be measured, and every
-// packet would be sent twice. At most two doublings are kept, since a longer silence indicates a
-// pause or an outage.
+// packet would be sent twice. At most two doublings of each silence are kept, since a longer
+// one indicates a pause or an outage.
 func (t *timing) keepBackoff() {
 	rto := t.timeout()
 	if t.srtt > 0 {
-		rto = min(rto, 4*(t.srtt+max(4*t.rttvar, ackDelay)))
+		rto = min(rto, 4*t.rto)
 	}
 	t.rto = rto
 }
