@@ -19,77 +19,66 @@ var ErrLastRouter = errors.New("no other member could take this router's place: 
 
 // arrangeLocked decides which routers serve, advances the pool, and passes its leases to the plan.
 func (f *Fleet) arrangeLocked() {
+	now := f.config.Now()
 	f.refuseDirectLocked()
-	p, now := &f.pool, f.config.Now()
 	for _, r := range f.routers {
-		if r.usable() {
-			r.ready, r.reached = r.ready || r.up(), r.reached || r.ownerConnected()
-			continue
-		}
-		// A new leader cannot know whether a router that is down had leases.
-		unknown := !r.heard && !r.drained && time.Since(f.startTime) < inheritedGrace
-		r.displaced = r.displaced || unknown || slices.ContainsFunc(r.offeredLeases, func(l i2p.Lease) bool { return l.End.After(now) })
-		r.ready, r.reached, r.tunnels = false, false, nil
+		f.updateContactLocked(r, now)
 	}
-	f.updateStallsLocked()
-	inService := f.inServiceLocked()
-	quantity := f.config.Leases
-	if f.config.ListAll && slices.ContainsFunc(inService, func(r *router) bool { return r.address == "" }) {
-		quantity = min(max(quantity, len(inService)), i2p.MaxLeases)
-	}
-	p.lanes = append(p.lanes[:min(len(p.lanes), quantity)], make([]lane, max(quantity-len(p.lanes), 0))...)
-	p.homes = slices.DeleteFunc(inService, func(r *router) bool { return !r.ready })
+	f.assignDutiesLocked()
+
+	inService := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.inService() })
+	f.pool.resize(f.laneCount(inService))
+	f.pool.homes = slices.DeleteFunc(inService, func(r *router) bool { return !r.ready() })
 	for _, r := range f.routers {
-		if (r.route.GetUnlisted() || r.stalled) && !r.inService {
+		if r.mustUnlist() {
 			f.unlistLocked(r, now)
 		}
 	}
-	for _, r := range p.homes {
-		if r.displaced {
-			r.displaced, p.spreadUntil = false, now.Add(spreadTime)
+	for _, r := range f.pool.homes {
+		if r.displaced { // it has returned, and gets its lanes back
+			r.displaced = false
+			f.pool.spreadUntil = now.Add(spreadTime)
 		}
 	}
+
 	f.advanceLocked(now)
 	for _, r := range f.routers {
 		f.offerLocked(r, now)
 	}
 }
 
-// offerLocked reports a router's listed leases to the plan, if they have changed. A router in
-// service may publish even while it has none.
+// laneCount returns the number of leases in a full LeaseSet.
+func (f *Fleet) laneCount(inService []*router) int {
+	runByOwner := func(r *router) bool { return r.address == "" }
+	if f.config.ListAll && slices.ContainsFunc(inService, runByOwner) {
+		return min(max(f.config.Leases, len(inService)), i2p.MaxLeases)
+	}
+	return f.config.Leases
+}
+
+// mustUnlist reports whether a router loses its leases before they expire, although they may work.
+func (r *router) mustUnlist() bool {
+	drainedFast := r.route.GetUnlisted() && !r.inService()
+	return drainedFast || r.duty == dutyStalled
+}
+
+// offerLocked reports a router's listed leases to the plan, if they have changed. A home router may
+// publish even while it has none.
 func (f *Fleet) offerLocked(r *router, now time.Time) {
 	leases := f.pool.leases(r)
-	publishes := len(leases) > 0 || (r.inService && r.ready)
+	isHome := r.inService() && r.ready()
+	publishes := isHome || len(leases) > 0
 	r.trackListed(leases, now)
 	if slices.Equal(leases, r.offeredLeases) && publishes == r.publishes {
 		return
 	}
+	r.offeredLeases = leases
+	r.publishes = publishes
 	var publish leaseplan.PublishFunc
-	r.offeredLeases, r.publishes = leases, publishes
 	if publishes {
 		publish = func(ctx context.Context, ls *leaseplan.Signed) error { return f.publish(ctx, r, ls) }
 	}
 	f.plan.Report(r, leases, publish)
-}
-
-// inServiceLocked returns the routers that should serve. If all routers that are not drained are
-// lost, the drained routers serve instead, until one of the lost routers has tunnels again.
-func (f *Fleet) inServiceLocked() (all []*router) {
-	hasUndrained, hasTunnels := false, false
-	for _, r := range f.routers {
-		r.drained = r.route.GetDrained() || f.config.Drained(r.name)
-		if !r.drained && r.usable() && !r.stalled {
-			hasUndrained, hasTunnels = true, hasTunnels || len(r.leases) > 0
-		}
-	}
-	f.useDrained = (!hasUndrained && len(f.routers) > 0) || (f.useDrained && !hasTunnels)
-	for _, r := range f.routers {
-		r.inService = r.usable() && !r.stalled && (!r.drained || f.useDrained)
-		if r.inService {
-			all = append(all, r)
-		}
-	}
-	return all
 }
 
 // Drain checks that a router can be drained or returned to service, calls commit, and applies the
@@ -123,7 +112,9 @@ func CheckDrain(s *controlpb.Status, name string, on bool) error {
 	hasReplacement := false
 	for _, r := range s.GetFrontends() {
 		names = append(names, r.GetName())
-		hasReplacement = hasReplacement || (r.GetName() != name && r.GetServing() && !r.GetDraining())
+		if r.GetName() != name && r.GetServing() && !r.GetDraining() {
+			hasReplacement = true
+		}
 	}
 	switch {
 	case !slices.Contains(names, name):

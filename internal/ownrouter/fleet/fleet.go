@@ -116,7 +116,9 @@ func (f *Fleet) Step() time.Duration {
 	f.welcomeOwner()
 	f.mu.Lock()
 	f.arrangeLocked()
-	start, delay, canSign, urgent := time.Now(), f.pool.wakeAt.Sub(f.config.Now()), f.pool.started && f.canSignLocked(), f.renewalUrgent
+	start, delay := time.Now(), f.pool.wakeAt.Sub(f.config.Now())
+	canSign := f.pool.started && f.canSignLocked()
+	urgent := f.renewalUrgent
 	f.renewalUrgent = false
 	for _, r := range f.routers {
 		if remaining := time.Until(r.graceUntil); r.conn == nil && remaining > 0 {

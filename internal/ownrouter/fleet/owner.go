@@ -233,7 +233,7 @@ func (f *Fleet) orderOwnerLocked() {
 	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet}
 	for _, r := range f.routers {
 		orders.Routes = append(orders.Routes, &controlpb.OwnerOrders_Route{
-			Name: r.name, Address: r.address, Leaving: !r.inService && r.ownerConnected(),
+			Name: r.name, Address: r.address, Leaving: !r.inService() && r.ownerConnected(),
 		})
 	}
 	if !proto.Equal(orders, o.orders) {

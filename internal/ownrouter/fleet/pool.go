@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -75,15 +74,44 @@ type slot struct {
 
 func (s *slot) scheduled() bool { return !s.ListAt.IsZero() }
 
-// inherited reports whether an earlier leader has ordered the slot's tunnel.
-func (s *slot) inherited() bool { return len(s.builds) > 0 && s.builds[0].order == nil }
+// stale reports whether a lane's next slot can no longer be listed: its tunnel is overdue, or the
+// clock was corrected.
+func (s *slot) stale(now time.Time) bool {
+	ended := !s.End.After(now)
+	tooFarAhead := s.End.Sub(now) > 2*i2p.MaxLeaseSetLife
+	overdue := !s.scheduled() && now.After(s.giveUpAt)
+	return ended || tooFarAhead || overdue
+}
 
-// due reports whether t has come. If not, it makes sure that Step runs then.
-func (p *pool) due(t, now time.Time) bool {
+// covered reports whether the lane has a lease, or gets one as soon as a tunnel is built.
+func (l *lane) covered() bool {
+	hurrying := l.next != nil && !l.next.scheduled()
+	return l.current != nil || hurrying
+}
+
+// wakeFor makes sure that Step runs at t, if that is in the future.
+func (p *pool) wakeFor(t, now time.Time) {
 	if t.After(now) && t.Before(p.wakeAt) {
 		p.wakeAt = t
 	}
-	return !t.After(now)
+}
+
+// resize drops the last lanes, or adds vacant ones, so that there are n.
+func (p *pool) resize(n int) {
+	if n <= len(p.lanes) {
+		p.lanes = p.lanes[:n]
+		return
+	}
+	p.lanes = append(p.lanes, make([]lane, n-len(p.lanes))...)
+}
+
+// spreading reports whether gaps are filled, and leases moved to their homes, ahead of the schedule.
+func (p *pool) spreading(now time.Time) bool { return now.Before(p.spreadUntil) }
+
+// selfSupplied reports whether a lane's home router is of an earlier release, and takes no orders.
+func (p *pool) selfSupplied(lane int) bool {
+	home := p.home(lane)
+	return home != nil && !home.supplies
 }
 
 func (p *pool) home(lane int) *router {
@@ -125,32 +153,45 @@ func (p *pool) leases(r *router) (leases []i2p.Lease) {
 func (f *Fleet) advanceLocked(now time.Time) {
 	p := &f.pool
 	p.wakeAt = now.Add(stepInterval)
-	connecting := slices.ContainsFunc(f.routers, func(r *router) bool { return r.usable() && !r.ready })
 	starting := !p.started
-	if starting && (!f.canSignLocked() || (connecting && !p.due(now.Add(connectGrace-time.Since(f.startTime)), now))) {
-		return
+	if starting {
+		if !f.canSignLocked() {
+			return
+		}
+		if wait := f.connectWaitLocked(); wait > 0 {
+			p.wakeFor(now.Add(wait), now)
+			return
+		}
+		p.started = true
 	}
-	p.started = true
 	for _, r := range f.routers {
-		if !r.heard && r.supplies && r.ready {
+		if !r.heard && r.supplies && r.ready() {
 			r.heard = true
 			f.inheritLocked(r, now)
 		}
 	}
 	if starting { // unless something has failed, the previous leader has published these leases
-		f.plan.Presume(p.inherited && !slices.ContainsFunc(f.routers, func(r *router) bool { return !r.usable() && !r.drained }))
+		failed := func(r *router) bool { return !r.usable() && !r.drained }
+		f.plan.Presume(p.inherited && !slices.ContainsFunc(f.routers, failed))
 	}
 	for i := range p.lanes {
+		p.dropStaleNext(i, now)
 		f.expireLocked(i, now)
 	}
-	if !p.inherited && f.currentLeaseSet == nil { // a cold start
+	if coldStart := !p.inherited && f.currentLeaseSet == nil; coldStart {
 		p.spreadUntil = now.Add(spreadTime)
 	}
 	for i := range p.lanes {
-		f.listLocked(i, now)
+		if p.selfSupplied(i) {
+			p.listSelfSupplied(i, now)
+		} else {
+			p.listNext(i, now)
+		}
 	}
 	for i := range p.lanes {
-		p.decide(i, now)
+		next, decideAt := p.decide(i, now)
+		p.lanes[i].next = next
+		p.wakeFor(decideAt, now)
 	}
 	p.keepFloor(now)
 	f.listSparesLocked(now)
@@ -159,124 +200,219 @@ func (f *Fleet) advanceLocked(now time.Time) {
 	}
 }
 
+// connectWaitLocked returns how much longer a new Fleet waits for routers that are connecting.
+func (f *Fleet) connectWaitLocked() time.Duration {
+	connecting := func(r *router) bool { return r.usable() && !r.ready() }
+	if !slices.ContainsFunc(f.routers, connecting) {
+		return 0
+	}
+	return connectGrace - time.Since(f.startTime)
+}
+
+// dropStaleNext gives up a lane's next slot if that is stale. A lane that needed it gets another.
+func (p *pool) dropStaleNext(i int, now time.Time) {
+	l := &p.lanes[i]
+	s := l.next
+	if s == nil || !s.stale(now) {
+		return
+	}
+	l.next = nil
+	if !s.move {
+		p.hurry(i, now)
+	}
+}
+
+// A fate is what has become of a listed lease.
+type fate int
+
+const (
+	leaseAlive   fate = iota
+	leaseEnded        // as scheduled
+	leaseRenewed      // a router of an earlier release has replaced it shortly before its end
+	leaseDied         // with its tunnel or its router, or because the clock was corrected
+)
+
+func (s *slot) fate(now time.Time) fate {
+	left := s.End.Sub(now)
+	switch {
+	case left <= 0:
+		return leaseEnded
+	case s.router.has(s.lease) && left <= i2p.MaxLeaseSetLife:
+		return leaseAlive
+	case s.unordered && left <= renewalMargin:
+		return leaseRenewed
+	}
+	return leaseDied
+}
+
 // expireLocked removes a lane's lease if it has ended or died. One rule covers the death of a tunnel
 // and of its router: the lease is unlisted immediately, and replaced as soon as possible.
 func (f *Fleet) expireLocked(i int, now time.Time) {
 	p, l := &f.pool, &f.pool.lanes[i]
-	if s := l.next; s != nil && (s.End.Sub(now) > 2*i2p.MaxLeaseSetLife || !s.End.After(now) || (!s.scheduled() && now.After(s.giveUpAt))) {
-		l.next = nil
-		if !s.move { // the tunnel is overdue, or the clock was corrected
-			p.hurry(i, now)
-		}
+	if l.current == nil {
+		return
 	}
-	switch s := l.current; {
-	case s == nil:
-	case p.due(s.End, now):
+	p.wakeFor(l.current.End, now)
+	switch l.current.fate(now) {
+	case leaseEnded:
 		l.current = nil
-	case !s.router.has(s.lease) || s.End.Sub(now) > i2p.MaxLeaseSetLife:
-		if !s.unordered || s.End.Sub(now) > renewalMargin {
-			f.renewalUrgent = true
-			f.plan.Presume(false)
-		}
+	case leaseRenewed:
 		l.current = nil
 		p.hurry(i, now)
+	case leaseDied:
+		l.current = nil
+		p.hurry(i, now)
+		f.renewalUrgent = true
+		f.plan.Presume(false)
 	}
 }
 
-// hurry gives a lane an unscheduled slot, unless it is waiting for one already.
-func (p *pool) hurry(i int, now time.Time) {
-	if l := &p.lanes[i]; l.next == nil || l.next.scheduled() || l.next.move {
-		l.next = &slot{Slot: p.schedule.Unscheduled(i, now), giveUpAt: now.Add(unscheduledTimeout)}
+// hurry makes a lane list its next tunnel as soon as that is built.
+func (p *pool) hurry(i int, now time.Time) { p.lanes[i].next = p.unscheduledSlot(i, now) }
+
+// unscheduledSlot returns the unscheduled slot that a lane is waiting for, or else a new one. A move
+// does not count, because only the home router builds for it.
+func (p *pool) unscheduledSlot(i int, now time.Time) *slot {
+	if s := p.lanes[i].next; s != nil && !s.scheduled() && !s.move {
+		return s
 	}
+	return &slot{Slot: p.schedule.Unscheduled(i, now), giveUpAt: now.Add(unscheduledTimeout)}
 }
 
-// listLocked lists a lane's next slot if it is due. A scheduled slot without a tunnel is skipped,
-// which looks like one more of the schedule's failed builds.
-func (f *Fleet) listLocked(i int, now time.Time) {
-	p, l := &f.pool, &f.pool.lanes[i]
-	if home := p.home(i); home != nil && !home.supplies {
-		if l.current == nil || (l.current.router != home && now.Before(p.spreadUntil)) {
-			l.current = cmp.Or(p.unlistedTunnel(i, home, now), l.current)
-		}
-		l.next = nil
-		return
-	}
-	s := l.next
-	if s == nil || !p.due(s.ListAt, now) {
-		return
-	}
-	for _, b := range s.builds { // the home router is first
-		if lease, ok := b.router.supplied(s.id()); ok && b.router.reached {
-			lease.End = s.End
-			s.router, s.lease, s.builds = b.router, lease, nil
-			l.current, l.next = s, nil
-			return
-		}
-	}
-	if s.scheduled() {
-		l.next = nil
-	}
-}
-
-// decide determines a lane's next slot, as late as possible.
-func (p *pool) decide(i int, now time.Time) {
+// listSelfSupplied lists a tunnel that a lane's home router has built by itself, if the lane needs it.
+func (p *pool) listSelfSupplied(i int, now time.Time) {
 	l, home := &p.lanes[i], p.home(i)
-	if home != nil && !home.supplies {
+	l.next = nil
+	vacant := l.current == nil
+	movesHome := !vacant && l.current.router != home && p.spreading(now)
+	if !vacant && !movesHome {
 		return
 	}
-	spreading := now.Before(p.spreadUntil)
+	if s := p.unlistedTunnel(i, home, now); s != nil {
+		l.current = s
+	}
+}
+
+// listNext lists a lane's next slot if it is due. A scheduled slot without a tunnel is skipped,
+// which looks like one more of the schedule's failed builds.
+func (p *pool) listNext(i int, now time.Time) {
+	l := &p.lanes[i]
+	s := l.next
+	if s == nil {
+		return
+	}
+	if now.Before(s.ListAt) {
+		p.wakeFor(s.ListAt, now)
+		return
+	}
+	if r, lease := s.delivered(); r != nil {
+		s.assign(r, lease)
+		l.current, l.next = s, nil
+	} else if s.scheduled() {
+		l.next = nil
+	}
+}
+
+// assign makes a router's tunnel the slot's lease, with the slot's end.
+func (s *slot) assign(r *router, lease i2p.Lease) {
+	lease.End = s.End
+	s.router = r
+	s.lease = lease
+	s.builds = nil
+}
+
+// decide returns the slot that should be a lane's next, or nil. It decides as late as possible: if it
+// is too early, it also returns when to ask again.
+func (p *pool) decide(i int, now time.Time) (next *slot, decideAt time.Time) {
+	l := &p.lanes[i]
+	vacant := l.current == nil
+	decided := l.next != nil && !l.next.move
 	switch {
-	case l.current == nil && spreading:
-		p.hurry(i, now)
-		return
-	case l.next != nil && !l.next.move:
-		return
-	case l.current == nil:
-		l.next = &slot{Slot: p.schedule.Replacement(i, now)}
-		return
+	case p.selfSupplied(i):
+		return l.next, time.Time{}
+	case vacant && p.spreading(now):
+		return p.unscheduledSlot(i, now), time.Time{}
+	case decided:
+		return l.next, time.Time{}
+	case vacant:
+		return &slot{Slot: p.schedule.Replacement(i, now)}, time.Time{}
 	}
 	renewal, succeeds := p.schedule.Renewal(i, l.current.End)
-	switch misplaced := home != nil && l.current.router != home; {
-	case !p.due(renewal.OrderAt(), now):
-		if !misplaced {
-			l.next = nil
-		} else if spreading && l.next == nil {
-			p.hurry(i, now)
-			l.next.move = true
-		}
-	case now.Before(renewal.ListAt) && (succeeds || !p.mayLapse(i)):
-		l.next = &slot{Slot: renewal, keepGateway: succeeds}
-	case p.mayLapse(i):
-		l.next = &slot{Slot: p.schedule.Replacement(i, l.current.End.Add(time.Second))}
-	default: // the renewal was needed, and has failed
-		p.hurry(i, now)
+	if now.Before(renewal.OrderAt()) {
+		return p.moveSlot(i, now), renewal.OrderAt()
 	}
+	return p.successor(i, renewal, succeeds, now), time.Time{}
+}
+
+// moveSlot returns the slot that moves a lane's lease to its home router before the renewal, or nil.
+func (p *pool) moveSlot(i int, now time.Time) *slot {
+	l, home := &p.lanes[i], p.home(i)
+	switch {
+	case home == nil || l.current.router == home:
+		return nil
+	case l.next != nil: // the move has begun
+		return l.next
+	case !p.spreading(now): // the renewal will move it
+		return nil
+	}
+	s := p.unscheduledSlot(i, now)
+	s.move = true
+	return s
+}
+
+// successor returns the slot that follows a lane's lease, once its renewal is due to be ordered.
+// succeeds is the schedule's verdict on that renewal.
+func (p *pool) successor(i int, renewal mimic.Slot, succeeds bool, now time.Time) *slot {
+	inTime := now.Before(renewal.ListAt)
+	switch {
+	case inTime && succeeds:
+		return &slot{Slot: renewal, keepGateway: true}
+	case p.mayLapse(i): // a gap follows
+		return &slot{Slot: p.schedule.Replacement(i, p.lanes[i].current.End.Add(time.Second))}
+	case inTime: // the schedule wants a gap, but too few leases would remain
+		return &slot{Slot: renewal}
+	}
+	return p.unscheduledSlot(i, now) // the renewal was needed, and has failed
 }
 
 // mayLapse reports whether a lane may be vacant after its lease has ended. Enough other lanes must
 // have a lease then, both odd and even ones, so that they are on two routers if there are two.
 func (p *pool) mayLapse(i int) bool {
-	end, covered, sameParity := p.lanes[i].current.End, 0, false
-	for j, l := range p.lanes {
-		lasts := l.current != nil && l.current.End.After(end.Add(tickMargin))
-		if l.next != nil {
-			lasts = lasts || l.next.ListAt.Before(end) || (l.current != nil && l.next.ListAt.Before(l.current.End))
-		} else {
-			lasts = l.current != nil // it decides later, and will take this gap into account
+	end := p.lanes[i].current.End
+	remaining, sameParity := 0, false
+	for j := range p.lanes {
+		if j == i || !p.lanes[j].outlasts(end) {
+			continue
 		}
-		if j != i && lasts {
-			covered++
-			sameParity = sameParity || j%2 == i%2
+		remaining++
+		if j%2 == i%2 {
+			sameParity = true
 		}
 	}
-	return covered >= p.floor() && sameParity
+	return remaining >= p.floor() && sameParity
+}
+
+// outlasts reports whether the lane will have a lease when another lane's lease ends.
+func (l *lane) outlasts(end time.Time) bool {
+	switch {
+	case l.next == nil: // it decides later, and will take the other lane's gap into account
+		return l.current != nil
+	case l.next.ListAt.Before(end):
+		return true
+	case l.current == nil:
+		return false
+	}
+	endsLater := l.current.End.After(end.Add(tickMargin))
+	renewedWithoutGap := l.next.ListAt.Before(l.current.End)
+	return endsLater || renewedWithoutGap
 }
 
 // keepFloor ends gaps early if failures have left too few leases.
 func (p *pool) keepFloor(now time.Time) {
-	covered := func(l *lane) bool { return l.current != nil || (l.next != nil && !l.next.scheduled()) }
 	for i := range p.lanes {
-		if l := &p.lanes[i]; l.next != nil && !covered(l) && p.count(covered) < p.floor() {
+		l := &p.lanes[i]
+		inGap := l.next != nil && !l.covered()
+		if inGap && p.count((*lane).covered) < p.floor() {
 			p.hurry(i, now)
 		}
 	}
@@ -302,45 +438,22 @@ func (f *Fleet) listSparesLocked(now time.Time) {
 
 // unlistedTunnel returns a slot for a tunnel that a router has built by itself, or nil.
 func (p *pool) unlistedTunnel(i int, r *router, now time.Time) *slot {
+	if !r.reached() {
+		return nil
+	}
 	for _, t := range r.tunnels {
-		isListed := func(l *lane) bool { return l.current != nil && l.current.lease.SameTunnel(t.Lease) }
-		if left := t.Lease.End.Sub(now); r.reached && t.Order == 0 && left > 0 && left <= i2p.MaxLeaseSetLife && p.count(isListed) == 0 {
+		left := t.Lease.End.Sub(now)
+		listable := left > 0 && left <= i2p.MaxLeaseSetLife
+		if t.Order == 0 && listable && !p.lists(t.Lease) {
 			return &slot{Slot: mimic.Slot{Lane: i, End: t.Lease.End}, router: r, lease: t.Lease, unordered: true}
 		}
 	}
 	return nil
 }
 
-// inheritLocked takes over the tunnels that an earlier leader has ordered from a router. Their order
-// IDs and the schedule are all the state that a lane needs.
-func (f *Fleet) inheritLocked(r *router, now time.Time) {
-	p := &f.pool
-	for _, t := range r.tunnels { // the newest first
-		s := p.parseID(t.Order)
-		if s == nil || s.Lane >= len(p.lanes) || !s.End.After(now) || s.OrderAt().After(now.Add(mimic.Lead)) {
-			continue
-		}
-		if !p.inherited {
-			p.inherited, p.spreadUntil = true, time.Time{}
-		}
-		r.reached, r.listedUntil = true, later(r.listedUntil, s.End)
-		l := &p.lanes[s.Lane]
-		if s.ListAt.After(now) {
-			if l.next == nil || !l.next.inherited() || r == p.home(s.Lane) {
-				s.builds, l.next = []build{{router: r}}, s
-			}
-			continue
-		}
-		// The lane's home router wins a conflict, so that a faulty router cannot claim the others' lanes.
-		if old := l.current; old == nil || old.unordered || (old.router != r && r == p.home(s.Lane)) {
-			s.router, s.lease = r, t.Lease
-			s.lease.End, l.current = s.End, s
-			if l.next != nil && !l.next.inherited() {
-				l.next = nil // this leader decided it while the lane appeared vacant
-			}
-			f.plan.Inherit([]i2p.Lease{s.lease})
-		}
-	}
+// lists reports whether any lane has the lease's tunnel.
+func (p *pool) lists(lease i2p.Lease) bool {
+	return p.count(func(l *lane) bool { return l.current != nil && l.current.lease.SameTunnel(lease) }) > 0
 }
 
 // unlistLocked removes a router's leases now, although they work.
@@ -350,10 +463,13 @@ func (f *Fleet) unlistLocked(r *router, now time.Time) {
 		if l.next != nil {
 			l.next.builds = slices.DeleteFunc(l.next.builds, func(b build) bool { return b.router == r })
 		}
-		if l.current != nil && l.current.router == r {
-			l.current, r.displaced, f.renewalUrgent = nil, true, true
-			f.pool.hurry(i, now)
+		if l.current == nil || l.current.router != r {
+			continue
 		}
+		l.current = nil
+		f.pool.hurry(i, now)
+		r.displaced = true
+		f.renewalUrgent = true
 	}
 }
 

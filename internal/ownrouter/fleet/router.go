@@ -33,12 +33,12 @@ type router struct {
 	servingUntil time.Time                    // the router counts as serving until then, even without a new lease
 	route        *controlpb.OwnerReport_Route // nil if the owner's report does not include this router
 	suspected    atomic.Bool
-	stalled      bool      // it has been suspected for long, and others serve instead
-	stallsAt     time.Time // when it becomes stalled; zero if it is not about to
+	stallsAt     time.Time // when a suspected router is stalled; zero if it need not be
 	hasEdge      bool      // it was behind an edge when last seen
 
-	drained       bool
-	inService     bool        // the router carries replies, and gets new leases
+	contact       contact
+	duty          duty
+	drained       bool        // an operator has drained it; it may have to serve nevertheless
 	offeredLeases []i2p.Lease // the leases last reported to the plan
 	publishes     bool        // the plan may publish through it
 	listedUntil   time.Time   // when all leases that it has had, or was asked for, have expired
@@ -61,7 +61,7 @@ func (r *router) usable() bool {
 }
 
 func (r *router) serving(now time.Time) bool {
-	return r.up() && r.ownerConnected() && !r.stalled && now.Before(r.servingUntil)
+	return r.up() && r.ownerConnected() && r.duty != dutyStalled && now.Before(r.servingUntil)
 }
 
 func (f *Fleet) searchLocked(name string) (int, bool) {
@@ -95,7 +95,7 @@ func (f *Fleet) removeLocked(match func(*router) bool) {
 			return false
 		}
 		r.conn.detachLocked()
-		r.ready, r.tunnels = false, nil
+		r.contact, r.tunnels = contactNone, nil
 		f.plan.Report(r, nil, nil)
 		return true
 	})

@@ -1,9 +1,6 @@
 package fleet
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // A router that is unresponsive may return at any time, with all its tunnels. So it loses its leases
 // only if another router can take them over, and then like one that is drained fast: it keeps
@@ -18,17 +15,16 @@ func (r *router) works() bool {
 	return r.up() && r.ownerConnected() && !r.suspected.Load() && r.report.GetSends()
 }
 
-// updateStallsLocked decides which routers are stalled.
-func (f *Fleet) updateStallsLocked() {
-	replaceable := slices.ContainsFunc(f.routers, (*router).works)
-	for _, r := range f.routers {
-		switch {
-		case !r.suspected.Load() || !replaceable:
-			r.stalled, r.stallsAt = false, time.Time{}
-		case r.stallsAt.IsZero():
-			r.stallsAt = time.Now().Add(stallTimeout)
-		default:
-			r.stalled = !time.Now().Before(r.stallsAt)
-		}
+// updateStallTime starts or cancels the stall timeout. replaceable means that some router works.
+func (r *router) updateStallTime(replaceable bool, now time.Time) {
+	switch {
+	case !r.suspected.Load() || !replaceable:
+		r.stallsAt = time.Time{}
+	case r.stallsAt.IsZero():
+		r.stallsAt = now.Add(stallTimeout)
 	}
+}
+
+func (r *router) stallExpired(now time.Time) bool {
+	return !r.stallsAt.IsZero() && !now.Before(r.stallsAt)
 }

@@ -40,8 +40,6 @@ type supplier struct {
 	supplies bool
 	// tunnels are as last reported. They remain valid while a frontend reopens its session.
 	tunnels []tunnel.Supplied
-	ready   bool // it has been up since it was last known to be down
-	reached bool // likewise, an owner has been connected to it
 	heard   bool // it has reported its ordered tunnels to this leader
 	// displaced means that a failure or a fast drain has cost the router its leases. That was
 	// visible already, so it gets them back immediately when it returns.
@@ -70,31 +68,6 @@ func (r *router) supplied(order uint64) (i2p.Lease, bool) {
 // responsive reports whether an order would reach the router now.
 func (r *router) responsive() bool { return r.conn != nil && r.up() && !r.suspected.Load() }
 
-// An order ID has the slot's end in Unix seconds, this flag, and the lane in its lowest byte. Later
-// releases must be able to read it.
-const unscheduledFlag = 1 << 8
-
-func (s *slot) id() uint64 {
-	id := uint64(s.End.Unix())<<16 | uint64(s.Lane)
-	if !s.scheduled() {
-		id |= unscheduledFlag
-	}
-	return id
-}
-
-// parseID is the inverse of slot.id. It returns nil for an invalid ID.
-func (p *pool) parseID(id uint64) *slot {
-	lane, end := int(byte(id)), time.Unix(int64(id>>16), 0)
-	s := &slot{Slot: mimic.Slot{Lane: lane, End: end}}
-	if id&unscheduledFlag == 0 {
-		s.Slot = p.schedule.Slot(lane, end)
-	}
-	if id == 0 || lane >= i2p.MaxLeases || s.id() != id {
-		return nil
-	}
-	return s
-}
-
 // candidatesLocked returns the routers that can stand in for a home router, the most promising
 // first.
 func (f *Fleet) candidatesLocked() []*router {
@@ -111,39 +84,74 @@ func (f *Fleet) candidatesLocked() []*router {
 	return slices.SortedStableFunc(slices.Values(f.pool.homes), func(a, b *router) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// orderLocked decides which routers build a lane's next tunnel.
+// delivered returns the preferred router that has built the slot's tunnel and can serve visitors,
+// and its lease. The router is nil if there is none.
+func (s *slot) delivered() (*router, i2p.Lease) {
+	for _, b := range s.builds { // the home router is first
+		if lease, built := b.router.supplied(s.id()); built && b.router.reached() {
+			return b.router, lease
+		}
+	}
+	return nil, i2p.Lease{}
+}
+
+func (s *slot) orderedFrom(r *router) bool {
+	return slices.ContainsFunc(s.builds, func(b build) bool { return b.router == r })
+}
+
+// inProgress reports whether a responsive router has the slot's order.
+func (s *slot) inProgress() bool {
+	return slices.ContainsFunc(s.builds, func(b build) bool { return b.router.responsive() })
+}
+
+// void reports whether a build can no longer yield the slot's tunnel.
+func (s *slot) void(b build) bool {
+	if !b.router.ready() || !b.router.supplies {
+		return true
+	}
+	_, built := b.router.supplied(s.id())
+	return b.order == nil && !built // an earlier leader's order cannot be repeated
+}
+
+// orderLocked orders a lane's next tunnel when that is due: first from the home router, and then
+// from one backup after another.
 func (f *Fleet) orderLocked(i int, now time.Time) {
 	p, s := &f.pool, f.pool.lanes[i].next
-	if s == nil || !p.due(s.OrderAt(), now) {
+	if s == nil {
 		return
 	}
-	p.due(s.ListAt, now)
-	s.builds = slices.DeleteFunc(s.builds, func(b build) bool {
-		_, built := b.router.supplied(s.id())
-		return !b.router.ready || !b.router.supplies || (b.order == nil && !built)
-	})
-	ordered := func(r *router) bool {
-		return slices.ContainsFunc(s.builds, func(b build) bool { return b.router == r })
-	}
-	delivered, working := false, false
-	for _, b := range s.builds {
-		_, built := b.router.supplied(s.id())
-		delivered, working = delivered || (built && b.router.reached), working || b.router.responsive()
-	}
-	if delivered {
+	if now.Before(s.OrderAt()) {
+		p.wakeFor(s.OrderAt(), now)
 		return
 	}
-	if home := p.home(i); home != nil && home.supplies && !ordered(home) {
-		s.builds, s.backupAt = slices.Insert(s.builds, 0, f.newBuildLocked(s, home, now)), now.Add(firstBackupDelay)
-		working = working || home.responsive()
+	p.wakeFor(s.ListAt, now)
+	s.builds = slices.DeleteFunc(s.builds, s.void)
+	if r, _ := s.delivered(); r != nil {
+		return
 	}
-	if s.move || len(s.builds) >= maxBuilders || (working && !p.due(s.backupAt, now)) {
+	if home := p.home(i); home != nil && home.supplies && !s.orderedFrom(home) {
+		s.builds = slices.Insert(s.builds, 0, f.newBuildLocked(s, home, now))
+		s.backupAt = now.Add(firstBackupDelay)
+	}
+	f.orderBackupLocked(s, now)
+}
+
+// orderBackupLocked gives a slot's order to one more router, if the others are slow or unresponsive.
+func (f *Fleet) orderBackupLocked(s *slot, now time.Time) {
+	switch {
+	case s.move: // only the home router's tunnel is of use
+		return
+	case len(s.builds) >= maxBuilders:
+		return
+	case s.inProgress() && now.Before(s.backupAt):
+		f.pool.wakeFor(s.backupAt, now)
 		return
 	}
 	for _, r := range f.candidatesLocked() {
-		if r.supplies && r.responsive() && !ordered(r) {
-			s.builds, s.backupAt = append(s.builds, f.newBuildLocked(s, r, now)), now.Add(backupInterval)
-			p.due(s.backupAt, now)
+		if r.supplies && r.responsive() && !s.orderedFrom(r) {
+			s.builds = append(s.builds, f.newBuildLocked(s, r, now))
+			s.backupAt = now.Add(backupInterval)
+			f.pool.wakeFor(s.backupAt, now)
 			return
 		}
 	}
@@ -155,19 +163,26 @@ func (f *Fleet) newBuildLocked(s *slot, r *router, now time.Time) build {
 		within = max(s.ListAt.Sub(now), time.Millisecond)
 	}
 	var gateways []i2p.Hash
-	if l := &f.pool.lanes[s.Lane]; !f.config.SelectHops { // otherwise the hops come from selectHopsLocked
-		if s.keepGateway && l.current != nil && l.current.router == r {
-			gateways = slices.Repeat([]i2p.Hash{l.current.lease.Gateway}, keptAttempts)
-		}
-		if l.gatewaysFrom == r {
-			gateways = append(gateways, l.gateways...)
-			l.sampleAt = time.Time{} // the next order needs others
-		}
+	if !f.config.SelectHops { // otherwise the hops come from selectHopsLocked
+		gateways = f.pool.lanes[s.Lane].takeGateways(r, s.keepGateway)
 	}
 	r.listedUntil = later(r.listedUntil, s.End)
 	return build{r, &controlpb.TunnelOrders_Order{
 		Id: s.id(), WithinMs: within.Milliseconds(), Gateways: ctlwire.HashMessages(gateways),
 	}}
+}
+
+// takeGateways returns the gateways that a router should try for the lane's next tunnel, in order.
+// With keep, the first is the gateway of the current lease.
+func (l *lane) takeGateways(r *router, keep bool) (gateways []i2p.Hash) {
+	if keep && l.current != nil && l.current.router == r {
+		gateways = slices.Repeat([]i2p.Hash{l.current.lease.Gateway}, keptAttempts)
+	}
+	if l.gatewaysFrom == r {
+		gateways = append(gateways, l.gateways...)
+		l.sampleAt = time.Time{} // the next order needs others
+	}
+	return gateways
 }
 
 // sampleLocked asks a router for possible gateways, if one of its lanes needs them.
@@ -177,32 +192,50 @@ func (f *Fleet) newBuildLocked(s *slot, r *router, now time.Time) build {
 // Together the lanes thus draw from as many peers as one router knows, and no router can name a
 // gateway for another.
 func (f *Fleet) sampleLocked(r *router) {
-	p, c, due := &f.pool, r.conn, false
-	for i, l := range p.lanes {
-		due = due || (p.home(i) == r && (l.gatewaysFrom != r || !time.Now().Before(l.sampleAt)))
-	}
-	if !due || r.sampling || !r.responsive() || !r.supplies || !r.report.GetSends() {
+	canAnswer := r.responsive() && r.supplies && r.report.GetSends()
+	if r.sampling || !canAnswer || !f.pool.needsGateways(r) {
 		return
 	}
 	r.sampling = true
+	ctx := r.conn.ctx
 	go func() {
-		reply, _ := f.request(c.ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_GET_GATEWAYS})
+		reply, _ := f.request(ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_GET_GATEWAYS})
 		peers := ctlwire.ParseHashes(reply.GetPeers()[:min(len(reply.GetPeers()), maxTier)])
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		r.sampling = false
-		var byLane [i2p.MaxLeases][]i2p.Hash
-		for _, peer := range slices.DeleteFunc(peers, f.isSiblingLocked) {
-			if i := p.schedule.GatewayLane(peer, len(p.lanes)); len(byLane[i]) < laneGateways {
-				byLane[i] = append(byLane[i], peer)
-			}
-		}
-		for i := range p.lanes {
-			if l := &p.lanes[i]; p.home(i) == r {
-				l.gateways, l.gatewaysFrom, l.sampleAt = slices.Clone(byLane[i]), r, time.Now().Add(sampleInterval)
-			}
-		}
+		f.pool.setGateways(r, slices.DeleteFunc(peers, f.isSiblingLocked))
 	}()
+}
+
+// needsGateways reports whether one of a router's lanes has no recent gateways from it.
+func (p *pool) needsGateways(r *router) bool {
+	for i, l := range p.lanes {
+		recent := l.gatewaysFrom == r && time.Now().Before(l.sampleAt)
+		if p.home(i) == r && !recent {
+			return true
+		}
+	}
+	return false
+}
+
+// setGateways gives each of a router's lanes the peers that the secret hash assigns to it.
+func (p *pool) setGateways(r *router, peers []i2p.Hash) {
+	var byLane [i2p.MaxLeases][]i2p.Hash
+	for _, peer := range peers {
+		if i := p.schedule.GatewayLane(peer, len(p.lanes)); len(byLane[i]) < laneGateways {
+			byLane[i] = append(byLane[i], peer)
+		}
+	}
+	for i := range p.lanes {
+		if p.home(i) != r {
+			continue
+		}
+		l := &p.lanes[i]
+		l.gateways = slices.Clone(byLane[i])
+		l.gatewaysFrom = r
+		l.sampleAt = time.Now().Add(sampleInterval)
+	}
 }
 
 // gateways returns the possible gateways of all lanes that belong to a router.
@@ -225,17 +258,30 @@ func (p *pool) tunnelOrders(r *router) *controlpb.TunnelOrders {
 		if l.next == nil {
 			continue
 		}
-		id, built := l.next.id(), false
-		for _, b := range l.next.builds { // a router stops building once a preferred one has the tunnel
-			_, ok := b.router.supplied(id)
-			if built = built || ok; b.router == r && (built || b.order == nil) {
-				all.Orders = append(all.Orders, &controlpb.TunnelOrders_Order{Id: id})
-			} else if b.router == r {
-				all.Orders = append(all.Orders, b.order)
-			}
+		if order := l.next.orderFor(r); order != nil {
+			all.Orders = append(all.Orders, order)
 		}
 	}
 	return all
+}
+
+// orderFor returns a router's order for the slot, or nil. An order with only an ID means that the
+// router keeps the tunnel if it has it, but stops building.
+func (s *slot) orderFor(r *router) *controlpb.TunnelOrders_Order {
+	built := false // by r, or by a router that is preferred to it
+	for _, b := range s.builds {
+		if _, ok := b.router.supplied(s.id()); ok {
+			built = true
+		}
+		if b.router != r {
+			continue
+		}
+		if built || b.order == nil {
+			return &controlpb.TunnelOrders_Order{Id: s.id()}
+		}
+		return b.order
+	}
+	return nil
 }
 
 // digestOrders returns a string that changes whenever a router must be sent its orders again. It

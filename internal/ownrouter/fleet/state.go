@@ -1,0 +1,125 @@
+package fleet
+
+import (
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+)
+
+// A router's state has two parts: its contact, which follows from the reports, and its duty, which
+// the leader assigns. Fleet.arrangeLocked updates both after every event.
+
+// A contact records who has confirmed a router since it was last known to be down. A frontend that
+// is only reconnecting does not change it, so the router keeps its lanes and leases meanwhile.
+//
+//	            the frontend reports "up"
+//	contactNone -------------------------> contactFrontend
+//	     |                                       |
+//	     | the owner connects                    | the owner connects, or the router
+//	     |                                       | has tunnels of an earlier leader
+//	     v      the frontend reports "up"        v
+//	contactOwner ------------------------> contactBoth
+//
+// Every state returns to contactNone when the frontend or the owner reports the router as down, when
+// the frontend has been detached for longer than its grace, and when the router is removed.
+type contact uint8
+
+const (
+	contactNone     contact = 0 // down, or still connecting
+	contactFrontend contact = 1 // it can be a home router and build tunnels
+	contactOwner    contact = 2 // visitors could be served through its leases
+	contactBoth             = contactFrontend | contactOwner
+)
+
+// ready reports whether the router has been up since it was last known to be down.
+func (r *router) ready() bool { return r.contact&contactFrontend != 0 }
+
+// reached reports whether an owner has been connected to the router since it was last known to be
+// down.
+func (r *router) reached() bool { return r.contact&contactOwner != 0 }
+
+// A duty is what the leader expects of a router.
+//
+//	          no longer known to be down              drained
+//	dutyLost ----------------------------> dutyServing -------> dutyDrained
+//	         <----------------------------   |   ^    <-------
+//	                    down                 |   |     undrained, or all others are lost
+//	            suspected for stallTimeout,  |   |
+//	            while another router works   v   | responds again, or no other router works
+//	                                       dutyStalled
+//
+// The drawing shows the usual transitions. The duty is computed anew each time, so any other can
+// happen too: see Fleet.dutyLocked for the precedence.
+type duty uint8
+
+const (
+	dutyLost    duty = iota // its leases are unlisted as dead
+	dutyServing             // it carries replies, and gets new leases once it is ready
+	dutyDrained             // it keeps its leases until they expire, and gets no new ones
+	dutyStalled             // its leases are unlisted, but keep receiving
+)
+
+func (r *router) inService() bool { return r.duty == dutyServing }
+
+// updateContactLocked applies the reports of a router's frontend and of the owner.
+func (f *Fleet) updateContactLocked(r *router, now time.Time) {
+	if !r.usable() {
+		if f.mayHaveLeasesLocked(r, now) {
+			r.displaced = true
+		}
+		r.contact = contactNone
+		r.tunnels = nil
+		return
+	}
+	if r.up() {
+		r.contact |= contactFrontend
+	}
+	if r.ownerConnected() {
+		r.contact |= contactOwner
+	}
+}
+
+// mayHaveLeasesLocked reports whether the LeaseSet may list a router's tunnels. A new leader must
+// assume so for a router that has not reported to it.
+func (f *Fleet) mayHaveLeasesLocked(r *router, now time.Time) bool {
+	newLeader := time.Since(f.startTime) < inheritedGrace
+	if newLeader && !r.heard && !r.drained {
+		return true
+	}
+	return slices.ContainsFunc(r.offeredLeases, func(l i2p.Lease) bool { return l.End.After(now) })
+}
+
+// assignDutiesLocked decides which routers serve. If all routers that are not drained are lost, the
+// drained routers serve instead, until one of the others has tunnels again.
+func (f *Fleet) assignDutiesLocked() {
+	now := time.Now()
+	replaceable := slices.ContainsFunc(f.routers, (*router).works)
+	for _, r := range f.routers {
+		r.drained = r.route.GetDrained() || f.config.Drained(r.name)
+		r.updateStallTime(replaceable, now)
+	}
+	available := func(r *router) bool { return r.usable() && !r.drained && !r.stallExpired(now) }
+	recovered := func(r *router) bool { return available(r) && len(r.leases) > 0 }
+	switch {
+	case len(f.routers) > 0 && !slices.ContainsFunc(f.routers, available):
+		f.useDrained = true
+	case slices.ContainsFunc(f.routers, recovered):
+		f.useDrained = false
+	}
+	for _, r := range f.routers {
+		r.duty = f.dutyLocked(r, now)
+	}
+}
+
+func (f *Fleet) dutyLocked(r *router, now time.Time) duty {
+	switch {
+	case r.stallExpired(now):
+		return dutyStalled
+	case !r.usable():
+		return dutyLost
+	case r.drained && !f.useDrained:
+		return dutyDrained
+	}
+	return dutyServing
+}
