@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/lib/rate"
 	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
@@ -365,18 +366,14 @@ func (f *frontends) hasStandbyLocked() bool {
 
 // A pingLimiter assigns send times at a limited rate, allowing a short burst after a pause. The
 // zero value starts with a burst.
-type pingLimiter struct{ next time.Time }
+type pingLimiter struct{ bucket rate.Bucket }
 
 // pingBurst is how many pings may be sent together after a pause.
 const pingBurst = 10
 
 // reserve takes and returns the next free send time, now or later.
 func (l *pingLimiter) reserve(now time.Time, interval time.Duration) time.Time {
-	if earliest := now.Add(-(pingBurst - 1) * interval); l.next.Before(earliest) {
-		l.next = earliest
-	}
-	at := l.next
-	l.next = at.Add(interval)
+	at := l.bucket.Reserve(now, rate.Limit{Cost: interval, Capacity: pingBurst * interval})
 	if at.Before(now) {
 		return now
 	}

@@ -3,6 +3,8 @@ package plugin
 import (
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/rate"
 )
 
 // Limits on a plugin's log.
@@ -16,11 +18,10 @@ const (
 	floodRate = 8 << 20
 )
 
-// A logLimit is a token bucket for log lines.
+// A logLimit limits the rate of log lines, and counts the suppressed ones.
 type logLimit struct {
 	mu         sync.Mutex
-	tokens     float64
-	lastRefill time.Time
+	bucket     rate.Bucket
 	suppressed uint64    // lines suppressed since the last report
 	reportedAt time.Time // time of the last report
 	total      uint64
@@ -31,15 +32,8 @@ type logLimit struct {
 func (l *logLimit) allow(now time.Time) (ok bool, report uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.lastRefill.IsZero() {
-		l.tokens = logBurst
-	} else {
-		l.tokens = min(logBurst, l.tokens+now.Sub(l.lastRefill).Seconds()*logRate)
-	}
-	l.lastRefill = now
-	if ok = l.tokens >= 1; ok {
-		l.tokens--
-	} else {
+	ok = l.bucket.Allow(now, rate.PerSecond(logRate, logBurst*time.Second/logRate))
+	if !ok {
 		l.suppressed++
 		l.total++
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/lib/rate"
 )
 
 const (
@@ -38,7 +39,7 @@ type search struct {
 	probes      []probe       // probes that have not been acknowledged
 	results     []result      // the fastest first
 	ends        time.Time     // when the probes have failed
-	paidUntil   time.Time     // rate-limit state; each search advances it by searchInterval
+	allowance   rate.Bucket   // limits the searches
 }
 
 type probe struct {
@@ -72,8 +73,9 @@ func (s *search) noteRoundTrip(rtt time.Duration) {
 // used up.
 func (p *Peer) searchLocked(now time.Time) {
 	s := p.ensureSearchLocked()
-	paid := later(s.paidUntil, now).Add(searchInterval)
-	if (len(s.probes) > 0 && now.Before(s.ends)) || paid.Sub(now) > searchBurst*searchInterval {
+	running := len(s.probes) > 0 && now.Before(s.ends)
+	allowance := s.allowance // a search without probes costs nothing
+	if running || !allowance.Allow(now, rate.Limit{Cost: searchInterval, Capacity: searchBurst * searchInterval}) {
 		return
 	}
 	s.probes, s.ends = nil, now.Add(searchRounds*s.rtt)
@@ -85,7 +87,7 @@ func (p *Peer) searchLocked(now time.Time) {
 		}
 	}
 	if len(s.probes) > 0 {
-		s.paidUntil = paid
+		s.allowance = allowance
 	}
 }
 

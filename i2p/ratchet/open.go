@@ -50,7 +50,7 @@ func (s *Sessions) OpenFrom(router *Source, tunnel uint32, garlic []byte, m *Mes
 	if len(garlic) < suites[0].newSize()+noise.TagSize {
 		return ErrUnknown
 	}
-	share := router.quotaFor(tunnel, s.newSessionLimiter.rate)
+	share := router.quotaFor(tunnel)
 	if !s.newSessionLimiter.allowWith(share, now) {
 		return ErrBusy
 	}
@@ -250,7 +250,7 @@ func (s *Sessions) tryKeys(share quota, garlic []byte, now time.Time) (payload [
 			}
 			if secret == nil {
 				if exchanges++; exchanges > 1 {
-					s.newSessionLimiter.chargeWith(share)
+					s.newSessionLimiter.chargeWith(share, now)
 				}
 				if secret, err = noise.DH(s.keys[keySuite], ephemeral[:]); err != nil {
 					return nil, nil, ErrUnknown

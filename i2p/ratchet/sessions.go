@@ -111,11 +111,11 @@ func New(config Config) (*Sessions, error) {
 	if s.maxSessions == 0 {
 		s.maxSessions = 50_000
 	}
-	s.newSessionLimiter.rate = float64(config.MaxNewPerSecond)
-	if s.newSessionLimiter.rate == 0 {
-		s.newSessionLimiter.rate = 1000
+	s.newSessionLimiter.perSecond = float64(config.MaxNewPerSecond)
+	if s.newSessionLimiter.perSecond == 0 {
+		s.newSessionLimiter.perSecond = 1000
 	}
-	s.costlyLimiter.rate = max(200, s.newSessionLimiter.rate/5)
+	s.costlyLimiter.perSecond = max(200, s.newSessionLimiter.perSecond/5)
 	if len(config.Types) == 0 {
 		config.Types = []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}
 	}

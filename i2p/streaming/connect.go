@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/rate"
 )
 
 // Dial opens a stream to a port of remote, from fromPort (0: unspecified), and returns when the
@@ -172,7 +173,7 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 		return false
 	}
 	l := s.listenerFor(in.ToPort)
-	if l == nil && !s.resets.allow(s.now(), resetRate) {
+	if l == nil && !s.resets.Allow(time.Now(), rate.PerSecond(resetRate, time.Second)) {
 		s.counters.refused.Add(1)
 		return false
 	}

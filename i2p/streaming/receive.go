@@ -3,11 +3,11 @@ package streaming
 import (
 	"encoding/binary"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/lib/rate"
 )
 
 // An Inbound is a received packet.
@@ -312,7 +312,7 @@ func (s *Stack) receivePing(p *Packet, in *Inbound) bool {
 	if p.SendID == 0 || s.cfg.NoPongs || len(p.Payload) > s.cfg.MaxPayload {
 		return false
 	}
-	if !s.pings.allow(s.now(), pongRate) {
+	if !s.pings.Allow(time.Now(), rate.PerSecond(pongRate, time.Second)) {
 		return true
 	}
 	remote, err := p.parseRemote()
@@ -326,25 +326,5 @@ func (s *Stack) receivePing(p *Packet, in *Inbound) bool {
 		Flags:     FlagEcho,
 		Payload:   p.Payload,
 	})
-	return true
-}
-
-// A tokenBucket limits a rate. Its zero value is full.
-type tokenBucket struct {
-	mu        sync.Mutex
-	used      float64
-	updatedAt time.Duration
-}
-
-// allow consumes a token and reports whether one was available.
-func (t *tokenBucket) allow(now time.Duration, perSecond float64) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.used = max(0, t.used-perSecond*(now-t.updatedAt).Seconds())
-	t.updatedAt = now
-	if t.used+1 > perSecond {
-		return false
-	}
-	t.used++
 	return true
 }

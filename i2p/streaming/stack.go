@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/rate"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
@@ -225,8 +226,8 @@ type Stack struct {
 	segments segmentPool
 	scratch  sync.Pool // *[]byte, for packets that are not sent from a segment
 	counters counters
-	pings    tokenBucket
-	resets   tokenBucket
+	pings    rate.SharedBucket
+	resets   rate.SharedBucket
 	lossy    lossyPeers
 	early    earlyPackets
 	faults   fault.Log

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/internal/traits"
 	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/rate"
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
@@ -41,22 +42,8 @@ const (
 	newTokenLifetime = 52 * time.Minute
 )
 
-// A quota limits the rate of events. It allows a burst of as many events as the rate permits in
-// quotaBurst.
-type quota struct{ paidUntil time.Time }
-
-const quotaBurst = 4 * time.Second
-
-func (q *quota) take(perSecond int, now time.Time) bool {
-	if q.paidUntil.Before(now) {
-		q.paidUntil = now
-	}
-	if q.paidUntil.Sub(now) >= quotaBurst {
-		return false
-	}
-	q.paidUntil = q.paidUntil.Add(time.Second / time.Duration(perSecond))
-	return true
-}
+// perSecond returns a limit that allows a burst of four seconds' worth of events.
+func perSecond(events float64) rate.Limit { return rate.PerSecond(events, 4*time.Second) }
 
 // A token proves that its holder receives packets at an address.
 type token struct {
@@ -72,8 +59,8 @@ type listener struct {
 	pending map[uint64]*inbound
 	total   int
 	counts  map[netip.Prefix]int // by site and by network
-	rate    quota
-	rates   lru.Cache[netip.Prefix, quota]
+	rate    rate.Bucket
+	rates   lru.Cache[netip.Prefix, rate.Bucket]
 }
 
 // An inbound is a handshake that waits for Session Confirmed.
@@ -129,10 +116,10 @@ func (t *Transport) hasRoomLocked(from netip.AddrPort) bool {
 // allowExchangeLocked reports whether a validated address may cause another key exchange.
 func (t *Transport) allowExchangeLocked(from netip.AddrPort, now time.Time) bool {
 	l, network := &t.listener, traits.Network(from.Addr())
-	rate, _ := l.rates.Get(network)
-	ok := t.cfg.Private || rate.take(networkHandshakeRate, now)
-	l.rates.Put(network, rate)
-	return ok && l.rate.take(handshakeRate, now)
+	bucket, _ := l.rates.Get(network)
+	ok := t.cfg.Private || bucket.Allow(now, perSecond(networkHandshakeRate))
+	l.rates.Put(network, bucket)
+	return ok && l.rate.Allow(now, perSecond(handshakeRate))
 }
 
 // admitLocked removes stale handshakes, and reports whether there is room for another.

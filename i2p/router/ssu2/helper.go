@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/rate"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -32,7 +33,7 @@ const (
 type helperState struct {
 	tags   map[uint32]*session
 	served lru.Cache[uint32, struct{}] // nonces of requests that were already served
-	rate   quota
+	rate   rate.Bucket
 }
 
 // An exchange collects the responses of one introduction or peer test.
@@ -86,7 +87,7 @@ func (s *session) deliverResponse(kind byte, nonce uint32, data []byte) bool {
 // If handle succeeds, it is counted in served, which may be nil.
 func (s *session) serve(nonce uint32, served *uint64, handle func(from party) bool) bool {
 	t, from := s.t, s.party()
-	if _, duplicate := t.helper.served.Get(nonce); duplicate || t.cfg.OutboundOnly || !t.helper.rate.take(helpRate, time.Now()) {
+	if _, duplicate := t.helper.served.Get(nonce); duplicate || t.cfg.OutboundOnly || !t.helper.rate.Allow(time.Now(), perSecond(helpRate)) {
 		return false
 	}
 	t.helper.served.Put(nonce, struct{}{})

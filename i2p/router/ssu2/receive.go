@@ -153,7 +153,7 @@ func (s *session) handleBlocks(payload blocks, from netip.AddrPort, now time.Tim
 		case blockPathResponse:
 			s.migrate(data, from)
 		case blockRouterInfo, blockTagRequest, blockRelayRequest, blockRelayIntro, blockRelayResponse, blockPeerTest:
-			if !s.peer.requests.take(peerRequestRate, now) || !s.handleControl(kind, data) {
+			if !s.peer.requests.Allow(now, perSecond(peerRequestRate)) || !s.handleControl(kind, data) {
 				s.t.counters.Declined++
 			}
 		}

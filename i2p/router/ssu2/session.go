@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lib/rate"
 	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
@@ -52,7 +53,7 @@ type peer struct {
 	reassembly reassembly
 	delivered  lru.Cache[uint64, struct{}]
 	forwarded  []forwardedInfo
-	requests   quota // limits the blocks that require a signature check
+	requests   rate.Bucket // limits the blocks that require a signature check
 }
 
 // A state is the phase of a session. Incoming sessions start as established.

@@ -1,27 +1,26 @@
 package transport
 
 import (
-	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/rate"
 )
 
 // A Limiter bounds the bandwidth of many sessions in one direction. A nil Limiter has no limit.
 type Limiter struct {
-	rate int // bytes per second
-
-	mu   sync.Mutex
-	next time.Time // the time at which all reserved bytes will have passed at the rate
+	bytesPerSecond int
+	bucket         rate.SharedBucket
 }
 
 // burst is how much idle time a Limiter accumulates as credit for a burst.
 const burst = 100 * time.Millisecond
 
 // NewLimiter returns a Limiter for a rate in bytes per second, or nil if the rate is not positive.
-func NewLimiter(rate int) *Limiter {
-	if rate <= 0 {
+func NewLimiter(bytesPerSecond int) *Limiter {
+	if bytesPerSecond <= 0 {
 		return nil
 	}
-	return &Limiter{rate: rate}
+	return &Limiter{bytesPerSecond: bytesPerSecond}
 }
 
 // Reserve charges n bytes, and returns the time until which the session must pause.
@@ -29,13 +28,8 @@ func (l *Limiter) Reserve(now time.Time, n int) time.Time {
 	if l == nil {
 		return now
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if earliest := now.Add(-burst); l.next.Before(earliest) {
-		l.next = earliest
-	}
-	l.next = l.next.Add(time.Duration(n) * time.Second / time.Duration(l.rate))
-	return l.next
+	cost := time.Duration(n) * time.Second / time.Duration(l.bytesPerSecond)
+	return l.bucket.Reserve(now, rate.Limit{Cost: cost, Capacity: burst})
 }
 
 // Wait blocks until n bytes may pass. It returns ErrClosed if stop is closed first.

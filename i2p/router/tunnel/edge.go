@@ -55,7 +55,8 @@ const (
 	buildPause = 700 * time.Millisecond
 )
 
-// A pacer spaces the build requests that we send to the edge.
+// A pacer spaces the build requests that we send to the edge. A token bucket cannot do that: it
+// would follow a burst with evenly spaced requests, and so either leave no pause or be much slower.
 type pacer struct {
 	mu    sync.Mutex
 	last  time.Time // send time of the latest request; may be in the future
