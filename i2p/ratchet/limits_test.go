@@ -227,3 +227,15 @@ func TestPadding(t *testing.T) {
 		t.Error("Seal of a message too large for a tunnel succeeded, want an error")
 	}
 }
+
+// size returns the number of tags.
+func (x *tagIndex) size() int {
+	n := 0
+	for i := range x.shards {
+		shard := &x.shards[i]
+		shard.mu.Lock()
+		n += len(shard.tags)
+		shard.mu.Unlock()
+	}
+	return n
+}

@@ -74,15 +74,3 @@ func (x *tagIndex) find(tag uint64) (*inbound, int) {
 	defer x.mu.RUnlock()
 	return x.sets[entry>>16], int(entry & 0xffff)
 }
-
-// size returns the number of tags.
-func (x *tagIndex) size() int {
-	n := 0
-	for i := range x.shards {
-		shard := &x.shards[i]
-		shard.mu.Lock()
-		n += len(shard.tags)
-		shard.mu.Unlock()
-	}
-	return n
-}

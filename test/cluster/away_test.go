@@ -3,6 +3,8 @@ package cluster_test
 import (
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit/tallytest"
 )
 
 // TestClusterAway kills all balancers under traffic. It checks that the frontends keep their
@@ -56,7 +58,7 @@ func (w *world) watchOutage(outage time.Duration) {
 		if w.t.Context().Err() != nil {
 			return
 		}
-		q := w.traffic.tally.Since(from)
+		q := tallytest.Since(w.traffic.tally, from)
 		w.t.Logf("down for %3.0f s: %d requests, %d answered", time.Since(began).Seconds(), q.Sent, q.Answered)
 	}
 }

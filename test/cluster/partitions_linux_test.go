@@ -3,6 +3,8 @@ package cluster_test
 import (
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit/tallytest"
 )
 
 // A scenario is one kind of balancer failure.
@@ -65,7 +67,7 @@ func (w *chaosWorld) runScenario(s scenario) {
 	w.ops.setPolicy()
 	w.settle() // the leader has taken over again
 	faultStart := time.Now()
-	answeredBefore := w.traffic.tally.Since(faultStart.Add(-time.Second)).Answered
+	answeredBefore := tallytest.Since(w.traffic.tally, faultStart.Add(-time.Second)).Answered
 	s.inject(w)
 	faultDuration := time.Since(faultStart)
 	w.veth.heal()
@@ -74,7 +76,7 @@ func (w *chaosWorld) runScenario(s scenario) {
 	w.ops.setPolicy()
 	w.ops.joinOnce(w.ops.takeInvite())
 	w.ops.check()
-	if w.traffic.tally.Since(faultStart).Answered <= answeredBefore {
+	if tallytest.Since(w.traffic.tally, faultStart).Answered <= answeredBefore {
 		w.t.Errorf("%s: too few requests were answered during the scenario", s.name)
 	}
 	w.t.Logf("%s: fault lasted %.1f s, recovery %.1f s, total %.1f s", s.name, faultDuration.Seconds(), recoveryDuration.Seconds(), time.Since(scenarioStart).Seconds())

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/app/tally"
+	"github.com/onelease/onelease/internal/testkit/tallytest"
 	"github.com/onelease/onelease/test/streamservice"
 )
 
@@ -226,7 +227,7 @@ func (t *traffic) finishLossless() trafficSummary {
 	sum := t.finish()
 	if sum.Lost > 0 || sum.Broken > 0 || sum.Answered == 0 {
 		t.w.t.Errorf("traffic = %+v, want replies with no lost requests or broken streams; network losses: %v", sum, t.w.network.Stats().Lost)
-		for _, g := range t.tally.Gaps() {
+		for _, g := range tallytest.Gaps(t.tally) {
 			t.w.t.Logf("visitor %d: %d requests lost starting at %v", g.Remote, g.Requests, g.From)
 		}
 	}

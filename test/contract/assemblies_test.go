@@ -157,7 +157,7 @@ func deployWithSAM(t *testing.T, k *testNetwork) *deployment {
 	runInBackground(t, bridge.Run)
 	d := &deployment{hasSubscription: true, options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routersUp: func() map[string]bool {
 		up := map[string]bool{}
-		for _, r := range bridge.Status().Routers {
+		for _, r := range bridge.Watch().Status.(samd.Status).Routers {
 			up[r.Name] = r.Up
 		}
 		return up

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/internal/testkit/tallytest"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/streamservice"
 )
@@ -31,7 +32,7 @@ func TestSoakLeaders(t *testing.T) {
 			t.Errorf("a stream broke: %v", run.err)
 		}
 	}
-	if requests := j.tally.Since(warm); requests.Lost > 0 {
+	if requests := tallytest.Since(j.tally, warm); requests.Lost > 0 {
 		j.logGaps()
 		t.Errorf("requests = %+v, want none lost", requests)
 	} else {

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/tally"
+	"github.com/onelease/onelease/internal/testkit/tallytest"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/i2pd"
@@ -71,7 +72,7 @@ func TestMainJob(t *testing.T) {
 	j.runRequests(steadyTime(), j.killLeader)
 	watch()
 	j.checkLookedUp()
-	steady := j.tally.Since(warm)
+	steady := tallytest.Since(j.tally, warm)
 	t.Logf("steady state, %v: %+v", steadyTime(), steady)
 	if steady.Lost > 0 {
 		j.logGaps()
@@ -325,7 +326,7 @@ func (j *siteFixture) sendRequests() {
 
 // logGaps logs which visitors lost requests, and when.
 func (j *siteFixture) logGaps() {
-	for _, g := range j.tally.Gaps() {
+	for _, g := range tallytest.Gaps(j.tally) {
 		j.t.Logf("visitor %d: %d requests not answered, from %s to %s",
 			g.Remote, g.Requests, g.From.Format("15:04:05.0"), g.To.Format("15:04:05.0"))
 	}
@@ -349,7 +350,7 @@ func (j *siteFixture) busiestMember() (member, remotes int) {
 // report logs the effects of the kill, and fails the test if they exceed the limits.
 func (j *siteFixture) report(victim, stranded int, warm, killed time.Time) {
 	j.t.Helper()
-	requests, affected := j.tally.Since(warm), j.tally.Affected(killed)
+	requests, affected := tallytest.Since(j.tally, warm), tallytest.Affected(j.tally, killed)
 	took, ok := j.tally.Recovery(killed)
 	j.t.Logf("kill -9 of router %d with %d visitors: %d visitors lost requests, %d requests interrupted; all recovered after %v",
 		victim, stranded, affected, requests.Cut, took)

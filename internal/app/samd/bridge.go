@@ -241,9 +241,6 @@ type RouterStatus struct {
 	Destinations int      `json:"destinations"`
 }
 
-// Status returns the current status.
-func (b *Bridge) Status() Status { return b.statusOf(b.bridge.Status(), b.hosting.Routers()) }
-
 func (b *Bridge) statusOf(bridge sambridge.Status, hosts []onelease.RouterStatus) Status {
 	s := Status{
 		SAM: b.Addrs(), UDP: b.UDPAddr(), Destinations: b.hosting.Destinations(),

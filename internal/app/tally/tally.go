@@ -12,9 +12,9 @@ import (
 // without a response is lost.
 const RecoverTime = 30 * time.Second
 
-// maxFlightTime is how long before a kill a request may have been sent and still have been in
+// MaxFlightTime is how long before a kill a request may have been sent and still have been in
 // flight when it happened.
-const maxFlightTime = time.Second
+const MaxFlightTime = time.Second
 
 // A Tally counts requests separately for each visitor. It is safe for concurrent use.
 type Tally struct {
@@ -80,39 +80,65 @@ type Requests struct {
 	Cut int `json:"cut"`
 }
 
-// Requests summarizes all requests. Those younger than grace may still be answered, and do not
-// count as lost yet.
-func (t *Tally) Requests(now time.Time, grace time.Duration) Requests {
-	return t.between(time.Time{}, now.Add(-grace))
+// An Outcome is what became of a request.
+type Outcome int
+
+// The outcomes. Lost and Cut are as in Requests.
+const (
+	Answered Outcome = iota
+	Lost
+	Cut
+)
+
+// A Request is one request of a visitor.
+type Request struct {
+	Remote  int
+	Sent    time.Time
+	Outcome Outcome
 }
 
-// Since summarizes the requests sent after start, without a grace period.
-func (t *Tally) Since(start time.Time) Requests { return t.between(start, farFuture) }
-
-var farFuture = time.Unix(1<<40, 0)
-
-// between summarizes the requests sent after start. Those sent after cutoff do not count as lost.
-func (t *Tally) between(start, cutoff time.Time) Requests {
+// All yields the requests, ordered by visitor and then by time. The loop must not use the Tally.
+func (t *Tally) All(yield func(Request) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var sum Requests
 	for i := range t.remotes {
 		r := &t.remotes[i]
 		for n, sent := range r.sent {
-			if !sent.After(start) {
-				continue
+			outcome := Lost
+			if r.answered[n] {
+				outcome = Answered
+			} else if t.explainedByKillLocked(r, sent) {
+				outcome = Cut
 			}
-			sum.Sent++
-			switch {
-			case r.answered[n]:
-				sum.Answered++
-			case sent.After(cutoff):
-			case t.explainedByKillLocked(r, sent):
-				sum.Cut++
-			default:
-				sum.Lost++
+			if !yield(Request{Remote: i, Sent: sent, Outcome: outcome}) {
+				return
 			}
 		}
+	}
+}
+
+// Add counts a request.
+func (sum *Requests) Add(outcome Outcome) {
+	sum.Sent++
+	switch outcome {
+	case Answered:
+		sum.Answered++
+	case Lost:
+		sum.Lost++
+	case Cut:
+		sum.Cut++
+	}
+}
+
+// Requests summarizes all requests. Those younger than grace may still be answered, and do not
+// count as lost yet.
+func (t *Tally) Requests(now time.Time, grace time.Duration) (sum Requests) {
+	for r := range t.All {
+		if pending := r.Outcome != Answered && r.Sent.After(now.Add(-grace)); pending {
+			sum.Sent++
+			continue
+		}
+		sum.Add(r.Outcome)
 	}
 	return sum
 }
@@ -124,7 +150,7 @@ func (t *Tally) explainedByKillLocked(r *remoteTally, sent time.Time) bool {
 		if recoveredAt, ok := r.recovered(kill); ok && recoveredAt.Before(until) {
 			until = recoveredAt
 		}
-		if sent.After(kill.Add(-maxFlightTime)) && sent.Before(until) {
+		if sent.After(kill.Add(-MaxFlightTime)) && sent.Before(until) {
 			return true
 		}
 	}
@@ -155,55 +181,4 @@ func (t *Tally) Recovery(kill time.Time) (time.Duration, bool) {
 		longest = max(longest, recoveredAt.Sub(kill))
 	}
 	return longest, true
-}
-
-// Affected returns the number of visitors that lost at least one request to a kill.
-func (t *Tally) Affected(kill time.Time) int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	n := 0
-	for i := range t.remotes {
-		if t.remotes[i].affected(kill) {
-			n++
-		}
-	}
-	return n
-}
-
-func (r *remoteTally) affected(kill time.Time) bool {
-	for n, sent := range r.sent {
-		if !r.answered[n] && sent.After(kill.Add(-maxFlightTime)) && sent.Before(kill.Add(RecoverTime)) {
-			return true
-		}
-	}
-	return false
-}
-
-// A Gap is a run of consecutive unanswered requests from one visitor.
-type Gap struct {
-	Remote   int
-	From, To time.Time // when the first and the last were sent
-	Requests int
-}
-
-// Gaps returns all gaps, ordered by visitor.
-func (t *Tally) Gaps() []Gap {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var gaps []Gap
-	for i := range t.remotes {
-		r, open := &t.remotes[i], false
-		for n, sent := range r.sent {
-			switch {
-			case r.answered[n]:
-				open = false
-			case !open:
-				gaps, open = append(gaps, Gap{Remote: i, From: sent, To: sent, Requests: 1}), true
-			default:
-				last := &gaps[len(gaps)-1]
-				last.To, last.Requests = sent, last.Requests+1
-			}
-		}
-	}
-	return gaps
 }
