@@ -79,30 +79,19 @@ const maxSearchDelay = 2 * time.Second
 // run stays attached to the leader until ctx is canceled.
 func (c *controlClient) run(ctx context.Context) {
 	cfg := &c.frontend.cfg.Control
-	search := dialer.NewLeaderSearch(dialerFor(cfg), cfg.Balancers, minRetryDelay)
-	search.Discover = cfg.Discover
 	var failures quietlog.Repeats
-	for ctx.Err() == nil {
-		target := search.Next()
-		start := time.Now()
+	search := dialer.LeaderSearch{
+		Dialer: dialerFor(cfg), Balancers: cfg.Balancers, Discover: cfg.Discover, MinDelay: minRetryDelay,
+		Failed: func(target string, err error) { c.logFailure(ctx, failures.Level(), target, err) },
+	}
+	search.Run(ctx, func(target string) dialer.Attempt {
 		attached, leader, err := c.attach(ctx, target)
-		if ctx.Err() != nil {
-			return
-		}
-		if attached {
-			search.Lost(target, time.Since(start))
-		}
 		c.unreachable = ""
-		if leader != "" {
-			if err = search.Follow(leader); err == nil {
-				continue
-			}
-		} else if !errors.Is(err, dialer.ErrNoLeader) {
+		if leader == "" && !errors.Is(err, dialer.ErrNoLeader) {
 			c.unreachable = target
 		}
-		c.logFailure(ctx, failures.Level(), target, err)
-		search.Pause(ctx, maxSearchDelay)
-	}
+		return dialer.Attempt{Redirect: leader, Led: attached, Err: err, MaxDelay: maxSearchDelay}
+	})
 }
 
 // logFailure logs a failed attempt, with the time until which the router can serve without a leader.

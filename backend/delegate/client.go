@@ -163,28 +163,18 @@ func renewAfter(lifetime time.Duration) time.Duration {
 
 // obtain tries the balancers in turn until one issues a valid delegation. It returns nil if ctx is
 // canceled.
-func (c *Client) obtain(ctx context.Context) *datagram.Origin {
-	search := dialer.NewLeaderSearch(c.cfg.dialer(), c.cfg.Balancers, minRetryDelay)
-	search.Discover = c.cfg.Discover
-	for ctx.Err() == nil {
-		balancer := search.Next()
-		origin, leader, err := c.obtainFrom(ctx, balancer)
-		if leader != "" {
-			if err = search.Follow(leader); err == nil {
-				continue
-			}
+func (c *Client) obtain(ctx context.Context) (origin *datagram.Origin) {
+	search := dialer.LeaderSearch{Dialer: c.cfg.dialer(), Balancers: c.cfg.Balancers, Discover: c.cfg.Discover, MinDelay: minRetryDelay, Failed: c.recordFailure}
+	search.Run(ctx, func(balancer string) (a dialer.Attempt) {
+		origin, a.Redirect, a.Err = c.obtainFrom(ctx, balancer)
+		a.Done = origin != nil
+		a.MaxDelay = c.retryDelayLimit()
+		if errors.Is(a.Err, ErrDenied) {
+			a.Delay = deniedRetryDelay
 		}
-		if origin != nil || ctx.Err() != nil {
-			return origin
-		}
-		c.recordFailure(balancer, err)
-		if errors.Is(err, ErrDenied) {
-			retry.Pause(ctx, deniedRetryDelay)
-		} else {
-			search.Pause(ctx, c.retryDelayLimit())
-		}
-	}
-	return nil
+		return a
+	})
+	return origin
 }
 
 // retryDelayLimit returns the maximum delay between two attempts.

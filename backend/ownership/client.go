@@ -236,28 +236,17 @@ func (c *Client) Run(ctx context.Context) {
 	var watcher sync.WaitGroup
 	watcher.Go(func() { c.watchOwnership(ctx) })
 	defer watcher.Wait()
-	search := dialer.NewLeaderSearch(c.dialer(), c.config.Balancers, minRetryDelay)
-	search.Discover = c.config.Discover
-	for ctx.Err() == nil {
-		balancer, start := search.Next(), time.Now()
+	search := dialer.LeaderSearch{Dialer: c.dialer(), Balancers: c.config.Balancers, Discover: c.config.Discover, MinDelay: minRetryDelay, Failed: c.recordFailure}
+	search.Run(ctx, func(balancer string) dialer.Attempt {
+		start := time.Now()
 		leader, connected, err := c.connect(ctx, balancer)
-		if took := time.Since(start); connected {
-			search.Lost(balancer, took)
-		} else if leader == "" && took >= silenceTimeout { // do not wait twice in a row for one that hangs
-			search.Lost(balancer, 0)
-		}
-		if leader != "" {
-			if err = search.Follow(leader); err == nil {
-				continue
-			}
-		}
-		c.recordFailure(balancer, err)
+		a := dialer.Attempt{Redirect: leader, Led: connected, Err: err, MaxDelay: maxRetryDelay}
+		a.Hung = leader == "" && time.Since(start) >= silenceTimeout
 		if c.Status().Owns {
-			search.Pause(ctx, ownerRetryDelay)
-		} else {
-			search.Pause(ctx, maxRetryDelay)
+			a.MaxDelay = ownerRetryDelay
 		}
-	}
+		return a
+	})
 }
 
 func (c *Client) dialer() dialer.Dialer {

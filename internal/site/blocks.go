@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/visitors"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/protocol/admission"
@@ -162,15 +161,12 @@ func (s *Site) applyBlocksLocked(blocks admission.Blocks) {
 
 // serveVisitors lets an operator list and block the visitors of a Cluster's backend through the leader.
 func (s *Site) serveVisitors() error {
-	m := s.member
-	if m == nil {
+	if s.member == nil {
 		return nil
 	}
-	d := dialer.Dialer{Dial: m.Dial, TLS: m.balancerTLS()}
-	search := dialer.NewLeaderSearch(d, m.Balancers, reloadRetryDelay)
-	search.Discover = m.Stored
+	search := s.orderSearch()
 	s.upkeep.Go(func() {
-		visitors.Serve(s.upkeep.ctx, d, search, visitors.Backend{Blocks: s.storedBlocks, SetBlocks: s.receiveBlocks, Busiest: s.host.Visitors})
+		visitors.Serve(s.upkeep.ctx, search, visitors.Backend{Blocks: s.storedBlocks, SetBlocks: s.receiveBlocks, Busiest: s.host.Visitors})
 	})
 	return nil
 }

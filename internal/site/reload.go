@@ -7,16 +7,20 @@ import (
 	"github.com/onelease/onelease/internal/cluster/reload"
 )
 
-// reloadRetryDelay is the first delay before another balancer is asked for orders.
-const reloadRetryDelay = 200 * time.Millisecond
+// orderRetryDelay is the first delay before another balancer is asked for orders.
+const orderRetryDelay = 200 * time.Millisecond
+
+// orderSearch returns the search for the leader that gives a Cluster's backend its orders.
+func (s *Site) orderSearch() dialer.LeaderSearch {
+	m := s.member
+	return dialer.LeaderSearch{Dialer: dialer.Dialer{Dial: m.Dial, TLS: m.balancerTLS()}, Balancers: m.Balancers, Discover: m.Stored, MinDelay: orderRetryDelay}
+}
 
 // serveReloads lets an operator reload the plugins of a Cluster's backend through the leader.
 func (s *Site) serveReloads() error {
-	if m := s.member; m != nil {
-		d := dialer.Dialer{Dial: m.Dial, TLS: m.balancerTLS()}
-		search := dialer.NewLeaderSearch(d, m.Balancers, reloadRetryDelay)
-		search.Discover = m.Stored
-		s.upkeep.Go(func() { reload.Serve(s.upkeep.ctx, d, search, s.spec.ReloadPlugin) })
+	if s.member != nil {
+		search := s.orderSearch()
+		s.upkeep.Go(func() { reload.Serve(s.upkeep.ctx, search, s.spec.ReloadPlugin) })
 	}
 	return nil
 }

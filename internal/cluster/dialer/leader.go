@@ -25,61 +25,102 @@ const (
 	minUptime = time.Second
 )
 
-// A LeaderSearch chooses which balancer to try next until one leads. It cycles through the
-// balancers from a random starting point, and follows redirects to the leader:
+// A LeaderSearch is the loop in which a node follows the leading balancer. It cycles through the
+// balancers from a random starting point, and follows redirects. Each protocol runs it with its own
+// connection and delays, so that a slow request never delays a failover:
 //
-//	search := dialer.NewLeaderSearch(d, balancers, minPause)
-//	for ctx.Err() == nil {
-//		balancer := search.Next()
-//		leader, err := attach(ctx, balancer) // returns when the balancer is not, or no longer, the leader
-//		if leader != "" {
-//			if err = search.Follow(leader); err == nil {
-//				continue
-//			}
-//		}
-//		log.Warn("not attached to a balancer", "balancer", balancer, "err", err)
-//		search.Pause(ctx, maxPause)
-//	}
+//	search := dialer.LeaderSearch{Dialer: d, Balancers: balancers, MinDelay: minDelay}
+//	search.Run(ctx, func(balancer string) dialer.Attempt {
+//		leader, led, err := attach(ctx, balancer) // returns when the balancer is not, or no longer, the leader
+//		return dialer.Attempt{Redirect: leader, Led: led, Err: err, MaxDelay: maxDelay}
+//	})
 type LeaderSearch struct {
-	// Discover, if set, returns more balancers to try. Next calls it, so that a search finds the
-	// balancers that joined the cluster after it began.
+	Dialer    Dialer
+	Balancers []string // must not be empty
+	// Discover, if set, returns more balancers to try. It is called before each attempt, so that a
+	// search finds the balancers that joined the cluster after it began.
 	Discover func() []string
-
-	dialer     Dialer
-	configured []string
-	balancers  []string // configured and discovered
-	next       int
-	lost       string // the most recently lost leader, which is tried last
-	redirect   string // the balancer to try next, after a redirect
-	redirects  int    // consecutive redirects
-	skips      int    // remaining attempts that need no delay
-	minPause   time.Duration
-	pause      time.Duration // the next delay
+	// MinDelay is the first delay between two attempts. It doubles up to Attempt.MaxDelay.
+	MinDelay time.Duration
+	// Failed, if set, is called after each attempt, unless that is the last or its redirect is followed.
+	Failed func(balancer string, err error)
 }
 
-// NewLeaderSearch returns a search among balancers, which must not be empty. d connects to them.
-// The first delay between two attempts is minPause.
-func NewLeaderSearch(d Dialer, balancers []string, minPause time.Duration) *LeaderSearch {
-	return &LeaderSearch{dialer: d, configured: balancers, balancers: balancers, next: rand.IntN(len(balancers)), minPause: minPause, pause: minPause}
+// An Attempt is the result of talking to one balancer.
+type Attempt struct {
+	Redirect string // the leader that the balancer named, if any
+	Led      bool   // the balancer was the leader, and has been lost
+	Hung     bool   // the balancer did not respond, so the others are tried first
+	Done     bool   // the search is over
+	Err      error
+	// MaxDelay bounds the delay before the next attempt. Delay, if set, replaces that delay.
+	MaxDelay, Delay time.Duration
 }
 
-// Next returns the address of the balancer to try next.
-func (s *LeaderSearch) Next() string {
-	if leader := s.redirect; leader != "" {
-		s.redirect = ""
+// Run calls try for one balancer after another, until it returns Done or ctx is canceled.
+func (s LeaderSearch) Run(ctx context.Context, try func(balancer string) Attempt) {
+	c := newCursor(s)
+	for ctx.Err() == nil {
+		balancer, start := c.next(), time.Now()
+		a := try(balancer)
+		switch {
+		case a.Done || ctx.Err() != nil:
+			return
+		case a.Led:
+			c.lose(balancer, time.Since(start))
+		case a.Hung:
+			c.lose(balancer, 0)
+		}
+		if a.Redirect != "" {
+			a.Err = c.follow(a.Redirect)
+			if a.Err == nil {
+				continue
+			}
+		}
+		if s.Failed != nil {
+			s.Failed(balancer, a.Err)
+		}
+		if a.Delay > 0 {
+			retry.Pause(ctx, a.Delay)
+		} else {
+			c.pause(ctx, a.MaxDelay)
+		}
+	}
+}
+
+// A cursor is the state of a running LeaderSearch.
+type cursor struct {
+	LeaderSearch
+	known     []string // configured and discovered
+	index     int
+	lost      string        // the most recently lost leader, which is tried last
+	redirect  string        // the balancer to try next, after a redirect
+	redirects int           // consecutive redirects
+	skips     int           // remaining attempts that need no delay
+	delay     time.Duration // the next delay
+}
+
+func newCursor(s LeaderSearch) *cursor {
+	return &cursor{LeaderSearch: s, known: s.Balancers, index: rand.IntN(len(s.Balancers)), delay: s.MinDelay}
+}
+
+// next returns the address of the balancer to try next.
+func (c *cursor) next() string {
+	if leader := c.redirect; leader != "" {
+		c.redirect = ""
 		return leader
 	}
-	if s.Discover != nil {
-		s.balancers = Union(s.configured, s.Discover())
+	if c.Discover != nil {
+		c.known = Union(c.Balancers, c.Discover())
 	}
-	s.redirects = 0
-	s.next++
-	if next := s.balancers[s.next%len(s.balancers)]; next != s.lost {
+	c.redirects = 0
+	c.index++
+	if next := c.known[c.index%len(c.known)]; next != c.lost {
 		return next
 	}
-	s.lost = "" // skip it only once
-	s.next++
-	return s.balancers[s.next%len(s.balancers)]
+	c.lost = "" // skip it only once
+	c.index++
+	return c.known[c.index%len(c.known)]
 }
 
 // Union returns known, followed by the addresses in more that are not in known.
@@ -93,53 +134,37 @@ func Union(known, more []string) []string {
 	return all
 }
 
-// Follow records a redirect, so that the next call to Next returns leader. If the redirect cannot
+// follow records a redirect, so that the next call to next returns leader. If the redirect cannot
 // be followed, it returns an error that matches ErrNoLeader.
-func (s *LeaderSearch) Follow(leader string) error {
+func (c *cursor) follow(leader string) error {
 	switch {
-	case !s.dialer.Reaches(leader):
+	case !c.Dialer.Reaches(leader):
 		return fmt.Errorf("%w: redirected to %s, which is not a loopback address: set TLS", ErrNoLeader, leader)
-	case s.redirects == maxRedirects:
+	case c.redirects == maxRedirects:
 		return fmt.Errorf("%w: too many redirects between balancers", ErrNoLeader)
 	}
-	s.redirects++
-	s.redirect = leader
+	c.redirects++
+	c.redirect = leader
 	return nil
 }
 
-// Lost records the loss of a leader that was connected for the given uptime. The other balancers
+// lose records the loss of a leader that was connected for the given uptime. The other balancers
 // are then tried immediately, since they may know the next leader: if the old leader vanished
 // without closing the connection, seconds have already passed.
-func (s *LeaderSearch) Lost(leader string, uptime time.Duration) {
-	s.lost = leader
+func (c *cursor) lose(leader string, uptime time.Duration) {
+	c.lost = leader
 	if uptime > minUptime {
-		s.pause, s.skips = s.minPause, len(s.balancers)
+		c.delay, c.skips = c.MinDelay, len(c.known)
 	}
 }
 
-// Pause waits before the next attempt. The delay doubles each time, up to maxDelay. There is no
+// pause waits before the next attempt. The delay doubles each time, up to maxDelay. There is no
 // delay for the first attempts after a leader was lost.
-func (s *LeaderSearch) Pause(ctx context.Context, maxDelay time.Duration) {
-	if s.skips > 0 {
-		s.skips--
+func (c *cursor) pause(ctx context.Context, maxDelay time.Duration) {
+	if c.skips > 0 {
+		c.skips--
 		return
 	}
-	retry.Pause(ctx, s.pause)
-	s.pause = min(2*s.pause, maxDelay)
-}
-
-// Poll calls poll for one balancer after another until ctx is canceled. The function talks to the
-// balancer for as long as that leads. It returns the leader that the balancer names, if any, and
-// whether the balancer was the leader.
-func (s *LeaderSearch) Poll(ctx context.Context, maxDelay time.Duration, poll func(balancer string) (leader string, led bool)) {
-	for ctx.Err() == nil {
-		balancer, start := s.Next(), time.Now()
-		leader, led := poll(balancer)
-		if led {
-			s.Lost(balancer, time.Since(start))
-		}
-		if leader == "" || s.Follow(leader) != nil {
-			s.Pause(ctx, maxDelay)
-		}
-	}
+	retry.Pause(ctx, c.delay)
+	c.delay = min(2*c.delay, maxDelay)
 }

@@ -1,7 +1,7 @@
 // Package reload is a backend's side of "onelease plugin reload --cluster". The backend asks the
 // leader for orders, so it needs no open port. An order names a service and nothing else.
 //
-//	reload.Serve(ctx, d, dialer.NewLeaderSearch(d, balancers, time.Second), reloadService)
+//	reload.Serve(ctx, search, reloadService)
 package reload
 
 import (
@@ -27,8 +27,11 @@ const (
 type Func func(ctx context.Context, service string) *reloadpb.Result
 
 // Serve carries out the leader's orders, one at a time, until ctx is canceled.
-func Serve(ctx context.Context, d dialer.Dialer, search *dialer.LeaderSearch, reload Func) {
-	search.Poll(ctx, maxRetryDelay, func(balancer string) (string, bool) { return poll(ctx, d, balancer, reload) })
+func Serve(ctx context.Context, search dialer.LeaderSearch, reload Func) {
+	search.Run(ctx, func(balancer string) dialer.Attempt {
+		leader, led := poll(ctx, search.Dialer, balancer, reload)
+		return dialer.Attempt{Redirect: leader, Led: led, MaxDelay: maxRetryDelay}
+	})
 }
 
 // poll takes orders from a balancer for as long as that leads, and returns the leader that it names.

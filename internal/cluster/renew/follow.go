@@ -15,7 +15,6 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
-	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 const (
@@ -31,32 +30,30 @@ const (
 
 // follow stays connected to the leader's node list until ctx is canceled.
 func (n Node) follow(ctx context.Context, log *slog.Logger) {
-	search := dialer.NewLeaderSearch(n.dialer(), n.Balancers, minRetryDelay)
-	search.Discover = n.Stored
-	for ctx.Err() == nil {
-		balancer, start := search.Next(), time.Now()
-		leader, followed, err := roster.Follow(ctx, n.dialer(), balancer, n.Report, func(list *nodepb.NodeList) {
-			if err := n.storeList(list); err != nil {
-				log.Warn("cannot store the balancers' addresses", "err", err)
-			}
-			if n.Update != nil {
-				n.Update(list)
-			}
-		})
-		if followed {
-			search.Lost(balancer, time.Since(start))
+	update := func(list *nodepb.NodeList) {
+		if err := n.storeList(list); err != nil {
+			log.Warn("cannot store the balancers' addresses", "err", err)
 		}
-		if status.Code(err) == codes.Unimplemented {
-			if leader, err = n.pollAddresses(ctx); leader == balancer {
-				retry.Sleep(ctx, pollInterval)
-				continue
-			}
-		}
-		if leader == "" || search.Follow(leader) != nil {
-			log.Debug("not following the node list", "balancer", balancer, "err", err)
-			search.Pause(ctx, maxRetryDelay)
+		if n.Update != nil {
+			n.Update(list)
 		}
 	}
+	search := dialer.LeaderSearch{
+		Dialer: n.dialer(), Balancers: n.Balancers, Discover: n.Stored, MinDelay: minRetryDelay,
+		Failed: func(balancer string, err error) {
+			log.Debug("not following the node list", "balancer", balancer, "err", err)
+		},
+	}
+	search.Run(ctx, func(balancer string) dialer.Attempt {
+		leader, followed, err := roster.Follow(ctx, search.Dialer, balancer, n.Report, update)
+		if status.Code(err) == codes.Unimplemented { // the balancer is of an earlier release
+			leader, err = n.pollAddresses(ctx)
+			if leader == balancer {
+				return dialer.Attempt{Err: err, Delay: pollInterval}
+			}
+		}
+		return dialer.Attempt{Redirect: leader, Led: followed, Err: err, MaxDelay: maxRetryDelay}
+	})
 }
 
 // routerKinds holds the values of nodedir.Info.Routers.

@@ -1,7 +1,7 @@
 // Package visitors is a backend's side of "onelease visitors" and "onelease block" in a cluster. Like
 // package reload, it asks the leader for orders, so the backend needs no open port.
 //
-//	visitors.Serve(ctx, d, dialer.NewLeaderSearch(d, balancers, time.Second), backend)
+//	visitors.Serve(ctx, search, backend)
 package visitors
 
 import (
@@ -38,8 +38,11 @@ type Backend struct {
 }
 
 // Serve carries out the leader's orders until ctx is canceled.
-func Serve(ctx context.Context, d dialer.Dialer, search *dialer.LeaderSearch, b Backend) {
-	search.Poll(ctx, maxRetryDelay, func(balancer string) (string, bool) { return b.poll(ctx, d, balancer) })
+func Serve(ctx context.Context, search dialer.LeaderSearch, b Backend) {
+	search.Run(ctx, func(balancer string) dialer.Attempt {
+		leader, led := b.poll(ctx, search.Dialer, balancer)
+		return dialer.Attempt{Redirect: leader, Led: led, MaxDelay: maxRetryDelay}
+	})
 }
 
 func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (leader string, led bool) {
