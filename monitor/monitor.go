@@ -82,8 +82,8 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	backendwatch.Check(s, parts)
 	if parts.Delegation == nil { // the balancer is in this process
 		s.Need("disk", parts.StoreErr == nil, "the last write succeeded", fmt.Sprint("no LeaseSet can be signed: ", parts.StoreErr))
-		if leader := parts.Leader; parts.Own == nil {
-			s.Need("reachable", leader.GetLeader() && leader.GetUnreachable() == "", "new visitors can be served", cmp.Or(leader.GetUnreachable(), "no balancer leads"))
+		if parts.Own == nil {
+			backendwatch.CheckLocalLeader(s, parts.Leader)
 		}
 	}
 	backendwatch.Measure(s, parts.Backend, false)

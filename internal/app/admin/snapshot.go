@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"time"
@@ -85,6 +86,15 @@ func (s *Snapshot) Need(name string, ok bool, good, bad string) { s.check(name, 
 
 // Advise adds an Advisory check: the node is ready even if it fails.
 func (s *Snapshot) Advise(name string, ok bool, good, bad string) { s.check(name, ok, true, good, bad) }
+
+// Reachable returns the check of whether new visitors can be served. problem says why not, or is
+// empty.
+func Reachable(problem string) Check {
+	return Check{Name: "reachable", OK: problem == "", Text: cmp.Or(problem, "new visitors can be served")}
+}
+
+// NeedReachable adds the check that Reachable returns.
+func (s *Snapshot) NeedReachable(problem string) { s.Checks = append(s.Checks, Reachable(problem)) }
 
 // NeedRoles adds the checks that at least one member and one publisher are up.
 func (s *Snapshot) NeedRoles(members, publishers int) {

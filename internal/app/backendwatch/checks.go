@@ -9,6 +9,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/delegate"
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
@@ -24,7 +25,7 @@ func check(s *admin.Snapshot, parts onelease.Status, noun string) {
 	if own := parts.Own; own != nil {
 		checkOwner(s, own, noun)
 		if own.StandsBy && own.LeaderErr == nil && parts.Leader != nil {
-			s.Need("reachable", parts.Leader.GetUnreachable() == "", "new visitors can be served", parts.Leader.GetUnreachable())
+			s.NeedReachable(parts.Leader.GetUnreachable())
 		}
 		MeasureOwn(s, own)
 	} else {
@@ -79,7 +80,11 @@ func leaderProblem(err error) string {
 // CheckReachable adds the check of whether new visitors can be served on Onelease routers, and
 // names the routers that are connected but unusable.
 func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
-	s.Need("reachable", own.Unreachable == nil, "new visitors can be served", fmt.Sprint(own.Unreachable))
+	problem := ""
+	if own.Unreachable != nil {
+		problem = own.Unreachable.Error()
+	}
+	s.NeedReachable(problem)
 	if u := own.Usage; u.Refusing {
 		s.Advise("visitor-limit", false, "", fmt.Sprintf("new visitors were refused in the last minute, with %d of %d sessions in use: raise --max-handshakes or --max-sessions", u.Sessions, u.MaxSessions))
 	}
@@ -98,6 +103,16 @@ func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 			s.Advise("serving "+r.Name, serving, "the router has tunnels", "the router has no tunnels for this Destination: see the router's status")
 		}
 	}
+}
+
+// CheckLocalLeader adds the check of whether new visitors can be served on stock routers, given the
+// status of a balancer in this process.
+func CheckLocalLeader(s *admin.Snapshot, leader *controlpb.Status) {
+	problem := leader.GetUnreachable()
+	if problem == "" && !leader.GetLeader() {
+		problem = "no balancer leads"
+	}
+	s.NeedReachable(problem)
 }
 
 // CheckFrontends adds the checks of the links to frontends: the backend is ready while one of them

@@ -93,7 +93,7 @@ func dropConsequences(snap *admin.Snapshot, overview *watch.Overview) {
 // leader, that is so until the LeaseSets of this machine's frontends expire.
 func checkStockReachable(snap *admin.Snapshot, st *state, leaderKnown bool) {
 	if leaderKnown {
-		snap.Need("reachable", st.Leader.GetUnreachable() == "", "new visitors can be served", st.Leader.GetUnreachable())
+		snap.NeedReachable(st.Leader.GetUnreachable())
 		return
 	}
 	var until time.Time

@@ -137,7 +137,7 @@ func (v *View) snapshotOf(st *state, set *daemon.Set) *admin.Snapshot {
 		backendwatch.CheckReachable(snap, st.Own)
 		backendwatch.MeasureOwn(snap, st.Own)
 	} else {
-		snap.Need("reachable", st.Leader.GetLeader() && st.Leader.GetUnreachable() == "", "a member has inbound tunnels", cmp.Or(st.Leader.GetUnreachable(), "the balancer is not running"))
+		backendwatch.CheckLocalLeader(snap, st.Leader)
 	}
 	checkLeader(snap, st.Leader, st.at)
 	checkRoles(snap, st.Frontends)

@@ -52,10 +52,10 @@ func isLegacyOwner(s *controlpb.Status) bool {
 
 func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	all, ownerText := backendsOf(s), "backend "+s.GetOwner()+" owns the Destination"
-	switch {
-	case isLegacyOwner(s):
-		snap.Advise("owner", true, ownerText+"; until all nodes are upgraded, only its own status shows the routers", "")
-	case s.GetOwnRouters() && len(all) > 0:
+	if isLegacyOwner(s) {
+		ownerText += "; until all nodes are upgraded, only its own status shows the routers"
+	}
+	if needsOwner := s.GetOwnRouters() && len(all) > 0; needsOwner || isLegacyOwner(s) {
 		snap.Advise("owner", s.GetOwner() != "", ownerText, "no backend owns the Destination")
 	}
 	if len(all) == 0 {

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -162,13 +163,16 @@ const (
 // LeaderChecks returns the checks of the Destination, based on its leader's status. All are
 // advisory, since none is about the leader itself.
 func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
-	var snap admin.Snapshot
-	snap.Advise("reachable", s.GetUnreachable() == "", "new visitors can be served", s.GetUnreachable())
+	reachable := admin.Reachable(s.GetUnreachable())
+	reachable.Advisory = true
+	snap := admin.Snapshot{Checks: []admin.Check{reachable}}
 	checkChoice(&snap, s)
-	if checkBackends(&snap, s); isLegacyOwner(s) {
+	checkBackends(&snap, s)
+	if isLegacyOwner(s) {
 		return snap.Checks
 	}
-	checkLeaseSet(&snap, s, now)
+	valid, text := publishedLeaseSet(s, now)
+	snap.Advise("leaseset", valid, text, text)
 	checkPublication(&snap, s, now)
 	checkNetDB(&snap, s, now)
 	if ms := s.GetForeignFoundMs(); ms != 0 {
@@ -180,19 +184,21 @@ func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 	return snap.Checks
 }
 
-func checkLeaseSet(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
+// publishedLeaseSet reports whether the published LeaseSet is valid, and describes it.
+func publishedLeaseSet(s *controlpb.Status, now time.Time) (valid bool, text string) {
 	m := s.GetMerged()
-	if m == nil && s.GetOwnRouters() {
-		snap.Advise("leaseset", s.GetUnreachable() == "", "signed by the previous leader", "none signed by this leader yet")
-		return
-	}
-	if m == nil {
-		snap.Advise("leaseset", false, "", "none signed by this leader yet: "+unsignedReason(s.GetFrontends()))
-		return
-	}
 	expires := time.Unix(m.GetExpires(), 0)
-	snap.Advise("leaseset", now.Before(expires), fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), timeLeft(expires, now)),
-		"the published LeaseSet has expired, and no new one could be signed")
+	switch {
+	case m == nil && !s.GetOwnRouters():
+		return false, "none signed by this leader yet: " + unsignedReason(s.GetFrontends())
+	case m == nil && s.GetUnreachable() != "":
+		return false, "none signed by this leader yet"
+	case m == nil:
+		return true, "signed by the previous leader"
+	case !now.Before(expires):
+		return false, "the published LeaseSet has expired, and no new one could be signed"
+	}
+	return true, fmt.Sprintf("leases %d, routers %d, expires in %s", m.GetLeases(), m.GetRouters(), timeLeft(expires, now))
 }
 
 // unsignedReason returns why a leader has not signed a LeaseSet for publication yet.
@@ -226,7 +232,7 @@ func checkPublication(snap *admin.Snapshot, s *controlpb.Status, now time.Time) 
 			waiting = append(waiting, name)
 		}
 	}
-	text := fmt.Sprintf("%v ago, installed in the routers of %s", age, orElse(strings.Join(p.GetTakenBy(), ", "), "none yet"))
+	text := fmt.Sprintf("%v ago, installed in the routers of %s", age, cmp.Or(strings.Join(p.GetTakenBy(), ", "), "none yet"))
 	snap.Advise("publication", len(waiting) == 0 || age < installTimeout, text,
 		fmt.Sprintf("%s; not in those of %s: see their errors", text, strings.Join(waiting, ", ")))
 }
@@ -287,7 +293,7 @@ func checkClocks(snap *admin.Snapshot, s *controlpb.Status) {
 	}
 	problem := strings.Join(problems, ", ") + " from the leader's: check NTP on all machines"
 	if common := commonOffset(offsets); common.Abs() >= maxClockOffset {
-		problem = fmt.Sprintf("the clock of %s is %+.1f s off from those of most others: check NTP there", orElse(s.GetLeaderName(), "the leader"), -common.Seconds())
+		problem = fmt.Sprintf("the clock of %s is %+.1f s off from those of most others: check NTP there", cmp.Or(s.GetLeaderName(), "the leader"), -common.Seconds())
 	}
 	snap.Advise("clocks", len(problems) == 0, fmt.Sprintf("the frontends' clocks are within %v of the leader's", maxClockOffset), problem)
 }

@@ -1,14 +1,16 @@
-// Package watch produces the checks, metrics and JSON status of frontends and balancers. Packages
-// daemon and samd do the same for backends and SAM bridges.
+// Package watch produces the checks, metrics and JSON status of frontends and balancers. Package
+// backendwatch does the same for backends, and package samd for SAM bridges.
 package watch
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 )
 
@@ -82,12 +84,33 @@ func StatusOf(s frontend.Status) FrontendStatus { return frontendStatus(s, nil) 
 
 func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
 	v := FrontendStatus{
-		Name: s.Name, Destination: s.Destination, Member: s.Member, Publisher: s.Publisher, Refuge: s.Refuge,
-		RouterUp: s.RouterUp, RouterError: s.RouterError, Serving: s.Serving, Draining: s.Draining, DrainUntil: admin.TimeOrNull(s.DrainUntil),
-		DontPublish: string(s.Quirk), Balancer: s.Balancer, Term: s.Term, Seq: s.Seq, Expires: admin.TimeOrNull(s.Expires), OnReserve: s.OnReserve,
-		Tunnels: []Tunnel{}, Backends: s.Backends, Named: []Backend{}, Orphaned: s.Orphaned, Unserved: s.Unserved, PacketsIn: s.PacketsIn, PacketsOut: s.PacketsOut, Dropped: s.Dropped,
+		Name:        s.Name,
+		Destination: s.Destination,
+		Member:      s.Member,
+		Publisher:   s.Publisher,
+		Refuge:      s.Refuge,
+		RouterUp:    s.RouterUp,
+		RouterError: s.RouterError,
+		Serving:     s.Serving,
+		Draining:    s.Draining,
+		DrainUntil:  admin.TimeOrNull(s.DrainUntil),
+		DontPublish: string(s.Quirk),
+		Balancer:    s.Balancer,
+		Term:        s.Term,
+		Seq:         s.Seq,
+		Expires:     admin.TimeOrNull(s.Expires),
+		OnReserve:   s.OnReserve,
+		Tunnels:     []Tunnel{},
+		Backends:    s.Backends,
+		Named:       []Backend{},
+		PacketsIn:   s.PacketsIn,
+		PacketsOut:  s.PacketsOut,
+		Dropped:     s.Dropped,
+		Orphaned:    s.Orphaned,
+		Unserved:    s.Unserved,
+		OwnRouter:   s.Mode == frontend.ModeOwnRouter,
+		Owner:       s.Owner,
 	}
-	v.OwnRouter, v.Owner = s.Mode == frontend.ModeOwnRouter, s.Owner
 	for _, l := range s.Pool {
 		v.Tunnels = append(v.Tunnels, Tunnel{Gateway: l.Gateway.String(), Tunnel: l.Tunnel, Ends: l.End.UTC()})
 	}
@@ -112,30 +135,41 @@ func OutOfService(end time.Time) string {
 // Destination. The balancer check is advisory, because a frontend keeps serving for minutes without
 // a balancer.
 func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
-	snap.Need("router", s.RouterUp, "session held", "no session: "+orElse(s.RouterError, "still connecting"))
-	isOwnRouter := s.Mode == frontend.ModeOwnRouter
-	if isOwnRouter {
+	snap.Need("router", s.RouterUp, "session held", "no session: "+cmp.Or(s.RouterError, "still connecting"))
+	if s.Mode == frontend.ModeOwnRouter {
 		snap.Need("owner", s.Backends > 0, "backend "+s.Owner+" is attached", "no backend is attached: see the leader's status")
 	}
-	switch {
-	case !s.Serving && s.Seq == 0:
-		snap.Need("leaseset", false, "", "none yet: the balancers send one once the router has tunnels")
-	case !s.Serving && !isOwnRouter:
-		snap.Need("leaseset", false, "", "the router has none in this session yet")
-	default:
-		valid := now.Before(s.Expires)
+	problem := missingLeaseSet(s)
+	if problem == "" {
 		snap.Brief = fmt.Sprintf("inbound tunnels: %d, LeaseSet expires in %s", len(s.Pool), timeLeft(s.Expires, now))
-		snap.Need("leaseset", valid, fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, timeLeft(s.Expires, now)),
-			fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq))
+		if !now.Before(s.Expires) {
+			problem = fmt.Sprintf("the last one, seq %d, has expired: no balancer has sent another", s.Seq)
+		}
 	}
+	snap.Need("leaseset", problem == "", fmt.Sprintf("seq %d of term %d, expires in %s", s.Seq, s.Term, timeLeft(s.Expires, now)), problem)
 	if s.Removed {
 		snap.Need("member", false, "", "removed from the cluster")
 	}
 	snap.Need("drain", !s.Draining, "none", OutOfService(s.DrainUntil))
-	snap.Advise("tunnels", len(s.Pool) > 0 || s.Outbound, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
+
+	hasTunnels := len(s.Pool) > 0 || s.Outbound
+	snap.Advise("tunnels", hasTunnels, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
 	snap.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, detachedText(s, now))
 	snap.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
 	snap.Advise("fence", s.FenceError == "", "stored", "a restart could forget which LeaseSets are older: "+s.FenceError)
+}
+
+// missingLeaseSet returns why a frontend has no LeaseSet, or "" if it has one, even an expired one.
+func missingLeaseSet(s frontend.Status) string {
+	switch {
+	case s.Serving:
+		return ""
+	case s.Seq == 0:
+		return "none yet: the balancers send one once the router has tunnels"
+	case s.Mode != frontend.ModeOwnRouter: // a stock router needs it again after each reconnection
+		return "the router has none in this session yet"
+	}
+	return ""
 }
 
 // detachedText describes a frontend that has no leader.
@@ -150,36 +184,28 @@ func detachedText(s frontend.Status, now time.Time) string {
 }
 
 func measureFrontend(snap *admin.Snapshot, s frontend.Status) {
-	for metric, on := range map[string]bool{
-		"onelease_frontend_router_up": s.RouterUp, "onelease_frontend_serving": s.Serving,
-		"onelease_frontend_attached": s.Balancer != "", "onelease_frontend_draining": s.Draining,
-		"onelease_frontend_on_reserve": s.OnReserve,
-	} {
-		admin.MeasureIf(snap, metric, on)
-	}
+	admin.MeasureIf(snap, "onelease_frontend_router_up", s.RouterUp)
+	admin.MeasureIf(snap, "onelease_frontend_serving", s.Serving)
+	admin.MeasureIf(snap, "onelease_frontend_attached", s.Balancer != "")
+	admin.MeasureIf(snap, "onelease_frontend_draining", s.Draining)
+	admin.MeasureIf(snap, "onelease_frontend_on_reserve", s.OnReserve)
 	admin.MeasureAll(snap, map[string]uint64{
-		"onelease_frontend_tunnels": uint64(len(s.Pool)), "onelease_frontend_backends": uint64(s.Backends),
-		"onelease_frontend_leaseset_term": s.Term, "onelease_frontend_leaseset_seq": s.Seq,
-		"onelease_frontend_packets_in_total": s.PacketsIn, "onelease_frontend_packets_out_total": s.PacketsOut,
-		"onelease_frontend_dropped_total": s.Dropped, "onelease_frontend_orphaned_total": s.Orphaned,
-		"onelease_frontend_unserved_total": s.Unserved,
+		"onelease_frontend_tunnels":           uint64(len(s.Pool)),
+		"onelease_frontend_backends":          uint64(s.Backends),
+		"onelease_frontend_leaseset_term":     s.Term,
+		"onelease_frontend_leaseset_seq":      s.Seq,
+		"onelease_frontend_packets_in_total":  s.PacketsIn,
+		"onelease_frontend_packets_out_total": s.PacketsOut,
+		"onelease_frontend_dropped_total":     s.Dropped,
+		"onelease_frontend_orphaned_total":    s.Orphaned,
+		"onelease_frontend_unserved_total":    s.Unserved,
 	})
-	var ends []time.Time
-	for _, l := range s.Pool {
-		ends = append(ends, l.End)
-	}
-	if len(ends) > 0 {
-		admin.MeasureTime(snap, "onelease_frontend_tunnels_end_timestamp_seconds", slices.MaxFunc(ends, time.Time.Compare))
+	if len(s.Pool) > 0 {
+		last := slices.MaxFunc(s.Pool, func(a, b i2p.Lease) int { return a.End.Compare(b.End) })
+		admin.MeasureTime(snap, "onelease_frontend_tunnels_end_timestamp_seconds", last.End)
 	}
 	admin.MeasureTime(snap, "onelease_frontend_leaseset_expires_timestamp_seconds", s.Expires)
 }
 
 // timeLeft formats the time remaining until a deadline.
 func timeLeft(until, now time.Time) string { return until.Sub(now).Round(time.Second).String() }
-
-func orElse(text, otherwise string) string {
-	if text == "" {
-		return otherwise
-	}
-	return text
-}
