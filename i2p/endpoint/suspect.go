@@ -13,21 +13,37 @@ import (
 // router are sent the LeaseSet that sign returns, if any. That LeaseSet should omit the router's
 // tunnels. Neither the netDB nor any other peer sees a change.
 func (l *Link) Suspect(on bool, sign func() ([]byte, error)) error {
-	if l.suspected.Swap(on) == on || !on {
+	was := l.suspected.Swap(on)
+	if newlySuspected := on && !was; !newlySuspected {
 		return nil
 	}
-	now, e := time.Now(), l.endpoint
-	peers := slices.DeleteFunc(e.allPeers(), func(peer *Peer) bool {
-		return peer.idleTime(now) > peer.timeout(3*time.Second, 3) || !peer.uses(l.carries) || !e.active(peer)
-	})
-	if others := e.otherLinks(l); len(peers) == 0 || len(others) == 0 || others[0].suspected.Load() {
+	now := time.Now()
+	peers := l.transferringPeers(now)
+	if len(peers) == 0 || !l.hasAlternative() {
 		return nil
 	}
 	detour, err := detourClove(sign())
-	for _, peer := range peers {
+	for _, peer := range peers { // even without a detour, their messages are resent through other routers
 		peer.notify(notice{lostAt: now, affected: true, maxRetransmits: activeRetransmits, detour: detour, suspect: l})
 	}
 	return err
+}
+
+// transferringPeers returns the peers that have a transfer in progress through the router.
+func (l *Link) transferringPeers(now time.Time) (peers []*Peer) {
+	for _, peer := range l.endpoint.allPeers() {
+		recent := peer.idleTime(now) <= peer.timeout(3*time.Second, 3)
+		if recent && peer.uses(l.carries) && l.endpoint.active(peer) {
+			peers = append(peers, peer)
+		}
+	}
+	return peers
+}
+
+// hasAlternative reports whether another router is not suspected.
+func (l *Link) hasAlternative() bool {
+	others := l.endpoint.otherLinks(l) // the suspected ones are last
+	return len(others) > 0 && !others[0].suspected.Load()
 }
 
 // detourClove wraps a signed LeaseSet in a DatabaseStore clove.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -115,17 +116,36 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 	return accept.Each(ctx, accept.WithRetry(ln, c.site.log), "accept backends", func(ctx context.Context, raw net.Conn) {
 		defer raw.Close()
 		defer context.AfterFunc(ctx, func() { raw.Close() })()
-		conn := tls.Server(raw, config)
-		conn.SetDeadline(time.Now().Add(handshakeTimeout))
-		if err := conn.Handshake(); err != nil {
-			c.site.log.Debug("backend connection rejected", "err", err)
-		} else if hub := c.hub.Load(); hub != nil && c.sharing.hasRevocations.Load() && !c.exclusive() {
-			conn.SetDeadline(time.Time{})
-			hub.ServeConn(conn)
-		} else if _, err := sam.NewReader(conn).Line(); err == nil {
-			conn.Write(sam.AppendReply(nil, sam.KindHelloReply, errors.New("this backend is not the owner: try the others")))
-		}
+		c.serveBackend(tls.Server(raw, config))
 	})
+}
+
+// serveBackend passes a connection to the Hub, or tells the other backend to try elsewhere.
+func (c *candidate) serveBackend(conn *tls.Conn) {
+	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	if err := conn.Handshake(); err != nil {
+		c.site.log.Debug("backend connection rejected", "err", err)
+		return
+	}
+	if hub := c.openHub(); hub != nil {
+		conn.SetDeadline(time.Time{})
+		hub.ServeConn(conn)
+		return
+	}
+	if _, err := sam.NewReader(conn).Line(); err == nil { // the refusal is the reply to HELLO
+		conn.Write(sam.AppendReply(nil, sam.KindHelloReply, errors.New("this backend is not the owner: try the others")))
+	}
+}
+
+// openHub returns the Hub if other backends may attach to it, or nil.
+func (c *candidate) openHub() *dispatch.Hub {
+	switch {
+	case !c.sharing.hasRevocations.Load(): // the other backend may have been removed
+		return nil
+	case c.exclusive():
+		return nil
+	}
+	return c.hub.Load() // nil unless this backend is the owner
 }
 
 // followOwners keeps the backend attached to the current owner, if that is another backend.
@@ -133,14 +153,22 @@ func (c *candidate) followOwners(ctx context.Context) {
 	var connections sync.WaitGroup
 	defer connections.Wait()
 	for ctx.Err() == nil {
-		name := c.ownerToAttachTo()
+		owner := c.ownerToAttachTo()
 		current, cancel := context.WithCancel(ctx)
-		if name != "" && name != c.site.member.info.Name {
-			connections.Go(func() { c.stayAttached(current, name) })
+		if isOther := owner != "" && owner != c.site.member.info.Name; isOther {
+			connections.Go(func() { c.stayAttached(current, owner) })
 		}
-		for c.ownerToAttachTo() == name && retry.Sleep(ctx, ownerPollInterval) {
-		}
+		c.awaitNewOwner(ctx, owner)
 		cancel()
+	}
+}
+
+// awaitNewOwner returns when ownerToAttachTo is no longer owner, or ctx is canceled.
+func (c *candidate) awaitNewOwner(ctx context.Context, owner string) {
+	for c.ownerToAttachTo() == owner {
+		if !retry.Sleep(ctx, ownerPollInterval) {
+			return
+		}
 	}
 }
 
@@ -152,31 +180,41 @@ func (c *candidate) ownerToAttachTo() string {
 	return ""
 }
 
+// stayAttached attaches to an owner, and again whenever the connection fails, until ctx is canceled.
 func (c *candidate) stayAttached(ctx context.Context, owner string) {
-	m, address := c.site.member, ""
-	for delay := ownerPollInterval; ctx.Err() == nil; retry.Sleep(ctx, delay) {
-		start, err := time.Now(), errors.New("the leader has no SAM address for that backend")
-		// A new leader may not know the owner yet.
-		if address = cmp.Or(c.addressOf(owner), address); address != "" {
-			err = c.sharing.port.Connect(ctx, func(ctx context.Context) (net.Conn, error) {
-				return dialer.Member(ctx, address, m.Dial, m.Credentials, pki.Backend, owner)
-			})
-		}
+	address, delay := "", ownerPollInterval
+	for ctx.Err() == nil {
+		start := time.Now()
+		address = cmp.Or(c.addressOf(owner), address) // a new leader may not know the owner yet
+		err := c.attachTo(ctx, owner, address)
 		if ctx.Err() != nil {
 			return
 		}
 		err = fmt.Errorf("attach to the owner, backend %s: %w", owner, err)
 		c.sharing.attachErr.Store(&err)
-		switch {
-		case time.Since(start) > maxRedialDelay:
+		switch lasted := time.Since(start) > maxRedialDelay; {
+		case lasted:
 			c.site.log.Warn("lost connection to the owner; retrying", "err", err)
 			delay = ownerPollInterval
 		case delay < maxRedialDelay:
-			if delay = min(2*delay, maxRedialDelay); delay == maxRedialDelay {
+			delay = min(2*delay, maxRedialDelay)
+			if delay == maxRedialDelay { // warn once, when the quick attempts have all failed
 				c.site.log.Warn("cannot attach to the owner, so this backend gets no visitors; retrying", "err", err)
 			}
 		}
+		retry.Sleep(ctx, delay)
 	}
+}
+
+// attachTo serves one connection to the owner, and returns why it failed or closed.
+func (c *candidate) attachTo(ctx context.Context, owner, address string) error {
+	if address == "" {
+		return errors.New("the leader has no SAM address for that backend")
+	}
+	m := c.site.member
+	return c.sharing.port.Connect(ctx, func(ctx context.Context) (net.Conn, error) {
+		return dialer.Member(ctx, address, m.Dial, m.Credentials, pki.Backend, owner)
+	})
 }
 
 // addressOf returns the SAM address at which the named backend serves other backends, or "".
@@ -199,17 +237,25 @@ func (c *candidate) detachedErr() error {
 
 // attaching reports whether the backend should be attached to the owner but is not attached yet.
 func (c *candidate) attaching() bool {
-	return c.detachedErr() != nil && (c.site.Leader() == nil || c.addressOf(c.client.Status().Owner) != "")
+	switch {
+	case c.detachedErr() == nil:
+		return false
+	case c.site.Leader() == nil: // whether the owner serves other backends is not known yet
+		return true
+	}
+	return c.addressOf(c.client.Status().Owner) != ""
 }
 
 // streamsSurvive reports whether the next owner will let this backend finish its streams.
 func (c *candidate) streamsSurvive() bool {
-	for _, b := range c.site.Leader().GetBackends() {
-		if h := b.GetHealth(); b.GetName() != c.site.member.info.Name && h.GetSam() != "" && !h.GetStopping() {
-			return c.sharing != nil && !c.exclusive()
-		}
+	if c.sharing == nil || c.exclusive() {
+		return false
 	}
-	return false
+	return slices.ContainsFunc(c.site.Leader().GetBackends(), func(b *controlpb.BackendStatus) bool {
+		isOther := b.GetName() != c.site.member.info.Name
+		servesBackends := b.GetHealth().GetSam() != ""
+		return isOther && servesBackends && !b.GetHealth().GetStopping()
+	})
 }
 
 // shares describes the backends that are attached to this one.
@@ -219,12 +265,18 @@ func (c *candidate) shares() (all []*controlpb.Share) {
 		return nil
 	}
 	for _, s := range hub.Sessions() {
-		if b := s.Backend; b != nil {
-			all = append(all, &controlpb.Share{
-				Name: b.Name, Weight: uint32(b.Weight), Standby: b.Standby, Healthy: !b.Unhealthy && !b.Quiet,
-				Serving: b.Weight > 0 && !b.Outranked, Partial: s.ListenProtocol != 0 || s.ListenPort != 0,
-			})
+		b := s.Backend
+		if b == nil {
+			continue
 		}
+		all = append(all, &controlpb.Share{
+			Name:    b.Name,
+			Weight:  uint32(b.Weight),
+			Standby: b.Standby,
+			Healthy: !b.Unhealthy && !b.Quiet,
+			Serving: b.Weight > 0 && !b.Outranked,
+			Partial: s.ListenProtocol != 0 || s.ListenPort != 0,
+		})
 	}
 	return all
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 )
 
-// Status mirrors onelease.Status.
+// Status mirrors onelease.Status, which documents the fields. The root package converts between
+// the types in this file and their public counterparts.
 type Status struct {
 	Leader     *controlpb.Status
 	StoreErr   error
@@ -64,31 +65,42 @@ func (s *Site) Status() Status {
 	if b := s.Balancer(); b != nil {
 		status.StoreErr = b.StoreError()
 	}
-	if s.member != nil && s.spec.Keys == nil {
+	if signsByDelegation := s.member != nil && s.spec.Keys == nil; signsByDelegation {
 		status.Delegation = new(s.member.delegate.Status())
 	}
-	if status.Own != nil && status.Own.StandsBy {
+	if status.Own != nil && status.Own.StandsBy { // only the owner uses the routers
 		return status
 	}
-	running := s.running()
-	for _, r := range s.Routers() {
-		if f := running[r.Name]; f != nil {
-			status.Frontends = append(status.Frontends, f.Status())
-			status.Frontends[len(status.Frontends)-1].Destination = status.Backend.Destination.Base32()
-		}
-	}
+	status.Frontends = s.frontendStatuses(status.Backend.Destination)
 	if status.Own != nil {
 		addDisconnected(&status.Backend, status.Own.Routers)
 	}
 	return status
 }
 
+// frontendStatuses describes the frontends that run in this process, in the order of their routers.
+func (s *Site) frontendStatuses(destination i2p.Destination) (all []frontend.Status) {
+	running := s.running()
+	for _, r := range s.Routers() {
+		if f := running[r.Name]; f != nil {
+			status := f.Status()
+			status.Destination = destination.Base32()
+			all = append(all, status)
+		}
+	}
+	return all
+}
+
 // addDisconnected adds the routers that a Host omits because they are not connected.
 func addDisconnected(stats *backend.Stats, routers []OwnRouterStatus) {
 	for _, r := range routers {
-		if r.Err != nil && !slices.ContainsFunc(stats.Frontends, func(f backend.FrontendStats) bool { return f.Name == r.Name }) {
-			stats.Frontends = append(stats.Frontends, backend.FrontendStats{Name: r.Name, State: backend.LinkWaiting, Draining: r.Draining, Error: r.Err.Error()})
+		listed := slices.ContainsFunc(stats.Frontends, func(f backend.FrontendStats) bool { return f.Name == r.Name })
+		if listed || r.Err == nil {
+			continue
 		}
+		stats.Frontends = append(stats.Frontends, backend.FrontendStats{
+			Name: r.Name, State: backend.LinkWaiting, Draining: r.Draining, Error: r.Err.Error(),
+		})
 	}
 }
 
