@@ -105,11 +105,11 @@ func (o *owners) objectionLocked(l *backendConn) string {
 	servesAlone := c.exclusive || l.health.GetSam() == ""
 	switch {
 	case servesAlone && o.node.store.State().IsDrained(l.name):
-		return "it is drained"
+		return "the backend is drained"
 	case !c.exclusive:
 		return ""
 	case !l.health.GetTakesPermits():
-		return "it runs an earlier release"
+		return "the backend runs an earlier release"
 	case len(c.preference) > 0 && !slices.Contains(c.preference, l.name):
 		return "one-at-a-time does not list it"
 	}
@@ -226,9 +226,9 @@ func (o *owners) request(name string) (*nodepb.ChooseReply, error) {
 	case o.choice.requested != "" && o.choice.requested != name:
 		objection = "another command is choosing " + o.choice.requested
 	case l == nil:
-		objection = "it is not connected; the connected ones are " + strings.Join(slices.Sorted(maps.Keys(o.conns)), ", ")
+		objection = "the backend is not connected; the connected ones are " + strings.Join(slices.Sorted(maps.Keys(o.conns)), ", ")
 	case l.stopping():
-		objection = "it is stopping"
+		objection = "the backend is stopping"
 	case name == o.dest.ownership().backend: // it may not have reached a router yet
 	default:
 		objection = cmp.Or(o.objectionLocked(l), l.health.GetRoutersError())

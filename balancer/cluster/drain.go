@@ -70,7 +70,7 @@ func (n *Node) checkReplaceable(list *nodepb.NodeList, name string) error {
 			return err
 		}
 		if !n.nodes.obeysDrains(nodeID(d.backendIdentity(name))) {
-			return errors.New("it runs an earlier release, or has only just connected: upgrade it, or try again")
+			return errors.New("the backend runs an earlier release, or has only just connected: upgrade it, or try again")
 		}
 		replaces := func(b *nodepb.Node) bool {
 			inService := b.GetState() == nodepb.Node_STATE_UP && !slices.Contains(list.GetDrained(), b.GetName())

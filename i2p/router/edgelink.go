@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 const (
@@ -226,12 +227,10 @@ func (l *edgeLink) explainDial(addr string, err error) error {
 func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc) (s *edgeSession, err error) {
 	c, identity := &l.r.config, *l.identity
 	s = &edgeSession{edge: edge, hash: edge.Info.Hash(), keys: l.identity.keys, close: cancel}
-	// The capabilities keep the edge from using this router as a hop. They declare it slow (L),
-	// hidden (H), unreachable (U), and refusing all tunnels (G).
 	if err := s.sign(i2p.RouterInfo{
 		Published: l.r.machine.Now(),
 		Addresses: []i2p.RouterAddress{s.keys.ntcp2.HiddenAddress(true, false), s.keys.ntcp2.Address(yggdrasilAddr)},
-		Options:   i2p.Mapping{"caps": "LHUG", "netId": strconv.Itoa(c.networkID()), "router.version": version},
+		Options:   i2p.Mapping{"caps": edgedir.HiddenCaps, "netId": strconv.Itoa(c.networkID()), "router.version": mimic.RouterVersion},
 	}); err != nil {
 		return nil, err
 	}

@@ -11,11 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/ssu2"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
-
-// version is the I2P API version that the router implements, as published by contemporary stock
-// routers.
-const version = "0.9.68"
 
 // classes are i2pd's bandwidth class letters, with their upper limits in KiB/s.
 var classes = []struct {
@@ -129,7 +126,7 @@ func describe(c *Config, k *keys, f facts) i2p.RouterInfo {
 	return i2p.RouterInfo{Published: c.machine().Now(), Addresses: append(tcp, udp...), Options: i2p.Mapping{
 		"caps":           c.capabilities(reachable, f.load),
 		"netId":          strconv.Itoa(c.networkID()),
-		"router.version": version,
+		"router.version": mimic.RouterVersion,
 	}}
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 const (
@@ -29,8 +30,6 @@ const (
 	// i2pd refuses a handshake at a clock offset of edgeClockFail. The status warns from edgeClockWarn.
 	edgeClockFail = time.Minute
 	edgeClockWarn = 20 * time.Second
-	// routerVersion is the API version that the probe announces, as package router does.
-	routerVersion = "0.9.68"
 )
 
 var (
@@ -129,7 +128,7 @@ func newHiddenRouter(network int) (keys ntcp2.Keys, info *i2p.RouterInfo, err er
 	}
 	info, err = i2p.SignRouterInfo(i2p.RouterInfo{
 		Published: time.Now(), Addresses: []i2p.RouterAddress{keys.HiddenAddress(true, false)},
-		Options: i2p.Mapping{"caps": edgedir.HiddenCaps, "netId": strconv.Itoa(network), "router.version": routerVersion},
+		Options: i2p.Mapping{"caps": edgedir.HiddenCaps, "netId": strconv.Itoa(network), "router.version": mimic.RouterVersion},
 	}, identity)
 	return keys, info, err
 }
