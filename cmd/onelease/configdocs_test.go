@@ -11,7 +11,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/pflag"
+
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var updateConfigDocs = flag.Bool("update-config", false, "write the generated tables of docs/configuration.md")
@@ -45,53 +48,42 @@ func TestConfigDocs(t *testing.T) {
 	}
 }
 
-// docsTables lists each key once, in a table headed by the roles that have it. The tables for
-// single roles come first, then the shared tables.
+// docsTables returns a table for each role, and a last one for the keys that all roles share.
 func docsTables(t *testing.T) string {
 	t.Helper()
-	var rows []string
-	roles := map[string][]string{} // by row
+	rows := map[string][]string{} // by role
+	uses := map[string]int{}      // by row
 	for _, name := range roleNames() {
-		r, err := roleByName(name)
+		r := testkit.Must(roleByName(name))
+		cmd, _, err := root().Find([]string{name})
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, row := range docsRows("", tomlconf.Keys(r.empty()), nil) {
-			if roles[row] == nil {
-				rows = append(rows, row)
-			}
-			roles[row] = append(roles[row], name)
+		rows[name] = docsRows("", tomlconf.Keys(r.empty()), nil, cmd.Flags())
+		for _, row := range rows[name] {
+			uses[row]++
 		}
 	}
-	var titles []string
-	tables := map[string]string{}
-	shared := map[string][]string{} // links to the tables that a role shares
-	for _, row := range rows {
-		title := strings.Join(roles[row], ", ")
-		if tables[title] == "" {
-			titles = append(titles, title)
-			if len(roles[row]) > 1 {
-				for _, role := range roles[row] {
-					shared[role] = append(shared[role], fmt.Sprintf("[%s](#%s)", strings.ReplaceAll(title, ", ", "/"), strings.ReplaceAll(title, ", ", "-")))
-				}
-			}
-		}
-		tables[title] += row
-	}
-	slices.SortStableFunc(titles, func(a, b string) int { return cmp.Compare(strings.Count(a, ","), strings.Count(b, ",")) })
+	const header = "\n### %s\n\n| key | type | meaning |\n|---|---|---|\n"
 	var b strings.Builder
-	for _, title := range titles {
-		fmt.Fprintf(&b, "\n### %s\n\n| key | type | meaning |\n|---|---|---|\n%s", title, tables[title])
-		if links := shared[title]; len(links) > 0 {
-			fmt.Fprintf(&b, "\nShared keys: %s.\n", strings.Join(links, ", "))
+	var shared []string
+	for _, name := range roleNames() {
+		fmt.Fprintf(&b, header, name)
+		for _, row := range rows[name] {
+			if uses[row] < len(rows) {
+				b.WriteString(row)
+			} else if !slices.Contains(shared, row) {
+				shared = append(shared, row)
+			}
 		}
 	}
+	fmt.Fprintf(&b, header+"%s", "All roles", strings.Join(shared, ""))
 	return b.String()
 }
 
 // docsRows returns a row for each key, including those of nested tables. A nested key that repeats
 // a top-level key gets no row, and is only named in its table's row.
-func docsRows(prefix string, keys, top []tomlconf.Key) (rows []string) {
+func docsRows(prefix string, keys, top []tomlconf.Key, flags *pflag.FlagSet) (rows []string) {
 	if prefix == "" {
 		top = keys
 	}
@@ -122,13 +114,14 @@ func docsRows(prefix string, keys, top []tomlconf.Key) (rows []string) {
 		}
 		switch {
 		case prefix != "" || k.Flag == k.Name || (k.Flag == "-" && k.Table != nil):
+		case k.Flag == "-" && flags.Lookup(k.Name) != nil: // the command adds the flag itself
 		case k.Flag == "-":
 			meaning += "; file only"
 		default:
 			meaning += "; flag `--" + k.Flag + "`"
 		}
 		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |\n", name, docsType(&k), meaning))
-		rows = append(rows, docsRows(prefix+k.Name+".", inner, top)...)
+		rows = append(rows, docsRows(prefix+k.Name+".", inner, top, flags)...)
 	}
 	return rows
 }
