@@ -24,28 +24,35 @@ type socket struct {
 
 // A call holds the arguments and results of one direction, so that no closure is allocated for them.
 type call struct {
-	mu    sync.Mutex
-	try   func(fd uintptr) (done bool)
-	b     []byte
-	n     int
-	errno syscall.Errno
+	try func(fd uintptr) (done bool) // read or write, bound once
+
+	mu          sync.Mutex
+	buffer      []byte
+	transferred int
+	errno       syscall.Errno
 }
 
 func wrap(conn net.Conn) net.Conn {
-	var raw syscall.RawConn
-	var err error
-	switch c := conn.(type) {
-	case *net.TCPConn:
-		raw, err = c.SyscallConn()
-	case *net.UnixConn:
-		raw, err = c.SyscallConn()
-	}
-	if raw == nil || err != nil {
+	raw, err := rawConn(conn)
+	if err != nil {
 		return conn
 	}
 	s := &socket{Conn: conn, raw: raw}
-	s.in.try, s.out.try = s.in.read, s.out.write
+	s.in.try = s.in.read
+	s.out.try = s.out.write
 	return s
+}
+
+// rawConn returns the descriptor of a TCP or Unix socket. Other types may add behaviour that system
+// calls would bypass.
+func rawConn(conn net.Conn) (syscall.RawConn, error) {
+	switch conn := conn.(type) {
+	case *net.TCPConn:
+		return conn.SyscallConn()
+	case *net.UnixConn:
+		return conn.SyscallConn()
+	}
+	return nil, errors.ErrUnsupported
 }
 
 func (s *socket) Read(b []byte) (int, error) {
@@ -83,38 +90,45 @@ func (s *socket) opError(op string, err error) error {
 func (c *call) run(poll func(func(uintptr) bool) error, b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.b, c.n, c.errno = b, 0, 0
+	c.buffer = b
+	c.transferred = 0
+	c.errno = 0
 	err := poll(c.try)
-	c.b = nil
+	c.buffer = nil // the caller's buffer must not stay reachable
 	if err == nil && c.errno != 0 {
 		err = c.errno
 	}
-	return c.n, err
+	return c.transferred, err
 }
 
+// read takes the data that has arrived. It is not done if there is none yet.
 func (c *call) read(fd uintptr) (done bool) {
-	c.transfer(syscall.SYS_READ, fd)
+	c.errno = c.transfer(syscall.SYS_READ, fd)
 	return c.errno != syscall.EAGAIN
 }
 
+// write sends the rest of the buffer. It is not done if the socket's buffer fills up first.
 func (c *call) write(fd uintptr) (done bool) {
-	for c.errno = 0; c.n < len(c.b) && c.errno == 0; {
-		c.transfer(syscall.SYS_WRITE, fd)
+	for c.transferred < len(c.buffer) {
+		c.errno = c.transfer(syscall.SYS_WRITE, fd)
+		if c.errno != 0 {
+			return c.errno != syscall.EAGAIN
+		}
 	}
-	return c.errno != syscall.EAGAIN
+	return true
 }
 
-// transfer makes one system call for the rest of c.b.
-func (c *call) transfer(trap, fd uintptr) {
-	rest := c.b[c.n:]
+// transfer makes one system call for the rest of the buffer, and repeats it if a signal interrupts it.
+func (c *call) transfer(trap, fd uintptr) syscall.Errno {
+	rest := c.buffer[c.transferred:]
+	size := min(len(rest), maxCall)
 	for {
-		n, _, errno := syscall.RawSyscall(trap, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(min(len(rest), maxCall)))
-		c.errno = errno
+		n, _, errno := syscall.RawSyscall(trap, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(size))
 		if errno == 0 {
-			c.n += int(n)
+			c.transferred += int(n)
 		}
 		if errno != syscall.EINTR {
-			return
+			return errno
 		}
 	}
 }
