@@ -219,7 +219,7 @@ func (v visitorsView) checkBackends(cmd *cobra.Command, consequence string) (err
 			fmt.Fprintf(cmd.ErrOrStderr(), "Backend %s of site %s is down: %s.\n", name, site.Site, consequence)
 		}
 		for _, name := range site.Silent {
-			err = errors.Join(err, fmt.Errorf("backend %s of site %s does not respond, or runs release 98301160 or older: %s", name, site.Site, consequence))
+			err = errors.Join(err, fmt.Errorf("backend %s of site %s does not respond, or runs release 0.4 or older: %s", name, site.Site, consequence))
 		}
 	}
 	return err

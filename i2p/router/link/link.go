@@ -48,7 +48,7 @@ const (
 	// The first release ignores these.
 	frameSendVia  = 'V' // packet's ID 4, number of the outbound tunnel 4, and the body of frameSend
 	frameSettings = 'C' // settingsRequest in JSON
-	// Releases up to 3aa7bf25 ignore this.
+	// Releases up to 0.3 ignore this.
 	frameOrders = 'D' // all orderRequests in JSON
 
 	// From the router.
