@@ -2,6 +2,8 @@ package ownrouters
 
 import (
 	"context"
+	"crypto/aes"
+	"crypto/cipher"
 	"crypto/sha256"
 	"fmt"
 	"net"
@@ -20,7 +22,6 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/aescbc"
 	"github.com/onelease/onelease/internal/protocol/noise"
 	"github.com/onelease/onelease/test/i2pd"
 )
@@ -118,7 +119,8 @@ func BenchmarkDownload(b *testing.B) {
 func cryptographicFloor() time.Duration {
 	const packet, garlic, tunnelMessage = 1812, 1930, 1008
 	var key [32]byte
-	layer, buffer, best := aescbc.NewDecrypter(&key), make([]byte, 2*garlic), time.Hour
+	block, _ := aes.NewCipher(key[:]) // cannot fail for a 32-byte key
+	layer, buffer, best := cipher.NewCBCDecrypter(block, key[:aes.BlockSize]), make([]byte, 2*garlic), time.Hour
 	for range 50 {
 		began := time.Now()
 		for range 1_000_000 / packet {
@@ -128,8 +130,8 @@ func cryptographicFloor() time.Duration {
 			sha256.Sum256(buffer[:garlic]) // I2NP's checksum
 			for range 2 {
 				sha256.Sum256(buffer[:tunnelMessage])
-				layer.Decrypt((*[16]byte)(key[:]), buffer[:tunnelMessage])
-				layer.Decrypt((*[16]byte)(key[:]), buffer[:tunnelMessage])
+				layer.CryptBlocks(buffer[:tunnelMessage], buffer[:tunnelMessage])
+				layer.CryptBlocks(buffer[:tunnelMessage], buffer[:tunnelMessage])
 				noise.Seal(buffer[:0], &key, 0, buffer[:tunnelMessage], nil) // the transport
 			}
 		}

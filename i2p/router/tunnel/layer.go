@@ -4,8 +4,6 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"encoding/binary"
-
-	"github.com/onelease/onelease/internal/protocol/aescbc"
 )
 
 // A tunnel message ("Tunnel Message Specification"), in bytes: the tunnel's number
@@ -44,11 +42,11 @@ func newLayer(k *hopKeys) layer {
 // An inverseLayer undoes a layer, for the tunnel's creator.
 type inverseLayer struct {
 	iv   cipher.Block
-	data aescbc.Decrypter
+	data blockMode
 }
 
 func undoLayer(k *hopKeys) inverseLayer {
-	return inverseLayer{newBlock(&k.iv), aescbc.NewDecrypter(&k.layer)}
+	return inverseLayer{newBlock(&k.iv), cipher.NewCBCDecrypter(newBlock(&k.layer), make([]byte, aes.BlockSize)).(blockMode)}
 }
 
 // encrypt adds the hop's layer to message b.
@@ -64,7 +62,8 @@ func (l *layer) encrypt(b []byte) {
 func (l *inverseLayer) decrypt(b []byte) {
 	iv, data := b[ivOffset:dataOffset], b[dataOffset:messageSize]
 	l.iv.Decrypt(iv, iv)
-	l.data.Decrypt((*[aes.BlockSize]byte)(iv), data)
+	l.data.SetIV(iv)
+	l.data.CryptBlocks(data, data)
 	l.iv.Decrypt(iv, iv)
 }
 
