@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
@@ -181,7 +182,13 @@ func TestThreeMachines(t *testing.T) {
 		_, err := ct.Get(visitor, dest, 3*time.Second)
 		return err != nil && west.Host().Stats().Streams.Refused > before
 	})
-	command(t, "the end of the block", func() error { return north.Unblock(t.Context(), visitor.Destination().Hash()) })
+	command(t, "the end of the block", func() error {
+		err := north.Unblock(t.Context(), visitor.Destination().Hash())
+		if err != nil && strings.Contains(err.Error(), admission.ErrNotBlocked.Error()) {
+			return nil // an earlier attempt has succeeded
+		}
+		return err
+	})
 	awaitPage(t, visitor, dest, "west")
 	north.Host().ReportPortHealth(80, nil)
 
