@@ -312,6 +312,8 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	if oldest.transmissions == 1 && newest.transmissions == 1 {
 		st.timing.sample(now, now-oldest.sentAt, rtt)
 		st.timing.unreliable = st.timing.unreliable || oldest.flags&FlagSync != 0
+	} else if newest.transmissions > 1 && st.timing.isUsual(rtt) {
+		st.timing.resetTimeout() // the packet was really lost, so the timeout was long enough
 	} else {
 		st.timing.keepBackoff()
 	}

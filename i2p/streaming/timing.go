@@ -51,7 +51,15 @@ func (t *timing) smooth(rtt time.Duration) {
 		t.rttvar += (diff - t.rttvar) / 4
 		t.srtt += (rtt - t.srtt) / 8
 	}
-	t.rto = min(t.srtt+max(4*t.rttvar, ackDelay), t.maxTimeout())
+	t.resetTimeout()
+}
+
+// resetTimeout derives the timeout from the measured round trip.
+func (t *timing) resetTimeout() { t.rto = min(t.srtt+max(4*t.rttvar, ackDelay), t.maxTimeout()) }
+
+// isUsual reports whether an ack that came rtt after a retransmission took about one round trip.
+func (t *timing) isUsual(rtt time.Duration) bool {
+	return t.srtt > 0 && rtt >= t.srtt/2 && rtt <= t.srtt*3/2
 }
 
 // timeout returns the retransmission timeout with its backoff.
