@@ -80,7 +80,10 @@ func TestDrainIsKept(t *testing.T) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
 		ct.Check(a.DrainFast("a"))
+		a.awaitListed("a:0 b:5")
+		time.Sleep(time.Second) // the routers learn of it
 		a.restart("a", "b")
+		time.Sleep(11 * time.Minute) // every lease is replaced
 		a.awaitListed("a:0 b:5")
 		a.lan.Hang("b")
 		a.restart("a", "b")
