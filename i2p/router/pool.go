@@ -115,12 +115,11 @@ func (p *Pool) FindSigned(ctx context.Context, destination i2p.Hash) ([]byte, er
 	return signed, err
 }
 
-// PublishLeaseSet publishes a signed LeaseSet2, without its type byte. It returns nil once the
-// LeaseSet has been flooded, so that others can find it.
+// PublishLeaseSet publishes a signed LeaseSet2 or encrypted LeaseSet, without its type byte. It returns
+// nil once the LeaseSet has been flooded, so that others can find it.
 func (p *Pool) PublishLeaseSet(ctx context.Context, signed []byte) error {
-	if destination, _, err := i2p.ParseDestination(signed); err == nil {
-		hash := destination.Hash()
-		p.published.Store(&hash)
+	if key, err := netdb.KeyOf(signed); err == nil {
+		p.published.Store(&key)
 		p.StartPublication()
 	}
 	return p.client.PublishLeaseSet(ctx, signed, p.publicationRoute)

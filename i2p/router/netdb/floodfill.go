@@ -21,6 +21,7 @@ type Floodfill struct {
 }
 
 type storedLeaseSet struct {
+	kind      i2p.StoreType
 	data      []byte
 	published time.Time
 	expires   time.Time
@@ -68,7 +69,7 @@ func (f *Floodfill) save(s i2np.DatabaseStore) bool {
 		ri, err := s.RouterInfo()
 		return err == nil && (f.db.Add(ri) == nil || f.db.Get(s.Key) != nil)
 	}
-	ls, err := checkLeaseSet(s)
+	ls, err := checkStored(s)
 	if err != nil {
 		return false
 	}
@@ -79,8 +80,8 @@ func (f *Floodfill) save(s i2np.DatabaseStore) bool {
 			delete(f.leaseSets, key)
 		}
 	}
-	if old, ok := f.leaseSets[s.Key]; !ok || ls.Published.After(old.published) {
-		f.leaseSets[s.Key] = storedLeaseSet{slices.Clone(s.Data), ls.Published, ls.Expires}
+	if old, ok := f.leaseSets[s.Key]; !ok || ls.published.After(old.published) {
+		f.leaseSets[s.Key] = storedLeaseSet{s.Type, slices.Clone(s.Data), ls.published, ls.expires}
 	}
 	return true
 }
@@ -109,7 +110,7 @@ func (f *Floodfill) find(l i2np.DatabaseLookup) (i2np.DatabaseStore, bool) {
 	if !ok || time.Now().After(s.expires) {
 		return i2np.DatabaseStore{}, false
 	}
-	return i2np.DatabaseStore{Key: l.Key, Type: i2p.StoreLeaseSet2, Data: s.data}, true
+	return i2np.DatabaseStore{Key: l.Key, Type: s.kind, Data: s.data}, true
 }
 
 // referrals returns routers that may know more: closer floodfills, or non-floodfills for an

@@ -23,17 +23,22 @@ var errStale = errors.New("entry is outdated")
 // LeaseSet2, the error is i2p.ErrUnsupported.
 func (c *Client) FindLeaseSet(ctx context.Context, destination i2p.Hash, route func() (Route, error)) (*i2p.LeaseSet2, error) {
 	ls, _, err := c.FindSigned(ctx, destination, route)
+	if err == nil && ls == nil {
+		return nil, fmt.Errorf("LeaseSet of %v is encrypted: %w", destination, i2p.ErrUnsupported)
+	}
 	return ls, err
 }
 
-// FindSigned is like FindLeaseSet, and returns the signed bytes too.
+// FindSigned is like FindLeaseSet, and returns the signed bytes too. Given a blinded key's hash, it
+// returns only the bytes of the encrypted LeaseSet.
 func (c *Client) FindSigned(ctx context.Context, destination i2p.Hash, route func() (Route, error)) (ls *i2p.LeaseSet2, signed []byte, err error) {
 	l := c.newLookup(destination, i2np.LookupLeaseSet, route)
-	l.accept = func(s i2np.DatabaseStore) (err error) {
-		if ls, err = checkLeaseSet(s); err == nil && time.Since(ls.Expires) > maxAhead {
-			err = fmt.Errorf("expired at %v: %w", ls.Expires, ErrOutOfDate)
+	l.accept = func(s i2np.DatabaseStore) error {
+		found, err := checkStored(s)
+		if err == nil && time.Since(found.expires) > maxAhead {
+			err = fmt.Errorf("expired at %v: %w", found.expires, ErrOutOfDate)
 		}
-		signed = s.Data
+		ls, signed = found.plain, s.Data
 		return err
 	}
 	if err := c.count(l.run(ctx)); err != nil {

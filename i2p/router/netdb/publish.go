@@ -23,17 +23,16 @@ const (
 // Store sends an entry to the closest floodfill, and then to the next closest ones until one
 // acknowledges it. It returns the floodfill that acknowledged the entry.
 func (c *Client) Store(ctx context.Context, key i2p.Hash, kind i2p.StoreType, data []byte, route func() (Route, error)) (i2p.Hash, error) {
-	holder, err := c.store(ctx, i2np.DatabaseStore{Key: key, Type: kind, Data: data}, route)
+	holder, err := c.store(ctx, i2np.DatabaseStore{Key: key, Type: kind, Data: data}, c.db.selection(key), route)
 	if err != nil {
 		return i2p.Hash{}, err
 	}
 	return holder.Hash(), nil
 }
 
-func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (Route, error)) (*i2p.RouterInfo, error) {
+func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, floodfills *selection, route func() (Route, error)) (*i2p.RouterInfo, error) {
 	x := c.newExchange()
 	defer x.close()
-	floodfills := c.db.selection(s.Key)
 	floodfills.store = true
 	var ack reply
 	acknowledged, failure := false, ErrNoFloodfill
@@ -69,29 +68,33 @@ func (c *Client) store(ctx context.Context, s i2np.DatabaseStore, route func() (
 	return nil, fmt.Errorf("store in the netDB: %w", failure)
 }
 
-// PublishLeaseSet stores a signed LeaseSet2, the bytes after its type. It returns nil once a lookup
-// has found it at a floodfill in another network than the one that acknowledged it. Until then it
-// stores the LeaseSet at other floodfills, with backoff. It fails if none acknowledges a store.
+// PublishLeaseSet stores a signed LeaseSet2 or encrypted LeaseSet, the bytes after its type. It refuses
+// the unencrypted LeaseSet of a private site. It returns nil once a lookup has found it at a floodfill
+// in another network than the one that acknowledged it. Until then it stores the LeaseSet at other
+// floodfills, with backoff. It fails if none acknowledges a store.
 func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func() (Route, error)) error {
-	destination, _, err := i2p.ParseDestination(signed)
+	s, err := storeOf(signed)
 	if err != nil {
 		return fmt.Errorf("publish LeaseSet: %w", err)
 	}
-	s := i2np.DatabaseStore{Key: destination.Hash(), Type: i2p.StoreLeaseSet2, Data: signed}
-	ls, err := checkLeaseSet(s)
+	ls, err := checkStored(s)
 	if err != nil {
 		return fmt.Errorf("publish LeaseSet: %w", err)
 	}
 	backoff := retry.Backoff{Min: verifyDelay, Max: maxVerifyDelay}
 	for {
-		holder, err := c.store(ctx, s, route)
+		floodfills := c.db.selection(s.Key)
+		if ls.plain == nil { // only visitors whose clocks show the entry's day ask for its key
+			floodfills.target = RoutingKey(s.Key, ls.published)
+		}
+		holder, err := c.store(ctx, s, floodfills, route)
 		if err != nil {
 			return err
 		}
 		retry.Sleep(ctx, backoff.Next()+rand.N(verifyJitter))
-		err = c.verify(ctx, ls, holder, route)
+		err = c.verify(ctx, s.Key, ls.published, holder, route)
 		if err == ErrNoFloodfill || (err == ErrNoAnswer && c.db.config.Private) {
-			err = c.verify(ctx, ls, nil, route) // the holder may be the only floodfill
+			err = c.verify(ctx, s.Key, ls.published, nil, route) // the holder may be the only floodfill
 		}
 		switch {
 		case err == nil:
@@ -106,17 +109,17 @@ func (c *Client) PublishLeaseSet(ctx context.Context, signed []byte, route func(
 	}
 }
 
-// verify looks up ls as a visitor would, without the holder (if not nil) and its network.
-func (c *Client) verify(ctx context.Context, ls *i2p.LeaseSet2, holder *i2p.RouterInfo, route func() (Route, error)) error {
-	l := c.newLookup(ls.Destination.Hash(), i2np.LookupLeaseSet, route)
+// verify looks up a LeaseSet as a visitor would, without the holder (if not nil) and its network.
+func (c *Client) verify(ctx context.Context, key i2p.Hash, published time.Time, holder *i2p.RouterInfo, route func() (Route, error)) error {
+	l := c.newLookup(key, i2np.LookupLeaseSet, route)
 	if holder != nil {
 		l.floodfills.use(holder)
 		l.exclude(holder.Hash())
 		l.attributedOnly = true // the holder knows a reply tunnel, and could confirm itself
 	}
 	l.accept = func(s i2np.DatabaseStore) error {
-		found, err := checkLeaseSet(s)
-		if err == nil && found.Published.Before(ls.Published) {
+		found, err := checkStored(s)
+		if err == nil && found.published.Before(published) {
 			return errStale
 		}
 		return err
