@@ -42,6 +42,8 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		result.Seq, result.Published = d.LastSeq, d.LastPublished
 	case *statepb.Command_SetBlock:
 		err = next.setBlock(op.SetBlock)
+	case *statepb.Command_PutPrivacy:
+		err = next.putPrivacy(op.PutPrivacy)
 	case *statepb.Command_RewindDate:
 		err = next.rewindDate(op.RewindDate)
 	case *statepb.Command_AddDestination:
@@ -301,11 +303,13 @@ func (s *State) removeInvite(id string) error {
 	return nil
 }
 
-// A restored state differs from its backup in four ways. It begins a new generation, so that
+// A restored state differs from its backup in five ways. It begins a new generation, so that
 // frontends accept its LeaseSets although seq and term may restart. It reuses no number: LastSeq,
 // LastPublished and Epoch are each the maximum of the values in the backup and in the replaced
 // state. It has no invites, since an invite that was used after the backup would be valid again.
-// And it has the node list of the replaced state, since a restore starts and stops no node.
+// It has the node list of the replaced state, since a restore starts and stops no node. And a
+// Destination that is private in the replaced state keeps its Privacy, so that a restore neither
+// publishes it nor admits a revoked client again.
 
 // Restored returns the state that replaces current when the backup s is restored at time now.
 func (s *State) Restored(current *State, now time.Time) *State {
@@ -345,6 +349,9 @@ func (d Destination) forNewGeneration(last Destination) Destination {
 	d.LastSeq, d.LastPublished = max(d.LastSeq, last.LastSeq), max(d.LastPublished, last.LastPublished)
 	if last.Epoch > d.Epoch {
 		d.Epoch, d.EpochReason = last.Epoch, last.EpochReason
+	}
+	if last.Private() {
+		d.Privacy = last.Privacy
 	}
 	return d
 }

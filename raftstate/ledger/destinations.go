@@ -30,7 +30,7 @@ func AddDestination(destination i2p.Hash, name string) *statepb.Command {
 }
 
 // RemoveDestination returns the command that removes an added Destination. Its counters remain, so
-// that no number is reused if it is added again. It fails with ErrUnknownDestination.
+// that no number is reused if it is added again, and so does its Privacy. It fails with ErrUnknownDestination.
 func RemoveDestination(destination i2p.Hash) *statepb.Command {
 	return &statepb.Command{Version: destinationsVersion, Op: &statepb.Command_RemoveDestination{
 		RemoveDestination: &statepb.RemoveDestination{DestinationHash: destination[:]},
@@ -114,7 +114,7 @@ func (s *State) removeDestination(hash i2p.Hash) error {
 	if d.Name == "" {
 		return fmt.Errorf("%v: %w", hash, ErrUnknownDestination)
 	}
-	s.Destinations[hash] = Destination{LastSeq: d.LastSeq, LastPublished: d.LastPublished, LastTerm: d.LastTerm, Epoch: d.Epoch}
+	s.Destinations[hash] = Destination{LastSeq: d.LastSeq, LastPublished: d.LastPublished, LastTerm: d.LastTerm, Epoch: d.Epoch, Privacy: d.Privacy}
 	s.keepNodes(s.hasDestinationOf)
 	return nil
 }
@@ -165,6 +165,8 @@ func validScope(cmd *statepb.Command) error {
 		target = op.RewindDate.GetDestinationHash()
 	case *statepb.Command_PutPolicy:
 		target = op.PutPolicy.GetDestinationHash()
+	case *statepb.Command_PutPrivacy:
+		target = op.PutPrivacy.GetDestinationHash()
 	case *statepb.Command_Delegate:
 		target = op.Delegate.GetDestinationHash()
 	case *statepb.Command_RemoveDelegation:

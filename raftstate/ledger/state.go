@@ -103,6 +103,8 @@ type Destination struct {
 	// Blocks holds the end of each blocked visitor's block, which is zero for good. It is nil while it is
 	// empty, and needs version 6.
 	Blocks map[i2p.Hash]time.Time
+	// Privacy needs version 7.
+	Privacy Privacy
 }
 
 // New returns the State before the first command.

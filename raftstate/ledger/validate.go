@@ -74,6 +74,8 @@ func Validate(cmd *statepb.Command) error {
 			validRecords(op.Issue.GetRecords()))
 	case *statepb.Command_SetBlock:
 		return cmp.Or(validHash("Destination", op.SetBlock.GetDestinationHash()), validBlock(cmd.GetVersion(), op.SetBlock.GetBlock()))
+	case *statepb.Command_PutPrivacy:
+		return validPutPrivacy(cmd.GetVersion(), op.PutPrivacy)
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
 	case *statepb.Command_AddDestination:
