@@ -62,6 +62,16 @@ type Config struct {
 	// Policy or in the Cluster's policy. Earlier releases ignored the number of hops on Onelease
 	// routers, so without confirmation such a policy only causes a warning.
 	AllowShorterTunnels bool
+	// Private makes the Destination a private site, which publishes only encrypted LeaseSets: "x25519" or
+	// "psk" for a key per client, or "address" to admit everybody who knows Node.Address. It needs Onelease
+	// routers. Dir records it for good, and a Node that Replaces a *Node takes it over with the clients.
+	Private string
+	// Clients are a private site's first clients. They are ignored once it has had any: see
+	// Node.AddClient.
+	Clients []Client
+	// ClientKeys open the LeaseSets of the private sites that DialContext and Lookup are given by their b33
+	// address. They are secret, and in I2P's base64. All backends of a Cluster need the same keys.
+	ClientKeys []string
 	// Visitors limits streams, sessions and handshakes.
 	Visitors Visitors
 	// Names resolves host names for DialContext and Lookup, before stock routers are asked.
@@ -134,6 +144,7 @@ func (c *Config) spec() site.Spec {
 		Visitors: site.Visitors(c.Visitors), Names: site.Names(c.Names), Backends: mirror.Copy[[]site.Backend](c.Backends),
 		Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
 	}
+	_ = c.addPrivacy(&spec) // checkPrivacy reports the error
 	if c.Tunnels != nil {
 		c.applyTunnels(&spec)
 	}
@@ -236,6 +247,9 @@ func (c Config) checkSite() error {
 	spec := c.spec()
 	if err := c.Visitors.Validate(c.OwnRouter || spec.OwnRouters()); err != nil {
 		return fmt.Errorf("%w: Visitors: %w", ErrConfig, err)
+	}
+	if err := c.checkPrivacy(c.OwnRouter || spec.OwnRouters()); err != nil {
+		return err
 	}
 	if err := c.checkTunnels(spec.OwnRouters()); err != nil {
 		return err

@@ -92,7 +92,8 @@ type Opening struct {
 	// Owner selects the quota that the Destination counts against.
 	Owner string
 	// Options are I2CP options such as "inbound.quantity". Those for client libraries, and those that
-	// Onelease sets itself, are ignored. "i2cp.dontPublishLeaseSet" overrides Publish.
+	// Onelease sets itself, are ignored. "i2cp.dontPublishLeaseSet" overrides Publish. The options of
+	// private sites are in docs/private-sites.md.
 	Options i2p.Mapping
 	// Publish publishes the LeaseSet from the start, instead of when Hosted.Publish is called. A
 	// Destination that only dials need not be published.
@@ -156,6 +157,10 @@ type Hosted struct{ hosted *site.Hosted }
 
 // Host returns the host of the Destination's streams and datagrams.
 func (d *Hosted) Host() *backend.Host { return d.hosted.Host() }
+
+// Address returns the address that visitors use: b33 if Opening.Options make the Destination private,
+// and otherwise b32.
+func (d *Hosted) Address() string { return d.hosted.Address() }
 
 // Keys returns the Destination's keys.
 func (d *Hosted) Keys() *i2p.Keys { return d.hosted.Keys() }

@@ -45,7 +45,7 @@ func Start(cfg Config) (*Node, error) {
 	return &Node{site: s, config: cfg}, nil
 }
 
-// Destination returns the Node's Destination. Its Base32 is the address for visitors.
+// Destination returns the Node's Destination. Address returns the address for visitors.
 func (n *Node) Destination() i2p.Destination { return n.Host().Destination() }
 
 // Listen opens a port for streams. Browsers connect to port 80. Port 0 receives the streams for all
@@ -56,8 +56,8 @@ func (n *Node) Listen(port uint16) (net.Listener, error) {
 }
 
 // DialContext connects to another Destination, and can be used as http.Transport.DialContext. The
-// address is "name:port". The name is a b32 address, a Destination in base64, or a host name from
-// Config.Names or from a stock router's address book. DialContext waits for the Node's tunnels, so
+// address is "name:port". The name is a b32 or b33 address, a Destination in base64, or a host name
+// from Config.Names or from a stock router's address book. DialContext waits for the Node's tunnels, so
 // there is no need to call Ready first. See backend.Host.DialContext for its errors.
 func (n *Node) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	return n.Host().DialContext(ctx, network, address)

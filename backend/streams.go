@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // ProtocolStreaming is the I2CP protocol number of streams and of their pings.
@@ -154,8 +155,8 @@ const minBase64 = 516
 //	client.Get("http://example.i2p/")
 //
 // The network is "i2p", "tcp" or empty. The address is "name:port", or "name" for port 0; the name
-// is a b32 address (as in Addr.String), a Destination in base64, or a host name that Config.Resolve
-// or a stock router knows. The connection is a *streaming.Stream.
+// is a b32 address (as in Addr.String), a b33 address, a Destination in base64, or a host name that
+// Config.Resolve or a stock router knows. The connection is a *streaming.Stream.
 //
 // While no frontend is connected, it waits for one. If ctx has no deadline, it times out after 60 s
 // (Config.Streams.ConnectTimeout). Its error wraps streaming.ErrRefused, streaming.ErrTimeout, the
@@ -237,6 +238,9 @@ func (h *Host) resolve(ctx context.Context, name string) (*streaming.Remote, err
 	if err == nil {
 		return h.resolveHash(ctx, hash, h.lookupWaiting)
 	}
+	if blind.IsAddress(name) {
+		return h.resolvePrivate(ctx, name)
+	}
 	if strings.HasSuffix(i2p.HostName(name), ".b32.i2p") {
 		return nil, err
 	}
@@ -247,6 +251,23 @@ func (h *Host) resolve(ctx context.Context, name string) (*streaming.Remote, err
 	dest, err := find(ctx, name)
 	if err != nil {
 		return nil, err
+	}
+	return streaming.NewRemote(dest), nil
+}
+
+// resolvePrivate returns the Destination for a b33 address. It does not trust the reply, which may come
+// from a stock router or another process.
+func (h *Host) resolvePrivate(ctx context.Context, name string) (*streaming.Remote, error) {
+	address, err := blind.ParseAddress(name)
+	if err != nil {
+		return nil, err
+	}
+	dest, err := h.lookupWaiting(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if !address.Names(dest) {
+		return nil, fmt.Errorf("look up %s: the reply is for %s: %w", address, dest.Base32(), i2p.ErrInvalid)
 	}
 	return streaming.NewRemote(dest), nil
 }

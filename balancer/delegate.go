@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -48,7 +49,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	key := i2p.SigningPublicKey{Type: i2p.SigEd25519, Key: r.GetTransientKey()}
 	b.mu.Lock()
 	expires := b.dateLocked(b.cfg.Now()).Add(randomLifetime(b.policy.DelegationLife))
-	handsOver := b.policy.HandOverKeys && r.GetAcceptsKeys()
+	handsOver := b.policy.HandOverKeys && r.GetAcceptsKeys() && !b.issued().Private()
 	b.mu.Unlock()
 	command := ledger.Delegate(b.hash, ledger.Delegation{
 		Backend: r.GetName(), Key: key.Key, SigType: uint16(key.Type), Expires: uint32(expires.Unix()),
@@ -91,6 +92,9 @@ func (b *Balancer) handOver(backend string) (*controlpb.DelegateReply, error) {
 	b.mu.Lock()
 	allowed := b.policy.HandOverKeys
 	b.mu.Unlock()
+	if b.issued().Private() {
+		return nil, status.Error(codes.PermissionDenied, privacy.ErrHandOver.Error())
+	}
 	if !allowed {
 		return nil, status.Errorf(codes.PermissionDenied,
 			"backend %s requested the Destination's master key, which the policy does not allow: let it use a transient key, or set hand_over_keys", backend)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -84,7 +86,7 @@ func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeas
 	if err != nil {
 		return nil, nil, err
 	}
-	batch := &batch{b: b, now: now, flags: flags, retired: retired}
+	batch := &batch{b: b, now: now, flags: flags, retired: retired, private: b.issued().Private()}
 	batch.seq, batch.published = b.issued().Next(earliest)
 	signed := make([]signedLeaseSet, len(pending))
 	for i, d := range pending {
@@ -102,6 +104,7 @@ type batch struct {
 	now       time.Time
 	flags     uint16 // set in each LeaseSet
 	retired   bool   // issue no fallbacks, since visitors should not keep a LeaseSet for long
+	private   bool   // no LeaseSet may be published as it is
 	seq       uint64 // sequence number of the next LeaseSet
 	published uint32
 	records   []ledger.Record
@@ -133,6 +136,12 @@ func (o *batch) record(d pendingLeaseSet, key *ecdh.PrivateKey) (*i2p.LeaseSet2,
 	leaseSet.Flags = o.flags
 	if d.draft != nil {
 		leaseSet.Flags, leaseSet.Keys = d.draft.Flags, d.draft.Keys
+	}
+	if o.private {
+		if d.draft == nil {
+			return nil, privacy.ErrStockRouters
+		}
+		leaseSet.Flags = blind.InnerFlags
 	}
 	if leaseSet.OfflineExpired() {
 		return nil, fmt.Errorf("the offline signature of the keys has expired: %w", i2p.ErrInvalid)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/rtt"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/ownrouter/fleet"
@@ -42,13 +43,21 @@ func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 	if !b.leading {
 		return nil, ledger.ErrNotLeader
 	}
-	for name, f := range b.cfg.Store.State().Frontends {
-		if f.Destination == b.hash && f.Roles != (ledger.Roles{}) { // a frontend without roles records a drain
-			return nil, fmt.Errorf("frontend %s is on a stock router, and %w: attach with --frontend, or stop such frontends and remove them with \"onelease cluster remove\"", name, ErrMixedRouters)
-		}
+	if name := b.stockFrontend(); name != "" {
+		return nil, fmt.Errorf("frontend %s is on a stock router, and %w: attach with --frontend, or stop such frontends and remove them with \"onelease cluster remove\"", name, ErrMixedRouters)
 	}
 	b.startFleetLocked()
 	return b.fleet.Load(), nil
+}
+
+// stockFrontend returns the name of a stock router's frontend in the replicated state, or "".
+func (b *Balancer) stockFrontend() string {
+	for name, f := range b.cfg.Store.State().Frontends {
+		if f.Destination == b.hash && f.Roles != (ledger.Roles{}) { // a frontend without roles records a drain
+			return name
+		}
+	}
+	return ""
 }
 
 func (b *Balancer) startFleetLocked() {
@@ -58,7 +67,7 @@ func (b *Balancer) startFleetLocked() {
 	}
 	c := fleet.Config{
 		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.isRemoved, Edges: b.hasEdges,
-		Key:     b.poolKey,
+		Key: b.poolKey, Private: b.privateSite,
 		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
 		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
 		Survey: b.cfg.LookEvery > 0, Found: b.noteFound, Log: b.log,
@@ -86,6 +95,9 @@ func (b *Balancer) closeFleetLocked() {
 // claimForStock closes the Fleet if none of its frontends is attached, so that a stock router's
 // frontend can attach.
 func (b *Balancer) claimForStock() error {
+	if b.issued().Private() {
+		return status.Error(codes.FailedPrecondition, privacy.ErrStockRouters.Error())
+	}
 	if own := b.fleet.Load(); b.cfg.OwnRouters || (own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached)) {
 		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)
 	}
@@ -159,10 +171,17 @@ func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leas
 		return nil, err
 	}
 	issued, now := b.issued(), b.date()
+	if issued.Private() {
+		return nil, errCountersign
+	}
 	if _, next := issued.Next(now); time.Unix(int64(next), 0).Sub(now) > MaxAhead && !issued.NeedsRewind(now) {
 		return nil, ledger.ErrAhead
 	}
-	return b.issueDraft(ctx, draft)
+	ls, err := b.issueDraft(ctx, draft)
+	if err == nil && ls.Flags&i2p.FlagBlinded != 0 { // the Destination has become private meanwhile
+		return nil, errCountersign
+	}
+	return ls, err
 }
 
 // issueDraft issues the single LeaseSet of a Destination on Onelease routers.
@@ -183,7 +202,13 @@ func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*lease
 		return nil, err
 	}
 	m := signed[0].install
-	return &leaseplan.Signed{LeaseSet2: signed[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}, nil
+	ls := &leaseplan.Signed{LeaseSet2: signed[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}
+	if draft.Flags&i2p.FlagUnpublished == 0 {
+		if ls.Encrypted, err = b.encrypt(ls.Bytes); err != nil {
+			return nil, err
+		}
+	}
+	return ls, nil
 }
 
 // commitOwnDrain records a drain as a frontend without roles. A balancer of Onelease's first

@@ -24,6 +24,7 @@ func (b *Balancer) Status() *controlpb.Status {
 		s = own.Status()
 	}
 	s.Term, s.Destination, s.Epoch = issued.LastTerm, b.hash.Base32(), issued.Epoch
+	s.PrivateAddress = b.privateAddress()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := b.cfg.Now()

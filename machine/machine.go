@@ -70,6 +70,7 @@ type Machine struct {
 //   - Policy may set only Hops, Tunnels, Leases, SelectHops and Gateways. They apply to the whole
 //     cluster, so give all machines the same. Their defaults are those of "onelease up". A machine
 //     never follows the cluster below 3 hops, or below its own Hops if that is lower.
+//   - Private and Clients apply to the whole cluster. "onelease client" adds and revokes clients.
 //   - Patience also limits how long streams continue after "onelease drain".
 //   - Balancers, Backends, Cluster, Credentials, Frontends, Replaces, Tunnels and Router.Dir are refused.
 //
@@ -110,9 +111,11 @@ func Run(ctx context.Context, site onelease.Config, options Options) error {
 	return m.Close()
 }
 
-// Destination returns the site's Destination, which is the same on all machines. Its Base32 is the
-// address for visitors.
+// Destination returns the site's Destination, which is the same on all machines.
 func (m *Machine) Destination() i2p.Destination { return m.backend.Destination() }
+
+// Address returns the address that visitors use: b33 if the site is private, and otherwise b32.
+func (m *Machine) Address() string { return m.backend.Address() }
 
 // Listen opens a port for the streams of this machine's share of the visitors. All machines must open
 // the same ports. Close closes the listener without waiting for its streams, so prefer a Service for

@@ -1,6 +1,7 @@
 package machine_test
 
 import (
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"context"
 	"errors"
 	"fmt"
@@ -270,4 +271,21 @@ func TestDirectoryIsChecked(t *testing.T) {
 
 	p.site.Dir = filepath.Join(t.TempDir(), "new")
 	refuses("Options.Token: ", func(p *program) { p.options.Token = "a damaged token" })
+}
+
+// TestPrivateSite checks that a machine applies Private, Clients and ClientKeys.
+func TestPrivateSite(t *testing.T) {
+	w, key := newWorld(t), blind.NewKey().Base64()
+	host, visitor := w.newProgram("host"), w.newProgram("visitor")
+	host.site.Private, host.site.Clients = "psk", []onelease.Client{{Name: "alice", Key: key}}
+	visitor.site.ClientKeys = []string{key}
+	host.start()
+	visitor.start()
+	ct.Await(t, "a client to get the page", func() bool {
+		page, _ := ct.GetByName(visitor.Host(), host.Address(), 15*time.Second)
+		return page == "host"
+	})
+	if !blind.IsAddress(host.Address()) || w.network.Lookup(host.Destination().Hash()) != nil {
+		t.Errorf("address = %s; want a b33 address, and no plain LeaseSet", host.Address())
+	}
 }

@@ -49,6 +49,7 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		if leads {
 			status := n.statusOf(hash)
 			s.statuses[scope], d.Unreachable, d.Owner, d.Leases = status, status.GetUnreachable(), status.GetOwner(), status.GetMerged().GetLeases()
+			d.PrivateAddress = status.GetPrivateAddress()
 		} else if !s.onStockRouters() {
 			d.Owner = ownerName(s.state.Destination(hash))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -193,6 +194,9 @@ func (s service) SetPolicy(ctx context.Context, r *clusterpb.SetPolicyRequest) (
 	policy := policyFromMessage(r.GetPolicy())
 	if err := errors.Join(n.cfg.Policy.CheckWith(policy), checkFrontends(d.store.State(), policy)); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if policy.HandOverKeys && d.issued().Private() {
+		return nil, privacyError(privacy.ErrHandOver)
 	}
 	if _, err := d.store.Apply(ctx, ledger.PutPolicy(d.hash, policy)); err != nil {
 		return nil, grpcError(err)

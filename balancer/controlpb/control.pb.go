@@ -1964,10 +1964,11 @@ type Status struct {
 	ForeignFoundMs int64 `protobuf:"varint,18,opt,name=foreign_found_ms,json=foreignFoundMs,proto3" json:"foreign_found_ms,omitempty"`
 	// Only the owner serves visitors. preference lists the backends that may, best first; it is empty
 	// while no connected backend has that setting.
-	Exclusive     bool     `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	Preference    []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Exclusive      bool     `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Preference     []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
+	PrivateAddress string   `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Status) Reset() {
@@ -2138,6 +2139,13 @@ func (x *Status) GetPreference() []string {
 		return x.Preference
 	}
 	return nil
+}
+
+func (x *Status) GetPrivateAddress() string {
+	if x != nil {
+		return x.PrivateAddress
+	}
+	return ""
 }
 
 // BackendStatus is one backend of a cluster.
@@ -4668,7 +4676,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\x94\x06\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xbd\x06\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4694,7 +4702,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\texclusive\x18\x13 \x01(\bR\texclusive\x12\x1e\n" +
 	"\n" +
 	"preference\x18\x14 \x03(\tR\n" +
-	"preference\"\xda\x01\n" +
+	"preference\x12'\n" +
+	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +

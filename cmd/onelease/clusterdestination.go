@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -210,7 +211,7 @@ type destinationView struct {
 
 func destinationsOf(v statusView) (all destinationsView) {
 	for _, d := range watch.ClusterStatus(v).All() {
-		row := destinationView{Name: d.Name, Address: d.Destination, Unreachable: d.Unreachable}
+		row := destinationView{Name: d.Name, Address: cmp.Or(d.PrivateAddress, d.Destination), Unreachable: d.Unreachable}
 		if d.LeaseSet != nil {
 			row.Leases = d.LeaseSet.Leases
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -148,7 +149,7 @@ func (v statusView) text(w io.Writer) {
 
 // writeSummary writes everything but the problems.
 func (v statusView) writeSummary(w io.Writer) {
-	fmt.Fprintf(w, "Destination  %s\n", v.Destination)
+	fmt.Fprintf(w, "Destination  %s\n", cmp.Or(v.PrivateAddress, v.Destination))
 	if v.LeaderAddress != "" { // otherwise the process is its own leader
 		fmt.Fprintf(w, "Leader       %s %s\n", v.Leader, v.LeaderAddress)
 	}

@@ -25,8 +25,11 @@ Tunnels that share keys become one site. No source file is changed.
 
 Every section and option that is not carried over is named on stderr, and in a comment. If a
 site would lose a protection, the import fails: --skip leaves that tunnel out, and --drop
-accepts the loss, except for an encrypted LeaseSet. Tunnels of fewer than two hops always
+accepts the loss, except for what a private site lacks. Tunnels of fewer than two hops always
 cause a warning. A Java tunnel with startOnLoad=false is imported only if --include names it.
+
+A tunnel with an encrypted LeaseSet becomes a private site with the same b33 address. It needs
+an Onelease router, and --copy-keys for the file of its clients.
 
 Key files are looked for beside FILE, and in /var/lib/i2pd for a FILE in /etc/i2pd. The
 configuration refers to them where they are, unless --copy-keys is given.

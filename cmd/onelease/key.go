@@ -19,6 +19,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/vanity"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 func keyCommand() *cobra.Command {
@@ -140,12 +142,19 @@ type keyView struct {
 	Mode          string       `json:"mode"`        // such as 0600; empty for stdin
 	Permissions   string       `json:"permissions"` // the problem with the mode, if there is one
 	Address       string       `json:"address"`     // b32
+	Private       *privateView `json:"private"`     // null if the keys cannot serve a private site
 	Destination   string       `json:"destination"` // base64
 	SignatureType string       `json:"signature_type"`
 	Offline       *offlineView `json:"offline"` // null if the file holds the master key
 	// NotInCluster explains why a cluster cannot serve the Destination. It is empty if a cluster
 	// can serve it.
 	NotInCluster string `json:"not_in_cluster"`
+}
+
+// A privateView holds the b33 addresses that a Destination has as a private site.
+type privateView struct {
+	WithClientKeys string `json:"with_client_keys"`
+	WithoutKeys    string `json:"without_keys"`
 }
 
 // An offlineView describes a transient key.
@@ -165,6 +174,9 @@ func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 			v.Permissions = err.Error()
 		}
 	}
+	if blind.CheckKeys(keys) == nil {
+		v.Private = &privateView{privacy.Address(dest, blind.X25519), privacy.Address(dest, blind.AddressOnly)}
+	}
 	switch o := keys.Offline; {
 	case o != nil:
 		v.Offline = &offlineView{o.Key.Type.Code(), o.Expires.UTC(), !time.Now().Before(o.Expires)}
@@ -176,7 +188,11 @@ func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 }
 
 func (v keyView) text(w io.Writer) {
-	rows := [][]string{{"Address", v.Address}, {"Signature", v.SignatureType}}
+	rows := [][]string{{"Address", v.Address}}
+	if p := v.Private; p != nil {
+		rows = append(rows, []string{"If private", p.WithClientKeys + " (x25519, psk)"}, []string{"", p.WithoutKeys + " (address)"})
+	}
+	rows = append(rows, []string{"Signature", v.SignatureType})
 	if v.Offline == nil {
 		rows = append(rows, []string{"Key", "master key"})
 	} else {
@@ -218,9 +234,9 @@ func keyShowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show FILE",
 		Short: "Show the address and key types of a key file",
-		Long: `Show prints the public properties of a key file: the b32 address, the signature type, whether
-it holds the master key or a transient key and when that expires, whether a cluster can
-serve it, and the file mode. "-" reads stdin.
+		Long: `Show prints the public properties of a key file: the b32 address, the b33 addresses that it has
+as a private site, the signature type, whether it holds the master key or a transient key and when
+that expires, whether a cluster can serve it, and the file mode. "-" reads stdin.
 
 --json adds the full Destination in base64, as address books need it.`,
 		Example: `  onelease key show site.dat

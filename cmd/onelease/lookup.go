@@ -23,13 +23,15 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/internal/app/webconsole"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 const lookupLong = `Lookup asks routers for a Destination, given as a b32 address, a host name from their address
 books, or base64. It needs no keys and opens no session.
 
 An Onelease router, given by its access file, builds tunnels for the lookup and shows the
-whole LeaseSet. It resolves no host names.
+whole LeaseSet. It resolves no host names. For the b33 address of a private site with clients,
+--client-key names a file with a client's key.
 
 A stock router, given by its local I2CP port, reports only whether it finds the Destination.
 i2pd does while an unexpired LeaseSet exists. Java I2P also knows Destinations without a
@@ -44,6 +46,7 @@ An unmatched lease has just expired, or another machine publishes with the same 
 // lookupFlags holds the flags of the lookup command.
 type lookupFlags struct {
 	routers, consoles []string
+	clientKey         string
 	access            accessFlags
 	json              jsonFlag
 }
@@ -65,6 +68,7 @@ Exit codes: 0 found; 1 not found; 2 invalid usage.`,
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.routers, "router", nil, "a `router`: host:port of its I2CP, "+i2cp.DefaultAddr+" if not set, or an Onelease router's access file; repeatable")
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole; repeatable")
+	flags.StringVar(&f.clientKey, "client-key", "", "`file` with the key of a private site's client, mode 0600")
 	f.access.add(cmd)
 	f.json.add(cmd)
 	return cmd
@@ -79,6 +83,9 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	}
 	v := lookupView{Name: extractName(name)}
 	if err := v.parse(cmd); err != nil {
+		return err
+	}
+	if err := f.readClientKey(cmd, &v); err != nil {
 		return err
 	}
 	var ours *clusterTunnels
@@ -140,6 +147,12 @@ func (v *lookupView) parse(cmd *cobra.Command) error {
 		}
 		v.Name = dest.Base32()
 		v.setDestination(dest)
+	case blind.IsAddress(v.Name):
+		address, err := blind.ParseAddress(v.Name)
+		if err != nil {
+			return wrongUse(cmd, err)
+		}
+		v.Name = address.String()
 	case strings.HasSuffix(i2p.HostName(v.Name), ".b32.i2p") || !strings.Contains(v.Name, "."):
 		hash, err := i2p.ParseBase32(v.Name)
 		if err != nil {
@@ -159,7 +172,7 @@ func (v *lookupView) queryRouters(ctx context.Context, addrs []string) {
 	dests := make([]i2p.Destination, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { v.Routers[i], dests[i] = queryRouter(ctx, addr, v.Name) })
+		wg.Go(func() { v.Routers[i], dests[i] = queryRouter(ctx, addr, v.Name, v.clientKeys) })
 	}
 	wg.Wait()
 	for _, dest := range dests {
@@ -170,11 +183,11 @@ func (v *lookupView) queryRouters(ctx context.Context, addrs []string) {
 }
 
 // queryRouter looks up the name on one router.
-func queryRouter(ctx context.Context, addr, name string) (r routerResult, dest i2p.Destination) {
+func queryRouter(ctx context.Context, addr, name string, clientKeys []blind.Key) (r routerResult, dest i2p.Destination) {
 	start := time.Now()
 	var err error
 	if isAccessFile(addr) {
-		dest, err = r.lookupOwn(ctx, addr, name)
+		dest, err = r.lookupOwn(ctx, addr, name, clientKeys)
 	} else {
 		err = i2cp.Visit(ctx, i2cp.Config{Addr: addr}, func(ctx context.Context, c *i2cp.Client) error {
 			return retryLookup(ctx, func() (err error) {
@@ -336,6 +349,8 @@ type lookupView struct {
 	Routers       []routerResult    `json:"routers"`
 	Floodfills    []floodfillResult `json:"floodfills"`
 	Cluster       *clusterResult    `json:"cluster"` // null if no cluster was queried
+
+	clientKeys []blind.Key
 }
 
 // A routerResult is one router's lookup result.
@@ -389,6 +404,9 @@ func (v *lookupView) setDestination(dest i2p.Destination) {
 func (v *lookupView) resultError(ctx context.Context) error {
 	answered := false
 	for _, r := range v.Routers {
+		if r.Error == blind.ErrNotAuthorized.Error() {
+			return fmt.Errorf("%s is published, but needs --client-key with a key that it has authorised", v.Name)
+		}
 		if r.Result == resultFound {
 			return nil
 		}

@@ -223,7 +223,7 @@ func TestLookupBadInput(t *testing.T) {
 		"abc":                                {"52 characters"},
 		"example.com":                        {"ends in .i2p"},
 		"AAAA" + strings.Repeat("!", 400):    {"not I2P base64"},
-		strings.Repeat("a", 56) + ".b32.i2p": {"encrypted LeaseSet"},
+		strings.Repeat("a", 56) + ".b32.i2p": {"b33 address", "typing errors"},
 		"zzz.i2p --router 7654":              {`--router "7654"`, "host:port"},
 		"zzz.i2p --router 192.0.2.1:7654":    {"--router 192.0.2.1:7654", "unencrypted", "ssh -L"},
 		"zzz.i2p --console router:7070":      {"--console router:7070", "unencrypted"},

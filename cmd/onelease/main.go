@@ -56,12 +56,12 @@ when one fails. Start with the demo.
   onelease drain, undrain     take a router out of service, and put it back
   onelease visitors           list the busiest visitors
   onelease block, unblock     block a visitor on all machines, and undo that
+  onelease client             add and revoke the clients of a private site
   onelease backup, restore    save sites, and restore them on a new machine
   onelease doctor             find faults and suggest fixes
   onelease key, lookup        manage keys; look up a Destination
   onelease plugin             manage services that run as separate programs
-  onelease sam                run a multihomed SAM bridge
-  onelease router             run an Onelease router
+  onelease sam, router        run a multihomed SAM bridge, or an Onelease router
   onelease simnet             run a private I2P network for experiments
   onelease cluster            manage a cluster, whose roles can run separately:
   onelease balancer, frontend, backend
@@ -92,7 +92,7 @@ func root() *cobra.Command {
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
 	group(cmd, demoCommand(), setupCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
-		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), visitorsCommand(), blockCommand(), unblockCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
+		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), visitorsCommand(), blockCommand(), unblockCommand(), clientCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {
 			old.Hidden = true

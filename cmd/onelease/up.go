@@ -36,6 +36,7 @@ is refused beside edges, unless --allow-direct confirms it.
 
 Keys. --keys is the Destination's private key file, mode 0600, in any format that "onelease
 key import" reads. Without it the first start generates keys in --dir: keep a copy.
+--private makes the site a private one, with a b33 address: see "onelease client".
 
 Services. --proxy forwards to your server, --site serves a directory, and --echo returns all
 data. --run, --plugin, --builtin (` + strings.Join(daemon.Builtins(), ", ") + `), --settings and --set are as in "onelease
@@ -236,7 +237,7 @@ type upView struct {
 
 type upSiteView struct {
 	Name        string `json:"name,omitempty"`
-	Destination string `json:"destination"` // b32
+	Destination string `json:"destination"` // b32, or b33 for a private site
 	URL         string `json:"url"`
 	// MadeKeys is the path of the key file, if the keys were generated at this start.
 	MadeKeys string   `json:"made_keys,omitempty"`

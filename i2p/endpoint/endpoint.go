@@ -110,6 +110,7 @@ type Endpoint struct {
 
 	leaseSetExpiry atomic.Int64 // expiry of our LeaseSet, in Unix seconds
 	lookups        lookups
+	private        privateSites
 	notices        noticeQueue
 	noticeCost     atomic.Int64 // bandwidth cost of one notice, in bytes; see notice
 	drops          drops

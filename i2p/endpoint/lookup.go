@@ -95,7 +95,7 @@ func (p *Peer) leasesStaleLocked(target *path, now time.Time) bool {
 		return false
 	}
 	ls := p.session.LeaseSet()
-	return ls == nil || ls.Flags&i2p.FlagUnpublished == 0
+	return ls == nil || ls.Flags&i2p.FlagUnpublished == 0 || ls.Flags&i2p.FlagBlinded != 0
 }
 
 func (p *Peer) unresponsiveLocked(now time.Time) bool {
@@ -130,7 +130,7 @@ func (e *Endpoint) startLookupLocked(remote i2p.Hash, awaited bool) *lookup {
 
 func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
 	oldLeaseSet := e.LeaseSet(remote)
-	ls, err := e.queryRouters(remote)
+	ls, err := e.queryRouters(context.Background(), e.queryFor(remote, oldLeaseSet))
 	if err == nil {
 		err = e.addLeaseSet(ls)
 	}
@@ -171,13 +171,13 @@ func (p *Peer) onNewLeaseSet() {
 }
 
 // queryRouters returns the first LeaseSet that a router finds.
-func (e *Endpoint) queryRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
+func (e *Endpoint) queryRouters(ctx context.Context, q query) (*i2p.LeaseSet2, error) {
 	links := e.otherLinks(nil)
 	if len(links) == 0 {
 		return nil, ErrNoRouter
 	}
 	links = links[:min(len(links), lookupRouters)]
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	type result struct {
 		ls  *i2p.LeaseSet2
@@ -186,7 +186,7 @@ func (e *Endpoint) queryRouters(remote i2p.Hash) (*i2p.LeaseSet2, error) {
 	results, start := make(chan result, len(links)), time.Now()
 	for _, l := range links {
 		go func() {
-			ls, err := l.router.FindLeaseSet(ctx, remote)
+			ls, err := q(ctx, l.router)
 			results <- result{ls, err}
 		}()
 	}

@@ -27,13 +27,13 @@ func (s *Site) startControl() (err error) {
 		err = s.startBalancer()
 	}
 	if err == nil {
-		s.log.Info("Destination loaded", "destination", spec.Keys.Destination.Base32())
+		s.log.Info("Destination loaded", "destination", s.keysAddress())
 	}
 	return err
 }
 
 func (s *Site) startBalancer() error {
-	for _, step := range []func() error{s.openStore, s.takeKey} {
+	for _, step := range []func() error{s.openStore, s.openPrivacy, s.takeKey} {
 		if err := step(); err != nil {
 			return err
 		}

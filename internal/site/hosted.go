@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/quietlog"
 	"github.com/onelease/onelease/internal/ownrouter/driver"
 	"github.com/onelease/onelease/internal/protocol/mimic"
@@ -67,6 +68,9 @@ func (h *Hosting) newHosted(o Opening) (_ *Hosted, err error) {
 	if _, err := d.keys.Sign(nil); err != nil {
 		return nil, err
 	}
+	if err := d.options.checkPrivacy(d.keys, h.links != nil); err != nil {
+		return nil, err
+	}
 	d.hash = d.keys.Destination.Hash()
 	return d, nil
 }
@@ -76,6 +80,9 @@ func (d *Hosted) Host() *backend.Host { return d.site.Host() }
 
 // LeaseSetOptions implements onelease.Hosted.LeaseSetOptions.
 func (d *Hosted) LeaseSetOptions() i2p.Mapping { return maps.Clone(d.options.leaseSet) }
+
+// Address implements onelease.Hosted.Address.
+func (d *Hosted) Address() string { return privacy.Address(d.keys.Destination, d.options.privacy.Auth) }
 
 // Keys implements onelease.Hosted.Keys.
 func (d *Hosted) Keys() *i2p.Keys { return d.keys }
@@ -172,10 +179,14 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 			Policy: h.cfg.Policy, LeaseSet: d.options.leaseSet, EncryptionTypes: d.options.encryption,
 			Unpublished: d.unpublished || (!o.Publish && !d.keysSupplied),
 		},
+		Privacy: privacy.Change{Auth: d.options.privacy.Auth, Initial: d.options.privacy.Clients}, ClientKeys: d.options.clientKeys,
 		store: solo.Memory(d.hash, published, uint64(now.UnixMilli())), links: h.links, open: d.openFrontend,
 	}
 	b := &spec.Balancer
 	spec.Backend.Neighbors, spec.Backend.Frontends = &h.neighbors, nil
+	if spec.Privacy.Auth != "" { // its neighbors must not reach it without a key
+		spec.Backend.Neighbors = nil
+	}
 	if h.names != nil && spec.Backend.Resolve == nil {
 		spec.Backend.Resolve = h.names.Lookup
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // A rule decides how an I2CP option is handled.
@@ -31,16 +33,17 @@ var optionRules = map[string]rule{
 	"i2cp.dontPublishLeaseSet": drop, "i2cp.fastReceive": drop, "i2cp.messageReliability": drop,
 	"i2cp.leaseSetOfflineExpiration": drop, "i2cp.leaseSetOfflineSignature": drop, "i2cp.leaseSetTransientPublicKey": drop,
 	"shouldBundleReplyInfo": drop, "i2cp.leaseSetPrivateKey": drop, "i2cp.leaseSetSigningPrivateKey": drop,
-	// Encrypted LeaseSets are not supported.
-	"i2cp.encryptLeaseSet": refuse, "i2cp.leaseSetKey": refuse, "i2cp.leaseSetSecret": refuse, "i2cp.leaseSetPrivKey": refuse,
+	// privacy.TakeOptions has removed those that take effect.
+	"i2cp.encryptLeaseSet": refuse, "i2cp.leaseSetKey": refuse, "i2cp.leaseSetSecret": refuse,
 	"i2cp.leaseSetAuthType": refuse, "i2cp.leaseSetBlindedType": refuse, "i2cp.leaseSetType": refuse,
 }
 
 // allowedValues lists the accepted values of options that are otherwise refused.
 var allowedValues = map[string][]string{
-	"i2cp.encryptLeaseSet":  {"false"},
-	"i2cp.leaseSetAuthType": {"0"},
-	"i2cp.leaseSetType":     {"1", "3"},
+	"i2cp.encryptLeaseSet":     {"false"},
+	"i2cp.leaseSetAuthType":    {"0"},
+	"i2cp.leaseSetType":        {"1", "3"},
+	"i2cp.leaseSetBlindedType": {"11", "RedDSA_SHA512_Ed25519"},
 }
 
 // An optionRange is the range that routers accept for an inbound or outbound option.
@@ -57,6 +60,8 @@ type sessionOptions struct {
 	leaseSet    i2p.Mapping      // of the LeaseSets
 	encryption  []i2p.CryptoType // for balancer.Config
 	unpublished bool
+	privacy     privacy.Settings
+	clientKeys  []blind.Key
 }
 
 // leaseSetOption is the prefix of options whose values go into the LeaseSet. For example,
@@ -66,6 +71,10 @@ const leaseSetOption = "i2cp.leaseSetOption."
 // parseOptions validates and classifies options, in sorted order.
 func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 	s = sessionOptions{session: i2p.Mapping{}, leaseSet: i2p.Mapping{}}
+	options = maps.Clone(options)
+	if s.privacy, s.clientKeys, err = privacy.TakeOptions(options); err != nil {
+		return s, fmt.Errorf("%w %w", ErrOption, err)
+	}
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		value := options[name]
 		action, known := optionRules[name]
@@ -81,8 +90,8 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 			}
 			s.leaseSet[key] = record
 		case strings.HasPrefix(name, "i2p.streaming."), known && action == drop, known && slices.Contains(allowedValues[name], value):
-		case known || strings.HasPrefix(name, "i2cp.leaseSetClient."):
-			return s, fmt.Errorf("%w %s: encrypted LeaseSets are not supported; without this option, anyone who knows the address can find the Destination", ErrOption, name)
+		case known || strings.HasPrefix(name, privacy.OptionClients):
+			return s, fmt.Errorf("%w %s: it would not protect the Destination: an encrypted LeaseSet takes i2cp.leaseSetType=5 and the clients of its i2cp.leaseSetAuthType, but no secret", ErrOption, name)
 		default:
 			err = cmp.Or(err, checkOption(name, value))
 			s.session[name] = value
@@ -97,6 +106,30 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 		}
 	}
 	return s, nil
+}
+
+// largestLeaseSet is the size of an Ed25519 Destination's LeaseSet2 with 16 leases, two keys and no options.
+const largestLeaseSet = 1179
+
+// checkPrivacy returns an error if the options for private sites cannot take effect.
+func (s sessionOptions) checkPrivacy(keys *i2p.Keys, ownRouters bool) error {
+	if len(s.clientKeys) > 0 && !ownRouters {
+		return fmt.Errorf("%w %s: visiting with a client key needs Onelease routers", ErrOption, privacy.OptionKey)
+	}
+	if s.privacy.Auth == "" {
+		return nil
+	}
+	if !ownRouters {
+		return fmt.Errorf("%w %s: %w", ErrOption, privacy.OptionType, privacy.ErrStockRouters)
+	}
+	if err := blind.CheckKeys(keys); err != nil {
+		return fmt.Errorf("%w %s: %v", ErrOption, privacy.OptionType, err)
+	}
+	options, _ := s.leaseSet.AppendTo(nil) // parseOptions has encoded them
+	if s.privacy.Site(keys).Size(largestLeaseSet+len(options)) > blind.MaxSize {
+		return fmt.Errorf("%w %s: with its clients and options the LeaseSet may exceed the %d bytes that routers accept", ErrOption, privacy.OptionType, blind.MaxSize)
+	}
+	return nil
 }
 
 // hybridTypes parses the client's i2cp.leaseSetEncType option, and returns the hybrid encryption

@@ -47,10 +47,14 @@ type ownPath struct {
 var errStandsBy = errors.New("another backend owns the Destination")
 
 func newOwnPath(s *Site) *ownPath {
-	return &ownPath{
+	p := &ownPath{
 		site: s, routers: map[string]*driver.Config{}, published: !s.spec.Unpublished,
 		endpoint: endpoint.New(endpoint.Config{Log: s.log, NoPathSelection: s.spec.Visitors.NoPathSelection}),
 	}
+	for _, key := range s.spec.ClientKeys {
+		p.endpoint.AddClientKey(key)
+	}
+	return p
 }
 
 // open gives the backends the Endpoint, and starts the embedded routers.

@@ -26,8 +26,10 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/reload"
 	"github.com/onelease/onelease/internal/protocol/addressbook"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // Spec describes a Site. The caller must have validated it. Fields without a comment have the same
@@ -54,6 +56,9 @@ type Spec struct {
 	SharedRouters func() []Router
 	// Unpublished keeps a LeaseSet on Onelease routers out of the netDB until Publish.
 	Unpublished bool
+	// Privacy applies at the start of a Site with a balancer of its own.
+	Privacy    privacy.Change
+	ClientKeys []blind.Key
 
 	// Backends must not be empty. A backend without a Service only runs its Host. Backend is the
 	// template for the configuration of each Host.
@@ -154,6 +159,9 @@ func newSite() *Site {
 
 func (s *Site) start(spec Spec) error {
 	s.spec, s.log = spec, newLog(spec.Logger, &s.closing)
+	if spec.Privacy.Auth != "" && (spec.Cluster != nil || spec.Balancers != nil || len(spec.Frontends) > 0) {
+		return errPrivateInCluster
+	}
 	if n := spec.Visitors.MaxStreams; n > 0 {
 		s.spec.Backend.Streams.Limits.Streams = n
 	}

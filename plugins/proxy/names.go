@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 const (
@@ -82,8 +83,14 @@ func (p *proxy) newVisit(r *http.Request) *visit {
 	return v
 }
 
-// isListed reports whether name is the b32 address or one of Service.Names.
+// isListed reports whether name is the b32 or b33 address, or one of Service.Names.
 func (p *proxy) isListed(name string) bool {
+	if blind.IsAddress(name) {
+		address, err := blind.ParseAddress(name)
+		if err == nil && address.Names(p.site) {
+			return true
+		}
+	}
 	return name == p.b32 || (name != onlyB32 && containsFold(p.Names, name))
 }
 

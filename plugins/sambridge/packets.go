@@ -248,7 +248,7 @@ func checkName(name string) error {
 	case noDestination:
 		return sam.Refusef(sam.ResultInvalidKey, "%.60q is not a Destination in base64, a .b32.i2p address or a host name", name)
 	case inBase32:
-		if _, err := i2p.ParseBase32(name); err != nil && !errors.Is(err, i2p.ErrUnsupported) { // routers may know b33 addresses
+		if _, err := i2p.ParseBase32(name); err != nil && !errors.Is(err, i2p.ErrUnsupported) { // a b33 address is checked when it is looked up
 			return sam.Refusef(sam.ResultInvalidKey, "%v", err)
 		}
 	}

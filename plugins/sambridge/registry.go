@@ -73,7 +73,7 @@ func (r *registry) destination(hash i2p.Hash) (i2p.Destination, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.byHash[hash]
-	if s == nil {
+	if s == nil || s.Hosted.Address() != hash.Base32() { // a private Destination is secret
 		return i2p.Destination{}, false
 	}
 	return s.Hosted.Keys().Destination, true

@@ -137,6 +137,10 @@ func (w *testCluster) awaitLeases(want string, limit time.Duration, done func(le
 // checkRecords checks invariants of the LeaseSets and packets that the routers have recorded.
 func (w *testCluster) checkRecords() {
 	w.t.Helper()
+	if w.Status().GetPrivateAddress() != "" {
+		w.checkEncrypted()
+		return
+	}
 	type publication struct {
 		destination i2p.Hash
 		date        int64

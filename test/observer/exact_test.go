@@ -2,6 +2,7 @@ package observer
 
 import (
 	"fmt"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,11 +26,19 @@ type storeLog struct {
 	last    *leaseplan.Signed
 	lastAt  time.Time
 	lines   []string
+	private *blind.Site // if the site is private
 }
 
 func (l *storeLog) newRouter(network *ct.Network) *ct.Router {
 	l.routers = append(l.routers, network.NewRouter())
 	return l.routers[len(l.routers)-1]
+}
+
+func (l *storeLog) parse(signed []byte) *leaseplan.Signed {
+	if l.private == nil {
+		return ct.Must(leaseplan.Parse(signed))
+	}
+	return &leaseplan.Signed{LeaseSet2: ct.Must(l.private.Open(ct.Must(blind.Parse(signed))))}
 }
 
 // watch records the stores, second by second, until the given time.
@@ -42,7 +51,7 @@ func (l *storeLog) watch(until time.Time) {
 		for _, r := range l.routers {
 			published, _ := r.Recorded()
 			for _, signed := range published[l.seen[r]:] {
-				l.last, l.lastAt = ct.Must(leaseplan.Parse(signed)), time.Now()
+				l.last, l.lastAt = l.parse(signed), time.Now()
 				line := l.lastAt.Format(time.TimeOnly) + " dated " + l.last.Published.Format(time.TimeOnly) + " ends"
 				for _, lease := range l.last.Leases {
 					line += " " + lease.End.Format(time.TimeOnly)
@@ -70,20 +79,26 @@ func fixedKeys(t *testing.T) *i2p.Keys {
 
 // runStandalone returns the stores of a site without a cluster that runs from start to end.
 func runStandalone(t *testing.T, keys *i2p.Keys, routers int, start, end time.Time) []string {
-	var log storeLog
+	return new(storeLog).runStandalone(t, keys, routers, start, end)
+}
+
+func (l *storeLog) runStandalone(t *testing.T, keys *i2p.Keys, routers int, start, end time.Time) []string {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		network, config := ct.NewNetwork(t), onelease.Config{Dir: t.TempDir(), Keys: keys, Service: ct.Page("hello"), Logger: ct.Quiet}
+		if l.private != nil {
+			config.Private = string(l.private.Auth)
+		}
 		for i := range routers {
-			config.Routers = append(config.Routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Dial: log.newRouter(network).Dial}})
+			config.Routers = append(config.Routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Dial: l.newRouter(network).Dial}})
 		}
 		time.Sleep(time.Until(start))
 		defer ct.Must(onelease.Start(config)).Close()
-		log.watch(start.Add(settleTime))
-		log.lines = nil
-		log.watch(end)
+		l.watch(start.Add(settleTime))
+		l.lines = nil
+		l.watch(end)
 	})
-	return log.lines
+	return l.lines
 }
 
 func requireSameStores(t *testing.T, got, want []string) {
@@ -112,6 +127,17 @@ func TestSameLeaseSets(t *testing.T) {
 			requireSameStores(t, runStandalone(t, keys, routers, start, start.Add(21*time.Minute)), want)
 		})
 	}
+}
+
+// TestSamePrivateLeaseSets checks that a private site on three routers encrypts exactly the LeaseSets that
+// a public one on one router publishes, in the same seconds.
+func TestSamePrivateLeaseSets(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates a network")
+	}
+	keys, start := fixedKeys(t), bubbleStart.Add(time.Minute) // after the handover at midnight
+	end, log := start.Add(21*time.Minute), storeLog{private: &blind.Site{Keys: keys, Auth: blind.X25519}}
+	requireSameStores(t, log.runStandalone(t, keys, 3, start, end), runStandalone(t, keys, 1, start, end))
 }
 
 // TestPlannedChangesInCluster checks that a cluster publishes exactly what an undisturbed site on one

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
@@ -36,6 +37,9 @@ type Backend struct {
 // has not served the site before, StartBackend waits for the leader until ctx is done. It adds the
 // site to the cluster unless another machine has done so.
 func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *Backend, err error) {
+	if s.Privacy.Auth != "" && !m.cfg.OwnRouters {
+		return nil, userfile.Mistake(privacy.ErrStockRouters)
+	}
 	m.membersMu.Lock()
 	defer m.membersMu.Unlock()
 	m.mu.Lock()
@@ -46,6 +50,9 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 		return nil, err
 	}
 	dir, dest := m.backendDir(s.Name), spec.Keys.Destination
+	if err := m.awaitPrivate(ctx, s, dest); err != nil {
+		return nil, err
+	}
 	if _, err := m.addOwnBalancer(dir); err != nil {
 		return nil, err
 	}
@@ -192,6 +199,10 @@ func (m *Machine) register(ctx context.Context, s Site, candidate *i2p.Keys) (ha
 	}
 	if err := cluster.CheckDestination(s.Name, candidate); err != nil {
 		return hash, userfile.Mistake(err)
+	}
+	// Another machine, whose configuration may lack the setting, can serve the site as soon as it is added.
+	if err := changePrivacy(ctx, leader, privacy.Change{Auth: s.Privacy.Auth}, candidate.Destination); err != nil {
+		return hash, err
 	}
 	if _, err := leader.Add(ctx, s.Name, candidate); err != nil {
 		return hash, err

@@ -279,7 +279,10 @@ func (s singleSite) write(dir string) error {
 	hash, state := s.keys.Destination.Hash(), ledger.New()
 	d := s.state.Destination(hash)
 	state.Version, state.Generation, state.Frontends = policyVersion, s.state.Generation, s.state.Frontends
-	state.Destinations[hash] = ledger.Destination{LastSeq: d.LastSeq, LastPublished: afterExit(d.LastPublished), Epoch: d.Epoch, EpochReason: d.EpochReason}
+	state.Destinations[hash] = ledger.Destination{LastSeq: d.LastSeq, LastPublished: afterExit(d.LastPublished), Epoch: d.Epoch, EpochReason: d.EpochReason, Privacy: d.Privacy}
+	if d.Private() {
+		state.Version = ledger.PrivacyVersion
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}

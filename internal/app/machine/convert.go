@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -43,6 +44,9 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 		single, err := m.readSingle(s)
 		if err == nil && len(sites) > 0 {
 			err = cluster.CheckDestination(s.Name, single.keys)
+		}
+		if err == nil && !m.cfg.OwnRouters && single.state.Destination(single.keys.Destination.Hash()).Private() {
+			err = privacy.ErrStockRouters
 		}
 		if err != nil {
 			return userfile.Mistake(fmt.Errorf("site %s: %w", s.Name, err))
@@ -163,7 +167,10 @@ func backupOf(sites []singleSite) (*raftstate.Backup, error) {
 			state.Version, backup.SealedKeys[hash] = max(state.Version, destinationsVersion), sealed
 		}
 		if len(d.Blocks) > 0 {
-			state.Version = ledger.BlocksVersion
+			state.Version = max(state.Version, ledger.BlocksVersion)
+		}
+		if d.Private() {
+			state.Version = max(state.Version, ledger.PrivacyVersion)
 		}
 		state.Generation, state.Destinations[hash] = max(state.Generation, s.state.Generation), d
 	}

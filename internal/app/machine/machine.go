@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -69,6 +70,8 @@ type Site struct {
 	KeysErr error
 	// Tunnels holds the settings of the cluster's policy that the configuration determines.
 	Tunnels Tunnels
+	// Privacy has the Auth and the Initial clients of a private site.
+	Privacy privacy.Change
 }
 
 // A Machine is a running balancer, with the frontends and backends of its process.

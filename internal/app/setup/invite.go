@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -68,13 +69,16 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 	return append(content, '\n'), err
 }
 
+// hashAddress returns a site's b32 address, even if it is private.
+func hashAddress(site upd.Parts) string { return cmp.Or(site.Backend.Destination, site.Destination) }
+
 func addressesOf(status upd.Status) []string {
 	if len(status.Sites) == 0 {
-		return []string{status.Destination}
+		return []string{hashAddress(status.Parts)}
 	}
 	var all []string
 	for _, s := range status.Sites {
-		all = append(all, s.Destination)
+		all = append(all, hashAddress(s.Parts))
 	}
 	return all
 }

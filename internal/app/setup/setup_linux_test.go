@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"context"
 	"encoding/json"
 	"errors"
@@ -307,6 +308,16 @@ func TestNewSiteLeavesTunnels(t *testing.T) {
 	})
 }
 
+func TestPrivateTunnel(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		key := blind.NewKey().Base64()
+		m.write(tunnelsConf, blogTunnel+"i2cp.leaseSetType = 5\ni2cp.leaseSetAuthType = 2\ni2cp.leaseSetClient.psk.1 = alice:"+key+"\n", 0o600)
+		testkit.Check(t, m.setUp(Options{}))
+		m.wantIn(configFile, `private = "psk"`, "blog.clients")
+		m.wantIn(etcDir+"/blog.clients", "alice "+key)
+	})
+}
+
 func TestRefusals(t *testing.T) {
 	for want, plant := range map[string]func(*machine, *Options){
 		"is not running":          func(m *machine, _ *Options) { m.units[i2pdUnit].active = false },
@@ -314,7 +325,7 @@ func TestRefusals(t *testing.T) {
 		"ntcp2.proxy":             func(m *machine, _ *Options) { m.write(i2pdConf, "ntcp2.proxy = socks://127.0.0.1:9050\n", 0o644) },
 		"address4":                func(m *machine, _ *Options) { m.write(i2pdConf, "address4 = 192.168.1.5\n", 0o644) },
 		"no server tunnel":        func(m *machine, _ *Options) { m.write(tunnelsConf, otherTunnel, 0o600) },
-		"i2cp.leaseSetType":       func(m *machine, _ *Options) { m.write(tunnelsConf, blogTunnel+"i2cp.leaseSetType = 5\n", 0o600) },
+		"i2cp.leaseSetAuthType":   func(m *machine, _ *Options) { m.write(tunnelsConf, blogTunnel+"i2cp.leaseSetAuthType = 2\n", 0o600) },
 		"is not the key of":       func(m *machine, _ *Options) { m.write(etcDir+"/blog.dat", "another key", 0o600) },
 		"does not use":            func(m *machine, _ *Options) { m.write(configFile, "dir = \"x\"\n", 0o640) },
 		"requires --cluster":      func(_ *machine, o *Options) { o.Name = "east" },

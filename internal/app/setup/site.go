@@ -131,7 +131,23 @@ func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tun
 			return "", err
 		}
 	}
+	for _, path := range slices.Sorted(maps.Keys(result.Clients)) {
+		if err := p.copyClients(path, result.Clients[path]); err != nil {
+			return "", err
+		}
+	}
 	return result.TOML, nil
+}
+
+func (p *Plan) copyClients(path, content string) error {
+	if !userfile.Exists(path) {
+		p.add(&creation{path: path, content: content, mode: 0o600, owner: p.host.service, secret: "the clients of a private site"})
+		return nil
+	}
+	if old, err := readText(path); err != nil || old != content {
+		return fmt.Errorf("%s exists, and lists other clients: move it away", path)
+	}
+	return nil
 }
 
 func (p *Plan) copyKeys(path string, keys *i2p.Keys) error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -39,6 +40,8 @@ type site struct {
 	tunnels      i2p.TunnelSpec
 	maxStreams   int
 	services     []*service
+	privacy      privacy.Settings
+	clientsPath  string // the file of privacy.Clients; empty if there are none
 }
 
 // A service holds the settings of a built-in proxy.
@@ -245,6 +248,7 @@ func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
 		return nil
 	}
 	if i := slices.IndexFunc(t.sites, func(s *site) bool { return s.identity == identity }); i >= 0 {
+		t.repeatsPrivacy(t.sites[i])
 		return t.sites[i]
 	}
 	if source.keys == nil {
@@ -260,6 +264,9 @@ func (t tunnel) site(keys *option, quantity, maxStreams int) *site {
 		first.section = &section{}
 	} else if s.firstSection != t.section {
 		t.notef("has the tunnel settings of [%s], the first section with these keys", s.firstSection.name)
+	}
+	first.convertPrivacy(s)
+	if identity != sharedKeys && s.firstSection != t.section {
 		first.checkProtections()
 	}
 	s.tunnels = i2p.TunnelSpec{Inbound: first.side("inbound", quantity), Outbound: first.side("outbound", quantity)}

@@ -20,23 +20,29 @@ type protection struct {
 }
 
 const (
-	reasonEncrypted = "Onelease cannot publish an encrypted LeaseSet, so anyone who knows the address could reach the site"
+	reasonLegacy   = "Onelease does not support the old encrypted LeaseSet with a shared AES key"
+	reasonSecret   = "Onelease does not support a lookup password, which is part of the site's address"
+	reasonInactive = "the option has no effect in the source router, so the site may be less private than intended: " +
+		"the first tunnel with these keys needs i2cp.leaseSetType = 5, and clients of its i2cp.leaseSetAuthType (in Java I2P numbered from 0)"
+	reasonType      = "Onelease publishes this type of LeaseSet only as type 5, set in the first tunnel with these keys"
 	reasonMisplaced = "the source router ignores the option as it is written here, but it is meant as a protection"
 )
 
 var (
 	falseValues = []string{"false", "0"}
 	zeroValues  = []string{"0"}
+	// cannotDrop has the reasons of the options without which a private site would be published.
+	cannotDrop = []string{reasonLegacy, reasonSecret, reasonInactive, reasonType}
 )
 
 // protections maps lower-case option keys to protections. Options that the converter supports are
 // already marked as used when checkProtections looks them up.
 var protections = map[string]protection{
-	"i2cp.encryptleaseset":  {falseValues, reasonEncrypted},
-	"i2cp.leasesettype":     {[]string{"1", "3"}, reasonEncrypted},
-	"i2cp.leasesetauthtype": {zeroValues, reasonEncrypted},
-	"i2cp.leasesetsecret":   {nil, reasonEncrypted},
-	"i2cp.leasesetclient":   {nil, reasonEncrypted}, // matched as a prefix
+	"i2cp.encryptleaseset":  {falseValues, reasonLegacy},
+	"i2cp.leasesettype":     {[]string{"1", "3"}, reasonType},
+	"i2cp.leasesetauthtype": {zeroValues, reasonInactive},
+	"i2cp.leasesetsecret":   {nil, reasonSecret},
+	"i2cp.leasesetclient":   {nil, reasonInactive}, // matched as a prefix
 
 	"i2cp.dontpublishleaseset": {falseValues, "onelease up always publishes the LeaseSet"},
 	"explicitpeers":            {nil, "Onelease cannot restrict tunnels to given peers"},
@@ -70,7 +76,7 @@ func (t tunnel) checkProtections() {
 			o.used = true
 		case o.misplaced:
 			t.unsupported(o, o.key, reasonMisplaced)
-		case p.reason == reasonEncrypted:
+		case slices.Contains(cannotDrop, p.reason):
 			o.used = true
 			t.failf(o, "%s; leave the tunnel where it is, with --skip %s", p.reason, userfile.Quote(t.name))
 		default:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
@@ -117,10 +118,12 @@ func (c *converter) render() (*Result, error) {
 func (d *document) site(s *site) {
 	d.table("site")
 	if s.source.keys != nil {
-		d.comment(s.source.keys.Destination.Base32())
+		d.comment(privacy.Address(s.source.keys.Destination, s.privacy.Auth))
 	}
 	d.set("name", s.name)
 	d.set("keys", s.keysPath)
+	d.set("private", string(s.privacy.Auth))
+	d.set("clients", s.clientsPath)
 	d.side("inbound", s.tunnels.Inbound)
 	d.side("outbound", s.tunnels.Outbound)
 	d.set("max-streams", s.maxStreams)

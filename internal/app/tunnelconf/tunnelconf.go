@@ -56,6 +56,9 @@ type Result struct {
 	Notes []string
 	// Keys are the copies that the configuration expects in Options.CopyKeys, by path.
 	Keys map[string]*i2p.Keys
+	// Clients are the files with the clients of private sites that it expects there, by path. They may be
+	// secret.
+	Clients map[string]string
 }
 
 // maxFile is the size limit of a file, in bytes.
@@ -74,10 +77,15 @@ func Import(o Options, paths ...string) (*Result, error) {
 			return nil, err
 		}
 	}
+	for _, path := range slices.Sorted(maps.Keys(result.Clients)) {
+		if err := writeClients(path, result.Clients[path]); err != nil {
+			return nil, err
+		}
+	}
 	return result, nil
 }
 
-// Convert is like Import, but leaves it to the caller to write Result.Keys.
+// Convert is like Import, but leaves it to the caller to write Result.Keys and Result.Clients.
 func Convert(o Options, paths ...string) (*Result, error) {
 	hosts, _ := os.ReadFile("/etc/hosts") // the error is ignored, since only a note depends on the file
 	c := &converter{Options: o, findKeys: o.findKeys, hosts: string(hosts)}
@@ -103,8 +111,11 @@ func Convert(o Options, paths ...string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	result.Keys = map[string]*i2p.Keys{}
+	result.Keys, result.Clients = map[string]*i2p.Keys{}, map[string]string{}
 	for _, s := range c.sites {
+		if s.clientsPath != "" {
+			result.Clients[s.clientsPath] = s.clientsFile()
+		}
 		if s.keysPath != s.source.path {
 			result.Keys[s.keysPath] = s.source.keys
 		}

@@ -94,7 +94,7 @@ const (
 )
 
 // TestProtections checks that a protection is dropped only with --drop, and that an encrypted
-// LeaseSet is never imported.
+// LeaseSet is never imported for a stock router.
 func TestProtections(t *testing.T) {
 	d := newDataDir(t)
 	for text, drop := range map[string]string{

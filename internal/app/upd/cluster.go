@@ -185,7 +185,7 @@ func (p *Process) startMachine() (err error) {
 func (c *Config) machineSites(sites []*Site) (all []machine.Site) {
 	for _, s := range sites {
 		tunnels, _ := s.cfg.clusterTunnels(c.hasOwnRouters()) // checkCluster has accepted them
-		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, KeysErr: s.keysErr, Tunnels: tunnels})
+		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, KeysErr: s.keysErr, Tunnels: tunnels, Privacy: s.privacy})
 	}
 	return all
 }
@@ -223,7 +223,7 @@ func (p *Process) startInCluster(s *Site) (err error) {
 		return s.wrap(err)
 	}
 	s.running, s.b32, s.newKeys = s.member, s.member.Destination().Base32(), p.machine.Generated(s.Name())
-	s.view = View{Destination: s.b32, Since: s.since}
+	s.view = View{Destination: s.b32, Address: s.member.Address, Since: s.since}
 	if p.cfg.Linked == nil { // a program has no settings that the cluster could compare
 		s.announceServices()
 	}

@@ -38,6 +38,7 @@ type Config struct {
 	AllowDirect bool             `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
 	ClusterSettings
 	ServingSettings
+	PrivacySettings
 	admin.Address
 	onelease.Visitors
 	onelease.Names
@@ -60,6 +61,7 @@ type SiteConfig struct {
 	Keys string `toml:"keys" value:"file" example:"/var/lib/onelease/site.dat" comment:"private key file, mode 0600; by default generated in dir"`
 	TunnelSettings
 	ServingSettings
+	PrivacySettings
 	onelease.Visitors
 	onelease.Names
 	Services []daemon.Service `toml:"service" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
@@ -107,7 +109,7 @@ func (c Config) complete() (Config, error) {
 		c.Control = daemon.ControlPath(c.Dir)
 	}
 	ownRouters := len(c.OwnRouters) > 0
-	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.checkCluster(), c.checkServing(), c.Address.Check(), tomlconf.CheckAddresses(c))
+	err := cmp.Or(c.check(), c.TunnelSettings.check(ownRouters), c.checkRouters(), c.Visitors.Validate(ownRouters), c.Names.Validate(), c.checkSites(), c.checkCluster(), c.checkServing(), c.checkPrivacy(), c.Address.Check(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
@@ -168,7 +170,7 @@ func inSite(err error, i int, name string) error {
 // sites returns the complete settings of all sites. The main site is first, and has no Name.
 func (c *Config) sites() (all []SiteConfig) {
 	if len(c.Services) > 0 {
-		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, ServingSettings: c.ServingSettings, Visitors: c.Visitors, Names: c.Names, Services: c.Services})
+		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, ServingSettings: c.ServingSettings, PrivacySettings: c.PrivacySettings, Visitors: c.Visitors, Names: c.Names, Services: c.Services})
 	}
 	for _, s := range c.Sites {
 		s.TunnelSettings = s.inherit(c.TunnelSettings)

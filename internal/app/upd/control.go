@@ -31,6 +31,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("GET /backup", p.serveBackup)
 	mux.HandleFunc("GET /services", p.describeServices)
 	mux.HandleFunc("POST /visitors", daemon.VisitorHandler(p.visitors))
+	mux.HandleFunc("POST /clients", p.forSite((*Site).serveClients))
 	mux.HandleFunc("POST /retire/{seconds}", p.forSite((*Site).retire))
 	mux.HandleFunc("POST /reload/{name}", p.reloadService)
 	mux.HandleFunc("POST /drain/{name}", p.serveDrain(true))

@@ -1,6 +1,7 @@
 package upd
 
 import (
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"cmp"
 	"context"
 	"errors"
@@ -84,13 +85,13 @@ func (l *Linked) checkSite() error {
 // backendSpec returns Spec without the parts that the machine runs.
 func (l *Linked) backendSpec() site.Spec {
 	spec := l.Spec
-	spec.Routers, spec.Unpublished = nil, false
+	spec.Routers, spec.Unpublished, spec.Privacy = nil, false, privacy.Change{}
 	return spec
 }
 
 // link is the part of newSite that differs for a linked program.
 func (s *Site) link(l *Linked) error {
-	s.keys = l.Spec.Keys
+	s.keys, s.privacy = l.Spec.Keys, l.Spec.Privacy
 	stored, err := i2p.ReadKeyFile(s.keysFile())
 	if err == nil && s.keys != nil && stored.Destination.Hash() != s.keys.Destination.Hash() {
 		return userfile.Mistake(fmt.Errorf("%s holds the keys of another Destination, %s: use another directory, or omit --keys", s.dir, stored.Destination.Base32()))

@@ -30,6 +30,9 @@ import (
 //	GET /site              reports the Destination, and whether the old process still publishes it
 //	POST /retire/SECONDS   stops the old process from publishing. SECONDS is the date of the new
 //	                       process's next LeaseSet; the response has that date or a later one
+//
+// A private site reports its b33 address as the Destination. An earlier release, which would publish it
+// unencrypted, takes that for another site's and refuses to start.
 
 // retireTimeout bounds a request to the replaced site.
 const retireTimeout = 2 * time.Second
@@ -40,6 +43,7 @@ type predecessorSite struct {
 	control     string // its process's control socket
 	query       string // selects the site in requests
 	destination i2p.Hash
+	keys        *i2p.Keys
 	log         *slog.Logger
 
 	mu      sync.Mutex
@@ -49,9 +53,10 @@ type predecessorSite struct {
 }
 
 // openPredecessor finds the site of the same name in another process's directory. That site must
-// have the given Destination.
-func (s *Site) openPredecessor(dir string, destination i2p.Hash) (*predecessorSite, error) {
-	r := &predecessorSite{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, log: s.log}
+// have the given keys.
+func (s *Site) openPredecessor(dir string, keys *i2p.Keys) (*predecessorSite, error) {
+	destination := keys.Destination.Hash()
+	r := &predecessorSite{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, keys: keys, log: s.log}
 	if _, err := os.Stat(r.dir); err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the running site, or omit the flag if that site is gone", err))
 	}
@@ -63,7 +68,7 @@ func (s *Site) openPredecessor(dir string, destination i2p.Hash) (*predecessorSi
 		return r, r.readState()
 	case err != nil:
 		return nil, fmt.Errorf("--replaces %s: %w", r.dir, err)
-	case site.Destination != destination.Base32():
+	case site.Backend.Destination != destination.Base32():
 		return nil, r.wrongKeysError()
 	}
 	return r, nil
@@ -166,14 +171,14 @@ func (s *Site) findPredecessor(dir string) error {
 // directory, which will eventually be removed.
 func (s *Site) predecessor(dir string) (*predecessorSite, error) {
 	if s.keys != nil {
-		return s.openPredecessor(dir, s.keys.Destination.Hash())
+		return s.openPredecessor(dir, s.keys)
 	}
 	keys, err := i2p.ReadKeyFile(s.keysFile())
 	if !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return nil, err
 		}
-		return s.openPredecessor(dir, keys.Destination.Hash())
+		return s.openPredecessor(dir, keys)
 	}
 	keys, err = i2p.ReadKeyFile(filepath.Join(SiteDir(dir, s.name), onelease.KeysFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -182,7 +187,7 @@ func (s *Site) predecessor(dir string) (*predecessorSite, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.openPredecessor(dir, keys.Destination.Hash())
+	r, err := s.openPredecessor(dir, keys)
 	if err == nil {
 		err = makeDir(s.dir)
 	}

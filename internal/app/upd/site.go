@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -40,6 +41,7 @@ type Site struct {
 	// keys and replaces are passed to onelease.Start.
 	keys     *i2p.Keys // nil to use the keys in dir
 	replaces onelease.Predecessor
+	privacy  privacy.Change
 	keysErr  error // in a cluster: the configured key file does not exist
 
 	draining   atomic.Bool
@@ -86,6 +88,9 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 		return s, s.wrap(s.link(c.Linked))
 	}
 	if err := s.readKeys(c.mayLackKeys()); err != nil {
+		return nil, s.wrap(err)
+	}
+	if s.privacy, err = cfg.PrivacySettings.read(c.mayLackKeys()); err != nil {
 		return nil, s.wrap(err)
 	}
 	if err := s.findPredecessor(c.Replaces); err != nil {
@@ -144,7 +149,7 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: s.keys, Dir: s.dir, Replaces: s.replaces, Routers: s.cfg.adapt(routers), Service: backend.ServiceFunc(s.serve), Logger: s.log,
 		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Names: s.cfg.Names,
-		Patience: s.patience(),
+		Patience: s.patience(), Private: s.cfg.Private, Clients: s.initialClients(),
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
 		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination but not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
@@ -153,7 +158,7 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 		return s.wrap(err)
 	}
 	s.running, s.b32 = s.node, s.node.Destination().Base32()
-	s.view = View{Node: s.node, Destination: s.b32, Since: s.since}
+	s.view = View{Node: s.node, Destination: s.b32, Address: s.node.Address, Since: s.since}
 	return nil
 }
 
@@ -188,8 +193,8 @@ func (s *Site) Services() []daemon.Service {
 	return s.cfg.Services
 }
 
-// Address returns the b32 address.
-func (s *Site) Address() string { return s.b32 }
+// Address returns the address that visitors use: b33 for a private site, and otherwise b32.
+func (s *Site) Address() string { return s.view.address() }
 
 // URL returns an http URL if a service speaks HTTP, and otherwise Address.
 func (s *Site) URL() string {
@@ -197,10 +202,10 @@ func (s *Site) URL() string {
 		target, _ := service.Settings["target"].(string)
 		scheme, _, _ := strings.Cut(target, ":")
 		if service.Builtin == "site" || (service.Builtin == "proxy" && scheme != "tcp" && scheme != "tls" && scheme != "udp") {
-			return "http://" + s.b32 + "/"
+			return "http://" + s.Address() + "/"
 		}
 	}
-	return s.b32
+	return s.Address()
 }
 
 // MadeKeys returns the file of the keys that this start has generated, or "".

@@ -32,7 +32,7 @@ type Status struct {
 
 // Parts holds the status of each part of a site, as if that part ran alone.
 type Parts struct {
-	Destination string                 `json:"destination"` // b32
+	Destination string                 `json:"destination"` // b32, or b33 for a private site
 	Balancer    watch.ClusterStatus    `json:"balancer"`
 	Frontends   []watch.FrontendStatus `json:"frontends"` // one for each router
 	Backend     daemon.Status          `json:"backend"`
@@ -76,6 +76,15 @@ type View struct {
 	Name        string
 	Destination string    // b32
 	Since       time.Time // when it was started
+	// Address, if set, returns the address that visitors use, which differs for a private site.
+	Address func() string
+}
+
+func (v *View) address() string {
+	if v.Address == nil {
+		return v.Destination
+	}
+	return v.Address()
 }
 
 // Snapshot returns the Node's checks, metrics and status. It covers only the first backend, and
@@ -109,7 +118,7 @@ func newState(status onelease.Status) *state {
 
 func (v *View) status(st *state, set *daemon.Set) Parts {
 	status := Parts{
-		Destination: v.Destination, Balancer: watch.ClusterStatusOf(st.Leader, st.at),
+		Destination: v.address(), Balancer: watch.ClusterStatusOf(st.Leader, st.at),
 		Backend: daemon.StatusOf(st.Backend, set, v.Since), Retired: st.retired,
 	}
 	if status.Balancer.LeaderAddress == "" { // there is no other balancer

@@ -12,16 +12,17 @@ import (
 // A ClusterStatus is the leader's view of the Destination and its routers, in its JSON form. It is
 // the output of "onelease cluster status --json".
 type ClusterStatus struct {
-	Destination   string       `json:"destination"` // b32
-	InOffice      bool         `json:"in_office"`
-	Leader        string       `json:"leader"` // the leader's name; empty, like leader_address, if it runs an earlier version
-	LeaderAddress string       `json:"leader_address"`
-	Term          uint64       `json:"term"`
-	Epoch         uint64       `json:"epoch"`
-	Publishes     uint64       `json:"publishes"`
-	LeaseSet      *LeaseSet    `json:"leaseset"`    // null if this leader has signed none
-	Publication   *Publication `json:"publication"` // of that LeaseSet; null if there is none
-	NetDB         *NetDB       `json:"netdb"`       // null before the first lookup
+	Destination    string       `json:"destination"`               // b32
+	PrivateAddress string       `json:"private_address,omitempty"` // b33, if the Destination is private
+	InOffice       bool         `json:"in_office"`
+	Leader         string       `json:"leader"` // the leader's name; empty, like leader_address, if it runs an earlier version
+	LeaderAddress  string       `json:"leader_address"`
+	Term           uint64       `json:"term"`
+	Epoch          uint64       `json:"epoch"`
+	Publishes      uint64       `json:"publishes"`
+	LeaseSet       *LeaseSet    `json:"leaseset"`    // null if this leader has signed none
+	Publication    *Publication `json:"publication"` // of that LeaseSet; null if there is none
+	NetDB          *NetDB       `json:"netdb"`       // null before the first lookup
 	// RefugeUntil is the time until which the published LeaseSet lists a standby router instead of
 	// the members, provided that a standby router has tunnels. It is null unless a member was lost
 	// recently.
@@ -119,7 +120,7 @@ type ListedTunnel struct {
 // ClusterStatusOf converts s to its JSON form.
 func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 	v := ClusterStatus{
-		Destination: s.GetDestination(), InOffice: s.GetLeader(), Leader: s.GetLeaderName(), LeaderAddress: s.GetLeaderAddress(),
+		Destination: s.GetDestination(), PrivateAddress: s.GetPrivateAddress(), InOffice: s.GetLeader(), Leader: s.GetLeaderName(), LeaderAddress: s.GetLeaderAddress(),
 		Term: s.GetTerm(), Epoch: s.GetEpoch(), Publishes: s.GetPublishes(), LeaseSet: leaseSetOf(s.GetMerged(), now),
 		RefugeUntil: timeOfMS(s.GetRefugeUntilMs()), Frontends: []ClusterFrontend{},
 		Backends: backendsOf(s), Owner: s.GetOwner(), Unreachable: s.GetUnreachable(),

@@ -21,16 +21,17 @@ import (
 
 // A DestinationSummary holds the main fields of one Destination's ClusterStatus.
 type DestinationSummary struct {
-	Name        string            `json:"name"`
-	Destination string            `json:"destination"` // b32
-	LeaseSet    *LeaseSet         `json:"leaseset"`
-	Frontends   []ClusterFrontend `json:"frontends"`
-	Backends    []ClusterBackend  `json:"backends"`
-	Unreachable string            `json:"unreachable"`
+	Name           string            `json:"name"`
+	Destination    string            `json:"destination"`               // b32
+	PrivateAddress string            `json:"private_address,omitempty"` // b33, if the Destination is private
+	LeaseSet       *LeaseSet         `json:"leaseset"`
+	Frontends      []ClusterFrontend `json:"frontends"`
+	Backends       []ClusterBackend  `json:"backends"`
+	Unreachable    string            `json:"unreachable"`
 }
 
 func (v ClusterStatus) summary(name string) DestinationSummary {
-	return DestinationSummary{name, v.Destination, v.LeaseSet, v.Frontends, v.Backends, v.Unreachable}
+	return DestinationSummary{name, v.Destination, v.PrivateAddress, v.LeaseSet, v.Frontends, v.Backends, v.Unreachable}
 }
 
 // All returns a summary of each Destination, starting with the first.

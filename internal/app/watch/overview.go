@@ -246,7 +246,7 @@ func (l nodeList) rolesText(nodes []*nodepb.Node) string {
 
 func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationOverview {
 	v := DestinationOverview{
-		Name: d.GetName(), Address: d.GetAddress(), State: StateUp, Unreachable: d.GetUnreachable(), Owner: d.GetOwner(), Leases: d.GetLeases(),
+		Name: d.GetName(), Address: cmp.Or(d.GetPrivateAddress(), d.GetAddress()), State: StateUp, Unreachable: d.GetUnreachable(), Owner: d.GetOwner(), Leases: d.GetLeases(),
 		Expires: timeOfMS(1000 * d.GetExpires()),
 	}
 	for _, n := range l.GetNodes() {

@@ -713,9 +713,10 @@ type Destination struct {
 	Leases      uint32                 `protobuf:"varint,5,opt,name=leases,proto3" json:"leases,omitempty"`
 	// Unix time in seconds after which visitors cannot reach the Destination unless a leader signs
 	// again; 0 if unknown.
-	Expires       int64 `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Expires        int64  `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"`
+	PrivateAddress string `protobuf:"bytes,7,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // b33; known only to a leader, and empty if the Destination is public
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Destination) Reset() {
@@ -788,6 +789,13 @@ func (x *Destination) GetExpires() int64 {
 		return x.Expires
 	}
 	return 0
+}
+
+func (x *Destination) GetPrivateAddress() string {
+	if x != nil {
+		return x.PrivateAddress
+	}
+	return ""
 }
 
 type RemoveMachineRequest struct {
@@ -1086,6 +1094,145 @@ func (x *ChooseReply) GetServiceError() string {
 	return ""
 }
 
+// PrivacyRequest is a privacy.Change. Lists of clients are in the format of privacy.FormatClients.
+type PrivacyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name or b32 address; empty for the first. If only auth is set, it may be the b32 address of a
+	// Destination that the cluster does not serve yet.
+	Destination   string `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"`
+	Auth          string `protobuf:"bytes,2,opt,name=auth,proto3" json:"auth,omitempty"`
+	Initial       string `protobuf:"bytes,3,opt,name=initial,proto3" json:"initial,omitempty"`
+	Add           string `protobuf:"bytes,4,opt,name=add,proto3" json:"add,omitempty"` // one client
+	Revoke        string `protobuf:"bytes,5,opt,name=revoke,proto3" json:"revoke,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrivacyRequest) Reset() {
+	*x = PrivacyRequest{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrivacyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrivacyRequest) ProtoMessage() {}
+
+func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrivacyRequest.ProtoReflect.Descriptor instead.
+func (*PrivacyRequest) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PrivacyRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *PrivacyRequest) GetAuth() string {
+	if x != nil {
+		return x.Auth
+	}
+	return ""
+}
+
+func (x *PrivacyRequest) GetInitial() string {
+	if x != nil {
+		return x.Initial
+	}
+	return ""
+}
+
+func (x *PrivacyRequest) GetAdd() string {
+	if x != nil {
+		return x.Add
+	}
+	return ""
+}
+
+func (x *PrivacyRequest) GetRevoke() string {
+	if x != nil {
+		return x.Revoke
+	}
+	return ""
+}
+
+type PrivacyReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Auth          string                 `protobuf:"bytes,1,opt,name=auth,proto3" json:"auth,omitempty"` // empty if the Destination is public
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Clients       []string               `protobuf:"bytes,3,rep,name=clients,proto3" json:"clients,omitempty"` // their names
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PrivacyReply) Reset() {
+	*x = PrivacyReply{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PrivacyReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PrivacyReply) ProtoMessage() {}
+
+func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PrivacyReply.ProtoReflect.Descriptor instead.
+func (*PrivacyReply) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *PrivacyReply) GetAuth() string {
+	if x != nil {
+		return x.Auth
+	}
+	return ""
+}
+
+func (x *PrivacyReply) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *PrivacyReply) GetClients() []string {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
 var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
@@ -1151,14 +1298,15 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
 	"\n" +
-	"STATE_DOWN\x10\x02\"\xa5\x01\n" +
+	"STATE_DOWN\x10\x02\"\xce\x01\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
 	"\vunreachable\x18\x03 \x01(\tR\vunreachable\x12\x14\n" +
 	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06leases\x18\x05 \x01(\rR\x06leases\x12\x18\n" +
-	"\aexpires\x18\x06 \x01(\x03R\aexpires\"@\n" +
+	"\aexpires\x18\x06 \x01(\x03R\aexpires\x12'\n" +
+	"\x0fprivate_address\x18\a \x01(\tR\x0eprivateAddress\"@\n" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"G\n" +
@@ -1174,7 +1322,17 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\"2\n" +
 	"\vChooseReply\x12#\n" +
-	"\rservice_error\x18\x01 \x01(\tR\fserviceError*H\n" +
+	"\rservice_error\x18\x01 \x01(\tR\fserviceError\"\x8a\x01\n" +
+	"\x0ePrivacyRequest\x12 \n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x12\n" +
+	"\x04auth\x18\x02 \x01(\tR\x04auth\x12\x18\n" +
+	"\ainitial\x18\x03 \x01(\tR\ainitial\x12\x10\n" +
+	"\x03add\x18\x04 \x01(\tR\x03add\x12\x16\n" +
+	"\x06revoke\x18\x05 \x01(\tR\x06revoke\"V\n" +
+	"\fPrivacyReply\x12\x12\n" +
+	"\x04auth\x18\x01 \x01(\tR\x04auth\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
+	"\aclients\x18\x03 \x03(\tR\aclients*H\n" +
 	"\bExposure\x12\x14\n" +
 	"\x10EXPOSURE_UNKNOWN\x10\x00\x12\x13\n" +
 	"\x0fEXPOSURE_DIRECT\x10\x01\x12\x11\n" +
@@ -1182,13 +1340,14 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aRouters\x12\x13\n" +
 	"\x0fROUTERS_UNKNOWN\x10\x00\x12\x11\n" +
 	"\rROUTERS_STOCK\x10\x01\x12\x0f\n" +
-	"\vROUTERS_OWN\x10\x022\x9b\x03\n" +
+	"\vROUTERS_OWN\x10\x022\xf0\x03\n" +
 	"\x05Nodes\x12B\n" +
 	"\x06Follow\x12\x19.onelease.nodes.v1.Report\x1a\x19.onelease.nodes.v1.Update(\x010\x01\x12C\n" +
 	"\x04List\x12\x1e.onelease.nodes.v1.ListRequest\x1a\x1b.onelease.nodes.v1.NodeList\x12_\n" +
 	"\rRemoveMachine\x12'.onelease.nodes.v1.RemoveMachineRequest\x1a%.onelease.nodes.v1.RemoveMachineReply\x12\\\n" +
 	"\fDrainMachine\x12&.onelease.nodes.v1.DrainMachineRequest\x1a$.onelease.nodes.v1.DrainMachineReply\x12J\n" +
-	"\x06Choose\x12 .onelease.nodes.v1.ChooseRequest\x1a\x1e.onelease.nodes.v1.ChooseReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
+	"\x06Choose\x12 .onelease.nodes.v1.ChooseRequest\x1a\x1e.onelease.nodes.v1.ChooseReply\x12S\n" +
+	"\rChangePrivacy\x12!.onelease.nodes.v1.PrivacyRequest\x1a\x1f.onelease.nodes.v1.PrivacyReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
 
 var (
 	file_internal_cluster_nodepb_nodes_proto_rawDescOnce sync.Once
@@ -1203,7 +1362,7 @@ func file_internal_cluster_nodepb_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_cluster_nodepb_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(Exposure)(0),                // 0: onelease.nodes.v1.Exposure
 	(Routers)(0),                 // 1: onelease.nodes.v1.Routers
@@ -1220,6 +1379,8 @@ var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(*DrainMachineReply)(nil),    // 12: onelease.nodes.v1.DrainMachineReply
 	(*ChooseRequest)(nil),        // 13: onelease.nodes.v1.ChooseRequest
 	(*ChooseReply)(nil),          // 14: onelease.nodes.v1.ChooseReply
+	(*PrivacyRequest)(nil),       // 15: onelease.nodes.v1.PrivacyRequest
+	(*PrivacyReply)(nil),         // 16: onelease.nodes.v1.PrivacyReply
 }
 var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
@@ -1234,13 +1395,15 @@ var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	9,  // 9: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
 	11, // 10: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
 	13, // 11: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
-	4,  // 12: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	6,  // 13: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	10, // 14: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	12, // 15: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
-	14, // 16: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
-	12, // [12:17] is the sub-list for method output_type
-	7,  // [7:12] is the sub-list for method input_type
+	15, // 12: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
+	4,  // 13: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	6,  // 14: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	10, // 15: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	12, // 16: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	14, // 17: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	16, // 18: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
+	13, // [13:19] is the sub-list for method output_type
+	7,  // [7:13] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1257,7 +1420,7 @@ func file_internal_cluster_nodepb_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_cluster_nodepb_nodes_proto_rawDesc), len(file_internal_cluster_nodepb_nodes_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,7 @@ const (
 	Nodes_RemoveMachine_FullMethodName = "/onelease.nodes.v1.Nodes/RemoveMachine"
 	Nodes_DrainMachine_FullMethodName  = "/onelease.nodes.v1.Nodes/DrainMachine"
 	Nodes_Choose_FullMethodName        = "/onelease.nodes.v1.Nodes/Choose"
+	Nodes_ChangePrivacy_FullMethodName = "/onelease.nodes.v1.Nodes/ChangePrivacy"
 )
 
 // NodesClient is the client API for Nodes service.
@@ -46,6 +47,8 @@ type NodesClient interface {
 	DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error)
 	// Choose moves a Destination that one backend serves at a time to the named backend.
 	Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error)
+	// ChangePrivacy makes a Destination private or changes its clients, and returns the result.
+	ChangePrivacy(ctx context.Context, in *PrivacyRequest, opts ...grpc.CallOption) (*PrivacyReply, error)
 }
 
 type nodesClient struct {
@@ -109,6 +112,16 @@ func (c *nodesClient) Choose(ctx context.Context, in *ChooseRequest, opts ...grp
 	return out, nil
 }
 
+func (c *nodesClient) ChangePrivacy(ctx context.Context, in *PrivacyRequest, opts ...grpc.CallOption) (*PrivacyReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PrivacyReply)
+	err := c.cc.Invoke(ctx, Nodes_ChangePrivacy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodesServer is the server API for Nodes service.
 // All implementations must embed UnimplementedNodesServer
 // for forward compatibility.
@@ -126,6 +139,8 @@ type NodesServer interface {
 	DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error)
 	// Choose moves a Destination that one backend serves at a time to the named backend.
 	Choose(context.Context, *ChooseRequest) (*ChooseReply, error)
+	// ChangePrivacy makes a Destination private or changes its clients, and returns the result.
+	ChangePrivacy(context.Context, *PrivacyRequest) (*PrivacyReply, error)
 	mustEmbedUnimplementedNodesServer()
 }
 
@@ -150,6 +165,9 @@ func (UnimplementedNodesServer) DrainMachine(context.Context, *DrainMachineReque
 }
 func (UnimplementedNodesServer) Choose(context.Context, *ChooseRequest) (*ChooseReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Choose not implemented")
+}
+func (UnimplementedNodesServer) ChangePrivacy(context.Context, *PrivacyRequest) (*PrivacyReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangePrivacy not implemented")
 }
 func (UnimplementedNodesServer) mustEmbedUnimplementedNodesServer() {}
 func (UnimplementedNodesServer) testEmbeddedByValue()               {}
@@ -251,6 +269,24 @@ func _Nodes_Choose_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Nodes_ChangePrivacy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PrivacyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).ChangePrivacy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_ChangePrivacy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).ChangePrivacy(ctx, req.(*PrivacyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Nodes_ServiceDesc is the grpc.ServiceDesc for Nodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -273,6 +309,10 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Choose",
 			Handler:    _Nodes_Choose_Handler,
+		},
+		{
+			MethodName: "ChangePrivacy",
+			Handler:    _Nodes_ChangePrivacy_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

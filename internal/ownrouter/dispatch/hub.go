@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // Config describes a Hub.
@@ -263,13 +264,10 @@ func (h *Hub) LookupOptions(ctx context.Context, name string) (i2p.Destination, 
 	return Lookup(ctx, h.config.Endpoint, name)
 }
 
-// Lookup finds a Destination by its b32 address. Onelease routers have no address book.
+// Lookup finds a Destination by its b32 or b33 address. Onelease routers have no address book.
 func Lookup(ctx context.Context, e *endpoint.Endpoint, name string) (i2p.Destination, i2p.Mapping, error) {
-	hash, err := i2p.ParseBase32(i2p.HostName(name))
+	hash, err := findName(ctx, e, name)
 	if err != nil {
-		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: no hosts file or subscription has this name, and Onelease routers have no address book: %w", name, sam.ResultKeyNotFound)
-	}
-	if err := Find(ctx, e, hash); err != nil {
 		return i2p.Destination{}, nil, fmt.Errorf("look up %.60q: %w", name, err)
 	}
 	ls := e.LeaseSet(hash)
@@ -279,10 +277,26 @@ func Lookup(ctx context.Context, e *endpoint.Endpoint, name string) (i2p.Destina
 	return ls.Destination, ls.Options, nil
 }
 
+// findName is like Find for an address, and returns the Destination's hash.
+func findName(ctx context.Context, e *endpoint.Endpoint, name string) (i2p.Hash, error) {
+	if blind.IsAddress(name) {
+		hash, err := e.FindPrivate(ctx, name)
+		return hash, withResult(err)
+	}
+	hash, err := i2p.ParseBase32(i2p.HostName(name))
+	if err != nil {
+		return hash, fmt.Errorf("no hosts file or subscription has this name, and Onelease routers have no address book: %w", sam.ResultKeyNotFound)
+	}
+	return hash, Find(ctx, e, hash)
+}
+
 // Find is like Endpoint.Find, but returns SAM errors.
 func Find(ctx context.Context, e *endpoint.Endpoint, peer i2p.Hash) error {
-	err := e.Find(ctx, peer)
-	if errors.Is(err, i2p.ErrNotFound) {
+	return withResult(e.Find(ctx, peer))
+}
+
+func withResult(err error) error {
+	if errors.Is(err, i2p.ErrNotFound) || errors.Is(err, blind.ErrNotAuthorized) {
 		return fmt.Errorf("%w: %w", sam.ResultKeyNotFound, err)
 	}
 	return err

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
@@ -34,6 +35,9 @@ const SeedName = "/schedule"
 type Config struct {
 	// Sign commits and signs a draft LeaseSet, whose leases, keys and flags are already set.
 	Sign func(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error)
+	// Private, which may be nil, returns nil unless the Destination is private. Sign must then set
+	// leaseplan.Signed.Encrypted.
+	Private func() (*blind.Site, error)
 	// Now returns the corrected time. Clock receives a router's time in Unix milliseconds, or 0 if
 	// the router is down.
 	Now   func() time.Time

@@ -52,10 +52,11 @@ func (f *Fleet) request(ctx context.Context, r *router, q *controlpb.RouterReque
 	}
 }
 
-func (f *Fleet) publish(ctx context.Context, r *router, ls *leaseplan.Signed) error {
+// store sends a router one netDB entry, under the fencing token of ls. Only publish calls it.
+func (f *Fleet) store(ctx context.Context, r *router, ls *leaseplan.Signed, entry []byte) error {
 	_, err := f.request(ctx, r, &controlpb.RouterRequest{
 		Method:  controlpb.RouterRequest_METHOD_PUBLISH_LEASE_SET,
-		Install: &controlpb.Install{Generation: ls.Generation, Term: ls.Term, Seq: ls.Seq, Merged: true, LeaseSet: ls.Bytes},
+		Install: &controlpb.Install{Generation: ls.Generation, Term: ls.Term, Seq: ls.Seq, Merged: true, LeaseSet: entry},
 	})
 	return err
 }
@@ -73,7 +74,7 @@ func (f *Fleet) find(ctx context.Context, destination i2p.Hash, given any, avoid
 		return nil, nil, errNoRouterUp
 	}
 	r := routers[rand.IntN(len(routers))]
-	ls, err := leaseplan.Find(ctx, destination, func(ctx context.Context, hash i2p.Hash) ([]byte, error) {
+	ls, err := f.findOwn(ctx, destination, f.config.Now(), func(ctx context.Context, hash i2p.Hash) ([]byte, error) {
 		reply, err := f.request(ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_FIND_LEASE_SET, DestinationHash: hash[:]})
 		return reply.GetLeaseSet(), err
 	})

@@ -189,7 +189,12 @@ func (s sender) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSe
 	return leaseplan.Find(ctx, remote, s.router.FindSigned)
 }
 
+func (s sender) FindSigned(ctx context.Context, key i2p.Hash) ([]byte, error) {
+	return s.router.FindSigned(ctx, key)
+}
+
 var (
+	_ endpoint.SignedFinder  = sender{}
 	_ sealed.Sink            = (*route)(nil)
 	_ endpoint.LimitedRouter = sender{}
 	_ endpoint.DistantRouter = sender{}

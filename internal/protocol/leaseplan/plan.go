@@ -18,6 +18,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // ErrTooSoon means that the rate limit has delayed a LeaseSet. Step signs it later.
@@ -59,6 +60,18 @@ type Signed struct {
 	Bytes []byte
 	// Generation, Term and Seq are its fencing token, or zero if the signer has none.
 	Generation, Term, Seq uint64
+	// Encrypted holds the entries that publish a private Destination's LeaseSet, whose own flags say
+	// that it is unpublished.
+	Encrypted []*blind.Entry
+}
+
+// publishable reports whether s, or its encrypted form, is meant for the netDB.
+func (s *Signed) publishable() bool { return s.Flags&i2p.FlagUnpublished == 0 || len(s.Encrypted) > 0 }
+
+// handsOver reports whether s is encrypted and dated within the handover to the next day's key. Floodfills
+// cannot move such an entry to that key, so it is published immediately. s may be nil.
+func (s *Signed) handsOver() bool {
+	return s != nil && len(s.Encrypted) > 0 && blind.InHandover(s.Published)
 }
 
 // Parse returns a Signed without a fencing token.
@@ -270,7 +283,8 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 		}
 	}
 	p.signFailing = err != nil
-	unpublished := p.current == nil || p.current.Flags&i2p.FlagUnpublished != 0 || p.retired
+	urgent = urgent || p.current.handsOver()
+	unpublished := p.current == nil || !p.current.publishable() || p.retired
 	if delay > 0 {
 		p.scheduleLocked(delay)
 	}
@@ -287,6 +301,6 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 	p.stopPublishing()
 	ctx, p.stopPublishing = context.WithCancel(ctx)
 	p.netDB.Publications++
-	go p.publish(ctx, p.presumed)
+	go p.publish(ctx, p.presumed && !p.current.handsOver())
 	p.presumed = false
 }

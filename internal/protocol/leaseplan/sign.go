@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
@@ -81,7 +82,8 @@ func (p *Plan) dueLocked(leases []i2p.Lease, now time.Time) bool {
 		return i >= 0 && l.End.Sub(p.listed[i].End) > retiredRefresh
 	})
 	clockSetBack := p.signedDate.Sub(now) > RefusedAhead
-	return len(leases) > 0 && (p.stale || clockSetBack || extended || lacksOneOf(p.listed, leases) || lacksOneOf(leases, p.listed))
+	keyChanges := p.current != nil && len(p.current.Encrypted) > 0 && !now.Before(blind.NextRenewal(p.current.Published))
+	return len(leases) > 0 && (p.stale || clockSetBack || keyChanges || extended || lacksOneOf(p.listed, leases) || lacksOneOf(leases, p.listed))
 }
 
 // delayLocked returns how long the next LeaseSet must wait. Each LeaseSet is dated at least a

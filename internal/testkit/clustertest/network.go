@@ -147,16 +147,21 @@ func (n *Network) NewHosting() *onelease.Hosting {
 
 // Get fetches the front page of a site on a new stream.
 func Get(from backend.Node, site i2p.Destination, timeout time.Duration) (string, error) {
+	return GetByName(from, site.Base32(), timeout)
+}
+
+// GetByName is like Get for any name that DialContext accepts.
+func GetByName(from backend.Node, name string, timeout time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	conn, err := from.DialContext(ctx, "i2p", site.Base32()+":80")
+	conn, err := from.DialContext(ctx, "i2p", name+":80")
 	if err != nil {
 		return "", err
 	}
 	defer conn.Close()
 	deadline, _ := ctx.Deadline()
 	conn.SetDeadline(deadline)
-	fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", site.Base32())
+	fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", name)
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return "", err

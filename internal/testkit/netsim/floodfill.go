@@ -27,8 +27,9 @@ const (
 )
 
 type leaseSet struct {
-	*i2p.LeaseSet2
-	signed []byte
+	*i2p.LeaseSet2 // only the dates, if it is encrypted
+	kind           i2p.StoreType
+	signed         []byte
 }
 
 func (p *peer) listed() bool { return time.Since(p.lastSeen(time.Now())) < listedFor }
@@ -93,10 +94,13 @@ func (p *peer) replyLocked(gateway i2p.Hash, number uint32, m i2np.Message) {
 
 func (p *peer) storeLocked(from i2p.Hash, s i2np.DatabaseStore) {
 	p.replyLocked(s.Gateway, s.Tunnel, i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: s.Token, At: time.Now()}.Body()))
+	if s.Type == i2p.StoreEncryptedLeaseSet {
+		p.storeEncryptedLocked(s)
+	}
 	if s.Type != i2p.StoreLeaseSet2 {
 		return
 	}
-	ls := leaseSet{testkit.Must(i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))), s.Data}
+	ls := leaseSet{testkit.Must(i2p.ParseStored(append([]byte{byte(s.Type)}, s.Data...))), s.Type, s.Data}
 	if p.n.config.Stored != nil {
 		p.n.config.Stored(Store{ls.LeaseSet2, time.Now(), p.hash, from, i2p.Lease{Gateway: s.Gateway, Tunnel: s.Tunnel}})
 	}
@@ -145,7 +149,7 @@ func (p *peer) handleLookupLocked(l i2np.DatabaseLookup) {
 	n := p.n
 	var m i2np.Message
 	if ls, ok := p.leaseSetLocked(l.Key); ok {
-		m = i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: l.Key, Type: i2p.StoreLeaseSet2, Data: ls.signed}.Body())
+		m = i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: l.Key, Type: ls.kind, Data: ls.signed}.Body())
 	} else if other := n.peers[l.Key]; other != nil && p.hasLocked(other) {
 		m = i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: l.Key, Data: i2np.StoredRouterInfo(other.info(time.Now()))}.Body())
 	} else {
@@ -187,12 +191,22 @@ const visitorKnownPercent, maxVisitorQueries = 50, 7
 // Lookup returns the LeaseSet that a random stock router would find now, or nil. It takes no
 // virtual time.
 func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
+	return n.LookupWithClock(destination, 0)
+}
+
+// LookupWithClock is like Lookup for a router whose clock has the given error.
+func (n *Network) LookupWithClock(destination i2p.Hash, offset time.Duration) *i2p.LeaseSet2 {
+	return n.lookup(destination, time.Now().Add(offset)).LeaseSet2
+}
+
+// lookup is like Lookup for any key, and for a router whose clock shows now.
+func (n *Network) lookup(destination i2p.Hash, now time.Time) leaseSet {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	sample, l := n.rand.Uint64(), i2np.DatabaseLookup{Key: destination}
 	var named []i2p.Hash
 	for range maxVisitorQueries {
-		for _, p := range n.closestLocked(destination, time.Now(), 1, func(p *peer) bool {
+		for _, p := range n.closestLocked(destination, now, 1, func(p *peer) bool {
 			return p.listed() && (p.inSample(sample, visitorKnownPercent) || slices.Contains(named, p.hash)) && !slices.Contains(l.Excluded, p.hash)
 		}) {
 			l.Excluded = append(l.Excluded, p.hash)
@@ -200,12 +214,12 @@ func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 				continue
 			}
 			if ls, ok := p.leaseSetLocked(destination); ok {
-				return ls.LeaseSet2
+				return ls
 			}
 			named = append(named, p.searchReplyPeersLocked(l)...)
 		}
 	}
-	return nil
+	return leaseSet{}
 }
 
 // Publish stores a ten-minute LeaseSet for keys, as a site on a stock router would.
@@ -220,6 +234,6 @@ func (n *Network) Publish(keys *i2p.Keys) {
 	defer n.mu.Unlock()
 	sample := n.rand.Uint64()
 	for _, p := range n.closestLocked(key, now, 1, func(p *peer) bool { return p.running() && !p.crowd && p.inSample(sample, visitorKnownPercent) }) {
-		p.floodLocked(key, leaseSet{ls, signed})
+		p.floodLocked(key, leaseSet{ls, i2p.StoreLeaseSet2, signed})
 	}
 }

@@ -3,6 +3,7 @@ package netsim
 import (
 	"context"
 	"fmt"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"log/slog"
 	"sync"
 	"time"
@@ -31,7 +32,10 @@ type Site struct {
 	Balancer *balancer.Balancer
 	// Drivers has the frontend of each router.
 	Drivers []*driver.Driver
+	// ClockOffset is the error of the clock of the next balancer that starts.
+	ClockOffset time.Duration
 
+	private      *blind.Site // nil for a public site
 	n            *Network
 	store        balancer.Store
 	endpoint     *endpoint.Endpoint
@@ -45,6 +49,12 @@ var quiet = slog.New(slog.DiscardHandler)
 
 // NewSite starts a site on the given routers. It runs until the test ends.
 func (n *Network) NewSite(routers ...*router.Router) *Site {
+	s := n.newSite(routers)
+	s.StartBalancer()
+	return s
+}
+
+func (n *Network) newSite(routers []*router.Router) *Site {
 	s := &Site{n: n, Keys: testkit.Must(i2p.GenerateKeys()), replies: make(chan *controlpb.RouterReply, 1)}
 	s.store = solo.Memory(s.Keys.Destination.Hash(), 0, 1)
 	s.endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: quiet})
@@ -55,15 +65,16 @@ func (n *Network) NewSite(routers ...*router.Router) *Site {
 	for i, r := range routers {
 		s.Attach(i, r)
 	}
-	s.StartBalancer()
 	return s
 }
 
 // StartBalancer starts a new balancer after StopBalancer. Like a new leader, it knows only the stored
 // state.
 func (s *Site) StartBalancer() {
+	offset := s.ClockOffset
 	s.Balancer = testkit.Must(balancer.New(balancer.Config{
 		Keys: s.Keys, Store: s.store, OwnRouters: true, Policy: balancer.Policy{Leases: mimic.Tunnels}, Logger: quiet,
+		Now: func() time.Time { return time.Now().Add(offset) },
 	}))
 	s.stopBalancer = s.run(s.Balancer.Run)
 	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return s.endpoint.Keys(), nil }
@@ -152,7 +163,7 @@ func (s *Site) Visit() (v Visit) {
 	for _, d := range s.Drivers {
 		v.Live -= int(d.Status().In)
 	}
-	if ls := s.n.Lookup(s.Keys.Destination.Hash()); ls != nil {
+	if ls := s.Lookup(0); ls != nil {
 		s.n.mu.Lock()
 		for _, lease := range ls.Leases {
 			if time.Now().Before(lease.End) {

@@ -142,7 +142,7 @@ func (r visitorRouter) FindLeaseSet(_ context.Context, site i2p.Hash) (*i2p.Leas
 	if known := r.endpoint.LeaseSet(site); known != nil && time.Until(known.Expires) > refreshMargin {
 		return known, nil
 	}
-	if ls := r.site.n.Lookup(site); ls != nil {
+	if ls := r.site.Lookup(0); ls != nil {
 		return ls, nil
 	}
 	return nil, i2p.ErrNotFound

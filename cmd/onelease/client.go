@@ -1,0 +1,339 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/lib/nodename"
+	"github.com/onelease/onelease/internal/protocol/blind"
+)
+
+func clientCommand() *cobra.Command {
+	return group(&cobra.Command{
+		Use:   "client",
+		Short: "Add, list and revoke the clients of a private site",
+		Long: `A site with --private x25519 or --private psk admits only its clients, of which it can have 63.
+Changes apply within seconds, on all machines of a cluster. See docs/private-sites.md.
+
+--dir belongs to a running "onelease up", or to a cluster's operator or balancer.`,
+		Example: `  onelease client add alice --dir site-1
+  onelease client revoke alice --dir site-1`,
+	}, clientAddCommand(), clientListCommand(), clientRevokeCommand())
+}
+
+func clientAddCommand() *cobra.Command {
+	var (
+		f         clientFlags
+		publicKey string
+		asJSON    jsonFlag
+	)
+	cmd := &cobra.Command{
+		Use:   "add NAME --dir DIR",
+		Short: "Authorise a client, and print its settings for i2pd and Java I2P",
+		Long: `Add generates a key, authorises it under NAME, and prints what the client pastes into i2pd or Java
+I2P. The output is secret, and is shown only once. With --public-key, a client of an x25519 site
+keeps its private key to itself.
+
+Exit codes: 0 success; 1 failure; 2 invalid usage.`,
+		Example: `  onelease client add alice --dir site-1 > alice.txt
+  onelease client add bob --dir site-1 --site ssh --public-key bXkgb3duIHB1YmxpYyBrZXkgb2YgMzIgYnl0ZXMuLi4=`,
+		Args: oneArg("name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			v, err := f.addClient(cmd, args[0], publicKey)
+			if err != nil {
+				return err
+			}
+			return asJSON.show(cmd, v)
+		},
+	}
+	f.add(cmd)
+	asJSON.add(cmd)
+	cmd.Flags().StringVar(&publicKey, "public-key", "", "the client's own X25519 public `key`, in base64")
+	return cmd
+}
+
+func clientListCommand() *cobra.Command {
+	var (
+		f      clientFlags
+		asJSON jsonFlag
+	)
+	cmd := &cobra.Command{
+		Use:   "list --dir DIR",
+		Short: "Show a private site's address and clients",
+		Long: `List prints the b33 address of a private site, and the names of its clients.
+
+Exit codes: 0 success; 1 failure, or the site is public; 2 invalid usage.`,
+		Example: `  onelease client list --dir site-1`,
+		Args:    noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			reply, err := f.send(cmd, privacy.Change{})
+			if err != nil {
+				return err
+			}
+			return asJSON.show(cmd, clientsView{reply.GetAddress(), reply.GetAuth(), append([]string{}, reply.GetClients()...)})
+		},
+	}
+	f.add(cmd)
+	asJSON.add(cmd)
+	return cmd
+}
+
+func clientRevokeCommand() *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{
+		Use:   "revoke NAME --dir DIR",
+		Short: "Hide a private site's later LeaseSets from a client",
+		Long: `Revoke removes a client, and publishes a LeaseSet that it cannot open. The tunnels that the client
+knows stay usable for up to ten minutes. A client that is connected, or connects within that time,
+gets later LeaseSets through its session, and so keeps its access for as long as it stays active.
+End that with "onelease visitors" and "onelease block".
+
+Exit codes: 0 success; 1 failure, or there is no such client; 2 invalid usage.`,
+		Example: `  onelease client revoke alice --dir site-1`,
+		Args:    oneArg("name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkClientName(cmd, args[0]); err != nil {
+				return err
+			}
+			if _, err := f.send(cmd, privacy.Change{Revoke: args[0]}); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Client %s is revoked. If it is connected, it keeps its access until onelease block ends it.\n", args[0])
+			return err
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+func clusterPrivateCommand() *cobra.Command {
+	var access accessFlags
+	cmd := &cobra.Command{
+		Use:   "private KIND --dir DIR",
+		Short: "Make a Destination private, for good",
+		Long: `Private does for separately run roles what --private does for "onelease up". KIND is x25519 or psk
+for a key per client, or address for none. Run it before the Destination's first backend starts, since
+its LeaseSets are public until then. It needs Onelease routers and state version 7, which rules out a
+downgrade of the balancers.
+
+Exit codes: 0 success; 1 failure; 2 invalid usage.`,
+		Example: `  onelease cluster private x25519 --dir b1
+  onelease cluster private psk --destination ssh --dir b1`,
+		Args: oneArg("kind"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			auth := blind.Auth(args[0])
+			if err := cmp.Or(auth, "none").Check(); err != nil {
+				return wrongUse(cmd, err)
+			}
+			var reply *nodepb.PrivacyReply
+			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+				defer noteStateVersion(ctx, cmd, leader)()
+				reply, err = askLeaderPrivacy(ctx, leader, privacy.Change{Auth: auth}.Request(access.destination))
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "The Destination is private%s.\n", either(reply.GetAddress() == "", "", ": "+reply.GetAddress()))
+			return err
+		},
+	}
+	access.add(cmd)
+	access.addDestination(cmd, "to make private; by default the first")
+	return cmd
+}
+
+func askLeaderPrivacy(ctx context.Context, leader *cluster.Conn, request *nodepb.PrivacyRequest) (*nodepb.PrivacyReply, error) {
+	reply, err := leader.Nodes().ChangePrivacy(ctx, request)
+	if status.Code(err) == codes.Unimplemented {
+		return nil, errors.New("the leader runs an earlier release, which has no private sites: upgrade all balancers")
+	}
+	return reply, err
+}
+
+func checkClientName(cmd *cobra.Command, name string) error {
+	if !nodename.Valid(name) {
+		return wrongUse(cmd, fmt.Errorf("invalid name: want %s", nodename.Rule)) // not quoted: it may be a key
+	}
+	return nil
+}
+
+// clientFlags are the flags of the client commands.
+type clientFlags struct {
+	access        accessFlags
+	control, site string
+}
+
+func (f *clientFlags) add(cmd *cobra.Command) {
+	f.access.add(cmd)
+	cmd.Flags().Lookup("dir").Usage = "`directory` of onelease up, or of an operator or a balancer of a cluster"
+	cmd.Flags().StringVar(&f.control, "control", "", "`path` of the control socket of onelease up without a cluster, instead of --dir")
+	cmd.Flags().StringVar(&f.site, "site", "", "`name` of a site, if there are several")
+}
+
+func (f *clientFlags) addClient(cmd *cobra.Command, name, publicKey string) (v newClientView, err error) {
+	if err := checkClientName(cmd, name); err != nil {
+		return v, err
+	}
+	client := privacy.Client{Name: name}
+	ownKey := cmd.Flags().Changed("public-key")
+	if ownKey {
+		if client.Key, err = blind.ParseKey(publicKey); err != nil {
+			return v, wrongUse(cmd, fmt.Errorf("--public-key: %w", err))
+		}
+	}
+	site, err := f.send(cmd, privacy.Change{})
+	if err != nil {
+		return v, err
+	}
+	auth := blind.Auth(site.GetAuth())
+	v = newClientView{Name: name, Address: site.GetAddress(), Private: site.GetAuth()}
+	if ownKey && auth == blind.PSK {
+		return v, errors.New("the site uses pre-shared keys: omit --public-key")
+	}
+	if !ownKey {
+		key := blind.NewKey()
+		client.Key, v.Key = auth.Listed(key), key.Base64()
+	}
+	_, err = f.send(cmd, privacy.Change{Add: &client})
+	return v, err
+}
+
+// send applies a change at the process that runs with --dir or, if the directory belongs to a cluster, at
+// the leader. It fails if the site is public.
+func (f *clientFlags) send(cmd *cobra.Command, change privacy.Change) (reply *nodepb.PrivacyReply, err error) {
+	if f.control != "" {
+		err = cmp.Or(atMostOne(cmd, "dir", "control"), atMostOne(cmd, "balancer", "control"), f.access.checkTimeout(cmd))
+	} else {
+		err = cmp.Or(
+			requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
+			f.access.check(cmd), needExistingDir(cmd, f.access.dir),
+		)
+	}
+	if err != nil {
+		return nil, err
+	}
+	switch info, readErr := nodedir.Read(f.access.dir); {
+	case f.control != "":
+		reply, err = f.sendToProcess(cmd, change)
+	case errors.Is(readErr, nodedir.ErrInvalid):
+		err = readErr
+	case readErr == nil || len(f.access.balancers) > 0:
+		reply, err = f.sendToLeader(cmd, change, cmp.Or(info.FirstSite, upd.MainSite))
+	default:
+		reply, err = f.sendToProcess(cmd, change)
+	}
+	if err == nil && reply.GetAuth() == "" {
+		err = errors.New("the site is public, and has no clients: see --private of onelease up")
+	}
+	return reply, err
+}
+
+// checkSite requires --site if there are several sites, so that no client is added to the wrong one.
+func (f *clientFlags) checkSite(sites []string) error {
+	if f.site == "" && len(sites) > 1 {
+		return errors.New("there are several sites: choose one with --site, of " + strings.Join(sites, ", "))
+	}
+	return nil
+}
+
+func (f *clientFlags) sendToProcess(cmd *cobra.Command, change privacy.Change) (*nodepb.PrivacyReply, error) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
+	defer cancel()
+	control := cmp.Or(f.control, daemon.ControlPath(f.access.dir))
+	running, err := upd.Ask(ctx, control)
+	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
+		err = fmt.Errorf("nothing is running with --dir %s: start onelease up, or give the --dir that it uses: %w", f.access.dir, err)
+	}
+	if err = cmp.Or(err, f.checkSite(running.SiteNames())); err != nil {
+		return nil, err
+	}
+	return upd.ChangeClients(ctx, control, change.Request(f.site))
+}
+
+// sendToLeader is given the name that onelease up has for the cluster's first Destination.
+func (f *clientFlags) sendToLeader(cmd *cobra.Command, change privacy.Change, firstSite string) (reply *nodepb.PrivacyReply, err error) {
+	err = f.access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		all, err := leader.Destinations(ctx)
+		if err != nil {
+			return err
+		}
+		var sites []string
+		for _, d := range all {
+			sites = append(sites, either(d.GetName() == cluster.FirstDestination, firstSite, d.GetName()))
+		}
+		if err := f.checkSite(sites); err != nil {
+			return err
+		}
+		reply, err = askLeaderPrivacy(ctx, leader, change.Request(either(f.site == firstSite, "", f.site)))
+		return err
+	})
+	return reply, err
+}
+
+// A clientsView is the output of "onelease client list".
+type clientsView struct {
+	Address string   `json:"address"` // b33
+	Private string   `json:"private"` // x25519, psk or address
+	Clients []string `json:"clients"`
+}
+
+func (v clientsView) text(w io.Writer) {
+	clients := either(len(v.Clients) == 0, "none", strings.Join(v.Clients, ", "))
+	if !blind.Auth(v.Private).HasClients() {
+		clients = "everybody who knows the address"
+	}
+	table(w, [][]string{{"Address", v.Address}, {"Private", v.Private}, {"Clients", clients}})
+}
+
+// A newClientView is the output of "onelease client add".
+type newClientView struct {
+	Name    string `json:"name"`
+	Address string `json:"address"` // b33
+	Private string `json:"private"` // x25519 or psk
+	Key     string `json:"key"`     // the client's secret; empty with --public-key
+}
+
+// clientSettings names Java I2P's type PSK for both kinds of key. Its type DH generates a key instead of
+// taking one, and the router reads the actual kind from the LeaseSet.
+const clientSettings = `Client %[1]s can now visit %[2]s
+
+For i2pd, add to tunnels.conf, reload, and connect to 127.0.0.1:7690:
+
+[private-site]
+type = client
+address = 127.0.0.1
+port = 7690
+destination = %[2]s
+keys = transient-private-site
+i2cp.leaseSetPrivKey = %[3]s
+
+For Java I2P, add to the keyring at /configkeyring in the console:
+
+Destination:  %[2]s
+Type:         Encrypted (PSK)
+Key:          %[3]s
+`
+
+func (v newClientView) text(w io.Writer) {
+	fmt.Fprintf(w, clientSettings, v.Name, v.Address, cmp.Or(v.Key, "YOUR-PRIVATE-KEY"))
+}
+
+var (
+	_ view = clientsView{}
+	_ view = newClientView{}
+)

@@ -1,0 +1,86 @@
+package node_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/testkit"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+)
+
+// TestPrivateNode hosts and visits private sites through the Go API: a Node, its successor, which does not
+// repeat the setting, and a Destination with the options of a SAM session.
+func TestPrivateNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates a network")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		network, keys := ct.NewNetwork(t), testkit.Keys(t)
+		start := func(c onelease.Config) *onelease.Node {
+			c.Dir, c.Logger = t.TempDir(), ct.Quiet
+			c.Routers = []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: network.NewRouter().Dial}}}
+			node := testkit.Must(onelease.Start(c))
+			t.Cleanup(func() { node.Close() })
+			return node
+		}
+		awaitPage := func(address, key, want string) {
+			t.Helper()
+			ct.Await(t, "a new visitor to get the page "+want, func() bool {
+				visitor := start(onelease.Config{ClientKeys: []string{key}})
+				defer visitor.Close()
+				page, _ := ct.GetByName(visitor.Host(), address, 30*time.Second)
+				return page == want
+			})
+		}
+		old := start(onelease.Config{Keys: keys, Private: "psk", Service: ct.Page("old")})
+		testkit.Check(t, old.Ready(t.Context()))
+		key := testkit.Must(old.AddClient(onelease.Client{Name: "alice"}))
+		awaitPage(old.Address(), key, "old")
+
+		next := start(onelease.Config{Keys: keys, Replaces: old, Service: ct.Page("new")})
+		awaitPage(next.Address(), key, "new")
+		if names, err := next.Clients(); next.Address() != old.Address() || !slices.Equal(names, []string{"alice"}) {
+			t.Errorf("the successor has the address %s and the clients %v, %v; want %s and alice", next.Address(), names, err, old.Address())
+		}
+
+		hosted := testkit.Must(network.NewHosting().Open(t.Context(), onelease.Opening{Publish: true, Options: i2p.Mapping{
+			"i2cp.leaseSetType": "5", "i2cp.leaseSetAuthType": "2", "i2cp.leaseSetClient.psk.0": "alice:" + key,
+		}}))
+		go func() { _ = ct.Page("hosted").Serve(t.Context(), hosted.Host()) }() // until the test ends
+		awaitPage(hosted.Address(), key, "hosted")
+		if network.Lookup(keys.Destination.Hash()) != nil || network.Lookup(hosted.Host().Destination().Hash()) != nil {
+			t.Error("the netDB has a plain LeaseSet")
+		}
+	})
+}
+
+func TestPrivateConfigRefused(t *testing.T) {
+	own, key := []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: dialRefused}}}, blind.NewKey().Base64()
+	stock := []onelease.Router{{Name: "r", Addr: "127.0.0.1:1", Member: true}}
+	offline := offlineKeys(t)
+	for want, c := range map[string]onelease.Config{
+		"needs Onelease routers":  {Routers: stock, Private: "psk"},
+		"ClientKeys need":         {Routers: stock, ClientKeys: []string{key}},
+		"the site is public":      {Routers: own, Clients: []onelease.Client{{Name: "alice", Key: key}}},
+		"44 characters":           {Routers: own, Private: "psk", Clients: []onelease.Client{{Name: "alice"}}},
+		"combined with a Cluster": {Routers: own, Private: "psk", Cluster: &onelease.Cluster{Dir: t.TempDir()}},
+		"master key":              {Routers: own, Private: "psk", Keys: offline},
+	} {
+		c.Dir, c.Service, c.Logger = t.TempDir(), ct.Page("page"), ct.Quiet
+		node, err := onelease.Start(c)
+		if err == nil {
+			node.Close()
+		}
+		if !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), want) {
+			t.Errorf("Start = %v, want an ErrConfig with %q", err, want)
+		}
+	}
+}
