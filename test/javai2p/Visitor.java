@@ -6,11 +6,17 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.util.Properties;
+import net.i2p.I2PAppContext;
 import net.i2p.client.streaming.I2PSocket;
 import net.i2p.client.streaming.I2PSocketManager;
 import net.i2p.client.streaming.I2PSocketManagerFactory;
 import net.i2p.client.streaming.I2PSocketOptions;
+import net.i2p.crypto.Blinding;
+import net.i2p.crypto.EncType;
+import net.i2p.data.Base64;
+import net.i2p.data.BlindData;
 import net.i2p.data.Destination;
+import net.i2p.data.PrivateKey;
 
 /**
  * A client of Destinations as the HTTP proxy of Java I2P is one: it has a session of its own,
@@ -19,7 +25,8 @@ import net.i2p.data.Destination;
  * <p>Arguments are the router's I2CP host and port, and options of the session, NAME=VALUE. It
  * prints its Destination, and the port of a TCP server. A connection to that begins with a
  * line, the Destination or its b32 address; bytes after it are passed on, both ways. If its
- * LeaseSet is published, streams to it get back the bytes that they bring.
+ * LeaseSet is published, streams to it get back the bytes that they bring. In that line, a b33
+ * address may be followed by a space and a client key.
  */
 public class Visitor {
     public static void main(String[] args) throws Exception {
@@ -55,7 +62,11 @@ public class Visitor {
     private static void serve(I2PSocketManager manager, Socket client) {
         try (client) {
             @SuppressWarnings("deprecation") // a name is ASCII
-            String name = new DataInputStream(client.getInputStream()).readLine();
+            String[] line = new DataInputStream(client.getInputStream()).readLine().split(" ");
+            String name = line[0];
+            if (line.length > 1) {
+                addKey(manager, name, line[1]);
+            }
             Destination to = name.endsWith(".i2p") ? manager.getSession().lookupDest(name) : new Destination(name);
             if (to == null) {
                 throw new IOException("not found: " + name);
@@ -72,6 +83,17 @@ public class Visitor {
         } catch (Exception e) {
             System.out.println(e);
         }
+    }
+
+    /** Gives the router a private site's client key, as the console's keyring does for the type PSK. */
+    private static void addKey(I2PSocketManager manager, String address, String key) throws Exception {
+        I2PAppContext context = I2PAppContext.getGlobalContext();
+        BlindData site = Blinding.decode(context, address);
+        PrivateKey secret = new PrivateKey(EncType.ECIES_X25519, Base64.decode(key));
+        BlindData entry = new BlindData(context, site.getUnblindedPubKey(), site.getBlindedSigType(), null, BlindData.AUTH_PSK, secret);
+        entry.setDate(context.clock().now());
+        entry.setExpiration(context.clock().now() + 3_600_000);
+        manager.getSession().sendBlindingInfo(entry);
     }
 
     /** Passes on what comes, at once, until the end. */

@@ -36,6 +36,7 @@ type Config struct {
 	Floodfill    bool          // whether the routers are floodfills
 	Throttles    bool          // limits builds per neighbour and checks addresses, as in the public network
 	Settings     string        // extra lines for router.config, which override the defaults
+	Log          string        // extra lines for logger.config
 	ReadyTimeout time.Duration // default 4 minutes
 }
 

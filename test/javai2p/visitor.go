@@ -90,8 +90,8 @@ func (v *Visitor) readAddr(out string) error {
 	return errNotYet
 }
 
-// Dial opens a stream to a b32 address or a base64 Destination. A port suffix is ignored. Dial
-// returns before the peer has responded, and a later failure closes the connection.
+// Dial opens a stream to a b32 address or a base64 Destination. A port suffix is ignored. A b33 address
+// may be followed by a space and a client key. Dial returns before the peer has responded, and a later failure closes the connection.
 func (v *Visitor) Dial(ctx context.Context, dest string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", v.addr)
 	if err != nil {
