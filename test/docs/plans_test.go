@@ -153,6 +153,7 @@ var plans = map[string]Plan{
 			{Of: "onelease router", Before: []string{"mkdir -p /var/lib/onelease"}},
 		},
 	},
+	"docs/private-sites.md": {Given: edge, Web: "127.0.0.1:8080"},
 	"docs/keys.md": {
 		Given: []string{simnet},
 		Notes: []Note{{Of: "onelease lookup zzz.i2p --console", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"}},
