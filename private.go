@@ -87,7 +87,8 @@ func (c *Config) addPrivacy(spec *site.Spec) (err error) {
 	if _, err := (privacy.Settings{}).With(spec.Privacy); err != nil {
 		return fmt.Errorf("%w: Private and Clients: %w", ErrConfig, err)
 	}
-	if spec.ClientKeys, err = site.ParseClientKeys(c.ClientKeys); err != nil {
+	spec.ClientKeys, err = site.ParseClientKeys(c.ClientKeys)
+	if err != nil {
 		return fmt.Errorf("%w: ClientKeys: %w", ErrConfig, err)
 	}
 	return nil

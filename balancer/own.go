@@ -204,7 +204,8 @@ func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*lease
 	m := signed[0].install
 	ls := &leaseplan.Signed{LeaseSet2: signed[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}
 	if draft.Flags&i2p.FlagUnpublished == 0 {
-		if ls.Encrypted, err = b.encrypt(ls.Bytes); err != nil {
+		ls.Encrypted, err = b.encrypt(ls.Bytes)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -192,7 +192,8 @@ func (f *clientFlags) addClient(cmd *cobra.Command, name, publicKey string) (v n
 	client := privacy.Client{Name: name}
 	ownKey := cmd.Flags().Changed("public-key")
 	if ownKey {
-		if client.Key, err = blind.ParseKey(publicKey); err != nil {
+		client.Key, err = blind.ParseKey(publicKey)
+		if err != nil {
 			return v, wrongUse(cmd, fmt.Errorf("--public-key: %w", err))
 		}
 	}

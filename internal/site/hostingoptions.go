@@ -72,7 +72,8 @@ const leaseSetOption = "i2cp.leaseSetOption."
 func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 	s = sessionOptions{session: i2p.Mapping{}, leaseSet: i2p.Mapping{}}
 	options = maps.Clone(options)
-	if s.privacy, s.clientKeys, err = privacy.TakeOptions(options); err != nil {
+	s.privacy, s.clientKeys, err = privacy.TakeOptions(options)
+	if err != nil {
 		return s, fmt.Errorf("%w %w", ErrOption, err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(options)) {

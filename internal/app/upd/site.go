@@ -90,7 +90,8 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 	if err := s.readKeys(c.mayLackKeys()); err != nil {
 		return nil, s.wrap(err)
 	}
-	if s.privacy, err = cfg.PrivacySettings.read(c.mayLackKeys()); err != nil {
+	s.privacy, err = cfg.PrivacySettings.read(c.mayLackKeys())
+	if err != nil {
 		return nil, s.wrap(err)
 	}
 	if err := s.findPredecessor(c.Replaces); err != nil {

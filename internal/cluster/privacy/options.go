@@ -93,7 +93,8 @@ func TakeOptions(options i2p.Mapping) (s Settings, clientKeys []blind.Key, err e
 	}
 	delete(options, OptionType)
 	var prefix string
-	if s.Auth, prefix, err = ParseAuthType(take(OptionAuthType)); err != nil {
+	s.Auth, prefix, err = ParseAuthType(take(OptionAuthType))
+	if err != nil {
 		return s, nil, fmt.Errorf("%s: %w", OptionAuthType, err)
 	}
 	if !s.Auth.HasClients() {

@@ -26,7 +26,8 @@ func (c Change) Request(destination string) *nodepb.PrivacyRequest {
 func ParseRequest(r *nodepb.PrivacyRequest) (c Change, err error) {
 	c = Change{Auth: blind.Auth(r.GetAuth()), Revoke: r.GetRevoke()}
 	if r.GetInitial() != "" {
-		if c.Initial, err = ParseClients(r.GetInitial()); err != nil {
+		c.Initial, err = ParseClients(r.GetInitial())
+		if err != nil {
 			return c, fmt.Errorf("initial clients: %w", err)
 		}
 	}
