@@ -1,10 +1,10 @@
 package machine_test
 
 import (
-	"github.com/onelease/onelease/internal/protocol/blind"
 	"context"
 	"errors"
 	"fmt"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"io"
 	"log/slog"
 	"math/rand/v2"

@@ -1,11 +1,11 @@
 package setup
 
 import (
-	"github.com/onelease/onelease/internal/protocol/blind"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"io"
 	"io/fs"
 	"maps"

@@ -1,11 +1,11 @@
 package upd
 
 import (
-	"github.com/onelease/onelease/internal/cluster/privacy"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"path/filepath"
 
 	"github.com/onelease/onelease"
