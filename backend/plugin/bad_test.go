@@ -179,11 +179,13 @@ func TestStreamsThatNobodyAccepts(t *testing.T) {
 }
 
 func TestAPluginThatBreaksTheProtocol(t *testing.T) {
-	r := start(t, Config{Path: program(t, "breaks")}, fast)
+	r := start(t, Config{Path: program(t, "breaks-1")}, fast)
 	n := startNeighbour(t, r.node)
 	r.untilLogged("no such stream: ")
 	r.untilLogged("not waiting for this plugin")
-	echo(t, r.node.await(t, versionPort), "")
+	if got := r.version(); got != "1" {
+		t.Errorf("version that the plugin serves = %q, want 1", got)
+	}
 	n.check(t)
 	if s := r.sup.Stats(); s.Restarts != 0 {
 		t.Errorf("stats = %+v, want no restart", s)
