@@ -207,11 +207,25 @@ func startApplicationMachines(t *testing.T) (w *testNetwork, machines []*applica
 func awaitWhole(machines []*applicationMachine) {
 	for _, m := range machines {
 		m.awaitStatus("up is ready", "1 more failure")
-		testkit.Within(m.t, 3*time.Minute, m.name+" reports that all machines are up", func() bool {
-			time.Sleep(500 * time.Millisecond)
-			return strings.Contains(m.ask("/readyz"), "[+] machines: 3 of 3 up")
-		})
+		m.awaitAllUp()
 	}
+}
+
+// awaitAllUp waits until the machine reports no problem with any machine.
+func (m *applicationMachine) awaitAllUp() {
+	m.t.Helper()
+	const want = "[+] machines: 3 of 3 up"
+	var checks string
+	defer func() {
+		if !strings.Contains(checks, want) {
+			m.t.Logf("last checks of %s:\n%s", m.name, checks)
+		}
+	}()
+	testkit.Within(m.t, 3*time.Minute, m.name+" reports that all machines are up", func() bool {
+		time.Sleep(500 * time.Millisecond)
+		checks = m.ask("/readyz")
+		return strings.Contains(checks, want)
+	})
 }
 
 // TestRealApplications runs an IRC server with one live copy, and a web application whose sessions
