@@ -120,7 +120,7 @@ func (c *candidate) serveBackends(ctx context.Context) error {
 	})
 }
 
-// serveBackend passes a connection to the Hub, or tells the other backend to try elsewhere.
+// serveBackend passes a connection to the Hub, or asks the other backend to try elsewhere.
 func (c *candidate) serveBackend(conn *tls.Conn) {
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	if err := conn.Handshake(); err != nil {

@@ -46,7 +46,7 @@ const (
 	revalidated  = "no-cache"
 )
 
-// reportLoad tells the embedding page when the load event came, and how many parts had arrived.
+// reportLoad reports to the embedding page when the load event came, and how many parts had arrived.
 const reportLoad = `<script>addEventListener("load", () => parent.postMessage({
   seconds: performance.now() / 1000,
   parts: window.scripts + [...document.styleSheets].filter(s => s.cssRules.length > 0).length +

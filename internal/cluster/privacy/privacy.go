@@ -121,7 +121,7 @@ func (s *Settings) setAuth(auth blind.Auth) error {
 	case err != nil || auth == "":
 		return err
 	case s.Auth.HasClients() && auth != s.Auth:
-		return fmt.Errorf("it has %s clients, which cannot change to %s: set private to %[1]s", s.Auth, auth)
+		return fmt.Errorf("the site has %s clients, which cannot change to %s: set private to %[1]s", s.Auth, auth)
 	}
 	s.Auth = auth
 	return nil

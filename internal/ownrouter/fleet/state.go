@@ -49,7 +49,7 @@ func (r *router) reached() bool { return r.contact&contactOwner != 0 }
 //	            while another router works   v   | responds again, or no other router works
 //	                                       dutyStalled
 //
-// The drawing shows the usual transitions. The duty is computed anew each time, so any other can
+// The drawing shows the usual transitions. The duty is recomputed each time, so any other can
 // happen too: see Fleet.dutyLocked for the precedence.
 type duty uint8
 

@@ -33,7 +33,7 @@ import (
 type Address struct {
 	sigType i2p.SigType
 	key     [keySize]byte
-	// NeedsKey tells visitors that they need a client key. Addresses that differ only here name the
+	// NeedsKey means that visitors need a client key. Addresses that differ only here name the
 	// same site.
 	NeedsKey bool
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// InnerFlags are the flags of every LeaseSet2 of a private site, as in Java I2P. They tell a visitor
+// InnerFlags are the flags of every LeaseSet2 of a private site, as in Java I2P. They instruct a visitor
 // to renew it by the blinded key.
 const InnerFlags = i2p.FlagUnpublished | i2p.FlagBlinded
 
