@@ -1,6 +1,7 @@
 // Command testlog reads the output of "go test -v" on standard input.
 //
 //	testlog brief            print it, without the details of packages that passed
+//	testlog failures         print the last messages of each failed test
 //	testlog skips            fail if a test was skipped and passed in no other run
 //	testlog retries TEST...  fail unless crashes of stock routers explain all failures; print the
 //	                         failed tests and the TESTs that did not finish, separated by "|"
@@ -21,10 +22,12 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	err := errors.New("usage: testlog brief|skips|retries TESTS")
+	err := errors.New("usage: testlog brief|failures|skips|retries TESTS")
 	switch args := os.Args[1:]; {
 	case slices.Equal(args, []string{"brief"}):
 		err = brief(os.Stdin, os.Stdout)
+	case slices.Equal(args, []string{"failures"}):
+		err = printFailures(os.Stdin, os.Stdout)
 	case slices.Equal(args, []string{"skips"}):
 		err = checkSkips(os.Stdin)
 	case len(args) > 0 && args[0] == "retries":

@@ -22,12 +22,14 @@ var (
 type packageRun struct {
 	outcomes map[string]string // by test or subtest; "" if it did not finish
 	crashed  map[string]bool   // the tests whose own log reports the crash of a stock router
+	// messages holds the lines of each test that match testLine.
+	messages map[string][]string
 	// abort is the first line of a panic or timeout that belongs to no test.
 	abort string
 }
 
 func parseRun(output string) packageRun {
-	run := packageRun{outcomes: map[string]string{}, crashed: map[string]bool{}}
+	run := packageRun{outcomes: map[string]string{}, crashed: map[string]bool{}, messages: map[string][]string{}}
 	current := ""
 	for line := range strings.Lines(output) {
 		if m := headerLine.FindStringSubmatch(line); m != nil {
@@ -39,6 +41,8 @@ func parseRun(output string) packageRun {
 			run.outcomes[m[2]] = m[1]
 		} else if crashLine.MatchString(line) {
 			run.crashed[current] = true
+		} else if testLine.MatchString(line) {
+			run.messages[current] = append(run.messages[current], line)
 		} else if isAbort(line) && run.abort == "" {
 			run.abort = strings.TrimSpace(line)
 		}
