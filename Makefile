@@ -91,20 +91,27 @@ staticcheck: # with GOGC it takes a quarter less, and some more memory
 # beside them need. The same code runs with it in "test-race", on simulated routers.
 I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 30m -v
 
+# Two groups run at a time, in this order, so that no two busy ones overlap. Over I2CP, a router or
+# frontend that is starved for two seconds counts as lost. TestMainJob allows no loss, and comes last.
+I2PD_GROUPS := i2pd-own i2pd-patient i2pd-most i2pd-conform i2pd-rest i2pd-mainjob
+
 .PHONY: test-i2pd
 test-i2pd: routers ## The tests against real routers, i2pd and Java I2P, which it installs if it may
 ifeq ($(origin RUN),file)
-	$(MAKE) -k -j3 --output-sync=target i2pd-most i2pd-patient i2pd-own i2pd-rest i2pd-conform
+	$(MAKE) -k -j2 --output-sync=target $(I2PD_GROUPS)
 else
 	$(I2PD) -run '$(RUN)' -skip '^TestSoak' ./test/stock ./test/ownrouters $(I2PD_TESTS)
 endif
 
-# They mostly wait: side by side they take about fifteen minutes.
+# These mostly wait: side by side they take about eight minutes.
 PATIENT := ^(TestRouters|TestStreamsSurvive|TestSAMBridgeSurvives|TestHosting|TestOperator|TestTenMinutes)$$
+MAINJOB := ^TestMainJob$$
 
-.PHONY: i2pd-most i2pd-patient i2pd-own i2pd-rest i2pd-conform
+.PHONY: $(I2PD_GROUPS)
 i2pd-most:
-	$(I2PD) -run '$(RUN)' -skip '$(PATIENT)' ./test/stock
+	$(I2PD) -run '$(RUN)' -skip '$(PATIENT)|$(MAINJOB)' ./test/stock
+i2pd-mainjob:
+	$(I2PD) -run '$(MAINJOB)' ./test/stock
 i2pd-patient:
 	$(I2PD) -run '$(PATIENT)' ./test/stock
 i2pd-rest:
