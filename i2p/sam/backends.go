@@ -330,6 +330,10 @@ func (n *backend) priority(failing bool) (priority int) {
 // to other backends.
 const silenceTimeout = 2 * time.Second
 
+// maxSilenceWait is the longest time between two checks of a backend, and so the most that a pause
+// of this process adds to the backend's silence.
+const maxSilenceWait = silenceTimeout / 2
+
 // peerSilenceTimeout is how long a session with SEND_PEERS may be silent before it is closed, so
 // that its PeerHost resets its streams.
 const peerSilenceTimeout = 15 * time.Second
@@ -337,23 +341,29 @@ const peerSilenceTimeout = 15 * time.Second
 // watchSilence detects a silent backend, since a stopped process or a lost machine does not close
 // its connection.
 func (ss *session) watchSilence(ctx context.Context) {
-	timer := time.NewTimer(silenceTimeout)
+	wait := maxSilenceWait
+	timer := time.NewTimer(wait)
 	defer timer.Stop()
+	var silence time.Duration
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
 		}
-		remaining := silenceTimeout - time.Since(ss.conn.s.started) + time.Duration(ss.backend.lastRead.Load())
-		if remaining <= 0 && !ss.backend.quiet.Swap(true) {
+		silence = extendSilence(silence, wait, ss.conn.s.started.Add(time.Duration(ss.backend.lastRead.Load())))
+		if silence >= silenceTimeout && !ss.backend.quiet.Swap(true) {
 			ss.conn.s.log.Warn("backend is silent, new streams go to others", "backend", ss.backend.name)
 		}
-		if ss.wantsPeers && silenceTimeout-remaining >= peerSilenceTimeout {
+		if ss.wantsPeers && silence >= peerSilenceTimeout {
 			ss.conn.closeWith("the backend was silent for too long: send PING every second")
 			return
 		}
-		timer.Reset(max(remaining, silenceTimeout/8))
+		wait = silenceTimeout / 8
+		if silence < silenceTimeout {
+			wait = min(silenceTimeout-silence, maxSilenceWait)
+		}
+		timer.Reset(wait)
 	}
 }
 

@@ -619,22 +619,33 @@ func (h clientReader) Read(b []byte) (int, error) {
 func (c *PacketClient) keepAlive() {
 	defer close(c.closed)
 	defer c.teardown()
-	timer := time.NewTimer(c.cfg.PingInterval)
+	wait := c.cfg.PingInterval
+	timer := time.NewTimer(wait)
 	defer timer.Stop()
+	var silence time.Duration
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-timer.C:
 		}
-		remaining := c.cfg.PingTimeout - time.Since(c.start) + time.Duration(c.lastRead.Load())
+		silence = extendSilence(silence, wait, c.start.Add(time.Duration(c.lastRead.Load())))
+		remaining := c.cfg.PingTimeout - silence
 		if remaining <= 0 {
 			c.cancel(fmt.Errorf("nothing received for %v: %w", c.cfg.PingTimeout, ErrHung))
 			return
 		}
 		c.w.Append(func(b []byte) []byte { return append(AppendCommand(b, KindPing), '\n') })
-		timer.Reset(min(c.cfg.PingInterval, remaining))
+		wait = min(c.cfg.PingInterval, remaining)
+		timer.Reset(wait)
 	}
+}
+
+// extendSilence returns how long a peer has been silent, after a timer of duration wait has fired.
+// The time by which the timer was late does not count: this process was then stopped or starved, and
+// could neither ping the peer nor read from it.
+func extendSilence(silence, wait time.Duration, lastRead time.Time) time.Duration {
+	return min(silence+wait, time.Since(lastRead))
 }
 
 // teardown closes the connection. After Close it first sends the queued packets and a QUIT, and
