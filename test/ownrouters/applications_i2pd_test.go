@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -218,7 +219,9 @@ func (m *applicationMachine) awaitAllUp() {
 	var checks string
 	defer func() {
 		if !strings.Contains(checks, want) {
-			m.t.Logf("last checks of %s:\n%s", m.name, checks)
+			// The checks are empty while the machine is not ready.
+			status, _ := m.ns.Command(m.program, "status", "--dir", m.dir).CombinedOutput()
+			m.t.Logf("last checks and status of %s: %q\n%s", m.name, failedChecks(checks), status)
 		}
 	}()
 	testkit.Within(m.t, 3*time.Minute, m.name+" reports that all machines are up", func() bool {
@@ -226,6 +229,11 @@ func (m *applicationMachine) awaitAllUp() {
 		checks = m.ask("/readyz")
 		return strings.Contains(checks, want)
 	})
+}
+
+func failedChecks(checks string) []string {
+	passed := func(line string) bool { return strings.HasPrefix(line, "[+]") }
+	return slices.DeleteFunc(slices.Collect(strings.Lines(checks)), passed)
 }
 
 // TestRealApplications runs an IRC server with one live copy, and a web application whose sessions
