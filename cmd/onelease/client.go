@@ -217,15 +217,7 @@ func (f *clientFlags) addClient(cmd *cobra.Command, name, publicKey string) (v n
 // send applies a change at the process that runs with --dir or, if the directory belongs to a cluster, at
 // the leader. It fails if the site is public.
 func (f *clientFlags) send(cmd *cobra.Command, change privacy.Change) (reply *nodepb.PrivacyReply, err error) {
-	if f.control != "" {
-		err = cmp.Or(atMostOne(cmd, "dir", "control"), atMostOne(cmd, "balancer", "control"), f.access.checkTimeout(cmd))
-	} else {
-		err = cmp.Or(
-			requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
-			f.access.check(cmd), needExistingDir(cmd, f.access.dir),
-		)
-	}
-	if err != nil {
+	if err := f.access.checkWithControl(cmd, f.control); err != nil {
 		return nil, err
 	}
 	switch info, readErr := nodedir.Read(f.access.dir); {

@@ -86,6 +86,17 @@ func (a *accessFlags) check(cmd *cobra.Command) error {
 	return a.checkTimeout(cmd)
 }
 
+// checkWithControl is check for a command that also accepts a control socket instead of --dir.
+func (a *accessFlags) checkWithControl(cmd *cobra.Command, control string) error {
+	if control != "" {
+		return cmp.Or(atMostOne(cmd, "dir", "control"), atMostOne(cmd, "balancer", "control"), a.checkTimeout(cmd))
+	}
+	return cmp.Or(
+		requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
+		a.check(cmd), needExistingDir(cmd, a.dir),
+	)
+}
+
 func (a *accessFlags) checkTimeout(cmd *cobra.Command) error {
 	if a.timeout <= 0 {
 		return wrongUse(cmd, fmt.Errorf("--timeout %v: want more than 0s", a.timeout))

@@ -135,15 +135,7 @@ func (f *visitorFlags) change(cmd *cobra.Command, visitor, result string) (err e
 // send sends the request to the process that runs with --dir or, if the directory can command a cluster,
 // to the leader.
 func (f *visitorFlags) send(cmd *cobra.Command) (v visitorsView, err error) {
-	if f.control != "" {
-		err = cmp.Or(atMostOne(cmd, "dir", "control"), atMostOne(cmd, "balancer", "control"), f.access.checkTimeout(cmd))
-	} else {
-		err = cmp.Or(
-			requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
-			f.access.check(cmd), needExistingDir(cmd, f.access.dir),
-		)
-	}
-	if err != nil {
+	if err := f.access.checkWithControl(cmd, f.control); err != nil {
 		return v, err
 	}
 	if f.control == "" {
