@@ -2,7 +2,6 @@ package observer
 
 import (
 	"fmt"
-	"github.com/onelease/onelease/internal/protocol/blind"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/netsim"

@@ -1,10 +1,10 @@
 package simulated
 
 import (
-	"github.com/onelease/onelease/internal/testkit"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 

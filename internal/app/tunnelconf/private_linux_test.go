@@ -1,11 +1,11 @@
 package tunnelconf
 
 import (
-	"github.com/onelease/onelease/internal/app/upd"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
 )

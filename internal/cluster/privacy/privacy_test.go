@@ -5,14 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"github.com/onelease/onelease/raftstate/ledger"
-	"github.com/onelease/onelease/raftstate/statepb"
 	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/raftstate/statepb"
 )
 
 func TestRefusedChanges(t *testing.T) {

@@ -3,7 +3,6 @@ package netsim
 import (
 	"context"
 	"fmt"
-	"github.com/onelease/onelease/internal/protocol/blind"
 	"log/slog"
 	"sync"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/driver"
 	"github.com/onelease/onelease/internal/ownrouter/fleet"
 	"github.com/onelease/onelease/internal/ownrouter/owner"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/internal/testkit"
 )
