@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
@@ -50,7 +53,36 @@ func TestOwnCapacity(t *testing.T) {
 	if each.Goroutines > ownGoroutines*sessions {
 		t.Errorf("%d sessions use %d goroutines, want at most ownGoroutines each: %s", sessions, each.Goroutines, formatLargest(each.StartedBy, 1, "%s %.0f"))
 	}
-	exchangeLine(ctx, t, held[0], held[1])
+	exchangeLine(ctx, t, held[0], held[1], held[1].Destination())
+}
+
+// TestPrivateSession hosts a private site through the bridge's socket. A session with the client's key
+// reaches it by its b33 address, and one with another key does not.
+func TestPrivateSession(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	w := &bridgeFixture{t: t}
+	w.startProcess(string(testkit.Must(json.Marshal(processConfig{Own: ownRouters(ctx, t, "a")}))))
+	open := func(options ...string) *samclient.Streams {
+		session := testkit.Must(samclient.OpenStreams(ctx, w.addrs.SAM, samclient.Options{Params: options}))
+		t.Cleanup(func() { session.Close() })
+		return session
+	}
+	key := blind.NewKey().Base64()
+	site := open("i2cp.leaseSetType=5", "i2cp.leaseSetAuthType=2", "i2cp.leaseSetClient.psk.0=alice:"+key)
+	destination := testkit.Must(i2p.ParseDestinationBase64(site.Destination()))
+	address := testkit.Must(blind.AddressOf(destination, true)).String()
+	exchangeLine(ctx, t, open("i2cp.leaseSetPrivKey="+key), site, address)
+
+	stranger := open("i2cp.leaseSetPrivKey=" + blind.NewKey().Base64())
+	for _, name := range []string{address, destination.Base32()} {
+		if err := stranger.Lookup(ctx, name); err == nil || ctx.Err() != nil {
+			t.Errorf("a stranger's lookup of %s = %v, want a refusal", name, err)
+		}
+	}
 }
 
 // ownRouters starts routers on a private network and returns their access files, keyed by router
@@ -69,8 +101,8 @@ func ownRouters(ctx context.Context, t *testing.T, names ...string) map[string]s
 	return files
 }
 
-// exchangeLine dials one session from the other and echoes a line.
-func exchangeLine(ctx context.Context, t *testing.T, from, to *samclient.Streams) {
+// exchangeLine dials one session from the other, by the given address, and echoes a line.
+func exchangeLine(ctx context.Context, t *testing.T, from, to *samclient.Streams, address string) {
 	t.Helper()
 	ln, err := to.Listen(ctx)
 	if err != nil {
@@ -88,7 +120,7 @@ func exchangeLine(ctx context.Context, t *testing.T, from, to *samclient.Streams
 			_, _ = conn.Write(b[:n])
 		}
 	}()
-	conn, err := from.Dial(ctx, to.Destination())
+	conn, err := from.Dial(ctx, address)
 	if err != nil {
 		t.Fatal(err)
 	}
