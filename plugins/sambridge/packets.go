@@ -1,15 +1,12 @@
 package sambridge
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
@@ -193,6 +190,10 @@ func (s *session) readPacket(cmd *sam.Command, to []byte) (out outgoingPacket, e
 	out.message = backend.Message{
 		Kind: s.packets.kind, Protocol: p.Protocol, FromPort: p.FromPort, ToPort: p.ToPort,
 	}
+	out.name = s.packets.lookups.pendingName(to)
+	if out.name != "" {
+		return out, nil // the peer may be known by now, but earlier datagrams go first
+	}
 	out.message.Peer, out.name, err = s.b.peers.resolve(to)
 	return out, err
 }
@@ -256,98 +257,6 @@ func checkName(name string) error {
 		return sam.Refusef(sam.ResultInvalidKey, "%.60q is not a host name", name)
 	}
 	return nil
-}
-
-const (
-	// A session may look up maxWaitingNames recipients concurrently. Up to maxWaitingPackets
-	// datagrams may be queued for each recipient, and up to maxWaitingBytes bytes in total.
-	maxWaitingNames   = 16
-	maxWaitingPackets = 16
-	maxWaitingBytes   = 256 << 10
-	// lookupTimeout is the timeout of one lookup.
-	lookupTimeout = time.Minute
-)
-
-// A lookupQueue holds datagrams that wait for the lookup of their recipient, by name. Its zero
-// value is empty.
-type lookupQueue struct {
-	mu     sync.Mutex
-	byName map[string][]queuedPacket
-	bytes  int
-}
-
-type queuedPacket struct {
-	out     outgoingPacket
-	payload []byte
-	report  func(error)
-}
-
-// sendLater queues a copy of a datagram until its recipient is known. It drops the datagram if
-// there is no room.
-func (s *session) sendLater(out outgoingPacket, payload []byte, report func(error)) error {
-	w := &s.packets.lookups
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	queue, inProgress := w.byName[out.name]
-	if len(queue) >= maxWaitingPackets || w.bytes+len(payload) > maxWaitingBytes || (!inProgress && len(w.byName) >= maxWaitingNames) {
-		s.b.stats.unsentDatagrams.Add(1)
-		return nil
-	}
-	if w.byName == nil {
-		w.byName = map[string][]queuedPacket{}
-	}
-	w.byName[out.name] = append(queue, queuedPacket{out, bytes.Clone(payload), report})
-	w.bytes += len(payload)
-	if !inProgress {
-		go s.resolve(out.name)
-	}
-	return nil
-}
-
-// resolve looks up a name and sends the datagrams that wait for it.
-func (s *session) resolve(name string) {
-	ctx, cancel := context.WithTimeout(s.ctx, lookupTimeout)
-	defer cancel()
-	dest, err := s.Hosted.Host().Lookup(ctx, name)
-	var peer *i2p.Addr
-	if err == nil {
-		peer = i2p.NewAddr(dest, 0)
-		s.b.peers.put(name, peer, ttlOf(name))
-	}
-	for i, p := range s.packets.lookups.take(name) {
-		s.sendFound(p, peer, err, i == 0)
-	}
-}
-
-// take removes and returns the datagrams for a name.
-func (w *lookupQueue) take(name string) []queuedPacket {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	queue := w.byName[name]
-	delete(w.byName, name)
-	for _, p := range queue {
-		w.bytes -= len(p.payload)
-	}
-	return queue
-}
-
-// sendFound sends a queued datagram after its recipient has been looked up. If the lookup failed,
-// it reports the error only for the first datagram in the queue.
-func (s *session) sendFound(p queuedPacket, peer *i2p.Addr, err error, first bool) {
-	if err != nil {
-		err = lookupError(err, formOf(p.out.name) != byName)
-	} else {
-		p.out.name, p.out.message.Peer = "", peer
-		err = s.sendPacket(p.out, p.payload, nil)
-		first = true
-	}
-	if err == nil {
-		return
-	}
-	s.b.stats.unsentDatagrams.Add(1)
-	if first && p.report != nil && s.ctx.Err() == nil {
-		p.report(err)
-	}
 }
 
 // beginForward prepares the forwarding of messages over UDP, if the session has a PORT.

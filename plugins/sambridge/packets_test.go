@@ -315,6 +315,36 @@ func TestDatagramsToNames(t *testing.T) {
 	}
 }
 
+// TestDatagramsKeepOrderAfterLookup checks that a datagram to a name that has just been cached does not
+// overtake one that still waits for the lookup.
+func TestDatagramsKeepOrderAfterLookup(t *testing.T) {
+	w := newWorld(t, withPackets)
+	clients := w.sessions("STYLE=RAW ID=a", "STYLE=RAW ID=b")
+	sender := w.bridge.sessions.find("", "a")
+	dest := w.bridge.sessions.find("", "b").Hosted.Keys().Destination
+	w.establishRatchets([2]string{"a", "b"})
+	name, queue := dest.Base32(), &sender.packets.lookups
+	awaitQueued := func(want int) {
+		w.until(fmt.Sprint(want, " datagrams are queued"), func() bool {
+			queue.mu.Lock()
+			defer queue.mu.Unlock()
+			return len(queue.byName[name]) == want
+		})
+	}
+	queue.mu.Lock()
+	queue.byName = map[string][]queuedPacket{name: nil} // as if the lookup were in progress
+	queue.mu.Unlock()
+	clients["a"].send("RAW SEND SIZE=1 DESTINATION=" + name + "\n1")
+	awaitQueued(1)
+	w.bridge.peers.put(name, i2p.NewAddr(dest, 0), noExpiry)
+	clients["a"].send("RAW SEND SIZE=1 DESTINATION=" + name + "\n2")
+	awaitQueued(2)
+	sender.resolve(name)
+	for _, payload := range []string{"1", "2"} {
+		clients["b"].expectDatagram("RAW RECEIVED SIZE=1 FROM_PORT=0 TO_PORT=0 PROTOCOL=18", payload)
+	}
+}
+
 func base64Of(b []byte) string { return i2p.Base64.WithPadding(base64.StdPadding).EncodeToString(b) }
 
 // TestDatagramsRefused checks the replies to datagrams that cannot be sent, and that the connection
