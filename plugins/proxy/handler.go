@@ -27,34 +27,56 @@ const expectTimeout = 2 * time.Second
 // A handler forwards HTTP requests to the target.
 type handler struct {
 	*proxy
-	transport   *http.Transport
 	reverse     *httputil.ReverseProxy
 	bodies      *admission.Pool // bytes of memory
 	uploads     counter
 	compressors counter
+
+	mu        sync.Mutex
+	transport *http.Transport // see currentTransport
 }
 
 func (p *proxy) handler() *handler {
 	h := &handler{proxy: p, bodies: admission.NewPool(bodyMemory, &p.history)}
-	// Use a new Transport, because the default one would use a proxy from the environment.
+	h.reverse = &httputil.ReverseProxy{
+		Rewrite:        h.rewrite,
+		ModifyResponse: h.modifyResponse,
+		ErrorHandler:   h.handleError,
+		Transport:      h,
+		ErrorLog:       slog.NewLogLogger(p.health.log.Handler(), slog.LevelDebug),
+	}
+	return h
+}
+
+// RoundTrip implements http.RoundTripper.
+func (h *handler) RoundTrip(r *http.Request) (*http.Response, error) {
+	return h.currentTransport().RoundTrip(r)
+}
+
+// currentTransport returns a transport with the response timeout that applies now. A transport's timeout
+// cannot change, so a new one replaces it. Requests in progress finish on the old one.
+func (h *handler) currentTransport() *http.Transport {
+	timeout := max(0, time.Duration(h.limits().ResponseTimeout))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.transport != nil {
+		if h.transport.ResponseHeaderTimeout == timeout {
+			return h.transport
+		}
+		h.transport.CloseIdleConnections()
+	}
+	// The default transport would use a proxy from the environment.
 	h.transport = &http.Transport{
 		DialContext:            h.dialPool,
 		DisableCompression:     true, // forward the browser's Accept-Encoding unchanged
 		MaxIdleConns:           256,
 		MaxIdleConnsPerHost:    32,
 		IdleConnTimeout:        time.Minute,
-		ResponseHeaderTimeout:  max(0, time.Duration(p.ResponseTimeout)),
+		ResponseHeaderTimeout:  timeout,
 		ExpectContinueTimeout:  expectTimeout,
 		MaxResponseHeaderBytes: 256 << 10,
 	}
-	h.reverse = &httputil.ReverseProxy{
-		Rewrite:        h.rewrite,
-		ModifyResponse: h.modifyResponse,
-		ErrorHandler:   h.handleError,
-		Transport:      h.transport,
-		ErrorLog:       slog.NewLogLogger(p.health.log.Handler(), slog.LevelDebug),
-	}
-	return h
+	return h.transport
 }
 
 // poolKey returns the URL host for a visitor's requests. The transport pools connections by host, so a
@@ -73,7 +95,7 @@ func (h *handler) dialPool(ctx context.Context, _, pool string) (net.Conn, error
 	return h.dial(ctx, source.Addr())
 }
 
-func (h *handler) close() { h.transport.CloseIdleConnections() }
+func (h *handler) close() { h.currentTransport().CloseIdleConnections() }
 
 // ServeHTTP implements http.Handler.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -209,7 +231,10 @@ func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error)
 	}
 }
 
-var _ http.Handler = (*handler)(nil)
+var (
+	_ http.Handler      = (*handler)(nil)
+	_ http.RoundTripper = (*handler)(nil)
+)
 
 // A visitorLimiter limits the requests or streams that each visitor has in progress.
 type visitorLimiter struct {

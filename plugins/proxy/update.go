@@ -11,9 +11,8 @@ import (
 // because it is plain settings that callers copy, and may be served several times at once.
 var running sync.Map
 
-// PrepareUpdate implements backend.Updater. The access lists and all limits but ResponseTimeout change
-// in place. Only the visitors that the lists no longer admit lose their streams. The fields of s keep
-// their values.
+// PrepareUpdate implements backend.Updater. The access lists and all limits change in place. Only the
+// visitors that the lists no longer admit lose their streams. The fields of s keep their values.
 //
 // PrepareUpdate returns nil if another setting differs, if next is invalid, or if s is not running.
 func (s *Service) PrepareUpdate(next backend.Service) (apply func()) {
@@ -68,7 +67,7 @@ func (p *proxy) differsOnlyInLimits(other *proxy) bool {
 func (p *proxy) withoutLimits() Service {
 	s := p.Service
 	s.Allow, s.Block = nil, nil
-	s.MaxPerRemote, s.MaxBody, s.MaxRequests, s.MaxUploads = 0, 0, 0, 0
+	s.MaxPerRemote, s.MaxBody, s.MaxRequests, s.MaxUploads, s.ResponseTimeout = 0, 0, 0, 0, 0
 	s.StreamsPerMinute, s.StreamsPerHour, s.StreamsPerDay = 0, 0, 0
 	s.TotalStreamsPerMinute, s.TotalStreamsPerHour, s.TotalStreamsPerDay = 0, 0, 0
 	s.MaxPosts, s.MaxTotalPosts, s.PostWindow, s.PostBan, s.TotalPostBan = 0, 0, 0, 0, 0

@@ -129,6 +129,33 @@ func TestBlockEndsRequests(t *testing.T) {
 	}
 }
 
+// TestResponseTimeoutChangesInPlace checks that a new timeout applies to new requests only.
+func TestResponseTimeoutChangesInPlace(t *testing.T) {
+	began, release := make(chan bool), make(chan bool)
+	target := startTarget(t, func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/earlier" {
+			close(began)
+		}
+		select {
+		case <-release:
+		case <-r.Context().Done():
+		}
+	})
+	s := &Service{Target: target.URL, ResponseTimeout: noLimit}
+	w := newWorld(t, s)
+	earlier := w.dial()
+	io.WriteString(earlier, requestHead("GET", "/earlier", 0))
+	<-began
+	update(t, s, func(s *Service) { s.ResponseTimeout = backend.Duration(50 * time.Millisecond) })
+	if resp, _ := w.get("/later"); resp.StatusCode != http.StatusGatewayTimeout {
+		t.Errorf("status after setting response-timeout = %s, want 504", resp.Status)
+	}
+	close(release)
+	if resp := testkit.Must(http.ReadResponse(bufio.NewReader(earlier), nil)); resp.StatusCode != http.StatusOK {
+		t.Errorf("status of the earlier request = %s, want 200", resp.Status)
+	}
+}
+
 func TestProxyProtocol(t *testing.T) {
 	for _, version := range []string{"v1", "v2"} {
 		headers := make(chan *proxyproto.Header, 2)
