@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -29,7 +30,8 @@ const (
 )
 
 // A check also sends a request if Service.CheckPath is set, or if a visitor's request has failed or
-// stalled. The three durations add up to the time in which a hung target is found.
+// stalled. For a TCP target, that request is a probe. The three durations add up to the time in which a
+// hung target is found.
 const (
 	stallTimeout       = 3 * time.Second
 	minRequestInterval = 4 * time.Second
@@ -61,6 +63,7 @@ type checker struct {
 	requestedAt           time.Time     // when the last request was sent
 	requestErr            error         // its failure, while that holds
 	servedAtRequest       uint64        // health.served at that time
+	hasReacted            atomic.Bool   // whether a TCP target has ever reacted as a probe expects
 }
 
 // runHealthChecks checks the target immediately and then periodically until ctx is canceled, and
@@ -110,16 +113,20 @@ func (p *proxy) reportHealth(node backend.Node, err error) bool {
 // connect checks that the target accepts connections. While the target works, a connection is
 // completed only as often as without failover, and the checks in between are unseen by the server.
 func (c *checker) connect(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.dialTimeout)
+	dialCtx, cancel := context.WithTimeout(ctx, c.dialTimeout)
 	defer cancel()
 	if c.target.network == "tcp" && !c.health.failed.Load() && time.Since(c.connectedAt) < c.connectInterval {
-		return c.knock(ctx)
+		return c.knock(dialCtx)
 	}
-	conn, err := c.dial(ctx, netip.Addr{})
+	conn, err := c.dial(dialCtx, netip.Addr{})
 	if err != nil {
 		return err
 	}
 	c.connectedAt = time.Now()
+	if !c.target.http && !c.hasReacted.Load() {
+		go c.learnReaction(ctx, conn)
+		return nil
+	}
 	conn.Close()
 	return nil
 }
@@ -146,7 +153,10 @@ func (c *checker) check(ctx context.Context) error {
 	err := c.connect(ctx)
 	problem := "accepts no connections"
 	if err == nil {
-		err, problem = c.checkResponses(ctx), "does not serve pages"
+		err, problem = c.checkResponses(ctx), "does not respond"
+		if c.target.http {
+			problem = "does not serve pages"
+		}
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -168,7 +178,11 @@ func (c *checker) checkResponses(ctx context.Context) error {
 	if wanted && time.Since(c.requestedAt) >= minRequestInterval {
 		c.requestedAt, c.servedAtRequest = time.Now(), c.health.served.Load()
 		c.health.suspected.Store(false)
-		c.requestErr = c.request(ctx)
+		if c.target.http {
+			c.requestErr = c.request(ctx)
+		} else {
+			c.requestErr = c.probe(ctx)
+		}
 	}
 	if c.CheckPath == "" && c.health.served.Load() != c.servedAtRequest {
 		c.requestErr = nil

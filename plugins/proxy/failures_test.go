@@ -138,6 +138,16 @@ func TestTargetIsWatched(t *testing.T) {
 	})
 }
 
+// dialAndClose returns a connection that is already closed. A read from an open socket would stop the
+// virtual clock.
+func dialAndClose(_ context.Context, network, address string) (net.Conn, error) {
+	conn, err := net.Dial(network, address)
+	if err == nil {
+		conn.Close()
+	}
+	return conn, err
+}
+
 type failoverReporter struct{ reporter }
 
 func (failoverReporter) HasFailover() bool { return true }
@@ -154,7 +164,7 @@ func TestCheckInterval(t *testing.T) {
 			}
 			p := &proxy{
 				Service: Service{CheckInterval: backend.Duration(setting)}, target: target{network: "unix", address: path},
-				health: health{log: slog.New(slog.DiscardHandler)},
+				health: health{log: slog.New(slog.DiscardHandler)}, dialSocket: dialAndClose,
 			}
 			go p.runHealthChecks(t.Context(), failoverReporter{r})
 			synctest.Wait()

@@ -19,10 +19,11 @@ type health struct {
 	failures chan struct{} // signaled when the target may be failing, to trigger a health check
 	// unhealthy is the result of the last health check.
 	unhealthy atomic.Bool
-	// suspected is true if a request has failed or stalled since an HTTP target last served a visitor.
-	// served counts the responses that were not server errors.
+	// suspected is true if a request has failed or stalled since the target last served a visitor.
+	// served counts the HTTP responses that were not server errors, or the reads from a TCP target.
 	suspected atomic.Bool
 	served    atomic.Uint64
+	silence   silence
 }
 
 func (h *health) triggerCheck() {
@@ -45,6 +46,10 @@ func (h *health) recordResponse(status int) {
 		h.suspect()
 		return
 	}
+	h.recordServed()
+}
+
+func (h *health) recordServed() {
 	h.served.Add(1)
 	h.suspected.Store(false)
 	if !h.unhealthy.Load() {
@@ -71,6 +76,8 @@ func explainFailure(err error) string {
 		check       checkError
 	)
 	switch {
+	case errors.Is(err, errNoReaction):
+		return "the target is silent although its port is open: check the application and its log"
 	case errors.As(err, &check):
 		return "the target fails its health check: check the application and its log, or the setting check-path"
 	case errors.As(err, &certificate):

@@ -42,13 +42,13 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 // connect copies between a stream and a new connection to the target, until both directions have
 // closed, one of them fails, or ctx is canceled.
 func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr) {
+	p.health.expectGreeting()
 	local, err := p.dialFor(ctx, source, remote)
 	if err != nil {
 		p.health.recordFailure(err)
 		backend.Reset(remote)
 		return
 	}
-	p.health.recordSuccess()
 	abort := func() {
 		backend.Reset(remote)
 		socket := local
@@ -62,8 +62,8 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 	}
 	defer context.AfterFunc(ctx, abort)()
 	done := make(chan error, 2)
-	go func() { done <- forward(local, remote) }()
-	go func() { done <- forward(remote, local) }()
+	go func() { done <- forward(local, remote, p.health.expectReply) }()
+	go func() { done <- forward(remote, local, p.health.recordReply) }()
 	for range 2 {
 		if err := <-done; err != nil {
 			p.health.log.Debug("stream failed", "err", err)
@@ -75,11 +75,26 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 }
 
 // forward copies from one connection to the other until EOF, and then closes the write side of to.
-func forward(to, from net.Conn) error {
-	if _, err := io.Copy(rawio.Conn(to), rawio.Conn(from)); err != nil {
+// It calls onInput whenever data or the EOF arrives.
+func forward(to, from net.Conn, onInput func()) error {
+	if _, err := io.Copy(rawio.Conn(to), watchedReader{rawio.Conn(from), onInput}); err != nil {
 		return err
 	}
 	return closeWrite(to)
+}
+
+// A watchedReader calls onInput whenever it has read data or EOF.
+type watchedReader struct {
+	io.Reader
+	onInput func()
+}
+
+func (r watchedReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	if n > 0 || err == io.EOF {
+		r.onInput()
+	}
+	return n, err
 }
 
 // closeWrite closes the sending direction of conn, or all of it if that is not supported.

@@ -237,7 +237,7 @@ func failedChecks(checks string) []string {
 }
 
 // TestRealApplications runs an IRC server with one live copy, and a web application whose sessions
-// are in one database. It cuts the power of the chosen machine, hangs an application, and restarts
+// are in one database. It cuts the power of the chosen machine, hangs each application, and restarts
 // the applications of each machine under a drain.
 func TestRealApplications(t *testing.T) {
 	i2pd.Require(t)
@@ -285,6 +285,12 @@ func TestRealApplications(t *testing.T) {
 	if east.isChosen() {
 		t.Error("the choice moved back to the machine that returned")
 	}
+
+	chosen := machines[slices.IndexFunc(machines, (*applicationMachine).isChosen)]
+	chosen.irc.signal(syscall.SIGSTOP)
+	users.awaitRoom("the IRC server hung", time.Now(), time.Minute)
+	chosen.irc.signal(syscall.SIGCONT)
+	awaitWhole(machines)
 
 	users.awaitPages("the repairs", time.Now(), time.Minute)
 	users.takeFailures()
