@@ -84,6 +84,21 @@ func (p *Pool) excusedSince(start time.Time) bool {
 	return o.end.After(start)
 }
 
+// reliesOnUntestableLocked reports whether the builds of s keep failing through exploratory tunnels
+// that may be dead. No test can show that while the pool has no tunnel in the direction of s. Other
+// pools fall back on the exploratory one.
+func (p *Pool) reliesOnUntestableLocked(s *side) bool {
+	return p.cfg.Exploratory && s.failures >= suspectAfterFailures && p.pickLocked(s.inbound, nil) == nil
+}
+
+// restartLocked gives up the tunnels that carry the builds of s, so that the exploratory pool begins
+// again with startup tunnels. Their hops are not penalized, since nothing is known against them.
+func (p *Pool) restartLocked(s *side) {
+	for _, path := range p.usableLocked(!s.inbound, testable) {
+		path.dead = true
+	}
+}
+
 // keepPromises sends a message through each retired inbound tunnel whose lease visitors may still
 // use, so that its hops do not delete it as idle.
 func (p *Pool) keepPromises() {

@@ -384,6 +384,9 @@ func (p *Pool) attempt(s *side, started, tick time.Time, startup bool) {
 			if s.failures%suspectAfterFailures == 0 {
 				p.Doubt() // the tunnels that carry the builds may be dead
 			}
+			if errors.Is(err, ErrNoReply) && p.reliesOnUntestableLocked(s) {
+				p.restartLocked(s)
+			}
 		}
 		if p.ctx.Err() == nil {
 			p.t.log.Debug("tunnel build failed", "inbound", s.inbound, "failures", s.failures, "err", err)
