@@ -13,7 +13,7 @@ import (
 // leads to it.
 const identityLifetime = i2p.MaxLeaseSetLife
 
-var errEdgeRestarted = errors.New("the edge has restarted")
+var errEdgeRestarted = errors.New("the edge has a new RouterInfo, so it may have restarted")
 
 // An edgeIdentity is the router identity that our tunnels at the edge lead to. It is never saved, and
 // only one i2pd process ever learns it. It survives a closed connection, because that process still
