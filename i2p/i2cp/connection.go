@@ -502,12 +502,20 @@ func (s *session) keepAlive() {
 		case <-ticker.C:
 		}
 		silentIntervals++
-		if s.alive.Swap(false) {
+		if s.alive.Swap(false) || s.routerIsRunning() {
 			silentIntervals = 0
 		}
 	}
 	s.unresponsive.Store(true)
 	s.conn.Close()
+}
+
+// routerIsRunning reports whether the router is known to be running although it is silent. Only a
+// simulated router's connection can tell. Such a router shares this process, so a lack of CPU time
+// delays its replies.
+func (s *session) routerIsRunning() bool {
+	simulated, ok := s.conn.(interface{ RouterIsRunning() bool })
+	return ok && simulated.RouterIsRunning()
 }
 
 // maxSilentIntervals returns maxUnanswered, plus the number of intervals that TCP's retransmissions

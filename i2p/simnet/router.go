@@ -148,7 +148,20 @@ func (r *Router) DialI2CP(ctx context.Context) (net.Conn, error) {
 	if !r.accept(server) {
 		return nil, fmt.Errorf("dial I2CP of %s: %w: %w", r.cfg.Name, ErrRouterDown, syscall.ECONNREFUSED)
 	}
-	return client, nil
+	return clientConn{client, r}, nil
+}
+
+// A clientConn is the client's end of an I2CP connection in memory.
+type clientConn struct {
+	*memconn.Conn
+	router *Router
+}
+
+// RouterIsRunning lets package i2cp tell a frozen router from one that waits for CPU time.
+func (c clientConn) RouterIsRunning() bool {
+	c.router.net.mu.Lock()
+	defer c.router.net.mu.Unlock()
+	return c.router.state == routerUp
 }
 
 // ServeI2CP accepts I2CP clients until the listener or the network is closed. The network does not
