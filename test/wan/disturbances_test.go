@@ -112,6 +112,8 @@ func (d *disturbance) appliesTo(l *layout) bool {
 		return l.kind.cluster && l.redundant
 	case d.scope == networkWide:
 		return !l.kind.cluster || !l.redundant
+	case d.clock && d.scope == atStart:
+		return !l.kind.cluster || !l.redundant // a cluster refuses a machine whose clock differs
 	}
 	return true
 }
