@@ -511,7 +511,7 @@ func (s *session) keepAlive() {
 }
 
 // routerIsRunning reports whether the router is known to be running although it is silent. Only a
-// simulated router's connection can tell. Such a router shares this process, so a lack of CPU time
+// simulated router's connection reports that. Such a router shares this process, so CPU starvation
 // delays its replies.
 func (s *session) routerIsRunning() bool {
 	simulated, ok := s.conn.(interface{ RouterIsRunning() bool })

@@ -157,7 +157,7 @@ type clientConn struct {
 	router *Router
 }
 
-// RouterIsRunning lets package i2cp tell a frozen router from one that waits for CPU time.
+// RouterIsRunning lets package i2cp distinguish a frozen router from one that is starved of CPU time.
 func (c clientConn) RouterIsRunning() bool {
 	c.router.net.mu.Lock()
 	defer c.router.net.mu.Unlock()

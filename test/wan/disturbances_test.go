@@ -105,18 +105,19 @@ func wrongClock(name, title string, s scope, offset time.Duration) *disturbance 
 }
 
 // appliesTo reports whether the table has a cell for the disturbance in a layout. A disturbance of the
-// network cannot affect one member only, so it appears once for each kind of site.
+// network cannot affect one member only, so it appears once for each kind of site. One machine cannot
+// start with a wrong clock, because the cluster refuses its join.
 func (d *disturbance) appliesTo(l *layout) bool {
 	switch {
 	case d.clusterOnly:
 		return l.kind.cluster && l.redundant
-	case d.scope == networkWide:
+	case d.scope == networkWide, d.startsWithWrongClock():
 		return !l.kind.cluster || !l.redundant
-	case d.clock && d.scope == atStart:
-		return !l.kind.cluster || !l.redundant // a cluster refuses a machine whose clock differs
 	}
 	return true
 }
+
+func (d *disturbance) startsWithWrongClock() bool { return d.clock && d.scope == atStart }
 
 // isMasked reports whether undisturbed members remain, so that visitors should not wait at all.
 func (d *disturbance) isMasked(l *layout) bool {
