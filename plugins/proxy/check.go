@@ -115,7 +115,8 @@ func (p *proxy) reportHealth(node backend.Node, err error) bool {
 func (c *checker) connect(ctx context.Context) error {
 	dialCtx, cancel := context.WithTimeout(ctx, c.dialTimeout)
 	defer cancel()
-	if c.target.network == "tcp" && !c.health.failed.Load() && time.Since(c.connectedAt) < c.connectInterval {
+	canKnock := c.target.network == "tcp" && c.dialSocket == nil // it needs a kernel
+	if canKnock && !c.health.failed.Load() && time.Since(c.connectedAt) < c.connectInterval {
 		return c.knock(dialCtx)
 	}
 	conn, err := c.dial(dialCtx, netip.Addr{})

@@ -25,6 +25,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
@@ -167,6 +168,9 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 func (p *proxy) serve(ctx context.Context, node backend.Node) error {
 	p.health.log = node.Logger().With("service", "proxy", "target", p.Target)
 	p.health.failures = make(chan struct{}, 1)
+	if network := sockets.FromContext(ctx); network != nil {
+		p.dialSocket = func(ctx context.Context, _, address string) (net.Conn, error) { return network.Dial(ctx, address) }
+	}
 	onPort := func(port uint16) backend.Service { return backend.Listener(port, p.tunnel) }
 	switch {
 	case p.target.http:
@@ -215,7 +219,7 @@ type proxy struct {
 	gate     gate
 	updated  atomic.Pointer[Service] // see limits
 	refusals refusalLog
-	// dialSocket replaces the network in tests.
+	// dialSocket replaces the operating system's network, if set.
 	dialSocket func(ctx context.Context, network, address string) (net.Conn, error)
 	health     health
 	limiter    visitorLimiter

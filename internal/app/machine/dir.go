@@ -165,7 +165,7 @@ func (m *Machine) stageJoin(ctx context.Context, staging string) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	err = cluster.Join(ctx, cluster.JoinConfig{
-		Dir: staging, Token: token, Address: m.cfg.Address, Name: cmp.Or(m.cfg.Name, newName()),
+		Dir: staging, Token: token, Address: m.cfg.Address, Name: cmp.Or(m.cfg.Name, newName()), Dial: m.cfg.Network.Dial,
 		StoreKeys: func(keys *i2p.Keys) error {
 			m.first = keys
 			if m.cfg.Secret != nil {

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -19,16 +20,16 @@ const probeTimeout = 3 * time.Second
 
 // askMembers asks the balancer at addr about its cluster. Its errors are those of gRPC.
 func (m *Machine) askMembers(ctx context.Context, addr string) (*clusterpb.MembersReply, error) {
-	client, err := cluster.NewClient(m.cfg.Dir, addr)
+	creds, err := pki.NewReloader(m.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := client.To(addr)
+	conn, err := dialer.Dialer{Dial: m.cfg.Network.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, "")}.Connect(addr)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	return conn.Members(ctx, &clusterpb.MembersRequest{})
+	return clusterpb.NewClusterClient(conn).Members(ctx, &clusterpb.MembersRequest{})
 }
 
 // checkToken refuses a token that the directory cannot follow. A token that is missing, damaged or

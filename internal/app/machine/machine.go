@@ -29,6 +29,8 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/dirlock"
+	"github.com/onelease/onelease/internal/lib/sockets"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -56,6 +58,10 @@ type Config struct {
 	Routers    []string
 	OwnRouters bool
 	Logger     *slog.Logger
+	// Network connects the machines; the operating system's TCP if nil.
+	Network sockets.Network
+	// Now is as in cluster.Config.
+	Now func() time.Time
 }
 
 // A Site is one Destination as this machine's configuration describes it.
@@ -87,7 +93,7 @@ type Machine struct {
 	node   *cluster.Node
 
 	// membersMu is held while a member's directory is created or removed. It is acquired before mu.
-	membersMu sync.Mutex
+	membersMu syncutil.Mutex
 	// checkedAt is when repairCertificates last succeeded.
 	checkedAt time.Time
 	stop      context.CancelFunc
@@ -105,6 +111,9 @@ type Machine struct {
 // Start creates the machine's part of Config.Dir if necessary, and starts the balancer. It does not
 // wait for a leader. An error that the operator must correct is a userfile.ErrMistake.
 func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
+	if cfg.Network == nil {
+		cfg.Network = hostNetwork{}
+	}
 	m := &Machine{
 		cfg: cfg, log: cmp.Or(cfg.Logger, slog.Default()), stop: func() {},
 		generated: map[string]bool{}, frontends: map[string]*Frontend{}, backends: map[string]*Backend{}, refused: map[string]error{},
@@ -120,7 +129,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 		return nil, err
 	}
 	// Listen first, so that a port that is in use neither converts the directory nor costs a token.
-	m.port, err = listen(cfg.Address, cmp.Or(cfg.Listen, cfg.Address), m.log)
+	m.port, err = listen(cfg.Network, cfg.Address, cmp.Or(cfg.Listen, cfg.Address), m.log)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +146,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	}
 	m.node, err = cluster.Start(cluster.Config{
 		Dir: cfg.Dir, Listener: m.port.balancer, Dial: m.port.dial, Forward: m.port.forward, Problem: m.problem,
-		Preset: cfg.Preset, LookEvery: balancer.LookEvery, Logger: m.log,
+		Preset: cfg.Preset, Now: cfg.Now, LookEvery: balancer.LookEvery, Logger: m.log,
 	})
 	if err != nil {
 		return nil, err

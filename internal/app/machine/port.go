@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/rawio"
+	"github.com/onelease/onelease/internal/lib/sockets"
 )
 
 // forwardTimeout is how long a backend may take to name a member, and the member to accept it.
@@ -23,6 +24,7 @@ const forwardTimeout = 5 * time.Second
 // A port is the machine's only listener. The balancer accepts all connections, and returns those
 // that are meant for a frontend or a backend: see dialer.Member.
 type port struct {
+	network  sockets.Network
 	address  string
 	log      *slog.Logger
 	tcp      net.Listener
@@ -39,8 +41,27 @@ type target struct {
 	name, destination string
 }
 
-func listen(address, local string, log *slog.Logger) (*port, error) {
-	tcp, err := longhaul.Listen(local)
+// hostNetwork is the operating system's TCP, tuned for visitors' packets.
+type hostNetwork struct{}
+
+func (hostNetwork) Listen(address string) (net.Listener, error) {
+	ln, err := longhaul.Listen(address)
+	if err != nil {
+		return nil, err
+	}
+	return rawio.Listener(ln), nil
+}
+
+func (hostNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := longhaul.Dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	return rawio.Conn(conn), nil
+}
+
+func listen(network sockets.Network, address, local string, log *slog.Logger) (*port, error) {
+	tcp, err := network.Listen(local)
 	if err != nil {
 		return nil, fmt.Errorf("listen for other machines: %w", err)
 	}
@@ -49,7 +70,7 @@ func listen(address, local string, log *slog.Logger) (*port, error) {
 			"hint", "correct /etc/hosts, or add --listen with the address that the others use")
 	}
 	p := &port{
-		address: address, log: log, tcp: accept.WithRetry(rawio.Listener(tcp), log), balancer: memconn.Listen(address),
+		network: network, address: address, log: log, tcp: accept.WithRetry(tcp, log), balancer: memconn.Listen(address),
 		done: make(chan struct{}), members: map[target]*memconn.Listener{},
 	}
 	go p.accept()
@@ -81,11 +102,7 @@ func (p *port) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if addr == p.address {
 		return p.balancer.Dial(ctx)
 	}
-	conn, err := longhaul.Dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	return rawio.Conn(conn), nil
+	return p.network.Dial(ctx, addr)
 }
 
 // open returns the listener of a member, replacing any earlier one.

@@ -160,6 +160,7 @@ func (p *Process) startMachine() (err error) {
 	config := machine.Config{
 		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Logger: p.log,
 		Sites: c.machineSites(p.sites), Routers: c.routerNames(), OwnRouters: c.hasOwnRouters(),
+		Network: c.Environment.TCP, Now: c.Environment.Now,
 	}
 	if c.Preset == "lan" {
 		config.Preset = raftstate.LAN()

@@ -53,6 +53,8 @@ type Config struct {
 	Logger *slog.Logger `toml:"-"`
 	// Linked is set by StartLinked.
 	Linked *Linked `toml:"-"`
+	// Environment is zero except in simulations.
+	Environment Environment `toml:"-"`
 }
 
 // A SiteConfig describes one Destination. Its state is in the directory sites/NAME of Config.Dir.

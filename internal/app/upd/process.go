@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/app/machine"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -279,7 +280,7 @@ func (p *Process) step() bool {
 }
 
 func (p *Process) launch(s *Site) {
-	ctx, stop := context.WithCancel(p.ctx)
+	ctx, stop := context.WithCancel(sockets.NewContext(p.ctx, p.cfg.Environment.TCP))
 	s.stop = stop
 	go func() {
 		defer stop()

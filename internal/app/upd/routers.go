@@ -1,6 +1,7 @@
 package upd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,7 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 		}
 		opened.Own.Config.Dir, opened.Own.Config.Log = filepath.Join(c.Dir, "router-"+r.Name), c.Logger
 		opened.Own.AllowDirect = c.AllowDirect
+		opened.Own.Config.Network = cmp.Or(c.Environment.I2P, opened.Own.Config.Network)
 		if r.Edge != "" && c.Logger != nil {
 			opened.Own.Config.Log = c.Logger.With("router", r.Name)
 		}

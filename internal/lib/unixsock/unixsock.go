@@ -28,6 +28,9 @@ var (
 // moved to path, replacing any stale socket left by a crash. The caller must remove the file after
 // closing the listener.
 func Listen(path string) (net.Listener, error) {
+	if n := mountOf(path); n != nil {
+		return n.Listen(path)
+	}
 	if len(path) > maxPathLen {
 		return nil, fmt.Errorf("socket %s: %w", path, ErrLongPath)
 	}
@@ -64,6 +67,9 @@ func Listen(path string) (net.Listener, error) {
 // recognise connection failures.
 func Transport(path string) *http.Transport {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		if n := mountOf(path); n != nil {
+			return n.Dial(ctx, path)
+		}
 		if len(path) > maxPathLen {
 			return nil, fmt.Errorf("socket %s: %w", path, ErrLongPath)
 		}
