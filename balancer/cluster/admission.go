@@ -144,6 +144,9 @@ func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb
 	if _, err := n.store.Apply(ctx, ledger.UseInvite(invite.ID, time.Now())); err != nil {
 		return nil, inviteError(err)
 	}
+	if err := n.liftBan(ctx, id); err != nil {
+		return nil, err
+	}
 	n.cfg.Logger.Info("certificate issued", "role", id.Role, "name", id.Name)
 	return reply, nil
 }

@@ -99,6 +99,9 @@ func (n *Node) admitMachine(ctx context.Context, ca *pki.CA, r *clusterpb.JoinRe
 	if err != nil {
 		return nil, inviteError(err)
 	}
+	if err := n.liftBan(ctx, id); err != nil {
+		return nil, err
+	}
 	n.cfg.Logger.Info("certificate issued", "role", pki.Machine, "name", id.Name)
 	return reply, nil
 }

@@ -324,11 +324,19 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 	if time.Now().After(cert.NotAfter) {
 		return fmt.Errorf("the certificate of %s %q has expired: join again with a new invitation", id.Role, id.Name)
 	}
-	mark, marked := n.store.State().Invites[markID(id)]
-	if !marked || !pki.IssuedAt(cert).Before(markTime(mark)) || (id.Role == pki.Balancer && n.isMember(id.Name)) {
-		return nil
+	if n.isMarked(id, cert) || n.banOf(id) != "" {
+		return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)
 	}
-	return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)
+	return nil
+}
+
+// isMarked reports whether a mark refuses the certificate of id.
+func (n *Node) isMarked(id pki.Identity, cert *x509.Certificate) bool {
+	mark, marked := n.store.State().Invites[markID(id)]
+	if !marked || !pki.IssuedAt(cert).Before(markTime(mark)) {
+		return false
+	}
+	return id.Role != pki.Balancer || !n.isMember(id.Name)
 }
 
 // revocations returns the removed nodes, as recorded by their marks. If only is not nil, it omits
@@ -336,6 +344,10 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 func (n *Node) revocations(only *destination) *controlpb.Revocations {
 	all, invites := &controlpb.Revocations{}, n.store.State().Invites
 	for _, id := range slices.Sorted(maps.Keys(invites)) {
+		if strings.HasSuffix(id, banSuffix) {
+			all.Nodes = append(all.Nodes, n.bannedBackends(invites[id].Name, only)...)
+			continue
+		}
 		if mark := invites[id]; isMark(id) && (only == nil || mark.Role != ledger.RoleBackend || scopeOf(mark) == only.scope()) {
 			mark.Name = pki.Identity{Name: mark.Name, Destination: scopeOf(mark)}.FullName()
 			if id == markID(pki.Identity{Cluster: n.info.Cluster, Role: pki.Guest, Name: mark.Name}) {

@@ -210,17 +210,29 @@ func (s nodeService) RemoveMachine(ctx context.Context, r *nodepb.RemoveMachineR
 	reply := &nodepb.RemoveMachineReply{}
 	for _, role := range []pki.Role{pki.Backend, pki.Frontend, pki.Balancer} {
 		for _, m := range roster.OfRole(list, role) {
-			if roster.MachineOf(m.GetName(), balancers) != name {
-				continue
+			if roster.MachineOf(m.GetName(), balancers) == name {
+				reply.Removed = append(reply.Removed, m)
 			}
-			if err := n.removeListed(ctx, m, r.GetForce()); err != nil {
-				return nil, grpcError(fmt.Errorf("remove %s %s: %w", role, m.GetName(), err))
-			}
-			reply.Removed = append(reply.Removed, m)
 		}
 	}
-	if len(reply.Removed) == 0 {
+
+	// A single frontend or backend has no CA key. After a recovery, a machine is listed without its balancer.
+	issuesCertificates := n.isMember(name) || n.lacksBan(name) || len(reply.Removed) > 1
+	if issuesCertificates {
+		if err := n.ban(ctx, name); err != nil {
+			return nil, grpcError(fmt.Errorf("remove machine %s: %w", name, err))
+		}
+	} else if len(reply.Removed) == 0 {
 		return nil, grpcError(fmt.Errorf("remove machine %.80q: %w", name, raftstate.ErrUnknownMember))
+	}
+
+	for _, m := range reply.Removed {
+		if err := n.removeListed(ctx, m, r.GetForce()); err != nil {
+			return nil, grpcError(fmt.Errorf("remove %s %s: %w", m.GetRole(), m.GetName(), err))
+		}
+	}
+	if len(reply.Removed) == 0 { // only the ban was missing
+		reply.Removed = []*nodepb.Node{{Role: ledger.RoleBalancer, Name: name}}
 	}
 	n.cfg.Logger.Info("machine removed", "name", name, "nodes", len(reply.Removed))
 	return reply, nil

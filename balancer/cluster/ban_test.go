@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// refusesLater reports whether the leader refuses a certificate that a machine issues tomorrow.
+func (r *rig) refusesLater(role pki.Role, name string) bool {
+	leader := r.awaitLeader()
+	id := pki.Identity{Cluster: leader.info.Cluster, Role: role, Name: name}
+	key := testkit.Must(pki.NewKey())
+	block, _ := pem.Decode(testkit.Must(leader.ca.Load().Issue(id, key.Public(), 0, time.Now().Add(24*time.Hour))))
+	return errors.Is(leader.checkCertificate(testkit.Must(x509.ParseCertificate(block.Bytes))), errRemoved)
+}
+
+// TestRemovedMachineStaysRemoved checks that no certificate readmits a machine, but that a token does.
+func TestRemovedMachineStaysRemoved(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*rig){
+		"a member":                      func(*rig) {},
+		"removed by an earlier release": func(r *rig) { r.remove(clusterpb.ChangeRequest_KIND_REMOVE, "b2", false) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			r.form(2)
+			r.makeFollower(r.nodes[1])
+			check := func(when string, want bool) {
+				t.Helper()
+				for role, name := range map[pki.Role]string{pki.Balancer: "b2", pki.Frontend: "b2.new", pki.Backend: "b2", pki.Operator: "b2"} {
+					if got := r.refusesLater(role, name); got != want {
+						t.Errorf("%s, %s %s is refused: %t, want %t", when, role, name, got, want)
+					}
+				}
+				isBackend := func(r *controlpb.Revocation) bool { return r.GetRole() == "backend" && r.GetName() == "b2" }
+				if got := slices.ContainsFunc(r.awaitLeader().revocations(nil).GetNodes(), isBackend); got != want {
+					t.Errorf("%s, frontends refuse backend b2: %t, want %t", when, got, want)
+				}
+			}
+
+			prepare(r)
+			check("before the removal", false)
+
+			testkit.Must(r.leader().Nodes().RemoveMachine(t.Context(), &nodepb.RemoveMachineRequest{Name: "b2"}))
+			check("after the removal", true)
+			if r.refusesLater(pki.Frontend, "b20.a") || r.refusesLater(pki.Operator, "b2.alice") {
+				t.Error("a node that does not belong to the machine is refused")
+			}
+
+			r.join("balancer", "b2")
+			check("after a join", false)
+		})
+	}
+}
