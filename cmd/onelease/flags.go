@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/hostport"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 // requireFlag returns an error if the flag is not given.
@@ -86,13 +87,13 @@ func (l *logFlag) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.level, "log-level", "info", "`level` of the log on stderr: debug, info, warn or error; only debug names visitors")
 }
 
-// logger returns a logger that writes text to stderr.
+// logger returns a logger that writes text to stderr, without public addresses.
 func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, wrongUse(cmd, fmt.Errorf("--log-level %q: want debug, info, warn or error", l.level))
 	}
-	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})), nil
+	return redact.Logger(slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))), nil
 }
 
 // operatorErrors are the service and router errors that an operator must fix. They cause exit code

@@ -15,6 +15,7 @@ import (
 
 	_ "github.com/onelease/onelease/internal/app/admin/diagnostics" // profiles and runtime metrics at the admin address
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 // Exit codes.
@@ -34,15 +35,25 @@ func wrongUse(cmd *cobra.Command, err error) error {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := root().ExecuteContext(ctx)
+	cmd, err := root().ExecuteContextC(ctx)
 	if err == nil {
 		return
 	}
-	fmt.Fprintln(os.Stderr, "onelease:", pki.RedactTokens(err.Error())) // a token may have been given instead of its file
+	text := pki.RedactTokens(err.Error()) // a token may have been given instead of its file
+	if hidesAddresses(cmd) {
+		text = redact.Text(text)
+	}
+	fmt.Fprintln(os.Stderr, "onelease:", text)
 	if errors.As(err, new(usageError)) {
 		os.Exit(exitUsage)
 	}
 	os.Exit(exitFailed)
+}
+
+// hidesAddresses reports whether a command's error follows output that may name a site: a log, a plan
+// or a diagnosis.
+func hidesAddresses(cmd *cobra.Command) bool {
+	return cmd.Flags().Lookup("log-level") != nil || cmd.Name() == "setup" || cmd.Name() == "doctor"
 }
 
 // rootHelp is the whole output of "onelease" and "onelease --help". It fits a screen of 24 lines.

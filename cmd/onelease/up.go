@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 var upLong = `Up serves one or more sites on routers of this machine, in one process, until SIGINT or
@@ -284,7 +285,7 @@ func (v upView) text(w io.Writer) {
 		fmt.Fprintln(w)
 	}
 	for i, r := range v.Routers {
-		fmt.Fprintf(w, "%-13s%s, %s: %s\n", either(i == 0, "Routers", ""), r.Name, r.Address, strings.Join(r.Roles, ", "))
+		fmt.Fprintf(w, "%-13s%s, %s: %s\n", either(i == 0, "Routers", ""), r.Name, redact.Text(r.Address), strings.Join(r.Roles, ", "))
 	}
 	if v.Machine != "" {
 		fmt.Fprintf(w, "Machine      %s\n", v.Machine)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"strconv"
 	"sync"
@@ -20,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 const (
@@ -158,6 +160,7 @@ func (l *edgeLink) readEdge() (*edgedir.Edge, error) {
 // connect opens a session and supervises it. It returns the reason why the session closed or could
 // not be opened.
 func (l *edgeLink) connect() (wasConnected bool, err error) {
+	defer func() { err = redact.Error(err) }() // a site's status shows it
 	r := l.r
 	edge, err := l.readEdge()
 	if err != nil {
@@ -180,7 +183,7 @@ func (l *edgeLink) connect() (wasConnected bool, err error) {
 	}
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
-	addr := target.Addresses[0].Options["host"] + ":" + target.Addresses[0].Options["port"]
+	addr := net.JoinHostPort(target.Addresses[0].Options["host"], target.Addresses[0].Options["port"])
 	s, err := l.newSession(edge, cancel)
 	if err != nil {
 		return false, err
@@ -196,7 +199,7 @@ func (l *edgeLink) connect() (wasConnected bool, err error) {
 	l.session.Store(s)
 	l.update(func(a *Availability) { *a = Availability{} })
 	r.report(ProblemEdge, "")
-	r.log.Info("edge connected", "addr", addr, "tunnels-kept", resuming)
+	r.log.Info("edge connected", "tunnels-kept", resuming)
 	r.endOutage()
 	if !resuming {
 		r.tunnels.Lost(s.hash) // resets the pools' backoff

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"math"
 	"sync/atomic"
+
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 // A logHandler serves all parts of a Node. While the Node closes, its parts are expected to lose
@@ -16,12 +18,12 @@ type logHandler struct {
 }
 
 // newLog returns a logger that forwards everything to log. If log is nil it forwards warnings and
-// errors to slog.Default.
+// errors to slog.Default. Public addresses are replaced.
 func newLog(log *slog.Logger, closing *atomic.Bool) *slog.Logger {
 	if log == nil {
-		return slog.New(logHandler{slog.Default().Handler(), slog.LevelWarn, closing})
+		return slog.New(logHandler{redact.Logger(slog.Default()).Handler(), slog.LevelWarn, closing})
 	}
-	return slog.New(logHandler{log.Handler(), math.MinInt, closing})
+	return slog.New(logHandler{redact.Logger(log).Handler(), math.MinInt, closing})
 }
 
 // DefaultLog returns the logger that a nil onelease.Config.Logger stands for.

@@ -1,5 +1,7 @@
 package doctor
 
+import "github.com/onelease/onelease/internal/protocol/redact"
+
 // A State is the outcome of a check.
 type State string
 
@@ -27,7 +29,8 @@ type Result struct {
 	Cure  string `json:"cure,omitempty"`
 }
 
-// A Report holds a Result for each subject that was checked, in the order of Table.
+// A Report holds a Result for each subject that was checked, in the order of Table. It has no public
+// IP address.
 type Report struct {
 	Results []Result `json:"checks"`
 	// Failed, Warned and Unknown count the results with each State other than OK.
@@ -38,6 +41,8 @@ type Report struct {
 
 func (r *Report) add(results []Result) {
 	for _, result := range results {
+		result.On = redact.Text(result.On)
+		result.Found = redact.Text(result.Found)
 		r.Results = append(r.Results, result)
 		switch result.State {
 		case Fail:

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 const (
@@ -119,7 +121,7 @@ func (r *run) pendingChecks() (all []Pending) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, b := range r.pending {
-		all = append(all, Pending{b.check, b.target, time.Since(b.startedAt), timeoutOf(b.check)})
+		all = append(all, Pending{b.check, redact.Text(b.target), time.Since(b.startedAt), timeoutOf(b.check)})
 	}
 	slices.SortFunc(all, func(a, b Pending) int { return int(b.Since - a.Since) })
 	return all

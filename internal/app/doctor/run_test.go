@@ -80,3 +80,11 @@ func TestReportHasNoSecret(t *testing.T) {
 		t.Errorf("%d checks failed, want 2: the key file and the router", report.Failed)
 	}
 }
+
+func TestReportHasNoPublicAddress(t *testing.T) {
+	var report Report
+	report.add(passed(checkEdge, "91.1.1.2:7660", "completed a handshake at 91.1.1.2:12345"))
+	if r := report.Results[0]; strings.Contains(r.On+r.Found, "91.1.1.2") {
+		t.Errorf("result = %+v, want no public address", r)
+	}
+}

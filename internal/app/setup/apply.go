@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/doctor"
 	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 const (
@@ -52,7 +53,7 @@ func (p *Plan) Apply(ctx context.Context, out io.Writer) error {
 		return fmt.Errorf("another setup is running: %w", err)
 	}
 	defer lock.Close()
-	r := &run{Plan: p, out: out, committed: p.Empty()}
+	r := &run{Plan: p, out: redact.Writer(out), committed: p.Empty()}
 	if p.undo {
 		err = r.leave(ctx)
 	} else {

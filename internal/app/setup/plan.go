@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/tunnelconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 // Options describe the goal. The zero value takes over i2pd's server tunnels, on one machine.
@@ -339,8 +340,9 @@ func (p *Plan) stopsAddress() bool {
 // Empty reports whether the machine is at the goal already.
 func (p *Plan) Empty() bool { return len(p.changes) == 0 && len(p.actions()) == 0 }
 
-// Describe writes the plan for the operator. It shows no secret.
+// Describe writes the plan for the operator. It shows no secret, and no public IP address.
 func (p *Plan) Describe(w io.Writer) {
+	w = redact.Writer(w)
 	fmt.Fprintf(w, "Found i2pd in %s, configured by %s.\n\n", p.edge.Dir, p.edge.ConfigFile)
 	for _, c := range p.changes {
 		fmt.Fprintln(w, strings.Join(c.describe(), "\n    "))

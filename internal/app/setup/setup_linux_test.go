@@ -388,3 +388,18 @@ func TestJoin(t *testing.T) {
 		wantError(t, m.setUp(o), "another cluster")
 	})
 }
+
+func TestOutputHasNoPublicAddress(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		const public = "91.1.1.2"
+		m.checks = []admin.Check{{Name: "majority", Text: "cannot reach " + public}}
+		plan := testkit.Must(m.Plan(m.t.Context(), Options{Cluster: public + ":7660"}))
+
+		var out strings.Builder
+		plan.Describe(&out)
+		wantError(t, plan.Apply(m.t.Context(), &out), "not ready")
+		if text := out.String(); strings.Contains(text, public) || strings.Count(text, "public-ip-") != 2 {
+			t.Errorf("output:\n%s\nwant two pseudonyms instead of %s", text, public)
+		}
+	})
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/redact"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -49,7 +50,7 @@ func (l *Linked) config() Config {
 	c.Linked, c.ClusterSettings, c.Address = l, l.ClusterSettings, l.Address
 	c.Dir, c.Control = l.Spec.Dir, daemon.ControlPath(l.Spec.Dir)
 	c.Embedded = mirror.Copy[[]onelease.Router](l.Spec.Routers)
-	c.Logger = cmp.Or(l.Spec.Logger, site.DefaultLog())
+	c.Logger = redact.Logger(cmp.Or(l.Spec.Logger, site.DefaultLog()))
 	c.DrainLimit = backend.Duration(l.Spec.StreamLimit())
 	c.TunnelSettings = TunnelSettings{
 		Tunnels: cmp.Or(policy.Tunnels, c.Tunnels), Hops: cmp.Or(policy.Hops, c.Hops),
