@@ -30,6 +30,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
@@ -104,6 +105,9 @@ type Endpoint struct {
 	readyOnce    sync.Once
 	listedLeases atomic.Pointer[[]i2p.Lease] // the leases in our LeaseSet
 	announceNext atomic.Bool                 // announce the next LeaseSet immediately
+
+	isPrivate atomic.Bool // our LeaseSet is published encrypted
+	blocked   atomic.Pointer[admission.Blocks]
 
 	// links are the routers. The slice is replaced, never modified.
 	links atomic.Pointer[[]*Link]
@@ -209,6 +213,9 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	ls, _, err := i2p.ParseLeaseSet2(signed)
 	if err != nil {
 		return err
+	}
+	if ls.Flags&i2p.FlagBlinded != 0 {
+		e.isPrivate.Store(true)
 	}
 	if err := sessions.SetLeaseSet(signed); err != nil {
 		return err

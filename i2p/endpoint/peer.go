@@ -188,6 +188,9 @@ func (p *Peer) sendDataLocked(target *path, framed []byte, now time.Time) error 
 
 // sealLocked encrypts a message and sends it, on a different course if reroute is set.
 func (p *Peer) sealLocked(target *path, cloves []ratchet.Clove, o ratchet.Options, reroute bool, now time.Time) error {
+	if p.endpoint.shuns(p.remote) {
+		return errBlocked
+	}
 	if err := p.choosePathLocked(target, now, reroute && !target.fallBack(now)); err != nil {
 		return err
 	}

@@ -67,6 +67,10 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 		return
 	}
 	p := e.peerOf(sessions, m)
+	if e.expelIfBlocked(p) {
+		e.drops.add(dropBlocked)
+		return
+	}
 	from, _ := p.Destination()
 	if p != nil {
 		p.onReceive(l, tunnel, m.Acked)

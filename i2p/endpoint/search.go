@@ -95,6 +95,9 @@ func (p *Peer) probeLocked(c course, long bool, now time.Time) {
 	if _, used := c.link.load.utilisation(now); used >= fullLoad || !p.session.Ready() || c.link.load.backlog(now) > maxBurstBacklog {
 		return
 	}
+	if p.endpoint.shuns(p.remote) {
+		return
+	}
 	o := ratchet.Options{Token: rand.Uint64() | 1}
 	if long {
 		o.Padding = probePadding

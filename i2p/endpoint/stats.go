@@ -20,11 +20,12 @@ const (
 	dropNoTunnel
 	dropQueueFull
 	dropHandshakeTimeout
+	dropBlocked
 	numDropReasons
 )
 
 var dropNames = [numDropReasons]string{
-	"unreadable", "replay", "session_limit", "malformed", "session_error", "no_leaseset", "no_tunnel", "queue_full", "handshake_timeout",
+	"unreadable", "replay", "session_limit", "malformed", "session_error", "no_leaseset", "no_tunnel", "queue_full", "handshake_timeout", "blocked",
 }
 
 type drops [numDropReasons]atomic.Uint64
@@ -51,6 +52,8 @@ func reasonOf(err error) dropReason {
 		return dropNoLeaseSet
 	case errors.Is(err, ErrNoRouter), errors.As(err, new(routerError)):
 		return dropNoTunnel
+	case errors.Is(err, errBlocked):
+		return dropBlocked
 	}
 	return dropSessionError
 }
@@ -66,6 +69,7 @@ func reasonOf(err error) dropReason {
 //	no_tunnel          not sent: no router has a tunnel, or room in its queue
 //	queue_full         not sent: too many messages await a handshake or lookup
 //	handshake_timeout  not sent: the peer did not complete the handshake
+//	blocked            from or to a blocked peer of a private Destination
 func (e *Endpoint) Drops() map[string]uint64 {
 	counts := make(map[string]uint64, numDropReasons)
 	for reason, name := range dropNames {

@@ -38,11 +38,15 @@ func (e *Endpoint) addLocked(p *Peer) {
 func (e *Endpoint) pruneLocked() {
 	for session, p := range e.bySession {
 		if session.Forgotten() {
-			delete(e.bySession, session)
-			if e.peers[p.remoteHash()] == p {
-				delete(e.peers, p.remoteHash())
-			}
+			e.removeLocked(p)
 		}
+	}
+}
+
+func (e *Endpoint) removeLocked(p *Peer) {
+	delete(e.bySession, p.session)
+	if e.peers[p.remoteHash()] == p {
+		delete(e.peers, p.remoteHash())
 	}
 }
 
@@ -51,6 +55,9 @@ func (e *Endpoint) pruneLocked() {
 func (e *Endpoint) upkeep() {
 	now := time.Now()
 	for _, p := range e.allPeers() {
+		if e.expelIfBlocked(p) { // its session may be inherited, or older than the first LeaseSet
+			continue
+		}
 		if p.needsKeepAlive(now) && e.active(p) {
 			(*e.user.Load()).Moved(p.remoteHash(), now)
 		}

@@ -330,7 +330,7 @@ func (s *Sessions) makeRoom() bool {
 		return false
 	}
 	delete(s.sessions, victim.remote)
-	go victim.forget() // forget acquires the session's lock, which must not be acquired while s.mu is held
+	go victim.Forget() // forget acquires the session's lock, which must not be acquired while s.mu is held
 	return true
 }
 
@@ -350,9 +350,9 @@ func (s *Sessions) sweep() {
 	}
 }
 
-// forget removes a session and all its state. A caller that still holds the Session transparently
+// Forget removes a session and all its state. A caller that still holds the Session transparently
 // continues with a new one.
-func (x *Session) forget() {
+func (x *Session) Forget() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.forgetLocked()

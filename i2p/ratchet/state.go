@@ -445,7 +445,7 @@ func (s *Sessions) loadSession(v savedValue, now time.Time) {
 	if err == nil && now.Sub(used) < idleTimeout && used.Sub(now) < time.Minute && s.resume(x) {
 		return
 	}
-	x.forget()
+	x.Forget()
 }
 
 // resume adds a session that was taken over, unless a new session with the same peer already

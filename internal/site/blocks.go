@@ -89,6 +89,7 @@ func (s *Site) openBlocks() (err error) {
 	}
 	s.blocked.path = filepath.Join(dir, blocksFile)
 	s.blocked.blocks, err = ReadBlocks(dir)
+	s.blockSessions(s.blocked.blocks)
 	if err != nil && s.spec.Cluster != nil {
 		s.log.Warn("cannot read blocked visitors; waiting for the leader's list", "err", err)
 		return nil
@@ -151,11 +152,19 @@ func (s *Site) changeBlocks(change func(admission.Blocks) error) error {
 
 func (s *Site) applyBlocksLocked(blocks admission.Blocks) {
 	s.blocked.blocks = blocks
+	s.blockSessions(blocks) // first, because the reset of a stream can carry a LeaseSet
 	s.mu.Lock()
 	workers := maps.Clone(s.workers)
 	s.mu.Unlock()
 	for _, w := range workers {
 		w.host.SetBlocked(blocks)
+	}
+}
+
+// blockSessions passes the blocks to the encrypted sessions, unless stock routers hold those.
+func (s *Site) blockSessions(blocks admission.Blocks) {
+	if own, ok := s.path.(*ownPath); ok {
+		own.endpoint.SetBlocked(blocks)
 	}
 }
 
