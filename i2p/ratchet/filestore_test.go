@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"time"
 )
 
 func openStore(t testing.TB, dir string) *FileStore {
@@ -212,6 +213,7 @@ func TestTakeover(t *testing.T) {
 	a.open(t, b.seal(t, 2, Options{}))
 	old := *b
 	b.start(t, Config{Key: old.key, Store: openStore(t, dir)})
+	time.Sleep(checkInterval) // the old process has hung for longer than it caches the store's answer
 	if garlic, err := old.session.Seal(nil, clove(3), Options{}); !errors.Is(err, ErrTakenOver) {
 		t.Errorf("Seal by the old process: %d bytes, %v, want ErrTakenOver", len(garlic), err)
 	}
