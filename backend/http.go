@@ -1,15 +1,12 @@
 package backend
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,8 +33,8 @@ const (
 // A request's RemoteAddr is the remote's "b32:port", and RemoteOf returns its full address.
 // Connections are kept alive, and closed if a header stalls, or if a body falls three minutes behind
 // a rate of 500 bytes a second. Responses have no timeout, since they may be downloads; h can set
-// one. A response is sent immediately, even if h has not read the body. Each is passed to
-// CountRequest.
+// one. A response is sent immediately, and h may keep reading the body afterwards. Each response is
+// passed to CountRequest.
 //
 // Responses have no Date header unless h sets one, because a clock's offset reveals which services
 // share a host.
@@ -142,15 +139,18 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	dateless := datelessWriter{w, counter}
 	defer dateless.omitDate() // if the handler wrote nothing
 	w = dateless
+	var early *earlyResponseWriter
 	if r.Body != http.NoBody {
-		early := newEarlyResponseWriter(w, r)
-		defer early.prepareHeader(http.StatusOK) // if the handler wrote nothing
+		early = newEarlyResponseWriter(w, r)
 		w = early
 	}
 	if r.Method != http.MethodOptions || r.RequestURI != "*" { // that gets an empty response, as from net/http's general handler
 		g.handler.ServeHTTP(w, r)
 	}
 	counter.count(http.StatusOK) // if the handler wrote nothing
+	if early != nil {
+		early.finish()
+	}
 }
 
 // logPanic logs a handler's panic without the visitor's address, which net/http would add.
@@ -201,121 +201,6 @@ func RemoteOf(ctx context.Context) *i2p.Addr {
 var (
 	_ Service      = (*httpService)(nil)
 	_ http.Handler = guard{}
-)
-
-const (
-	// bodyStallTimeout is how long a request's body may stall: long enough for a router failover.
-	bodyStallTimeout = 3 * time.Minute
-	// minBodyRate is the lowest rate of a body, in bytes per second, as in Apache's mod_reqtimeout. A
-	// stream reaches it with one packet in three seconds.
-	minBodyRate = 500
-	// smallBody is the size up to which an unread body is drained, so that the connection can be
-	// reused. Such a body arrives with the header.
-	smallBody = 4 << 10
-	// refusedBodyTimeout is how long a client may keep sending after "Connection: close".
-	refusedBodyTimeout = 5 * time.Second
-)
-
-// A stallBody is a request body that fails once it is bodyStallTimeout behind minBodyRate. Only the
-// time in Read counts, so a slow handler does not fail it.
-type stallBody struct {
-	io.ReadCloser
-	control     *http.ResponseController
-	readStarted atomic.Bool
-	readDone    atomic.Bool
-	behind      time.Duration
-}
-
-func (b *stallBody) setReadTimeout(timeout time.Duration) {
-	_ = b.control.SetReadDeadline(time.Now().Add(timeout))
-}
-
-func (b *stallBody) Read(p []byte) (int, error) {
-	b.readStarted.Store(true)
-	if !b.readDone.Load() { // after the body has ended, net/http reads only to detect a closed connection
-		b.setReadTimeout(bodyStallTimeout - b.behind)
-	}
-	began := time.Now()
-	n, err := b.ReadCloser.Read(p)
-	b.behind = max(0, b.behind+time.Since(began)-time.Duration(n)*time.Second/minBodyRate)
-	if err != nil {
-		b.readDone.Store(true)
-	}
-	return n, err
-}
-
-// An earlyResponseWriter is a ResponseWriter for a request whose body may not have arrived yet. Unless the
-// connection is closing, net/http reads up to 256 KB of the body before it responds, and a client
-// that sent "Expect: 100-continue" would be kept waiting all that time. An earlyResponseWriter therefore
-// sets "Connection: close" if the rest of the body is not worth waiting for.
-type earlyResponseWriter struct {
-	http.ResponseWriter
-	body            *stallBody
-	size            int64 // length of the body; negative if unknown
-	expectsContinue bool  // the client sent "Expect: 100-continue"
-	headerWritten   bool
-}
-
-// newEarlyResponseWriter wraps r.Body in a stallBody, and returns the ResponseWriter to use for r.
-func newEarlyResponseWriter(w http.ResponseWriter, r *http.Request) *earlyResponseWriter {
-	body := &stallBody{ReadCloser: r.Body, control: http.NewResponseController(w)}
-	body.setReadTimeout(bodyStallTimeout) // net/http reads what the handler does not
-	r.Body = body
-	return &earlyResponseWriter{
-		ResponseWriter: w, body: body, size: r.ContentLength, expectsContinue: strings.EqualFold(r.Header.Get("Expect"), "100-continue"),
-	}
-}
-
-func (w *earlyResponseWriter) prepareHeader(status int) {
-	if w.headerWritten || (status < 200 && status != http.StatusSwitchingProtocols) {
-		return
-	}
-	w.headerWritten = true
-	continueNotSent := w.expectsContinue && !w.body.readStarted.Load()
-	refused := status >= 400 && w.size < 0
-	if !w.body.readDone.Load() && (continueNotSent || refused || w.size > smallBody) {
-		w.Header().Set("Connection", "close")
-		w.body.setReadTimeout(refusedBodyTimeout)
-	}
-}
-
-// WriteHeader implements http.ResponseWriter.
-func (w *earlyResponseWriter) WriteHeader(status int) {
-	if status == http.StatusContinue { // from a proxy's target; net/http sends it when the body is read
-		return
-	}
-	w.prepareHeader(status)
-	w.ResponseWriter.WriteHeader(status)
-}
-
-// Write implements http.ResponseWriter.
-func (w *earlyResponseWriter) Write(b []byte) (int, error) {
-	w.prepareHeader(http.StatusOK)
-	return w.ResponseWriter.Write(b)
-}
-
-// Flush implements http.Flusher.
-func (w *earlyResponseWriter) Flush() { _ = w.FlushError() }
-
-// FlushError is for http.ResponseController.
-func (w *earlyResponseWriter) FlushError() error {
-	w.prepareHeader(http.StatusOK)
-	return w.body.control.Flush()
-}
-
-// Hijack implements http.Hijacker.
-func (w *earlyResponseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	w.headerWritten = true // the caller has the connection now
-	return w.body.control.Hijack()
-}
-
-// Unwrap is for http.ResponseController.
-func (w *earlyResponseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-var (
-	_ io.Reader     = (*stallBody)(nil)
-	_ http.Flusher  = (*earlyResponseWriter)(nil)
-	_ http.Hijacker = (*earlyResponseWriter)(nil)
 )
 
 // firstRequestTimeout limits the wait for the first request on a connection that was accepted just
