@@ -44,6 +44,8 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		err = next.setBlock(op.SetBlock)
 	case *statepb.Command_PutPrivacy:
 		err = next.putPrivacy(op.PutPrivacy)
+	case *statepb.Command_PutChoice:
+		err = next.putChoice(op.PutChoice)
 	case *statepb.Command_RewindDate:
 		err = next.rewindDate(op.RewindDate)
 	case *statepb.Command_AddDestination:
@@ -352,6 +354,9 @@ func (d Destination) forNewGeneration(last Destination) Destination {
 	}
 	if last.Private() {
 		d.Privacy = last.Privacy
+	}
+	if last.Choice.Revision != 0 { // a restore moves no application's data
+		d.Choice = last.Choice
 	}
 	return d
 }

@@ -51,6 +51,7 @@ func destinationToPB(hash i2p.Hash, d Destination) *statepb.Destination {
 	pb := &statepb.Destination{
 		Hash: hash[:], LastSeq: d.LastSeq, LastPublishedUnix: d.LastPublished, LastTerm: d.LastTerm,
 		Epoch: d.Epoch, EpochReason: d.EpochReason, Name: d.Name, Blocks: d.blocksToPB(), Privacy: d.Privacy.toPB(),
+		Choice: d.Choice.toPB(),
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Frontends)) {
 		pb.Frontends = append(pb.Frontends, frontendToPB(d.Frontends[name]))
@@ -168,7 +169,8 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 		}
 		d.setRecord(recordFromPB(r.GetRecord(), r.GetTerm()))
 	}
-	if err := cmp.Or(d.restoreVersion2(s.Version, pb), d.restoreBlocks(s.Version, pb.GetBlocks()), d.restorePrivacy(s.Version, pb.GetPrivacy())); err != nil {
+	if err := cmp.Or(d.restoreVersion2(s.Version, pb), d.restoreBlocks(s.Version, pb.GetBlocks()), d.restorePrivacy(s.Version, pb.GetPrivacy()),
+		d.restoreChoice(s.Version, pb.GetChoice())); err != nil {
 		return fmt.Errorf("Destination %v: %w", hash, err)
 	}
 	s.Destinations[hash] = d

@@ -105,6 +105,8 @@ type Destination struct {
 	Blocks map[i2p.Hash]time.Time
 	// Privacy needs version 7.
 	Privacy Privacy
+	// Choice needs version 8.
+	Choice Choice
 }
 
 // New returns the State before the first command.

@@ -76,6 +76,8 @@ func Validate(cmd *statepb.Command) error {
 		return cmp.Or(validHash("Destination", op.SetBlock.GetDestinationHash()), validBlock(cmd.GetVersion(), op.SetBlock.GetBlock()))
 	case *statepb.Command_PutPrivacy:
 		return validPutPrivacy(cmd.GetVersion(), op.PutPrivacy)
+	case *statepb.Command_PutChoice:
+		return cmp.Or(validHash("Destination", op.PutChoice.GetDestinationHash()), validChoice(cmd.GetVersion(), op.PutChoice.GetChoice()))
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
 	case *statepb.Command_AddDestination:

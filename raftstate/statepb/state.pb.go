@@ -84,7 +84,7 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 // Command is one entry of the raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The format version, 1 to 7. A node stops when it encounters an unknown version, since skipping
+	// The format version, 1 to 8. A node stops when it encounters an unknown version, since skipping
 	// the command would make its state diverge.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Types that are valid to be assigned to Op:
@@ -109,6 +109,7 @@ type Command struct {
 	//	*Command_RemoveNode
 	//	*Command_DrainBackend
 	//	*Command_PutPrivacy
+	//	*Command_PutChoice
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// Since version 4: the hash of the added Destination that op applies to. Empty for the cluster's
 	// first Destination.
@@ -341,6 +342,15 @@ func (x *Command) GetPutPrivacy() *PutPrivacy {
 	return nil
 }
 
+func (x *Command) GetPutChoice() *PutChoice {
+	if x != nil {
+		if x, ok := x.Op.(*Command_PutChoice); ok {
+			return x.PutChoice
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetScope() []byte {
 	if x != nil {
 		return x.Scope
@@ -439,6 +449,11 @@ type Command_PutPrivacy struct {
 	PutPrivacy *PutPrivacy `protobuf:"bytes,32,opt,name=put_privacy,json=putPrivacy,proto3,oneof"`
 }
 
+type Command_PutChoice struct {
+	// Since version 8.
+	PutChoice *PutChoice `protobuf:"bytes,33,opt,name=put_choice,json=putChoice,proto3,oneof"`
+}
+
 func (*Command_PutFrontend) isCommand_Op() {}
 
 func (*Command_RemoveFrontend) isCommand_Op() {}
@@ -478,6 +493,8 @@ func (*Command_RemoveNode) isCommand_Op() {}
 func (*Command_DrainBackend) isCommand_Op() {}
 
 func (*Command_PutPrivacy) isCommand_Op() {}
+
+func (*Command_PutChoice) isCommand_Op() {}
 
 // Node is an entry of the node list.
 type Node struct {
@@ -984,6 +1001,166 @@ func (x *Privacy) GetClients() []byte {
 	return nil
 }
 
+// PutChoice replaces a Destination's Choice. Its revision must be one more than the current one.
+type PutChoice struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	DestinationHash []byte                 `protobuf:"bytes,1,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"`
+	Choice          *Choice                `protobuf:"bytes,2,opt,name=choice,proto3" json:"choice,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *PutChoice) Reset() {
+	*x = PutChoice{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutChoice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutChoice) ProtoMessage() {}
+
+func (x *PutChoice) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutChoice.ProtoReflect.Descriptor instead.
+func (*PutChoice) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PutChoice) GetDestinationHash() []byte {
+	if x != nil {
+		return x.DestinationHash
+	}
+	return nil
+}
+
+func (x *PutChoice) GetChoice() *Choice {
+	if x != nil {
+		return x.Choice
+	}
+	return nil
+}
+
+// Choice records which backend has a Destination's one live copy. If machines and chosen are both empty,
+// all backends serve.
+type Choice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Counts the changes, starting at 1.
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The backends that may be chosen, the preferred one first.
+	Machines []string `protobuf:"bytes,2,rep,name=machines,proto3" json:"machines,omitempty"`
+	Chosen   string   `protobuf:"bytes,3,opt,name=chosen,proto3" json:"chosen,omitempty"`
+	// The chosen backend is absent, and is expected to return.
+	Awaited bool `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	// 0 is the default.
+	FailoverDelayMs uint64 `protobuf:"varint,5,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"`
+	// The last move: the backend that was chosen before, a text as in SetEpoch, and seconds since 1970.
+	MovedFrom     string `protobuf:"bytes,6,opt,name=moved_from,json=movedFrom,proto3" json:"moved_from,omitempty"`
+	MoveReason    string `protobuf:"bytes,7,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`
+	MovedUnix     uint32 `protobuf:"varint,8,opt,name=moved_unix,json=movedUnix,proto3" json:"moved_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Choice) Reset() {
+	*x = Choice{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Choice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Choice) ProtoMessage() {}
+
+func (x *Choice) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Choice.ProtoReflect.Descriptor instead.
+func (*Choice) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Choice) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Choice) GetMachines() []string {
+	if x != nil {
+		return x.Machines
+	}
+	return nil
+}
+
+func (x *Choice) GetChosen() string {
+	if x != nil {
+		return x.Chosen
+	}
+	return ""
+}
+
+func (x *Choice) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
+	}
+	return false
+}
+
+func (x *Choice) GetFailoverDelayMs() uint64 {
+	if x != nil {
+		return x.FailoverDelayMs
+	}
+	return 0
+}
+
+func (x *Choice) GetMovedFrom() string {
+	if x != nil {
+		return x.MovedFrom
+	}
+	return ""
+}
+
+func (x *Choice) GetMoveReason() string {
+	if x != nil {
+		return x.MoveReason
+	}
+	return ""
+}
+
+func (x *Choice) GetMovedUnix() uint32 {
+	if x != nil {
+		return x.MovedUnix
+	}
+	return 0
+}
+
 // Block is a blocked visitor.
 type Block struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -997,7 +1174,7 @@ type Block struct {
 
 func (x *Block) Reset() {
 	*x = Block{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1186,7 @@ func (x *Block) String() string {
 func (*Block) ProtoMessage() {}
 
 func (x *Block) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[9]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1199,7 @@ func (x *Block) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Block.ProtoReflect.Descriptor instead.
 func (*Block) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{9}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Block) GetVisitor() []byte {
@@ -1055,7 +1232,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1244,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[10]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1257,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{10}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Roles) GetMember() bool {
@@ -1119,7 +1296,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1131,7 +1308,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1144,7 +1321,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -1178,7 +1355,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1367,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1380,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -1227,7 +1404,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1416,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1252,7 +1429,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -1290,7 +1467,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1479,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1492,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -1352,7 +1529,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1541,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1554,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -1421,7 +1598,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +1610,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +1623,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -1504,7 +1681,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1516,7 +1693,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1529,7 +1706,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -1558,7 +1735,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1747,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1760,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -1625,7 +1802,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1814,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1827,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1755,7 +1932,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1944,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1957,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -1809,7 +1986,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +1998,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +2011,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -1868,7 +2045,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +2057,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +2070,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -1935,7 +2112,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2124,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2137,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -2000,7 +2177,7 @@ type Invite struct {
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2012,7 +2189,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2025,7 +2202,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Invite) GetId() string {
@@ -2089,7 +2266,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2278,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2291,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -2142,7 +2319,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2331,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2344,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UseInvite) GetId() string {
@@ -2194,7 +2371,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2383,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2396,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -2253,7 +2430,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2442,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2278,7 +2455,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -2344,7 +2521,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2533,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2546,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Frontend) GetName() string {
@@ -2431,14 +2608,16 @@ type Destination struct {
 	// Since version 6. Sorted by visitor.
 	Blocks []*Block `protobuf:"bytes,20,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	// Since version 7. Unset if the Destination is public.
-	Privacy       *Privacy `protobuf:"bytes,21,opt,name=privacy,proto3" json:"privacy,omitempty"`
+	Privacy *Privacy `protobuf:"bytes,21,opt,name=privacy,proto3" json:"privacy,omitempty"`
+	// Since version 8. Unset if one-at-a-time was never in force.
+	Choice        *Choice `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2629,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2642,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -2557,6 +2736,13 @@ func (x *Destination) GetPrivacy() *Privacy {
 	return nil
 }
 
+func (x *Destination) GetChoice() *Choice {
+	if x != nil {
+		return x.Choice
+	}
+	return nil
+}
+
 // IssuedRecord is a Record that has been committed.
 type IssuedRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2569,7 +2755,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2767,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2780,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -2634,7 +2820,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2832,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2845,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Backup) GetCluster() string {
@@ -2739,7 +2925,7 @@ type BackupOrigin struct {
 
 func (x *BackupOrigin) Reset() {
 	*x = BackupOrigin{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2751,7 +2937,7 @@ func (x *BackupOrigin) String() string {
 func (*BackupOrigin) ProtoMessage() {}
 
 func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2764,7 +2950,7 @@ func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
 func (*BackupOrigin) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{33}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BackupOrigin) GetDestination() []byte {
@@ -2814,7 +3000,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +3012,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +3025,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{34}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -2860,7 +3046,7 @@ var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\x80\v\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xbf\v\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -2890,7 +3076,9 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"removeNode\x12F\n" +
 	"\rdrain_backend\x18\x1e \x01(\v2\x1f.onelease.state.v1.DrainBackendH\x00R\fdrainBackend\x12@\n" +
 	"\vput_privacy\x18  \x01(\v2\x1d.onelease.state.v1.PutPrivacyH\x00R\n" +
-	"putPrivacy\x12\x14\n" +
+	"putPrivacy\x12=\n" +
+	"\n" +
+	"put_choice\x18! \x01(\v2\x1c.onelease.state.v1.PutChoiceH\x00R\tputChoice\x12\x14\n" +
 	"\x05scope\x18\x11 \x01(\fR\x05scopeB\x04\n" +
 	"\x02op\"\xc0\x01\n" +
 	"\x04Node\x12\x12\n" +
@@ -2927,7 +3115,22 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\aPrivacy\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
 	"\x04auth\x18\x02 \x01(\tR\x04auth\x12\x18\n" +
-	"\aclients\x18\x03 \x01(\fR\aclients\"@\n" +
+	"\aclients\x18\x03 \x01(\fR\aclients\"i\n" +
+	"\tPutChoice\x12)\n" +
+	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x121\n" +
+	"\x06choice\x18\x02 \x01(\v2\x19.onelease.state.v1.ChoiceR\x06choice\"\xfd\x01\n" +
+	"\x06Choice\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1a\n" +
+	"\bmachines\x18\x02 \x03(\tR\bmachines\x12\x16\n" +
+	"\x06chosen\x18\x03 \x01(\tR\x06chosen\x12\x18\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\x12*\n" +
+	"\x11failover_delay_ms\x18\x05 \x01(\x04R\x0ffailoverDelayMs\x12\x1d\n" +
+	"\n" +
+	"moved_from\x18\x06 \x01(\tR\tmovedFrom\x12\x1f\n" +
+	"\vmove_reason\x18\a \x01(\tR\n" +
+	"moveReason\x12\x1d\n" +
+	"\n" +
+	"moved_unix\x18\b \x01(\rR\tmovedUnix\"@\n" +
 	"\x05Block\x12\x18\n" +
 	"\avisitor\x18\x01 \x01(\fR\avisitor\x12\x1d\n" +
 	"\n" +
@@ -3033,7 +3236,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x10destination_hash\x18\x02 \x01(\fR\x0fdestinationHash\x12.\n" +
 	"\x05roles\x18\x03 \x01(\v2\x18.onelease.state.v1.RolesR\x05roles\x12\x0e\n" +
 	"\x02up\x18\x04 \x01(\bR\x02up\x120\n" +
-	"\x06leases\x18\x05 \x03(\v2\x18.onelease.state.v1.LeaseR\x06leases\"\xa8\x04\n" +
+	"\x06leases\x18\x05 \x03(\v2\x18.onelease.state.v1.LeaseR\x06leases\"\xdb\x04\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x19\n" +
 	"\blast_seq\x18\x02 \x01(\x04R\alastSeq\x12.\n" +
@@ -3048,7 +3251,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	" \x01(\tR\x04name\x129\n" +
 	"\tfrontends\x18\v \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\x120\n" +
 	"\x06blocks\x18\x14 \x03(\v2\x18.onelease.state.v1.BlockR\x06blocks\x124\n" +
-	"\aprivacy\x18\x15 \x01(\v2\x1a.onelease.state.v1.PrivacyR\aprivacy\"U\n" +
+	"\aprivacy\x18\x15 \x01(\v2\x1a.onelease.state.v1.PrivacyR\aprivacy\x121\n" +
+	"\x06choice\x18\x16 \x01(\v2\x19.onelease.state.v1.ChoiceR\x06choice\"U\n" +
 	"\fIssuedRecord\x121\n" +
 	"\x06record\x18\x01 \x01(\v2\x19.onelease.state.v1.RecordR\x06record\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"\x9e\x02\n" +
@@ -3092,7 +3296,7 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
@@ -3104,46 +3308,48 @@ var file_raftstate_statepb_state_proto_goTypes = []any{
 	(*SetBlock)(nil),          // 7: onelease.state.v1.SetBlock
 	(*PutPrivacy)(nil),        // 8: onelease.state.v1.PutPrivacy
 	(*Privacy)(nil),           // 9: onelease.state.v1.Privacy
-	(*Block)(nil),             // 10: onelease.state.v1.Block
-	(*Roles)(nil),             // 11: onelease.state.v1.Roles
-	(*PutFrontend)(nil),       // 12: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),    // 13: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),             // 14: onelease.state.v1.Lease
-	(*ReportPool)(nil),        // 15: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),          // 16: onelease.state.v1.SetEpoch
-	(*Record)(nil),            // 17: onelease.state.v1.Record
-	(*Issue)(nil),             // 18: onelease.state.v1.Issue
-	(*SetGeneration)(nil),     // 19: onelease.state.v1.SetGeneration
-	(*Policy)(nil),            // 20: onelease.state.v1.Policy
-	(*PutPolicy)(nil),         // 21: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),          // 22: onelease.state.v1.Delegate
-	(*Delegation)(nil),        // 23: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil),  // 24: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),            // 25: onelease.state.v1.Invite
-	(*PutInvite)(nil),         // 26: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),         // 27: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),      // 28: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),          // 29: onelease.state.v1.Snapshot
-	(*Frontend)(nil),          // 30: onelease.state.v1.Frontend
-	(*Destination)(nil),       // 31: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),      // 32: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),            // 33: onelease.state.v1.Backup
-	(*BackupOrigin)(nil),      // 34: onelease.state.v1.BackupOrigin
-	(*SealedKeys)(nil),        // 35: onelease.state.v1.SealedKeys
+	(*PutChoice)(nil),         // 10: onelease.state.v1.PutChoice
+	(*Choice)(nil),            // 11: onelease.state.v1.Choice
+	(*Block)(nil),             // 12: onelease.state.v1.Block
+	(*Roles)(nil),             // 13: onelease.state.v1.Roles
+	(*PutFrontend)(nil),       // 14: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),    // 15: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),             // 16: onelease.state.v1.Lease
+	(*ReportPool)(nil),        // 17: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),          // 18: onelease.state.v1.SetEpoch
+	(*Record)(nil),            // 19: onelease.state.v1.Record
+	(*Issue)(nil),             // 20: onelease.state.v1.Issue
+	(*SetGeneration)(nil),     // 21: onelease.state.v1.SetGeneration
+	(*Policy)(nil),            // 22: onelease.state.v1.Policy
+	(*PutPolicy)(nil),         // 23: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),          // 24: onelease.state.v1.Delegate
+	(*Delegation)(nil),        // 25: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil),  // 26: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),            // 27: onelease.state.v1.Invite
+	(*PutInvite)(nil),         // 28: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),         // 29: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),      // 30: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),          // 31: onelease.state.v1.Snapshot
+	(*Frontend)(nil),          // 32: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 33: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 34: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 35: onelease.state.v1.Backup
+	(*BackupOrigin)(nil),      // 36: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 37: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	12, // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	13, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	15, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	16, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	18, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	19, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	21, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	22, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	24, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	26, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	27, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	28, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	14, // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	15, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	17, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	18, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	20, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	21, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	23, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	24, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	26, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	28, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	29, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	30, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
 	6,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
 	7,  // 13: onelease.state.v1.Command.set_block:type_name -> onelease.state.v1.SetBlock
 	4,  // 14: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
@@ -3152,36 +3358,39 @@ var file_raftstate_statepb_state_proto_depIdxs = []int32{
 	2,  // 17: onelease.state.v1.Command.remove_node:type_name -> onelease.state.v1.Node
 	3,  // 18: onelease.state.v1.Command.drain_backend:type_name -> onelease.state.v1.DrainBackend
 	8,  // 19: onelease.state.v1.Command.put_privacy:type_name -> onelease.state.v1.PutPrivacy
-	10, // 20: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
-	9,  // 21: onelease.state.v1.PutPrivacy.privacy:type_name -> onelease.state.v1.Privacy
-	11, // 22: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	14, // 23: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 24: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	17, // 25: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	20, // 26: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	23, // 27: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	25, // 28: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	30, // 29: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	31, // 30: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	25, // 31: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	2,  // 32: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
-	11, // 33: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	14, // 34: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	32, // 35: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	20, // 36: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	23, // 37: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	30, // 38: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
-	10, // 39: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
-	9,  // 40: onelease.state.v1.Destination.privacy:type_name -> onelease.state.v1.Privacy
-	17, // 41: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	29, // 42: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	35, // 43: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	34, // 44: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	10, // 20: onelease.state.v1.Command.put_choice:type_name -> onelease.state.v1.PutChoice
+	12, // 21: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
+	9,  // 22: onelease.state.v1.PutPrivacy.privacy:type_name -> onelease.state.v1.Privacy
+	11, // 23: onelease.state.v1.PutChoice.choice:type_name -> onelease.state.v1.Choice
+	13, // 24: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	16, // 25: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 26: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	19, // 27: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	22, // 28: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	25, // 29: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	27, // 30: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	32, // 31: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	33, // 32: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	27, // 33: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	2,  // 34: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
+	13, // 35: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	16, // 36: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	34, // 37: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	22, // 38: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	25, // 39: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	32, // 40: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	12, // 41: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
+	9,  // 42: onelease.state.v1.Destination.privacy:type_name -> onelease.state.v1.Privacy
+	11, // 43: onelease.state.v1.Destination.choice:type_name -> onelease.state.v1.Choice
+	19, // 44: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	31, // 45: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	37, // 46: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	36, // 47: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -3210,6 +3419,7 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_RemoveNode)(nil),
 		(*Command_DrainBackend)(nil),
 		(*Command_PutPrivacy)(nil),
+		(*Command_PutChoice)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3217,7 +3427,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   35,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

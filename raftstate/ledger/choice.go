@@ -1,0 +1,106 @@
+package ledger
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/raftstate/statepb"
+)
+
+// ChoiceVersion is the first version that stores the setting one-at-a-time.
+const ChoiceVersion = 8
+
+// A Choice records which backend has a Destination's one live copy, and which others may get it. The
+// zero value lets all backends serve.
+type Choice struct {
+	// Revision counts the changes, starting at 1.
+	Revision uint64
+	// Machines lists the backends that may be chosen, the preferred one first. If it is empty, only
+	// Chosen may.
+	Machines []string
+	// Chosen is empty until the first choice.
+	Chosen string
+	// Awaited means that the chosen backend is absent, and is expected to return.
+	Awaited bool
+	// FailoverDelay has millisecond precision. 0 means the default.
+	FailoverDelay time.Duration
+	// MovedFrom is the backend that was chosen before, if any. MoveReason is a text as for SetEpoch, and
+	// MovedAt is in seconds since 1970.
+	MovedFrom, MoveReason string
+	MovedAt               uint32
+}
+
+// Exclusive reports whether only one backend may serve at a time.
+func (c Choice) Exclusive() bool { return len(c.Machines) > 0 || c.Chosen != "" }
+
+// PutChoice returns the command that replaces a Destination's Choice. It fails with ErrStale unless
+// c.Revision is one more than the current revision.
+func PutChoice(destination i2p.Hash, c Choice) *statepb.Command {
+	return &statepb.Command{Version: ChoiceVersion, Op: &statepb.Command_PutChoice{
+		PutChoice: &statepb.PutChoice{DestinationHash: destination[:], Choice: c.toPB()},
+	}}
+}
+
+func (s *State) putChoice(cmd *statepb.PutChoice) error {
+	hash, next := i2p.Hash(cmd.GetDestinationHash()), choiceFromPB(cmd.GetChoice())
+	d := s.Destinations[hash]
+	if next.Revision != d.Choice.Revision+1 {
+		return fmt.Errorf("choice revision %d does not follow revision %d: %w", next.Revision, d.Choice.Revision, ErrStale)
+	}
+	d.Choice = next
+	return s.setDestination(hash, d)
+}
+
+func validChoice(version uint32, c *statepb.Choice) error {
+	switch {
+	case version < ChoiceVersion:
+		return fmt.Errorf("choice in version %d, want version %d: %w", version, ChoiceVersion, ErrInvalid)
+	case c.GetRevision() == 0:
+		return fmt.Errorf("choice has no revision: %w", ErrInvalid)
+	case len(c.GetMachines()) > MaxNodes:
+		return fmt.Errorf("choice lists %d backends, want up to %d: %w", len(c.GetMachines()), MaxNodes, ErrInvalid)
+	case c.GetFailoverDelayMs() > uint64(maxPolicyDuration.Milliseconds()):
+		return fmt.Errorf("choice has a delay of %d ms, want up to %v: %w", c.GetFailoverDelayMs(), maxPolicyDuration, ErrInvalid)
+	}
+
+	err := validReason(c.GetMoveReason())
+	for _, name := range c.GetMachines() {
+		err = cmp.Or(err, ValidName("backend", name))
+	}
+	for _, name := range []string{c.GetChosen(), c.GetMovedFrom()} {
+		if name != "" {
+			err = cmp.Or(err, ValidName("backend", name))
+		}
+	}
+	return err
+}
+
+func (d *Destination) restoreChoice(version uint32, pb *statepb.Choice) error {
+	if pb == nil {
+		return nil
+	}
+	d.Choice = choiceFromPB(pb)
+	return validChoice(version, pb)
+}
+
+func (c Choice) toPB() *statepb.Choice {
+	if c.Revision == 0 {
+		return nil
+	}
+	return &statepb.Choice{
+		Revision: c.Revision, Machines: c.Machines, Chosen: c.Chosen, Awaited: c.Awaited,
+		FailoverDelayMs: uint64(c.FailoverDelay.Milliseconds()),
+		MovedFrom:       c.MovedFrom, MoveReason: c.MoveReason, MovedUnix: c.MovedAt,
+	}
+}
+
+func choiceFromPB(pb *statepb.Choice) Choice {
+	return Choice{
+		Revision: pb.GetRevision(), Machines: slices.Clone(pb.GetMachines()), Chosen: pb.GetChosen(), Awaited: pb.GetAwaited(),
+		FailoverDelay: time.Duration(pb.GetFailoverDelayMs()) * time.Millisecond,
+		MovedFrom:     pb.GetMovedFrom(), MoveReason: pb.GetMoveReason(), MovedAt: pb.GetMovedUnix(),
+	}
+}

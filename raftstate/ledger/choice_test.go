@@ -1,0 +1,48 @@
+package ledger_test
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+func TestChoiceFollowsTheDestination(t *testing.T) {
+	shop, now := i2p.Hash{2}, time.Unix(1_800_000_000, 0)
+	first := ledger.Choice{Revision: 1, Machines: []string{"m1", "m2"}, Chosen: "m1"}
+	moved := ledger.Choice{
+		Revision: 2, Machines: []string{"m2"}, Chosen: "m2", Awaited: true, FailoverDelay: time.Hour,
+		MovedFrom: "m1", MoveReason: "m1 was drained", MovedAt: 7,
+	}
+	shared := applyAll(t, ledger.AddDestination(shop, "shop"))
+	backup := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, first))
+	s := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, first), ledger.PutChoice(shop, moved))
+
+	checkRefused(t, s, 1, ledger.PutChoice(shop, moved), ledger.ErrStale)
+	for _, invalid := range []ledger.Choice{
+		{},
+		{Revision: 3, Machines: []string{""}},
+		{Revision: 3, Chosen: "M!"},
+		{Revision: 3, MoveReason: "\n"},
+		{Revision: 3, FailoverDelay: -time.Second},
+	} {
+		checkRefused(t, s, 1, ledger.PutChoice(shop, invalid), ledger.ErrInvalid)
+	}
+
+	removed, _, err := s.Apply(1, ledger.RemoveDestination(shop))
+	testkit.Check(t, err)
+	for name, after := range map[string]*ledger.State{
+		"removing the Destination":          removed,
+		"restoring a backup without a list": shared.Restored(s, now),
+		"restoring an older choice":         backup.Restored(s, now),
+		"restoring elsewhere":               s.RestoredAlone(now),
+	} {
+		after = testkit.Must(ledger.Decode(testkit.Must(after.Encode())))
+		if got := after.Destination(shop).Choice; !reflect.DeepEqual(got, moved) || after.Version < ledger.ChoiceVersion {
+			t.Errorf("after %s: %+v in version %d, want %+v in version %d", name, got, after.Version, moved, ledger.ChoiceVersion)
+		}
+	}
+}
