@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -62,6 +63,9 @@ type Config struct {
 	// sessions when several share a Destination. It requires Endpoint and Name. Package onelease
 	// sets it.
 	Owner *dispatch.Port
+	// Fence keeps the Host from serving until a leader has announced that it may. Package onelease sets
+	// it for a cluster's backend on Onelease routers.
+	Fence *fence.Fence
 	// Failover reports that another backend can take over the visitors, even though this backend
 	// has no Name.
 	Failover bool

@@ -400,6 +400,9 @@ func (s *self) encode(kind Kind, b, payload []byte, to i2p.Hash) ([]byte, error)
 
 // sendDatagram sends p to another Host of this process, or through the transport.
 func (h *Host) sendDatagram(p sam.Packet, to i2p.Hash) error {
+	if err := h.checkChosen(); err != nil {
+		return err
+	}
 	if local := h.localHost(to); local != nil {
 		return local.deliverLocal(p)
 	}

@@ -3,8 +3,6 @@ package backend
 import (
 	"context"
 	"net/http"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/retry"
@@ -18,6 +16,9 @@ type Duty struct {
 	// Drained means that "onelease drain" has sent new visitors to other machines, and Unhealthy that
 	// a health report has. Connections that are kept open should then be closed when convenient.
 	Drained, Unhealthy bool
+	// OneAtATime means that one machine serves the site at a time. Candidate means that the chosen one's
+	// service has failed: a Service that checks its health only when it has visitors should check it now.
+	OneAtATime, Candidate bool
 }
 
 // DutyOf returns the current Duty of the Service that runs on node. It does not block, and is cheap
@@ -33,7 +34,12 @@ func DutyOf(node Node) Duty {
 func (h *Host) Duty() Duty {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return Duty{Chosen: h.mayServe(), Drained: h.drained, Unhealthy: h.health.err() != nil}
+	duty := Duty{Chosen: h.mayServe(), Drained: h.drained, Unhealthy: h.health.err() != nil}
+	if f := h.cfg.Fence; f != nil {
+		duty.OneAtATime = h.deadline.at.Load() != nil
+		duty.Candidate = f.Candidate.Load() && !duty.Chosen
+	}
+	return duty
 }
 
 // SetDrained sends new visitors to other backends, or undoes that. Unlike SetWeight it keeps the
@@ -50,50 +56,6 @@ func (h *Host) SetDrained(drained bool) {
 
 // Drained reports whether SetDrained has taken effect, and no stream is left.
 func (h *Host) Drained() bool { return h.Duty().Drained && h.transport.hasWeight(0) && h.Idle() }
-
-// A serveDeadline is the time at which a Host stops serving.
-type serveDeadline struct {
-	at atomic.Pointer[time.Time] // nil if there is none
-
-	mu    sync.Mutex
-	timer *time.Timer // resets the streams
-}
-
-// SetServeDeadline sets when a Host on Onelease routers ceases to be chosen: it then resets its
-// streams, and drops all packets. If t has passed, that happens before the call returns. A later call
-// may extend the deadline, and the zero time removes it. A backend of a cluster calls it by itself.
-func (h *Host) SetServeDeadline(t time.Time) {
-	d := &h.deadline
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.timer != nil {
-		d.timer.Stop()
-	}
-	if !h.mayServe() { // the process may have been paused, with the timer still pending
-		h.ResetStreams()
-	}
-	if t.IsZero() {
-		d.at.Store(nil)
-		return
-	}
-	d.at.Store(&t)
-	expire := func() {
-		if !h.mayServe() {
-			h.ResetStreams()
-		}
-	}
-	if wait := time.Until(t); wait > 0 {
-		d.timer = time.AfterFunc(wait, expire)
-	} else {
-		expire()
-	}
-}
-
-// mayServe reads the clock, since a process that was paused may handle packets before its timers.
-func (h *Host) mayServe() bool {
-	at := h.deadline.at.Load()
-	return at == nil || time.Until(*at) > 0
-}
 
 const (
 	dutyPollInterval = time.Second

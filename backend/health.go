@@ -71,6 +71,9 @@ type failures []error
 
 func (f failures) Unwrap() []error { return f }
 
+// Failures distinguishes f from one service's error that wraps several.
+func (f failures) Failures() []error { return f }
+
 func (f failures) Error() string {
 	texts := make([]string, len(f))
 	for i, err := range f {

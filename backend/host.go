@@ -108,6 +108,9 @@ func NewHost(cfg Config) (*Host, error) {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}
+	if cfg.Fence != nil {
+		h.SetServeDeadline(time.Now())
+	}
 	switch {
 	case cfg.Owner != nil:
 		h.transport = newViaOwner(h)

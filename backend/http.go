@@ -132,6 +132,7 @@ type guard struct {
 func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.server.work.beginHandler()
 	defer g.server.work.endHandler()
+	defer BeginWork(g.server.node)()
 	counter := &requestCounter{node: g.server.node, began: time.Now()}
 	defer g.logPanic(counter)
 	g.server.firstRequests.markArrived(r.Context())

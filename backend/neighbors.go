@@ -148,16 +148,7 @@ func (h *Host) drainLoopback() {
 		if !ok {
 			return
 		}
-		h.receiveLocal(p)
-	}
-}
-
-func (h *Host) receiveLocal(p sam.Packet) {
-	defer h.recoverPanic("one packet is dropped")
-	if p.Protocol == ProtocolStreaming {
-		h.receiveStream(nil, p)
-	} else {
-		h.receiveDatagram(nil, p)
+		h.receive(nil, p)
 	}
 }
 

@@ -50,7 +50,7 @@ func (o *viaOwner) Receive(p sam.Packet) {
 	if p.Via == nil {
 		p.Via = remoteSession(p.Anonymous)
 	}
-	o.receive(p.Via, p)
+	o.host.receive(p.Via, p)
 }
 
 // Moved implements dispatch.User.

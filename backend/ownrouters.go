@@ -50,18 +50,7 @@ func (r ownRouters) waitUp(ctx context.Context) error { return r.endpoint.Ready(
 
 // Receive handles a received packet.
 func (r ownRouters) Receive(p endpoint.Packet) {
-	r.receive(p.Peer, sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
-}
-
-func (r ownRouters) receive(via any, p sam.Packet) {
-	defer r.host.recoverPanic("one packet is dropped")
-	if !r.host.mayServe() {
-		r.host.unclaimed.Add(1)
-	} else if p.Protocol == ProtocolStreaming {
-		r.host.receiveStream(via, p)
-	} else {
-		r.host.receiveDatagram(via, p)
-	}
+	r.host.receive(p.Peer, sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
 }
 
 // A pathLink forwards the streams' path feedback, such as failures and round measurements, to the

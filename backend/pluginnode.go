@@ -18,6 +18,8 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/inflight"
 	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
@@ -36,6 +38,7 @@ type pluginNode struct {
 	ctx         context.Context // canceled with net.ErrClosed at shutdown
 	cancel      context.CancelCauseFunc
 	streams     streamSet
+	work        inflight.Counter
 	lookupCache destinationCache
 
 	mu           sync.Mutex
@@ -72,7 +75,7 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 // Duty implements the method that DutyOf calls.
 func (n *pluginNode) Duty() Duty {
 	m := n.duty.Load()
-	return Duty{Chosen: !m.GetNotChosen(), Drained: m.GetDrained(), Unhealthy: m.GetUnhealthy()}
+	return Duty{Chosen: !m.GetNotChosen(), Drained: m.GetDrained(), Unhealthy: m.GetUnhealthy(), OneAtATime: m.GetOneAtATime(), Candidate: m.GetCandidate()}
 }
 
 // Destination implements Node.
@@ -86,7 +89,7 @@ func (n *pluginNode) HasFailover() bool { return n.failover }
 
 // ReportHealth forwards a health report to the host. See the function ReportHealth.
 func (n *pluginNode) ReportHealth(err error) {
-	m := &pluginpb.Health{}
+	m := &pluginpb.Health{Busy: errors.Is(err, healthcheck.ErrBusy)}
 	if err != nil {
 		m.Error = cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "unhealthy")
 	}
@@ -106,7 +109,10 @@ func (n *pluginNode) handle(m *pluginpb.ToPlugin) {
 	defer n.mu.Unlock()
 	switch m := m.GetMessage().(type) {
 	case *pluginpb.ToPlugin_Duty:
-		n.duty.Store(m.Duty)
+		wasChosen := !n.duty.Swap(m.Duty).GetNotChosen()
+		if wasChosen && m.Duty.GetNotChosen() {
+			go n.reportWork()
+		}
 	case *pluginpb.ToPlugin_Opened:
 		deliverReply(n.pendingOpens, m.Opened.GetId(), m.Opened)
 	case *pluginpb.ToPlugin_LookedUp:

@@ -93,6 +93,9 @@ func serve(ctx context.Context, host *Host, service Service) error {
 	if err := host.WaitReady(ctx); err != nil {
 		return err
 	}
+	if err := host.awaitDuty(ctx); err != nil {
+		return err
+	}
 	if err := service.Serve(ctx, host); err != nil {
 		return fmt.Errorf("service: %w", err)
 	}

@@ -135,6 +135,9 @@ func (l streamLink) Heard(from *streaming.Remote, via any) {
 
 // Send sends to another Host of this process, or through the transport.
 func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
+	if err := l.checkChosen(); err != nil && !isReset(packet) {
+		return err
+	}
 	if local := l.localHost(to.Hash); local != nil {
 		return local.deliverLocal(sam.Packet{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
 	}
@@ -161,7 +164,7 @@ const minBase64 = 516
 // While no frontend is connected, it waits for one. If ctx has no deadline, it times out after 60 s
 // (Config.Streams.ConnectTimeout). Its error wraps streaming.ErrRefused, streaming.ErrTimeout, the
 // result of a failed lookup (sam.ResultKeyNotFound), ErrNoSigner, net.ErrClosed or the error of
-// ctx.
+// ctx. It fails immediately on a machine that is not chosen; see Duty.
 func (h *Host) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := h.dialAddress(ctx, network, address)
 	if err != nil {
@@ -207,6 +210,13 @@ func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*st
 		defer cancel()
 		ctx = timeoutCtx
 	}
+	if err := h.awaitDuty(ctx); err != nil {
+		return nil, err
+	}
+	if err := h.checkChosen(); err != nil {
+		return nil, err
+	}
+
 	remote, err := h.resolve(ctx, name)
 	if err != nil {
 		return nil, err
@@ -316,6 +326,9 @@ func (h *Host) Lookup(ctx context.Context, name string) (i2p.Destination, error)
 	if dest, ok := h.resolveName(ctx, name); ok {
 		return dest, nil
 	}
+	if err := h.checkChosen(); err != nil {
+		return i2p.Destination{}, err
+	}
 	dest, _, err := h.transport.lookup(ctx, name, false)
 	return dest, err
 }
@@ -333,6 +346,9 @@ func (h *Host) resolveName(ctx context.Context, name string) (i2p.Destination, b
 func (h *Host) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	if dest, ok := h.resolveName(ctx, name); ok {
 		name = dest.Base32()
+	}
+	if err := h.checkChosen(); err != nil {
+		return i2p.Destination{}, nil, err
 	}
 	return h.transport.lookup(ctx, name, true)
 }

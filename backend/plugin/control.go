@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -29,6 +32,8 @@ const (
 // receive handles the plugin's requests until its control stream closes. It returns nil if the
 // plugin closed it cleanly.
 func (i *instance) receive() error {
+	endWork := func() {}
+	defer func() { endWork() }()
 	for {
 		m, err := i.control.Recv()
 		if err == io.EOF {
@@ -46,6 +51,11 @@ func (i *instance) receive() error {
 			i.lookUp(m.Lookup)
 		case *pluginpb.FromPlugin_Health:
 			i.reportedHealth.Store(m.Health)
+		case *pluginpb.FromPlugin_Working:
+			endWork()
+			if m.Working.GetActive() {
+				endWork = backend.BeginWork(i.s.node)
+			}
 		case *pluginpb.FromPlugin_Updated:
 			i.noteUpdated(m.Updated)
 		case *pluginpb.FromPlugin_Requests:
@@ -167,13 +177,25 @@ func (i *instance) healthError() string {
 	return shorten(i.reportedHealth.Load().GetError(), 500)
 }
 
+// health returns healthError as an error.
+func (i *instance) health() error {
+	switch problem := i.healthError(); {
+	case problem == "":
+		return nil
+	case i.reportedHealth.Load().GetBusy():
+		return healthcheck.MarkBusy(errors.New(problem))
+	default:
+		return errors.New(problem)
+	}
+}
+
 // Health returns why the plugin cannot serve new visitors, or nil.
 func (s *Supervisor) Health() error {
-	for _, i := range s.Stats().Instances {
-		if i.State == Running && i.Problem != "" {
-			return errors.New(i.Problem)
-		} else if i.State == Running {
-			return nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, i := range slices.Backward(s.instances) {
+		if i.getState() == Running && !syncutil.IsClosed(i.done) {
+			return i.health()
 		}
 	}
 	return errors.New("plugin has no running process")

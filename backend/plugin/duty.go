@@ -15,7 +15,7 @@ const dutyPollInterval = 200 * time.Millisecond
 
 func (i *instance) duty() *pluginpb.Duty {
 	d := backend.DutyOf(i.s.node)
-	return &pluginpb.Duty{NotChosen: !d.Chosen, Drained: d.Drained, Unhealthy: i.healthError() != ""}
+	return &pluginpb.Duty{NotChosen: !d.Chosen, Drained: d.Drained, Unhealthy: i.healthError() != "", OneAtATime: d.OneAtATime, Candidate: d.Candidate}
 }
 
 // sendDuty notifies the plugin of each change of its Duty, until ctx is canceled.

@@ -2,6 +2,7 @@ package plugin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -10,21 +11,33 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// dutiful reports its Duty as its health, where a test can read it.
+// dutiful reports its Duty as its health, where a test can read it. It works until it is a candidate.
 func dutiful(ctx context.Context, node backend.Node) error {
+	endWork := backend.BeginWork(node)
 	for retry.Sleep(ctx, 20*time.Millisecond) {
-		backend.ReportHealth(node, fmt.Errorf("%+v", backend.DutyOf(node)))
+		duty := backend.DutyOf(node)
+		backend.ReportHealth(node, healthcheck.MarkBusy(fmt.Errorf("%+v", duty)))
+		if duty.Candidate {
+			endWork()
+		}
 	}
 	return nil
 }
 
 type dutyNode struct {
 	backend.Node
-	duty atomic.Pointer[backend.Duty]
+	duty    atomic.Pointer[backend.Duty]
+	working atomic.Bool
+}
+
+func (n *dutyNode) BeginWork() func() {
+	n.working.Store(true)
+	return func() { n.working.Store(false) }
 }
 
 func (n *dutyNode) HasFailover() bool  { return true }
@@ -43,4 +56,14 @@ func TestPluginLearnsItsDuty(t *testing.T) {
 		want := fmt.Sprintf("Chosen:%v Drained:%v", duty.Chosen, duty.Drained)
 		testkit.Until(t, "the plugin has "+want, func() bool { return strings.Contains(fmt.Sprint(sup.Health()), want) })
 	}
+	if err := sup.Health(); !errors.Is(err, healthcheck.ErrBusy) {
+		t.Errorf("Health = %v, want the plugin's mark that it is only busy", err)
+	}
+
+	node.duty.Store(&backend.Duty{OneAtATime: true})
+	testkit.Until(t, "the plugin's work delays the move", node.working.Load)
+	node.duty.Store(&backend.Duty{OneAtATime: true, Candidate: true})
+	testkit.Until(t, "the work has ended", func() bool {
+		return !node.working.Load() && strings.Contains(fmt.Sprint(sup.Health()), "OneAtATime:true Candidate:true")
+	})
 }

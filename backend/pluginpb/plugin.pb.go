@@ -388,6 +388,7 @@ type FromPlugin struct {
 	//	*FromPlugin_Health
 	//	*FromPlugin_Updated
 	//	*FromPlugin_Requests
+	//	*FromPlugin_Working
 	Message       isFromPlugin_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -493,6 +494,15 @@ func (x *FromPlugin) GetRequests() *Requests {
 	return nil
 }
 
+func (x *FromPlugin) GetWorking() *Working {
+	if x != nil {
+		if x, ok := x.Message.(*FromPlugin_Working); ok {
+			return x.Working
+		}
+	}
+	return nil
+}
+
 type isFromPlugin_Message interface {
 	isFromPlugin_Message()
 }
@@ -525,6 +535,10 @@ type FromPlugin_Requests struct {
 	Requests *Requests `protobuf:"bytes,17,opt,name=requests,proto3,oneof"`
 }
 
+type FromPlugin_Working struct {
+	Working *Working `protobuf:"bytes,18,opt,name=working,proto3,oneof"`
+}
+
 func (*FromPlugin_Ready) isFromPlugin_Message() {}
 
 func (*FromPlugin_Open) isFromPlugin_Message() {}
@@ -538,6 +552,8 @@ func (*FromPlugin_Health) isFromPlugin_Message() {}
 func (*FromPlugin_Updated) isFromPlugin_Message() {}
 
 func (*FromPlugin_Requests) isFromPlugin_Message() {}
+
+func (*FromPlugin_Working) isFromPlugin_Message() {}
 
 // Start holds everything that a service needs to start.
 type Start struct {
@@ -658,7 +674,11 @@ type Duty struct {
 	// drained means that the operator has sent new visitors to other machines.
 	Drained bool `protobuf:"varint,2,opt,name=drained,proto3" json:"drained,omitempty"`
 	// unhealthy means that the host considers the service unable to serve.
-	Unhealthy     bool `protobuf:"varint,3,opt,name=unhealthy,proto3" json:"unhealthy,omitempty"`
+	Unhealthy bool `protobuf:"varint,3,opt,name=unhealthy,proto3" json:"unhealthy,omitempty"`
+	// candidate means that the service may soon get visitors, and should check its health now.
+	Candidate bool `protobuf:"varint,4,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// one_at_a_time means that one machine serves the site at a time.
+	OneAtATime    bool `protobuf:"varint,5,opt,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -714,18 +734,80 @@ func (x *Duty) GetUnhealthy() bool {
 	return false
 }
 
+func (x *Duty) GetCandidate() bool {
+	if x != nil {
+		return x.Candidate
+	}
+	return false
+}
+
+func (x *Duty) GetOneAtATime() bool {
+	if x != nil {
+		return x.OneAtATime
+	}
+	return false
+}
+
+// Working delays a planned move of the site, for up to 8 s. It is optional. A plugin sends it with active
+// set as soon as it is no longer chosen, and without once its work has ended.
+type Working struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Active        bool                   `protobuf:"varint,1,opt,name=active,proto3" json:"active,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Working) Reset() {
+	*x = Working{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Working) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Working) ProtoMessage() {}
+
+func (x *Working) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Working.ProtoReflect.Descriptor instead.
+func (*Working) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Working) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
 // Health reports whether the service can serve visitors. It is optional.
 type Health struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// error is the reason why the service cannot serve visitors, or empty if it can.
-	Error         string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	// busy means that visitors' requests may explain the error. It then moves no site's one live copy.
+	Busy          bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +819,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[6]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +832,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{6}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Health) GetError() string {
@@ -758,6 +840,13 @@ func (x *Health) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *Health) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
 }
 
 // Ready reports that the settings are valid. It must be the plugin's first message. If the settings
@@ -772,7 +861,7 @@ type Ready struct {
 
 func (x *Ready) Reset() {
 	*x = Ready{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +873,7 @@ func (x *Ready) String() string {
 func (*Ready) ProtoMessage() {}
 
 func (x *Ready) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +886,7 @@ func (x *Ready) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ready.ProtoReflect.Descriptor instead.
 func (*Ready) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Ready) GetTakesUpdates() bool {
@@ -819,7 +908,7 @@ type Update struct {
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -831,7 +920,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -844,7 +933,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Update) GetId() uint64 {
@@ -873,7 +962,7 @@ type Updated struct {
 
 func (x *Updated) Reset() {
 	*x = Updated{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +974,7 @@ func (x *Updated) String() string {
 func (*Updated) ProtoMessage() {}
 
 func (x *Updated) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +987,7 @@ func (x *Updated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Updated.ProtoReflect.Descriptor instead.
 func (*Updated) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Updated) GetId() uint64 {
@@ -925,7 +1014,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1026,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1039,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Requests) GetRequests() []*Request {
@@ -971,7 +1060,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1072,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1085,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Request) GetStatus() uint32 {
@@ -1029,7 +1118,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1130,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1143,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Open) GetId() uint64 {
@@ -1091,7 +1180,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1103,7 +1192,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1205,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Opened) GetId() uint64 {
@@ -1150,7 +1239,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1251,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1264,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Close) GetId() uint64 {
@@ -1199,7 +1288,7 @@ type Incoming struct {
 
 func (x *Incoming) Reset() {
 	*x = Incoming{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1300,7 @@ func (x *Incoming) String() string {
 func (*Incoming) ProtoMessage() {}
 
 func (x *Incoming) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1313,7 @@ func (x *Incoming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Incoming.ProtoReflect.Descriptor instead.
 func (*Incoming) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Incoming) GetListener() uint64 {
@@ -1254,7 +1343,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1355,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1368,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Lookup) GetId() uint64 {
@@ -1309,7 +1398,7 @@ type LookedUp struct {
 
 func (x *LookedUp) Reset() {
 	*x = LookedUp{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1321,7 +1410,7 @@ func (x *LookedUp) String() string {
 func (*LookedUp) ProtoMessage() {}
 
 func (x *LookedUp) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1423,7 @@ func (x *LookedUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookedUp.ProtoReflect.Descriptor instead.
 func (*LookedUp) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LookedUp) GetId() uint64 {
@@ -1378,7 +1467,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1479,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1492,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{18}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Drain) GetLimitMs() int64 {
@@ -1438,7 +1527,7 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drain\x12.\n" +
 	"\x04duty\x18\x06 \x01(\v2\x18.onelease.plugin.v1.DutyH\x00R\x04duty\x124\n" +
 	"\x06update\x18\x10 \x01(\v2\x1a.onelease.plugin.v1.UpdateH\x00R\x06updateB\t\n" +
-	"\amessage\"\x8e\x03\n" +
+	"\amessage\"\xc7\x03\n" +
 	"\n" +
 	"FromPlugin\x121\n" +
 	"\x05ready\x18\x01 \x01(\v2\x19.onelease.plugin.v1.ReadyH\x00R\x05ready\x12.\n" +
@@ -1447,7 +1536,8 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x06lookup\x18\x04 \x01(\v2\x1a.onelease.plugin.v1.LookupH\x00R\x06lookup\x124\n" +
 	"\x06health\x18\x05 \x01(\v2\x1a.onelease.plugin.v1.HealthH\x00R\x06health\x127\n" +
 	"\aupdated\x18\x10 \x01(\v2\x1b.onelease.plugin.v1.UpdatedH\x00R\aupdated\x12:\n" +
-	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequestsB\t\n" +
+	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequests\x127\n" +
+	"\aworking\x18\x12 \x01(\v2\x1b.onelease.plugin.v1.WorkingH\x00R\aworkingB\t\n" +
 	"\amessage\"\xf0\x01\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
@@ -1458,14 +1548,20 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
 	"\x05debug\x18\x06 \x01(\bR\x05debug\x12\x1a\n" +
 	"\bfailover\x18\a \x01(\bR\bfailover\x12,\n" +
-	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\"]\n" +
+	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\"\x9e\x01\n" +
 	"\x04Duty\x12\x1d\n" +
 	"\n" +
 	"not_chosen\x18\x01 \x01(\bR\tnotChosen\x12\x18\n" +
 	"\adrained\x18\x02 \x01(\bR\adrained\x12\x1c\n" +
-	"\tunhealthy\x18\x03 \x01(\bR\tunhealthy\"\x1e\n" +
+	"\tunhealthy\x18\x03 \x01(\bR\tunhealthy\x12\x1c\n" +
+	"\tcandidate\x18\x04 \x01(\bR\tcandidate\x12!\n" +
+	"\rone_at_a_time\x18\x05 \x01(\bR\n" +
+	"oneAtATime\"!\n" +
+	"\aWorking\x12\x16\n" +
+	"\x06active\x18\x01 \x01(\bR\x06active\"2\n" +
 	"\x06Health\x12\x14\n" +
-	"\x05error\x18\x01 \x01(\tR\x05error\",\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\x12\x12\n" +
+	"\x04busy\x18\x02 \x01(\bR\x04busy\",\n" +
 	"\x05Ready\x12#\n" +
 	"\rtakes_updates\x18\x01 \x01(\bR\ftakesUpdates\"4\n" +
 	"\x06Update\x12\x0e\n" +
@@ -1535,7 +1631,7 @@ func file_backend_pluginpb_plugin_proto_rawDescGZIP() []byte {
 }
 
 var file_backend_pluginpb_plugin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(ErrorCode)(0),          // 0: onelease.plugin.v1.ErrorCode
 	(*DescribeRequest)(nil), // 1: onelease.plugin.v1.DescribeRequest
@@ -1544,48 +1640,50 @@ var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(*FromPlugin)(nil),      // 4: onelease.plugin.v1.FromPlugin
 	(*Start)(nil),           // 5: onelease.plugin.v1.Start
 	(*Duty)(nil),            // 6: onelease.plugin.v1.Duty
-	(*Health)(nil),          // 7: onelease.plugin.v1.Health
-	(*Ready)(nil),           // 8: onelease.plugin.v1.Ready
-	(*Update)(nil),          // 9: onelease.plugin.v1.Update
-	(*Updated)(nil),         // 10: onelease.plugin.v1.Updated
-	(*Requests)(nil),        // 11: onelease.plugin.v1.Requests
-	(*Request)(nil),         // 12: onelease.plugin.v1.Request
-	(*Open)(nil),            // 13: onelease.plugin.v1.Open
-	(*Opened)(nil),          // 14: onelease.plugin.v1.Opened
-	(*Close)(nil),           // 15: onelease.plugin.v1.Close
-	(*Incoming)(nil),        // 16: onelease.plugin.v1.Incoming
-	(*Lookup)(nil),          // 17: onelease.plugin.v1.Lookup
-	(*LookedUp)(nil),        // 18: onelease.plugin.v1.LookedUp
-	(*Drain)(nil),           // 19: onelease.plugin.v1.Drain
+	(*Working)(nil),         // 7: onelease.plugin.v1.Working
+	(*Health)(nil),          // 8: onelease.plugin.v1.Health
+	(*Ready)(nil),           // 9: onelease.plugin.v1.Ready
+	(*Update)(nil),          // 10: onelease.plugin.v1.Update
+	(*Updated)(nil),         // 11: onelease.plugin.v1.Updated
+	(*Requests)(nil),        // 12: onelease.plugin.v1.Requests
+	(*Request)(nil),         // 13: onelease.plugin.v1.Request
+	(*Open)(nil),            // 14: onelease.plugin.v1.Open
+	(*Opened)(nil),          // 15: onelease.plugin.v1.Opened
+	(*Close)(nil),           // 16: onelease.plugin.v1.Close
+	(*Incoming)(nil),        // 17: onelease.plugin.v1.Incoming
+	(*Lookup)(nil),          // 18: onelease.plugin.v1.Lookup
+	(*LookedUp)(nil),        // 19: onelease.plugin.v1.LookedUp
+	(*Drain)(nil),           // 20: onelease.plugin.v1.Drain
 }
 var file_backend_pluginpb_plugin_proto_depIdxs = []int32{
 	5,  // 0: onelease.plugin.v1.ToPlugin.start:type_name -> onelease.plugin.v1.Start
-	14, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
-	16, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
-	18, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
-	19, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
+	15, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
+	17, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
+	19, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
+	20, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
 	6,  // 5: onelease.plugin.v1.ToPlugin.duty:type_name -> onelease.plugin.v1.Duty
-	9,  // 6: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
-	8,  // 7: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
-	13, // 8: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
-	15, // 9: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
-	17, // 10: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
-	7,  // 11: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
-	10, // 12: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
-	11, // 13: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
-	6,  // 14: onelease.plugin.v1.Start.duty:type_name -> onelease.plugin.v1.Duty
-	12, // 15: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
-	0,  // 16: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
-	0,  // 17: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
-	1,  // 18: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
-	3,  // 19: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
-	2,  // 20: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
-	4,  // 21: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
-	20, // [20:22] is the sub-list for method output_type
-	18, // [18:20] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	10, // 6: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
+	9,  // 7: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
+	14, // 8: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
+	16, // 9: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
+	18, // 10: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
+	8,  // 11: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
+	11, // 12: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
+	12, // 13: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
+	7,  // 14: onelease.plugin.v1.FromPlugin.working:type_name -> onelease.plugin.v1.Working
+	6,  // 15: onelease.plugin.v1.Start.duty:type_name -> onelease.plugin.v1.Duty
+	13, // 16: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
+	0,  // 17: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
+	0,  // 18: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
+	1,  // 19: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
+	3,  // 20: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
+	2,  // 21: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
+	4,  // 22: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
+	21, // [21:23] is the sub-list for method output_type
+	19, // [19:21] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_backend_pluginpb_plugin_proto_init() }
@@ -1610,6 +1708,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 		(*FromPlugin_Health)(nil),
 		(*FromPlugin_Updated)(nil),
 		(*FromPlugin_Requests)(nil),
+		(*FromPlugin_Working)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1617,7 +1716,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_backend_pluginpb_plugin_proto_rawDesc), len(file_backend_pluginpb_plugin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
