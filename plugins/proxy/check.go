@@ -3,7 +3,6 @@ package proxy
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // Health checks are infrequent, because some servers, such as SSH, log every connection that sends
@@ -27,15 +27,6 @@ const (
 	// failoverInterval is both the interval and the connection timeout of health checks if another
 	// backend can take over the visitors.
 	failoverInterval = 2 * time.Second
-)
-
-// A check also sends a request if Service.CheckPath is set, or if a visitor's request has failed or
-// stalled. For a TCP target, that request is a probe. The three durations add up to the time in which a
-// hung target is found.
-const (
-	stallTimeout       = 3 * time.Second
-	minRequestInterval = 4 * time.Second
-	requestTimeout     = 7 * time.Second
 )
 
 // A checkError is the failure of a check's request.
@@ -60,9 +51,6 @@ type checker struct {
 	interval, dialTimeout time.Duration
 	connectInterval       time.Duration // between complete connections
 	connectedAt           time.Time     // when the last one was made
-	requestedAt           time.Time     // when the last request was sent
-	requestErr            error         // its failure, while that holds
-	servedAtRequest       uint64        // health.served at that time
 	hasReacted            atomic.Bool   // whether a TCP target has ever reacted as a probe expects
 }
 
@@ -81,25 +69,40 @@ func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
 	}
 	c.interval = cmp.Or(time.Duration(p.CheckInterval), c.interval)
 	for {
-		err := c.check(ctx)
+		duty := backend.DutyOf(node)
+		err := c.check(ctx, duty)
 		if ctx.Err() != nil {
 			return
 		}
 		p.health.unhealthy.Store(err != nil)
 		p.reportHealth(node, err)
-		wait := c.interval
-		if err != nil {
-			wait = min(wait, downCheckInterval)
-		} else if p.health.suspected.Load() {
-			wait = min(wait, minRequestInterval-time.Since(c.requestedAt))
+
+		wait := p.health.Due(c.interval)
+		if err != nil || duty.Candidate {
+			wait = min(c.interval, downCheckInterval)
 		}
-		select {
-		case <-ctx.Done():
+		if !c.sleep(ctx, node, wait) {
 			return
-		case <-time.After(wait):
-		case <-p.health.failures:
 		}
 	}
+}
+
+// sleep waits for the next check, and reports whether ctx is still live. A machine that has become a
+// candidate checks soon, whatever its check-interval.
+func (c *checker) sleep(ctx context.Context, node backend.Node, wait time.Duration) bool {
+	for ; wait > 0; wait -= downCheckInterval {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-c.health.Wakeups():
+			return true
+		case <-time.After(min(wait, downCheckInterval)):
+		}
+		if backend.DutyOf(node).Candidate {
+			break
+		}
+	}
+	return true
 }
 
 // reportHealth reports the health of the proxy's ports, and whether node accepts reports.
@@ -149,46 +152,45 @@ func (c *checker) knock(ctx context.Context) error {
 	return nil
 }
 
-// check returns the reason why visitors should go elsewhere, or nil.
-func (c *checker) check(ctx context.Context) error {
-	err := c.connect(ctx)
-	problem := "accepts no connections"
-	if err == nil {
-		err, problem = c.checkResponses(ctx), "does not respond"
-		if c.target.http {
-			problem = "does not serve pages"
-		}
+// check returns the reason why visitors should go elsewhere, or nil. It connects, and also sends a request
+// if the Monitor wants one. For a TCP target, that request is a probe.
+func (c *checker) check(ctx context.Context, duty backend.Duty) error {
+	check := healthcheck.Check{
+		Request:     c.probe,
+		Decisive:    c.CheckPath != "",
+		Always:      duty.Candidate,
+		FollowUp:    duty.OneAtATime,
+		WorkTimeout: max(0, time.Duration(c.limits().ResponseTimeout)),
 	}
+	problem := "does not respond"
+	if c.target.http {
+		check.Request = c.request
+		problem = "does not serve pages"
+	}
+
+	err := c.connect(ctx)
+	congested := isTimeout(err) // a unix socket's full queue counts as one too
+	c.health.congested.Store(congested)
+	if err != nil {
+		problem = "accepts no connections"
+	}
+	switch {
+	case congested:
+		err = c.health.Congested(check, err)
+	case err == nil:
+		err = c.health.Check(ctx, check)
+	}
+
 	switch {
 	case ctx.Err() != nil:
 		return nil
 	case err != nil:
 		c.health.recordFailure(err)
-		return fmt.Errorf("the target %s %s, so visitors see an error: %s: %w", c.Target, problem, explainFailure(err), err)
-	case !c.health.suspected.Load():
+		return fmt.Errorf("the target %s %s: %s: %w", c.Target, problem, explainFailure(err), err)
+	case !c.health.Suspected():
 		c.health.recordSuccess()
 	}
 	return nil
-}
-
-// checkResponses sends a request if one is due, and returns the failure of the last one. Without
-// CheckPath, a page that a visitor has received since then outweighs that failure, because / may be
-// the only page that fails.
-func (c *checker) checkResponses(ctx context.Context) error {
-	wanted := c.CheckPath != "" || c.requestErr != nil || c.health.suspected.Load()
-	if wanted && time.Since(c.requestedAt) >= minRequestInterval {
-		c.requestedAt, c.servedAtRequest = time.Now(), c.health.served.Load()
-		c.health.suspected.Store(false)
-		if c.target.http {
-			c.requestErr = c.request(ctx)
-		} else {
-			c.requestErr = c.probe(ctx)
-		}
-	}
-	if c.CheckPath == "" && c.health.served.Load() != c.servedAtRequest {
-		c.requestErr = nil
-	}
-	return c.requestErr
 }
 
 // request requests CheckPath, which must succeed or redirect, or else /, which may also be refused or
@@ -198,8 +200,6 @@ func (c *checker) request(ctx context.Context) error {
 	if path == "" {
 		path, firstBadStatus = "/", http.StatusInternalServerError
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://target"+path, nil)
 	if err != nil {
 		return checkError{err}
@@ -215,10 +215,7 @@ func (c *checker) request(ctx context.Context) error {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx, c.source(self)) },
 	}
 	response, err := transport.RoundTrip(r)
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		return checkError{fmt.Errorf("GET %s: no response within %v", r.URL.Path, requestTimeout)}
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("GET %s: %w", r.URL.Path, err)
 	}
 	response.Body.Close()

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -20,7 +21,7 @@ func TestChecksAreUnseen(t *testing.T) {
 	c := &checker{proxy: p, dialTimeout: dialTimeout, connectInterval: tcpCheckInterval}
 	const checks = 40
 	for range checks {
-		testkit.Check(t, c.check(t.Context()))
+		testkit.Check(t, c.check(t.Context(), backend.Duty{}))
 	}
 	accepted := 0
 	for ; ; accepted++ {
@@ -36,7 +37,7 @@ func TestChecksAreUnseen(t *testing.T) {
 		t.Errorf("the server accepted %d of %d checks, want only the first", accepted, checks)
 	}
 	ln.Close()
-	if err := c.check(t.Context()); err == nil || !strings.Contains(err.Error(), "accepts no connections") {
+	if err := c.check(t.Context(), backend.Duty{}); err == nil || !strings.Contains(err.Error(), "accepts no connections") {
 		t.Errorf("check of a stopped server = %v, want a failure", err)
 	}
 }

@@ -1,13 +1,12 @@
 package proxy
 
 import (
-	"errors"
+	"cmp"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -20,77 +19,27 @@ func newChecker(t *testing.T, s Service, handler http.HandlerFunc) *checker {
 	return &checker{proxy: p, dialTimeout: dialTimeout}
 }
 
-// checkLater runs a check as if minRequestInterval had passed.
-func (c *checker) checkLater(t *testing.T) error {
-	c.requestedAt = time.Time{}
-	return c.check(t.Context())
-}
-
-// TestFailingTargetIsUnhealthy checks that a failed request causes a check, and that only the check
-// decides.
-func TestFailingTargetIsUnhealthy(t *testing.T) {
-	var status, requests atomic.Int32
-	c := newChecker(t, Service{}, func(w http.ResponseWriter, r *http.Request) {
-		requests.Add(1)
-		if r.URL.Path != "/" || r.Header.Get(headerB32) != r.Host {
-			t.Errorf("check requests %s of %s as %q, want / as the site itself", r.URL, r.Host, r.Header.Get(headerB32))
-		}
-		w.WriteHeader(int(status.Load()))
-	})
-	status.Store(http.StatusBadGateway)
-	if err := c.checkLater(t); err != nil || requests.Load() != 0 {
-		t.Errorf("check without a failed request = %v after %d requests, want nil after none", err, requests.Load())
-	}
-	c.health.recordResponse(http.StatusBadGateway)
-	if err := c.checkLater(t); err == nil || !strings.Contains(err.Error(), "GET /: status 502") {
-		t.Errorf("check of a failing target = %v, want its status", err)
-	}
-	status.Store(http.StatusUnauthorized)
-	if err := c.checkLater(t); err != nil {
-		t.Errorf("check of a target that demands a login = %v, want nil", err)
-	}
-	requests.Store(0)
-	c.requestedAt = time.Time{}
-	start := time.Now()
-	for range 20 {
-		c.health.recordResponse(http.StatusInternalServerError)
-		if err := c.check(t.Context()); err != nil {
-			t.Fatalf("check after a visitor found a failing page = %v, want nil", err)
-		}
-	}
-	if most := 1 + int32(time.Since(start)/minRequestInterval); requests.Load() == 0 || requests.Load() > most {
-		t.Errorf("20 failed requests caused %d checks, want 1 to %d", requests.Load(), most)
-	}
-}
-
-func TestServedVisitorOutweighsFailingRoot(t *testing.T) {
-	c := newChecker(t, Service{}, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
-	c.health.suspect()
-	if c.checkLater(t) == nil {
-		t.Fatal("check = nil, want an error")
-	}
-	c.health.recordResponse(http.StatusOK)
-	c.requestedAt = time.Now()
-	if err := c.check(t.Context()); err != nil {
-		t.Errorf("check after a visitor got a page = %v, want nil", err)
-	}
-}
-
-func TestCheckPathDecidesAlone(t *testing.T) {
-	var status atomic.Int32
-	c := newChecker(t, Service{CheckPath: "/primary?x=1", Names: []string{"b32", "shop.i2p"}}, func(w http.ResponseWriter, r *http.Request) {
-		if r.RequestURI != "/primary?x=1" || r.Host != "shop.i2p" {
-			t.Errorf("check requests %s of %s, want the path at the site's name", r.RequestURI, r.Host)
-		}
-		w.WriteHeader(int(status.Load()))
-	})
-	for code, healthy := range map[int32]bool{200: true, 302: true, 404: false, 503: false} {
-		status.Store(code)
-		err := c.checkLater(t)
-		c.health.recordResponse(http.StatusOK)
-		c.requestedAt = time.Now()
-		if again := c.check(t.Context()); (err == nil) != healthy || (again == nil) != healthy {
-			t.Errorf("checks with status %d = %v and %v, want healthy = %v", code, err, again, healthy)
+// TestCheckRequest checks what a check requests, and which statuses pass it.
+func TestCheckRequest(t *testing.T) {
+	for _, test := range []struct {
+		path, host string
+		passes     map[int]bool
+	}{
+		{"", "", map[int]bool{200: true, 401: true, 404: true, 502: false}},
+		{"/primary?x=1", "shop.i2p", map[int]bool{200: true, 302: true, 404: false, 503: false}},
+	} {
+		for status, want := range test.passes {
+			s := Service{CheckPath: test.path, Names: strings.Fields("b32 " + test.host)}
+			c := newChecker(t, s, func(w http.ResponseWriter, r *http.Request) {
+				path, host := cmp.Or(test.path, "/"), cmp.Or(test.host, r.Header.Get(headerB32))
+				if r.RequestURI != path || r.Host != host {
+					t.Errorf("check requests %s of %s, want %s of %s", r.RequestURI, r.Host, path, host)
+				}
+				w.WriteHeader(status)
+			})
+			if err := c.check(t.Context(), backend.Duty{Candidate: test.path == ""}); (err == nil) != want {
+				t.Errorf("check of %q with status %d = %v, want healthy = %v", test.path, status, err, want)
+			}
 		}
 	}
 }
@@ -104,30 +53,6 @@ func TestCheckPathIsValidated(t *testing.T) {
 	} {
 		if err := s.Check(); err == nil || !strings.Contains(err.Error(), "check-path") {
 			t.Errorf("Check with %q for %s = %v, want an error that names the setting", s.CheckPath, s.Target, err)
-		}
-	}
-}
-
-// TestHungTargetIsUnhealthy checks the whole way from a visitor's stalled request to the report.
-func TestHungTargetIsUnhealthy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for timeouts")
-	}
-	t.Parallel()
-	target := startTarget(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	reports := make(chan error, 100)
-	w := newReportingWorld(t, &Service{Target: target.URL}, reports)
-	conn := w.dial()
-	testkit.Must(conn.Write([]byte("GET /page HTTP/1.1\r\nHost: site.i2p\r\n\r\n")))
-	defer conn.Close()
-	for timeout := time.After(time.Minute); ; {
-		select {
-		case err := <-reports:
-			if _, failed := errors.AsType[checkError](err); failed {
-				return
-			}
-		case <-timeout:
-			t.Fatal("the hung target was not reported")
 		}
 	}
 }

@@ -112,7 +112,7 @@ func TestTargetIsWatched(t *testing.T) {
 		socket := filepath.Join(t.TempDir(), "gone.sock")
 		p := &proxy{
 			Service: Service{Target: "unix:" + socket}, target: target{http: true, network: "unix", address: socket},
-			health: health{log: slog.New(slog.DiscardHandler), failures: make(chan struct{}, 1)},
+			health: health{log: slog.New(slog.DiscardHandler)},
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		go p.runHealthChecks(ctx, r)

@@ -140,6 +140,9 @@ func (n gatedNode) HasFailover() bool { return backend.HasFailover(n.Node) }
 // Duty implements the method that backend.DutyOf calls.
 func (n gatedNode) Duty() backend.Duty { return backend.DutyOf(n.Node) }
 
+// BeginWork implements the method that backend.BeginWork calls.
+func (n gatedNode) BeginWork() func() { return backend.BeginWork(n.Node) }
+
 // CountRequest implements the method that backend.CountRequest calls.
 func (n gatedNode) CountRequest(status int, latency time.Duration) {
 	backend.CountRequest(n.Node, status, latency)

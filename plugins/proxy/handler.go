@@ -17,6 +17,9 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
@@ -131,12 +134,40 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer e.answered()
-	e.stallTimer = time.AfterFunc(stallTimeout, h.health.suspect)
+
+	ctx, cancel := h.outlastMove(r.Context())
+	defer cancel()
+	r = r.WithContext(ctx)
+	work := h.health.Begin()
+	defer work.Abandon() // a response that is cut off panics
+	e.stallTimer = time.AfterFunc(healthcheck.StallTimeout, h.health.Suspect)
 	defer e.stallTimer.Stop()
 	e.body.ReadCloser = r.Body
 	r.Body = &e.body
 	h.limitUpgrade(r.Header)
 	h.forwardCompressed(filteredWriter{w, e.visit}, r)
+	if !e.abandoned {
+		work.End()
+	}
+}
+
+// outlastMove returns a context that is canceled with the visitor's, unless the site is moving to another
+// machine. The proxy then waits for the target's response, so that the move waits for it too.
+func (h *handler) outlastMove(visitor context.Context) (context.Context, context.CancelFunc) {
+	if !backend.DutyOf(h.node).OneAtATime {
+		return visitor, func() {}
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(visitor))
+	stop := context.AfterFunc(visitor, func() {
+		if !backend.DutyOf(h.node).Chosen {
+			retry.Sleep(ctx, fence.StopTimeout)
+		}
+		cancel()
+	})
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // refusedMethods are the methods that are never forwarded. CONNECT would turn a target that is
@@ -154,6 +185,8 @@ type exchange struct {
 	answered func() // see awaitTurn
 	// stallTimer makes the target suspect unless it responds in time.
 	stallTimer *time.Timer
+	// abandoned means that the target may still be working on the request.
+	abandoned bool
 }
 
 type exchangeKey struct{}
@@ -197,6 +230,7 @@ func (h *handler) modifyResponse(response *http.Response) error {
 	if response.StatusCode < http.StatusBadRequest {
 		h.history.Served(e.visitor)
 	}
+	e.abandoned = response.StatusCode == http.StatusGatewayTimeout // from a server in front of the application
 	h.health.recordResponse(response.StatusCode)
 	e.filterResponse(response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
@@ -210,6 +244,7 @@ func (h *handler) modifyResponse(response *http.Response) error {
 
 // handleError responds to the visitor when the request to the target has failed.
 func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error) {
+	exchangeOf(r).abandoned = r.Context().Err() != nil || (isTimeout(err) && !isDialError(err))
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
@@ -219,7 +254,7 @@ func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error)
 		writeError(w, http.StatusBadRequest) // the visitor disconnected, or was too slow
 		return
 	}
-	h.health.suspect()
+	h.health.Suspect()
 	h.health.recordFailure(err)
 	switch {
 	case isDialError(err):

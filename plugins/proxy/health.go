@@ -10,50 +10,32 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // health logs when the target fails and when it recovers, rather than once for each visitor.
 type health struct {
-	log      *slog.Logger
-	failed   atomic.Bool
-	failures chan struct{} // signaled when the target may be failing, to trigger a health check
-	// unhealthy is the result of the last health check.
-	unhealthy atomic.Bool
-	// suspected is true if a request has failed or stalled since the target last served a visitor.
-	// served counts the HTTP responses that were not server errors, or the reads from a TCP target.
-	suspected atomic.Bool
-	served    atomic.Uint64
-	silence   silence
-}
-
-func (h *health) triggerCheck() {
-	select {
-	case h.failures <- struct{}{}:
-	default:
-	}
-}
-
-// suspect records that a visitor's request has failed or stalled. That only triggers a check, since
-// anybody can request a page that fails.
-func (h *health) suspect() {
-	h.suspected.Store(true)
-	h.triggerCheck()
+	healthcheck.Monitor
+	log    *slog.Logger
+	failed atomic.Bool
+	// unhealthy is the result of the last health check. congested means that its connection timed out.
+	unhealthy, congested atomic.Bool
+	silence              silence
 }
 
 // recordResponse records the status of an HTTP target's response to a visitor.
 func (h *health) recordResponse(status int) {
-	if status >= http.StatusInternalServerError {
-		h.suspect()
-		return
+	h.Responded(status)
+	if status < http.StatusInternalServerError && !h.unhealthy.Load() {
+		h.recordSuccess()
 	}
-	h.recordServed()
 }
 
-func (h *health) recordServed() {
-	h.served.Add(1)
-	h.suspected.Store(false)
-	if !h.unhealthy.Load() {
-		h.recordSuccess()
+// recordConnection records that the target has taken a connection. If its queue was full, that has moved.
+func (h *health) recordConnection() {
+	if h.congested.Load() {
+		h.Progressed()
 	}
 }
 
@@ -62,7 +44,7 @@ func (h *health) recordFailure(err error) {
 	if h.failed.Swap(true) {
 		level = slog.LevelDebug
 	} else {
-		h.triggerCheck()
+		h.Wake()
 	}
 	h.log.Log(context.Background(), level, explainFailure(err), "err", err)
 }
@@ -76,7 +58,9 @@ func explainFailure(err error) string {
 		check       checkError
 	)
 	switch {
-	case errors.Is(err, errNoReaction):
+	case errors.Is(err, healthcheck.ErrBusy) && !isDialError(err):
+		return "the target fails its health check, but may only be busy: check its load and its log"
+	case errors.Is(err, healthcheck.ErrNoResponse):
 		return "the target is silent although its port is open: check the application and its log"
 	case errors.As(err, &check):
 		return "the target fails its health check: check the application and its log, or the setting check-path"

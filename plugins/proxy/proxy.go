@@ -167,7 +167,7 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 
 func (p *proxy) serve(ctx context.Context, node backend.Node) error {
 	p.health.log = node.Logger().With("service", "proxy", "target", p.Target)
-	p.health.failures = make(chan struct{}, 1)
+	p.node = node
 	if network := sockets.FromContext(ctx); network != nil {
 		p.dialSocket = func(ctx context.Context, _, address string) (net.Conn, error) { return network.Dial(ctx, address) }
 	}
@@ -214,6 +214,7 @@ func (p *proxy) logWarnings() {
 // A proxy is a running Service.
 type proxy struct {
 	Service
+	node     backend.Node
 	target   target
 	tls      *tls.Config // nil unless the target speaks TLS
 	gate     gate

@@ -3,12 +3,13 @@ package proxy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // The proxy does not know a TCP target's protocol, so it cannot send a request. But a working server
@@ -51,10 +52,10 @@ func (h *health) timeSilenceLocked() {
 	}
 	s.timing = true
 	if s.timer == nil {
-		s.timer = time.AfterFunc(stallTimeout, h.onSilence)
+		s.timer = time.AfterFunc(healthcheck.StallTimeout, h.onSilence)
 		return
 	}
-	s.timer.Reset(stallTimeout)
+	s.timer.Reset(healthcheck.StallTimeout)
 }
 
 func (h *health) onSilence() {
@@ -63,7 +64,7 @@ func (h *health) onSilence() {
 	defer s.mu.Unlock()
 	if s.timing {
 		s.timing, s.quietUntil = false, time.Now().Add(quietInterval)
-		h.suspect()
+		h.Suspect()
 	}
 }
 
@@ -76,11 +77,12 @@ func (h *health) recordReply() {
 		s.timer.Stop()
 	}
 	s.mu.Unlock()
-	h.recordServed()
-}
 
-// errNoReaction is the failure of a probe.
-var errNoReaction = fmt.Errorf("no reaction to a connection within %v", requestTimeout)
+	h.Served()
+	if !h.unhealthy.Load() {
+		h.recordSuccess()
+	}
+}
 
 // probe checks that a TCP target still reacts to a connection. A server that never has, such as a feed
 // that only writes, is not probed.
@@ -88,15 +90,13 @@ func (c *checker) probe(ctx context.Context) error {
 	if !c.hasReacted.Load() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	conn, err := c.dial(ctx, netip.Addr{})
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	if !reacts(ctx, conn) {
-		return errNoReaction
+		return healthcheck.ErrNoResponse
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (c *checker) probe(ctx context.Context) error {
 // learnReaction records whether the target reacts to a check's connection, and closes conn.
 func (c *checker) learnReaction(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, healthcheck.RequestTimeout)
 	defer cancel()
 	if reacts(ctx, conn) {
 		c.hasReacted.Store(true)

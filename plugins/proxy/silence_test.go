@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -33,11 +35,12 @@ func TestSilenceCausesSuspicion(t *testing.T) {
 			for _, event := range step.events {
 				event()
 			}
-			time.Sleep(stallTimeout)
+			time.Sleep(healthcheck.StallTimeout)
 			synctest.Wait()
-			if got := h.suspected.Swap(false); got != step.want {
+			if got := h.Suspected(); got != step.want {
 				t.Errorf("suspected after %s = %v, want %v", step.name, got, step.want)
 			}
+			h.Served()
 		}
 	})
 }
@@ -86,7 +89,7 @@ func TestHungTCPTarget(t *testing.T) {
 	}
 	hung.Store(true)
 	io.WriteString(session, "x")
-	await(errNoReaction)
+	await(healthcheck.ErrNoResponse)
 	close(resumed)
 	await(nil)
 }
@@ -102,11 +105,11 @@ func TestProbe(t *testing.T) {
 		p := testkit.Must(s.prepare())
 		p.health.log = node{w: &world{}}.Logger()
 		c := &checker{proxy: p, dialTimeout: dialTimeout}
-		testkit.Check(t, c.check(t.Context()))
+		testkit.Check(t, c.check(t.Context(), backend.Duty{}))
 		if reacting {
 			testkit.Within(t, time.Minute, "the first check has seen a reaction", c.hasReacted.Load)
 		}
-		c.health.suspect()
+		c.health.Suspect()
 		return c
 	}
 	for name, serve := range map[string]func(*testing.T, net.Conn){
@@ -116,7 +119,7 @@ func TestProbe(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := suspected(t, name != "never reads", func(conn net.Conn) { serve(t, conn) })
-			if err := c.checkLater(t); err != nil {
+			if err := c.check(t.Context(), backend.Duty{}); err != nil {
 				t.Errorf("check after a silence = %v, want nil", err)
 			}
 		})
@@ -128,12 +131,11 @@ func TestProbe(t *testing.T) {
 				<-t.Context().Done()
 			}
 		})
-		if err := c.checkLater(t); err == nil || !strings.Contains(err.Error(), "does not respond") {
+		if err := c.check(t.Context(), backend.Duty{}); err == nil || !strings.Contains(err.Error(), "does not respond") {
 			t.Fatalf("check after a silence = %v, want a failure", err)
 		}
 		c.health.recordReply()
-		c.requestedAt = time.Now()
-		if err := c.check(t.Context()); err != nil {
+		if err := c.check(t.Context(), backend.Duty{}); err != nil {
 			t.Errorf("check after a visitor got data = %v, want nil", err)
 		}
 	})

@@ -3,6 +3,7 @@ package proxy
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -51,7 +52,12 @@ type simPeer struct {
 // newSimSite starts a proxy before a target with that many workers. Like a PHP or WSGI server, each
 // takes one connection at a time, and is occupied while the request's body arrives.
 func newSimSite(t *testing.T, s *Service, workers int, handle http.HandlerFunc) *simSite {
-	s.Target = "http://127.0.0.1:1"
+	return startSimSite(t, s, workers, func(conn net.Conn) { serveOnce(conn, handle) }, func(n simNode) backend.Node { return n })
+}
+
+// startSimSite is like newSimSite, for any protocol, and with the Node that wrap returns.
+func startSimSite(t *testing.T, s *Service, workers int, serve func(net.Conn), wrap func(simNode) backend.Node) *simSite {
+	s.Target = cmp.Or(s.Target, "http://127.0.0.1:1")
 	sim := &simSite{t: t, proxy: testkit.Must(s.prepare()), backlog: make(chan net.Conn, 4096)}
 	sim.site = sim.newPeer()
 	sim.proxy.dialSocket = func(context.Context, string, string) (net.Conn, error) {
@@ -62,13 +68,14 @@ func newSimSite(t *testing.T, s *Service, workers int, handle http.HandlerFunc) 
 	for range workers {
 		go func() {
 			for conn := range sim.backlog {
-				serveOnce(conn, handle)
+				serve(conn)
 			}
 		}()
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- sim.proxy.serve(ctx, simNode{sim: sim}) }()
+	node := wrap(simNode{sim: sim})
+	go func() { done <- sim.proxy.serve(ctx, node) }()
 	sim.stop = sync.OnceValue(func() error {
 		cancel()
 		return <-done

@@ -124,6 +124,7 @@ func (p *proxy) dialFor(ctx context.Context, source netip.Addr, stream net.Conn)
 	if err != nil {
 		return nil, err
 	}
+	p.health.recordConnection()
 	if err := p.announce(conn, stream); err != nil {
 		conn.Close()
 		return nil, err

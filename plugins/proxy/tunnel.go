@@ -43,8 +43,11 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 // closed, one of them fails, or ctx is canceled.
 func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr) {
 	p.health.expectGreeting()
+	work := p.health.Begin()
+	defer work.Abandon()
 	local, err := p.dialFor(ctx, source, remote)
 	if err != nil {
+		work.End()
 		p.health.recordFailure(err)
 		backend.Reset(remote)
 		return
@@ -62,8 +65,17 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 	}
 	defer context.AfterFunc(ctx, abort)()
 	done := make(chan error, 2)
-	go func() { done <- forward(local, remote, p.health.expectReply) }()
-	go func() { done <- forward(remote, local, p.health.recordReply) }()
+	go func() {
+		done <- forward(local, remote, p.health.expectReply)
+		work.Abandon()
+	}()
+	go func() {
+		err := forward(remote, local, p.health.recordReply)
+		if err == nil {
+			work.End()
+		}
+		done <- err
+	}()
 	for range 2 {
 		if err := <-done; err != nil {
 			p.health.log.Debug("stream failed", "err", err)
