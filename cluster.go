@@ -39,6 +39,9 @@ type Cluster struct {
 	// backends that may be chosen, the preferred one first; give all backends the same list. The choice
 	// moves only if the chosen backend fails, or by command. Node.Duty reports it.
 	OneAtATime []string
+	// FailoverDelay is how long the chosen backend's Service may be unhealthy before another is chosen: a
+	// minute if 0, and at least 20 s. A restart may take as long, and a minute in any case.
+	FailoverDelay time.Duration
 }
 
 // Balancers are several balancers in this process, which outlive the Node. They are for demonstrations

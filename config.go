@@ -329,6 +329,9 @@ func (c Config) checkSharing() error {
 	if err := site.CheckOneAtATime(cluster.OneAtATime, spec.OwnRouters(), cluster.Weight != 0 || cluster.Standby); err != nil {
 		return fmt.Errorf("%w: Cluster.OneAtATime %w", ErrConfig, err)
 	}
+	if err := site.CheckFailoverDelay(cluster.FailoverDelay, cluster.OneAtATime); err != nil {
+		return fmt.Errorf("%w: Cluster.FailoverDelay %w", ErrConfig, err)
+	}
 	switch {
 	case cluster.SAM == "" && (cluster.Advertise != "" || cluster.Listen != nil):
 		return fmt.Errorf("%w: Cluster.Advertise and Listen require Cluster.SAM", ErrConfig)

@@ -71,6 +71,9 @@ type Config struct {
 	// ServeUntil receives the time until which the backend may serve visitors, or the zero time if
 	// there is no limit. If the time has passed, it must stop serving before it returns.
 	ServeUntil func(time.Time)
+	// AwaitStop, if set, is called after ServeUntil when the leader recalls the permit. The leader appoints
+	// another backend once it has returned, or the permit has expired.
+	AwaitStop func()
 	// Revoked receives the nodes that were removed from the cluster, twice a second. It must not block.
 	Revoked func(*controlpb.Revocations)
 	// Logger is slog.Default() if nil.
@@ -132,6 +135,8 @@ const (
 	// timeout on slow connections.
 	aliveInterval  = 500 * time.Millisecond
 	silenceTimeout = 2 * time.Second
+	// outageTimeout is longer than the cluster takes to replace a leader.
+	outageTimeout = 15 * time.Second
 	// signTimeout is the timeout for finding a leader, and also for receiving its signature.
 	signTimeout = 2 * time.Second
 	// minRetryDelay and maxRetryDelay bound the delay before the next balancer is tried.
@@ -145,6 +150,8 @@ const (
 type Client struct {
 	config Config
 	log    *slog.Logger
+	// lastReceived is when a leader was last heard. Only Run uses it.
+	lastReceived time.Time
 
 	mu      sync.Mutex
 	status  Status
@@ -189,6 +196,9 @@ func New(config Config) *Client {
 	}
 	if config.ServeUntil == nil {
 		config.ServeUntil = func(time.Time) {}
+	}
+	if config.AwaitStop == nil {
+		config.AwaitStop = func() {}
 	}
 	return &Client{config: config, status: Status{Exclusive: config.Exclusive}, log: config.Logger.With("part", "ownership"), changed: make(chan struct{})}
 }
@@ -295,7 +305,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	c.mu.Lock()
 	hello := &clusterpb.BackendHello{
 		Version: version, Generation: c.owned.Generation, Number: c.owned.Number, Standby: c.config.Standby, KeyPerType: true,
-		RoundTripMs: uint32(l.roundTrip.Milliseconds()), Health: health,
+		RoundTripMs: uint32(l.roundTrip.Milliseconds()), Health: health, Recovering: time.Since(c.lastReceived) > outageTimeout,
 	}
 	c.mu.Unlock()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
@@ -320,6 +330,10 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		if redirect := m.GetElsewhere(); redirect != nil {
 			return redirect.GetLeader(), false, nil
 		}
+		if connected && time.Since(c.lastReceived) > outageTimeout {
+			return "", true, errors.New("this process was paused") // the next hello reports that outage
+		}
+		c.lastReceived = time.Now()
 		if err := c.handle(l, m); err != nil {
 			return "", connected, err
 		}
@@ -341,7 +355,7 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 	case *clusterpb.ToBackend_Owner:
 		return c.handleOwner(l, kind.Owner)
 	case *clusterpb.ToBackend_Permit:
-		return c.handlePermit(l, kind.Permit)
+		c.handlePermit(l, kind.Permit)
 	case *clusterpb.ToBackend_Plan:
 		if handle := l.planHandler.Load(); handle != nil {
 			(*handle)(kind.Plan)

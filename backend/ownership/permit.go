@@ -38,14 +38,17 @@ func (l *leaderConn) sendPermit(m *clusterpb.Permit) error {
 
 // handlePermit applies a grant or a recall. A grant counts from its request, so no delay on the way
 // can extend it.
-func (c *Client) handlePermit(l *leaderConn, m *clusterpb.Permit) error {
+func (c *Client) handlePermit(l *leaderConn, m *clusterpb.Permit) {
 	if m.GetRecall() != 0 {
 		c.config.ServeUntil(time.Now())
-		return l.sendPermit(m)
+		go func() {
+			c.config.AwaitStop()
+			_ = l.sendPermit(m) // without the confirmation, the leader waits for the permit to expire
+		}()
+		return
 	}
 	if l.needsPermit.Load() {
 		requestedAt := l.start.Add(time.Duration(m.GetRequestedMs()) * time.Millisecond)
 		c.config.ServeUntil(requestedAt.Add(ctlwire.PermitLifetime))
 	}
-	return nil
 }

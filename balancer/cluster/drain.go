@@ -84,14 +84,6 @@ func (n *Node) checkReplaceable(list *nodepb.NodeList, name string) error {
 	return nil
 }
 
-// mayServe reports whether the setting one-at-a-time lets a backend serve.
-func (o *owners) mayServe(name string) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	l := o.conns[name]
-	return !o.choice.exclusive || (l != nil && o.objectionLocked(l) == "")
-}
-
 func (l *nodeList) obeysDrains(id ledger.NodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,17 +2,18 @@ package cluster
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/onelease/onelease/balancer/cluster/internal/election"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/rtt"
 	"github.com/onelease/onelease/raftstate"
 )
 
-// The owner is replaced when it is lost, resigns or cannot serve. It is never replaced merely
-// because another backend has become a better candidate, so ownership does not flap.
+// This file collects the facts, and keeps the timers, on which package election decides.
 
 const (
 	// reconnectTimeout is how long the owner has to reconnect after its connection broke.
@@ -24,25 +25,12 @@ const (
 	rejoinTimeout    = 1500 * time.Millisecond
 	// minRoundTrip is the least round-trip time that is assumed for a missing owner.
 	minRoundTrip = 50 * time.Millisecond
-	// resignTimeout is how long a resignation waits for a successor that can serve. It allows for one
-	// more health report from each standby.
-	resignTimeout = aliveInterval + 300*time.Millisecond
 	// recheckInterval is how often a pending decision is reconsidered.
 	recheckInterval = 50 * time.Millisecond
-	// unfitTimeout is how long the owner must be unable to serve, while another backend could,
-	// before it is replaced. A fault that affects all backends shows on all of them within this
-	// time.
-	unfitTimeout = 4 * time.Second
 	// probationDuration is how long a backend may not displace an owner if it looked healthy as a
 	// standby, but was never able to serve once it became the owner.
 	probationDuration = time.Minute
 )
-
-// canServe reports whether a backend could serve. Backends of Onelease's first release do not
-// report their health.
-func (l *backendConn) canServe() bool {
-	return l.health.GetRoutersError() == "" && l.serviceError() == ""
-}
 
 // serviceError returns why no healthy service would receive visitors if this backend were the
 // owner, or "". The backend's own service may be down while attached backends serve.
@@ -59,73 +47,123 @@ func (l *backendConn) stopping() bool {
 	return l.health.GetStopping() || (l.health == nil && !l.resignedAt.IsZero())
 }
 
-// electLocked returns the backend to appoint now, or else the delay until the next check.
-func (o *owners) electLocked(last ownership, now time.Time) (*backendConn, time.Duration) {
-	current, next := o.conns[last.backend], o.successorLocked(now, nil)
-	if o.awaitsPreferredLocked(next, now) {
-		return nil, recheckInterval
+// candidate describes the backend for an election. Backends of Onelease's first release do not report
+// their health, and count as healthy.
+func (l *backendConn) candidate(last ownership, now time.Time) *election.Candidate {
+	h := l.health
+	c := &election.Candidate{
+		Name:           l.name,
+		Since:          l.since,
+		Standby:        l.standby,
+		SharesVisitors: h.GetSam() != "",
+		TakesPermits:   h.GetTakesPermits(),
+		List:           h.GetPreference(),
+		FailoverDelay:  time.Duration(h.GetFailoverDelayMs()) * time.Millisecond,
+		Owns:           l.heldOwnership == last,
+		HasSessions:    l.heldOwnership.number == last.number,
+		Stopping:       l.stopping(),
+		ResignedAt:     l.resignedAt,
+		NoRouter:       h.GetRoutersError() != "",
+		NoService:      l.serviceError() != "",
+		OnProbation:    now.Before(l.probationUntil),
+		BetterSince:    l.betterSince,
+		Recovering:     l.recovering,
 	}
-	if current == nil {
-		next = cmp.Or(o.conns[o.choice.requested], o.conns[o.choice.loan.lender], next)
-		if wait := o.graceLocked(last, now); wait > 0 && len(o.conns) > 0 {
-			return nil, min(wait, aliveInterval)
-		}
-		return next, aliveInterval
+	if h.GetServiceError() != "" {
+		c.Busy = int(h.GetBusyServices())
+		c.Failed = max(1, int(h.GetFailedServices())) - c.Busy
 	}
-	if held := current.heldOwnership; held != last || o.permitLocked().void == last {
-		// A restore has begun a new generation, and the owner has the newest sessions. Otherwise the
-		// backend has restarted and lost them; if it was chosen, it still has the newest data.
-		hasSessions := held.number == last.number
-		switch {
-		case current.stopping() || o.objectionLocked(current) != "":
-		case o.dest.isExclusive() && !hasSessions && o.permitLocked().void != last:
-			return o.lendLocked(current, now), aliveInterval
-		case o.dest.isExclusive(), hasSessions && current.canServe():
-			return current, aliveInterval
-		}
-		return next, aliveInterval
-	}
-	o.lostAt, o.ownerRoundTrip, o.ownerSeen = time.Time{}, current.roundTrip, true
-	if ordered := o.orderedLocked(current, next); ordered != nil {
-		return ordered, aliveInterval
-	}
-	if !current.resignedAt.IsZero() {
-		return o.relieveLocked(current, now)
-	}
-	if current.canServe() && now.Sub(o.appointedAt) > unfitTimeout { // an earlier report may predate the appointment
-		o.appointedAt = time.Time{}
-	}
-	switch {
-	case next == nil || !o.outdoesLocked(next, current, now) || now.Before(next.probationUntil):
-		o.unfitSince = time.Time{}
-	case o.unfitSince.IsZero():
-		o.unfitSince = now
-	case now.Sub(o.unfitSince) >= unfitTimeout:
-		if !o.appointedAt.IsZero() {
-			current.probationUntil = now.Add(probationDuration)
-		}
-		o.dest.log.Warn("replacing owner that cannot serve", "backend", current.name,
-			"reason", cmp.Or(current.health.GetRoutersError(), current.health.GetServiceError()))
-		return next, aliveInterval
-	}
-	return nil, aliveInterval
+	return c
 }
 
-// outdoesLocked reports whether next could serve visitors that the current owner cannot.
-func (o *owners) outdoesLocked(next, current *backendConn, now time.Time) bool {
-	if !o.choice.exclusive {
-		return next.canServe() && !current.canServe()
+// factsLocked returns what the leader knows. It changes no timer.
+func (o *owners) factsLocked(last ownership, now time.Time) *election.Election {
+	e := &election.Election{
+		Now:         now,
+		Drained:     o.node.store.State().DrainedBackends,
+		Known:       slices.Collect(maps.Keys(o.dest.issued().Delegations)),
+		Owner:       last.backend,
+		AppointedAt: o.appointedAt,
+		Exclusive:   o.dest.isExclusive(),
+		Void:        o.permitLocked().void == last,
+		Copied:      o.copied == last,
+		Choice:      o.choiceLocked(),
+		Requested:   o.requested,
 	}
-	promoting := current.health.GetRoutersError() == "" && now.Sub(o.appointedAt) < promotionTimeout
-	return !promoting && compareFitness(next, current) < 0
+	for _, l := range o.conns {
+		e.Candidates = append(e.Candidates, l.candidate(last, now))
+	}
+	slices.SortFunc(e.Candidates, func(a, b *election.Candidate) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Name, b.Name))
+	})
+	return e
+}
+
+// electLocked advances the timers, and holds an election. It also returns the delay until the next one.
+func (o *owners) electLocked(e *election.Election) (election.Result, time.Duration) {
+	o.observeLocked(e)
+	var grace time.Duration
+	if e.Find(e.Incumbent()) == nil && len(e.Candidates) > 0 {
+		grace = o.graceLocked(e.Incumbent(), e.Now)
+	}
+	e.MayReconnect = grace > 0
+
+	result := e.Decide()
+	owner := o.conns[e.Owner]
+	switch result.Decision {
+	case election.AwaitReconnection:
+		return result, min(grace, aliveInterval)
+	case election.AwaitPreferred, election.AwaitRelief:
+		return result, recheckInterval
+	case election.DeclineResignation:
+		o.dest.log.Warn("handover declined: no other backend can serve", "backend", owner.name)
+		owner.resignedAt = time.Time{}
+	case election.ReplaceUnfit:
+		o.dest.log.Warn("replacing owner that cannot serve", "backend", owner.name,
+			"reason", cmp.Or(owner.health.GetRoutersError(), owner.health.GetServiceError()))
+		if o.unproven {
+			owner.probationUntil = e.Now.Add(probationDuration)
+		}
+	}
+	return result, aliveInterval
+}
+
+// observeLocked starts and stops the timers, in o and in e.
+func (o *owners) observeLocked(e *election.Election) {
+	incumbent := e.Find(e.Incumbent())
+	present := incumbent != nil && !incumbent.Stopping
+	o.lostAt = trueSince(incumbent == nil, o.lostAt, e.Now)
+	o.absentSince = trueSince(!present, o.absentSince, e.Now)
+	e.AbsentSince = o.absentSince
+
+	for _, c := range e.Candidates {
+		l := o.conns[c.Name]
+		l.betterSince = trueSince(e.Outdoes(c), l.betterSince, e.Now)
+		l.recovering = l.recovering && !present
+		c.BetterSince = l.betterSince
+	}
+
+	if incumbent == nil || !incumbent.Owns {
+		return
+	}
+	o.ownerSeen = true
+	o.ownerRoundTrip = o.conns[incumbent.Name].roundTrip
+	if incumbent.CanServe() && e.Now.Sub(o.appointedAt) > election.UnfitTimeout { // an earlier report may predate the appointment
+		o.unproven = false
+	}
+}
+
+// trueSince returns since when a condition has held, or the zero time, given its previous result.
+func trueSince(holds bool, previous, now time.Time) time.Time {
+	if !holds {
+		return time.Time{}
+	}
+	return cmp.Or(previous, now)
 }
 
 // graceLocked returns how much longer the missing owner is awaited. Its absence counts only once
 // the leader knows that the fault is not its own, or the previous leader's.
-func (o *owners) graceLocked(last ownership, now time.Time) time.Duration {
-	if o.lostAt.IsZero() {
-		o.lostAt = now
-	}
+func (o *owners) graceLocked(incumbent string, now time.Time) time.Duration {
 	// A new leader does not know the owner's round-trip time, so it estimates the latency from the
 	// other balancers and backends.
 	members, _ := o.node.store.Members() // none once the store is closed
@@ -135,7 +173,7 @@ func (o *owners) graceLocked(last ownership, now time.Time) time.Duration {
 			roundTrip = max(roundTrip, m.RoundTrip)
 		}
 	}
-	if last.backend == "" {
+	if incumbent == "" {
 		return max(o.lostAt.Add(reconnectTimeout).Sub(now), o.leaderSince.Add(rtt.Reconnect(findTimeout, roundTrip)).Sub(now))
 	}
 	deadline := o.lostAt.Add(rtt.Reconnect(reconnectTimeout, o.ownerRoundTrip))
@@ -157,7 +195,7 @@ func (o *owners) graceLocked(last ownership, now time.Time) time.Duration {
 		return wait
 	}
 	search := rtt.Silence(silenceTimeout, roundTrip) + findTimeout // it may still be waiting for a leader that hangs
-	if isMachineSilent(last.backend, members, o.leaderSince) {
+	if isMachineSilent(incumbent, members, o.leaderSince) {
 		search = rtt.Reconnect(rejoinTimeout, roundTrip)
 	}
 	return max(wait, o.leaderSince.Add(search).Sub(now))
@@ -169,47 +207,4 @@ func isMachineSilent(backend string, members []raftstate.Member, since time.Time
 	return slices.ContainsFunc(members, func(m raftstate.Member) bool {
 		return !m.Self && m.LastContact.Before(since) && roster.MachineOf(backend, []string{m.ID}) == m.ID
 	})
-}
-
-// relieveLocked returns the successor of an owner that has resigned. An owner that keeps running is
-// relieved only by a backend that can serve; otherwise its resignation lapses.
-func (o *owners) relieveLocked(current *backendConn, now time.Time) (*backendConn, time.Duration) {
-	next := o.successorLocked(now, current)
-	if current.stopping() || (next != nil && next.canServe()) {
-		return next, aliveInterval
-	}
-	if now.Sub(current.resignedAt) >= resignTimeout {
-		o.dest.log.Warn("handover declined: no other backend can serve", "backend", current.name)
-		current.resignedAt = time.Time{}
-	}
-	return nil, recheckInterval
-}
-
-// successorLocked returns the best backend other than except that is not stopping, or nil. Among
-// equally good backends it prefers the one that has been connected longest, since that backend has
-// copied the most sessions.
-func (o *owners) successorLocked(now time.Time, except *backendConn) (best *backendConn) {
-	rank := func(l *backendConn) (rank int) {
-		for _, worse := range []bool{l.health.GetRoutersError() != "", !l.canServe(), now.Before(l.probationUntil), l.standby, l.health.GetSam() == ""} {
-			if rank *= 2; worse {
-				rank++
-			}
-		}
-		return rank
-	}
-	compare := func(a, b *backendConn) int {
-		if o.choice.exclusive {
-			return o.choice.compareLocked(a, b, now)
-		}
-		return rank(a) - rank(b)
-	}
-	for _, l := range o.conns {
-		if l == except || l.stopping() || o.objectionLocked(l) != "" {
-			continue
-		}
-		if best == nil || cmp.Or(compare(l, best), l.since.Compare(best.since)) < 0 {
-			best = l
-		}
-	}
-	return best
 }

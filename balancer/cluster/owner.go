@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,23 +77,29 @@ type owners struct {
 	dest *destination
 	wake chan struct{}
 
+	// stepMu is held while the Choice is read and replaced. It is acquired before decideMu.
+	stepMu syncutil.Mutex
 	// decideMu is held while an owner is appointed and while a LeaseSet is signed for one, so that
 	// nothing is signed for a replaced owner. It is acquired before mu.
 	decideMu syncutil.Mutex
 
 	mu    sync.Mutex
 	conns map[string]*backendConn // by backend name
-	// leaderSince is when this balancer became the leader, and lostAt is when the owner became
-	// unreachable. Each is zero while its condition does not hold.
-	leaderSince, lostAt time.Time
-	// unfitSince is when the owner became unable to serve while another backend could. appointedAt
-	// is when the owner was appointed; it is cleared once the owner has shown that it can serve.
-	unfitSince, appointedAt time.Time
+	// leaderSince is when this balancer became the leader. lostAt is when the chosen backend, or else the
+	// owner, disconnected, and absentSince when it did that or began to stop. Each is zero while its
+	// condition does not hold.
+	leaderSince, lostAt, absentSince time.Time
+	// appointedAt is when this balancer appointed the owner, which is unproven until it has shown that it
+	// can serve.
+	appointedAt time.Time
+	unproven    bool
 	// ownerRoundTrip is the round-trip time of the owner's last connection.
 	ownerRoundTrip time.Duration
 	// ownerSeen means that the owner has been connected since leaderSince.
 	ownerSeen bool
-	choice    choice
+	copied    ownership      // the last one whose sessions have all been passed to the standbys
+	requested string         // the backend that Choose waits for, or ""
+	unstored  *ledger.Choice // see storeChoice
 	permit    permit
 }
 
@@ -121,6 +128,8 @@ type backendConn struct {
 	signed         *leaseplan.Signed // the last LeaseSet that it planned itself
 	plan           *fleet.Owner      // nil unless it is attached to the planner
 	probationUntil time.Time
+	betterSince    time.Time // see election.Candidate
+	recovering     bool
 	resignedAt     time.Time // zero unless a resignation is pending
 	lastReceived   time.Time
 }
@@ -156,56 +165,59 @@ func (o *owners) wakeUp() {
 	}
 }
 
-// step replaces the owner if it is lost, and returns the delay until the next check.
+// step holds an election and acts on it. It returns the delay until the next one.
 func (o *owners) step(now time.Time) time.Duration {
-	last := o.dest.ownership()
-	if !o.node.store.Leader().Self || o.onStockRouters(last) {
+	o.stepMu.Lock()
+	defer o.stepMu.Unlock()
+	if !o.node.store.Leader().Self || o.onStockRouters(o.dest.ownership()) {
 		o.reset()
 		return checkInterval
 	}
+
 	o.mu.Lock()
-	if o.leaderSince.IsZero() {
-		o.leaderSince, o.lostAt, o.ownerSeen = now, time.Time{}, false
+	o.leaderSince = cmp.Or(o.leaderSince, now)
+	o.dropSilentLocked(now)
+	last := o.dest.ownership()
+	e := o.factsLocked(last, now)
+	inForce := e.Choice
+	e.Choice = e.Configured()
+	result, wait := o.electLocked(e)
+	if left := o.recallLocked(last, o.conns[result.Next]); left > 0 {
+		result.Next = ""
+		wait = min(left, aliveInterval)
 	}
+	next := o.conns[result.Next]
+	o.mu.Unlock()
+
+	switch {
+	case len(e.Candidates) == 0: // until a backend attaches, the state may be outdated
+		return wait
+	case last.generation == 0: // the state has just been created
+		return retryDelay
+	}
+	err := o.storeChoice(inForce, e.ChoiceAfter(result))
+	if err == nil && next != nil {
+		err = o.appoint(next, last, e.Choice.Exclusive())
+	}
+	if err != nil {
+		o.dest.log.Warn("cannot appoint an owner; retrying", "err", err)
+		return retryDelay
+	}
+	return wait
+}
+
+// dropSilentLocked drops the backends that have timed out.
+func (o *owners) dropSilentLocked(now time.Time) {
 	for _, l := range o.conns {
 		if now.Sub(l.lastReceived) > l.silenceTimeout() {
 			o.dest.log.Warn("backend timed out", "backend", l.name)
 			o.dropLocked(l)
 		}
 	}
-	o.updateChoiceLocked(last)
-	next, wait := o.electLocked(last, now)
-	if left := o.recallLocked(last, next); left > 0 {
-		next, wait = nil, min(left, aliveInterval)
-	}
-	reason := o.reasonLocked(next)
-	o.mu.Unlock()
-	switch {
-	case next == nil:
-		return wait
-	case last.generation == 0: // the state has just been created
-		return retryDelay
-	}
-	if err := o.appoint(next, last, reason); err != nil {
-		o.dest.log.Warn("cannot appoint an owner; retrying", "err", err)
-		return retryDelay
-	}
-	return aliveInterval
-}
-
-// reasonLocked returns the reason of the epoch in which l is the owner, or "" if l is nil.
-func (o *owners) reasonLocked(l *backendConn) string {
-	switch {
-	case l == nil:
-		return ""
-	case o.choice.exclusive:
-		return ownerReasonPrefix + l.name + exclusiveSuffix
-	}
-	return ownerReasonPrefix + l.name
 }
 
 // appoint makes l the owner, unless last has been superseded.
-func (o *owners) appoint(l *backendConn, last ownership, reason string) error {
+func (o *owners) appoint(l *backendConn, last ownership, exclusive bool) error {
 	o.decideMu.Lock()
 	defer o.decideMu.Unlock()
 	n := o.node
@@ -214,6 +226,10 @@ func (o *owners) appoint(l *backendConn, last ownership, reason string) error {
 	if err := n.catchUp(ctx); err != nil {
 		return err
 	}
+	reason := ownerReasonPrefix + l.name
+	if exclusive {
+		reason += exclusiveSuffix
+	}
 	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, reason)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
@@ -221,9 +237,14 @@ func (o *owners) appoint(l *backendConn, last ownership, reason string) error {
 	o.dest.log.Info("owner appointed", "backend", l.name, "number", next.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	l.heldOwnership, o.lostAt, o.ownerRoundTrip = next, time.Time{}, l.roundTrip
-	o.unfitSince, o.appointedAt, o.ownerSeen = time.Time{}, time.Now(), true
+	l.heldOwnership = next
+	o.lostAt, o.absentSince = time.Time{}, time.Time{}
+	o.ownerRoundTrip = l.roundTrip
+	o.appointedAt = time.Now()
+	o.ownerSeen, o.unproven = true, true
+
 	for _, other := range o.conns {
+		other.betterSince = time.Time{}
 		if !other.stopping() { // a former owner is a standby like any other
 			other.resignedAt = time.Time{}
 		}
@@ -235,7 +256,8 @@ func (o *owners) appoint(l *backendConn, last ownership, reason string) error {
 
 // notifyLocked notifies a backend of the current owner. The owner also receives its keys.
 func (o *owners) notifyLocked(l *backendConn, current ownership) {
-	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true, Exclusive: o.dest.isExclusive()}
+	m := &clusterpb.Owner{Backend: current.backend, Generation: current.generation, Number: current.number, Plans: true}
+	m.Exclusive = o.dest.isExclusive() || o.choiceLocked().Exclusive()
 	if l.heldOwnership == current {
 		if err := o.dest.addOwnerKeys(m); err != nil {
 			o.dest.log.Error("cannot derive the owner's keys", "err", err)
@@ -285,7 +307,9 @@ func (o *owners) reset() {
 	for _, l := range o.conns {
 		o.dropLocked(l)
 	}
-	o.leaderSince, o.lostAt, o.choice.loan = time.Time{}, time.Time{}, loan{}
+	o.leaderSince, o.lostAt, o.absentSince = time.Time{}, time.Time{}, time.Time{}
+	o.ownerSeen = false
+	o.unstored = nil
 }
 
 func (o *owners) dropLocked(l *backendConn) {
@@ -303,6 +327,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 		out: make(chan *clusterpb.ToBackend, maxQueued), sessionsOut: make(chan *clusterpb.ToBackend, 1),
 		planOut: make(chan *clusterpb.ToBackend), sendAll: make(chan struct{}, 1), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
+	l.recovering = hello.GetRecovering()
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {
 		l.heldOwnership = ownership{name, hello.GetGeneration(), hello.GetNumber()}

@@ -100,8 +100,10 @@ func (o *owners) grant(l *backendConn, request *clusterpb.Permit) {
 	defer o.mu.Unlock()
 	p, current := o.permitLocked(), o.dest.ownership()
 	owns := o.conns[l.name] == l && l.heldOwnership == current && o.dest.isExclusive()
-	chosen := o.choice.loan.lender == "" || o.choice.loan.lender == l.name
-	if owns && chosen && o.objectionLocked(l) == "" && p.term == term && p.recall == 0 && p.void != current {
+	e := o.factsLocked(current, time.Now())
+	chosen := owns && e.Choice.Chosen == l.name && e.Objection(e.Find(l.name)) == ""
+	granting := p.term == term && p.recall == 0 && p.void != current
+	if chosen && granting {
 		p.granted, p.endsAt = current, time.Now().Add(ctlwire.PermitLifetime+permitMargin)
 		o.sendLocked(l, permitMessage(request))
 	}

@@ -157,10 +157,11 @@ func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 			o.detach(other)
 		}
 	}
-	if m.GetWhole() && len(others) > 0 {
-		o.noteCopied()
-	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if m.GetWhole() && len(others) > 0 {
+		o.copied = last
+		o.wakeUp()
+	}
 	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Passed{Passed: &clusterpb.SessionsPassed{}}})
 }

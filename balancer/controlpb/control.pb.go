@@ -137,7 +137,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 // FrontendMessage is a message from a frontend. The first is a Hello.
@@ -1962,11 +1962,11 @@ type Status struct {
 	// Unix time in milliseconds at which the netDB had a LeaseSet of the Destination that was newer
 	// than any of its balancers'; 0 if not within a LeaseSet's lifetime. Stock routers cannot tell.
 	ForeignFoundMs int64 `protobuf:"varint,18,opt,name=foreign_found_ms,json=foreignFoundMs,proto3" json:"foreign_found_ms,omitempty"`
-	// Only the owner serves visitors. preference lists the backends that may, best first; it is empty
-	// while no connected backend has that setting.
+	// Only the owner serves visitors. preference lists the backends that may, best first.
 	Exclusive      bool     `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	Preference     []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
 	PrivateAddress string   `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
+	Choice         *Choice  `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive, and from leaders of earlier releases
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2148,6 +2148,107 @@ func (x *Status) GetPrivateAddress() string {
 	return ""
 }
 
+func (x *Status) GetChoice() *Choice {
+	if x != nil {
+		return x.Choice
+	}
+	return nil
+}
+
+// Choice describes the one live copy of a Destination.
+type Choice struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Chosen  string                 `protobuf:"bytes,1,opt,name=chosen,proto3" json:"chosen,omitempty"`    // the backend that has it, even while that is absent
+	Awaited bool                   `protobuf:"varint,2,opt,name=awaited,proto3" json:"awaited,omitempty"` // that backend is absent, and is expected to return
+	Failing bool                   `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"` // one of its services has failed, so the other backends must check theirs
+	// The last move: the backend that was chosen before, the reason, and the Unix time in seconds.
+	MovedFrom     string `protobuf:"bytes,4,opt,name=moved_from,json=movedFrom,proto3" json:"moved_from,omitempty"`
+	MoveReason    string `protobuf:"bytes,5,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`
+	MovedAt       int64  `protobuf:"varint,6,opt,name=moved_at,json=movedAt,proto3" json:"moved_at,omitempty"`
+	Unstored      bool   `protobuf:"varint,7,opt,name=unstored,proto3" json:"unstored,omitempty"` // only the leader knows this, because a balancer cannot read state version 8
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Choice) Reset() {
+	*x = Choice{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Choice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Choice) ProtoMessage() {}
+
+func (x *Choice) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Choice.ProtoReflect.Descriptor instead.
+func (*Choice) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Choice) GetChosen() string {
+	if x != nil {
+		return x.Chosen
+	}
+	return ""
+}
+
+func (x *Choice) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
+	}
+	return false
+}
+
+func (x *Choice) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
+func (x *Choice) GetMovedFrom() string {
+	if x != nil {
+		return x.MovedFrom
+	}
+	return ""
+}
+
+func (x *Choice) GetMoveReason() string {
+	if x != nil {
+		return x.MoveReason
+	}
+	return ""
+}
+
+func (x *Choice) GetMovedAt() int64 {
+	if x != nil {
+		return x.MovedAt
+	}
+	return 0
+}
+
+func (x *Choice) GetUnstored() bool {
+	if x != nil {
+		return x.Unstored
+	}
+	return false
+}
+
 // BackendStatus is one backend of a cluster.
 type BackendStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2164,7 +2265,7 @@ type BackendStatus struct {
 
 func (x *BackendStatus) Reset() {
 	*x = BackendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2277,7 @@ func (x *BackendStatus) String() string {
 func (*BackendStatus) ProtoMessage() {}
 
 func (x *BackendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2290,7 @@ func (x *BackendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
 func (*BackendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BackendStatus) GetName() string {
@@ -2243,22 +2344,24 @@ func (x *BackendStatus) GetForeign() bool {
 
 // Health is a backend's report about itself.
 type Health struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	RoutersError   string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
-	ServiceError   string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
-	Stopping       bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
-	Sam            string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                              // host:port at which it serves other backends as the owner; empty if it does not
-	Shares         []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                        // from such an owner: the attached backends, including itself
-	FailedServices uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"` // the number of failures in service_error; 0 from earlier releases
-	TakesPermits   bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`       // it follows Owner.exclusive
-	Preference     []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                // its setting one-at-a-time
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	RoutersError    string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
+	ServiceError    string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
+	Stopping        bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Sam             string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                                    // host:port at which it serves other backends as the owner; empty if it does not
+	Shares          []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                              // from such an owner: the attached backends, including itself
+	FailedServices  uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"`       // the number of failures in service_error; 0 from earlier releases
+	TakesPermits    bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`             // it follows Owner.exclusive
+	Preference      []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                      // its setting one-at-a-time
+	BusyServices    uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
+	FailoverDelayMs uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2373,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2386,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Health) GetRoutersError() string {
@@ -2342,6 +2445,20 @@ func (x *Health) GetPreference() []string {
 	return nil
 }
 
+func (x *Health) GetBusyServices() uint32 {
+	if x != nil {
+		return x.BusyServices
+	}
+	return 0
+}
+
+func (x *Health) GetFailoverDelayMs() uint64 {
+	if x != nil {
+		return x.FailoverDelayMs
+	}
+	return 0
+}
+
 // Share is a backend as the owner sees it.
 type Share struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2357,7 +2474,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2369,7 +2486,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2382,7 +2499,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Share) GetName() string {
@@ -2440,7 +2557,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2569,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2465,7 +2582,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -2513,7 +2630,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2525,7 +2642,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2538,7 +2655,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -2619,7 +2736,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2748,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2761,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -2831,7 +2948,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +2960,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +2973,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -2918,7 +3035,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2930,7 +3047,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2943,7 +3060,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -2965,7 +3082,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3094,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3107,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Revocation) GetRole() string {
@@ -3026,7 +3143,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3038,7 +3155,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +3168,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FromRouter) GetName() string {
@@ -3087,7 +3204,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3099,7 +3216,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3112,7 +3229,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ToRouter) GetName() string {
@@ -3166,7 +3283,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3178,7 +3295,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3191,7 +3308,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -3323,7 +3440,7 @@ type TunnelOrders struct {
 
 func (x *TunnelOrders) Reset() {
 	*x = TunnelOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3335,7 +3452,7 @@ func (x *TunnelOrders) String() string {
 func (*TunnelOrders) ProtoMessage() {}
 
 func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3348,7 +3465,7 @@ func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders.ProtoReflect.Descriptor instead.
 func (*TunnelOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TunnelOrders) GetOrders() []*TunnelOrders_Order {
@@ -3369,7 +3486,7 @@ type SuppliedTunnel struct {
 
 func (x *SuppliedTunnel) Reset() {
 	*x = SuppliedTunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3381,7 +3498,7 @@ func (x *SuppliedTunnel) String() string {
 func (*SuppliedTunnel) ProtoMessage() {}
 
 func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3394,7 +3511,7 @@ func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuppliedTunnel.ProtoReflect.Descriptor instead.
 func (*SuppliedTunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SuppliedTunnel) GetOrder() uint64 {
@@ -3434,7 +3551,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3563,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3576,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -3570,7 +3687,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3582,7 +3699,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3595,7 +3712,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -3626,7 +3743,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3638,7 +3755,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3651,7 +3768,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -3713,7 +3830,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3725,7 +3842,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3738,7 +3855,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -3810,7 +3927,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3939,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3952,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -3879,7 +3996,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +4008,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +4021,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -3947,7 +4064,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4076,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4089,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -4013,7 +4130,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4025,7 +4142,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4038,7 +4155,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -4066,7 +4183,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4195,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4208,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -4120,7 +4237,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4132,7 +4249,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4145,7 +4262,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{48}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -4179,7 +4296,7 @@ type Destinations_Entry struct {
 
 func (x *Destinations_Entry) Reset() {
 	*x = Destinations_Entry{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4308,7 @@ func (x *Destinations_Entry) String() string {
 func (*Destinations_Entry) ProtoMessage() {}
 
 func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4232,7 +4349,7 @@ type TunnelOrders_Order struct {
 
 func (x *TunnelOrders_Order) Reset() {
 	*x = TunnelOrders_Order{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4244,7 +4361,7 @@ func (x *TunnelOrders_Order) String() string {
 func (*TunnelOrders_Order) ProtoMessage() {}
 
 func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4257,7 +4374,7 @@ func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders_Order.ProtoReflect.Descriptor instead.
 func (*TunnelOrders_Order) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *TunnelOrders_Order) GetId() uint64 {
@@ -4292,7 +4409,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4304,7 +4421,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4317,7 +4434,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -4351,7 +4468,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4480,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4493,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -4409,7 +4526,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4421,7 +4538,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4434,7 +4551,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -4497,7 +4614,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4626,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4639,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -4676,7 +4793,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xbd\x06\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xf2\x06\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4703,7 +4820,18 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"preference\x18\x14 \x03(\tR\n" +
 	"preference\x12'\n" +
-	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\"\xda\x01\n" +
+	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\x123\n" +
+	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\"\xcb\x01\n" +
+	"\x06Choice\x12\x16\n" +
+	"\x06chosen\x18\x01 \x01(\tR\x06chosen\x12\x18\n" +
+	"\aawaited\x18\x02 \x01(\bR\aawaited\x12\x18\n" +
+	"\afailing\x18\x03 \x01(\bR\afailing\x12\x1d\n" +
+	"\n" +
+	"moved_from\x18\x04 \x01(\tR\tmovedFrom\x12\x1f\n" +
+	"\vmove_reason\x18\x05 \x01(\tR\n" +
+	"moveReason\x12\x19\n" +
+	"\bmoved_at\x18\x06 \x01(\x03R\amovedAt\x12\x1a\n" +
+	"\bunstored\x18\a \x01(\bR\bunstored\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +
@@ -4711,7 +4839,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\xa2\x02\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xf3\x02\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -4722,7 +4850,10 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\rtakes_permits\x18\a \x01(\bR\ftakesPermits\x12\x1e\n" +
 	"\n" +
 	"preference\x18\b \x03(\tR\n" +
-	"preference\"\x9b\x01\n" +
+	"preference\x12#\n" +
+	"\rbusy_services\x18\t \x01(\rR\fbusyServices\x12*\n" +
+	"\x11failover_delay_ms\x18\n" +
+	" \x01(\x04R\x0ffailoverDelayMs\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +
@@ -4939,7 +5070,7 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
@@ -4968,36 +5099,37 @@ var file_balancer_controlpb_control_proto_goTypes = []any{
 	(*LookReply)(nil),          // 24: onelease.control.v1.LookReply
 	(*StatusRequest)(nil),      // 25: onelease.control.v1.StatusRequest
 	(*Status)(nil),             // 26: onelease.control.v1.Status
-	(*BackendStatus)(nil),      // 27: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 28: onelease.control.v1.Health
-	(*Share)(nil),              // 29: onelease.control.v1.Share
-	(*Publication)(nil),        // 30: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 31: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 32: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 33: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 34: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 35: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 36: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 37: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 38: onelease.control.v1.RouterOrders
-	(*TunnelOrders)(nil),       // 39: onelease.control.v1.TunnelOrders
-	(*SuppliedTunnel)(nil),     // 40: onelease.control.v1.SuppliedTunnel
-	(*RouterReport)(nil),       // 41: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 42: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 43: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 44: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 45: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 46: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 47: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 48: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 49: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 50: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 51: onelease.control.v1.Destinations.Entry
-	(*TunnelOrders_Order)(nil), // 52: onelease.control.v1.TunnelOrders.Order
-	(*TunnelSpec_Side)(nil),    // 53: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 54: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 55: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 56: onelease.control.v1.OwnerOrders.Route
+	(*Choice)(nil),             // 27: onelease.control.v1.Choice
+	(*BackendStatus)(nil),      // 28: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 29: onelease.control.v1.Health
+	(*Share)(nil),              // 30: onelease.control.v1.Share
+	(*Publication)(nil),        // 31: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 32: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 33: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 34: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 35: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 36: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 37: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 38: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 39: onelease.control.v1.RouterOrders
+	(*TunnelOrders)(nil),       // 40: onelease.control.v1.TunnelOrders
+	(*SuppliedTunnel)(nil),     // 41: onelease.control.v1.SuppliedTunnel
+	(*RouterReport)(nil),       // 42: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 43: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 44: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 45: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 46: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 47: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 48: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 49: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 50: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 51: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 52: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 53: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 54: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 55: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 56: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 57: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	5,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
@@ -5007,7 +5139,7 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	17, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
 	22, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
 	24, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	36, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	37, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
 	6,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
 	7,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
 	10, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
@@ -5016,65 +5148,66 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	9,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
 	17, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
 	23, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	37, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	34, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	38, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	35, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
 	4,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	51, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	52, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
 	12, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
 	15, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
 	14, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
 	18, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
-	27, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	28, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
 	7,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	32, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	33, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	30, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	31, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	27, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	28, // 31: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	29, // 32: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	12, // 33: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	33, // 34: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	42, // 35: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	35, // 36: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	41, // 37: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	44, // 38: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	38, // 39: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	43, // 40: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	33, // 41: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	39, // 42: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
-	52, // 43: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
-	12, // 44: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
-	0,  // 45: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	12, // 46: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	42, // 47: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	40, // 48: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
-	53, // 49: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	53, // 50: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	1,  // 51: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	13, // 52: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	54, // 53: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	54, // 54: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	47, // 55: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	36, // 56: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	49, // 57: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	48, // 58: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	37, // 59: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	50, // 60: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	55, // 61: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	56, // 62: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 63: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	2,  // 64: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	19, // 65: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	25, // 66: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	3,  // 67: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	20, // 68: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	26, // 69: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	67, // [67:70] is the sub-list for method output_type
-	64, // [64:67] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	33, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	34, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	31, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	32, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	28, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	27, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
+	29, // 32: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	30, // 33: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	12, // 34: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	34, // 35: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	43, // 36: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	36, // 37: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	42, // 38: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	45, // 39: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	39, // 40: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	44, // 41: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	34, // 42: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	40, // 43: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
+	53, // 44: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	12, // 45: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
+	0,  // 46: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	12, // 47: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	43, // 48: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	41, // 49: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
+	54, // 50: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	54, // 51: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	1,  // 52: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	13, // 53: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	55, // 54: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	55, // 55: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	48, // 56: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	37, // 57: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	50, // 58: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	49, // 59: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	38, // 60: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	51, // 61: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	56, // 62: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	57, // 63: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 64: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	2,  // 65: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	19, // 66: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	25, // 67: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	3,  // 68: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	20, // 69: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	26, // 70: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	68, // [68:71] is the sub-list for method output_type
+	65, // [65:68] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -5111,7 +5244,7 @@ func file_balancer_controlpb_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   55,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
@@ -51,7 +52,8 @@ type Cluster struct {
 	Listen    func(addr string) (net.Listener, error)
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
 
-	OneAtATime []string
+	OneAtATime    []string
+	FailoverDelay time.Duration
 }
 
 // Balancers mirrors onelease.Balancers.

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/ownrouter/fleet"
 	"github.com/onelease/onelease/internal/ownrouter/owner"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
@@ -22,6 +23,7 @@ type candidate struct {
 	*ownPath
 	client  *ownership.Client
 	sharing *sharingState // nil without Cluster.SAM
+	tenure  tenure
 	running part
 	leaving chan struct{} // closed by leave
 	owning  *part         // the goroutines of the current ownership; only the client's callbacks use it
@@ -33,11 +35,13 @@ type candidate struct {
 func newCandidate(o *ownPath) (_ *candidate, err error) {
 	c, m := &candidate{ownPath: o, leaving: make(chan struct{})}, o.site.member
 	c.running.init()
+	c.tenure.Fence = fence.New()
+	o.site.spec.Backend.Fence = c.tenure.Fence
 	c.probeErr.Store(&errNotProbed)
 	config := ownership.Config{
 		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
 		Begin: c.takeOver, End: c.releaseOwnership, Health: c.health, Logger: o.site.log,
-		Exclusive: len(o.site.spec.Cluster.OneAtATime) > 0, ServeUntil: c.serveUntil,
+		Exclusive: len(o.site.spec.Cluster.OneAtATime) > 0, ServeUntil: c.serveUntil, AwaitStop: c.awaitStop,
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
 		c.sharing, err = listenForBackends(cluster)
@@ -173,6 +177,9 @@ func (c *candidate) leave() {
 		}
 	}
 	c.handOver()
+	if c.exclusive() && c.client.Status().Owns {
+		c.stopAlone()
+	}
 	close(c.leaving)
 }
 
@@ -185,7 +192,11 @@ func (c *candidate) keepResigning(ctx context.Context) {
 }
 
 func (c *candidate) resign(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
+	timeout := resignTimeout
+	if c.exclusive() && !c.site.closing.Load() {
+		timeout += fence.NoticeDelay
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c.client.Resign(ctx)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/ownrouter/owner"
@@ -18,7 +19,7 @@ import (
 )
 
 // A standby must know whether it could take over, so it periodically probes whether it can reach a
-// router.
+// router. Its services check themselves while the chosen backend's fail.
 
 var (
 	errNotProbed = errors.New("no router has responded yet")
@@ -34,13 +35,31 @@ const (
 func (c *candidate) health() *controlpb.Health {
 	failed := c.site.Host().Health()
 	h := &controlpb.Health{
-		RoutersError: ctlwire.Text(c.routersErr()), ServiceError: ctlwire.Text(failed), FailedServices: countFailures(failed),
+		RoutersError: ctlwire.Text(c.routersErr()), ServiceError: ctlwire.Text(failed),
 		Stopping: c.site.closing.Load(), TakesPermits: true, Preference: c.site.spec.Cluster.OneAtATime,
+		FailoverDelayMs: uint64(c.site.spec.Cluster.FailoverDelay.Milliseconds()),
+	}
+	for _, err := range splitFailures(failed) {
+		h.FailedServices++
+		if errors.Is(err, healthcheck.ErrBusy) {
+			h.BusyServices++
+		}
 	}
 	if c.sharing != nil {
 		h.Sam, h.Shares = c.sharing.address, c.shares()
 	}
 	return h
+}
+
+// splitFailures returns the failures in the result of backend.Host.Health.
+func splitFailures(err error) []error {
+	switch err := err.(type) {
+	case nil:
+		return nil
+	case interface{ Failures() []error }:
+		return err.Failures()
+	}
+	return []error{err}
 }
 
 // routersErr returns an error if this backend cannot reach any router that the leader can list in
@@ -78,6 +97,7 @@ func (c *candidate) frontends() map[string]string {
 
 func (c *candidate) keepProbing(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; retry.Sleep(ctx, probeInterval) {
+		c.tenure.Candidate.Store(c.site.Leader().GetChoice().GetFailing())
 		err := errNotProbed
 		if own, _ := c.current(); own == nil {
 			last, err = c.probeAny(ctx, last)

@@ -162,25 +162,31 @@ func TestChoiceMoves(t *testing.T) {
 		time.Sleep(40 * time.Second)
 		w.expectPage(v, "w2", 10*time.Second)
 		w.Backends["w2"].Host().ReportPortHealth(80, errServiceDown)
-		w.awaitChosen("w1", 7*time.Second)
+		time.Sleep(55 * time.Second)
+		w.awaitChosen("w2", 0)
+		w.awaitChosen("w1", 9*time.Second)
 		w.Backends["w2"].Host().ReportPortHealth(80, nil)
 
 		ct.Check(w.drainMachine("w1", true))
-		w.awaitChosen("w2", 2*time.Second)
+		w.awaitChosen("w2", 3*time.Second)
 		w.expectRefusal(w.choose("w1"), "drained")
 		w.expectRefusal(w.drainMachine("w2", true), "no other machine")
 		ct.Check(w.drainMachine("w1", false))
 		time.Sleep(20 * time.Second)
 		w.expectPage(v, "w2", 10*time.Second)
 
-		start := time.Now()
 		ct.Check(w.Backends["w2"].Close())
-		w.awaitChosen("w1", 3*time.Second)
-		t.Logf("the stop took %v", time.Since(start))
+		w.Kill("w2")
+		time.Sleep(50 * time.Second)
+		w.Revive("w2")
+		w.awaitChosen("w2", 3*time.Second)
+		w.expectPage(v, "w2", 10*time.Second)
+		ct.Check(w.Backends["w2"].Close())
+		w.awaitChosen("w1", 63*time.Second)
 	})
 }
 
-// TestOneAtATimeIsTurnedOnAndOff checks that one backend's setting binds all, until none has it.
+// TestOneAtATimeIsTurnedOnAndOff checks that one backend's setting binds all, until a command ends it.
 func TestOneAtATimeIsTurnedOnAndOff(t *testing.T) {
 	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
 		w.addSharingBackend("w1", 1, false)
@@ -192,10 +198,18 @@ func TestOneAtATimeIsTurnedOnAndOff(t *testing.T) {
 		w.expectReset(conn, 10*time.Second)
 		w.expectPage(v, "w2", 10*time.Second)
 
+		chooseAll := func() error {
+			return ct.Command(w.Cluster, onNodes(nodepb.NodesClient.Choose), &nodepb.ChooseRequest{All: true})
+		}
+		w.expectRefusal(chooseAll(), "w3 has that setting")
 		w.Kill("w3")
 		time.Sleep(20 * time.Second)
 		w.expectPage(v, "w2", 10*time.Second)
+		w.expectRefusal(chooseAll(), "w3 is not connected")
 		w.addSharingBackend("w3", 1, false)
+		time.Sleep(10 * time.Second)
+		w.expectPage(v, "w2", 10*time.Second)
+		ct.Check(chooseAll())
 		w.awaitServing("w1 w2 w3", 5*time.Second)
 		w.expectPage(v, "w1", 10*time.Second)
 	})

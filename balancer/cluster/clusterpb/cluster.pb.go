@@ -2363,8 +2363,10 @@ type BackendHello struct {
 	KeyPerType bool `protobuf:"varint,5,opt,name=key_per_type,json=keyPerType,proto3" json:"key_per_type,omitempty"`
 	// The round-trip time that the sender measured while connecting; 0 if unknown. Both sides extend
 	// their timeouts by it.
-	RoundTripMs   uint32            `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
-	Health        *controlpb.Health `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"` // unset: the backend plans its LeaseSets itself
+	RoundTripMs uint32            `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
+	Health      *controlpb.Health `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"` // unset: the backend plans its LeaseSets itself
+	// The backend has just started, or has had no leader for longer than an election takes.
+	Recovering    bool `protobuf:"varint,8,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2446,6 +2448,13 @@ func (x *BackendHello) GetHealth() *controlpb.Health {
 		return x.Health
 	}
 	return nil
+}
+
+func (x *BackendHello) GetRecovering() bool {
+	if x != nil {
+		return x.Recovering
+	}
+	return false
 }
 
 // Elsewhere redirects the backend to the leader. The address is empty while there is no leader.
@@ -3226,7 +3235,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05alive\x18\a \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05alive\x122\n" +
 	"\x04plan\x18\b \x01(\v2\x1c.onelease.control.v1.ToOwnerH\x00R\x04plan\x125\n" +
 	"\x06permit\x18\t \x01(\v2\x1b.onelease.cluster.v1.PermitH\x00R\x06permitB\x06\n" +
-	"\x04kind\"\xf5\x01\n" +
+	"\x04kind\"\x95\x02\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
 	"\n" +
@@ -3237,7 +3246,10 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\fkey_per_type\x18\x05 \x01(\bR\n" +
 	"keyPerType\x12\"\n" +
 	"\rround_trip_ms\x18\x06 \x01(\rR\vroundTripMs\x123\n" +
-	"\x06health\x18\a \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\"#\n" +
+	"\x06health\x18\a \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x1e\n" +
+	"\n" +
+	"recovering\x18\b \x01(\bR\n" +
+	"recovering\"#\n" +
 	"\tElsewhere\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xb7\x01\n" +
 	"\x05Owner\x12\x18\n" +

@@ -1002,6 +1002,7 @@ type ChooseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backend       string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
 	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address; empty for the first
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                // instead of backend: end one-at-a-time
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1048,6 +1049,13 @@ func (x *ChooseRequest) GetDestination() string {
 		return x.Destination
 	}
 	return ""
+}
+
+func (x *ChooseRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
 }
 
 type ChooseReply struct {
@@ -1317,10 +1325,11 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
 	"\x04fast\x18\x03 \x01(\bR\x04fast\"1\n" +
 	"\x11DrainMachineReply\x12\x1c\n" +
-	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"K\n" +
+	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"]\n" +
 	"\rChooseRequest\x12\x18\n" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
-	"\vdestination\x18\x02 \x01(\tR\vdestination\"2\n" +
+	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"2\n" +
 	"\vChooseReply\x12#\n" +
 	"\rservice_error\x18\x01 \x01(\tR\fserviceError\"\x8a\x01\n" +
 	"\x0ePrivacyRequest\x12 \n" +

@@ -1,0 +1,229 @@
+// Package election decides which backend owns a Destination, and which one has its live copy if only one
+// may serve. It is pure: the leader supplies the facts and the time, and acts on the result.
+//
+//	e := election.Election{Now: now, Owner: "east", Candidates: connected}
+//	if result := e.Decide(); result.Next != "" {
+//		appoint(result.Next)
+//	}
+//
+// backend/ownership/DESIGN.md gives the reasons for the rules.
+package election
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// An Election holds the facts that one decision rests on.
+type Election struct {
+	Now time.Time
+	// Candidates are the connected backends, the longest connection first.
+	Candidates []*Candidate
+	// Drained and Known name backends, connected or not.
+	Drained, Known []string
+
+	// Owner is the last backend that was appointed, at AppointedAt if this leader did that.
+	Owner       string
+	AppointedAt time.Time
+	// Exclusive means that the ownership lets no other backend serve. Void means that it gets no more
+	// permits, and Copied that its sessions have all reached the other backends.
+	Exclusive, Void, Copied bool
+
+	// AbsentSince is when the Incumbent disconnected or began to stop. MayReconnect means that a
+	// broken connection or a change of the leader can still explain its absence.
+	AbsentSince  time.Time
+	MayReconnect bool
+
+	Choice ledger.Choice
+	// Requested is the backend that an operator's command is choosing.
+	Requested string
+}
+
+// A Candidate is a connected backend.
+type Candidate struct {
+	Name  string
+	Since time.Time // when it connected
+
+	// These are its settings and abilities.
+	Standby, SharesVisitors, TakesPermits bool
+	List                                  []string
+	FailoverDelay                         time.Duration
+
+	// Owns means that it holds the current ownership. HasSessions is also true if it held that before
+	// a restore.
+	Owns, HasSessions bool
+	Stopping          bool
+	ResignedAt        time.Time // zero unless a resignation is pending
+
+	// NoService means that no healthy service would get visitors if it were the owner.
+	NoRouter, NoService bool
+	// Failed and Busy count its unhealthy services.
+	Failed, Busy int
+	// OnProbation means that it looked healthy as a standby, but could not serve as the owner.
+	OnProbation bool
+	// BetterSince is since when Outdoes has been true of it, or zero.
+	BetterSince time.Time
+	// Recovering means that it has returned from an outage of its own, and has not met the Incumbent
+	// since.
+	Recovering bool
+}
+
+// CanServe reports whether visitors would be served if c were the owner.
+func (c *Candidate) CanServe() bool { return !c.NoRouter && !c.NoService }
+
+// A Decision names the rule that applies.
+type Decision string
+
+// These decisions appoint nobody.
+const (
+	Keep               Decision = "keep the owner"
+	NoSuccessor        Decision = "no successor"
+	AwaitReconnection  Decision = "await a reconnection"
+	AwaitReturn        Decision = "await the chosen backend's return"
+	AwaitPreferred     Decision = "await the preferred backend"
+	AwaitSessions      Decision = "await the sessions"
+	AwaitRelief        Decision = "await a successor that can serve"
+	DeclineResignation Decision = "decline the resignation"
+)
+
+// These decisions appoint an owner, but leave a live copy where it is.
+const (
+	Reappoint    Decision = "appoint again"
+	LendSessions Decision = "lend the ownership, to get the sessions back"
+)
+
+// These decisions replace the Incumbent. Their texts continue its name.
+const (
+	First            Decision = "had not been chosen"
+	ReplaceLost      Decision = "was dead or cut off"
+	ReplaceOverdue   Decision = "did not return in time"
+	ReplaceFailed    Decision = "had a failed service"
+	ReplaceDrained   Decision = "was drained"
+	ReplaceUnlisted  Decision = "was no longer listed"
+	ReplaceByCommand Decision = "was replaced by a command"
+	ReplaceResigned  Decision = "handed the site over"
+	ReplaceRestarted Decision = "had restarted"
+	ReplaceUnfit     Decision = "could not serve"
+)
+
+// A Result is a Decision, and the backend to appoint if there is one.
+type Result struct {
+	Decision Decision
+	Next     string
+}
+
+// appoint returns the Result that appoints next, which may be nil.
+func appoint(next *Candidate, why Decision) Result {
+	if next == nil {
+		return Result{Decision: NoSuccessor}
+	}
+	return Result{why, next.Name}
+}
+
+// Decide applies the rules.
+func (e *Election) Decide() Result {
+	if e.Choice.Exclusive() {
+		return e.decideExclusive()
+	}
+	return e.decideShared()
+}
+
+// Incumbent returns the name of the chosen backend, or else the owner's.
+func (e *Election) Incumbent() string { return cmp.Or(e.Choice.Chosen, e.Owner) }
+
+// Find returns the named Candidate, or nil.
+func (e *Election) Find(name string) *Candidate {
+	for _, c := range e.Candidates {
+		if c.Name == name {
+			return c
+		}
+	}
+	return nil
+}
+
+// Outdoes reports whether c could serve visitors that the Incumbent cannot. For a live copy, routers do
+// not count, since any machine's can carry its visitors, and neither does a busy service. Failures are
+// counted, so that a service that is down everywhere does not prevent the failover of another.
+func (e *Election) Outdoes(c *Candidate) bool {
+	incumbent := e.Find(e.Incumbent())
+	switch {
+	case incumbent == nil:
+		return false
+	case e.Choice.Exclusive():
+		return c.Failed+c.Busy < incumbent.Failed
+	}
+	return c.CanServe() && !incumbent.CanServe()
+}
+
+// Objection returns why c must not be the owner while another backend can, or "".
+func (e *Election) Objection(c *Candidate) string {
+	servesAlone := e.Choice.Exclusive() || !c.SharesVisitors
+	switch {
+	case servesAlone && slices.Contains(e.Drained, c.Name):
+		return "the backend is drained"
+	case !e.Choice.Exclusive():
+		return ""
+	case !c.TakesPermits:
+		return "the backend runs an earlier release"
+	case !e.isListed(c.Name):
+		return "one-at-a-time does not list it"
+	}
+	return ""
+}
+
+// Best returns the best Candidate that may be appointed, or nil.
+func (e *Election) Best() *Candidate { return e.bestOf(func(*Candidate) bool { return true }) }
+
+// bestOf is like Best, for the candidates that qualify. Of equals it prefers the longest connection,
+// which has copied the most sessions.
+func (e *Election) bestOf(qualifies func(*Candidate) bool) (best *Candidate) {
+	for _, c := range e.Candidates {
+		if c.Stopping || e.Objection(c) != "" || !qualifies(c) {
+			continue
+		}
+		if best == nil || slices.Compare(e.rank(c), e.rank(best)) < 0 {
+			best = c
+		}
+	}
+	return best
+}
+
+// rank returns c's drawbacks, the most important first.
+func (e *Election) rank(c *Candidate) []int {
+	if e.Choice.Exclusive() {
+		return []int{count(c.NoRouter), c.Failed + c.Busy, slices.Index(e.Choice.Machines, c.Name)}
+	}
+	return []int{count(c.NoRouter), count(c.NoService), count(c.OnProbation), count(c.Standby), count(!c.SharesVisitors)}
+}
+
+func count(drawback bool) int {
+	if drawback {
+		return 1
+	}
+	return 0
+}
+
+// hasLasted reports whether something that began at since, unless that is zero, has lasted for d.
+func (e *Election) hasLasted(since time.Time, d time.Duration) bool {
+	return !since.IsZero() && e.Now.Sub(since) >= d
+}
+
+// resignTimeout is how long a resignation waits for a successor that can serve. It allows for one more
+// health report from each standby.
+const resignTimeout = 800 * time.Millisecond
+
+// relieve decides on a resignation. An owner that keeps running is relieved only by a backend that can
+// serve.
+func (e *Election) relieve(owner *Candidate) Result {
+	next := e.bestOf(func(c *Candidate) bool { return c != owner })
+	switch {
+	case owner.Stopping, next != nil && next.CanServe():
+		return appoint(next, ReplaceResigned)
+	case e.hasLasted(owner.ResignedAt, resignTimeout):
+		return Result{Decision: DeclineResignation}
+	}
+	return Result{Decision: AwaitRelief}
+}

@@ -1,0 +1,41 @@
+package election
+
+import "time"
+
+// UnfitTimeout is how long the owner of a site without a live copy must be unable to serve, while another
+// backend could, before it is replaced. A fault that affects all backends shows on all of them within
+// this time.
+const UnfitTimeout = 4 * time.Second
+
+// decideShared decides for a site that any backend may serve. Replacing its owner is cheap, but is never
+// done merely because another backend has become a better candidate, so the ownership does not flap.
+func (e *Election) decideShared() Result {
+	owner, next := e.Find(e.Owner), e.Best()
+	switch {
+	case owner == nil && e.MayReconnect:
+		return Result{Decision: AwaitReconnection}
+	case owner == nil:
+		return appoint(next, ReplaceLost)
+	case e.Objection(owner) != "" && next != nil:
+		return appoint(next, ReplaceDrained)
+	case !owner.Owns:
+		return e.renewShared(owner)
+	case e.Exclusive: // one-at-a-time has ended
+		return appoint(owner, Reappoint)
+	case !owner.ResignedAt.IsZero():
+		return e.relieve(owner)
+	case next != nil && !next.OnProbation && e.hasLasted(next.BetterSince, UnfitTimeout):
+		return appoint(next, ReplaceUnfit)
+	}
+	return Result{Decision: Keep}
+}
+
+// renewShared decides on an owner that does not hold its ownership. After a restore it has the newest
+// sessions; after a restart the others have them.
+func (e *Election) renewShared(owner *Candidate) Result {
+	inService := !owner.Stopping && e.Objection(owner) == ""
+	if inService && owner.HasSessions && owner.CanServe() {
+		return appoint(owner, Reappoint)
+	}
+	return appoint(e.Best(), ReplaceRestarted)
+}
