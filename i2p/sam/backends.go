@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,8 @@ type backend struct {
 	lastRead atomic.Int64
 	quiet    atomic.Bool
 	synCount atomic.Uint64
+	// leftAt is when the backend was last drained, or lost a service; nil if it never was.
+	leftAt atomic.Pointer[time.Time]
 }
 
 // A BackendInfo describes a backend that has a name.
@@ -69,9 +72,24 @@ type BackendInfo struct {
 }
 
 func (n *backend) setShare(weight int, healthy bool, ports portHealth) {
+	if n.leavesService(weight, healthy, ports) {
+		n.leftAt.Store(new(time.Now()))
+	}
 	n.ports.Store(&ports)
 	n.unhealthy.Store(!healthy)
 	n.weight.Store(int32(weight))
+}
+
+// leavesService reports whether a new share sends visitors that the backend had to others.
+func (n *backend) leavesService(weight int, healthy bool, ports portHealth) bool {
+	if n.weight.Load() == 0 {
+		return false
+	}
+	old := n.ports.Load()
+	drained := weight == 0
+	failed := !healthy && !n.unhealthy.Load()
+	lostPort := old != nil && ports != nil && slices.ContainsFunc(old.with(true), func(port uint16) bool { return !ports.works(port) })
+	return drained || failed || lostPort
 }
 
 func (ss *session) backendInfo(all []*session) *BackendInfo {
@@ -203,7 +221,7 @@ func (s *Server) deliverToBackend(live *sessionTable, p Packet, taken bool) int 
 	case affinity.NewStream:
 		to, dropCounter = s.chooseForSYN(live, &p, &c), &s.stats.unserved
 	case affinity.BySender:
-		to, dropCounter = live.choose(&p, &c), &s.stats.unserved
+		to, dropCounter = s.chooseForDatagram(live, &p, &c), &s.stats.unserved
 	default:
 		dropCounter = &s.stats.unmatched
 	}
@@ -246,7 +264,7 @@ func (s *Server) chooseForSYN(live *sessionTable, p *Packet, c *affinity.Affinit
 			return ss
 		}
 	}
-	ss := live.choose(p, c)
+	ss := live.choose(p, senderKey(p, c))
 	if ss != nil {
 		s.syns.put(c.ID, synOwner{key, ss.backend.tag})
 		ss.backend.synCount.Add(1)
@@ -289,18 +307,20 @@ func (m *synOwners) get(id uint32) (synOwner, bool) {
 	return m.recent.Get(id)
 }
 
-// choose returns the backend for a new stream or a datagram, among those with the best priority. It
-// returns nil if no backend accepts any.
-func (r *sessionTable) choose(p *Packet, c *affinity.Affinity) *session {
+// senderKey returns the number by which the packets of p's sender are assigned.
+func senderKey(p *Packet, c *affinity.Affinity) uint64 {
+	if p.Sender != (i2p.Hash{}) { // set even for raw datagrams
+		return affinity.SenderKey(p.Sender)
+	}
+	return c.Key()
+}
+
+// choose returns the backend for a new stream or a datagram from the sender with that key, among
+// those with the best priority. It returns nil if no backend accepts any.
+func (r *sessionTable) choose(p *Packet, key uint64) *session {
 	var best *session
 	var bestPriority int
 	var highest float64
-	var key uint64
-	if p.Sender != (i2p.Hash{}) { // set even for raw datagrams
-		key = affinity.SenderKey(p.Sender)
-	} else if len(r.backends) > 1 {
-		key = c.Key()
-	}
 	for _, ss := range r.backends {
 		weight, priority := int(ss.backend.weight.Load()), ss.backend.priority(ss.backend.failsAt(p.ToPort))
 		if weight == 0 || !ss.matches(p) || (best != nil && priority > bestPriority) {

@@ -342,3 +342,42 @@ func FuzzBackendLines(f *testing.F) {
 		}
 	})
 }
+
+// hotExchange returns a function that sends a datagram from each of two backends, and delivers the
+// replies. One of them is not the backend to which the peer is assigned.
+func hotExchange(t testing.TB) func() {
+	s, _ := hotNamed(t, 2)
+	s.cfg.Host = discardingHost{s.cfg.Host}
+	peer := newCaller(t)
+	reply := peer.datagram(t)
+	return func() {
+		for i, ss := range s.live.Load().backends {
+			reply.ToPort = uint16(i)
+			ss.sendNow(Packet{Peer: peer.Destination, Protocol: ProtocolDatagram, FromPort: reply.ToPort, Data: reply.Data})
+			s.Deliver(reply)
+		}
+	}
+}
+
+type discardingHost struct{ Host }
+
+func (discardingHost) Send(Packet) error { return nil }
+
+func TestExchangeAllocatesNothing(t *testing.T) {
+	run := hotExchange(t)
+	for range 5000 {
+		run()
+	}
+	if n := testing.AllocsPerRun(2000, run); n != 0 {
+		t.Errorf("allocations of two exchanges = %v, want 0", n)
+	}
+}
+
+// BenchmarkExchange measures the frontend's work for two datagrams and their replies.
+func BenchmarkExchange(b *testing.B) {
+	run := hotExchange(b)
+	b.ReportAllocs()
+	for b.Loop() {
+		run()
+	}
+}

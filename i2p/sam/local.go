@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
@@ -40,6 +41,14 @@ func (l *Local) SetShare(weight int, healthy bool) { l.SetPortShare(weight, heal
 // SetPortShare is like PacketClient.SetPortShare, and takes effect immediately.
 func (l *Local) SetPortShare(weight int, healthy bool, ports map[uint16]bool) {
 	l.session.backend.setShare(weight, healthy, maps.Clone(ports))
+}
+
+// Sending must be called before the backend sends a datagram to a peer, so that the replies reach
+// it. It ignores the packets of streams.
+func (l *Local) Sending(p Packet, to i2p.Hash) {
+	if l.server.live.Load().needsExchange(l.session, &p) {
+		l.server.noteExchange(l.session, &p, to)
+	}
 }
 
 // Close detaches the backend.

@@ -2,6 +2,7 @@ package sam
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math"
@@ -101,6 +102,10 @@ func (ss *session) sendNow(p Packet) {
 	id := p.ID
 	if id != 0 && !ss.trackStatus(&p) {
 		return
+	}
+	if s := ss.conn.s; s.live.Load().needsExchange(ss, &p) {
+		var buffer [512]byte // Destination.Hash would allocate
+		s.noteExchange(ss, &p, sha256.Sum256(p.Peer.AppendTo(buffer[:0])))
 	}
 	if err := ss.conn.s.cfg.Host.Send(p); err != nil {
 		ss.conn.s.pending.take(p.ID)

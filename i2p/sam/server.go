@@ -97,6 +97,7 @@ type Server struct {
 	pending   statusRing
 	pings     pingTable
 	syns      synOwners
+	exchanges exchangeTable
 	creates   pendingCreates
 	stats     counters
 	started   time.Time
@@ -122,6 +123,7 @@ func NewServer(cfg ServerConfig) *Server {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.syns.recent = lru.Cache[uint32, synOwner]{Size: synCacheSize, MaxAge: synLifetime}
+	s.exchanges.recent.Size = exchangeCacheSize
 	s.live.Store(new(sessionTable))
 	return s
 }

@@ -63,6 +63,12 @@ func (c *Cache[K, V]) Put(key K, value V) {
 	c.young[key] = value
 }
 
+// Delete removes the entry for key, if there is one.
+func (c *Cache[K, V]) Delete(key K) {
+	delete(c.young, key)
+	delete(c.old, key)
+}
+
 func (c *Cache[K, V]) beginGeneration() {
 	c.young, c.old = make(map[K]V), c.young
 	if c.MaxAge == 0 {

@@ -182,6 +182,7 @@ func (p *Port) Wait(ctx context.Context) error {
 func (p *Port) Send(packet sam.Packet, to i2p.Hash) error {
 	err := ErrDetached
 	if a := p.current.Load(); a != nil && a.hub != nil {
+		a.local.Sending(packet, to)
 		return a.hub.config.Endpoint.Path(to, int(packet.Path)).Deliver(payloadOf(&packet))
 	} else if a != nil {
 		err = a.client.Send(packet)
