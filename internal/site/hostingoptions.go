@@ -109,6 +109,24 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 	return s, nil
 }
 
+// CheckOptionsFor returns an ErrOption if a session's options are invalid, or ask for more privacy
+// than the running site with that address has.
+func CheckOptionsFor(address string, options i2p.Mapping) error {
+	s, err := parseOptions(options)
+	if err != nil || s.privacy.Auth == "" {
+		return err
+	}
+
+	private, err := blind.ParseAddress(address)
+	if err != nil {
+		return fmt.Errorf("%w %s: the site is public: start it with --private", ErrOption, privacy.OptionType)
+	}
+	if s.privacy.Auth.HasClients() && !private.NeedsKey {
+		return fmt.Errorf("%w %s: the site admits everybody who knows its address: start it with --private %s", ErrOption, privacy.OptionAuthType, s.privacy.Auth)
+	}
+	return nil
+}
+
 // largestLeaseSet is the size of an Ed25519 Destination's LeaseSet2 with 16 leases, two keys and no options.
 const largestLeaseSet = 1179
 

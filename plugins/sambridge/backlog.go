@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p/sam"
@@ -25,6 +26,11 @@ type backlog struct {
 	accepts []*pendingAccept // in arrival order; the first gets the next stream
 	forward *forward
 	streams []*pendingStream
+
+	// These show whether the client still listens: see health.
+	accepted     int       // open streams that came from an ACCEPT
+	activeAt     time.Time // when an ACCEPT or its stream last began or ended; zero until the port opens
+	waitingSince time.Time // since when streams have waited without any ACCEPT; zero if none has
 }
 
 // A pendingAccept is a STREAM ACCEPT that is waiting for a stream.
@@ -51,6 +57,12 @@ func (d *backlog) addAccept() (*pendingAccept, error) {
 	if err := d.openPortLocked(); err != nil {
 		return nil, err
 	}
+	d.activeAt = time.Now()
+	d.waitingSince = time.Time{}
+	if len(d.streams) > 1 {
+		d.waitingSince = d.activeAt
+	}
+
 	w := &pendingAccept{stream: make(chan *streaming.Stream, 1)}
 	if len(d.streams) > 0 {
 		a := d.streams[0]
@@ -70,6 +82,7 @@ const maxAccepts = 1024
 // next ACCEPT.
 func (d *backlog) removeAccept(w *pendingAccept) {
 	d.mu.Lock()
+	d.activeAt = time.Now()
 	for i := range d.accepts {
 		if d.accepts[i] == w {
 			d.accepts = append(d.accepts[:i], d.accepts[i+1:]...)
@@ -129,9 +142,10 @@ func (d *backlog) openPortLocked() error {
 	}
 	ln, err := d.s.Hosted.Host().Listen(d.s.ListenPort)
 	if err != nil {
-		return sam.Refusef(sam.ResultI2PError, "%v", err)
+		return d.s.portError(err)
 	}
 	d.ln = ln
+	d.activeAt = time.Now()
 	if !d.s.dontPublish {
 		d.s.Hosted.Publish()
 	}
@@ -145,7 +159,12 @@ func (d *backlog) serve(ln net.Listener) {
 		if err != nil {
 			return
 		}
-		d.deliver(nc.(*streaming.Stream))
+		if st := nc.(*streaming.Stream); d.s.admits(st) {
+			d.deliver(st)
+		} else {
+			d.s.b.stats.refusedStreams.Add(1)
+			st.Reset()
+		}
 	}
 }
 
@@ -161,10 +180,14 @@ func (d *backlog) deliver(st *streaming.Stream) {
 	case len(d.accepts) > 0:
 		d.accepts[0].stream <- st
 		d.accepts = d.accepts[1:]
+		d.activeAt = time.Now()
 	case len(d.streams) >= d.s.b.cfg.Limits.Backlog:
 		d.s.b.stats.refusedStreams.Add(1)
 		st.Reset()
 	default:
+		if d.waitingSince.IsZero() {
+			d.waitingSince = time.Now()
+		}
 		a := &pendingStream{st: st}
 		a.timer = time.AfterFunc(d.s.b.cfg.Limits.BacklogTime, func() { d.expire(a) })
 		d.streams = append(d.streams, a)
@@ -231,6 +254,8 @@ type forward struct {
 	tls     *tls.Config // nil without TLS
 	silent  bool
 	minor   int
+	failure atomic.Pointer[error] // see noteFailure
+	stopped atomic.Bool
 }
 
 // onStreamForward starts a forward. The connection remains a control connection, which may send
@@ -320,6 +345,7 @@ func (f *forward) proxy(st *streaming.Stream) {
 	nc, err := f.dial()
 	if err != nil {
 		f.s.b.stats.forwardsFailed.Add(1)
+		f.noteFailure(err)
 		f.s.b.log.Debug("cannot forward stream", "server", f.addr, "err", err)
 		st.Reset()
 		return
@@ -353,4 +379,7 @@ func (f *forward) dial() (net.Conn, error) {
 }
 
 // stop undoes onStreamForward.
-func (f *forward) stop() { f.s.backlog.endForward(f) }
+func (f *forward) stop() {
+	f.stopped.Store(true)
+	f.s.backlog.endForward(f)
+}

@@ -20,10 +20,12 @@ import (
 // ErrConfig is wrapped by the errors of New; the message names the field.
 var ErrConfig = errors.New("SAM bridge configuration")
 
-// A Config configures a Bridge. Hosting and at least one listener must be set.
+// A Config configures a Bridge. Hosting or Site, and at least one listener, must be set.
 type Config struct {
 	// Hosting serves the Destinations of sessions. It outlives the Bridge.
 	Hosting *onelease.Hosting
+	// Site is set instead of Hosting for a bridge that is a service of a site.
+	Site *Site
 	// Listeners are the control sockets, conventionally on port 7656. Run closes them when it
 	// returns. A listener that is not bound to the loopback needs TLS.
 	Listeners []net.Listener
@@ -123,7 +125,11 @@ func (c Config) check() (Config, error) {
 		c.Users = new(Users)
 	}
 	switch {
-	case c.Hosting == nil:
+	case c.Site != nil && c.Hosting != nil:
+		return c, fmt.Errorf("%w: both Hosting and Site are set: use Site.Hosting", ErrConfig)
+	case c.Site != nil && !c.Site.complete():
+		return c, fmt.Errorf("%w: a field of Site is not set", ErrConfig)
+	case c.Site == nil && c.Hosting == nil:
 		return c, fmt.Errorf("%w: Hosting is not set: create one with onelease.NewHosting", ErrConfig)
 	case len(c.Listeners) == 0:
 		return c, fmt.Errorf("%w: Listeners is empty: listen on 127.0.0.1:7656", ErrConfig)
@@ -157,6 +163,8 @@ type Bridge struct {
 	cfg        Config
 	log        *slog.Logger
 	sessions   *registry
+	site       siteState
+	draining   atomic.Bool // see DrainSite
 	conns      connLimiter
 	udp        udpSockets
 	peers      peerCache

@@ -10,6 +10,9 @@
 // The bridge follows the SAM 3.3 specification and, where that is silent, Java I2P's bridge.
 // Package sam parses and formats the lines, both here and in the frontends' packet server.
 //
+// With Config.Site the bridge is a service of a site, which may span machines. That is the built-in
+// service sam of "onelease up".
+//
 // # Users
 //
 // A session belongs to the user that created it. All connections without a password share an

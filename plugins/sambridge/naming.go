@@ -100,15 +100,10 @@ func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bo
 		}
 		name = dest.Base32()
 	}
-	switch {
-	case s == nil && options:
-		found.Destination, found.Options, err = b.cfg.Hosting.LookupOptions(ctx, name)
-	case s == nil:
-		found.Destination, err = b.cfg.Hosting.Lookup(ctx, name)
-	case options:
-		found.Destination, found.Options, err = s.Hosted.Host().LookupOptions(ctx, name)
-	default:
-		found.Destination, err = s.Hosted.Host().Lookup(ctx, name)
+	if r := b.resolverFor(s, name); options {
+		found.Destination, found.Options, err = r.LookupOptions(ctx, name)
+	} else {
+		found.Destination, err = r.Lookup(ctx, name)
 	}
 	if err == nil {
 		return found, nil
@@ -118,6 +113,29 @@ func (b *Bridge) lookup(ctx context.Context, s *session, name string, options bo
 		err = errNoLeaseSet // the hash is known, so only the LeaseSet can be missing
 	}
 	return found, err
+}
+
+// A resolver is a Host or a Hosting.
+type resolver interface {
+	Lookup(ctx context.Context, name string) (i2p.Destination, error)
+	LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error)
+}
+
+// resolverFor returns the resolver for a lookup by s, which may be nil.
+func (b *Bridge) resolverFor(s *session, name string) resolver {
+	site := b.cfg.Site
+	switch {
+	case s != nil:
+		return s.Hosted.Host()
+	case site == nil:
+		return b.cfg.Hosting
+	case formOf(name) == byName: // the site has the address book
+		return site.Host
+	}
+	if hosting, err := site.Hosting(); err == nil {
+		return hosting
+	}
+	return site.Host
 }
 
 const unknownHostName = "no address book has that host name; add names with the bridge's --hosts and --subscription"

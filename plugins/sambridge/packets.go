@@ -46,7 +46,7 @@ func (s *session) beginPackets() error {
 	stop, err := s.Hosted.Host().Tap(s.filter(), deliver)
 	if err != nil {
 		s.endForward()
-		return sam.Refusef(sam.ResultI2PError, "%v", err)
+		return s.portError(err)
 	}
 	p.stop = stop
 	return nil

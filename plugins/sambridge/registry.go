@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/lib/syncutil"
@@ -133,13 +132,19 @@ func (r *registry) all() []*session {
 }
 
 // close removes a Destination from the routers.
-func (r *registry) close(h *onelease.Hosted) {
+func (r *registry) close(h destination) {
 	hash := h.Keys().Destination.Hash()
-	h.Close()
 	r.mu.Lock()
 	done := r.closing[hash]
-	delete(r.closing, hash)
 	r.mu.Unlock()
+
+	h.Close()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing[hash] == done { // the next session may already be closing too
+		delete(r.closing, hash)
+	}
 	close(done)
 }
 
@@ -178,7 +183,7 @@ const maxKept = 32
 
 // A keptDestination is a Destination that is served without a session.
 type keptDestination struct {
-	hosted  *onelease.Hosted
+	hosted  destination
 	user    string
 	options i2p.Mapping // its last session's options
 	since   time.Time
@@ -188,7 +193,10 @@ type keptDestination struct {
 // keep keeps the Destination of a closed session on the routers, and reports whether it did.
 func (r *registry) keep(s *session) bool {
 	keepTime := s.b.cfg.Limits.KeepTime
-	if keepTime < 0 || !s.published.Load() || s.dontPublish || s.b.ctx.Err() != nil || isStopped(s.Hosted) {
+	if keepTime < 0 || s.onSite() {
+		return false
+	}
+	if !s.published.Load() || s.dontPublish || s.b.ctx.Err() != nil || isStopped(s.Hosted) {
 		return false
 	}
 	hash := s.Hosted.Keys().Destination.Hash()
@@ -209,7 +217,7 @@ func (r *registry) keep(s *session) bool {
 // reuse returns the kept Destination with the given hash for s to take over, or nil. If the
 // Destination was opened with different options, reuse closes it and returns nil; the caller can
 // open it again after awaitClosed.
-func (r *registry) reuse(s *session, hash i2p.Hash) *onelease.Hosted {
+func (r *registry) reuse(s *session, hash i2p.Hash) destination {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	k := r.kept[hash]
@@ -275,7 +283,7 @@ func (r *registry) closeKept() (found bool) {
 }
 
 // isStopped reports whether a Destination is no longer served.
-func isStopped(h *onelease.Hosted) bool { return syncutil.IsClosed(h.Done()) }
+func isStopped(h destination) bool { return syncutil.IsClosed(h.Done()) }
 
 // recordOption records an option that changes how a Destination is served. It skips nicknames, which
 // have no such effect and may contain the session ID.

@@ -148,7 +148,7 @@ func (s *session) open(ctx context.Context, o onelease.Opening) error {
 			s.b.sessions.setDestination(s, hash)
 			return nil
 		}
-		hosted, err := s.b.cfg.Hosting.Open(ctx, o)
+		hosted, err := s.openDestination(ctx, o)
 		switch {
 		case err == nil:
 			s.Hosted = hosted
@@ -198,7 +198,7 @@ type session struct {
 	User string
 	// Style is the session's STYLE. A PRIMARY session only has subsessions.
 	Style  style
-	Hosted *onelease.Hosted
+	Hosted destination
 	// signatureType is the type of the keys that open generates if the client has sent none.
 	signatureType string
 	// options holds the options that change how Hosted is served.
@@ -217,6 +217,8 @@ type session struct {
 	dontPublish bool
 	// connectTime is the timeout of STREAM CONNECT.
 	connectTime time.Duration
+	// streamLimit limits streams. Only that of the root session applies.
+	streamLimit int
 	backlog     backlog
 	packets     packets
 	// streams is the number of streams, including those of subsessions.
@@ -240,6 +242,7 @@ func newSession(ctx context.Context, c *conn) *session {
 	s := &session{b: c.b, ID: c.Command.Value("ID"), User: c.user, control: c, options: i2p.Mapping{}, retired: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	s.connectTime = c.b.cfg.Limits.ConnectTime
+	s.streamLimit = c.b.cfg.Limits.Streams
 	s.backlog.s = s
 	return s
 }
@@ -258,7 +261,8 @@ func (s *session) root() *session {
 func (s *session) addStream() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	root, limit := s.root(), int64(s.b.cfg.Limits.Streams)
+	root := s.root()
+	limit := int64(root.streamLimit)
 	switch {
 	case s.closed:
 		return sam.Refusef(sam.ResultInvalidID, "the session is closed")

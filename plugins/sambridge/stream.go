@@ -190,10 +190,13 @@ func (c *conn) proxy(s *session, st *streaming.Stream, answered bool) error {
 
 // appendPeer appends the line that names the peer of an incoming stream ("Accept Response").
 func appendPeer(b []byte, st *streaming.Stream, minor int) []byte {
-	remote, local := st.RemoteAddr().(*i2p.Addr), st.LocalAddr().(*i2p.Addr)
+	return appendPeerLine(b, st.RemoteAddr().(*i2p.Addr), st.LocalAddr().(*i2p.Addr).Port, minor)
+}
+
+func appendPeerLine(b []byte, remote *i2p.Addr, localPort uint16, minor int) []byte {
 	b = append(b, remote.Destination.Base64()...)
 	if minor >= 2 {
-		b = fmt.Appendf(b, " FROM_PORT=%d TO_PORT=%d", remote.Port, local.Port)
+		b = fmt.Appendf(b, " FROM_PORT=%d TO_PORT=%d", remote.Port, localPort)
 	}
 	return append(b, '\n')
 }
@@ -272,6 +275,8 @@ func (c *conn) accept(s *session, st *streaming.Stream, silent bool) error {
 		return errDone
 	}
 	defer s.removeStream()
+	s.backlog.countAccepted(1)
+	defer s.backlog.countAccepted(-1)
 	s.b.stats.accepted.Add(1)
 	if !silent && c.send(func(b []byte) []byte { return appendPeer(b, st, c.Minor) }) != nil {
 		st.Reset()

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -82,7 +83,7 @@ type Service struct {
 	Name         string         `toml:"name" example:"web" comment:"its name: by default the name of the plugin or program"`
 	Plugin       string         `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
 	Path         string         `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
-	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy or site"`
+	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy, sam or site"`
 	SettingsFile string         `toml:"settings-file" value:"file" example:"site.toml" comment:"file that replaces its registered settings" reload:"yes"`
 	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
 }
@@ -281,6 +282,7 @@ func (s *Service) Called() string {
 var builtins = map[string]func() backend.Settings{
 	"echo":  func() backend.Settings { return &echo.Service{} },
 	"proxy": func() backend.Settings { return &proxy.Service{} },
+	"sam":   func() backend.Settings { return &samport.Service{} },
 	"site":  func() backend.Settings { return &site.Service{} },
 }
 
@@ -304,6 +306,9 @@ func newBuiltin(name, settings string) (backend.Service, error) {
 // fileContents returns the content of the files that a built-in service reads only at startup. It
 // ignores invalid settings and unreadable files, which the service's own check reports.
 func fileContents(name, settings string) string {
+	if sam := new(samport.Service); name == "sam" && tomlconf.Decode([]byte(settings), sam) == nil {
+		return sam.FilesDigest()
+	}
 	var s proxy.Service // the other services open their files for each request
 	if name != "proxy" || tomlconf.Decode([]byte(settings), &s) != nil || s.TLSCA == "" {
 		return ""

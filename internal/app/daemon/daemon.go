@@ -91,6 +91,7 @@ func (d *Daemon) Address() string { return d.b32 }
 func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.set.Close()
 	d.spec.Backends[0].Service, d.spec.ReloadPlugin = d.set, d.set.ReloadPlugin
+	d.set.SetSurroundings(d.surroundings())
 	running, err := site.Start(d.spec)
 	if err != nil {
 		d.admin.Close()

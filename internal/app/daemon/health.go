@@ -44,6 +44,10 @@ func (set *Set) health() (ports map[uint16]error, portless error) {
 		if u.finished.Load() {
 			continue
 		}
+		if u.bridge() != nil {
+			u.addBridgeHealth(ports)
+			continue
+		}
 		err := u.health()
 		if err != nil {
 			err = fmt.Errorf("service %s: %w", u.Name, err)
@@ -72,6 +76,9 @@ func (u *unit) portNumbers() (all []uint16) {
 func (u *unit) health() error {
 	if u.plugin != nil {
 		return u.plugin.Health()
+	}
+	if u.bridge() != nil {
+		return u.bridgeHealth()
 	}
 	if u.linkedHealth != nil {
 		return u.linkedHealth()

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -24,10 +25,11 @@ import (
 // A Set runs a Destination's plugins and built-in services concurrently. It implements
 // backend.Service. The code that changes the services while they run is in servicesreload.go.
 type Set struct {
-	log    *slog.Logger
-	config Config // only Plugins and DrainLimit are used
-	ports  portTable
-	linked bool // see NewLinkedSet
+	log          *slog.Logger
+	config       Config // only Plugins and DrainLimit are used
+	ports        portTable
+	linked       bool                 // see NewLinkedSet
+	surroundings samport.Surroundings // see SetSurroundings
 
 	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
 	changeMu sync.Mutex
@@ -168,6 +170,8 @@ func (set *Set) nodeFor(u *unit) backend.Node {
 	switch {
 	case set.linked:
 		return node
+	case u.bridge() != nil:
+		return samport.Node{Host: node.(*backend.Host), Surroundings: set.surroundings}
 	case u.plugin != nil:
 		return pluginNode{healthNode{node, u}}
 	}
@@ -221,6 +225,9 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 		checkService(s, service)
 	}
 	for _, u := range set.current() {
+		if bridge := u.bridge(); bridge != nil {
+			bridge.Watch(s)
+		}
 		if u.plugin != nil {
 			stats := u.plugin.Stats()
 			MeasureService(s, u.Name, stats)

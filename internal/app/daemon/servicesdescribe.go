@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/plugins/site"
@@ -41,7 +42,8 @@ func (set *Set) Describe() (all []Description) {
 	return all
 }
 
-// Open returns the checked settings of a built-in service, and nil for a plugin.
+// Open returns the checked settings of a built-in service, and nil if another program serves the
+// visitors, as with a plugin.
 func (d Description) Open() (backend.Settings, error) {
 	create := builtins[d.Builtin]
 	if create == nil {
@@ -62,6 +64,8 @@ func (d Description) Open() (backend.Settings, error) {
 		resolve(&s.Root)
 	case *proxy.Service:
 		resolve(&s.TLSCA)
+	case *samport.Service:
+		return nil, nil
 	}
 	return service, service.Check()
 }

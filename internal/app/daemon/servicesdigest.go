@@ -21,6 +21,9 @@ func Digest(services []Service) string {
 		if s.Builtin == "proxy" {
 			settings = targetAddress.ReplaceAllString(settings, "$1")
 		}
+		if s.Builtin == "sam" { // visitors see none of its settings
+			settings = ""
+		}
 		all = append(all, fmt.Sprintf("%q %q %q", s.Called(), s.Builtin, settings))
 	}
 	slices.Sort(all)

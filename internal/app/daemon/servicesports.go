@@ -58,7 +58,7 @@ func checkPorts(units []*unit) error {
 			taken[c] = u
 		}
 	}
-	return nil
+	return checkOneBridge(units)
 }
 
 // checkServicePorts is checkPorts for services whose settings are valid.

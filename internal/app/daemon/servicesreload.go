@@ -126,6 +126,9 @@ func (c *Change) plan(s Service) error {
 			return err
 		}
 		if changed && u.plugin == nil && !c.planUpdate(u, s) {
+			if err := u.checkReplaceable(&s); err != nil {
+				return err
+			}
 			break
 		}
 		if changed && u.plugin != nil {

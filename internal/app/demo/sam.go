@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/test/embedded"
@@ -58,7 +59,7 @@ func RunSAM(ctx context.Context, c SAMConfig) error {
 	network := embedded.Start(embedded.Config{Members: c.Routers, Seed: c.Seed, Names: Names})
 	defer network.Close()
 	bridge, err := samd.New(samd.Config{
-		Apart:    true, // otherwise traffic would bypass the routers
+		Settings: samport.Settings{Apart: true}, // otherwise traffic would bypass the routers
 		Embedded: network.Routers(), Listen: []string{c.Listen}, UDP: c.UDP, Logger: c.Logger,
 		Address: admin.Address{Admin: c.Admin},
 	})

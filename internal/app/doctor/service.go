@@ -35,7 +35,7 @@ func (r *run) services() {
 		switch settings := s.Settings.(type) {
 		case nil:
 			start(checkService, func(context.Context) []Result {
-				return unknown(checkService, s.Name, "the responses of a plugin or a linked program are not examined")
+				return unknown(checkService, s.Name, "the responses of a plugin, a SAM program or a linked program are not examined")
 			})
 		case *site.Service:
 			start(checkService, func(ctx context.Context) []Result { return examineRoot(ctx, s.Name, settings) })

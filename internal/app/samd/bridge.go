@@ -5,12 +5,9 @@ package samd
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
-	"sync/atomic"
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
@@ -18,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/backendwatch"
 	"github.com/onelease/onelease/internal/app/routerd"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/plugins/sambridge"
@@ -28,17 +26,13 @@ type Bridge struct {
 	// LastReload is set by the caller after each SIGHUP, and reported by Watch.
 	LastReload admin.LastReload
 
-	cfg       Config
-	hosting   *onelease.Hosting
-	edges     edgeRouters
-	bridge    *sambridge.Bridge
-	listeners []net.Listener
-	packets   net.PacketConn
-	cluster   *cluster.Client // nil without Config.Frontends
-	users     *sambridge.Users
-	// cert is the certificate for new connections, nil without TLS.
-	cert  atomic.Pointer[tls.Certificate]
-	admin *admin.Endpoint // nil without Config.Admin
+	cfg     Config
+	hosting *onelease.Hosting
+	edges   edgeRouters
+	bridge  *sambridge.Bridge
+	port    *samport.Port
+	cluster *cluster.Client // nil without Config.Frontends
+	admin   *admin.Endpoint // nil without Config.Admin
 }
 
 // New checks everything that does not need the network, and opens the sockets. It returns
@@ -48,7 +42,7 @@ func New(c Config) (*Bridge, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Bridge{cfg: c, users: new(sambridge.Users)}
+	b := &Bridge{cfg: c}
 	if err := b.prepare(); err != nil {
 		return nil, errors.Join(err, b.Close())
 	}
@@ -60,12 +54,8 @@ func (b *Bridge) prepare() error {
 	if err != nil {
 		return err
 	}
-	bridgeCfg := sambridge.Config{
-		AllowPlain: b.cfg.AllowPlain, Auth: b.cfg.Auth, ForwardAnywhere: b.cfg.ForwardAnywhere,
-		Limits: sambridge.Limits{Conns: b.cfg.MaxConnections, Streams: b.cfg.MaxStreams},
-		Logger: b.cfg.Logger,
-	}
-	if err := b.readFiles(&bridgeCfg); err != nil {
+	b.port, err = samport.New(b.cfg.Settings)
+	if err != nil {
 		return err
 	}
 	frontends, err := b.join()
@@ -83,85 +73,24 @@ func (b *Bridge) prepare() error {
 	if err != nil {
 		return userfile.Mark(err, ErrConfig)
 	}
-	if err := b.listen(); err != nil {
+	if err := b.port.Listen(b.cfg.Listen, b.cfg.UDP, "--"); err != nil {
 		return err
 	}
 	b.admin, err = admin.Open(b.cfg.Address.Config(b.cfg.Logger))
 	if err != nil {
 		return err
 	}
-	bridgeCfg.Hosting, bridgeCfg.Listeners, bridgeCfg.Packets = b.hosting, b.listeners, b.packets
+	bridgeCfg := b.port.Config(b.cfg.Logger)
+	bridgeCfg.Hosting = b.hosting
 	b.bridge, err = sambridge.New(bridgeCfg)
 	return err
 }
 
-// readFiles reads the certificate and the users.
-func (b *Bridge) readFiles(bridgeCfg *sambridge.Config) (err error) {
-	if b.cfg.Users != "" {
-		b.users, err = sambridge.OpenUsers(b.cfg.Users)
-		if err != nil {
-			return err
-		}
-	}
-	bridgeCfg.Users = b.users
-	cert, err := b.cfg.certificate()
-	if cert == nil || err != nil {
-		return err
-	}
-	b.cert.Store(cert)
-	bridgeCfg.TLS = &tls.Config{
-		MinVersion:     tls.VersionTLS12,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return b.cert.Load(), nil },
-	}
-	return nil
-}
-
-// certificate loads the TLS certificate. It returns nil if none is configured.
-func (c *Config) certificate() (*tls.Certificate, error) {
-	if c.TLSCert == "" {
-		return nil, nil
-	}
-	cert, err := userfile.KeyPair(c.TLSCert, c.TLSKey)
-	if err != nil {
-		return nil, fmt.Errorf("certificate: %w", err)
-	}
-	return &cert, nil
-}
-
-func (b *Bridge) listen() error {
-	for _, addr := range b.cfg.Listen {
-		ln, err := net.Listen("tcp", addr)
-		if err != nil {
-			return fmt.Errorf("listen for SAM clients: %w; if a router serves SAM there, give another --listen", err)
-		}
-		b.listeners = append(b.listeners, ln)
-	}
-	if b.cfg.UDP == NoUDP {
-		return nil
-	}
-	packets, err := net.ListenPacket("udp", b.cfg.UDP)
-	if err != nil {
-		return fmt.Errorf("listen for datagrams: %w; if a router serves SAM there, give another --udp, or none", err)
-	}
-	b.packets = packets
-	return nil
-}
-
 // Addrs returns the addresses that clients connect to.
-func (b *Bridge) Addrs() (addrs []string) {
-	for _, ln := range b.listeners {
-		addrs = append(addrs, ln.Addr().String())
-	}
-	return addrs
-}
+func (b *Bridge) Addrs() []string { return b.port.Addrs() }
 
 // UDPAddr returns the address that clients send datagrams to, or "" if there is none.
-func (b *Bridge) UDPAddr() string {
-	if b.packets == nil {
-		return ""
-	}
-	return b.packets.LocalAddr().String()
-}
+func (b *Bridge) UDPAddr() string { return b.port.UDPAddr() }
 
 // Run serves until ctx is canceled, which is not an error. It may be called only once.
 func (b *Bridge) Run(ctx context.Context) error {
@@ -178,11 +107,8 @@ func (b *Bridge) Run(ctx context.Context) error {
 
 // Close closes the sockets and all Destinations. It need not be called after Run.
 func (b *Bridge) Close() (err error) {
-	for _, ln := range b.listeners {
-		ln.Close()
-	}
-	if b.packets != nil {
-		b.packets.Close()
+	if b.port != nil {
+		b.port.Close()
 	}
 	b.admin.Close()
 	if b.hosting != nil {
@@ -191,35 +117,15 @@ func (b *Bridge) Close() (err error) {
 	return errors.Join(err, b.edges.close())
 }
 
-// errTLS is returned for a reload that would enable or disable TLS.
-var errTLS = errors.New("restart the bridge to enable or disable TLS")
-
-// errUsers is returned for a reload that would change the path of the users file.
-var errUsers = errors.New("restart the bridge to add, remove or change --users")
-
 // Reload reads the certificates and the users again. It is atomic: after an error nothing has
 // changed. Open connections continue, but removed users cannot open new ones.
 func (b *Bridge) Reload(next Config) error {
-	switch {
-	case (next.TLSCert == "") != (b.cfg.TLSCert == ""):
-		return errTLS
-	case next.Users != b.cfg.Users:
-		return errUsers
-	}
-	cert, err := next.certificate()
-	if err != nil {
-		return err
-	}
-	err = b.users.Reload(func() error {
+	return b.port.Reload(next.Settings, func() error {
 		if b.cluster == nil {
 			return nil
 		}
 		return b.cluster.Credentials().Reload()
 	})
-	if err == nil && cert != nil {
-		b.cert.Store(cert)
-	}
-	return err
 }
 
 // A Status is the status of a bridge, in its JSON form. It names no client, session or Destination.
@@ -269,7 +175,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 		admin.Measure(s, "onelease_sam_router_destinations", r.Destinations, r.Name)
 	}
 	admin.Measure(s, "onelease_sam_destinations", b.hosting.Destinations())
-	measureBridge(s, bridge)
+	samport.Measure(s, bridge)
 	return b.LastReload.AddTo(s)
 }
 
@@ -332,20 +238,4 @@ func (b *Bridge) rolesOf(name string) (roles []string) {
 		}
 	}
 	return roles
-}
-
-func measureBridge(s *admin.Snapshot, b sambridge.Status) {
-	for style, count := range b.Sessions {
-		admin.Measure(s, "onelease_sam_sessions", count, style)
-	}
-	admin.MeasureAll(s, map[string]uint64{
-		"onelease_sam_connections": uint64(b.Conns), "onelease_sam_streams": uint64(b.Streams),
-		"onelease_sam_sessions_created_total": b.Created, "onelease_sam_streams_connected_total": b.Connected,
-		"onelease_sam_streams_accepted_total": b.Accepted, "onelease_sam_streams_refused_total": b.RefusedStreams,
-		"onelease_sam_forwards_failed_total": b.ForwardsFailed, "onelease_sam_connections_refused_total": b.RefusedConns,
-		"onelease_sam_connections_evicted_total": b.Evicted, "onelease_sam_wrong_passwords_total": b.WrongPasswords,
-		"onelease_sam_datagrams_delivered_total": b.DeliveredDatagrams, "onelease_sam_datagrams_dropped_total": b.DroppedDatagrams,
-		"onelease_sam_datagrams_sent_total": b.SentDatagrams, "onelease_sam_datagrams_unsent_total": b.UnsentDatagrams,
-		"onelease_sam_datagrams_bad_total": b.BadDatagrams,
-	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/admin/admintest"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
@@ -53,9 +54,9 @@ func TestReload(t *testing.T) {
 	dir := t.TempDir()
 	writePair(t, dir, 1)
 	cfg := Config{
-		Listen: []string{"127.0.0.1:0"}, UDP: NoUDP, Users: filepath.Join(dir, "users"),
-		TLSCert: filepath.Join(dir, "cert"), TLSKey: filepath.Join(dir, "key"),
-		Routers: []routers.Router{{Name: "a", Address: "127.0.0.1:1"}},
+		Listen: []string{"127.0.0.1:0"}, UDP: NoUDP,
+		Settings: samport.Settings{Users: filepath.Join(dir, "users"), TLSCert: filepath.Join(dir, "cert"), TLSKey: filepath.Join(dir, "key")},
+		Routers:  []routers.Router{{Name: "a", Address: "127.0.0.1:1"}},
 	}
 	if err := os.WriteFile(cfg.Users, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -110,10 +111,10 @@ func TestReload(t *testing.T) {
 	plain, others := cfg, cfg
 	plain.TLSCert, plain.TLSKey = "", ""
 	others.Users = filepath.Join(dir, "others")
-	if err := b.Reload(plain); !errors.Is(err, errTLS) {
+	if err := b.Reload(plain); !errors.Is(err, samport.ErrTLS) {
 		t.Errorf("Reload without TLS: error = %v, want errTLS", err)
 	}
-	if err := b.Reload(others); !errors.Is(err, errUsers) {
+	if err := b.Reload(others); !errors.Is(err, samport.ErrUsers) {
 		t.Errorf("Reload with another users file: error = %v, want errUsers", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -24,46 +24,15 @@ import (
 // ErrConfig means that a Config is invalid. The message names the key or flag.
 var ErrConfig = errors.New("SAM bridge")
 
-// The addresses at which SAM clients look for a bridge by default.
-const (
-	DefaultListen = "127.0.0.1:7656"
-	DefaultUDP    = "127.0.0.1:7655"
-	// NoUDP, as the value of Config.UDP, disables the datagram port.
-	NoUDP = "none"
-)
-
-// Default limits.
-const (
-	defaultSessions    = 1000
-	defaultConnections = 16384
-	defaultStreams     = 4096
-)
+// NoUDP, as the value of Config.UDP, disables the datagram port.
+const NoUDP = samport.NoUDP
 
 // Config holds the settings of a bridge, as in its configuration file. The tags describe the keys,
 // and the reference in docs/ is generated from them: see tomlconf.Key.
 type Config struct {
-	Listen  []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"host:port for SAM clients; non-loopback addresses need TLS and users"`
-	UDP     string   `toml:"udp" value:"host:port" default:"127.0.0.1:7655" comment:"host:port for datagrams, on the loopback, or none"`
-	TLSCert string   `toml:"tls-cert" value:"file" example:"/etc/onelease/sam.pem" comment:"PEM file with the certificate; all listeners then require TLS" reload:"yes"`
-	TLSKey  string   `toml:"tls-key" value:"file" example:"/etc/onelease/sam.key" comment:"PEM file with its key, which only its owner may read" reload:"yes"`
-	// AllowPlain lets other machines connect without TLS.
-	AllowPlain bool `toml:"allow-plain" default:"false" comment:"let other machines connect without TLS; only for an encrypted network"`
-	// Users is the file of users and their passwords, which AUTH ADD and REMOVE change.
-	Users string `toml:"users" value:"file" example:"/var/lib/onelease/sam.users" comment:"file of users, readable only by its owner; changed by onelease sam user and SAM's AUTH" reload:"yes"`
-	Auth  bool   `toml:"auth" default:"false" comment:"ask for a password on the loopback too"`
-	// ForwardAnywhere lets clients forward streams to any host, not only their own.
-	ForwardAnywhere bool `toml:"forward-anywhere" default:"false" comment:"let clients forward streams to any host, not only their own"`
-	// Apart makes the sessions of this bridge reach each other through the network, as they reach
-	// others, instead of within the process.
-	Apart bool `toml:"apart" default:"false" comment:"sessions of this bridge reach each other through the network, not within the process"`
-	// MaxSessions limits the total number of Destinations. MaxSessionsPerUser limits the
-	// Destinations of one user, and defaults to MaxSessions. MaxConnections limits client
-	// connections, including streams. MaxStreams limits the streams of one session. Zero means the
-	// default.
-	MaxSessions        int `toml:"max-sessions" default:"1000" comment:"maximum number of sessions"`
-	MaxSessionsPerUser int `toml:"max-sessions-per-user" example:"10" comment:"maximum sessions per user; max-sessions by default"`
-	MaxConnections     int `toml:"max-connections" default:"16384" comment:"maximum client connections, including streams"`
-	MaxStreams         int `toml:"max-streams" default:"4096" comment:"maximum streams per session"`
+	Listen []string `toml:"listen" value:"host:port" default:"127.0.0.1:7656" comment:"host:port for SAM clients; non-loopback addresses need TLS and users"`
+	UDP    string   `toml:"udp" value:"host:port" default:"127.0.0.1:7655" comment:"host:port for datagrams, on the loopback, or none"`
+	samport.Settings
 	// Dir is a guest directory, which holds the certificate for the cluster that the Frontends
 	// belong to. Balancers, if set, replace the addresses stored in Dir.
 	Dir       string   `toml:"dir" value:"directory" example:"/var/lib/onelease/sam-1" comment:"guest directory for the frontends' cluster, created by onelease cluster join"`
@@ -102,39 +71,15 @@ func (c Config) Check() error {
 func (c Config) complete() (Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if len(c.Listen) == 0 {
-		c.Listen = []string{DefaultListen}
+		c.Listen = []string{samport.DefaultListen}
 	}
-	c.UDP = cmp.Or(c.UDP, DefaultUDP)
-	c.MaxSessions = cmp.Or(c.MaxSessions, defaultSessions)
-	c.MaxConnections, c.MaxStreams = cmp.Or(c.MaxConnections, defaultConnections), cmp.Or(c.MaxStreams, defaultStreams)
-	err := cmp.Or(c.checkRouters(), c.checkListen(), c.checkLimits(), c.Address.Check(), c.Names.Validate(), tomlconf.CheckAddresses(c))
+	c.UDP = cmp.Or(c.UDP, samport.DefaultUDP)
+	c.Settings.SetDefaults()
+	err := cmp.Or(c.checkRouters(), c.Settings.Check(c.Listen, c.UDP, "--"), c.Address.Check(), c.Names.Validate(), tomlconf.CheckAddresses(c))
 	if err != nil {
 		return c, userfile.Mark(err, ErrConfig)
 	}
 	return c, nil
-}
-
-func (c *Config) checkListen() error {
-	for _, addr := range c.Listen {
-		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return tomlconf.At(fmt.Errorf("listen %q: want host:port, such as %s", addr, DefaultListen), "listen")
-		}
-		if c.TLSCert == "" && !c.AllowPlain && !dialer.Loopback(addr) {
-			return tomlconf.At(fmt.Errorf("listen %s: other machines could connect, and passwords and keys would cross the network unencrypted; give --tls-cert and --tls-key, or listen on 127.0.0.1", addr), "listen")
-		}
-		if !c.hasUsers() && !dialer.Loopback(addr) {
-			return tomlconf.At(fmt.Errorf("listen %s: clients from other machines need a password, and there are no users: give --users", addr), "listen")
-		}
-	}
-	switch {
-	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return tomlconf.At(errors.New("--tls-cert and --tls-key: give both, or neither"), givenKey(c.TLSCert, "tls-cert", "tls-key"))
-	case c.Auth && !c.hasUsers():
-		return tomlconf.At(errors.New("--auth needs users: give --users"), "auth")
-	case c.UDP != NoUDP && !dialer.Loopback(c.UDP):
-		return tomlconf.At(fmt.Errorf("udp %s: SAM does not authenticate datagrams, so it must be on the loopback, such as %s, or %q", c.UDP, DefaultUDP, NoUDP), "udp")
-	}
-	return nil
 }
 
 // givenKey returns whichever of two keys is set: key if its value is not empty, and otherwise
@@ -144,23 +89,6 @@ func givenKey(value, key, other string) string {
 		return other
 	}
 	return key
-}
-
-func (c *Config) hasUsers() bool { return c.Users != "" }
-
-func (c *Config) checkLimits() error {
-	for _, limit := range []struct {
-		name  string
-		value int
-	}{
-		{"max-sessions", c.MaxSessions}, {"max-sessions-per-user", c.MaxSessionsPerUser},
-		{"max-connections", c.MaxConnections}, {"max-streams", c.MaxStreams},
-	} {
-		if limit.value < 0 {
-			return tomlconf.At(fmt.Errorf("%s %d: want 1 or more, or 0 for the default", limit.name, limit.value), limit.name)
-		}
-	}
-	return nil
 }
 
 // A Frontend is a frontend process of a cluster that accepts guests.

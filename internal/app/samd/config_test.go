@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/samport"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -42,8 +43,10 @@ func TestReadConfig(t *testing.T) {
 	}
 	want := Config{
 		Listen: []string{"127.0.0.1:17656", "127.0.0.2:17656"}, UDP: NoUDP,
-		TLSCert: filepath.Join(dir, "sam.pem"), TLSKey: "/etc/sam.key", Users: filepath.Join(dir, "users"),
-		Auth: true, MaxSessions: 50, MaxStreams: 9,
+		Settings: samport.Settings{
+			TLSCert: filepath.Join(dir, "sam.pem"), TLSKey: "/etc/sam.key", Users: filepath.Join(dir, "users"),
+			Auth: true, MaxSessions: 50, MaxStreams: 9,
+		},
 		Routers: []routers.Router{
 			{Name: "a", Address: "127.0.0.1:7654", Roles: []string{routers.Member, routers.Publisher}, DontPublish: "auto"},
 			{Name: "b", Address: "[::1]:7664", User: "u", PasswordFile: filepath.Join(dir, "b.password")},
@@ -97,7 +100,7 @@ func TestWrongConfig(t *testing.T) {
 // TestDefaults checks the default addresses and roles.
 func TestDefaults(t *testing.T) {
 	c, err := Config{Routers: []routers.Router{{Name: "a", Address: "127.0.0.1:7654"}}}.complete()
-	if err != nil || c.Listen[0] != DefaultListen || c.UDP != DefaultUDP || len(c.Routers[0].Roles) != 2 {
+	if err != nil || c.Listen[0] != samport.DefaultListen || c.UDP != samport.DefaultUDP || len(c.Routers[0].Roles) != 2 {
 		t.Errorf("complete = %+v, %v; want the default addresses and both roles", c, err)
 	}
 	c, err = Config{Routers: []routers.Router{

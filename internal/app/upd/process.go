@@ -140,6 +140,7 @@ func (p *Process) open() error {
 
 // startSite starts all parts of a site but its services, which wait for launch.
 func (p *Process) startSite(s *Site, routers []sharedRouter) error {
+	s.set.SetSurroundings(p.surroundings(s))
 	if p.machine != nil {
 		return p.startInCluster(s)
 	}
