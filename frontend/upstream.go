@@ -1,17 +1,18 @@
 package frontend
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/eyedeekay/i2pkeys"
 	"github.com/eyedeekay/sam3"
 
 	"github.com/onelease/onelease/i2p"
@@ -34,10 +35,6 @@ var errBridgeSilent = fmt.Errorf("the SAM bridge does not answer within %v", bri
 // consoles when the process starts. A program's other requirements may still select a later
 // version, which takes its key types from module i2pkeys. This file therefore names no key type,
 // and works with both versions.
-//
-// In later versions, RawSession.WriteTo formats an address with its String method, which returns
-// the b32 address by default. Bridges require base64 there.
-func init() { i2pkeys.StringIsBase64 = true }
 
 // An upstream is a RAW session on a stock SAM bridge. It is reopened when it is lost. The package
 // documentation describes its limits.
@@ -51,6 +48,7 @@ type upstreamSession struct {
 	id     string
 	bridge *sam3.SAM
 	raw    *sam3.RawSession
+	out    net.Conn // to the bridge's UDP port
 }
 
 func newUpstream(f *Frontend) *upstream { return &upstream{f: f, cfg: f.cfg.Router.SAM} }
@@ -93,6 +91,11 @@ func (u *upstream) connect(ctx context.Context) (opened bool, err error) {
 		return false, withoutKeys(err)
 	}
 	defer s.raw.Close()
+	s.out, err = u.dialUDP(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer s.out.Close()
 	u.session.Store(s)
 	u.f.server.HostUp()
 	defer u.session.Store(nil)
@@ -217,7 +220,7 @@ func (u *upstream) Send(p sam.Packet) error {
 	s := u.session.Load()
 	err := u.check(s, p)
 	if err == nil {
-		err = writeTo(s.raw.WriteTo, p.Data, p.Peer)
+		err = s.send(p)
 	}
 	if err != nil {
 		u.f.traffic.dropped.Add(1)
@@ -230,9 +233,22 @@ func (u *upstream) Send(p sam.Packet) error {
 	return nil
 }
 
-// writeTo calls RawSession.WriteTo, whose address type depends on the version of sam3.
-func writeTo[Addr ~string](write func([]byte, Addr) (int, error), data []byte, to i2p.Destination) error {
-	_, err := write(data, Addr(to.Base64()))
+// defaultUDPPort is the port on which SAM bridges receive datagrams.
+const defaultUDPPort = 7655
+
+func (u *upstream) dialUDP(ctx context.Context) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(u.cfg.Addr)
+	if err != nil {
+		return nil, err
+	}
+	port := strconv.Itoa(cmp.Or(u.cfg.UDPPort, defaultUDPPort))
+	return new(net.Dialer).DialContext(ctx, "udp4", net.JoinHostPort(host, port))
+}
+
+// send replaces RawSession.WriteTo. In later versions of sam3 that sends a b32 address, which bridges
+// refuse, unless a global variable of the whole program is changed.
+func (s *upstreamSession) send(p sam.Packet) error {
+	_, err := fmt.Fprintf(s.out, "3.0 %s %s\n%s", s.id, p.Peer.Base64(), p.Data)
 	return err
 }
 

@@ -13,7 +13,6 @@ require (
 	filippo.io/hpke v0.4.0 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/boltdb/bolt v1.3.1 // indirect
-	github.com/eyedeekay/i2pkeys v0.33.8 // indirect
 	github.com/eyedeekay/sam3 v0.32.32 // indirect
 	github.com/fatih/color v1.13.0 // indirect
 	github.com/golang/protobuf v1.5.4 // indirect
