@@ -36,7 +36,7 @@ func Example() {
 
 	visitor := network.Remote().Client()
 	defer visitor.CloseIdleConnections()
-	response, err := visitor.Get("http://" + node.Destination().Base32())
+	response, err := visitor.Get("http://" + node.Address())
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func ExampleNode_Listen() {
 		}
 	}()
 
-	conn, err := network.Remote().DialContext(context.Background(), "i2p", node.Destination().Base32()+":79")
+	conn, err := network.Remote().DialContext(context.Background(), "i2p", node.Address()+":79")
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -7,7 +7,7 @@
 //		Service: backend.HTTP(80, handler),
 //	})
 //	defer node.Close()
-//	fmt.Println("http://" + node.Destination().Base32())
+//	fmt.Println("http://" + node.Address())
 //
 // # Start here
 //

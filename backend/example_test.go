@@ -34,7 +34,7 @@ func ExampleHTTP() {
 
 	browser := network.Remote().Client()
 	defer browser.CloseIdleConnections()
-	response, err := browser.Get("http://" + node.Destination().Base32())
+	response, err := browser.Get("http://" + node.Address())
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func ExampleListener() {
 	}
 	defer node.Close()
 
-	conn, err := network.Remote().DialContext(context.Background(), "i2p", node.Destination().Base32()+":7")
+	conn, err := network.Remote().DialContext(context.Background(), "i2p", node.Address()+":7")
 	if err != nil {
 		log.Fatal(err)
 	}

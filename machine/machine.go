@@ -35,6 +35,7 @@ package machine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"time"
@@ -70,17 +71,22 @@ type Machine struct {
 //   - Policy may set only Hops, Tunnels, Leases, SelectHops and Gateways. They apply to the whole
 //     cluster, so give all machines the same. Their defaults are those of "onelease up". A machine
 //     never follows the cluster below 3 hops, or below its own Hops if that is lower.
-//   - Private and Clients apply to the whole cluster. "onelease client" adds and revokes clients.
+//   - Private and Clients apply to the whole cluster. See [Machine.AddClient] for later changes.
 //   - Patience also limits how long streams continue after "onelease drain".
 //   - Balancers, Backends, Cluster, Credentials, Frontends, Replaces, Tunnels and Router.Dir are refused.
 //
 // An error that the operator must correct, such as a used token, matches onelease.ErrConfig.
 func Start(site onelease.Config, options Options) (*Machine, error) {
+	return start(context.Background(), site, options)
+}
+
+// start is like Start, but gives up when startCtx is canceled.
+func start(startCtx context.Context, site onelease.Config, options Options) (*Machine, error) {
 	linked, err := translate(site, options)
 	if err != nil {
 		return nil, err
 	}
-	process, err := upd.StartLinked(linked)
+	process, err := upd.StartLinked(startCtx, linked)
 	if err != nil {
 		return nil, startError(err)
 	}
@@ -95,12 +101,15 @@ func Start(site onelease.Config, options Options) (*Machine, error) {
 }
 
 // Run runs a machine until ctx is canceled, site.Service returns, or a part fails. It returns the error
-// of Start or Close.
+// of Start or Close. A cancellation is not an error, and also interrupts joining.
 func Run(ctx context.Context, site onelease.Config, options Options) error {
 	if site.Service == nil {
 		return configError("Service is not set: create one with backend.HTTP or backend.Listener, or Start a Machine and Listen")
 	}
-	m, err := Start(site, options)
+	m, err := start(ctx, site, options)
+	if err != nil && ctx.Err() != nil && !errors.Is(err, onelease.ErrConfig) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}

@@ -288,4 +288,57 @@ func TestPrivateSite(t *testing.T) {
 	if !blind.IsAddress(host.Address()) || w.network.Lookup(host.Destination().Hash()) != nil {
 		t.Errorf("address = %s; want a b33 address, and no plain LeaseSet", host.Address())
 	}
+
+	bob := w.newProgram("bob")
+	command(t, "a new client", func() error {
+		_ = host.RevokeClient(t.Context(), "bob") // an earlier attempt may have succeeded
+		generated, err := host.AddClient(t.Context(), onelease.Client{Name: "bob"})
+		bob.site.ClientKeys = []string{generated}
+		return err
+	})
+	bob.start()
+	ct.Await(t, "the new client to get the page", func() bool {
+		page, _ := ct.GetByName(bob.Host(), host.Address(), 15*time.Second)
+		return page == "host"
+	})
+	ct.Await(t, "only bob to be a client", func() bool {
+		_ = host.RevokeClient(t.Context(), "alice")
+		names, _ := host.Clients(t.Context())
+		return slices.Equal(names, []string{"bob"})
+	})
+	for _, c := range []onelease.Client{{Name: "bob"}, {}, {Name: "a b"}, {Name: "\ncarol"}, {Name: "carol", Key: "short"}} {
+		if _, err := host.AddClient(t.Context(), c); !errors.Is(err, onelease.ErrConfig) {
+			t.Errorf("AddClient(%q) = %v, want ErrConfig", c, err)
+		}
+	}
+}
+
+// TestRunStopsWhileJoining cancels a machine that waits for a cluster that does not respond.
+func TestRunStopsWhileJoining(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for an election")
+	}
+	t.Parallel()
+	east, west := newProgram(t, "east", idleEdge(t)), newProgram(t, "west", idleEdge(t))
+	east.start()
+	west.options.Token = east.invite(1)
+	testkit.Check(t, east.Close())
+	silent := testkit.Must(net.Listen("tcp", east.options.Address))
+	defer silent.Close()
+
+	ctx, cancel := context.WithCancel(t.Context())
+	result := make(chan error, 1)
+	go func() { result <- machine.Run(ctx, west.site, west.options) }()
+	defer testkit.Must(silent.Accept()).Close()
+	cancel()
+	select {
+	case err := <-result:
+		testkit.Check(t, err)
+	case <-time.After(30 * time.Second):
+		t.Fatal("Run is still joining 30 s after its cancellation")
+	}
+
+	testkit.Check(t, silent.Close())
+	east.start()
+	west.start() // the directory and the token are still usable
 }

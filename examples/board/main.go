@@ -79,7 +79,7 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("http://%s/\n", m.Destination().Base32())
+	fmt.Printf("http://%s/\n", m.Address())
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -17,7 +17,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("http://" + node.Destination().Base32())
+	fmt.Println("http://" + node.Address())
 	files := &site.Service{Root: "public"} // unlike http.FileServer, it hides your clock and file times
 	log.Fatal(files.Serve(context.Background(), node))
 }

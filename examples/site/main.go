@@ -68,7 +68,7 @@ func runInCluster(ctx context.Context, dir string, frontends []string, service b
 		return err
 	}
 	if node.Ready(ctx) == nil { // on error, one of the channels below is closed
-		fmt.Printf("the site is http://%s/\n", node.Destination().Base32())
+		fmt.Printf("the site is http://%s/\n", node.Address())
 	}
 	select {
 	case <-ctx.Done():

@@ -7,7 +7,9 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/visitorpb"
 )
 
@@ -49,6 +51,18 @@ func (m *Machine) Invite(ctx context.Context, machines uint32) (token string, er
 		return err
 	})
 	return token, err
+}
+
+// ChangeClients applies a change, which may be empty, to the site's clients on all machines. A change
+// that the leader refuses is a userfile.ErrMistake.
+func (b *Backend) ChangeClients(ctx context.Context, change privacy.Change) (*nodepb.PrivacyReply, error) {
+	leader, err := b.machine.dialLeader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leader.Close()
+	reply, err := leader.Nodes().ChangePrivacy(ctx, change.Request(b.dest.Base32()))
+	return reply, privacyError(err)
 }
 
 // BlockInCluster blocks a visitor of the site on all machines for a time, or for good if that is 0.

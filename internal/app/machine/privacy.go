@@ -71,6 +71,11 @@ func changePrivacy(ctx context.Context, leader *cluster.Conn, change privacy.Cha
 		return nil
 	}
 	_, err := leader.Nodes().ChangePrivacy(ctx, change.Request(destination.Base32()))
+	return privacyError(err)
+}
+
+// privacyError converts the leader's reply to a change of privacy.
+func privacyError(err error) error {
 	switch status.Code(err) {
 	case codes.Unimplemented:
 		return userfile.Mistake(errors.New("the cluster's leader runs an earlier release, which cannot serve a private site: upgrade all machines first"))

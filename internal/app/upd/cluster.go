@@ -155,7 +155,7 @@ func (c *Config) warnOfOpenToken() {
 }
 
 // startMachine starts the balancer of a cluster.
-func (p *Process) startMachine() (err error) {
+func (p *Process) startMachine(ctx context.Context) (err error) {
 	c := &p.cfg
 	config := machine.Config{
 		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Logger: p.log,
@@ -178,7 +178,7 @@ func (p *Process) startMachine() (err error) {
 			return userfile.Mistake(err)
 		}
 	}
-	p.machine, err = machine.Start(context.Background(), config)
+	p.machine, err = machine.Start(ctx, config)
 	return err
 }
 
@@ -206,8 +206,8 @@ func (p *Process) changeFrontends(change *routerChange) (err error) {
 const leaderTimeout = time.Minute
 
 // startInCluster is like Site.start, for a machine of a cluster.
-func (p *Process) startInCluster(s *Site) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), leaderTimeout)
+func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	config := p.cfg.machineSites([]*Site{s})[0]
 	if err := makeDir(s.dir); err != nil {

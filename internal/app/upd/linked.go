@@ -34,13 +34,13 @@ type Linked struct {
 	admin.Address
 }
 
-// StartLinked is like Start, for a linked program. Call RunLinked next.
-func StartLinked(l Linked) (*Process, error) {
+// StartLinked is like Start, for a linked program. ctx limits only the start. Call RunLinked next.
+func StartLinked(ctx context.Context, l Linked) (*Process, error) {
 	c := l.config()
 	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOwnRouters()), c.checkCluster(), l.ServingSettings.check(c.hasOwnRouters()), c.Address.Check()); err != nil {
 		return nil, userfile.Mark(err, ErrConfig)
 	}
-	return open(c)
+	return open(ctx, c)
 }
 
 // config returns the Config with which "onelease up" would be the same machine. It has the command's

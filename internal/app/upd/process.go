@@ -64,7 +64,7 @@ func Start(c Config) (*Process, error) {
 	if err = cmp.Or(err, c.checkServingAlone()); err != nil {
 		return nil, err
 	}
-	p, err := open(c)
+	p, err := open(context.Background(), c)
 	if err != nil {
 		return nil, err
 	}
@@ -74,10 +74,11 @@ func Start(c Config) (*Process, error) {
 	return p, nil
 }
 
-// open returns the started Process of a valid Config.
-func open(c Config) (*Process, error) {
+// open returns the started Process of a valid Config. It gives up waiting for a cluster when ctx is
+// canceled.
+func open(ctx context.Context, c Config) (*Process, error) {
 	p := &Process{cfg: c, log: c.Logger, running: make(chan struct{}), wake: make(chan struct{}, 1)}
-	if err := p.open(); err != nil {
+	if err := p.open(ctx); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
@@ -85,7 +86,7 @@ func open(c Config) (*Process, error) {
 
 // open prepares and starts the routers, sockets and sites. It creates the directory as late as
 // possible, so that a mistyped flag does not leave a directory behind.
-func (p *Process) open() error {
+func (p *Process) open(ctx context.Context) error {
 	c := &p.cfg
 	if err := c.checkDir(); err != nil {
 		return err
@@ -116,7 +117,7 @@ func (p *Process) open() error {
 		return err
 	}
 	if c.Cluster != "" {
-		if err := p.startMachine(); err != nil {
+		if err := p.startMachine(ctx); err != nil {
 			return err
 		}
 	}
@@ -131,7 +132,7 @@ func (p *Process) open() error {
 		}
 	}
 	for _, s := range p.sites {
-		if err := p.startSite(s, routers); err != nil {
+		if err := p.startSite(ctx, s, routers); err != nil {
 			return err
 		}
 	}
@@ -139,10 +140,10 @@ func (p *Process) open() error {
 }
 
 // startSite starts all parts of a site but its services, which wait for launch.
-func (p *Process) startSite(s *Site, routers []sharedRouter) error {
+func (p *Process) startSite(ctx context.Context, s *Site, routers []sharedRouter) error {
 	s.set.SetSurroundings(p.surroundings(s))
 	if p.machine != nil {
-		return p.startInCluster(s)
+		return p.startInCluster(ctx, s)
 	}
 	return s.start(routersOf(routers))
 }

@@ -137,7 +137,7 @@ func (p *Process) prepare(ctx context.Context, r *reload) error {
 		}
 	}
 	for _, s := range r.added { // last, because they create directories and keys
-		if err := p.startSite(s, r.routers.next); err != nil {
+		if err := p.startSite(ctx, s, r.routers.next); err != nil {
 			return err
 		}
 	}
