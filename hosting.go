@@ -131,6 +131,10 @@ func (h *Hosting) LookupOptions(ctx context.Context, name string) (i2p.Destinati
 // Destinations returns the number of Destinations, including those that are opening or closing.
 func (h *Hosting) Destinations() int { return h.hosting.Destinations() }
 
+// Duplicates returns the number of Destinations for which the netDB has recently had a newer LeaseSet
+// from another program with the same keys. It is 0 on stock routers, which do not show LeaseSets.
+func (h *Hosting) Duplicates() int { return h.hosting.Duplicates() }
+
 // RouterStatus is the status of one of a Hosting's routers.
 type RouterStatus struct {
 	Name string

@@ -257,7 +257,7 @@ func findKeyText(b []byte) (string, bool) {
 	if len(plain) == 0 || !userfile.IsText(plain) {
 		return "", false
 	}
-	text := string(plain)
+	text := withoutAddressLine(string(plain))
 	for _, option := range []string{"PRIV=", "DESTINATION="} { // in DEST REPLY, and in SESSION STATUS and CREATE
 		if _, after, found := strings.Cut(text, option); found {
 			text, _, _ = strings.Cut(strings.TrimLeft(after, `"'`), " ")
@@ -265,6 +265,17 @@ func findKeyText(b []byte) (string, bool) {
 		}
 	}
 	return keyAlphabet.Replace(userfile.Unwrap(text)), true
+}
+
+// withoutAddressLine removes the first line of a key file of the Go library sam3, which repeats the
+// Destination before the private keys.
+func withoutAddressLine(text string) string {
+	const minDestination = 512 // characters of base64, without the certificate
+	first, rest, _ := strings.Cut(text, "\n")
+	if len(first) > minDestination && strings.HasPrefix(rest, first[:minDestination]) {
+		return rest
+	}
+	return text
 }
 
 // keyAlphabet replaces the standard alphabet of base64 by I2P's.

@@ -76,6 +76,7 @@ func TestReadKeyFileBase64(t *testing.T) {
 		"indented":        "  " + text[:400] + "\n  " + text[400:] + "\n",
 		"UTF-8 BOM":       "\ufeff" + text + "\r\n",
 		"UTF-16":          string(utf16Bytes(text)),
+		"sam3":            k.Destination.Base64() + "\n" + text,
 		"quotes":          `"` + text + `"` + "\n",
 		"DEST REPLY":      "DEST REPLY PUB=" + k.Destination.Base64() + " PRIV=" + text + "\n",
 		"SESSION STATUS":  `SESSION STATUS RESULT=OK DESTINATION="` + text + `"`,

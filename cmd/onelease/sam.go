@@ -22,7 +22,9 @@ import (
 
 const samLong = `Sam runs a SAM bridge (SAM 3.0 to 3.3) until SIGINT or SIGTERM. SAM programs such as
 torrent clients, wallets and chats connect to it unchanged. All routers serve their
-Destinations together, and their streams survive the loss of a router.
+Destinations together, and their streams survive the loss of a router. They do not survive
+the loss of this machine, even if another bridge has the same keys: for that, run
+"onelease up --cluster" with --builtin sam.
 
 --router NAME=DIR names an i2pd 2.54 or later by its data directory, which is recommended.
 It becomes the edge of an embedded Onelease router: see "onelease up --help".

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -39,9 +40,10 @@ type Hosted struct {
 	members    []*assignment // some may also publish
 	publishers []*assignment
 
-	site     *Site
-	refusals chan error  // buffered: one per member
-	expiry   *time.Timer // nil if its keys do not expire
+	site       *Site
+	refusals   chan error  // buffered: one per member
+	expiry     *time.Timer // nil if its keys do not expire
+	duplicated atomic.Bool // see watchDuplicate
 
 	mu         sync.Mutex // held while parts start or stop
 	publishing bool       // Publish was called
@@ -149,6 +151,7 @@ func (d *Hosted) start(o Opening) error {
 	if err != nil {
 		return err
 	}
+	d.startDuplicateCheck()
 	if o.Publish {
 		d.publishLocked()
 	}

@@ -31,14 +31,15 @@ type conn struct {
 	local   bool   // accepted on a loopback listener
 	out     *output
 
-	gotCommand bool // a command has followed HELLO
-	user       string
-	admin      bool
-	session    *session    // created on this connection
-	forward    *forward    // created on this connection
-	unwatch    func() bool // stops the bridge's shutdown from interrupting reads
-	pingSent   time.Time   // time of the unanswered PING; zero if there is none
-	usesPing   bool        // the client has sent PING or PONG
+	gotCommand   bool // a command has followed HELLO
+	user         string
+	admin        bool
+	session      *session    // created on this connection
+	forward      *forward    // created on this connection
+	unwatch      func() bool // stops the bridge's shutdown from interrupting reads
+	pingSent     time.Time   // time of the unanswered PING; zero if there is none
+	usesPing     bool        // the client has sent PING or PONG
+	greetsAsSAM3 bool        // see dropsEarlyData
 	// lookups is a semaphore for running lookups. It is nil until the first lookup.
 	lookups chan struct{}
 	evicted atomic.Bool
@@ -371,6 +372,7 @@ func (c *conn) onHello() error {
 		return err
 	}
 	c.Greeted, c.Minor = true, minor
+	c.greetsAsSAM3 = c.Command.Value("MIN") == "3.0" && c.Command.Value("MAX") == "3.1"
 	c.b.conns.gotHello(c)
 	return c.send(func(b []byte) []byte { return sam.AppendHello(b, minor) })
 }

@@ -27,7 +27,7 @@ type proxyConn struct {
 	halfClosed   atomic.Bool
 	outboundDone atomic.Bool // the client has closed its side
 	once         sync.Once
-	// repliedAt is the time of the reply to CONNECT, or zero if no reply was sent. clientSent is
+	// repliedAt is the time of the last line to the client, or zero without a delay. clientSent is
 	// closed when the client first sends data after that reply.
 	repliedAt  time.Time
 	clientSent chan struct{}
@@ -37,7 +37,7 @@ type proxyConn struct {
 // firstBytesDelay is how long the peer's first bytes are held back after the reply to a CONNECT,
 // unless the client sends data first. Some libraries (sam3, @diva.exchange/i2p-sam) read that reply
 // with a single read, and drop any bytes that follow it. Such bytes can arrive immediately, because
-// a server that speaks first may send its greeting with its SYN reply.
+// a server that speaks first may send its greeting with its SYN reply. For ACCEPT, see dropsEarlyData.
 const firstBytesDelay = 100 * time.Millisecond
 
 // startDelay starts the firstBytesDelay.

@@ -173,15 +173,15 @@ func dialError(err error, form destinationForm) error {
 }
 
 // proxy copies between the connection and a stream until both have closed. The connection cannot be
-// used for anything else afterwards. The answered argument reports whether the client was just sent
-// the reply to its CONNECT.
-func (c *conn) proxy(s *session, st *streaming.Stream, answered bool) error {
+// used for anything else afterwards. With delay, the client gets time to read its last line
+// alone: see firstBytesDelay.
+func (c *conn) proxy(s *session, st *streaming.Stream, delay bool) error {
 	early := c.Reader.Detach()
 	c.Reader, c.Command = nil, sam.Command{}
 	c.unwatch()
 	c.Conn.SetDeadline(noDeadline)
 	j := newProxyConn(s, c.Conn, st)
-	if answered {
+	if delay {
 		j.startDelay()
 	}
 	j.run(early)
@@ -208,6 +208,7 @@ func (c *conn) onStreamAccept() error {
 	if err != nil {
 		return c.refuseStream(silent, err)
 	}
+	delay := c.dropsEarlyData()
 	w, err := s.backlog.addAccept()
 	if err != nil {
 		return c.refuseStream(silent, err)
@@ -220,7 +221,7 @@ func (c *conn) onStreamAccept() error {
 	if st == nil {
 		return errDone
 	}
-	return c.accept(s, st, silent)
+	return c.accept(s, st, silent, delay)
 }
 
 // awaitPublished waits until the session's LeaseSet is published, since a client assumes that peers
@@ -269,7 +270,7 @@ func (c *conn) awaitStream(s *session, w *pendingAccept) *streaming.Stream {
 }
 
 // accept proxies an incoming stream.
-func (c *conn) accept(s *session, st *streaming.Stream, silent bool) error {
+func (c *conn) accept(s *session, st *streaming.Stream, silent, delay bool) error {
 	if err := s.addStream(); err != nil {
 		st.Reset()
 		return errDone
@@ -282,5 +283,9 @@ func (c *conn) accept(s *session, st *streaming.Stream, silent bool) error {
 		st.Reset()
 		return sam.ErrQuit
 	}
-	return c.proxy(s, st, false)
+	return c.proxy(s, st, delay)
 }
+
+// dropsEarlyData reports whether the current ACCEPT looks like that of sam3, which reads the peer's line
+// through a buffer that it then discards. It would lose a request that arrives with its SYN.
+func (c *conn) dropsEarlyData() bool { return c.greetsAsSAM3 && c.Command.Value("SILENT") == "false" }

@@ -40,7 +40,7 @@ func TestBoard(t *testing.T) {
 	i2pd.Namespace(0).Shell(t, "nft add table ip board; nft add chain ip board edges '{ type filter hook output priority 0; }'")
 	var machines []*machine
 	for number := 31; number <= 33; number++ { // other tests have the lower numbers
-		m := w.newMachine(number, "")
+		m := w.newMachine(number)
 		m.args = []string{"env", "DATABASE_URL=" + database, filepath.Join(module.Dir, "board"), "-dir", m.dir, "-edge", m.edge.Dir(), "-address", m.address}
 		// As in TestMachinesLosePower, the visitor must not build its own tunnels through the edges.
 		i2pd.Namespace(0).Shell(t, "nft add rule ip board edges ip saddr %v ip daddr %v reject", w.net.Router(9).Addr().Addr(), m.edge.Addr().Addr())

@@ -29,8 +29,8 @@ type machine struct {
 }
 
 // newMachine creates a machine with a public address for its i2pd, and a private one for the
-// cluster. The test's namespace routes between the machines.
-func (w *testNetwork) newMachine(number int, content string) *machine {
+// cluster. The test's namespace routes between the machines. service holds the flags of its service.
+func (w *testNetwork) newMachine(number int, service ...string) *machine {
 	t, public := w.t, i2pd.NewAddr(w.t)
 	dir := filepath.Join(t.TempDir(), "site")
 	m := &machine{
@@ -38,7 +38,8 @@ func (w *testNetwork) newMachine(number int, content string) *machine {
 		up:   i2pd.NewProcess(fmt.Sprint("machine ", number), dir+".log"),
 		edge: i2pd.NewRouter(t, i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: public}),
 	}
-	m.args = []string{w.program, "up", "--dir", dir, "--router", "a=" + m.edge.Dir(), "--site", content, "--drain-limit", "1s"}
+	m.args = []string{w.program, "up", "--dir", dir, "--router", "a=" + m.edge.Dir(), "--drain-limit", "1s"}
+	m.args = append(m.args, service...)
 	testkit.Must(m.edge.MakeIdentity(t.Context()))
 	testkit.Check(t, m.edge.Learn(testkit.Must(w.net.RouterInfos())))
 	i2pd.Namespace(0).Shell(t, `ip addr del %[3]v/32 dev lo
@@ -116,7 +117,7 @@ func TestMachinesLosePower(t *testing.T) {
 	i2pd.Namespace(0).Shell(t, "nft add table ip browser; nft add chain ip browser edges '{ type filter hook output priority 0; }'")
 	var machines []*machine
 	for number := 1; number <= 3; number++ {
-		m := w.newMachine(number, content)
+		m := w.newMachine(number, "--site", content)
 		// In such a small network the visitor would otherwise often build its own tunnels through
 		// the edges, and lose them with the machine.
 		i2pd.Namespace(0).Shell(t, "nft add rule ip browser edges ip saddr %v ip daddr %v reject", w.net.Router(9).Addr().Addr(), m.edge.Addr().Addr())

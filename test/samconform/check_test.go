@@ -33,6 +33,8 @@ type target struct {
 	certificate tls.Certificate
 	pools       pools
 	authMu      sync.Mutex
+	// site is set for the service sam, which runs one row at a time.
+	site *siteKeys
 }
 
 // A check is one run of a row against a target. Its fail method exits the row's goroutine, so only

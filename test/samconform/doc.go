@@ -1,8 +1,8 @@
 // Package samconform is a conformance suite for SAM bridges. It has one row for each statement that
 // the SAM 3.0 to 3.3 specification makes about a bridge's replies. Each row is a short dialogue
 // over the bridge's sockets. The suite is a black-box test and shares no code with our bridge, so
-// it can run against any. Here it runs against plugins/sambridge, which must pass every row, and
-// against a stock i2pd, whose results are only reported.
+// it can run against any. Here it runs against plugins/sambridge, alone and as the service sam,
+// which must pass, and against a stock i2pd, whose results are only reported.
 //
 //	go test ./test/samconform                             # ours, on the embedded network
 //	go test ./test/samconform -rows 'ACCEPT|FORWARD' -v   # selected rows only

@@ -20,6 +20,11 @@ type session struct {
 // create opens a session of the given style on a new connection. It gets a new Destination unless
 // options has a DESTINATION.
 func (c *check) create(version, style, options string) *session {
+	return c.createExactly(version, style, c.site.addTo(options))
+}
+
+// createExactly is like create, but never adds a site's keys.
+func (c *check) createExactly(version, style, options string) *session {
 	d, id := c.hello(version), newID()
 	r := d.request("%s", c.createLine(style, id, options)).is("SESSION STATUS", "RESULT=OK", "DESTINATION")
 	return &session{d, id, r.options["DESTINATION"], c.destinationOf(r.options["DESTINATION"])}
@@ -89,7 +94,7 @@ func (c *check) pair(version, style string) pair {
 	}
 	two.a.c, two.b.c = c, c
 	c.addCleanup(func() {
-		if c.dirty {
+		if c.dirty || c.site != nil {
 			two.a.Close()
 			two.b.Close()
 			return
@@ -108,7 +113,8 @@ func (c *check) newPair(version, style string) pair {
 	for i := range sides {
 		side := &check{target: c.target, ctx: c.ctx}
 		sides[i] = side
-		wg.Go(func() { runIsolated(func() { created[i] = side.create(version, style, "") }) })
+		options := c.site.addTo("")
+		wg.Go(func() { runIsolated(func() { created[i] = side.createExactly(version, style, options) }) })
 	}
 	wg.Wait()
 	for _, side := range sides {
@@ -133,7 +139,11 @@ func (c *check) awaitReachable(style string, from, to *session) {
 	own := from.c
 	from.c = c
 	defer func() { from.c = own }()
+	lookup := "NAMING LOOKUP NAME=" + b32(to.public)
+	if c.site != nil { // these pairs are used immediately, and a plain lookup would not reach the netDB
+		lookup += " OPTIONS=true"
+	}
 	c.until("the session's Destination to be published", func() bool {
-		return from.request("NAMING LOOKUP NAME=%s", b32(to.public)).has("RESULT=OK")
+		return from.request("%s", lookup).has("RESULT=OK")
 	})
 }

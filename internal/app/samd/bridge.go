@@ -73,7 +73,7 @@ func (b *Bridge) prepare() error {
 	if err != nil {
 		return userfile.Mark(err, ErrConfig)
 	}
-	if err := b.port.Listen(b.cfg.Listen, b.cfg.UDP, "--"); err != nil {
+	if err := b.port.Listen(context.Background(), b.cfg.Listen, b.cfg.UDP, "--"); err != nil {
 		return err
 	}
 	b.admin, err = admin.Open(b.cfg.Address.Config(b.cfg.Logger))
@@ -167,6 +167,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 		watchOwn(s, own)
 	}
 	b.checkRouters(s, hosts)
+	samport.CheckDuplicates(s, b.hosting)
 	for _, r := range b.edges.running {
 		routerd.AddEmbedded(s, r.Name, r.Own.Running)
 	}

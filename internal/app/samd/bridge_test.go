@@ -159,7 +159,7 @@ func TestWatch(t *testing.T) {
 func TestWatchMetrics(t *testing.T) {
 	s := newBridge(t).Watch()
 	measured := &admin.Snapshot{Role: admin.RoleSAM}
-	measureBridge(measured, sambridge.Status{Sessions: map[string]int{"STREAM": 2}})
+	samport.Measure(measured, sambridge.Status{Sessions: map[string]int{"STREAM": 2}})
 	watchOwn(measured, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	admintest.Complete(t, s, measured)
 }

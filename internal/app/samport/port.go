@@ -1,6 +1,7 @@
 package samport
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"sync/atomic"
 
+	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
@@ -59,11 +61,11 @@ func (s *Settings) certificate() (*tls.Certificate, error) {
 	return &cert, nil
 }
 
-// Listen opens the sockets. The arguments are those of Settings.Check. The caller must call Close, even
+// Listen opens the sockets. The last arguments are those of Settings.Check. The caller must call Close, even
 // after an error.
-func (p *Port) Listen(listen []string, udp, prefix string) error {
+func (p *Port) Listen(ctx context.Context, listen []string, udp, prefix string) error {
 	for _, addr := range listen {
-		ln, err := net.Listen("tcp", addr)
+		ln, err := listenTCP(ctx, addr)
 		if err != nil {
 			return fmt.Errorf("listen for SAM clients: %w; if a router serves SAM there, give another %slisten", err, prefix)
 		}
@@ -79,6 +81,13 @@ func (p *Port) Listen(listen []string, udp, prefix string) error {
 	}
 	p.packets = packets
 	return nil
+}
+
+func listenTCP(ctx context.Context, addr string) (net.Listener, error) {
+	if network := sockets.FromContext(ctx); network != nil {
+		return network.Listen(addr)
+	}
+	return net.Listen("tcp", addr)
 }
 
 // Config returns the configuration of a bridge on the Port. It lacks a Hosting or a Site.

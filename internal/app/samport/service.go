@@ -144,7 +144,7 @@ const openRetryInterval = time.Second
 // depend on which program gets the address.
 func (s *Service) awaitPort(ctx context.Context, log *slog.Logger) *Port {
 	for {
-		port, err := s.openPort()
+		port, err := s.openPort(ctx)
 		if err == nil {
 			return port
 		}
@@ -157,12 +157,12 @@ func (s *Service) awaitPort(ctx context.Context, log *slog.Logger) *Port {
 	}
 }
 
-func (s *Service) openPort() (*Port, error) {
+func (s *Service) openPort(ctx context.Context) (*Port, error) {
 	port, err := New(s.Settings)
 	if err != nil {
 		return nil, err
 	}
-	if err := port.Listen([]string{s.Listen}, s.UDP, settingPrefix); err != nil {
+	if err := port.Listen(ctx, []string{s.Listen}, s.UDP, settingPrefix); err != nil {
 		port.Close()
 		return nil, err
 	}

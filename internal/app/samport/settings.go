@@ -3,7 +3,7 @@
 // opens one for a site. The bridge itself is package plugins/sambridge.
 //
 //	port, err := samport.New(settings)
-//	err = port.Listen([]string{samport.DefaultListen}, samport.DefaultUDP, "--")
+//	err = port.Listen(ctx, []string{samport.DefaultListen}, samport.DefaultUDP, "--")
 //	config := port.Config(log)
 //	config.Hosting = hosting
 //	bridge, err := sambridge.New(config)

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
@@ -37,7 +39,17 @@ func (s *Service) Watch(snap *admin.Snapshot) {
 		text := fmt.Sprintf("%d with other keys than the site's; such sessions run on this machine's routers, and do not fail over", status.OtherSessions)
 		snap.Advise("sam sessions", true, text, "")
 	}
+	if hosting := r.others.current(); hosting != nil {
+		CheckDuplicates(snap, hosting)
+	}
 	Measure(snap, r.bridge.Status())
+}
+
+// CheckDuplicates adds a warning if other programs publish the Destinations of sessions.
+func CheckDuplicates(snap *admin.Snapshot, hosting *onelease.Hosting) {
+	if n := hosting.Duplicates(); n > 0 {
+		snap.Advise("shared keys", false, "", fmt.Sprintf("another program publishes %d of the sessions' Destinations: %s", n, site.SharedKeysHint))
+	}
 }
 
 // Measure adds the metrics of a bridge.

@@ -1,0 +1,68 @@
+// Sam-server is an ordinary SAM program: a web server that is written with eyedeekay/sam3, and imports
+// nothing of Onelease. With the service sam on each machine of a cluster, it survives the loss of one.
+//
+//	onelease key export site.dat --output site.b64
+//	onelease up --dir state --keys site.dat --router a=/var/lib/i2pd --cluster 10.0.0.1:7660 --builtin sam
+//	sam-server -keys site.b64
+//
+// It exits when it loses the bridge, so run it under a service manager that restarts it. See docs/sam.md.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/eyedeekay/sam3"
+	"github.com/eyedeekay/sam3/i2pkeys"
+)
+
+func main() {
+	bridge := flag.String("sam", "127.0.0.1:7656", "`host:port` of the SAM bridge")
+	keyFile := flag.String("keys", "site.b64", "`file` with the site's private keys in base64")
+	page := flag.String("page", "hello", "`text` to serve")
+	flag.Parse()
+	log.SetOutput(io.Discard) // sam3 logs the address of every visitor
+
+	err := serve(*bridge, *keyFile, *page)
+	fmt.Fprintln(os.Stderr, "sam-server:", err)
+	os.Exit(1)
+}
+
+// serve serves the page until the session fails.
+func serve(bridge, keyFile, page string) error {
+	private, err := os.ReadFile(keyFile)
+	if err != nil {
+		return err
+	}
+	keys := i2pkeys.NewKeys("", strings.TrimSpace(string(private))) // a server needs no address
+
+	sam, err := sam3.NewSAM(bridge)
+	if err != nil {
+		return fmt.Errorf("connect to the bridge: %w", err)
+	}
+	defer sam.Close()
+	session, err := sam.NewStreamSession("sam-server", keys, nil)
+	if err != nil {
+		return fmt.Errorf("create a session: %w", err)
+	}
+	ln, err := session.Listen()
+	if err != nil {
+		return fmt.Errorf("listen: %w", err)
+	}
+
+	server := http.Server{
+		// A drain cannot close a SAM program's idle connections, so they must not last long.
+		ReadHeaderTimeout: time.Minute, IdleTimeout: 15 * time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header()["Date"] = nil // the clock would tell the machines apart
+			io.WriteString(w, page)
+		}),
+	}
+	return server.Serve(ln)
+}
