@@ -161,7 +161,7 @@ func TestBackendBadInput(t *testing.T) {
 	testkit.WriteFile(t, config, "drain_limit = \"5m\"\n", 0o644)
 	for args, want := range map[string][]string{
 		"--dir B1 F --builtin echo":                           {"directory of a balancer", "--role backend"},
-		"--dir W F --builtin eco":                             {`"eco"`, "echo, proxy, site"},
+		"--dir W F --builtin eco":                             {`"eco"`, "echo, proxy, sam, site"},
 		"--dir W F --builtin site":                            {"root"},
 		"--dir W F --builtin echo --set echo.prot=7":          {`"prot"`, `did you mean "port"`},
 		"--dir W F --builtin echo --set echo.port=x":          {"echo", "quotes"},

@@ -72,7 +72,7 @@ var brokenFiles = []struct {
 	{"backend", "dir = \"d\"\n" + goodFrontend, 0, "service", "[[service]]"},
 	{"backend", goodBackend + goodService, 7, "service.name", "another name"},
 	{"backend", goodBackend + "plugin = \"x\"\n", 5, "service", "one of plugin, path and builtin"},
-	{"backend", "dir = \"d\"\n" + goodFrontend + "[[service]]\nbuiltin = \"eco\"\n", 6, "service.builtin", "echo, proxy, site"},
+	{"backend", "dir = \"d\"\n" + goodFrontend + "[[service]]\nbuiltin = \"eco\"\n", 6, "service.builtin", "echo, proxy, sam, site"},
 	{"backend", goodBackend + "settings = { prot = 7 }\n", 7, "service.settings.prot", `did you mean "port"?`},
 	{"backend", goodBackend + "[service.settings]\nport = \"7\"\n", 8, "service.settings.port", "0 to 65535"},
 	{"backend", goodBackend + "settings-file = \"nowhere.toml\"\n", 7, "service.settings-file", "nowhere.toml"},

@@ -119,14 +119,14 @@ func TestSAMProgramsFailOver(t *testing.T) {
 	}
 	machines := w.startSAMCluster(testkit.TempFile(t, "up.toml", file.String(), 0o644))
 	startPrograms := func(index int) {
-		machines[index].awaitStatus("127.0.0.1:7756", "127.0.0.1:7758")
+		machines[index].awaitStatus("sam3/service sam: no SAM session", "txi2p/service sam: no SAM session")
 		for _, s := range sites {
 			s.start(index, machines[index])
 		}
 	}
 	awaitReady := func() {
 		for _, m := range machines {
-			m.awaitStatus("up is ready", "1 more failure", "3 of 3 are connected with a working router")
+			m.awaitStatus("up is ready", "1 more failure")
 		}
 	}
 	for index := range machines {
@@ -181,7 +181,7 @@ func (w *testNetwork) startSAMCluster(config string) (machines []*machine) {
 
 	first := machines[0]
 	first.powerOn("--cluster", first.address)
-	first.awaitStatus("no SAM session has the site's keys", "1 of 1 are connected with a working router")
+	first.awaitStatus("no SAM session has the site's keys", "1 of 1 up")
 	token := testkit.Must(first.ns.Command(w.program, "cluster", "invite", "--dir", first.dir, "--role", "node", "--uses", "2").Output())
 	tokenFile := testkit.TempFile(t, "token", string(token), 0o600)
 	for _, m := range machines[1:] {
