@@ -12,12 +12,13 @@ export GORACE ?= atexit_sleep_ms=0
 
 TOOL := go tool -modfile=tools/go.mod
 PROTOS := backend/pluginpb/plugin.proto balancer/controlpb/control.proto balancer/cluster/clusterpb/cluster.proto internal/cluster/nodepb/nodes.proto internal/cluster/reloadpb/reload.proto internal/cluster/visitorpb/visitors.proto raftstate/statepb/state.proto
-# Tests that need real routers are in files with such names; package test/i2pd makes sure.
-I2PD_FILES := $(shell find . -name '*i2pd_test.go' | xargs grep -l '^func Test')
-I2PD_TESTS := $(filter-out ./test/stock ./test/ownrouters,$(sort $(patsubst %/,%,$(dir $(I2PD_FILES)))))
-I2PD_NAMES := $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(.*\*testing\.T\).*/\1/p' $(I2PD_FILES) | grep -v '^TestSoak' | sort -u)
-space := $() $()
-RUN := ^($(subst $(space),|,$(I2PD_NAMES)))$$
+TESTLOG := CGO_ENABLED=0 go -C tools run -trimpath ./testlog
+
+# Stage NAME is the target test-NAME. tools/testlog/stages.go assigns each test to one.
+CI_STAGES := quick promises concurrent long edges
+I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-mainjob
+RELEASE_STAGES := race page samclients $(I2PD_STAGES) units edge-units upgrade cross
+STAGES := $(RELEASE_STAGES)
 
 .PHONY: help
 help: ## List the targets
@@ -42,6 +43,30 @@ LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftst
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/faults ./test/simulated ./test/observer ./test/overload
+
+.PHONY: test-ci test-release test-quick test-upgrade test-cross
+test-ci: # the tests of .ci/run
+	$(TESTLOG) covers $(CI_STAGES) $(RELEASE_STAGES)
+	.ci/stages $(CI_STAGES)
+test-release: ## All tests that .ci/run leaves out, one stage at a time; STAGES=race repeats one; needs root
+	.ci/install release
+	.ci/stages $(STAGES)
+test-quick: test
+test-upgrade: soak-upgrade
+test-cross: cross
+
+.PHONY: test-promises
+test-promises: ## Programs and stored data of the releases; see also apidiff
+	$(PROGRAM) go test -vet=off $(TESTFLAGS) ./test/released/...
+
+# The packages whose goroutines share state, and those that run them as whole machines.
+CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
+	internal/ownrouter/... internal/app/daemon internal/app/machine internal/app/upd \
+	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
+
+.PHONY: test-concurrent
+test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
+	$(RACE) go test -vet=off -short -p 3 $(TESTFLAGS) $(CONCURRENT)
 
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
@@ -91,35 +116,14 @@ staticcheck: # with GOGC it takes a quarter less, and some more memory
 # beside them need. The same code runs with it in "test-race", on simulated routers.
 I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 30m -v
 
-# Two groups run at a time, in this order, so that no two busy ones overlap. Over I2CP, a router or
-# frontend that is starved for two seconds counts as lost. TestMainJob allows no loss, and comes last.
-I2PD_GROUPS := i2pd-own i2pd-patient i2pd-most i2pd-conform i2pd-rest i2pd-mainjob
-
 .PHONY: test-i2pd
-test-i2pd: routers ## The tests against real routers, i2pd and Java I2P, which it installs if it may
-ifeq ($(origin RUN),file)
-	$(MAKE) -k -j2 --output-sync=target $(I2PD_GROUPS)
-else
-	$(I2PD) -run '$(RUN)' -skip '^TestSoak' ./test/stock ./test/ownrouters $(I2PD_TESTS)
-endif
+test-i2pd: ## The stages with real routers, i2pd and Java I2P, which it installs if it may; RUN=REGEXP selects tests
+	$(MAKE) -k -j1 test-edges $(I2PD_STAGES:%=test-%)
 
-# These mostly wait: side by side they take about eight minutes.
-PATIENT := ^(TestRouters|TestStreamsSurvive|TestSAMBridgeSurvives|TestHosting|TestOperator|TestTenMinutes)$$
-MAINJOB := ^TestMainJob$$
-
-.PHONY: $(I2PD_GROUPS)
-i2pd-most:
-	$(I2PD) -run '$(RUN)' -skip '$(PATIENT)|$(MAINJOB)' ./test/stock
-i2pd-mainjob:
-	$(I2PD) -run '$(MAINJOB)' ./test/stock
-i2pd-patient:
-	$(I2PD) -run '$(PATIENT)' ./test/stock
-i2pd-rest:
-	$(I2PD) -run '$(RUN)' $(filter-out ./test/samconform,$(I2PD_TESTS))
-i2pd-conform:
-	$(I2PD) -run '$(RUN)' ./test/samconform
-i2pd-own:
-	$(I2PD) -run '$(RUN)' ./test/ownrouters
+# Tests that need real routers are in files named *i2pd_test.go; package test/i2pd makes sure.
+.PHONY: test-edges $(I2PD_STAGES:%=test-%)
+test-edges $(I2PD_STAGES:%=test-%): test-%: routers
+	tests=$$($(TESTLOG) select $* '$(value RUN)') && { [ -z "$$tests" ] || $(I2PD) $$tests; }
 
 .PHONY: routers
 routers: # for tests: the machine's i2pd, those of other Debian releases, Java I2P
@@ -133,10 +137,6 @@ routers: # for tests: the machine's i2pd, those of other Debian releases, Java I
 test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
 	ONELEASE_TEST=i2pd go test -count=1 -timeout 10m -v ./test/javai2p
 	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
-
-.PHONY: i2pd-names
-i2pd-names: # the tests that test-i2pd runs
-	@echo $(I2PD_NAMES)
 
 .PHONY: test-samclients
 test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node, Python

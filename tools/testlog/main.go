@@ -1,10 +1,13 @@
-// Command testlog reads the output of "go test -v" on standard input.
+// Command testlog assigns the tests to the stages of .ci/run and "make test-release", and reads the output
+// of "go test -v" on standard input. It runs in the directory tools.
 //
-//	testlog brief            print it, without the details of packages that passed
+//	testlog brief            print the output, without the details of packages that passed
 //	testlog failures         print the last messages of each failed test
-//	testlog skips            fail if a test was skipped and passed in no other run
-//	testlog retries TEST...  fail unless crashes of stock routers explain all failures; print the
-//	                         failed tests and the TESTs that did not finish, separated by "|"
+//	testlog check STAGE      fail if one of the stage's tests was skipped, or did not run
+//	testlog retries STAGE    fail unless crashes of stock routers explain all failures; print the
+//	                         stage's tests that failed or did not finish, separated by "|"
+//	testlog select STAGE RE  print the arguments with which "go test" runs the stage's tests that match RE
+//	testlog covers STAGE...  fail if a test belongs to none of these stages
 package main
 
 import (
@@ -13,7 +16,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -22,33 +24,45 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	err := errors.New("usage: testlog brief|failures|skips|retries TESTS")
-	switch args := os.Args[1:]; {
-	case slices.Equal(args, []string{"brief"}):
-		err = brief(os.Stdin, os.Stdout)
-	case slices.Equal(args, []string{"failures"}):
-		err = printFailures(os.Stdin, os.Stdout)
-	case slices.Equal(args, []string{"skips"}):
-		err = checkSkips(os.Stdin)
-	case len(args) > 0 && args[0] == "retries":
-		err = printRetries(os.Stdin, os.Stdout, args[1:])
-	}
-	if err != nil {
+	if err := run(os.Args[1:]); err != nil {
 		log.Fatal(err)
 	}
+}
+
+var errUsage = errors.New("usage: testlog brief|failures, or testlog check|retries|select|covers STAGE")
+
+func run(args []string) error {
+	switch {
+	case slices.Equal(args, []string{"brief"}):
+		return brief(os.Stdin, os.Stdout)
+	case slices.Equal(args, []string{"failures"}):
+		return printFailures(os.Stdin, os.Stdout)
+	case len(args) < 2:
+		return errUsage
+	}
+
+	tests, err := findTests(os.DirFS(".."))
+	if err != nil {
+		return err
+	}
+	switch command, stage := args[0], args[1]; command {
+	case "check":
+		return checkStage(os.Stdin, tests, stage)
+	case "retries":
+		names, _ := selection(tests, stage)
+		return printRetries(os.Stdin, os.Stdout, names)
+	case "select":
+		return printSelection(os.Stdout, tests, stage, strings.Join(args[2:], "|"))
+	case "covers":
+		return checkCoverage(tests, args[1:])
+	}
+	return errUsage
 }
 
 var (
 	summaryLine = regexp.MustCompile(`^(ok  |FAIL|\?   )\t(\S+)`)
 	resultLine  = regexp.MustCompile(`(?m)^ *--- (PASS|SKIP): (\S+)`)
 )
-
-// exempt matches "package test" for the tests that CI cannot run.
-var exempt = regexp.MustCompile(strings.Join([]string{
-	` TestSoak`,                                // these take hours: make soak
-	`/backend/plugin TestHost$`,                // the child process of another test
-	`/test/samclients TestClients/libtorrent$`, // Debian 12's version works with no SAM bridge
-}, "|"))
 
 // eachPackage calls f with each package's output and its summary line, and finally with any
 // remaining output.
@@ -76,23 +90,4 @@ func brief(r io.Reader, w io.Writer) error {
 		}
 		fmt.Fprint(w, output, summary)
 	})
-}
-
-func checkSkips(r io.Reader) error {
-	passed := map[string]bool{}
-	err := eachPackage(r, func(pkg, output, _ string) {
-		for _, m := range resultLine.FindAllStringSubmatch(output, -1) {
-			test := pkg + " " + m[2]
-			passed[test] = passed[test] || m[1] == "PASS"
-		}
-	})
-	if len(passed) == 0 {
-		return errors.Join(err, errors.New("no test results: run go test with -v"))
-	}
-	for _, test := range slices.Sorted(maps.Keys(passed)) {
-		if !passed[test] && !exempt.MatchString(test) {
-			err = errors.Join(err, fmt.Errorf("skipped in every run: %s", test))
-		}
-	}
-	return err
 }
