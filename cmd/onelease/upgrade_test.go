@@ -175,6 +175,7 @@ func TestSoakUpgrade(t *testing.T) {
 		"4a45c36":  {"stock": stock, "own": "b1 b2 b3 r1 r2 w1 w2", "reverse": "w1 w2 r1 r2 b1 b2 b3"},
 		"3aa7bf25": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "frontends-reverse": "w1 w2 f1 f2 b1 b2 b3"},
 		"98301160": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
+		"ef0f0c9a": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
 	} {
 		t.Run(release, func(t *testing.T) {
 			old := buildRelease(t, release)
@@ -185,15 +186,15 @@ func TestSoakUpgrade(t *testing.T) {
 						testUpgradeMachines(t, old, strings.Fields(order))
 						return
 					}
-					testUpgrade(t, old, kind, strings.Fields(order), release != "98301160")
+					testUpgrade(t, old, kind, strings.Fields(order), release == "4a45c36" || release == "3aa7bf25")
 				})
 			}
 		})
 	}
 }
 
-// testUpgradeMachines upgrades the machines of "onelease up --cluster", which also changes their
-// default preset.
+// testUpgradeMachines upgrades the machines of "onelease up --cluster", which from 0.4 also changes
+// their default preset.
 func testUpgradeMachines(t *testing.T, old string, order []string) {
 	r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
 	start(t, "simnet", "--http-proxy", r.proxy, "--network", r.path("network.toml"))

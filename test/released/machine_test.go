@@ -21,13 +21,13 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// machineAddress is where the cluster of release 98301160 knows its only machine. The tests listen
+// machineAddress is where a released cluster knows its only machine. The tests listen
 // elsewhere.
 const machineAddress = "127.0.0.1:7660"
 
-// runMachine runs "onelease up --cluster" in dir with the release's three sites, and waits until they
-// are ready at their recorded addresses. It returns a function that dials the machine.
-func runMachine(t *testing.T, dir string) cluster.DialFunc {
+// runSites runs "onelease up" in dir with a release's three sites, and waits until they are ready. It also
+// returns the address at which a machine of a cluster listens.
+func runSites(t *testing.T, dir string, inCluster bool) (*upd.Process, string) {
 	t.Helper()
 	free := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
 	testkit.Check(t, free.Close())
@@ -35,7 +35,9 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	echo := func() []daemon.Service { return []daemon.Service{{Builtin: "echo"}} }
 	cfg := upd.Default()
 	cfg.Dir, cfg.Hops, cfg.Services, cfg.Logger = dir, 2, echo(), quiet(t)
-	cfg.Cluster, cfg.Listen = machineAddress, free.Addr().String()
+	if inCluster {
+		cfg.Cluster, cfg.Listen = machineAddress, free.Addr().String()
+	}
 	cfg.OwnRouters = []upd.OwnRouter{{Name: "a", Access: access}}
 	cfg.Sites = []upd.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
 	process, err := upd.Start(cfg)
@@ -44,6 +46,15 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	go func() { result <- process.Run(t.Context(), context.Background()) }()
 	t.Cleanup(func() { testkit.Check(t, <-result) })
 
+	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+	return process, cfg.Listen
+}
+
+// runMachine checks that the machine of release 98301160 serves its sites at their recorded addresses. It
+// returns a function that dials the machine.
+func runMachine(t *testing.T, dir string) cluster.DialFunc {
+	t.Helper()
+	process, listen := runSites(t, dir, true)
 	stored := readJSON[struct{ Status upd.Status }](t, "98301160/up-status.json").Status.Sites
 	for i, s := range process.Sites() {
 		if s.Address() != stored[i].Destination {
@@ -53,9 +64,8 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	if process.Machine() != "one" {
 		t.Errorf("name of the machine = %q, want one", process.Machine())
 	}
-	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
 	return func(ctx context.Context, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", cfg.Listen)
+		return new(net.Dialer).DialContext(ctx, "tcp", listen)
 	}
 }
 
