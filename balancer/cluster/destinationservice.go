@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -139,7 +140,11 @@ func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDesti
 	}
 	n.changeMu.Lock()
 	defer n.changeMu.Unlock()
-	if _, err := n.store.Apply(ctx, ledger.RemoveDestination(hash)); err != nil {
+	command := ledger.RemoveDestination(hash)
+	if blocks := admission.Blocks(n.store.State().Destination(hash).Blocks); len(blocks.Current()) > 0 {
+		command.Version = ledger.ChoiceVersion // it keeps them, for a site that is added again under another name
+	}
+	if _, err := n.store.Apply(ctx, command); err != nil {
 		return nil, grpcError(err)
 	}
 	n.reconcileLocked()

@@ -87,8 +87,26 @@ func (s *visitorService) commit(ctx context.Context, destination i2p.Hash, chang
 		}
 		command = ledger.Unblock(destination, visitor, now)
 	}
+	if err := s.dropExpired(ctx, destination, now); err != nil {
+		return grpcError(err)
+	}
 	_, err := s.node.store.Apply(ctx, command)
 	return grpcError(err)
+}
+
+// dropExpired drops the expired blocks of all other Destinations, which share ledger.MaxBlocks. A command
+// drops only those of its own, and must do the same in every release.
+func (s *visitorService) dropExpired(ctx context.Context, except i2p.Hash, now time.Time) error {
+	for hash, d := range s.node.store.State().Destinations {
+		if hash == except || len(admission.Blocks(d.Blocks).Current()) == len(d.Blocks) {
+			continue
+		}
+		var nobody i2p.Hash
+		if _, err := s.node.store.Apply(ctx, ledger.Unblock(hash, nobody, now)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // collect returns the reports that arrive until the named backends have all sent one, or surveyTimeout

@@ -311,7 +311,7 @@ func (s *State) removeInvite(id string) error {
 // state. It has no invites, since an invite that was used after the backup would be valid again.
 // It has the node list of the replaced state, since a restore starts and stops no node. And a
 // Destination that is private in the replaced state keeps its Privacy, so that a restore neither
-// publishes it nor admits a revoked client again.
+// publishes it nor admits a revoked client again. Likewise, it lifts no block.
 
 // Restored returns the state that replaces current when the backup s is restored at time now.
 func (s *State) Restored(current *State, now time.Time) *State {
@@ -328,6 +328,7 @@ func (s *State) Restored(current *State, now time.Time) *State {
 			s.Destinations[hash] = Destination{}.forNewGeneration(d)
 		}
 	}
+	s.keepBlocks(current)
 	s.Nodes = current.Nodes
 	s.keepNodes(s.hasDestinationOf)
 	return s

@@ -56,6 +56,26 @@ func (s *State) setBlock(cmd *statepb.SetBlock) error {
 	return cmp.Or(s.setDestination(hash, d), s.checkBlockCount())
 }
 
+// keepBlocks adds the blocks of the state that a restore replaces. If they and the backup's together exceed
+// MaxBlocks, the backup's are dropped, since they have been lifted or have expired.
+func (s *State) keepBlocks(current *State) {
+	for hash, d := range s.Destinations {
+		if kept := current.Destination(hash).Blocks; len(kept) > 0 {
+			d.Blocks = maps.Collect(maps.All(d.Blocks))
+			maps.Copy(d.Blocks, kept)
+			s.Destinations[hash] = d
+		}
+	}
+	if s.checkBlockCount() == nil {
+		return
+	}
+
+	for hash, d := range s.Destinations {
+		d.Blocks = current.Destination(hash).Blocks
+		s.Destinations[hash] = d
+	}
+}
+
 func (s *State) checkBlockCount() error {
 	n := 0
 	for _, d := range s.Destinations {

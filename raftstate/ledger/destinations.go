@@ -30,8 +30,8 @@ func AddDestination(destination i2p.Hash, name string) *statepb.Command {
 }
 
 // RemoveDestination returns the command that removes an added Destination. Its counters remain, so
-// that no number is reused if it is added again, and so do its Privacy and Choice.
-// It fails with ErrUnknownDestination.
+// that no number is reused if it is added again, and so do its Privacy and Choice, and from
+// ChoiceVersion on its Blocks. It fails with ErrUnknownDestination.
 func RemoveDestination(destination i2p.Hash) *statepb.Command {
 	return &statepb.Command{Version: destinationsVersion, Op: &statepb.Command_RemoveDestination{
 		RemoveDestination: &statepb.RemoveDestination{DestinationHash: destination[:]},
@@ -118,6 +118,9 @@ func (s *State) removeDestination(hash i2p.Hash) error {
 	kept := Destination{LastSeq: d.LastSeq, LastPublished: d.LastPublished, LastTerm: d.LastTerm, Epoch: d.Epoch, Privacy: d.Privacy, Choice: d.Choice}
 	if d.Choice.Exclusive() {
 		kept.EpochReason = d.EpochReason // it names the owner, whose permit may still last
+	}
+	if s.Version >= ChoiceVersion {
+		kept.Blocks = d.Blocks
 	}
 	s.Destinations[hash] = kept
 	s.keepNodes(s.hasDestinationOf)
