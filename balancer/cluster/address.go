@@ -22,7 +22,7 @@ import (
 
 // A cutOff describes a balancer that the leader does not reach.
 type cutOff struct {
-	leader string
+	leader string // empty if none was found
 	reason string
 }
 
@@ -85,7 +85,7 @@ func (n *Node) announceAddress() error {
 	}
 	view := n.askOthers(ctx)
 	if view == nil {
-		n.cutOff.Store(nil)
+		n.cutOff.Store(n.unannouncedMove())
 		return nil
 	}
 	report := func(reason string) { n.cutOff.Store(&cutOff{view.GetLeader(), reason}) }
@@ -108,6 +108,17 @@ func (n *Node) announceAddress() error {
 	}
 	report(fmt.Sprintf("has not accepted this machine's new address %s: %s", n.info.Address, trimGRPC(status.Convert(err).Message())))
 	return plainError(err)
+}
+
+// unannouncedMove explains that this balancer has a new address, but no leader to announce it to. It
+// returns nil if the address is unchanged.
+func (n *Node) unannouncedMove() *cutOff {
+	members, _ := n.store.Members() // none once the store is closed
+	if !slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.Self && m.Addr != n.info.Address }) {
+		return nil
+	}
+	return &cutOff{reason: "the cluster knows this machine at its old address; if most machines have changed theirs, stop all, " +
+		`and run "onelease cluster recover" on each, with --member NAME=HOST:PORT for every machine`}
 }
 
 // askOthers returns the members as the leader itself lists them, or nil if no leader responds. The

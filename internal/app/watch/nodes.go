@@ -55,6 +55,9 @@ func (l nodeList) checkMajority(snap *admin.Snapshot, o *Overview, now time.Time
 		problem = fmt.Sprintf("the other machines have a majority, but their leader %s %s", l.GetDistantLeader(), l.GetCutOff())
 	case o.Leader == "":
 		problem = "no majority of the voters can be reached: " + expiryText(l.NodeList, now)
+		if hint := l.GetCutOff(); hint != "" { // without a distant leader it is a whole sentence
+			problem += "; " + hint
+		}
 	case l.hasStates() && l.writingVoters() <= o.Voters/2:
 		problem = fmt.Sprintf("only %d of %d voters are up and can write: %s", l.writingVoters(), o.Voters, expiryText(l.NodeList, now))
 	}
