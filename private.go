@@ -110,8 +110,8 @@ type nodePredecessor interface{ runningSite() *site.Site }
 
 func (n *Node) runningSite() *site.Site { return n.site }
 
-// A privatePredecessor lets a Node take over another Node's privacy settings.
+// A privatePredecessor lets a Node take over another Node's privacy settings and blocks.
 type privatePredecessor struct {
 	Predecessor
-	site.PrivatePredecessor
+	site.ProtectedPredecessor
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
@@ -84,6 +85,9 @@ func (n *Node) origin() (origin *statepb.BackupOrigin, err error) {
 	}
 	if err == nil && HasKeys(n.cfg.Dir) {
 		origin.SealedKeys, err = keystore.ReadSealed(filepath.Join(n.cfg.Dir, keysName))
+	}
+	if err == nil {
+		origin.AccessLists, err = accesslist.Export(n.cfg.Dir)
 	}
 	return origin, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
@@ -296,6 +297,9 @@ func (c *JoinConfig) write(creds *pki.Credentials, save func(*pki.Credentials, s
 	}
 	if c.Token.Node.Role == pki.Machine {
 		if err := c.storeKeys(dest, reply.GetKeys()); err != nil {
+			return fmt.Errorf("join: %w", err)
+		}
+		if err := accesslist.Inherit(c.Dir, reply.GetAccessLists()); err != nil {
 			return fmt.Errorf("join: %w", err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -86,6 +87,9 @@ func (n *Node) admitMachine(ctx context.Context, ca *pki.CA, r *clusterpb.JoinRe
 	plain := keys.Bytes()
 	defer clear(plain)
 	reply.Keys, err = ca.SealKeys(plain, r.GetInvite(), expires)
+	if err == nil {
+		reply.AccessLists, err = accesslist.Export(n.cfg.Dir)
+	}
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/sitestate"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -206,6 +207,9 @@ signed until three balancers have a vote.`,
 			}
 			if err := cfg.Check(); err != nil {
 				return asUsageError(cmd, err, cluster.ErrInvalid)
+			}
+			if err := checkUnprotected(keys, cfg.Keys); err != nil {
+				return usageError{err}
 			}
 			cfg.Secret, err = newSecret(cmd, secret, noStoredKeys)
 			if err != nil {
@@ -621,4 +625,14 @@ func unlockOne(ctx context.Context, client *cluster.Client, addr string, keys *i
 	defer conn.Close()
 	_, err = conn.Unlock(ctx, &clusterpb.UnlockRequest{PrivateKeys: keys.Bytes()})
 	return cluster.Plain(err)
+}
+
+// checkUnprotected refuses a key file beside which its site has protections that a new cluster would lack.
+func checkUnprotected(file string, keys *i2p.Keys) error {
+	former, err := sitestate.FindBeside(file, keys.Destination.Hash())
+	if err != nil || !former.Protected() {
+		return err
+	}
+	return fmt.Errorf("--keys: the site in %s is private or has blocked visitors, and a new cluster would serve it to everybody: "+
+		"convert that directory with \"onelease up --cluster\", or copy the key file elsewhere to start without those protections", former.Dir)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/sitestate"
 	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -71,7 +72,8 @@ func destinationAddCommand() *cobra.Command {
 --keys takes an existing private key file, so the site keeps its address: stop the router
 or "onelease up" that serves it first. --new-keys generates an address and writes its key
 file. Keep the key file offline. Balancers store the keys encrypted, and fetch them from
-each other.
+each other. If the key file is in a directory of "onelease up", the site keeps its privacy,
+clients and blocks from there.
 
 The first added Destination raises the cluster's state to version 4. All balancers must
 support that version, and it rules out a downgrade of the balancers. Frontends of earlier
@@ -93,8 +95,18 @@ releases serve only the first Destination.`,
 			if err := cluster.CheckDestination(args[0], keys); err != nil {
 				return asUsageError(cmd, err, cluster.ErrInvalid)
 			}
+			former, err := sitestate.FindBeside(keyFile, keys.Destination.Hash())
+			if err != nil {
+				return err
+			}
 			return access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-				return addDestination(ctx, cmd, leader, access.dir, args[0], keys, newFile)
+				if err := former.Reserve(ctx, leader, keys.Destination.Hash()); err != nil {
+					return err
+				}
+				if err := addDestination(ctx, cmd, leader, access.dir, args[0], keys, newFile); err != nil || keyFile == "" {
+					return err
+				}
+				return addProtections(ctx, cmd, leader, keys, former)
 			})
 		},
 	}
@@ -102,6 +114,20 @@ releases serve only the first Destination.`,
 	cmd.Flags().StringVar(&newFile, "new-keys", "", "generate keys and write them to this new `file`")
 	access.add(cmd)
 	return cmd
+}
+
+// addProtections gives an added Destination the protections that were stored beside its key file.
+func addProtections(ctx context.Context, cmd *cobra.Command, leader *cluster.Conn, keys *i2p.Keys, former sitestate.Stored) error {
+	if err := former.AddTo(ctx, leader, keys); err != nil {
+		return fmt.Errorf("the Destination lacks the clients and blocks in %s: %w; repeat this command before you start a backend", former.Dir, cluster.Plain(err))
+	}
+
+	note := "A key file carries no protections. If the site was private, run \"onelease cluster private\" before you start a backend."
+	if former.Dir != "" {
+		note = "The site keeps its privacy, clients and blocks from " + former.Dir + "."
+	}
+	fmt.Fprintln(cmd.ErrOrStderr(), note, "Copy any access lists to the backends' settings.")
+	return nil
 }
 
 // addDestination asks the leader to add a Destination. It writes generated keys to newFile first,

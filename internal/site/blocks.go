@@ -66,6 +66,11 @@ func (l *blockList) save(blocks admission.Blocks) error {
 	if l.path == "" {
 		return nil
 	}
+	return WriteBlocks(filepath.Dir(l.path), blocks)
+}
+
+// WriteBlocks replaces the blocks that are stored in a site's directory.
+func WriteBlocks(dir string, blocks admission.Blocks) error {
 	var lines []string
 	for visitor, until := range blocks {
 		line := visitor.Base32()
@@ -75,7 +80,7 @@ func (l *blockList) save(blocks admission.Blocks) error {
 		lines = append(lines, line+"\n")
 	}
 	slices.Sort(lines)
-	return atomicfile.Replace(l.path, []byte(strings.Join(lines, "")), 0o600)
+	return atomicfile.Replace(filepath.Join(dir, blocksFile), []byte(strings.Join(lines, "")), 0o600)
 }
 
 // openBlocks reads the stored blocks, which startBackend applies.

@@ -9,12 +9,6 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
-// A PrivatePredecessor is a Predecessor that reports its privacy settings, which its successor takes
-// over.
-type PrivatePredecessor interface {
-	Privacy() (privacy.Settings, error)
-}
-
 var (
 	errRemotePrivacy    = fmt.Errorf("%w: the cluster's leader keeps the clients: run onelease client with the --dir of a machine, a balancer or an operator", ErrConfig)
 	errPrivateInCluster = fmt.Errorf("%w: Private cannot be combined with a Cluster, Balancers or Frontends, since another process signs: run \"onelease cluster private\" before the first backend starts", ErrConfig)
@@ -63,7 +57,7 @@ func (s *Spec) checkPrivate() error {
 // inheritedPrivacy returns the change that continues a predecessor's settings. Its clients replace this
 // Site's only while it still publishes: afterwards they are the older list.
 func (s *Site) inheritedPrivacy(ctx context.Context) (privacy.Change, error) {
-	predecessor, ok := s.spec.Replaces.(PrivatePredecessor)
+	predecessor, ok := s.spec.Replaces.(ProtectedPredecessor)
 	if !ok {
 		return privacy.Change{}, nil
 	}
@@ -74,6 +68,7 @@ func (s *Site) inheritedPrivacy(ctx context.Context) (privacy.Change, error) {
 	if !settings.Auth.HasClients() && privacy.AuthOf(s.store.State(), s.spec.Keys.Destination.Hash()) != "" {
 		return privacy.Change{}, nil // this Site may have begun to require keys since
 	}
+	s.inherited.clients = settings.Clients
 	publishes, err := s.spec.Replaces.Publishes(ctx)
 	return privacy.Change{Auth: settings.Auth, Initial: settings.Clients, Replace: publishes}, err
 }

@@ -106,7 +106,8 @@ type Site struct {
 	nodes       chan *nodepb.NodeList  // holds the leader's newest node list
 	drained     chan bool              // holds whether that list drains this backend
 
-	blocked blockList
+	blocked   blockList
+	inherited inheritance
 
 	served chan struct{} // closed when the services of Spec.Backends have returned
 	done   chan struct{} // closed when firstErr is set
@@ -173,7 +174,7 @@ func (s *Site) start(spec Spec) error {
 	if s.spec.OwnRouters() {
 		s.path = newOwnPath(s)
 	}
-	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.openBlocks, s.startBackends, s.startDuty, s.path.start, s.serveReloads, s.serveVisitors} {
+	for _, step := range []func() error{s.startControl, s.path.open, s.openNames, s.openBlocks, s.inherit, s.startBackends, s.startDuty, s.path.start, s.serveReloads, s.serveVisitors} {
 		if err := step(); err != nil {
 			return err
 		}

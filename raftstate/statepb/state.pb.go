@@ -2918,7 +2918,9 @@ type BackupOrigin struct {
 	Authority []byte `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`
 	// The first Destination's keys as the balancer stores them, encrypted with the operator's
 	// passphrase or identity; empty if it has no such file.
-	SealedKeys    []byte `protobuf:"bytes,5,opt,name=sealed_keys,json=sealedKeys,proto3" json:"sealed_keys,omitempty"`
+	SealedKeys []byte `protobuf:"bytes,5,opt,name=sealed_keys,json=sealedKeys,proto3" json:"sealed_keys,omitempty"`
+	// Which sites have an access list on the machine that wrote the backup; empty if none has.
+	AccessLists   []byte `protobuf:"bytes,6,opt,name=access_lists,json=accessLists,proto3" json:"access_lists,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2984,6 +2986,13 @@ func (x *BackupOrigin) GetAuthority() []byte {
 func (x *BackupOrigin) GetSealedKeys() []byte {
 	if x != nil {
 		return x.SealedKeys
+	}
+	return nil
+}
+
+func (x *BackupOrigin) GetAccessLists() []byte {
+	if x != nil {
+		return x.AccessLists
 	}
 	return nil
 }
@@ -3265,7 +3274,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"created_ms\x18\x05 \x01(\x04R\tcreatedMs\x121\n" +
 	"\x05state\x18\x06 \x01(\v2\x1b.onelease.state.v1.SnapshotR\x05state\x121\n" +
 	"\x04keys\x18\a \x03(\v2\x1d.onelease.state.v1.SealedKeysR\x04keys\x127\n" +
-	"\x06origin\x18\b \x01(\v2\x1f.onelease.state.v1.BackupOriginR\x06origin\"\xa8\x01\n" +
+	"\x06origin\x18\b \x01(\v2\x1f.onelease.state.v1.BackupOriginR\x06origin\"\xcb\x01\n" +
 	"\fBackupOrigin\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1d\n" +
 	"\n" +
@@ -3273,7 +3282,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x1c\n" +
 	"\tauthority\x18\x04 \x01(\fR\tauthority\x12\x1f\n" +
 	"\vsealed_keys\x18\x05 \x01(\fR\n" +
-	"sealedKeys\"O\n" +
+	"sealedKeys\x12!\n" +
+	"\faccess_lists\x18\x06 \x01(\fR\vaccessLists\"O\n" +
 	"\n" +
 	"SealedKeys\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x12\x16\n" +

@@ -598,7 +598,8 @@ type JoinReply struct {
 	// With a node token only: the first Destination's private key file, encrypted under the token's
 	// secret.
 	Keys          []byte `protobuf:"bytes,8,opt,name=keys,proto3" json:"keys,omitempty"`
-	FirstSite     string `protobuf:"bytes,9,opt,name=first_site,json=firstSite,proto3" json:"first_site,omitempty"` // for a balancer: the name that "onelease up" uses for the first Destination
+	FirstSite     string `protobuf:"bytes,9,opt,name=first_site,json=firstSite,proto3" json:"first_site,omitempty"`        // for a balancer: the name that "onelease up" uses for the first Destination
+	AccessLists   []byte `protobuf:"bytes,10,opt,name=access_lists,json=accessLists,proto3" json:"access_lists,omitempty"` // with a node token only: which sites have an access list on the leader's machine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -694,6 +695,13 @@ func (x *JoinReply) GetFirstSite() string {
 		return x.FirstSite
 	}
 	return ""
+}
+
+func (x *JoinReply) GetAccessLists() []byte {
+	if x != nil {
+		return x.AccessLists
+	}
+	return nil
 }
 
 type RenewRequest struct {
@@ -3101,7 +3109,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06secret\x18\x03 \x01(\fR\x06secret\x12\x18\n" +
 	"\arequest\x18\x04 \x01(\fR\arequest\x12\x19\n" +
 	"\bclock_ms\x18\x05 \x01(\x03R\aclockMs\x12\x12\n" +
-	"\x04name\x18\x06 \x01(\tR\x04name\"\x9e\x02\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\"\xc1\x02\n" +
 	"\tJoinReply\x12\"\n" +
 	"\fcertificates\x18\x01 \x01(\fR\fcertificates\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12 \n" +
@@ -3113,7 +3121,9 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x10destination_name\x18\a \x01(\tR\x0fdestinationName\x12\x12\n" +
 	"\x04keys\x18\b \x01(\fR\x04keys\x12\x1d\n" +
 	"\n" +
-	"first_site\x18\t \x01(\tR\tfirstSite\"(\n" +
+	"first_site\x18\t \x01(\tR\tfirstSite\x12!\n" +
+	"\faccess_lists\x18\n" +
+	" \x01(\fR\vaccessLists\"(\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"0\n" +
 	"\n" +

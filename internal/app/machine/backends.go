@@ -104,6 +104,9 @@ func (m *Machine) prepareBackend(ctx context.Context, s Site) (*i2p.Keys, error)
 	if known {
 		return keys, nil
 	}
+	if err := m.addFormerState(ctx, s, keys); err != nil {
+		return nil, err
+	}
 	if err := m.createMember(dir, pki.Backend, m.info.Name, keys.Destination, s.Name); err != nil {
 		return nil, err
 	}
@@ -200,9 +203,18 @@ func (m *Machine) register(ctx context.Context, s Site, candidate *i2p.Keys) (ha
 	if err := cluster.CheckDestination(s.Name, candidate); err != nil {
 		return hash, userfile.Mistake(err)
 	}
-	// Another machine, whose configuration may lack the setting, can serve the site as soon as it is added.
-	if err := changePrivacy(ctx, leader, privacy.Change{Auth: s.Privacy.Auth}, candidate.Destination); err != nil {
+	former, err := m.formerState(s, candidate.Destination.Hash())
+	if err != nil {
 		return hash, err
+	}
+	// Another machine, whose configuration may lack the setting, can serve the site as soon as it is added.
+	if err := former.Reserve(ctx, leader, candidate.Destination.Hash()); err != nil {
+		return hash, privacyError(err)
+	}
+	if !former.Private() { // otherwise awaitPrivate applies the setting, after addFormerState
+		if err := changePrivacy(ctx, leader, privacy.Change{Auth: s.Privacy.Auth}, candidate.Destination); err != nil {
+			return hash, err
+		}
 	}
 	if _, err := leader.Add(ctx, s.Name, candidate); err != nil {
 		return hash, err

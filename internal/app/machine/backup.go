@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
@@ -43,7 +44,11 @@ func BackupSingle(sites []Site) (*raftstate.Backup, error) {
 		if err != nil {
 			return nil, err
 		}
-		singles = append(singles, singleSite{s.Name, keys, state})
+		single := singleSite{s.Name, keys, state}
+		if err := single.addBlocks(s.Dir); err != nil {
+			return nil, err
+		}
+		singles = append(singles, single)
 	}
 	backup, err := backupOf(singles)
 	if err != nil {
@@ -175,6 +180,9 @@ func (r *Restoration) stageCluster(staging string) error {
 	if err == nil {
 		err = markRecovered(staging)
 	}
+	if err == nil {
+		err = accesslist.Inherit(staging, origin.GetAccessLists())
+	}
 	switch {
 	case err != nil || r.Secret != nil:
 		return err
@@ -262,6 +270,12 @@ func (r *Restoration) restoreSingle() error {
 			return fmt.Errorf("the backup has a site named %.80q: %w", s.name, ledger.ErrCorrupt)
 		}
 	}
+	if err := os.MkdirAll(r.Dir, 0o700); err != nil {
+		return err
+	}
+	if err := accesslist.Inherit(r.Dir, r.Backup.Origin.GetAccessLists()); err != nil {
+		return err
+	}
 	for _, s := range sites {
 		dir := r.Dir
 		if s.name != "" {
@@ -288,6 +302,11 @@ func (s singleSite) write(dir string) error {
 	}
 	if path := filepath.Join(dir, site.KeysFile); !userfile.Exists(path) {
 		if err := i2p.WriteKeyFile(path, s.keys, i2p.KeyBinary); err != nil {
+			return err
+		}
+	}
+	if len(d.Blocks) > 0 {
+		if err := site.WriteBlocks(dir, d.Blocks); err != nil {
 			return err
 		}
 	}

@@ -85,6 +85,10 @@ func (m *Machine) readSingle(s Site) (single singleSite, err error) {
 	if s.KeysErr != nil {
 		return single, s.KeysErr
 	}
+	if err := m.continueSingle(s); err != nil {
+		return single, err
+	}
+
 	single.name = s.Name
 	single.state, err = solo.Read(s.Dir)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/sitestate"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
@@ -35,8 +36,8 @@ const (
 	frontendPrefix = "frontend-"
 	backendPrefix  = "backend-"
 	stagingName    = "new-cluster"
-	raftName       = "raft"
-	sitesName      = "sites"
+	raftName       = sitestate.RaftName
+	sitesName      = sitestate.SitesName
 )
 
 // MainSite is the name of the site whose directory is the process's own.
@@ -135,16 +136,21 @@ func firstSiteDir(dir string, info nodedir.Info) string {
 	return dir
 }
 
-// removeLeftovers removes the staging directory, and the single balancers' states, which the
-// cluster's state has replaced.
+// removeLeftovers completes a conversion or a join. It removes the single balancers' states, which the
+// cluster's state has replaced, and then the staging directory. A site that is configured only later keeps
+// its state for addFormerState.
 func (m *Machine) removeLeftovers() error {
-	errs := []error{os.RemoveAll(filepath.Join(m.cfg.Dir, stagingName))}
+	staging := filepath.Join(m.cfg.Dir, stagingName)
+	if !userfile.Exists(staging) {
+		return nil
+	}
+
 	for _, s := range m.cfg.Sites {
-		if err := os.Remove(filepath.Join(s.Dir, ledger.SoloFile)); !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, err)
+		if err := os.Remove(filepath.Join(s.Dir, ledger.SoloFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
 	}
-	return errors.Join(errs...)
+	return os.RemoveAll(staging)
 }
 
 // joinTimeout limits the exchange of a token.

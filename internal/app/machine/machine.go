@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
@@ -71,13 +72,16 @@ type Site struct {
 	// Dir is the directory that the site has without a cluster.
 	Dir string
 	// Keys are set if the configuration names a key file.
-	Keys *i2p.Keys
+	Keys    *i2p.Keys
+	KeyFile string
 	// KeysErr is set instead if that file does not exist, which is fine if the cluster has the keys.
 	KeysErr error
 	// Tunnels holds the settings of the cluster's policy that the configuration determines.
 	Tunnels Tunnels
 	// Privacy has the Auth and the Initial clients of a private site.
 	Privacy privacy.Change
+	// AccessLists describes those of the site's services.
+	AccessLists accesslist.Site
 }
 
 // A Machine is a running balancer, with the frontends and backends of its process.
@@ -139,7 +143,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := m.load(); err != nil {
 		return nil, err
 	}
-	for _, step := range []func(context.Context) error{m.checkToken, m.changeAddress} {
+	for _, step := range []func(context.Context) error{m.checkToken, m.checkAccessLists, m.changeAddress} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
 )
 
 // A backupResponse holds the content of a backup file. It has no unencrypted keys.
@@ -28,6 +29,9 @@ func (p *Process) serveBackup(w http.ResponseWriter, _ *http.Request) {
 	}
 	var file bytes.Buffer
 	backup, err := machine.BackupSingle(sites)
+	if err == nil {
+		backup.Origin.AccessLists, err = accesslist.Export(p.cfg.Dir)
+	}
 	if err == nil {
 		err = backup.Write(&file)
 	}

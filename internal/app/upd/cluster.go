@@ -186,7 +186,10 @@ func (p *Process) startMachine(ctx context.Context) (err error) {
 func (c *Config) machineSites(sites []*Site) (all []machine.Site) {
 	for _, s := range sites {
 		tunnels, _ := s.cfg.clusterTunnels(c.hasOwnRouters()) // checkCluster has accepted them
-		all = append(all, machine.Site{Name: s.Name(), Dir: s.dir, Keys: s.keys, KeysErr: s.keysErr, Tunnels: tunnels, Privacy: s.privacy})
+		all = append(all, machine.Site{
+			Name: s.Name(), Dir: s.dir, Keys: s.keys, KeyFile: s.cfg.Keys, KeysErr: s.keysErr,
+			Tunnels: tunnels, Privacy: s.privacy, AccessLists: s.accessLists(),
+		})
 	}
 	return all
 }

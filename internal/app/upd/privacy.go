@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/site"
 )
@@ -93,7 +94,7 @@ func (s *Site) initialClients() (all []onelease.Client) {
 	return all
 }
 
-// Privacy implements site.PrivatePredecessor. The state can be read while its process runs.
+// Privacy implements site.ProtectedPredecessor. The state can be read while its process runs.
 func (r *predecessorSite) Privacy() (privacy.Settings, error) {
 	state, err := solo.Read(r.dir)
 	if err != nil {
@@ -101,6 +102,9 @@ func (r *predecessorSite) Privacy() (privacy.Settings, error) {
 	}
 	return privacy.Read(r.keys, state)
 }
+
+// Blocks implements site.ProtectedPredecessor.
+func (r *predecessorSite) Blocks() (admission.Blocks, error) { return site.ReadBlocks(r.dir) }
 
 // serveClients lists or changes the clients of a site without a cluster.
 func (s *Site) serveClients(w http.ResponseWriter, r *http.Request) {
@@ -138,4 +142,4 @@ func (s Status) SiteNames() (names []string) {
 	return names
 }
 
-var _ site.PrivatePredecessor = (*predecessorSite)(nil)
+var _ site.ProtectedPredecessor = (*predecessorSite)(nil)

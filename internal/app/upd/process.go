@@ -136,6 +136,7 @@ func (p *Process) open(ctx context.Context) error {
 			return err
 		}
 	}
+	p.recordAccessLists()
 	return nil
 }
 

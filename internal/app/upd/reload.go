@@ -196,5 +196,6 @@ func (p *Process) commit(r *reload, next *Config) (err error) {
 		s.drains = maps.Clone(drained)
 		p.launch(s)
 	}
+	p.recordAccessLists()
 	return errors.Join(err, closeRouters(r.routers.remove))
 }

@@ -1,6 +1,7 @@
 package upd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/sitestate"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -40,6 +42,7 @@ const retireTimeout = 2 * time.Second
 // A predecessorSite is the site that this process takes over. Its process may have exited.
 type predecessorSite struct {
 	dir         string // its state directory
+	successor   string // the state directory of this process's site
 	control     string // its process's control socket
 	query       string // selects the site in requests
 	destination i2p.Hash
@@ -52,11 +55,14 @@ type predecessorSite struct {
 	exited  bool
 }
 
-// openPredecessor finds the site of the same name in another process's directory. That site must
+// openPredecessor finds the named site in another process's directory. That site must
 // have the given keys.
-func (s *Site) openPredecessor(dir string, keys *i2p.Keys) (*predecessorSite, error) {
+func (s *Site) openPredecessor(dir, name string, keys *i2p.Keys) (*predecessorSite, error) {
 	destination := keys.Destination.Hash()
-	r := &predecessorSite{dir: SiteDir(dir, s.name), control: daemon.ControlPath(dir), query: "?site=" + s.Name(), destination: destination, keys: keys, log: s.log}
+	r := &predecessorSite{
+		dir: SiteDir(dir, name), successor: s.dir, control: daemon.ControlPath(dir), query: "?site=" + cmp.Or(name, MainSite),
+		destination: destination, keys: keys, log: s.log,
+	}
 	if _, err := os.Stat(r.dir); err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the running site, or omit the flag if that site is gone", err))
 	}
@@ -139,6 +145,7 @@ func (r *predecessorSite) Retire(ctx context.Context, published time.Time) (time
 		if next := r.last.Add(time.Second); published.Before(next) {
 			published = next
 		}
+		r.markReplaced()
 		return published, nil
 	case err != nil:
 		return published, err
@@ -147,7 +154,15 @@ func (r *predecessorSite) Retire(ctx context.Context, published time.Time) (time
 		r.log.Info("replaced site stopped publishing, and serves its remaining visitors", "dir", r.dir)
 	}
 	r.retired, r.exited, r.last = true, false, time.Unix(answer.Published, 0)
+	r.markReplaced()
 	return r.last, nil
+}
+
+// markReplaced makes the predecessor continue this site's protections if it is started again.
+func (r *predecessorSite) markReplaced() {
+	if err := sitestate.MarkReplaced(r.dir, r.successor); err != nil {
+		r.log.Warn("cannot mark the replaced site; if it starts again, it has its old clients and blocks", "err", err)
+	}
 }
 
 type retireResponse struct {
@@ -155,12 +170,20 @@ type retireResponse struct {
 }
 
 // findPredecessor finds the site's predecessor in dir, the directory of Config.Replaces. A [[site]]
-// that does not exist in dir is new, and has no predecessor.
+// whose keys and name are both unknown there is new, and has no predecessor.
 func (s *Site) findPredecessor(dir string) error {
-	if dir == "" || (s.name != "" && userfile.Exists(dir) && !userfile.Exists(SiteDir(dir, s.name))) {
+	if dir == "" {
 		return nil
 	}
-	r, err := s.predecessor(dir)
+	name, err := s.nameIn(dir)
+	if err != nil {
+		return fmt.Errorf("--replaces: %w", err)
+	}
+	if name != "" && userfile.Exists(dir) && !userfile.Exists(SiteDir(dir, name)) {
+		return nil
+	}
+
+	r, err := s.predecessor(dir, name)
 	if err == nil {
 		s.replaces, s.newKeys, s.b32 = r, false, r.destination.Base32()
 	}
@@ -169,25 +192,25 @@ func (s *Site) findPredecessor(dir string) error {
 
 // predecessor returns the site that s replaces. It copies generated keys from that site's
 // directory, which will eventually be removed.
-func (s *Site) predecessor(dir string) (*predecessorSite, error) {
+func (s *Site) predecessor(dir, name string) (*predecessorSite, error) {
 	if s.keys != nil {
-		return s.openPredecessor(dir, s.keys)
+		return s.openPredecessor(dir, name, s.keys)
 	}
 	keys, err := i2p.ReadKeyFile(s.keysFile())
 	if !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return nil, err
 		}
-		return s.openPredecessor(dir, keys)
+		return s.openPredecessor(dir, name, keys)
 	}
-	keys, err = i2p.ReadKeyFile(filepath.Join(SiteDir(dir, s.name), onelease.KeysFile))
+	keys, err = i2p.ReadKeyFile(filepath.Join(SiteDir(dir, name), onelease.KeysFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces %s: no keys found in that directory: give the site's keys with --keys", dir))
 	}
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.openPredecessor(dir, keys)
+	r, err := s.openPredecessor(dir, name, keys)
 	if err == nil {
 		err = makeDir(s.dir)
 	}

@@ -101,6 +101,10 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 	if err != nil {
 		return nil, s.wrap(err)
 	}
+	if err := s.checkAccessLists(c); err != nil {
+		s.set.Close()
+		return nil, s.wrap(err)
+	}
 	return s, nil
 }
 
@@ -147,6 +151,10 @@ func (s *Site) readKeys(optional bool) (err error) {
 
 // start starts all parts but the services, which wait for run.
 func (s *Site) start(routers []onelease.Router) (err error) {
+	if err := s.continueState(); err != nil {
+		return s.wrap(err)
+	}
+
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: s.keys, Dir: s.dir, Replaces: s.replaces, Routers: s.cfg.adapt(routers), Service: backend.ServiceFunc(s.serve), Logger: s.log,
 		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Names: s.cfg.Names,

@@ -1,0 +1,79 @@
+package released_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/sitestate"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/raftstate"
+)
+
+// keysIn returns the keys of one of the sites that release 0.5 has recorded.
+func keysIn(siteDir string) *i2p.Keys {
+	return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata/ef0f0c9a/up", siteDir, "destination.dat")))
+}
+
+func restoredCopyOf(t *testing.T, name string) string {
+	content := testkit.Must(os.ReadFile("testdata/" + name))
+	r := machine.Restoration{Dir: t.TempDir(), Keys: keysIn(""), Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content)))}
+	testkit.Check(t, r.Run())
+	return r.Dir
+}
+
+// TestProtections checks that the blocks and clients of release 0.5 hold, although no setting names them.
+func TestProtections(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name      string
+		open      func(*testing.T, string) string
+		version   uint32 // of a cluster's state
+		auth      blind.Auth
+		hasBlocks bool
+	}{
+		{"machine-v6", copyOf, 6, "", true},
+		{"machine-v7", copyOf, 7, blind.PSK, true},
+		{"private", copyOf, 0, blind.PSK, true},
+		{"machine-v6.backup", restoredCopyOf, 6, "", true},
+		{"machine-v7.backup", restoredCopyOf, 7, blind.PSK, true},
+		{"private.backup", restoredCopyOf, 0, blind.PSK, false}, // that release did not save them
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			dir, shop := c.open(t, "ef0f0c9a/"+c.name), keysIn("sites/shop")
+			settings := testkit.Must(testkit.Must(sitestate.Find(dir, shop.Destination.Hash())).Settings(shop))
+			if got := settings.Reply("").GetClients(); c.auth != "" && !slices.Equal(got, []string{"alice", "carol"}) {
+				t.Errorf("clients = %q, want alice and carol", got)
+			}
+
+			process, _ := runSites(t, dir, c.version != 0)
+			if got, want := process.Sites()[2].Address(), privacy.Address(shop.Destination, c.auth); got != want {
+				t.Errorf("address of shop = %s, want %s", got, want)
+			}
+			if m, _ := process.Member(); m != nil && m.Node().Store().State().Version != c.version {
+				t.Errorf("state version = %d, want %d", m.Node().Store().State().Version, c.version)
+			}
+			if !c.hasBlocks {
+				return
+			}
+
+			want := 1
+			if time.Now().Year() < 2036 { // when the second block expires
+				want = 2
+			}
+			testkit.Until(t, "the visitors of blog are blocked", func() bool {
+				sites := testkit.Must(daemon.AskVisitors(t.Context(), process.Control(), daemon.VisitorRequest{Site: "blog"}))
+				return len(sites[0].Blocked) >= want
+			})
+		})
+	}
+}
