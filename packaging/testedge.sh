@@ -76,7 +76,29 @@ add_tunnel() {
 		keys = blog.dat
 		inbound.length = 2
 		outbound.length = 2
+
+		[ssh]
+		type = server
+		host = 127.0.0.1
+		port = 22
+		keys = ssh.dat
 	X
+}
+
+# hides_address ADDRESS checks the outputs that name the site.
+hides_address() {
+	onelease doctor --config /etc/onelease/up-site.toml >/tmp/out 2>&1 || fail "doctor finds a fault after the setup: $(cat /tmp/out)"
+	onelease setup --yes >>/tmp/out 2>&1
+	journalctl --unit onelease-up@site --output cat >>/tmp/out
+	if grep -F "$1" /tmp/out; then fail "the machine's public address is shown beside the site's"; fi
+}
+
+# undo_names_block checks that the undo does not lift a block silently.
+undo_names_block() {
+	local visitor=aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaq.b32.i2p
+	onelease block $visitor --dir /var/lib/onelease/site
+	if onelease setup --undo --yes >/tmp/out 2>&1 || ! grep -q -e '--drop blocks' /tmp/out; then fail "undo with a block: $(cat /tmp/out)"; fi
+	onelease unblock $visitor --dir /var/lib/onelease/site
 }
 
 confine() {
@@ -326,7 +348,7 @@ world() {
 		on "$name" start_i2pd
 		follow "$name" 'apt install'
 	done
-	on east await "the tunnel's key" test -s /var/lib/i2pd/blog.dat
+	on east await "the tunnels' keys" test -s /var/lib/i2pd/blog.dat -a -s /var/lib/i2pd/ssh.dat
 	on east checks_before_takeover
 	for name in "${machines[@]}"; do original[$name]=$(i2pd_files "$name"); done
 	b32=$(on east onelease key show /var/lib/i2pd/blog.dat | grep -oE '[a-z2-7]{52}\.b32\.i2p' | head -n 1)
@@ -346,7 +368,9 @@ world() {
 	on west repeats "$(documented docs/setup.md 'setup --cluster 10.0.0.2')"
 	on east hides /var/lib/i2pd/blog.dat
 	on east hides /var/lib/i2pd/router.keys
-	on east onelease doctor --config /etc/onelease/up-site.toml || fail "doctor finds a fault after the setup"
+	on east hides_address 45.100.0.2
+	on east grep -qxF '[ssh]' /etc/i2pd/tunnels.conf || fail "the SSH tunnel has left i2pd"
+	on east undo_names_block
 	on west test ! -e /etc/onelease/token || fail "the token outlives the join"
 	on north is_confined
 	on north is_metered "${limit##* }"

@@ -25,8 +25,9 @@ kept as FILE.before-onelease. If i2pd does not come back, or a site that was tak
 served, everything is restored. Running setup again changes nothing.
 
 --cluster makes the machine the first of a cluster. --invite then prints an invitation with the
-sites' configuration, which further machines take with --join. --undo stops Onelease, and
-returns the sites to i2pd. See docs/setup.md.
+sites' configuration, which further machines take with --join. Tunnels other than HTTP stay
+on their machine unless --share names them. --undo stops Onelease, and returns the sites to
+i2pd. Neither direction loses a protection unless --drop names it. See docs/setup.md.
 
 Exit codes: 0 done; 1 failure; 2 nothing was changed: not confirmed, not possible, or invalid usage.`
 
@@ -54,7 +55,8 @@ func setupCommand() *cobra.Command {
 	flags.StringVar(&f.Proxy, "proxy", "", "`URL` of a server to forward a new address to, instead of taking over i2pd's tunnels")
 	flags.StringVar(&f.Site, "site", "", "`directory` of files to serve at a new address, instead of taking over i2pd's tunnels")
 	flags.StringArrayVar(&f.Skip, "skip", nil, "`name` of a tunnel that stays with i2pd; repeatable")
-	flags.StringArrayVar(&f.Drop, "drop", nil, "`option` of a tunnel whose protection may be lost, as an error names it; repeatable")
+	flags.StringArrayVar(&f.Drop, "drop", nil, "`name` of a protection that may be lost, as an error gives it; repeatable")
+	flags.StringArrayVar(&f.Share, "share", nil, "with --cluster: `name` of a tunnel or site that is not HTTP, and that every machine runs; repeatable")
 	flags.BoolVar(&f.undo, "undo", false, "stop Onelease, and return the sites to i2pd")
 	flags.BoolVar(&f.yes, "yes", false, "apply the changes without asking")
 	return cmd
@@ -68,17 +70,17 @@ type setupFlags struct {
 }
 
 func (f *setupFlags) check(cmd *cobra.Command) (err error) {
-	for _, flag := range []string{"cluster", "listen", "name", "join", "proxy", "site", "skip", "drop"} {
+	for _, flag := range []string{"cluster", "listen", "name", "join", "proxy", "site", "skip", "share"} {
 		err = cmp.Or(err, atMostOne(cmd, "undo", "invite", flag))
 	}
-	for _, flag := range []string{"skip", "drop"} {
-		err = cmp.Or(err, atMostOne(cmd, "proxy", "site", flag), atMostOne(cmd, "join", flag))
-	}
+	err = cmp.Or(err, atMostOne(cmd, "proxy", "site", "skip"), atMostOne(cmd, "proxy", "site", "drop"), atMostOne(cmd, "join", "skip"), atMostOne(cmd, "invite", "drop"))
 	switch {
 	case err != nil:
 		return err
 	case f.Join != "" && f.Cluster == "":
 		return wrongUse(cmd, errors.New("--join requires --cluster: give the host:port at which other machines reach this one"))
+	case len(f.Share) > 0 && f.Cluster == "":
+		return wrongUse(cmd, errors.New("--share requires --cluster"))
 	case cmd.Flags().Changed("invite") && (f.invite < 1 || f.invite > 8):
 		return wrongUse(cmd, fmt.Errorf("--invite %d: want 1 to 8", f.invite))
 	case f.Site != "":
@@ -118,7 +120,7 @@ func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
 
 func (f *setupFlags) plan(ctx context.Context, host *setup.Host) (*setup.Plan, error) {
 	if f.undo {
-		return host.PlanUndo(ctx)
+		return host.PlanUndo(ctx, f.Drop...)
 	}
 	return host.Plan(ctx, f.Options)
 }

@@ -111,12 +111,18 @@ func readInvitation(path string) (invited invitation, err error) {
 
 // planJoin stores the token for the unit, and reports true, unless dir is a member already.
 func (p *Plan) planJoin(invited invitation, dir string) (bool, error) {
-	for _, address := range invited.Addresses {
+	cluster, _ := p.decode(invited.Config) // its users report an error
+	sites := cluster.AllSites()
+	p.invitedSites = map[string]i2p.Hash{}
+	for i, address := range invited.Addresses {
 		hash, err := i2p.ParseBase32(address)
 		if err != nil {
 			return false, fmt.Errorf("--join: %w", err)
 		}
 		p.destinations = append(p.destinations, hash)
+		if len(sites) == len(invited.Addresses) { // both are in the order of the file
+			p.invitedSites[nameOf(sites[i])] = hash
+		}
 	}
 	if member, err := nodedir.Read(dir); err == nil {
 		if member.Cluster != invited.token.Node.Cluster {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
+	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/protocol/redact"
@@ -30,8 +31,10 @@ type Options struct {
 	Join string
 	// Proxy is a URL and Site a directory, to serve at a new address instead of i2pd's tunnels.
 	Proxy, Site string
-	// Skip and Drop are as in tunnelconf.Options.
+	// Skip and Drop are as in tunnelconf.Options. Drop also names the accepted losses of a handover.
 	Skip, Drop []string
+	// Share names the tunnels or sites that a cluster may serve from this machine although they are not HTTP.
+	Share []string
 }
 
 // A Plan lists the changes that lead to a goal.
@@ -54,10 +57,14 @@ type Plan struct {
 	becomesFloodfill bool
 	// takesOver means that i2pd stops serving a site, which is down until Onelease serves it.
 	takesOver bool
+	// imports means that the configuration is being converted from the tunnels.
+	imports bool
 
-	edgeAddress  netip.AddrPort // from the site's configuration, and usually zero
-	socket       string         // the site's control socket
-	destinations []i2p.Hash     // the sites' addresses, as far as they are known
+	config       upd.Config
+	invitedSites map[string]i2p.Hash // the addresses in an invitation, by name
+	edgeAddress  netip.AddrPort      // from the site's configuration, and usually zero
+	socket       string              // the site's control socket
+	destinations []i2p.Hash          // the sites' addresses, as far as they are known
 }
 
 func (p *Plan) add(c change) { p.changes = append(p.changes, c) }
@@ -112,6 +119,11 @@ func (h *Host) Plan(ctx context.Context, o Options) (*Plan, error) {
 	p.restartSite = len(p.changes) > edgeChanges || !p.site.active
 	if err := p.planTakeover(tunnels, o.Skip); err != nil {
 		return nil, err
+	}
+	if p.takesOver {
+		if err := p.checkTakeover(o, files, tunnels); err != nil {
+			return nil, err
+		}
 	}
 	// The unit is enabled last. Without that, an earlier run may have been cut off after its edits.
 	p.restartI2pd = p.restartI2pd || !p.site.enabled

@@ -149,8 +149,8 @@ func (m *machine) setUp(o Options) error {
 	return plan.Apply(m.t.Context(), io.Discard)
 }
 
-func (m *machine) undo() error {
-	plan, err := m.PlanUndo(m.t.Context())
+func (m *machine) undo(drop ...string) error {
+	plan, err := m.PlanUndo(m.t.Context(), drop...)
 	if err != nil {
 		return err
 	}

@@ -64,6 +64,12 @@ func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, t
 	if err := p.adopt(cfg); err != nil {
 		return err
 	}
+	if err := p.checkShared(o.Share); err != nil {
+		return err
+	}
+	if o.Cluster != "" && o.Join == "" {
+		p.noteLocalSites()
+	}
 	if !exists {
 		p.add(&creation{path: path, content: text, mode: 0o640, owner: owner{p.host.admin.uid, p.host.service.gid}})
 		return nil
@@ -81,7 +87,7 @@ func (p *Plan) newSites(o Options, invited invitation, files []string, tunnels [
 	case invited.Config != "" && builtin != "":
 		return "", errors.New("the invitation has the cluster's sites: omit --proxy and --site")
 	case invited.Config != "":
-		return invited.Config, nil
+		return p.omitLocalSites(invited.Config, o.Share)
 	case builtin != "":
 		if o.Join != "" {
 			p.notef("a token names no sites: unless the cluster has one from --proxy or --site, this adds a site to it")
@@ -118,13 +124,11 @@ func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tun
 	if !found {
 		return "", errors.New("i2pd has no server tunnel to take over: give --proxy URL or --site DIR for a new site, or --join for another machine's")
 	}
-	result, err := tunnelconf.Convert(tunnelconf.Options{
-		Dir: p.host.path(stateDir), OwnRouters: []upd.OwnRouter{{Name: routerName}}, DataDir: p.edge.Dir, CopyKeys: p.host.path(etcDir),
-		Skip: skip, Drop: o.Drop, NoAdvice: true,
-	}, files...)
+	result, err := p.convert(files, append(skip, p.localTunnels(o, tunnels)...), o.Drop)
 	if err != nil {
-		return "", fmt.Errorf("cannot take over i2pd's tunnels:\n%w", err)
+		return "", err
 	}
+	p.imports = true
 	p.notes = append(p.notes, result.Notes...)
 	for _, path := range slices.Sorted(maps.Keys(result.Keys)) {
 		if err := p.copyKeys(path, result.Keys[path]); err != nil {
@@ -139,6 +143,17 @@ func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tun
 	return result.TOML, nil
 }
 
+func (p *Plan) convert(files, skip, drop []string) (*tunnelconf.Result, error) {
+	result, err := tunnelconf.Convert(tunnelconf.Options{
+		Dir: p.host.path(stateDir), OwnRouters: []upd.OwnRouter{{Name: routerName}}, DataDir: p.edge.Dir, CopyKeys: p.host.path(etcDir),
+		Skip: skip, Drop: drop, NoAdvice: true,
+	}, files...)
+	if err != nil {
+		return nil, fmt.Errorf("cannot take over i2pd's tunnels:\n%w", err)
+	}
+	return result, nil
+}
+
 func (p *Plan) copyClients(path, content string) error {
 	if !userfile.Exists(path) {
 		p.add(&creation{path: path, content: content, mode: 0o600, owner: p.host.service, secret: "the clients of a private site"})
@@ -151,7 +166,6 @@ func (p *Plan) copyClients(path, content string) error {
 }
 
 func (p *Plan) copyKeys(path string, keys *i2p.Keys) error {
-	p.destinations = append(p.destinations, keys.Destination.Hash())
 	if !userfile.Exists(path) {
 		p.add(&creation{path: path, content: string(keys.Bytes()), mode: 0o600, owner: p.host.service, secret: "a copy of the key of " + keys.Destination.Base32()})
 		return nil
@@ -222,9 +236,14 @@ func (p *Plan) decode(text string) (cfg upd.Config, err error) {
 	if err := tomlconf.Decode([]byte(text), &cfg); err != nil {
 		return cfg, fmt.Errorf("%s: %w", p.host.path(configFile), err)
 	}
-	paths := []*string{&cfg.Dir, &cfg.Control, &cfg.Keys}
+	paths := []*string{&cfg.Dir, &cfg.Control, &cfg.Keys, &cfg.Clients}
 	for i := range cfg.Sites {
-		paths = append(paths, &cfg.Sites[i].Keys)
+		paths = append(paths, &cfg.Sites[i].Keys, &cfg.Sites[i].Clients)
+	}
+	for _, s := range cfg.AllSites() {
+		for i := range s.Services {
+			paths = append(paths, &s.Services[i].SettingsFile)
+		}
 	}
 	for _, path := range paths {
 		if *path != "" && !filepath.IsAbs(*path) {
@@ -259,13 +278,10 @@ func (p *Plan) adopt(cfg upd.Config) (err error) {
 		return fmt.Errorf("%s would be invalid: %w", path, err)
 	}
 	p.socket = cfg.Control
-	keyFiles := []string{cfg.Keys}
-	for _, s := range cfg.Sites {
-		keyFiles = append(keyFiles, s.Keys)
-	}
-	for _, file := range keyFiles {
-		if keys, err := i2p.ReadKeyFile(file); err == nil { // the others are generated, or come from the cluster
-			p.destinations = append(p.destinations, keys.Destination.Hash())
+	p.config = cfg
+	for _, s := range cfg.AllSites() {
+		if address := p.addressOf(s); address != (i2p.Hash{}) && !slices.Contains(p.destinations, address) {
+			p.destinations = append(p.destinations, address)
 		}
 	}
 	return nil
@@ -282,5 +298,13 @@ func (p *Plan) checkKept(o Options, cfg upd.Config, invited invitation) error {
 	if invited.Config != "" || !p.site.enabled {
 		p.notef("the sites in %s are kept; move that file away to have it written again", path)
 	}
-	return nil
+	if !p.usesToken {
+		return nil
+	}
+
+	cluster, err := p.decode(invited.Config)
+	if err != nil {
+		return err
+	}
+	return p.checkKeptSites(cluster, o.Drop)
 }

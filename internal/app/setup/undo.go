@@ -12,8 +12,9 @@ import (
 )
 
 // PlanUndo returns the changes that return the sites to i2pd. They revert the marked lines, and so keep
-// the operator's later edits. Onelease's keys, state and configuration stay.
-func (h *Host) PlanUndo(ctx context.Context) (*Plan, error) {
+// the operator's later edits. Onelease's keys, state and configuration stay. drop names the losses that the
+// operator accepts.
+func (h *Host) PlanUndo(ctx context.Context, drop ...string) (*Plan, error) {
 	p, _, err := h.newPlan(ctx)
 	if err != nil {
 		return nil, err
@@ -43,6 +44,9 @@ func (h *Host) PlanUndo(ctx context.Context) (*Plan, error) {
 		return p, nil
 	}
 	p.notef("%s and %s are kept, with the keys", h.path(etcDir), h.path(stateDir))
+	if err := p.checkReturn(drop); err != nil {
+		return nil, err
+	}
 	return p, p.checkCluster(ctx, resumes)
 }
 
@@ -76,16 +80,14 @@ func (p *Plan) planResume() (found bool, err error) {
 
 // checkCluster refuses to let i2pd publish an address that other machines of a cluster still serve.
 func (p *Plan) checkCluster(ctx context.Context, resumes bool) error {
-	text, _ := readText(p.host.path(configFile)) // a missing or invalid file must not prevent the undo
-	cfg, err := p.decode(text)
-	if err != nil || cfg.Cluster == "" {
+	if p.config.Cluster == "" {
 		return nil
 	}
 	if !resumes {
 		p.notef("the cluster counts this machine as down until you run onelease cluster remove on another")
 		return nil
 	}
-	status, err := p.host.status(ctx, cfg.Control)
+	status, err := p.host.status(ctx, p.config.Control)
 	if err != nil || status.Overview == nil || status.Overview.Leader == "" {
 		p.notef("no other machine may serve these sites: two publishers take an address from each other")
 		return nil

@@ -12,6 +12,8 @@ type Tunnel struct {
 	File, Name string
 	// Server is true for the types that publish their Destination.
 	Server bool
+	// HTTP is true for a server of type http.
+	HTTP bool
 	// KeyFile and Destination are zero if the keys are transient, or if Err is set.
 	KeyFile     string
 	Destination i2p.Hash
@@ -44,6 +46,7 @@ func describe(dataDir string, s *section) Tunnel {
 		return t
 	}
 	t.Server = i2pdSchemes[kind.value] != ""
+	t.HTTP = i2pdSchemes[kind.value] == "http"
 	if keys.value == sharedKeys || strings.HasPrefix(keys.value, transientKeys) {
 		return t
 	}
@@ -54,4 +57,9 @@ func describe(dataDir string, s *section) Tunnel {
 	}
 	t.KeyFile, t.Destination = found.path, found.keys.Destination.Hash()
 	return t
+}
+
+// ServiceName returns the name of the service that a tunnel becomes, unless another one has taken it.
+func ServiceName(tunnel string) string {
+	return uniqueName(tunnel, "proxy", func(string) bool { return false })
 }
