@@ -52,7 +52,7 @@ func (n *Node) Destination() i2p.Destination { return n.Host().Destination() }
 // ports that are not open. With a Cluster, Listen works once Ready has returned.
 func (n *Node) Listen(port uint16) (net.Listener, error) {
 	n.site.Publish()
-	return n.Host().Listen(port)
+	return n.site.Listen(port)
 }
 
 // DialContext connects to another Destination, and can be used as http.Transport.DialContext. The

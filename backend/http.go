@@ -65,7 +65,7 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	}
 	requestCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	server := s.server(context.WithValue(requestCtx, drainingKey{}, ctx.Done()), node)
+	server := s.server(context.WithValue(requestCtx, drainingKey{}, newDrainSignal(ctx, requestCtx, node)), node)
 	releaseConnections(requestCtx, node, &server.Server)
 	serveErr := make(chan error, 1)
 	go func() { serveErr <- server.Serve(httpListener{ln}) }()

@@ -6,19 +6,60 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 type drainingKey struct{}
 
 // Draining returns a channel that is closed when the Service that serves a request begins to stop,
-// because of a shutdown or a reload. The ctx argument is the request's context, which stays valid for
-// TimeToEnd more. A handler of a live feed or a WebSocket should end it then, so that the visitor
-// reconnects to the Service's successor.
+// because of a shutdown or a reload, or within two seconds of "onelease drain" for its machine. The ctx
+// argument is the request's context, which stays valid until the time limit. A handler of a live feed or a
+// WebSocket should end it then, so that the visitor reconnects to the Service's successor. After
+// "onelease undrain", Draining returns a new channel.
 //
 // Draining returns nil if ctx is not from a request served by HTTP.
 func Draining(ctx context.Context) <-chan struct{} {
-	draining, _ := ctx.Value(drainingKey{}).(<-chan struct{})
-	return draining
+	if signal, ok := ctx.Value(drainingKey{}).(*drainSignal); ok {
+		return signal.update()
+	}
+	return nil
+}
+
+// A drainSignal holds the channel of Draining for one call of Serve.
+type drainSignal struct {
+	service context.Context
+	node    Node
+
+	mu      sync.Mutex
+	current context.Context // a child of service, which a drain cancels
+	cancel  context.CancelFunc
+}
+
+// newDrainSignal returns the signal for a service. It follows node's drains until requests is canceled.
+func newDrainSignal(service, requests context.Context, node Node) *drainSignal {
+	s := &drainSignal{service: service, node: node}
+	s.current, s.cancel = context.WithCancel(service)
+	if HasFailover(node) {
+		go func() {
+			for retry.Sleep(requests, dutyPollInterval) {
+				s.update()
+			}
+		}()
+	}
+	return s
+}
+
+// update closes or renews the channel according to the node's Duty, and returns it.
+func (s *drainSignal) update() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if DutyOf(s.node).Drained {
+		s.cancel()
+	} else if s.current.Err() != nil {
+		s.current, s.cancel = context.WithCancel(s.service)
+	}
+	return s.current.Done()
 }
 
 const (

@@ -19,7 +19,8 @@ import (
 type Service interface {
 	// Serve runs until ctx is canceled, in which case its error is ignored. If Serve returns
 	// earlier, the Host stops too, and Run returns Serve's error. Ports and connections that Serve
-	// opened through node are closed after it returns.
+	// opened through node are closed after it returns, but streams that it has accepted may continue
+	// for TimeToEnd after a cancellation.
 	Serve(ctx context.Context, node Node) error
 }
 
@@ -53,7 +54,8 @@ const flushTimeout = 5 * time.Second
 // Run runs host, and starts service once the host knows its Destination. It returns when ctx is
 // canceled or when the host or the service returns. The result is nil if ctx was canceled or the
 // service finished, and otherwise the first error. The service is stopped before the host, so its
-// connections work until its Serve method returns. Streams that it has closed may then deliver
+// connections work until its Serve method returns. After a cancellation, Run also waits up to
+// TimeToEnd for the streams that it has accepted. Closed streams may then deliver
 // their data for 5 s, or until the limit of an Ending.
 func Run(ctx context.Context, host *Host, service Service) error {
 	hostCtx, stopHost := context.WithCancel(context.WithoutCancel(ctx))
@@ -70,7 +72,11 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	}()
 	err := serve(serveCtx, host, service)
 	canceled := serveCtx.Err() != nil
-	host.settle(flushLimit(ctx, canceledAt))
+	if ctx.Err() != nil {
+		host.finishStreams(ctx, <-canceledAt)
+	} else {
+		host.settle(flushTimeout)
+	}
 	stopHost()
 	hostErr := <-hostDone
 	if canceled {
@@ -79,14 +85,20 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	return errors.Join(err, hostErr)
 }
 
-// flushLimit returns how long streams may take to finish after their service has returned.
-// canceledAt delivers the time at which ctx was canceled.
-func flushLimit(ctx context.Context, canceledAt <-chan time.Time) time.Duration {
-	var e *Ending
-	if !errors.As(context.Cause(ctx), &e) {
-		return flushTimeout
+// finishStreams waits for the streams of a service that has returned after ctx was canceled.
+func (h *Host) finishStreams(ctx context.Context, canceledAt time.Time) {
+	deadline := canceledAt.Add(TimeToEnd(ctx))
+	if stack := h.stack(); stack != nil {
+		waitCtx, cancel := context.WithDeadline(context.Background(), deadline)
+		defer cancel()
+		stack.AwaitAccepted(waitCtx)
 	}
-	return max(flushTimeout, e.Limit-time.Since(<-canceledAt))
+
+	limit := flushTimeout
+	if errors.As(context.Cause(ctx), new(*Ending)) {
+		limit = max(limit, time.Until(deadline))
+	}
+	h.settle(limit)
 }
 
 func serve(ctx context.Context, host *Host, service Service) error {

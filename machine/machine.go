@@ -129,7 +129,7 @@ func (m *Machine) Address() string { return m.backend.Address() }
 // Listen opens a port for the streams of this machine's share of the visitors. All machines must open
 // the same ports. Close closes the listener without waiting for its streams, so prefer a Service for
 // HTTP: see backend.HTTP.
-func (m *Machine) Listen(port uint16) (net.Listener, error) { return m.Host().Listen(port) }
+func (m *Machine) Listen(port uint16) (net.Listener, error) { return m.backend.Listen(port) }
 
 // DialContext connects to another Destination, and can be used as http.Transport.DialContext. See
 // backend.Host.DialContext.
@@ -209,9 +209,10 @@ func (m *Machine) command(name string, send func() error) error {
 // Service has returned or a part has failed. Close returns the reason.
 func (m *Machine) Done() <-chan struct{} { return m.done }
 
-// Close sends new visitors to the other machines, cancels the Service, waits for it for up to
-// Config.Patience, and stops all parts. The machine stays a member of the cluster. Close returns the
-// errors of the Service and the parts, which match onelease.ErrPatience if streams had to be reset.
+// Close sends new visitors to the other machines, cancels the Service, waits for it and its streams
+// for up to Config.Patience, and stops all parts. The machine stays a member of the cluster. Close returns the
+// error of a Service that has failed earlier, and those of the parts. The result matches
+// onelease.ErrPatience if streams had to be reset.
 func (m *Machine) Close() error {
 	m.stop()
 	<-m.done

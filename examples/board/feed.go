@@ -110,7 +110,7 @@ func (b *board) feed(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		}
-		if duty := backend.DutyOf(b.node); duty.Drained || duty.Unhealthy {
+		if backend.DutyOf(b.node).Unhealthy {
 			return
 		}
 	}

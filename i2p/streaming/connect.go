@@ -77,10 +77,11 @@ type listener struct {
 	stack *Stack
 	port  uint16
 
-	mu       sync.Mutex
-	notEmpty sync.Cond
-	backlog  ring[*Stream]
-	closed   bool
+	mu        sync.Mutex
+	notEmpty  sync.Cond
+	backlog   ring[*Stream]
+	unawaited bool
+	closed    bool
 }
 
 // Listen opens a port for incoming streams. Port 0 receives the streams for ports without a
@@ -133,7 +134,16 @@ func (l *listener) Accept() (net.Conn, error) {
 	if l.closed {
 		return nil, net.ErrClosed
 	}
-	return l.backlog.pop(), nil
+	st := l.backlog.pop()
+	st.awaited.Store(!l.unawaited)
+	return st, nil
+}
+
+// SetUnawaited makes Stack.AwaitAccepted ignore the listener's streams.
+func (l *listener) SetUnawaited() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unawaited = true
 }
 
 // Close closes the port and resets the streams that were not accepted.

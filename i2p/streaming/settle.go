@@ -1,6 +1,11 @@
 package streaming
 
-import "context"
+import (
+	"context"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/retry"
+)
 
 // Settle waits until the closed streams have delivered all their data and sent their CLOSE, or ctx
 // is done. A program should call it before exiting, because Stream.Close sends in the background
@@ -9,6 +14,19 @@ import "context"
 func (s *Stack) Settle(ctx context.Context) {
 	for _, st := range s.openStreams() {
 		st.settle(ctx)
+	}
+}
+
+// AwaitAccepted waits until the streams that listeners have returned so far are closed, or until ctx is
+// done. It ignores dialed streams, which HTTP clients keep open without needing them.
+func (s *Stack) AwaitAccepted(ctx context.Context) {
+	const pollInterval = 50 * time.Millisecond
+	for _, st := range s.openStreams() {
+		for st.awaited.Load() && !st.IsClosed() {
+			if !retry.Sleep(ctx, pollInterval) {
+				return
+			}
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -36,6 +37,7 @@ type Stream struct {
 	localPort, remotePort uint16
 	id                    uint32        // local ID
 	syn                   synKey        // set for incoming streams
+	awaited               atomic.Bool   // see Stack.AwaitAccepted
 	dialled               chan struct{} // closed when the stream leaves the dialling state
 	openedAt              time.Duration
 	meter                 *meter // set when the Stack adds the stream

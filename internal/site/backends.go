@@ -104,6 +104,16 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 // Host returns the host of the first backend.
 func (s *Site) Host() *backend.Host { return s.host }
 
+// Listen opens a port for a program that has no Service on it. Nothing notifies that program of a stop,
+// so the stop does not wait for its streams.
+func (s *Site) Listen(port uint16) (net.Listener, error) {
+	ln, err := s.host.Listen(port)
+	if err == nil {
+		ln.(interface{ SetUnawaited() }).SetUnawaited()
+	}
+	return ln, err
+}
+
 // config returns b's configuration, with connections that w.kill can close.
 func (w *worker) config(common backend.Config, b Backend) backend.Config {
 	cfg := common
@@ -237,6 +247,9 @@ func (s *Site) stopBackends(cause error) {
 		case <-w.served:
 		case <-timer.C:
 			s.recordExit("service", ErrPatience)
+			for _, w := range workers {
+				w.host.ResetStreams()
+			}
 			return
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
@@ -90,9 +91,12 @@ func TestSiteHealthFollowsAccept(t *testing.T) {
 		w.visit()
 		w.wantHealth("while busy with the only visitor", "")
 		w.visit()
-		w.wantHealth("while a visitor waits", "stopped accepting")
+		w.wantHealth("while a visitor waits", "keeps further visitors waiting")
+		if err := w.bridge.SiteStatus().Ports[0]; !errors.Is(err, healthcheck.ErrBusy) {
+			w.t.Errorf("health while a visitor waits = %v, want it to count as busy", err)
+		}
 		time.Sleep(2 * time.Minute)
-		w.wantHealth("after that visitor was refused", "stopped accepting")
+		w.wantHealth("after that visitor was refused", "keeps further visitors waiting")
 		w.accept("site")
 		w.wantHealth("with a new ACCEPT", "")
 

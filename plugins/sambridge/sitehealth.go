@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -27,6 +28,7 @@ var (
 	errNoProgram    = errors.New("no SAM session has the site's keys")
 	errNotListening = errors.New("the SAM program is not listening: its session has no ACCEPT or FORWARD")
 	errNotAccepting = errors.New("the SAM program has stopped accepting streams")
+	errBusy         = errors.New("the SAM program has open streams, and keeps further visitors waiting")
 )
 
 // SiteStatus returns a snapshot. It is cheap enough to be polled.
@@ -89,8 +91,11 @@ func (d *backlog) health() (serves bool, err error) {
 
 	keepsWaiting := !d.waitingSince.IsZero() && time.Since(d.waitingSince) > acceptTimeout
 	idle := d.accepted == 0 && time.Since(d.activeAt) > acceptTimeout
-	if keepsWaiting || idle {
+	switch {
+	case idle:
 		return true, errNotAccepting
+	case keepsWaiting: // that must not move the one live copy
+		return true, healthcheck.MarkBusy(errBusy)
 	}
 	return true, nil
 }

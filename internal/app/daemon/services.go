@@ -183,6 +183,12 @@ func (set *Set) noteExit(g *group, u *unit) {
 		u.finished.Store(true)
 		return
 	}
+	if set.linked && g.ctx.Err() != nil { // as backend.Service says; Shutdown detects streams that were cut
+		if !errors.Is(u.err, context.Canceled) {
+			set.log.Info("service returned an error while stopping", "err", u.err)
+		}
+		return
+	}
 	err := fmt.Errorf("%s: %w", u.Name, u.err)
 	if errors.Is(err, backend.ErrPortInUse) {
 		err = fmt.Errorf("%w: give each service a port of its own", err)

@@ -279,7 +279,7 @@ func (s *Site) runServices(ctx context.Context) error {
 	case <-s.served:
 	case <-s.running.Done():
 	}
-	err := s.running.Close()
+	err := s.stopParts(context.Cause(ctx))
 	select {
 	case <-s.served: // the Node may have been closed before it received the error
 		err = cmp.Or(err, s.serviceErr)
@@ -289,4 +289,12 @@ func (s *Site) runServices(ctx context.Context) error {
 		return fmt.Errorf("up: %w", err)
 	}
 	return nil
+}
+
+// stopParts stops all parts. Streams that outlive a linked Service get the same limit as that Service.
+func (s *Site) stopParts(cause error) error {
+	if s.member != nil && errors.As(cause, new(*backend.Ending)) {
+		_ = s.member.Stop(cause) // Close returns the same error
+	}
+	return s.running.Close()
 }

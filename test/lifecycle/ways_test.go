@@ -1,0 +1,156 @@
+package lifecycle
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine"
+	"github.com/onelease/onelease/plugins/sambridge"
+)
+
+// A feature is something that only some ways have.
+type feature int
+
+const (
+	feeds     feature = 1 << iota // the application is a Service, which can call backend.Draining
+	reloads                       // it runs under "onelease up"
+	datagrams                     // it can begin an exchange
+)
+
+// A way runs the application as the subject of a scene.
+type way struct {
+	name string
+	has  feature
+	role pki.Role
+	// start calls scene.launch. Streams may continue for limit after a stop.
+	start func(t *testing.T, s *scene, limit time.Duration)
+	// errCut is the result of a stop that had to reset streams.
+	errCut error
+}
+
+var ways = []way{
+	{"plugin", feeds | reloads | datagrams, pki.Machine, startPlugin, daemon.ErrCut},
+	{"onelease.Run", feeds | datagrams, pki.Backend, startNode, onelease.ErrPatience},
+	{"machine.Run", feeds | datagrams, pki.Machine, startMachine, onelease.ErrPatience},
+	{"SAM", reloads | datagrams, pki.Machine, startSAM, daemon.ErrCut},
+	{"proxy", reloads, pki.Machine, startProxy, daemon.ErrCut},
+}
+
+func startNode(t *testing.T, s *scene, limit time.Duration) {
+	if s.stop == nil {
+		testkit.Check(t, cluster.Join(t.Context(), cluster.JoinConfig{Dir: s.dir, Token: testkit.Must(pki.ParseToken(s.token))}))
+	}
+	config := onelease.Config{
+		Cluster: &onelease.Cluster{Dir: s.dir, SAM: s.addr(clusterPort), OneAtATime: s.oneAtATime},
+		Service: Application(subject), Patience: 2 * limit, Logger: s.log,
+	}
+	s.launch(func(ctx context.Context) error { return onelease.Run(ctx, config) })
+}
+
+func startMachine(_ *testing.T, s *scene, limit time.Duration) {
+	config := onelease.Config{
+		Dir: s.dir, Routers: []onelease.Router{{Name: "a", Edge: s.edge}}, Policy: shortTunnels, AllowShorterTunnels: true,
+		Service: Application(subject), Patience: 2 * limit, Logger: s.log,
+	}
+	options := machine.Options{Name: subject, Address: s.addr(clusterPort), Token: s.token, OneAtATime: s.oneAtATime}
+	s.launch(func(ctx context.Context) error { return machine.Run(ctx, config, options) })
+}
+
+// startUp runs "onelease up" with one service. It returns a function that reloads it with other settings.
+func startUp(t *testing.T, s *scene, limit time.Duration, service daemon.Service) (sighup func(tomlconf.Table) error) {
+	config := upd.Default()
+	config.Dir = s.dir
+	config.ClusterSettings = upd.ClusterSettings{Name: subject, Cluster: s.addr(clusterPort), Join: testkit.TempFile(s.t, "token", s.token, 0o600)}
+	config.OwnRouters = []upd.OwnRouter{{Name: "a", Edge: s.edge}}
+	config.Hops = shortTunnels.Hops
+	config.OneAtATime = s.oneAtATime
+	config.DrainLimit = backend.Duration(limit)
+	config.Services = []daemon.Service{service}
+	config.Logger = s.log
+
+	process, err := upd.Start(config)
+	testkit.Check(t, err)
+	s.launch(func(ctx context.Context) error { return process.Run(ctx, context.Background()) })
+	return func(settings tomlconf.Table) error {
+		service.Settings = settings
+		config.Services = []daemon.Service{service}
+		return process.Reload(s.t.Context(), config)
+	}
+}
+
+func startPlugin(t *testing.T, s *scene, limit time.Duration) {
+	startUp(t, s, limit, daemon.Service{Name: "app", Path: s.plugin})
+	s.reload = func(t *testing.T) {
+		_, err := daemon.Reload(t.Context(), daemon.ControlPath(s.dir), "app")
+		testkit.Check(t, err)
+	}
+}
+
+// startServer runs serveLines on a TCP port, and returns the port.
+func startServer(s *scene, ask func(string) error) int {
+	ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	s.t.Cleanup(func() { ln.Close() })
+	go serveLines(ln, subject, ask)
+	return ln.Addr().(*net.TCPAddr).Port
+}
+
+func startProxy(t *testing.T, s *scene, limit time.Duration) {
+	newTarget := func() tomlconf.Table {
+		return tomlconf.Table{"port": linesPort, "target": fmt.Sprint("tcp://127.0.0.1:", startServer(s, nil))}
+	}
+	sighup := startUp(t, s, limit, daemon.Service{Builtin: "proxy", Settings: newTarget()})
+	s.reload = func(t *testing.T) { testkit.Check(t, sighup(newTarget())) }
+}
+
+func startSAM(t *testing.T, s *scene, limit time.Duration) {
+	users := filepath.Join(s.t.TempDir(), "users")
+	settings := tomlconf.Table{"listen": s.addr(samPort), "users": users}
+	sighup := startUp(t, s, limit, daemon.Service{Builtin: "sam", Settings: settings})
+	s.reload = func(t *testing.T) {
+		testkit.Check(t, testkit.Must(sambridge.OpenUsers(users)).Add("alice", "secret"))
+		testkit.Check(t, sighup(settings))
+		s.sendSAM(t, "HELLO VERSION USER=alice PASSWORD=secret")
+	}
+
+	udp := testkit.Must(net.ListenPacket("udp", "127.0.0.1:0"))
+	s.t.Cleanup(func() { udp.Close() })
+	bridge := testkit.Must(net.ResolveUDPAddr("udp", s.addr(samPort-1)))
+	server := startServer(s, func(peer string) error { return exchange(udp, "3.3 ask "+peer+"\nquestion", bridge) })
+	s.sendSAM(t, "HELLO VERSION",
+		"SESSION CREATE STYLE=PRIMARY ID=site DESTINATION="+s.keys.Base64(),
+		fmt.Sprint("SESSION ADD STYLE=STREAM ID=lines FROM_PORT=", linesPort),
+		fmt.Sprintf("SESSION ADD STYLE=DATAGRAM2 ID=ask FROM_PORT=%d TO_PORT=%d HOST=127.0.0.1 PORT=%d", askPort, answerPort, udp.LocalAddr().(*net.UDPAddr).Port))
+	s.sendSAM(t, "HELLO VERSION", fmt.Sprint("STREAM FORWARD ID=lines SILENT=true HOST=127.0.0.1 PORT=", server))
+}
+
+// sendSAM sends commands that must succeed on a new connection, which stays open.
+func (s *scene) sendSAM(t *testing.T, commands ...string) {
+	var conn net.Conn
+	await(t, "the SAM port", func() (err error) {
+		conn, err = net.Dial("tcp", s.addr(samPort))
+		return err
+	})
+	s.t.Cleanup(func() { conn.Close() })
+
+	replies := bufio.NewReader(conn)
+	for _, command := range commands {
+		fmt.Fprintln(conn, command)
+		if reply, err := replies.ReadString('\n'); !strings.Contains(reply, "RESULT=OK") {
+			t.Fatalf("reply to %.40q = %q, %v; want OK", command, reply, err)
+		}
+	}
+}
