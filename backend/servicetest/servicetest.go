@@ -188,6 +188,10 @@ func (w *World) run(service backend.Service) {
 		close(w.done)
 	}()
 	w.t.Cleanup(func() {
+		w.stop()
+		for _, b := range w.backends { // Stop would wait for the streams that the test has left open
+			b.host.ResetStreams()
+		}
 		if err := w.Stop(); err != nil {
 			w.t.Errorf("service failed: %v", err)
 		}

@@ -22,20 +22,22 @@ import (
 	"github.com/eyedeekay/sam3/i2pkeys"
 )
 
+// bridge is not a flag, because sam3 opens its streams there whatever address it is given.
+const bridge = "127.0.0.1:7656"
+
 func main() {
-	bridge := flag.String("sam", "127.0.0.1:7656", "`host:port` of the SAM bridge")
 	keyFile := flag.String("keys", "site.b64", "`file` with the site's private keys in base64")
 	page := flag.String("page", "hello", "`text` to serve")
 	flag.Parse()
 	log.SetOutput(io.Discard) // sam3 logs the address of every visitor
 
-	err := serve(*bridge, *keyFile, *page)
+	err := serve(*keyFile, *page)
 	fmt.Fprintln(os.Stderr, "sam-server:", err)
 	os.Exit(1)
 }
 
 // serve serves the page until the session fails.
-func serve(bridge, keyFile, page string) error {
+func serve(keyFile, page string) error {
 	private, err := os.ReadFile(keyFile)
 	if err != nil {
 		return err

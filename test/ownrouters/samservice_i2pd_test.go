@@ -105,9 +105,9 @@ func TestSAMProgramsFailOver(t *testing.T) {
 	example, script := programs.Build(t, "examples/sam-server"), testkit.Must(filepath.Abs("../samclients/python/txi2p_server.py"))
 	sites := []*samSite{
 		{library: "sam3", command: func(keys, page string) []string {
-			return []string{example, "-sam", "127.0.0.1:7756", "-keys", keys, "-page", page}
+			return []string{example, "-keys", keys, "-page", page}
 		}},
-		{library: "txi2p", command: func(keys, page string) []string { return []string{python, script, "7758", keys, page} }},
+		{library: "txi2p", command: func(keys, page string) []string { return []string{python, script, "7658", keys, page} }},
 	}
 	var file strings.Builder
 	for i, s := range sites {
@@ -115,7 +115,7 @@ func TestSAMProgramsFailOver(t *testing.T) {
 		s.keys = testkit.TempFile(t, "site.b64", keys.Base64(), 0o600)
 		s.visitor = behindProxy(port, keys.Destination.Base32())
 		fmt.Fprintf(&file, "[[site]]\nname = %q\nkeys = %q\n", s.library, s.keys)
-		fmt.Fprintf(&file, "service = [{ builtin = \"sam\", settings = { listen = \"127.0.0.1:%d\" } }]\n", 7756+2*i)
+		fmt.Fprintf(&file, "service = [{ builtin = \"sam\", settings = { listen = \"127.0.0.1:%d\" } }]\n", 7656+2*i)
 	}
 	machines := w.startSAMCluster(testkit.TempFile(t, "up.toml", file.String(), 0o644))
 	startPrograms := func(index int) {
