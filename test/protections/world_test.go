@@ -47,6 +47,9 @@ type world struct {
 }
 
 func run(t *testing.T, test func(*world)) {
+	if testing.Short() {
+		t.Skip("simulates whole machines")
+	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // let all timeouts expire

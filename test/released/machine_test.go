@@ -25,8 +25,8 @@ import (
 // elsewhere.
 const machineAddress = "127.0.0.1:7660"
 
-// runSites runs "onelease up" in dir with a release's three sites, and waits until they are ready. It also
-// returns the address at which a machine of a cluster listens.
+// runSites runs "onelease up" in dir with a release's three sites. It also returns the address at which
+// a machine of a cluster listens.
 func runSites(t *testing.T, dir string, inCluster bool) (*upd.Process, string) {
 	t.Helper()
 	free := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
@@ -46,7 +46,6 @@ func runSites(t *testing.T, dir string, inCluster bool) (*upd.Process, string) {
 	go func() { result <- process.Run(t.Context(), context.Background()) }()
 	t.Cleanup(func() { testkit.Check(t, <-result) })
 
-	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
 	return process, cfg.Listen
 }
 
@@ -64,6 +63,7 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	if process.Machine() != "one" {
 		t.Errorf("name of the machine = %q, want one", process.Machine())
 	}
+	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", listen)
 	}

@@ -56,11 +56,15 @@ func TestProtections(t *testing.T) {
 			}
 
 			process, _ := runSites(t, dir, c.version != 0)
+			if m, _ := process.Member(); m != nil {
+				store := m.Node().Store()
+				testkit.Until(t, "the log is replayed", func() bool { return store.Barrier(t.Context()) == nil })
+				if got := store.State().Version; got != c.version {
+					t.Errorf("state version = %d, want %d", got, c.version)
+				}
+			}
 			if got, want := process.Sites()[2].Address(), privacy.Address(shop.Destination, c.auth); got != want {
 				t.Errorf("address of shop = %s, want %s", got, want)
-			}
-			if m, _ := process.Member(); m != nil && m.Node().Store().State().Version != c.version {
-				t.Errorf("state version = %d, want %d", m.Node().Store().State().Version, c.version)
 			}
 			if !c.hasBlocks {
 				return

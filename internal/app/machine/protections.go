@@ -65,7 +65,8 @@ func (m *Machine) continueSingle(s Site) error {
 func (m *Machine) formerState(s Site, hash i2p.Hash) (sitestate.Stored, error) {
 	stored, err := sitestate.FindSingle(m.cfg.Dir, hash)
 	isFirst := hash == m.first.Destination.Hash() // it came with the cluster's first state
-	if err == nil && stored.Dir == "" && !isFirst {
+	isFromElsewhere := !isFirst && sitestate.ProcessDir(filepath.Dir(s.KeyFile)) != filepath.Clean(m.cfg.Dir)
+	if err == nil && stored.Dir == "" && isFromElsewhere {
 		stored, err = sitestate.FindBeside(s.KeyFile, hash)
 	}
 	if err == nil {

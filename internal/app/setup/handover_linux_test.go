@@ -248,7 +248,7 @@ func (m *machine) restoreReleased() {
 		testkit.Check(m.t, os.Symlink(m.path(paths[1]), m.path(paths[0])))
 	}
 	for _, name := range []string{i2pdConf, i2pdDir, i2pdDir + "/router.info"} {
-		testkit.Check(m.t, os.Chmod(m.path(name), 0o755)) // whatever the umask is
+		testkit.Check(m.t, os.Chmod(m.path(name), 0o755)) // the umask may have removed bits
 	}
 	m.write(configFile, strings.ReplaceAll(m.read(configFile), `"/`, `"`+m.root+string(filepath.Separator)), 0o640)
 	*m.units[siteUnit] = unitState{active: true, enabled: true}
