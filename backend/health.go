@@ -63,7 +63,8 @@ type health struct {
 type hostHealth struct {
 	whole        health
 	ports        map[uint16]*health
-	othersClosed bool // ports without an entry have no service
+	pages        map[uint16]*health // see pageReporter
+	othersClosed bool               // ports without an entry have no service
 }
 
 // failures are the errors of several services.
@@ -94,6 +95,9 @@ func (s *hostHealth) err() error {
 	for _, port := range slices.Sorted(maps.Keys(s.ports)) {
 		add(s.ports[port].err)
 	}
+	for _, port := range slices.Sorted(maps.Keys(s.pages)) {
+		add(s.pages[port].err)
+	}
 	switch len(all) {
 	case 0:
 		return nil
@@ -105,12 +109,17 @@ func (s *hostHealth) err() error {
 
 // workingPorts returns share.ports.
 func (s *hostHealth) workingPorts() map[uint16]bool {
-	if s.whole.err != nil || len(s.ports) == 0 {
+	if s.whole.err != nil || (len(s.ports) == 0 && s.err() == nil) {
 		return nil
 	}
 	works := map[uint16]bool{0: !s.othersClosed}
 	for port, h := range s.ports {
 		works[port] = h.err == nil
+	}
+	for port, h := range s.pages {
+		if h.err != nil {
+			works[port] = false
+		}
 	}
 	return works
 }

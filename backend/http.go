@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 const (
@@ -36,6 +37,10 @@ const (
 // one. A response is sent immediately, and h may keep reading the body afterwards. Each response is
 // passed to CountRequest.
 //
+// After a response with a 5xx status or a panic, and on one of several backends also after a slow one, the
+// service requests / from h, with the site itself as the visitor. While that fails too, and no visitor gets a
+// page, the port is unhealthy as with ReportPortHealth.
+//
 // Responses have no Date header unless h sets one, because a clock's offset reveals which services
 // share a host.
 //
@@ -55,17 +60,22 @@ type httpServer struct {
 	firstRequests firstRequests
 	work          *httpWork
 	node          Node
+	monitor       *healthcheck.Monitor
+	// watchesStalls means that a slow response causes a check, since another machine may be faster.
+	watchesStalls bool
 }
 
 // Serve implements Service.
 func (s *httpService) Serve(ctx context.Context, node Node) error {
+	monitor := new(healthcheck.Monitor)
+	defer s.watchPages(ctx, node, monitor)() // a plugin's host must know the protocol when the port opens
 	ln, err := node.Listen(s.port)
 	if err != nil {
 		return err
 	}
 	requestCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	server := s.server(context.WithValue(requestCtx, drainingKey{}, newDrainSignal(ctx, requestCtx, node)), node)
+	server := s.server(context.WithValue(requestCtx, drainingKey{}, newDrainSignal(ctx, requestCtx, node)), node, monitor)
 	releaseConnections(requestCtx, node, &server.Server)
 	serveErr := make(chan error, 1)
 	go func() { serveErr <- server.Serve(httpListener{ln}) }()
@@ -94,8 +104,10 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	return nil
 }
 
-func (s *httpService) server(requestCtx context.Context, node Node) *httpServer {
-	server := &httpServer{work: newHTTPWork(), node: node}
+func (s *httpService) server(requestCtx context.Context, node Node, monitor *healthcheck.Monitor) *httpServer {
+	server := &httpServer{work: newHTTPWork(), node: node, monitor: monitor}
+	_, reportsPages := node.(pageReporter)
+	server.watchesStalls = reportsPages && HasFailover(node)
 	log := node.Logger()
 	server.Server = http.Server{
 		Handler:           guard{s.handler, log, server},
@@ -133,7 +145,10 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.server.work.beginHandler()
 	defer g.server.work.endHandler()
 	defer BeginWork(g.server.node)()
-	counter := &requestCounter{node: g.server.node, began: time.Now()}
+	counter := &requestCounter{request: r.Context(), node: g.server.node, monitor: g.server.monitor, began: time.Now()}
+	if g.server.watchesStalls {
+		defer counter.watchStall()()
+	}
 	defer g.logPanic(counter)
 	g.server.firstRequests.markArrived(r.Context())
 	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
@@ -160,16 +175,22 @@ func (g guard) logPanic(counter *requestCounter) {
 	case nil:
 		return
 	case http.ErrAbortHandler:
+		if !counter.counted.Load() {
+			counter.monitor.Suspect()
+		}
 	default:
 		counter.count(http.StatusInternalServerError)
+		counter.monitor.Suspect() // the response may have begun
 		g.log.Error("HTTP handler panicked, the connection is closed; this is a bug in the handler",
 			"panic", v, "stack", string(debug.Stack()))
 	}
 	panic(http.ErrAbortHandler)
 }
 
-// A requestCounter passes a request's final status to CountRequest.
+// A requestCounter passes a request's final status to CountRequest, and to the monitor.
 type requestCounter struct {
+	request context.Context
+	monitor *healthcheck.Monitor
 	node    Node
 	began   time.Time
 	counted atomic.Bool
@@ -179,6 +200,9 @@ func (c *requestCounter) count(status int) {
 	final := status >= http.StatusOK || status == http.StatusSwitchingProtocols
 	if final && !c.counted.Swap(true) {
 		CountRequest(c.node, status, time.Since(c.began))
+		if c.request.Err() == nil { // otherwise nobody gets the response
+			c.monitor.Responded(status)
+		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package backend
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,7 +16,6 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/inflight"
 	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/lib/syncutil"
@@ -38,6 +35,7 @@ type pluginNode struct {
 	ctx         context.Context // canceled with net.ErrClosed at shutdown
 	cancel      context.CancelCauseFunc
 	streams     streamSet
+	health      pluginHealth
 	work        inflight.Counter
 	lookupCache destinationCache
 
@@ -86,15 +84,6 @@ func (n *pluginNode) Logger() *slog.Logger { return n.log }
 
 // HasFailover reports whether other backends may take over the node's visitors.
 func (n *pluginNode) HasFailover() bool { return n.failover }
-
-// ReportHealth forwards a health report to the host. See the function ReportHealth.
-func (n *pluginNode) ReportHealth(err error) {
-	m := &pluginpb.Health{Busy: errors.Is(err, healthcheck.ErrBusy)}
-	if err != nil {
-		m.Error = cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "unhealthy")
-	}
-	_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Health{Health: m}}) // fails only if the host has exited
-}
 
 // local returns the Destination's address with a port.
 func (n *pluginNode) local(port uint16) *i2p.Addr {

@@ -35,6 +35,17 @@ groups:
           summary: "{{ $labels.instance }}: service {{ $labels.service }} fails: {{ $labels.reason }}"
           description: Its visitors go to other machines, if there are healthy ones. onelease status has the details.
 
+      - alert: OneleaseServerErrors
+        expr: >-
+          sum without (class) (increase(onelease_http_requests_total{class="5xx"}[5m])) > 5
+          and sum without (class) (rate(onelease_http_requests_total{class="5xx"}[5m]))
+          > 0.2 * sum without (class) (rate(onelease_http_requests_total[5m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: more than a fifth of the HTTP responses are server errors"
+          description: Read the application's log. After a plugin's release, onelease plugin rollback returns to the version before.
+
       - alert: OneleaseUnreachable
         expr: onelease_balancer_reachable == 0
         for: 1m

@@ -800,7 +800,9 @@ type Health struct {
 	// error is the reason why the service cannot serve visitors, or empty if it can.
 	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	// busy means that visitors' requests may explain the error. It then moves no site's one live copy.
-	Busy          bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	Busy bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	// http_ports lists the ports that speak HTTP. The host requests / there before a new version gets visitors.
+	HttpPorts     []uint32 `protobuf:"varint,3,rep,packed,name=http_ports,json=httpPorts,proto3" json:"http_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -847,6 +849,13 @@ func (x *Health) GetBusy() bool {
 		return x.Busy
 	}
 	return false
+}
+
+func (x *Health) GetHttpPorts() []uint32 {
+	if x != nil {
+		return x.HttpPorts
+	}
+	return nil
 }
 
 // Ready reports that the settings are valid. It must be the plugin's first message. If the settings
@@ -1558,10 +1567,12 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\rone_at_a_time\x18\x05 \x01(\bR\n" +
 	"oneAtATime\"!\n" +
 	"\aWorking\x12\x16\n" +
-	"\x06active\x18\x01 \x01(\bR\x06active\"2\n" +
+	"\x06active\x18\x01 \x01(\bR\x06active\"Q\n" +
 	"\x06Health\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x12\n" +
-	"\x04busy\x18\x02 \x01(\bR\x04busy\",\n" +
+	"\x04busy\x18\x02 \x01(\bR\x04busy\x12\x1d\n" +
+	"\n" +
+	"http_ports\x18\x03 \x03(\rR\thttpPorts\",\n" +
 	"\x05Ready\x12#\n" +
 	"\rtakes_updates\x18\x01 \x01(\bR\ftakesUpdates\"4\n" +
 	"\x06Update\x12\x0e\n" +

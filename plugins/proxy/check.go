@@ -206,7 +206,7 @@ func (c *checker) request(ctx context.Context) error {
 	}
 	self := i2p.NewAddr(c.site, 0)
 	r.Host = c.checkHost()
-	r.Header.Set("User-Agent", "onelease-check")
+	r.Header.Set("User-Agent", healthcheck.UserAgent)
 	addIdentity(r.Header, self)
 	c.addHeaders(r.Header, self)
 	transport := &http.Transport{

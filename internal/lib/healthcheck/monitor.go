@@ -1,6 +1,6 @@
 // Package healthcheck derives an application's health from its responses. Anybody can request a page that
-// fails or is slow, so a visitor's request only triggers a check, and only the check decides. The package
-// sends nothing itself, and knows no protocol.
+// fails or is slow, so a visitor's request only triggers a check, and only the check decides. The proxy,
+// backend.HTTP and the host of plugins all use it.
 //
 //	work := m.Begin()      // for each request or stream
 //	m.Responded(status)
@@ -196,6 +196,7 @@ func (m *Monitor) send(ctx context.Context, c Check) {
 	m.wasServed = false
 	m.suspected.Store(false)
 
+	stopped := ctx.Done()
 	ctx, cancel := context.WithCancel(ctx)
 	r := &request{cancel: cancel, result: make(chan error, 1), closesLine: m.load.closeLine()}
 	go func() {
@@ -208,6 +209,7 @@ func (m *Monitor) send(ctx context.Context, c Check) {
 		if m.err == nil {
 			m.load.clear()
 		}
+	case <-stopped:
 	case <-time.After(RequestTimeout):
 		m.err = ErrNoResponse
 		m.pending = r

@@ -1,0 +1,154 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/memconn"
+)
+
+// A pageReporter is a Node that takes the health that HTTP derives from responses. That is kept apart from the
+// Service's own reports, so that neither clears the other. The built-in services run on other Nodes, and
+// check their targets themselves.
+type pageReporter interface {
+	// reportPages takes net.ErrClosed once the port is no longer served.
+	reportPages(port uint16, err error)
+}
+
+// watchPages lets the node's health follow the responses that are passed to m, until stop is called or ctx is
+// canceled.
+func (s *httpService) watchPages(ctx context.Context, node Node, m *healthcheck.Monitor) (stop func()) {
+	reporter, ok := node.(pageReporter)
+	if !ok {
+		return func() {}
+	}
+	reporter.reportPages(s.port, nil)
+
+	ctx, cancel := context.WithCancel(ctx)
+	check := func() healthcheck.Check {
+		duty := DutyOf(node)
+		request := func(ctx context.Context) error { return s.requestPage(ctx, node) }
+		return healthcheck.Check{Request: request, Always: duty.Candidate, FollowUp: duty.OneAtATime}
+	}
+	var running sync.WaitGroup
+	running.Go(func() { m.Run(ctx, check, func(err error) { reporter.reportPages(s.port, err) }) })
+	return func() {
+		cancel()
+		running.Wait()
+		reporter.reportPages(s.port, net.ErrClosed)
+	}
+}
+
+// requestPage requests / from the handler. It uses a server of its own, so that the check counts as no visit.
+func (s *httpService) requestPage(ctx context.Context, node Node) error {
+	ln := memconn.Listen("check")
+	defer ln.Close()
+	uncounted := struct{ Node }{node}
+	go s.server(ctx, uncounted, new(healthcheck.Monitor)).Serve(httpListener{ln})
+
+	site := i2p.NewAddr(node.Destination(), s.port)
+	return healthcheck.RequestPage(ctx, site, site.Hash.Base32(), func(stream healthcheck.Stream) {
+		_ = ln.Hand(ctx, stream) // fails only if ctx is canceled
+	})
+}
+
+// watchStall causes a check unless the response begins in time. The caller calls end after the handler.
+func (c *requestCounter) watchStall() (end func()) {
+	work := c.monitor.Begin()
+	unwatch := context.AfterFunc(c.request, work.Abandon)
+	stall := time.AfterFunc(healthcheck.StallTimeout, func() {
+		if !c.counted.Load() {
+			c.monitor.Suspect()
+		}
+	})
+	return func() {
+		stall.Stop()
+		unwatch()
+		work.End()
+	}
+}
+
+func (h *Host) reportPages(port uint16, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := &h.health
+	if s.pages == nil {
+		s.pages = map[uint16]*health{}
+	}
+	pages := cmp.Or(s.pages[port], new(health))
+	if err != net.ErrClosed {
+		s.pages[port] = pages
+		h.recordLocked(pages, err)
+		return
+	}
+
+	delete(s.pages, port)
+	if pages.err != nil {
+		h.updateShareLocked()
+	}
+}
+
+// A pluginHealth combines the reports within a plugin, since the host takes only one.
+type pluginHealth struct {
+	mu    sync.Mutex
+	own   error
+	pages map[uint16]error
+	sent  *pluginpb.Health
+}
+
+// ReportHealth forwards a health report to the host. See the function ReportHealth.
+func (n *pluginNode) ReportHealth(err error) {
+	n.health.mu.Lock()
+	defer n.health.mu.Unlock()
+	n.health.own = err
+	n.sendHealthLocked()
+}
+
+func (n *pluginNode) reportPages(port uint16, err error) {
+	h := &n.health
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.pages == nil {
+		h.pages = map[uint16]error{}
+	}
+	h.pages[port] = err
+	if err == net.ErrClosed {
+		delete(h.pages, port)
+	}
+	n.sendHealthLocked()
+}
+
+func (n *pluginNode) sendHealthLocked() {
+	h := &n.health
+	m, err := &pluginpb.Health{}, h.own
+	for _, port := range slices.Sorted(maps.Keys(h.pages)) {
+		m.HttpPorts = append(m.HttpPorts, uint32(port))
+		err = cmp.Or(err, h.pages[port])
+	}
+	if err != nil {
+		m.Error = cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "unhealthy")
+		m.Busy = errors.Is(err, healthcheck.ErrBusy)
+	}
+
+	if !proto.Equal(m, h.sent) {
+		h.sent = m
+		_ = n.send(&pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Health{Health: m}}) // fails only if the host has exited
+	}
+}
+
+var (
+	_ pageReporter = (*Host)(nil)
+	_ pageReporter = (*pluginNode)(nil)
+)

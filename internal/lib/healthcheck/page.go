@@ -1,0 +1,92 @@
+package healthcheck
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/memconn"
+)
+
+// UserAgent identifies a check's request.
+const UserAgent = "onelease-check"
+
+// ErrClosed means that an application has closed a check's connection without a response.
+var ErrClosed = errors.New("GET /: the connection was closed without a response")
+
+var statusLine = regexp.MustCompile(`^HTTP/1\.[01] ([1-5]\d\d)`)
+
+// Status returns the status of the HTTP response that begins with b, or 0 if b is something else.
+func Status(b []byte) int {
+	m := statusLine.FindSubmatch(b)
+	if m == nil {
+		return 0
+	}
+	status, _ := strconv.Atoi(string(m[1]))
+	return status
+}
+
+// A Stream is an application's end of the connection that RequestPage makes.
+type Stream struct {
+	*memconn.Conn
+	Site net.Addr
+}
+
+// LocalAddr returns s.Site.
+func (s Stream) LocalAddr() net.Addr { return s.Site }
+
+// RemoteAddr returns s.Site too, since applications may require a visitor.
+func (s Stream) RemoteAddr() net.Addr { return s.Site }
+
+// RequestPage requests / of an application that deliver passes a new Stream to. The page may also be refused
+// or missing.
+func RequestPage(ctx context.Context, site net.Addr, host string, deliver func(Stream)) error {
+	conn, far := memconn.Pair(host)
+	defer conn.Close()
+	defer context.AfterFunc(ctx, conn.Reset)()
+	fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUser-Agent: %s\r\nConnection: close\r\n\r\n", host, UserAgent)
+	deliver(Stream{far, site})
+
+	lines := bufio.NewScanner(conn)
+	for informational := false; lines.Scan(); informational = true {
+		switch status := Status(lines.Bytes()); {
+		case status >= http.StatusInternalServerError:
+			return fmt.Errorf("GET /: status %d", status)
+		case status >= http.StatusOK:
+			return nil
+		case status == 0 && !informational: // another protocol has responded
+			return nil
+		}
+	}
+	if ctx.Err() != nil {
+		return ErrNoResponse
+	}
+	return ErrClosed
+}
+
+// Run calls Check, and passes each result to report, until ctx is canceled.
+func (m *Monitor) Run(ctx context.Context, check func() Check, report func(error)) {
+	for {
+		err := m.Check(ctx, check())
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			err = fmt.Errorf("the application does not serve pages: %w", err)
+		}
+		report(err)
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.Wakeups():
+		case <-time.After(m.Due(RequestInterval)):
+		}
+	}
+}
