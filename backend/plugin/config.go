@@ -42,6 +42,11 @@ type Config struct {
 	// Limits are applied to the process before the service runs.
 	Limits Limits
 
+	// Dir, if set, is a directory for this plugin alone, which is created when needed. The plugin gets its
+	// subdirectory "data" as $STATE_DIRECTORY and $HOME. The last two confirmed versions are kept beside that,
+	// for Rollback, and for a start at which the registered version is refused.
+	Dir string
+
 	// StartLimit is how long a plugin may take to become ready. The default is 10 s.
 	StartLimit time.Duration
 	// Probation is how long a new instance must serve before Reload lets the old one drain. The

@@ -60,6 +60,7 @@ func (i *instance) receive() error {
 			i.noteUpdated(m.Updated)
 		case *pluginpb.FromPlugin_Requests:
 			for _, r := range m.Requests.GetRequests() {
+				i.monitor.Responded(int(r.GetStatus()))
 				backend.CountRequest(i.s.node, int(r.GetStatus()), time.Duration(r.GetLatencyUs())*time.Microsecond)
 			}
 		default: // from a later version of the protocol
@@ -169,24 +170,32 @@ func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.Health
 	return err == nil && reply.GetStatus() == grpc_health_v1.HealthCheckResponse_SERVING
 }
 
-// healthError returns the value for InstanceStats.Problem.
-func (i *instance) healthError() string {
+// health returns why an instance cannot serve new visitors, or nil.
+func (i *instance) health() error {
 	if sentAt := i.checkSentAt.Load(); sentAt != nil && time.Since(*sentAt) > i.s.timing.health*3/4 {
-		return "plugin is not responding to health checks"
+		return errors.New("plugin is not responding to health checks")
 	}
-	return shorten(i.reportedHealth.Load().GetError(), 500)
+
+	report, pagesErr := i.reportedHealth.Load(), i.pagesErr.Load()
+	switch {
+	case report == nil && pagesErr != nil:
+		return *pagesErr
+	case report.GetError() == "":
+		return nil
+	}
+	err := errors.New(shorten(report.GetError(), 500))
+	if report.GetBusy() {
+		return healthcheck.MarkBusy(err)
+	}
+	return err
 }
 
-// health returns healthError as an error.
-func (i *instance) health() error {
-	switch problem := i.healthError(); {
-	case problem == "":
-		return nil
-	case i.reportedHealth.Load().GetBusy():
-		return healthcheck.MarkBusy(errors.New(problem))
-	default:
-		return errors.New(problem)
+// healthError returns the value for InstanceStats.Problem.
+func (i *instance) healthError() string {
+	if err := i.health(); err != nil {
+		return err.Error()
 	}
+	return ""
 }
 
 // Health returns why the plugin cannot serve new visitors, or nil.

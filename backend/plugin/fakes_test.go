@@ -35,6 +35,9 @@ func TestMain(m *testing.M) {
 	if kind == "store" {
 		backend.Serve(&store{word: new(atomic.Pointer[string])})
 	}
+	if app := webApp(kind, f.version); app != nil {
+		backend.Serve(app)
+	}
 	if kind == "dutiful" {
 		backend.Serve(backend.ServiceFunc(dutiful))
 	}

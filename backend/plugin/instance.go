@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -41,7 +42,9 @@ type instance struct {
 	unhealthy      atomic.Int32
 	checkSentAt    atomic.Pointer[time.Time] // when the oldest unanswered health check was sent
 	reportedHealth atomic.Pointer[pluginpb.Health]
-	misuseLoggedAt atomic.Int64 // when a misuse was logged, in Unix seconds
+	monitor        healthcheck.Monitor
+	pagesErr       atomic.Pointer[error] // see watchPages
+	misuseLoggedAt atomic.Int64          // when a misuse was logged, in Unix seconds
 
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
 	ctx       context.Context
@@ -128,6 +131,7 @@ func (i *instance) run() {
 	healthCtx, stop := context.WithCancel(i.ctx)
 	go i.data.accept()
 	go i.watchHealth(healthCtx)
+	go i.watchPages(healthCtx)
 	go i.sendDuty(healthCtx)
 	err := i.receive()
 	stop()

@@ -147,6 +147,10 @@ func (i *instance) startError(err error) error {
 	case hasPrefix(err, "incompatible"):
 		return fmt.Errorf("%s: %s: build it with a compatible version of Onelease: %w", path, shorten(err.Error(), 200), ErrVersion)
 	}
+	i.awaitExitBriefly()
+	if last := i.logs.last(); len(last) > 0 {
+		path += fmt.Sprintf(" logged %q", last[len(last)-1])
+	}
 	return fmt.Errorf("%s: %s: the program must print a plugin handshake as its first line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
 }
 

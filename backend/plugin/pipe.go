@@ -13,12 +13,18 @@ import (
 
 // acceptStream connects the plugin to a stream that was announced to it.
 func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
-	stream, err := i.s.ports.claim(i, id)
+	w, err := i.s.ports.claim(i, id)
 	if err != nil {
 		conn.Refuse(err)
 		return
 	}
-	i.join(conn, stream)
+	if w.checks != nil {
+		i.join(conn, w.stream, new(traffic), nil)
+		return
+	}
+	responded, end := i.watchStream(w.port.streams)
+	defer end()
+	i.join(conn, w.stream, &i.traffic, responded)
 }
 
 // dial opens a stream for the plugin.
@@ -38,14 +44,15 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 		conn.Refuse(err)
 		return
 	}
-	i.join(conn, stream)
+	i.join(conn, stream, &i.traffic, nil)
 }
 
 var errStreamLimit = errors.New("the plugin has reached its limit of streams")
 
-// join copies data in both directions until both ends have closed the stream.
-func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
-	p := &pipe{i: i, conn: conn, stream: stream}
+// join copies data in both directions until both ends have closed the stream, and counts it in t. It passes
+// the plugin's first bytes to responded, unless that is nil.
+func (i *instance) join(conn *pluginwire.Conn, stream net.Conn, t *traffic, responded func([]byte)) {
+	p := &pipe{i: i, conn: conn, stream: stream, responded: responded}
 	if remote := addrOf(stream.RemoteAddr()); remote != nil {
 		p.peer = remote.Hash
 	}
@@ -58,7 +65,6 @@ func (i *instance) join(conn *pluginwire.Conn, stream net.Conn) {
 		return
 	}
 	defer i.data.trackPipe(p)()
-	t := &i.traffic
 	t.streams.Add(1)
 	t.streamsOpen.Add(1)
 	defer t.streamsOpen.Add(-1)
@@ -85,13 +91,14 @@ func addrOf(a net.Addr) *i2p.Addr {
 
 // A pipe joins a stream to its connection to the plugin. If one fails, the other is aborted.
 type pipe struct {
-	i        *instance
-	conn     *pluginwire.Conn
-	stream   net.Conn
-	peer     i2p.Hash
-	served   bool // the plugin has written data; owned by fromPlugin
-	broken   atomic.Bool
-	finished atomic.Bool // the plugin has closed its end, and wants no more data
+	i         *instance
+	conn      *pluginwire.Conn
+	stream    net.Conn
+	responded func([]byte)
+	peer      i2p.Hash
+	served    bool // the plugin has written data; owned by fromPlugin
+	broken    atomic.Bool
+	finished  atomic.Bool // the plugin has closed its end, and wants no more data
 }
 
 // abort resets both ends.
@@ -105,6 +112,9 @@ func (p *pipe) Write(b []byte) (int, error) {
 	if !p.served {
 		p.served = true
 		p.i.s.history.Served(p.peer)
+		if p.responded != nil {
+			p.responded(b)
+		}
 	}
 	return p.stream.Write(b)
 }

@@ -2,6 +2,13 @@ package plugin
 
 import "slices"
 
+// hold keeps the ports of stopping instances open until release is called, so that new streams wait for the
+// next instance.
+func (t *portTable) hold() (release func()) {
+	t.held.Store(true)
+	return func() { t.held.Store(false) }
+}
+
 // closeBinding closes a port for an instance. It also closes the port on the Node if no other
 // instance has it open.
 func (t *portTable) closeBinding(i *instance, id uint64) {
@@ -20,7 +27,8 @@ func (t *portTable) unbind(i *instance, id uint64) *port {
 			continue
 		}
 		p.bindings = slices.Delete(p.bindings, at, at+1)
-		if len(p.bindings) == 0 {
+		awaitsNext := t.held.Load() && i.getState() != Running
+		if len(p.bindings) == 0 && !awaitsNext {
 			t.dropLocked(p)
 			return p
 		}

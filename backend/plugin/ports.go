@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p/streaming"
@@ -20,7 +21,8 @@ const maxPorts = 64
 // table, and is never held during I/O.
 type portTable struct {
 	s      *Supervisor
-	openMu sync.Mutex // held throughout open
+	openMu sync.Mutex  // held throughout open
+	held   atomic.Bool // see hold
 
 	mu         sync.Mutex
 	closed     bool
@@ -162,33 +164,16 @@ func (t *portTable) reassign() {
 	}
 }
 
-// hasOpenedAll reports whether next has opened all of old's ports.
-func (t *portTable) hasOpenedAll(next, old *instance) bool {
+// openedBy returns the ports that i has open.
+func (t *portTable) openedBy(i *instance) (keys []portKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, p := range t.ports {
-		var both [2]bool
-		for _, b := range p.bindings {
-			both[0] = both[0] || b.i == old
-			both[1] = both[1] || b.i == next
-		}
-		if both[0] && !both[1] {
-			return false
-		}
-	}
-	return true
-}
-
-// hasOpenedAny reports whether i has a port open.
-func (t *portTable) hasOpenedAny(i *instance) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, p := range t.ports {
+	for key, p := range t.ports {
 		if slices.ContainsFunc(p.bindings, func(b *binding) bool { return b.i == i }) {
-			return true
+			keys = append(keys, key)
 		}
 	}
-	return false
+	return keys
 }
 
 // waitingAtLocked returns the streams that wait at a port, oldest first.

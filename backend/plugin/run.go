@@ -81,9 +81,8 @@ func (s *Supervisor) runOnce(ctx context.Context, v *versions, i *instance) (err
 		return s.supervise(ctx, i, v)
 	}
 	if v.current == nil {
-		v.current, err = s.source.resolve()
-	}
-	if err == nil {
+		i, err = s.startFirst(ctx, v)
+	} else {
 		i, err = s.launch(ctx, v.current)
 	}
 	if err != nil {
@@ -109,19 +108,22 @@ func (s *Supervisor) noteFailure(err error) {
 func (s *Supervisor) supervise(ctx context.Context, i *instance, v *versions) error {
 	for {
 		var stable <-chan time.Time
-		if v.previous != nil {
+		if v.onTrial {
 			stable = time.After(s.timing.backoff.stable - time.Since(i.startTime))
 		}
 		select {
 		case <-stable:
-			v.confirm()
+			s.confirm(v)
 		case <-i.done:
 			if i.err == nil {
 				return errServiceDone
 			}
 			return i.err
 		case r := <-s.reloads:
-			i = s.replace(ctx, r, i, v)
+			i = s.handle(ctx, r, i, v)
+			if i == nil {
+				return errDied
+			}
 		case <-ctx.Done():
 			s.log.Info("draining plugin", "limit", s.cfg.DrainLimit)
 			i.drain(s.cfg.DrainLimit)
@@ -143,7 +145,7 @@ func (s *Supervisor) wait(ctx context.Context, pause time.Duration, v *versions)
 	case <-timer.C:
 		return nil, nil
 	case r := <-s.reloads:
-		return s.replace(ctx, r, nil, v), nil
+		return s.handle(ctx, r, nil, v), nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -53,12 +55,32 @@ func (i *instance) newClient() *goplugin.Client {
 				return nil, err
 			}
 			cmd.Path, cmd.Args, cmd.Dir = i.spec.path, []string{i.spec.path}, "/"
-			if l := i.spec.limits.MemoryMiB; l > 0 {
-				cmd.Env = append(cmd.Env, fmt.Sprintf("GOMEMLIMIT=%dMiB", l-l/8))
+			env, err := i.environment()
+			if err != nil {
+				return nil, err
 			}
+			cmd.Env = append(cmd.Env, env...)
 			return &processRunner{instance: i, cmd: cmd}, nil
 		},
 	})
+}
+
+// environment returns a plugin's variables, and creates its directory. It inherits none, since they may hold
+// secrets.
+func (i *instance) environment() ([]string, error) {
+	env := []string{"PATH=/usr/local/bin:/usr/bin:/bin"}
+	if l := i.spec.limits.MemoryMiB; l > 0 {
+		env = append(env, fmt.Sprintf("GOMEMLIMIT=%dMiB", l-l/8))
+	}
+	if i.s.cfg.Dir == "" {
+		return env, nil
+	}
+
+	data := filepath.Join(i.s.cfg.Dir, "data")
+	if err := os.MkdirAll(data, 0o700); err != nil {
+		return nil, fmt.Errorf("create the plugin's directory: %w", err)
+	}
+	return append(env, "STATE_DIRECTORY="+data, "HOME="+data), nil
 }
 
 // check verifies that the program is safe to run, and unchanged since the spec was resolved.

@@ -1,10 +1,12 @@
 package plugin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend/pluginpb"
@@ -21,6 +23,8 @@ type streamPort struct {
 	owner  *binding      // nil while no running instance has it open
 	closed chan struct{}
 	once   sync.Once
+	// spokeHTTP means that a visitor has got an HTTP response.
+	spokeHTTP atomic.Bool
 }
 
 // An incoming is a stream that no instance has accepted yet.
@@ -30,6 +34,7 @@ type incoming struct {
 	stream    net.Conn
 	announced *instance // the last instance that the stream was announced to
 	timeout   *time.Timer
+	checks    *binding // set for the host's own request, which takes no slot
 }
 
 func newStreamPort(ln net.Listener) *streamPort {
@@ -72,8 +77,19 @@ func (t *portTable) enqueue(p *port, stream net.Conn) {
 		go reset(stream)
 		return
 	}
+	t.addLocked(&incoming{port: p, stream: stream})
+}
+
+// enqueueCheck announces a stream to one instance, even if that does not own the port.
+func (t *portTable) enqueueCheck(b *binding, stream net.Conn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.addLocked(&incoming{port: b.port, stream: stream, checks: b})
+}
+
+func (t *portTable) addLocked(w *incoming) {
 	t.lastID++
-	w := &incoming{id: t.lastID, port: p, stream: stream}
+	w.id = t.lastID
 	w.timeout = time.AfterFunc(t.s.timing.accept, func() { t.expire(w) })
 	t.waiting[w.id] = w
 	t.announceLocked(w)
@@ -82,7 +98,7 @@ func (t *portTable) enqueue(p *port, stream net.Conn) {
 // announceLocked announces a stream to the port's owner, unless it has already done so. It does not
 // block.
 func (t *portTable) announceLocked(w *incoming) {
-	owner := w.port.streams.owner
+	owner := cmp.Or(w.checks, w.port.streams.owner)
 	if owner == nil || w.announced == owner.i {
 		return
 	}
@@ -99,7 +115,7 @@ func (t *portTable) announceAllLocked(p *port) {
 }
 
 // claim hands a stream to the instance that it was last announced to.
-func (t *portTable) claim(i *instance, id uint64) (net.Conn, error) {
+func (t *portTable) claim(i *instance, id uint64) (*incoming, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := t.waiting[id]
@@ -107,13 +123,15 @@ func (t *portTable) claim(i *instance, id uint64) (net.Conn, error) {
 		return nil, fmt.Errorf("%w: %w", errNoSuchStream, net.ErrClosed)
 	}
 	t.takeLocked(w)
-	return w.stream, nil
+	return w, nil
 }
 
 func (t *portTable) takeLocked(w *incoming) {
 	delete(t.waiting, w.id)
 	w.timeout.Stop()
-	<-w.port.streams.slots
+	if w.checks == nil {
+		<-w.port.streams.slots
+	}
 }
 
 // expire resets a stream that no instance has accepted in time.

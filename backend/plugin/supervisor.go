@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -40,7 +42,7 @@ type Supervisor struct {
 	cfg     Config
 	timing  timing
 	reloads chan reload
-	source  *Config // where the next Reload finds the program; only Serve's goroutine uses it
+	source  atomic.Pointer[Config] // where the next Reload finds the program
 	history admission.History
 
 	// These fields are valid while Serve runs.
@@ -76,7 +78,15 @@ func New(c Config) (*Supervisor, error) {
 	}
 	spec.release()
 	c.setDefaults()
-	return &Supervisor{cfg: c, source: &c, timing: defaultTiming, reloads: make(chan reload)}, nil
+	if c.Dir != "" {
+		c.Dir, err = filepath.Abs(c.Dir) // the plugin runs in another directory
+		if err != nil {
+			return nil, err
+		}
+	}
+	s := &Supervisor{cfg: c, timing: defaultTiming, reloads: make(chan reload)}
+	s.source.Store(&c)
+	return s, nil
 }
 
 // Serve runs the plugin until ctx is canceled, then drains it and returns nil. It also returns nil

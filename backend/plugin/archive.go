@@ -1,0 +1,123 @@
+package plugin
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+)
+
+// An archive keeps the last two confirmed versions of a plugin, with their settings. It is a catalog of its
+// own, because the operator's may be read-only, and a program that runs by path has none. The zero value
+// keeps nothing.
+type archive struct{ dir string }
+
+const (
+	// These are the entries of an archive.
+	confirmedEntry = "confirmed"
+	earlierEntry   = "earlier"
+	// withdrawnFile has the checksum of the registered program that Rollback has replaced.
+	withdrawnFile = "withdrawn"
+)
+
+func (c *Config) archive() archive {
+	if c.Dir == "" {
+		return archive{}
+	}
+	return archive{filepath.Join(c.Dir, "versions")}
+}
+
+// open returns an entry, or nil if it is missing or unreadable. The caller must release it.
+func (a archive) open(entry string) *spec {
+	if a.dir == "" {
+		return nil
+	}
+	c, err := catalog.Open(a.dir)
+	if err != nil {
+		return nil
+	}
+	stored, _ := Config{Name: entry, Catalog: c}.resolve()
+	return stored
+}
+
+// before returns the newest stored program that does not have the given checksum, or nil. The caller must
+// release it.
+func (a archive) before(sum string) *spec {
+	for _, entry := range []string{confirmedEntry, earlierEntry} {
+		stored := a.open(entry)
+		if stored != nil && stored.sum != sum {
+			return stored
+		}
+		stored.release()
+	}
+	return nil
+}
+
+// confirm stores next as the confirmed version.
+func (a archive) confirm(next *spec) error {
+	last := a.open(confirmedEntry)
+	defer last.release()
+	switch {
+	case a.dir == "":
+		return nil
+	case last == nil:
+	case last.sameProgram(next) && last.settings == next.settings:
+		return nil
+	case last.sum != next.sum && last.sum != a.withdrawn():
+		if err := a.put(earlierEntry, last); err != nil {
+			return errors.Join(err, a.put(confirmedEntry, next))
+		}
+	}
+	return a.put(confirmedEntry, next)
+}
+
+func (a archive) put(entry string, s *spec) error {
+	if err := os.MkdirAll(a.dir, 0o700); err != nil {
+		return err
+	}
+	c, err := catalog.Open(a.dir)
+	if err != nil {
+		return err
+	}
+
+	// Each program has its own file of settings, so that a crash cannot pair it with another's.
+	old, _ := c.Info(entry)
+	e := catalog.Entry{Name: entry, SHA256: s.sum, NoTLS: s.noTLS, Limits: s.limits, Settings: entry + "-" + s.sum[:16] + ".toml"}
+	if err := atomicfile.Replace(filepath.Join(a.dir, e.Settings), []byte(s.settings), 0o600); err != nil {
+		return err
+	}
+	if _, err := c.Add(e, s.path); err != nil {
+		return err
+	}
+	if old.Settings == "" || old.Settings == e.Settings {
+		return nil
+	}
+	return os.Remove(filepath.Join(a.dir, old.Settings))
+}
+
+// withdrawn returns the content of withdrawnFile, or "".
+func (a archive) withdrawn() string {
+	if a.dir == "" {
+		return ""
+	}
+	sum, _ := os.ReadFile(filepath.Join(a.dir, withdrawnFile))
+	return string(sum)
+}
+
+// setWithdrawn replaces withdrawnFile, or removes it if sum is empty.
+func (a archive) setWithdrawn(sum string) error {
+	path := filepath.Join(a.dir, withdrawnFile)
+	switch {
+	case sum == a.withdrawn():
+		return nil
+	case sum != "":
+		return atomicfile.Replace(path, []byte(sum), 0o600)
+	}
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// A version that is registered need not be the one that runs: it may have been refused, or withdrawn by
+// Rollback. This file returns to stored versions, at a start and on request.
+
+var errNoEarlierVersion = errors.New("no other version is stored: add the wanted one again, and reload")
+
+// Rollback replaces the registered program with the last confirmed one that differs from it, as Reload would.
+// That lasts across restarts, until Reload is called or another program is registered. It needs Config.Dir.
+func (s *Supervisor) Rollback(ctx context.Context) error {
+	return s.request(reload{ctx: ctx, back: true})
+}
+
+// RollbackTarget returns the checksum of the program that Rollback would run.
+func (s *Supervisor) RollbackTarget() (sha256 string, err error) {
+	registered, target, err := s.resolveRollback()
+	if err != nil {
+		return "", err
+	}
+	registered.release()
+	target.release()
+	return target.sum, nil
+}
+
+// resolveRollback returns the registered version and the one to return to. The caller must release both.
+func (s *Supervisor) resolveRollback() (registered, target *spec, err error) {
+	registered, err = s.source.Load().resolve()
+	if err != nil {
+		return nil, nil, err
+	}
+	target = s.cfg.archive().before(registered.sum)
+	if target == nil {
+		registered.release()
+		return nil, nil, fmt.Errorf("plugin %s: %w", s.cfg.Name, errNoEarlierVersion)
+	}
+	return registered, target, nil
+}
+
+// rollBack carries out a Rollback, and returns the instance that serves afterwards.
+func (s *Supervisor) rollBack(ctx context.Context, i *instance, v *versions) (*instance, error) {
+	registered, target, err := s.resolveRollback()
+	if err != nil {
+		return i, err
+	}
+	defer registered.release()
+	defer target.release()
+
+	if i == nil || i.spec.sum != target.sum {
+		err = withSettings(target, registered.settings, func() (err error) {
+			i, err = s.replace(ctx, target.use(), i, v)
+			return err
+		})
+		if err != nil {
+			return i, err
+		}
+	}
+	if err := s.cfg.archive().setWithdrawn(registered.sum); err != nil {
+		return i, fmt.Errorf("the earlier version runs, but a restart would undo that: %w", err)
+	}
+	s.confirm(v)
+	return i, nil
+}
+
+// withSettings calls start with the current settings in a stored version, since they may hold a newer
+// protection. Only if the program rejects them does it get its own again.
+func withSettings(stored *spec, current string, start func() error) error {
+	own := stored.settings
+	stored.settings = current
+	err := start()
+	if own != current && errors.Is(err, ErrSettings) {
+		stored.settings = own
+		err = start()
+	}
+	return err
+}
+
+// resolveAllowed is like Config.resolve, but replaces a program that was withdrawn.
+func (s *Supervisor) resolveAllowed(source *Config) (*spec, error) {
+	registered, err := source.resolve()
+	if err != nil || registered.sum != s.cfg.archive().withdrawn() {
+		return registered, err
+	}
+	stored := s.cfg.archive().before(registered.sum)
+	if stored == nil {
+		return registered, nil
+	}
+	stored.settings = registered.settings
+	registered.release()
+	return stored, nil
+}
+
+// startFirst starts the first instance of a call of Serve: the registered version or, if that is refused, the
+// confirmed one.
+func (s *Supervisor) startFirst(ctx context.Context, v *versions) (*instance, error) {
+	next, err := s.resolveAllowed(s.source.Load())
+	if err != nil {
+		return nil, err
+	}
+	defer next.release()
+	confirmed := s.cfg.archive().open(confirmedEntry)
+	defer confirmed.release()
+	defer s.ports.hold()()
+
+	var i *instance
+	onTrial := confirmed != nil && confirmed.sum != next.sum
+	if onTrial {
+		i, err = s.try(ctx, next, standard{alone: true, servesPages: true})
+	} else {
+		i, err = s.launch(ctx, next)
+	}
+	switch {
+	case err == nil && onTrial:
+		*v = versions{current: next.use(), previous: confirmed.use(), onTrial: true}
+		return i, nil
+	case err == nil:
+		v.current = next.use()
+		s.activate(i)
+		s.confirm(v)
+		return i, nil
+	case confirmed == nil, ctx.Err() != nil:
+		return nil, err
+	}
+
+	s.log.Error("cannot start plugin; returning to the confirmed version", "err", err)
+	fallbackErr := withSettings(confirmed, next.settings, func() (err error) {
+		i, err = s.launch(ctx, confirmed)
+		return err
+	})
+	if fallbackErr != nil {
+		return nil, err
+	}
+	v.current = confirmed.use()
+	s.keep(confirmed, err)
+	return i, nil
+}
+
+// confirm ends the trial of the current version, and stores it.
+func (s *Supervisor) confirm(v *versions) {
+	v.confirm()
+	if s.cfg.Dir == "" {
+		return
+	}
+	err := v.current.preserve(s.cfg.TempDir)
+	if err == nil {
+		err = s.cfg.archive().confirm(v.current)
+	}
+	if err != nil {
+		s.log.Warn("cannot store the confirmed version", "err", err)
+	}
+}
